@@ -11,7 +11,7 @@ func WriteHead(w io.Writer, head []byte) error {
 	return err
 }
 
-// ReadHead reads that header, and rejects one that is longer than most bytes.
+// ReadHead reads the header that WriteHead wrote, and rejects one that is longer than most bytes.
 func ReadHead(r io.Reader, most uint32) ([]byte, error) {
 	var n [4]byte
 	if _, err := io.ReadFull(r, n[:]); err != nil {

@@ -1,6 +1,6 @@
-// Package disk is the data directory of an engine, so that the engine continues after a restart. A
-// [Log] has its identity, a state, and the records appended since. What a state and its records contain
-// is the engine's business: raftlog is one user, journal the other.
+// Package disk is the data directory of an engine, so that the engine continues after a restart. A [Log] has its
+// identity, a state, and the records appended since. The engine defines the content of the state and the records. The
+// two users are the packages raftlog and journal.
 //
 // Its parts:
 //
@@ -17,61 +17,60 @@
 //	files*.go    the lock, and all changes of the directory
 //	disktest/    crashes and damage, for the tests of this package and of the engines
 //
-// A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the
-// engine begins under a new ID. An engine that continued under its old one could contradict what it
-// has acknowledged, or sent to its peers.
+// A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the engine begins
+// under a new ID. An engine that continued under its old ID could contradict the writes that it has acknowledged, or
+// sent to its peers.
 //
 // # Files
 //
 //	lock          held by the process that uses the directory
-//	identity      the identity; a nonce that all other files contain; the conditions under
-//	              which they are valid (Sync), and their boot; identity-copy is for salvage
+//	identity      the identity; a nonce that all other files contain; their durability (Sync),
+//	              and the machine boot in which they were written; identity-copy is for salvage
 //	log-NUMBER    segments of records; another is begun after 64 MiB
 //	state-NUMBER  the state with all records before NUMBER; normally one
 //	corrupt-TIME  damaged files, set aside; unproven-TIME: possibly incomplete ones
 //	takeover      names the directory set aside, until it is replaced
 //	outdated      marks the directory as an older copy
 //
-// A NUMBER has 16 hexadecimal digits. Segments of a Raft log are counted from 1, and its states have the
-// index of their last entry. In a journal both are positions: bytes of records ever appended, over all
-// segments and without their heads; so each segment begins where the one before ends.
+// A NUMBER has 16 hexadecimal digits. Segments of a Raft log are counted from 1, and each of its states is numbered
+// with the index of its last entry. In a journal, segments and states are numbered by position: the bytes of all
+// records ever appended, not counting segment heads. So each segment begins where the previous one ends.
 //
-// Each file is a sequence of records; numbers are little endian:
+// Each file is a sequence of records. Numbers are little endian, and the tables give the size of each field in bytes:
 //
 //	4  length of the payload, at least 1
 //	4  CRC-32C of the payload
 //	1  type
-//	4  CRC-32C of the nine bytes before, begun with the nonce, the file and the offset
+//	4  CRC-32C of the nine bytes before, seeded with the nonce, the file and the offset
 //	   payload
 //
 // The second checksum locates the records of a damaged file, and is valid only at the record's
 // position. The payloads:
 //
-//	identity  1 format; 8 nonce; 1 sync; of a journal: 1 closed, 8 position of the end;
+//	identity  1 format; 8 nonce; 1 sync; only in a journal: 1 closed, 8 position of the end;
 //	          string boot; 8 id; 16 cluster; 4 generation; 8 seed; string name.
 //	          A closed Raft log has sync Always, and "sealed at END" as its boot: END is the
-//	          number of the newest segment times 2^32, and its length
-//	segment   head   8 nonce; 8 NUMBER; the engine's own
-//	          then   the engine's own
-//	state     head   8 nonce; the engine's own
-//	          chunk  one Write of SaveState's write, or 256 KiB of it
+//	          number of the newest segment times 2^32, plus the length of that segment
+//	segment   head   8 nonce; 8 NUMBER; the engine's header
+//	          then   the engine's records
+//	state     head   8 nonce; the engine's header
+//	          chunk  the bytes of one Write to SaveState's writer, or 256 KiB of them
 //	          end    8 length of all chunks
 //
-// A string is 1 length and its bytes.
+// A string is one byte of length, followed by its bytes.
 //
 // # A bad record
 //
-// At the end of the newest segment it is an Append that was interrupted by the end of the process or
-// the machine. It was not acknowledged, so it is removed. With [OS] the machine still runs, and an
-// interrupted write can only be short. With [Always] the record may contain anything, as sectors are
-// written in any order; but the next Append waits for the sync, so there is nothing behind it.
-// Anywhere else a bad record is damage, and the files are moved to corrupt-TIME. Damage to the last
-// record alone, under Always, after a crash, cannot be distinguished from an interrupted Append. In a
-// directory that was closed, a bad record at the end is damage, too.
+// A bad record at the end of the newest segment is an Append that a crash of the process or the machine interrupted.
+// It was not acknowledged, so it is removed. With [OS] the machine still runs, and an interrupted write can only be
+// short. With [Always] the record may contain anything, as sectors are written in any order; but the next Append
+// waits for the sync, so no record follows it. Anywhere else a bad record is damage, and the files are moved to
+// corrupt-TIME. Damage to the last record alone, under Always, after a crash, cannot be distinguished from an
+// interrupted Append. In a directory that was closed, a bad record at the end is damage, too.
 //
 // # Close
 //
-// Close syncs everything and writes the end of the log into the identity file. So an orderly shutdown of
-// the machine loses nothing with [OS], although the next boot has another id. Release 2b70598 takes a
-// closed Raft log for one of [Always], and may continue behind that end.
+// Close syncs everything and writes the end of the log into the identity file. So an orderly shutdown of the machine
+// loses nothing with [OS], although the next boot has another id. Release 2b70598 treats a closed Raft log as one
+// written with [Always], and may append after the recorded end.
 package disk

@@ -23,10 +23,9 @@ type Sync uint8
 const (
 	// None is memory only.
 	None Sync = iota
-	// OS survives the death of the process, not of the machine: what is written was
-	// handed to the operating system.
+	// OS survives a crash of the process, but not of the machine: each write is handed to the operating system.
 	OS
-	// Always survives loss of power: what is written was synced to disk.
+	// Always survives loss of power: each write is synced to disk.
 	Always
 )
 
@@ -40,7 +39,7 @@ func (s Sync) String() string {
 	return fmt.Sprintf("Sync(%d)", uint8(s))
 }
 
-// ParseSync is the Sync of that name: none, os or always.
+// ParseSync returns the Sync with the given name: none, os or always.
 func ParseSync(name string) (Sync, error) {
 	for s, n := range syncNames {
 		if n == name {
@@ -58,7 +57,7 @@ type Options struct {
 	Sync Sync
 	// Log receives messages about recovery; may be nil.
 	Log *zap.Logger
-	// BootID names this boot of the machine, for OS; "" asks Linux.
+	// BootID identifies this boot of the machine, which Sync OS needs. If it is empty, it is read from Linux.
 	BootID string
 	// SegmentBytes is the size at which a segment is rolled; 0 is 64 MiB.
 	SegmentBytes int64
@@ -71,12 +70,12 @@ const (
 
 	lockName      = "lock"
 	identityName  = "identity"
-	copyName      = "identity-copy" // of it, for Salvage alone
+	copyName      = "identity-copy" // a copy of the identity file, read only by Salvage
 	outdatedName  = "outdated"      // marks an older copy: see Log.Outdated
 	segmentPrefix = "log-"
 	statePrefix   = "state-"
-	// Directories of files set aside: damaged ones, and possibly incomplete ones, as after a
-	// machine crash.
+	// These prefixes name the directories of files that were set aside: damaged files, and possibly incomplete ones,
+	// as after a machine crash.
 	corruptPrefix  = "corrupt-"
 	unprovenPrefix = "unproven-"
 	tmpSuffix      = ".tmp"
@@ -90,6 +89,7 @@ func stateName(n uint64) string { return numbered(statePrefix, n) }
 
 func numbered(prefix string, n uint64) string { return fmt.Sprintf("%s%016x", prefix, n) }
 
+// number is the reverse of numbered. It reports false if name is not such a name.
 func number(name, prefix string) (uint64, bool) {
 	digits, ok := strings.CutPrefix(name, prefix)
 	if !ok || len(digits) != 16 {
@@ -105,14 +105,15 @@ var ErrInUse = errors.New("in use by another process: stop that, or give this on
 // files is a locked directory; its methods make all changes to it.
 type files struct {
 	Options
-	lock   *os.File
-	aside  string // directory of the files set aside, until they are replaced
-	taking bool   // they are being recovered
-	copied bool   // the identity file has a copy
+	lock *os.File
+	// aside is the directory of the files that were set aside, until they are replaced.
+	aside     string
+	salvaging bool // the files in aside are being salvaged
+	copied    bool // the identity file has a copy
 }
 
-// take locks the directory until release. Errors: ErrInUse, invalid options, I/O errors.
-func take(o Options) (*files, error) {
+// lockDir creates the directory if needed, and locks it until release. Errors: ErrInUse, invalid options, I/O errors.
+func lockDir(o Options) (*files, error) {
 	switch {
 	case o.Dir == "":
 		return nil, errors.New("no directory given")
@@ -161,8 +162,8 @@ func take(o Options) (*files, error) {
 // syncAbove is syncDir; tests replace it.
 var syncAbove = syncDir
 
-// syncParents syncs the names of a directory and of those above it, as they may have just been
-// created. It skips directories that this process may not read, or that are on a read-only disk.
+// syncParents syncs the directories above dir, because dir and its parents may have just been created. It skips
+// directories that this process may not read, or that are on a read-only disk.
 func syncParents(dir string) error {
 	at, err := filepath.Abs(dir)
 	for err == nil && at != filepath.Dir(at) {
@@ -183,7 +184,7 @@ func syncParents(dir string) error {
 // release unlocks the directory.
 func (f *files) release() error { return unlockAndClose(f.lock) }
 
-// advise adds to an error what the operator can do, where that is known.
+// advise adds advice for the operator to an error, if there is any for that error.
 func advise(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w: this process must be allowed to read and write the directory and all files in it", err)
@@ -200,8 +201,7 @@ func bootID() (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-// bootedAt is when this machine was started, by its wall clock; the zero time if that is
-// not known.
+// bootedAt returns when this machine was started, by its wall clock, or the zero time if that is unknown.
 func bootedAt() time.Time {
 	var up float64 // seconds
 	b, err := os.ReadFile("/proc/uptime")
@@ -214,7 +214,7 @@ func bootedAt() time.Time {
 	return time.Now().Add(-time.Duration(up * float64(time.Second)))
 }
 
-// newNonce distinguishes successive logs in one directory.
+// newNonce returns a random number, which distinguishes successive logs in one directory.
 func newNonce() uint64 {
 	var b [8]byte
 	_, _ = crand.Read(b[:]) // it never fails
@@ -223,7 +223,8 @@ func newNonce() uint64 {
 
 func (f *files) path(name string) string { return filepath.Join(f.Dir, name) }
 
-func (f *files) before(op, name string) error {
+// callHook calls Options.Hook, if it is set, before a change.
+func (f *files) callHook(op, name string) error {
 	if f.Hook == nil {
 		return nil
 	}
@@ -232,7 +233,7 @@ func (f *files) before(op, name string) error {
 
 // create makes a file that must not exist.
 func (f *files) create(name string) (*os.File, error) {
-	if err := f.before("create", name); err != nil {
+	if err := f.callHook("create", name); err != nil {
 		return nil, err
 	}
 	return os.OpenFile(f.path(name), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
@@ -240,15 +241,15 @@ func (f *files) create(name string) (*os.File, error) {
 
 // write writes b, in one system call if possible.
 func (f *files) write(file *os.File, b []byte) error {
-	if err := f.before("write", file.Name()); err != nil {
+	if err := f.callHook("write", file.Name()); err != nil {
 		return err
 	}
 	_, err := file.Write(b)
 	return err
 }
 
-// durable syncs a file if Sync requires it.
-func (f *files) durable(file *os.File) error {
+// syncIfRequired syncs a file if Sync is Always.
+func (f *files) syncIfRequired(file *os.File) error {
 	if f.Sync != Always {
 		return nil
 	}
@@ -256,15 +257,15 @@ func (f *files) durable(file *os.File) error {
 }
 
 func (f *files) sync(file *os.File) error {
-	if err := f.before("sync", file.Name()); err != nil {
+	if err := f.callHook("sync", file.Name()); err != nil {
 		return err
 	}
 	return file.Sync()
 }
 
-// durableNames syncs the list of files, if Sync requires it. After an error its state is unknown,
-// even if another attempt succeeded.
-func (f *files) durableNames() error {
+// syncDirIfRequired syncs the directory if Sync is Always. After an error it is unknown which file names are on disk,
+// even if another attempt succeeds.
+func (f *files) syncDirIfRequired() error {
 	if f.Sync != Always {
 		return nil
 	}
@@ -272,7 +273,7 @@ func (f *files) durableNames() error {
 }
 
 func (f *files) syncDir() error {
-	if err := f.before("syncdir", ""); err != nil {
+	if err := f.callHook("syncdir", ""); err != nil {
 		return err
 	}
 	if err := syncDir(f.Dir); err != nil {
@@ -302,7 +303,7 @@ func (f *files) syncAll() error {
 
 // truncate truncates file, and seeks to its end.
 func (f *files) truncate(file *os.File, size int64) error {
-	if err := f.before("truncate", file.Name()); err != nil {
+	if err := f.callHook("truncate", file.Name()); err != nil {
 		return err
 	}
 	if err := file.Truncate(size); err != nil {
@@ -314,7 +315,7 @@ func (f *files) truncate(file *os.File, size int64) error {
 
 // rename gives a file another name.
 func (f *files) rename(from, to string) error {
-	if err := f.before("rename", to); err != nil {
+	if err := f.callHook("rename", to); err != nil {
 		return err
 	}
 	return os.Rename(f.path(from), f.path(to))
@@ -339,8 +340,8 @@ func (f *files) replace(name string, data []byte) error {
 	return f.rename(tmp, name)
 }
 
-// WriteFile replaces a small file in dir, which has the old or the new content after a power
-// failure, and the new one once it has returned.
+// WriteFile atomically replaces a small file in dir. After a power failure the file has either the old or the new
+// content. Once WriteFile has returned, it has the new content.
 func WriteFile(dir, name string, data []byte) error {
 	f := &files{Options: Options{Dir: dir, Sync: Always}}
 	if err := f.replace(name, data); err != nil {
@@ -351,7 +352,7 @@ func WriteFile(dir, name string, data []byte) error {
 
 // remove removes a file, if it is there.
 func (f *files) remove(name string) error {
-	if err := f.before("remove", name); err != nil {
+	if err := f.callHook("remove", name); err != nil {
 		return err
 	}
 	if err := os.Remove(f.path(name)); !errors.Is(err, fs.ErrNotExist) {
@@ -360,7 +361,7 @@ func (f *files) remove(name string) error {
 	return nil
 }
 
-// listing is the log's files in a directory.
+// listing lists the log's files in a directory.
 type listing struct {
 	Segments []uint64 // ascending
 	States   []uint64 // ascending

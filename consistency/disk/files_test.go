@@ -22,7 +22,7 @@ var me = Identity{ID: 77, Cluster: [16]byte{1, 2, 3}, Gen: 4, Seed: 5, Name: "on
 
 func taken(t *testing.T, dir string, s Sync) *files {
 	t.Helper()
-	f, err := take(Options{Dir: dir, Sync: s, BootID: "boot1"})
+	f, err := lockDir(Options{Dir: dir, Sync: s, BootID: "boot1"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestOptionsThatMeanNothingAreRefused(t *testing.T) {
 		{}, {Sync: OS}, {Dir: t.TempDir()}, {Dir: t.TempDir(), Sync: Always + 1}, {Dir: file, Sync: OS},
 		{Dir: t.TempDir(), Sync: OS, SegmentBytes: -1}, {Dir: t.TempDir(), Sync: OS, BootID: strings.Repeat("b", 256)},
 	} {
-		if f, err := take(o); err == nil {
+		if f, err := lockDir(o); err == nil {
 			t.Errorf("took %+v", o)
 			_ = f.release()
 		}
@@ -62,7 +62,7 @@ func TestOptionsThatMeanNothingAreRefused(t *testing.T) {
 func TestOneMayUseADirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "d")
 	f := taken(t, dir, OS)
-	if _, err := take(f.Options); !errors.Is(err, ErrInUse) {
+	if _, err := lockDir(f.Options); !errors.Is(err, ErrInUse) {
 		t.Error(err)
 	}
 	if err := f.release(); err != nil {
@@ -83,7 +83,7 @@ func TestNoIdentity(t *testing.T) {
 func TestAnotherFormatIsNoDamage(t *testing.T) {
 	for _, format := range []Format{Raft, Journal, Journal + 1} {
 		f := taken(t, t.TempDir(), OS)
-		c := f.found(format, me)
+		c := f.newManifest(format, me)
 		if err := f.writeManifest(&c); err != nil {
 			t.Fatal(err)
 		}
@@ -103,7 +103,7 @@ func TestAnotherFormatIsNoDamage(t *testing.T) {
 func TestFilesThatAreNotUsedAreKept(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
 	for n := range 3 {
-		c := f.found(Raft, me)
+		c := f.newManifest(Raft, me)
 		if err := f.writeManifest(&c); err != nil {
 			t.Fatal(err)
 		}
@@ -224,7 +224,7 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 			}
 			return nil
 		}
-		f, err := take(Options{Dir: filepath.Join(dir, "a"), Sync: Always, BootID: "boot1"})
+		f, err := lockDir(Options{Dir: filepath.Join(dir, "a"), Sync: Always, BootID: "boot1"})
 		if err == nil {
 			err = f.release()
 		}
@@ -245,7 +245,7 @@ func TestTheWayToADirectoryIsSynced(t *testing.T) {
 // boot still count as of another one.
 func TestARepeatedBootID(t *testing.T) {
 	f := taken(t, t.TempDir(), OS)
-	c := f.found(Raft, me)
+	c := f.newManifest(Raft, me)
 	if err := f.writeManifest(&c); err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,6 @@ func lockFile(f *os.File) error {
 // unlockAndClose releases the lock of a file.
 func unlockAndClose(f *os.File) error { return f.Close() }
 
-// syncDir does nothing: here a directory cannot be synced, and its own journal is
-// written before a rename returns.
+// syncDir does nothing: Windows cannot sync a directory, and the file system writes its journal before a rename
+// returns.
 func syncDir(string) error { return nil }

@@ -14,11 +14,11 @@ type Identity struct {
 	ID      uint64   // never 0, never reused
 	Cluster [16]byte // the cluster
 	Gen     uint32   // generation of the cluster's data
-	Seed    uint64   // keys the hash of keys
+	Seed    uint64   // seeds the hash of keys
 	Name    string   // for display; at most 255 bytes
 }
 
-// NewID draws the ID of an Identity: random, and at most 48 bits long, see cluster.ReplicaID.
+// NewID returns a random ID for an Identity. It is at most 48 bits long: see cluster.ReplicaID.
 func NewID() uint64 { return max(newNonce()>>16, 1) }
 
 // Validate returns why id is invalid, or nil.
@@ -36,9 +36,10 @@ func (id *Identity) Validate() error {
 // reject each other's directories, and leave them unchanged.
 type Format byte
 
+// The formats of a directory.
 const (
-	Raft    Format = 1    // the highest bit is not set
-	Journal Format = 0x81 // it is
+	Raft    Format = 1    // a Raft log; its formats have the highest bit clear
+	Journal Format = 0x81 // a gossip journal; its formats have the highest bit set
 	// superseded marks a directory whose logs are in directories below it: see [Supersede].
 	superseded Format = 0x40
 )
@@ -59,7 +60,8 @@ func (f Format) next(number uint64, size int64) uint64 {
 	return number + uint64(size-plainHead)
 }
 
-// end is where the segments end if the newest has that number and size. Of two ends the later is larger.
+// end returns the position at which the log ends if its newest segment has the given number and size. A later end is
+// a larger number.
 func (f Format) end(number uint64, size int64) uint64 {
 	if f == Raft {
 		return number<<32 | uint64(size)
@@ -80,19 +82,19 @@ const (
 	raftHead = 40
 	// maxIdentity bounds an identity file's record.
 	maxIdentity = 1 << 10
-	manifestLen = 1 + 8 + 1      // up to where a journal was closed
-	closedLen   = 1 + 8          // up to the boot; of journals alone
-	idLen       = 8 + 16 + 4 + 8 // from the boot to the name
+	manifestLen = 1 + 8 + 1      // bytes of format, nonce and sync
+	closedLen   = 1 + 8          // bytes of the closed flag and the end; only journals have them
+	idLen       = 8 + 16 + 4 + 8 // bytes of id, cluster, generation and seed
 )
 
 // Manifest is the content of the identity file. It is always synced, so that it never overstates the
 // durability of the other files.
 type Manifest struct {
 	Format Format
-	Nonce  uint64 // of this log: files with another are foreign
+	Nonce  uint64 // identifies this log: files with another nonce do not belong to it
 	Sync   Sync   // durability of the other files
-	Closed bool   // by seal: they are synced until written again
-	End    uint64 // where the segments end, if closed, as their engine counts; else 0. Below 1<<63
+	Closed bool   // the log was closed in order: all files are synced, until the next write
+	End    uint64 // if Closed, where the segments end (see Format.end); else 0. Below 1<<63
 	boot   string // if Sync is OS: the boot of the machine in which all of them were written
 	ID     Identity
 }
@@ -102,8 +104,8 @@ type Manifest struct {
 // this seal open it on any machine, too.
 const sealedAt = "sealed at "
 
-// found returns the manifest of a new log.
-func (f *files) found(format Format, id Identity) Manifest {
+// newManifest returns the manifest of a new log.
+func (f *files) newManifest(format Format, id Identity) Manifest {
 	return Manifest{Format: format, Nonce: newNonce(), Sync: f.Sync, boot: f.BootID, ID: id}
 }
 
@@ -135,11 +137,11 @@ func (c *Manifest) encode() []byte {
 	return b
 }
 
-// ErrFormat is not damage: another version or level can read the data.
+// ErrFormat means that the directory has another format. It is not damaged: another version or level can read it.
 var ErrFormat = errors.New("its data was written by another version of attune, or at another consistency level: use that, or another directory")
 
-// decode takes the payload of the identity file's record, which is to be of that
-// format. Errors: ErrBad, ErrFormat.
+// decode decodes the payload of the identity file's record, which must have the given format. Errors: ErrBad,
+// ErrFormat.
 func (c *Manifest) decode(b []byte, format Format) error {
 	if len(b) < 1 {
 		return ErrBad
@@ -185,7 +187,7 @@ func (c *Manifest) decode(b []byte, format Format) error {
 	return nil
 }
 
-// cutString takes a string off b.
+// cutString decodes the string at the front of b, and returns the remaining bytes.
 func cutString(b []byte) (s string, rest []byte, ok bool) {
 	if len(b) == 0 || len(b)-1 < int(b[0]) {
 		return "", nil, false
@@ -194,8 +196,7 @@ func cutString(b []byte) (s string, rest []byte, ok bool) {
 	return string(b[1:end]), b[end:], true
 }
 
-// readManifest reads the identity file of that name. Errors: ErrBad, ErrFormat, those of
-// reading.
+// readManifest reads the identity file with the given name. Errors: ErrBad, ErrFormat, I/O errors.
 func (f *files) readManifest(name string, format Format) (Manifest, error) {
 	var c Manifest
 	file, err := os.Open(f.path(name))
@@ -233,9 +234,8 @@ func (f *files) seal(c Manifest, end uint64) error {
 	return f.writeManifest(&c)
 }
 
-// writeManifest replaces the identity file atomically, and syncs. After an error it is unknown
-// whether the old or the new one is there. The copy proves nothing, as earlier releases do not
-// update it.
+// writeManifest replaces the identity file atomically, and syncs. After an error it is unknown whether the old or the
+// new file is on disk. The copy proves nothing, as earlier releases do not update it.
 func (f *files) writeManifest(c *Manifest) error {
 	if err := f.replace(copyName, c.encode()); err != nil {
 		return err

@@ -14,39 +14,39 @@ import (
 // Log is the data directory of an engine: its identity, a state, and the records appended since.
 // The zero Log has no directory: it keeps its identity in memory, and nothing else.
 //
-// Its methods may be called from any goroutine, but not by a function that was passed to one of
-// them; save that Append and Rename may be called while a state is written.
+// Its methods may be called from any goroutine, but not from a function that was passed to one of them. As an
+// exception, Append and Rename may be called while a state is being written.
 type Log struct {
 	*files // nil without a directory
 	format Format
 	head   func() []byte
 
-	end     atomic.Uint64 // see Mark
-	saved   atomic.Uint64 // number of the newest state, or 0
-	size    atomic.Int64  // of its file
-	behind  atomic.Int64  // bytes of the records after it; after OpenLog up to a segment more
-	closing atomic.Bool   // ends SaveState
+	end        atomic.Uint64 // see Mark
+	saved      atomic.Uint64 // number of the newest state, or 0
+	size       atomic.Int64  // size of the newest state's file, in bytes
+	sinceState atomic.Int64  // bytes of the records after the newest state; after OpenLog, up to a segment too many
+	closing    atomic.Bool   // aborts a SaveState in progress
 
-	// one serializes long operations. It guards state, and is taken before mu.
-	one   sync.Mutex
-	state bool // there is one, with number saved
+	// stateMu serializes long operations. It guards hasState, and is locked before mu.
+	stateMu  sync.Mutex
+	hasState bool // a state exists; saved is its number
 
-	// mu guards what follows, and the order of records: it is held while one is written.
+	// mu guards the fields below. It is held while a record is written, and so orders the records.
 	mu       sync.Mutex
 	manifest Manifest
-	known    bool // there is an identity, that of manifest
-	shut     bool
-	closed   []segment // those before active, ascending
+	known    bool      // the log has an identity, which is in manifest
+	shut     bool      // Close or Forget was called
+	closed   []segment // the segments before active, ascending
 	active   *active   // nil before Start
 	scratch  budget.Scratch
-	failed   error // of a write or sync: nothing is written after it
+	failed   error // the error of a failed write or sync; nothing is written after it
 }
 
-// segment is a file that is not written any more. A state needs it if its number is below end.
+// segment is a file that is no longer written. It is needed as long as the number of the newest state is below end.
 type segment struct{ number, end uint64 }
 
-// ErrUnknown is why nothing is written after a failure: what a failed write or sync left on disk is
-// unknown, even to the kernel, and a successful retry would prove nothing. The process must exit.
+// ErrUnknown is returned by all writes after a write or sync has failed. The content of the disk is then unknown,
+// even to the kernel, and a successful retry would prove nothing. The process must exit.
 var ErrUnknown = errors.New("a write failed, so the content of the data directory is unknown until a restart")
 
 var (
@@ -74,7 +74,7 @@ func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, er
 	if o.Dir == "" && o.Sync == None {
 		return new(Log), nil
 	}
-	f, err := take(o)
+	f, err := lockDir(o)
 	if err != nil {
 		return nil, fmt.Errorf("data-dir %s: %w", o.Dir, advise(err))
 	}
@@ -89,8 +89,8 @@ func OpenLog(o Options, format Format, c Contents, head func() []byte) (*Log, er
 	return l, nil
 }
 
-// Identity is the identity found by OpenLog, or passed to Start. It returns false if there is no
-// directory, or it is empty or not complete: then the caller draws a new ID, and calls Start.
+// Identity returns the identity that OpenLog found, or that was passed to Start. It returns false if there is no
+// directory, or the directory is empty or incomplete. The caller then draws a new ID, and calls Start.
 func (l *Log) Identity() (Identity, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,8 +110,8 @@ func (l *Log) usable() error {
 	return nil
 }
 
-// now returns the manifest, and the error of usable.
-func (l *Log) now() (Manifest, error) {
+// current returns the manifest, and the result of usable. It locks mu.
+func (l *Log) current() (Manifest, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.manifest, l.usable()
@@ -123,8 +123,8 @@ func (l *Log) fail(err error) error {
 	return l.failed
 }
 
-// Start begins an empty log under id, whose ID must be new. When it returns, that is on disk and
-// synced. There must be no identity yet. After an error the caller must exit.
+// Start begins an empty log under id, whose ID must be new. When Start returns, the identity is on disk and synced.
+// There must be no identity yet. After an error the caller must exit.
 func (l *Log) Start(id Identity) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -150,19 +150,19 @@ func (l *Log) start(id Identity) error {
 	if l.files == nil {
 		return nil
 	}
-	l.manifest = l.found(l.format, id)
+	l.manifest = l.newManifest(l.format, id)
 	if err := l.clear(); err != nil {
 		return l.fail(err)
 	}
 	first := l.format.first()
-	if l.taking && l.format == Journal {
+	if l.salvaging && l.format == Journal {
 		// Recovered data will be in the first state only. Without that state, a journal that
 		// does not begin at 0 is incomplete.
 		first = 1
 		l.end.Store(first)
 	}
 	var err error
-	l.active, err = l.newSegment(l.manifest.Nonce, first, l.own())
+	l.active, err = l.newSegment(l.manifest.Nonce, first, l.engineHead())
 	if err == nil {
 		err = l.writeManifest(&l.manifest)
 	}
@@ -172,16 +172,17 @@ func (l *Log) start(id Identity) error {
 	return nil
 }
 
-func (l *Log) own() []byte {
+// engineHead returns the engine's header for a new segment, or nil.
+func (l *Log) engineHead() []byte {
 	if l.head == nil {
 		return nil
 	}
 	return l.head()
 }
 
-// Rename changes the identity but its ID, as when one controller becomes a new cluster with its
-// data. When it returns, that is on disk and synced. After an error it is unknown which identity is
-// there, and the caller must exit.
+// Rename replaces the identity with id, which must have the same ID. It is used when one controller becomes a new
+// cluster with its data. When Rename returns, the new identity is on disk and synced. After an error it is unknown
+// which identity is on disk, and the caller must exit.
 func (l *Log) Rename(id Identity) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -201,10 +202,12 @@ func (l *Log) Rename(id Identity) error {
 	return nil
 }
 
-// Append appends a record, as durable as Sync requires: one write, and with [Always] one sync.
-// After a crash all of it is there, or nothing. record appends the payload, of at most [MaxRecord]
-// bytes, to b, and returns with it the end of the log then: the number of a state that has all
-// records. It receives the end before. After an error the caller must exit: see [ErrUnknown].
+// Append appends a record, as durably as Sync requires: with one write, and with [Always] one sync. After a crash the
+// record is either complete or absent. After an error the caller must exit: see [ErrUnknown].
+//
+// The function record receives a buffer b and the current end of the log. It appends the payload, of at most
+// [MaxRecord] bytes, to b, and returns b and the new end. The end of the log is the number that a state would have if
+// it included all records.
 func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64)) error {
 	if l.files == nil {
 		return nil
@@ -228,14 +231,14 @@ func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64
 		return l.fail(err)
 	}
 	l.end.Store(end)
-	l.behind.Add(int64(len(rec)))
+	l.sinceState.Add(int64(len(rec)))
 	return nil
 }
 
 // roll begins the next segment.
 func (l *Log) roll() error {
 	was := l.active
-	next, err := l.newSegment(l.manifest.Nonce, l.format.next(was.number, was.size), l.own())
+	next, err := l.newSegment(l.manifest.Nonce, l.format.next(was.number, was.size), l.engineHead())
 	if err != nil {
 		return err
 	}
@@ -244,7 +247,7 @@ func (l *Log) roll() error {
 	return was.close()
 }
 
-// Mark is the end of the log: the number of a state that has all records appended so far.
+// Mark returns the end of the log: the number that a state would have if it included all records appended so far.
 func (l *Log) Mark() uint64 { return l.end.Load() }
 
 // Saved is the number of the newest state, or 0.
@@ -253,7 +256,7 @@ func (l *Log) Saved() uint64 { return l.saved.Load() }
 // Outgrown reports whether a new state is due: the records after the newest state exceed both its
 // size and one segment. This bounds replay at a restart as well as write amplification.
 func (l *Log) Outgrown() bool {
-	return l.files != nil && l.behind.Load() > max(l.SegmentBytes, l.size.Load())
+	return l.files != nil && l.sinceState.Load() > max(l.SegmentBytes, l.size.Load())
 }
 
 // SaveState saves the output of write as the state of that number, with the engine's header. The
@@ -266,8 +269,8 @@ func (l *Log) SaveState(number uint64, head []byte, write func(io.Writer) error)
 	if l.files == nil {
 		return nil
 	}
-	l.one.Lock()
-	defer l.one.Unlock()
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
 	if err := l.saveState(number, head, write); err != nil {
 		return fmt.Errorf("write state %d: %w", number, err)
 	}
@@ -275,7 +278,7 @@ func (l *Log) SaveState(number uint64, head []byte, write func(io.Writer) error)
 }
 
 func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) error {
-	c, err := l.now()
+	c, err := l.current()
 	switch {
 	case err != nil:
 		return err
@@ -284,36 +287,36 @@ func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) erro
 	case n < l.Saved():
 		return fmt.Errorf("a newer one exists: %d", l.Saved())
 	}
-	covered := l.behind.Load() // or a little less
-	may := func() error {
+	covered := l.sinceState.Load() // the bytes of records that the state covers, approximately
+	mayWrite := func() error {
 		if l.closing.Load() {
 			return errClosed
 		}
 		return nil
 	}
-	if err := l.writeState(c.Nonce, n, head, may, write); err != nil {
+	if err := l.writeState(c.Nonce, n, head, mayWrite, write); err != nil {
 		return err
 	}
-	if _, err := l.now(); err != nil {
+	if _, err := l.current(); err != nil {
 		return err // the next OpenLog removes the file
 	}
 	if err := l.publishState(n); err != nil {
 		return err
 	}
-	if err := l.durableNames(); err != nil {
+	if err := l.syncDirIfRequired(); err != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return l.fail(err)
 	}
-	l.behind.Add(-covered)
-	err = l.begins(n)
+	l.sinceState.Add(-covered)
+	err = l.setNewestState(n)
 	var ls *listing
 	if err == nil {
 		ls, err = l.list()
 	}
 	if err == nil {
 		ls.tmps = nil // Rename may be writing one
-		err = errors.Join(l.tookOver(), l.drop(ls))
+		err = errors.Join(l.finishSalvage(), l.drop(ls))
 	}
 	if err != nil {
 		return fmt.Errorf("it is valid, but not all files that it replaces were removed: %w", err)
@@ -321,9 +324,9 @@ func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) erro
 	return nil
 }
 
-// begins records that a restart begins with state n.
-func (l *Log) begins(n uint64) error {
-	l.state = true
+// setNewestState records that a restart begins with state n.
+func (l *Log) setNewestState(n uint64) error {
+	l.hasState = true
 	l.saved.Store(n)
 	info, err := os.Stat(l.path(stateName(n)))
 	if err == nil {
@@ -341,14 +344,14 @@ func (l *Log) drop(ls *listing) error {
 	segments := l.segments()
 	l.mu.Unlock()
 	var states []uint64
-	if l.state {
+	if l.hasState {
 		states = append(states, l.Saved())
 	}
 	// Not under mu: to remove a large file takes a while.
 	return l.removeObsolete(ls, segments, states)
 }
 
-// segments are the numbers of those in use. mu is held.
+// segments returns the numbers of the segments in use. mu is held.
 func (l *Log) segments() []uint64 {
 	var all []uint64
 	for _, s := range l.closed {
@@ -361,12 +364,12 @@ func (l *Log) segments() []uint64 {
 // the file is damaged, the reader returns an error at the latest at its end, and so does LoadState;
 // the data read is then invalid. Errors: read's, I/O errors.
 func (l *Log) LoadState(read func(number uint64, in *StateReader) error) error {
-	l.one.Lock()
-	defer l.one.Unlock()
-	if !l.state {
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
+	if !l.hasState {
 		return nil
 	}
-	c, _ := l.now()
+	c, _ := l.current()
 	n := l.Saved()
 	in, err := l.openState(c.Nonce, n)
 	if err == nil {
@@ -378,14 +381,14 @@ func (l *Log) LoadState(read func(number uint64, in *StateReader) error) error {
 	return nil
 }
 
-// Replay passes the segments to c again. It is for between OpenLog and the first Append.
+// Replay passes the segments to c again. It may be called only between OpenLog and the first Append.
 func (l *Log) Replay(c Contents) error {
-	l.one.Lock()
-	defer l.one.Unlock()
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
 	if l.active == nil {
 		return nil
 	}
-	manifest, _ := l.now()
+	manifest, _ := l.current()
 	for _, n := range l.segments() {
 		if _, _, err := l.readSegment(&manifest, n, false, c); err != nil {
 			return fmt.Errorf("read the log: %w", err)
@@ -394,18 +397,18 @@ func (l *Log) Replay(c Contents) error {
 	return nil
 }
 
-// Close ends the use of the directory, also by a SaveState in progress, for which it waits. It syncs
-// what is not synced, and notes where the log ends, so that it is valid after a reboot, too. A process
-// that cannot wait for that may exit without Close.
+// Close releases the directory. It aborts a SaveState in progress, and waits for it. It syncs all files and records
+// where the log ends, so that the directory is also valid after a reboot. A process that cannot wait for that may
+// exit without Close.
 func (l *Log) Close() error { return l.close(false) }
 
-// Forget is Close, and removes everything but the files that were set aside.
+// Forget is like Close, but removes all files except those that were set aside.
 func (l *Log) Forget() error { return l.close(true) }
 
 func (l *Log) close(forget bool) error {
 	l.closing.Store(true)
-	l.one.Lock()
-	defer l.one.Unlock()
+	l.stateMu.Lock()
+	defer l.stateMu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.shut || l.files == nil {

@@ -12,9 +12,9 @@ import (
 // Types of records.
 const (
 	typeIdentity byte = iota + 1
-	TypeHead          // of a segment
-	TypeBatch         // of entries or updates
-	TypeOwn           // in segments, as their engine uses it
+	TypeHead          // the first record of a segment
+	TypeBatch         // a batch of Raft entries or gossip updates
+	TypeOwn           // a record in a segment whose meaning the engine defines
 	typeStateHead
 	typeChunk
 	typeEnd
@@ -25,7 +25,7 @@ const (
 	HeadLen = 13
 	// MaxRecord limits a record, in bytes: far above the largest value or Raft batch.
 	MaxRecord = 1 << 30
-	// readAhead is the buffer files are read through.
+	// readAhead is the size of the buffer for reading files, in bytes.
 	readAhead = 256 << 10
 )
 
@@ -42,14 +42,13 @@ func seedOf(nonce uint64, kind byte, number uint64) uint32 {
 	return crc32.Checksum(le.AppendUint64(b, number), castagnoli)
 }
 
-// check is the second checksum of a record's head at offset at.
+// check returns the second checksum of a record's head at offset at.
 func check(head []byte, seed uint32, at int64) uint32 {
 	init := seed ^ uint32(at) ^ uint32(at>>32)*0x9e3779b1
 	return crc32.Update(init, castagnoli, head[:9])
 }
 
-// seal fills in the head of a record: rec has HeadLen bytes of room, then the
-// payload.
+// seal fills in the head of a record. rec consists of HeadLen bytes reserved for the head, and then the payload.
 func seal(rec []byte, typ byte, seed uint32, at int64) {
 	le.PutUint32(rec, uint32(len(rec)-HeadLen))
 	le.PutUint32(rec[4:], crc32.Checksum(rec[HeadLen:], castagnoli))
@@ -63,19 +62,19 @@ var ErrBad = errors.New("bad record")
 // badRecord is an ErrBad with its offset.
 type badRecord struct {
 	at    int64
-	short bool // the file ends within it
+	short bool // the file ends within the record
 }
 
 func (e *badRecord) Error() string { return fmt.Sprintf("bad record at offset %d", e.at) }
 func (e *badRecord) Unwrap() error { return ErrBad }
 
-// records reads a file of size bytes.
+// records reads the records of a file of size bytes.
 type records struct {
 	r     *bufio.Reader
 	size  int64
-	at    int64 // of the next record
+	at    int64 // offset of the next record
 	seed  uint32
-	limit int // of a payload
+	limit int // maximum length of a payload
 	head  [HeadLen]byte
 	buf   []byte
 	bad   *badRecord
@@ -122,13 +121,13 @@ func (r *records) next() (typ byte, payload []byte, err error) {
 	return r.head[8], r.buf, nil
 }
 
-// stop ends the reading: where the next record would be is not known.
+// stop ends the reading at a bad record, because the offset of the next record is unknown.
 func (r *records) stop(short bool) error {
 	r.bad = &badRecord{r.at, short}
 	return r.bad
 }
 
-// noEOF makes the end of a file that was longer a moment ago an I/O error.
+// noEOF turns io.EOF into io.ErrUnexpectedEOF, for reads of bytes that the file should have.
 func noEOF(err error) error {
 	if err == io.EOF {
 		return io.ErrUnexpectedEOF

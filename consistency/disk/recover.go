@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Unproven is why a directory cannot be verified as complete.
+// Unproven is the error for a directory that cannot be verified as complete.
 type Unproven struct {
 	Reason  string
 	Damaged bool // an operator should inspect it
@@ -23,8 +23,8 @@ func Damaged(format string, args ...any) error {
 	return &Unproven{fmt.Sprintf(format, args...), true}
 }
 
-// recover reads the directory, and makes it the log. If it is not complete, the error is an
-// [Unproven]; if it is empty, there is no identity.
+// recover reads the directory, passes its contents to c, and prepares l for appending. If the directory is
+// incomplete, the error is an [Unproven]. If it is empty, l has no identity.
 func (l *Log) recover(c Contents) error {
 	manifest, ls, err := l.examine(l.format)
 	if err != nil || ls == nil {
@@ -35,11 +35,11 @@ func (l *Log) recover(c Contents) error {
 		return err
 	}
 	if found {
-		if err := l.begins(n); err != nil {
+		if err := l.setNewestState(n); err != nil {
 			return err
 		}
 	}
-	run, err := l.run(ls.Segments)
+	run, err := l.contiguous(ls.Segments)
 	if err != nil {
 		return err
 	}
@@ -53,12 +53,12 @@ func (l *Log) recover(c Contents) error {
 			return err
 		}
 		if good == 0 {
-			run = run[:i] // created just before a crash, and empty
+			run = run[:i] // the last segment was created just before a crash, and is empty
 			break
 		}
 		l.closed, size = append(l.closed, segment{n, end}), good
 		if end > l.Saved() {
-			l.behind.Add(good)
+			l.sinceState.Add(good)
 		}
 	}
 	if len(run) == 0 {
@@ -88,9 +88,9 @@ func (l *Log) recover(c Contents) error {
 	return err
 }
 
-// run is the newest segments without a gap. Those before a gap were being removed; or they are
-// missing, which their contents show.
-func (l *Log) run(all []uint64) ([]uint64, error) {
+// contiguous returns the newest segments that follow each other without a gap. Segments before a gap were being
+// removed, or else segments are missing, which the check of the contents reveals.
+func (l *Log) contiguous(all []uint64) ([]uint64, error) {
 	for i := len(all) - 1; i > 0; i-- {
 		info, err := os.Stat(l.path(segmentName(all[i-1])))
 		if err != nil {
@@ -103,8 +103,8 @@ func (l *Log) run(all []uint64) ([]uint64, error) {
 	return all, nil
 }
 
-// examine reads the identity file. There is none if the listing is nil. Errors:
-// [Unproven]; ErrFormat; those of reading.
+// examine lists the directory and reads its identity file. A nil listing means that the directory holds no log.
+// Errors: [Unproven], ErrFormat, I/O errors.
 func (f *files) examine(format Format) (Manifest, *listing, error) {
 	l, err := f.list()
 	if err != nil {
@@ -114,7 +114,7 @@ func (f *files) examine(format Format) (Manifest, *listing, error) {
 		f.Log.Warn("the data directory contains files that were set aside; remove them when you no longer need them",
 			zap.String("dir", f.Dir), zap.Strings("names", l.asides))
 	}
-	if again, err := f.interrupted(l); again || err != nil {
+	if again, err := f.restartSalvage(l); again || err != nil {
 		return Manifest{}, nil, err
 	}
 	if !l.identity {
@@ -138,8 +138,8 @@ func (f *files) examine(format Format) (Manifest, *listing, error) {
 	return c, l, err
 }
 
-// writtenBefore reports whether all files were last written before a time. A machine that
-// has no random numbers yet when it starts may give two boots one id.
+// writtenBefore reports whether all files were last written before t. This detects a reboot that the boot id misses:
+// a machine that has no random numbers yet when it starts may give two boots the same id.
 func (f *files) writtenBefore(l *listing, t time.Time) bool {
 	return !slices.ContainsFunc(l.names(), func(name string) bool {
 		info, err := os.Stat(f.path(name))
@@ -191,10 +191,10 @@ func (f *files) newAside(kind string) (name string, err error) {
 // removeObsolete removes the files in l, except these segments and states.
 func (f *files) removeObsolete(l *listing, segments, states []uint64) error {
 	needless := listing{tmps: l.tmps}
-	kept := func(all, keep []uint64) []uint64 {
+	without := func(all, keep []uint64) []uint64 {
 		return slices.DeleteFunc(slices.Clone(all), func(n uint64) bool { return slices.Contains(keep, n) })
 	}
-	needless.Segments, needless.States = kept(l.Segments, segments), kept(l.States, states)
+	needless.Segments, needless.States = without(l.Segments, segments), without(l.States, states)
 	for _, name := range needless.names() {
 		if err := f.remove(name); err != nil {
 			return err
@@ -203,8 +203,8 @@ func (f *files) removeObsolete(l *listing, segments, states []uint64) error {
 	return nil
 }
 
-// adopt unseals the manifest and updates its Sync, before any write that is less durable
-// or extends the log.
+// adopt unseals the manifest and updates its Sync. It must be called before any write that extends the log, or that
+// is less durable than the manifest states.
 func (f *files) adopt(c *Manifest) error {
 	if !c.Closed && c.Sync == f.Sync && f.copied {
 		return nil
@@ -221,7 +221,7 @@ func (f *files) adopt(c *Manifest) error {
 // clear removes all files but those set aside. The identity is removed first, with a
 // sync: without it the others are invalid.
 func (f *files) clear() error {
-	if !f.taking {
+	if !f.salvaging {
 		if err := f.dropTakeover(); err != nil {
 			return err
 		}

@@ -12,16 +12,16 @@ import (
 	"time"
 )
 
-// takeoverName is the file that names the directory of files set aside, until they are
-// replaced: files written meanwhile are not valid.
+// takeoverName is the file that names the directory of the files that were set aside. It exists until those files are
+// replaced, and files written meanwhile are not valid.
 const takeoverName = "takeover"
 
-// Salvage is the readable part of a damaged or incomplete directory. It is for a controller
-// alone, and for operators: a cluster member copies the data of its peers.
+// Salvage is the readable part of a damaged or incomplete directory. It is for a controller without peers, and for
+// operators. A cluster member copies the data of its peers instead.
 type Salvage struct {
 	Manifest Manifest
 	Dir      string
-	// Beyond also reads records after damage, so the result may have gaps.
+	// Beyond makes Records also read the records after damage, so the result may have gaps.
 	Beyond bool
 	// Missing lists each damage, with its position and the bytes lost.
 	Missing []string
@@ -29,11 +29,11 @@ type Salvage struct {
 	list    *listing
 }
 
-// OpenSalvage reads the identity file of a directory that no process uses, or the copy of it. It
-// changes nothing there. Errors: ErrFormat, those of reading, that there is no identity.
+// OpenSalvage reads the identity file, or its copy, in a directory that no process uses. It changes nothing there. It
+// fails with ErrFormat, with an I/O error, or if there is no identity.
 func OpenSalvage(dir string, format Format) (*Salvage, error) {
 	r := &Salvage{Dir: dir, files: &files{Options: Options{Dir: dir}}}
-	err := r.files.unused()
+	err := r.files.checkUnlocked()
 	if err != nil {
 		return nil, err
 	}
@@ -52,8 +52,8 @@ func OpenSalvage(dir string, format Format) (*Salvage, error) {
 	return r, nil
 }
 
-// unused fails if another process has the directory.
-func (f *files) unused() error {
+// checkUnlocked returns an error if another process has locked the directory.
+func (f *files) checkUnlocked() error {
 	lock, err := os.OpenFile(f.path(lockName), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) {
 		return nil
@@ -64,7 +64,7 @@ func (f *files) unused() error {
 	return err
 }
 
-// Written is when the newest segment was written last.
+// Written returns when the newest segment was last written, or the current time if there is no segment.
 func (r *Salvage) Written() (time.Time, error) {
 	if n := len(r.list.Segments); n > 0 {
 		info, err := os.Stat(r.files.path(segmentName(r.list.Segments[n-1])))
@@ -87,8 +87,8 @@ func (r *Salvage) note(damage string) {
 	}
 }
 
-// Records calls fn with the records of all segments, in order, up to the first damage, or
-// with Beyond with all that are whole. Errors: fn's, those of reading.
+// Records calls fn with the records of all segments, in order, up to the first damage. With Beyond it continues with
+// all intact records. Errors: fn's, I/O errors.
 func (r *Salvage) Records(fn func(typ byte, payload []byte) error) error {
 	if len(r.list.Segments) == 0 {
 		r.note("there is no log")
@@ -115,6 +115,7 @@ func (r *Salvage) Records(fn func(typ byte, payload []byte) error) error {
 	return nil
 }
 
+// segment calls fn with the records of segment n. whole means that no data in the segment is damaged.
 func (r *Salvage) segment(file *os.File, n uint64, fn func(typ byte, payload []byte) error) (whole bool, err error) {
 	info, err := file.Stat()
 	if err != nil {
@@ -192,23 +193,23 @@ func (r *Salvage) State(read func(n uint64, in *StateReader) error) error {
 	return nil
 }
 
-// Salvage is what can be read of the files that were set aside when this directory was opened, or nil.
-// Until a state is written a restart begins with them again.
+// Salvage returns the readable part of the files that were set aside when this directory was opened, or nil. Until a
+// state is written, a restart begins with those files again.
 func (l *Log) Salvage() (*Salvage, error) {
 	if l.files == nil || l.aside == "" {
 		return nil, nil
 	}
 	r, err := OpenSalvage(l.path(l.aside), l.format)
-	l.taking = err == nil
+	l.salvaging = err == nil
 	return r, err
 }
 
-// tookOver is called when the recovered data is saved in a state.
-func (f *files) tookOver() error {
-	if !f.taking {
+// finishSalvage removes the takeover file once the salvaged data is saved in a state.
+func (f *files) finishSalvage() error {
+	if !f.salvaging {
 		return nil
 	}
-	f.taking = false
+	f.salvaging = false
 	return f.dropTakeover()
 }
 
@@ -220,11 +221,11 @@ func (f *files) dropTakeover() error {
 	if err := f.remove(takeoverName); err != nil {
 		return err
 	}
-	return f.durableNames()
+	return f.syncDirIfRequired()
 }
 
-// setAside moves all files into a directory of their own, and notes its name for Salvage.
-// Nothing here ever removes that directory.
+// setAside moves all files into a directory of their own, and notes its name for Salvage. This package never removes
+// that directory.
 func (f *files) setAside(l *listing, kind string) (to string, err error) {
 	f.aside, err = f.newAside(kind)
 	if err != nil {
@@ -241,9 +242,9 @@ func (f *files) setAside(l *listing, kind string) (to string, err error) {
 	return f.path(f.aside), f.syncDir()
 }
 
-// interrupted sets aside the files of a start that crashed while recovering earlier
-// files: they hold no new data. If there is a state, the recovery had finished.
-func (f *files) interrupted(l *listing) (bool, error) {
+// restartSalvage handles a previous start that crashed while it salvaged earlier files, and reports whether there was
+// one. It sets aside the files of that start, which hold no new data. If there is a state, the salvage had finished.
+func (f *files) restartSalvage(l *listing) (bool, error) {
 	b, err := os.ReadFile(f.path(takeoverName))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil

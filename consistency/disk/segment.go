@@ -21,7 +21,7 @@ type active struct {
 	seed   uint32
 }
 
-// newSegment begins a segment, whose first record has own at its end.
+// newSegment creates segment n. Its first record ends with own, the engine's header.
 func (f *files) newSegment(nonce, n uint64, own []byte) (*active, error) {
 	file, err := f.create(segmentName(n))
 	if err != nil {
@@ -32,7 +32,7 @@ func (f *files) newSegment(nonce, n uint64, own []byte) (*active, error) {
 	b = append(le.AppendUint64(b, n), own...)
 	err = a.append(TypeHead, b)
 	if err == nil {
-		err = f.durableNames()
+		err = f.syncDirIfRequired()
 	}
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
@@ -63,23 +63,24 @@ func (a *active) truncate() error {
 	if err := a.files.truncate(a.file, a.size); err != nil {
 		return err
 	}
-	return a.files.durable(a.file)
+	return a.files.syncIfRequired(a.file)
 }
 
-// append appends a record, as durable as Sync requires: HeadLen bytes of room, then the payload.
+// append appends a record, as durably as Sync requires. rec consists of HeadLen bytes reserved for the head, and then
+// the payload.
 func (a *active) append(typ byte, rec []byte) error {
 	seal(rec, typ, a.seed, a.size)
 	if err := a.files.write(a.file, rec); err != nil {
 		return err
 	}
-	if err := a.files.durable(a.file); err != nil {
+	if err := a.files.syncIfRequired(a.file); err != nil {
 		return fmt.Errorf("sync: %w", err)
 	}
 	a.size += int64(len(rec))
 	return nil
 }
 
-// close closes the file; nil is closed.
+// close closes the file. It does nothing if a is nil.
 func (a *active) close() error {
 	if a == nil {
 		return nil
@@ -87,9 +88,9 @@ func (a *active) close() error {
 	return a.file.Close()
 }
 
-// readSegment passes a segment to c. It returns its valid size, and the end of the log
-// there. A torn record ends the newest segment; if that is its head, size is 0. Errors:
-// c's; ErrBad; I/O errors.
+// readSegment passes a segment to c. It returns the size of the segment's valid part, and the end of the log there. A
+// torn record ends the newest segment; if that record is the segment's head, size is 0. Errors: c's, ErrBad, I/O
+// errors.
 func (f *files) readSegment(in *Manifest, n uint64, newest bool, c Contents) (size int64, end uint64, err error) {
 	file, err := os.Open(f.path(segmentName(n)))
 	if err != nil {

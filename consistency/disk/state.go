@@ -12,26 +12,26 @@ import (
 
 const (
 	chunkLen = 256 << 10
-	// syncEvery is how much of a state is written between syncs, with Always: all
-	// of it at once at the end would make the syncs of segments wait for it.
+	// syncEvery is how many bytes of a state are written between syncs, with Always. A single sync at the end would
+	// make the syncs of segments wait for the whole state.
 	syncEvery = 16 << 20
 )
 
-// writeState saves the engine's head and the output of write to a temporary file, for
-// publishState. may is called before each record, and its error aborts. Errors: may's,
-// write's, I/O errors; no file is left then.
-func (f *files) writeState(nonce, n uint64, head []byte, may func() error, write func(io.Writer) error) error {
+// writeState saves the engine's head and the output of write to a temporary file, for publishState. It calls mayWrite
+// before each record, and aborts if that fails. It returns the error of mayWrite or write, or an I/O error; no file
+// is left then.
+func (f *files) writeState(nonce, n uint64, head []byte, mayWrite func() error, write func(io.Writer) error) error {
 	if len(head) > chunkLen-8 {
 		return fmt.Errorf("head of %d bytes", len(head))
 	}
-	if err := f.remove(stateName(n) + tmpSuffix); err != nil { // of one that failed
+	if err := f.remove(stateName(n) + tmpSuffix); err != nil { // left by an attempt that failed
 		return err
 	}
 	file, err := f.create(stateName(n) + tmpSuffix)
 	if err != nil {
 		return err
 	}
-	w := &stateWriter{files: f, file: file, seed: seedOf(nonce, 's', n), may: may}
+	w := &stateWriter{files: f, file: file, seed: seedOf(nonce, 's', n), mayWrite: mayWrite}
 	w.buf = make([]byte, HeadLen)
 	w.buf = append(le.AppendUint64(w.buf, nonce), head...)
 	if err := errors.Join(w.writeAll(write), file.Close()); err != nil {
@@ -41,7 +41,7 @@ func (f *files) writeState(nonce, n uint64, head []byte, may func() error, write
 	return nil
 }
 
-// publishState makes a file that was written the state of its number.
+// publishState renames the temporary file of state n to its final name.
 func (f *files) publishState(n uint64) error {
 	err := f.rename(stateName(n)+tmpSuffix, stateName(n))
 	if err != nil {
@@ -54,16 +54,16 @@ func (f *files) publishState(n uint64) error {
 // does.
 func (f *files) dropState(n uint64) { _ = f.remove(stateName(n) + tmpSuffix) }
 
-// stateWriter gathers chunks.
+// stateWriter writes a state as a sequence of chunk records.
 type stateWriter struct {
 	files    *files
 	file     *os.File
 	seed     uint32
-	may      func() error
-	at       int64 // of the next record
+	mayWrite func() error
+	at       int64 // offset of the next record
 	unsynced int64
-	total    uint64 // of chunks
-	buf      []byte // HeadLen of room, and the payload
+	total    uint64 // bytes in all chunks so far
+	buf      []byte // HeadLen bytes reserved for the head, then the payload
 }
 
 func (w *stateWriter) writeAll(write func(io.Writer) error) error {
@@ -77,7 +77,7 @@ func (w *stateWriter) writeAll(write func(io.Writer) error) error {
 	if err := w.flush(typeEnd); err != nil {
 		return err
 	}
-	return w.files.durable(w.file)
+	return w.files.syncIfRequired(w.file)
 }
 
 // Write implements [io.Writer]. Each call begins a new record, so damage loses little,
@@ -103,7 +103,7 @@ func (w *stateWriter) Write(p []byte) (int, error) {
 
 // flush writes a record.
 func (w *stateWriter) flush(typ byte) error {
-	if err := w.may(); err != nil {
+	if err := w.mayWrite(); err != nil {
 		return err
 	}
 	seal(w.buf, typ, w.seed, w.at)
@@ -115,7 +115,7 @@ func (w *stateWriter) flush(typ byte) error {
 	w.buf = w.buf[:HeadLen]
 	if w.unsynced >= syncEvery {
 		w.unsynced = 0
-		return w.files.durable(w.file)
+		return w.files.syncIfRequired(w.file)
 	}
 	return nil
 }
@@ -123,11 +123,11 @@ func (w *stateWriter) flush(typ byte) error {
 // StateReader returns exactly the bytes saved in a state. It reports damage at the
 // latest at the end.
 type StateReader struct {
-	Head  []byte // the engine's own
+	Head  []byte // the engine's header
 	file  *os.File
 	recs  *records
-	rest  []byte // of the chunk
-	total uint64 // of the chunks
+	rest  []byte // the unread part of the current chunk
+	total uint64 // bytes in all chunks so far
 	err   error  // sticky
 
 	// missing, if set, allows reading a damaged state, and receives the damaged ranges.
@@ -135,7 +135,7 @@ type StateReader struct {
 	seed    uint32
 }
 
-// openState opens a state, for [StateReader.Use]. Errors: ErrBad, those of reading.
+// openState opens a state, for [StateReader.Use]. Errors: ErrBad, I/O errors.
 func (f *files) openState(nonce, n uint64) (*StateReader, error) {
 	file, err := os.Open(f.path(stateName(n)))
 	if err != nil {
@@ -169,8 +169,8 @@ func (r *StateReader) open(nonce, n uint64) error {
 	return nil
 }
 
-// Use calls read with r, and closes it. Errors: read's; ErrBad, even if read did not notice the
-// damage; I/O errors.
+// Use calls read with r, and then closes r. Errors: read's; ErrBad, even if read did not notice the damage; I/O
+// errors.
 func (r *StateReader) Use(read func(io.Reader) error) error {
 	err := read(r)
 	if r.err != nil && r.err != io.EOF {
@@ -239,8 +239,8 @@ func (r *StateReader) next() error {
 	return &badRecord{at: r.recs.at}
 }
 
-// newestState finds the newest intact one of states whose engine head read accepts.
-// Errors: I/O errors.
+// newestState returns the number of the newest of states that is intact, and whose engine header read accepts. It
+// returns only I/O errors.
 func (f *files) newestState(nonce uint64, states []uint64, read func(n uint64, head []byte) error) (n uint64, found bool, err error) {
 	for _, n := range slices.Backward(states) {
 		r, err := f.openState(nonce, n)

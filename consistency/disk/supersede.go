@@ -14,18 +14,17 @@ func Used(dir string) bool {
 	return err == nil && len(l.Segments)+len(l.States) > 0
 }
 
-// Supersede removes the log in dir, but not what was set aside, and leaves an identity that every
-// engine of every release rejects with [ErrFormat]. Without it, a release that knows no shards would
-// take the directory of a sharded controller for an empty one. It may be repeated. Errors: those of
-// the disk; ErrInUse.
+// Supersede removes the log in dir, but not the files that were set aside, and leaves an identity that every engine
+// of every release rejects with [ErrFormat]. Without it, a release that knows no shards would take the directory of a
+// sharded controller for an empty one. Supersede may be repeated. Errors: I/O errors, ErrInUse.
 func Supersede(dir string) error {
-	f, err := take(Options{Dir: dir, Sync: Always, Log: zap.NewNop()})
+	f, err := lockDir(Options{Dir: dir, Sync: Always, Log: zap.NewNop()})
 	if err != nil {
 		return fmt.Errorf("data-dir %s: %w", dir, advise(err))
 	}
 	l, err := f.list()
 	if err == nil {
-		c := f.found(superseded, Identity{ID: 1})
+		c := f.newManifest(superseded, Identity{ID: 1})
 		err = f.writeManifest(&c)
 	}
 	if err == nil {

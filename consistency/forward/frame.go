@@ -12,8 +12,8 @@ import (
 //
 //	number u64 | kind u8 | head | length u32 | body
 //
-// The head of a request is the rest of its time, u32, in milliseconds: 0 if it has no end. The kind
-// of an answer is the outcome, and its head a position, u64.
+// The head of a request is its remaining time in milliseconds, as a u32; 0 means no deadline. In an answer, the kind
+// is the outcome, and the head is a position, as a u64.
 const (
 	requestHead = 4
 	answerHead  = 8
@@ -21,12 +21,11 @@ const (
 
 // Kinds of control records in a frame of requests. Lower kinds are up to the engine.
 const (
-	// kindTrace precedes a request that is traced, and has the span that the request is part of.
-	// It has a number of its own: a release that does not know the kind rejects it, and nothing
-	// else.
+	// kindTrace precedes a request that is traced, and has the span that the request is part of. It has a number of
+	// its own: a release that does not know the kind rejects only this record, and not the request.
 	kindTrace = 5 + iota
-	// kindClock has the common clock when the frame was sent. Its number is 0, which a release that
-	// does not know the kind takes for a duplicate.
+	// kindClock carries the time at which the frame was sent, by the clock that both sides share. Its number is 0, so
+	// a release that does not know the kind drops it as a duplicate.
 	kindClock
 )
 
@@ -55,6 +54,7 @@ func AppendAnswer(buf []byte, number uint64, outcome byte, position uint64, body
 	return record(buf, number, outcome, head[:], body)
 }
 
+// record appends a record to buf.
 func record(buf []byte, number uint64, kind byte, head []byte, body func([]byte) []byte) []byte {
 	buf = append(binary.LittleEndian.AppendUint64(buf, number), kind)
 	buf = append(append(buf, head...), 0, 0, 0, 0)
@@ -64,7 +64,8 @@ func record(buf []byte, number uint64, kind byte, head []byte, body func([]byte)
 	return buf
 }
 
-// nextRecord takes a record off the front of a frame.
+// nextRecord decodes the record at the front of data, and returns the remaining bytes. ok is false if the record is
+// truncated.
 func nextRecord(data []byte, headLen int) (number uint64, kind byte, head, body, rest []byte, ok bool) {
 	if len(data) < 9+headLen+4 {
 		return 0, 0, nil, nil, nil, false

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// overtaken is by how many later requests one may be overtaken and still be reported to its
-	// sender as not executed.
-	overtaken = 1 << 10
-	// sentBytes is how many bytes of answers are kept in case they are lost, and frameCost what a
-	// frame costs besides them, roughly.
+	// dedupWindow is the size of the deduplication window. A request that fewer than this many later requests have
+	// overtaken is still reported to its sender as not executed.
+	dedupWindow = 1 << 10
+	// sentBytes limits the bytes of sent answers that are kept in case they were lost. frameCost is the approximate
+	// overhead of each kept frame, in bytes.
 	sentBytes = 1 << 20
 	frameCost = 64
-	// lateBytes bounds the answers that wait for room on the connection to their receiver, unless
-	// one frame alone is larger. They wait for lateTimeout at most.
+	// lateBytes limits the bytes of answers that wait for space in a connection's send queue. A single frame may
+	// exceed it. Answers wait for at most lateTimeout.
 	lateBytes   = 64 << 20
 	lateTimeout = 5 * time.Second
 )
@@ -29,7 +29,7 @@ const (
 // without the entry it would execute a duplicate, or report an executed request as not executed.
 type Receiver struct {
 	numbers map[process]*numbers
-	// late are answers that could not be sent yet, and sent are the newest of the others.
+	// late holds the answers that could not be sent yet, and sent holds the newest answers that were sent.
 	late, sent         []answers
 	lateSize, sentSize int
 }
@@ -41,21 +41,22 @@ type process struct{ id, nonce uint64 }
 // preceding ones were received.
 type numbers struct {
 	newest   uint64
-	received [overtaken / 64]uint64 // bit n%overtaken is number n
+	received [dedupWindow / 64]uint64 // bit n%dedupWindow is set if number n was received
 }
 
 // answers is a frame of responses.
 type answers struct {
 	to    uint64
 	frame []byte
-	until time.Duration // then its receiver has given up
-	// newest is the last request that its process had sent by then: no earlier frame answers a later one.
+	until time.Duration // for a late frame: when the requester has given up
+	// newest is, for a sent frame, the newest request number that had arrived from the requesting process. Neither
+	// this frame nor an earlier one answers a later request.
 	newest uint64
 }
 
-// Take records the number of a request. A sender uses them in ascending order: fresh means that
-// this one is the largest so far. Any other is a duplicate or was overtaken, and must not be
-// executed; missed means that it was not received before.
+// Take records the number of a request. A sender uses its numbers in ascending order. fresh means that number is the
+// largest so far. Any other request is a duplicate or was overtaken, and must not be executed. missed means that such
+// a request was not received before.
 func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
 	key := process{from, number >> numberBits}
 	n := r.numbers[key]
@@ -66,16 +67,16 @@ func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
 		n = new(numbers)
 		r.numbers[key] = n
 	}
-	word, bit := &n.received[number%overtaken/64], uint64(1)<<(number%64)
+	word, bit := &n.received[number%dedupWindow/64], uint64(1)<<(number%64)
 	switch {
-	case number > n.newest+overtaken:
+	case number > n.newest+dedupWindow:
 		n.received = [len(n.received)]uint64{}
 	case number > n.newest:
 		for skipped := n.newest + 1; skipped < number; skipped++ {
-			n.received[skipped%overtaken/64] &^= 1 << (skipped % 64)
+			n.received[skipped%dedupWindow/64] &^= 1 << (skipped % 64)
 		}
-	case number+overtaken <= n.newest:
-		return false, false // its bit is that of a later one
+	case number+dedupWindow <= n.newest:
+		return false, false // outside the window: its bit now belongs to a later number
 	default:
 		missed = *word&bit == 0
 		*word |= bit
@@ -90,19 +91,19 @@ func (r *Receiver) Take(from, number uint64) (fresh, missed bool) {
 type Request struct {
 	Number uint64
 	Kind   byte
-	// Rejected: it was overtaken, or arrived after its deadline. It is not executed now or later, and
-	// may be sent again.
+	// Rejected means that the request was overtaken, or arrived after its deadline. It is not executed now or later,
+	// and may be sent again.
 	Rejected bool
-	Left     time.Duration      // until its sender gives up; 0: it never does
+	Left     time.Duration      // time until the sender gives up; 0 means no deadline
 	Span     attune.SpanContext // the parent span, if it is traced
 	Body     []byte
 }
 
-// Requests yields the requests of a frame, without duplicates. clock is that of [Sender.Append].
+// Requests yields the requests of a frame, without duplicates. clock is the shared clock, as in [Sender.Append].
 func (r *Receiver) Requests(from uint64, frame []byte, clock int64) iter.Seq[Request] {
 	return func(yield func(Request) bool) {
-		var span attune.SpanContext // of the next request
-		var age time.Duration       // of the frame, as far as it is known
+		var span attune.SpanContext // the span of the next request
+		var age time.Duration       // the age of the frame, if it is known
 		for len(frame) > 0 {
 			number, kind, head, body, rest, ok := nextRecord(frame, requestHead)
 			if !ok {
@@ -156,14 +157,14 @@ func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Dura
 			r.sentSize -= len(r.sent[n].frame) + frameCost
 			r.sent[n].frame = nil
 		}
-		r.sent = r.sent[n:] // append moves what is left when it needs room
+		r.sent = r.sent[n:] // append copies the remaining elements when it grows the slice
 	}
 }
 
-// Late reports whether answers wait for room.
+// Late reports whether any answers wait for space in a send queue.
 func (r *Receiver) Late() bool { return len(r.late) > 0 }
 
-// SendLate sends the answers for which there is room now.
+// SendLate tries again to send the waiting answers, and drops those that have waited for lateTimeout.
 func (r *Receiver) SendLate(now time.Duration, send func(to uint64, frame []byte) bool) {
 	r.late = slices.DeleteFunc(r.late, func(a answers) bool {
 		done := now >= a.until || send(a.to, a.frame)
@@ -174,10 +175,9 @@ func (r *Receiver) SendLate(now time.Duration, send func(to uint64, frame []byte
 	})
 }
 
-// Asked responds to a frame of [Sender.Ask]: with the answers that were sent, and with the numbers
-// of the requests that never arrived. Those are not executed if they arrive later. Only the process
-// to which they were sent can guarantee that, in the same term; term is 0 if this one executes no
-// requests.
+// Asked responds to a frame of [Sender.Ask]. It returns the numbers of the requests that never arrived, and the
+// answers to send again. A missed request is not executed if it arrives later. Only the process to which the request
+// was sent can guarantee that, and only in the same term. term is 0 if this process executes no requests.
 func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint64, again []byte) {
 	if len(frame) < 8 {
 		return nil, nil
@@ -194,7 +194,7 @@ func (r *Receiver) Asked(from uint64, frame []byte, term uint64) (missed []uint6
 		}
 		answered[number], oldest = true, min(oldest, number)
 	}
-	// An overloaded receiver is asked most, and must not search all of its answers each time.
+	// An overloaded receiver gets the most queries, and must not search all of its answers each time.
 	for _, a := range slices.Backward(r.sent) {
 		beforeAllAsked := a.to == from && a.newest>>numberBits == oldest>>numberBits && a.newest < oldest
 		if len(answered) == 0 || beforeAllAsked {

@@ -13,11 +13,11 @@ import (
 // meant for its previous process, nor have its requests dropped as duplicates.
 const numberBits = 44
 
-// maxAsk is how many requests a receiver is asked about at a time.
+// maxAsk limits the requests that one call of Ask asks about, over all receivers.
 const maxAsk = 4096
 
-// Sender numbers the requests of one process, and keeps those that were sent until there is an
-// answer, or its caller has given up.
+// Sender numbers the requests of one process, and keeps each sent request until it is answered, or its caller has
+// given up.
 type Sender[R any] struct {
 	last uint64
 	open map[uint64]map[uint64]sent[R] // by receiver and number
@@ -27,22 +27,22 @@ type Sender[R any] struct {
 type sent[R any] struct {
 	req  R
 	term uint64
-	at   time.Duration // it was sent, or asked about
+	at   time.Duration // when the request was sent, or last asked about
 }
 
-// NewSender needs a random number.
+// NewSender returns a Sender whose request numbers derive from nonce, which must be random.
 func NewSender[R any](nonce uint64) Sender[R] {
 	return Sender[R]{last: nonce << numberBits, open: make(map[uint64]map[uint64]sent[R])}
 }
 
-// Next is the number of the next request.
+// Next issues the number of the next request.
 func (s *Sender[R]) Next() uint64 {
 	s.last++
 	return s.last
 }
 
-// Sent notes that a request was sent. In another term than that one, the receiver may be another
-// process, which does not know what its predecessor has executed.
+// Sent records that a request was sent in the given term. In another term the receiver may be another process, which
+// does not know which requests its predecessor has executed.
 func (s *Sender[R]) Sent(to, number, term uint64, req R, now time.Duration) {
 	if s.open[to] == nil {
 		s.open[to] = make(map[uint64]sent[R])
@@ -81,8 +81,8 @@ func (s *Sender[R]) Answers(from uint64, frame []byte) iter.Seq2[R, Answer] {
 	}
 }
 
-// TakeAll returns the requests to a receiver, in order, the outcome of which is unknown, as that
-// process is gone.
+// TakeAll removes and returns all unanswered requests to a receiver, in order. It is called when the receiver's
+// process is gone, so their outcome is unknown.
 func (s *Sender[R]) TakeAll(to uint64) (reqs []R) {
 	open := s.open[to]
 	delete(s.open, to)
@@ -115,8 +115,8 @@ func (s *Sender[R]) All() iter.Seq[R] {
 // Len is how many requests to a receiver have no answer.
 func (s *Sender[R]) Len(to uint64) int { return len(s.open[to]) }
 
-// Ask asks for the outcomes of requests that were sent, or asked about, patience ago or earlier: see
-// [Receiver.Asked]. The frames must take the connection of the requests, and not overtake them.
+// Ask asks for the outcomes of requests that were sent, or last asked about, at least patience ago: see
+// [Receiver.Asked]. The frames must use the same connection as the requests, and must not overtake them.
 func (s *Sender[R]) Ask(now, patience time.Duration, send func(to uint64, frame []byte)) {
 	left := maxAsk
 	for _, to := range slices.Sorted(maps.Keys(s.open)) {

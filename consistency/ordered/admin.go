@@ -14,9 +14,9 @@ import (
 // transferPoll is the polling interval of Transfer.
 const transferPoll = 10 * time.Millisecond
 
-// Transfer transfers leadership to the voter named to, or if that is empty to the one with the
-// longest log, and returns its name once it leads. Only the leader can do that. Errors say what to
-// do; if ctx ended, this controller usually still leads.
+// Transfer transfers leadership to the voter named to or, if to is empty, to the voter with the longest log. It
+// returns the name of that voter once it leads. Only the leader can transfer. Errors tell the operator what to do. If
+// ctx ended, this controller usually still leads.
 func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err error) {
 	var target uint64
 	var name string
@@ -57,8 +57,9 @@ func (e *Engine) LeaveForGood() error {
 	return err
 }
 
-// Withdraw has the group remove this member, and returns when it has. Close then deletes its data. After an error,
-// which is why the group needs this member or the cause of ctx, it goes on as a member.
+// Withdraw asks the group to remove this member, and returns once the member is removed. Close then deletes its data.
+// An error is either the reason that the group needs this member, or the cause of ctx. After an error the engine
+// remains a member.
 func (e *Engine) Withdraw(ctx context.Context) error {
 	err := e.do(ctx, func(c *group.Core) error { return c.MayLeave(e.cluster.Responds) })
 	for err == nil {
@@ -77,15 +78,15 @@ func (e *Engine) Withdraw(ctx context.Context) error {
 	return err
 }
 
-// ForceNewCluster makes this controller the only member of a new cluster with the data it has, for
-// an operator who knows that the quorum is lost for good. Writes that only the lost members had are
-// lost. These belong to another cluster from now on, and can join as new members without their data.
+// ForceNewCluster makes this controller the only member of a new cluster with the data it has, for an operator who
+// knows that the quorum is lost for good. Writes that only the lost members had are lost. From now on the lost
+// members belong to another cluster; they can join this one as new members, without their data.
 func (e *Engine) ForceNewCluster() error {
 	return e.do(e.ctx, e.force)
 }
 
-// force is ForceNewCluster on the core's goroutine. The new cluster id is written first: under the
-// old one, lost members that return would follow a leader that has removed them.
+// force is ForceNewCluster on the core's goroutine. The new cluster id is written first: under the old id, lost
+// members that return would follow a leader that has removed them.
 func (e *Engine) force(c *group.Core) error {
 	if err := c.MayForce(); err != nil {
 		return err
@@ -103,7 +104,7 @@ func (e *Engine) force(c *group.Core) error {
 	return nil
 }
 
-// Force is ForceNewCluster under the same cluster id. The caller keeps the lost members out.
+// Force is ForceNewCluster under the same cluster id. The caller must keep the lost members from returning.
 func (e *Engine) Force() error {
 	return e.do(e.ctx, func(c *group.Core) error {
 		if err := c.MayForce(); err != nil {
@@ -113,7 +114,7 @@ func (e *Engine) Force() error {
 	})
 }
 
-// Rename gives the cluster of this controller another id. Peers with the old one are rejected.
+// Rename gives the cluster of this controller another id. Peers with the old id are rejected.
 func (e *Engine) Rename(cluster [16]byte) error {
 	return e.do(e.ctx, func(*group.Core) error { return e.rename(cluster) })
 }

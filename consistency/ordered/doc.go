@@ -4,7 +4,7 @@
 // All decisions are made by the packages below it, which have no goroutine, clock or socket:
 //
 //	group    the Core: one member of the Raft group, driven by Tick, Step, Submit and Ready
-//	machine  applying entries to the replica, and the leader's deciding of ops
+//	machine  applies entries to the replica; on the leader, decides ops
 //	rounds   read-index rounds that the groups of a controller share
 //	relay    the path of each frame
 //	raftlog  the log

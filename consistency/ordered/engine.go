@@ -34,7 +34,7 @@ type Options struct {
 	// Sequential answers reads from the local replica, in one order of all writes;
 	// else they are linearizable.
 	Sequential bool
-	// Name is this controller's, unique in its cluster.
+	// Name is the name of this controller, unique in its cluster.
 	Name string
 	// Expect is the number of controllers required to bootstrap a cluster. Clients are not served
 	// until that many are members.
@@ -51,14 +51,16 @@ type Options struct {
 	Full func() error
 	// OpenCluster opens the Port for a member with this Raft id.
 	OpenCluster func(id uint64) (*cluster.Port, error)
-	// Shard is set if the cluster has several shards, for each of them.
+	// Shard describes the engine's shard if the cluster has several. Otherwise it is nil.
 	Shard *cluster.Replica
 	// LogSegment is [disk.Options.SegmentBytes].
 	LogSegment int64
-	// Budget is that of the controller; nil is a default one. Shares is how many engines share it; 0 is 1.
+	// Budget is the controller's memory budget; nil selects a default. Shares is how many engines share it; 0 means
+	// 1.
 	Budget *budget.Budget
 	Shares int
-	// Rounds are those of the controller, if there is a Shard. It may be nil.
+	// Rounds are the read-index rounds that the controller's shards share. It is used only with a Shard, and may be
+	// nil.
 	Rounds *Rounds
 	// OpenReplica opens the shard's local replica over a backend, with the given generation and seed,
 	// which are the same on all members.
@@ -82,14 +84,14 @@ type Engine struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc
 
-	start      time.Time // the zero of the core's clock: the same for all shards, so that they tick together
+	start      time.Time // time 0 of the core's clock: the same for all shards, so that they tick together
 	ident      disk.Identity
 	store      *raftlog.Log
-	logMemory  *budget.Claim // of store
+	logMemory  *budget.Claim // the memory budget of store
 	cluster    *cluster.Port
 	replica    *replica.Replica
 	machine    *machine.Machine
-	core       *group.Core // only the loop uses it, but for its concurrent methods
+	core       *group.Core // only the loop uses it, except for the methods that are safe for concurrent use
 	loop       *loop
 	sharer     *sharer // nil without Options.Rounds
 	fetcher    *repair.Fetcher
@@ -121,7 +123,7 @@ func (e *Engine) Barrier(c *attune.Call) bool { return e.barrier(c, e.o.Sequenti
 // Latest is the linearizable Barrier, whatever the engine's level.
 func (e *Engine) Latest(c *attune.Call) bool { return e.barrier(c, false) }
 
-// Recent is Latest, which needs no more than a majority.
+// Recent is the same as Latest, which needs only a majority at these levels.
 func (e *Engine) Recent(c *attune.Call) bool { return e.barrier(c, false) }
 
 // Monotonic is the sequential Barrier, whatever the engine's level.
@@ -184,14 +186,14 @@ func ask[T any](ctx context.Context, e *Engine, fn func(*group.Core) T) (result 
 	}
 }
 
-// do is ask for a function that may fail.
+// do is like ask, for a function that returns only an error.
 func (e *Engine) do(ctx context.Context, fn func(*group.Core) error) error {
 	failed, err := ask(ctx, e, fn)
 	return errors.Join(failed, err)
 }
 
-// turned starts the slow work of a turn, and publishes the status.
-func (e *Engine) turned(rd *group.Ready) {
+// afterTurn starts the slow work of a turn, and publishes the status.
+func (e *Engine) afterTurn(rd *group.Ready) {
 	if rd.Ticked {
 		st := e.core.Status()
 		if s := e.sharer; s != nil {
@@ -239,14 +241,14 @@ func (e *Engine) mustStop(err error) {
 // Fatal receives an error when this controller must stop.
 func (e *Engine) Fatal() <-chan error { return e.fatal }
 
-// Now is the log clock, by which items expire: that of the newest entry this
-// replica has applied, in unix milliseconds.
+// Now returns the log clock, by which items expire: the time of the newest entry that this replica has applied, in
+// unix milliseconds.
 func (e *Engine) Now() int64 { return e.machine.Now() }
 
 // Ready is closed when the level is first served.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// Health returns why the level is not served now, or nil. It is at most a tick old.
+// Health returns why the level is not served now, or nil. The result is at most a tick old.
 func (e *Engine) Health() error {
 	st := e.status.Load()
 	switch {
@@ -302,18 +304,20 @@ func (e *Engine) Close() error {
 		if !e.cluster.Obsolete() {
 			e.leave()
 		}
-		e.end()
+		e.stop()
 	})
-	return e.ended()
+	return e.release()
 }
 
-func (e *Engine) end() {
+// stop tells the engine's goroutines to end.
+func (e *Engine) stop() {
 	e.cancel(group.ErrClosed)
 	e.replica.Queue().GiveUp()
 	e.loop.close()
 }
 
-func (e *Engine) ended() error {
+// release waits for the goroutines that stop has ended, and closes the engine's resources.
+func (e *Engine) release() error {
 	e.tasks.Wait()
 	e.logMemory.Hold(0)
 	e.replica.Queue().Close()

@@ -497,8 +497,8 @@ func (m *member) Health0() error {
 // kill stops a member without notifying its peers.
 func (m *member) kill() {
 	m.open = false
-	m.Engine.closing.Do(m.Engine.end)
-	if err := m.Engine.ended(); err != nil {
+	m.Engine.closing.Do(m.Engine.stop)
+	if err := m.Engine.release(); err != nil {
 		m.t.Error(err)
 	}
 	if err := m.backend.Close(); err != nil {

@@ -10,23 +10,23 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// loop runs a core in turns on one goroutine, and queues its input from all others.
+// loop runs a core in turns on one goroutine, and queues the core's input from all other goroutines.
 type loop struct {
 	wake chan struct{} // capacity 1
 	stop chan struct{}
-	// The frames that are queued for the core have the limit of peers. Above it, backpressure blocks their
-	// connections.
+	// The limit of peers bounds the bytes of the frames that are queued for the core. Above the limit, backpressure
+	// blocks the connections that deliver them.
 	peers *budget.Account
 
 	mu       sync.Mutex // guards the rest
 	in       input
-	bytes    int        // of in.frames
-	hasSpace *sync.Cond // for frames
+	bytes    int        // total size of in.frames
+	hasSpace *sync.Cond // signaled when more frames may be queued
 	awake    bool       // the goroutine was woken, and has not read the input yet
 	stopped  bool       // no more input is accepted
 }
 
-// input is what has arrived since the last turn.
+// input holds the tasks, frames and requests that have arrived since the last turn.
 type input struct {
 	tasks    []func(*group.Core)
 	frames   []relay.Frame
@@ -51,7 +51,7 @@ func (l *loop) submit(r group.Request) bool {
 	return true
 }
 
-// post has the next turn call fn, unless the loop has stopped.
+// post queues fn to be called in the next turn, unless the loop has stopped.
 func (l *loop) post(fn func(*group.Core)) {
 	l.mu.Lock()
 	if l.stopped {
@@ -93,7 +93,7 @@ func (l *loop) signal() {
 	}
 }
 
-// take exchanges in, which is empty, for the queued input.
+// take swaps in, which must be empty, with the queued input. If last is set, the loop accepts no more input.
 func (l *loop) take(in *input, last bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,8 +108,8 @@ func (l *loop) close() {
 	l.signal()
 }
 
-// run drives c by a clock that begins at start, and passes the result of each turn to ready. At its end
-// all requests have failed.
+// run drives c with a clock that begins at start, and passes the result of each turn to ready. When run returns, all
+// pending requests have failed.
 func (l *loop) run(c *group.Core, start time.Time, ready func(*group.Ready)) {
 	timer, alarm := time.AfterFunc(group.TickEvery, l.signal), time.Duration(0)
 	defer timer.Stop()

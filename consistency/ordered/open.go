@@ -44,7 +44,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	return e, nil
 }
 
-// abandon undoes a failed open.
+// abandon releases the resources of an open that has failed.
 func (e *Engine) abandon() error {
 	var errs []error
 	if e.cluster != nil {
@@ -69,7 +69,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		return err
 	}
 	e.start = e.cluster.Cluster().Opened()
-	e.handle()
+	e.registerHandlers()
 	var founders map[uint64]string // nil: the group exists already
 	var rest *raftlog.Salvage
 	if !known {
@@ -90,13 +90,13 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	}
 	e.machine = machine.New(e.replica, e.log)
 	e.replica.Queue().Log(e.log)
-	// An absent member is not waited for: it is a quorum that evicts.
+	// Read repair does not wait for an absent member, because an eviction needs a quorum.
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, e.machine)
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()
 	} else if founders != nil {
-		err = e.found(founders, rest)
+		err = e.bootstrap(founders, rest)
 	}
 	if err != nil {
 		return err
@@ -117,7 +117,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.o.Shard != nil && e.o.Rounds != nil {
 		e.share(e.o.Rounds)
 	}
-	e.tasks.Go(func() { e.loop.run(e.core, e.start, e.turned) })
+	e.tasks.Go(func() { e.loop.run(e.core, e.start, e.afterTurn) })
 	e.tasks.Go(e.join)
 	e.tasks.Go(e.purge)
 	exchange := usage.New(e.cluster, e.replica, e.log)
@@ -127,7 +127,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
 	}
 	if e.replica.Durable() {
-		// Nothing is awaited, as the index reflects only entries that are in the log on this disk.
+		// Reclaim need not wait for anything, as the index reflects only entries that are in the log on this disk.
 		e.tasks.Go(func() { e.replica.Reclaim(e.ctx, e.log, func(context.Context) error { return nil }) })
 	}
 	return nil
@@ -135,7 +135,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 
 // config connects a core to the parts of the engine.
 func (e *Engine) config(complete bool) group.Config {
-	window := e.o.Budget.Peers.Limit() / 2 // the rest of a queue is for other shards
+	window := e.o.Budget.Peers.Limit() / 2 // the rest of a peer's send queue is left for other shards
 	return group.Config{
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
@@ -162,7 +162,7 @@ func (e *Engine) openStore() (known bool, err error) {
 		e.ident, known = e.store.Identity()
 		switch sh := e.o.Shard; {
 		case known && sh != nil && e.ident.ID != sh.ID:
-			// The log is of an abandoned replica, which its peers have removed.
+			// The log belongs to an abandoned replica, which its peers have removed.
 			if err := e.store.Forget(); err != nil {
 				return false, err
 			}
@@ -180,14 +180,14 @@ func (e *Engine) openStore() (known bool, err error) {
 	}
 }
 
-// found bootstraps a group: as the only member of a cluster that peers join one by one, and that
-// serves once it has Expect members; or as one of a shard's initial members, which all begin with
-// this state. It begins with the data of rest, if that is not nil.
-func (e *Engine) found(founders map[uint64]string, rest *raftlog.Salvage) error {
+// bootstrap creates a new group. Without shards, this controller is the only member of a cluster that peers join one
+// by one, and that serves once it has Expect members. With shards, it is one of the shard's initial members, which
+// all begin with the same state. If rest is not nil, the group begins with the data in rest.
+func (e *Engine) bootstrap(founders map[uint64]string, rest *raftlog.Salvage) error {
 	st := &e.machine.State
 	st.Time = max(e.wall(), machine.Epoch)
 	if rest != nil {
-		if err := e.takeOver(rest); err != nil {
+		if err := e.loadSalvage(rest); err != nil {
 			return err
 		}
 	}
@@ -232,7 +232,7 @@ func (e *Engine) load() error {
 	return nil
 }
 
-// restore reads the beginning of what save has written.
+// restore reads the header of a state that save has written, and restores m's State from it.
 func restore(m *machine.Machine, meta *pb.SnapshotMetadata, r *disk.StateReader) error {
 	state, err := disk.ReadHead(r, 1<<20)
 	if err != nil {
@@ -261,7 +261,7 @@ func (e *Engine) enter(ctx context.Context) (founders map[uint64]string, err err
 	return founders, nil
 }
 
-// joinRequest is the request of wire.CallJoin.
+// joinRequest returns the request body for wire.CallJoin.
 func (e *Engine) joinRequest() []byte { return machine.AppendMember(nil, e.ident.ID, e.o.Name) }
 
 // join requests admission whenever the core wants that, until the engine is closed.
@@ -293,8 +293,9 @@ func (e *Engine) resumeBootstrap(c *group.Core) error {
 	return e.stopIfFailed(c.Force())
 }
 
-// handle registers the handlers for peers early: messages queue until the core runs.
-func (e *Engine) handle() {
+// registerHandlers registers the handlers for peers' messages. It is called early: messages queue until the core
+// runs.
+func (e *Engine) registerHandlers() {
 	for _, kind := range group.FrameKinds {
 		e.cluster.Handle(kind, func(from uint64, body []byte) {
 			e.loop.frame(relay.Frame{From: from, Kind: kind, Body: body})
@@ -325,7 +326,7 @@ func (e *Engine) admit(ctx context.Context, from uint64, body []byte) ([]byte, e
 	case err != nil || admission != nil:
 		return admission, err
 	case leader != 0:
-		return e.cluster.Call(ctx, leader, wire.CallJoin, body) // the joining controller may not reach it
+		return e.cluster.Call(ctx, leader, wire.CallJoin, body) // the joining controller may not reach the leader
 	}
 	return nil, errors.New("not the leader")
 }

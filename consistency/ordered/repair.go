@@ -18,8 +18,7 @@ func (e *Engine) Repairs() repair.Status {
 	return repair.StatusOf(e.replica.Queue(), e.fetcher, e.backfiller)
 }
 
-// FetchMissing passes fn the peers' copies of the items that save lacks: see
-// [repair.Fetcher.FetchMissing].
+// FetchMissing calls fn with the peers' copies of the items that save lacks: see [repair.Fetcher.FetchMissing].
 func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
 	return e.fetcher.FetchMissing(ctx, save, fn)
 }
@@ -67,23 +66,24 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 	return v
 }
 
-// ReadRepair is read repair: it fetches from a peer the exact version of an item that is in the index
-// but not in the backend. If no reachable peer has the value, the item is evicted through the log,
-// so the miss in c.Res[0] holds on all replicas. It is not evicted while a live member, or the
-// local backend, may have the value and does not respond. The call always completes asynchronously.
+// ReadRepair fetches from a peer the exact version of an item that is in the index but not in the backend. If no
+// reachable peer has the value, the item is evicted through the log, so the miss in c.Res[0] holds on all replicas.
+// It is not evicted while a live member, or the local backend, may have the value and does not respond. The call
+// always completes asynchronously.
 func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, item attune.Item) bool {
 	key.Text = append([]byte(nil), key.Text...)
 	e.tasks.Go(func() {
-		c.Res[0].Item, c.Err = e.recover(c, key, item)
+		c.Res[0].Item, c.Err = e.readRepair(c, key, item)
 		c.Done()
 	})
 	return false
 }
 
-// recoverTries is how often a key may change during its read repair.
-const recoverTries = 5
+// repairTries is how often a key may change during its read repair.
+const repairTries = 5
 
-func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attune.Item, error) {
+// readRepair does the work of ReadRepair, and returns the item with its value, or a miss.
+func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (attune.Item, error) {
 	ctx, cancel := e.until(c.Deadline)
 	defer cancel()
 	if e.Due(item.Expires) {
@@ -94,7 +94,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 		item = it
 	}
 	var caught attune.Version // the version in the index after this replica caught up
-	for range recoverTries {
+	for range repairTries {
 		a, err := e.fetcher.FetchPatiently(ctx, key, item)
 		if err != nil {
 			return attune.Item{}, err
@@ -113,7 +113,7 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 			continue
 		}
 		if why := unavailable(err, a.Sure); why != nil {
-			// Peers that have dropped it may be ahead of this replica.
+			// The peers that lack this version may be ahead of this replica, so catch up before failing.
 			if !a.Sure || caught == it.Stored || e.await(group.Request{Call: &attune.Call{Deadline: c.Deadline}, Kind: group.Barrier}) != nil {
 				return attune.Item{}, why
 			}
@@ -133,15 +133,15 @@ func (e *Engine) recover(c *attune.Call, key attune.Key, item attune.Item) (attu
 	return attune.Item{}, replica.ErrBusy
 }
 
-// evict removes exactly one version of a key through the log, by a deadline. It returns when that is
-// applied here.
+// evict removes exactly one version of a key through the log, before deadline. It returns once the removal is applied
+// here.
 func (e *Engine) evict(deadline time.Time, key attune.Key, version attune.Version) error {
 	call := &attune.Call{Deadline: deadline}
 	removal := attune.Change{Key: attune.Key{Hash: key.Hash}, Prior: version}
 	if err := e.await(group.Request{Call: call, Kind: group.Evict, Removals: []attune.Change{removal}}); err != nil {
 		return err
 	}
-	return e.await(group.Request{Call: call, Kind: group.Seen}) // applied by the leader; here it may take a moment more
+	return e.await(group.Request{Call: call, Kind: group.Seen}) // the leader has applied it; wait until this replica has
 }
 
 // unavailable returns why a value is unavailable, or nil if it is lost. here is the error of the
@@ -157,11 +157,11 @@ func unavailable(here error, sure bool) error {
 	}
 }
 
-// dueSlack is by how many milliseconds an item is taken to be due too early: the clock of
-// the leader, which decides, is ahead of that here by as long as an entry takes.
+// dueSlack is how many milliseconds early an item counts as due. The clock of the leader, which decides, is ahead of
+// the local estimate by the time that an entry takes to arrive.
 const dueSlack = 20
 
-// Due reports whether an item that is live by Now should have expired. Without writes the log clock
+// Due reports whether an item that is still live according to Now should have expired. Without writes the log clock
 // stands still for up to [machine.ClockGrain]; ReadRepair advances it.
 func (e *Engine) Due(expires int64) bool {
 	now := e.Now()
@@ -169,10 +169,9 @@ func (e *Engine) Due(expires int64) bool {
 		expires-dueSlack <= e.core.LeaderTime(time.Since(e.start)) && e.Status().Leader != ""
 }
 
-// expire advances the log clock for an item that is due, and returns the item as of then. It
-// expires at the same entry on all controllers, so the read waits for an entry. The request is the
-// eviction of a nonexistent version, which leaders of older releases support, too. At sequential,
-// without a quorum, the local item is returned.
+// expire advances the log clock for an item that is due, and returns the item as of then. The item expires at the
+// same entry on all controllers, so the read waits for an entry. The request is the eviction of a nonexistent
+// version, which leaders of older releases support, too. At sequential, without a quorum, the local item is returned.
 func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key, item attune.Item) (attune.Item, error) {
 	if limit := time.Now().Add(group.AnchorTimeout); e.o.Sequential && (deadline.IsZero() || limit.Before(deadline)) {
 		deadline = limit

@@ -16,8 +16,8 @@ import (
 // A member with a damaged or incomplete directory gets a state transfer from its peers. One without
 // peers bootstraps a new cluster from the readable part of the directory.
 
-// salvageable returns that part, or nil. The new cluster keeps the old generation and seed, so that the
-// backend's records still match the index.
+// salvageable returns the readable part of the directory if the new cluster may begin with it, or nil. The new
+// cluster keeps the old generation and seed, so that the backend's records still match the index.
 func (e *Engine) salvageable() *raftlog.Salvage {
 	rest, err := e.store.Salvage()
 	if err == nil && rest == nil {
@@ -35,8 +35,8 @@ func (e *Engine) salvageable() *raftlog.Salvage {
 	return rest
 }
 
-// takeOver loads the data of rest.
-func (e *Engine) takeOver(rest *raftlog.Salvage) error {
+// loadSalvage loads the salvaged data in rest into the machine.
+func (e *Engine) loadSalvage(rest *raftlog.Salvage) error {
 	err := readSalvage(e.ctx, rest, e.machine)
 	if !e.replica.Forgets() {
 		err = errors.Join(err, e.replica.RemoveLost(e.ctx))
@@ -70,7 +70,8 @@ func readSalvage(ctx context.Context, rest *raftlog.Salvage, m *machine.Machine)
 	return err
 }
 
-// Salvage reads r into a replica that keeps bytes in this process, and returns that and the log clock.
+// Salvage reads r into the replica that into creates, which keeps its values in this process. It returns the replica
+// and the log clock.
 func Salvage(r *disk.Salvage, into func(replica.Options) *replica.Replica) (*replica.Replica, int64, error) {
 	rest, err := raftlog.ReadSalvage(r)
 	if err != nil {

@@ -20,10 +20,11 @@ type Rounds struct {
 
 	mu    sync.Mutex    // guards the rest
 	timer *time.Timer   // wakes the table
-	alarm time.Duration // when
+	alarm time.Duration // when the timer fires
 }
 
-// run flushes the table until stop is closed. Each engine calls it, so that it runs as long as any does.
+// run flushes the table until stop is closed. Each engine calls it, so that the table is flushed as long as any
+// engine runs.
 func (r *Rounds) run(start time.Time, stop <-chan struct{}) {
 	for {
 		select {
@@ -40,7 +41,8 @@ func (r *Rounds) run(start time.Time, stop <-chan struct{}) {
 	}
 }
 
-// wakeAt has the table woken at a time, or earlier: that costs less than a timer for each round.
+// wakeAt arranges for the table to be woken at the time at, or earlier. An early wakeup costs less than a timer for
+// each round.
 func (r *Rounds) wakeAt(start time.Time, now, at time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,12 +57,12 @@ func (r *Rounds) wakeAt(start time.Time, now, at time.Duration) {
 	r.alarm = at
 }
 
-// sharer is an engine as a [rounds.Group].
+// sharer adapts an engine to [rounds.Group].
 type sharer struct {
 	*group.Quorum
 	e      *Engine
 	member *rounds.Member
-	// Counted besides the core's.
+	// These count the shared rounds and their reads. The status adds them to the core's counters.
 	rounds, completed atomic.Uint64
 }
 
@@ -80,10 +82,13 @@ func (e *Engine) share(r *Rounds) {
 	})
 }
 
+// Send implements [rounds.Group].
 func (s *sharer) Send(to uint64, kind byte, body []byte) bool {
 	return relay.SendShared(s.e.cluster, to, cluster.Control, kind, body)
 }
 
+// Continue implements [rounds.Group]. It completes the reads at once if their read index is applied, and otherwise
+// submits them to the core.
 func (s *sharer) Continue(calls []*attune.Call, term, index uint64) {
 	applied := s.e.machine.Applied()
 	if index != 0 {

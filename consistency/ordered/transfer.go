@@ -23,8 +23,8 @@ const (
 	copyRetry = 300 * time.Millisecond
 )
 
-// serve registers the state transfer handlers, once the initial state is loaded: earlier, peers
-// would take partial data for complete.
+// serve registers the state transfer handlers. It is called once the initial state is loaded: before that, peers
+// would mistake partial data for complete data.
 func (e *Engine) serve() {
 	e.cluster.HandleStream(wire.StreamIndex, func(_ context.Context, _ uint64, request []byte, w io.Writer) error {
 		return e.core.WriteIndex(request, w)
@@ -42,15 +42,15 @@ func (e *Engine) serve() {
 	})
 }
 
-// checkSource returns an error unless a peer has applied the log up to an index. One that lags, or that the
-// group has removed, lacks the newest values of a snapshot, and its transfer would succeed all the same.
+// checkSource returns an error unless peer has applied the log up to index. A peer that lags, or that the group has
+// removed, lacks the newest values of a snapshot, and a transfer from it would still succeed.
 func (e *Engine) checkSource(ctx context.Context, peer cluster.Member, index uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	answer, err := e.cluster.Call(ctx, peer.ID, wire.CallApplied, nil)
 	switch {
 	case errors.Is(err, cluster.ErrNoHandler):
-		return nil // an earlier release does not tell
+		return nil // an earlier release cannot report its index
 	case err != nil:
 		return err
 	case len(answer) != 8 || binary.LittleEndian.Uint64(answer) < index:
@@ -70,7 +70,7 @@ func (e *Engine) fetchIndex(f *group.IndexFetch) {
 	e.loop.post(func(c *group.Core) { c.IndexFetched(f, index, err) })
 }
 
-// stream asks a member for a stream, by way of another one if it is out of reach.
+// stream requests a stream from a member. If that member is unreachable, another member relays the stream.
 func (e *Engine) stream(id uint64, kind byte, request []byte) (io.ReadCloser, error) {
 	r, err := e.cluster.Stream(e.ctx, id, kind, request)
 	if err == nil {
@@ -137,8 +137,8 @@ func (e *Engine) peers() []cluster.Member {
 	return append(whole, others...)
 }
 
-// sources are the members to copy all values from. One that is not ready may still be copying
-// them itself, and is used only if there is no other.
+// sources returns the members to copy all values from. A member that is not ready may still be copying values itself,
+// and is used only if there is no other.
 func (e *Engine) sources() []cluster.Member {
 	whole, others := splitPeers(e.cluster.Members(), e.Status().Leader)
 	if len(whole) > 0 {
@@ -164,7 +164,7 @@ func splitPeers(members []cluster.Member, leader string) (whole, others []cluste
 	return whole, others
 }
 
-// save writes a state to disk, for load.
+// save writes a state to disk, in the format that load reads.
 func (e *Engine) save(s *group.Save) error {
 	defer s.Index.Close()
 	return e.store.SaveState(s.Meta, func(w io.Writer) error {

@@ -24,7 +24,7 @@ const (
 	// TickEvery is the interval of heartbeats.
 	TickEvery     = 100 * time.Millisecond
 	electionTicks = 10
-	// maxAppend is the most bytes of entries in a message, unless one entry is larger.
+	// maxAppend limits the bytes of entries in one message. A single entry may exceed it.
 	maxAppend = 1 << 20
 )
 
@@ -32,34 +32,34 @@ const (
 type Backpressure interface {
 	// Behind reports whether the queue is so long that writes must wait.
 	Behind() bool
-	// Full reports whether it is so long that the leader's appends are dropped.
+	// Full reports whether the queue is so long that the leader's appends are dropped.
 	Full() bool
 }
 
-// Config is what a Core works with. Only DiskFull and Trace may be nil.
+// Config holds the settings and dependencies of a Core. Only DiskFull and Trace may be nil.
 type Config struct {
 	ID     uint64
 	Name   string
-	Expect int // members that complete the bootstrap
+	Expect int // number of members that completes the bootstrap
 	// Sharded means that the controller has further groups, which share connections and ticks.
 	Sharded bool
-	// Rejoins means that the group removes members which are merely absent: such a one requests admission
-	// again, instead of stopping.
+	// Rejoins means that the group also removes members that are merely absent. A removed member then requests
+	// admission again, instead of stopping.
 	Rejoins bool
 
 	Machine  *machine.Machine
-	Complete bool // the Machine has a state with all values: it was founded here, or read from disk
+	Complete bool // the Machine has a state with all values: it was bootstrapped here, or read from disk
 	Rules    machine.Rules
 	Queue    Backpressure
 
 	Store     *raftlog.Log
 	Durable   bool          // states are written to disk
-	Syncs     bool          // and the log with fsync
-	LogMemory *budget.Claim // for the log that is kept for followers
+	Syncs     bool          // the log is written with fsync
+	LogMemory *budget.Claim // the memory budget for entries that are kept for followers
 	DiskFull  func() error  // returns an error if the disk is full
 
 	Network   relay.Network
-	Window    int64                  // bytes of entries that may be on their way to a follower
+	Window    int64                  // bytes of entries that may be in flight to one follower
 	Announced func(id uint64) string // a peer's name according to gossip, "" if it is unknown
 	Random    func() uint64
 
@@ -68,48 +68,49 @@ type Config struct {
 	Log   *zap.Logger
 }
 
-// Ready is the slow work that a turn leaves to the Core's owner. Each part names the method that takes
-// its result, in a later turn.
+// Ready is the slow work that a turn leaves to the Core's owner. The comment on each field names the method to which
+// the owner passes the result, in a later turn.
 type Ready struct {
-	Index *IndexFetch // the index of a peer's snapshot: IndexFetched
-	// Values is the log index of a snapshot that was installed, if not 0. Its values are to be copied
-	// from peers: ValuesReceived.
+	// Index, if not nil, names the index of a peer's snapshot that must be fetched. Call IndexFetched.
+	Index *IndexFetch
+	// Values, if not 0, is the log index of a snapshot that was installed. Its values must be copied from peers. Call
+	// ValuesReceived.
 	Values  uint64
-	Fetches []Fetch // values that requests need: Fetched
-	Save    *Save   // a state for the disk: Saved
+	Fetches []Fetch // values that requests need; call Fetched
+	Save    *Save   // a state to write to disk; call Saved
 
 	Ticked bool          // the periodic work was done, after which Status may have changed
 	Err    error         // if not nil, why this controller must stop
-	Wait   time.Duration // until the next turn, unless there is input
+	Wait   time.Duration // time until the next turn, unless input arrives earlier
 }
 
-// Core is one member of a Raft group, and makes all of its decisions. One goroutine uses it; any may
-// call Serving, LeaderTime, Quorum and WriteIndex.
+// Core is one member of a Raft group, and makes all of its decisions. One goroutine uses it; any goroutine may call
+// Serving, LeaderTime, Quorum and WriteIndex.
 type Core struct {
 	cfg  Config
 	st   *machine.State
-	work Ready // of this turn
+	work Ready // the slow work collected in this turn
 
-	now       time.Duration // of this turn, since some start; monotonic
+	now       time.Duration // the time of this turn; monotonic, from an arbitrary start
 	nextTick  time.Duration
 	nextSweep time.Duration
-	pace      logClock
+	clock     logClock
 
 	raft *raft.RawNode
 	conf config
-	// soft, term and commit are those of Raft's last Ready. Peers and clients know of nothing later, and
-	// asking Raft allocates.
+	// soft, term and commit are copied from Raft's last Ready. Peers and clients have seen no later state, and
+	// querying Raft would allocate.
 	soft         raft.SoftState
 	term, commit uint64
-	since        time.Duration // when the leader was last found missing
-	notedTerm    uint64        // the newest whose leader the Machine knows
+	since        time.Duration // when this member last lost its leader, or started
+	notedTerm    uint64        // the newest term whose leader the Machine knows
 	// campaignAt is when to campaign because the leader disconnected, or the votes are split; 0 means never.
 	campaignAt time.Duration
 	// outdated means that the log lacks entries that this member has acknowledged.
 	outdated bool
 
 	router *relay.Router
-	// Up to separateUntil no frame shares the connection of the appends.
+	// Until the time separateUntil, no other frame shares the connection of the appends.
 	separateUntil time.Duration
 	in            inbox
 	out           outbox
@@ -119,8 +120,8 @@ type Core struct {
 	writes   []*request // to be decided or forwarded
 	decider  *machine.Decider
 	inflight []*proposal              // oldest first
-	sender   forward.Sender[*request] // of requests to the leader
-	receiver forward.Receiver         // of requests from followers
+	sender   forward.Sender[*request] // tracks the requests forwarded to the leader
+	receiver forward.Receiver         // tracks the requests forwarded by followers
 	reads    rounds
 	quorum   Quorum
 
@@ -133,18 +134,18 @@ type Core struct {
 	broken    bool // Check has failed
 
 	serves atomic.Bool
-	origin atomic.Int64 // the log clock, according to pace, at monotonic time 0
+	origin atomic.Int64 // the value of clock at monotonic time 0, for LeaderTime
 }
 
-// Found makes the log and the Machine those of a new group, whose voters all begin with the same state.
-// It returns the position of that state.
+// Found initializes the log and the Machine for a new group, whose voters all begin with the same state. It returns
+// the log position of that state.
 func Found(store *raftlog.Log, m *machine.Machine, voters map[uint64]string) (*pb.SnapshotMetadata, error) {
 	conf := &pb.ConfState{Voters: slices.Sorted(maps.Keys(voters))}
 	m.State.Applied, m.State.Term, m.State.Members = 1, 1, maps.Clone(voters)
 	return &pb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: conf}, store.Install(1, 1, conf)
 }
 
-// New returns a member that continues from its log and its Machine, at a time of its monotonic clock.
+// New returns a member that continues from its log and its Machine. now is the time of its monotonic clock.
 func New(cfg Config, now time.Duration) (*Core, error) {
 	c := &Core{
 		cfg: cfg, st: &cfg.Machine.State, now: now, since: now, decider: machine.NewDecider(cfg.Machine, cfg.Rules),
@@ -162,7 +163,7 @@ func New(cfg Config, now time.Duration) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.pace.observe(c.st.Time, c.mono())
+	c.clock.observe(c.st.Time, c.mono())
 	c.publish()
 	return c, nil
 }
@@ -194,9 +195,8 @@ func (c *Core) newRaft() (err error) {
 	return nil
 }
 
-// Tick begins a turn: it advances the clock, and does the periodic work if that is due. It does so only
-// once, however late: the time for which this process was suspended is no evidence that its peers were
-// silent.
+// Tick begins a turn: it advances the clock, and does the periodic work if that is due. It does that work only once,
+// however late the call is: the time for which this process was suspended is no evidence that its peers were silent.
 func (c *Core) Tick(now time.Duration) {
 	c.now = now
 	c.router.Share = c.cfg.Sharded && now > c.separateUntil
@@ -207,11 +207,11 @@ func (c *Core) Tick(now time.Duration) {
 	if c.cfg.Sharded {
 		c.nextTick = c.nextTick.Round(TickEvery) // so that the heartbeats of all groups share writes
 	}
-	c.separate(0) // this keeps the connection open whose end shows that a peer has died
+	c.separate(0) // keeps the control connection open, whose loss shows that a peer has died
 	c.raft.Tick()
 	c.reads.racing = true
 	c.router.Tick(c.peers())
-	c.repeat()
+	c.resendOverdue()
 	if c.leads() {
 		c.manage()
 	}
@@ -292,16 +292,16 @@ func (c *Core) advance() {
 		c.term, c.commit = rd.HardState.GetTerm(), rd.HardState.GetCommit()
 	}
 	if rd.SoftState != nil {
-		c.softState(*rd.SoftState)
+		c.setSoftState(*rd.SoftState)
 	}
 	c.publishQuorumState()
-	// The commit of a change of members is on disk before anyone hears of it. A member that was removed deletes its
-	// log, and after a crash this one would wait for its vote.
+	// The commit of a membership change must be on disk before any peer learns of it. A removed member deletes its
+	// log. If this member forgot the removal in a crash, it would wait for the vote of that member.
 	changesMembers := slices.ContainsFunc(rd.CommittedEntries, isConfChange)
 	early := c.isLeader() && !changesMembers
 	if early {
 		for _, m := range rd.Messages {
-			if leadersOwn(m) {
+			if isLeaderMessage(m) {
 				c.sendRaft(m)
 			}
 		}
@@ -314,14 +314,14 @@ func (c *Core) advance() {
 	}
 	if len(rd.Entries) > 0 || !raft.IsEmptyHardState(rd.HardState) {
 		mustLog(c.cfg.Store.Save(rd.HardState, rd.Entries))
-		c.numbered(rd.Entries)
+		c.recordPositions(rd.Entries)
 		c.noteLogged()
 	}
 	if changesMembers {
 		mustLog(c.cfg.Store.SaveCommit())
 	}
 	for _, m := range rd.Messages {
-		if !early || !leadersOwn(m) {
+		if !early || !isLeaderMessage(m) {
 			c.sendRaft(m)
 		}
 	}
@@ -339,14 +339,16 @@ func (c *Core) advance() {
 	}
 }
 
-// mustLog ends the process after a failed write or fsync: what that left on disk is unknown.
+// mustLog ends the process after a failed write or fsync, because the content of the disk is then unknown.
 func mustLog(err error) {
 	if err != nil {
 		panic(fmt.Sprintf("the Raft log cannot be written; this controller must not go on: %v", err))
 	}
 }
 
-func leadersOwn(m *pb.Message) bool {
+// isLeaderMessage reports whether m is an append, a heartbeat or a snapshot, which a leader may send before its own
+// disk write.
+func isLeaderMessage(m *pb.Message) bool {
 	switch m.GetType() {
 	case pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap:
 		return true
@@ -361,11 +363,11 @@ func (c *Core) apply(e *pb.Entry) {
 	if data := e.GetData(); isConfChange(e) {
 		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), nil)
 		c.applyConfChange(e)
-		c.noteLeader() // whose name may not have been known before
+		c.noteLeader() // the leader's name may have been unknown until this change
 	} else {
 		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), data)
 		if len(data) > 0 && !c.isLeader() {
-			c.pace.observe(c.st.Time, c.mono())
+			c.clock.observe(c.st.Time, c.mono())
 		}
 	}
 	c.completeProposals(e)
@@ -373,13 +375,13 @@ func (c *Core) apply(e *pb.Entry) {
 
 // publish updates the position of this replica, and continues the reads that waited for it.
 func (c *Core) publish() {
-	c.origin.Store(c.pace.now(0))
+	c.origin.Store(c.clock.now(0))
 	c.cfg.Machine.Publish()
 	c.releaseReads()
 }
 
-// softState notes a change of the leader.
-func (c *Core) softState(s raft.SoftState) {
+// setSoftState records a change of the leader, or of this member's role.
+func (c *Core) setSoftState(s raft.SoftState) {
 	was := c.soft
 	c.soft = s
 	if was != s {
@@ -401,7 +403,7 @@ func (c *Core) softState(s raft.SoftState) {
 	}
 }
 
-// noteLeader passes the present leader to the Machine, once it is known.
+// noteLeader passes the current leader to the Machine, once the leader is known.
 func (c *Core) noteLeader() {
 	if c.term != c.notedTerm && c.soft.Lead != raft.None && c.cfg.Machine.NoteLeader(c.term, c.soft.Lead) {
 		c.notedTerm = c.term
@@ -422,14 +424,14 @@ func (c *Core) leads() bool { return c.isLeader() && c.st.Term == c.term }
 // serving reports whether this replica may answer reads, after their barrier.
 func (c *Core) serving() bool { return c.st.Formed && c.snaps.complete && !c.self.removed }
 
-// Serving reports whether this replica is complete, and a member of a bootstrapped group. It is at most
-// a tick old.
+// Serving reports whether this replica is complete, and a member of a bootstrapped group. The result is at most a
+// tick old.
 func (c *Core) Serving() bool { return c.serves.Load() }
 
 func (c *Core) mono() int64 { return c.now.Milliseconds() }
 
 // leaderTime estimates the leader's log clock.
-func (c *Core) leaderTime() int64 { return max(c.pace.now(c.mono()), c.st.Time) }
+func (c *Core) leaderTime() int64 { return max(c.clock.now(c.mono()), c.st.Time) }
 
 // LeaderTime estimates the leader's log clock at a time of this member's clock, in unix milliseconds.
 func (c *Core) LeaderTime(now time.Duration) int64 { return c.origin.Load() + now.Milliseconds() }

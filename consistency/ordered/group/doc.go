@@ -11,8 +11,8 @@
 // Frames leave through [relay.Network] and not in Ready, as a request may be sent elsewhere only if
 // its frame was certainly not sent.
 //
-// The Core connects Raft, a [machine.Machine], its Decider and a [relay.Router] with these parts, none
-// of which refers to it:
+// The Core connects Raft, a [machine.Machine], its Decider and a [relay.Router] with the following parts. None of the
+// parts refers to the Core.
 //
 //	outbox.go   the frames of a turn; protobuf.go: the encoding of Raft's messages
 //	resend.go   which lost messages are sent again
@@ -23,15 +23,15 @@
 //	retain.go   how much log is kept for followers that lag
 //	clock.go    the leader's clock between its entries
 //
-// A write, on a follower: Submit → forward.go sends all waiting requests to the leader in one frame →
-// there write.go has the Decider make one or a few entries of all ops of the turn → Raft → every member
-// applies them → the leader, having applied them, responds with the result and the log index. A failed
-// condition, such as NOT_STORED, is answered like a write, when a later entry is applied.
+// A write on a follower begins with Submit. forward.go sends all waiting requests to the leader in one frame. On the
+// leader, write.go has the Decider turn all ops of the turn into one or a few entries. Raft replicates the entries,
+// and every member applies them. Once the leader has applied them, it responds with the result and the log index. A
+// failed condition, such as NOT_STORED, is answered like a write, when a later entry is applied.
 //
-// A read (read.go) joins the next read-index round: at most one is in progress per member, under a
-// number that was never used before, and no clock is trusted.
+// A read (read.go) joins the next read-index round. A member has at most one round in progress, under a number that
+// was never used before. Reads do not rely on any clock.
 //
-// An op that may have been executed is never retried. A request is decided again only if another
-// entry took its place in the log, or a controller rejected it that does not lead. Otherwise the
-// outcome is unknown at the deadline.
+// An op that may have been executed is never retried. A request is decided again only if another entry took its place
+// in the log, or if a controller that is not the leader rejected it. Otherwise the outcome is unknown at the
+// deadline.
 package group

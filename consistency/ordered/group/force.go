@@ -23,8 +23,8 @@ func (c *Core) MayForce() error {
 	return nil
 }
 
-// paired reports whether this member is one of exactly two voters, whatever the other one may have committed:
-// it would have needed this member for any change of the voters, and the log here has none that is not applied.
+// paired reports whether this member is certainly one of exactly two voters, whatever the other voter has committed.
+// Any change of the voters would have needed this member, and the local log has no unapplied change.
 func (c *Core) paired() bool {
 	if len(c.conf.GetVoters()) != 2 || !c.conf.voter(c.cfg.ID) || c.conf.joint() {
 		return false
@@ -33,15 +33,15 @@ func (c *Core) paired() bool {
 		return true // a third member must first become a learner, which the next entry here would have shown
 	}
 	if c.self.led == c.term {
-		return true // only this member could have committed one
+		return true // only this member could have committed a change
 	}
 	unapplied, err := c.cfg.Store.Entries(c.st.Applied+1, c.lastIndex()+1, math.MaxUint64)
 	return err == nil && !slices.ContainsFunc(unapplied, isConfChange)
 }
 
-// StrandedBy returns the other voter if a bootstrap has stopped at two, and this member has no leader; else
-// 0. Neither commits anything without the other, and no client was served. So if the other one has lost its
-// state, this member may Force.
+// StrandedBy returns the id of the other voter if a bootstrap has stalled at two voters and this member has no
+// leader. Otherwise it returns 0. Neither voter can commit without the other, and no client has been served. So if
+// the other voter has lost its state, this member may call Force.
 func (c *Core) StrandedBy() uint64 {
 	if c.st.Formed || c.MayForce() != nil || !c.paired() {
 		return 0
@@ -53,10 +53,10 @@ func (c *Core) StrandedBy() uint64 {
 	return voters[0]
 }
 
-// Force makes this member the only one, after an operator declared the quorum lost for good. Writes
-// that are not in the log here are lost, even if peers acknowledged them. The removals are appended
-// as committed entries, in one record: so after a crash the process has its data, with either all
-// former members or only itself. After an error the Core must not be used.
+// Force makes this member the only member, after an operator has declared the quorum permanently lost. Writes that
+// are not in the local log are lost, even if peers acknowledged them. The removals are appended as committed entries,
+// in one record. So after a crash the process has its data, with either all former members or only itself. After an
+// error the Core must not be used.
 func (c *Core) Force() error {
 	c.failAll(ErrUnknown)
 	c.decider.Reset()
@@ -64,7 +64,7 @@ func (c *Core) Force() error {
 		return err
 	}
 	term := c.raft.BasicStatus().GetTerm() + 1
-	alone := c.alone(term)
+	alone := c.removalEntries(term)
 	hard := &pb.HardState{Term: new(term), Vote: new(uint64), Commit: new(c.st.Applied + uint64(len(alone)))}
 	if err := c.cfg.Store.Save(hard, alone); err != nil {
 		return err
@@ -77,8 +77,8 @@ func (c *Core) Force() error {
 	return c.raft.Campaign()
 }
 
-// alone returns entries, following the last applied, that remove all other members.
-func (c *Core) alone(term uint64) (entries []*pb.Entry) {
+// removalEntries returns the entries that remove all other members. They follow the last applied entry.
+func (c *Core) removalEntries(term uint64) (entries []*pb.Entry) {
 	add := func(change *pb.ConfChangeV2) {
 		data, err := proto.Marshal(change)
 		if err != nil {
@@ -104,14 +104,14 @@ func (c *Core) alone(term uint64) (entries []*pb.Entry) {
 	return entries
 }
 
-// restChunk is how many bytes of log applyUncommitted reads at a time.
-const restChunk = 1 << 20
+// uncommittedChunk is how many bytes of log applyUncommitted reads at a time.
+const uncommittedChunk = 1 << 20
 
 // applyUncommitted applies the entries in the log here that are not known to be committed: the lost
 // members may have committed them, and acknowledged them to clients.
 func (c *Core) applyUncommitted() error {
 	for last := c.lastIndex(); c.st.Applied < last; {
-		entries, err := c.cfg.Store.Entries(c.st.Applied+1, last+1, restChunk)
+		entries, err := c.cfg.Store.Entries(c.st.Applied+1, last+1, uncommittedChunk)
 		if err != nil {
 			return err
 		}

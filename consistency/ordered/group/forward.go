@@ -20,13 +20,13 @@ import (
 const (
 	// maxForward bounds a frame of requests, unless one request alone is larger.
 	maxForward = 1 << 20
-	// largeForward is the size from which such a frame takes noticeably longer than a small one.
+	// largeForward is the size in bytes from which a frame of requests takes noticeably longer than a small one.
 	largeForward = 16 << 10
 	// lateEvery is the retry interval for answers that wait for space in a connection's send queue.
 	lateEvery = 10 * time.Millisecond
 )
 
-// Outcomes of a forwarded request: the positions in outcomes.
+// Outcomes of a forwarded request. Each is an index into outcomes.
 const (
 	outcomeDone byte = iota
 	outcomeNotLeader
@@ -54,8 +54,7 @@ func outcomeOf(err error) byte {
 	return outcomeUnknown
 }
 
-// forward sends waiting writes to the leader, in few frames. Those that were certainly not sent
-// stay queued.
+// forward sends waiting writes to the leader, in few frames. Writes that were certainly not sent stay queued.
 func (c *Core) forward() {
 	leader := c.soft.Lead
 	if leader == raft.None || leader == c.cfg.ID || c.router.Silent(leader) > relay.UnheardTicks {
@@ -67,7 +66,7 @@ func (c *Core) forward() {
 		for n < len(c.writes) && len(body) < maxForward {
 			r := c.writes[n]
 			n++
-			if r.done || c.tooLate(r) {
+			if r.done || c.failIfLate(r) {
 				continue
 			}
 			if r.Call == nil {
@@ -81,7 +80,9 @@ func (c *Core) forward() {
 			body, r.id = c.sender.Append(body, clock, byte(r.Kind), left, r.spanOf(), r.encode)
 		}
 		if len(body) >= largeForward {
-			c.separate(slowFor) // else a small frame overtakes it on another connection, and the leader rejects its requests
+			// Otherwise a small frame overtakes this one on another connection, and the leader rejects the requests
+			// of this one.
+			c.separate(slowFor)
 		}
 		sent := len(body) == 0 || c.router.Send(leader, cluster.Calls, wire.FrameForward, body)
 		if !sent {
@@ -103,7 +104,7 @@ func (c *Core) forward() {
 
 // forwardSize estimates the size of the next frame of requests, so that it is allocated once.
 func forwardSize(writes []*request) int {
-	const head = 32 // of a frame, and of an op with its request
+	const head = 32 // estimated overhead in bytes: per frame, and per op with its request
 	size := head
 	for _, r := range writes {
 		for i := range r.ops {
@@ -156,8 +157,8 @@ func (c *Core) receiveForward(f relay.Frame) {
 		r := &request{Request: Request{Kind: Kind(in.Kind)}, from: f.From, id: in.Number}
 		switch {
 		case in.Rejected:
-			// If the follower still waits for one that is too late, its log clock is slow: it
-			// receives the time, and sends the request again.
+			// If the follower still waits for a request that arrived too late, its log clock is slow. The answer
+			// carries the leader's time, and the follower sends the request again.
 			c.answer(r, uint64(clock), outcomeNotLeader)
 			continue
 		case !c.isLeader():
@@ -189,7 +190,7 @@ func (c *Core) answer(r *request, index uint64, outcome byte) {
 	r.ops, r.res = nil, nil
 }
 
-// receiveAnswer takes the leader's answers.
+// receiveAnswer handles a frame of answers from the leader.
 func (c *Core) receiveAnswer(f relay.Frame) {
 	for r, a := range c.sender.Answers(f.From, f.Body) {
 		if r.done {
@@ -201,9 +202,9 @@ func (c *Core) receiveAnswer(f relay.Frame) {
 		switch {
 		case a.Outcome == outcomeNotLeader:
 			if now := int64(a.Position); now > c.leaderTime() {
-				c.pace.observe(now, c.mono())
+				c.clock.observe(now, c.mono())
 			}
-			c.again(r)
+			c.requeue(r)
 		case int(a.Outcome) >= len(outcomes), a.Outcome == outcomeDone && codec.DecodeResults(a.Body, r.res) != nil:
 			c.fail(r, ErrUnknown)
 		case a.Outcome != outcomeDone:
@@ -217,7 +218,7 @@ func (c *Core) receiveAnswer(f relay.Frame) {
 // askAgain asks the receivers of overdue requests for their outcome.
 func (c *Core) askAgain() {
 	c.sender.Ask(c.now, TickEvery, func(to uint64, body []byte) {
-		c.separate(slowFor) // else the next question, too, overtakes the request and cancels it
+		c.separate(slowFor) // otherwise the next query also overtakes the request, and cancels it
 		c.router.Send(to, cluster.Calls, wire.FrameAsk, body)
 	})
 }

@@ -28,8 +28,8 @@ func (c *Core) Check() error {
 	return nil
 }
 
-// logBrokenInvariant reports the first failure of Check. The member continues: its peers have the same defect, and
-// would all stop.
+// logBrokenInvariant logs the first failure of Check. The member continues, because its peers have the same defect
+// and would all stop.
 func (c *Core) logBrokenInvariant() {
 	if c.broken {
 		return

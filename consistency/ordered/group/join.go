@@ -23,23 +23,23 @@ import (
 const (
 	// confChangeTimeout is the timeout of a proposed membership change.
 	confChangeTimeout = 2 * time.Second
-	// idleTicks is after how many ticks without a response a member counts as down.
+	// idleTicks is the number of ticks without a response after which a member counts as down.
 	idleTicks = 30
 	// maxPromotionLag is how many entries a learner may be behind when it becomes a voter.
 	maxPromotionLag = 1000
-	// lostAfter is how long a member knows of no leader before it asks whether it still is a member.
+	// lostAfter is how long a member waits without a leader before it asks whether it is still a member.
 	lostAfter = 5 * time.Second
 )
 
 var errRemoved = errors.New("this controller was removed from its cluster; to enter it again, restart it, with an empty data-dir if it has one")
 
-// departure is how far this member has left its group.
+// departure tracks this member's progress in leaving its group.
 type departure struct {
-	leaving   bool          // it wants to step down
-	forGood   bool          // and to be removed, as it never comes back under this id
+	leaving   bool          // this member wants to step down
+	forGood   bool          // it also wants to be removed, as it never returns under this id
 	elected   time.Duration // when it last became the leader while it was leaving; 0: never
 	led       uint64        // the newest term in which this process was the leader
-	removed   bool          // it no longer serves
+	removed   bool          // the group has removed this member, which no longer serves
 	removedAt time.Duration
 }
 
@@ -56,8 +56,8 @@ func (c *Core) WantsToJoin() bool {
 	return !c.conf.member(c.cfg.ID) || longLeaderless || unled
 }
 
-// Admit takes the request of a controller to become a learner, which it or a member has sent. If this
-// member cannot grant that, ask is the leader that may, or 0.
+// Admit handles the request of controller id to become a learner. The sender, from, must be that controller or a
+// member. If this member cannot grant the request, ask is the leader to forward it to, or 0.
 func (c *Core) Admit(from, id uint64, name string) (admitted bool, ask uint64) {
 	switch {
 	case id != from && !c.conf.member(from):
@@ -73,7 +73,7 @@ func (c *Core) Admit(from, id uint64, name string) (admitted bool, ask uint64) {
 	return false, c.soft.Lead
 }
 
-// Remove requests the removal of another member. Only the leader takes note of it.
+// Remove requests the removal of another member. Only the leader records the request.
 func (c *Core) Remove(id uint64) {
 	if c.isLeader() {
 		c.members.leaves[id] = true
@@ -107,7 +107,8 @@ func (c *Core) manage() {
 	if change == nil {
 		return
 	}
-	// If it is dropped during a leader transfer, the next tick retries: a member that stops waits briefly.
+	// If Raft drops the proposal during a leader transfer, the next tick retries it, because a member that is
+	// stopping waits only briefly.
 	if err := c.raft.ProposeConfChange(change); !errors.Is(err, raft.ErrProposalDropped) {
 		c.members.until = c.now + confChangeTimeout
 		if err != nil {
@@ -154,9 +155,9 @@ func (c *Core) retryMembership() {
 	leader := c.soft.Lead
 	switch {
 	case c.self.leaving && c.isLeader():
-		// If all stop together they would pass leadership in a circle. So one elected while leaving
-		// first waits for leave requests, and removes their senders.
-		if best := c.best(); best != 0 && (c.self.elected == 0 || c.now-c.self.elected > 2*TickEvery) {
+		// If all members stop together, they would pass leadership around in a circle. So a member that is elected
+		// while leaving first waits for leave requests, and removes their senders.
+		if best := c.bestSuccessor(); best != 0 && (c.self.elected == 0 || c.now-c.self.elected > 2*TickEvery) {
 			c.raft.TransferLeader(best)
 		}
 	case leader == raft.None || leader == c.cfg.ID:
@@ -167,23 +168,24 @@ func (c *Core) retryMembership() {
 	}
 }
 
-// Leave has this member hand over leadership and, if forGood, request its removal. done means that it
-// has nothing more to wait for, removed that peers have confirmed the removal.
+// Leave makes this member transfer leadership and, if forGood, request its removal. done means that the member has
+// nothing more to wait for. removed means that peers have confirmed the removal.
 func (c *Core) Leave(forGood bool) (done, removed bool) {
 	c.self.leaving, c.self.forGood = true, forGood
-	// A learner beside one voter waits: it may be about to become the second, without which there is no quorum.
+	// A learner in a group with one voter waits: it may be about to become the second voter, and the group would then
+	// have no quorum without it.
 	alone := c.onlyVoter() || !c.conf.member(c.cfg.ID)
 	released := !c.isLeader() && (!forGood || c.self.removed)
 	return alone || released, c.self.removed
 }
 
-// Stay takes Leave back. A request that has reached the leader may still take effect.
+// Stay cancels Leave. A request that has reached the leader may still take effect.
 func (c *Core) Stay() { c.self.leaving, c.self.forGood, c.self.elected = false, false, 0 }
 
 func (c *Core) onlyVoter() bool { return c.conf.voter(c.cfg.ID) && len(c.conf.GetVoters()) == 1 }
 
-// MayLeave returns an error if the group cannot do without this member: the data would be gone, or the
-// live voters no quorum.
+// MayLeave returns an error if the group needs this member: without it the data would be lost, or the live voters
+// would not be a quorum.
 func (c *Core) MayLeave(alive func(id uint64) bool) error {
 	switch {
 	case c.soft.Lead == raft.None:

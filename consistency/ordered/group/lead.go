@@ -20,7 +20,7 @@ const maxCampaignDelay = 300 * time.Millisecond
 // Leader returns the id of the leader, 0 if none is known.
 func (c *Core) Leader() uint64 { return c.soft.Lead }
 
-// Campaign has this member stand for election.
+// Campaign makes this member stand for election.
 func (c *Core) Campaign() error { return c.raft.Campaign() }
 
 // PeerDown reports that a connection to a peer broke.
@@ -46,14 +46,15 @@ func (c *Core) PeerDown(id uint64, class cluster.Class) {
 	}
 }
 
-// noteRival takes a request for a vote. Two candidates of one term may each have half of the votes, and would both
-// wait for another election timeout. So the one that the other can vote for stands again after a tick.
+// noteRival inspects another candidate's vote request. Two candidates of one term may each have half of the votes,
+// and both would wait for another election timeout. So the candidate that the other one can vote for campaigns again
+// after a tick.
 func (c *Core) noteRival(m *pb.Message) {
 	if c.soft.RaftState != raft.StateCandidate || m.GetTerm() != c.term || c.campaignAt != 0 {
 		return
 	}
 	last := c.lastIndex()
-	lastTerm, _ := c.cfg.Store.Term(last) // that of the last entry is always known
+	lastTerm, _ := c.cfg.Store.Term(last) // the term of the last entry is always known
 	order := cmp.Or(cmp.Compare(lastTerm, m.GetLogTerm()), cmp.Compare(last, m.GetIndex()), cmp.Compare(c.cfg.ID, m.GetFrom()))
 	if order > 0 {
 		c.campaignAt = c.now + TickEvery
@@ -71,8 +72,8 @@ func (c *Core) campaignEarly() {
 	}
 }
 
-// Transfer begins to transfer leadership to the voter named to, or if that is empty to the one with the
-// longest log, and returns that. Only the leader can do it. Errors say what to do.
+// Transfer begins to transfer leadership to the voter named to or, if to is empty, to the voter with the longest log.
+// It returns the id and name of that voter. Only the leader can transfer. Errors tell the operator what to do.
 func (c *Core) Transfer(to string) (id uint64, name string, err error) {
 	id, err = c.successor(to)
 	if err == nil && id != c.cfg.ID {
@@ -89,7 +90,7 @@ func (c *Core) successor(to string) (uint64, error) {
 	case !c.isLeader():
 		return 0, fmt.Errorf("%s leads: ask it", c.nameOf(c.soft.Lead))
 	case to == "":
-		best := c.best()
+		best := c.bestSuccessor()
 		if best == 0 {
 			return 0, errors.New("there is no other voter that is up to date")
 		}
@@ -115,15 +116,15 @@ func (c *Core) successor(to string) (uint64, error) {
 	return found, nil
 }
 
-// active reports whether a member answers this leader. Raft clears RecentActive at each check of its quorum,
-// until the next response.
+// active reports whether a member responds to this leader. RecentActive alone is not enough: Raft clears it at each
+// quorum check, and sets it again only at the next response.
 func (c *Core) active(id uint64, pr tracker.Progress) bool {
 	justHeard := pr.Match > 0 && c.router.Silent(id) < electionTicks/2
 	return id == c.cfg.ID || pr.RecentActive || justHeard
 }
 
-// best is the other voter that has most of the log, 0 if none answers.
-func (c *Core) best() (best uint64) {
+// bestSuccessor returns the other voter with the longest log, or 0 if no voter responds.
+func (c *Core) bestSuccessor() (best uint64) {
 	var match uint64
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
 		otherVoter := id != c.cfg.ID && typ == raft.ProgressTypePeer && c.conf.voter(id)

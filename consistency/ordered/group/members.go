@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// MaxVoters is how many members vote; more than that are replicas that do not.
+	// MaxVoters limits the number of voters. Further members are replicas that do not vote.
 	MaxVoters = 7
 	// fullValidFor is how long a learner's wire.FrameFull is valid.
 	fullValidFor = 2 * time.Second
@@ -37,19 +37,19 @@ func (c config) all() []uint64 {
 	return slices.Compact(ids)
 }
 
-// reaches reports whether there are n members, of which as many vote as may.
+// reaches reports whether the group has at least n members, of which at least min(n, MaxVoters) are voters.
 func (c config) reaches(n int) bool {
 	voters := len(c.GetVoters())
 	return voters >= min(n, MaxVoters) && voters+len(c.GetLearners()) >= n
 }
 
-// membership holds the requests for membership changes, of which the leader makes one at a time.
+// membership holds the requests for membership changes. The leader makes one change at a time.
 type membership struct {
 	joins  map[uint64]string        // controllers that request to become learners, and their names
 	full   map[uint64]time.Duration // learners with all data, and when they reported it
 	leaves map[uint64]bool          // members that request to be removed
 	until  time.Duration            // deadline of the change in progress
-	// holders are the members that the group should have, of a shard of several; else nil.
+	// holders are the members that the group should have if it is one of several shards. Otherwise holders is nil.
 	holders []uint64
 }
 
@@ -59,8 +59,8 @@ func newMembership(holders []uint64) membership {
 	}
 }
 
-// dropRequests drops the requests to a former leader. They are sent to the next one, too, and must be gone
-// if this member leads again.
+// dropRequests drops the requests that this member received as the leader. Their senders repeat them to the next
+// leader, and they must not be left over if this member leads again.
 func (m *membership) dropRequests() {
 	clear(m.joins)
 	clear(m.leaves)
@@ -115,9 +115,9 @@ func (m *membership) next(now time.Duration, v view) (change *pb.ConfChangeV2, l
 	return nil, left
 }
 
-// promotion makes a voter of a learner, or is nil if there are enough. A previous member of that name,
-// which lost its state, is removed in the same joint change: the new one never votes while the old one
-// counts. So is the abandoned one.
+// promotion returns the change that makes learner id a voter, or nil if there are enough voters. A previous member of
+// the same name, which lost its state, is removed in the same joint change, so the new member never votes while the
+// old one counts. The member abandoned, if not 0, is removed in that change too.
 func (v view) promotion(id, abandoned uint64) *pb.ConfChangeV2 {
 	change := &pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{{Type: pb.ConfChangeAddNode.Enum(), NodeId: new(id)}}}
 	voters := len(v.GetVoters())

@@ -15,11 +15,11 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/relay"
 )
 
-// FrameKinds are the kinds of frames that Step takes.
+// FrameKinds are the kinds of frames that Step handles.
 var FrameKinds = []byte{wire.FrameRaft, wire.FrameForward, wire.FrameAnswer, wire.FrameFull, wire.FrameLeave, wire.FrameLeft, wire.FrameSnapFailed, wire.FrameRelayed, wire.FrameAsk}
 
-// Step takes a frame of a peer, and may keep its body. A malformed one comes from another program or
-// version: it is dropped, and counts as lost.
+// Step handles a frame from a peer, and may retain its body. A malformed frame comes from another program or version:
+// it is dropped, and counts as lost.
 func (c *Core) Step(f relay.Frame) {
 	f, rerouted := c.router.Receive(f)
 	if rerouted && f.From == c.soft.Lead {
@@ -39,7 +39,7 @@ func (c *Core) Step(f relay.Frame) {
 	case wire.FrameLeave:
 		c.Remove(f.From)
 	case wire.FrameLeft:
-		// A process that neither leaves nor has a leader gets what was meant for its predecessor.
+		// If this process is not leaving and has no leader, the frame was meant for its predecessor.
 		if c.self.leaving || c.soft.Lead != raft.None {
 			c.self.removed, c.self.removedAt = true, c.now
 		}
@@ -53,7 +53,7 @@ func (c *Core) Step(f relay.Frame) {
 type inbox struct {
 	messages []*message
 	free     []*message
-	// Memory for the next message, which is used again unless Raft gets it.
+	// The spare fields are memory for the next message. They are reused unless the message is passed to Raft.
 	spare      *message
 	spareEntry *entry
 	spareID    [roundIDLen]byte
@@ -64,7 +64,7 @@ const maxFree = 8
 
 func newInbox() inbox { return inbox{spare: new(message), spareEntry: new(entry)} }
 
-// keep adds the spare message.
+// keep adds the spare message to the messages of this turn, and provides a new spare.
 func (in *inbox) keep() {
 	if len(in.spare.Entries) > 0 {
 		in.spareEntry = new(entry)
@@ -77,8 +77,8 @@ func (in *inbox) keep() {
 	}
 }
 
-// reset ends a turn, once Raft has no Ready. Then it refers to no append or acknowledgement any more,
-// which are most messages.
+// reset ends a turn, once Raft has no Ready. Raft then no longer refers to any append or acknowledgement, so these
+// messages, which are the majority, can be reused.
 func (in *inbox) reset() {
 	for _, m := range in.messages {
 		if t := m.GetType(); (t == pb.MsgApp || t == pb.MsgAppResp) && len(in.free) < maxFree {
@@ -94,7 +94,7 @@ func (in *inbox) reset() {
 // turn are decoded.
 func (c *Core) receiveRaft(f relay.Frame) {
 	if !c.members.wanted(f.From) && !c.conf.member(f.From) && len(c.conf.GetVoters()) > 0 {
-		return // a former member of a shard: this one must not vote for it
+		return // the sender is a former member of the shard: this member must not vote for it
 	}
 	for r := (wire.Reader{Rest: f.Body}); len(r.Rest) > 0; {
 		m, encoded := c.in.spare, r.Sized()
@@ -107,11 +107,11 @@ func (c *Core) receiveRaft(f relay.Frame) {
 	}
 }
 
-// stepRaft passes the messages of this turn to Raft. Of the heartbeats of a peer, and of its
-// responses to heartbeats, only the last is used: it includes those before it (a read index is
-// confirmed by any later position). That does not only save work. A member that was partitioned or
-// suspended finds hundreds of them in its socket, one for each round of reads. Each response would
-// make the leader send it the whole missing log again, which kept leaders busy for seconds.
+// stepRaft passes the messages of this turn to Raft. Only the last heartbeat and the last heartbeat response of each
+// peer are used, because each covers the earlier ones (a read index is confirmed by any later position). This does
+// more than save work. A member that was partitioned or suspended finds hundreds of them in its socket, one for each
+// round of reads. Each response would make the leader send it the whole missing log again, which would keep the
+// leader busy for seconds.
 //
 // A member whose backend is overloaded drops appends, which the leader sends again. It still
 // responds, and votes.
@@ -178,8 +178,8 @@ func (c *Core) sendRaft(m *pb.Message) {
 	c.out.add(m, class)
 }
 
-// separate has frames use the connection of their class in this turn, and for d after it. Behind
-// appends they may be late, which must not look like a failed member or a lost request.
+// separate makes each frame use the connection of its own class, in this turn and for d after it. A frame that is
+// queued behind appends may be late, which must not look like a failed member or a lost request.
 func (c *Core) separate(d time.Duration) {
 	c.separateUntil, c.router.Share = max(c.separateUntil, c.now+d), false
 }
@@ -197,7 +197,7 @@ func (c *Core) flush() {
 	})
 }
 
-// maxPiggybackLag is how many entries a follower may lack that keeps up.
+// maxPiggybackLag is how many entries a follower may lack and still count as keeping up.
 const maxPiggybackLag = 8
 
 // keepsUp reports whether a follower is known to have nearly all of the log.
@@ -209,8 +209,8 @@ func (c *Core) keepsUp(id uint64) (does bool) {
 	return does
 }
 
-// peers are the other members, for the Router. A leader sends something on every tick, and is answered;
-// without one, any voter may be about to lead.
+// peers returns the other members, for the Router. A frame is expected on every tick between the leader and each
+// follower. Without a leader it is expected from every voter, as any of them may be about to lead.
 func (c *Core) peers() (peers []relay.Peer) {
 	for _, id := range c.conf.all() {
 		if voter := c.conf.voter(id); id != c.cfg.ID {
@@ -222,11 +222,11 @@ func (c *Core) peers() (peers []relay.Peer) {
 	return peers
 }
 
-// repeat resends overdue messages.
-func (c *Core) repeat() {
+// resendOverdue resends overdue messages.
+func (c *Core) resendOverdue() {
 	switch c.soft.RaftState {
 	case raft.StateLeader:
-		c.raft.WithProgress(c.repeatAppends)
+		c.raft.WithProgress(c.resendAppends)
 	case raft.StatePreCandidate, raft.StateCandidate:
 		for _, m := range c.resend.ballots {
 			c.out.add(m, cluster.Control)
@@ -237,16 +237,16 @@ func (c *Core) repeat() {
 	c.askAgain()
 }
 
-// repeatAppends serves a responsive follower that has acknowledged nothing since the last tick: it
-// resends the entries up to that tick, or the snapshot announcement.
-func (c *Core) repeatAppends(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+// resendAppends handles a responsive follower that has acknowledged nothing since the last tick: it resends the
+// entries up to that tick, or the snapshot announcement.
+func (c *Core) resendAppends(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 	if id == c.cfg.ID {
 		return
 	}
 	f, status := c.resend.follower(id), c.raft.BasicStatus()
 	upTo := f.tick(pr.Match, c.lastIndex(), c.router.Silent(id) <= relay.UnheardTicks)
 	if pr.State == tracker.StateSnapshot {
-		// A follower that has it acknowledges again; one still fetching ignores this.
+		// A follower that has the snapshot acknowledges it again. One that is still fetching ignores the message.
 		if m := c.offer.announcements[id].m; m.GetTerm() == status.GetTerm() {
 			c.out.add(m, cluster.Control)
 		}
@@ -262,7 +262,7 @@ func (c *Core) repeatAppends(id uint64, _ raft.ProgressType, pr tracker.Progress
 	limit := f.nextLimit()
 	term, err := c.cfg.Store.Term(pr.Match)
 	if err != nil {
-		return // it needs a snapshot
+		return // the follower needs a snapshot
 	}
 	entries, err := c.cfg.Store.Entries(pr.Match+1, upTo+1, limit)
 	tooLarge := len(entries) == 1 && len(entries[0].GetData()) > int(limit)

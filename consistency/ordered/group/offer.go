@@ -18,17 +18,17 @@ import (
 // snapshotTimeout is how long a snapshot may be announced and not fetched.
 const snapshotTimeout = 5 * time.Second
 
-// offer is the snapshot of the index that followers may fetch. One is open at a time. Streams call
-// writeTo; the rest is for the Core's goroutine.
+// offer is the snapshot of the index that followers may fetch. At most one is open at a time. The goroutines of
+// streams call writeTo; only the Core's goroutine calls the other methods.
 type offer struct {
 	announcements map[uint64]announcement // by follower
 
 	mu     sync.Mutex // guards the rest
 	number uint64
-	index  uint64                 // of the log
-	snap   *replica.IndexSnapshot // nil: there is none
+	index  uint64                 // the log index of the snapshot
+	snap   *replica.IndexSnapshot // nil if no snapshot is offered
 	made   time.Duration
-	taken  bool // by a stream, which closes it
+	taken  bool // a stream is sending the snapshot, and will close it
 }
 
 // announcement is a message that names a snapshot, and when it was sent first.
@@ -53,8 +53,8 @@ func (o *offer) announced(m *pb.Message, now time.Duration) {
 	o.announcements[m.GetTo()] = announcement{m, now}
 }
 
-// pinned returns the index after which the log is kept for a follower that is about to install the
-// snapshot, and whether there is one.
+// pinned returns the index after which the log is kept for a follower that is about to install the snapshot, and
+// whether a snapshot is offered.
 func (o *offer) pinned() (index uint64, open bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,7 +64,7 @@ func (o *offer) pinned() (index uint64, open bool) {
 	return o.index, true
 }
 
-// writeTo sends the snapshot with a number, and closes it.
+// writeTo sends the snapshot with the given number, and closes it.
 func (o *offer) writeTo(number uint64, w io.Writer) error {
 	o.mu.Lock()
 	snap, mine := o.snap, o.snap != nil && o.number == number && !o.taken

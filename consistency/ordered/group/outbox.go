@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// A frame of Raft's messages, or of answers, takes no more once it has so many bytes.
+	// A frame of Raft messages, or of answers, is full once it exceeds this many bytes.
 	raftBytes   = machine.MaxEntryBytes
 	answerBytes = 1 << 20
 	// ackSuppression is how long a follower suppresses duplicate acknowledgements. It is below the
@@ -26,7 +26,7 @@ const (
 	maxPiggybackBytes = 4 << 10
 )
 
-// outbox collects the frames of a turn, and leaves out the messages that would only cost a wakeup.
+// outbox collects the frames of a turn, and omits messages that would only wake the receiver.
 type outbox struct {
 	frames  []outFrame // in order of creation, so that simulations are deterministic
 	commits []commit   // one per follower
@@ -51,14 +51,14 @@ type sentIndex struct {
 	at              time.Duration
 }
 
-// commit is a deferred empty append, with the time at which the first one to that follower was
-// deferred.
+// commit is a deferred empty append, which announces the commit index. at is when the first such append to that
+// follower was deferred.
 type commit struct {
 	m  *pb.Message
 	at time.Duration
 }
 
-// frame returns a frame that has room, which is valid until the next call.
+// frame returns a frame that is not full. The pointer is valid until the next call.
 func (o *outbox) frame(to uint64, class cluster.Class, kind byte) *outFrame {
 	for i := len(o.frames) - 1; i >= 0; i-- {
 		if f := &o.frames[i]; f.to == to && f.class == class && f.kind == kind && !f.full() {
@@ -105,9 +105,9 @@ func (o *outbox) deferCommit(m *pb.Message, now time.Duration) bool {
 	return empty
 }
 
-// flush passes send all frames, with the commit announcements that are due or can join one. Answers use
-// the connection of an append, unless they would queue behind the backlog of a follower that does not
-// keep up.
+// flush calls send for each frame. It first adds the commit announcements that are due, or whose follower is sent a
+// frame anyway. Answers use the connection of an append, unless they would queue behind the backlog of a follower
+// that does not keep up.
 func (o *outbox) flush(now time.Duration, keepsUp func(follower uint64) bool, send func(*outFrame)) {
 	o.commits = slices.DeleteFunc(o.commits, func(w commit) bool {
 		due := now >= w.at+commitDelay || slices.ContainsFunc(o.frames, func(f outFrame) bool { return f.to == w.m.GetTo() })

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Raft's messages are protocol buffers (raftpb/raft.proto). The library allocates each field that it
-// decodes, copies the entries, and encodes by tables. So the fields of appends,
-// heartbeats and read indexes are handled here, and messages with other fields by the library.
+// Raft's messages are protocol buffers (raftpb/raft.proto). The library allocates each field that it decodes, copies
+// the entries, and encodes by tables. So this file encodes and decodes the fields of appends, heartbeats and read
+// indexes by hand, and leaves messages with other fields to the library.
 
 // Tags: the number of a field, and its wire type.
 const (
-	tagType    = 1<<3 | byte(protowire.VarintType) // of messages and of entries
+	tagType    = 1<<3 | byte(protowire.VarintType) // used in both messages and entries
 	tagTo      = 2<<3 | byte(protowire.VarintType)
 	tagFrom    = 3<<3 | byte(protowire.VarintType)
 	tagTerm    = 4<<3 | byte(protowire.VarintType)
@@ -31,8 +31,8 @@ const (
 	tagEntryData  = 4<<3 | byte(protowire.BytesType)
 )
 
-// maxPinned is how many other bytes a frame may have for an entry to stay in it, and not be copied:
-// the log counts only the entry against its budget.
+// maxPinned is how many bytes a frame may have besides an entry's data for the entry to point into the frame.
+// Otherwise the data is copied, because the log counts only the entry against its memory budget.
 const maxPinned = 128
 
 // appendMessage appends the length of m, and m.
@@ -40,7 +40,7 @@ func appendMessage(buf []byte, m *pb.Message) []byte {
 	if m.Snapshot != nil || m.Reject != nil || m.RejectHint != nil || m.Vote != nil || len(m.Responses) > 0 {
 		b, err := proto.Marshal(m)
 		if err != nil {
-			panic(err) // it is Raft's own
+			panic(err) // Raft itself created the message
 		}
 		return protowire.AppendBytes(buf, b)
 	}
@@ -61,7 +61,7 @@ func appendMessage(buf []byte, m *pb.Message) []byte {
 	return append(append(buf, tail...), m.Context...)
 }
 
-// appendEntryHead appends what precedes the data of e.
+// appendEntryHead appends the encoding of e up to its data.
 func appendEntryHead(b []byte, e *pb.Entry) []byte {
 	b = appendNumber(appendNumber(appendNumber(b, tagType, e.Type), tagEntryTerm, e.Term), tagEntryIndex, e.Index)
 	return appendLength(b, tagEntryData, e.Data)
@@ -75,7 +75,7 @@ func appendNumber[T ~int32 | ~uint64](b []byte, tag byte, n *T) []byte {
 	return binary.AppendUvarint(append(b, tag), uint64(*n))
 }
 
-// appendLength appends what precedes the bytes of a field, if it is set.
+// appendLength appends the tag and the length of a bytes field, if the field is set.
 func appendLength(b []byte, tag byte, data []byte) []byte {
 	if data == nil {
 		return b
@@ -83,7 +83,7 @@ func appendLength(b []byte, tag byte, data []byte) []byte {
 	return binary.AppendUvarint(append(b, tag), uint64(len(data)))
 }
 
-// field splits off the first field of b, which is not empty. The tag is 0 if it is malformed.
+// field splits off the first field of b, which must not be empty. The tag is 0 if the field is malformed.
 func field(b []byte) (tag byte, number uint64, data, rest []byte) {
 	tag = b[0]
 	var n int
@@ -98,7 +98,7 @@ func field(b []byte) (tag byte, number uint64, data, rest []byte) {
 	return tag, number, slices.Clip(data), b[1+n:]
 }
 
-// message is a message of Raft with memory for its usual fields.
+// message is a Raft message together with the memory that its usual fields point to.
 type message struct {
 	pb.Message
 	kind                                   pb.MessageType
@@ -106,7 +106,7 @@ type message struct {
 	first                                  [1]*pb.Entry
 }
 
-// entry is the same for an entry.
+// entry is a Raft entry together with the memory that its fields point to.
 type entry struct {
 	pb.Entry
 	kind        pb.EntryType
@@ -119,7 +119,7 @@ func (m *message) address(kind pb.MessageType, from, to uint64) {
 	m.Type, m.From, m.To = &m.kind, &m.from, &m.to
 }
 
-// decode decodes b, a part of a frame of so many bytes. m may then point into it, and to spare, which
+// decode decodes b, which is part of a frame of frame bytes. Afterwards m may point into b, and to spare, which
 // becomes the first entry.
 func (m *message) decode(b []byte, frame int, spare *entry) error {
 	*m = message{}

@@ -5,17 +5,18 @@ import (
 	"sync"
 )
 
-// With up to three voters the leader and one follower are a quorum, so two messages confirm a read index without going
-// through Raft. The follower sends its term after the reads began. If that equals the leader's term, neither of the two
-// had voted for a later leader, so there was none. The message proves nothing for other reads, which may have begun
-// after it was sent.
+// With up to three voters the leader and one follower are a quorum, so two messages confirm a read index without
+// going through Raft. The follower sends its term after the reads began. If that equals the leader's term, neither of
+// the two had voted for a later leader, so no later leader existed. The message proves nothing for other reads, which
+// may have begun after it was sent.
 
-// quorumState is the state of a member that such a proof uses. It must not be older than any message that the member
+// quorumState is the state of a member that this proof uses. It must not be older than any message that the member
 // has sent to a peer or a client.
 type quorumState struct {
 	term, commit uint64
-	// partners are the voters that form a quorum with this member which includes the leader. For a leader that knows
-	// all committed entries they are the other voters; for a follower, the leader. Unused elements are 0.
+	// partners are the voters with which this member forms a quorum that includes the leader. On a leader that knows
+	// all committed entries, they are the other voters. On a follower, the only partner is the leader. Unused
+	// elements are 0.
 	partners  [2]uint64
 	leads     bool
 	confirmer uint64 // the partner to ask; 0 if this replica does not serve

@@ -28,8 +28,8 @@ func (c *Core) retryReads() {
 	}
 }
 
-// roundIDLen is the length of a round's id: its member and a number. Raft's own heartbeats have a
-// shorter context.
+// roundIDLen is the length of a round's id, which consists of the member's id and a number. Raft's own heartbeats
+// have a shorter context.
 const roundIDLen = 16
 
 func isRoundOf(member uint64, id []byte) bool {
@@ -50,7 +50,8 @@ func (c *Core) askIndex() {
 	}
 }
 
-// confirmReads records the read index of the round with an id, and completes the barriers that have reached it.
+// confirmReads records the read index of the round with the given id, and completes the barriers whose read index is
+// applied.
 func (c *Core) confirmReads(id []byte, index uint64) {
 	if !isRoundOf(c.cfg.ID, id) {
 		return
@@ -105,8 +106,8 @@ func (c *Core) publishQuorumState() {
 	}
 }
 
-// learnCommit tells Raft that a read index is committed, once the log has that entry: the leader may have
-// deferred its own announcement. A leader that confirms reads has last committed an entry of its term.
+// learnCommit tells Raft that a read index is committed, once the local log has that entry, because the leader may
+// have deferred its own announcement. A leader confirms reads only if its last committed entry is of its own term.
 func (c *Core) learnCommit() {
 	k := c.reads.committed
 	if k.index <= c.commit || k.index > c.lastIndex() {
@@ -122,12 +123,12 @@ func (c *Core) learnCommit() {
 	}
 }
 
-// A short round is the proof of quorum.go in messages of Raft:
+// A short round carries the proof that quorum.go describes in Raft messages:
 //
 //	reads on a follower   MsgReadIndex, with its term in LogTerm   MsgReadIndexResp
 //	reads on the leader   MsgHeartbeat to one follower             MsgHeartbeatResp
 //
-// The Raft of a release without short rounds responds to both: it ignores LogTerm, and returns the
+// In a release without short rounds, Raft itself responds to both requests: it ignores LogTerm, and returns the
 // context of a heartbeat.
 
 // confirmedBy reports whether this member leads in the given term, knows all committed entries, and forms a quorum with

@@ -18,9 +18,9 @@ import (
 var (
 	// ErrUnknown means that the request was sent or proposed, and may have taken effect.
 	ErrUnknown = failure.ExecutorLost
-	// ErrTimeout means the same, at the op deadline.
+	// ErrTimeout means the same as ErrUnknown, and is returned at the op deadline.
 	ErrTimeout = failure.Timeout
-	// ErrClosed means that this controller stops; the request may have taken effect.
+	// ErrClosed means that this controller is stopping; the request may have taken effect.
 	ErrClosed = failure.Stopping
 
 	// A request that ends with one of these was not executed.
@@ -39,7 +39,8 @@ const (
 	expireEvery = 20 * time.Millisecond
 	// AnchorTimeout is how long a request of kind Anchor waits for a read index if no leader is known.
 	AnchorTimeout = 200 * time.Millisecond
-	// longAnchorTimeout is the same while there is one. A single lost packet delays a connection by 200 ms or more.
+	// longAnchorTimeout is the same wait while a leader is known. A single lost packet delays a connection by 200 ms
+	// or more.
 	longAnchorTimeout = 800 * time.Millisecond
 	// maxWaiting limits the requests that are queued or in progress in a Core.
 	maxWaiting = 100_000
@@ -48,13 +49,13 @@ const (
 // Kind is what a Request waits for.
 type Kind uint8
 
-// The kinds of requests. Write and Evict have these numbers on the wire; package forward uses those
-// after them.
+// The kinds of requests. The numbers of Write and Evict are sent on the wire. Package forward uses the numbers after
+// Evict.
 const (
-	Write   Kind = iota // the ops are decided, committed, and applied by the leader
-	Barrier             // linearizable: a read index is applied
-	Anchor              // sequential, first read of a connection: Barrier if that is quick, else Seen
-	Seen                // sequential: what the connection has seen is applied
+	Write   Kind = iota // waits until the ops are decided, committed, and applied by the leader
+	Barrier             // linearizable: waits until a read index is applied
+	Anchor              // sequential, first read of a connection: like Barrier if that is quick, else like Seen
+	Seen                // sequential: waits until the entries that the connection has seen are applied
 	Evict               // like Write, for the Removals
 )
 
@@ -62,48 +63,49 @@ const (
 type Request struct {
 	Call     *attune.Call
 	Kind     Kind
-	Deadline time.Duration // by the Core's clock; 0 is none
+	Deadline time.Duration // by the Core's clock; 0 means no deadline
 	// Index, if not 0, is the read index of a Barrier, which the leader of Term has confirmed.
 	Term, Index uint64
-	// Removals name exactly version Prior of each Key. A member that does not lead forwards only the
-	// first one.
+	// Removals are the items to evict: each names exactly version Prior of its Key. A member that is not the leader
+	// forwards only the first one.
 	Removals []attune.Change
 }
 
-// request is a Request, or that of a peer, on its way through the Core.
+// request is a local Request, or one that a peer has forwarded, on its way through the Core.
 type request struct {
-	Request // Call is nil for a peer's
+	Request // Call is nil if a peer forwarded the request
 
 	from uint64 // the peer that sent it
-	id   uint64 // its number between the two controllers
+	id   uint64 // the number under which it is forwarded
 
 	ops []attune.Op
 	res []attune.Result
-	// With Anchor: when it stops waiting for a read index even if there is a leader, and its deadline after that.
-	anchorUntil, last time.Duration
+	// These fields are for kind Anchor. At anchorUntil the request stops waiting for a read index, even if there is a
+	// leader. finalDeadline is its deadline after that.
+	anchorUntil, finalDeadline time.Duration
 
-	trace *attune.Trace // of the call, or of the peer's request; nil for nearly all
+	trace *attune.Trace // the trace of the call, or of the peer's request; nil for nearly all requests
 	sent  attune.SpanID // the leader's span, once forwarded
 
 	done  bool // complete: Call, ops and res belong to the caller again
-	spare bool // done, and in no list but requests.timed
-	begun bool // without an answer its outcome is unknown
+	spare bool // it is done and in no list but requests.timed, so it can be reused
+	begun bool // it was proposed or forwarded, so without an answer its outcome is unknown
 
-	// Bytes fetched for ops that are decided on values not in this process.
+	// fetched holds the values that the ops depend on, and that had to be fetched from outside this process.
 	fetched  machine.Values
 	fetching bool
 }
 
-// spareRequests are barriers that nothing refers to any more.
+// spareRequests holds completed barrier requests that nothing refers to any more, for reuse.
 var spareRequests = sync.Pool{New: func() any { return new(request) }}
 
-// requests accounts for those in progress.
+// requests accounts for the requests in progress.
 type requests struct {
-	pending    int        // not answered
-	traced     int        // of these
-	timed      []*request // those with a deadline
+	pending    int        // requests that are not answered yet
+	traced     int        // pending requests that are traced
+	timed      []*request // requests with a deadline
 	nextExpiry time.Duration
-	closed     bool // no more are admitted
+	closed     bool // no more requests are admitted
 }
 
 func (o *requests) add(r *request) {
@@ -116,7 +118,7 @@ func (o *requests) add(r *request) {
 	}
 }
 
-// Submit takes a request of a client. Its Call may be completed at once.
+// Submit accepts a client's request. Its Call may be completed at once.
 func (c *Core) Submit(in Request) {
 	r := spareRequests.Get().(*request)
 	call := in.Call
@@ -130,13 +132,13 @@ func (c *Core) Submit(in Request) {
 	c.admit(r)
 }
 
-// limitAnchor sets how long r waits for a read index. It keeps a fifth of its time for the read itself.
+// limitAnchor sets how long r waits for a read index. It reserves a fifth of r's time for the read itself.
 func (r *request) limitAnchor(now time.Duration) {
 	wait := longAnchorTimeout
 	if r.Deadline != 0 {
 		wait = min(wait, (r.Deadline-now)*4/5)
 	}
-	r.anchorUntil, r.last = now+wait, r.Deadline
+	r.anchorUntil, r.finalDeadline = now+wait, r.Deadline
 	r.Deadline = now + min(wait, AnchorTimeout)
 }
 
@@ -169,15 +171,16 @@ func (c *Core) refusal(r *request) error {
 	case r.Kind != Write:
 		return nil
 	}
-	// The disk is that of the leader, or of the controller that received r. Entries that a peer decided
-	// cannot be rejected: this controller must write them or exit.
+	// This check runs on the controller that received r, and on the leader. Entries that a peer decided cannot be
+	// rejected: this controller must write them or exit.
 	if c.cfg.DiskFull != nil {
 		if err := c.cfg.DiskFull(); err != nil && slices.ContainsFunc(r.ops, needsSpace) {
 			return fmt.Errorf("%w: %w", ErrFull, err)
 		}
 	}
 	for i := range r.ops {
-		// The member that would ignore it may be the leader, which could not give the reason.
+		// Check on the controller that received r: the member that would ignore the flush may be the leader, which
+		// could not report the reason.
 		if r.ops[i].FlushesPrefix() && r.Call != nil {
 			return c.decider.MayFlushPrefix()
 		}
@@ -264,24 +267,24 @@ func (c *Core) expire() {
 			// are applied.
 			c.counts.Unanchored++
 			r.Call.Session.Anchored = true // it is not tried again
-			r.Kind, r.Deadline = Seen, r.last
+			r.Kind, r.Deadline = Seen, r.finalDeadline
 			if r.Deadline != 0 {
 				kept = append(kept, r)
 			}
 			c.reads.add(r)
-		case r.begun && r.Call == nil: // its answer comes when it is applied
+		case r.begun && r.Call == nil: // a peer's request is answered when its entry is applied
 		case r.begun:
 			c.fail(r, ErrTimeout)
 			failed = true
 		default:
-			c.tooLate(r)
+			c.failIfLate(r)
 			failed = true
 		}
 	}
 	clear(o.timed[len(kept):])
 	o.timed = kept
 	if failed {
-		// Drop them: a quorum may be missing for days, and a lost answer never arrives.
+		// Drop the failed requests now: a quorum may be missing for days, and a lost answer never arrives.
 		c.writes = unanswered(c.writes)
 		c.sender.DeleteFunc(func(r *request) bool { return r.done })
 		c.reads.forget()
@@ -289,23 +292,23 @@ func (c *Core) expire() {
 	c.releaseReads()
 }
 
-// tooLate fails a request that timed out before it was executed. After a partition, requests whose
-// clients have given up must not be executed.
-func (c *Core) tooLate(r *request) bool {
+// failIfLate fails r if its deadline has passed before it was executed, and reports whether it did. After a
+// partition, requests whose clients have given up must not be executed.
+func (c *Core) failIfLate(r *request) bool {
 	if r.Deadline == 0 || r.Deadline > c.now {
 		return false
 	}
-	c.fail(r, c.why(r))
+	c.fail(r, c.timeoutCause(r))
 	return true
 }
 
-// unanswered returns the requests that are not complete, in the same memory.
+// unanswered removes the completed requests from reqs, in place, and returns the rest.
 func unanswered(reqs []*request) []*request {
 	return slices.DeleteFunc(reqs, func(r *request) bool { return r.done })
 }
 
-// why returns the reason that r was not executed in time.
-func (c *Core) why(r *request) error {
+// timeoutCause returns the reason that r was not executed in time.
+func (c *Core) timeoutCause(r *request) error {
 	decides := c.leads() && r.writes()
 	switch {
 	case r.fetching:

@@ -11,25 +11,27 @@ import (
 const (
 	// repeatBytes limits the bytes of log that are resent: more may still be in flight.
 	repeatBytes = 64 << 10
-	// cheapBytes is how much of that is resent on every tick. For more the interval doubles.
+	// cheapBytes is how many of those bytes are resent on every tick. Up to repeatBytes are resent at intervals that
+	// double.
 	cheapBytes = 4 << 10
 	// slowFor is how long a connection counts as slow after a message was overdue.
 	slowFor = time.Second
 )
 
-// resender knows which messages have no response. Any may be lost, with or without its connection. Raft
-// sends an entry again after the next heartbeats, which takes four messages, and a vote after an election
-// timeout, which takes seconds. So they are sent again on every tick. Large appends are not, and none over
-// a congested connection: there they are only late, and copies would keep it congested.
+// resender tracks the messages that have no response. Any message may be lost, whether or not its connection breaks.
+// Raft resends an entry only after the next heartbeats, which takes four messages, and a vote request only after an
+// election timeout, which takes seconds. So the Core resends both on every tick. It does not resend large appends,
+// nor any append over a congested connection: there the appends are only late, and copies would keep the connection
+// congested.
 type resender struct {
 	ballots   []*pb.Message // requests for votes in the current campaign
 	followers []follower
 }
 
-// follower is what a leader has sent to a member.
+// follower records what the leader has sent to one member.
 type follower struct {
 	id uint64
-	// At the last tick: its match index, and the leader's last index.
+	// match is the follower's match index, and sent is the leader's last index, both as of the last tick.
 	match, sent uint64
 	stalled     int       // ticks for which it has acknowledged none of the entries sent
 	appended    sentIndex // the last append with entries that Raft has sent to it
@@ -68,8 +70,8 @@ func (r *resender) duplicate(m *pb.Message, now time.Duration, congested func(to
 	return false
 }
 
-// tick notes the follower's match index and the leader's last one. It returns the index up to which
-// entries are overdue, or 0.
+// tick notes the follower's match index and the leader's last index. It returns the index up to which entries are
+// overdue, or 0.
 func (f *follower) tick(match, last uint64, responds bool) uint64 {
 	overdue, sent := match == f.match && f.sent > match && responds, f.sent
 	f.match, f.sent = match, last

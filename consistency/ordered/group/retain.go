@@ -10,30 +10,31 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/relay"
 )
 
-// Every member keeps its share of the memory for logs filled with the newest entries, for followers that
-// return or that it may lead later. With many shards a share may be less than one value, so recent entries may
-// exceed it. A leader keeps still more for a follower that responds and lags, while other groups leave room.
-// When there is none, it makes writes wait for that follower, as a state transfer costs more. But a slow
-// minority must not set the pace, so that waiting has a bound; then the follower loses its place in the log.
+// Every member fills its share of the log memory with the newest entries, for followers that return, or that it may
+// lead later. With many shards a share may be smaller than one value, so recent entries may exceed the share. A
+// leader keeps even more entries for a follower that responds but lags, as long as other groups leave memory free.
+// When no memory is free, the leader makes writes wait for that follower, because a state transfer costs more. But a
+// slow minority must not set the pace, so the wait is bounded. After that, the leader drops the entries that the
+// follower needs.
 
 const (
 	// maxPatience is how long writes wait for a follower at a time. It is well below the usual op-timeout.
 	maxPatience = 3 * TickEvery
 	// patienceEvery is how long writes must run for each unit of time that they may wait.
 	patienceEvery = 3
-	// recentFor is for how long an entry is recent, at least: longer than an election.
+	// recentFor is the minimum time for which an entry counts as recent. It is longer than an election.
 	recentFor = 2 * electionTicks * TickEvery
 )
 
-// retention is the state of keeping log beyond the share.
+// retention is the state that decides how much log is kept beyond this group's share.
 type retention struct {
-	waits    bool          // no writes are decided
-	patience time.Duration // for which they may still wait
+	waits    bool          // writes wait for a lagging follower: none are decided
+	patience time.Duration // how much longer writes may wait
 	checked  time.Duration // when patience was last updated
-	// grace is the bytes that the log may have whatever the budget. A follower that has installed a snapshot
-	// needs all that was written during its transfer, or it would need one snapshot after another.
+	// grace is how many bytes the log may hold regardless of the budget. A follower that has installed a snapshot
+	// needs all entries that were written during the transfer, or it would need one snapshot after another.
 	grace int64
-	// The entries through old are not recent. marked was the applied index at markedAt.
+	// The entries up to and including index old are not recent. marked was the applied index at the time markedAt.
 	old, marked uint64
 	markedAt    time.Duration
 }
@@ -50,13 +51,14 @@ func (c *Core) trimLog() {
 		r.grace = 0
 	}
 	if bytes > briefly || (bytes > share && r.old >= first) {
-		// An eighth less than is allowed, so that the next turns have nothing to do.
+		// Trim to an eighth below the limit, so that the next turns have nothing to do.
 		c.dropThrough(max(store.IndexFor(briefly-briefly/8), min(store.IndexFor(share-share/8), r.old)))
 	}
 	memory.Hold(store.Bytes())
 }
 
-// dropThrough drops the entries through an index, except for those that a follower needs and may have.
+// dropThrough drops the entries up to and including index. It keeps those that a follower needs, as long as memory or
+// patience allows.
 func (c *Core) dropThrough(index uint64) {
 	r, store, memory := &c.retention, c.cfg.Store, c.cfg.LogMemory
 	pinned, offered := c.offer.pinned()
@@ -86,7 +88,8 @@ func (r *retention) passTime(now time.Duration, applied uint64) {
 	}
 }
 
-// neededAfter returns the index after which the followers that respond can continue from the log.
+// neededAfter returns the index after which the log must be kept for the followers that respond, and that can still
+// continue from the log.
 func (c *Core) neededAfter() uint64 {
 	needed := uint64(math.MaxUint64)
 	if !c.isLeader() {

@@ -8,29 +8,29 @@ import (
 // readRetry is the delay before an unanswered read index request is resent.
 const readRetry = TickEvery / 2
 
-// rounds are the waiting barriers. At most one read-index round is in progress. Later barriers wait
-// for the next one, as a round can only confirm reads that began before it.
+// rounds holds the waiting barriers. At most one read-index round is in progress. Later barriers wait for the next
+// one, as a round can only confirm reads that began before it.
 type rounds struct {
-	next      []*request // for the next round
-	asked     []*request // of the round in progress
-	confirmed []awaited  // rounds that wait for this replica; oldest first
-	seen      []*request // need no round, only their own writes applied
-	spare     []*request // becomes asked
+	next      []*request // barriers for the next round
+	asked     []*request // barriers of the round in progress
+	confirmed []awaited  // confirmed rounds whose read index is not applied here yet; oldest first
+	seen      []*request // barriers that need no round, only the entries that their session has seen
+	spare     []*request // an empty slice, kept for reuse
 
-	// Each request for a read index has a number that was never used before: with an old one, an old
-	// answer would do. counter is the newest, and begins where no process of this member did; first is
-	// the oldest of the round in progress, 0 without one.
+	// Each request for a read index has a number that was never used before; otherwise an old response could be taken
+	// for the answer. counter is the newest number, and starts at a value that no earlier process of this member
+	// used. first is the oldest number of the round in progress, or 0 if no round is in progress.
 	counter, first uint64
-	issued         time.Duration // when counter was sent
+	issued         time.Duration // when the request numbered counter was sent
 
-	// quickest is the voter that last responded first to the heartbeats of this leader; 0 if none is known.
+	// quickest is the voter that was first to respond to this leader's latest heartbeats; 0 if none is known.
 	quickest uint64
 	racing   bool // no voter has responded since the last tick
 	// committed is the newest read index that came with a Request.
 	committed sentIndex
 }
 
-// awaited are requests that may go on when index is applied.
+// awaited is a set of requests that may continue once index is applied.
 type awaited struct {
 	index uint64
 	reqs  []*request
@@ -71,14 +71,14 @@ func (r *rounds) ask(now time.Duration) uint64 {
 	return r.counter
 }
 
-// overdue reports whether the round should be asked for again: any message may be lost.
+// overdue reports whether the read index should be requested again, as any message may be lost.
 func (r *rounds) overdue(now time.Duration) bool { return r.running() && now-r.issued >= readRetry }
 
-// confirm takes the answer to a request, and returns the barriers of its round. Any number of the round
-// in progress answers it: none was used before it began.
+// confirm records the response to the request with the given number, and returns the barriers of its round. Any
+// number of the round in progress confirms the round, because none of them was used before the round began.
 func (r *rounds) confirm(number, index uint64) []*request {
 	if !r.running() || number < r.first || number > r.counter {
-		return nil // of a round that was given up, or is over
+		return nil // the response belongs to a round that was abandoned or has ended
 	}
 	reqs := r.asked
 	r.confirmed = append(r.confirmed, awaited{index, reqs})
@@ -86,7 +86,7 @@ func (r *rounds) confirm(number, index uint64) []*request {
 	return reqs
 }
 
-// release passes fn the barriers that may go on when an index is applied, and drops them.
+// release calls fn for each barrier that may continue at the given applied index, and drops those barriers.
 func (r *rounds) release(applied uint64, fn func(q *request, confirmed bool)) {
 	n := 0
 	for ; n < len(r.confirmed) && r.confirmed[n].index <= applied; n++ {

@@ -28,32 +28,34 @@ const saveRetry = 10 * time.Second
 
 // transfer tracks the states that this member receives, and those that it writes to disk.
 type transfer struct {
-	fetching  bool              // the index of a snapshot
-	prepared  *replica.Prepared // fetched, on its way through Raft
-	announced uint64            // the log index of either
-	installed uint64            // that of the newest that was installed
-	complete  bool              // it has all values that its peers have
+	fetching  bool              // the index of a snapshot is being fetched
+	prepared  *replica.Prepared // the fetched index, while its snapshot passes through Raft
+	announced uint64            // the log index of the snapshot that is being fetched or is prepared
+	installed uint64            // the log index of the newest installed snapshot
+	complete  bool              // this member has all values that its peers have
 
 	saving   bool // a state is being written to disk
 	saveWhen time.Duration
-	wanted   bool // one is due though the log is short
+	wanted   bool // a state must be written even though the log is short
 }
 
-// IndexFetch names the index of a snapshot: the WriteIndex of member From sends it for Request.
+// IndexFetch names the index of a snapshot to fetch. Member From sends the index when its WriteIndex is called with
+// Request.
 type IndexFetch struct {
 	From    uint64
 	Request []byte
 	m       *pb.Message
 }
 
-// Save is a state to write to disk, with the values. Its receiver closes Index.
+// Save is a state to write to disk, with the values. The Core's owner must close Index.
 type Save struct {
 	Meta  *pb.SnapshotMetadata
 	State []byte // for [machine.Machine.Restore]
 	Index *replica.IndexSnapshot
 }
 
-// snapshot is what Raft sends to a follower. While one is offered, a second follower waits.
+// snapshot returns the snapshot that Raft sends to a follower. While one snapshot is offered, a second follower must
+// wait.
 func (c *Core) snapshot() (*pb.Snapshot, error) {
 	if _, open := c.offer.pinned(); open || c.snaps.saving {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
@@ -82,7 +84,7 @@ func (c *Core) WriteIndex(request []byte, w io.Writer) error {
 // that the data is here.
 func (c *Core) snapshotAnnounced(m *pb.Message) {
 	switch index, data := m.GetSnapshot().GetMetadata().GetIndex(), m.GetSnapshot().GetData(); {
-	case c.snaps.fetching || c.snaps.prepared != nil: // it will be announced again
+	case c.snaps.fetching || c.snaps.prepared != nil: // the leader will announce the snapshot again
 	case index > c.st.Applied && len(data) >= 8:
 		c.cfg.Log.Info("fetching a snapshot", zap.String("from", c.nameOf(m.GetFrom())), zap.Uint64("index", index), zap.Uint64("applied", c.st.Applied))
 		c.snaps.fetching, c.snaps.announced = true, index
@@ -92,7 +94,7 @@ func (c *Core) snapshotAnnounced(m *pb.Message) {
 	}
 }
 
-// IndexFetched takes the result of f.
+// IndexFetched passes the result of f to the Core.
 func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
 	c.snaps.fetching = false
 	if err != nil {
@@ -104,8 +106,8 @@ func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
 	_ = c.raft.Step(f.m)
 }
 
-// install replaces all state by that of a snapshot. The values follow: until they are here, this
-// member may vote, but does not serve.
+// install replaces all state with a snapshot. The values follow later: until they have arrived, this member may vote,
+// but does not serve.
 func (c *Core) install(snap *pb.Snapshot) {
 	meta, rep := snap.GetMetadata(), c.cfg.Machine.Replica
 	if c.snaps.prepared == nil || c.snaps.announced != meta.GetIndex() {
@@ -118,20 +120,19 @@ func (c *Core) install(snap *pb.Snapshot) {
 	rep.Swap(c.snaps.prepared)
 	c.conf = config{meta.GetConfState()}
 	c.self.removed = c.self.removed && !c.conf.member(c.cfg.ID) // it may have been admitted again
-	c.pace = logClock{}
-	c.pace.observe(c.st.Time, c.mono())
-	c.failProposals(ErrUnknown) // the snapshot may include them
-	// Written at once, though the values are not here yet: until a state follows the
-	// snapshot on disk, a restart would make this a new member. It is written again
-	// when they are.
+	c.clock = logClock{}
+	c.clock.observe(c.st.Time, c.mono())
+	c.failProposals(ErrUnknown) // the snapshot may include the proposals
+	// The state is written to disk at once, although the values have not arrived: until a state follows the snapshot
+	// on disk, a restart would make this a new member. The state is written again when the values have arrived.
 	c.snaps.prepared, c.snaps.installed, c.snaps.complete, c.snaps.wanted = nil, c.st.Applied, false, true
 	c.cfg.Log.Info("installed a snapshot", zap.Uint64("index", c.st.Applied), zap.Int("items", rep.Len()))
 	c.work.Values = c.st.Applied
 	c.publish()
 }
 
-// ValuesReceived reports that the values of the snapshot with that index have arrived. Those of a
-// superseded snapshot do not complete the replica.
+// ValuesReceived reports that the values of the snapshot with that index have arrived. The values of a superseded
+// snapshot do not complete the replica.
 func (c *Core) ValuesReceived(index uint64) {
 	if index != c.snaps.installed {
 		return
@@ -152,20 +153,20 @@ func (c *Core) tendSnapshots() {
 			c.raft.ReportSnapshot(id, raft.SnapshotFailure) // else Raft would wait for ever
 		}
 	}
-	// A state counts as complete after a restart. A newcomer to one of several shards must not have one
-	// without its values, as their source leaves when it serves.
+	// A state on disk counts as complete after a restart. So a new member of one of several shards must not write a
+	// state without its values: their source leaves as soon as the new member serves.
 	filling := c.members.holders != nil && !c.snaps.complete && !c.conf.voter(c.cfg.ID)
 	due := (c.snaps.wanted || c.cfg.Store.Outgrown()) && !filling
 	if !c.cfg.Durable || !due || c.snaps.saving || c.now < c.snaps.saveWhen {
 		return
 	}
-	if index, err := c.cfg.Machine.Replica.IndexSnapshot(); err == nil { // else another one is open
+	if index, err := c.cfg.Machine.Replica.IndexSnapshot(); err == nil { // an error means that another snapshot is open
 		c.snaps.saving, c.snaps.wanted = true, false
 		c.work.Save = &Save{c.position(), c.st.Encode(nil), index}
 	}
 }
 
-// Saved takes the result of a [Save].
+// Saved passes the result of a [Save] to the Core.
 func (c *Core) Saved(err error) {
 	c.snaps.saving = false
 	if errors.Is(err, disk.ErrUnknown) {

@@ -17,8 +17,8 @@ type Status struct {
 	Commit   uint64 // index known to be committed
 	Applied  uint64 // index applied here
 	Last     uint64 // index of the newest entry here
-	LastTerm uint64 // and its term
-	LogBytes int64  // of entries in memory
+	LastTerm uint64 // term of the newest entry here
+	LogBytes int64  // bytes of the entries in memory
 	Voters   int
 	Formed   bool // bootstrap is complete
 	Serving  bool // this replica is complete
@@ -34,17 +34,17 @@ type Status struct {
 
 // Counts are counters since the start.
 type Counts struct {
-	Completed  uint64 // requests answered, of this controller's clients and of peers
+	Completed  uint64 // requests answered, from this controller's clients and from peers
 	Proposals  uint64 // log entries proposed here
-	Records    uint64 // changes in these
+	Records    uint64 // changes in the proposed entries
 	Forwards   uint64 // requests sent to a leader
 	Rounds     uint64 // read-index rounds
 	Terms      uint64 // changes of role or leader
 	Unanchored uint64 // sessions begun without a read index, at the sequential level
-	Refused    uint64 // changes that did not hold when applied: none, or there is a bug
+	Refused    uint64 // changes whose precondition failed when applied; 0 unless there is a bug
 }
 
-// Add adds the work of another group of this controller. Role, members and indexes stay.
+// Add adds the counters of another group of this controller. It leaves role, members and indexes unchanged.
 func (st *Status) Add(o Status) {
 	st.LogBytes += o.LogBytes
 	st.Pending += o.Pending

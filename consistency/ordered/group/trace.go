@@ -8,11 +8,11 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Tracing of requests: of local clients and, at the leader, forwarded ones with a span. Requests of
-// one entry or round share their steps, so these are recorded per entry or round, and only while
-// one is traced.
+// This file traces requests: those of local clients and, on the leader, forwarded requests that carry a span. The
+// requests of one entry or round share their steps, so steps are recorded per entry or round, and only while some
+// request is traced.
 
-// spanOf begins the leader's part of a traced request. It is zero if the leader need not trace it.
+// spanOf begins the leader's span of a traced request. The result is zero if the leader need not trace the request.
 func (r *request) spanOf() (span attune.SpanContext) {
 	if r.trace != nil {
 		span = r.trace.NewSpan()
@@ -24,8 +24,7 @@ func (r *request) spanOf() (span attune.SpanContext) {
 	return span
 }
 
-// endTrace ends the trace of a peer's request that is complete. That of a client's request is ended
-// by the session.
+// endTrace ends the trace of a completed request from a peer. The session ends the trace of a client's request.
 func (r *request) endTrace(err error) {
 	if r.Call == nil {
 		why := ""
@@ -37,7 +36,7 @@ func (r *request) endTrace(err error) {
 	r.trace = nil
 }
 
-// noteAll notes the end of a phase of those among reqs that are traced.
+// noteAll records the end of a phase, or a plain note if phase is empty, in each request of reqs that is traced.
 func noteAll(reqs []*request, phase, text string) {
 	for _, r := range reqs {
 		switch {

@@ -21,15 +21,15 @@ type proposal struct {
 	machine.Entry
 	index, term uint64     // 0 until Raft has appended it
 	waiters     []*request // answered when it is applied
-	noted       bool       // their traces record the local append
-	last        *proposal  // of its batch, which has the waiters; nil in that one
+	noted       bool       // the traces of the waiters have recorded the local append
+	last        *proposal  // the last proposal of the batch, which has the waiters; nil in the last one itself
 	partly      bool       // an earlier entry of its batch was applied
 }
 
 // Fetch names the values that the ops of a request depend on, and that are not in this process.
 type Fetch struct {
 	Wanted   []machine.Wanted
-	Deadline time.Duration // by the Core's clock; 0 is none
+	Deadline time.Duration // by the Core's clock; 0 means no deadline
 	request  *request
 }
 
@@ -83,7 +83,7 @@ func (c *Core) decide() {
 			prefetch(c.cfg.Machine.Replica, c.writes[i:min(i+machine.Lookahead, len(c.writes))])
 		}
 		taken++
-		if r.done || r.fetching || c.tooLate(r) || c.fetchFirst(r) {
+		if r.done || r.fetching || c.failIfLate(r) || c.fetchFirst(r) {
 			continue
 		}
 		for i := range r.Removals {
@@ -111,7 +111,7 @@ func (c *Core) decide() {
 func prefetch(rep *replica.Replica, reqs []*request) {
 	for step := range replica.PrefetchSteps {
 		for _, r := range reqs {
-			for i := range r.ops[:min(len(r.ops), machine.Lookahead)] { // none if it is done
+			for i := range r.ops[:min(len(r.ops), machine.Lookahead)] { // a completed request has no ops
 				rep.Prefetch(r.ops[i].Key.Hash, step)
 			}
 		}
@@ -142,7 +142,7 @@ func (c *Core) propose(entries []machine.Entry, waiters []*request) bool {
 	for _, e := range entries[1:] {
 		m.Entries = append(m.Entries, &pb.Entry{Data: e.Data})
 	}
-	// Raft would forward the proposal of a follower, and so keep it, were that not disabled.
+	// If forwarding were not disabled, Raft on a follower would forward the proposal, and so retain m.
 	if c.raft.Step(&m.Message) != nil {
 		// A leader transfer is in progress, or too much is in flight: the requests wait until their
 		// deadlines.
@@ -161,9 +161,9 @@ func (c *Core) propose(entries []machine.Entry, waiters []*request) bool {
 	return true
 }
 
-// numbered records the index and term of local proposals. While one has none, this member leads,
-// and all entries it appends are its own.
-func (c *Core) numbered(entries []*pb.Entry) {
+// recordPositions records the index and term of local proposals. As long as a proposal has no index, this member is
+// the leader, so all entries that it appends are its own.
+func (c *Core) recordPositions(entries []*pb.Entry) {
 	if len(c.inflight) == 0 || c.inflight[len(c.inflight)-1].index != 0 {
 		return
 	}
@@ -188,9 +188,8 @@ func (c *Core) hasProposal() bool {
 	return len(c.writes) > 0 || c.formable() || c.decider.Due(c.leaderTime())
 }
 
-// completeProposals completes the requests of this entry, and has those decided again whose place
-// another entry took. An entry of a later term replaces all that were proposed before, as terms are
-// ascending in the log.
+// completeProposals completes the requests of entry e. It requeues the requests of proposals whose place in the log
+// another entry has taken. An entry of a later term replaces all earlier proposals, because terms ascend in the log.
 func (c *Core) completeProposals(e *pb.Entry) {
 	for len(c.inflight) > 0 && (c.inflight[0].index <= e.GetIndex() || c.inflight[0].term < e.GetTerm()) {
 		p := c.inflight[0]
@@ -200,7 +199,7 @@ func (c *Core) completeProposals(e *pb.Entry) {
 				if p.partly {
 					c.fail(r, ErrUnknown) // its changes may be in the earlier entry
 				} else {
-					c.again(r) // it is not in the log, so it was not executed
+					c.requeue(r) // it is not in the log, so it was not executed
 				}
 			}
 			continue
@@ -218,7 +217,7 @@ func (c *Core) completeProposals(e *pb.Entry) {
 	}
 }
 
-// failProposals gives up on the entries in flight.
+// failProposals fails the requests of all entries in flight.
 func (c *Core) failProposals(err error) {
 	for _, p := range c.inflight {
 		for _, r := range p.waiters {
@@ -228,8 +227,8 @@ func (c *Core) failProposals(err error) {
 	c.inflight = nil
 }
 
-// again requeues a request that was certainly not executed.
-func (c *Core) again(r *request) {
+// requeue queues a request again that was certainly not executed.
+func (c *Core) requeue(r *request) {
 	if r.done {
 		return
 	}

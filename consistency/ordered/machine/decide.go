@@ -15,13 +15,13 @@ import (
 // longestTTL is the largest exptime, in seconds, that is not unix time.
 const longestTTL = 60 * 60 * 24 * 30
 
-// current is a key's item as it will be when everything pending is applied. from
-// is the change of this batch that has its bytes, -1 if none.
+// current returns a key's item as it will be when all pending changes are applied. from is the index of the change in
+// this batch that has the item's value, or -1 if no change has it.
 func (d *Decider) current(key attune.Key, bump bool) (it attune.Item, from int) {
 	b := &d.batch
 	from = -1
 	if i, ok := b.at[key.Hash]; ok {
-		it, from = b.changes[i].Item, b.bytes[i]
+		it, from = b.changes[i].Item, b.valueAt[i]
 		it.Value = nil
 	} else if p, ok := d.overlay[key.Hash]; ok {
 		it = p.item
@@ -85,15 +85,15 @@ type Wanted struct {
 type Value struct {
 	Stored attune.Version
 	Value  []byte
-	Gone   bool // no member has them
+	Gone   bool // no member has the value
 	Err    error
 }
 
-// Values are those that were fetched for the ops of one request.
+// Values holds the values that were fetched for the ops of one request.
 type Values map[attune.KeyHash]Value
 
-// Missing returns the values that must be fetched before ops can be decided, or the error of one that
-// could not be. All ops of a request are checked first, because they are decided together, in order.
+// Missing returns the values that must be fetched before ops can be decided, or the error of a fetch that failed. All
+// ops of a request are checked first, because they are decided together, in order.
 func (d *Decider) Missing(ops []attune.Op, fetched Values) (missing []Wanted, err error) {
 	for i := range ops {
 		op := &ops[i]
@@ -182,7 +182,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 	tooLarge := stores && !d.replica.Fits(len(ch.Key.Text)+ch.Item.Size)
 	if tooLarge || !d.reserve(op, &ch) {
 		if op.Verb == attune.Set && !op.Mode.Has(attune.IfCAS) {
-			// As in memcached, the old value must not be served any more. A cas leaves it.
+			// As in memcached, the old value must not be served any more. A cas keeps the old value.
 			d.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
 		}
 		*res = attune.Result{Status: attune.OutOfMemory}
@@ -193,14 +193,14 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 	}
 	ch.Stamp(d.nextVersion(b.now))
 	res.Stamped(&ch)
-	if stores && builtIn(buf, ch.Item.Value) {
+	if stores && builtInto(buf, ch.Item.Value) {
 		b.arena = b.arena[:len(b.arena)+len(ch.Item.Value)] // it is in the arena: keep it
 	}
 	d.addStamped(ch, from)
 }
 
-// backendAccepts reports whether the local backend would accept the value of ch. It is written
-// behind, after the decision, so a value that all backends reject would be lost.
+// backendAccepts reports whether the local backend would accept the value of ch, and sets res if not. The value is
+// written to the backend after the decision, so a value that all backends reject would be lost.
 func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.Result) bool {
 	err := d.replica.Takes(ch.Key, ch.Item.Size)
 	switch {
@@ -217,8 +217,8 @@ func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.R
 	return false
 }
 
-// builtIn reports whether a value begins in the memory of an empty buffer.
-func builtIn(buf, value []byte) bool {
+// builtInto reports whether value was built in the memory of buf, which is empty.
+func builtInto(buf, value []byte) bool {
 	return len(value) > 0 && cap(buf) > 0 && &value[0] == &buf[:1][0]
 }
 
@@ -231,18 +231,19 @@ func (d *Decider) allocate(n int) []byte {
 	return b.arena[len(b.arena):len(b.arena):cap(b.arena)]
 }
 
+// add stamps a change with the next version, and adds it to the batch.
 func (d *Decider) add(ch attune.Change, from int) {
 	ch.Stamp(d.nextVersion(d.batch.now))
 	d.addStamped(ch, from)
 }
 
-// addStamped adds a change to the batch. It replaces the previous one of its key if the result of
-// applying both is the same.
+// addStamped adds a change to the batch. It merges the change into the previous change of the same key, if that has
+// the same result as applying both. from is as returned by current.
 func (d *Decider) addStamped(ch attune.Change, from int) {
 	b := &d.batch
 	if d.hasPrefixes() {
-		// The record may replace a flushed entry, and come to stand for several changes. No one Prior
-		// holds for all of these, nor on a member whose release knows no prefixes.
+		// The record may replace a flushed entry, and several changes may be merged into it. No single Prior holds in
+		// all these cases, nor on a member whose release does not support prefixes.
 		ch.Prior = attune.AnyVersion
 	}
 	moves := !ch.Item.Deleted && ch.Item.Stored == ch.Item.Version
@@ -254,9 +255,9 @@ func (d *Decider) addStamped(ch attune.Change, from int) {
 			if prev.Key.Text == nil {
 				prev.Key = ch.Key
 			}
-			b.bytes[i] = from
+			b.valueAt[i] = from
 			if moves {
-				b.bytes[i] = i
+				b.valueAt[i] = i
 			}
 			return
 		}
@@ -265,7 +266,7 @@ func (d *Decider) addStamped(ch attune.Change, from int) {
 	if moves {
 		from = len(b.changes) - 1
 	}
-	b.bytes = append(b.bytes, from)
+	b.valueAt = append(b.valueAt, from)
 	b.at[ch.Key.Hash] = len(b.changes) - 1
 	b.size += len(ch.Key.Text) + len(ch.Item.Value) + 40
 }

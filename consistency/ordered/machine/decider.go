@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// An entry ends when it has this many records or bytes; a record may exceed the latter.
+	// An entry ends when it has this many records or bytes. Its last record may exceed the limit on bytes.
 	maxRecords    = 1024
 	MaxEntryBytes = 256 << 10
 	// maxBatchBytes limits the bytes decided in one batch.
@@ -20,10 +20,10 @@ const (
 	versionShift = 22
 )
 
-// VersionAt is the oldest version of a time in unix milliseconds.
+// VersionAt returns the oldest version of a time in unix milliseconds.
 func VersionAt(time int64) attune.Version { return attune.Version(max(time-Epoch, 0)) << versionShift }
 
-// Rules are what a Decider needs besides the Machine.
+// Rules are the limits and callbacks that a Decider needs besides the Machine.
 type Rules struct {
 	MaxItem        int          // limits the result of an append, in bytes; 0 is no limit
 	MaxBatch       int          // lowers the limit of the bytes in a batch, unless it is 0
@@ -42,30 +42,30 @@ type Decider struct {
 	overlay map[attune.KeyHash]pending
 	pendingMarks
 	issued   attune.Version // the newest version issued
-	number   uint64         // of the newest entry
-	proposed int64          // the log clock when that was made
+	number   uint64         // the number of the newest entry
+	proposed int64          // the log clock when the newest entry was proposed
 	evicting int64          // bytes of evictions proposed and not applied
-	growing  int64          // bytes that such writes add; only counted if nothing is evicted
+	growing  int64          // bytes that unapplied writes add; counted only with the eviction policy None
 	dense    bool           // the last sweep found most entries expired or flushed
-	clean    int            // entries that sweeps have scanned since they last found one
+	clean    int            // index entries that sweeps have scanned since they last found a dead one
 
 	batch batch
-	rec   codec.Record // scratch of Applied
+	rec   codec.Record // scratch space for Applied
 }
 
 // pending is a change that is proposed and not applied.
 type pending struct {
 	item attune.Item // without Value
-	// Its bytes are those of record rec of entry data, if data is not nil.
+	// If data is not nil, it is a log entry, and its record number rec has the item's value.
 	data []byte
 	rec  int
 }
 
 // pendingMarks are the unapplied decisions that concern more than one key.
 type pendingMarks struct {
-	// floor is the version of a flush_all that is pending; 0 is none.
+	// floor is the version of a pending flush_all, or 0 if none is pending.
 	floor attune.Version
-	// flushAt is State.FlushAt as it will be, if hasFlushAt.
+	// If hasFlushAt is set, flushAt is the value that State.FlushAt will have.
 	flushAt    int64
 	hasFlushAt bool
 	formed     bool
@@ -77,16 +77,15 @@ type batch struct {
 	now     int64 // the log clock
 	base    attune.Version
 	changes []attune.Change
-	// bytes is, for each change, the index of the change in this batch that has the item's value, or
-	// -1.
-	bytes []int
+	// valueAt holds, for each change, the index of the change in this batch that has the item's value, or -1.
+	valueAt []int
 	// at is the index of each key's newest change.
 	at map[attune.KeyHash]int
-	// marks are the records other than changes, each before changes[i].
+	// marks are the records other than changes. Each precedes the change with the index mark.before.
 	marks   []mark
 	size    int
-	arena   []byte // built values
-	read    []byte // the value an op is decided on
+	arena   []byte // memory for the values that ops build
+	read    []byte // buffer for the value that an op is decided on
 	evicted int64
 	grown   int64
 	builder codec.Builder
@@ -133,7 +132,8 @@ func (d *Decider) Due(now int64) bool {
 	if d.replica.Over() && d.evicting == 0 && d.replica.Eviction() != replica.None {
 		return true
 	}
-	// Replicas expire items by the clock of the log, so it must go on; and only entries free flushed items.
+	// Replicas expire items by the log clock, so the clock must advance. Flushed items, too, are freed only by
+	// entries.
 	return now-d.proposed >= ClockGrain && (d.replica.Expiring() > 0 || d.machine.sweeping)
 }
 
@@ -151,7 +151,7 @@ func (d *Decider) flushTime() int64 {
 func (d *Decider) Begin(now int64) {
 	b := &d.batch
 	b.now, b.base = now, d.nextVersion(now)
-	b.changes, b.bytes, b.marks = b.changes[:0], b.bytes[:0], b.marks[:0]
+	b.changes, b.valueAt, b.marks = b.changes[:0], b.valueAt[:0], b.marks[:0]
 	b.arena, b.size, b.evicted, b.grown = b.arena[:0], 0, 0, 0
 	clear(b.at)
 	b.before = d.pendingMarks
@@ -176,15 +176,15 @@ func (d *Decider) Form() {
 	d.formed = true
 }
 
-// nextVersion issues a version above every other.
+// nextVersion issues a version that is greater than all earlier ones.
 func (d *Decider) nextVersion(now int64) attune.Version {
 	d.issued = max(VersionAt(now), d.issued+1, d.machine.State.Version+1)
 	return d.issued
 }
 
-// Propose ends the batch: it adds the evictions that the memory limit needs, and passes the entries
-// to log, all at once. If that returns false nothing was appended, and the batch is void. An empty
-// batch makes an entry only if one is awaited, or to advance the clock. The result is the number of
+// Propose ends the batch: it adds the evictions that the memory limit needs, and passes the entries to log, all at
+// once. If log returns false nothing was appended, and the batch is void. An empty batch makes an entry only if
+// awaited is set, which means that requests wait for an entry, or to advance the clock. The result is the number of
 // changes that are pending now, and were not before.
 func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
 	b := &d.batch
@@ -208,7 +208,7 @@ func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
 		ch := &b.changes[i]
 		ch.Item.Value = nil // it may be large
 		p := pending{item: ch.Item}
-		if from := b.bytes[i]; from >= 0 {
+		if from := b.valueAt[i]; from >= 0 {
 			p.data, p.rec = b.entries[where[from].entry].Data, where[from].rec
 		} else if old, ok := d.overlay[ch.Key.Hash]; ok && old.item.Stored == ch.Item.Stored {
 			p.data, p.rec = old.data, old.rec
@@ -221,7 +221,7 @@ func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
 // place is the position of a change in the entries of its batch.
 type place struct{ entry, rec int }
 
-// encode makes at least one entry of the batch, and returns the place of each change.
+// encode encodes the batch into one or more entries, and returns the place of each change.
 func (d *Decider) encode() []place {
 	b := &d.batch
 	b.entries = b.entries[:0]

@@ -4,8 +4,8 @@
 //   - [Machine] applies log entries to a replica and a [State]. That is a pure function of the log.
 //   - [Decider] is the leader's side: it turns ops into entries.
 //
-// A decision is exact, as the Decider sees everything that precedes it in the log: each op's item is
-// in the batch, among the changes that are proposed and not applied (the overlay), or in the replica.
-// So 256 waiting increments of one key are one record, and a change always holds when it is applied.
-// The Machine checks that, and counts.
+// A decision is exact, as the Decider sees everything that precedes it in the log: each op's item is in the batch,
+// among the changes that are proposed and not applied (the overlay), or in the replica. So 256 waiting increments of
+// one key are one record, and the precondition of a change always holds when it is applied. The Machine checks that,
+// and counts violations in Refused.
 package machine

@@ -5,8 +5,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Evict removes exactly one version of a key, if it is still the newest. If the key has its text, so
-// has the change, and backends delete the bytes.
+// Evict removes exactly one version of a key, if that version is still the newest. If key includes its text, the
+// change includes it too, and backends delete the value.
 func (d *Decider) Evict(key attune.Key, version attune.Version) {
 	// With the text, the lookup would not find a flushed item.
 	if it, _ := d.current(attune.Key{Hash: key.Hash}, false); it.Version == version && !it.Deleted {
@@ -14,9 +14,9 @@ func (d *Decider) Evict(key attune.Key, version attune.Version) {
 	}
 }
 
-// A sweep scans this share of the index, within these bounds on the entries. At ten sweeps a
-// second, a full pass takes ten seconds. While most entries are found dead, as after a flush, it scans
-// sweepDense at least.
+// A sweep scans 1/sweepShare of the index, but at least sweepMin and at most sweepMax entries. At ten sweeps a
+// second, a full pass takes ten seconds. While most scanned entries are dead, as after a flush, a sweep scans at
+// least sweepDense entries.
 const (
 	sweepShare = 100
 	sweepMin   = 64
@@ -57,12 +57,12 @@ func (d *Decider) untouched(h attune.KeyHash) bool {
 	return !overlaid && !batched
 }
 
-// maxEvictions limits the evictions of one batch besides those that make room for its own writes, and the
-// search for a victim without pending changes.
+// maxEvictions limits the evictions of one batch, not counting those that free memory for the batch's own writes. It
+// also limits the attempts to find a victim without pending changes.
 const maxEvictions = 256
 
-// evictToFit decides evictions until memory use, less pending evictions, is within the limit. All
-// replicas hold the same items, so this limits them too.
+// evictToFit decides evictions until memory use, less pending evictions, is within the limit. All replicas hold the
+// same items, so this limits their memory too.
 func (d *Decider) evictToFit() {
 	if d.replica.Over() {
 		excess := d.replica.Excess() - d.evicting
@@ -95,8 +95,8 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 	return true
 }
 
-// reserve reports whether there is room for the change of op, and counts it as pending if so. Only the
-// policy None rejects one, after the expired and flushed items are removed.
+// reserve reports whether there is enough memory for the change of op, and if so counts its growth as pending. Only
+// the eviction policy None rejects a change, and only after expired and flushed items are removed.
 func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 	if d.replica.Eviction() != replica.None {
 		return true
@@ -104,7 +104,7 @@ func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 	b := &d.batch
 	old, _ := d.current(op.Key, false)
 	hasCapacity := func() bool {
-		flushing := d.floor != 0 // the replica does not offer these items yet
+		flushing := d.floor != 0 // the replica does not offer the flushed items as victims yet
 		return flushing || d.replica.HasCapacity(op, ch, &old, d.growing+b.grown-d.evicting-b.evicted)
 	}
 	if !d.evictUntil(op.Key.Hash, hasCapacity) {

@@ -18,12 +18,12 @@ const large = kvadapter.Large
 // misses dominate their cost.
 const Lookahead = 32
 
-// Machine is a replica and its State. One goroutine uses it; any may call Applied, Begun, Behind, Now
-// and Origin.
+// Machine is a replica and its State. One goroutine uses it; any goroutine may call Applied, Begun, Behind, Now and
+// Origin.
 type Machine struct {
 	State   State
 	Replica *replica.Replica
-	// Refused counts the changes that did not hold when they were applied: none, or there is a bug.
+	// Refused counts the changes whose precondition failed when they were applied. It is 0 unless there is a bug.
 	Refused uint64
 
 	log      *zap.Logger
@@ -45,7 +45,8 @@ func New(r *replica.Replica, log *zap.Logger) *Machine {
 // Applied is the index of the newest entry that is applied and published.
 func (m *Machine) Applied() uint64 { return m.applied.Load() }
 
-// Begun is at least Applied; the replica has nothing of later entries.
+// Begun returns the index of the newest entry that the Machine has begun to apply. It is at least Applied, and the
+// replica contains nothing from later entries.
 func (m *Machine) Begun() uint64 { return m.begun.Load() }
 
 // Behind reports whether the entry at a position of the log is not applied yet.
@@ -53,8 +54,7 @@ func (m *Machine) Behind(position uint64, _ attune.Key, _ attune.Version) bool {
 	return m.Applied() < position
 }
 
-// Now is the log clock, by which items expire: that of the newest published entry, in unix
-// milliseconds.
+// Now returns the log clock, by which items expire: the time of the newest published entry, in unix milliseconds.
 func (m *Machine) Now() int64 { return m.clock.Load() }
 
 // Publish makes the State visible to Applied and Now.
@@ -68,7 +68,8 @@ func (m *Machine) Publish() {
 // that log may be long and there are no clients yet.
 func (m *Machine) Started() { m.started = true }
 
-// Restore replaces the State by that of a snapshot. Its index may be installed only afterwards.
+// Restore replaces the State with the state of a snapshot. The snapshot's index of items may be installed only
+// afterwards.
 func (m *Machine) Restore(index, term uint64, encoded []byte) error {
 	st := State{Applied: index, Term: term}
 	if _, err := st.decode(encoded); err != nil {
@@ -92,7 +93,7 @@ func (m *Machine) Apply(index, term uint64, data []byte) {
 	}
 }
 
-// Salvage applies an entry of a damaged log, in which earlier ones may be missing.
+// Salvage applies an entry of a damaged log, in which earlier entries may be missing.
 func (m *Machine) Salvage(data []byte) error { return m.applyRecords(data, true) }
 
 func (m *Machine) applyRecords(data []byte, gaps bool) error {

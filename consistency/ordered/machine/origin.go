@@ -8,12 +8,11 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// maxTerms is how many terms are kept: mostly the newest ones are of interest.
+// maxTerms is how many terms are kept. Lookups mostly concern the newest ones.
 const maxTerms = 64
 
-// terms maps versions to the leaders that issued them. Terms are ascending in the log, versions,
-// too, and a term has one leader: so the newest version before a term's first entry separates the
-// versions of that term from earlier ones.
+// terms maps versions to the leaders that issued them. Both terms and versions ascend in the log, and a term has one
+// leader. So the newest version before a term's first entry separates the versions of that term from earlier ones.
 type terms struct {
 	newest uint64 // the last term passed to begin; only the Machine's goroutine uses it
 
@@ -25,8 +24,8 @@ type terms struct {
 type termEntry struct {
 	term   uint64
 	leader string         // "" if this member does not know it
-	begun  bool           // an entry of it was applied here
-	after  attune.Version // its versions are newer
+	begun  bool           // an entry of this term was applied here
+	after  attune.Version // all versions of this term are newer than this one
 }
 
 // of returns the entry of a term, which is created if needed. It is called
@@ -52,7 +51,7 @@ func (r *terms) led(term uint64, leader string) {
 	r.of(term).leader = leader
 }
 
-// begin notes that an entry of a term comes after a version. Only the first one of a term counts.
+// begin records that an entry of term follows the version after. Only the first call for a term has an effect.
 func (r *terms) begin(term uint64, after attune.Version) {
 	if term == r.newest {
 		return
@@ -81,7 +80,7 @@ func (r *terms) origin(v attune.Version) string {
 // when this controller was down.
 func (m *Machine) Origin(v attune.Version) string { return m.terms.origin(v) }
 
-// NoteLeader notes the leader of a term for Origin. It reports whether its name is known yet.
+// NoteLeader notes the leader of a term for Origin. It reports whether the leader's name is known yet.
 func (m *Machine) NoteLeader(term, id uint64) bool {
 	name := m.State.Members[id]
 	if name != "" {

@@ -25,7 +25,7 @@ func (d *Decider) decidePrefix(prefix []byte) attune.Result {
 	}
 	b := &d.batch
 	ch.Stamp(d.nextVersion(b.now))
-	delete(b.at, ch.Key.Hash) // in the record of an earlier flush it would overtake the writes between
+	delete(b.at, ch.Key.Hash) // merged into an earlier flush's record, this flush would overtake the writes in between
 	d.addStamped(ch, -1)
 	d.prefixes = append(d.prefixes, pendingPrefix{bytes.Clone(prefix), ch.Key.Hash, ch.Item.Version})
 	return attune.Result{Status: attune.Flushed}

@@ -14,17 +14,17 @@ import (
 // is equal on all members that applied the same prefix.
 type State struct {
 	Applied uint64            // index of the newest entry applied
-	Term    uint64            // its term
+	Term    uint64            // term of that entry
 	Time    int64             // the log clock, unix milliseconds: never goes back
-	Version attune.Version    // the newest issued
-	FlushAt int64             // when a delayed flush_all is due by the log clock; 0 is none
-	Formed  bool              // bootstrap is complete: before, nothing is served
+	Version attune.Version    // the newest version issued
+	FlushAt int64             // when a delayed flush_all is due, by the log clock; 0 if none is pending
+	Formed  bool              // bootstrap is complete; until then nothing is served
 	Members map[uint64]string // names by id
 }
 
 const stateFormat = 1
 
-// minMemberLen is the bytes of a member with the shortest name.
+// minMemberLen is the encoded length of a member with an empty name.
 const minMemberLen = 8 + 1
 
 // Encode appends s without Applied and Term, which a snapshot's metadata has.
@@ -47,7 +47,7 @@ func (s *State) Encode(buf []byte) []byte {
 
 var errState = errors.New("state of a snapshot cannot be read: it is damaged or of another version")
 
-// decode is the reverse of Encode; it returns what follows the state.
+// decode is the reverse of Encode; it returns the bytes that follow the state.
 func (s *State) decode(data []byte) (rest []byte, err error) {
 	r := wire.Reader{Rest: data}
 	r.Check(r.U8() == stateFormat)
@@ -70,14 +70,14 @@ func (s *State) decode(data []byte) (rest []byte, err error) {
 	return data, nil
 }
 
-// AppendMember appends the id and the name of a member, which has at most 255 bytes.
+// AppendMember appends the id and the name of a member. The name must be at most 255 bytes long.
 func AppendMember(buf []byte, id uint64, name string) []byte {
 	buf = binary.LittleEndian.AppendUint64(buf, id)
 	buf = append(buf, byte(len(name)))
 	return append(buf, name...)
 }
 
-// CutMember takes a member off the front of data.
+// CutMember decodes the member at the front of data, and returns the remaining bytes.
 func CutMember(data []byte) (id uint64, name string, rest []byte, err error) {
 	if len(data) < minMemberLen || len(data) < minMemberLen+int(data[8]) {
 		return 0, "", nil, errState

@@ -5,7 +5,7 @@
 // With a directory it is a [disk.Log]. Its parts:
 //
 //	log.go       Log: Open, Save, Install, SaveState, LoadState, Close
-//	memory.go    entries in memory, and what Raft reads of them
+//	memory.go    the entries in memory, and the methods with which Raft reads them
 //	recover.go   whether the entries and states on disk fit together
 //	record.go    hard states and batches of entries as bytes
 //	salvage.go   reading the intact parts of a damaged log
@@ -16,8 +16,8 @@
 //
 // # Files
 //
-// They are those of package disk. Each Save writes one record, so it is atomic. The payloads that
-// package disk does not define:
+// The files are those of package disk. Each Save writes one record, so it is atomic. These are the payloads that
+// package disk does not define; a number is the size of a field in bytes:
 //
 //	segment   head    hard state; 8 index and 8 term of the last entry before
 //	          batch   hard state; 4 count; 8 first index; entries: uvarint term;
@@ -25,11 +25,11 @@
 //	          restart hard state; 8 index and 8 term of a snapshot that replaces all before
 //	state     head    [raftpb.SnapshotMetadata]
 //
-// A hard state is 8 term, 8 vote, 8 commit.
+// A hard state is term, vote and commit, of 8 bytes each.
 //
 // # A snapshot from a peer
 //
-// It restarts the log after a state that is not on the local disk yet. Install records that first.
-// Until SaveState has written a state at least as new, a restart finds that it lacks one, and is a
-// new member.
+// Such a snapshot restarts the log after a state that is not on the local disk yet. Install records that fact first.
+// Until SaveState has written a state at least as new as the snapshot, a restarted process finds the state missing,
+// and becomes a new member.
 package raftlog

@@ -15,12 +15,12 @@ import (
 // Log is the log of one member of one Raft group. One goroutine uses it, except where a method says
 // otherwise.
 type Log struct {
-	*disk.Log // without a directory: in memory
-	memory    memory
-	hard      hard
-	conf      *pb.ConfState
-	snapshot  func() (*pb.Snapshot, error)
-	behind    bool // the commit on disk is behind hard's
+	*disk.Log     // keeps nothing on disk if there is no directory
+	memory        memory
+	hard          hard
+	conf          *pb.ConfState
+	snapshot      func() (*pb.Snapshot, error)
+	commitUnsaved bool // the commit index on disk is older than hard.commit
 }
 
 var _ raft.Storage = (*Log)(nil)
@@ -43,10 +43,10 @@ func Open(o disk.Options) (*Log, error) {
 	return l, nil
 }
 
-// Save saves a hard state, if hs is neither nil nor empty, and entries, of which the first replaces
-// the one with its index and all behind it. It is one [disk.Log.Append]: after an error the caller must
-// exit the process. A hard state that differs only in commit is written with the next entries, by
-// SaveCommit or by Close. Entries are not copied, and must not be modified.
+// Save saves hs, unless it is nil or empty, and ents. The first of ents replaces the entry with the same index, and
+// all later entries. Save is one [disk.Log.Append]: after an error the caller must exit the process. A hard state
+// that differs only in commit is written with the next entries, by SaveCommit or by Close. Entries are not copied,
+// and must not be modified.
 func (l *Log) Save(hs *pb.HardState, ents []*pb.Entry) error {
 	h := l.hard
 	if !raft.IsEmptyHardState(hs) {
@@ -64,16 +64,16 @@ func (l *Log) Save(hs *pb.HardState, ents []*pb.Entry) error {
 			return err
 		}
 	} else if h.commit != l.hard.commit {
-		l.behind = true
+		l.commitUnsaved = true
 	}
 	l.hard = h
 	l.memory.put(ents)
 	return nil
 }
 
-// SaveCommit writes the commit index, if Save has put that off. Errors are those of Save.
+// SaveCommit writes the commit index, if Save has deferred that. It fails like Save.
 func (l *Log) SaveCommit() error {
-	if !l.behind {
+	if !l.commitUnsaved {
 		return nil
 	}
 	return l.append(l.hard, nil)
@@ -90,7 +90,7 @@ func (l *Log) append(h hard, ents []*pb.Entry) error {
 	if err != nil {
 		return fmt.Errorf("write the Raft log: %w", err)
 	}
-	l.behind = false
+	l.commitUnsaved = false
 	return nil
 }
 
@@ -99,11 +99,11 @@ func (l *Log) position() position {
 	return position{l.hard, l.memory.last, l.memory.term(l.memory.last)}
 }
 
-// Install empties the log, which continues after a peer's snapshot with that index, term and
-// members. The directory then needs a state at least that new: if the process ends before the next
-// SaveState returns, Open finds it incomplete. So SaveState should follow at once, and precede any
-// acknowledgement that a quorum depends on. Errors: [raft.ErrSnapOutOfDate] if the log begins there
-// or later; those of Save, with the same consequence.
+// Install empties the log, which continues after a peer's snapshot with the given index, term and members. The
+// directory then needs a state at least that new: if the process ends before the next SaveState returns, Open finds
+// it incomplete. So SaveState should follow at once, and precede any acknowledgement that a quorum depends on.
+// Errors: [raft.ErrSnapOutOfDate] if the log begins at index or later; the errors of Save, after which the caller
+// must exit.
 func (l *Log) Install(index, term uint64, cs *pb.ConfState) error {
 	if index <= l.memory.base {
 		return raft.ErrSnapOutOfDate
@@ -114,15 +114,15 @@ func (l *Log) Install(index, term uint64, cs *pb.ConfState) error {
 	if err != nil {
 		return fmt.Errorf("write the Raft log: %w", err)
 	}
-	l.behind = false
+	l.commitUnsaved = false
 	l.memory.reset(index, term)
-	l.hard.commit = max(l.hard.commit, index) // or there would be no snapshot of it
+	l.hard.commit = max(l.hard.commit, index) // a snapshot contains only committed entries
 	l.conf = cs
 	return nil
 }
 
-// SaveState is [disk.Log.SaveState], of the state machine after meta.Index, which must have been saved,
-// with meta.Term, and the members then. It may be called from any goroutine.
+// SaveState calls [disk.Log.SaveState] for the state machine as of entry meta.Index, which must have been saved. meta
+// also has the term of that entry, and the members at that point. Any goroutine may call SaveState.
 func (l *Log) SaveState(meta *pb.SnapshotMetadata, write func(io.Writer) error) error {
 	head, err := proto.Marshal(meta)
 	if err != nil {
@@ -136,7 +136,7 @@ func (l *Log) LoadState(read func(meta *pb.SnapshotMetadata, in *disk.StateReade
 	return l.Log.LoadState(withMeta(read))
 }
 
-// withMeta reads what SaveState writes before a state.
+// withMeta wraps read so that it receives the metadata that SaveState writes before a state.
 func withMeta(read func(meta *pb.SnapshotMetadata, in *disk.StateReader) error) func(uint64, *disk.StateReader) error {
 	return func(index uint64, in *disk.StateReader) error {
 		meta, err := decodeMeta(index, in.Head)
@@ -147,7 +147,7 @@ func withMeta(read func(meta *pb.SnapshotMetadata, in *disk.StateReader) error) 
 	}
 }
 
-// decodeMeta returns disk.ErrBad for invalid data, or another index.
+// decodeMeta decodes the head of a state. It returns disk.ErrBad if head is invalid, or names another index.
 func decodeMeta(index uint64, head []byte) (*pb.SnapshotMetadata, error) {
 	meta := new(pb.SnapshotMetadata)
 	if proto.Unmarshal(head, meta) != nil || meta.GetIndex() != index {

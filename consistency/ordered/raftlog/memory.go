@@ -8,10 +8,10 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// blockLen entries are kept together: 4 KiB.
+// blockLen is the number of entries in a block, which then takes 4 KiB.
 const blockLen = 256
 
-// entryOverhead is about what an entry takes in memory besides its encoded length.
+// entryOverhead is the approximate memory of an entry besides its encoded length, in bytes.
 const entryOverhead = 150
 
 // slot is one entry.
@@ -22,33 +22,34 @@ type slot struct {
 
 type block [blockLen]slot
 
-// memory is the log as Raft reads it: the entries after base, in blocks, so that neither end ever
-// moves the rest. Callers receive copies of the pointers, as a slot may be cleared or reused
+// memory is the log as Raft reads it: the entries after base. They are stored in blocks, so that a change at either
+// end never moves the other entries. Callers receive copies of the pointers, as a slot may be cleared or reused
 // meanwhile.
 type memory struct {
-	base     uint64 // the newest entry that is not here; 0 before the first
+	base     uint64 // index of the newest entry that is not in memory; 0 before the first entry
 	baseTerm uint64
-	baseEnd  uint64 // as slot.end, of the entry at base
-	last     uint64 // base, if empty
-	// The entries from newestFrom on, if that is not 0, are of newestTerm. Raft asks for it all the time.
+	baseEnd  uint64 // slot.end of the entry at base
+	last     uint64 // index of the newest entry; base if the log is empty
+	// If newestFrom is not 0, the entries from that index on have the term newestTerm. This caches the term that Raft
+	// asks for constantly.
 	newestFrom, newestTerm uint64
 
 	blocks []*block
 	start  uint64 // index of the first slot of blocks[0]; at most base+1
 }
 
-// reset empties the log after an entry.
+// reset empties the log, which then continues after the entry with the given index and term.
 func (m *memory) reset(index, term uint64) {
 	*m = memory{base: index, baseTerm: term, last: index, start: index + 1}
 }
 
-// at is the slot of entry i, which must be here.
+// at returns the slot of entry i, which must be in memory.
 func (m *memory) at(i uint64) *slot {
 	p := i - m.start
 	return &m.blocks[p/blockLen][p%blockLen]
 }
 
-// end is slot.end of entry i, which must be here, or at base.
+// end returns slot.end of entry i, which must be in memory or at base.
 func (m *memory) end(i uint64) uint64 {
 	if i == m.base {
 		return m.baseEnd
@@ -56,12 +57,12 @@ func (m *memory) end(i uint64) uint64 {
 	return m.at(i).end
 }
 
-// bytesAfter is the memory of the entries after i, which must be here, or at base.
+// bytesAfter returns the memory used by the entries after entry i, which must be in memory or at base.
 func (m *memory) bytesAfter(i uint64) uint64 {
 	return m.end(m.last) - m.end(i) + (m.last-i)*entryOverhead
 }
 
-// term of entry i, which must be here, or at base.
+// term returns the term of entry i, which must be in memory or at base.
 func (m *memory) term(i uint64) uint64 {
 	switch {
 	case i == m.base:
@@ -72,8 +73,7 @@ func (m *memory) term(i uint64) uint64 {
 	return m.at(i).entry.GetTerm()
 }
 
-// put appends entries, and before that drops those from the first one's index on. They must be
-// consecutive, and leave no gap.
+// put drops the entries from the index of ents[0] on, and appends ents. They must be consecutive, and leave no gap.
 func (m *memory) put(ents []*pb.Entry) {
 	if len(ents) == 0 {
 		return
@@ -106,7 +106,7 @@ func (m *memory) truncate(index uint64) {
 	}
 }
 
-// compact drops the entries through index to, which must be here.
+// compact drops the entries up to and including index to, which must be in memory.
 func (m *memory) compact(to uint64) {
 	m.baseTerm, m.baseEnd = m.term(to), m.end(to)
 	for m.base < to {
@@ -146,15 +146,14 @@ func uvarintLen(x uint64) int {
 	return n
 }
 
-// InitialState is the hard state that was saved, and the members given to
-// [Log.SetConfState] or [Log.Install], or those of the state file that was found.
+// InitialState returns the saved hard state and the members. The members are those passed to [Log.SetConfState] or
+// [Log.Install], or else those in the state file that Open found.
 func (l *Log) InitialState() (*pb.HardState, *pb.ConfState, error) {
 	return l.hard.state(), pb.EnsureConfState(l.conf), nil
 }
 
-// Entries are those in [lo, hi), but after the first only as many as take maxSize
-// bytes. Errors: [raft.ErrCompacted] and [raft.ErrUnavailable], if some are gone
-// or were never here.
+// Entries returns the entries in [lo, hi), limited to maxSize bytes, but at least one. It returns [raft.ErrCompacted]
+// if some were compacted, and [raft.ErrUnavailable] if some are not in the log yet.
 func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	m := &l.memory
 	if lo <= m.base {
@@ -172,8 +171,7 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	return ents, nil
 }
 
-// Term of entry i, which may also be the one before [Log.FirstIndex]. Errors are
-// those of Entries.
+// Term returns the term of entry i, which may also be the entry before [Log.FirstIndex]. It fails like Entries.
 func (l *Log) Term(i uint64) (uint64, error) {
 	switch m := &l.memory; {
 	case i < m.base:
@@ -185,15 +183,14 @@ func (l *Log) Term(i uint64) (uint64, error) {
 	}
 }
 
-// FirstIndex is the index of the oldest entry in memory, or of the next if there
-// is none. It never fails.
+// FirstIndex returns the index of the oldest entry in memory or, if there is none, of the next entry. It never fails.
 func (l *Log) FirstIndex() (uint64, error) { return l.memory.base + 1, nil }
 
 // LastIndex is the index of the newest entry. It never fails.
 func (l *Log) LastIndex() (uint64, error) { return l.memory.last, nil }
 
-// Snapshot is what the function given to [Log.OnSnapshot] returns, and before
-// that [raft.ErrSnapshotTemporarilyUnavailable].
+// Snapshot calls the function passed to [Log.OnSnapshot]. Until one is set, it returns
+// [raft.ErrSnapshotTemporarilyUnavailable].
 func (l *Log) Snapshot() (*pb.Snapshot, error) {
 	if l.snapshot == nil {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
@@ -201,12 +198,12 @@ func (l *Log) Snapshot() (*pb.Snapshot, error) {
 	return l.snapshot()
 }
 
-// OnSnapshot sets what [Log.Snapshot] returns. Raft calls it, on its goroutine, when a follower
-// needs compacted entries.
+// OnSnapshot sets the function that [Log.Snapshot] calls. Raft calls it, on its goroutine, when a follower needs
+// compacted entries.
 func (l *Log) OnSnapshot(snapshot func() (*pb.Snapshot, error)) { l.snapshot = snapshot }
 
-// SetConfState sets the members that [Log.InitialState] returns, and keeps cs. It is not written to
-// disk: there they are part of a state, and a restart continues from that.
+// SetConfState sets the members that [Log.InitialState] returns, and retains cs. It writes nothing: on disk the
+// members are part of a state, from which a restart continues.
 func (l *Log) SetConfState(cs *pb.ConfState) { l.conf = cs }
 
 // Bytes is the memory that the entries take.

@@ -10,12 +10,12 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// typeRestart is a record of our own.
+// typeRestart is the type of the record that Install writes.
 const typeRestart = disk.TypeOwn
 
 const (
-	hardLen = 24 // of a hard state
-	// minEntry is the shortest an entry can be.
+	hardLen = 24 // bytes of an encoded hard state
+	// minEntry is the minimum length of an encoded entry, in bytes.
 	minEntry = 3
 )
 
@@ -49,8 +49,8 @@ func (h *hard) decode(b []byte) {
 // position is the end of a log.
 type position struct {
 	hard  hard
-	index uint64 // of the last entry
-	term  uint64 // its term
+	index uint64 // index of the last entry
+	term  uint64 // term of the last entry
 }
 
 func (p position) append(b []byte) []byte {
@@ -83,7 +83,7 @@ func appendBatch(b []byte, h hard, ents []*pb.Entry) []byte {
 	return b
 }
 
-// decodeBatch is the reverse of appendBatch. The entries' Data are parts of b.
+// decodeBatch is the reverse of appendBatch. The entries' Data point into b.
 func decodeBatch(b []byte) (h hard, ents []*pb.Entry, err error) {
 	if len(b) < hardLen+12 {
 		return h, nil, disk.ErrBad

@@ -11,14 +11,15 @@ import (
 
 // replay is a log being read from disk.
 type replay struct {
-	memory                         // after the state
-	meta      *pb.SnapshotMetadata // of the state, or nil
+	memory                         // the entries after the state
+	meta      *pb.SnapshotMetadata // the metadata of the state; nil if there is no state
 	begun     bool
 	at        position // end of the records read; commit is a lower bound
-	joint     uint64   // term of the entry that the state ends with, if it was read; else 0
+	stateTerm uint64   // the log's term for the state's last entry; 0 if that entry was not read
 	restarted uint64   // index of the newest restart record
 }
 
+// State implements [disk.Contents].
 func (r *replay) State(index uint64, head []byte) (err error) {
 	r.meta, err = decodeMeta(index, head)
 	if err == nil {
@@ -38,7 +39,7 @@ func (r *replay) Segment(_ uint64, head []byte) (uint64, error) {
 		return 0, disk.Damaged("entries %d to %d are missing", r.base+1, at.index)
 	case !r.begun:
 		if at.index == r.base {
-			r.joint = at.term
+			r.stateTerm = at.term
 		}
 	case at.index != r.at.index || at.term != r.at.term ||
 		at.hard.term != r.at.hard.term || at.hard.vote != r.at.hard.vote:
@@ -48,6 +49,7 @@ func (r *replay) Segment(_ uint64, head []byte) (uint64, error) {
 	return at.index, nil
 }
 
+// Record implements [disk.Contents].
 func (r *replay) Record(typ byte, payload []byte) (uint64, error) {
 	err := disk.ErrBad
 	switch typ {
@@ -77,12 +79,12 @@ func (r *replay) batch(payload []byte) error {
 		r.truncate(max(first, r.base+1))
 	}
 	if first <= r.base {
-		r.joint = 0
+		r.stateTerm = 0
 	}
 	for i, e := range ents {
 		index := e.GetIndex()
 		if index == r.base {
-			r.joint = e.GetTerm()
+			r.stateTerm = e.GetTerm()
 		}
 		if index > r.base {
 			e.Data = bytes.Clone(e.Data) // so that one entry does not pin the batch
@@ -101,21 +103,22 @@ func (r *replay) restart(payload []byte) (err error) {
 		return err
 	}
 	r.reset(r.base, r.baseTerm)
-	r.restarted, r.joint = r.at.index, 0
+	r.restarted, r.stateTerm = r.at.index, 0
 	if r.at.index == r.base {
-		r.joint = r.at.term
+		r.stateTerm = r.at.term
 	}
 	return nil
 }
 
+// Complete implements [disk.Contents]. It checks that the state and the log fit together.
 func (r *replay) Complete() error {
 	switch {
 	case r.restarted > r.base:
 		return &disk.Unproven{Reason: fmt.Sprintf("the snapshot installed at %d was not on disk yet when the process ended", r.restarted)}
 	case r.base > r.at.index:
 		return disk.Damaged("the state is of entry %d, and the log ends at %d", r.base, r.at.index)
-	case r.joint != 0 && r.joint != r.meta.GetTerm():
-		return disk.Damaged("the state is of entry %d in term %d, which the log has in term %d", r.base, r.meta.GetTerm(), r.joint)
+	case r.stateTerm != 0 && r.stateTerm != r.meta.GetTerm():
+		return disk.Damaged("the state is of entry %d in term %d, which the log has in term %d", r.base, r.meta.GetTerm(), r.stateTerm)
 	case r.at.hard.commit > r.at.index:
 		return disk.Damaged("entry %d is committed, and the log ends at %d", r.at.hard.commit, r.at.index)
 	}

@@ -13,12 +13,12 @@ import (
 // Salvage is the readable part of a damaged or incomplete log.
 type Salvage struct {
 	*disk.Salvage
-	// Entries are those that could be read, ascending; there may be gaps.
+	// Entries are the entries that could be read, in ascending order. There may be gaps.
 	Entries []*pb.Entry
 }
 
-// Salvage is the readable part of the log that Open set aside, or nil. Until the next SaveState
-// returned a restart begins with it again.
+// Salvage returns the readable part of the log that Open set aside, or nil. Until the next SaveState has returned, a
+// restart begins with that part again.
 func (l *Log) Salvage() (*Salvage, error) {
 	r, err := l.Log.Salvage()
 	if r == nil || err != nil {
@@ -36,9 +36,9 @@ func ReadSalvage(r *disk.Salvage) (*Salvage, error) {
 		}
 		_, ents, err := decodeBatch(bytes.Clone(payload))
 		if err != nil || len(ents) == 0 {
-			return nil // intact, but of another version
+			return nil // the record is intact, but empty or written by another version
 		}
-		// The first replaces the one of its index and all behind.
+		// The first entry replaces the entry with the same index, and all later entries.
 		at, _ := slices.BinarySearchFunc(rest.Entries, ents[0].GetIndex(), func(e *pb.Entry, i uint64) int {
 			return int(int64(e.GetIndex() - i))
 		})
@@ -53,8 +53,8 @@ func (r *Salvage) State(read func(meta *pb.SnapshotMetadata, in *disk.StateReade
 	return r.Salvage.State(withMeta(read))
 }
 
-// Alone reports whether the group, as far as the log can be read, had no other member in the end:
-// then there is no other copy.
+// Alone reports whether the group had no other member at the end of the readable log. If so, no other copy of the
+// data exists.
 func (r *Salvage) Alone() (bool, error) {
 	id := r.Manifest.ID.ID
 	others := make(map[uint64]bool)

@@ -1,12 +1,11 @@
 // Package relay chooses the path of each frame between the members of a Raft group.
 //
-// A network may fail between two members only, in one direction or in both. A third one that reaches
-// both relays their frames then, so that a follower without a connection to its leader goes on serving.
+// A network may fail between two members only, in one direction or in both. A third member that reaches both then
+// relays their frames, so that a follower without a connection to its leader continues to serve.
 //
-// The receiver asks for it. It knows that it should receive something on every tick, and notifies
-// the sender through other members. That request has passed both connections that a relay needs,
-// and shows that all three controllers know of relays: those of older releases drop frames of a
-// kind that they do not know.
+// The receiver requests the relay. It expects a frame on every tick, and when none arrives, it notifies the sender
+// through other members. A request that arrives has passed both connections that a relay needs. It also shows that
+// all three controllers support relays, because older releases drop frames of unknown kinds.
 package relay
 
 import (
@@ -21,15 +20,15 @@ import (
 )
 
 const (
-	// UnheardTicks is how many ticks a member receives nothing from a peer that sends something on
-	// each, before it asks for a relay.
+	// UnheardTicks is how many ticks a member waits for a peer that should send on every tick, before it requests a
+	// relay.
 	UnheardTicks = 3
-	// relayTicks is how many ticks a relay is used that is not asked for again.
+	// relayTicks is how many ticks a relay stays in use after it was last requested.
 	relayTicks = 5
 	// headLen is the length of the header of a relayed body: sender, receiver, class of connection,
 	// kind of frame.
 	headLen = 8 + 8 + 1 + 1
-	// smallBacklog is how many bytes of appends another frame may have to wait for.
+	// smallBacklog limits the bytes of queued appends that a frame may wait behind on their connection.
 	smallBacklog = 32 << 10
 )
 
@@ -61,7 +60,7 @@ type Peer struct {
 
 // Router sends and receives the frames of one member. One goroutine uses it.
 type Router struct {
-	// Share has direct frames use SendShared.
+	// Share makes the Router send direct frames with SendShared.
 	Share bool
 
 	id     uint64
@@ -74,10 +73,10 @@ type Router struct {
 // path is what a member knows of the connections to and from a peer.
 type path struct {
 	id      uint64
-	unheard int    // ticks without a frame from it, while it should send some
-	silent  int    // ticks without one, relayed ones included
+	unheard int    // ticks without a direct frame from the peer, while frames are expected
+	silent  int    // ticks without any frame from the peer, direct or relayed
 	relay   uint64 // the member that relays frames to the peer, 0 for none
-	left    int    // ticks until that ends, unless it is requested again
+	left    int    // ticks until the relay ends, unless it is requested again
 }
 
 // New returns the Router of a member. nameOf names peers in the log.
@@ -125,8 +124,8 @@ func (r *Router) direct(to uint64, class cluster.Class, kind byte, body []byte) 
 	return r.net.Send(to, class, kind, body)
 }
 
-// SendShared sends a small frame on the connection of the appends, while these are few. With many shards
-// some append goes to each peer all the time, and shares its system call and its wakeup.
+// SendShared sends a small frame on the connection of the appends, as long as few appends are queued there. With many
+// shards, appends go to each peer all the time, and the frame shares their system call and wakeup.
 func SendShared(net Network, to uint64, class cluster.Class, kind byte, body []byte) bool {
 	shares := class != cluster.Log && len(body)+net.Backlog(to, cluster.Log) <= smallBacklog
 	return (shares && net.Send(to, cluster.Log, kind, body)) || net.Send(to, class, kind, body)
@@ -140,9 +139,10 @@ func wrap(from, to uint64, class cluster.Class, kind byte, body []byte) []byte {
 	return append(buf, body...)
 }
 
-// Receive takes a frame that came directly from a peer, and returns the one that it is or contains for
-// this member. Its wire.FrameRelayed is 0 if there is none. rerouted means that frames to its sender use a relay from
-// now on, so that recent ones were probably lost.
+// Receive handles a frame that came directly from a peer. It returns the frame itself or, for a relayed frame
+// addressed to this member, the frame inside. The Kind of the result is 0 if there is no frame for this member.
+// rerouted means that frames to the result's sender use a relay from now on, so recent frames to it were probably
+// lost.
 func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
 	p := r.path(f.From)
 	p.unheard, p.silent = 0, 0
@@ -157,7 +157,7 @@ func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
 	switch {
 	case class > cluster.Calls || kind == wire.FrameRelayed:
 	case to != r.id && from == f.From:
-		r.direct(to, class, wire.FrameRelayed, f.Body) // or relays would go round in circles
+		r.direct(to, class, wire.FrameRelayed, f.Body) // never through another relay, or frames could loop
 	case to != r.id:
 	case kind == wire.FrameUnheard:
 		return Frame{From: from}, r.relayBy(from, f.From)
@@ -202,7 +202,7 @@ func (r *Router) Tick(peers []Peer) {
 			continue
 		}
 		p.silent++
-		// One that asks for a relay may be a leader that this member does not know of yet.
+		// A peer that requests a relay may be a leader that this member does not know of yet.
 		if p.relay == 0 && !peers[i].Expected {
 			p.unheard = 0
 		} else {

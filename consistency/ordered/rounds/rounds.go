@@ -1,14 +1,14 @@
 // Package rounds gets the read indexes of all Raft groups of a controller with one frame per peer.
 //
-// A round of its own costs a group three turns of a goroutine, on two controllers. With many shards few
-// reads share one. Here the groups only publish their terms and commit indexes, and a round is a question
-// to a peer for each group that has reads, and its response:
+// A round of its own costs a group three goroutine turns, on two controllers. With many shards, few reads share such
+// a round. Here the groups only publish their terms and commit indexes. A round is one question to a peer, with a
+// part for each group that has waiting reads, and the peer's response:
 //
 //	question  number u64 | (shard uvarint | sender u64 | receiver u64 | term uvarint)...
 //	response  number u64 | (0, or read index + 1: uvarint)...
 //
-// The proof is that of the short rounds of package group. A read for which a peer gives no index, or none
-// in time, is handed back to its group.
+// The proof is the same as for the short rounds of package group. If a peer returns no index for a read, or does not
+// respond in time, the read is handed back to its group.
 package rounds
 
 import (
@@ -27,26 +27,26 @@ import (
 const (
 	// Timeout is how long reads wait for a peer before they are handed back.
 	Timeout = 20 * time.Millisecond
-	// probeEvery is how often a peer is asked after that, until it responds in time again.
+	// probeEvery is the interval at which a peer is probed after a timeout, until it responds in time again.
 	probeEvery = 100 * time.Millisecond
-	// meanReads is about how many reads make a peer's mean wait.
+	// meanReads is the approximate number of reads over which a peer's wait is averaged.
 	meanReads = 1024
-	// forgetAfter is how long a peer is kept that is not asked.
+	// forgetAfter is how long a peer is kept after the last question to it.
 	forgetAfter = time.Minute
 )
 
 // Group is the local member of one Raft group. Its methods are called from any goroutine, and must not
 // block.
 type Group interface {
-	// Confirmer returns the member with which this one is a quorum, 0 if there is none, and the term.
+	// Confirmer returns the member with which this member forms a quorum, or 0 if there is none, and the term.
 	Confirmer() (peer, term uint64)
-	// Confirm reports whether this member is in a term, and a quorum with a peer that is or was. The one
-	// that leads also returns its commit index.
+	// Confirm reports whether this member is in the given term, and forms a quorum with peer, which is or was in that
+	// term. If this member is the leader, it also returns its commit index.
 	Confirm(peer, term uint64) (index uint64, ok bool)
 	// Send queues a frame for a member. False means that it will certainly not be sent.
 	Send(to uint64, kind byte, body []byte) bool
-	// Continue takes reads back, with their read index and its term, or with 0 for both. It must not keep
-	// the slice.
+	// Continue hands reads back to the group, with their read index and its term, or with 0 for both if they are not
+	// confirmed. It must not retain the slice.
 	Continue(calls []*attune.Call, term, index uint64)
 }
 
@@ -55,7 +55,7 @@ type Group interface {
 type Table struct {
 	mu      sync.Mutex
 	members map[uint16]*Member
-	waiting []*Member // those that have reads
+	waiting []*Member // members that have waiting reads
 	peers   []*peer
 	wake    chan struct{}
 }
@@ -70,22 +70,22 @@ type Member struct {
 	left  bool
 }
 
-// peer is another controller. At most one round is in progress with it: reads that begin meanwhile share
-// the next, and one that fails delays only its own groups.
+// peer is another controller. At most one round is in progress with each peer. Reads that begin meanwhile share the
+// next round, and a peer that fails delays only its own groups.
 type peer struct {
 	id     uint64
-	number uint64 // of the newest round; it begins where no earlier process did
+	number uint64 // the number of the newest round; it starts at a value that no earlier process used
 	sent   time.Duration
-	round  *round // nil if there is none
-	next   *round // while Flush runs
+	round  *round // the round in progress; nil if there is none
+	next   *round // the round that Flush is assembling
 	slow   bool   // its last response was not in time
 	// wait is the mean time that recent reads have waited for its responses.
 	wait time.Duration
 }
 
-// due returns when the next round may begin. A controller that is short of CPU responds late to one round,
-// and then at once to many small ones, which cost the CPU that it lacks. So a round lasts half as long as
-// reads wait on average, unless that is too short for a timer.
+// due returns when the next round may begin. A controller that is short of CPU responds late to one round, and then
+// at once to many small ones, which cost the CPU that it lacks. So rounds begin at least half the mean wait apart,
+// unless that is too short for a timer.
 func (p *peer) due() time.Duration {
 	if p.wait < time.Millisecond {
 		return 0
@@ -93,7 +93,7 @@ func (p *peer) due() time.Duration {
 	return p.sent + p.wait/2
 }
 
-// responded notes the response to a round with a number of reads.
+// responded updates the mean wait with the response to a round that had the given number of reads.
 func (p *peer) responded(now time.Duration, reads int) {
 	p.wait += (min(now-p.sent, Timeout) - p.wait) * time.Duration(min(reads, meanReads)) / meanReads
 }
@@ -101,9 +101,10 @@ func (p *peer) responded(now time.Duration, reads int) {
 // round is the reads of several groups that wait for one response.
 type round struct {
 	asks  []ask
-	calls []*attune.Call // of all asks, in their order
+	calls []*attune.Call // the reads of all asks, in the order of asks
 }
 
+// ask is one group's part of a round. calls is the number of its reads.
 type ask struct {
 	member   *Member
 	to, term uint64
@@ -119,7 +120,7 @@ func (r *round) take(m *Member, to, term uint64) {
 	m.calls = m.calls[:0]
 }
 
-// end hands all reads back, with the indexes of a response as far as it has some.
+// end hands all reads back to their groups, with the read indexes that response has for them, if any.
 func (r *round) end(response []byte) {
 	calls, answers := r.calls, wire.Reader{Rest: response}
 	for _, a := range r.asks {
@@ -138,7 +139,7 @@ func (r *round) end(response []byte) {
 	spareRounds.Put(r)
 }
 
-// Join adds the member with an id of a shard's group.
+// Join adds g, the local member of a shard's group, which has the given id.
 func (t *Table) Join(shard uint16, id uint64, g Group) *Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,7 +151,7 @@ func (t *Table) Join(shard uint16, id uint64, g Group) *Member {
 	return m
 }
 
-// Leave removes m. All of its reads are handed back, and with them those in the same rounds.
+// Leave removes m. All of its reads are handed back, together with the other reads in the same rounds.
 func (m *Member) Leave() {
 	t, ended := m.table, []*round{spareRounds.Get().(*round)}
 	t.mu.Lock()
@@ -172,7 +173,7 @@ func (m *Member) Leave() {
 	}
 }
 
-// Add has a read wait for the next round, unless m has left.
+// Add queues a read for the next round. It returns false if m has left.
 func (m *Member) Add(c *attune.Call) bool {
 	t := m.table
 	t.mu.Lock()
@@ -188,10 +189,10 @@ func (m *Member) Add(c *attune.Call) bool {
 	return true
 }
 
-// Woken receives when Flush should be called. It may be used after the first Join.
+// Woken returns a channel that receives when Flush should be called. It may be used after the first Join.
 func (t *Table) Woken() <-chan struct{} { return t.wake }
 
-// Wake makes Woken receive.
+// Wake signals the channel that Woken returns.
 func (t *Table) Wake() {
 	select {
 	case t.wake <- struct{}{}:
@@ -199,8 +200,8 @@ func (t *Table) Wake() {
 	}
 }
 
-// Flush begins a round with each peer that has none and is needed, and ends those that have timed out. It
-// returns when it must be called again at the latest, 0 for never.
+// Flush ends the rounds that have timed out, and begins a round with each peer that waiting reads need and that has
+// no round in progress. It returns the latest time at which it must be called again, or 0 if it need not be.
 func (t *Table) Flush(now time.Duration) (next time.Duration) {
 	again := func(at time.Duration) { next = min(cmp.Or(next, at), at) }
 	var ended []*round
@@ -257,7 +258,7 @@ func (t *Table) Flush(now time.Duration) (next time.Duration) {
 	return next
 }
 
-// peer returns the controller that has a replica.
+// peer returns the controller that holds the given replica, and adds it to the table if needed.
 func (t *Table) peer(replica uint64) *peer {
 	id := cluster.ReplicaID(replica, 0)
 	for _, p := range t.peers {
@@ -283,7 +284,7 @@ func (p *peer) question(now time.Duration, asks []ask) []byte {
 	return b
 }
 
-// Receive takes a frame that a member of m's group has sent. A malformed one is dropped.
+// Receive handles a frame that a member of m's group has sent. A malformed frame is dropped.
 func (m *Member) Receive(now time.Duration, from uint64, kind byte, body []byte) {
 	if len(body) < 8 {
 		return
