@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 )
 
-// TryListen checks that the client addresses are free before this node joins a cluster. They are
-// opened when it serves: until then clients are refused, and try another controller.
+// TryListen checks that the client addresses are free before this node joins a cluster. The addresses are opened only
+// when the node is ready to serve: until then clients are refused, and try another controller.
 func (srv *Server) TryListen(context.Context) error {
 	for _, a := range srv.env.Config.Listen {
 		l, err := srv.listenClients(a)
@@ -34,9 +34,9 @@ func (srv *Server) OpenListeners(context.Context) error {
 		}
 		srv.listeners = append(srv.listeners, l)
 	}
-	srv.counts.lastID.Store(uint64(len(srv.listeners))) // stats conns lists them, too
+	srv.counts.lastID.Store(uint64(len(srv.listeners))) // `stats conns` gives the first ids to the listeners
 	for i, l := range srv.listeners {
-		rule, _ := readrule.OfPort(srv.env.Config.Listen[i]) // it was validated
+		rule, _ := readrule.OfPort(srv.env.Config.Listen[i]) // the address was validated with the settings
 		srv.accepting.Add(1)
 		go srv.accept(l, rule)
 	}
@@ -56,7 +56,7 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 			return
 		}
 		if err != nil {
-			// Out of descriptors, most likely: there are some again when a client disconnects.
+			// Most likely the process is out of file descriptors. Some become free when clients disconnect.
 			srv.env.Log.Warn("cannot accept a connection; raise the limit of open files if this repeats", zap.Error(err))
 			select {
 			case <-time.After(100 * time.Millisecond):
@@ -68,7 +68,7 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 	}
 }
 
-// admit serves a connection, unless there are too many. With secure, it speaks TLS.
+// admit serves a connection, unless there are too many. If secure is not nil, the connection uses TLS.
 func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 	host := connHost(c.RemoteAddr())
 	srv.mu.Lock()
@@ -88,11 +88,11 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 	srv.counts.accepted.Add(1)
 	id := srv.counts.lastID.Add(1)
 	info := &connInfo{id: id, rule: rule, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
-	if host == "" { // clients of a unix socket have no name
+	if host == "" { // clients of a unix socket have no address
 		info.remote = info.local
 	}
 	info.active.Store(time.Now().Unix())
-	left := func() {
+	onClose := func() {
 		srv.mu.Lock()
 		delete(srv.conns, id)
 		srv.mu.Unlock()
@@ -106,9 +106,9 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 	srv.mu.Lock()
 	srv.conns[id] = info
 	srv.mu.Unlock()
-	serve := func(t *secured) { // on an event loop
-		if err := srv.loops[id%uint64(len(srv.loops))].add(c, t, info, left); err != nil {
-			left()
+	serve := func(t *tlsConn) { // passes the connection to an event loop
+		if err := srv.loops[id%uint64(len(srv.loops))].add(c, t, info, onClose); err != nil {
+			onClose()
 			srv.env.Log.Warn("connection dropped", zap.Error(err))
 		}
 	}
@@ -122,7 +122,7 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 			switch {
 			case t == nil:
 				c.Close()
-				left()
+				onClose()
 				return
 			case len(srv.loops) > 0:
 				serve(t)
@@ -130,7 +130,7 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 			}
 			c = t
 		}
-		defer left()
+		defer onClose()
 		defer c.Close()
 		srv.serveConn(c, info, int(id%numStripes))
 	})

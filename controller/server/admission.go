@@ -10,16 +10,16 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Writes that wait for a quorum take longer as their number grows. If all were begun at once, they
-// would all time out, after their work was done. So batches are admitted up to a window of bytes, which shrinks
-// when they take too much of op-timeout.
+// Writes that wait for a quorum take longer as their number grows. If all were started at once, all would time out
+// after their work was done. So batches are admitted only up to a window of bytes, which shrinks when they take too
+// large a part of op-timeout.
 
 const (
-	// writeCost is the work of a write besides that for its key and value, in bytes.
+	// writeCost is the fixed cost of a write, in bytes. The sizes of its key and value are added to it.
 	writeCost = 512
-	// lightBatch is the cost up to which a batch is light.
+	// lightBatch is the largest cost, in bytes, of a batch that goes to the window for light writes.
 	lightBatch = 2 << 10
-	// The lower bound and the first size of a window, in bytes. The upper bound is half a queue for a peer.
+	// The minimum and initial size of a window, in bytes. The maximum is half the limit of a peer's send queue.
 	leastWindow, firstWindow = 1 << 20, 4 << 20
 )
 
@@ -33,11 +33,11 @@ type window struct {
 }
 
 func (w *window) init(e *env.Env) {
-	w.queue = queue{env: e, account: &w.bytes, patience: func() time.Duration { return e.InUse().OpTimeout }}
+	w.queue = queue{env: e, account: &w.bytes, stallTimeout: func() time.Duration { return e.InUse().OpTimeout }}
 	w.bytes.SetLimit(firstWindow)
 }
 
-// resize adapts the window to a batch that has ended after so many round trips.
+// resize adapts the window to the latency of a finished batch, which took the given number of round trips.
 func (w *window) resize(t *ticket, trips int, at time.Time) {
 	now, timeout := w.clock(at), w.timeout()
 	took := (now - t.since) / time.Duration(trips)
@@ -97,7 +97,7 @@ func (s *session) quorumWrites() (cost, runs int) {
 	return cost, runs
 }
 
-// leaveAdmission makes room for other batches, if the session was admitted.
+// leaveAdmission frees the session's share of its window for other batches, if the session was admitted.
 func (s *session) leaveAdmission() {
 	if t := &s.tickets.writes; t.cost > 0 {
 		s.window.resize(t, s.trips, s.exec.Turn)

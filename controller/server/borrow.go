@@ -10,9 +10,9 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Every connection may have a batch of shard.BatchSize commands, and highWater bytes of results. Where a batch
-// costs a round trip to a peer, a session borrows memory for a longer one from the budget for replies. If
-// that is used up, the session takes more round trips.
+// Every connection may have a batch of shard.BatchSize commands, and highWater bytes of results. If each batch costs a
+// round trip to a peer, a session borrows memory for a longer batch from the budget for replies. If that budget is used
+// up, the session takes more round trips.
 
 const (
 	// longInput is the size of a borrowed input buffer.
@@ -21,15 +21,15 @@ const (
 	commandCost = int(unsafe.Sizeof(protocol.Request{}) + unsafe.Sizeof(attune.Op{}) + unsafe.Sizeof(attune.Result{}))
 )
 
-// spare returns how many bytes the session could borrow now.
-func (s *session) spare() int {
+// borrowable returns how many bytes the session could borrow now.
+func (s *session) borrowable() int {
 	if s.queues == nil {
 		return 0
 	}
 	return int(max(s.env.Budget.Replies.Free(), 0))
 }
 
-// borrow takes bytes from the budget, if it has them.
+// borrow takes bytes from the budget for replies, and reports whether they were available.
 func (s *session) borrow(bytes int) bool {
 	if s.queues == nil || !s.env.Budget.Replies.Take(int64(bytes)) {
 		return false
@@ -46,9 +46,9 @@ func (s *session) repay(bytes int) {
 	}
 }
 
-// batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch is not empty.
+// batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch must not be empty.
 func (s *session) batchesCostRoundTrips() bool {
-	if !s.routed || s.old != nil { // oldReads has room for shard.BatchSize commands
+	if !s.routed || s.old != nil { // oldReads can track only shard.BatchSize commands
 		return false
 	}
 	if table := s.gate.Table(); !table.Sharded() {
@@ -67,8 +67,8 @@ var (
 	longInputs  = sync.Pool{New: func() any { return new([longInput]byte) }}
 )
 
-// extendBatch reports whether the batch, which has at least maxBatch commands, has room for another one. It
-// makes room if it can.
+// extendBatch reports whether the batch, which has at least maxBatch commands, can take another command. It grows the
+// batch if necessary and possible.
 func (s *session) extendBatch() bool {
 	w := s.work
 	switch {
@@ -92,7 +92,7 @@ func (s *session) extendBatch() bool {
 		longBatches.Put(long)
 		return false
 	}
-	for i := range s.n { // a copy would share the memory that a Request keeps
+	for i := range s.n { // swap: a copy would share the buffers that a Request keeps
 		long.batch[i], w.batch[i] = w.batch[i], long.batch[i]
 	}
 	w.commands, *long = *long, w.commands
@@ -100,8 +100,8 @@ func (s *session) extendBatch() bool {
 	return true
 }
 
-// extendInput reports whether more input should be read for the batch before it is executed, because the last
-// read has left some in the socket. It makes room for that.
+// extendInput reports whether more input should be read before the batch is executed, because the last read may have
+// left input in the socket. If the input buffer is full, extendInput borrows a larger one.
 func (s *session) extendInput() bool {
 	w := s.work
 	if !s.unread || s.secure || s.n == 0 || s.maxBatch < shard.BatchSize || !s.batchesCostRoundTrips() {
@@ -116,7 +116,7 @@ func (s *session) extendInput() bool {
 	}
 	long := longInputs.Get().(*[longInput]byte)[:]
 	s.start, s.end = 0, copy(long, w.in[s.start:s.end])
-	w.in, w.shortIn = long, w.in // the batch still points into the short one
+	w.in, w.shortIn = long, w.in // the batch still points into the short buffer
 	return true
 }
 

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// firstRead is how much a connection reads before it takes a workspace.
+// firstRead is how many bytes a connection reads before it takes a workspace.
 const firstRead = smallIn
 
 // serveConn does the I/O of a session on its own goroutine. It is used where there are no event loops: see [loop].
@@ -16,8 +16,8 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 	s := srv.connSession(stripe)
 	s.setClient(c, info)
 	s.port = info.rule
-	_, s.secure = c.(*secured)
-	answered := make(chan struct{}, 1) // room for a response after the connection was closed
+	_, s.secure = c.(*tlsConn)
+	answered := make(chan struct{}, 1) // buffered: the engine may respond after the connection was closed
 	s.exec.Call.Done = func() { answered <- struct{}{} }
 	s.interrupt = func() { c.SetReadDeadline(time.Now()) }
 	defer srv.endSession(s)
@@ -66,7 +66,7 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 		if err == nil {
 			continue
 		}
-		// A drain wakes readers by a deadline: see wakeConns.
+		// A drain wakes blocked readers by setting a read deadline: see wakeConns.
 		now := time.Now()
 		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !srv.env.Draining.Load() {
 			srv.counts.idle.Add(1)
@@ -79,8 +79,8 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 			if now.Sub(s.until) < lastRead {
 				return
 			}
-			// This goroutine did not run for a while, and an expired deadline hides what was
-			// received meanwhile.
+			// This goroutine did not run for a while. A read with an expired deadline fails even if input has arrived
+			// meanwhile, so read once more.
 			s.until = now.Add(lastRead)
 		}
 	}
@@ -119,15 +119,15 @@ func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 		case wantClose:
 			return false
 		case wantDetach:
-			if s.stream(deadlineWriter{c, s.env.InUse().IdleTimeout}, func() bool { return hasEnded(c) }) != nil {
+			if s.stream(deadlineWriter{c, s.env.InUse().IdleTimeout}, func() bool { return hasDisconnected(c) }) != nil {
 				return false
 			}
 		}
 	}
 }
 
-// readMore reads what has arrived. Package net cannot do that without waiting for a moment. An error is left
-// to the next read.
+// readMore reads the input that has already arrived. Package net has no non-blocking read, so this waits for up to a
+// millisecond. An error is left for the next read to report.
 func (s *session) readMore(c net.Conn) {
 	c.SetReadDeadline(time.Now().Add(time.Millisecond))
 	got, _ := c.Read(s.space())
@@ -145,8 +145,9 @@ func writeAll(c net.Conn, segs [][]byte) (int64, error) {
 	return bufs.WriteTo(c)
 }
 
-// stream writes a long response while it is produced. gone discards the client's input, and reports whether it has ended.
-func (s *session) stream(w io.Writer, gone func() bool) error {
+// stream writes a long response while it is produced. disconnected discards the client's input, and reports whether the
+// client has closed the connection.
+func (s *session) stream(w io.Writer, disconnected func() bool) error {
 	buf := make([]byte, 0, highWater)
 	flush := func() error {
 		n, err := w.Write(buf)
@@ -157,7 +158,7 @@ func (s *session) stream(w io.Writer, gone func() bool) error {
 	answer, follows := s.detached, s.follows
 	s.detached, s.follows = nil, false
 	if follows {
-		return answer(s.sender(w, gone))
+		return answer(s.sender(w, disconnected))
 	}
 	err := answer(func(line []byte) error {
 		buf = append(buf, line...)
@@ -172,8 +173,8 @@ func (s *session) stream(w io.Writer, gone func() bool) error {
 	return flush()
 }
 
-// sender returns the function send of [Inspection.Follow].
-func (s *session) sender(w io.Writer, gone func() bool) func([]byte) error {
+// sender returns the send function that [Inspection.Follow] passes to its producer.
+func (s *session) sender(w io.Writer, disconnected func() bool) func([]byte) error {
 	return func(lines []byte) error {
 		if s.lostRights() {
 			return net.ErrClosed
@@ -185,15 +186,15 @@ func (s *session) sender(w io.Writer, gone func() bool) func([]byte) error {
 				return err
 			}
 		}
-		if s.env.Draining.Load() || gone() {
+		if s.env.Draining.Load() || disconnected() {
 			return net.ErrClosed
 		}
 		return nil
 	}
 }
 
-// hasEnded discards what has arrived on c, and reports whether the client has disconnected.
-func hasEnded(c net.Conn) bool {
+// hasDisconnected discards the pending input of c, and reports whether the client has disconnected.
+func hasDisconnected(c net.Conn) bool {
 	var discarded [512]byte
 	c.SetReadDeadline(time.Now().Add(time.Millisecond))
 	_, err := c.Read(discarded[:])
@@ -204,7 +205,7 @@ func hasEnded(c net.Conn) bool {
 // deadlineWriter sets a deadline for each write.
 type deadlineWriter struct {
 	net.Conn
-	timeout time.Duration // 0: none
+	timeout time.Duration // 0 means no deadline
 }
 
 func (w deadlineWriter) Write(b []byte) (int, error) {
@@ -224,7 +225,7 @@ func (s *session) abandon() {
 		t.End("the connection was closed")
 	}
 	if s.n > 0 {
-		s.work = nil // it is not reusable: work is in progress, perhaps in the engine
+		s.work = nil // the workspace cannot be reused: the engine may still refer to its batch
 	}
 	s.start, s.end, s.big, s.out = 0, 0, nil, output{}
 	s.release()

@@ -11,10 +11,10 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Counter identifies a figure that sessions count.
+// Counter identifies a statistic that sessions count.
 type Counter uint8
 
-// The counters of `stats`. [Counter.String] returns their names there.
+// The counters of the `stats` command. [Counter.String] returns the names that `stats` uses.
 const (
 	CmdGet Counter = iota
 	CmdSet
@@ -94,9 +94,10 @@ func classOf(op *attune.Op) class {
 type counters struct {
 	n       [numCounters]atomic.Uint64
 	latency [numClasses]struct {
-		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // with the bounds of admin.Latencies
+		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // with the bucket bounds of admin.Latencies
 		sum     atomic.Uint64                           // nanoseconds
 	}
+	// The padding keeps neighbouring stripes off each other's cache lines.
 	_ [64]byte
 }
 
@@ -140,7 +141,7 @@ func (t *tally) add(c Counter, n int) {
 	t.dirty |= 1 << c
 }
 
-// commands returns how many operations the tally has.
+// commands returns the number of operations in the tally.
 func (t *tally) commands() (n int) {
 	for _, of := range t.classes {
 		n += int(of)
@@ -198,7 +199,7 @@ func (t *tally) op(r *protocol.Request, res *attune.Result) {
 		switch {
 		case r.Debug(): // not counted as a read
 		case op.Mode.Has(attune.Retime) && (hit || !r.Meta()):
-			// A get that sets the time is a touch; but a miss of mg counts as one of get.
+			// A get that sets the expiry counts as a touch, except that a miss of mg counts as a get miss.
 			t.add(CmdTouch, 1)
 			t.either(hit, TouchHits, TouchMisses)
 		default:

@@ -10,7 +10,7 @@
 //	conn.go        the I/O of one session on a goroutine of its own, where there are no event loops
 //	tls.go         clients with TLS; tls_linux.go: TLS on an event loop
 //	gateway.go     commands that arrive over HTTP; trace.go: commands that an operator traces
-//	counters.go    what sessions count; stats.go, metrics.go: reports of these counts
+//	counters.go    the counters of sessions; stats.go, metrics.go: reports of these counters
 //
 // A session processes the commands of one connection, and does no I/O:
 //
@@ -26,7 +26,7 @@
 //
 // Memory limits and backpressure:
 //
-//	workspace.go  the buffers of a session, of which an idle one has none
+//	workspace.go  the buffers of a session, which it releases while it is idle
 //	borrow.go     memory for long batches; results.go: for the results of a routed batch
 //	upload.go     memory for values that do not fit the input buffer
 //	admission.go  the window of writes that wait for a quorum
@@ -34,12 +34,12 @@
 //
 // # A request
 //
-// An event loop, or the goroutine of a connection, reads from the socket into session.space and calls session.step.
-// That parses commands into a batch. In a cluster, the commands then pass the gate. If all are for one local shard,
-// the session's [shard.Executor] serves reads from the replica after one barrier, and passes consecutive writes to
-// the engine in one call. Otherwise a [route.Batch] executes them. The session appends the responses to session.out
-// in the order of the commands. When no complete command is left, or highWater bytes are gathered, out is written in
-// one system call. A client that does not read is not read from.
+// An event loop, or the goroutine of a connection, reads from the socket into session.space and calls session.step,
+// which parses commands into a batch. In a cluster, the commands then pass the gate. If all are for one local shard,
+// the session's [shard.Executor] serves reads from the replica after one barrier, and passes consecutive writes to the
+// engine in one call. Otherwise a [route.Batch] executes them. The session appends the responses to session.out in the
+// order of the commands. When no complete command is left, or highWater bytes are gathered, out is written in one
+// system call. The server stops reading from a client that does not read its responses.
 //
 // If an engine, a backend or a peer responds later, the session is parked in the middle of its batch, and step
 // returns wantAnswer. The callback Call.Done adds the session to the list of its loop and wakes the loop, or wakes

@@ -19,7 +19,7 @@ func (s *session) run() want {
 		return wantInput
 	}
 	s.exec.Scratch = &s.work.Scratch
-	s.exec.Now = s.current().Engine.Now() // also after an asynchronous barrier
+	s.exec.Now = s.current().Engine.Now() // the clock may have advanced during an asynchronous barrier
 	if s.probe.On() {
 		s.probe.Begin(s.currentOp())
 	}
@@ -39,7 +39,7 @@ func (s *session) run() want {
 		}
 		switch {
 		case s.failed && r.OfRead() && s.unanswered == 0:
-			// The response to the command is an error, which replaces those of its other keys.
+			// An earlier key of this read has failed, and its error replaces the responses for the other keys.
 		case s.failed && (r.Kind == protocol.End || r.Undo):
 			s.failed = false
 		case r.Kind == protocol.Op:
@@ -80,7 +80,7 @@ func (s *session) endBatch() {
 	s.work.old, s.work.held = oldReads{}, time.Time{}
 }
 
-// executeOp responds to the current command. It returns false if the session has to wait; then it is called again.
+// executeOp responds to the current command. It returns false if the session must wait, and is then called again.
 func (s *session) executeOp(r *protocol.Request) bool {
 	switch {
 	case s.leaving:
@@ -137,8 +137,8 @@ func (s *session) write(r *protocol.Request) bool {
 	return true
 }
 
-// executeWrites executes the writes of the batch from next on, and reports whether their results are available.
-// Commands that need no engine may be between them.
+// executeWrites executes the consecutive writes that begin at s.next, and reports whether their results are available.
+// Commands that need no engine may lie between these writes.
 func (s *session) executeWrites() bool {
 	sh := s.current()
 	s.exec.BeginWrites(sh, shard.MaxWriteResults)
@@ -171,7 +171,7 @@ func (s *session) executeWrites() bool {
 	return true
 }
 
-// logFlush logs flush_all. Prefixes may be flushed as often as keys are deleted.
+// logFlush writes flush_all to the audit log. It omits flushes of a prefix, which may be as frequent as deletes.
 func (s *session) logFlush(op *attune.Op) {
 	if !op.FlushesPrefix() {
 		s.audit("flush_all", zap.Int64("delay", op.Exptime))
@@ -192,12 +192,12 @@ func (s *session) prefetch() {
 	shard.PrefetchAll(lookups)
 }
 
-// rule returns the read rule of a command. It is valid until the next call, which saves a copy for each read.
+// rule returns the read rule of a command. The result is valid until the next call; this avoids a copy per read.
 func (s *session) rule(r *protocol.Request) *readrule.Rule {
 	rule := &s.port
 	if r.Hint != nil {
 		rule = &s.hinted
-		*rule, _ = s.port.WithHint(r.Hint) // it has passed checkHint
+		*rule, _ = s.port.WithHint(r.Hint) // checkHint has validated the hint
 	}
 	rule.Meta = r.Meta()
 	return rule

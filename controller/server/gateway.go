@@ -58,7 +58,7 @@ func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User)
 	defer srv.endSession(s)
 	s.remote, s.http = remote, true
 	s.parser.LoggedIn()
-	s.enter(user)
+	s.setUser(user)
 	s.configure()
 	if s.closing { // the user was deleted while the value was received
 		return nil, admin.ErrLogin
@@ -75,8 +75,8 @@ func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User)
 	return reply.Bytes(), nil
 }
 
-// submit leaves a new session as if it had parsed the line of c and received its data block. The key
-// bypasses the parser, as base64 would limit it to 186 bytes.
+// submit puts a new session into the state it would have after parsing the command line of c and receiving its data
+// block. The key bypasses the parser, as base64 would limit it to 186 bytes.
 func (s *session) submit(c admin.Command) error {
 	line := fmt.Appendf(s.space()[:0], "%s key", c.Verb)
 	if c.Verb == "ms" {

@@ -17,7 +17,7 @@ type Inspection struct {
 	s *session
 }
 
-// Client returns the address that the client has connected to, and whether it speaks TLS.
+// Client returns the address that the client has connected to, and whether the connection uses TLS.
 func (c Inspection) Client() (local string, secure bool) { return c.s.local, c.s.secure }
 
 // Respond adds to the response. appendTo appends to its argument, and returns the result.
@@ -26,17 +26,17 @@ func (c Inspection) Respond(appendTo func([]byte) []byte) { c.s.out.grew(appendT
 // RespondText responds with one line.
 func (c Inspection) RespondText(line string) { c.s.out.grew(c.AppendText(c.s.out.buf, line)) }
 
-// Stream has the response produced on a goroutine of its own, so that other connections do not wait for it. The
-// connection is closed if produce returns an error.
+// Stream runs produce outside the event loop, so that other connections do not wait for the response. The connection is
+// closed if produce returns an error.
 func (c Inspection) Stream(produce func(send func([]byte) error) error) { c.s.detached = produce }
 
-// Follow is Stream for a response without an end. send writes at once, and may be called with nothing. It fails when
-// the client has disconnected, its user has lost rights, or the controller stops. What the client sends is discarded.
+// Follow is like Stream, for an endless response. send writes at once, and accepts an empty slice. It fails when the
+// client has disconnected, its user has lost rights, or the controller stops. The client's input is discarded.
 func (c Inspection) Follow(produce func(send func([]byte) error) error) {
 	c.s.detached, c.s.follows = produce, true
 }
 
-// MayUse returns a function that tells whether the client may use a key. Any goroutine may call it.
+// MayUse returns a function that reports whether the client may use a key. Any goroutine may call it.
 func (c Inspection) MayUse() func(key []byte) bool { return cmp.Or(c.s.user, users.Operator).MayUse }
 
 // Audit writes a line about the command to the audit log.

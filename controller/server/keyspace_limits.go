@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// enforce applies the limits of their keyspaces to the commands of the batch.
+// enforce applies the limits of each command's keyspace to the commands of the batch.
 func (s *session) enforce(routes *route.Table) {
 	if !routes.HasLimits() {
 		return
@@ -41,7 +41,7 @@ func (s *session) enforce(routes *route.Table) {
 	}
 }
 
-// mayWrite reports whether the option read-only of a keyspace lets this client change its items.
+// mayWrite reports whether the read-only option of a keyspace lets this client change items in that keyspace.
 func (s *session) mayWrite(space *placement.Space) bool {
 	if space.ReadOnly == "" {
 		return true
@@ -56,7 +56,7 @@ func (s *session) mayWrite(space *placement.Space) bool {
 	return space.MayWrite("")
 }
 
-// limitTTL returns the exptime of an item for which a client has sent one. now is in unix milliseconds.
+// limitTTL applies a keyspace's default and maximum TTL to a client's exptime. now is in unix milliseconds.
 func limitTTL(s *placement.Space, exptime, now int64) int64 {
 	switch {
 	case exptime == 0:

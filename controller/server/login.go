@@ -85,7 +85,7 @@ func (l *logins) failed(remote string, name []byte) {
 	l.audit.Warn("login failed", zap.String("client", remote), zap.String("user", cmp.Or(l.users.Known(name), "not in auth-file")))
 }
 
-// origin returns the key in l.throttle of a user at a client's address.
+// origin returns the key under which l.throttle tracks the logins of a user from a client's address.
 func (l *logins) origin(remote string, name []byte) string {
 	if i := strings.LastIndexByte(remote, ':'); i >= 0 {
 		remote = remote[:i]
@@ -96,13 +96,13 @@ func (l *logins) origin(remote string, name []byte) string {
 	return remote
 }
 
-// quick checks a name and password if that takes no time. Otherwise sure is false: call check.
+// quick checks a name and password without waiting or hashing. If sure is false, the caller must call check.
 func (l *logins) quick(remote string, name, password []byte) (user *users.User, sure bool) {
 	from := l.origin(remote, name)
 	if l.throttle.Pause(from) > 0 {
 		return nil, false
 	}
-	attempt := l.users.Attempt(name, password) // first: the file may change
+	attempt := l.users.Attempt(name, password) // before the check, as auth-file may change meanwhile
 	user, sure = l.users.Quick(name, password)
 	switch {
 	case user != nil:
@@ -116,11 +116,11 @@ func (l *logins) quick(remote string, name, password []byte) (user *users.User, 
 	return user, true
 }
 
-// check waits for its turn, then verifies a name and password. It may block for seconds, and stops waiting when over
-// returns true.
-func (l *logins) check(remote string, name, password []byte, over func() bool) (*users.User, error) {
+// check waits until the throttle allows the attempt, then verifies a name and password. It may block for seconds, and
+// stops waiting when stop returns true.
+func (l *logins) check(remote string, name, password []byte, stop func() bool) (*users.User, error) {
 	var user *users.User
-	stopped := l.throttle.Try(l.origin(remote, name), l.users.Attempt(name, password), over, func() bool {
+	stopped := l.throttle.Try(l.origin(remote, name), l.users.Attempt(name, password), stop, func() bool {
 		l.hashing <- struct{}{}
 		defer func() { <-l.hashing }()
 		user = l.users.Slow(name, password)
@@ -150,7 +150,7 @@ func (s *session) login(r *protocol.Request) {
 		if user != nil {
 			s.parser.LoggedIn()
 			s.maxBatch = shard.BatchSize
-			s.enter(user)
+			s.setUser(user)
 		}
 		return user != nil
 	}
@@ -167,14 +167,14 @@ func (s *session) login(r *protocol.Request) {
 	}
 }
 
-// enter sets the session's user.
-func (s *session) enter(user *users.User) {
+// setUser sets the session's user.
+func (s *session) setUser(user *users.User) {
 	s.user, s.limited = user, user.Limited()
 	s.nameClient()
 }
 
-// lostRights reports whether auth-file no longer allows the client the keys that it was allowed when the session was
-// last configured.
+// lostRights reports whether auth-file has changed since the session was last configured, so that the client may no
+// longer use the same keys.
 func (s *session) lostRights() bool {
 	switch all := s.logins.users; {
 	case all == nil:
@@ -200,7 +200,7 @@ func (s *session) restrict() {
 			if changesStats(r.Args) {
 				r.Deny()
 			}
-		case protocol.Dump: // it lists all keys
+		case protocol.Dump: // a dump lists all keys
 			if len(s.user.Prefixes) > 0 {
 				r.Deny()
 			}
@@ -218,7 +218,7 @@ func changesStats(args [][]byte) bool {
 	return len(args) > 0 && string(args[0]) == "reset"
 }
 
-// deny refuses a command. Those that would have been in the audit log are logged.
+// deny refuses a command. It writes the refusal of a shutdown or a flush_all to the audit log.
 func (s *session) deny(r *protocol.Request) {
 	switch {
 	case r.Kind == protocol.Shutdown:

@@ -12,30 +12,31 @@ import (
 
 // loopConn is a connection that a loop reads from and writes to.
 type loopConn struct {
-	fd           int
-	s            *session
-	tls          *secured // nil without TLS
-	unsent       [][]byte // responses that the socket did not take; nothing is read meanwhile
-	after        want     // what the session wanted when they were written
+	fd     int
+	s      *session
+	tls    *tlsConn // nil without TLS
+	unsent [][]byte // responses that the socket has not accepted yet; nothing is read meanwhile
+	after  want     // what the session wants once its responses are written
+	// active is when the connection last had an event. The idle timeout counts from it.
 	active       time.Time
 	since        time.Time   // when the current commands were received
-	waits        bool        // its response is sent at the end of the turn
+	gathered     bool        // a response is in turn.sends, and is sent at the end of the turn
 	registered   bool        // fd is registered with epoll
 	parked       bool        // the engine has not responded, and the session must not be touched
 	streamFailed bool        // a write failed while the connection was detached
-	interrupted  atomic.Bool // it is to be closed
+	interrupted  atomic.Bool // session.interrupt was called: the loop must close the connection
 	info         *connInfo
 	onClose      func()
 }
 
 // handle handles the events of a connection.
 func (l *loop) handle(lc *loopConn, events uint32) {
-	if lc.waits {
+	if lc.gathered {
 		l.flush()
 	}
 	if lc.parked {
-		// The client sent more, or disconnected. It is read from when the session can take input;
-		// until then, epoll would report it again and again.
+		// The client has sent more input, or disconnected. The loop reads only when the session can take input again;
+		// until then, epoll would report the connection in every turn.
 		l.unregister(lc)
 		return
 	}
@@ -109,7 +110,7 @@ func (l *loop) pump(lc *loopConn) bool {
 	for {
 		lc.after = lc.s.step(l.now)
 		if lc.after == wantAnswer {
-			// The gathered responses are sent with the next: one write for both.
+			// The gathered responses are sent together with the awaited response, which saves a write.
 			lc.parked = true
 			return true
 		}
@@ -149,7 +150,7 @@ func (l *loop) pump(lc *loopConn) bool {
 	}
 }
 
-// readMore reads what has arrived. An error is left to the next read.
+// readMore reads the input that has already arrived. An error is left for the next read to report.
 func (lc *loopConn) readMore() {
 	if lc.tls != nil {
 		lc.readPlaintext()
@@ -178,8 +179,8 @@ func (l *loop) resume(lc *loopConn) {
 	}
 }
 
-// send writes lc.unsent as far as the socket takes it, and leaves the rest there. It reports
-// whether the connection is still open.
+// send writes as much of lc.unsent as the socket accepts, and leaves the rest in lc.unsent. It reports whether the
+// connection is still open.
 func (l *loop) send(lc *loopConn) bool {
 	for len(lc.unsent) > 0 {
 		var n int
@@ -217,7 +218,7 @@ func (l *loop) send(lc *loopConn) bool {
 func (l *loop) close(lc *loopConn) {
 	l.conns[lc.fd] = nil
 	l.live--
-	lc.parked = false // a late response would find another connection's descriptor
+	lc.parked = false // a late response must not use the descriptor, which another connection may have by then
 	if lc.tls != nil {
 		lc.closeNotify()
 	}

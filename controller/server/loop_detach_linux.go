@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// detach streams a long response on its own goroutine, which passes the connection back at its end.
+// detach streams a long response on a new goroutine, which then returns the connection to the loop.
 func (l *loop) detach(lc *loopConn) {
 	l.unregister(lc)
 	l.conns[lc.fd] = nil
@@ -21,16 +21,16 @@ func (l *loop) detach(lc *loopConn) {
 		defer l.srv.background.Done()
 		var w io.Writer = &fdWriter{fd: lc.fd, srv: l.srv}
 		if lc.tls != nil {
-			w = sealer{lc.tls, w}
+			w = encryptingWriter{lc.tls, w}
 		}
-		lc.streamFailed = lc.s.stream(w, lc.hasEnded) != nil
+		lc.streamFailed = lc.s.stream(w, lc.hasDisconnected) != nil
 		lc.after = wantDetach
-		l.post(lc) // it counts as live, so the loop has not ended
+		l.post(lc) // cannot fail: the loop does not end while lc counts as live
 	}()
 }
 
-// hasEnded discards what has arrived on a detached connection, and reports whether the client has disconnected.
-func (lc *loopConn) hasEnded() bool {
+// hasDisconnected discards the input of a detached connection, and reports whether the client has disconnected.
+func (lc *loopConn) hasDisconnected() bool {
 	var discarded [512]byte
 	n, err := unix.Read(lc.fd, discarded[:])
 	return n <= 0 && err != unix.EAGAIN && err != unix.EINTR

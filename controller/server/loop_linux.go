@@ -18,44 +18,43 @@ import (
 // timeSlice is how long a loop works before it yields its thread.
 const timeSlice = 500 * time.Microsecond
 
-// loop serves many connections on one goroutine: it waits in epoll, and reads, executes and
-// responds in place. Compared with a goroutine per connection this saves passing each request on,
-// about a quarter of its cost when requests come one by one. That works because no call of a
-// session waits for anything but a lock.
+// loop serves many connections on one goroutine: it waits in epoll, and reads, executes and responds in place. Compared
+// with a goroutine per connection this saves a handoff per request, which is about a quarter of the cost of requests
+// that are not pipelined. It works because a session never blocks, except on a lock.
 //
 // A connection whose engine responds asynchronously is parked: the loop does not touch it until the
 // engine calls Done, which queues it for the next turn.
 //
-// A connection whose client does not read is not read from, so it holds at most one highWater of
-// responses.
+// The loop stops reading from a client that does not read its responses, so a connection holds at most highWater bytes
+// of responses.
 type loop struct {
 	srv       *Server
 	env       *env.Env
 	stripe    int
 	epfd      int
 	poll      *os.File        // epfd, as registered with the runtime's poller
-	ready     syscall.RawConn // of poll
+	ready     syscall.RawConn // raw access to poll, to wait until epfd has events
 	events    []unix.EpollEvent
-	found     int       // number of events in the last turn
-	due       time.Time // deadline of ready; zero is none
+	numEvents int       // number of events in the last turn
+	due       time.Time // the read deadline of poll; zero means none
 	yielded   bool      // the first poll found no events, or the loop gave up its thread
-	lastYield time.Time // when that last happened
+	lastYield time.Time // when yielded was last set
 	attached  time.Time // when a connection was last attached
 	mayBlock  bool      // GOMAXPROCS is 1, and no command waits for a peer or a backend
 	wakefd    int
 	conns     []*loopConn   // by descriptor
-	live      int           // connections, those detached included
+	live      int           // number of connections, including detached ones
 	done      chan struct{} // closed when run has returned
 	now       time.Time     // when the current turn began
-	served    []*loopConn   // in this turn; count flushes their tallies
-	spare     []*loopConn   // reused as the next answers
+	served    []*loopConn   // connections served in this turn, for flushTallies
+	spare     []*loopConn   // the previous answers slice, kept for reuse
 	turn      turn
 	// Buffers for received ciphertext and for ciphertext to send.
 	cipherIn, cipherOut []byte
 
 	mu      sync.Mutex
-	inbox   []*loopConn // to be (re)attached; guarded by mu
-	answers []*loopConn // whose engine has responded; guarded by mu
+	inbox   []*loopConn // connections to attach or reattach; guarded by mu
+	answers []*loopConn // connections whose engine has responded; guarded by mu
 	closed  bool        // run has ended, nothing may be added; guarded by mu
 }
 
@@ -73,11 +72,11 @@ func newLoops(srv *Server, alone bool) ([]*loop, error) {
 		if err == nil {
 			l.wakefd, err = unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 			if err == nil {
-				err = l.ctl(unix.EPOLL_CTL_ADD, l.wakefd, unix.EPOLLIN|unix.EPOLLET) // so it need not be read
+				err = l.ctl(unix.EPOLL_CTL_ADD, l.wakefd, unix.EPOLLIN|unix.EPOLLET) // edge-triggered: never read
 			}
 		}
 		if err == nil {
-			err = l.adopt()
+			err = l.registerWithRuntime()
 		}
 		if err != nil {
 			unix.Close(l.wakefd)
@@ -90,18 +89,18 @@ func newLoops(srv *Server, alone bool) ([]*loop, error) {
 	return loops, nil
 }
 
-// adopt registers epfd with the Go runtime's poller, as one more descriptor that becomes readable.
-// So a loop without work is a waiting goroutine, and its thread runs others. In epoll_wait it would
-// block a thread, and other goroutines would wait until the scheduler notices: with those of a
-// cluster, that cost more than the calls it saves.
-func (l *loop) adopt() (err error) {
+// registerWithRuntime registers epfd with the Go runtime's poller, as one more descriptor that becomes readable. So an
+// idle loop is a waiting goroutine, and its thread runs other goroutines. In epoll_wait the loop would block a thread,
+// and other goroutines would wait until the scheduler notices. With the goroutines of a cluster, that delay costs more
+// than the system calls that epoll_wait saves.
+func (l *loop) registerWithRuntime() (err error) {
 	if err := unix.SetNonblock(l.epfd, true); err != nil { // else os treats it as a regular file
 		return err
 	}
 	l.poll = os.NewFile(uintptr(l.epfd), "epoll")
 	l.ready, err = l.poll.SyscallConn()
 	if err == nil {
-		err = l.poll.SetReadDeadline(time.Time{}) // fails if there was no room in the poller
+		err = l.poll.SetReadDeadline(time.Time{}) // fails if the runtime's poller could not add the descriptor
 	}
 	if err != nil {
 		l.poll.Close()
@@ -114,9 +113,9 @@ func (l *loop) ctl(op, fd int, events uint32) error {
 	return unix.EpollCtl(l.epfd, op, fd, &unix.EpollEvent{Events: events, Fd: int32(fd)})
 }
 
-// add takes a connection over from package net, after its handshake if t is not nil. onClose is
-// called once, when it is closed.
-func (l *loop) add(c net.Conn, t *secured, info *connInfo, onClose func()) error {
+// add takes a connection over from package net. t is its TLS connection after the handshake, or nil. onClose is called
+// once, when the connection is closed.
+func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error {
 	defer c.Close() // the duplicate stays open
 	raw, err := c.(syscall.Conn).SyscallConn()
 	if err != nil {
@@ -180,7 +179,7 @@ func (l *loop) answered(lc *loopConn) {
 func (l *loop) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// After its end wakefd is closed, and its number may belong to another descriptor.
+	// After the loop has ended, wakefd is closed, and its number may belong to another descriptor.
 	if !l.closed {
 		l.wakeLocked()
 	}
@@ -195,51 +194,50 @@ func (l *loop) run() {
 	defer close(l.done)
 	poll := func(fd uintptr) bool {
 		if !l.yielded && l.now.Sub(l.lastYield) > timeSlice {
-			// Goroutines check the runtime's poller when a thread has nothing to run, which does
-			// not happen while loops are busy: frames of peers would wait for 10 ms. So the loop
-			// sleeps, after it has ensured that it is woken.
+			// The runtime polls the network when a thread has nothing to run, which does not happen while loops are
+			// busy: frames from peers would wait for 10 ms. So the loop arranges its own wakeup, and sleeps.
 			l.yielded = true
 			l.wake()
 			return false
 		}
 		var errno syscall.Errno
-		l.found, errno = rawio.Wait(int(fd), l.events, l.pollTimeout())
+		l.numEvents, errno = rawio.Wait(int(fd), l.events, l.pollTimeout())
 		if errno == unix.EINTR {
-			l.found = 0
+			l.numEvents = 0
 		} else if errno != 0 {
 			panic("epoll_wait: " + errno.Error()) // only a bug here can cause it
 		}
-		l.yielded = l.yielded || l.found == 0
-		return l.found > 0
+		l.yielded = l.yielded || l.numEvents == 0
+		return l.numEvents > 0
 	}
 	lastSweep := time.Now()
 	for {
 		l.setDeadline()
-		l.found, l.yielded = 0, false
+		l.numEvents, l.yielded = 0, false
 		if err := l.ready.Read(poll); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-			panic("waiting in epoll: " + err.Error()) // likewise
+			panic("waiting in epoll: " + err.Error()) // only a bug here can cause it
 		}
 		l.env.AwaitResume()
 		l.now = time.Now()
 		if l.yielded {
 			l.lastYield = l.now
 		}
-		l.serve(l.events[:l.found])
-		l.count()
+		l.serve(l.events[:l.numEvents])
+		l.flushTallies()
 		if l.now.Sub(lastSweep) > 100*time.Millisecond || l.env.Draining.Load() {
 			lastSweep = l.now
 			if l.sweep() {
 				return
 			}
-			l.count()
+			l.flushTallies()
 		}
 	}
 }
 
-// pollTimeout returns how many milliseconds the loop blocks in epoll_wait before it falls back to the
-// runtime's poller, which costs three more system calls. Nothing else runs meanwhile, so it blocks
-// only without peers, an external backend or new connections. With more threads, one of them would
-// wait in the runtime's poller and be woken as well.
+// pollTimeout returns how many milliseconds the loop blocks in epoll_wait before it falls back to the runtime's poller,
+// which costs three more system calls. Nothing else runs meanwhile, so the loop blocks only without peers, an external
+// backend or new connections. It also blocks only with one thread: a second thread would wait in the runtime's poller
+// and be woken as well.
 func (l *loop) pollTimeout() int {
 	if l.yielded || !l.mayBlock || l.now.Sub(l.attached) < 100*time.Millisecond {
 		return 0
@@ -253,7 +251,7 @@ func (l *loop) setDeadline() {
 	case l.env.InUse().IdleTimeout > 0 || l.env.Draining.Load():
 		if now := time.Now(); l.due.Sub(now) < 100*time.Millisecond {
 			l.due = now.Add(200 * time.Millisecond)
-			_ = l.poll.SetReadDeadline(l.due) // it was adopted
+			_ = l.poll.SetReadDeadline(l.due) // registerWithRuntime has checked that deadlines work
 		}
 	case !l.due.IsZero():
 		l.due = time.Time{}
@@ -261,9 +259,9 @@ func (l *loop) setDeadline() {
 	}
 }
 
-// count adds the tallies of this turn to the counters, as if all its responses had been sent now:
-// one reading of the clock serves them all, and is exact for the last.
-func (l *loop) count() {
+// flushTallies adds the tallies of this turn to the counters, as if all responses of the turn had been sent now. One
+// reading of the clock serves all of them, and is exact for the last response.
+func (l *loop) flushTallies() {
 	if len(l.served) == 0 {
 		return
 	}
@@ -275,8 +273,8 @@ func (l *loop) count() {
 	l.served = l.served[:0]
 }
 
-// woken attaches the connections of the inbox, and continues with those whose engine has responded.
-func (l *loop) woken() {
+// handleWake attaches the connections in the inbox, and resumes the connections whose engine has responded.
+func (l *loop) handleWake() {
 	l.mu.Lock()
 	inbox, answers := l.inbox, l.answers
 	l.inbox, l.answers = nil, l.spare[:0]
@@ -332,7 +330,7 @@ func (l *loop) sweep() (over bool) {
 		case lc == nil:
 		case expired:
 			l.close(lc)
-		case lc.parked: // it waits for the engine, which has a deadline
+		case lc.parked: // the session waits for the engine, whose request has its own deadline
 		case idle > 0 && l.now.Sub(lc.active) > idle:
 			l.srv.counts.idle.Add(1)
 			l.close(lc)

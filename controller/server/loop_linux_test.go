@@ -41,7 +41,7 @@ func TestLateAnswerIgnoresAReusedDescriptor(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.answered(lc)
-	l.woken()
+	l.handleWake()
 	if err := l.ctl(unix.EPOLL_CTL_ADD, lc.fd, unix.EPOLLIN); err != nil {
 		t.Errorf("%v: the loop watches the descriptor already", err)
 	}

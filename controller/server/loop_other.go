@@ -9,5 +9,5 @@ type loop struct{ done chan struct{} }
 
 func newLoops(*Server, bool) ([]*loop, error) { return nil, nil }
 
-func (*loop) add(net.Conn, *secured, *connInfo, func()) error { panic("no event loop on this system") }
+func (*loop) add(net.Conn, *tlsConn, *connInfo, func()) error { panic("no event loop on this system") }
 func (*loop) wake()                                           {}

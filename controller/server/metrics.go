@@ -6,7 +6,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 )
 
-// series has the metric and label values of each counter.
+// series maps each counter to its metric and label values.
 var series = [numCounters]struct {
 	desc   *prometheus.Desc
 	labels []string
@@ -56,7 +56,7 @@ var (
 	heldBackDesc = prometheus.NewDesc("attune_connections_waiting", "Connections that wait for memory, or because too many writes are in progress.", nil, nil)
 )
 
-// How event loops make socket calls; 0: unknown, or there are no loops.
+// The values of Server.batched: how event loops make socket calls. 0 means unknown, or that there are no loops.
 const (
 	batched int32 = iota + 1
 	oneByOne

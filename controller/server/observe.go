@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// observing is the state with which a session shows its commands to operators.
+// observing is the state with which a session reports its commands to attune top and to the key log.
 type observing struct {
 	monitor *top.Monitor
 	stripe  int
@@ -18,10 +18,10 @@ type observing struct {
 
 	keylog     *keylog.Log
 	logs       bool   // keylog is active
-	connection uint64 // its number in `stats conns`; 0 without one
+	connection uint64 // the connection's id in `stats conns`; 0 without a connection
 }
 
-// setClient sets what the session knows of its connection.
+// setClient records the addresses and the id of the session's connection.
 func (s *session) setClient(c net.Conn, info *connInfo) {
 	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
 	s.connection = info.id
@@ -36,7 +36,7 @@ func (s *session) nameClient() {
 	s.probe.SetClient(s.remote, user)
 }
 
-// currentOp returns the op that is executed or is next, or nil.
+// currentOp returns the op that is being executed or is next. It returns nil if the next command is not an op.
 func (s *session) currentOp() *attune.Op {
 	if s.next < s.n && s.work.batch[s.next].Kind == protocol.Op {
 		return &s.work.batch[s.next].Op
@@ -44,7 +44,7 @@ func (s *session) currentOp() *attune.Op {
 	return nil
 }
 
-// waitsFor returns the pending wait as operators see it.
+// waitsFor returns what the session is waiting for, in the terms of attune top.
 func (s *session) waitsFor() top.Wait {
 	switch s.pending {
 	case waitRead:

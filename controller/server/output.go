@@ -4,20 +4,20 @@ package server
 // memory that a slow client can pin, give or take one response.
 const highWater = 64 << 10
 
-// lowWater takes its place while slow clients have used up the budget for replies.
+// lowWater replaces highWater while slow clients have used up the budget for replies.
 const lowWater = 4 << 10
 
-// keepBuffer is the largest response buffer that is reused.
+// keepBuffer is the capacity, in bytes, of the largest response buffer that is reused.
 const keepBuffer = 2 * highWater
 
-// output gathers responses until they are written in one system call. Small values are copied into
-// buf; large ones are referenced between two buffers.
+// output gathers responses until they are written in one system call. Small values are copied into buf. A large value
+// is not copied: it becomes a segment of its own.
 type output struct {
 	segs [][]byte // finished segments, older than buf
 	buf  []byte   // the segment being appended to
 	size int      // bytes in segs and buf
 
-	flushes int // number of calls of take, which invalidates marks
+	flushes int // counts the calls of take, each of which invalidates all marks
 }
 
 // empty reports whether nothing is buffered and all taken segments are released.
@@ -34,22 +34,22 @@ func (o *output) undo(m mark) {
 		m = mark{flushes: o.flushes}
 	}
 	if len(o.segs) > m.segs {
-		// buf was split off since: its predecessor holds the marked prefix.
+		// buf was split since the mark was made: the first new segment holds the marked prefix.
 		o.buf = o.segs[m.segs][:m.buf]
-		clear(o.segs[m.segs:]) // they pin values
+		clear(o.segs[m.segs:]) // the dropped segments would keep values from being collected
 		o.segs = o.segs[:m.segs]
 	}
 	o.buf = o.buf[:m.buf]
 	o.size = m.size
 }
 
-// grew records that buf was appended to by its user.
+// grew records the result of appending to o.buf.
 func (o *output) grew(buf []byte) {
 	o.size += len(buf) - len(o.buf)
 	o.buf = buf
 }
 
-// refer appends value without copying it. It must not change.
+// refer appends value without copying it. The value must not change until it is written.
 func (o *output) refer(value []byte) {
 	o.segs = append(o.segs, o.buf, value)
 	o.buf = o.buf[len(o.buf):]
@@ -68,7 +68,7 @@ func (o *output) take() [][]byte {
 
 // release is called when the taken segments were written.
 func (o *output) release() {
-	split := len(o.segs) > 1 // then buf may be the short end of a large one
+	split := len(o.segs) > 1 // then buf may be the short tail of a large buffer
 	clear(o.segs)
 	o.segs = o.segs[:0]
 	if split || cap(o.buf) > keepBuffer {

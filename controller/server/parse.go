@@ -9,9 +9,8 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// parse fills the batch. more is true if it stopped for another reason than a lack of input. A
-// command with an incomplete data block is parsed again later: that is cheaper than keeping the
-// state.
+// parse fills the batch. more is true if parsing stopped for a reason other than a lack of input. A command with an
+// incomplete data block is parsed again later, which is cheaper than keeping parser state.
 func (s *session) parse() (more bool, err error) {
 	if s.big != nil {
 		return s.continueUpload(), nil
@@ -34,7 +33,7 @@ func (s *session) parse() (more bool, err error) {
 		used, err := s.parser.Next(buf[:min(len(buf), InputSize)], r)
 		if err != nil {
 			s.start = s.end
-			s.n++ // a Reply to write first, or Quit
+			s.n++ // r is an error Reply to write before closing, or else still Quit
 			return false, err
 		}
 		if used == 0 {
@@ -57,7 +56,7 @@ func (s *session) parse() (more bool, err error) {
 				s.parser.SetBody(r, value, buf[used+r.Body:whole])
 				used = whole
 			case r.Body < kvadapter.Large && whole <= InputSize:
-				return false, nil // the buffer has room for it
+				return false, nil // the rest of the command fits into the input buffer
 			case s.n > 0:
 				return true, nil // answer the batch first
 			case s.busy && r.Kind == protocol.Op:

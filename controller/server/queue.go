@@ -11,15 +11,15 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// A session that finds no room for its work waits in a queue, before its op-timeout begins. Its connection is
-// not read from meanwhile, so TCP slows the client down. However long a queue is, nothing fails while it moves.
+// A session that cannot get memory or admission waits in a queue, before its op-timeout begins. Its connection is not
+// read meanwhile, so TCP slows the client down. However long a queue is, nothing fails while it makes progress.
 
 const (
 	// queueTick is the interval at which a queue checks whether it has stalled.
 	queueTick = 10 * time.Millisecond
-	// memoryPatience is how long a queue for memory may make no progress, in op-timeouts of at least one second each.
-	// Its memory may be held for several round trips, or by a client that has lost packets.
-	memoryPatience = 5
+	// memoryStallTimeouts is how long a queue for memory may make no progress, in op-timeouts of at least a second
+	// each. The memory may be held for several round trips, or by a client that has lost packets.
+	memoryStallTimeouts = 5
 )
 
 // queues are the queues that all connections of a server share.
@@ -32,9 +32,9 @@ type queues struct {
 
 func newQueues(e *env.Env) *queues {
 	qs := new(queues)
-	patience := func() time.Duration { return memoryPatience * max(e.InUse().OpTimeout, time.Second) }
-	qs.commands = queue{env: e, account: &e.Budget.Commands, patience: patience}
-	qs.uploads.queue = queue{env: e, account: &e.Budget.Uploads, patience: patience, stalled: qs.uploads.interrupt}
+	stallTimeout := func() time.Duration { return memoryStallTimeouts * max(e.InUse().OpTimeout, time.Second) }
+	qs.commands = queue{env: e, account: &e.Budget.Commands, stallTimeout: stallTimeout}
+	qs.uploads.queue = queue{env: e, account: &e.Budget.Uploads, stallTimeout: stallTimeout, stalled: qs.uploads.interrupt}
 	qs.uploads.receivers = make(map[*ticket]func())
 	qs.light.init(e)
 	qs.heavy.init(e)
@@ -48,26 +48,26 @@ func (qs *queues) length() int {
 
 // queue hands out the bytes of an account in the order of arrival. It takes no lock while no session waits.
 type queue struct {
-	env      *env.Env
-	account  *budget.Account
-	patience func() time.Duration // how long the queue may make no progress; 0 is no limit
-	stalled  func()               // called when patience is exceeded; may be nil
+	env          *env.Env
+	account      *budget.Account
+	stallTimeout func() time.Duration // how long the queue may make no progress; 0 is no limit
+	stalled      func()               // called when stallTimeout is exceeded; may be nil
 
-	length atomic.Int64 // of waiting
-	// When a holder last made progress, and when one last timed out, by [queue.clock]. 0 is never.
+	length atomic.Int64 // len(waiting), readable without mu
+	// When a ticket holder last made progress, and when a holder last timed out, by [queue.clock]. 0 means never.
 	progress, timedOut atomic.Int64
 
-	mu      sync.Mutex // guards the rest, and the tickets that wait
+	mu      sync.Mutex // guards the fields below, and the tickets in waiting
 	waiting []*ticket  // oldest first
 	ticking bool
 }
 
 // ticket is a session's claim on the account of a queue: the bytes that it holds, or waits for.
 type ticket struct {
-	cost    int64         // in bytes; 0 if it neither holds nor waits
-	since   time.Duration // when it began to wait, or to hold
-	outcome outcome       // of the wait
-	done    func()        // continues the session
+	cost    int64         // in bytes; 0 if the session neither holds nor waits for any
+	since   time.Duration // when the session began to wait, or to hold the bytes, by queue.clock
+	outcome outcome       // how the wait has ended
+	done    func()        // resumes the session
 }
 
 type outcome uint8
@@ -78,14 +78,14 @@ const (
 	outcomeRefused
 )
 
-// clock converts a time to one that fits an atomic number, and is never 0.
+// clock converts a time to a duration that fits an atomic.Int64, and is never 0.
 func (q *queue) clock(now time.Time) time.Duration { return now.Sub(q.env.Started) + time.Hour }
 
-// timeout returns op-timeout, or one second if there is none. Holders of tickets are slow or fast relative to it.
+// timeout returns op-timeout, or one second if it is disabled. Ticket holders count as slow or fast relative to it.
 func (q *queue) timeout() time.Duration { return cmp.Or(q.env.InUse().OpTimeout, time.Second) }
 
-// enter takes cost bytes, or queues t and returns false. Then done is called when the wait has ended, and the
-// session calls endWait.
+// enter takes cost bytes and returns true, or queues t and returns false. In that case done is called when the wait has
+// ended, and the session then calls endWait.
 func (q *queue) enter(t *ticket, cost int, now time.Time, done func()) bool {
 	*t = ticket{cost: int64(cost), since: q.clock(now), done: done}
 	if q.length.Load() == 0 && q.account.Take(t.cost) {
@@ -100,13 +100,13 @@ func (q *queue) enter(t *ticket, cost int, now time.Time, done func()) bool {
 	return false
 }
 
-// hold counts bytes that a session has already, whatever the limit.
+// hold adds bytes that a session already uses to the account, even if that exceeds the limit.
 func (q *queue) hold(t *ticket, cost int, now time.Time) {
 	*t = ticket{cost: int64(cost), since: q.clock(now)}
 	q.account.Add(t.cost)
 }
 
-// endWait ends the wait of t, also before done was called. It reports whether t holds its bytes.
+// endWait ends the wait of t, even if done was not called yet. It reports whether t holds its bytes.
 func (q *queue) endWait(t *ticket) (admitted bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -120,7 +120,7 @@ func (q *queue) endWait(t *ticket) (admitted bool) {
 	return t.cost > 0
 }
 
-// leave returns the bytes that t holds. failed tells whether a command has failed meanwhile.
+// leave returns the bytes of t to the account. failed is true if a command has failed while t held them.
 func (q *queue) leave(t *ticket, failed bool, at time.Time) {
 	now := q.clock(at)
 	if !failed {
@@ -139,19 +139,19 @@ func (q *queue) leave(t *ticket, failed bool, at time.Time) {
 
 // advanced records that a holder has made progress.
 func (q *queue) advanced(at time.Time) {
-	if now := int64(q.clock(at)); now-q.progress.Load() > int64(time.Millisecond) { // all threads share the word
+	if now := int64(q.clock(at)); now-q.progress.Load() > int64(time.Millisecond) { // all threads share this word
 		q.progress.Store(now)
 	}
 }
 
-// admitLocked continues the oldest sessions, as far as they fit.
+// admitLocked admits waiting sessions, oldest first, while the account has enough bytes for them.
 func (q *queue) admitLocked(now time.Duration) {
 	for len(q.waiting) > 0 && q.account.Take(q.waiting[0].cost) {
 		q.continueLocked(outcomeAdmitted, now)
 	}
 }
 
-// continueLocked continues the oldest session.
+// continueLocked ends the wait of the oldest session with outcome o, and resumes that session.
 func (q *queue) continueLocked(o outcome, now time.Duration) {
 	t := q.waiting[0]
 	q.waiting[0], q.waiting = nil, q.waiting[1:]
@@ -167,17 +167,17 @@ func (q *queue) startTickingLocked() {
 	}
 }
 
-// tick refuses sessions if the queue does not move.
+// tick refuses waiting sessions if the queue makes no progress.
 func (q *queue) tick() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	now, timeout, patience := q.clock(time.Now()), q.timeout(), q.patience()
+	now, timeout, stallTimeout := q.clock(time.Now()), q.timeout(), q.stallTimeout()
 	q.admitLocked(now) // the limit may have grown, or the first session may have left
 	still := now - time.Duration(q.progress.Load())
-	// Without a quorum, each holder would take a whole op-timeout to fail.
+	// Without a quorum, each admitted session would take a whole op-timeout to fail, so refuse all that wait.
 	failing := still > timeout && now-time.Duration(q.timedOut.Load()) < timeout
 	overdue := func() bool {
-		return len(q.waiting) > 0 && patience > 0 && min(still, now-q.waiting[0].since) > patience
+		return len(q.waiting) > 0 && stallTimeout > 0 && min(still, now-q.waiting[0].since) > stallTimeout
 	}
 	if overdue() && q.stalled != nil {
 		q.stalled()
@@ -189,19 +189,19 @@ func (q *queue) tick() {
 	q.startTickingLocked()
 }
 
-// enterQueue takes bytes of a queue's account. It returns false if the session has to wait for them; then kind is
-// pending.
+// enterQueue takes cost bytes from the queue for kind. If the session has to wait for them, enterQueue sets s.pending
+// to kind and returns false.
 func (s *session) enterQueue(kind waitKind, cost int) bool {
 	q, t := s.queueOf(kind)
 	if q.enter(t, cost, s.exec.Turn, s.exec.Call.Done) {
 		return true
 	}
-	s.pass.Exit() // it must not keep the gate from closing
+	s.pass.Exit() // a waiting session must not keep the gate from closing
 	s.pending = kind
 	return false
 }
 
-// queueOf returns the queue in which a session waits with that kind, and its ticket; nil for other kinds.
+// queueOf returns the queue and the session's ticket for a kind of wait, or nil if that kind has no queue.
 func (s *session) queueOf(kind waitKind) (*queue, *ticket) {
 	switch kind {
 	case waitWorkspace:
@@ -214,10 +214,10 @@ func (s *session) queueOf(kind waitKind) (*queue, *ticket) {
 	return nil, nil
 }
 
-// hasFailed reports whether a command has failed since the session last answered all that it had received.
+// hasFailed reports whether a command has failed since the session's tally was last flushed.
 func (s *session) hasFailed() bool { return s.tally.n[BackendErrors] > 0 }
 
-// leaveQueues returns all that a session holds or waits for, when its connection is closed.
+// leaveQueues releases all tickets of a session whose connection is closed, whether they hold bytes or wait.
 func (s *session) leaveQueues() {
 	if q, t := s.queueOf(s.pending); q != nil {
 		q.endWait(t)

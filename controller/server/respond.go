@@ -41,14 +41,14 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 		}
 	}
 	if r.Op.Verb == attune.Get && res.Status == attune.Hit && !res.Won {
-		// A read that cannot win the lease, such as that of a read-only user, reports this state, too.
+		// A read that cannot win the lease, such as a read by a read-only user, still reports staleness and the lease.
 		res.Stale, res.Taken = res.Stale || res.Item.Stale, res.Item.Leased
 	}
 	if r.Hint != nil || res.Stale {
 		s.annotate(r, res)
 	}
 	buf, value := r.AppendHead(s.out.buf, res, s.exec.Now)
-	r.Op.Value, res.Item.Value = nil, nil // they may be Large, and released by the backend
+	r.Op.Value, res.Item.Value = nil, nil // Large values must not stay referenced after the backend releases them
 	if value == nil {
 		s.out.grew(buf)
 		return
@@ -95,7 +95,7 @@ func (s *session) control(r *protocol.Request) {
 	}
 }
 
-// annotate adds to the response to a command what memcached has no flags for.
+// annotate adds attune's own flags to a response: X on a stale miss, and the age of the replica if requested.
 func (s *session) annotate(r *protocol.Request, res *attune.Result) {
 	if res.Stale && res.Status == attune.Miss {
 		r.Extra = []byte(" X")

@@ -10,7 +10,7 @@ import (
 // The results of a routed batch wait in memory until the client reads them. A session has highWater bytes for
 // them, and borrows more from the budget for replies.
 
-// leastValue is the smallest size that is expected of a value.
+// leastValue is the smallest size, in bytes, that a session expects a value to have.
 const leastValue = highWater / shard.BatchSize
 
 // planResults borrows memory for the results of the given number of commands that return values. It returns how many of
@@ -20,7 +20,7 @@ func (s *session) planResults(values int) (admitted, each int) {
 	expected := max(s.valueSize, leastValue)
 	lacking := kept + min(values*expected, route.MaxResults) - highWater - s.forResults
 	if lacking > 0 && s.batchesCostRoundTrips() {
-		more := min(lacking, s.spare()/2)
+		more := min(lacking, s.borrowable()/2)
 		if s.borrow(more) {
 			s.forResults += more
 		}
@@ -43,7 +43,7 @@ func (s *session) repayResults() {
 	s.forResults = needed
 }
 
-// expectValues notes the size to expect of further values, after a round of the routed batch.
+// expectValues updates the expected size of further values from a finished round of the routed batch.
 func (s *session) expectValues(round route.Round) {
 	expected := round.Bytes / max(round.Values, 1) * 3 / 2
 	if round.Stopped {

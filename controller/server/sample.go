@@ -8,8 +8,8 @@ import (
 // sampling is the state of a session's traces. exec.Call.Trace is the trace of the current command.
 type sampling struct {
 	tracer      *env.Tracer // nil: no command is traced
-	sampled     int         // the decision was made for the commands before this index
-	callerTrace bool        // the owner of the session has supplied one trace for all commands
+	sampled     int         // sample has already decided on the commands before this index
+	callerTrace bool        // the caller of Server.Trace gets one trace for all commands
 }
 
 // sample decides whether the next ops commands of the batch are traced. They go to the engine in one call, and share
@@ -30,7 +30,7 @@ func (s *session) sample(op *attune.Op, number, ops int) {
 	s.exec.Call.Trace = s.env.Tracing.Begin(s.tracer, number, level, op, ops)
 }
 
-// traced ends the trace of the current commands after the last of them.
+// traced ends the trace of the current commands, if res is the result of the last of them.
 func (s *session) traced(res *attune.Result) {
 	if s.unanswered > 1 {
 		return

@@ -27,17 +27,17 @@ type Server struct {
 	inspector Inspector
 	old       *warmfrom.Fleet // nil without warm-from; set before clients are served
 	monitor   *top.Monitor    // may be nil; set before clients are served
-	keylog    *keylog.Log     // likewise
+	keylog    *keylog.Log     // may be nil; set before clients are served
 	logins    logins
 	stripes   stripes
 
 	listeners  []net.Listener
 	accepting  sync.WaitGroup // one per listener
 	loops      []*loop        // empty where connections have goroutines
-	batched    atomic.Int32   // whether they make socket calls together: see newTurn
+	batched    atomic.Int32   // whether the loops batch their socket calls: see newTurn
 	background sync.WaitGroup // connections on goroutines, detached streams
 
-	lingering  atomic.Bool  // no longer ready, but commands are executed
+	lingering  atomic.Bool  // the controller reports not ready, but still executes commands
 	drainUntil atomic.Int64 // unix nanoseconds, set before env.Draining
 
 	queues     *queues
@@ -68,12 +68,12 @@ type handshakeCounts struct {
 type connInfo struct {
 	id            uint64 // its number in `stats conns`
 	remote, local string
-	rule          readrule.Rule // of the port
+	rule          readrule.Rule // the read rule of the listen address
 	active        atomic.Int64  // unix seconds of the last input
 	conn          net.Conn      // nil if an event loop serves it
 }
 
-// New returns a server that does not listen yet. The commands of its clients enter at g.
+// New returns a server that does not listen yet. The commands of its clients pass through the gate g.
 func New(e *env.Env, g *route.Gate, inspect Inspector) *Server {
 	return &Server{
 		env: e, gate: g, inspector: inspect, queues: newQueues(e),
@@ -81,7 +81,7 @@ func New(e *env.Env, g *route.Gate, inspect Inspector) *Server {
 	}
 }
 
-// connSession returns the session of a connection, which shares the queues with the others.
+// connSession returns the session of a connection. All such sessions share the server's queues.
 func (srv *Server) connSession(stripe int) *session {
 	s := srv.newSession(stripe)
 	s.queues = srv.queues
@@ -91,10 +91,10 @@ func (srv *Server) connSession(stripe int) *session {
 // UseOldFleet makes misses read through to old, which may be nil. It is called before clients are served.
 func (srv *Server) UseOldFleet(old *warmfrom.Fleet) { srv.old = old }
 
-// UseObservers makes sessions show their commands to m and l. It is called before clients are served.
+// UseObservers makes sessions report their commands to m and l. It is called before clients are served.
 func (srv *Server) UseObservers(m *top.Monitor, l *keylog.Log) { srv.monitor, srv.keylog = m, l }
 
-// Lingering reports whether a drain has begun that still executes commands.
+// Lingering reports whether a drain has begun with its first phase, in which commands are still executed.
 func (srv *Server) Lingering() bool { return srv.lingering.Load() }
 
 // OpenLoops starts the event loops. The gate must have its shards by then.
@@ -139,15 +139,14 @@ func (srv *Server) SetIdleTimeout(idle time.Duration) {
 const (
 	// lastRead is how long a drain waits for commands in transit to an idle session.
 	lastRead = 10 * time.Millisecond
-	// DrainGrace is how long after that a session rejects commands before it is closed. If it were
-	// closed at once, a client that has just sent a command would not know whether it was executed.
+	// DrainGrace is how long after lastRead a session rejects commands before it is closed. If it were closed at once,
+	// a client that has just sent a command would not know whether the command was executed.
 	DrainGrace = 200 * time.Millisecond
 )
 
-// Drain returns when all connections have ended, within DrainTimeout and until ctx ends. Then it calls
-// finish, with the time at which it began to reject commands. At the deadline it cancels the context
-// of all commands, which must end finish as well. It returns an error if connections were closed with commands
-// unanswered.
+// Drain waits until all connections have ended, and then calls finish with the time at which it began to reject
+// commands. When DrainTimeout has passed or ctx ends, Drain cancels the context of all commands, and finish must then
+// return as well. Drain returns an error if connections were closed with commands unanswered.
 func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) error {
 	srv.drainUntil.Store(time.Now().Add(srv.env.InUse().DrainTimeout).UnixNano())
 	srv.linger(ctx)
@@ -174,8 +173,8 @@ func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) erro
 	for expired := false; ; {
 		select {
 		case <-ended:
-			if cut := srv.counts.aborted.Load(); cut > 0 {
-				return fmt.Errorf("drain: %d connections did not finish in time", cut)
+			if aborted := srv.counts.aborted.Load(); aborted > 0 {
+				return fmt.Errorf("drain: %d connections did not finish in time", aborted)
 			}
 			return nil
 		case <-time.After(50 * time.Millisecond):
@@ -194,8 +193,8 @@ func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) erro
 	}
 }
 
-// linger serves the open connections while clients use them: memcache has no way to ask a client to
-// reconnect, so only a connection that the client closes costs it no request.
+// linger serves the open connections while clients use them. The memcache protocol cannot ask a client to reconnect, so
+// the client loses no request only if it closes the connection itself.
 func (srv *Server) linger(ctx context.Context) {
 	idle := srv.env.InUse().DrainIdle
 	if idle == 0 {
@@ -204,7 +203,7 @@ func (srv *Server) linger(ctx context.Context) {
 	srv.lingering.Store(true)
 	srv.stopAccepting()
 	srv.env.Log.Info("serving open connections until they are idle", zap.Int64("connections", srv.counts.open.Load()))
-	ctx, cancel := context.WithDeadline(ctx, srv.drainDeadline().Add(-time.Second)) // the rest is for the drain
+	ctx, cancel := context.WithDeadline(ctx, srv.drainDeadline().Add(-time.Second)) // the last second is for the drain
 	defer cancel()
 	var read uint64
 	for active := time.Now(); srv.counts.open.Load() > 0 && time.Since(active) < idle && env.Sleep(ctx, lastRead); {
@@ -236,7 +235,7 @@ func (srv *Server) stopAccepting() {
 
 // delayDrain makes a drain wait for srv.background.Done. It returns false if a drain has begun.
 func (srv *Server) delayDrain() bool {
-	srv.mu.Lock() // Drain takes it after it has set Draining, and before it waits
+	srv.mu.Lock() // Drain locks mu after it sets Draining, and before it waits for background
 	defer srv.mu.Unlock()
 	if srv.env.Draining.Load() {
 		return false

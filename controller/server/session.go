@@ -24,16 +24,16 @@ const (
 	wantOutput             // highWater is reached: write what is gathered, then step again
 	wantAnswer             // do not touch the session until exec.Call.Done is called, then step again
 	wantDetach             // a long response follows: write what is gathered, call stream, then step again
-	wantMore               // read what has arrived, without waiting for any, then step again
+	wantMore               // read the input that has already arrived, without blocking, then step again
 	wantClose              // write what is gathered, then close
 )
 
-// session processes the commands of one connection, and does no I/O. Its driver reads into the buffer
-// that space returns, calls received, then step until it wants input, and writes out. So a goroutine
-// and an event loop drive the same code. It is used by one goroutine at a time.
+// session processes the commands of one connection, and does no I/O. Its driver, a goroutine or an event loop, reads
+// into the buffer that space returns, calls received, calls step until step returns wantInput, and writes s.out. A
+// session is used by one goroutine at a time.
 //
-// If the engine responds asynchronously, step stops in the middle of the batch. The next call
-// continues at the same command, which finds the response: a request leaves nothing on the stack.
+// If the engine responds asynchronously, step returns in the middle of the batch. The next call continues at the same
+// command, and finds the engine's response in the session: no state is kept on the stack.
 type session struct {
 	env       *env.Env
 	gate      *route.Gate
@@ -44,9 +44,9 @@ type session struct {
 	local  string         // the address that the client has connected to
 	remote string         // the address of the client
 	port   readrule.Rule  // the read rule of that listen address
-	hinted readrule.Rule  // port, with the options of the current command
+	hinted readrule.Rule  // port, combined with the P token of the current command
 	secure bool           // the connection has TLS
-	http   bool           // it executes a request of the HTTP gateway
+	http   bool           // the session executes a request of the HTTP gateway
 	conf   *config.Config // the settings for the current step
 	counts *counters
 	tally  tally
@@ -68,13 +68,13 @@ type session struct {
 	observing
 
 	closing bool
-	// leaving rejects new commands while the controller drains; earlier ones are still answered. A
-	// session is closed once it has rejected a command, or if it is still idle at until.
+	// leaving is set when a drain makes the session reject new commands; earlier commands are still answered. refused
+	// is set once it has rejected one. The session is closed after that, or if it is still idle at the time until.
 	leaving, refused bool
 	until            time.Time
-	// detached streams a long response, with wantDetach.
+	// detached produces the long response for which step has returned wantDetach.
 	detached func(emit func(line []byte) error) error
-	follows  bool // that response has no end: see Inspection.Follow
+	follows  bool // the detached response is endless: see Inspection.Follow
 }
 
 // input tracks the bytes that a session has received and not parsed yet.
@@ -84,17 +84,17 @@ type input struct {
 	unread     bool  // the last read has filled its buffer, so the socket may have more
 	gathering  bool  // the batch is not complete yet: see wantMore
 
-	// big receives a data block directly that is Large or does not fit into work.in. Meanwhile the
-	// command's line stays in the input buffer, because work.batch[0] points into it.
+	// big receives a data block directly, if the block is Large or does not fit into work.in. Meanwhile the command's
+	// line stays in the input buffer, because work.batch[0] points into it.
 	big       []byte
 	bigFilled int
 }
 
 // batchState is the progress of a session in its batch: the commands in work.batch that are parsed and not answered.
-// Their slices point into the input buffer, so it does not move before the batch is finished.
+// Their slices point into the input buffer, so the input must not be moved before the batch is finished.
 type batchState struct {
 	n, next    int  // how many commands are parsed, and how many are answered
-	maxBatch   int  // how many are parsed together: one before the login, which changes the parser
+	maxBatch   int  // how many commands are parsed together; 1 until a required login, which changes the parser
 	unanswered int  // how many results of writes have no response yet
 	reply      mark // where the response to the current text read begins
 	failed     bool // the current text read was answered with an error
@@ -106,8 +106,8 @@ type routing struct {
 	pass     route.Pass
 	rejected bool // the gate has rejected the current command
 
-	// With several shards, the commands before index placed are routed: either all go to the local shard in the field
-	// only, or routedBatch has their results.
+	// With several shards, the commands before index placed are routed: either all of them go to one local shard,
+	// s.only, or routedBatch has their results.
 	placed      int
 	only        *shard.Shard
 	routedBatch *route.Batch
@@ -116,14 +116,14 @@ type routing struct {
 
 // loans tracks the memory that a session has taken from the controller's budget.
 type loans struct {
-	borrowed   int // bytes of the budget for replies
+	borrowed   int // bytes taken from the budget for replies
 	forResults int // the part of borrowed that is for results
-	forClient  int // further bytes of that budget: see awaitClient
+	forClient  int // further bytes of that budget, held while waiting for the client: see awaitClient
 	valueSize  int // the expected size of the next values of a routed batch
 
 	queues    *queues // nil: the session has no connection, and neither waits for memory nor borrows any
 	tickets   struct{ workspace, upload, writes ticket }
-	window    *window // of tickets.writes
+	window    *window // the window that tickets.writes belongs to
 	trips     int     // how many round trips the writes of the batch take
 	busy      bool    // a queue has refused the batch
 	interrupt func()  // closes the connection; any goroutine may call it
@@ -138,13 +138,13 @@ const (
 	waitWrites             // the executor, for consecutive writes of the batch
 	waitGate               // the gate, until it opens
 	waitBatch              // the routed batch: commands for several shards, or for a remote one
-	waitAdmission          // its turn in a window of writes
+	waitAdmission          // admission to a window of writes
 	waitWorkspace          // a large workspace
 	waitUpload             // memory for a value
 	waitOldWrite           // the old fleet, until it is prepared for consecutive writes
 )
 
-// newSession returns the session of a client, which counts in a stripe. It has no connection yet.
+// newSession returns a session without a connection. It adds its counts to the given stripe of the counters.
 func (srv *Server) newSession(stripe int) *session {
 	s := &session{
 		env: srv.env, gate: srv.gate, logins: &srv.logins, old: srv.old, inspector: srv.inspector,
@@ -180,10 +180,10 @@ func (s *session) configure() {
 	switch users := s.logins.users; {
 	case users == nil:
 	case s.user == nil:
-		s.closing = !s.parser.Locked() && !users.Anonymous() // a login is required by now
+		s.closing = !s.parser.Locked() && !users.Anonymous() // auth-file has begun to require a login
 	default:
 		if user := users.Now(s.user); user != nil {
-			s.enter(user)
+			s.setUser(user)
 		} else {
 			s.closing = true // the user was deleted
 		}
@@ -206,7 +206,7 @@ func (s *session) idle() bool {
 	return s.start == s.end && s.big == nil && s.n == 0 && s.skip == 0 && s.out.empty()
 }
 
-// leave makes an idle session reject further commands.
+// leave makes an idle session reject further commands, and starts its grace period.
 func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(DrainGrace) }
 
 // step parses and executes what was received. now is the approximate time. It returns wantInput
@@ -267,7 +267,7 @@ func (s *session) advance(now time.Time) want {
 		if s.pending == waitUpload {
 			return wantAnswer
 		}
-		if err == nil && s.cramped(more) {
+		if err == nil && s.needsLargeWorkspace(more) {
 			if !s.enterQueue(waitWorkspace, workspaceCost) {
 				return wantAnswer
 			}
@@ -303,7 +303,7 @@ func (s *session) advance(now time.Time) want {
 	}
 }
 
-// answered ends a wait. A read takes its response when run calls it again.
+// answered ends the pending wait. A waiting read picks up its result when run executes it again.
 func (s *session) answered() {
 	kind := s.pending
 	s.pending = waitNothing

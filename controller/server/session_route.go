@@ -9,9 +9,9 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// In a cluster, commands pass the gate first. With several shards they are then placed: if all are for one local
-// shard, the session executes them itself. Otherwise a routed batch does, and the session responds in the order of
-// the commands when that has ended.
+// In a cluster, commands pass the gate first. With several shards they are then placed: if all are for one local shard,
+// the session executes them itself. Otherwise a routed batch executes them, and when it has finished, the session
+// responds in the order of the commands.
 
 // route returns the shard of key if it is local, and sets the hash of the key if it has none.
 func (s *session) route(key *attune.Key) *shard.Shard {
@@ -96,7 +96,7 @@ func (s *session) place(rt *route.Router, table *route.Table, end int) bool {
 	}
 	s.gate.Arrivals.Note(s.work.batch[s.next].Op.Key.Text, s.exec.Turn)
 	number, values := 0, 0
-	several := s.routedBatch != nil // one that is left has results of later commands
+	several := s.routedBatch != nil // a batch left from an earlier round has results of later commands
 	for s.placed = s.next; s.placed < end; s.placed++ {
 		r := &s.work.batch[s.placed]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
@@ -130,7 +130,7 @@ func (s *session) place(rt *route.Router, table *route.Table, end int) bool {
 }
 
 // divide adds the placed commands that have no result to the routed batch. values is how many of them return a value.
-// It returns the index of the first command whose value does not fit, or the end of the placed commands.
+// It returns the index of the first command whose value exceeds the memory for results, or else s.placed.
 func (s *session) divide(table *route.Table, values int) (end int) {
 	admitted, each := s.planResults(values)
 	for i := s.next; i < s.placed; i++ {

@@ -9,21 +9,21 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 )
 
-// Stats are the figures of a server. Those that count events do so since its start.
+// Stats are the statistics of a server. Event counts are totals since the server started.
 type Stats struct {
 	Counters [numCounters]uint64 // indexed by Counter
-	// Open is the number of open connections. Accepted, Rejected and IdleClosed count those that were accepted,
-	// rejected, and closed by idle-timeout.
+	// Open is the number of open connections. Accepted, Rejected and IdleClosed count the connections that were
+	// accepted, rejected, and closed by idle-timeout.
 	Open                           int64
 	Accepted, Rejected, IdleClosed uint64
 	// FullHandshakes counts the successful TLS handshakes that resumed no session, and FailedHandshakes those that
 	// failed.
 	FullHandshakes, FailedHandshakes uint64
-	// Logins counts the successful logins, and FailedLogins the others.
+	// Logins counts the successful logins, and FailedLogins the failed ones.
 	Logins, FailedLogins uint64
 }
 
-// Stats returns the figures of the server.
+// Stats returns the statistics of the server.
 func (srv *Server) Stats() Stats {
 	st := Stats{
 		Open: srv.counts.open.Load(), Accepted: srv.counts.accepted.Load(), Rejected: srv.counts.rejected.Load(), IdleClosed: srv.counts.idle.Load(),
@@ -33,11 +33,11 @@ func (srv *Server) Stats() Stats {
 	for c := range numCounters {
 		st.Counters[c] = srv.stripes.total(c)
 	}
-	st.Counters[GetExpired] = srv.env.ExpiredReads.Load() // executors count them, also for peers
+	st.Counters[GetExpired] = srv.env.ExpiredReads.Load() // counted by executors, including reads forwarded by peers
 	return st
 }
 
-// Since returns st with the counts of earlier subtracted, for the figures that `stats reset` resets.
+// Since returns st with the counts of earlier subtracted, for the statistics that `stats reset` resets.
 func (st Stats) Since(earlier Stats) Stats {
 	for c := range st.Counters {
 		st.Counters[c] -= earlier.Counters[c]
@@ -48,7 +48,7 @@ func (st Stats) Since(earlier Stats) Stats {
 	return st
 }
 
-// Counts returns the figures that the web page shows.
+// Counts returns the statistics that the web page shows.
 func (srv *Server) Counts() admin.Counts {
 	c := admin.Counts{
 		Hits: srv.stripes.total(GetHits), Misses: srv.stripes.total(GetMisses), Failed: srv.stripes.total(BackendErrors),

@@ -33,30 +33,30 @@ func (srv *Server) secure(l net.Listener, clients config.TLSClients) (net.Listen
 	}
 	return &tlsListener{l, files.Server(&tls.Config{
 		ClientAuth: clients.Auth(), SessionTicketsDisabled: srv.env.Config.DisableTLSResumption,
-		// Small records are for browsers, which show the beginning of a page early.
+		// Small records only help browsers, which show the beginning of a page early.
 		DynamicRecordSizingDisabled: true,
 	})}, nil
 }
 
-// secured is a connection with TLS.
-type secured struct {
+// tlsConn is a client connection after its TLS handshake.
+type tlsConn struct {
 	*tls.Conn
-	at *boundary
+	at *tlsTransport
 
 	// more is set if received data may remain to be decrypted, and ended after EOF or a TLS error.
 	more, ended bool
 	reply       [1][]byte // becomes loopConn.unsent
 }
 
-// boundary is the transport below TLS: the connection or, once buffered is set, two buffers that the
-// event loop fills and drains. crypto/tls survives a temporary error, and continues at the next call.
-type boundary struct {
+// tlsTransport is the transport below TLS: the connection or, once buffered is set, two buffers that the event loop
+// fills and drains. crypto/tls survives a temporary error, and continues at the next call.
+type tlsTransport struct {
 	net.Conn
 	buffered bool
 	in, out  []byte
 }
 
-func (b *boundary) Read(p []byte) (int, error) {
+func (b *tlsTransport) Read(p []byte) (int, error) {
 	if !b.buffered {
 		return b.Conn.Read(p)
 	}
@@ -69,7 +69,7 @@ func (b *boundary) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (b *boundary) Write(p []byte) (int, error) {
+func (b *tlsTransport) Write(p []byte) (int, error) {
 	if !b.buffered {
 		return b.Conn.Write(p)
 	}
@@ -77,7 +77,7 @@ func (b *boundary) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (b *boundary) Close() error {
+func (b *tlsTransport) Close() error {
 	if !b.buffered {
 		return b.Conn.Close()
 	}
@@ -93,10 +93,10 @@ func (wouldBlock) Error() string   { return "no input is buffered" }
 func (wouldBlock) Timeout() bool   { return true }
 func (wouldBlock) Temporary() bool { return true }
 
-// handshake runs the TLS handshake of a new client. On failure it returns nil, and sends the client
-// the reason as far as TLS does. At most half of all connections may be in a handshake, so that
-// stalled handshakes cannot lock out clients that complete theirs.
-func (srv *Server) handshake(c net.Conn, conf *tls.Config) *secured {
+// handshake runs the TLS handshake of a new client. On failure it returns nil, and the client gets the reason if TLS
+// has a way to report it. At most half of max-conns may be in a handshake, so that stalled handshakes cannot lock out
+// clients that complete theirs.
+func (srv *Server) handshake(c net.Conn, conf *tls.Config) *tlsConn {
 	defer srv.handshakes.running.Add(-1)
 	if srv.handshakes.running.Add(1) > int64(max(srv.env.InUse().MaxConns/2, 1)) {
 		srv.counts.rejected.Add(1)
@@ -104,7 +104,7 @@ func (srv *Server) handshake(c net.Conn, conf *tls.Config) *secured {
 		return nil
 	}
 	c.SetDeadline(time.Now().Add(handshakeTimeout))
-	at := &boundary{Conn: c}
+	at := &tlsTransport{Conn: c}
 	t := tls.Server(at, conf)
 	err := t.HandshakeContext(context.Background())
 	var plain tls.RecordHeaderError
@@ -116,7 +116,7 @@ func (srv *Server) handshake(c net.Conn, conf *tls.Config) *secured {
 		} else {
 			srv.handshakes.full.Add(1)
 		}
-		return &secured{Conn: t, at: at}
+		return &tlsConn{Conn: t, at: at}
 	case errors.Is(err, io.EOF): // a load balancer's health check
 		return nil
 	case errors.As(err, &plain) && plain.Conn != nil:
@@ -124,7 +124,7 @@ func (srv *Server) handshake(c net.Conn, conf *tls.Config) *secured {
 		err = errors.New("the client does not speak TLS: turn it on there, or use an address of listen without tls")
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = fmt.Errorf("the client did not complete it within %v", handshakeTimeout)
-	case strings.HasSuffix(err.Error(), "bad record MAC"): // of TLS 1.3 clients that give up without encryption
+	case strings.HasSuffix(err.Error(), "bad record MAC"): // a TLS 1.3 client has aborted without encryption
 		err = fmt.Errorf("%w: the client probably does not accept this certificate", err)
 	}
 	srv.handshakes.failed.Add(1)

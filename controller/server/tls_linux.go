@@ -10,9 +10,9 @@ import (
 	"github.com/attunekv/attune/internal/rawio"
 )
 
-// An event loop does the I/O of TLS connections as it does for other connections. Input passes through decrypt to
-// the session, and responses pass through encrypt. They are encrypted into the loop's buffer, so an
-// idle connection holds none.
+// An event loop does the I/O of TLS connections as it does for other connections. Input passes through decrypt to the
+// session, and responses pass through encrypt. Responses are encrypted into the loop's buffer, so an idle connection
+// holds no buffer.
 
 // tlsReadSize is the size of an unbatched read from a socket.
 const tlsReadSize = 32 << 10
@@ -54,7 +54,7 @@ func (lc *loopConn) keepCipherIn() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
 func (l *loop) decrypt(lc *loopConn) bool {
 	switch {
 	case lc.readPlaintext() > 0:
-		return l.pump(lc) // which comes back here if there is more
+		return l.pump(lc) // pump calls decrypt again if more input remains
 	case lc.tls.ended:
 		l.close(lc)
 		return false
@@ -84,7 +84,7 @@ func (lc *loopConn) readPlaintext() (got int) {
 // encrypt encrypts the responses in lc.unsent.
 func (l *loop) encrypt(lc *loopConn) {
 	at := lc.tls.at
-	at.out = append(l.cipherOut[:0], at.out...) // it may hold the response to a key update
+	at.out = append(l.cipherOut[:0], at.out...) // at.out may hold the response to a TLS key update
 	for _, seg := range lc.unsent {
 		if len(seg) > 0 {
 			_, _ = lc.tls.Write(seg) // into memory; the next read reports a TLS failure
@@ -99,20 +99,20 @@ func (l *loop) encrypt(lc *loopConn) {
 	}
 }
 
-// keepCipherOut copies what the socket did not take out of the loop's memory.
+// keepCipherOut copies the ciphertext that the socket has not accepted out of the loop's buffer.
 func (lc *loopConn) keepCipherOut() {
 	if lc.tls != nil && len(lc.unsent) > 0 {
 		lc.unsent = [][]byte{bytes.Clone(lc.unsent[0])}
 	}
 }
 
-// sealer encrypts what is written to it on the way to w.
-type sealer struct {
-	t *secured
+// encryptingWriter encrypts the bytes written to it, and writes the ciphertext to w.
+type encryptingWriter struct {
+	t *tlsConn
 	w io.Writer
 }
 
-func (s sealer) Write(b []byte) (int, error) {
+func (s encryptingWriter) Write(b []byte) (int, error) {
 	if _, err := s.t.Write(b); err != nil {
 		return 0, err
 	}
@@ -126,7 +126,7 @@ func (s sealer) Write(b []byte) (int, error) {
 
 // closeNotify sends the close_notify alert, unless a response is partly sent.
 func (lc *loopConn) closeNotify() {
-	if lc.unsent == nil && !lc.waits {
+	if lc.unsent == nil && !lc.gathered {
 		_ = lc.tls.Close()
 		rawio.Write(lc.fd, lc.tls.at.out)
 	}

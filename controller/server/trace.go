@@ -59,14 +59,14 @@ func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err er
 	return c.String(), begun, nil
 }
 
-// socketless returns a session without a connection, and its channel for [session.pump].
+// socketless returns a session without a connection, and the channel to pass to [session.pump].
 func (srv *Server) socketless(stripe int) (*session, <-chan struct{}) {
 	s, answered := srv.newSession(stripe), make(chan struct{}, 1)
 	s.exec.Call.Done = func() { answered <- struct{}{} }
 	return s, answered
 }
 
-// captured is the connection of a session without a socket: it keeps the reply.
+// captured stands in for the connection of a session without a socket, and records the reply.
 type captured struct {
 	net.Conn // nil: pump calls only the methods below
 	bytes.Buffer

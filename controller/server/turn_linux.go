@@ -24,8 +24,8 @@ const (
 	// maxCalls bounds the socket calls made together: meanwhile the thread runs nothing else, and
 	// the garbage collector waits for it.
 	maxCalls = 32
-	// smallRead and smallSend bound the sizes of commands and responses that share a call. They are
-	// no powers of two, so that neighbours do not compete for cache lines.
+	// smallRead and smallSend bound the sizes of commands and responses that share a call. They are not powers of two,
+	// so that neighbouring buffers do not compete for cache lines.
 	smallRead = 4<<10 - 64
 	smallSend = 4<<10 - 64
 )
@@ -34,12 +34,12 @@ const (
 type turn struct {
 	batch   *rawio.Batch // nil: batching is unavailable
 	in      []byte
-	reads   []rawio.Transfer // into in
+	reads   []rawio.Transfer // their buffers are parts of in
 	readers []*loopConn      // parallel to reads
 	lookups []shard.Lookup   // the first key of each read
-	open    bool             // a flush will follow
+	open    bool             // responses may be gathered, because a flush will follow
 	out     []byte
-	sends   []rawio.Transfer // of out
+	sends   []rawio.Transfer // their buffers are parts of out
 	senders []*loopConn      // parallel to sends
 }
 
@@ -76,10 +76,10 @@ func (l *loop) serve(events []unix.EpollEvent) {
 	if t.open {
 		l.readAhead(events)
 	}
-	next := 0 // of reads
+	next := 0 // index of the next unhandled entry of t.reads
 	for _, ev := range events {
 		if int(ev.Fd) == l.wakefd {
-			l.woken()
+			l.handleWake()
 			continue
 		}
 		lc := l.conns[ev.Fd]
@@ -98,7 +98,7 @@ func (l *loop) serve(events []unix.EpollEvent) {
 				l.handleReadTLS(lc, read.B, read.N, read.Errno)
 				continue
 			}
-			space := lc.s.spaceFor(min(read.N+1, smallRead)) // it is full only if there may be more
+			space := lc.s.spaceFor(min(read.N+1, smallRead)) // +1: a full buffer means more may follow
 			n := copy(space, read.B[:max(read.N, 0)])
 			if n == smallRead && n < len(space) { // there may be more; the next turn detects EOF or an error
 				more, _ := rawio.Read(lc.fd, space[n:])
@@ -129,8 +129,8 @@ func (l *loop) readAhead(events []unix.EpollEvent) {
 	l.prefetch()
 }
 
-// prefetch prefetches the memory that the first command of each idle session will touch, so that
-// they do not wait for it one after the other. The session does so for the rest of a pipeline.
+// prefetch prefetches the memory that the first command of each idle session will touch, so that the commands do not
+// wait for their cache misses one after the other. Each session prefetches for the rest of its own pipeline.
 func (l *loop) prefetch() {
 	t := &l.turn
 	t.lookups = t.lookups[:0]
@@ -144,14 +144,14 @@ func (l *loop) prefetch() {
 					continue
 				}
 				s.positions.Prefetch(sh.Number)
-				if sh.Level != consistency.Linearizable { // else see prefetchAnswered
+				if sh.Level != consistency.Linearizable { // prefetchAnswered handles linearizable reads
 					t.lookups = append(t.lookups, shard.Lookup{Replica: sh.Replica, Hash: key.Hash})
 				}
 			}
 		}
 	}
 	shard.PrefetchAll(t.lookups)
-	clear(t.lookups) // a replica may move away
+	clear(t.lookups) // do not keep a replica alive that moves to another controller
 }
 
 // prefetchAnswered prefetches the memory for the reads whose barrier has ended. Memory that was prefetched before the
@@ -171,8 +171,8 @@ func (l *loop) prefetchAnswered(answers []*loopConn) {
 	clear(t.lookups)
 }
 
-// gather adds a small response to the batched write, if it is all that lc sends in this turn, and
-// reports whether it did. If lc sends more after all, flush runs first.
+// gather adds a small response to the batched write, if lc has nothing else to send in this turn, and reports whether
+// it did. If lc does send more later, flush runs first.
 func (l *loop) gather(lc *loopConn) bool {
 	t := &l.turn
 	small := len(lc.unsent) == 1 && len(lc.unsent[0]) <= smallSend
@@ -188,7 +188,7 @@ func (l *loop) gather(lc *loopConn) bool {
 	t.out = append(t.out, lc.unsent[0]...)
 	t.sends = append(t.sends, rawio.Transfer{FD: lc.fd, B: t.out[from:]})
 	t.senders = append(t.senders, lc)
-	lc.waits, lc.unsent = true, nil
+	lc.gathered, lc.unsent = true, nil
 	lc.s.out.release()
 	return true
 }
@@ -203,7 +203,7 @@ func (l *loop) flush() {
 	for i := range t.sends {
 		send, lc := &t.sends[i], t.senders[i]
 		t.senders[i] = nil
-		lc.waits = false
+		lc.gathered = false
 		lc.s.tally.add(BytesWritten, max(send.N, 0))
 		switch {
 		case send.N == len(send.B):

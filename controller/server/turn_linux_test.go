@@ -74,7 +74,7 @@ func (w *turning) turnOnce() {
 		w.t.Fatal(errno)
 	}
 	w.serve(events[:n])
-	w.count()
+	w.flushTallies()
 }
 
 func (w *turning) send(i int, s string) {

@@ -8,10 +8,10 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// A value that does not fit the input buffer is received into memory of its own, which counts from its first
-// byte until its command is answered. Without memory, the rest of the value stays in the socket.
+// A value that does not fit the input buffer is received into memory of its own. That memory counts against the budget
+// from the first byte until the command is answered. Without memory, the rest stays in the socket.
 
-// uploads is the queue for that memory.
+// uploads is the queue in which sessions wait for the memory for such a value.
 type uploads struct {
 	queue
 
@@ -19,8 +19,8 @@ type uploads struct {
 	receivers   map[*ticket]func() // the interrupt function of each session with an incomplete value
 }
 
-// interrupt closes the connections whose values are incomplete. It is called when none of them has sent anything
-// for seconds while others wait: they might keep their memory for ever.
+// interrupt closes the connections whose values are incomplete. It is called when none of them has sent anything for
+// seconds while other sessions wait: the stalled connections might otherwise keep their memory for ever.
 func (u *uploads) interrupt() {
 	u.receiversMu.Lock()
 	defer u.receiversMu.Unlock()
@@ -30,7 +30,7 @@ func (u *uploads) interrupt() {
 	clear(u.receivers)
 }
 
-// setReceiving records how to interrupt the connection that receives a value, or with nil that it does not.
+// setReceiving records how to interrupt the connection that receives the value of t. nil removes the record.
 func (u *uploads) setReceiving(t *ticket, interrupt func()) {
 	u.receiversMu.Lock()
 	defer u.receiversMu.Unlock()
@@ -41,8 +41,8 @@ func (u *uploads) setReceiving(t *ticket, interrupt func()) {
 	u.receivers[t] = interrupt
 }
 
-// beginUpload makes the session receive the data block of r, of which head has arrived. If it has to wait for
-// memory, waitUpload is pending instead, and r is parsed again later.
+// beginUpload makes the session receive the data block of r; head is the part that has already arrived. If the session
+// has to wait for memory, s.pending is set to waitUpload instead, and r is parsed again later.
 func (s *session) beginUpload(r *protocol.Request, head []byte) {
 	size := r.Body + r.Trailer
 	if t := &s.tickets.upload; s.queues != nil && r.Kind == protocol.Op {
@@ -65,7 +65,7 @@ func (s *session) receivedUpload(n int) {
 	}
 }
 
-// continueUpload completes the command if its data block is here, and reports whether it is.
+// continueUpload completes the command if its whole data block has arrived, and reports whether it has.
 func (s *session) continueUpload() bool {
 	if s.bigFilled < len(s.big) {
 		if s.tickets.upload.cost > 0 {
@@ -80,7 +80,7 @@ func (s *session) continueUpload() bool {
 	return true
 }
 
-// leaveUpload returns the memory of the value, if the session has any.
+// leaveUpload returns the memory of an uploaded value to the budget, if the session holds any.
 func (s *session) leaveUpload() {
 	if t := &s.tickets.upload; t.cost > 0 {
 		s.queues.uploads.setReceiving(t, nil)
@@ -88,9 +88,9 @@ func (s *session) leaveUpload() {
 	}
 }
 
-// uncleared returns new memory with arbitrary content. Clearing it, as make does, would cost a tenth of a large set, and
-// none of it is used before all is overwritten. A strings.Builder is the only allocator of the standard library that does
-// not clear; nothing keeps its string.
+// uncleared returns new memory with arbitrary content. Clearing it, as make does, would take a tenth of the time of a
+// large set, and all of it is overwritten before use. A strings.Builder is the only allocator of the standard library
+// that does not clear. Writing to its buffer is safe here, because nothing keeps the string.
 func uncleared(size int) []byte {
 	var b strings.Builder
 	b.Grow(size)

@@ -30,7 +30,7 @@ func TestUploadsTakeTurns(t *testing.T) {
 			return len(uploads.receivers) == 1
 		})
 		uploads.mu.Lock()
-		uploads.patience = func() time.Duration { return 0 } // however slow this machine is
+		uploads.stallTimeout = func() time.Duration { return 0 } // however slow this machine is
 		uploads.mu.Unlock()
 		fmt.Fprintf(waiting, "set waiting 0 0 %d\r\n", size)
 		attunetest.Eventually(t, "the second upload waits", func() bool { return uploads.length.Load() == 1 })

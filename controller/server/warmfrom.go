@@ -12,6 +12,7 @@ import (
 // oldReads tracks a session's lookups in the old fleet, by index in the batch. A miss is looked up
 // once, and once more if another controller was about to store the item.
 type oldReads struct {
+	// asked has a bit for each command that was looked up, and again for each that was looked up a second time.
 	asked, again uint32
 	// removed has a bit for each of work.Ops whose key existed in the old fleet.
 	removed uint32
@@ -20,7 +21,7 @@ type oldReads struct {
 	err      error
 }
 
-// oldShard returns the old fleet for the commands that the session executes itself.
+// oldShard returns the old fleet, bound to the local shard on which the session executes its commands.
 func (s *session) oldShard() warmfrom.Shard {
 	sh := s.current()
 	return s.old.For(sh, s.gate.Table().Keyspace(sh.Number))
@@ -57,8 +58,8 @@ func (s *session) readThrough(claimed bool) bool {
 	return true
 }
 
-// prepareOldFleet prepares the old fleet for s.work.Ops, and reports whether that has ended. If not, it is called
-// again after the wait.
+// prepareOldFleet prepares the old fleet for s.work.Ops, and reports whether the preparation has finished. If not, the
+// session waits, and calls prepareOldFleet again.
 func (s *session) prepareOldFleet() bool {
 	old := &s.work.old
 	if old.prepared {
@@ -75,8 +76,8 @@ func (s *session) prepareOldFleet() bool {
 	return false
 }
 
-// mergeOldDelete corrects the result of the i-th of work.Ops: a delete has removed an item if
-// it was in the old fleet.
+// mergeOldDelete corrects the result of work.Ops[i]: a delete counts as having removed an item if the item was in the
+// old fleet.
 func (s *session) mergeOldDelete(i int, res *attune.Result) {
 	if s.work.old.removed&(1<<i) != 0 {
 		warmfrom.MergeDelete(&s.work.Ops[i], res)

@@ -9,22 +9,22 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// A session that keeps its workspace while it waits counts it in the budget: as commands while it waits for an
-// engine, and as replies while it waits for its client. While either account is full, sessions get small
-// workspaces, which suffice for light clients. The others queue for large ones.
+// A session that keeps its workspace while it waits charges it to the budget: to the account for commands while it
+// waits for an engine, and to the account for replies while it waits for its client. While either account is full,
+// sessions get small workspaces, which suffice for light clients. Other sessions queue for a large workspace.
 
 const (
 	// InputSize is the size of a connection's input buffer. It holds any command of usual length whose
 	// value is not Large; other values are read into their own memory.
 	InputSize = kvadapter.Large + 4<<10
-	// workspaceCost is the memory of a large workspace.
+	// workspaceCost is the size of a large workspace, in bytes.
 	workspaceCost = InputSize + shard.BatchSize*commandCost
 	// smallBatch and smallIn are the number of commands and the input bytes of a small workspace.
 	smallBatch = 4
 	smallIn    = 2 << 10
 )
 
-// workspace is what a session needs while it processes input. An idle one has none, as there may be
+// workspace holds the buffers that a session needs while it processes input. An idle session has none, as there may be
 // ten thousand idle connections.
 type workspace struct {
 	small bool
@@ -32,11 +32,11 @@ type workspace struct {
 	commands
 	reply []byte // becomes out.buf
 
-	// The workspace's own buffers, while borrowed ones take their places.
+	// The workspace's own buffers, set aside while it uses borrowed ones.
 	short   *commands
 	shortIn []byte
 
-	held time.Time // when the gate began to hold the batch; zero: it has not
+	held time.Time // when the gate began to hold the batch; zero if the batch was not held
 
 	old oldReads // only with an old fleet
 }
@@ -56,7 +56,7 @@ var (
 	}}
 )
 
-// smallWorkspace returns a small workspace with an input buffer of at least so many bytes.
+// smallWorkspace returns a small workspace whose input buffer has at least in bytes.
 func smallWorkspace(in int) *workspace {
 	w := smallWorkspaces.Get().(*workspace)
 	if in > smallIn {
@@ -65,7 +65,7 @@ func smallWorkspace(in int) *workspace {
 	return w
 }
 
-// recycle returns a workspace to its pool, if nothing points into it.
+// recycle returns a workspace to its pool, except a small one that has grown. Nothing may point into it.
 func (w *workspace) recycle() {
 	switch {
 	case !w.small:
@@ -76,9 +76,9 @@ func (w *workspace) recycle() {
 	}
 }
 
-// crowded reports whether there is no room for another large workspace, or it might be kept by an upload that
-// waits.
-func (s *session) crowded() bool {
+// memoryIsShort reports whether the budget lacks the memory for another large workspace, or uploads are queued: a
+// session whose upload has to wait would keep its large workspace.
+func (s *session) memoryIsShort() bool {
 	if s.queues == nil {
 		return false
 	}
@@ -96,7 +96,7 @@ func (s *session) spaceFor(n int) []byte {
 		return s.big[s.bigFilled:]
 	}
 	if s.work == nil {
-		if s.crowded() {
+		if s.memoryIsShort() {
 			s.work = smallWorkspace(n)
 		} else {
 			s.work = workspaces.Get().(*workspace)
@@ -111,13 +111,13 @@ func (s *session) spaceFor(n int) []byte {
 	return s.work.in[s.end:]
 }
 
-// hasCapacity reports whether spaceFor has room for n bytes. n is less than InputSize.
+// hasCapacity reports whether spaceFor can provide n bytes. n must be less than InputSize.
 func (s *session) hasCapacity(n int) bool {
 	return s.work == nil || (s.big == nil && len(s.work.in)-(s.end-s.start) >= n)
 }
 
-// cramped reports whether a small workspace has ended the batch. more is the result of parse.
-func (s *session) cramped(more bool) bool {
+// needsLargeWorkspace reports whether a small workspace has cut the batch short. more is the result of parse.
+func (s *session) needsLargeWorkspace(more bool) bool {
 	if more {
 		hasInput := s.start < s.end || s.unread
 		return s.work.small && s.n == smallBatch && hasInput
@@ -137,25 +137,25 @@ func (s *session) widen() {
 	}
 }
 
-// release is called when the session waits for input. It recycles the workspace if that is empty. Otherwise it counts
-// the workspace in the budget or, if memory is short, replaces it by a small one.
+// release is called when the session waits for input. It recycles the workspace if the workspace is empty. Otherwise it
+// charges the workspace to the budget or, if memory is short, replaces it by a small one.
 func (s *session) release() {
 	switch rest := s.end - s.start; {
 	case s.work == nil:
 	case s.big != nil || s.n > 0 || s.out.size > 0:
 		s.awaitClient(0)
 	case rest == 0:
-		s.giveUp(nil)
-	case !s.work.small && s.crowded():
-		// Else a pipeline that is never read to its end would keep its large workspace, and pass the queue.
-		s.giveUp(smallWorkspace(min(rest+smallIn, InputSize)))
+		s.replaceWorkspace(nil)
+	case !s.work.small && s.memoryIsShort():
+		// Otherwise a pipeline that is never read to its end would keep its large workspace, and bypass the queue.
+		s.replaceWorkspace(smallWorkspace(min(rest+smallIn, InputSize)))
 	default:
 		s.awaitClient(0)
 	}
 }
 
-// giveUp recycles the workspace. next, which may be nil, takes its place and its unparsed input.
-func (s *session) giveUp(next *workspace) {
+// replaceWorkspace recycles the workspace. next, which may be nil, replaces it and receives the unparsed input.
+func (s *session) replaceWorkspace(next *workspace) {
 	w, rest := s.work, s.work.in[s.start:s.end]
 	w.reply, s.out.buf = s.out.buf, nil
 	s.exec.Release()
@@ -168,7 +168,7 @@ func (s *session) giveUp(next *workspace) {
 	s.holdForClient(0)
 }
 
-// awaitEngine counts the workspace of a session that waits for an engine, or for the admission to it.
+// awaitEngine charges the workspace of a session that waits for an engine, or for admission, to the budget.
 func (s *session) awaitEngine() {
 	s.holdForClient(0)
 	if t := &s.tickets.workspace; s.queues != nil && !s.work.small && t.cost == 0 {
@@ -176,8 +176,8 @@ func (s *session) awaitEngine() {
 	}
 }
 
-// awaitClient counts the memory of a session whose client has to send more, or to read unsent bytes. That may
-// take for ever, so no other session waits for this memory.
+// awaitClient charges the budget for the memory of a session that waits for its client to send more, or to read unsent
+// bytes. The client may take for ever, so no other session queues for this memory.
 func (s *session) awaitClient(unsent int) {
 	if s.work != nil && !s.work.small {
 		unsent += workspaceCost
@@ -185,6 +185,7 @@ func (s *session) awaitClient(unsent int) {
 	s.holdForClient(unsent)
 }
 
+// holdForClient sets how many bytes the session charges to the budget for replies while it waits for its client.
 func (s *session) holdForClient(bytes int) {
 	if bytes != s.forClient && s.queues != nil {
 		s.env.Budget.Replies.Add(int64(bytes - s.forClient))
@@ -205,7 +206,7 @@ func (s *session) mustWrite() bool {
 		return false
 	}
 	if next := s.work.batch[s.next].Kind; next == protocol.End || next == protocol.Noop {
-		return false // its few bytes would be a packet of their own
+		return false // these few bytes would be sent in a packet of their own
 	}
 	return s.out.size >= highWater || (s.queues != nil && s.env.Budget.Replies.Free() < 0)
 }
