@@ -36,7 +36,7 @@ func (n *Node) newAdmin() *admin.Server {
 	for _, a := range c.Listen {
 		addrs = append(addrs, config.Announced(a))
 	}
-	machine, _ := os.Hostname() // without one, it has no such name
+	machine, _ := os.Hostname() // on error the name is empty, and adds no host
 	o := admin.Options{
 		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin, Listen: addrs,
 		Hosts: append([]string{c.Name, c.PeerAdvertise, machine}, c.AdminHosts...),
@@ -134,7 +134,7 @@ func (n *Node) unprotected() string {
 	return n.env.Config.Unprotected(n.env.Certificates.PlainGossip.Load())
 }
 
-// warnUnprotected logs what is unprotected once, at startup.
+// warnUnprotected logs the unprotected ports, and an admin address that bypasses logins. It runs once, at startup.
 func (n *Node) warnUnprotected(context.Context) error {
 	if ports := n.unprotected(); ports != "" {
 		n.env.Log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))
@@ -145,8 +145,8 @@ func (n *Node) warnUnprotected(context.Context) error {
 	return nil
 }
 
-// adminBypassesLogin reports whether memcache clients are authenticated, and those of the admin
-// address are not. A unix socket has the permissions of its directory.
+// adminBypassesLogin reports whether memcache clients are authenticated while clients of the admin address are not. A
+// unix socket counts as protected, by the permissions of its directory.
 func (n *Node) adminBypassesLogin() bool {
 	c := n.env.InUse()
 	authenticates := c.AuthFile != "" || c.TLSClients == config.RequireCertificate

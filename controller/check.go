@@ -36,7 +36,7 @@ func checkFiles(cfg Config) error {
 	if _, err := sharding.ReadLayout(&cfg); err != nil {
 		return err
 	}
-	if err := cfg.Validate(); err != nil { // with the shards that were found
+	if err := cfg.Validate(); err != nil { // again, because ReadLayout may have found shards
 		return err
 	}
 	if err := checkDirectory(cfg.StateDir()); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/limits"
 )
 
-// openCluster opens the peer port for a cluster of that kind. id identifies this controller in it.
+// openCluster opens the peer port for a cluster of the given kind. id identifies this controller in the cluster.
 func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 	o := cluster.Options{
 		Sharded: n.env.Config.Sharded(),
@@ -25,7 +25,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 		return nil, err
 	}
 	c, err := cluster.Open(o)
-	// memberlist returns the text of an error, not the error.
+	// memberlist keeps only the text of the underlying error, so errors.Is does not work.
 	if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) {
 		err = fmt.Errorf("%w; choose other addresses with --peer and --gossip, or stop what uses these", err)
 	}
@@ -43,11 +43,11 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 	return c, nil
 }
 
-// Fatal delivers the reason why this node cannot continue, if there is one. Close it then.
+// Fatal delivers the reason why this node cannot continue, if there is one. The caller should then close the node.
 func (n *Node) Fatal() <-chan error { return n.env.Fatal() }
 
-// opening returns an error that says what Open is waiting for.
-func (n *Node) opening() error {
+// openingError returns an error that describes what Open is waiting for.
+func (n *Node) openingError() error {
 	if err := n.shards.Starting(); err != nil {
 		return err
 	}

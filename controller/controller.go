@@ -34,16 +34,16 @@ type Node struct {
 	server    *server.Server
 	discovery discovery
 	admin     *admin.Server
-	adminAddr string // as bound; empty without one
+	adminAddr string // as bound; empty without an admin address
 
-	resetAt  atomic.Pointer[figures] // what `stats reset` subtracts
-	stop     chan struct{}           // closed by a client with shutdown, or an operator with leave
+	resetAt  atomic.Pointer[figures] // the counters at the last `stats reset`, which `stats` subtracts
+	stop     chan struct{}           // closed when a client sends shutdown, or an operator uses leave
 	stopOnce sync.Once
 	closing  sync.Once
 	left     atomic.Bool // an operator removed this node from its cluster
 }
 
-// newNode connects the parts of a node, of which none is open yet.
+// newNode connects the parts of a node, but opens none of them.
 func newNode(e *env.Env, l *sharding.Layout) *Node {
 	n := &Node{env: e, storage: shard.NewStorage(e), gate: route.NewGate(), stop: make(chan struct{})}
 	n.resetAt.Store(new(figures))
@@ -55,8 +55,8 @@ func newNode(e *env.Env, l *sharding.Layout) *Node {
 	return n
 }
 
-// Open starts a node. The node serves when Open returns: in a cluster that is when it is a full
-// member, for which it waits until ctx ends. On error nothing is left running.
+// Open starts a node, and returns when the node serves clients. In a cluster, Open first waits until the node is a full
+// member, or ctx ends. On error nothing is left running.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -68,9 +68,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return open(ctx, cfg, l)
 }
 
-// open starts a node with a layout. It starts over if it finds that the cluster has several shards.
+// open starts a node with the layout l. It starts over if it finds that the cluster has several shards.
 func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) {
-	if err := cfg.Validate(); err != nil { // with the shards that were found
+	if err := cfg.Validate(); err != nil { // again, because shards may have been found
 		return nil, err
 	}
 	ctx, giveUp := context.WithCancelCause(outer)
@@ -126,13 +126,13 @@ func (n *Node) openOldFleet(ctx context.Context) (err error) {
 	return err
 }
 
-// Ready returns why the node does not serve its level, or nil.
+// Ready returns nil if the node can serve clients at its consistency level, and otherwise the reason why not.
 func (n *Node) Ready() error {
 	if n.env.Draining.Load() || n.server.Lingering() {
 		return errors.New("draining")
 	}
 	if !n.env.Opened.Load() {
-		return n.opening()
+		return n.openingError()
 	}
 	return n.shards.Health()
 }
@@ -146,8 +146,8 @@ func (n *Node) AdminAddr() string { return n.adminAddr }
 // Log returns the logger of this node. It writes to Config.Log, and keeps events for the web page.
 func (n *Node) Log() *zap.Logger { return n.env.Log }
 
-// Reloaded records for /config and /metrics that the settings were read again, and why the previous
-// ones stay in use, if they do.
+// Reloaded records, for /config and /metrics, that the settings were read again. A non-nil err is the reason why the
+// previous settings stay in use.
 func (n *Node) Reloaded(err error) { n.admin.Reloaded(err) }
 
 // ShutdownAsked returns a channel that is closed when a client sent `shutdown`, or an operator used `attune leave`.
@@ -155,11 +155,11 @@ func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 
 func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
 
-// Close drains the node, within DrainTimeout and until ctx ends: it accepts no more connections,
-// finishes the commands it received, rejects further ones and closes their connections, then stops
-// the admin API, the engine and the backend. Before all that, a node without a data directory
-// hands over the shards of which it has the last copy, for as long as that makes progress and ctx lasts. The error says
-// what was interrupted or lost.
+// Close drains the node and stops it. The drain ends after DrainTimeout or when ctx ends, at the latest: the node
+// accepts no more connections, finishes the commands it has received, rejects further commands and closes their
+// connections. Then it stops the admin API, the engine and the backend. Before the drain, a node without a data
+// directory hands over the shards of which it has the last copy, for as long as the handover makes progress and ctx
+// lasts. The error reports what was interrupted or lost.
 func (n *Node) Close(ctx context.Context) error {
 	lost := n.shards.HandOver(ctx)
 	interrupted := n.server.Drain(ctx, n.awaitForwarded)

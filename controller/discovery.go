@@ -13,25 +13,25 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// discovery is the last response to `config get cluster`, in a cluster.
+// discovery maintains the response to `config get cluster` for a controller in a cluster.
 type discovery struct {
-	mu         sync.Mutex // guards the rest
+	mu         sync.Mutex // guards the fields below
 	servers    serverList
-	advertised cluster.Servers // as advertised to peers
+	advertised cluster.Servers // the hash and version of servers, as advertised to peers
 }
 
 // serverList lists the servers for clients: addresses with TLS, and without. A client gets the kind
 // that its own connection uses.
 type serverList struct{ plain, secure []protocol.Server }
 
-// add adds a listen address of a controller. elsewhere is another address of that controller: see reached.
-func (d *serverList) add(addr, elsewhere string) {
+// add adds a listen address of a controller. known is another address of that controller: see reachableAddr.
+func (d *serverList) add(addr, known string) {
 	addr, secure := config.SplitTLS(addr)
 	list := &d.plain
 	if secure {
 		list = &d.secure
 	}
-	*list = appendServer(*list, addr, elsewhere)
+	*list = appendServer(*list, addr, known)
 }
 
 func (d *serverList) of(secure bool) []protocol.Server {
@@ -41,7 +41,7 @@ func (d *serverList) of(secure bool) []protocol.Server {
 	return d.plain
 }
 
-// hash is the same on all controllers, and never 0.
+// hash returns a hash of the list that is the same on all controllers, and never 0.
 func (d *serverList) hash() uint64 {
 	h := fnv.New64a()
 	for _, s := range d.plain {
@@ -68,12 +68,12 @@ func (d *discovery) maintain(ctx context.Context, c *cluster.Cluster) {
 	}
 }
 
-// list lists the controllers that are ready. While none is, as without a quorum, the last list
-// stays: clients would find nothing better elsewhere. secure says that the client speaks TLS.
+// list returns the addresses of the controllers that are ready. While none is ready, for example without a quorum, it
+// returns the last list: clients would find nothing better elsewhere. secure is true if the client uses TLS.
 //
-// A client ignores lists that are older than its own, and asks all controllers in turn. So the
-// version grows with every change, from the unix time in seconds, which survives any restart; and
-// controllers exchange their versions, and use the highest that one of them has for the same list.
+// A client ignores lists that are older than its own, and asks all controllers in turn. So the version grows with every
+// change. It is based on the unix time in seconds, so that it also grows across restarts. Controllers exchange their
+// versions, and use the highest version that any of them has for the same list.
 func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, servers []protocol.Server) {
 	var all serverList
 	members := c.Members()
@@ -101,7 +101,7 @@ func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, server
 	case !changed:
 	case now.Version == d.advertised.Version: // no other controller has this list
 		now.Version = max(clock, newest+1)
-	case d.advertised.Version == 0: // before its restart this one may have had a larger version
+	case d.advertised.Version == 0: // this controller may have had a higher version before its restart
 		now.Version = max(clock, now.Version)
 	}
 	if now != d.advertised {
@@ -111,24 +111,24 @@ func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, server
 	return int64(now.Version), d.servers.of(secure)
 }
 
-// appendServer appends the address at which peers and their clients reach a controller that listens
-// at addr; nothing if that is a unix socket.
-func appendServer(servers []protocol.Server, addr, elsewhere string) []protocol.Server {
+// appendServer appends the address at which peers and their clients reach a controller that listens at addr. It appends
+// nothing if addr is a unix socket.
+func appendServer(servers []protocol.Server, addr, known string) []protocol.Server {
 	network, _ := config.SplitAddr(addr)
-	host, port, err := reached(addr, elsewhere)
+	host, port, err := reachableAddr(addr, known)
 	if network == "unix" || err != nil {
 		return servers
 	}
 	return append(servers, protocol.Server{Host: host, Port: port})
 }
 
-// reached splits a listen address into host and port. If the host is a wildcard, it returns the host of elsewhere, an
+// reachableAddr splits a listen address into host and port. If the host is a wildcard, it returns the host of known, an
 // address at which the controller is known to be reachable.
-func reached(addr, elsewhere string) (host, port string, err error) {
+func reachableAddr(addr, known string) (host, port string, err error) {
 	host, port, err = net.SplitHostPort(addr)
 	isWildcard := host == "" || net.ParseIP(host).IsUnspecified()
 	if err == nil && isWildcard {
-		host, _, err = net.SplitHostPort(elsewhere)
+		host, _, err = net.SplitHostPort(known)
 	}
 	return host, port, err
 }

@@ -1,20 +1,21 @@
 // Package controller is one controller: it accepts memcache connections and executes their commands on the replicas
 // of shards, here or on its peers.
 //
-// A [Node] connects the packages below this one, opens and closes them, and reports on them. Each part is given what
-// it uses: other parts, a function, or the env with the settings, the log and the lifetime of the controller. Of the
-// commands of clients, only those about the controller as a whole, such as stats, come back to the Node, through a
-// [server.Inspector].
+// A [Node] connects the packages below this one, opens and closes them, and reports on them. Each part receives only
+// what it uses: other parts, a function, or the env with the settings, the log and the lifetime of the controller. The
+// only client commands that reach the Node are commands about the controller as a whole, such as stats, which arrive
+// through a [server.Inspector].
 //
 //	controller.go  opens the parts in order, and closes them in reverse
-//	config.go      the configuration; reload.go: changes of it while the node runs
-//	check.go       checks the settings without a start
+//	config.go      the configuration; reload.go: changes to it while the node runs
+//	check.go       checks the settings without starting a node
 //	cluster.go     the peer port; left.go: a controller that was removed from its cluster
 //	admin.go       the node as package admin sees it
 //	inspect.go     commands about the controller as a whole; dump.go: lists of keys
 //	stats*.go      the stats command; rusage_*.go: the CPU time of the process
 //	discovery.go   the list of controllers for clients
-//	salvage.go     the items of a damaged data directory
+//	salvage.go     recovers the items of a damaged data directory
+//	top.go         the monitor of attune top; keylog.go: the commands watch and stats detail
 //
 // # Packages
 //
@@ -22,9 +23,11 @@
 //
 //	server    listeners, event loops, TLS, logins, and the sessions of clients
 //	sharding  the control plane: the shard map, local replicas, migrations and resharding
-//	warmfrom  takeover from running memcached servers
 //	route     the gate, the routing table, batches for several shards, and forwarding to peers
+//	warmfrom  takeover from running memcached servers
 //	shard     an engine with its replica and backend, and an executor of ops that knows no protocol
+//	top       samples of commands and items, for attune top
+//	keylog    the commands watch and stats detail
 //	peers     JSON calls between controllers
 //	env       what all parts share: settings in use, log, lifetime, memory budget, certificates, traces
 //	config    the settings, and their validation

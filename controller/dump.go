@@ -29,7 +29,7 @@ func (n *Node) dump(r server.Inspection) {
 	case "mgdump":
 		form, end = appendMgdump, "EN\r\n"
 		fallthrough
-	default: // of all, hash, or classes, where 1 has all items
+	default: // the argument is all, hash, or a list of slab classes; class 1 has all items
 		which := string(r.Args[1])
 		if which != "all" && which != "hash" && !slices.Contains(strings.Split(which, ","), "1") {
 			limit = 0
@@ -64,8 +64,8 @@ func appendCachedump(dst, key []byte, it *attune.Item) []byte {
 	return append(dst, " s]\r\n"...)
 }
 
-// appendMgdump appends a command that reads the item. memcached encodes the keys that it received
-// encoded; here it is those that would break the line.
+// appendMgdump appends an mg command that reads the item. memcached uses base64 for the keys that it received in
+// base64; attune uses it for the keys that would break the line.
 func appendMgdump(dst, key []byte, _ *attune.Item) []byte {
 	dst = append(dst, "mg "...)
 	if bytes.ContainsAny(key, " \r\n") {
@@ -105,5 +105,5 @@ func appendMetadump(dst, key []byte, it *attune.Item) []byte {
 	dst = append(append(dst, " fetch="...), fetch...)
 	dst = strconv.AppendInt(append(dst, " cls=1 size="...), int64(len(key)+it.Size), 10)
 	dst = strconv.AppendUint(append(dst, " flags="...), uint64(it.Flags), 10)
-	return append(dst, ' ', '\n') // no CR here
+	return append(dst, ' ', '\n') // metadump lines end without a CR
 }

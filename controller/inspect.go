@@ -24,9 +24,9 @@ func (n *Node) inspect(r server.Inspection) {
 	}
 }
 
-// servers answers `config get cluster`: the addresses of ready controllers, for clients that update
-// their list of servers with it. asked is the address at which the client has reached this controller,
-// and secure says that it speaks TLS.
+// servers answers `config get cluster`: the addresses of ready controllers, for clients that update their list of
+// servers with it. asked is the address at which the client has reached this controller, and secure is true if the
+// client uses TLS.
 func (n *Node) servers(asked string, secure bool) (version int64, servers []protocol.Server) {
 	if c := n.env.Cluster.Load(); c != nil {
 		return n.discovery.list(c, secure)
@@ -45,7 +45,7 @@ func (n *Node) shutdown(r server.Inspection) {
 		r.RespondText("SERVER_ERROR: shutdown not enabled")
 		return
 	}
-	if len(r.Args) > 1 || (len(r.Args) == 1 && string(r.Args[0]) != "graceful") { // which every stop is
+	if len(r.Args) > 1 || (len(r.Args) == 1 && string(r.Args[0]) != "graceful") { // every shutdown is graceful
 		r.RespondText("CLIENT_ERROR invalid shutdown mode")
 		return
 	}

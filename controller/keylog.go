@@ -15,7 +15,7 @@ func (n *Node) newKeylog() *keylog.Log {
 	})
 }
 
-// watch answers the command watch, which takes the connection until that ends.
+// watch answers the watch command, which occupies the connection until it is closed.
 func (n *Node) watch(r server.Inspection) {
 	r.Audit("watch")
 	streams, maySee := r.Streams(), r.MayUse()

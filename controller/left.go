@@ -23,7 +23,7 @@ func (n *Node) Left() bool { return n.left.Load() }
 // leftNote is a file in the data-dir of a controller that was removed from its cluster.
 const leftNote = "left"
 
-// noteLeft keeps the next process with this data-dir from joining the cluster.
+// noteLeft writes the file leftNote, which keeps the next process with this data-dir from joining the cluster.
 func (n *Node) noteLeft() {
 	dir := n.env.Config.StateDir()
 	if dir == "" {
@@ -35,9 +35,9 @@ func (n *Node) noteLeft() {
 	}
 }
 
-// LeftMessage returns a message if a controller with this configuration was removed from its cluster, with
-// how to rejoin; otherwise "". Do not open a removed controller. Without a data-dir, the removal is
-// not recorded beyond the process that left.
+// LeftMessage returns a message that explains how to rejoin if a controller with this configuration was removed from
+// its cluster, and "" otherwise. Do not open a removed controller. Without a data-dir, the removal is forgotten when
+// the process that left exits.
 func LeftMessage(c *Config) string {
 	note := filepath.Join(c.StateDir(), leftNote)
 	if _, err := os.Stat(note); c.StateDir() == "" || err != nil {
@@ -46,7 +46,7 @@ func LeftMessage(c *Config) string {
 	return fmt.Sprintf("%s has left its cluster for good: to have it join again, remove %s and start it", c.Name, note)
 }
 
-// Remain responds with the reason at the admin address of a removed controller, until ctx ends.
+// Remain serves the admin address of a removed controller until ctx ends, and responds with why, the reason.
 func Remain(ctx context.Context, cfg Config, why string) error {
 	if cfg.Admin == "" {
 		<-ctx.Done()

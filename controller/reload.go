@@ -1,10 +1,10 @@
 package controller
 
-// Reconfigure applies the settings of next that can change while the node runs; the others stay. On
-// error nothing has changed: next is invalid with the settings that stay, or has another kind of
-// backend. Of a backend, servers and options can change: requests in progress end on the old
-// servers, and values that are now looked for on another server were lost there, which the engine
-// repairs like any lost value. Calls must not overlap with each other or with Close.
+// Reconfigure applies the settings of next that can change while the node runs, and keeps all other settings. It
+// returns an error, and changes nothing, if next is invalid together with the kept settings or has another kind of
+// backend. The servers and options of a backend can change: requests in progress finish on the old servers, and a value
+// whose key now maps to another server counts as lost, which the engine repairs like any lost value. Calls must not
+// overlap with each other or with Close.
 func (n *Node) Reconfigure(next Config) error {
 	idle := n.env.InUse().IdleTimeout
 	err := n.env.Update(func(c *Config) error {

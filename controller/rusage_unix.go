@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// rusage is the CPU time of this process, in memcached's seconds.microseconds.
+// rusage returns the CPU time of this process, in memcached's format seconds.microseconds.
 func rusage() (user, system string) {
 	var ru syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &ru); err != nil {

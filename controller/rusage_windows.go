@@ -5,7 +5,7 @@ import (
 	"syscall"
 )
 
-// rusage is the CPU time of this process, in memcached's seconds.microseconds.
+// rusage returns the CPU time of this process, in memcached's format seconds.microseconds.
 func rusage() (user, system string) {
 	var created, exited, kernel, spent syscall.Filetime
 	self, err := syscall.GetCurrentProcess()

@@ -16,8 +16,8 @@ import (
 
 // Salvage writes the readable items of an unused data directory to w as a snapshot, whose header names version as the
 // release. With pebble, dir may be the directory of the backend, or a damaged store that was set aside in it. spec is
-// the URL of the backend; if it is empty, the values are searched where a backend has its data directory by default.
-// report is called with the damages, before anything is written.
+// the URL of the backend; if it is empty, Salvage looks for the values in the default location relative to the data
+// directory. report is called with the damage that was found, before anything is written.
 func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report func(damages []string)) error {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
@@ -39,10 +39,10 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 			if rec.Stamp.Gen != s.Gen {
 				return nil
 			}
-			if len(rec.Value) >= kvadapter.Large { // the replica keeps it
+			if len(rec.Value) >= kvadapter.Large { // the replica keeps a Large value without copying it
 				rec.Value = bytes.Clone(rec.Value)
 			}
-			// The index decides: values that it does not have were deleted or replaced.
+			// The index is authoritative: values that it does not refer to were deleted or replaced.
 			it := attune.Item{Stored: rec.Stamp.Version, Value: rec.Value}
 			return s.Replica.Restore(ctx, attune.Key{Text: text, Hash: s.Replica.Hash(text)}, it)
 		})
@@ -70,8 +70,8 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 	return out.Close(save.Missing())
 }
 
-// locate returns the directory of the index, and the directory of the pebble store with the values; "" if there is no
-// such store.
+// locate returns the directory of the index, and the directory of the pebble store with the values. values is "" if
+// there is no such store.
 func locate(dir, spec string) (index, values string, err error) {
 	if spec != "" {
 		values, _ = kvadapter.PebbleDir(spec)

@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// stats answers the stats command. Names are those of memcached, if it has the figure, as
-// memcached_exporter, memcached-tool and dashboards expect them; figures without a meaning here are
+// stats answers the stats command. It uses memcached's name for each statistic that memcached also has, because
+// memcached_exporter, memcached-tool and dashboards expect these names. Statistics without a meaning in attune are
 // omitted.
 func (n *Node) stats(r server.Inspection) {
 	section := ""
@@ -163,8 +163,8 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("consistency", n.shards.Level())
 }
 
-// itemStats and slabStats have one class, number 1, for all items: the size classes of the backend
-// are not those of memcached.
+// itemStats answers `stats items`. Like slabStats, it reports all items in one slab class, number 1, because the size
+// classes of the backend differ from memcached's.
 func (n *Node) itemStats(emit func(string, any)) {
 	f := n.sinceReset()
 	r := &f.replica
@@ -201,15 +201,16 @@ func (n *Node) slabStats(emit func(string, any)) {
 	active := 0
 	if r.Items > 0 {
 		active = 1
-		emit("1:chunk_size", (used+r.Items-1)/r.Items) // rounded up: tools multiply it by the items, and subtract what these use
+		// Rounded up, because tools multiply the chunk size by the number of items, and subtract the bytes in use.
+		emit("1:chunk_size", (used+r.Items-1)/r.Items)
 		emit("1:chunks_per_page", 1)
 		emit("1:total_pages", r.Items)
 		emit("1:total_chunks", r.Items)
 		emit("1:used_chunks", r.Items)
 		emit("1:free_chunks", 0)
 		emit("1:free_chunks_end", 0)
-		// No mem_requested: memcached_exporter takes it for the one of `stats items`, and rejects a
-		// second one.
+		// mem_requested is omitted: memcached_exporter treats it as the statistic of the same name in `stats items`,
+		// and rejects the duplicate.
 		for _, c := range []server.Counter{server.GetHits, server.CmdSet, server.DeleteHits, server.IncrHits, server.DecrHits, server.CASHits, server.CASBadval, server.TouchHits} {
 			emit("1:"+c.String(), f.server.Counters[c])
 		}

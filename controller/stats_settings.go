@@ -52,7 +52,8 @@ func (n *Node) settingStats(emit func(string, any)) {
 		emit("ssl_chain_cert", files.Cert)
 		emit("ssl_key", cmp.Or(files.Key, files.Cert))
 		emit("ssl_ca_cert", cmp.Or(files.CA, "NULL"))
-		emit("ssl_verify_mode", map[config.TLSClients]int{config.OptionalCertificate: 1, config.RequireCertificate: 3}[n.env.Config.TLSClients]) // as OpenSSL has them
+		// The numbers are OpenSSL's verify modes.
+		emit("ssl_verify_mode", map[config.TLSClients]int{config.OptionalCertificate: 1, config.RequireCertificate: 3}[n.env.Config.TLSClients])
 		emit("ssl_session_cache", yes(!n.env.Config.DisableTLSResumption))
 		oldest := "tlsv1.2"
 		if n.env.Config.TLSMinVersion == tls.VersionTLS13 {

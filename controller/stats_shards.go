@@ -6,8 +6,8 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// shardStats answers `stats shards`: how many shards lack copies. It asks all controllers, which may
-// take a second. A cluster with one shard has no such figures.
+// shardStats answers `stats shards`, which reports how many shards lack replicas. It asks all controllers, which may
+// take a second. In a cluster with one shard the response is empty.
 func (n *Node) shardStats(r *protocol.Request, send func([]byte) error) error {
 	sharding := n.shards.Sharding()
 	if sharding == nil {

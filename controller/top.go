@@ -23,7 +23,7 @@ func (n *Node) openTop(context.Context) error {
 	return nil
 }
 
-// switchTop turns sampling on or off, as c has it.
+// switchTop turns sampling on or off, according to c.DisableTop.
 func (n *Node) switchTop(c *Config) {
 	if c.DisableTop {
 		n.top.Stop()
@@ -49,7 +49,7 @@ func (n *Node) layout() top.Layout {
 	return top.Layout{MemoryLimit: limit, Keyspaces: []top.Keyspace{all}}
 }
 
-// keyspacesOf returns the keyspaces of a cluster with several shards, in which so many controllers are alive.
+// keyspacesOf returns the keyspaces of a cluster with several shards. alive is the number of live controllers.
 func keyspacesOf(table *route.Table, memoryLimit int64, alive int) (all []top.Keyspace) {
 	shares := table.Map.Spaces.Table()
 	for _, space := range table.Map.Spaces {

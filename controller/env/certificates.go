@@ -23,7 +23,7 @@ type Certificates struct {
 	cfg *config.Config
 	log *zap.Logger
 
-	gossipKeys  atomic.Pointer[filewatch.Files] // nil without a file, and before there is a cluster
+	gossipKeys  atomic.Pointer[filewatch.Files] // nil without a key file, and before the cluster is open
 	PlainGossip atomic.Bool                     // gossip also accepts plain text
 
 	mu   sync.Mutex
@@ -35,7 +35,7 @@ func NewCertificates(cfg *config.Config, log *zap.Logger) *Certificates {
 	return &Certificates{cfg: cfg, log: log}
 }
 
-// Check reads the files that all ports share, so that an error shows at the start.
+// Check reads the TLS files that all ports share, so that an error in them is reported at startup.
 func (c *Certificates) Check(context.Context) error {
 	if c.cfg.TLS == (tlsfiles.Names{}) {
 		return nil
@@ -44,11 +44,12 @@ func (c *Certificates) Check(context.Context) error {
 	return err
 }
 
-// OfPort returns the TLS files of a port: those in own, and the shared ones for the rest. They stay open until Close.
+// OfPort returns the TLS files of a port: the files named in own, and the shared files for the names that own leaves
+// empty. They stay open until Close.
 func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
 	names := own.Or(c.cfg.TLS)
 	if c.cfg.PeerTLS.On() && names == c.cfg.PeerTLS.Files.Or(c.cfg.TLS) {
-		names.Peer = " " // the address may not be known before the cluster is
+		names.Peer = " " // accept any name: the address may be unknown until the cluster is open
 		if host, _, _ := net.SplitHostPort(cmp.Or(c.cfg.PeerAdvertise, c.cfg.Peer)); host != "" && !net.ParseIP(host).IsUnspecified() {
 			names.Peer = c.cfg.Name + " " + host
 		}
@@ -85,8 +86,8 @@ func (c *Certificates) Files(names tlsfiles.Names) (*tlsfiles.Files, error) {
 	return f, nil
 }
 
-// Refresh answers `refresh_certs`, which scripts send to memcached after replacing its TLS
-// files. Here it only saves the wait for the next poll.
+// Refresh answers `refresh_certs`, which scripts send to memcached after replacing its TLS files. attune reloads
+// changed files by itself, so the command only saves the wait for the next poll.
 func (c *Certificates) Refresh() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +128,8 @@ func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 	if c.cfg.GossipKeyFile == "" {
 		return nil
 	}
-	// WatchGossipKeys reads them again when there is a cluster to use them.
+	// The keys are read only once here. WatchGossipKeys reads them again, and watches the file, once the cluster is
+	// open.
 	f, err := filewatch.Open(func(raw [][]byte) (err error) {
 		o.GossipKeys, err = cluster.ParseGossipKeys(userinput.Text(raw[0]))
 		return err

@@ -19,7 +19,7 @@ import (
 // Env is what all parts of a controller share: settings, log, lifetime, cluster, the budget,
 // certificates and traces. It refers to none of the parts.
 type Env struct {
-	Config  config.Config // as at the start; InUse has the reloaded settings
+	Config  config.Config // the settings at startup; InUse returns the current settings
 	Log     *zap.Logger
 	Started time.Time
 	Budget  *budget.Budget // bounds the memory for work in progress
@@ -30,9 +30,9 @@ type Env struct {
 	Ctx        context.Context         // ends with the controller; commands use it
 	Cancel     context.CancelCauseFunc // ends Ctx
 	Background sync.WaitGroup          // goroutines that end with Ctx
-	Opened     atomic.Bool             // controller.Open is done: before, only the admin address answers
+	Opened     atomic.Bool             // controller.Open has finished; until then only the admin address responds
 	Draining   atomic.Bool             // new commands are rejected
-	abortOpen  context.CancelCauseFunc // ends controller.Open
+	abortOpen  context.CancelCauseFunc // aborts controller.Open
 
 	Certificates *Certificates
 	Tracing      Tracing
@@ -58,7 +58,7 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.conf.Store(&e.Config)
 	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
 	e.logSample.set(cfg.LogSample)
-	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.thin), zap.WrapCore(e.Events.Keep))
+	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep))
 	e.Certificates = NewCertificates(&e.Config, e.Log)
 	e.Tracing = Tracing{cfg: &e.Config, log: e.Log}
 	e.Tracing.configure(&e.Config)
@@ -83,11 +83,12 @@ func (e *Env) Update(change func(*config.Config) error) error {
 	e.Budget.Resize(c.MemoryLimit)
 	e.logSample.set(c.LogSample)
 	e.Tracing.configure(&c)
-	e.conf.Store(&c) // sessions reload their tracer with it
+	e.conf.Store(&c) // sessions notice the new pointer, and reload their tracer
 	return nil
 }
 
-// Refresh replaces the configuration in use by an equal one. That makes sessions reload their user's permissions.
+// Refresh replaces the configuration in use by an equal copy. Sessions notice the new pointer, and reload their user's
+// permissions and the state of their observers.
 func (e *Env) Refresh() {
 	e.reconfiguring.Lock()
 	defer e.reconfiguring.Unlock()
@@ -97,8 +98,8 @@ func (e *Env) Refresh() {
 // Fatal delivers the reason why the controller cannot continue, if there is one.
 func (e *Env) Fatal() <-chan error { return e.fatal }
 
-// InUse returns the configuration in use: the one passed to New, or the result of the last Update. It is never
-// modified; callers that need two values of it call this once.
+// InUse returns the configuration in use: the one passed to New, or the result of the last Update. The result is never
+// modified; callers that need several consistent settings call InUse once.
 func (e *Env) InUse() *config.Config { return e.conf.Load() }
 
 // MonitorFatal stops the controller when fatal delivers a reason.
@@ -117,11 +118,11 @@ func (e *Env) MustStop(err error) {
 	e.abortOpen(err)
 	select {
 	case e.fatal <- err:
-	default: // it has a reason already
+	default: // a reason is already waiting in the channel
 	}
 }
 
-// AwaitResume returns when no fault pauses this controller, or it stops.
+// AwaitResume blocks while an injected fault pauses this controller, unless the controller is draining.
 func (e *Env) AwaitResume() {
 	c := e.Cluster.Load()
 	for c != nil && c.Paused() && !e.Draining.Load() {

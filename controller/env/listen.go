@@ -28,8 +28,8 @@ func Listen(addr, setting string) (net.Listener, error) {
 	return ListenOn(network, address, setting)
 }
 
-// ListenOn is like [Listen], but takes the arguments of net.Listen. A unix socket on which no process answers was
-// left by a killed one, and is replaced.
+// ListenOn is like [Listen], but takes the arguments of net.Listen. A unix socket on which no process answers was left
+// behind by a killed process, and is replaced.
 func ListenOn(network, address, setting string) (net.Listener, error) {
 	l, err := net.Listen(network, address)
 	if err != nil && network == "unix" {
@@ -57,7 +57,7 @@ func SecureAdmin(ln net.Listener, p *config.PortTLS, open func() (*tlsfiles.File
 	if err != nil {
 		return nil, err
 	}
-	base := &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven} // for the log
+	base := &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven} // an optional certificate names the client in the log
 	if p.Mode == config.TLSMutual {
 		base.ClientAuth = tls.RequireAndVerifyClientCert
 	}

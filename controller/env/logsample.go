@@ -11,9 +11,9 @@ import (
 
 // logSample applies the current [config.LogSample] to the log.
 type logSample struct {
-	sampler atomic.Pointer[zapcore.Core] // decides, and writes nothing; nil: all lines are written
+	sampler atomic.Pointer[zapcore.Core] // only decides which lines pass; nil means that all lines are written
 	in      config.LogSample             // the sampler's rule; used only by the goroutine that calls set
-	dropped atomic.Uint64                // lines
+	dropped atomic.Uint64                // number of dropped lines
 }
 
 // set applies a rule.
@@ -26,18 +26,18 @@ func (l *logSample) set(rule config.LogSample) {
 		l.sampler.Store(nil)
 		return
 	}
-	judge := zapcore.NewSamplerWithOptions(acceptAll{}, time.Second, rule.First, rule.Every, zapcore.SamplerHook(func(_ zapcore.Entry, d zapcore.SamplingDecision) {
+	sampler := zapcore.NewSamplerWithOptions(acceptAll{}, time.Second, rule.First, rule.Every, zapcore.SamplerHook(func(_ zapcore.Entry, d zapcore.SamplingDecision) {
 		if d&zapcore.LogDropped != 0 {
 			l.dropped.Add(1)
 		}
 	}))
-	l.sampler.Store(&judge)
+	l.sampler.Store(&sampler)
 }
 
-// thin returns a core that passes to core only the lines that are to be written.
-func (l *logSample) thin(core zapcore.Core) zapcore.Core { return sampledCore{core, l} }
+// wrap returns a core that passes only the sampled lines to core.
+func (l *logSample) wrap(core zapcore.Core) zapcore.Core { return sampledCore{core, l} }
 
-// sampledCore is a core that receives only the lines that are to be written.
+// sampledCore is a core that drops the lines that the sampler rejects. Errors are never dropped.
 type sampledCore struct {
 	zapcore.Core
 	rule *logSample
@@ -48,13 +48,13 @@ func (c sampledCore) With(fields []zapcore.Field) zapcore.Core {
 }
 
 func (c sampledCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	if judge := c.rule.sampler.Load(); judge != nil && line.Level < zapcore.ErrorLevel && c.Enabled(line.Level) && (*judge).Check(line, nil) == nil {
+	if sampler := c.rule.sampler.Load(); sampler != nil && line.Level < zapcore.ErrorLevel && c.Enabled(line.Level) && (*sampler).Check(line, nil) == nil {
 		return to
 	}
 	return c.Core.Check(line, to)
 }
 
-// acceptAll is a core that accepts all lines, to ask the sampler which it lets through.
+// acceptAll is a core that accepts every line and writes nothing. A sampler around it shows which lines it passes.
 type acceptAll struct{ zapcore.Core }
 
 var letThrough = new(zapcore.CheckedEntry)

@@ -23,7 +23,7 @@ func (e *Env) Collect(s *admin.Scrape) {
 	e.Certificates.collect(s)
 }
 
-// collect collects how long certificates are valid, and whether the newest files are in use.
+// collect collects how long certificates remain valid, and whether the newest files are in use.
 func (c *Certificates) collect(s *admin.Scrape) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

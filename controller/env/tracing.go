@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/internal/otlp"
 )
 
-// Tracer traces a sample of commands, and the requests of peers that belong to commands traced
-// there, and exports the traces to a collector.
+// Tracer traces a sample of commands, and exports the traces to a collector. It also traces the requests that peers
+// send for the commands that they trace.
 type Tracer struct {
 	exporter *otlp.Exporter
 	endpoint string
@@ -29,7 +29,7 @@ type Tracing struct {
 
 	tracer  atomic.Pointer[Tracer] // nil: nothing is exported
 	Counts  otlp.Counts
-	closing sync.WaitGroup // exporters that were replaced
+	closing sync.WaitGroup // replaced exporters that are still closing
 }
 
 // configure replaces the tracer by the one that c describes.
@@ -41,12 +41,12 @@ func (tr *Tracing) configure(c *config.Config) {
 	case was != nil && was.endpoint == c.TraceEndpoint:
 		next = &Tracer{was.exporter, was.endpoint, c.TraceSample}
 	default:
-		url, _ := config.TraceURL(c.TraceEndpoint) // it was validated
+		url, _ := config.TraceURL(c.TraceEndpoint) // the endpoint was validated with the settings
 		next = &Tracer{tr.newExporter(url), c.TraceEndpoint, c.TraceSample}
 	}
 	tr.tracer.Store(next)
 	if was != nil && (next == nil || next.exporter != was.exporter) {
-		tr.closing.Go(was.exporter.Close) // a collector that hangs must not block this
+		tr.closing.Go(was.exporter.Close) // in the background: a collector that hangs must not block a reload
 	}
 }
 
@@ -78,7 +78,8 @@ func (tr *Tracing) newExporter(url string) *otlp.Exporter {
 	})
 }
 
-// Picks reports whether at least one of so many commands is sampled.
+// Picks decides at random, for each of the given number of commands, whether to sample it, and reports whether it has
+// picked at least one.
 func (t *Tracer) Picks(commands int) bool {
 	for range commands {
 		if rand.Float64() < t.sample {
@@ -96,7 +97,7 @@ func (tr *Tracing) Exporter() func(*attune.Trace) {
 	return nil
 }
 
-// NewTrace begins a trace of commands at a level. keep, which may be nil, is called with it when it has ended.
+// NewTrace begins a trace of commands at a consistency level. keep, which may be nil, receives the finished trace.
 func (tr *Tracing) NewTrace(name, level string, keep func(*attune.Trace)) *attune.Trace {
 	t := attune.NewTrace(name, keep)
 	t.About = append(t.About, attune.Attr{Key: "attune.level", Value: level})
@@ -106,7 +107,7 @@ func (tr *Tracing) NewTrace(name, level string, keep func(*attune.Trace)) *attun
 // Current returns the tracer in use, or nil if nothing is exported.
 func (tr *Tracing) Current() *Tracer { return tr.tracer.Load() }
 
-// Begin begins the trace of so many ops for a shard, which t exports. op is the first of them.
+// Begin begins the trace of a request to a shard, which t exports. ops is the number of ops, and op is the first.
 func (tr *Tracing) Begin(t *Tracer, shard int, level string, op *attune.Op, ops int) *attune.Trace {
 	trace := tr.NewTrace(verbNames[op.Verb], level, t.exporter.Add)
 	aboutOps(trace, shard, op, ops)
@@ -125,7 +126,8 @@ func aboutOps(t *attune.Trace, shard int, op *attune.Op, ops int) {
 	}
 }
 
-// TraceFor begins a trace of a peer's request to a shard, under its span. It returns nil if nothing is exported.
+// TraceFor begins the trace of a peer's request to a shard, as a child of the peer's span. It returns nil if nothing is
+// exported.
 func (tr *Tracing) TraceFor(shard int, level string, span attune.SpanContext, ops []attune.Op) *attune.Trace {
 	keep := tr.Exporter()
 	if keep == nil || len(ops) == 0 {

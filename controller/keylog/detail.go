@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// maxPrefixes bounds the prefixes that are counted. Further ones are left out.
+// maxPrefixes bounds the number of prefixes that are counted. Further prefixes are ignored.
 const maxPrefixes = 4096
 
 // detail has the counters of `stats detail`.
@@ -19,7 +19,7 @@ type detail struct {
 	delimiter byte
 
 	mu       sync.Mutex
-	prefixes map[string]*prefixCounts // guarded by mu; without the delimiter
+	prefixes map[string]*prefixCounts // guarded by mu; the keys do not include the delimiter
 }
 
 type prefixCounts struct{ gets, hits, sets, deletes uint64 }
@@ -63,7 +63,7 @@ func (d *detail) count(r *protocol.Request, res *attune.Result) {
 	c.deletes += add.deletes
 }
 
-// Count turns counting by prefix on or off. The counters stay.
+// Count turns counting by prefix on or off. The counters keep their values.
 func (l *Log) Count(on bool) {
 	l.counting.Store(on)
 	l.o.Changed()
@@ -79,8 +79,8 @@ func (l *Log) ResetCounts() {
 	l.detail.prefixes = nil
 }
 
-// Dump returns the PREFIX lines of `stats detail dump`, sorted, for those prefixes that maySee accepts with their
-// delimiter.
+// Dump returns the sorted PREFIX lines of `stats detail dump`. It includes a prefix only if maySee accepts the prefix
+// followed by the delimiter.
 func (l *Log) Dump(maySee func(key []byte) bool) (lines []byte) {
 	d := &l.detail
 	// Only the binary protocol and base64 allow bytes that would break a line.

@@ -12,11 +12,11 @@ import (
 
 // Options connect a [Log] to its controller.
 type Options struct {
-	// Delimiter ends a prefix. It is one byte, and then counting begins at once; or empty, which means a colon.
+	// Delimiter is the byte that ends a prefix. If it is set, counting begins at once. Empty means a colon.
 	Delimiter string
-	Evictions *replica.Tap          // of all local replicas
+	Evictions *replica.Tap          // delivers the evictions of all local replicas
 	Internal  func(key []byte) bool // reports whether an item belongs to the controllers themselves
-	Account   *budget.Account       // counts the lines that watchers have not read
+	Account   *budget.Account       // the account that the watchers' buffers are charged to
 	// Changed is called after the result of Active may have changed.
 	Changed func()
 }
@@ -28,10 +28,11 @@ type Log struct {
 	detail   detail
 	watched  atomic.Uint32 // the protocol.Streams of all watchers
 
-	mu       sync.Mutex // guards the rest, and the buffers of the watchers; it is taken under the locks of replicas
+	// mu guards the fields below, and the buffers of the watchers. It is locked while locks of replicas are held.
+	mu       sync.Mutex
 	watchers []*watcher
-	lines    uint64 // how many there were
-	line     []byte // a buffer
+	lines    uint64 // number of lines published so far
+	line     []byte // buffer in which publish formats a line
 }
 
 // New returns a log without watchers.
@@ -47,8 +48,8 @@ func New(o Options) *Log {
 // Active reports whether sessions have to call Command. l may be nil.
 func (l *Log) Active() bool { return l != nil && (l.counting.Load() || l.watched.Load() != 0) }
 
-// Command logs and counts an op. res is nil if it was rejected for its size. connection is the number of the client in
-// `stats conns`, and now the time of the result, in unix milliseconds.
+// Command logs and counts an op. res may be nil if the op was rejected for its size. connection is the client's id in
+// `stats conns`, and now is the time of the result, in unix milliseconds.
 func (l *Log) Command(r *protocol.Request, res *attune.Result, connection uint64, now int64) {
 	if r.TooLarge {
 		res = &attune.Result{Status: attune.TooLarge}
@@ -73,7 +74,7 @@ var storeNames = map[attune.Verb]string{
 // stores reports whether r is a storage command.
 func stores(r *protocol.Request) bool { return r.TooLarge || storeNames[r.Op.Verb] != "" }
 
-// found reports whether a command that is no storage command has found an item.
+// found reports whether a command other than a storage command has found an item.
 func found(res *attune.Result) bool {
 	return res.Status != attune.Miss && res.Status != attune.NotFound && !res.Absent
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// The lines of `watch`, after their time and number. All items are in slab class 1, as in `stats items`.
+// The functions below format the part of a `watch` line that follows its time and number. All items are in slab class
+// 1, as in `stats items`.
 
 func appendGet(b []byte, r *protocol.Request, res *attune.Result, connection uint64) []byte {
 	status, class, size := "not_found", 0, 0
@@ -61,7 +62,7 @@ func unreserved(c byte) bool {
 	return isLetter || isDigit || c == '-' || c == '.' || c == '_' || c == '~'
 }
 
-// appendEscaped appends text, with %NN for the bytes that are not plain.
+// appendEscaped appends text, and escapes as %NN each byte for which plain returns false.
 func appendEscaped(b, text []byte, plain func(byte) bool) []byte {
 	const hex = "0123456789ABCDEF"
 	for _, c := range text {

@@ -13,9 +13,10 @@ import (
 const (
 	// maxWatchers is memcached's limit.
 	maxWatchers = 20
-	// watcherBytes bounds the lines that wait for one watcher. As many may be on their way to it.
+	// watcherBytes bounds the bytes buffered for one watcher. The same amount again may be in the process of being
+	// sent.
 	watcherBytes = 128 << 10
-	// idleCheck is how often a watcher without lines is checked for having disconnected.
+	// idleCheck is how often Watch checks whether an idle watcher has disconnected.
 	idleCheck = 100 * time.Millisecond
 )
 
@@ -28,12 +29,13 @@ type watcher struct {
 	ready   chan struct{} // signals that lines is not empty
 
 	lines   []byte
-	skipped int // lines that had no room, after all of lines
+	skipped int // number of lines dropped since the buffer became full
 }
 
-// Watch sends OK, and then the lines of some streams for the keys that maySee accepts, until send fails. While there
-// are none, it calls send with nothing from time to time. Lines that a slow watcher has no room for are counted in a
-// line skipped=N. It returns the error of send, or [ErrTooMany] if it has sent nothing.
+// Watch sends OK, and then the lines of the given streams for the keys that maySee accepts, until send fails. While
+// there are no lines, it periodically calls send with an empty slice. Lines that do not fit into the buffer of a slow
+// watcher are dropped, and counted in a line skipped=N. Watch returns the error of send. If there are too many
+// watchers, it sends nothing and returns [ErrTooMany].
 func (l *Log) Watch(streams protocol.Streams, maySee func(key []byte) bool, send func([]byte) error) error {
 	w := &watcher{streams: streams, maySee: maySee, ready: make(chan struct{}, 1)}
 	if !l.add(w) {
@@ -48,7 +50,7 @@ func (l *Log) Watch(streams protocol.Streams, maySee func(key []byte) bool, send
 	}()
 	idle := time.NewTicker(idleCheck)
 	defer idle.Stop()
-	for lines := []byte("OK\r\n"); ; lines = l.take(w, lines[:0]) {
+	for lines := []byte("OK\r\n"); ; lines = l.swapBuffer(w, lines[:0]) {
 		if err := send(lines); err != nil {
 			return err
 		}
@@ -77,7 +79,7 @@ func (l *Log) remove(w *watcher) {
 	l.subscribeLocked()
 }
 
-// subscribeLocked asks for the streams that the watchers want.
+// subscribeLocked updates the set of watched streams, and subscribes to evictions only while a watcher wants them.
 func (l *Log) subscribeLocked() {
 	var all protocol.Streams
 	for _, w := range l.watchers {
@@ -95,8 +97,8 @@ func (l *Log) subscribeLocked() {
 	})
 }
 
-// take returns the lines of a watcher, and gives it an empty buffer for the next ones.
-func (l *Log) take(w *watcher, empty []byte) []byte {
+// swapBuffer returns the buffered lines of a watcher, and gives it an empty buffer for further lines.
+func (l *Log) swapBuffer(w *watcher, empty []byte) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	lines := w.lines
@@ -107,7 +109,8 @@ func (l *Log) take(w *watcher, empty []byte) []byte {
 	return lines
 }
 
-// publish passes a line about a key to the watchers of a stream. appendRest appends what follows its time and number.
+// publish passes a line about a key to the watchers of a stream. appendRest appends the part of the line that follows
+// its time and number.
 func (l *Log) publish(stream protocol.Streams, key []byte, appendRest func([]byte) []byte) {
 	if protocol.Streams(l.watched.Load())&stream == 0 {
 		return

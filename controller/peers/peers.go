@@ -27,8 +27,8 @@ func HandleJSON[Q, A any](c *cluster.Cluster, kind byte, fn func(context.Context
 	})
 }
 
-// CallAll makes a JSON call to all members concurrently; fn is the local handler. It returns the
-// responses by id, and the errors of the other members, with their names.
+// CallAll makes a JSON call to all members concurrently; fn is the local handler. It returns the responses by member
+// id, and the joined errors of the members that failed, each with the member's name.
 func CallAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluster.Member, kind byte, fn func(context.Context, Q) (A, error), request Q) (map[uint64]A, error) {
 	body, err := json.Marshal(request)
 	if err != nil {
@@ -69,10 +69,10 @@ func LiveMembers(c *cluster.Cluster) []cluster.Member {
 // Older is the set of peers that were recently found to run an earlier release. The zero value is empty. It is safe for
 // concurrent use.
 type Older struct {
-	found sync.Map // time.Time, by id
+	found sync.Map // maps a peer's id to the time.Time of the last Add
 }
 
-// upgradeCheck is the time after which such a peer may have been upgraded.
+// upgradeCheck is how long a peer stays in an [Older] set. After that it may have been upgraded.
 const upgradeCheck = time.Minute
 
 // Add records that a peer runs an earlier release.

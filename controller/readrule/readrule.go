@@ -18,16 +18,16 @@ type Rule struct {
 	WantsAge bool
 	// Meta is set for a meta command, whose response can have flags.
 	Meta bool
-	// After is a cas value that the result must not be older than; 0 is none.
+	// After is a cas value that the result must not be older than; 0 sets no such bound.
 	After uint64
 	// MaxStaleness bounds the age of the replica; 0 is no bound.
 	MaxStaleness time.Duration
 }
 
-// Demands reports whether the rule makes a promise, which no fallback may break.
+// Demands reports whether the rule requires a guarantee, which no fallback may break.
 func (r *Rule) Demands() bool { return r.HasLevel || r.After != 0 || r.MaxStaleness != 0 }
 
-// set sets an option, and reports whether there is one with that name.
+// set sets the option with the given name, and reports whether such an option exists.
 func (r *Rule) set(name, value string) (known bool, err error) {
 	switch strings.ToLower(name) {
 	case "read":
@@ -52,8 +52,8 @@ func (r *Rule) set(name, value string) (known bool, err error) {
 	return true, err
 }
 
-// WithHint returns the rule with the options of a P token. Unknown ones may be meant for a proxy, and are ignored, as
-// memcached does. An invalid value of a known option is an error.
+// WithHint returns the rule with the options of a P token applied. Unknown options may be meant for a proxy, and are
+// ignored, as memcached does. An invalid value of a known option is an error.
 func (r Rule) WithHint(hint []byte) (Rule, error) {
 	for option := range strings.SplitSeq(string(hint), ",") {
 		name, value, _ := strings.Cut(option, "=")
@@ -64,7 +64,7 @@ func (r Rule) WithHint(hint []byte) (Rule, error) {
 	return r, nil
 }
 
-// SplitOptions splits an address of the setting listen from what follows its question mark.
+// SplitOptions splits a listen address into the bare address and the options after its question mark.
 func SplitOptions(addr string) (bare, options string) {
 	if i := strings.LastIndexByte(addr, '?'); i >= 0 && strings.Contains(addr[i:], "=") {
 		return addr[:i], addr[i+1:]

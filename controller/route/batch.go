@@ -12,45 +12,45 @@ import (
 )
 
 const (
-	// MaxBatch is the most commands in a batch. A get of one key is two.
+	// MaxBatch is the maximum number of commands in a batch. A get of one key counts as two: the key and the END.
 	MaxBatch = 2048
-	// MaxResults bounds the allowances of a batch together, in bytes.
+	// MaxResults bounds the sum of the allowances of a batch, in bytes.
 	MaxResults = 8 << 20
 )
 
-// Batch executes commands that are for several shards, or for a remote one. It has a sub-batch for each shard.
-// These run concurrently, here or on peers, and keep their results until the owner has used them.
+// Batch executes commands that are for several shards, or for a remote one. It has a sub-batch for each shard. The
+// sub-batches run concurrently, here or on peers, and keep their results until the caller has used them.
 //
-// Results wait in memory until the client reads them, and their size is not known before. So each sub-batch has
-// an allowance of bytes, and stops before the first command whose value would exceed it. The owner adds the
-// commands without a result again, in a further round. The first command of a round is executed whatever its size.
+// Results wait in memory until the client reads them, and their size is not known in advance. So each sub-batch has an
+// allowance of bytes, and stops before the first command whose value would exceed it. The caller adds the commands that
+// got no result again, in a further round. The first command of a round is executed whatever its size.
 //
-// A round is: Add, Start, Step until that returns true, Collect, Result, and ReleaseBefore. Commands are
-// identified by their index in the owner's pipeline.
+// In each round the caller calls Add, Start, Step until it returns true, Collect, Result, and ReleaseBefore. Commands
+// are identified by their index in the caller's pipeline.
 type Batch struct {
 	router    *Router
 	positions *Positions
 
-	subs    []*subBatch // of this round
-	earlier []*subBatch // of earlier rounds, with results of later commands
-	slots   []slot      // by index of the command
-	few     [4]slot     // backs slots at first
+	subs    []*subBatch // the sub-batches of this round
+	earlier []*subBatch // sub-batches of earlier rounds that still hold results of later commands
+	slots   []slot      // indexed by command
+	few     [4]slot     // the initial backing array of slots
 	end     int         // index of the first command after this round
 	running bool
 
-	// waiting counts the sub-batches that must respond before Step is called again, plus 1 for the owner
-	// until Step returns. done is called when it reaches 0.
+	// waiting counts the sub-batches that must respond before Step is called again, plus 1 for the caller until Step
+	// returns. done is called when it reaches 0.
 	waiting atomic.Int32
 	done    func()
 }
 
-// slot is the place of a command's result. It is zero if there is none.
+// slot locates the result of a command. It is zero if the command has no result.
 type slot struct {
 	sub   *subBatch
 	index int
 }
 
-// NewBatch returns an empty batch of a connection. done is called when Step should be called again.
+// NewBatch returns an empty batch for a connection. done is called when Step should be called again.
 func (rt *Router) NewBatch(positions *Positions, done func()) *Batch {
 	b := &Batch{router: rt, positions: positions, done: done}
 	b.slots = b.few[:0]
@@ -58,7 +58,7 @@ func (rt *Router) NewBatch(positions *Positions, done func()) *Batch {
 	return b
 }
 
-// Add adds the command at index for a shard, and raises the allowance of that shard by so many bytes.
+// Add adds the command at index to the sub-batch of shard number, and raises that sub-batch's allowance by bytes.
 func (b *Batch) Add(index, number int, op *attune.Op, rule readrule.Rule, bytes int) {
 	sub := b.subFor(number)
 	sub.allowance = allowance{bounded: true, first: sub == b.subs[0], bytes: sub.allowance.bytes + bytes}
@@ -69,14 +69,14 @@ func (b *Batch) Add(index, number int, op *attune.Op, rule readrule.Rule, bytes 
 	sub.add(op, rule)
 }
 
-// AddFlush adds a flush for some shards. It must be the only command of the batch.
+// AddFlush adds a flush for the shards with the given numbers. It must be the only command of the batch.
 func (b *Batch) AddFlush(numbers []int, op *attune.Op) {
 	for _, number := range numbers {
 		b.subFor(number).add(op, readrule.Rule{})
 	}
 }
 
-// subFor returns the sub-batch of a shard, which it adds if there is none.
+// subFor returns the sub-batch of a shard, and creates it if necessary.
 func (b *Batch) subFor(number int) *subBatch {
 	for _, sub := range b.subs {
 		if sub.number == number {
@@ -92,8 +92,8 @@ func (b *Batch) addSub(number int, at position) *subBatch {
 	return sub
 }
 
-// First returns the first op of this round and the number of its shard, and how many ops all shards have
-// together. op is nil if there is none.
+// First returns the first op of this round, the number of its shard, and the total number of ops in all sub-batches. op
+// is nil if the round has no ops.
 func (b *Batch) First() (op *attune.Op, number, ops int) {
 	if len(b.subs) == 0 {
 		return nil, 0, 0
@@ -149,7 +149,7 @@ func (b *Batch) Step(now time.Time) bool {
 	}
 }
 
-// blockingBatch is a Batch whose owner has a goroutine of its own, and so may block.
+// blockingBatch is a Batch whose caller has a goroutine of its own, and so may block.
 type blockingBatch struct {
 	*Batch
 	again chan struct{}
@@ -176,13 +176,15 @@ func (b blockingBatch) wait(ctx context.Context) error {
 type Round struct {
 	// End is the index of the first command without a result.
 	End int
-	// Values counts the values in its results, and Bytes is their size.
+	// Values counts the values in the results of the round, and Bytes is their total size.
 	Values, Bytes int
-	// Commands counts those with a result, except flushes, and Forwarded those of them that were sent to a peer.
+	// Commands counts the commands that got a result, except flushes. Forwarded is how many of them were sent to a
+	// peer.
 	Commands, Forwarded int
 	// Stopped is set if a sub-batch has stopped because of its allowance.
 	Stopped bool
-	// Disconnect is set if the connection must end, as a replica may lack writes that it has seen.
+	// Disconnect is set if the connection must be closed, because a replica may lack writes that the connection has
+	// seen.
 	Disconnect bool
 }
 
@@ -195,7 +197,7 @@ func (b *Batch) Collect(next int) Round {
 		switch at := &b.slots[i]; {
 		case at.sub == nil:
 		case at.index >= len(at.sub.results):
-			*at = slot{} // its sub-batch has stopped before it
+			*at = slot{} // the sub-batch stopped before this command
 			round.End = min(round.End, i)
 		default:
 			at.sub.last = max(at.sub.last, i)
@@ -211,7 +213,7 @@ func (b *Batch) Collect(next int) Round {
 		round.count(sub)
 		round.Bytes += sub.bytes
 		round.Stopped = round.Stopped || sub.stopped()
-		round.Disconnect = round.Disconnect || sub.moved
+		round.Disconnect = round.Disconnect || sub.disconnect
 		if sub.local != nil {
 			sub.at = b.router.positionIn(sub.local, sub.exec.Call.Session)
 		}
@@ -220,6 +222,7 @@ func (b *Batch) Collect(next int) Round {
 	return round
 }
 
+// count adds the results of a sub-batch to Commands and Forwarded.
 func (r *Round) count(sub *subBatch) {
 	if sub.ops[0].Verb == attune.Flush {
 		return
@@ -230,7 +233,7 @@ func (r *Round) count(sub *subBatch) {
 	}
 }
 
-// Has reports whether the command at index was added, and has not turned out to lack a result. b may be nil.
+// Has reports whether the command at index has a result, or was added to the current round to get one. b may be nil.
 func (b *Batch) Has(index int) bool {
 	return b != nil && index < len(b.slots) && b.slots[index].sub != nil
 }
@@ -242,7 +245,7 @@ func (b *Batch) Result(index int) (res *attune.Result, now int64) {
 		at := b.slots[index]
 		return &at.sub.results[at.index], at.sub.time
 	}
-	// It is a flush, which fails if it does in any shard.
+	// The command is a flush, which fails if it has failed in any shard.
 	failed := slices.IndexFunc(b.subs, func(sub *subBatch) bool { return sub.results[0].Status == attune.Failed })
 	sub := b.subs[max(failed, 0)]
 	return &sub.results[0], sub.time
@@ -259,8 +262,8 @@ func (b *Batch) Bytes() (sum int) {
 	return sum
 }
 
-// ReleaseBefore releases the results of the commands before index next. It reports whether others are left; then
-// the batch is ready for another round.
+// ReleaseBefore releases the results of the commands before index next. It reports whether results of later commands
+// remain; in that case the batch is ready for another round.
 func (b *Batch) ReleaseBefore(next int) (left bool) {
 	answered := func(sub *subBatch) bool {
 		if sub.last >= next {
@@ -275,7 +278,7 @@ func (b *Batch) ReleaseBefore(next int) (left bool) {
 	return len(b.earlier) > 0
 }
 
-// release returns the memory of the sub-batches, which have ended.
+// release returns the sub-batches to their pool. All of them must have ended.
 func (b *Batch) release() {
 	for _, sub := range b.subs {
 		sub.release()

@@ -1,12 +1,12 @@
-// Package route takes commands to the replica of their shard, on this controller or on a peer. It knows where shards
-// are only by the [Table] that package sharding publishes. A controller with one shard has a table with one entry.
+// Package route takes commands to the replica of their shard, on this controller or on a peer. It learns where shards
+// are only from the [Table] that package sharding publishes. A controller with one shard has a table with one entry.
 //
 // Routing:
 //
 //	gate.go       Gate: provides the router, and holds commands during a cutover to other shards
 //	router.go     Router: holds the current table
 //	table.go      Table: the shard of a key, its local replica, and its holders
-//	arrivals.go   how many commands take a hop, and a sample of their keys
+//	arrivals.go   how many commands are forwarded, and a sample of their keys
 //	position.go   how far a connection has read and written in each shard
 //	batch.go      Batch: commands for several shards, or for a remote one
 //	sub_batch.go  the commands of a batch for one shard, and the bound on their results
@@ -15,7 +15,7 @@
 // Forwarding to peers:
 //
 //	remote.go          the sender, and its retries
-//	remote_choice.go   which holder it tries first
+//	remote_choice.go   which holder the sender tries first
 //	remote_serve.go    the receiver
 //	remote_wire.go     the format of requests and responses
 //	remote_holders.go  deadlines that keep a late request from being executed

@@ -13,22 +13,22 @@ import (
 )
 
 // Gate is the entry point for the commands of clients. It provides the router that they use, and holds them during the
-// cutover of their keys to other shards. A connection is inside from the first command that it executes until it
-// waits for its client: a client that does not read must not keep the gate from closing.
+// cutover of their keys to other shards. A connection counts as inside the gate from the first command that it executes
+// until it waits for its client: a client that does not read must not keep the gate from closing.
 type Gate struct {
-	// Arrivals describes the commands that have passed, in a cluster with shards.
+	// Arrivals counts and samples the commands that have passed the gate, in a cluster with shards.
 	Arrivals Arrivals
 
 	router atomic.Pointer[Router]
 	state  atomic.Int32 // a GateState, which changes under mu
 	inside [8]struct {
 		connections atomic.Int64
-		_           [120]byte // cores do not compete for cache lines
+		_           [120]byte // padding, so that cores do not compete for cache lines
 	}
 
 	mu      sync.Mutex
-	only    *placement.Map // the state is for the keys that migrate in it; nil: for all
-	waiting []func()       // callbacks that continue the held connections
+	only    *placement.Map // the state applies only to the keys that migrate in this map; nil means all keys
+	waiting []func()       // callbacks that resume the held connections
 }
 
 // GateState is what a gate does with commands.
@@ -61,7 +61,8 @@ func (g *Gate) Table() *Table { return g.Router().Table() }
 // State returns what the gate does with commands now.
 func (g *Gate) State() GateState { return GateState(g.state.Load()) }
 
-// Set changes the state, for the keys that migrate in only or, if that is nil, for all. Held connections try again.
+// Set changes the state and makes held connections try again. The state applies to the keys that migrate in the map
+// only, or to all keys if only is nil.
 func (g *Gate) Set(state GateState, only *placement.Map) {
 	g.mu.Lock()
 	waiting := g.waiting
@@ -73,7 +74,7 @@ func (g *Gate) Set(state GateState, only *placement.Map) {
 	}
 }
 
-// concernsLocked reports whether the state applies to a command. op is nil if it has none.
+// concernsLocked reports whether the gate's state applies to a command. op is nil if the command has no op.
 func (g *Gate) concernsLocked(op *attune.Op) bool {
 	if op == nil {
 		return false
@@ -100,7 +101,7 @@ type Pass struct {
 	counter *atomic.Int64
 	counts  *arrivalCounts
 	inside  bool
-	from    int // of the last call of Enter
+	from    int // the argument from of the last call of Enter
 }
 
 // NewPass returns the pass of a connection. Connections that one thread serves should have the same stripe.
@@ -111,9 +112,9 @@ func (g *Gate) NewPass(stripe int) Pass {
 // Inside reports whether the connection has entered, and has not called Exit since.
 func (p *Pass) Inside() bool { return p.inside }
 
-// Enter admits the commands of a pipeline from index from up to index to, and returns the end of those that may be
-// executed. If there are none, the connection stays outside and state says why. In the state GateHolding, done is
-// called when the connection should try again.
+// Enter admits the commands of a pipeline from index from up to index to, and returns the index after the last command
+// that may be executed. If no command may be executed, the connection stays outside and state gives the reason. In the
+// state GateHolding, done is called when the connection should try again.
 func (p *Pass) Enter(commands shard.Pipeline, from, to int, done func()) (end int, state GateState) {
 	p.from = from
 	if !p.inside {

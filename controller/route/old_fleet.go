@@ -7,21 +7,21 @@ import (
 	"github.com/attunekv/attune/controller/warmfrom"
 )
 
-// oldFleet is the state of a sub-batch with warm-from. The old servers are used by the controller that executes it, as
-// storing an old value needs the replica.
+// oldFleet is the warm-from state of a sub-batch. The controller that executes the sub-batch also talks to the old
+// servers, because storing a value from them needs the replica.
 type oldFleet struct {
 	fleet    *warmfrom.Fleet // nil without warm-from
 	keyspace *keyspace.Keyspace
 
 	asked int // the misses before this index were looked up
-	again int // and those before this one may not be looked up a second time
+	again int // the misses before this index may not be looked up a second time
 	// removed and err are the outcome of [warmfrom.Shard.Prepare] for the writes in scratch.
 	removed uint32
 	err     error
 }
 
-// readThrough is the executor's Fill. It looks up the current miss and later ones up to the next write: each once, and once
-// more if another controller was about to store the item.
+// readThrough is the executor's Fill. It looks up the current miss, and later ones up to the next write, in the old
+// fleet. Each miss is looked up once, and once more if another controller was about to store the item.
 func (sub *subBatch) readThrough(claimed bool) bool {
 	o, next := &sub.old, len(sub.results)
 	old, keys := o.fleet.For(sub.local, o.keyspace), []attune.Key{sub.ops[next].Key}
@@ -52,7 +52,8 @@ func (sub *subBatch) prepareOldFleet() {
 	})
 }
 
-// writePrepared executes the writes for which the old fleet is prepared, and reports whether their results are there.
+// writePrepared executes the writes for which the old fleet is prepared, and reports whether their results are
+// available.
 func (sub *subBatch) writePrepared() bool {
 	sub.waits = forWrites
 	if sub.old.err != nil {

@@ -12,15 +12,15 @@ import (
 // suits a new connection.
 type Positions struct {
 	byShard []position
-	seed    uint64 // of the connection's order of holders; 0 until it has chosen one
+	seed    uint64 // determines the connection's order of holders; 0 until it first chooses a holder
 }
 
 // position is how far a connection has read and written in one shard.
 type position struct {
 	// Session is the connection's session in the engine, at linearizable and sequential.
 	attune.Session
-	// At causal and eventual, holder is the controller whose replica the connection has used last, and until
-	// is an upper bound on the time of that use, by the replica's clock in unix milliseconds.
+	// At causal and eventual, holder is the controller whose replica the connection used last. until is an upper bound
+	// on the time of that use, in unix milliseconds by that replica's clock.
 	holder uint64
 	until  int64
 }
@@ -46,7 +46,7 @@ func (all *Positions) set(number int, to position) {
 	all.byShard[number] = to
 }
 
-// Prefetch brings the position in a shard into the cache of the processor.
+// Prefetch loads the connection's position in a shard into the CPU cache.
 func (all *Positions) Prefetch(number int) {
 	if number < len(all.byShard) {
 		prefetch.Line(unsafe.Pointer(&all.byShard[number]))

@@ -47,8 +47,8 @@ func (rt *Router) send(b *Batch, trace *attune.Trace) {
 	}
 }
 
-// forward sends sub-batches to a controller, and retries those not executed on other holders of their
-// shards. trace may be nil.
+// forward sends sub-batches to a controller. If that controller does not execute a sub-batch, forward retries it on the
+// other holders of its shard. trace may be nil.
 func (rt *Router) forward(to uint64, subs []*subBatch, trace *attune.Trace) {
 	if trace != nil {
 		m, _ := rt.c.Member(to)
@@ -66,8 +66,8 @@ func (rt *Router) forward(to uint64, subs []*subBatch, trace *attune.Trace) {
 	}
 }
 
-// retry sends a sub-batch to the holders of its shard, until one executes it or ctx ends. failed is the
-// controller that has just not executed it, and is skipped in the first round.
+// retry sends a sub-batch to the holders of its shard, until one executes it or ctx ends. failed is the controller that
+// was just tried without success, and is skipped in the first round.
 func (rt *Router) retry(ctx context.Context, failed uint64, sub *subBatch) {
 	for {
 		for _, to := range rt.Holders(sub.number) {
@@ -85,7 +85,8 @@ func (rt *Router) retry(ctx context.Context, failed uint64, sub *subBatch) {
 	}
 }
 
-// execute sends sub-batches to a controller, and returns those that are safe to retry. The others have results.
+// execute sends sub-batches to a controller, and returns the sub-batches that are safe to retry. All other sub-batches
+// have their results or an error.
 func (rt *Router) execute(ctx context.Context, to uint64, subs []*subBatch) (left []*subBatch) {
 	if to == 0 {
 		return subs
@@ -120,15 +121,15 @@ func (rt *Router) execute(ctx context.Context, to uint64, subs []*subBatch) (lef
 	case r.Bad:
 		return append(left, failCall(ctx, subs, errBadResponse)...)
 	case verdict == verdictUnknownClock:
-		return append(left, rt.execute(ctx, to, subs)...) // it is known now
+		return append(left, rt.execute(ctx, to, subs)...) // the response carried the peer's clock
 	case verdict != verdictExecuted:
 		return append(left, subs...)
 	}
 	return append(left, readResponse(ctx, &r, subs, to, sent, bounded)...)
 }
 
-// readResponse gives sub-batches their results, and returns those that the controller has not executed. sent is
-// when the request to it was sent.
+// readResponse stores the results of a response in the sub-batches, and returns the sub-batches that are safe to retry.
+// sent is when the request was sent.
 func readResponse(ctx context.Context, r *wire.Reader, subs []*subBatch, from uint64, sent time.Time, bounded bool) (left []*subBatch) {
 	for i, sub := range subs {
 		status, session := r.Uvarint(), readSession(r)
@@ -150,7 +151,8 @@ func readResponse(ctx context.Context, r *wire.Reader, subs []*subBatch, from ui
 	return left
 }
 
-// failCall fails sub-batches that may have been executed, and returns those that are safe to retry instead.
+// failCall handles a call that failed but may have been executed. It returns the sub-batches that are safe to retry,
+// and fails all others.
 func failCall(ctx context.Context, subs []*subBatch, err error) (left []*subBatch) {
 	lost := errors.Is(err, cluster.ErrLost)
 	for _, sub := range subs {
@@ -169,9 +171,9 @@ func failCall(ctx context.Context, subs []*subBatch, err error) (left []*subBatc
 	return left
 }
 
-// call sends a request to a controller, and waits for the response. It stops waiting for a peer that no longer
-// responds: at once if the sub-batches may be repeated elsewhere, else as soon as the peer would not begin to execute
-// them any more.
+// call sends a request to a controller, and waits for the response. If the peer stops responding, call gives up: at
+// once if the sub-batches may be repeated elsewhere, and otherwise at the deadline after which the peer would no longer
+// begin to execute them.
 func (rt *Router) call(ctx context.Context, to uint64, request []byte, subs []*subBatch) ([]byte, error) {
 	if to == rt.id { // the shard became local meanwhile
 		return rt.ServeExecute(ctx, to, request)
@@ -188,21 +190,22 @@ func (rt *Router) call(ctx context.Context, to uint64, request []byte, subs []*s
 	return rt.c.CallWhileResponding(ctx, to, wire.CallExecute, request, notBefore)
 }
 
-// repeatable reports whether a sub-batch has only reads, and none that creates an item.
+// repeatable reports whether a sub-batch consists only of reads that create no item.
 func (sub *subBatch) repeatable() bool {
 	return !slices.ContainsFunc(sub.ops, func(op attune.Op) bool { return !shard.OnlyReads(&op) })
 }
 
-// forgoLeases prepares reads that may have been executed for a second attempt, which must change nothing.
-// Every mg may win a lease; if the first attempt has not, a later command does.
+// forgoLeases prepares reads that may have been executed for a second attempt, which must change nothing. Any mg may
+// win a lease. If the first attempt did not win it, a later command will.
 func (sub *subBatch) forgoLeases() {
 	for i := range sub.ops {
 		sub.ops[i].Mode &^= attune.Lease | attune.Recache
 	}
 }
 
-// failMoved fails a sub-batch whose connection must end, because no holder is known to have all that it has seen.
+// failMoved fails a sub-batch and marks its connection for closing, because no holder is known to have all writes that
+// the connection has seen.
 func (sub *subBatch) failMoved() {
-	sub.moved = true
+	sub.disconnect = true
 	sub.fail(failure.HolderChanged)
 }

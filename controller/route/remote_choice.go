@@ -22,7 +22,7 @@ const (
 type holder struct {
 	id      uint64
 	fitness fitness
-	near    bool // it is in the zone of this controller
+	near    bool // the holder is in the same zone as this controller
 }
 
 // appendHolders appends the holders of a shard, the fittest first, and otherwise in the order of the map.
@@ -56,11 +56,12 @@ func (rt *Router) Holders(number int) (ids []uint64) {
 }
 
 // chooseHolder returns the controller to which a sub-batch is sent first, or 0 if there is none. connection is nil for
-// the copies of a migration, which all go to the first holder.
+// the writes with which a migration copies items; these all go to the first holder.
 //
-// Writes at linearizable and sequential go there, too, as it should lead. Other commands prefer the zone of this
-// controller. Among equal holders each connection has an order of its own, which spreads the reads of a hot key, and
-// sends the sub-batches of one batch to few controllers. Linearizable reads are not spread: each needs the leader anyway.
+// Writes at linearizable and sequential also go to the first holder, because it should be the leader. Other commands
+// prefer the zone of this controller. Each connection ranks equally good holders in an order of its own, which spreads
+// the reads of a hot key, and sends the sub-batches of one batch to few controllers. Linearizable reads are not spread:
+// each needs the leader anyway.
 func (rt *Router) chooseHolder(table *Table, sub *subBatch, connection *Positions) uint64 {
 	if table.Local[sub.number] != nil {
 		return rt.id
@@ -92,7 +93,7 @@ func (rt *Router) chooseHolder(table *Table, sub *subBatch, connection *Position
 	return best.id
 }
 
-// score gives a connection its order of controllers.
+// score returns the pseudo-random rank of a controller for this connection. The highest score is preferred.
 func (all *Positions) score(controller uint64) uint64 {
 	const odd = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
 	high, low := bits.Mul64(all.seed*odd^controller, controller*odd)

@@ -12,18 +12,18 @@ import (
 
 // holderState is the state of a peer, as derived from its responses.
 //
-// A request that the network delivers seconds late must not be executed: its client has received
-// "outcome unknown", and other clients may have written since. Wall clocks may be wrong, so a
-// deadline is in milliseconds since the start of the receiver's process, 0 for none. Each response
-// carries that clock. Its delay makes the sender's estimate early, never late.
+// A request that the network delivers seconds late must not be executed: its client has received "outcome unknown", and
+// other clients may have written since. Wall clocks may be wrong, so a deadline is given in milliseconds since the
+// start of the receiver's process, or 0 for no deadline. Each response carries the current value of that clock. The
+// delay of the response can make the sender's deadline too early, but never too late.
 type holderState struct {
-	process  uint64    // random id: a clock is valid for one process
+	process  uint64    // random id of the peer's process; a clock is valid for one process only
 	started  time.Time // upper bound on that process's start, by the local clock
 	measured time.Time // when started was set
-	stopping time.Time // when it last reported that it is stopping
+	stopping time.Time // when the peer last reported that it is stopping
 }
 
-// The verdicts on a forwarded request. All but the first mean not executed.
+// The receiver's verdicts on a forwarded request. All except verdictExecuted mean that it was not executed.
 const (
 	verdictExecuted = iota
 	verdictUnknownClock
@@ -31,19 +31,19 @@ const (
 	verdictStopping
 )
 
-// stoppingFor is how long a controller is tried after the ready ones, once it has responded that it is stopping.
+// stoppingFor is how long a controller ranks below the ready holders after it has responded that it is stopping.
 const stoppingFor = 5 * time.Second
 
-// clockAge is the age at which a clock estimate is replaced even by a worse one. At six times that
-// age it is no longer used, because clocks drift.
+// clockAge is the age at which the estimate of a peer's clock is replaced even by a less precise one. At six times that
+// age the estimate is no longer used, because clocks drift.
 const clockAge = 10 * time.Second
 
-// holderStates implements the sender's and the receiver's side of these deadlines.
+// holderStates implements the sender's and the receiver's side of the deadlines that [holderState] describes.
 type holderStates struct {
 	own holderState
 
 	mu sync.Mutex
-	of map[uint64]holderState // by id
+	of map[uint64]holderState // by controller id; guarded by mu
 }
 
 func newHolderStates() holderStates {
@@ -56,8 +56,8 @@ func (h *holderStates) get(id uint64) holderState {
 	return h.of[id]
 }
 
-// stops reports whether a controller recently responded that it is stopping. Gossip reports that
-// later, and the outcome of a write that is in transit when it stops is unknown.
+// stops reports whether a controller recently responded that it is stopping. Membership gossip reports this only later,
+// and a write that is in transit when the controller stops has an unknown outcome.
 func (h *holderStates) stops(id uint64) bool {
 	at := h.get(id).stopping
 	return !at.IsZero() && time.Since(at) < stoppingFor
@@ -67,20 +67,20 @@ func (h *holderStates) stops(id uint64) bool {
 // holder's own error arrives in time, and a holder that hangs costs less than op-timeout.
 func holderDeadline(deadline time.Time) time.Time { return deadline.Add(-time.Until(deadline) / 5) }
 
-// appendDeadline begins a request to a controller.
+// appendDeadline appends the header of a request to a controller: its process id, and the deadline by its clock.
 func (h *holderStates) appendDeadline(ctx context.Context, b []byte, to uint64) []byte {
 	st := h.get(to)
 	switch deadline, ok := ctx.Deadline(); {
 	case !ok:
 		return append(b, 0, 0)
 	case time.Since(st.measured) > 6*clockAge:
-		return append(b, 0, 1) // matches no process: the response carries the clock
+		return append(b, 0, 1) // process 0 never matches, so the peer responds only with its clock
 	default:
 		return binary.AppendUvarint(binary.AppendUvarint(b, st.process), uint64(max(holderDeadline(deadline).Sub(st.started).Milliseconds(), 1)))
 	}
 }
 
-// admit decodes the header that appendDeadline wrote. The deadline is zero for none.
+// admit decodes the header that appendDeadline wrote. The deadline is zero if the request has none.
 func (h *holderStates) admit(r *wire.Reader) (deadline time.Time, verdict byte) {
 	switch process, ms := r.Uvarint(), r.Uvarint(); {
 	case ms == 0:
@@ -92,13 +92,13 @@ func (h *holderStates) admit(r *wire.Reader) (deadline time.Time, verdict byte) 
 	return deadline, verdict
 }
 
-// appendVerdict begins a response.
+// appendVerdict appends the header of a response: the id of this process, its clock, and the verdict.
 func (h *holderStates) appendVerdict(b []byte, verdict byte) []byte {
 	b = binary.AppendUvarint(b, h.own.process)
 	return append(binary.AppendUvarint(b, uint64(time.Since(h.own.started).Milliseconds())), verdict)
 }
 
-// note decodes the header that appendVerdict wrote, and returns the verdict.
+// note decodes the header that appendVerdict wrote, updates the state of the peer, and returns the verdict.
 func (h *holderStates) note(from uint64, r *wire.Reader) uint64 {
 	process, ms, verdict, now := r.Uvarint(), r.Uvarint(), r.Uvarint(), time.Now()
 	h.mu.Lock()

@@ -16,7 +16,7 @@ const executeLimit = config.MaxMaxItemSize + 1<<20
 // shardResponse is the outcome of ServeExecute for one shard of a request.
 type shardResponse struct {
 	sub     *subBatch // nil if nothing is executed
-	refusal uint64    // the status in that case
+	refusal uint64    // the status to respond with if sub is nil
 }
 
 // ServeExecute executes commands that a peer has forwarded for local shards, and returns the response. It handles
@@ -73,7 +73,7 @@ func (rt *Router) accept(ctx context.Context, table *Table, batch *Batch, q *sha
 	if sh == nil || table.migrated(sh, q.ops) || warmfrom.Pending(rt.env, table.Root) {
 		return shardResponse{refusal: statusNotLocal}
 	}
-	if before := q.session.Seen; sh.Gossips() && before != 0 && !rt.catchUp(ctx, sh, before, math.MaxInt64) {
+	if previous := q.session.Seen; sh.Gossips() && previous != 0 && !rt.catchUp(ctx, sh, previous, math.MaxInt64) {
 		return shardResponse{refusal: statusNotCaughtUp}
 	}
 	sub := batch.addSub(q.number, position{Session: q.session})

@@ -15,8 +15,8 @@ import (
 )
 
 // At causal and eventual a connection may change to another replica of a shard only if the new replica has all data
-// that the connection has written or read at the former one. Its controller asks the new holder before it sends the
-// commands. If the holder cannot be sure, the connection is closed: a new one has no history.
+// that the connection has written or read at the former one. The connection's controller asks the new holder before it
+// sends the commands. If the holder cannot be sure, the connection is closed: a new connection has no history.
 
 // switchRequest is an element of the request of wire.CallSwitch.
 type switchRequest struct {
@@ -26,17 +26,17 @@ type switchRequest struct {
 	Until int64  `json:"until"`
 }
 
-// switchVerdict is an element of the response.
+// switchVerdict is an element of the response to wire.CallSwitch.
 type switchVerdict string
 
 const (
 	switchAllowed switchVerdict = "allowed"
 	switchRefused switchVerdict = "refused"
-	switchNotHere switchVerdict = "not here" // the controller has no replica that serves
+	switchNotHere switchVerdict = "not here" // the controller has no serving replica of the shard
 )
 
-// switchHolder prepares sub-batches for a holder. It returns those that may be sent there, and those that need
-// another holder. It has failed the rest.
+// switchHolder prepares sub-batches for a holder. It returns the sub-batches that may be sent to that holder, and the
+// sub-batches that need another holder. It fails all remaining ones.
 func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch) (allowed, left []*subBatch) {
 	var requests []switchRequest
 	for _, sub := range subs {
@@ -49,7 +49,7 @@ func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch)
 	}
 	verdicts, err := rt.askSwitch(ctx, to, requests)
 	if errors.Is(err, cluster.ErrNoHandler) {
-		return subs, nil // an earlier release catches up when it gets the commands
+		return subs, nil // a peer of an earlier release catches up when it receives the commands
 	}
 	if err != nil || len(verdicts) != len(requests) {
 		return nil, subs
@@ -112,18 +112,18 @@ func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]
 	return verdicts, nil
 }
 
-// catchUp reports whether a local replica has all writes that the replica of the controller before had at the time
-// until, by that replica's clock. It fetches missing writes from the replicas that respond.
-func (rt *Router) catchUp(ctx context.Context, sh *shard.Shard, before uint64, until int64) bool {
+// catchUp reports whether a local replica has all writes that the replica of controller previous had at the time until,
+// by that replica's clock. It fetches missing writes from the replicas that respond.
+func (rt *Router) catchUp(ctx context.Context, sh *shard.Shard, previous uint64, until int64) bool {
 	g, _ := sh.Gossiping()
-	if g.Covers(before, until) {
+	if g.Covers(previous, until) {
 		return true
 	}
-	if m, _ := rt.c.Member(before); m.Left || rt.c.Responds(before) {
+	if m, _ := rt.c.Member(previous); m.Left || rt.c.Responds(previous) {
 		// The rest of op-timeout is for AwaitCover, and for the command.
 		if shard.AwaitBarrier(ctx, rt.env.InUse().OpTimeout/2, func(c *attune.Call) bool { return g.CatchUp(c, m.Name) }) == nil {
 			return true
 		}
 	}
-	return g.AwaitCover(ctx, before, until)
+	return g.AwaitCover(ctx, previous, until)
 }

@@ -19,27 +19,29 @@ import (
 //	process | deadline
 //	for each shard: number | seen | anchored | length | ops (see codec.AppendOps) | their rules
 //
-// The numbers are varints. seen and anchored are the [attune.Session]. At causal and eventual, seen
-// is the controller that the connection used before, or 0 if the receiver has all that it has seen there
+// The numbers are varints. seen and anchored are the [attune.Session]. At causal and eventual, seen is the controller
+// that the connection used before, or 0 if the receiver has all writes that the connection has seen there
 // (remote_switch.go). The response has the same shards in the same order:
 //
 //	process | clock | verdict
 //	for each shard: status | seen | anchored | length | results
 //
-// A shard that has executed nothing ends after anchored. [holderState] explains the first line of both messages.
+// The entry of a shard that has executed nothing ends after anchored. [holderState] explains the first line of both
+// messages.
 //
-// A request whose sub-batches have more than shard.BatchSize ops, or an [allowance] that matters, is a bounded one. It
-// has boundedMark before the first shard, and the allowance after the rules of each. In its response, the number of
-// results precedes their length. The first releases reject it as malformed, and execute nothing.
+// A request is bounded if a sub-batch has more than shard.BatchSize ops, or an [allowance] that could stop it. A
+// bounded request has boundedMark before the first shard, and the allowance after the rules of each shard. In its
+// response, the number of results precedes their length. The first releases reject a bounded request as malformed, and
+// execute nothing.
 
-// boundedMark is in the place of a shard's number, which is never 0.
+// boundedMark marks a bounded request. It stands where a shard's number is expected, which is never 0.
 const boundedMark = 0
 
 // The status of a shard in a response.
 const (
-	statusNotLocal    = 0 // the controller has no replica that serves
-	statusNotCaughtUp = 1 // its replica may lack writes of the one that the connection used before
-	statusTimeBase    = 2 // executed: this plus the shard's clock, in unix milliseconds
+	statusNotLocal    = 0 // the controller has no serving replica of the shard
+	statusNotCaughtUp = 1 // its replica may lack writes of the replica that the connection used before
+	statusTimeBase    = 2 // executed: the status is this constant plus the shard's clock, in unix milliseconds
 )
 
 // The bits of the first byte of a rule.
@@ -51,14 +53,14 @@ const (
 )
 
 var (
-	// ErrBadRequest is returned for a forwarded request that cannot be decoded. Nothing was executed. Senders compare
-	// its text, so that must not change.
+	// ErrBadRequest is returned for a forwarded request that cannot be decoded. Nothing was executed. Its text must not
+	// change, because senders compare it.
 	ErrBadRequest  = errors.New("malformed request for commands")
 	errBadResponse = errors.New("a controller sent results that this version cannot decode: run the same release on all controllers")
 )
 
-// The usual bytes of the first line of a message or of a shard in it, and of an op or a result besides its key and value.
-// With these a message is allocated once.
+// Size estimates with which a message is usually allocated only once. headerBytes is for the header of a message or of
+// a shard in it, and recordBytes for an op or a result, not counting its key and value.
 const (
 	headerBytes = 24
 	recordBytes = 40
@@ -97,8 +99,8 @@ func needBounds(subs []*subBatch) bool {
 	})
 }
 
-// sendable returns how many ops of the sub-batch fit into a request. The owner of the batch adds the others to a later
-// round.
+// sendable returns how many ops of the sub-batch fit into a request. The caller of the batch adds the remaining ops to
+// a later round.
 func (sub *subBatch) sendable(bounded bool) int {
 	if bounded {
 		return len(sub.ops)
@@ -156,12 +158,12 @@ func (q *shardRequest) read(r *wire.Reader, bounded bool) bool {
 	return !r.Bad
 }
 
-// appendRefusal appends a shard that has executed nothing to a response.
+// appendRefusal appends the entry of a shard that has executed nothing to a response.
 func appendRefusal(response []byte, status uint64) []byte {
 	return appendSession(binary.AppendUvarint(response, status), attune.Session{})
 }
 
-// appendResults appends a sub-batch that has ended to a response.
+// appendResults appends the results of a finished sub-batch to a response.
 func (sub *subBatch) appendResults(response []byte, bounded bool) []byte {
 	response = binary.AppendUvarint(response, statusTimeBase+uint64(sub.time))
 	response = appendSession(response, sub.exec.Call.Session)

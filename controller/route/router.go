@@ -20,22 +20,22 @@ import (
 	"github.com/attunekv/attune/internal/workers"
 )
 
-// Router sends commands to the replica of their shard, here or on a peer, and executes those that peers
-// forward. It knows where shards are only by its table.
+// Router sends commands to the replica of their shard, here or on a peer, and executes the commands that peers forward.
+// It learns where shards are only from its table.
 type Router struct {
 	table atomic.Pointer[Table]
 	old   atomic.Pointer[warmfrom.Fleet] // nil without warm-from
 
-	// The rest is zero with one shard, where nothing is forwarded.
+	// The fields below are zero with one shard, where nothing is forwarded.
 	env        *env.Env
-	ctx        context.Context // ends requests
+	ctx        context.Context // requests are cancelled when it ends
 	c          *cluster.Cluster
 	id         uint64 // of this controller
 	peers      holderStates
 	spread     atomic.Uint64 // counts the connections that have chosen a holder
 	unbounded  peers.Older   // peers that reject bounded requests
-	forwarding workers.Pool  // requests to peers
-	executing  atomic.Int64  // requests of peers
+	forwarding workers.Pool  // runs the requests to peers
+	executing  atomic.Int64  // number of requests from peers that are in progress
 }
 
 // Single returns the router of a controller with one shard, which has all keys.
@@ -45,8 +45,8 @@ func Single(sh *shard.Shard) *Router {
 	return rt
 }
 
-// NewRouter returns the router of a controller with several shards, and serves the requests of its peers. Its
-// table has no map yet, and meta as its root. Requests end with ctx.
+// NewRouter returns the router of a controller with several shards, and starts to serve the requests of peers. The
+// initial table has no map, and has meta, the metadata group, as its root. Requests are cancelled when ctx ends.
 func NewRouter(ctx context.Context, e *env.Env, meta *shard.Shard) *Router {
 	c := e.Cluster.Load()
 	rt := &Router{env: e, ctx: ctx, c: c, id: c.ID(), peers: newHolderStates()}
@@ -71,11 +71,11 @@ func (rt *Router) UseOldFleet(old *warmfrom.Fleet) { rt.old.Store(old) }
 // Executing returns how many requests of peers are in progress.
 func (rt *Router) Executing() int { return int(rt.executing.Load()) }
 
-// Close returns when all requests to peers have ended. The caller ends the context of NewRouter first.
+// Close returns when all requests to peers have ended. The caller must first cancel the context passed to NewRouter.
 func (rt *Router) Close() { rt.forwarding.Close() }
 
-// ExecuteAll executes writes of different keys in the shards of a keyspace, which clients need not use yet. It
-// returns an error if one fails, or takes longer than timeout. A flush and [shard.VersionKey] go to every shard.
+// ExecuteAll executes writes of distinct keys in the shards of a keyspace, which need not be in use by clients yet. It
+// returns an error if a write fails, or takes longer than timeout. A flush and [shard.VersionKey] go to every shard.
 func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) error {
 	batch := rt.newBlockingBatch()
 	newest := make(map[int]*subBatch)

@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// A sub-batch is reused unless it has had more than reusedOps commands. Its memory for values is reused up to
-// reusedBytes.
+// A sub-batch is reused unless it has had more than reusedOps commands. Its buffer for values is reused unless it is
+// larger than reusedBytes.
 const (
 	reusedOps   = 8 * shard.BatchSize
 	reusedBytes = 128 << 10
@@ -24,10 +24,10 @@ const (
 type subBatch struct {
 	number     int
 	gossips    bool     // the level of the shard is causal or eventual
-	at         position // of the connection: before the sub-batch, or after it if a peer has executed it
-	switchesTo uint64   // a holder that is known to have all that the connection has seen
+	at         position // the connection's position before the sub-batch, or after it once it was executed
+	switchesTo uint64   // a holder that is known to have all writes that the connection has seen
 	ops        []attune.Op
-	rules      []readrule.Rule // of ops
+	rules      []readrule.Rule // parallel to ops
 	allowance  allowance
 
 	local   *shard.Shard // the replica that executes it; nil if it is forwarded
@@ -36,14 +36,14 @@ type subBatch struct {
 	waits   waitsFor
 	old     oldFleet
 
-	results   []attune.Result
-	bytes     int    // of the values in results, once they are collected
-	last      int    // index in the owner's pipeline of the last command with a result
-	memory    []byte // backs the values in results
-	time      int64  // of the shard, in unix milliseconds, for the responses
-	ended     bool
-	moved     bool        // the connection must end: see failure.HolderChanged
-	forwarded atomic.Bool // a peer executes it; ended is set before this is cleared
+	results    []attune.Result
+	bytes      int    // total size of the values in results; set by Collect
+	last       int    // index in the caller's pipeline of the last command with a result
+	memory     []byte // backs the values in results
+	time       int64  // the shard's clock in unix milliseconds, for the responses
+	ended      bool
+	disconnect bool        // the connection must be closed: see failure.HolderChanged
+	forwarded  atomic.Bool // a peer is executing the sub-batch; ended is set before this is cleared
 }
 
 // waitsFor is the kind of request that the executor of a sub-batch is waiting for.
@@ -53,13 +53,13 @@ const (
 	forNothing waitsFor = iota
 	forRead
 	forWrites
-	forOldFleet // until it is prepared for the writes in scratch
+	forOldFleet // until the old fleet is prepared for the writes in scratch
 )
 
-// allowance bounds the values in the results of a sub-batch. The zero value is no bound.
+// allowance bounds the total size of the values in the results of a sub-batch. The zero value is no bound.
 type allowance struct {
 	bounded bool
-	first   bool // the first command does not count
+	first   bool // the first command is exempt from the bound
 	bytes   int  // what is left of the allowance
 }
 
@@ -99,7 +99,7 @@ func (sub *subBatch) step(now time.Time) bool {
 	x := &sub.exec
 	x.Turn = now
 	x.Resume()
-	x.Now = sub.local.Engine.Now() // also after an asynchronous barrier
+	x.Now = sub.local.Engine.Now() // the clock may have advanced during an asynchronous barrier
 	if sub.waits == forOldFleet && !sub.writePrepared() {
 		return false
 	}
@@ -129,7 +129,7 @@ func (sub *subBatch) step(now time.Time) bool {
 		sub.keepWrites()
 	}
 	x.DropFetched()
-	sub.ended, sub.time = true, max(sub.time, x.Now) // it may have no result
+	sub.ended, sub.time = true, max(sub.time, x.Now) // keep has not set the time if there is no result
 	return true
 }
 
@@ -160,7 +160,7 @@ func (sub *subBatch) stopped() bool {
 	return len(sub.results) < len(sub.ops) && shard.ReturnsValue(&sub.ops[len(sub.results)])
 }
 
-// write executes the consecutive writes from an index on, and reports whether their results are there.
+// write executes the consecutive writes that begin at index from, and reports whether their results are available.
 func (sub *subBatch) write(from int) bool {
 	bytes := shard.MaxWriteResults
 	if sub.allowance.bounded {
@@ -169,7 +169,7 @@ func (sub *subBatch) write(from int) bool {
 	sub.exec.BeginWrites(sub.local, bytes)
 	end := len(sub.ops)
 	if sub.old.fleet != nil {
-		end = min(end, from+shard.BatchSize) // it prepares so many at a time
+		end = min(end, from+shard.BatchSize) // the old fleet prepares at most this many writes at a time
 	}
 	for i := from; i < end; i++ {
 		if !sub.exec.AddWrite(&sub.ops[i]) {
@@ -184,6 +184,7 @@ func (sub *subBatch) write(from int) bool {
 	return sub.exec.Write()
 }
 
+// keepWrites appends the results of the writes in scratch to the results of the sub-batch.
 func (sub *subBatch) keepWrites() {
 	for i := range sub.scratch.Ops {
 		if sub.old.removed>>i&1 != 0 {
@@ -193,7 +194,7 @@ func (sub *subBatch) keepWrites() {
 	}
 }
 
-// keep copies a result, because its value may point into a buffer that is reused.
+// keep appends a result. It copies a small value, which may point into a buffer that is reused.
 func (sub *subBatch) keep(res *attune.Result) {
 	sub.results = append(sub.results, *res)
 	kept := &sub.results[len(sub.results)-1]

@@ -12,15 +12,15 @@ import (
 
 // Table is the routing table for commands. Once it is published, it is replaced and never modified.
 type Table struct {
-	// Root is the one shard or, if there are several, the metadata group. It has the clock and the hash function.
+	// Root is the only shard or, if there are several, the metadata group. It provides the clock and the hash function.
 	Root *shard.Shard
-	// Map is nil with one shard. With several it is nil only before clients are served.
+	// Map is nil with one shard. With several shards it is nil only before clients are served.
 	Map *placement.Map
-	// Local has the replicas that clients use here by their numbers, and nil for the other shards. The one shard
-	// has the number 0, and several are counted from 1.
+	// Local holds the local replicas that serve clients, indexed by shard number, and nil for the other shards. A
+	// single shard has the number 0; several shards are numbered from 1.
 	Local []*shard.Shard
 
-	holders [][]uint64 // of shard i+1: the controllers that may have a replica, the best first
+	holders [][]uint64 // holders[i] lists the controllers that may have a replica of shard i+1, best first
 	limits  bool       // see HasLimits
 }
 
@@ -54,7 +54,7 @@ func (t *Table) Route(key *attune.Key) *shard.Shard {
 func (t *Table) SetMap(m *placement.Map) {
 	if t.Map != nil {
 		for i := range m.Spaces {
-			// The same shards have the same hashing, whose ring is computed already.
+			// If the hashing of these shards is unchanged, reuse it, because its ring is already computed.
 			if was := t.Map.Space(m.Spaces[i].First); was != nil && was.ClientHashing.String() == m.Spaces[i].ClientHashing.String() {
 				m.Spaces[i].ClientHashing = was.ClientHashing
 			}
@@ -83,7 +83,7 @@ func (t *Table) assigned(number int, id uint64) bool {
 	return slices.ContainsFunc(t.Map.Shards[number-1].Assignments, func(s placement.Assignment) bool { return s.ID == id })
 }
 
-// Here returns the local replica of a shard, or nil. It accepts any number that a peer may send.
+// Here returns the local replica of a shard, or nil. number may be out of range, as it may come from a peer.
 func (t *Table) Here(number int) *shard.Shard {
 	if number < 0 || number >= len(t.Local) {
 		return nil
@@ -124,14 +124,15 @@ func (t *Table) numberIn(s *placement.Space, key *attune.Key) int {
 		count = s.ShardsPerServer()
 		first += count * s.ClientHashing.Pick(text)
 	}
-	// The highest bits choose a part of the replica.
+	// Scale bits 24 to 55 of the hash to the number of shards. The highest 8 bits select a segment of the replica's
+	// index.
 	return int(h[0]>>24&(1<<32-1)*uint64(count)>>32) + first
 }
 
 // HasTag reports whether text in braces selects the shard of a key. The table must have a map.
 func (t *Table) HasTag(key []byte) bool { return !t.Map.NoTags && tagOf(key) != nil }
 
-// tagOf returns the text between the first brace and the next closing one, nil if there is none.
+// tagOf returns the text between the first opening brace and the next closing brace, or nil if there is no such text.
 func tagOf(key []byte) []byte {
 	for i, c := range key {
 		if c != '{' {
@@ -149,8 +150,8 @@ func tagOf(key []byte) []byte {
 	return nil
 }
 
-// migrated reports whether a key of ops has left sh. A controller that was partitioned until the
-// cluster replaced it may still route the key there.
+// migrated reports whether a key of ops has migrated from sh to another shard. A controller that was partitioned until
+// the cluster replaced it may still route the key to sh.
 func (t *Table) migrated(sh *shard.Shard, ops []attune.Op) bool {
 	return t.Map.Version > 1 && t.Map.Migration == nil && slices.ContainsFunc(ops, func(op attune.Op) bool {
 		return op.Verb != attune.Flush && t.Number(&op.Key) != sh.Number

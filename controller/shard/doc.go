@@ -18,21 +18,21 @@
 //
 // # A write
 //
-// The owner of the executor is a session of package server, or a sub-batch of package route. It calls
-// [Executor.BeginWrites], [Executor.AddWrite] for each consecutive write, and [Executor.Write]. That passes all of
-// them to the engine in one [attune.Call]. The engine replicates them as its level requires, applies them to the
+// The executor's caller is a session of package server, or a sub-batch of package route. It calls
+// [Executor.BeginWrites], [Executor.AddWrite] for each consecutive write, and [Executor.Write], which passes all the
+// writes to the engine in one [attune.Call]. The engine replicates them as its level requires, applies them to the
 // replica, and stores the results in [Scratch].
 //
-// An engine that responds later keeps the Call, and Write returns false. The owner does other work until the engine
+// An engine that responds later keeps the Call, and Write returns false. The caller does other work until the engine
 // calls Call.Done, and then calls [Executor.Resume].
 //
 // # A read
 //
-// [Executor.Get] passes a barrier of the engine, and then reads the replica directly. Reads that were received
-// together share one barrier, unless a write is between them. A read that wins a lease continues as a write, and one
-// whose value the backend has lost asks the engine for a read repair.
+// [Executor.Get] passes a barrier of the engine, and then reads the replica directly. Reads that were received together
+// share one barrier, unless a write is between them. A read that wins a lease continues as a write. If the backend has
+// lost the value of a read, the executor asks the engine for a read repair.
 //
 // If the backend is outside this process, the executor requests the values that the replica does not have in memory
-// from a writebehind.Queue, which shares its round trips among connections. After any wait, the owner calls Resume,
+// from a writebehind.Queue, which shares its round trips among connections. After any wait, the caller calls Resume,
 // and then Get again with the same op.
 package shard

@@ -10,43 +10,43 @@ import (
 const (
 	// BatchSize is how many commands of a pipeline go to an engine at once, unless memory is borrowed for more.
 	BatchSize = 32
-	// maxFetch bounds the keys, and fetchBytes the values, that are fetched from a backend in one round trip.
+	// maxFetch bounds the number of keys, and fetchBytes the size of the values, in one round trip to a backend.
 	maxFetch   = 8 * BatchSize
 	fetchBytes = 64 << 10
 )
 
-// Executor executes the ops of one connection on local shards, in their order. It knows no protocol, and
-// never blocks: if an engine or a backend responds later, Get or Write returns false. Then the owner waits for
-// Call.Done, and calls Resume. An Executor is used by one goroutine at a time.
+// Executor executes the ops of one connection on local shards, in their order. It knows no protocol, and never blocks:
+// if an engine or a backend responds later, Get or Write returns false. Then the caller waits for Call.Done, and calls
+// Resume. An Executor is used by one goroutine at a time.
 type Executor struct {
-	// Call is the request to the engine, which owns it while the executor waits. The owner sets Ctx and Done,
-	// and may set Session and Trace.
+	// Call is the request to the engine, which owns it while the executor waits. The caller sets Ctx and Done, and may
+	// set Session and Trace.
 	Call attune.Call
-	// Turn is when the owner last began to run, as in a turn of an event loop. Timeouts count from it.
+	// Turn is when the caller last began to run, for example the start of an event loop's turn. Timeouts count from it.
 	Turn time.Time
-	// Now is the time of the results, in unix milliseconds. The owner sets it before the first op, and the
-	// executor advances it after each barrier and each write.
+	// Now is the time of the results, in unix milliseconds. The caller sets it before the first op, and the executor
+	// advances it after each barrier and each write.
 	Now int64
-	// Timeout bounds each request to an engine; 0 is no bound. Deadline, unless zero, takes its place.
+	// Timeout bounds each request to an engine; 0 is no bound. A non-zero Deadline overrides it.
 	Timeout  time.Duration
 	Deadline time.Time
 	// Scratch must be set while ops are executed.
 	Scratch *Scratch
 	// Pipeline gives access to the ops that follow a read, so that their values are fetched in the same round trip.
 	Pipeline Pipeline
-	// Fill, if set, is called for a miss; claimed tells whether a peer is about to store the item. If it
-	// returns true, it has begun to look for the item elsewhere, and calls Call.Done afterwards.
+	// Fill, if set, is called for a miss; claimed is true if a peer is about to store the item. If Fill returns true,
+	// it has begun to look for the item elsewhere, and calls Call.Done when it has finished.
 	Fill func(claimed bool) bool
 
 	env       *env.Env
-	shard     *Shard  // of the current op
-	pending   request // in progress
-	completed request // its result is not yet consumed by the current read
+	shard     *Shard  // the shard of the current op
+	pending   request // the request in progress
+	completed request // a finished request whose result the current read has not consumed yet
 	barriers  barriers
-	basis     basis // of the current read
+	basis     basis // how stale the replica may be for the current read
 	bound     writeBound
 
-	// The item's access state before the current read, which wrote a lease.
+	// used is the item's access state from before the current read, saved while that read writes a lease.
 	used struct {
 		fetched  bool
 		accessed int64
@@ -65,14 +65,14 @@ type Scratch struct {
 	Ops     []attune.Op
 	Results []attune.Result
 
-	value []byte // for reads of the local replica
-	ahead *ahead // nil until a value is fetched
+	value []byte     // buffer for the values read from the local replica
+	ahead *readAhead // nil until a value is fetched
 }
 
-// ValueCapacity returns the bytes of the buffer for values, which grows with them.
+// ValueCapacity returns the capacity in bytes of the buffer for values, which grows to fit the values that are read.
 func (s *Scratch) ValueCapacity() int { return cap(s.value) }
 
-// results returns room for n results.
+// results returns the first n elements of Results, which it grows if necessary.
 func (s *Scratch) results(n int) []attune.Result {
 	for len(s.Results) < n {
 		s.Results = append(s.Results, attune.Result{})
@@ -85,19 +85,19 @@ type request uint8
 
 const (
 	noRequest      request = iota
-	barrierRequest         // for the reads received so far
-	fetchRequest           // of the values of the current read and later ones
+	barrierRequest         // a barrier for the reads received so far
+	fetchRequest           // a fetch of the values of the current read and later reads
 	repairRequest          // read repair for the current read
 	leaseRequest           // the write that the current read requires
 	fillRequest            // see Executor.Fill
 	writeRequest
 )
 
-// NewExecutor returns an executor whose requests end with the controller.
+// NewExecutor returns an executor whose requests are cancelled when the controller stops.
 func NewExecutor(e *env.Env) Executor { return Executor{env: e, Call: attune.Call{Ctx: e.Ctx}} }
 
 // Resume processes the response after Call.Done was called. After a Write, the results are then in Scratch.Results.
-// After a Get, the owner calls Get again with the same op.
+// After a Get, the caller calls Get again with the same op.
 func (x *Executor) Resume() {
 	kind := x.pending
 	x.pending = noRequest
@@ -119,7 +119,7 @@ func (x *Executor) Resume() {
 	case writeRequest:
 		x.wrote()
 	case fillRequest:
-		// The key may have been written meanwhile; a miss elsewhere counts only if it was not.
+		// The key may have been written meanwhile. A miss of Fill counts only if it was not, so read the key again.
 		x.observeAgain()
 	}
 }
@@ -127,11 +127,11 @@ func (x *Executor) Resume() {
 // AwaitsBarrier reports whether the executor waits for a read barrier.
 func (x *Executor) AwaitsBarrier() bool { return x.pending == barrierRequest }
 
-// ExpireBarriers makes the next read pass a barrier again. The owner calls it when it has received more
-// commands, or changes to another shard.
+// ExpireBarriers makes the next read pass a barrier again. It must be called when more commands were received, or the
+// shard changes.
 func (x *Executor) ExpireBarriers() { x.barriers = barriers{} }
 
-// DropFetched discards the values that were fetched ahead. The owner calls it when the indexes of the Pipeline begin to
+// DropFetched discards the values that were fetched ahead. It must be called when the indexes of the Pipeline begin to
 // refer to other ops.
 func (x *Executor) DropFetched() {
 	if a := x.Scratch.ahead; a != nil {
@@ -139,10 +139,10 @@ func (x *Executor) DropFetched() {
 	}
 }
 
-// Release drops all references to Scratch, so that the owner may recycle it.
+// Release drops all references to Scratch, so that the caller may recycle it.
 func (x *Executor) Release() {
 	x.Scratch, x.shard = nil, nil
-	x.Call.Ops, x.Call.Res = nil, nil // they point into it
+	x.Call.Ops, x.Call.Res = nil, nil // they point into Scratch
 }
 
 // observeAgain discards the passed barriers and the fetched values, and reads the clock again, because the shard may
@@ -160,7 +160,7 @@ func (x *Executor) setDeadline() {
 	}
 }
 
-// deadline returns the deadline of a request that is made now; zero is none.
+// deadline returns the deadline of a request that is made now, or the zero time if there is none.
 func (x *Executor) deadline() time.Time {
 	switch {
 	case !x.Deadline.IsZero():

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/failure"
 )
 
-// barrier is a kind of read barrier of a [consistency.Engine], as a bit; stronger ones are higher.
+// barrier is a kind of read barrier of a [consistency.Engine]. Each kind is a bit; stronger barriers have higher bits.
 type barrier uint8
 
 const (
@@ -21,7 +21,7 @@ const (
 	latestBarrier
 )
 
-// barriers tracks an executor's barriers since its owner last received commands or wrote. A failed barrier is not
+// barriers tracks an executor's barriers since commands were last received or written. A failed barrier is not
 // repeated: in a pipeline, each read would wait as long as the first.
 type barriers struct {
 	passed, failed, last barrier
@@ -38,7 +38,7 @@ func (b *barriers) ended(err error) {
 }
 
 // pass takes the executor through a barrier. If the barrier does not end at once, pass leaves it pending, and is called
-// again after Resume. With hurry the barrier gets half of the time, which leaves the rest for a fallback.
+// again after Resume. If hurry is set, the barrier gets half of the time, which leaves the rest for a fallback.
 func (x *Executor) pass(which barrier, hurry bool) error {
 	b := &x.barriers
 	if (b.passed|b.failed)&which != which {
@@ -53,7 +53,7 @@ func (x *Executor) pass(which barrier, hurry bool) error {
 		}
 		b.ended(x.Call.Err)
 		if !x.shard.Alone {
-			x.Now = x.shard.Engine.Now() // the barrier may have advanced it, and the replica
+			x.Now = x.shard.Engine.Now() // the barrier may have advanced the clock and the replica
 		}
 	}
 	if b.failed&which != 0 {
@@ -62,7 +62,7 @@ func (x *Executor) pass(which barrier, hurry bool) error {
 	return nil
 }
 
-// beginBarrier requests a barrier of the engine, and reports whether that has ended at once.
+// beginBarrier requests a barrier from the engine, and reports whether the barrier has ended at once.
 func (x *Executor) beginBarrier(which barrier) bool {
 	engine := x.shard.Engine
 	switch which {
@@ -76,7 +76,7 @@ func (x *Executor) beginBarrier(which barrier) bool {
 	return engine.Latest(&x.Call)
 }
 
-// barrierFor returns the barrier that a read at a level needs; 0 is none.
+// barrierFor returns the barrier that a read at a level needs, or 0 if it needs none.
 func (sh *Shard) barrierFor(level consistency.Level) barrier {
 	switch {
 	case level == consistency.Linearizable, level < sh.Level:
@@ -89,7 +89,7 @@ func (sh *Shard) barrierFor(level consistency.Level) barrier {
 
 // basis describes the staleness of the replica that serves a read.
 type basis struct {
-	age      time.Duration // of the replica, at most
+	age      time.Duration // upper bound on the staleness of the replica
 	fallback bool          // the replica may be staler than the level allows
 	marked   bool          // the response must mark the fallback
 }
@@ -142,12 +142,12 @@ func (x *Executor) barrierOfRule(key attune.Key, rule *readrule.Rule, age time.D
 	return sh.barrierFor(sh.Level)
 }
 
-// fallBack prepares a read of a partitioned replica.
+// fallBack prepares a fallback read, which a replica serves although it is partitioned from its peers.
 func (x *Executor) fallBack(op *attune.Op, item *attune.Item) {
 	x.env.FallbackReads.Add(1)
-	op.Mode &^= attune.Lease | attune.Vivify // it must not write
+	op.Mode &^= attune.Lease | attune.Vivify // a fallback read must not write
 	age := x.shard.fresh.recent.age(x.Turn)
 	if x.shard.Group != nil && age != unknownAge && !item.Live(x.Now+age.Milliseconds()) {
-		*item = attune.Item{} // the clock of the log stands still
+		*item = attune.Item{} // the item may have expired while the clock of the log stood still
 	}
 }

@@ -10,19 +10,19 @@ import (
 // fetchRounds limits the fetches for one read whose key is overwritten during each fetch.
 const fetchRounds = 64
 
-// ahead holds the values that are fetched from a backend in one round trip: that of the current read and those
-// of later reads in the pipeline. The replica's queue owns them while the fetch is in flight.
-type ahead struct {
+// readAhead holds the values that are fetched from a backend in one round trip, for the current read and for later
+// reads in the pipeline. The replica's queue owns them while the fetch is in flight.
+type readAhead struct {
 	writebehind.Read
 	from   int   // the index in the pipeline of the first read
-	slots  []int // by index in the pipeline, counted from there: the index in Got, or notFetched
-	rounds int   // for the current read
+	slots  []int // slots[i] is the index in Got for command from+i, or notFetched
+	rounds int   // number of fetches made for the current read
 }
 
 const notFetched = -1
 
 // reset drops the fetched values and releases their memory.
-func (a *ahead) reset() {
+func (a *readAhead) reset() {
 	a.slots = a.slots[:0]
 	clear(a.Got)
 	a.Keys, a.Got, a.rounds, a.Done = a.Keys[:0], a.Got[:0], 0, nil
@@ -32,7 +32,7 @@ func (a *ahead) reset() {
 // Only values are fetched ahead: each read consults the index when it executes, so reads observe writes in order.
 func (x *Executor) loadRemote(op *attune.Op, index int, bump bool) (attune.Item, error) {
 	if x.Scratch.ahead == nil {
-		x.Scratch.ahead = new(ahead)
+		x.Scratch.ahead = new(readAhead)
 	}
 	a := x.Scratch.ahead
 	for {
@@ -62,7 +62,7 @@ func (x *Executor) fetchAhead(index int) bool {
 	rounds := a.rounds
 	a.reset()
 	a.from, a.rounds = index, rounds+1
-	size := 0 // bytes that a client that does not read would pin
+	size := 0 // bytes of the fetched values, which a client that does not read would pin
 	for i := index; size < fetchBytes && len(a.Keys) < maxFetch; i++ {
 		op, ok := x.Pipeline.OpAt(i)
 		if !ok || (op != nil && !IsRead(op)) {
@@ -94,8 +94,8 @@ type Lookup struct {
 	Hash    attune.KeyHash
 }
 
-// PrefetchAll brings the memory of the lookups into the cache of the processor. They advance in turns, so that
-// they do not wait for it one after the other. A single one gains nothing.
+// PrefetchAll loads the memory of the lookups into the CPU cache. The lookups advance step by step together, so that
+// their cache misses overlap. A single lookup gains nothing from that, and is skipped.
 func PrefetchAll(lookups []Lookup) {
 	for step := 0; step < replica.PrefetchSteps && len(lookups) > 1; step++ {
 		for _, l := range lookups {

@@ -10,9 +10,9 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Get executes a read on sh, and reports whether res, which must be zero, has its result. If not, the owner waits
-// for Call.Done, calls Resume, and calls Get again. index is the position of op in the Pipeline. The value in res is
-// valid until the next call. With a rule that asks for the age of the replica, see [AgeOf].
+// Get executes a read on sh. res must be zero. Get returns true if res has the result. Otherwise the caller waits for
+// Call.Done, calls Resume, and calls Get again. index is the position of op in the Pipeline. The value in res is valid
+// until the next call. If the rule asks for the age of the replica, [AgeOf] extracts it from res.
 func (x *Executor) Get(sh *Shard, op *attune.Op, index int, rule *readrule.Rule, res *attune.Result) bool {
 	x.shard = sh
 	if x.completed == leaseRequest {
@@ -67,9 +67,10 @@ func (x *Executor) lease(op *attune.Op, item *attune.Item, res *attune.Result) b
 	return true
 }
 
+// leaseResult stores in res the result of the write that lease has executed.
 func (x *Executor) leaseResult(res *attune.Result) {
 	*res = x.Scratch.Results[0]
-	x.Scratch.Results[0].Item.Value = nil // it may be Large
+	x.Scratch.Results[0].Item.Value = nil // do not keep a Large value alive
 	if !res.Absent {
 		// The engine read the item again, but the response must report its access state before this
 		// command.
@@ -77,7 +78,8 @@ func (x *Executor) leaseResult(res *attune.Result) {
 	}
 }
 
-// load reads into item, which must be zero. It stays zero if the key is absent or a request is pending.
+// load reads the item of op into item, which must be zero. item stays zero if the key is absent or a request is
+// pending.
 func (x *Executor) load(op *attune.Op, index int, rule *readrule.Rule, item *attune.Item) (err error) {
 	sh := x.shard
 	if x.completed == repairRequest {
@@ -137,8 +139,8 @@ func (x *Executor) overdue(item *attune.Item) bool {
 	return x.shard.due != nil && !x.basis.fallback && x.shard.due(item.Expires)
 }
 
-// readRepair asks the engine for the value of an item that the replica has lost, or for the current
-// state of one that is due to expire.
+// readRepair asks the engine for the value of an item that the replica has lost, or for the current state of an item
+// that is due to expire.
 func (x *Executor) readRepair(op *attune.Op, lost attune.Item) (attune.Item, error) {
 	x.Call.Ops, x.Call.Res = nil, x.Scratch.results(1)
 	x.setDeadline()

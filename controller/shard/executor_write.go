@@ -2,25 +2,25 @@ package shard
 
 import "github.com/attunekv/attune"
 
-// MaxWriteResults is the usual bound, in bytes, on the values that writes which are executed together return.
+// MaxWriteResults is the usual bound, in bytes, on the values returned by writes that are executed together.
 const MaxWriteResults = 1 << 20
 
-// writeBound bounds writes that are executed together by the values that they return or build. The size of a command
-// does not show the size of those values.
+// writeBound limits a group of writes that are executed together, by the values that they return or build by appending
+// or prepending. The size of a command does not show the size of those values.
 type writeBound struct {
 	commands int // how many writes return or build a value
-	bytes    int // how much further writes may return; negative once there are too many
+	bytes    int // how many bytes further writes may return; negative once the bound is exceeded
 }
 
-// BeginWrites begins to gather writes for sh, whose results may have values of so many bytes. The first write is
-// not bounded.
+// BeginWrites begins to gather writes for sh. bytes bounds the total size of the values in their results. The first
+// write is accepted whatever its size.
 func (x *Executor) BeginWrites(sh *Shard, bytes int) {
 	x.shard, x.bound = sh, writeBound{bytes: bytes}
 	x.Scratch.Ops = x.Scratch.Ops[:0]
 }
 
-// AddWrite appends op to Scratch.Ops. It returns false if op cannot be executed together with the others: it is a
-// read, exceeds the bound, or one of them is a flush.
+// AddWrite appends op to Scratch.Ops. It returns false if op cannot be executed together with the gathered writes: op
+// is a read, op exceeds the bound, or op or a gathered write is a flush.
 func (x *Executor) AddWrite(op *attune.Op) bool {
 	ops := x.Scratch.Ops
 	if IsRead(op) {
@@ -45,7 +45,7 @@ func (x *Executor) AddWrite(op *attune.Op) bool {
 	return true
 }
 
-// Write executes the gathered writes, and reports whether Scratch.Results has their results. If not, the owner waits
+// Write executes the gathered writes, and reports whether Scratch.Results has their results. If not, the caller waits
 // for Call.Done, and calls Resume.
 func (x *Executor) Write() bool { return x.execute(writeRequest) }
 
@@ -57,7 +57,7 @@ func (x *Executor) FailWrites(err error) {
 	}
 }
 
-// execute passes Scratch.Ops to the engine, and reports whether it has responded at once.
+// execute passes Scratch.Ops to the engine, and reports whether the engine has responded at once.
 func (x *Executor) execute(kind request) bool {
 	x.Call.Ops, x.Call.Res = x.Scratch.Ops, x.Scratch.results(len(x.Scratch.Ops))
 	x.setDeadline()
@@ -72,7 +72,7 @@ func (x *Executor) execute(kind request) bool {
 // wrote cleans up after a write.
 func (x *Executor) wrote() {
 	for i := range x.Scratch.Ops {
-		x.Scratch.Ops[i].Value = nil // it may be Large, and released by the backend
+		x.Scratch.Ops[i].Value = nil // a Large value must not stay referenced after the backend releases it
 	}
 	// The time of responses must not be before the writes, or a TTL that was just set would be
 	// returned a second longer.

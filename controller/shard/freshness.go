@@ -25,19 +25,18 @@ const (
 	unknownAge = time.Duration(math.MaxInt64)
 )
 
-// freshness tracks an upper bound on a replica's staleness: the replica has all writes that its peers
-// had when the last successful barrier began. That needs no common clock, and is the same at all
-// levels.
+// freshness tracks an upper bound on a replica's staleness: the replica has all writes that its peers had when the last
+// successful barrier began. This bound needs no common clock, and works the same way at all levels.
 type freshness struct {
-	policy atomic.Pointer[keyspace.Reads] // nil: no bound, no fallback
-	recent measurement                    // for the policy, which must survive a failed peer
-	latest measurement                    // for the bounds and ages that requests ask for, which are strict
+	policy atomic.Pointer[keyspace.Reads] // nil if there is neither a bound nor a fallback
+	recent measurement                    // by Engine.Recent, for the policy, which must tolerate a failed peer
+	latest measurement                    // by Engine.Latest, for the strict bounds and ages that requests ask for
 	wanted atomic.Int64                   // latest is measured until this unix second
 }
 
 // measurement is a barrier that is repeated periodically to measure the age of a replica.
 type measurement struct {
-	at              atomic.Pointer[time.Time] // when the last success began; nil: there was none
+	at              atomic.Pointer[time.Time] // when the last successful barrier began; nil before the first
 	failed, running atomic.Bool
 }
 
@@ -97,8 +96,8 @@ func (sh *Shard) Age() (age time.Duration, known bool) {
 	return age, sh.fresh.policy.Load() != nil && age != unknownAge
 }
 
-// MeasureAges measures the replicas whose age is needed, until the controller stops. serving returns the replicas
-// that clients use.
+// MeasureAges periodically measures the age of the replicas for which it is needed, until the controller stops. serving
+// returns the replicas that clients use.
 func MeasureAges(e *env.Env, serving func() iter.Seq[*Shard]) {
 	for tick := time.Tick(minMeasureInterval); ; {
 		select {
@@ -118,6 +117,7 @@ func MeasureAges(e *env.Env, serving func() iter.Seq[*Shard]) {
 	}
 }
 
+// measure runs one barrier, records its outcome in m, and logs when reads begin or cease to fall back.
 func (sh *Shard) measure(e *env.Env, m *measurement, barrier func(*attune.Call) bool) {
 	f, c, began := &sh.fresh, new(attune.Call), time.Now()
 	defer m.running.Store(false)

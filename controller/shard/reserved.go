@@ -10,5 +10,5 @@ const (
 	VersionKey = Reserved + "version"
 )
 
-// IsReserved reports whether a key is that of an internal item.
+// IsReserved reports whether a key belongs to an internal item.
 func IsReserved(key []byte) bool { return bytes.HasPrefix(key, []byte(Reserved)) }

@@ -21,7 +21,7 @@ type Shard struct {
 	Level   consistency.Level
 	fresh   freshness
 	Engine  consistency.Engine
-	Fatal   <-chan error       // of the engine; nil if it has none
+	Fatal   <-chan error       // delivers a fatal error of the engine; nil if the engine reports none
 	Group   consistency.Group  // the engine, if it is quorum-based; else nil
 	Leaver  consistency.Leaver // the engine, if it has peers; else nil
 	Replica *replica.Replica
@@ -32,9 +32,9 @@ type Shard struct {
 	Remote bool
 	// peers is set if peers may have values that are unavailable locally.
 	peers bool
-	// Alone is set if engine and values depend on this process only. A request never waits, so it
-	// gets no deadline, and a barrier changes nothing, so the clock need not be read again after it.
-	// Both cost a tenth of a small read.
+	// Alone is set if the engine and the values depend on this process only. Then a request never waits, so it gets no
+	// deadline, and a barrier changes nothing, so the clock need not be read again after it. Deadline and clock would
+	// take a tenth of the time of a small read.
 	Alone bool
 	// due reports whether an item should have expired although it is live by the clock of the
 	// engine: then ReadRepair returns the current state. It is nil if that clock never stands still.
@@ -73,7 +73,7 @@ func (sh *Shard) Gossiping() (consistency.Gossiping, bool) {
 // Close closes the engine and the backend.
 func (sh *Shard) Close() error { return errors.Join(sh.Engine.Close(), sh.release()) }
 
-// AdminView returns the shard as package admin sees it; nil for nil.
+// AdminView returns the shard in the form that package admin uses. It returns nil if sh is nil.
 func (sh *Shard) AdminView() *admin.Shard {
 	if sh == nil {
 		return nil
@@ -93,7 +93,7 @@ func (sh *Shard) SetHash(key *attune.Key) {
 	}
 }
 
-// SizeOf returns the bytes of the value that a key has in the replica now, and sets the hash of the key.
+// SizeOf returns the size in bytes of the key's current value in the replica. It also sets the hash of the key.
 func (sh *Shard) SizeOf(key *attune.Key) int {
 	sh.SetHash(key)
 	return sh.Replica.Peek(*key, false).Size
@@ -134,10 +134,10 @@ func (sh *Shard) Write(ctx context.Context, timeout time.Duration, ops ...attune
 	return c.Res, consistency.Barrier(ctx, sh.Engine, c.Session, timeout)
 }
 
-// internalTimeout bounds a write of an item that the controllers keep for themselves.
+// internalTimeout bounds a write of one of the controllers' internal items.
 const internalTimeout = 3 * time.Second
 
-// Do writes one op, and returns its failure as the error.
+// Do executes one write within internalTimeout, and returns its status. If the op fails, Do returns its error.
 func (sh *Shard) Do(ctx context.Context, op attune.Op) (attune.Status, error) {
 	res, err := sh.Write(ctx, internalTimeout, op)
 	if err != nil {
@@ -158,9 +158,9 @@ func AwaitBarrier(ctx context.Context, timeout time.Duration, request func(*attu
 // syncTimeout bounds the barrier of Sync.
 const syncTimeout = 30 * time.Second
 
-// Sync makes replicas converge: once it has returned on all of them, each has every write that was
-// acknowledged before, and issues newer versions. At the ordered levels that holds for this replica as
-// soon as it returns.
+// Sync makes replicas converge: once it has returned on all replicas, each has every write that was acknowledged
+// before, and issues newer versions. At linearizable and sequential, this holds for the local replica as soon as Sync
+// returns.
 func (sh *Shard) Sync(ctx context.Context) error {
 	if g, ok := sh.Gossiping(); ok {
 		if err := AwaitBarrier(ctx, syncTimeout, g.Sync); err != nil {
@@ -174,10 +174,10 @@ func (sh *Shard) Sync(ctx context.Context) error {
 	return err
 }
 
-// SetReads sets how stale reads may be, and what they do without a quorum.
+// SetReads sets how stale reads may be, and whether they fall back when there is no quorum.
 func (sh *Shard) SetReads(r keyspace.Reads) { sh.fresh.configure(r) }
 
-// Tune applies the settings of c and of its keyspace to a shard, except the memory limits.
+// Tune applies the settings of c and of the shard's keyspace k to the shard, except the memory limits.
 func (sh *Shard) Tune(c *config.Config, k *keyspace.Keyspace) {
 	sh.SetReads(k.Reads.Or(c.Reads))
 	sh.Replica.SetEviction(c.EvictionOf(k))

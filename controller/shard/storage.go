@@ -48,7 +48,7 @@ func (st *Storage) OpenBackends(context.Context) error {
 	return nil
 }
 
-// Reconfigure applies settings that are about to be used. After an error nothing has changed.
+// Reconfigure applies next, the settings that are about to take effect. If it returns an error, nothing has changed.
 func (st *Storage) Reconfigure(next *config.Config) error {
 	if now := st.env.InUse().Backend; next.Backend != now {
 		fleet := st.Backends[""].Fleet()
@@ -63,7 +63,7 @@ func (st *Storage) Reconfigure(next *config.Config) error {
 	return nil
 }
 
-// Close closes the backends, after their shards.
+// Close closes the backends. Their shards must be closed first.
 func (st *Storage) Close() error {
 	var errs []error
 	for _, b := range st.Backends {
@@ -73,14 +73,14 @@ func (st *Storage) Close() error {
 	return errors.Join(errs...)
 }
 
-// Options say which shard to open, and how.
+// Options specify which shard to open, and how.
 type Options struct {
-	// Number is the number of the shard, from 1. It is 0 for the one shard, and for the metadata group.
+	// Number is the number of the shard, from 1. It is 0 if there is only one shard, and for the metadata group.
 	Number int
 	// Shares is the approximate number of shards that share this controller's buffers.
 	Shares int
 	Level  consistency.Level
-	// Backend has the values. Release closes it: with the shard, or if that cannot be opened.
+	// Backend stores the values. Release closes Backend, and is called when the shard is closed or fails to open.
 	Backend kvadapter.Backend
 	Release func() error
 	// Dir is the data directory of the engine; empty for none.
@@ -96,7 +96,7 @@ type Options struct {
 // PortOpener returns the port of the cluster for an engine; see [consistency.Options].
 type PortOpener = func(id uint64, kind string) (*cluster.Port, error)
 
-// Open opens a shard. Ending ctx aborts that.
+// Open opens a shard. It gives up when ctx ends.
 func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	sh := &Shard{Number: o.Number, Shares: o.Shares, Level: o.Level, Backend: o.Backend, release: o.Release, peers: !st.env.Config.Alone()}
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
@@ -158,12 +158,12 @@ func (st *Storage) MonitorDisk() error {
 	}
 	dirs := []diskspace.Reserved{{Dir: dir, Reserve: diskspace.Reserve}}
 	for _, spec := range st.env.Config.Backends() {
-		if bytes, reserve := kvadapter.PebbleDir(spec); bytes == "" {
+		if pebbleDir, reserve := kvadapter.PebbleDir(spec); pebbleDir == "" {
 			continue
-		} else if filepath.Clean(bytes) == filepath.Clean(dir) {
+		} else if filepath.Clean(pebbleDir) == filepath.Clean(dir) {
 			dirs[0].Reserve = max(dirs[0].Reserve, reserve)
 		} else {
-			dirs = append(dirs, diskspace.Reserved{Dir: bytes, Reserve: reserve})
+			dirs = append(dirs, diskspace.Reserved{Dir: pebbleDir, Reserve: reserve})
 		}
 	}
 	st.DiskSpace = diskspace.New(func(err error) {
@@ -176,7 +176,7 @@ func (st *Storage) MonitorDisk() error {
 	return nil
 }
 
-// watchFleet logs when a server of a backend fails or recovers, once each.
+// watchFleet logs one line whenever a server of a backend fails or recovers.
 func (st *Storage) watchFleet(fleet kvadapter.Fleet) {
 	if fleet == nil {
 		return
@@ -190,8 +190,8 @@ func (st *Storage) watchFleet(fleet kvadapter.Fleet) {
 	})
 }
 
-// CheckForeignKeys warns if the servers of a backend hold items while this controller starts
-// empty: it does not serve them, which users who migrate from memcached may not expect.
+// CheckForeignKeys warns if the servers of a backend hold items while this controller starts empty. attune does not
+// serve these items, which users who migrate from memcached may not expect.
 func (st *Storage) CheckForeignKeys(sh *Shard) {
 	if _, ok := sh.Backend.(kvadapter.Fleet); !ok || sh.Replica.Len() > 0 {
 		return
