@@ -37,14 +37,14 @@ type Item struct {
 	// the bytes. A touch creates a new Version and keeps Stored, so no bytes are written. In a
 	// Change without version yet, 0 means "new bytes".
 	Stored Version
-	// CAS is the cas value that clients receive and compare. It equals Stored unless the item
-	// was invalidated or cleared since, or a client set it (meta flag E). A touch keeps it, as
-	// memcached does. In a Change without version yet, 0 means "as Version".
+	// CAS is the cas value that clients receive and compare. It equals Stored unless the item was invalidated or
+	// cleared since, or a client set it (meta flag E). A touch keeps it, as memcached does. In a Change without
+	// version yet, 0 means "the same as Version".
 	CAS uint64
 
 	Deleted bool // a tombstone: a version and no value
 	Stale   bool // invalidated (meta flag I), still served, marked X
-	Leased  bool // a client has the task to refresh it (meta flag W)
+	Leased  bool // a client holds the lease to refresh the value (meta flag W)
 
 	// Local to this replica, never replicated.
 	Fetched  bool  // read since it was stored here
@@ -57,7 +57,8 @@ func (it *Item) Live(now int64) bool {
 	return it.Version != 0 && !it.Deleted && !expired
 }
 
-// Claim reports whether an item that is not live is a claim: see [Op.Fills].
+// Claim reports whether the item, which must not be live, is a claim: a placeholder for a value that is being
+// fetched from elsewhere. See [Op.Claims] and [Op.Fills].
 func (it *Item) Claim() bool { return it.Version != 0 && !it.Deleted && it.Leased && it.Size == 0 }
 
 // Change is the result of a decided operation, which every replica applies to one key.
@@ -98,7 +99,7 @@ const (
 	Stored
 	// NotStored: add found a live item, or replace, append, prepend found none.
 	NotStored
-	// Exists: the cas value of the item differs from that of the request.
+	// Exists: the cas value of the item differs from the cas value in the request.
 	Exists
 	// NotFound: cas, delete, touch, incr or decr found no live item.
 	NotFound
@@ -114,7 +115,7 @@ const (
 	NonNumeric
 	// TooLarge: the value would exceed the item size limit.
 	TooLarge
-	// OutOfMemory: the backend has no room for the item, even after eviction.
+	// OutOfMemory: the backend has no space for the item, even after eviction.
 	OutOfMemory
 	// Failed: Result.Err is the reason; the op may have been executed or not.
 	Failed
@@ -133,12 +134,12 @@ func (s Status) Changed() bool {
 // Result is the result of one Op.
 type Result struct {
 	Status Status
-	// Item is the item for the response: as it is after the Op, except that Fetched and
-	// Accessed are from before it. Item.Value is set only if the Op requested it, and is valid
-	// until the next call with the same Result.
+	// Item is the item for the response, in its state after the Op. Only Fetched and Accessed have their values
+	// from before the Op. Item.Value is set only if the Op requested it, and is valid until the next call with the
+	// same Result.
 	Item   Item
 	Number uint64 // with Counted
-	// Before is Item.Expires before a Get, Incr or Decr. Meta's t returns it if it precedes the
+	// Before is Item.Expires before a Get, Incr or Decr. The meta flag t returns this value if t precedes the flag
 	// T or N that changes the expiry.
 	Before int64
 	// Absent is set if the item of a Hit or Counted was just created by the Op (meta flag N),

@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Session is the state of one connection in an engine. It prevents reads that are older than
-// what the connection has seen.
+// Session is the state of one client connection in an engine. The engine uses it to prevent reads of data that is
+// older than data the connection has already seen.
 type Session struct {
 	// Seen is the newest log index whose effects the connection has seen, by its own write or
 	// by a read.
 	Seen uint64
-	// Anchored is set once Seen was as new as the whole cluster, so that a client that used
-	// another controller before does not read older data either.
+	// Anchored is set once Seen has caught up with the whole cluster. From then on, a client that used another
+	// controller before this connection does not read older data either.
 	Anchored bool
 }
 
@@ -33,8 +33,8 @@ type Call struct {
 
 	Session Session
 	Ops     []Op
-	Res     []Result // of a Write: Res[i] is the result of Ops[i]; of a ReadRepair: Res[0].Item
-	Err     error    // of a Barrier or a ReadRepair
+	Res     []Result // Write sets Res[i] to the result of Ops[i]; ReadRepair sets Res[0].Item
+	Err     error    // the error of a Barrier or a ReadRepair
 
-	Trace *Trace // records the steps of this Call; nil for nearly all
+	Trace *Trace // records the steps of this Call; nil unless the Call is traced, which is rare
 }

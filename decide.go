@@ -27,8 +27,8 @@ func Deadline(exptime, now int64) int64 {
 // None reports whether c changes nothing. Any other Change names a key.
 func (c *Change) None() bool { return c.Key.Text == nil && c.Key.Hash == KeyHash{} }
 
-// Stamped completes r with the version of c, which was decided together with it and is not
-// None: the response then has the new cas value.
+// Stamped copies the version of c into r. The Change c must come from the same decision as r, and must not be None.
+// The response then has the new cas value.
 func (r *Result) Stamped(c *Change) {
 	r.Item.Version, r.Item.Stored, r.Item.CAS = c.Item.Version, c.Item.Stored, c.Item.CAS
 }
@@ -53,15 +53,14 @@ func (op *Op) Blind() bool { return op.Verb == Set && !op.Mode.Has(IfCAS) }
 // cur is the item as indexed, with its Value if op.NeedsValue. An expired item, a tombstone and
 // the zero Item all count as absent. cur may be nil if op.Blind.
 //
-// The Change is None if nothing changes: a hit, a miss, a failed condition. Otherwise it must
-// be stamped, and its Item has new bytes exactly if Stored is 0; if not, Value is nil and the
-// bytes do not change. The Value may be that of op, and is then valid as long as op is. If a
-// value must be built (the digits of a counter, an append), it is in buf if its capacity
-// suffices, else in new memory. buf must not overlap cur.Value.
+// The Change is None if nothing changes: a hit, a miss, a failed condition. Otherwise it must be stamped, and its
+// Item has new bytes exactly if Stored is 0; if Stored is not 0, Value is nil and the bytes do not change. The
+// Value may be op.Value, and is then valid as long as op is. If a value must be built (the digits of a counter, an
+// append), it is built in buf if buf has enough capacity, else in new memory. buf must not overlap cur.Value.
 //
-// The Result describes the item after the Change; [Result.Stamped] completes it. Only a Get
-// with WantValue has a Value, that of cur, which is never nil; it has none if IfMatch holds.
-// Decide does not check a size limit: the caller compares Change.Item.Size.
+// The Result describes the item after the Change; [Result.Stamped] completes it. Only a Get with WantValue has a
+// Value: the value of cur, and never nil. If the condition IfMatch holds, the Get has no Value. Decide does not
+// check a size limit: the caller compares Change.Item.Size.
 //
 // Decide panics on Flush, which does not concern a single key: engines execute it themselves.
 func (op *Op) Decide(cur *Item, now int64, buf []byte) (c Change, r Result) {
@@ -94,7 +93,7 @@ func (op *Op) DecideInto(cur *Item, now int64, buf []byte, c *Change, r *Result)
 	case Delete:
 		changes = op.remove(item, now, &c.Item, r)
 		if item == nil && cur.Claim() {
-			c.Item, changes = Item{Deleted: true}, true // the item for which the claim was made must not be stored
+			c.Item, changes = Item{Deleted: true}, true // remove the claim, so that its value is not stored later
 		}
 	case Incr, Decr:
 		changes = op.count(item, now, buf, &c.Item, r)
@@ -118,9 +117,9 @@ func (op *Op) DecideInto(cur *Item, now int64, buf []byte, c *Change, r *Result)
 	case op.Blind():
 		c.Prior = AnyVersion
 	case !cur.Deleted:
-		c.Prior = cur.Version // also of an expired item, which is replaced
+		c.Prior = cur.Version // also if the item has expired: the change replaces it
 	}
-	if op.Verb != Get { // the result of a read is partly from before
+	if op.Verb != Get { // get has set r.Item, with some fields from before the read
 		r.Item = c.Item
 		r.Item.Value = nil
 	}
@@ -136,8 +135,8 @@ func (it *Item) metadata() Item {
 	return kept
 }
 
-// newCAS returns the CAS for an item that gets a new one: 0, which stands for the version,
-// unless the client set it.
+// newCAS returns the CAS for an item that gets a new CAS: the value that the client chose, or else 0, which stands
+// for the version of the change.
 func (op *Op) newCAS() uint64 {
 	if op.Mode.Has(ChooseCAS) {
 		return op.CAS
@@ -148,8 +147,8 @@ func (op *Op) newCAS() uint64 {
 // casDiffers reports whether the condition IfCAS fails for item.
 func (op *Op) casDiffers(item *Item) bool { return op.Mode.Has(IfCAS) && op.Compare != item.CAS }
 
-// get decides get, gat and mg. A new exptime or a lease is no new value, so the item keeps its
-// CAS, even if the client set one: that is for an item which the read creates.
+// get decides get, gat and mg. A new exptime or a lease does not change the value, so the item keeps its CAS, even
+// if the client chose a CAS. A chosen CAS applies only to an item that the read creates.
 func (op *Op) get(item *Item, now int64, to *Item, r *Result) (changes bool) {
 	switch {
 	case item != nil:
@@ -189,10 +188,10 @@ func (op *Op) get(item *Item, now int64, to *Item, r *Result) (changes bool) {
 	return changes
 }
 
-// recacheDue reports whether item has less than RecacheTTL left. The remaining time is rounded up, as
-// for flag t: in memcached, whose clock has a resolution of seconds, an item that was just
-// stored with n seconds to live does not have less than n. It is the time before the read
-// itself extends it, or R could not be combined with T.
+// recacheDue reports whether item has less than RecacheTTL left. The remaining time is rounded up, as for flag t:
+// in memcached, whose clock has a resolution of seconds, an item that was just stored with n seconds to live does
+// not have less than n. The remaining time is taken before the read itself extends it; otherwise flag R could not
+// be combined with flag T.
 func (op *Op) recacheDue(item *Item, now int64) bool {
 	return op.Mode.Has(Recache) && item.Expires != 0 && item.Expires <= Deadline(op.RecacheTTL, now)-1000
 }
@@ -212,16 +211,16 @@ func (op *Op) store(item *Item, now int64, to *Item, r *Result) bool {
 			r.Status = NotStored
 			return false
 		}
-	case op.Mode.Has(IfCAS): // set and replace are both cas then
+	case op.Mode.Has(IfCAS): // with IfCAS, both set and replace act as cas
 		switch {
 		case item == nil:
 			r.Status = NotFound
 			return false
 		case op.Compare == item.CAS:
 		case op.Mode.Has(Invalidate) && op.Compare != 0 && op.Compare < item.CAS:
-			// The value was computed from an older one than the invalidated value. So it is
-			// better than the current one but still stale: the lease stays with its holder, and
-			// the remaining time of the stale item is not extended.
+			// The client computed its value from data that predates the invalidation. So the new value is better
+			// than the current one, but still stale: the lease stays with its holder, and the remaining time of the
+			// stale item is not extended.
 			expires, stale, leased = item.Expires, true, item.Leased
 		default:
 			r.Status = Exists
@@ -309,8 +308,8 @@ func (op *Op) count(item *Item, now int64, buf []byte, to *Item, r *Result) bool
 	default:
 		n, ok := decimal(item.Value)
 		switch {
-		// The order of memcached: an empty value is no number whatever its CAS is, and any
-		// other value is parsed only after its CAS was compared.
+		// The checks are in memcached's order: an empty value is non-numeric whatever its CAS is, and any other
+		// value is parsed only after its CAS was compared.
 		case len(item.Value) > 0 && op.Compare != 0 && op.casDiffers(item):
 			r.Status = Exists
 			return false
@@ -331,7 +330,7 @@ func (op *Op) count(item *Item, now int64, buf []byte, to *Item, r *Result) bool
 	}
 	to.CAS = op.newCAS()
 
-	var digits [20]byte // of the largest number
+	var digits [20]byte // the largest uint64 has 20 digits
 	number := strconv.AppendUint(digits[:0], r.Number, 10)
 	if len(number) > to.Size {
 		// In memcached, a number that is longer than the old value becomes a new item, which is
@@ -348,8 +347,8 @@ func (op *Op) count(item *Item, now int64, buf []byte, to *Item, r *Result) bool
 	return true
 }
 
-// emptyBuffer returns an empty slice with capacity for n bytes, in buf if that suffices. It is never
-// nil, as an empty value is a value.
+// emptyBuffer returns an empty slice with capacity for n bytes, in buf if buf is large enough. The result is never
+// nil, because nil would mean "no value" and not "empty value".
 func emptyBuffer(buf []byte, n int) []byte {
 	if buf == nil || n > cap(buf) {
 		return make([]byte, 0, n)
@@ -357,9 +356,9 @@ func emptyBuffer(buf []byte, n int) []byte {
 	return buf[:0]
 }
 
-// decimal parses a counter like C's strtoull and memcached's check after it: blanks, a sign,
-// digits, and then the end, or a blank or NUL and anything. A negative number is accepted if it
-// wraps to less than 2^63.
+// decimal parses a counter like C's strtoull and memcached's check after it: optional blanks, an optional sign, and
+// digits. The value must end there, or continue with a blank or NUL, after which anything may follow. A negative
+// number is accepted if it wraps to less than 2^63.
 func decimal(v []byte) (n uint64, ok bool) {
 	i := 0
 	for i < len(v) && blank(v[i]) {

@@ -16,6 +16,6 @@
 //	replica      compares versions, keeps the index entry
 //	kvadapter    keeps the bytes
 //
-// This package is pure: it has no state, starts no goroutine and reads no clock. [Trace], which does,
-// is only named here.
+// This package is pure: it has no state, starts no goroutine and reads no clock. [Trace] does read the clock, but
+// this package has only an alias for it.
 package attune

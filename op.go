@@ -17,16 +17,16 @@ const (
 	Incr
 	Decr
 	Touch
-	// Flush removes all items written before Exptime (now if 0). With a Key.Text it removes those
-	// whose keys begin with it, at once.
+	// Flush removes all items written before Exptime (now if 0). If Key.Text is set, it immediately removes the
+	// items whose keys have that prefix.
 	Flush
 )
 
 const (
-	// FlushKey is for clients without the command flush_prefix: they delete the key that consists of
-	// it and the prefix.
+	// FlushKey serves clients that lack the command flush_prefix: they flush a prefix by deleting the key FlushKey
+	// + prefix.
 	FlushKey = "attune:flush:"
-	// MaxPrefix is the longest prefix of a Flush, in bytes: what a key has room for after FlushKey.
+	// MaxPrefix is the longest prefix of a Flush, in bytes: the maximum key length minus the length of FlushKey.
 	MaxPrefix = 237
 )
 
@@ -61,14 +61,13 @@ const (
 	// Clear: md keeps the item and its CAS, with an empty value, Flags and, with Retime,
 	// Exptime (x).
 	Clear
-	// NoBump: do not count the read as a use. (mg without h, l and t counts as a use all the
-	// same.)
+	// NoBump: do not count the read as a use. (mg without h, l and t still counts as a use.)
 	NoBump
 	// IfMatch is meta mg's C: a hit whose CAS is Compare needs no value.
 	IfMatch
-	// Copy: a Set stores an item of another shard as it is there. It has Delta milliseconds left, 0
-	// for no expiry, and is stale with Invalidate, and leased with Lease. Its version, and all later
-	// ones of the engine, exceed Compare. No protocol has it.
+	// Copy: a Set stores an unchanged copy of an item from another shard. The item expires in Delta milliseconds (0
+	// is never). It is stale if Invalidate is set, and leased if Lease is set. Its version, and all later versions
+	// that the engine issues, exceed Compare. No client protocol can set this bit.
 	Copy
 )
 
@@ -89,17 +88,16 @@ type Op struct {
 	Initial    uint64 // Incr, Decr with Vivify
 }
 
-// Has reports whether all bits of m are set.
+// Has reports whether all of the given bits are set in m.
 func (m Mode) Has(bits Mode) bool { return m&bits == bits }
 
 // FlushesPrefix reports whether op is a Flush of a prefix, and not of all items.
 func (op *Op) FlushesPrefix() bool { return op.Verb == Flush && len(op.Key.Text) > 0 }
 
-// Fills reports whether op stores an item that was written elsewhere, unless the key was
-// written here after a certain time: a Set with IfCAS and Vivify. Where all replicas apply
-// changes in one order, that time is marked by a claim, see [Op.Claims]: op stores nothing
-// unless the claim with CAS Compare still exists. Elsewhere Compare is the version that the
-// item gets, so that later writes win.
+// Fills reports whether op is a Set with IfCAS and Vivify. Such an op stores an item that was written elsewhere,
+// unless the key was written here after a certain time. At levels where all replicas apply changes in one order, a
+// claim marks that time (see [Op.Claims]): op stores nothing unless the claim whose CAS is Compare still exists. At
+// the other levels, Compare is the version that the item gets, so that later writes win.
 func (op *Op) Fills() bool { return op.Verb == Set && op.Mode.Has(IfCAS|Vivify) }
 
 // Claims reports whether op creates a claim if there is no item: a Get with Vivify alone and a

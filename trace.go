@@ -2,7 +2,7 @@ package attune
 
 import "github.com/attunekv/attune/internal/trace"
 
-// Trace records when a [Call] reached each step, and the other types are what it consists of.
+// Trace records when a [Call] reached each step. The other types are the parts of a Trace.
 type (
 	Trace       = trace.Trace
 	SpanID      = trace.SpanID
@@ -11,6 +11,6 @@ type (
 	Step        = trace.Step
 )
 
-// NewTrace begins a Trace now. done is called when it has ended, and must not block. If done is
-// nil, the Trace is not kept, and other controllers do not trace their part.
+// NewTrace begins a Trace now. done is called when the Trace has ended, and must not block. If done is nil, the
+// Trace is not kept, and other controllers do not trace their part.
 func NewTrace(name string, done func(*Trace)) *Trace { return trace.New(name, done) }

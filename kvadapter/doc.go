@@ -3,9 +3,9 @@
 // only if it has the expected stamp. So a backend may lose records, restart empty, or return
 // with old data.
 //
-// [Backend] is the interface. There are three kinds, each with further methods: a [Memory] is in this
-// process, an [Expirer] is on cache servers, and a [Syncer] is on this machine's disk. The other
-// interfaces are single abilities, such as listing keys. [Open] opens a backend by its URL:
+// [Backend] is the interface. There are three kinds, each with further methods: a [Memory] is in this process, an
+// [Expirer] is on cache servers, and a [Syncer] is on this machine's disk. Each of the other interfaces is one
+// optional capability, such as listing keys. [Open] opens a backend by its URL:
 //
 //	embedded    the memory of this process: embedded*.go
 //	memcached   one or many memcached servers, through gomemcache: memcached*.go
@@ -14,38 +14,34 @@
 //	            full disks and damaged files; pebble_seal.go and pebble_salvage.go for a damaged
 //	            list of files; pebble_bound.go for the option size
 //
-// [Shards] divides a backend among the shards of a controller. server*.go and tasks.go have what
-// memcached and valkey share.
+// [Shards] divides a backend among the shards of a controller. server*.go and tasks.go have the code that memcached
+// and valkey share.
 //
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a
 // case in Open, and a test that passes that suite.
 //
 // # One record
 //
-// For a set, the replica queues the key, its hash, and a [Record] for a backend outside the process
-// (package writebehind). The memcached backend sends stamp and value as one item to the key's server.
-// The embedded one is called at once, with the [Handle] in the key's index entry (memory.go): it
-// overwrites the old record if the new one fits the same chunk, and else returns another handle. A
-// get appends the value to the caller's buffer.
+// For a set, the replica queues the key, its hash, and a [Record] for a backend outside the process (package
+// writebehind). The memcached backend sends stamp and value as one item to the key's server. The embedded backend
+// is called at once, with the [Handle] in the key's index entry (memory.go): it overwrites the old record if the
+// new one fits the same chunk, and else returns another handle. A get appends the value to the caller's buffer.
 //
 // # The embedded backend
 //
-// Only the replica may evict or expire an item, and no cache library leaves that to
-// its caller. freecache and bigcache keep a ring that overwrites the oldest when it is
-// full; bigcache also lets one of two keys with the same hash replace the
-// other, and freecache refuses entries over a 1024th of its size. ristretto may
-// drop a Set. otter and theine evict by a policy of their own, and hold each
-// record as objects of the Go heap: several times the overhead for a small one,
-// and work for the garbage collector that grows with the number of items.
+// Only the replica may evict or expire an item, and no cache library leaves that to its caller. freecache and
+// bigcache keep a ring buffer that overwrites the oldest entries when it is full; bigcache also lets one of two
+// keys with the same hash replace the other, and freecache refuses entries over a 1024th of its size. ristretto may
+// drop a Set. otter and theine evict by a policy of their own, and hold each record as objects of the Go heap:
+// several times the overhead for a small record, and work for the garbage collector that grows with the number of
+// items.
 //
-// Memory is pages of 40 KiB cut into chunks of one size (embedded_pages.go). A
-// record is one chunk, or several if it is long; a value of [Large] or more is
-// kept as the slice it came in (embedded_record.go). Chunks are named by 32-bit
-// handles. The garbage collector sees a few thousand pages without pointers, however many
+// Memory is pages of 40 KiB cut into chunks of one size (embedded_pages.go). A record is one chunk, or several if
+// it is long; a value of [Large] or more is kept in the caller's slice, without a copy (embedded_record.go). Chunks
+// are named by 32-bit handles. The garbage collector sees a few thousand pages without pointers, however many
 // records there are. A record takes 3 bytes besides key and value, rounded up to a chunk.
 //
-// Chunks of one size are of no use to another, and deleted records leave holes.
-// When holes cost more than [Records] allows, the sparsest pages are emptied:
-// their records move to other pages of the size, and the page serves any size or
-// goes back to the heap (embedded_drain.go).
+// Free chunks of one size cannot hold records of another size, and deleted records leave holes. When holes cost
+// more than [Records] allows, the sparsest pages are emptied: their records move to other pages with the same chunk
+// size, and the empty page is reused for any size or goes back to the heap (embedded_drain.go).
 package kvadapter

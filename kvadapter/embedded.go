@@ -26,8 +26,8 @@ func (e *embedded) Attach(index Index) Records {
 	return a
 }
 
-// with calls fn with the handle of a key, if the index has one.
-func (e *embedded) with(ctx context.Context, key attune.Key, fn func(*arena, *Handle, Stamp) error) error {
+// withHandle calls fn with the handle of a key, if the index has one.
+func (e *embedded) withHandle(ctx context.Context, key attune.Key, fn func(*arena, *Handle, Stamp) error) error {
 	err := context.Cause(ctx)
 	if a := e.arena.Load(); a != nil && err == nil {
 		a.index.WithHandle(key.Hash, func(h *Handle, named Stamp) { err = fn(a, h, named) })
@@ -38,7 +38,7 @@ func (e *embedded) with(ctx context.Context, key attune.Key, fn func(*arena, *Ha
 
 // Get implements Backend.
 func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Record, err error) {
-	err = e.with(ctx, key, func(a *arena, h *Handle, named Stamp) error {
+	err = e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
 		if *h != 0 {
 			rec = Record{named, a.Read(*h, buf)}
 		}
@@ -52,7 +52,7 @@ func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Rec
 
 // Put implements Backend.
 func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return e.with(ctx, key, func(a *arena, h *Handle, named Stamp) error {
+	return e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
 		if rec.Stamp != named {
 			a.forget(h)
 			return nil
@@ -63,7 +63,7 @@ func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
 
 // Delete implements Backend. It needs only the key's hash.
 func (e *embedded) Delete(ctx context.Context, key attune.Key) error {
-	return e.with(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
+	return e.withHandle(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
 		a.forget(h)
 		return nil
 	})

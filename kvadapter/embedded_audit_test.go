@@ -43,7 +43,7 @@ func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle, Stamp)) {
 
 // Put changes index and record together, as a replica does.
 func (s *Indexed) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return s.with(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
+	return s.withHandle(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
 		err := a.Write(h, key, rec)
 		if err == nil {
 			s.segments[key.Hash[0]%4].stamps[key.Hash] = rec.Stamp
@@ -71,7 +71,7 @@ func (s *Indexed) audit() error {
 				chunks = append(chunks, linked(link))
 			}
 			for _, c := range chunks {
-				if held[c] || s.owner(s.chunk(c)) != key {
+				if held[c] || s.keyHash(s.chunk(c)) != key {
 					return fmt.Errorf("chunk %#x is held twice, or by another key", c)
 				}
 				held[c] = true

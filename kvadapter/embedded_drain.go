@@ -16,8 +16,8 @@ const maxMoves = 512
 // drainer empties sparse pages, so that their memory can serve other sizes or return to the heap.
 type drainer struct {
 	mu    sync.Mutex   // held by the one call that drains
-	found []resident   // guarded by mu: scratch
-	moved atomic.Int64 // chunks, so far
+	found []resident   // guarded by mu: the live chunks of the page being drained
+	moved atomic.Int64 // total number of chunks moved
 }
 
 // resident is a chunk in use on a page that is being drained.
@@ -48,8 +48,8 @@ func (a *arena) Compact() (more bool) {
 	return false
 }
 
-// sparsest returns the class with the largest share of free chunks, among those with at least a
-// page's worth of them.
+// sparsest returns the class with the largest share of free chunks, among those with at least a page's worth of
+// free chunks.
 func (p *pool) sparsest() (best uint8, ok bool) {
 	var most float64
 	for c := range p.classes {
@@ -81,7 +81,7 @@ func (a *arena) claim(c uint8) (n uint32, ok bool) {
 	a.drain.found = a.drain.found[:0]
 	for slot := range int(pg.carved) {
 		if b := pg.buf[slot*cl.size:]; b[offKind] != kindFree {
-			a.drain.found = append(a.drain.found, resident{Handle(n<<slotBits | uint32(slot)), a.owner(b)})
+			a.drain.found = append(a.drain.found, resident{Handle(n<<slotBits | uint32(slot)), a.keyHash(b)})
 		}
 	}
 	return n, true
@@ -103,8 +103,8 @@ func (a *arena) empty(c uint8, n uint32) bool {
 		a.freePage(n)
 		return true
 	}
-	// No handle was left, or the index is being replaced and has not freed its old records yet. The
-	// page is used again. Its list of free chunks lacks those freed meanwhile.
+	// No handle was left, or the index is being replaced and has not freed its old records yet. The page is used
+	// again. Its free list is rebuilt, because it lacks the chunks that were freed during the drain.
 	pg.draining = false
 	pg.firstFree = 0
 	for slot := range int(pg.carved) {
@@ -120,7 +120,7 @@ func (a *arena) empty(c uint8, n uint32) bool {
 	return false
 }
 
-// move moves a chunk of the record *h, unless it was freed since it was found.
+// move moves a chunk of the record *h, unless the chunk was freed after claim listed it.
 func (a *arena) move(c uint8, chunk Handle, h *Handle) {
 	switch *h {
 	case 0:
@@ -140,7 +140,7 @@ func (a *arena) move(c uint8, chunk Handle, h *Handle) {
 	}
 }
 
-// relocate replaces a chunk by a copy, and returns that; or the chunk itself if no handle is left.
+// relocate replaces a chunk by a copy, and returns the handle of the copy. If no handle is left, it returns h.
 func (a *arena) relocate(c uint8, h Handle) Handle {
 	from := a.chunk(h)
 	to := a.alloc(c, from[offKind], name(from))

@@ -29,8 +29,9 @@ const (
 	numBands = 16
 )
 
-// Every chunk begins with its kind and the name of its key, so that a page can be emptied: the key leads
-// to the handle. Both are written under the lock of the class, and stay until the chunk is freed.
+// Every chunk begins with its kind and the name of its key (the text or the hash), so that a page can be emptied:
+// the drainer looks the key up in the index to find the handle. Kind and name are written under the lock of the
+// class, and do not change until the chunk is freed.
 const (
 	offKind = 0 // key length, kindPart or kindFree
 	offName = 1 // in a free chunk: slot+1 of the next one, 2 bytes
@@ -49,10 +50,10 @@ type class struct {
 	mu sync.Mutex
 	// bands lists the pages that have a free chunk by occupancy, fullest last. New records go to the
 	// fullest page, so that sparse pages become empty; compaction drains the sparsest.
-	bands    [numBands]uint32 // guarded by mu: first page, 0 is none
+	bands    [numBands]uint32 // guarded by mu: first page of each band, or 0 if the band is empty
 	nonEmpty uint16           // guarded by mu: bit i is set if bands[i] has a page
 
-	// free counts the free chunks of those pages. Written under mu.
+	// free counts the free chunks of the pages in bands. Written under mu.
 	free atomic.Int64
 	// pages counts the pages of the class. Written under mu.
 	pages atomic.Int64
@@ -82,8 +83,8 @@ type leaf struct {
 	free  [leafPages / 64]uint64 // guarded by pool.mu: bit set = number unused
 }
 
-// pool allocates the pages of all classes. There is one for all segments of the index, as each
-// pool leaves a page partly empty in every class.
+// pool allocates the pages of all classes. All segments of the index share one pool, because each pool leaves a
+// page partly empty in every class.
 type pool struct {
 	classes []class
 	sizes   [maxChunk/8 + 1]uint8 // class by size in units of 8, rounded up
@@ -91,12 +92,12 @@ type pool struct {
 	top [topLeaves]atomic.Pointer[leaf]
 
 	mu    sync.Mutex
-	spare []*[pageSize]byte // guarded by mu: kept for the next page
-	first int               // guarded by mu: no leaf before it has a free number
+	spare []*[pageSize]byte // guarded by mu: buffers of freed pages, kept for reuse
+	first int               // guarded by mu: no leaf below this index has a free page number
 
 	pages atomic.Int64 // buffers held, spare ones included
 	taken atomic.Int64 // bytes allocated, with overhead; see embedded.Stats
-	used  atomic.Int64 // of those, bytes used by live records
+	used  atomic.Int64 // the part of taken that live records use
 }
 
 // maxSpare limits the pages kept for reuse. Further pages are left to the garbage collector, so
@@ -134,12 +135,12 @@ func (p *pool) page(n uint32) *page {
 	return &p.top[n>>leafBits].Load().pages[n&(leafPages-1)]
 }
 
-// chunk is the bytes of h.
+// chunk returns the bytes of the chunk h.
 func (p *pool) chunk(h Handle) []byte {
 	pg := p.page(uint32(h >> slotBits))
 	size := int(pg.size)
 	off := int(h&(1<<slotBits-1)) * size
-	if pg.buf == nil { // else the compiler checks that by reading the page: one more cache miss
+	if pg.buf == nil { // the compiler's own nil check would read the page: one more cache miss
 		panic("kvadapter: a chunk without a page")
 	}
 	return pg.buf[off : off+size : off+size]
@@ -209,7 +210,7 @@ func (p *pool) release(h Handle) {
 	cl.rank(p, n, pg)
 }
 
-// bandOf is the band of a page with live of its chunks in use.
+// bandOf returns the band for a page that has live chunks in use.
 func (cl *class) bandOf(live uint16) uint8 { return uint8(int(live) * numBands / cl.perPage) }
 
 // rank moves a linked page to the band for its occupancy, or unlinks it if it is full. Callers hold
@@ -249,8 +250,8 @@ func (cl *class) unlink(p *pool, pg *page) {
 	}
 }
 
-// newPage makes an empty page of class c and links it; 0 when all numbers are
-// in use. Callers hold the class's mu.
+// newPage makes an empty page of class c and links it. It returns the page number, or 0 if all numbers are in use.
+// Callers hold the class's mu.
 func (p *pool) newPage(c uint8) uint32 {
 	p.mu.Lock()
 	n := p.takeNumberLocked()

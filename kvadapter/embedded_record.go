@@ -15,8 +15,9 @@ import (
 // maxKey is the longest key the memcache protocol has, in bytes.
 const maxKey = 250
 
-// A record is a chunk with the key and as much of the value as fits. The rest follows in parts, all but
-// the last of the largest size. A Large value is outside, in arena.larges. In bytes:
+// A record is a chunk with the key and as much of the value as fits. The rest of the value follows in further
+// chunks, called parts; all but the last part have the largest chunk size. A Large value is stored outside the
+// chunks, in arena.larges. The layouts, with sizes in bytes:
 //
 //	record: 1 key length, key,         2 value length, [4 first part], value
 //	part:   1 kindPart,   16 key hash, 4 next part, value
@@ -28,7 +29,7 @@ const (
 	partLen = maxChunk - offPart
 )
 
-// arena implements Records. It neither evicts nor expires them.
+// arena implements Records. It neither evicts nor expires records.
 //
 // Locks are taken in this order: drainer, index, class, pool.
 type arena struct {
@@ -39,14 +40,14 @@ type arena struct {
 	drain   drainer
 }
 
-// fields splits the chunk of a record. size is that of the value, or Large if it is at least that.
+// fields splits the chunk of a record. size is the length of the value, capped at Large.
 func fields(b []byte) (text []byte, size int, body []byte) {
 	end := offName + int(b[offKind])
 	text, b = b[offName:end], b[end:]
 	return text, int(binary.LittleEndian.Uint16(b)), b[2:]
 }
 
-// firstLink returns where a record has the handle of its first part; nil if it has no parts.
+// firstLink returns the bytes of a record that begin with the handle of its first part, or nil if it has no parts.
 func firstLink(b []byte) []byte {
 	if _, size, body := fields(b); len(body) < size && size < Large {
 		return body
@@ -54,10 +55,11 @@ func firstLink(b []byte) []byte {
 	return nil
 }
 
+// linked and setLink read and write the handle at the beginning of link.
 func linked(link []byte) Handle     { return Handle(binary.LittleEndian.Uint32(link)) }
 func setLink(link []byte, h Handle) { binary.LittleEndian.PutUint32(link, uint32(h)) }
 
-// shape is the chunks that a record takes. Records of one shape overwrite each other in place.
+// shape describes the chunks that a record occupies. Records of one shape overwrite each other in place.
 type shape struct {
 	large bool
 	head  uint8 // class of the record's own chunk
@@ -94,7 +96,7 @@ func (a *arena) Read(h Handle, buf []byte) []byte {
 	case size <= len(body):
 		buf = append(buf[:0], body[:size]...)
 		if buf == nil {
-			buf = []byte{} // an empty value is a value
+			buf = []byte{} // nil would mean "no value"
 		}
 	case size == Large:
 		a.mu.Lock()
@@ -184,8 +186,8 @@ func name(b []byte) []byte {
 	return b[offName:][:b[offKind]]
 }
 
-// owner returns the key of a chunk.
-func (a *arena) owner(b []byte) attune.KeyHash {
+// keyHash returns the hash of the key that a chunk belongs to.
+func (a *arena) keyHash(b []byte) attune.KeyHash {
 	if b[offKind] == kindPart {
 		return attune.KeyHash{binary.LittleEndian.Uint64(name(b)), binary.LittleEndian.Uint64(name(b)[8:])}
 	}

@@ -55,9 +55,8 @@ type Backend interface {
 	// rec.Value if that is shorter than Large, and may keep it otherwise.
 	// Errors: ErrUnavailable, ErrTooLarge, ErrFull, the cause of ctx.
 	Put(ctx context.Context, key attune.Key, rec Record) error
-	// Delete removes the record; a key without one is no error. A backend that finds
-	// records by text only does nothing if key.Text is nil.
-	// Errors: ErrUnavailable, the cause of ctx.
+	// Delete removes the record; a key without one is no error. A backend that can find records only by the key's
+	// text does nothing if key.Text is nil. Errors: ErrUnavailable, the cause of ctx.
 	Delete(ctx context.Context, key attune.Key) error
 	// Close releases all resources; no call may follow.
 	Close() error
@@ -66,15 +65,14 @@ type Backend interface {
 // Loader is a Backend that finds a record by the key's hash, and returns the text, too.
 // It must be about as fast as a local disk.
 type Loader interface {
-	// Load returns the text and the record that were put under a hash, one after
-	// the other in buf, growing it if it must; a Value of Large or more may be the
-	// backend's own memory. The text begins where buf does. ok is false, and text
-	// empty, if there is none.
+	// Load returns the key's text and the record that were put under a hash. It places the text at the beginning of
+	// buf and the value after it, and grows buf if necessary; a Value of Large or more may be the backend's own
+	// memory. If there is no record, ok is false and text is empty.
 	Load(h attune.KeyHash, buf []byte) (text []byte, rec Record, ok bool)
 }
 
-// Batcher is a Backend on servers, which execute many calls more cheaply than one by one. If a server
-// fails, only its keys do.
+// Batcher is a Backend on servers, where a batch of calls is cheaper than the same calls one by one. If a server
+// fails, only the calls for its keys fail.
 type Batcher interface {
 	// GetMulti sets recs[i] and errs[i] to what Get would return for keys[i].
 	GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error)
@@ -84,19 +82,19 @@ type Batcher interface {
 	Server(key attune.Key) int
 }
 
-// Write is what Put or, if Delete is set, Delete of a key is called with.
+// Write holds the arguments of a Put or, if Delete is set, of a Delete.
 type Write struct {
 	Key    attune.Key
 	Record Record
 	Delete bool
-	// Keep is how long the record is needed from now on; 0 is without end. Renew sets the
-	// Keep of the existing record and counts as a use of it; ErrNotFound if there is none.
-	// Both are for an Expirer only.
+	// Keep is how long the record is needed from now on; 0 means for ever. Renew only sets the Keep of the existing
+	// record, and counts as a use of that record; it fails with ErrNotFound if there is no record. Only an Expirer
+	// supports Keep and Renew.
 	Keep  time.Duration
 	Renew bool
 }
 
-// To makes the call of b.
+// To executes w on b.
 func (w *Write) To(ctx context.Context, b Backend) error {
 	if k, ok := b.(Expirer); ok {
 		return writeOne(ctx, k, *w)
@@ -114,51 +112,50 @@ type Expirer interface {
 	Scanner
 	Lister
 	Counter
-	// Sift is Scan of the keys for which wanted returns true, or of all if it is nil; records of
-	// others are not read. wanted may be called more than once for a key.
+	// Sift is like Scan, but lists only the keys for which wanted returns true, or all keys if wanted is nil. The
+	// records of other keys are not read. wanted may be called more than once for a key.
 	Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error
-	// Takes returns what a Put of a value of size bytes would: nil or ErrTooLarge, or
-	// ErrUnavailable while the limit of the key's server is unknown. It does not block.
+	// Takes reports whether a Put of a value of size bytes would be within the size limit. It returns nil or
+	// ErrTooLarge, or ErrUnavailable while the limit of the key's server is unknown. It does not block.
 	Takes(key attune.Key, size int) error
-	// Restarts counts restarts and failovers of servers, after which records may be missing
-	// or old. They are detected by [Counter].
+	// Restarts counts restarts and failovers of servers, after which records may be missing or old. They are
+	// detected during calls of [Counter.Items].
 	Restarts() int64
 }
 
-// Scanner is a Backend that can list its records, in no particular order and not as of one
-// moment: a record that exists throughout is listed once. It stops when fn returns false.
-// key is valid until fn returns. fn may take long, and may call the backend. With several
-// servers, those that respond are listed before the error of one that does not. Errors:
-// ErrUnavailable, the cause of ctx.
+// Scanner is a Backend that can list its records, in no particular order and not as of one moment: a record that
+// exists throughout is listed once. It stops when fn returns false. key is valid until fn returns. fn may take
+// long, and may call the backend. If one of several servers does not respond, the others are listed before its
+// error is returned. Errors: ErrUnavailable, the cause of ctx.
 type Scanner interface {
 	Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error
 }
 
-// Lister is a Scanner that lists keys more cheaply than Scan. Keys of foreign items may be
-// among them.
+// Lister is a Scanner that lists keys more cheaply than Scan. The list may include keys of foreign items, which
+// other programs wrote.
 type Lister interface {
 	Keys(ctx context.Context, fn func(key []byte) bool) error
 }
 
-// Counter is a Backend that counts its items. Foreign ones may be among them. Errors:
+// Counter is a Backend that counts its items. The count may include items that other programs wrote. Errors:
 // ErrUnavailable if a server did not respond, ErrNoStats, the cause of ctx.
 type Counter interface {
 	Items(ctx context.Context) (int64, error)
 }
 
-// Stat is one named figure of a backend, for `stats` and /metrics.
+// Stat is one named statistic of a backend, for `stats` and /metrics.
 type Stat struct {
 	Name  string // lower case, underscores
 	Value int64
 }
 
-// Statter is a Backend with figures of its own.
+// Statter is a Backend with statistics of its own.
 type Statter interface {
 	Stats() []Stat
 }
 
-// LatencyBuckets is how many buckets a Latency has: bucket i counts what took less
-// than 2^i microseconds, the last one everything else.
+// LatencyBuckets is how many buckets a Latency has: bucket i counts the calls that took less than 2^i microseconds,
+// and the last bucket counts all slower calls.
 const LatencyBuckets = 25
 
 // Latency is a histogram of the duration of calls.
@@ -170,8 +167,8 @@ type Latency struct {
 // Server is the state of one server of a backend.
 type Server struct {
 	Addr    string
-	Down    bool  // calls fail at once until it responds to a probe
-	Errors  int64 // failed calls, those included
+	Down    bool  // calls fail at once until the server responds to a probe
+	Errors  int64 // failed calls, including those that failed at once
 	Latency Latency
 }
 
@@ -183,14 +180,14 @@ type Fleet interface {
 	// nil when it is up again. Call it once, before the first use. fn must not block or call
 	// the backend.
 	Watch(fn func(addr string, why error))
-	// Reconfigure changes to the servers and options of another URL of the same kind.
-	// Records on servers that are not used any more, or of keys that moved to another one,
-	// are not found. After an error nothing has changed.
+	// Reconfigure changes to the servers and options of another URL of the same kind. Afterwards a record is not
+	// found if its server is no longer used, or if its key now belongs to another server. After an error nothing
+	// has changed.
 	Reconfigure(spec string) error
 }
 
-// Syncer is a Backend whose records survive the process: on the controller's machine, and
-// used by it alone.
+// Syncer is a Backend whose records survive the process. The records are on the controller's machine, and only that
+// controller uses them.
 type Syncer interface {
 	// Sync returns when all earlier writes survive a power failure. Errors: ErrUnavailable,
 	// the cause of ctx.
@@ -200,27 +197,27 @@ type Syncer interface {
 // Compactor is a Backend whose files keep the space of deleted records for a time. One goroutine calls its
 // methods.
 type Compactor interface {
-	// Wasteful reports whether Compact would free enough to be worth its cost, if only so many records,
-	// with size bytes of keys and values, are needed. It is called regularly.
+	// Wasteful reports whether Compact would free enough to be worth its cost, given the number of records that are
+	// still needed and the size in bytes of their keys and values. It is called regularly.
 	Wasteful(records, size int64) bool
-	// Compact returns the space of deleted records to the file system; a [Bounded] one in the background.
-	// Errors: ErrUnavailable, the cause of ctx.
+	// Compact returns the space of deleted records to the file system. A [Bounded] backend does so in the
+	// background. Errors: ErrUnavailable, the cause of ctx.
 	Compact(ctx context.Context) error
 }
 
-// Bounded is a Backend that keeps its files within a size, together with those of its engine. Its owner
-// removes items at Capacity. Put may wait until the space of deleted records is free, so no Delete may wait
-// behind a Put. See [BoundOf].
+// Bounded is a Backend that keeps its files, together with the files of its engine, within a size limit. The
+// replica evicts items when they reach Capacity. Put may wait until the space of deleted records is free, so
+// callers must not queue a Delete behind a Put. See [BoundOf].
 type Bounded interface {
-	// Capacity is the bytes for items, each of which takes its key, its value and [DiskOverhead].
+	// Capacity returns the bytes available for items. Each item takes its key, its value and [DiskOverhead].
 	Capacity() int64
 	// LogSegment is the size in bytes at which the engine must begin another segment of its log.
 	LogSegment() int64
-	// SetShare sets the fraction of the size that this shard has, at first 1.
+	// SetShare sets the fraction of the size limit that this shard may use. The initial share is 1.
 	SetShare(share float64)
 }
 
-// BoundOf returns b if it has a size, else nil.
+// BoundOf returns b as a Bounded if it has a size limit, else nil.
 func BoundOf(b Backend) Bounded {
 	if bounded, ok := b.(Bounded); ok && bounded.Capacity() > 0 {
 		return bounded
@@ -230,6 +227,6 @@ func BoundOf(b Backend) Bounded {
 
 // SelfRepairer is a Backend that drops damaged parts and continues.
 type SelfRepairer interface {
-	// Damages counts the times that it dropped records, since it was opened.
+	// Damages returns how many times the backend has dropped records since it was opened.
 	Damages() int64
 }

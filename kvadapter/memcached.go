@@ -19,8 +19,8 @@ import (
 const (
 	// memcachedMaxIdle is the default max_idle.
 	memcachedMaxIdle = 64
-	// memcachedBatch is the most keys of one request. memcached reads a whole
-	// request before it answers, so the line should stay within its buffers.
+	// memcachedBatch is the maximum number of keys in one request. memcached reads a whole request before it
+	// answers, so the line should stay within its buffers.
 	memcachedBatch = 100
 )
 
@@ -32,17 +32,16 @@ const (
 // (memcachedPipe). So an error names its server, a failure closes the connections of that server
 // only, and a hanging server holds no lock that others need.
 //
-// A call takes at most the timeout, and once more if it first waits for a connection. The end of
-// a context is noticed before a request is sent, not during one: gomemcache has no contexts, and a
-// batch has several.
+// A call takes at most the timeout, or twice the timeout if it first waits for a connection. The end of a context
+// is noticed before a request is sent, not during one: gomemcache has no contexts, and a batch has several.
 //
 // After some failures in a row a server counts as down: calls fail at once until it responds to a
 // probe (serverState).
 //
-// A Put or Delete that timed out may still be executed, even after later ones: a server that was
-// stopped reads what its kernel received meanwhile. The newest record is lost then, which the stamp
-// shows: a miss, never a stale value. What did not reach the server's kernel is never executed (see
-// memcachedConn.classify).
+// A Put or Delete that timed out may still be executed, even after later ones: a server that was stopped later
+// reads the requests that its kernel received meanwhile. The newest record is then lost. The stamp reveals the
+// loss, so the result is a miss, never a stale value. A request that did not reach the server's kernel is never
+// executed (see memcachedConn.classify).
 //
 // memcached limits the size of an item, key and header included, to 1 MiB unless started with -I.
 // A Put beyond that is ErrTooLarge, and memcached drops the previous record; Takes predicts it
@@ -58,8 +57,8 @@ type memcached struct {
 
 // memcachedFleet is the servers of a URL. It is immutable.
 type memcachedFleet struct {
-	slots   []*memcachedServer // by crc32 of the stored key; a server may have many
-	servers []*memcachedServer // each once
+	slots   []*memcachedServer // by crc32 of the stored key; a server may appear several times
+	servers []*memcachedServer // each server once
 }
 
 var (
@@ -79,13 +78,14 @@ const (
 //	memcached:///path/to/socket[,/path/to/socket...]
 //	memcacheds://[user@]host:port[,host:port...][?password_file=..&ca=..&cert=..&key=..]
 //
-// With memcacheds, by TLS: the server's certificate must be for its host, and lead to one
-// in the file ca or, without that, to one that the system trusts. With a user, by SASL PLAIN.
+// The scheme memcacheds uses TLS. The server's certificate must be valid for its host, and must chain to a
+// certificate in the file ca or, without ca, to one that the system trusts. If the URL has a user, the backend logs
+// in with SASL PLAIN.
 //
-// A server listed twice gets twice the keys. timeout bounds one request, from dial to
-// response, for each MiB that it transfers; max_idle is the number of connections that are
-// kept, and of requests in progress, per server, without the one for small writes. Names are
-// resolved when a connection is made, not before: a server may start later, and may move.
+// A server listed twice gets twice the keys. timeout bounds one request, from dial to response, for each MiB that
+// it transfers; max_idle is the number of connections that are kept, and of requests in progress, per server, not
+// counting the connection for small writes. Names are resolved when a connection is made, not before: a server may
+// start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
 	m := &memcached{tlsFiles: o.tlsFiles}
 	if err := m.Reconfigure(spec); err != nil {
@@ -119,7 +119,7 @@ func (m *memcached) Reconfigure(spec string) error {
 	return nil
 }
 
-// newFleet reuses old's unchanged servers.
+// newFleet returns the fleet of a URL. It reuses the servers of old whose address and options are unchanged.
 func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	scheme += "://"
@@ -169,7 +169,7 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 	return fleet, nil
 }
 
-// memcachedOptions is a URL without its servers.
+// memcachedOptions holds the settings of a URL other than its servers.
 type memcachedOptions struct {
 	serverOptions
 	maxIdle int
@@ -220,7 +220,7 @@ func (f *memcachedFleet) pick(name string) *memcachedServer {
 	return f.slots[sum%uint32(len(f.slots))]
 }
 
-// Server implements Batcher. Servers are numbered as in Stats, and anew when the fleet changes.
+// Server implements Batcher. Servers are numbered as in Stats, and are renumbered when the fleet changes.
 func (m *memcached) Server(key attune.Key) int {
 	f := m.fleet.Load()
 	if len(f.servers) == 1 {
@@ -268,8 +268,8 @@ func (m *memcached) Put(ctx context.Context, key attune.Key, rec Record) error {
 	return writeOne(ctx, m, Write{Key: key, Record: rec})
 }
 
-// Delete implements Backend. memcached finds records by text only: without it the record
-// stays until it expires or is evicted, and its stamp matches no entry.
+// Delete implements Backend. memcached finds records only by the key's text. Without the text, the record stays
+// until it expires or is evicted, and its stamp matches no entry.
 func (m *memcached) Delete(ctx context.Context, key attune.Key) error {
 	return writeOne(ctx, m, Write{Key: key, Delete: true})
 }

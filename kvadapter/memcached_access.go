@@ -18,20 +18,20 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// memcachedAccess is what servers require of a connection before they serve it.
+// memcachedAccess holds the TLS and SASL settings that the servers require of a connection.
 type memcachedAccess struct {
 	tls          *tlsfiles.Files // nil: plain text
-	user         string          // of SASL PLAIN; empty: none
-	passwordFile string          // read for each connection, so that it can be exchanged
+	user         string          // for SASL PLAIN; empty: no login
+	passwordFile string          // read for each connection, so that the password can be changed
 }
 
-// denied is why a server does not serve a connection, though it may be up.
+// denied is the error for a failed TLS handshake or login. The server may still be up.
 type denied string
 
 func (d denied) Error() string { return string(d) }
 
-// enter sets up TLS and SASL, by the deadline of ctx.
-func (s *memcachedServer) enter(ctx context.Context, nc net.Conn) (_ net.Conn, err error) {
+// handshake sets up TLS and SASL on nc, within the deadline of ctx. It closes nc if that fails.
+func (s *memcachedServer) handshake(ctx context.Context, nc net.Conn) (_ net.Conn, err error) {
 	defer func() {
 		if err != nil {
 			nc.Close()
@@ -43,7 +43,7 @@ func (s *memcachedServer) enter(ctx context.Context, nc net.Conn) (_ net.Conn, e
 	}
 	in := nc
 	if s.access.tls != nil {
-		in, err = s.secure(ctx, nc)
+		in, err = s.startTLS(ctx, nc)
 		if err != nil {
 			return nil, err
 		}
@@ -58,21 +58,21 @@ func (s *memcachedServer) enter(ctx context.Context, nc net.Conn) (_ net.Conn, e
 	return in, nil
 }
 
-// secure begins TLS.
-func (s *memcachedServer) secure(ctx context.Context, nc net.Conn) (net.Conn, error) {
+// startTLS performs the TLS handshake on nc.
+func (s *memcachedServer) startTLS(ctx context.Context, nc net.Conn) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(s.addr)
 	if err != nil {
-		host = "localhost" // a socket
+		host = "localhost" // a Unix socket
 	}
 	config := s.access.tls.Client(host)
 	config.DynamicRecordSizingDisabled = true // see pipeTLSBuffer
-	heard := &opening{Conn: rawio.Conn(nc)}
-	conn := tls.Client(heard, config)
+	recorder := &firstBytesConn{Conn: rawio.Conn(nc)}
+	conn := tls.Client(recorder, config)
 	err = conn.HandshakeContext(ctx)
 	var plain tls.RecordHeaderError
 	switch {
-	case errors.As(err, &plain) && bytes.HasPrefix(heard.text, tooManyConns):
-		s.slots.refused()
+	case errors.As(err, &plain) && bytes.HasPrefix(recorder.text, tooManyConns):
+		s.slots.backOff()
 		return nil, errTooManyConns
 	case errors.As(err, &plain):
 		return nil, denied("it does not speak TLS: use memcached:// or start it with -Z")
@@ -86,14 +86,14 @@ func (s *memcachedServer) secure(ctx context.Context, nc net.Conn) (net.Conn, er
 	return &tlsConn{conn}, nil
 }
 
-// opening is a connection that records the first bytes read.
-type opening struct {
+// firstBytesConn is a connection that records the first bytes that are read from it.
+type firstBytesConn struct {
 	net.Conn
 	text []byte
 }
 
 // Read implements net.Conn.
-func (o *opening) Read(p []byte) (int, error) {
+func (o *firstBytesConn) Read(p []byte) (int, error) {
 	n, err := o.Conn.Read(p)
 	if missing := len(tooManyConns) - len(o.text); missing > 0 {
 		o.text = append(o.text, p[:min(n, missing)]...)
@@ -101,8 +101,8 @@ func (o *opening) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// NetConn is the connection below.
-func (o *opening) NetConn() net.Conn { return o.Conn }
+// NetConn returns the underlying connection.
+func (o *firstBytesConn) NetConn() net.Conn { return o.Conn }
 
 // tlsConn closes without close_notify, which would block if the server does not read.
 type tlsConn struct{ *tls.Conn }
@@ -122,7 +122,7 @@ func memcachedSocket(c net.Conn) *net.TCPConn {
 	}
 }
 
-// authenticate is SASL PLAIN, which memcached has in its binary protocol only.
+// authenticate logs in with SASL PLAIN, which memcached supports in its binary protocol only.
 func (s *memcachedServer) authenticate(nc net.Conn) error {
 	password, err := userinput.Word(s.access.passwordFile)
 	if err != nil {
@@ -139,7 +139,7 @@ func (s *memcachedServer) authenticate(nc net.Conn) error {
 		return err
 	}
 	if bytes.HasPrefix(tooManyConns, head[:5]) {
-		s.slots.refused()
+		s.slots.backOff()
 		return errTooManyConns
 	}
 	if head[0] != binaryAnswer || head[1] != binaryAuth {

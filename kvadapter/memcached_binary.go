@@ -51,10 +51,10 @@ type binaryConn struct {
 	net.Conn
 
 	line  []byte // an incomplete command line
-	block int    // bytes of a data block that are to be written yet, line end included
+	block int    // remaining bytes of the data block being written, line end included
 
 	in    *bufio.Reader
-	text  []byte // of an answer, and not read yet
+	text  []byte // translated response text that was not read yet
 	value int    // bytes of a value that follow text
 }
 
@@ -62,7 +62,7 @@ func newBinaryConn(nc net.Conn) *binaryConn {
 	return &binaryConn{Conn: nc, in: bufio.NewReaderSize(nc, 16<<10)}
 }
 
-// NetConn is the connection below.
+// NetConn returns the underlying connection.
 func (c *binaryConn) NetConn() net.Conn { return c.Conn }
 
 const (
@@ -96,13 +96,13 @@ func (c *binaryConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Opaques of a noop, which encode its meaning.
+// The opaque field of a noop request determines how its response is translated.
 const (
-	opaqueEnd uint32 = iota // of a get
+	opaqueEnd uint32 = iota // the end of a get
 	opaqueUnknown
 )
 
-// translate appends a command, but for its data block.
+// translate appends the binary form of a text command, without its data block.
 func (c *binaryConn) translate(out []byte, words []string) []byte {
 	number := func(i int) uint32 {
 		n, _ := strconv.ParseInt(words[i], 10, 64) // this package has written it
@@ -155,7 +155,7 @@ func (c *binaryConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// next reads an answer up to its value, and makes text of it.
+// next reads a binary response up to its value, and translates it into c.text.
 func (c *binaryConn) next() error {
 	var head [binaryHead]byte
 	if _, err := io.ReadFull(c.in, head[:]); err != nil {

@@ -10,9 +10,10 @@ import (
 // larger one is unix time, by the server's clock.
 const longestRelative = 60 * 60 * 24 * 30
 
-// exptime converts keep to an exptime, adding up to two seconds, as memcached's clock ticks in
-// seconds. A unix time is computed from the server's clock: by another one the item might expire on
-// arrival. It is 0 (never) instead while the server's time is unknown, or beyond memcached's range.
+// exptime converts keep to an exptime. It adds a margin of at most two seconds, because memcached's clock ticks in
+// seconds. A unix time is computed from the server's clock, since by any other clock the item might expire on
+// arrival. If a unix time is needed but the server's time is unknown, or the result is beyond memcached's range,
+// exptime returns 0 (never).
 func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	if keep <= 0 {
 		return 0
@@ -24,32 +25,32 @@ func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	clock := s.clock.Load()
 	if clock == 0 && s.clock.CompareAndSwap(0, clockUnknown) {
 		s.limit.wanted.Store(true)
-		s.learn()
+		s.queryLimit()
 	}
 	if clock <= 0 {
 		return 0
 	}
-	seconds += clock + int64(time.Since(s.made)/time.Second)
+	seconds += clock + int64(time.Since(s.created)/time.Second)
 	if seconds > math.MaxInt32 {
 		return 0
 	}
 	return int32(seconds)
 }
 
-// clockUnknown marks a server that was queried and has not reported its time; a proxy may never.
+// clockUnknown marks a server that was queried and has not reported its time; a proxy may never report it.
 const clockUnknown = -1
 
 // setClock records the server's current unix time.
 func (s *memcachedServer) setClock(unix int64) {
-	s.clock.Store(unix - int64(time.Since(s.made)/time.Second))
+	s.clock.Store(unix - int64(time.Since(s.created)/time.Second))
 }
 
 // reclaimPause is how long after one search for expired records the next may begin.
 const reclaimPause = time.Second
 
-// reclaim makes a full server free its expired items. By itself it checks only the least recently
-// used ones: if these have not expired, a server without eviction (-M) stays full, and expired keys
-// are not listed, so they cannot be deleted.
+// reclaim makes a full server free its expired items. By itself, memcached checks only the least recently used
+// items. If these have not expired, a server without eviction (-M) stays full, and expired keys are not listed, so
+// they cannot be deleted.
 func (s *memcachedServer) reclaim() {
 	s.tasks.run(&s.reclaiming, func(ctx context.Context) {
 		// If the crawler is busy, the next rejected record triggers a retry.

@@ -14,52 +14,54 @@ import (
 const (
 	// memcachedItemSize is the largest item of a memcached that was started without -I.
 	memcachedItemSize = 1 << 20
-	// memcachedItemHead is what an item has besides key and record, at most: the
-	// header, a cas, two ends, and 16 bytes of text in releases before 1.5.
+	// memcachedItemHead is the maximum overhead of an item besides key and record, in bytes: the header, a cas, the
+	// terminators of key and value, and 16 bytes of text in releases before 1.5.
 	memcachedItemHead = 48 + 8 + 3 + 16
 	// limitPause is the pause after a query of the limit that failed.
 	limitPause = time.Second
 )
 
-// memcachedLimit is a server's item size limit. Once wanted, it is queried in the background at
-// every new connection: the server may have been replaced, or restarted with another -I.
+// memcachedLimit is a server's item size limit. Once wanted is set, the limit is queried in the background at every
+// new connection: the server may have been replaced, or restarted with another -I.
 type memcachedLimit struct {
-	most   atomic.Int64 // bytes of an item, all included; 0: unknown
-	wanted atomic.Bool
-	asking atomic.Bool
-	retry  atomic.Int64 // before then no write repeats a failed query; nanoseconds since the server was made
+	maxSize atomic.Int64 // the largest item in bytes, overhead included; 0: unknown
+	wanted  atomic.Bool
+	asking  atomic.Bool
+	// retry is the earliest time at which a write may repeat a failed query, in nanoseconds since
+	// memcachedServer.created.
+	retry atomic.Int64
 }
 
-// fits reports whether an item of that size is within the limit; if that is unknown, within
-// memcached's default.
+// fits reports whether an item of that size is within the limit, or within memcached's default limit if the actual
+// one is unknown.
 func (l *memcachedLimit) fits(size int) bool {
-	most := l.most.Load()
-	return int64(size) <= most || (most == 0 && size <= memcachedItemSize)
+	maxSize := l.maxSize.Load()
+	return int64(size) <= maxSize || (maxSize == 0 && size <= memcachedItemSize)
 }
 
-// learn starts a background query of the server's limit and time, unless one runs.
-func (s *memcachedServer) learn() {
+// queryLimit starts a background query of the server's item size limit and time, unless a query is running.
+func (s *memcachedServer) queryLimit() {
 	l := &s.limit
 	s.tasks.run(&l.asking, func(ctx context.Context) {
-		most := int64(memcachedItemSize) // if not reported, as by a proxy
+		maxSize := int64(memcachedItemSize) // if not reported, as by a proxy
 		err := s.ask(ctx, "stats settings", s.timeout, func(line []byte) (bool, error) {
 			if digits, ok := bytes.CutPrefix(line, []byte("STAT item_size_max ")); ok {
 				n, err := strconv.ParseInt(string(digits), 10, 64)
 				if err != nil || n <= 0 {
 					return false, s.badResponse(line)
 				}
-				most = n
+				maxSize = n
 			}
 			return bytes.HasPrefix(line, []byte("STAT ")), nil
 		})
 		switch {
 		case err == nil:
-			l.most.Store(most)
+			l.maxSize.Store(maxSize)
 		case errors.Is(err, errNoAnswer):
 			// A limit that is known stays: the server may only be stopping.
-			l.most.CompareAndSwap(0, most)
+			l.maxSize.CompareAndSwap(0, maxSize)
 		default:
-			l.retry.Store(int64(time.Since(s.made) + limitPause))
+			l.retry.Store(int64(time.Since(s.created) + limitPause))
 		}
 		_, _ = s.items(ctx) // also reads the time; a proxy may omit it
 	})
@@ -67,12 +69,12 @@ func (s *memcachedServer) learn() {
 
 // wantLimit queries an unknown limit unless the server is down, and enables later queries.
 func (s *memcachedServer) wantLimit() {
-	if s.limit.most.Load() != 0 || s.down.Load() != nil {
+	if s.limit.maxSize.Load() != 0 || s.down.Load() != nil {
 		return
 	}
-	if time.Since(s.made) >= time.Duration(s.limit.retry.Load()) {
+	if time.Since(s.created) >= time.Duration(s.limit.retry.Load()) {
 		s.limit.wanted.Store(true)
-		s.learn()
+		s.queryLimit()
 	}
 }
 
@@ -93,11 +95,12 @@ func (m *memcached) Takes(key attune.Key, size int) error {
 	return nil
 }
 
+// takes is [Expirer.Takes] for this server. item is the size of the whole item in bytes.
 func (s *memcachedServer) takes(item int) error {
 	switch {
 	case s.limit.fits(item):
 		return nil
-	case s.limit.most.Load() != 0:
+	case s.limit.maxSize.Load() != 0:
 		return s.tooLarge()
 	}
 	return s.unavailable("its item size limit is not known yet; try again")

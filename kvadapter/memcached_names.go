@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// lookUpEvery is how often the name of a server that is used is looked up.
+// lookUpEvery is the interval between DNS lookups of a server's name while the server is in use.
 const lookUpEvery = 5 * time.Second
 
 // errMoved ends a connection before its next request.
@@ -35,7 +35,7 @@ func (s *memcachedServer) lookUp(now time.Time) {
 		return
 	}
 	host, _, err := net.SplitHostPort(s.addr)
-	if err != nil { // a socket
+	if err != nil { // a Unix socket
 		return
 	}
 	if _, err := netip.ParseAddr(host); err == nil {

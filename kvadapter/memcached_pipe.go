@@ -15,11 +15,10 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// memcachedPipe sends many small records and deletions to a server in one round trip, which
-// gomemcache cannot.
+// memcachedPipe sends many small records and deletions to a server in one round trip, which gomemcache cannot do.
 //
-// A batch takes the timeout for each MiB at most, and so does each batch that waits for another.
-// Commands without a response when an idle connection turns out dead are sent again.
+// A batch takes at most one timeout per MiB, and the same bound applies to each batch that waits for another. If a
+// connection turns out to have died while it was idle, the commands without a response are sent again.
 type memcachedPipe struct {
 	server *memcachedServer
 	turn   chan struct{} // capacity 1: locks the following fields
@@ -48,23 +47,23 @@ const (
 var memcachedWrites = sync.Pool{New: func() any { return new(memcachedWrite) }}
 
 const (
-	// pipeBatch is the most commands of a batch. All are written before an answer
-	// is read, so the answers must fit the buffers of the connection.
+	// pipeBatch is the maximum number of commands in a batch. All are written before an answer is read, so the
+	// answers must fit the buffers of the connection.
 	pipeBatch = 512
-	// pipeBytes is about the most bytes of a batch.
+	// pipeBytes is the approximate maximum size of a batch, in bytes.
 	pipeBytes  = memcachedStride
 	pipeBuffer = 32 << 10
-	// pipeTLSBuffer holds what becomes one TLS record, also when the binary protocol makes
-	// it longer. memcached 1.6 reads as much of a record as a command needs, or its buffer
-	// of 16 KiB holds, and does not look for the rest before more comes: so no record may have
-	// the end of one command and the beginning of the next.
+	// pipeTLSBuffer is the size of the write buffer with TLS. It is small enough that each flush becomes one TLS
+	// record, even if the binary protocol makes the data longer. memcached 1.6 reads only as much of a TLS record
+	// as a command needs or as its 16 KiB buffer holds, and does not read the rest until more data arrives. So no
+	// TLS record may contain both the end of a command that spans records and the beginning of the next command.
 	pipeTLSBuffer = 8 << 10
 )
 
 func (p *memcachedPipe) open(s *memcachedServer) { p.server, p.turn = s, make(chan struct{}, 1) }
 
-// do sends commands in batches, and returns when each has its outcome: that of the server, or the
-// cause of ctx if that ends before it is sent.
+// do sends commands in batches, and returns when each command has its outcome: the server's result, or the cause of
+// ctx if ctx ends before the command is sent.
 func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 	for len(all) > 0 {
 		n := 0
@@ -77,10 +76,10 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 		case p.turn <- struct{}{}:
 			if ctx.Err() == nil {
 				p.sendAll(batch)
-				p.end()
+				p.unlock()
 				continue
 			}
-			p.end()
+			p.unlock()
 		case <-ctx.Done():
 		}
 		for _, w := range batch {
@@ -89,28 +88,28 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 	}
 }
 
-// end lets another caller use the pipe.
-func (p *memcachedPipe) end() {
+// unlock lets another caller use the pipe.
+func (p *memcachedPipe) unlock() {
 	<-p.turn
 	if p.server.retired.Load() {
-		p.rest()
+		p.closeIfIdle()
 	}
 }
 
-// nothing reports whether w is a deletion by hash alone: memcached finds none.
-func (w *Write) nothing() bool { return w.Delete && w.Key.Text == nil }
+// isNoop reports whether w is a deletion by hash alone, which a server cannot execute: it finds records by text.
+func (w *Write) isNoop() bool { return w.Delete && w.Key.Text == nil }
 
-// large reports whether w would hold up those behind it in a pipe.
+// large reports whether w is so large that it would delay the writes after it in a pipe.
 func (w *Write) large() bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= Large }
 
-// writeMulti does those of writes that idx lists, all of this server. Large records have connections
-// of their own.
+// writeMulti executes writes[i] for each i in idx; all of their keys belong to this server. Large records are sent
+// on separate connections.
 func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []Write, errs []error) {
 	var large sync.WaitGroup
 	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
 		switch w := &writes[i]; {
-		case w.nothing():
+		case w.isNoop():
 			errs[i] = nil
 		case w.large():
 			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w) })
@@ -126,7 +125,7 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 	large.Wait()
 }
 
-// putLarge stores a record by the client, which needs one slice.
+// putLarge stores a record through the gomemcache client, which needs stamp and value in one slice.
 func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
 	s.puts.Add(1)
 	raw := make([]byte, 0, memcachedOverhead(w.Key.Text)+len(w.Record.Value))
@@ -136,7 +135,7 @@ func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) e
 	return s.call(ctx, func() error { return s.client.Set(&item) })
 }
 
-// command returns what the pipe sends for w, from memcachedWrites.
+// command encodes w as a command for the pipe. The result comes from the pool memcachedWrites.
 func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
 	c := memcachedWrites.Get().(*memcachedWrite)
 	request := c.request[:0]
@@ -173,29 +172,29 @@ func appendTouch(dst []byte, name string, exptime int32) []byte {
 	return append(dst, '\r', '\n')
 }
 
-// sendAll gives each of the batch its outcome.
+// sendAll sends a batch, with retries, and sets the outcome of each command.
 func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	s, start, rest := p.server, time.Now(), batch
 	s.lookUp(start)
-	err := s.refused(len(batch))
+	err := s.rejectIfDown(len(batch))
 	if err == nil {
-		place := claim{server: s}
+		waiter := slotWaiter{server: s}
 		for {
 			rest, err = p.exchange(rest)
 			if len(rest) == 0 {
-				err = nil // each has its outcome
+				err = nil // every command has its outcome
 			}
 			tooManyConns := errors.Is(err, errTooManyConns)
 			if (!tooManyConns && !diedIdle(err)) || time.Since(start) >= s.timeout {
 				break
 			}
 			if tooManyConns {
-				place.wait()
+				waiter.wait()
 			} else {
 				s.retries.Add(1)
 			}
 		}
-		place.end()
+		waiter.end()
 		err = s.finish(start, len(batch), err)
 	}
 	for _, w := range rest {
@@ -203,8 +202,8 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	}
 }
 
-// exchange sends commands and reads the answers. It returns those that were not
-// answered, and why: the connection is closed then.
+// exchange sends commands and reads the answers. It returns the unanswered commands and the error. After an error
+// the connection is closed.
 func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
 	defer func() {
 		if err != nil {
@@ -260,8 +259,8 @@ func (p *memcachedPipe) connect() error {
 	return nil
 }
 
-// rest closes the connection if it is idle, to free a slot on the server.
-func (p *memcachedPipe) rest() {
+// closeIfIdle closes the connection if it is idle, to free a slot on the server.
+func (p *memcachedPipe) closeIfIdle() {
 	select {
 	case p.turn <- struct{}{}:
 		p.disconnect()
@@ -302,7 +301,7 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 			w.err = s.full()
 			s.errors.Add(1)
 		case strings.HasPrefix(answer, "SERVER_ERROR "):
-			// It lacks memory for this one, and may close the connection, or have lost later
+			// The server lacks memory for this command. It may close the connection, or may have lost later
 			// commands.
 			w.err = s.unavailable(fmt.Sprintf("it answered %.80q", line))
 			s.errors.Add(1)

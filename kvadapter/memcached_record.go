@@ -7,8 +7,8 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// A record in memcached is a stamp and then the value, all numbers little endian. If the key's text
-// cannot be derived from the stored key, it is in between:
+// A record in memcached is a stamp and then the value, all numbers little endian. If the key's text cannot be
+// derived from the stored key, the text is stored between the two:
 //
 //	magic 2 | format 2 | generation 4 | version 8 | value
 //	magic 2 | format 2 | generation 4 | version 8 | text length 4 | text | value
@@ -18,14 +18,13 @@ import (
 const memcachedStampSize = 16
 
 const (
-	// memcachedMagic starts every record. It is no text, and no prefix of what clients commonly
-	// store (gzip, zstd, pickle, Java and PHP objects).
+	// memcachedMagic starts every record. It is not valid text, and is not the prefix of a format that clients
+	// commonly store (gzip, zstd, pickle, Java and PHP objects).
 	memcachedMagic = 0x54a7
-	// memcachedPlain and memcachedTexted are the layouts above. A record of any
-	// other is foreign, so that a release may change the layout and read the older
-	// one's as misses.
-	memcachedPlain  = 1
-	memcachedTexted = 2
+	// memcachedPlain and memcachedWithText are the layouts above. A record with any other format is foreign. So a
+	// release may change the layout, and read records in the older layout as misses.
+	memcachedPlain    = 1
+	memcachedWithText = 2
 )
 
 // memcachedOverhead is a record's size without its value.
@@ -39,10 +38,10 @@ func memcachedOverhead(text []byte) int {
 func appendMemcachedRecord(dst, text []byte, rec Record) []byte {
 	format := uint16(memcachedPlain)
 	if !verbatim(text) {
-		format = memcachedTexted
+		format = memcachedWithText
 	}
 	dst = appendStamp(dst, format, rec.Stamp)
-	if format == memcachedTexted {
+	if format == memcachedWithText {
 		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(text)))
 		dst = append(dst, text...)
 	}
@@ -57,9 +56,8 @@ func appendStamp(dst []byte, format uint16, stamp Stamp) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(stamp.Version))
 }
 
-// parseMemcachedRecord returns the record in raw, whose memory it shares, and
-// whether there is one. The Value of a record is never nil; text is, where the
-// stored key is the text.
+// parseMemcachedRecord returns the record in raw, and reports whether raw is a record. The results share the memory
+// of raw. The Value of a record is never nil. text is nil if the record is stored under the key's text itself.
 func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
 	if len(raw) < memcachedStampSize || binary.LittleEndian.Uint16(raw) != memcachedMagic {
 		return nil, Record{}, false
@@ -74,7 +72,7 @@ func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
 	switch binary.LittleEndian.Uint16(raw[2:]) {
 	case memcachedPlain:
 		return nil, rec, true
-	case memcachedTexted:
+	case memcachedWithText:
 		if len(rec.Value) < 4 {
 			return nil, Record{}, false
 		}
@@ -88,12 +86,12 @@ func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
 	return nil, Record{}, false
 }
 
-// memcachedHashed opens the stored key of a text that cannot be one itself.
+// memcachedHashed is the first byte of the stored key if the key's text cannot be used as a memcached key.
 const memcachedHashed = 0xff
 
-// memcachedKey returns the key that a record is stored under: the text itself where the text
-// protocol carries it, else memcachedHashed and the hash in hex. A text that starts with
-// memcachedHashed is hashed too, so the two never collide.
+// memcachedKey returns the key that a record is stored under: the text itself if the text protocol allows it, else
+// memcachedHashed and the hash in hex. A text that starts with memcachedHashed is hashed too, so the two never
+// collide.
 func memcachedKey(key attune.Key) string {
 	if verbatim(key.Text) {
 		return string(key.Text)
@@ -104,6 +102,7 @@ func memcachedKey(key attune.Key) string {
 	return string(hex.AppendEncode([]byte{memcachedHashed}, hash[:]))
 }
 
+// verbatim reports whether text can be used unchanged as the stored key.
 func verbatim(text []byte) bool {
 	if len(text) == 0 || len(text) > 250 || text[0] == memcachedHashed {
 		return false

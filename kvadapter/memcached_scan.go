@@ -21,29 +21,28 @@ import (
 )
 
 const (
-	// memcachedListBound is the bytes that the keys of a server may take while it
-	// is scanned: some million of them. A server with more is listed in parts.
+	// memcachedListBound is the memory in bytes that the keys of a server may take during a scan, which is enough
+	// for about a million keys. A server with more keys is listed in parts.
 	memcachedListBound = 32 << 20
-	// memcachedListBytes is about the most that is fetched in one request.
+	// memcachedListBytes is the approximate maximum number of bytes fetched in one request.
 	memcachedListBytes = 1 << 20
 	// memcachedListTimeout is the read timeout during a listing.
 	memcachedListTimeout = 10 * time.Second
-	// memcachedListBusy is how long it may be busy with another listing, or with
-	// enlarging its hash table, which takes a loaded server with many items that long;
-	// it is asked again after memcachedListPause, then less and less often.
+	// memcachedListBusy is how long a server may be busy with another listing, or with growing its hash table,
+	// which can take this long on a loaded server with many items. The request is repeated after
+	// memcachedListPause, then at growing intervals.
 	memcachedListBusy  = time.Minute
 	memcachedListPause = 20 * time.Millisecond
 )
 
-// Scan implements Scanner: memcached lists its keys (lru_crawler metadump), and their records are
-// fetched in batches for stamp and size. It needs memcached 1.6.9. Records on a server that their
-// key does not belong to, and items that are no records, are skipped; so are records under a hash
-// that were written before those included their text.
+// Scan implements Scanner: memcached lists its keys (lru_crawler metadump), and their records are fetched in
+// batches for stamp and size. It needs memcached 1.6.9. Records on a server that their key does not belong to, and
+// items that are not records, are skipped. So are records under a hashed key that do not contain the key's text.
 //
-// The listing is by memcached's hash table: the one by its LRU lists, as they are reordered, skips
-// items that are read or written meanwhile. memcached holds a lock while it writes a listing
-// (before 1.6.19), so all keys are read before the first record is fetched, and if there are too
-// many, those of a range of hashes; then it is asked again.
+// The listing walks memcached's hash table. A listing by LRU lists would skip items that are read or written
+// meanwhile, because those lists are reordered. Before 1.6.19, memcached holds a lock while it writes a listing, so
+// all keys are read before the first record is fetched. If there are too many keys, only the keys in one range of
+// hashes are kept, and the listing is repeated for the next range.
 func (m *memcached) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.Sift(ctx, nil, fn)
 }
@@ -57,8 +56,8 @@ func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
 	})
 }
 
-// MemcachedKeys calls fn with the key of every item in the memcached server at addr, which is that of
-// another program, until fn returns false. Errors: those of a [Scanner].
+// MemcachedKeys calls fn with the key of every item in the memcached server at addr, until fn returns false. It is
+// meant for a server that another program has filled. It returns the same errors as a [Scanner].
 func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) error {
 	b, err := newMemcached(memcachedScheme+addr, new(options))
 	if err != nil {
@@ -96,8 +95,8 @@ func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn f
 type memcachedScan struct {
 	// wanted filters the keys that are not hashed; nil selects all.
 	wanted func(key []byte) bool
-	// each is called for every record; but if plain is set, keys that are not hashed go to it, and
-	// are not fetched. Both return whether to continue.
+	// each is called for every record. If plain is set, keys that are not hashed are passed to plain instead, and
+	// their records are not fetched. Both return whether to continue.
 	each  func(key []byte, stamp Stamp, size int) bool
 	plain func(key []byte) bool
 }
@@ -121,7 +120,7 @@ func (m *memcached) scan(ctx context.Context, scan *memcachedScan) error {
 	return failed
 }
 
-// scanServer reports whether more is wanted.
+// scanServer scans one server, and reports whether the scan should continue.
 func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *memcachedScan) (bool, error) {
 	list := memcachedList{bound: memcachedListBound}
 	for {
@@ -244,19 +243,19 @@ func (m *memcached) Restarts() (n int64) {
 	return n
 }
 
-// memcachedList is the keys of one server, or those whose checksum is in a range:
-// as many as are within the bound.
+// memcachedList holds the keys of one server. If they exceed bound bytes, it holds only the keys whose checksum is
+// in a range that is narrow enough to fit.
 type memcachedList struct {
 	bound   int
-	foreign bool   // keys that no record can have are kept, too
+	foreign bool   // also keep keys that cannot be the stored key of a record
 	from    uint64 // the range's first checksum
-	to      uint64 // the one behind its last; 0 before the first listing
+	to      uint64 // the range's end, exclusive; 0 before the first listing
 	entries []byte // 1 key length | 4 size of the item | key
 }
 
 const (
 	listHead = 5
-	// listEnd is behind all checksums.
+	// listEnd is greater than every checksum.
 	listEnd = 1 << 32
 )
 
@@ -279,8 +278,7 @@ func (l *memcachedList) has(name []byte) bool {
 	return l.from <= sum && sum < l.to
 }
 
-// add takes a key if it is in the range, and halves that if the keys in it are
-// too many.
+// add appends a key if it is in the range. It then halves the range until the keys fit into the bound.
 func (l *memcachedList) add(name []byte, size uint32) {
 	if !l.has(name) {
 		return
@@ -307,8 +305,8 @@ var (
 	memcachedOK  = []byte("OK")
 )
 
-// errListBusy is that of a server that lists for another client, looks for expired
-// items, or enlarges its hash table.
+// errListBusy means that the server is busy: it is listing keys for another client, looking for expired items, or
+// growing its hash table.
 var errListBusy = errors.New("it cannot list its keys now")
 
 // list reads the server's keys into l. It tries again while the server is busy.
@@ -316,7 +314,7 @@ func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 	for start, pause := time.Now(), memcachedListPause; ; pause = min(2*pause, time.Second) {
 		l.begin()
 		err := s.ask(ctx, "lru_crawler metadump hash", memcachedListTimeout, func(line []byte) (bool, error) {
-			return s.listed(line, l)
+			return s.addListLine(line, l)
 		})
 		if !errors.Is(err, errListBusy) {
 			return err
@@ -332,8 +330,8 @@ func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 	}
 }
 
-// listed takes a line of a listing into l, and reports whether more follow.
-func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err error) {
+// addListLine adds one line of a listing to l, and reports whether more lines follow.
+func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool, err error) {
 	switch {
 	case bytes.HasPrefix(line, []byte("key=")):
 		name, size, ok := parseListLine(line)
@@ -347,7 +345,7 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 		return true, nil
 	case bytes.Equal(line, memcachedEnd):
 		return false, nil
-	case bytes.Equal(line, memcachedOK): // some versions open with it
+	case bytes.Equal(line, memcachedOK): // some versions send it first
 		return true, nil
 	case bytes.HasPrefix(line, []byte("BUSY")), // with another listing, or the crawler's own work
 		bytes.Equal(line, []byte("ERROR locked try again later")),    // its hash table grows
@@ -365,11 +363,11 @@ func (s *memcachedServer) listed(line []byte, l *memcachedList) (more bool, err 
 	return false, s.badResponse(line)
 }
 
-// parseListLine returns the key and the size in bytes, all included, of
+// parseListLine returns the key and the item's total size in bytes from a line such as
 //
 //	key=a%20key exp=-1 la=1700000000 cas=1 fetch=no cls=1 size=63
 //
-// The fields between and behind differ from version to version.
+// The other fields differ between memcached versions.
 func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
 	fields := bytes.Split(line, []byte{' '})
 	quoted, ok := bytes.CutPrefix(fields[0], []byte("key="))
@@ -407,9 +405,9 @@ func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
 // ask sends a command that gomemcache does not have, on a connection of its own, and passes each
 // response line to fn until it returns false. timeout applies to each read and write.
 func (s *memcachedServer) ask(ctx context.Context, command string, timeout time.Duration, fn func(line []byte) (more bool, err error)) error {
-	place := claim{server: s}
-	defer place.end()
-	for start := time.Now(); ; place.wait() {
+	waiter := slotWaiter{server: s}
+	defer waiter.end()
+	for start := time.Now(); ; waiter.wait() {
 		err := s.askOnce(ctx, command, timeout, fn)
 		if !errors.Is(err, errTooManyConns) || time.Since(start) >= s.timeout || ctx.Err() != nil {
 			return err
@@ -453,7 +451,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 	return s.unavailable(err.Error())
 }
 
-// memcachedLine is the longest line of a response, and the size of a read. A key of 250 bytes,
+// memcachedLine is the longest line of a response, and the size of the read buffer, in bytes. A key of 250 bytes,
 // quoted, and its fields are about a KiB.
 const memcachedLine = 64 << 10
 
@@ -462,8 +460,9 @@ var errLongLine = fmt.Errorf("it answered with a line longer than %d bytes", mem
 // errNoAnswer is how a proxy such as twemproxy rejects a command that it does not know.
 var errNoAnswer = errors.New("it closed the connection without an answer")
 
+// exchange sends a command on nc, and passes each response line to fn until fn returns false.
 func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err error)) error {
-	_, failed := io.WriteString(nc, command+"\r\n") // the server may have sent a reason
+	_, failed := io.WriteString(nc, command+"\r\n") // read even if this fails: the server may have sent a reason
 	in := bufio.NewReaderSize(nc, memcachedLine)
 	if _, err := in.Peek(1); errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return fmt.Errorf("%w to %q, which a proxy may not support", errNoAnswer, command)

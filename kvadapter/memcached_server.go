@@ -35,15 +35,15 @@ type memcachedServer struct {
 
 	reclaiming atomic.Bool
 	limit      memcachedLimit
-	made       time.Time
-	clock      atomic.Int64 // unix time there when this was made, in seconds; 0: not asked
-	retired    atomic.Bool  // no connection is kept
-	started    atomic.Int64 // unix time there; 0: not known
+	created    time.Time
+	clock      atomic.Int64 // the server's unix time in seconds at created; 0: not queried yet
+	retired    atomic.Bool  // set by close: connections are not kept after use
+	started    atomic.Int64 // when the server started, in its own unix seconds; 0: unknown
 
 	timedOut atomic.Int64 // calls that timed out
-	retries  atomic.Int64 // calls repeated since an idle connection had died
-	dials    atomic.Int64 // connections tried
-	restarts atomic.Int64 // noticed
+	retries  atomic.Int64 // calls repeated because an idle connection had died
+	dials    atomic.Int64 // connection attempts
+	restarts atomic.Int64 // restarts that were detected
 }
 
 func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess) *memcachedServer {
@@ -51,7 +51,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s := &memcachedServer{
 		options: o,
 		access:  access,
-		made:    time.Now(),
+		created: time.Now(),
 		timeout: timeout,
 		busy:    make(chan struct{}, maxIdle),
 	}
@@ -85,21 +85,20 @@ func (a *memcachedAddr) PickServer(string) (net.Addr, error) { return a, nil }
 // Each implements memcache.ServerSelector.
 func (a *memcachedAddr) Each(fn func(net.Addr) error) error { return fn(a) }
 
-// call runs op, a request of the client that may be repeated, and returns its
-// error as the Backend interface has it: nil, ErrNotFound, an error that wraps
-// one of the sentinels, or the cause of ctx.
+// call runs op, a request of the gomemcache client that is safe to repeat. It converts the error to one that the
+// Backend interface specifies: nil, ErrNotFound, an error that wraps one of the sentinels, or the cause of ctx.
 func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := s.refused(1); err != nil { // do not queue behind calls that hang
+	if err := s.rejectIfDown(1); err != nil { // do not queue behind calls that hang
 		return err
 	}
 	if err := s.acquire(ctx); err != nil {
 		return err
 	}
 	defer func() { <-s.busy }()
-	if err := s.refused(1); err != nil { // it went down meanwhile
+	if err := s.rejectIfDown(1); err != nil { // it went down meanwhile
 		return err
 	}
 	start := time.Now()
@@ -113,7 +112,7 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 			continue
 		case errors.Is(err, errTooManyConns):
 			if s.slots.open.Load() == 0 {
-				s.pipe.rest()
+				s.pipe.closeIfIdle()
 			}
 			s.slots.pause(tries)
 			tries++
@@ -130,11 +129,11 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	s.latency.add(n, took)
 	// Connections to a dead host only time out, so idle ones are dropped to spare the next call.
 	// But a live server may ignore a single connection, as when it is at its connection limit.
-	lives := s.answeredSince(start)
+	alive := s.answeredSince(start)
 	if noAnswer(err) {
 		s.timedOut.Add(int64(n))
 	}
-	if (noAnswer(err) && !lives) || s.retired.Load() {
+	if (noAnswer(err) && !alive) || s.retired.Load() {
 		s.dropIdle()
 	}
 	if err == nil || errors.Is(err, memcache.ErrCacheMiss) {
@@ -149,7 +148,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	switch {
 	case isResponse(err) || !errors.Is(why, ErrUnavailable):
 		s.answered(start.Add(took))
-	case !lives || !noAnswer(err):
+	case !alive || !noAnswer(err):
 		s.failed(n, why)
 	}
 	return why
@@ -173,7 +172,7 @@ func (s *memcachedServer) ping() error {
 func (s *memcachedServer) close() {
 	s.tasks.close()
 	s.retired.Store(true)
-	s.pipe.rest() // or its current user does
+	s.pipe.closeIfIdle() // if the pipe is in use, its user closes the connection
 	s.dropIdle()
 }
 
@@ -200,8 +199,8 @@ func (s *memcachedServer) acquire(ctx context.Context) error {
 // dropIdle closes the connections that no call is using. The client dials anew.
 func (s *memcachedServer) dropIdle() { _ = s.client.Close() }
 
-// getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. Once a
-// batch failed, those behind it are not asked for.
+// getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. After a batch has failed, the remaining
+// batches are not sent.
 func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
 	var failed error
 	batch := make([]string, 0, min(len(idx), memcachedBatch))
@@ -241,7 +240,7 @@ func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []in
 	}
 }
 
-// record returns the record in an item, or ErrNotFound if it is no record.
+// record returns the record in an item, or ErrNotFound if the item is not a record.
 func (s *memcachedServer) record(item *memcache.Item) (Record, error) {
 	_, rec, ok := parseMemcachedRecord(item.Value)
 	if !ok {
@@ -271,7 +270,7 @@ func (s *memcachedServer) explain(err error) error {
 		return s.unavailable(errTooManyConns.Error())
 	case errors.As(err, &op):
 		return s.unavailable(op.Err.Error()) // the rest names the address again
-	// The client has no error values for the server's own; it quotes the line.
+	// gomemcache has no error values for the server's errors; it only quotes the response line.
 	case strings.Contains(text, `from "set": "SERVER_ERROR object too large`):
 		return s.tooLarge()
 	case strings.Contains(text, `from "set": "SERVER_ERROR out of memory`):
@@ -289,30 +288,28 @@ func (s *memcachedServer) full() error {
 	return fmt.Errorf("backend %s: %w: raise memcached's memory (-m)", s.addr, ErrFull)
 }
 
-// noAnswer reports whether err is a timeout: nothing refused, nothing broke.
+// noAnswer reports whether err is a timeout, as opposed to a refused or broken connection.
 func noAnswer(err error) bool {
 	var connect *memcache.ConnectTimeoutError
 	return errors.Is(err, os.ErrDeadlineExceeded) || errors.As(err, &connect)
 }
 
-// diedIdle reports whether err means no more than that a connection died since
-// its last call (the server restarted, or closed it for being idle), so that the
-// request should be made again on another. All of ours may be: a Get changes
-// nothing, and a Put or Delete made twice is the same as made once.
+// diedIdle reports whether err only means that a connection died after its last call (the server restarted, or
+// closed it for being idle). The request should then be repeated on another connection. All requests of this
+// backend are safe to repeat: a Get changes nothing, and Put and Delete are idempotent.
 func diedIdle(err error) bool {
 	var died *diedIdleError
 	return errors.As(err, &died)
 }
 
-// diedIdleError is any error but a timeout on a connection that served calls
-// before.
+// diedIdleError wraps any error other than a timeout on a connection that served calls before.
 type diedIdleError struct{ error }
 
 func (e *diedIdleError) Unwrap() error { return e.error }
 
 // dialClient implements memcache.Client.DialContext.
 func (s *memcachedServer) dialClient(ctx context.Context, _, _ string) (net.Conn, error) {
-	if !s.slots.may() {
+	if !s.slots.mayDial() {
 		return nil, errTooManyConns
 	}
 	nc, err := s.dial(ctx)
@@ -326,16 +323,16 @@ func (s *memcachedServer) dialClient(ctx context.Context, _, _ string) (net.Conn
 
 // connect connects, with TLS and SASL if configured.
 func (s *memcachedServer) connect(ctx context.Context) (net.Conn, error) {
-	nc, err := s.reach(ctx)
+	nc, err := s.dialSocket(ctx)
 	if err != nil || s.access == (memcachedAccess{}) {
 		return nc, err
 	}
-	return s.enter(ctx, nc)
+	return s.handshake(ctx, nc)
 }
 
-// reach connects to the server. The dialer looks names up, each time, and tries all their
-// addresses. If the lookup fails, the last address is used.
-func (s *memcachedServer) reach(ctx context.Context) (net.Conn, error) {
+// dialSocket opens a plain connection to the server. The dialer looks the name up each time, and tries all its
+// addresses. If the lookup fails, the address of the last connection is used.
+func (s *memcachedServer) dialSocket(ctx context.Context) (net.Conn, error) {
 	s.dials.Add(1)
 	dialer := net.Dialer{Resolver: s.names.resolver}
 	addr := memcachedAddr{s.addr}
@@ -358,7 +355,7 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 		return nil, err
 	}
 	if s.limit.wanted.Load() {
-		s.learn()
+		s.queryLimit()
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = nc.SetDeadline(deadline) // cannot fail on an open connection
@@ -366,19 +363,18 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 	return &memcachedConn{Conn: rawio.Conn(nc), server: s, timeout: s.timeout}, nil
 }
 
-// memcachedStride is the bytes that a request may move within the timeout, before
-// it gets the timeout anew: large values need time, and a server that sends some
-// bytes now and then should not hold a call for ever.
+// memcachedStride is the number of bytes after which a request gets a fresh timeout. Large values need more time,
+// but a server that sends a few bytes now and then must not hold a call for ever.
 const memcachedStride = 1 << 20
 
-// memcachedConn enforces a request's timeout. gomemcache moves the deadline with each value of an
-// answer, and gives a dial a timeout of its own; here a request has one deadline, which for the
-// first of a connection began with the dial.
+// memcachedConn enforces a request's timeout. gomemcache moves the deadline with each value of an answer, and gives
+// a dial a timeout of its own; here a request has a single deadline. For the first request of a connection, the
+// timeout includes the dial.
 type memcachedConn struct {
 	net.Conn
 	server   *memcachedServer
-	closed   func()        // called once it is closed; may be nil
-	known    *[]netip.Addr // addresses of the server's name, among which is this one's
+	closed   func()        // called when the connection is closed; may be nil
+	known    *[]netip.Addr // the last lookup result that contained this connection's address
 	timeout  time.Duration
 	moved    int  // bytes since the deadline was set
 	answered bool // the last thing done was a Read
@@ -400,7 +396,7 @@ func (c *memcachedConn) progress(n int) {
 	}
 }
 
-// Write implements net.Conn. The first after a Read begins a request.
+// Write implements net.Conn. The first Write after a Read begins a request.
 func (c *memcachedConn) Write(p []byte) (n int, err error) {
 	if c.answered {
 		if c.server.names.moved(c) {
@@ -417,8 +413,8 @@ func (c *memcachedConn) Write(p []byte) (n int, err error) {
 	}
 	if err != nil && !c.served && !errors.Is(err, os.ErrDeadlineExceeded) {
 		// The server may have sent a reason. The connection is broken, so this does not wait.
-		if _, said := c.Read(make([]byte, len(tooManyConns))); errors.Is(said, errTooManyConns) {
-			return n, said
+		if _, readErr := c.Read(make([]byte, len(tooManyConns))); errors.Is(readErr, errTooManyConns) {
+			return n, readErr
 		}
 	}
 	return n, c.classify(err)
@@ -437,7 +433,7 @@ func (c *memcachedConn) Close() error {
 func (c *memcachedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !c.served && !c.answered && bytes.HasPrefix(p[:n], tooManyConns) {
-		c.server.slots.refused()
+		c.server.slots.backOff()
 		return 0, errTooManyConns
 	}
 	c.answered = true
@@ -445,9 +441,9 @@ func (c *memcachedConn) Read(p []byte) (int, error) {
 	return n, c.classify(err)
 }
 
-// classify marks the errors of reused connections. One that timed out will be closed with a reset:
-// else the kernel may retransmit, for minutes, a request that was abandoned, and perhaps repeated or
-// superseded since.
+// classify wraps the error of a reused connection in a diedIdleError, unless it is a timeout. A connection that
+// timed out is set to close with a reset. Otherwise the kernel may keep retransmitting, for minutes, a request that
+// was abandoned and has perhaps been repeated or superseded since.
 func (c *memcachedConn) classify(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		if tcp := memcachedSocket(c.Conn); tcp != nil {

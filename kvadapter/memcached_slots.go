@@ -6,34 +6,36 @@ import (
 	"time"
 )
 
-// errTooManyConns is why a call failed that found no connection: the server is busy, not down.
+// errTooManyConns means that the server is at its connection limit: it is busy, not down.
 var errTooManyConns = errors.New("it has too many connections; raise memcached's limit (-c)")
 
 // tooManyConns is what memcached sends before closing a connection beyond its limit.
 var tooManyConns = []byte("ERROR Too many open connections")
 
 const (
-	// refusedBackoff is how long no connection is tried after one was refused, if there are
-	// others.
+	// refusedBackoff is how long the client opens no new connection after the server refused one, as long as other
+	// connections exist.
 	refusedBackoff = 100 * time.Millisecond
-	// slotPause is the longest pause between checks for a free one.
+	// slotPause is the longest pause between attempts to get a connection.
 	slotPause = 8 * time.Millisecond
 )
 
-// connectionSlots shares the connections of a server at its limit. Calls wait for an open one, and
-// the client opens no more for a while. An idle connection is closed for a caller that has none.
+// connectionSlots shares the available connections while a server is at its connection limit. Calls wait for an
+// open connection, and the gomemcache client opens no new ones for a while. An idle connection is closed to free a
+// slot for a caller that has no connection.
 type connectionSlots struct {
-	open   atomic.Int64 // connections of the client
-	until  atomic.Int64 // no further one before this time, unix nanoseconds
-	claims atomic.Int64 // of the pipe and of tasks, which wait for a connection
+	open    atomic.Int64 // open connections of the gomemcache client
+	until   atomic.Int64 // the client opens no new connection before this time, unix nanoseconds
+	waiters atomic.Int64 // number of active slotWaiters
 }
 
-func (r *connectionSlots) refused() { r.until.Store(time.Now().Add(refusedBackoff).UnixNano()) }
+// backOff records that the server refused a connection.
+func (r *connectionSlots) backOff() { r.until.Store(time.Now().Add(refusedBackoff).UnixNano()) }
 
-// may reports whether the client may try a connection.
-func (r *connectionSlots) may() bool {
+// mayDial reports whether the client may try to open a connection.
+func (r *connectionSlots) mayDial() bool {
 	until := r.until.Load()
-	unused := r.open.Load() == 0 && r.claims.Load() == 0
+	unused := r.open.Load() == 0 && r.waiters.Load() == 0
 	return until == 0 || unused || time.Now().UnixNano() > until
 }
 
@@ -42,25 +44,26 @@ func (r *connectionSlots) pause(tries int) {
 	time.Sleep(min(time.Millisecond<<min(tries, 10), slotPause))
 }
 
-// claim is a wait for a connection that is not the client's.
-type claim struct {
+// slotWaiter waits for a free connection slot on behalf of the pipe or a background task, whose connections do not
+// belong to the gomemcache client.
+type slotWaiter struct {
 	server *memcachedServer
 	tries  int
 }
 
-// wait has the client give up connections that it does not use, and open no further ones
-// until the claim ends.
-func (c *claim) wait() {
+// wait closes the client's idle connections, and pauses. Until end is called, the client observes the backoff even
+// if it has no open connection.
+func (c *slotWaiter) wait() {
 	if c.tries == 0 {
-		c.server.slots.claims.Add(1)
+		c.server.slots.waiters.Add(1)
 	}
 	c.server.dropIdle()
 	c.server.slots.pause(c.tries)
 	c.tries++
 }
 
-func (c *claim) end() {
+func (c *slotWaiter) end() {
 	if c.tries > 0 {
-		c.server.slots.claims.Add(-1)
+		c.server.slots.waiters.Add(-1)
 	}
 }

@@ -2,32 +2,32 @@ package kvadapter
 
 import "github.com/attunekv/attune"
 
-// Memory is a Backend in the memory of this process. It needs no hash table and no locks for its
-// records, as the index of a replica has both: there each key has the [Handle] of its record. It needs no
-// stamps either: the index frees a record when its entry names other bytes.
+// Memory is a Backend in the memory of this process. It needs no hash table and no locks for its records, because
+// the index of a replica provides both: the entry of each key holds the [Handle] of its record. It needs no stamps
+// either: the index frees a record when its entry names other bytes.
 type Memory interface {
 	Backend
-	// Attach returns the records of an index. The methods of Backend find keys through the index that was
-	// attached last. A Put that the index does not name, by key and stamp, leaves no record.
+	// Attach returns the records of an index. The methods of Backend find keys through the index that was attached
+	// last. A Put whose key and stamp are not in the index leaves no record.
 	Attach(index Index) Records
 }
 
 // Handle names a record of a [Memory]; 0 names none.
 type Handle uint32
 
-// Index has the handles of a [Memory].
+// Index is the index of a replica, as a [Memory] sees it: it maps keys to handles.
 type Index interface {
 	// Hash returns the hash of a key. It takes no lock.
 	Hash(text []byte) attune.KeyHash
-	// WithHandle calls fn under the lock of the key, if that may have a record. fn may change the handle.
-	// The stamp is that of the bytes which the index names.
+	// WithHandle calls fn under the lock of the key, if the key may have a record. fn may change the handle. fn
+	// also receives the stamp that the index expects the record to have.
 	WithHandle(key attune.KeyHash, fn func(*Handle, Stamp))
 }
 
-// Records are those of one [Index]. No call blocks. One with a handle is made under the lock of its
-// key, so bytes and index change together; only Write accepts the handle 0.
+// Records holds the records of one [Index]. No call blocks. A call that takes a handle must be made under the lock
+// of the record's key, so that bytes and index change together. Only Write accepts the handle 0.
 type Records interface {
-	// Read returns the value of a record, as from [Backend.Get].
+	// Read returns the value of a record, as [Backend.Get] does.
 	Read(h Handle, buf []byte) []byte
 	// Head returns the key and the length of the value. The key is valid while the lock is held.
 	Head(h Handle) (text []byte, size int)
@@ -36,12 +36,13 @@ type Records interface {
 	Write(h *Handle, key attune.Key, rec Record) error
 	// Free removes a record.
 	Free(h Handle)
-	// Prefetch has the processor fetch the beginning of a record.
+	// Prefetch loads the beginning of a record into the processor's cache.
 	Prefetch(h Handle)
 	// Used is the memory of the records in bytes, overhead included. The memory taken from the
 	// operating system stays within 8 % of it, plus 2 MiB.
 	Used() int64
-	// Compact keeps that bound, by moving records. Call it after Write and Free, without a lock of the
-	// index. It stops after a few hundred moves, and reports whether it is worth calling again.
+	// Compact moves records to keep the memory within the bound that Used describes. Call it after Write and Free,
+	// without holding a lock of the index. It stops after a few hundred moves, and reports whether it is worth
+	// calling again.
 	Compact() (more bool)
 }

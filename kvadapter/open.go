@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// Option changes how Open opens.
+// Option is an optional setting for [Open].
 type Option func(*options)
 
 type options struct {
@@ -22,8 +22,8 @@ type options struct {
 // Log sets the backend's logger. By default nothing is logged.
 func Log(l *zap.Logger) Option { return func(o *options) { o.log = l } }
 
-// TLSFiles has the backend take TLS files from open, whose caller closes them. Without it,
-// they are read once.
+// TLSFiles makes the backend get its TLS files from open. The caller of TLSFiles is responsible for closing them.
+// Without this option, the files are read once.
 func TLSFiles(open func(tlsfiles.Names) (*tlsfiles.Files, error)) Option {
 	return func(o *options) { o.tlsFiles = open }
 }
@@ -67,7 +67,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 			return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 		}
 		if o.shard != 0 {
-			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleBytes), int64(o.held)
+			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleStoreDir), int64(o.held)
 		}
 		s, err := newPebble(p, o.log)
 		if err != nil {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// A URL with a password is refused, and the message must not repeat the password. Such a URL is often
-// malformed, as a password may have any character, so it is not parsed for this.
+// A URL with a password is refused, and the message must not repeat the password. Such a URL is often malformed, as
+// a password may have any character, so this file finds passwords with patterns and not with a URL parser.
 
 var errPassword = errors.New("a password there could be read by others: write it to a file, and add password_file=FILE")
 
@@ -40,7 +40,7 @@ func WithoutPassword(spec string) string {
 	return scheme + rest
 }
 
-// cutLogin divides a URL. login ends with its @, and is empty if there is none.
+// cutLogin splits a URL around its login. login ends with its @, and is empty if there is none.
 func cutLogin(spec string) (scheme, login, rest string) {
 	scheme = urlScheme.FindString(spec)
 	rest = spec[len(scheme):]
@@ -60,8 +60,8 @@ func cutLogin(spec string) (scheme, login, rest string) {
 	return scheme, rest[:end], rest[end:]
 }
 
-// refusal returns the error for a URL that was refused with err. If the URL seems to have a password,
-// that is the reason, as err may quote pieces of it for a server or an option.
+// refusal returns the error for a URL that was refused with err. If the URL seems to contain a password, the error
+// reports that instead of err, because err may quote parts of the password as a server or an option.
 func refusal(spec string, err error) error {
 	_, login, rest := cutLogin(spec)
 	if strings.ContainsAny(login, ":/?#%") || passwordOption.MatchString(rest) {

@@ -28,22 +28,22 @@ const (
 	// be flushed.
 	pebbleMemTable  = 16 << 20
 	pebbleMemTables = 4
-	// pebbleLeast is the smallest cache and memtable of a shard.
-	pebbleLeast = 1 << 20
-	// pebbleMostFiles is how many files a store keeps open at most. Pebble does not go below 64.
-	pebbleMostFiles = 1000
-	// pebbleBits is the bits per record of the Bloom filters.
-	pebbleBits = 10
-	// pebbleScan is how many records Scan reads per iterator, as an open one keeps files from being
+	// pebbleMinMemory is the minimum size of a shard's cache, and of its memtable, in bytes.
+	pebbleMinMemory = 1 << 20
+	// pebbleMaxOpenFiles is how many files a store keeps open at most. Pebble does not go below 64.
+	pebbleMaxOpenFiles = 1000
+	// pebbleBloomBits is the bits per record of the Bloom filters.
+	pebbleBloomBits = 10
+	// pebbleScanBatch is how many records Scan reads per iterator, because an open iterator keeps files from being
 	// deleted.
-	pebbleScan = 1024
-	// pebbleFiles is the format that files are irreversibly upgraded to at the start. A Pebble that
-	// knows a newer one is released first, and the format raised one release later: so a downgrade by
-	// one release always works.
+	pebbleScanBatch = 1024
+	// pebbleFiles is the format that files are irreversibly upgraded to at the start. One release of attune first
+	// ships a Pebble that can read a newer format, and only the next release raises this constant. So a downgrade
+	// by one release always works.
 	pebbleFiles = pebble.FormatValueSeparation
-	// pebbleClose is how long Close waits for the disk.
-	pebbleClose = 10 * time.Second
-	// asidePrefix is what the names of directories of damaged files begin with.
+	// pebbleCloseTimeout is how long Close waits for the disk.
+	pebbleCloseTimeout = 10 * time.Second
+	// asidePrefix begins the name of a directory to which a damaged store was moved.
 	asidePrefix = "corrupt-"
 )
 
@@ -53,8 +53,8 @@ const (
 // It has no write-ahead log: every engine with a data directory keeps a record in its own log until
 // Sync has flushed it here. Close flushes, too.
 //
-// A key is the record's hash, so Delete and Load need no text. Full disks and damaged files are
-// handled in pebble_events.go.
+// The Pebble key of a record is the hash of its key, so Delete and Load need no text. Full disks and damaged files
+// are handled in pebble_events.go.
 type pebbleStore struct {
 	dir  string
 	fs   vfs.FS
@@ -66,7 +66,7 @@ type pebbleStore struct {
 	// the values which were acknowledged by then are stored.
 	reserve   int64
 	diskSpace *diskspace.Watch
-	unflushed atomic.Bool // there were writes since Wasteful has flushed
+	unflushed atomic.Bool // set by writes; cleared when Wasteful flushes
 	peak      int64       // the most bytes that the records have needed since the last Compact
 
 	bound pebbleBound
@@ -78,8 +78,8 @@ type pebbleStore struct {
 	closed bool
 
 	repairing sync.RWMutex // writes hold it for reading
-	// swapping is held while a damaged file is exchanged. For a moment Pebble then has neither file, so a
-	// miss counts only under this lock.
+	// swapping is held while a damaged file is replaced. For a moment Pebble then has neither the old nor the new
+	// file, so a read that misses is repeated under this lock.
 	swapping   sync.RWMutex
 	closing    chan struct{} // closed when Close begins
 	damages    chan damage
@@ -89,8 +89,8 @@ type pebbleStore struct {
 	dropped    atomic.Int64  // damaged ranges dropped
 	aside      atomic.Int64  // rebuilds of all files
 	waits      atomic.Int64  // times that writes had to wait for compaction
-	waited     atomic.Int64  // and for how long, nanoseconds
-	waitBegan  atomic.Int64  // unix nanoseconds
+	waited     atomic.Int64  // total time that writes have waited, nanoseconds
+	waitBegan  atomic.Int64  // start of the last write stall, unix nanoseconds
 }
 
 var (
@@ -107,7 +107,7 @@ var (
 // pebbleOptions are a parsed URL and its file system.
 type pebbleOptions struct {
 	pebbleURL
-	fs vfs.FS // tests have others
+	fs vfs.FS // tests substitute other file systems
 }
 
 // newPebble opens the store of a URL.
@@ -118,7 +118,7 @@ func newPebble(u pebbleURL, log *zap.Logger) (Backend, error) {
 // openPebble opens or creates the directory. If it is corrupt, it is moved to corrupt-TIME beside
 // it, and rebuilt from all readable records.
 func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
-	if _, err := takePlace(o); err != nil { // it was interrupted
+	if _, err := installRebuilt(o); err != nil { // completes an interrupted rebuild
 		return nil, err
 	}
 	s, err := startPebble(o, log)
@@ -142,8 +142,8 @@ func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	return s, nil
 }
 
-// setAside moves all files to another directory, and removes an earlier one: one is
-// enough to look at, and each may be large.
+// setAside renames the store's directory to corrupt-TIME, and removes earlier such directories: one is enough for
+// inspection, and each may be large.
 func setAside(o pebbleOptions) (to string, err error) {
 	parent := filepath.Dir(o.dir)
 	names, err := o.fs.List(parent)
@@ -161,6 +161,8 @@ func setAside(o pebbleOptions) (to string, err error) {
 	return to, o.fs.Rename(o.dir, to)
 }
 
+// startPebble opens the store and starts its background goroutines. Unlike openPebble, it does not rebuild a
+// damaged store.
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	s := &pebbleStore{
 		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve,
@@ -172,13 +174,13 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		FS:                 &s.blocks,
 		FormatMajorVersion: pebbleFiles,
 		DisableWAL:         true,
-		CacheSize:          max(o.cache/max(o.shares, 1), pebbleLeast),
-		MaxOpenFiles:       min(PebbleOpenFiles(limits.OpenFiles())/int(max(o.shares, 1)), pebbleMostFiles),
+		CacheSize:          max(o.cache/max(o.shares, 1), pebbleMinMemory),
+		MaxOpenFiles:       min(PebbleOpenFiles(limits.OpenFiles())/int(max(o.shares, 1)), pebbleMaxOpenFiles),
 		// A missing or truncated file loses only its own records, like any damaged file.
 		DisableConsistencyCheck: true,
 		Logger:                  pebbleLogger{s},
 		EventListener:           s.events(),
-		MemTableSize:            uint64(max(pebbleMemTable/max(o.shares, 1), pebbleLeast)),
+		MemTableSize:            uint64(max(pebbleMemTable/max(o.shares, 1), pebbleMinMemory)),
 		// Reads of many files are better than writes that wait for compaction: the
 		// filters keep them cheap.
 		MemTableStopWritesThreshold: pebbleMemTables,
@@ -187,7 +189,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
 	}
 	for i := range opts.Levels {
-		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(pebbleBits)
+		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(pebbleBloomBits)
 	}
 	if o.size > 0 {
 		expected := o.size / max(o.shares, 1)
@@ -217,7 +219,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	return s, nil
 }
 
-// unlock unlocks the directory, if s has locked it and not Pebble.
+// unlock unlocks the directory, if s holds the lock and not Pebble.
 func (s *pebbleStore) unlock() error {
 	if s.lock == nil {
 		return nil
@@ -227,9 +229,9 @@ func (s *pebbleStore) unlock() error {
 
 var errPebbleClosed = fmt.Errorf("%w: the backend is closed", ErrUnavailable)
 
-// use locks using for reading, unless the backend is closed. A shard may move away while an operator
-// reads it, and Pebble panics at a read after Close.
-func (s *pebbleStore) use() bool {
+// lockForRead locks s.using for reading and returns true, unless the backend is closed. A shard may move away while
+// an operator reads it, and Pebble panics at a read after Close.
+func (s *pebbleStore) lockForRead() bool {
 	s.using.RLock()
 	if s.closed {
 		s.using.RUnlock()
@@ -253,9 +255,10 @@ func (s *pebbleStore) Load(h attune.KeyHash, buf []byte) (text []byte, rec Recor
 	return text, rec, err == nil
 }
 
-// read appends to buf[:0] the text, if that is wanted, and the value.
+// read looks up a record. It appends the key's text to buf[:0] if withText is set, and then the value unless that
+// is Large.
 func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []byte, rec Record, err error) {
-	if !s.use() {
+	if !s.lockForRead() {
 		return buf[:0], Record{}, errPebbleClosed
 	}
 	defer s.using.RUnlock()
@@ -373,7 +376,7 @@ func (s *pebbleStore) Sync(ctx context.Context) error {
 // Scan implements Scanner, in the order of hashes. fn may call the store.
 func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
 	type entry struct {
-		end   int // of the key in text
+		end   int // offset in text at which the key ends
 		stamp Stamp
 		size  int
 	}
@@ -387,7 +390,7 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 			return context.Cause(ctx)
 		}
 		entries, text, more = entries[:0], text[:0], false
-		if !s.use() {
+		if !s.lockForRead() {
 			return errPebbleClosed
 		}
 		it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from})
@@ -396,7 +399,7 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 			return s.classify(err)
 		}
 		for ok := it.First(); ok; ok = it.Next() {
-			more = len(entries) == pebbleScan
+			more = len(entries) == pebbleScanBatch
 			if more {
 				from = append(from[:0], it.Key()...)
 				break
@@ -429,7 +432,7 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 
 // Stats implements Statter.
 func (s *pebbleStore) Stats() []Stat {
-	if !s.use() {
+	if !s.lockForRead() {
 		return nil
 	}
 	defer s.using.RUnlock()
@@ -461,7 +464,7 @@ func (s *pebbleStore) Close() error {
 	s.bound.running.Wait()
 	err := s.diskSpace.Err()
 	if err == nil {
-		ctx, cancel := context.WithTimeout(context.Background(), pebbleClose)
+		ctx, cancel := context.WithTimeout(context.Background(), pebbleCloseTimeout)
 		defer cancel()
 		err = s.Sync(ctx)
 	}

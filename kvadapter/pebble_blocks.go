@@ -27,7 +27,7 @@ type block struct {
 // checksumMismatch finds the offset of a block in an error of Pebble, which has no field for it.
 var checksumMismatch = regexp.MustCompile(`block (\d+)/\d+: \S+ checksum mismatch`)
 
-// note remembers the block that an error of a file names, if it names one.
+// note records the damaged block of a file, if the error names a block.
 func (d *damagedBlocks) note(path string, damage error) {
 	match := checksumMismatch.FindStringSubmatch(damage.Error())
 	if match == nil {

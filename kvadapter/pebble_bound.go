@@ -11,9 +11,9 @@ import (
 	"go.uber.org/zap"
 )
 
-// A store with a size keeps its files within it. The replica evicts items at Capacity, but their records stay
-// in the tables until a compaction meets them. So above a soft mark the store compacts one range after the
-// other, and above a hard mark Put waits for that. Delete never waits.
+// A store with the option size keeps its files within that limit. The replica evicts items at Capacity, but their
+// records stay in the tables until a compaction reaches them. So while the tables are above a soft mark, the store
+// compacts one range after the other. Above a hard mark, Put waits for the compaction. Delete never waits.
 
 const (
 	// The engine's log takes up to logSegments segments, each 1/segmentShare of the size and at most
@@ -22,8 +22,8 @@ const (
 	segmentShare = 36
 	maxSegment   = 64 << 20
 
-	// The percentages of what the log leaves. Above hardPercent is the room for memtables, and for the
-	// output of running compactions.
+	// These are percentages of the size that remains after the log. The space above hardPercent is for memtables,
+	// and for the output of running compactions.
 	itemsPercent = 72
 	softPercent  = 82
 	hardPercent  = 88
@@ -37,26 +37,29 @@ const (
 	// A table is at most 1/tableShare of the size, as a compaction writes a dozen before it deletes any.
 	tableShare = 512
 	leastTable = 64 << 10
-	// The same for a memtable, for the level of flushed ones, and for the level that this is merged into whole.
+	// Likewise, these divisors of the size bound a memtable, the level of flushed memtables (L0), and the base
+	// level, into which all of L0 is merged.
 	memTableShare  = 96
 	topLevelShare  = 24
 	baseLevelShare = 32
 	// sizePerCompaction is the size that each concurrent compaction needs.
 	sizePerCompaction = 4 << 30
 
-	// sizePoll is how often a waiting Put measures: Pebble's own compactions free space, too.
+	// sizePoll is how often a waiting Put measures the tables. It polls because Pebble's own compactions free
+	// space, too.
 	sizePoll = 5 * time.Millisecond
 )
 
-// pebbleBound is the part of a store that has a size.
+// pebbleBound is the state with which a store enforces its size limit.
 type pebbleBound struct {
-	whole   int64        // the size of the URL; 0 is none, and nothing else here is used
+	whole   int64        // the URL's option size in bytes; if 0, the other fields are unused
 	segment int64        // see LogSegment
 	size    atomic.Int64 // the part of whole that this store has
 	records atomic.Int64 // as of the last call of Wasteful
 	written atomic.Int64 // bytes that were put
-	// needed is the size of the tables after a whole round of compactions that freed next to nothing. The
-	// marks stay above it, or writes would wait for ever for evictions that nothing decides.
+	// needed is the size of the tables after a whole round of compactions that freed next to nothing. The marks
+	// stay above it, because writes would otherwise wait for ever for evictions that the replica has no reason to
+	// make.
 	needed atomic.Int64
 	wanted atomic.Bool // Compact has asked for a whole round
 
@@ -93,12 +96,13 @@ func (s *pebbleStore) SetShare(share float64) {
 
 func segmentFor(size int64) int64 { return min(size/segmentShare, maxSegment) }
 
+// percent returns n percent of the store's size limit without the log's part, in bytes.
 func (b *pebbleBound) percent(n int64) int64 {
 	size := b.size.Load()
 	return (size - logSegments*segmentFor(size)) / 100 * n
 }
 
-// gap is the distance between the marks.
+// gap returns the distance between the soft and the hard mark, in bytes.
 func (b *pebbleBound) gap() int64 { return b.percent(hardPercent - softPercent) }
 
 // softMark is the size of the tables above which the store compacts.
@@ -115,13 +119,13 @@ func (s *pebbleStore) measure() int64 {
 	return tables
 }
 
-// awaitSize returns when the tables have room for a record of so many bytes.
+// awaitSize accounts for a record of the given size, and waits if it finds the tables above the hard mark.
 func (s *pebbleStore) awaitSize(ctx context.Context, bytes int64) error {
 	b := &s.bound
 	if b.whole == 0 {
 		return nil
 	}
-	// Measuring takes Pebble's lock, so it is done a few times for each gap that is written.
+	// Measuring takes Pebble's lock, so it is done only a few times per gap() bytes written.
 	interval := min(b.gap()/8, 1<<20) + 1
 	written := b.written.Add(bytes)
 	if written/interval == (written-bytes)/interval || s.measure() <= b.softMark() {
@@ -162,8 +166,8 @@ func (s *pebbleStore) keepSize() {
 	}
 }
 
-// compactRound compacts the ranges that follow from, until the tables are below the soft mark or, if whole is
-// set, until it has passed all. It returns where it ended.
+// compactRound compacts ranges of hashes, beginning at the hash from, until the tables are below the soft mark. If
+// whole is set, it compacts all ranges. It returns the hash at which the next round should begin.
 func (s *pebbleStore) compactRound(from uint64, whole bool) uint64 {
 	b := &s.bound
 	before, written := s.measure(), b.written.Load()

@@ -9,19 +9,19 @@ import (
 	"slices"
 )
 
-// Pebble frees the space of a deleted record when a compaction meets both it and its deletion, and only
-// further writes cause compactions. So the owner of a store has it compact itself after many deletions.
+// Pebble frees the space of a deleted record when a compaction includes both the record and its tombstone, and only
+// further writes cause compactions. So the owner of a store calls Compact after many deletions.
 
 const (
-	// pebbleOverhead is the bytes of a record in the files besides key and value, generously.
+	// pebbleOverhead is a generous estimate of the bytes that a record takes in the files besides key and value.
 	pebbleOverhead = 64
-	// A compaction rewrites all records, so it must free 1/wasteShare of them, and leastWaste bytes; on a
-	// full disk 1/fullWasteShare.
+	// Compact rewrites all records, so it is worthwhile only if it frees 1/wasteShare of their bytes, and at least
+	// leastWaste bytes. On a full disk, 1/fullWasteShare is enough.
 	wasteShare     = 4
 	leastWaste     = 1 << 20
 	fullWasteShare = 100
-	// compactStep is the bytes that are compacted at a time. A step needs that much free space, or that of
-	// the files which it touches, until it ends.
+	// compactStep is the bytes that are compacted at a time. Until it ends, a step needs that much free space, or
+	// the size of the files that it touches.
 	compactStep = 32 << 20
 )
 
@@ -35,7 +35,8 @@ func (s *pebbleStore) Wasteful(records, size int64) bool {
 		return waste >= max(s.peak/wasteShare, leastWaste)
 	}
 	if s.unflushed.Swap(false) {
-		// A restart could not write these records again. An error recurs at the next Sync.
+		// Flush now, because after a restart the full disk would reject these records. If the flush fails, the next
+		// Sync reports the error.
 		_, _ = s.db.AsyncFlush()
 	}
 	return waste > s.peak/fullWasteShare
@@ -66,11 +67,11 @@ func (s *pebbleStore) Compact(ctx context.Context) error {
 	return s.Sync(ctx)
 }
 
-// hashRange is the keys whose first word is in [from, last].
+// hashRange is the keys whose first 8 bytes, as a number, are in [from, last].
 type hashRange struct{ from, last uint64 }
 
-// hashRanges divides all keys into n equal ranges, and returns them from the one that has start on. Keys are
-// hashes, so the ranges have about equal sizes.
+// hashRanges divides all keys into n equal ranges, and returns all of them, beginning with the range that contains
+// start. Keys are hashes, so the ranges have about equal sizes.
 func hashRanges(start uint64, n int64) []hashRange {
 	width := math.MaxUint64 / uint64(n)
 	all := make([]hashRange, n)

@@ -31,7 +31,7 @@ import (
 // with all readable records in its key range. The other records are lost, and the replica fetches
 // them from peers.
 
-// damage is a range of keys in a damaged file; both ends are in it.
+// damage is a range of keys in a damaged file; both ends are inclusive.
 type damage struct {
 	first, last []byte
 	path        string
@@ -62,7 +62,7 @@ func (s *pebbleStore) events() *pebble.EventListener {
 			case s.damages <- damage{bytes.Clone(info.Bounds.Start), bytes.Clone(info.Bounds.End.Key), info.Path}:
 				s.log.Error("a backend file is damaged; the values in the damaged part are dropped, and fetched from peers that have them",
 					zap.String("file", info.Path), zap.Error(info.Details))
-			default: // it will recur
+			default: // the queue is full; Pebble will report the damage again
 			}
 		},
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
@@ -123,8 +123,8 @@ func (s *pebbleStore) repair() {
 	}
 }
 
-// replace rewrites the range of a damaged file as a new file with the readable records. Writes
-// wait, as those to the range would be lost. It returns false if the range is no longer damaged.
+// replace rewrites the range of a damaged file as a new file with the readable records. Writes wait, because writes
+// to the range would be lost. It returns false if the range is no longer damaged.
 func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	s.repairing.Lock()
 	defer s.repairing.Unlock()
@@ -138,11 +138,11 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	}
 	defer func() { _ = s.fs.Remove(path) }() // ingestion may move it
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(f), sstable.WriterOptions{
-		TableFormat: s.db.TableFormat(), FilterPolicy: bloom.FilterPolicy(pebbleBits),
+		TableFormat: s.db.TableFormat(), FilterPolicy: bloom.FilterPolicy(pebbleBloomBits),
 	})
 	end := append(d.last, 0) // an excised range excludes its end
-	least := (hashHead(end)-hashHead(d.first))>>14 + 1
-	records, dropped, err := whole(d.first, end, least, w.Set, s.readRange)
+	minStep := (hashHead(end)-hashHead(d.first))>>14 + 1
+	records, dropped, err := readAroundDamage(d.first, end, minStep, w.Set, s.readRange)
 	err = errors.Join(err, w.Close())
 	if err != nil || !dropped {
 		return false, err
@@ -157,18 +157,18 @@ func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
 	return true, err
 }
 
-// whole calls fn with all records in [first, end) that can be read, and returns their
-// number, and whether there are others. read calls its fn with those from a key on, up to the
-// first damage. Where the next one is that can be read is not known: hashes are spread evenly,
-// so it is looked for in steps, which begin at least and grow.
-func whole(first, end []byte, least uint64, fn func(key, value []byte) error, read func(from, end []byte, fn func(key, value []byte) error) error) (n int, damaged bool, err error) {
+// readAroundDamage calls fn with all readable records in [first, end). It returns their number, and whether it met
+// damage. read must call its own fn with the records from a given key on, up to the first damage. The position of
+// the next readable record is unknown. Hashes are spread evenly, so readAroundDamage searches for it in steps,
+// which begin at minStep and grow.
+func readAroundDamage(first, end []byte, minStep uint64, fn func(key, value []byte) error, read func(from, end []byte, fn func(key, value []byte) error) error) (n int, damaged bool, err error) {
 	from := bytes.Clone(first)
-	var failed error // fn's
-	for step := least; ; step += step/2 + 1 {
+	var failed error // the error that fn returned
+	for step := minStep; ; step += step/2 + 1 {
 		err := read(from, end, func(key, value []byte) error {
 			failed = fn(key, value)
 			if failed == nil {
-				n, step = n+1, least
+				n, step = n+1, minStep
 				from = append(append(from[:0], key...), 0)
 			}
 			return failed
@@ -206,7 +206,7 @@ func (s *pebbleStore) readRange(from, end []byte, fn func(key, value []byte) err
 	return it.Close()
 }
 
-// hashHead is the beginning of a key as a number.
+// hashHead returns the first 8 bytes of a key as a big-endian number.
 func hashHead(key []byte) uint64 {
 	var b [8]byte
 	copy(b[:], key)

@@ -18,21 +18,21 @@ import (
 // Pebble has a checksum on each block of records.
 const (
 	pebbleFormat = 1
-	// The offsets of the fields, and the length of all before the text.
+	// The offsets of the fields, and the length of the header that precedes the text.
 	pebbleGenAt     = 1
 	pebbleVersionAt = 5
 	pebbleTextLenAt = 13
 	pebbleHead      = 14
 )
 
-// pebbleKey is the key of a hash, big endian so that Scan goes by the index's order.
+// pebbleKey returns the Pebble key for a hash. It is big endian, so that Scan follows the index's order.
 func pebbleKey(h attune.KeyHash) (b [16]byte) {
 	binary.BigEndian.PutUint64(b[:], h[0])
 	binary.BigEndian.PutUint64(b[8:], h[1])
 	return b
 }
 
-// encodePebble fills b, of pebbleHead bytes and the lengths of text and value.
+// encodePebble encodes a record into b, whose length must be pebbleHead plus the lengths of text and value.
 func encodePebble(b []byte, rec Record, text []byte) {
 	b[0] = pebbleFormat
 	binary.LittleEndian.PutUint32(b[pebbleGenAt:], rec.Stamp.Gen)
@@ -42,7 +42,7 @@ func encodePebble(b []byte, rec Record, text []byte) {
 	copy(b[pebbleHead+len(text):], rec.Value)
 }
 
-// decodePebble is the reverse, without copying. ok is false if b is no record of this format.
+// decodePebble decodes a record without copying. ok is false if b is not a record of this format.
 func decodePebble(b []byte) (stamp Stamp, text, value []byte, ok bool) {
 	if len(b) < pebbleHead || b[0] != pebbleFormat {
 		return Stamp{}, nil, nil, false

@@ -16,12 +16,11 @@ import (
 	"go.uber.org/zap"
 )
 
-// A store whose list of files is damaged still has its tables, and each of them can be read
-// alone. What is missing is which tables count, and which of two records of a key is the
-// current one. The stamps tell that: the record with the newest version of a key is kept, and
-// the replica uses it only if its index names that version. So a deleted or replaced value does
-// not return, whatever old tables are left in the directory, and Pebble's deletions need not
-// be read.
+// A store whose list of files is damaged still has its tables, and each of them can be read alone. Without the
+// list, it is unknown which tables are live, and which of two records of a key is current. The stamps resolve that:
+// the record with the newest version of a key is kept, and the replica uses it only if its index names that
+// version. So a deleted or replaced value does not return, whatever old tables are left in the directory, and
+// Pebble's deletions need not be read.
 //
 // The store is written anew in a directory of its own, which then takes the place of the
 // damaged one. A crash in between costs nothing: the next start begins again, or completes the
@@ -30,7 +29,7 @@ import (
 const (
 	rebuiltName    = "bytes-rebuilt" // a complete store that is to take the place of the damaged one
 	rebuildingName = "bytes-rebuilding"
-	// salvageStep is the first step over damage in a table, of 2^64 hashes.
+	// salvageStep is the first distance by which a read skips over damage in a table, in a range of 2^64 hashes.
 	salvageStep = 1 << 40
 )
 
@@ -52,15 +51,15 @@ func rebuild(o pebbleOptions, log *zap.Logger) error {
 	if err := o.fs.Rename(next.dir, filepath.Join(parent, rebuiltName)); err != nil {
 		return err
 	}
-	aside, err := takePlace(o)
+	aside, err := installRebuilt(o)
 	log.Error("recovered the readable values of the backend",
 		zap.Int("values", records), zap.Strings("missing", missing), zap.String("kept in", aside), zap.Error(err))
 	return err
 }
 
-// takePlace puts a rebuilt store in the place of the damaged one, if there is one, and returns
-// where that is now.
-func takePlace(o pebbleOptions) (aside string, err error) {
+// installRebuilt replaces the damaged store by the rebuilt store, if a rebuilt store exists. It returns the
+// directory to which the damaged store was moved.
+func installRebuilt(o pebbleOptions) (aside string, err error) {
 	parent := filepath.Dir(o.dir)
 	rebuilt := filepath.Join(parent, rebuiltName)
 	if _, err := o.fs.Stat(rebuilt); errors.Is(err, os.ErrNotExist) {
@@ -83,7 +82,7 @@ func takePlace(o pebbleOptions) (aside string, err error) {
 	return aside, errors.Join(d.Sync(), d.Close())
 }
 
-// copySalvaged makes the store next, with the newest record of each key that can be read in o's.
+// copySalvaged creates the store next, and copies into it the newest readable record of each key in the store o.
 func copySalvaged(o, next pebbleOptions, log *zap.Logger) (records int, missing []string, err error) {
 	if err := o.fs.RemoveAll(next.dir); err != nil {
 		return 0, nil, err
@@ -120,11 +119,11 @@ func copySalvaged(o, next pebbleOptions, log *zap.Logger) (records int, missing 
 	return records, missing, errors.Join(err, s.Close())
 }
 
-// EachSalvaged calls fn with the records in all tables of the store below a directory, that of a
-// pebble URL, and of damaged stores that were moved aside there. It needs no list of the files,
-// and changes nothing; the store may be in use. The newest record of a key is among its records,
-// in no order. Key and value are valid until fn returns. missing says of each damaged table
-// how much cannot be read. Errors: fn's, those of reading.
+// EachSalvaged calls fn with the records in all tables below dir, the directory of a pebble URL. That includes
+// damaged stores that were moved aside there. It needs no manifest and changes nothing, so the store may be in use.
+// fn may receive several records of a key, in any order; the newest is among them. Key and value are valid until fn
+// returns. missing describes, for each damaged table, how much cannot be read. The error is fn's error or a read
+// error.
 func EachSalvaged(dir string, fn func(text []byte, rec Record) error) (missing []string, err error) {
 	stores, err := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
 	if err != nil {
@@ -175,13 +174,13 @@ func eachSalvaged(fs vfs.FS, dir string, fn func(key, raw []byte) error) (missin
 // tableNumber parses a table's file name. It is 0 for other files.
 func tableNumber(name string) (n int) {
 	if number, ok := strings.CutSuffix(name, ".sst"); ok {
-		_, _ = fmt.Sscanf(number, "%d", &n) // Pebble has no others
+		_, _ = fmt.Sscanf(number, "%d", &n) // Pebble names all tables by number
 	}
 	return n
 }
 
-// eachOfTable calls fn with the records of a table. damage describes the unreadable part. Errors:
-// fn's.
+// eachOfTable calls fn with the records of a table. damage describes the unreadable part. Errors of fn are
+// returned.
 func eachOfTable(fs vfs.FS, path string, fn func(key, raw []byte) error) (damage string, err error) {
 	f, err := fs.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -205,7 +204,7 @@ func eachOfTable(fs vfs.FS, path string, fn func(key, raw []byte) error) (damage
 	if p, err := table.ReadPropertiesBlock(context.Background(), nil); err == nil {
 		total = fmt.Sprint(p.NumEntries - p.NumDeletions)
 	}
-	n, damaged, err := whole(make([]byte, 16), bytes.Repeat([]byte{0xff}, 17), salvageStep, fn, func(from, end []byte, fn func(key, value []byte) error) error {
+	n, damaged, err := readAroundDamage(make([]byte, 16), bytes.Repeat([]byte{0xff}, 17), salvageStep, fn, func(from, end []byte, fn func(key, value []byte) error) error {
 		it, err := table.NewIter(sstable.NoTransforms, bytes.Clone(from), end, sstable.AssertNoBlobHandles)
 		if err != nil {
 			return err

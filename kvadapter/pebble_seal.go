@@ -60,7 +60,7 @@ func readSeal(fs vfs.FS, dir string) (*seal, error) {
 	return s, nil
 }
 
-// write replaces the seal of a directory, or leaves it as it was, and syncs.
+// write atomically replaces the seal of a directory, and syncs it.
 func (s *seal) write(fs vfs.FS, dir string) error {
 	tmp := fs.PathJoin(dir, sealName+".tmp")
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
@@ -98,9 +98,8 @@ func (s *seal) extend(f io.ReaderAt, size int64) error {
 	return nil
 }
 
-// checkSeal locks a directory, if it is there, and compares its files with its seal.
-// Errors: errSeal, those of reading, that another process has it. The lock is to be
-// closed even so.
+// checkSeal locks a directory, if it exists, and compares its manifest with its seal. It fails with errSeal, with a
+// read error, or because another process holds the lock. The caller must close a returned lock even after an error.
 func checkSeal(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	if _, err := fs.Stat(dir); errors.Is(err, os.ErrNotExist) {
 		return nil, nil
@@ -112,12 +111,13 @@ func checkSeal(fs vfs.FS, dir string) (*pebble.Lock, error) {
 	return lock, err
 }
 
+// compareSeal returns an error that wraps errSeal if the manifest of a directory does not match its seal.
 func compareSeal(fs vfs.FS, dir string) error {
 	was, err := readSeal(fs, dir)
 	if was == nil || err != nil {
 		return err
 	}
-	if err := restoreSmall(fs, dir, was); err != nil {
+	if err := repairAuxiliaryFiles(fs, dir, was); err != nil {
 		return err
 	}
 	now, err := pebble.Peek(dir, fs)
@@ -130,7 +130,7 @@ func compareSeal(fs vfs.FS, dir string) error {
 	name := fs.PathBase(now.ManifestFilename)
 	switch {
 	case manifestNumber(name) > manifestNumber(was.manifest):
-		return nil // it was not sealed before a crash
+		return nil // a crash came before the newer manifest was sealed
 	case name != was.manifest:
 		return fmt.Errorf("%w: it is %s, and was %s", errSeal, name, was.manifest)
 	}
@@ -153,10 +153,10 @@ func compareSeal(fs vfs.FS, dir string) error {
 	return nil
 }
 
-// restoreSmall keeps files without data from failing an intact directory. It recreates the two
-// markers, empty files that some copying programs skip. It removes the OPTIONS files: Pebble only
-// compares them with the current options, and fails on a damaged one, but not on a missing one.
-func restoreSmall(fs vfs.FS, dir string, was *seal) error {
+// repairAuxiliaryFiles prevents files that hold no data from making an intact directory fail to open. It recreates
+// the two markers, empty files that some copying programs skip. It removes the OPTIONS files: Pebble only compares
+// them with the current options, and fails on a damaged one, but not on a missing one.
+func repairAuxiliaryFiles(fs vfs.FS, dir string, was *seal) error {
 	names, err := fs.List(dir)
 	if err != nil {
 		return err
@@ -173,7 +173,7 @@ func restoreSmall(fs vfs.FS, dir string, was *seal) error {
 		}
 	}
 	if manifestNumber(newest) < manifestNumber(was.manifest) {
-		return nil // this is damage
+		return nil // the sealed manifest is missing, which is real damage
 	}
 	for name, value := range map[string]string{"manifest": newest, "format-version": fmt.Sprintf("%03d", uint64(pebbleFiles))} {
 		marker, is, err := atomicfs.LocateMarker(fs, dir, name)
@@ -193,7 +193,7 @@ func restoreSmall(fs vfs.FS, dir string, was *seal) error {
 
 // manifestNumber parses a manifest's file name.
 func manifestNumber(name string) (n int64) {
-	_, _ = fmt.Sscanf(name, "MANIFEST-%d", &n) // Pebble has no others; 0 is less than any
+	_, _ = fmt.Sscanf(name, "MANIFEST-%d", &n) // n stays 0 for other files, which is less than any manifest
 	return n
 }
 
@@ -209,7 +209,7 @@ func (s *pebbleStore) sealFiles() error {
 	if name := s.fs.PathBase(now.ManifestFilename); name != is.manifest {
 		is = seal{manifest: name}
 	}
-	// For writing, as some systems sync no other.
+	// Open the file for writing, because some systems cannot sync a file that is open only for reading.
 	f, err := s.fs.OpenReadWrite(now.ManifestFilename, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err

@@ -2,8 +2,8 @@ package kvadapter
 
 import "strings"
 
-// PebbleMemory returns the bytes that a backend takes for its cache and memtables, which Pebble counts against
-// the cache. It is 0 if the URL is not of that kind, or is invalid.
+// PebbleMemory returns the bytes that a backend takes for its cache and memtables, which Pebble counts against the
+// cache. It returns 0 if spec is not a valid pebble URL.
 func PebbleMemory(spec string) int64 {
 	o, ok := asPebble(spec)
 	if !ok {
@@ -18,7 +18,7 @@ func PebbleSize(spec string) int64 {
 	return o.size
 }
 
-// asPebble parses the URL of a backend. ok is false if it is not of that kind, or is invalid.
+// asPebble parses the URL of a backend. ok is false if spec is not a valid pebble URL.
 func asPebble(spec string) (o pebbleURL, ok bool) {
 	rest, ok := strings.CutPrefix(spec, "pebble://")
 	o, err := parsePebble(rest)

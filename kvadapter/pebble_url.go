@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// pebbleBytes is the directory of the store, in that of the URL.
-	pebbleBytes = "bytes"
+	// pebbleStoreDir is the name of the store's directory inside the directory of the URL.
+	pebbleStoreDir = "bytes"
 	// pebbleCache is the default cache size, in bytes.
 	pebbleCache = 64 << 20
 	// pebbleReserve is the minimum reserve: a blocked write resumes with that much free space, and
@@ -29,13 +29,13 @@ const (
 type pebbleURL struct {
 	dir            string
 	cache, reserve int64
-	size           int64 // of all files; 0 is no limit
-	shares         int64 // among how many stores memory and size are divided; 0 is 1
+	size           int64 // limit for all files, in bytes; 0 is no limit
+	shares         int64 // number of stores that share memory and size; 0 means 1
 }
 
-// PebbleDir is the directory that a backend's URL names, and how many bytes are to be left free on
-// its disk: Put fails below that, and engines should reject writes first. dir is "" if the URL is
-// not of that kind, or is invalid.
+// PebbleDir returns the directory that a backend's URL names, and how many bytes are to be left free on its disk.
+// Engines should reject writes below that reserve; Put fails below three quarters of it. dir is "" if spec is not a
+// valid pebble URL.
 func PebbleDir(spec string) (dir string, reserve uint64) {
 	o, ok := asPebble(spec)
 	if !ok {
@@ -44,19 +44,19 @@ func PebbleDir(spec string) (dir string, reserve uint64) {
 	return filepath.Dir(o.dir), uint64(o.reserve)
 }
 
-// parsePebble reads what follows pebble://, a path and perhaps options:
+// parsePebble parses the path and the optional settings that follow pebble://:
 //
 //	pebble:///dir[?size=500GiB&cache=64MiB&reserve=128MiB]
 //
-// size bounds the files; cache is the size of the block cache; reserve the disk space to leave free (at
-// least 16MiB): with less than three quarters of it, Put fails.
+// size bounds the files; cache is the size of the block cache; reserve is the disk space to leave free (at least
+// 16MiB): with less than three quarters of it, Put fails.
 func parsePebble(rest string) (o pebbleURL, err error) {
 	path, query, _ := strings.Cut(rest, "?")
 	o = pebbleURL{cache: pebbleCache, reserve: diskspace.Reserve}
 	if !filepath.IsAbs(path) {
 		return o, errors.New("want the absolute path of a directory, such as pebble:///var/lib/attune")
 	}
-	o.dir = filepath.Join(filepath.Clean(path), pebbleBytes)
+	o.dir = filepath.Join(filepath.Clean(path), pebbleStoreDir)
 	values, err := url.ParseQuery(query)
 	if err != nil {
 		return o, err
@@ -92,7 +92,7 @@ func parsePebble(rest string) (o pebbleURL, err error) {
 	return o, nil
 }
 
-// parseSize reads bytes with or without a unit.
+// parseSize parses a number of bytes, with or without a unit.
 func parseSize(s string) (int64, error) {
 	n, err := userinput.Size(s)
 	if err == nil && n > 1<<50 {

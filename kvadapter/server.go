@@ -20,17 +20,17 @@ const (
 
 // serverState is the health and the counters of a server of memcached or Valkey.
 //
-// It rejects calls to a server that is down. One that hangs (stopped, swapping, its host gone) costs
-// each caller the whole timeout, and one that refuses connections a name lookup and a dial. So after
+// It rejects calls to a server that is down. A server that hangs (stopped, swapping, its host gone) costs each
+// caller the whole timeout, and a server that refuses connections costs a name lookup and a dial. So after
 // downAfter failures in a row calls fail at once, until the server responds to a probe.
 type serverState struct {
 	addr  string
-	probe func() error // nil if the server answers
+	probe func() error // returns nil if the server answers
 	tasks tasks
 
-	failures atomic.Int64          // calls in a row
-	last     atomic.Int64          // when a call was answered, unix nanoseconds
-	down     atomic.Pointer[error] // why calls are not made; nil while they are
+	failures atomic.Int64          // consecutive failed calls
+	last     atomic.Int64          // when the last call was answered, unix nanoseconds
+	down     atomic.Pointer[error] // why the server is down; nil while it is up
 
 	mu    sync.Mutex // guards watch, and changes of down
 	watch func(addr string, why error)
@@ -38,7 +38,7 @@ type serverState struct {
 	latency  serverLatency // of calls that were made
 	gets     atomic.Int64  // keys asked for
 	hits     atomic.Int64  // records found
-	foreign  atomic.Int64  // found, but no record of ours
+	foreign  atomic.Int64  // items found that are not attune records
 	puts     atomic.Int64  // requests
 	deletes  atomic.Int64  // requests
 	renewals atomic.Int64  // requests
@@ -51,8 +51,8 @@ func (s *serverState) open(addr string, probe func() error) {
 	s.tasks.open()
 }
 
-// refused returns the error of n calls that are not made since the server is down, or nil.
-func (s *serverState) refused(n int) error {
+// rejectIfDown returns nil if the server is up. Otherwise it counts n failed calls, and returns their error.
+func (s *serverState) rejectIfDown(n int) error {
 	why := s.down.Load()
 	if why == nil {
 		return nil
@@ -103,7 +103,7 @@ func (s *serverState) awaitUp(ctx context.Context) {
 	s.report(nil)
 }
 
-// report calls the function of watchWith. The caller holds mu.
+// report calls the function that watchWith registered. The caller holds mu.
 func (s *serverState) report(why error) {
 	if s.watch != nil {
 		s.watch(s.addr, why)
@@ -125,7 +125,7 @@ func (s *serverState) status() Server {
 	return Server{s.addr, s.down.Load() != nil, s.errors.Load(), s.latency.snapshot()}
 }
 
-// stats returns the figures of server number i, with those that only its kind has.
+// stats returns the statistics of server number i, including own, which are specific to its kind of backend.
 func (s *serverState) stats(i int, own ...Stat) []Stat {
 	down := int64(0)
 	if s.down.Load() != nil {

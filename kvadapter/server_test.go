@@ -29,17 +29,17 @@ func TestServerGoesDownAndUp(t *testing.T) {
 			s.failed(downAfter-1, why)
 			s.answered(time.Now())
 			s.failed(downAfter-1, why)
-			if s.refused(1) != nil {
+			if s.rejectIfDown(1) != nil {
 				t.Fatal("down without enough failures in a row")
 			}
 			s.failed(1, why)
 			time.Sleep(time.Minute)
-			if !errors.Is(s.refused(1), why) || len(reports) != 1 || <-reports != why {
+			if !errors.Is(s.rejectIfDown(1), why) || len(reports) != 1 || <-reports != why {
 				t.Fatal("not down, or not reported once")
 			}
 			responds.Store(true)
 			time.Sleep(2 * probeEvery)
-			if s.refused(1) != nil || len(reports) != 1 || <-reports != nil {
+			if s.rejectIfDown(1) != nil || len(reports) != 1 || <-reports != nil {
 				t.Fatal("not up, or not reported once")
 			}
 		}

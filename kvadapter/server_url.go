@@ -27,8 +27,9 @@ type serverOptions struct {
 	user, passwordFile string
 }
 
-// parseServerOptions parses the user and the options of u. tlsScheme is the scheme with TLS of its kind.
-// The values of the options in own are stored there; valid begins the list of names in an error.
+// parseServerOptions parses the user and the options of u. tlsScheme is the backend's scheme for TLS, which an
+// error may suggest. own maps the names of the backend's own options to the variables that receive their values.
+// valid begins the list of option names in the error for an unknown option.
 func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*string, valid string) (o serverOptions, err error) {
 	if _, password := u.User.Password(); password {
 		return o, errPassword
@@ -95,8 +96,8 @@ func checkMemcachedAddr(addr string) error {
 	return nil
 }
 
-// isHost reports whether host is an IP address or may be a name. A name whose last
-// label is a number is none: it is a mistyped IPv4 address.
+// isHost reports whether host is an IP address or may be a name. A host whose last label is a number is not a name,
+// but a mistyped IPv4 address.
 func isHost(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return true

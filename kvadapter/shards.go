@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// servers is what the backends of memcached and Valkey have in common.
+// servers is the interface that the memcached and Valkey backends both implement.
 type servers interface {
 	Fleet
 	Expirer
@@ -65,9 +65,9 @@ func (s *Shards) Whole() (b Backend, closer func() error, err error) {
 	return b, b.Close, nil
 }
 
-// Part returns the backend of a shard, from 1, which the caller closes. held is about how many
-// shards the controller has, and divides the memory of caches. share returns the fraction of the
-// controller's items that this shard has: servers count only the records of all.
+// Part returns the backend of a shard, which the caller closes. Shards are numbered from 1. held is the approximate
+// number of shards on the controller; the memory of caches is divided by it. share returns the fraction of the
+// controller's items that this shard has, because servers can count only the records of all shards together.
 func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
 	if s.servers != nil {
 		return &part{s.servers, shard, fmt.Appendf(nil, "%c%d%[1]c", partMark, shard), share}, nil
@@ -75,7 +75,7 @@ func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
 	return Open(s.spec, append(slices.Clone(s.opts), func(o *options) { o.shard, o.held = shard, held })...)
 }
 
-// Remove removes the files of a shard that is closed, 0 for those of [Shards.Whole]. Records on
+// Remove removes the files of a shard that is closed. Shard 0 stands for the backend of [Shards.Whole]. Records on
 // servers stay: see [Shards.Sweep].
 func (s *Shards) Remove(shard int) error {
 	dir, _ := PebbleDir(s.spec)
@@ -83,7 +83,7 @@ func (s *Shards) Remove(shard int) error {
 	case dir == "":
 		return nil
 	case shard == 0:
-		return os.RemoveAll(filepath.Join(dir, pebbleBytes))
+		return os.RemoveAll(filepath.Join(dir, pebbleStoreDir))
 	}
 	return os.RemoveAll(filepath.Join(dir, ShardDir(shard)))
 }
@@ -91,8 +91,9 @@ func (s *Shards) Remove(shard int) error {
 // ShardDir is the name of the directory of a shard.
 func ShardDir(shard int) string { return fmt.Sprintf("shard-%04d", shard) }
 
-// Sweep lists the servers once, and passes fn a function that deletes a record, for each one of a
-// shard that wanted selects: 0 is that of [Shards.Whole]. hash is that of keys. An error of fn ends it.
+// Sweep lists the servers once, and calls fn for each record of the shards that wanted selects. Shard 0 stands for
+// the backend of [Shards.Whole]. fn receives a function that deletes the record. hash computes the hash of a key.
+// Sweep stops at the first error of fn.
 func (s *Shards) Sweep(ctx context.Context, hash func([]byte) attune.KeyHash, wanted func(shard int) bool, fn func(shard int, stamp Stamp, remove func() error) error) error {
 	var failed error
 	err := s.servers.Sift(ctx, func(name []byte) bool {
@@ -108,7 +109,7 @@ func (s *Shards) Sweep(ctx context.Context, hash func([]byte) attune.KeyHash, wa
 	return errors.Join(err, failed)
 }
 
-// Close closes the connections to the servers, after all shards.
+// Close closes the connections to the servers. Call it after all shards are closed.
 func (s *Shards) Close() error {
 	if s.servers == nil {
 		return nil
@@ -116,10 +117,11 @@ func (s *Shards) Close() error {
 	return s.servers.Close()
 }
 
-// partMark is before and behind the number of the shard in a key on a server: ~3~key.
+// partMark encloses the number of the shard in a key on a server: ~3~key.
 const partMark = '~'
 
-// cutPart returns the shard of a key on a server, 0 for none, and the key without it.
+// cutPart returns the shard of a key on a server, or 0 if the key has no shard prefix, and the key without that
+// prefix.
 func cutPart(name []byte) (shard int, text []byte) {
 	rest, marked := bytes.CutPrefix(name, []byte{partMark})
 	number, text, ended := bytes.Cut(rest, []byte{partMark})
@@ -129,12 +131,12 @@ func cutPart(name []byte) (shard int, text []byte) {
 	return 0, name
 }
 
-// partHash separates the shards where memcached knows a key by its hash.
+// partHash mixes the shard into a hash, so that shards stay separate when memcached stores a key under its hash.
 func partHash(h attune.KeyHash, shard int) attune.KeyHash {
 	return attune.KeyHash{h[0], h[1] ^ uint64(shard)}
 }
 
-// part is the records of one shard on servers.
+// part is the backend of one shard on shared servers.
 type part struct {
 	all    servers
 	shard  int
@@ -144,6 +146,7 @@ type part struct {
 
 var _ Expirer = (*part)(nil)
 
+// name returns the key under which the servers store a key of this shard.
 func (p *part) name(key attune.Key) attune.Key {
 	if key.Text != nil {
 		key.Text = slices.Concat(p.prefix, key.Text)

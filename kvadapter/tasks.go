@@ -8,7 +8,7 @@ import (
 
 // tasks are the background tasks of a server, such as probing it or asking for its limits.
 type tasks struct {
-	mu      sync.Mutex // held while one is added, and by close
+	mu      sync.Mutex // held while a task is added, and by close
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -27,7 +27,7 @@ func (e *tasks) start(fn func(context.Context)) bool {
 	return true
 }
 
-// run starts fn unless running is set, because it runs already.
+// run starts fn unless the flag running shows that fn is running already. The flag stays set until fn returns.
 func (e *tasks) run(running *atomic.Bool, fn func(context.Context)) {
 	if !running.Swap(true) {
 		e.start(func(ctx context.Context) {
@@ -37,7 +37,7 @@ func (e *tasks) run(running *atomic.Bool, fn func(context.Context)) {
 	}
 }
 
-// close cancels and awaits all. None starts after it.
+// close cancels all tasks and waits for them. No task starts afterwards.
 func (e *tasks) close() {
 	e.mu.Lock()
 	e.cancel()

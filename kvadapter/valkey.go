@@ -16,13 +16,12 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a
-// Cluster. A record is the stamp and the value in a string, under the key's text behind a
-// prefix.
+// valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
+// stamp and the value in a string, whose name is a prefix followed by the key's text.
 //
-// The client library pipelines concurrent calls, follows redirections and promotions, and repeats
-// commands whose connection broke: a Put or Delete made twice is the same as made once. One that
-// timed out may still happen later; its stamp is old then, so the record counts as missing.
+// The client library pipelines concurrent calls, follows redirections and promotions, and repeats commands whose
+// connection broke: a Put or Delete made twice is the same as made once. A write that timed out may still be
+// executed later; its stamp is old then, so the record counts as missing.
 type valkeyStore struct {
 	open *options
 	site atomic.Pointer[valkeySite]
@@ -49,8 +48,8 @@ type valkeySite struct {
 	failure error      // why it failed
 	client  atomic.Pointer[valkey.Client]
 	closed  bool
-	retired atomic.Bool // no connection is made
-	conns   sync.Map    // the open ones, *valkeyConn
+	retired atomic.Bool // set by close: new connections are closed at once
+	conns   sync.Map    // the open connections; keys are *valkeyConn
 }
 
 func newValkey(spec string, o *options) (Backend, error) {
@@ -150,7 +149,7 @@ func (v *valkeyStore) GetMulti(ctx context.Context, keys []attune.Key, recs []Re
 
 func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (Record, error) {
 	raw, err := result.AsBytes()
-	if err != nil && !notText(err) {
+	if err != nil && !isWrongType(err) {
 		return Record{}, s.explain(ctx, err)
 	}
 	text, rec, ok := parseMemcachedRecord(raw)
@@ -162,13 +161,14 @@ func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (R
 	return rec, nil
 }
 
-// notText reports whether err means that a foreign key, such as a list, has the name of a record.
-func notText(err error) bool { return hasCode(err, "WRONGTYPE") }
+// isWrongType reports whether err means that a foreign key that is not a string, such as a list, has the name of a
+// record.
+func isWrongType(err error) bool { return hasCode(err, "WRONGTYPE") }
 
 // readOnly reports whether err is the reply of a replica to a write.
 func readOnly(err error) bool { return hasCode(err, "READONLY") }
 
-// hasCode reports whether err is a reply of a server with this first word.
+// hasCode reports whether err is an error reply of a server whose first word is code.
 func hasCode(err error, code string) bool {
 	reply, ok := valkey.IsValkeyErr(err)
 	return ok && strings.HasPrefix(reply.Error(), code+" ")
@@ -193,7 +193,7 @@ func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []err
 	size, sent := 0, make([]int, 0, len(writes))
 	for i := range writes {
 		errs[i] = nil
-		if !writes[i].nothing() {
+		if !writes[i].isNoop() {
 			size += len(writes[i].Record.Value)
 			sent = append(sent, i)
 		}
@@ -228,8 +228,8 @@ func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []err
 	}
 }
 
-// valkeyForever stands for no expiry where the reply must show whether the record exists: that of
-// PERSIST does not.
+// valkeyForever is the time to live for a renewal without expiry. The reply must show whether the record exists,
+// and the reply to PERSIST does not.
 const valkeyForever = 100 * 365 * 24 * time.Hour
 
 func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *Write) valkey.Completed {
@@ -259,9 +259,8 @@ func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *Write) val
 	return value.PxMilliseconds(keep.Milliseconds()).Build()
 }
 
-// valkeyWords is the memory of the words of a batch: one allocation instead of two for each
-// command. It is only appended to, and never used again, as the client may still send a command
-// that its caller has given up.
+// valkeyWords is the buffer for the keys and values of a batch: one allocation instead of two for each command. It
+// is only appended to, and never used again, as the client may still send a command that its caller has given up.
 type valkeyWords []byte
 
 // key appends the name of a record, and returns it.
@@ -274,13 +273,13 @@ func (s *valkeySite) key(words *valkeyWords, text []byte) string {
 // valkeyStride is the number of bytes for which a batch gets one more timeout.
 const valkeyStride = 1 << 20
 
-// run sends commands together, with size bytes of values. It returns their results, or why
-// none was sent; the results have the errors of the connection.
+// run sends the commands that build returns as one batch; size is the total size of their values in bytes. It
+// returns their results, or an error if nothing was sent. Errors of the connection are in the results.
 func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builder) valkey.Commands) ([]valkey.ValkeyResult, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if err := s.refused(1); err != nil {
+	if err := s.rejectIfDown(1); err != nil {
 		return nil, err
 	}
 	start := time.Now()
@@ -296,30 +295,30 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	results := client.DoMulti(limited, build(client.B())...)
 	took := time.Since(start)
 	s.latency.add(len(results), took)
-	silent, demoted := 0, false
+	unanswered, demoted := 0, false
 	for i := range results {
 		err = results[i].NonValkeyError()
 		if err != nil {
-			silent++
-		} else if reply := results[i].Error(); reply != nil && !valkey.IsValkeyNil(reply) && !notText(reply) {
+			unanswered++
+		} else if reply := results[i].Error(); reply != nil && !valkey.IsValkeyNil(reply) && !isWrongType(reply) {
 			s.errors.Add(1)
 			demoted = demoted || readOnly(reply)
 		}
 	}
-	s.errors.Add(int64(silent))
+	s.errors.Add(int64(unanswered))
 	switch {
 	case demoted && client.Mode() != valkey.ClientModeCluster:
 		s.failed(downAfter, s.unavailable(isReplica))
 		s.leaveReplica(client)
-	case silent < len(results):
+	case unanswered < len(results):
 		s.answered(start.Add(took))
 	case ctx.Err() == nil && !s.answeredSince(start):
-		s.failed(silent, s.explain(ctx, err))
+		s.failed(unanswered, s.explain(ctx, err))
 	}
 	return results, nil
 }
 
-// explain returns an error of the client as the Backend interface has it.
+// explain converts an error of the client to one that the Backend interface specifies.
 func (s *valkeySite) explain(ctx context.Context, err error) error {
 	reply, replied := valkey.IsValkeyErr(err)
 	var op *net.OpError

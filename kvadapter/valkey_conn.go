@@ -52,13 +52,13 @@ func (s *valkeySite) connect() (valkey.Client, error) {
 	return client, nil
 }
 
-// topologyRefresh is how often Sentinels are asked for the primary, and a Cluster for its members,
-// besides what they announce. A client that missed a promotion would stay with the former primary,
-// and an idle one would not learn of a new primary.
+// topologyRefresh is how often Sentinels are asked for the primary, and a Cluster for its members, in addition to
+// their own announcements. A client that missed a promotion would stay with the former primary, and an idle one
+// would not learn of a new primary.
 const topologyRefresh = 5 * time.Second
 
-// sentinelMark is the TLS configuration that the client passes to dial for a Sentinel. Only its
-// address is used.
+// sentinelMark is the TLS configuration that the client passes to dial for a Sentinel. Only the identity of the
+// pointer is used.
 var sentinelMark = new(tls.Config)
 
 func (s *valkeySite) clientOptions() valkey.ClientOption {
@@ -114,8 +114,8 @@ func credentials(c valkey.AuthCredentialsContext) (valkey.AuthCredentials, error
 	return valkey.AuthCredentials{Username: login.user, Password: password}, err
 }
 
-// valkeyConn is a connection of the client. A client of a Cluster that is closed while it looks
-// for its members leaves some open, and makes others, so the site ends them.
+// valkeyConn is a connection of the client, which the site tracks so that it can close it. If a Cluster client is
+// closed while it discovers its members, it leaves some connections open and even opens new ones.
 type valkeyConn struct {
 	net.Conn
 	site  *valkeySite
@@ -133,7 +133,7 @@ func (c *valkeyConn) Close() error {
 
 // dial implements DialCtxFn of the client.
 func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, mark *tls.Config) (net.Conn, error) {
-	nc, err := s.reach(ctx, addr, d)
+	nc, err := s.dialSocket(ctx, addr, d)
 	if err != nil {
 		return nil, err
 	}
@@ -153,9 +153,8 @@ func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, mark 
 	return c, nil
 }
 
-// sentinelLogin returns the login for a new connection to a Sentinel. Unless Sentinels have their
-// own, that of the servers is sent, but only to a Sentinel that asks for one: one without users would
-// reject it.
+// sentinelLogin returns the login for a new connection to a Sentinel. If Sentinels have no login of their own, the
+// servers' login is used, but only for a Sentinel that requires a login: a Sentinel without users would reject it.
 func (s *valkeySite) sentinelLogin(nc net.Conn) (valkeyLogin, error) {
 	o := &s.options
 	if o.sentinel.passwordFile != "" || o.passwordFile == "" {
@@ -178,8 +177,8 @@ func (s *valkeySite) sentinelLogin(nc net.Conn) (valkeyLogin, error) {
 	return login, nc.SetDeadline(time.Time{})
 }
 
-// reach opens a connection, with TLS if the URL requires it.
-func (s *valkeySite) reach(ctx context.Context, addr string, d *net.Dialer) (net.Conn, error) {
+// dialSocket opens a connection, with TLS if the URL requires it.
+func (s *valkeySite) dialSocket(ctx context.Context, addr string, d *net.Dialer) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.options.timeout)
 	defer cancel()
 	nc, err := d.DialContext(ctx, "tcp", addr)
@@ -190,7 +189,7 @@ func (s *valkeySite) reach(ctx context.Context, addr string, d *net.Dialer) (net
 	if s.tls == nil {
 		return nc, nil
 	}
-	host, _, _ := net.SplitHostPort(addr) // which was dialled
+	host, _, _ := net.SplitHostPort(addr) // cannot fail: addr was just dialled
 	conn := tls.Client(nc, s.tls(host))
 	var plain tls.RecordHeaderError
 	err = conn.HandshakeContext(ctx)
@@ -233,8 +232,8 @@ func (s *valkeySite) ping() error {
 	return err
 }
 
-// leaveReplica closes the connections to a single server that is a replica. After a failover, its name
-// or address may lead new ones to the new primary. A client of Sentinels moves by itself.
+// leaveReplica closes the connections to a single server that is a replica. After a failover, its name or address
+// may lead new connections to the new primary. A client that uses Sentinels switches by itself.
 func (s *valkeySite) leaveReplica(client valkey.Client) {
 	if client.Mode() == valkey.ClientModeStandalone {
 		s.disconnect()
@@ -257,6 +256,7 @@ func (s *valkeySite) close() {
 		(*c).Close()
 	}
 	s.retired.Store(true)
-	// Calls in progress get their time. A deadline would not do: the client library clears it.
+	// Calls in progress get one timeout to finish. A deadline on the connections would not work, because the client
+	// library clears it.
 	time.AfterFunc(s.options.timeout, s.disconnect)
 }

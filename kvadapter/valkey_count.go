@@ -9,15 +9,15 @@ import (
 	"github.com/valkey-io/valkey-go"
 )
 
-// A census takes a hundredth of the time at most, and begins once a minute at most, or when a server
-// has restarted.
+// The pause after a census is at least censusPause, and at least censusShare times the duration of the census. A
+// restart of a server ends the pause.
 const (
 	censusPause = time.Minute
 	censusShare = 100
 )
 
-// valkeyCensus counts foreign keys, so that DBSIZE, which costs nothing, can be used for counting.
-// It lists all keys, which takes seconds for millions of them, so it runs in the background.
+// valkeyCensus counts the foreign keys, which lack the prefix, so that Items can subtract them from DBSIZE, which
+// is cheap. It lists all keys, which takes seconds for millions of them, so it runs in the background.
 type valkeyCensus struct {
 	restarts atomic.Int64
 
@@ -26,11 +26,11 @@ type valkeyCensus struct {
 	taken   bool
 	foreign int64
 	next    time.Time       // when to take the next one
-	runs    map[string]bool // of the primaries at the last count
+	runs    map[string]bool // run_ids of the primaries at the last call of Items
 }
 
-// Items implements Counter. Keys without the prefix do not count, as of the last census; before the
-// first one has ended, they do.
+// Items implements Counter. It subtracts the foreign keys that the last census found. Until the first census has
+// ended, the count includes foreign keys.
 func (v *valkeyStore) Items(ctx context.Context) (int64, error) {
 	s := v.site.Load()
 	_, nodes, err := s.primaries(ctx)
@@ -47,7 +47,7 @@ func (v *valkeyStore) Items(ctx context.Context) (int64, error) {
 	return max(all-s.census.foreign, 0), err
 }
 
-// awaitBriefly waits for done, but leaves ctx half of its time.
+// awaitBriefly waits for done, but for at most half of the time until the deadline of ctx.
 func awaitBriefly(ctx context.Context, done <-chan struct{}) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -77,7 +77,8 @@ func (s *valkeySite) startCensus() (first <-chan struct{}) {
 	return c.running
 }
 
-// takeCensus counts the foreign keys. If that fails, the last number holds, and the next count tries again.
+// takeCensus counts the foreign keys. If that fails, the previous number stays in use, and the next call of Items
+// tries again.
 func (s *valkeySite) takeCensus(ctx context.Context) {
 	c := &s.census
 	began, restarts := time.Now(), c.restarts.Load()
@@ -111,8 +112,8 @@ func (s *valkeySite) countForeign(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	after, err := s.size(ctx, nodes)
-	// Records that were added or removed meanwhile may or may not be listed. Too many foreign keys cost
-	// a needless backfill, but too few would hide a loss.
+	// Records that were added or removed meanwhile may or may not be listed. An overestimate of the foreign keys
+	// costs a needless backfill, but an underestimate would hide a loss.
 	return max(max(before, after)-ours, 0), err
 }
 

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// valkeyAskTimeout is added to the timeout for a request that counts or lists. The client would
-	// repeat it for ever.
+	// valkeyAskTimeout is added to the timeout for a request that counts or lists. Without a deadline, the client
+	// would retry the request for ever.
 	valkeyAskTimeout = 10 * time.Second
 	// A listing waits layoutTimeout at most for the client to learn of a new primary of a Cluster, and
 	// checks every layoutPause.
@@ -58,7 +58,7 @@ func (s *valkeySite) askText(ctx context.Context, c valkey.Client, commands ...v
 	return all.String(), nil
 }
 
-// primaries returns the servers that have all records, at least one, and the client of all.
+// primaries returns the servers that have all records, at least one, and the client that reaches all of them.
 func (s *valkeySite) primaries(ctx context.Context) (valkey.Client, []valkeyNode, error) {
 	if ctx.Err() != nil {
 		return nil, nil, context.Cause(ctx)
@@ -80,7 +80,7 @@ func (s *valkeySite) primaries(ctx context.Context) (valkey.Client, []valkeyNode
 	return client, nodes, err
 }
 
-// writable returns those of the client's servers that accept writes.
+// writable returns the client's servers that accept writes.
 func (s *valkeySite) writable(ctx context.Context, client valkey.Client) (nodes []valkeyNode, err error) {
 	for _, c := range client.Nodes() {
 		// Before Redis 7.0, INFO takes only one section.
@@ -114,7 +114,8 @@ type valkeyLayout struct {
 	absent string   // the id of a primary that may have records, and is not among primaries
 }
 
-// layout returns a layout from which no primary is absent.
+// layout returns the current layout. It waits up to layoutTimeout until every primary that may have records is in
+// it.
 func (s *valkeySite) layout(ctx context.Context) (*valkeyLayout, error) {
 	for start := time.Now(); ; {
 		l, err := s.readLayout(ctx)
@@ -160,9 +161,9 @@ func (s *valkeySite) readLayout(ctx context.Context) (l *valkeyLayout, err error
 
 // clusterView is a Cluster as one member sees it.
 type clusterView struct {
-	id, slots string   // of that member
-	moving    bool     // it sends or receives a slot
-	holders   []string // ids of the members that have slots, or receive one from it
+	id, slots string   // the id and the slots of that member
+	moving    bool     // that member is sending or receiving a slot
+	holders   []string // ids of the members that have slots, or are receiving a slot from that member
 }
 
 // parseClusterNodes reads the reply to CLUSTER NODES, a line for each member:

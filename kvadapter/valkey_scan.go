@@ -40,7 +40,7 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 		for i, name := range kept {
 			head, err := results[2*i].AsBytes()
 			size, failed := results[2*i+1].AsInt64()
-			if notText(err) {
+			if isWrongType(err) {
 				continue
 			}
 			err = cmp.Or(err, failed)
@@ -75,11 +75,11 @@ func (v *valkeyStore) Keys(ctx context.Context, fn func(key []byte) bool) error 
 // pageFunc receives names of records, and the client that reaches them wherever they are by now.
 type pageFunc func(c valkey.Client, names []string) (more bool, err error)
 
-// list calls fn with the names of all records, a page at a time, until it returns false. A server
-// that resizes its table lists some twice: the hashes of all are kept to leave these out, 8 bytes
-// and the table's overhead for each.
+// list calls fn with the names of all records, a page at a time, until it returns false. A server that resizes its
+// table returns some names twice. To skip these duplicates, list keeps the hash of every name, which costs 8 bytes
+// plus the map's overhead per name.
 //
-// A Cluster may move a key from a primary that is still to be listed to one that was. So if slots
+// A Cluster may move a key from a primary that is still to be listed to one that was already listed. So if slots
 // moved, all primaries are listed once more.
 func (s *valkeySite) list(ctx context.Context, fn pageFunc) error {
 	seen := make(map[uint64]struct{})
@@ -102,7 +102,7 @@ func (s *valkeySite) list(ctx context.Context, fn pageFunc) error {
 	return err
 }
 
-// listOnce passes fn the names on all primaries that are not in seen, and adds them.
+// listOnce passes fn the names on all primaries that are not in seen, and adds them to seen.
 func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, seen map[uint64]struct{}, fn pageFunc) (more bool, err error) {
 	for _, node := range l.primaries {
 		for cursor := uint64(0); ; {
@@ -135,7 +135,7 @@ func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, seen map[uin
 	return true, nil
 }
 
-// globEscape is a pattern that matches text alone.
+// globEscape returns a glob pattern that matches only text itself.
 func globEscape(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace(text)
 }

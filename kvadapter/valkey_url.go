@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// valkeySchemes are those of Valkey and Redis, which are the same here; true: by TLS.
+// valkeySchemes maps the URL schemes of Valkey and Redis, which are equivalent here, to whether they use TLS.
 var valkeySchemes = map[string]bool{"valkey": false, "valkeys": true, "redis": false, "rediss": true}
 
 // valkeyPrefix is the default key prefix.
@@ -22,15 +22,15 @@ const valkeyPrefix = "attune:"
 //	valkeys://...[?password_file=..&ca=..&cert=..&key=..]  by TLS
 //	valkey://...?master=..[&sentinel_user=..&sentinel_password_file=..]
 //
-// Several servers are members of a Cluster or, with master, the name of their primary, Sentinels.
-// The port is 6379 by default, and 26379 that of Sentinels.
+// Several servers are members of a Cluster. With the option master, the servers are Sentinels, and master is the
+// name of their primary. The default port is 6379, or 26379 for Sentinels.
 type valkeyOptions struct {
 	serverOptions
 	name           string // for messages: the servers as written
 	servers        string // host:port,host:port
 	database       int
 	master, prefix string
-	sentinel       valkeyLogin // if Sentinels have their own
+	sentinel       valkeyLogin // set if Sentinels have a login of their own
 }
 
 // login returns the login at the servers.

@@ -19,10 +19,10 @@ import (
 const (
 	binResponse = 0x81
 	binHeader   = 24
-	// binMaxBody is the length from which a body is invalid data, and not a value to skip, as in
-	// memcached.
+	// binMaxBody is the longest body, in bytes, that is skipped as a value that is too large. As in memcached, a
+	// longer body is treated as invalid data.
 	binMaxBody = 1 << 30
-	// binNoCreate is the exptime of an incr or decr that must not create.
+	// binNoCreate is the exptime of an incr or decr that must not create a missing item.
 	binNoCreate = 1<<32 - 1
 )
 
@@ -51,7 +51,7 @@ const (
 	binInternal = 0x84
 )
 
-// binText returns memcached's words for a status that is not success.
+// binText returns memcached's message for a status that is not success.
 func binText(status uint16) string {
 	switch status {
 	case binNotFound:
@@ -84,12 +84,12 @@ type binCommand struct {
 	verb  attune.Verb
 	mode  attune.Mode
 
-	extras   int  // their exact length
+	extras   int  // the exact length of the extras, in bytes
 	optional bool // extras may be left out
 	key      binPart
 	value    bool // bytes may follow the key
 
-	quiet bool // no response to success; for reads, to a miss
+	quiet bool // a success gets no response; for reads, a miss gets none
 	echo  bool // the response repeats the key, also on a miss
 }
 
@@ -138,7 +138,7 @@ var binCommands = [0x61]binCommand{
 	0x1e:     binGat(true, false),
 	0x23:     binGat(false, true),
 	0x24:     binGat(true, true),
-	0x60:     {known: true, kind: Config, key: binWith}, // of Amazon's clients: see AppendConfig
+	0x60:     {known: true, kind: Config, key: binWith}, // sent by Amazon's clients: see AppendConfig
 }
 
 func binGet(quiet, echo bool) binCommand {
@@ -177,9 +177,9 @@ func (c *binCommand) fits(extras, key, value int) bool {
 	return extrasFit && !keyLacks && !keyIsExtra && valueFits
 }
 
-// binaryWire are the fields of a packet that the response needs.
+// binaryWire holds the fields of a request packet that the response needs.
 type binaryWire struct {
-	opcode byte // one in binCommands, unless the Request is a Reply
+	opcode byte // an index of binCommands, unless the Request is a Reply
 	// status is the status of a Reply. With an Op it is success, or the error to send although
 	// the Op succeeded: see parseOp on values that are too large.
 	status uint16
@@ -205,7 +205,7 @@ func (p *Parser) nextBinary(buf []byte, r *Request) (n int, err error) {
 
 	switch {
 	case int64(keyLen+extLen) > bodyLen:
-		r.rejectBinary(binUnknownCommand, 0) // the status is that of memcached
+		r.rejectBinary(binUnknownCommand, 0) // memcached responds with this status
 		return binHeader, ErrClose
 	case bodyLen > binMaxBody || keyLen > MaxKey:
 		r.rejectBinary(binInvalid, 0)
@@ -274,7 +274,7 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 		op.Flags = endian.BigEndian.Uint32(extras)
 		op.Exptime = binSeconds(extras[4:])
 		if cas != 0 {
-			op.Verb = attune.Set // as in memcached, all three are cas then
+			op.Verb = attune.Set // as in memcached, all three verbs then act as cas
 		}
 	}
 	if cas != 0 {
@@ -299,11 +299,11 @@ func (p *Parser) parseOp(r *Request, c *binCommand, cas uint64, extras, key []by
 	}
 }
 
-// binSeconds parses an exptime, which is unsigned here. As in memcached, the -1 of a client is a
-// time in 2106: bmemcached sends 0xfffffffe for the longest life.
+// binSeconds parses an exptime, which is unsigned here. As in memcached, a client's -1 is therefore a time in 2106.
+// The client library bmemcached sends 0xfffffffe for the longest time to live.
 func binSeconds(field []byte) int64 { return int64(endian.BigEndian.Uint32(field)) }
 
-// rejectBinary makes r a Reply with status, and has skip bytes of its packet skipped.
+// rejectBinary makes r a Reply with status. The session then discards the next skip bytes of the packet.
 func (r *Request) rejectBinary(status uint16, skip int64) {
 	r.Kind = Reply
 	r.Op = attune.Op{}
@@ -407,7 +407,7 @@ func (r *Request) appendBinaryVersion(dst []byte, version string) []byte {
 	return append(r.appendBinaryHeader(dst, binOK, 0, 0, len(version), 0), version...)
 }
 
-// appendBinaryConfig is AppendConfig for the binary dialect: as a hit of GET.
+// appendBinaryConfig is AppendConfig for the binary dialect. The response has the format of a GET hit.
 func (r *Request) appendBinaryConfig(dst, body []byte) []byte {
 	dst = r.appendBinaryHeader(dst, binOK, 4, 0, len(body), 0)
 	return append(append(dst, 0, 0, 0, 0), body...)
@@ -426,9 +426,9 @@ func (r *Request) appendBinaryStatEnd(dst []byte) []byte {
 	return r.appendBinaryHeader(dst, binOK, 0, 0, 0, 0)
 }
 
-// appendBinaryText is AppendText for the binary dialect. Of its commands only STAT exists here,
-// whose response is statistics up to an empty one, or a status. So an error becomes the status
-// for an unknown statistic, and a success the empty statistic.
+// appendBinaryText is AppendText for the binary dialect. Of the commands that use AppendText, this dialect has only
+// STAT. The response to STAT is either a list of statistics that ends with an empty one, or a status. So an error
+// line becomes the status for an unknown statistic, and any other line becomes the empty statistic.
 func (r *Request) appendBinaryText(dst []byte, line string) []byte {
 	if line == unknown || strings.HasPrefix(line, "CLIENT_ERROR ") {
 		return r.appendBinaryStatus(dst, binNotFound)

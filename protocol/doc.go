@@ -29,14 +29,12 @@
 //
 // # Guarantees for any input
 //
-// The result does not depend on how the bytes are split into packets. If Next
-// needs more bytes it consumes nothing and changes nothing, so the session calls
-// it again with more; with [MaxLine] bytes it always progresses. A command that is
-// rejected gets memcached's own response, and parsing continues after it. The data
-// block of a rejected set is skipped (Request.Skip), unless its length is invalid:
-// then it is parsed as commands, as in memcached. [ErrClose] ends a stream that
-// cannot be parsed any further. Each command has its own response, so an error never
-// replaces those of earlier commands.
+// The result does not depend on how the bytes are split into packets. If Next needs more bytes it consumes nothing
+// and changes nothing, so the session calls it again with more; with [MaxLine] bytes it always progresses. A
+// command that is rejected gets memcached's own response, and parsing continues after it. The data block of a
+// rejected set is skipped (Request.Skip), unless its length is invalid: then it is parsed as commands, as in
+// memcached. [ErrClose] ends a stream that cannot be parsed any further. Each command has its own response, so an
+// error never replaces the responses to earlier commands.
 //
 // Where releases of memcached differ, this package follows the newest, except for
 // these defects:
@@ -44,8 +42,7 @@
 //   - lost data: an error in a read of several keys drops the responses to earlier
 //     commands, and a flag of ms that does not begin with a letter makes it parse the
 //     block as commands;
-//   - numbers: it parses "-" as 0, and a binary exptime of -1, which has no sign in
-//     that dialect, as a time in 2106, so that an item which should expire now stays;
+//   - numbers: it parses "-" as 0;
 //   - it does not store that the key of an item created by mg was sent in base64, and
 //     then returns it decoded.
 package protocol

@@ -13,7 +13,7 @@ import (
 // session calls [Parser.LoggedIn], each Request is a [Login] or an error.
 
 const (
-	// maxLogin is the longest value with name and password.
+	// maxLogin is the longest value with name and password, in bytes.
 	maxLogin = 16 << 10
 	// minLoginLine is the shortest line, without LF, that gets a response before a login.
 	minLoginLine = 6
@@ -33,7 +33,7 @@ type login struct {
 	locked  bool // commands are rejected until the login
 	checked bool // the login has succeeded once; a second one fails
 	begun   bool // SASL: the mechanism was selected, and the password follows
-	offered bool // SASL: the client may log in, and need not
+	offered bool // SASL: the client may log in, but does not have to
 }
 
 // RequireLogin makes the parser reject commands until the client has logged in. It is called before the first Next.
@@ -45,7 +45,7 @@ func (p *Parser) OfferLogin() { p.login.offered = true }
 // Locked reports whether a login is still required.
 func (p *Parser) Locked() bool { return p.login.locked }
 
-// LoggedIn accepts commands from now on.
+// LoggedIn records a successful login. The parser accepts commands from now on.
 func (p *Parser) LoggedIn() {
 	if p.login.locked {
 		p.place = atLine
@@ -82,7 +82,8 @@ func (p *Parser) nextLogin(buf []byte, r *Request) (n int, err error) {
 	return i + 1, nil
 }
 
-// setLogin gives r its data block. The state changes only now: until then the command may be parsed again.
+// setLogin gives r its data block. The parser's state changes only here, because the command may be parsed again
+// until its data block has arrived.
 func (p *Parser) setLogin(r *Request, value, trailer []byte) {
 	p.login.begun = false
 	if r.dialect == binary {

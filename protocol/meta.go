@@ -16,18 +16,18 @@ const (
 	maxOpaque = 32
 )
 
-// metaFlags are the parsed flags of a meta command. The command then makes an Op of them: the
-// same letter has different meanings, and a flag without meaning for a command is ignored.
+// metaFlags are the parsed flags of a meta command. Each command converts them into an Op in its own way: the
+// meaning of a letter depends on the command, and a flag without meaning for a command is ignored.
 type metaFlags struct {
-	seen               [2]uint64 // a bit per letter
-	mode               byte      // M
-	ttl, vivify, renew int64     // T, N, R
-	created            int64     // the later one of T and N: both set the time of a new item
-	client             uint32    // F
-	compare, cas       uint64    // C, E
-	delta, initial     uint64    // D, J
-	longOpaque         bool      // O
-	key                []byte    // as stored: decoded with b
+	seen                 [2]uint64 // a bit per letter
+	mode                 byte      // M
+	ttl, vivify, recache int64     // T, N, R
+	createTTL            int64     // T or N, whichever comes last: both set the TTL of a new item
+	client               uint32    // F
+	compare, cas         uint64    // C, E
+	delta, initial       uint64    // D, J
+	longOpaque           bool      // O
+	key                  []byte    // the key as it is stored: decoded from base64 with flag b
 }
 
 func (f *metaFlags) has(c byte) bool { return f.seen[c>>6]&(1<<(c&63)) != 0 }
@@ -42,7 +42,7 @@ func (f *metaFlags) parse(flags []byte, r *Request) (errText string) {
 		}
 		flags = rest
 		c, token := w[0], w[1:]
-		if c >= 128 || f.has(c) { // the former is rejected by countFlags
+		if c >= 128 || f.has(c) { // countFlags rejects c >= 128
 			return duplicateFlag
 		}
 		f.seen[c>>6] |= 1 << (c & 63)
@@ -62,12 +62,12 @@ func (f *metaFlags) parse(flags []byte, r *Request) (errText string) {
 			f.longOpaque = len(w) > maxOpaque
 		case 'T':
 			f.ttl, valid = seconds(token)
-			f.created = f.ttl
+			f.createTTL = f.ttl
 		case 'N':
 			f.vivify, valid = seconds(token)
-			f.created = f.vivify
+			f.createTTL = f.vivify
 		case 'R':
-			f.renew, valid = seconds(token)
+			f.recache, valid = seconds(token)
 		case 'F':
 			var v uint64
 			v, valid = number(token, math.MaxUint32)
@@ -103,12 +103,12 @@ func (p *Parser) meta(verb byte, args []byte, r *Request) {
 	r.dialect, r.verb = meta, verb
 	key, rest := cutWord(args)
 	body, valid := 0, len(key) > 0
-	own := 2 // words before the flags
+	fixedWords := 2 // words before the flags
 	if verb == 's' && valid {
 		var size []byte
 		size, rest = cutWord(rest)
 		body, valid = length(size)
-		own = 3
+		fixedWords = 3
 	}
 	if !valid {
 		r.setReply(badFormat)
@@ -116,7 +116,7 @@ func (p *Parser) meta(verb byte, args []byte, r *Request) {
 	}
 	r.flags = rest
 	if verb == 's' {
-		// Skipped unless the command is valid.
+		// The data block is skipped unless the command is valid.
 		r.Skip = int64(body) + int64(len(crlf))
 	}
 
@@ -126,7 +126,7 @@ func (p *Parser) meta(verb byte, args []byte, r *Request) {
 	switch {
 	case len(key) > MaxKey:
 		errText = badFormat
-	case own+flags > maxMetaWords:
+	case fixedWords+flags > maxMetaWords:
 		errText = tooManyFlags
 	default:
 		errText = f.parse(rest, r)
@@ -188,7 +188,7 @@ func countFlags(flags []byte) (n int, plain bool) {
 	return n, plain
 }
 
-// decode returns the decoded bytes of a base64 key, in r's own memory; none if it is invalid.
+// decode returns the decoded bytes of a base64 key, in r's own memory, or nil if the key is invalid.
 func (r *Request) decode(key []byte) []byte {
 	var err error
 	r.decoded, err = base64.StdEncoding.AppendDecode(r.decoded[:0], key)
@@ -198,8 +198,8 @@ func (r *Request) decode(key []byte) []byte {
 	return r.decoded
 }
 
-// get converts mg into op. Every mg takes part in the lease: without N and R, too, it can win a
-// stale item.
+// get converts mg into op. Every mg takes part in the lease protocol: even without N and R, it can win the lease of
+// a stale item.
 func (f *metaFlags) get(op *attune.Op) {
 	op.Mode = attune.Lease
 	if f.has('v') {
@@ -214,11 +214,11 @@ func (f *metaFlags) get(op *attune.Op) {
 	}
 	if f.has('R') {
 		op.Mode |= attune.Recache
-		op.RecacheTTL = f.renew
+		op.RecacheTTL = f.recache
 	}
-	f.retime(op)
-	f.create(op, f.created)
-	f.choose(op)
+	f.applyTTL(op)
+	f.applyVivify(op, f.createTTL)
+	f.applyChosenCAS(op)
 }
 
 // set converts ms into op.
@@ -241,8 +241,8 @@ func (f *metaFlags) set(op *attune.Op) (errText string) {
 	op.Exptime = f.ttl
 	switch op.Verb {
 	case attune.Append, attune.Prepend:
-		f.create(op, f.vivify)
-		f.expect(op)
+		f.applyVivify(op, f.vivify)
+		f.applyCompare(op)
 	case attune.Set, attune.Replace:
 		// With a cas to compare, replace and set are equal: both need an item.
 		if f.has('C') {
@@ -254,7 +254,7 @@ func (f *metaFlags) set(op *attune.Op) (errText string) {
 			}
 		}
 	}
-	f.choose(op)
+	f.applyChosenCAS(op)
 	return ""
 }
 
@@ -272,8 +272,8 @@ func (f *metaFlags) delete(op *attune.Op) {
 		op.Mode |= attune.Clear
 		op.Flags = f.client
 	}
-	f.retime(op)
-	f.choose(op)
+	f.applyTTL(op)
+	f.applyChosenCAS(op)
 }
 
 // arithmetic converts ma into op.
@@ -291,36 +291,39 @@ func (f *metaFlags) arithmetic(op *attune.Op) (errText string) {
 		op.Delta = f.delta
 	}
 	op.Initial = f.initial
-	f.expect(op)
-	f.retime(op)
-	f.create(op, f.created)
-	f.choose(op)
+	f.applyCompare(op)
+	f.applyTTL(op)
+	f.applyVivify(op, f.createTTL)
+	f.applyChosenCAS(op)
 	return ""
 }
 
-// expect makes op compare the cas. As in memcached, 0 means no comparison.
-func (f *metaFlags) expect(op *attune.Op) {
+// applyCompare makes op compare the cas (flag C). As in memcached, 0 means no comparison.
+func (f *metaFlags) applyCompare(op *attune.Op) {
 	if f.compare != 0 {
 		op.Mode |= attune.IfCAS
 		op.Compare = f.compare
 	}
 }
 
-func (f *metaFlags) retime(op *attune.Op) {
+// applyTTL makes op set the expiry of the item, if flag T was sent.
+func (f *metaFlags) applyTTL(op *attune.Op) {
 	if f.has('T') {
 		op.Mode |= attune.Retime
 		op.Exptime = f.ttl
 	}
 }
 
-func (f *metaFlags) create(op *attune.Op, ttl int64) {
+// applyVivify makes op create a missing item with the exptime ttl, if flag N was sent.
+func (f *metaFlags) applyVivify(op *attune.Op, ttl int64) {
 	if f.has('N') {
 		op.Mode |= attune.Vivify
 		op.VivifyTTL = ttl
 	}
 }
 
-func (f *metaFlags) choose(op *attune.Op) {
+// applyChosenCAS makes op use the cas value that the client chose, if flag E was sent.
+func (f *metaFlags) applyChosenCAS(op *attune.Op) {
 	if f.has('E') {
 		op.Mode |= attune.ChooseCAS
 		op.CAS = f.cas
@@ -384,7 +387,8 @@ func (r *Request) appendMeta(dst []byte, res *attune.Result, now int64) (out, va
 	return dst, value
 }
 
-// matches reports whether mg's C holds, that is, the client has the value.
+// matches reports whether the item has the cas value in mg's flag C, which means that the client has the value
+// already.
 func (r *Request) matches(res *attune.Result) bool {
 	return r.Op.Mode.Has(attune.IfMatch) && res.Item.CAS == r.Op.Compare
 }
@@ -407,7 +411,7 @@ func (r *Request) wants(c byte) bool {
 // those that the server adds.
 func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int64) []byte {
 	it := &res.Item
-	// t returns the time as of its position among the flags: T and N change it at theirs.
+	// Flags take effect from left to right: t returns the expiry as changed by the T and N that precede it.
 	expires := res.Before
 	for rest := r.flags; ; {
 		var w []byte
@@ -439,7 +443,7 @@ func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int
 		}
 		v := uint64(0)
 		switch {
-		case r.verb == 's' && !done: // ms returns what is known after a failure
+		case r.verb == 's' && !done: // a failed ms still returns the flags s and c
 			if c == 's' {
 				v = uint64(len(r.Op.Value))
 			} else if c != 'c' {
@@ -486,8 +490,8 @@ func (r *Request) appendFlags(dst []byte, res *attune.Result, done bool, now int
 	return dst
 }
 
-// appendDebug appends the response to me. The slab class is always 1, and the size
-// is that of key and value.
+// appendDebug appends the response to me. The slab class is always 1, and the size is the length of the key plus
+// the length of the value.
 func (r *Request) appendDebug(dst []byte, res *attune.Result, hit bool, now int64) []byte {
 	if !hit {
 		return appendLine(dst, "EN")

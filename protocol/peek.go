@@ -20,7 +20,7 @@ func FirstKey(b []byte) []byte {
 		case c > ' ':
 		case from > 0:
 			return b[from:i]
-		case c != ' ': // the line ends behind the verb
+		case c != ' ': // the line ends after the command word
 			return nil
 		default:
 			from = i + 1

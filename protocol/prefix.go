@@ -14,8 +14,8 @@ func (p *Parser) flushPrefix(args []byte, r *Request) {
 	p.setPrefix(r, prefix, words == 0 || (words == 1 && r.quiet))
 }
 
-// deletePrefix turns a client's delete of a key that begins with [attune.FlushKey] into a flush.
-// A condition or an invalidation has no meaning for it, and is rejected.
+// deletePrefix turns a client's delete of a key that begins with [attune.FlushKey] into a flush. A condition or an
+// invalidation has no meaning for a flush, and is rejected.
 func (p *Parser) deletePrefix(r *Request) {
 	prefix, found := bytes.CutPrefix(r.Op.Key.Text, []byte(attune.FlushKey))
 	if found && r.Kind == Op {

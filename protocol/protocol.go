@@ -49,8 +49,8 @@ const (
 	// binary header with extras and key. With that many bytes [Parser.Next] always progresses.
 	// Reads of several keys may be longer.
 	MaxLine = 16 << 10
-	// maxOpenLine is the longest beginning of a line that may wait for its end: see
-	// [Parser.Endless].
+	// maxOpenLine is the most bytes of an unterminated line for which the parser keeps waiting for the line end:
+	// see [Parser.Endless].
 	maxOpenLine = 2 << 10
 )
 
@@ -77,19 +77,18 @@ type Request struct {
 	// Skip is the number of bytes to skip before the next request: the data block of a rejected
 	// command.
 	Skip int64
-	// First is set on the first key of a text read, so that the session can remember where the
-	// responses to the command begin. Undo, on a Reply, means that the session must remove those
-	// that were not sent yet.
+	// First is set on the first key of a text read, so that the session can remember where the responses to the
+	// command begin. Undo, on a Reply, means that the session must remove the command's responses that were not
+	// sent yet.
 	First, Undo bool
 	// Moot is set when a key of a text read is rejected: the error replaces all responses to the
 	// command, later ones included.
 	Moot bool
 	// User and Password are the credentials of a Kind Login. If User is nil, the login fails.
 	User, Password []byte
-	// TooLarge marks a command whose value is too large. In some cases memcached then removes the
-	// existing value, so that no client takes it for the one that it failed to store. Then Op is
-	// that Delete, and the response is the error whatever the result. In the others the Request
-	// is a Reply.
+	// TooLarge marks a command whose value is too large. For some commands memcached then removes the existing
+	// value, so that no client mistakes it for the value that could not be stored. For those commands, Op is that
+	// Delete, and the response is the error whatever the result. For the other commands, the Request is a Reply.
 	TooLarge bool
 	// Hint is the P token of an mg, without the P; nil if there is none.
 	Hint []byte

@@ -90,7 +90,7 @@ func scan(buf []byte, at, max int) (start, stop int, f scanResult) {
 // firstKey parses a read up to and including its first key, so that errors of the command itself
 // are found before any key is returned.
 func (p *Parser) firstKey(buf []byte, at int, read reading, r *Request) (n int, err error) {
-	head := buf[:min(len(buf), MaxLine)] // the command must fit into that
+	head := buf[:min(len(buf), MaxLine)] // the command up to its first key must fit into MaxLine
 	if read.retime {
 		start, stop, f := scan(head, at, MaxLine)
 		if f != word {

@@ -6,7 +6,7 @@ import "github.com/attunekv/attune"
 // line end.
 func (r *Request) RejectHint(why string) { r.setReply("CLIENT_ERROR " + why) }
 
-// RejectValue turns a command into what it would be if its value exceeded [Parser.MaxItem].
+// RejectValue rejects a command in the same way as if its value exceeded [Parser.MaxItem].
 func (r *Request) RejectValue() {
 	switch op := &r.Op; {
 	case r.dialect != binary:

@@ -39,9 +39,9 @@ func needMore(buf []byte) (n int, err error) {
 	return 0, nil
 }
 
-// Endless reports whether buf, all bytes that a client has sent and Next has not consumed,
-// cannot be a command: more than 2 KiB of a line without its end, and no read. memcached
-// then closes the connection, but accepts lines as long as its buffer that arrive at once.
+// Endless reports whether buf cannot be a command: it is more than 2 KiB of an unterminated line, and the line is
+// not a read. buf must hold all bytes that the client has sent and Next has not consumed. memcached closes such a
+// connection, although it accepts a line as long as its buffer if the line arrives at once.
 func (p *Parser) Endless(buf []byte) bool {
 	if len(buf) <= maxOpenLine || p.binary || p.place != atLine || bytes.IndexByte(buf, '\n') >= 0 {
 		return false
@@ -103,7 +103,7 @@ func (p *Parser) line(line []byte, size int, r *Request) error {
 	case "touch":
 		p.keyed(args, attune.Touch, 2, r)
 	case "get", "gets", "gat", "gats":
-		// Followed by a blank it would have been parsed as a read: there are no keys.
+		// With a blank after it, the command would have been parsed as a read. So this line has no keys.
 		r.setReply(badFormat)
 	case "flush_all":
 		p.flush(args, r)
@@ -150,8 +150,8 @@ func unknownCommand(line, args []byte, size int, r *Request) error {
 		r.setReply(badFormat)
 		return nil
 	}
-	// A browser, possibly made to send memcache commands in a form: the rest of its request
-	// must not be parsed.
+	// This is an HTTP request, possibly from a browser that was tricked into sending memcache commands in a form.
+	// The rest of the request must not be parsed.
 	if w := lastWord(args); len(w) >= 5 && string(w[:5]) == "HTTP/" {
 		return ErrClose
 	}
@@ -201,8 +201,8 @@ func (p *Parser) store(args []byte, verb attune.Verb, compare bool, r *Request) 
 	op.Key.Text = key
 	block := int64(body) + int64(len(crlf))
 	f, valid := digits(flags, math.MaxUint64) // the lower 32 bits are used
-	seconds, timely := storeSeconds(exptime)
-	valid = valid && timely && len(key) <= MaxKey
+	seconds, validExptime := storeSeconds(exptime)
+	valid = valid && validExptime && len(key) <= MaxKey
 	if compare && valid {
 		unique, _ := cutWord(rest)
 		op.Mode |= attune.IfCAS
@@ -252,8 +252,8 @@ func (p *Parser) keyed(args []byte, verb attune.Verb, need int, r *Request) {
 	case !valid:
 		r.setReply(complaint)
 	case verb == attune.Delete && len(surplus) > 0:
-		// The newest memcached ignores everything after the key, others reject it. A client
-		// that sends so much meant another command, or several deletes.
+		// The newest memcached ignores everything after the key, and other releases reject it. A client that sends
+		// so many words meant another command, or several deletes.
 		r.setReply(badFormat)
 	}
 }
@@ -281,7 +281,7 @@ func (p *Parser) flush(args []byte, r *Request) {
 // slabClasses bounds the id in stats cachedump, as in memcached.
 const slabClasses = 64
 
-// dumpRefusals are the replies with NoDump, by the first argument of stats and of lru_crawler.
+// dumpRefusals are the error replies when NoDump is set, indexed by the first argument of stats and of lru_crawler.
 var dumpRefusals = map[Kind]map[string]string{
 	Stats: {"detail": noDetail, "cachedump": noCachedump},
 	Dump:  {"metadump": noMetadump, "mgdump": noMgdump},
@@ -313,9 +313,9 @@ func (p *Parser) stats(args []byte, r *Request) {
 		return
 	}
 	slab, valid := number(r.Args[1], math.MaxUint32)
-	_, limited := number(r.Args[2], math.MaxUint32)
+	_, validLimit := number(r.Args[2], math.MaxUint32)
 	switch {
-	case !valid || !limited:
+	case !valid || !validLimit:
 		r.setReply(badFormat)
 	case slab >= slabClasses:
 		r.setReply(badSlab)
@@ -381,8 +381,8 @@ func (r *Request) appendText(dst []byte, res *attune.Result) (out, value []byte)
 	return appendFailure(dst, res), nil
 }
 
-// outcome returns the status to send. An append that would make the value too large stores
-// nothing and gets NOT_STORED: a client would otherwise take its own bytes for too large.
+// outcome returns the status to send. An append that would make the value too large stores nothing and gets
+// NOT_STORED: a client would otherwise conclude that the appended bytes alone are too large.
 func (r *Request) outcome(res *attune.Result) attune.Status {
 	if res.Status == attune.TooLarge && (r.Op.Verb == attune.Append || r.Op.Verb == attune.Prepend) {
 		return attune.NotStored

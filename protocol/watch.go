@@ -1,6 +1,6 @@
 package protocol
 
-// Streams is a set of the logs that the command watch can show.
+// Streams is a set of the event logs that the command watch can show.
 type Streams uint8
 
 // The streams.

@@ -200,9 +200,9 @@ func (r *Request) AppendDetail(dst, lines []byte) []byte {
 // Server is the address of a server in AppendConfig.
 type Server struct{ Host, Port string }
 
-// AppendConfig appends the response to a Kind Config, a command of cloud providers. Clients that poll
-// it switch to servers if version is larger than the one they have. The second field, for an internal
-// address, repeats the host.
+// AppendConfig appends the response to a Kind Config, a command of cloud providers. Clients that poll it switch to
+// the given servers if version is larger than the version they have. The second field of each server is meant for
+// an internal address, and repeats the host.
 func (r *Request) AppendConfig(dst []byte, version int64, servers []Server) []byte {
 	body := fmt.Appendf(nil, "%d\n", version)
 	for i, s := range servers {

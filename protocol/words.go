@@ -65,8 +65,7 @@ func appendLine(dst []byte, s string) []byte {
 	return append(dst, crlf...)
 }
 
-// appendServerError appends a SERVER_ERROR line. Line ends in msg, which may be the text of a
-// backend, become blanks.
+// appendServerError appends a SERVER_ERROR line. Line ends in msg, which may come from a backend, become blanks.
 func appendServerError(dst []byte, msg string) []byte {
 	dst = append(dst, "SERVER_ERROR "...)
 	for i := range len(msg) {
@@ -119,7 +118,7 @@ func number(w []byte, max uint64) (v uint64, valid bool) {
 	return digits(w, max)
 }
 
-// digits is number for a word of any length.
+// digits parses like number, but accepts a word of any length.
 func digits(w []byte, max uint64) (v uint64, valid bool) {
 	for _, c := range w {
 		d := uint64(c - '0')
@@ -131,7 +130,7 @@ func digits(w []byte, max uint64) (v uint64, valid bool) {
 	return v, len(w) > 0 && v <= max
 }
 
-// signed splits the sign off a number with bits bits, and returns the maximum of the rest.
+// signed splits the sign off a signed integer of the given bit size, and returns the largest valid absolute value.
 func signed(w []byte, bits int) (abs []byte, negative bool, max uint64) {
 	max = 1<<(bits-1) - 1
 	if len(w) > 0 && w[0] == '-' {
