@@ -55,7 +55,7 @@ func (c *Cluster) accept() {
 			if c.life.ctx.Err() != nil {
 				return
 			}
-			// Most likely there are no file descriptors; some may be closed soon.
+			// Most likely the process is out of file descriptors; some may be closed soon.
 			c.warnings.error("", "cannot accept peers", zap.Error(err))
 			wait = min(max(2*wait, 5*time.Millisecond), time.Second)
 			c.life.sleep(wait)
@@ -94,7 +94,7 @@ func (c *Cluster) serve(conn *socket) {
 		st.connsIn.Add(-1)
 	}
 	var bad protocolError
-	var no *rejection
+	var rejected *rejection
 	var untrusted *tlsError
 	switch {
 	case errors.As(err, &untrusted):
@@ -103,9 +103,9 @@ func (c *Cluster) serve(conn *socket) {
 	case errors.As(err, &bad):
 		c.invalid.Add(1)
 		c.warnings.warn(host, "invalid data at the peer port: closed the connection", zap.String("what", string(bad)))
-	case errors.As(err, &no):
+	case errors.As(err, &rejected):
 		c.refused.Add(1)
-		c.warnings.warn(h.name+"@"+host, "rejected a peer: "+no.reason)
+		c.warnings.warn(h.name+"@"+host, "rejected a peer: "+rejected.reason)
 	case err != nil && c.life.ctx.Err() == nil:
 		c.log.Debug("a connection from a peer ended", zap.String("peer", peer), zap.Error(err))
 	}
@@ -154,21 +154,21 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 			err = &rejection{why}
 		}
 	}
-	var no *rejection
+	var rejected *rejection
 	var untrusted *tlsError
 	if errors.As(err, &untrusted) {
-		no = &rejection{untrusted.Error()}
+		rejected = &rejection{untrusted.Error()}
 	}
-	if no != nil || errors.As(err, &no) {
-		reason := no.reason[:min(len(no.reason), maxReason)]
+	if rejected != nil || errors.As(err, &rejected) {
+		reason := rejected.reason[:min(len(rejected.reason), maxReason)]
 		conn.Write(appendFrame(nil, kindRefused, nil, []byte(reason)))
 	}
 	if err != nil {
 		return h, err
 	}
 	if h.to != 0 {
-		// This controller may join another cluster at any time: setCluster either finds the
-		// connection, or has changed the hash by now.
+		// This controller may join another cluster at any time: either setCluster finds this connection and closes it,
+		// or it has already changed the hash that is compared below.
 		c.conns.identify(conn, connPeer{h.cluster, h.from, h.class})
 		if foreign(h.cluster, c.hash.Load()) {
 			return h, &rejection{c.checkHello(&h)}
@@ -188,7 +188,7 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	return h, nil
 }
 
-// hop returns the controller from which an accepted connection comes last: its peer, or the relay.
+// hop returns the id of the controller at the other end of an accepted TCP connection: the peer, or its relay.
 func (c *Cluster) hop(conn *socket, h hello) uint64 {
 	if conn.relay == "" {
 		return h.from

@@ -9,10 +9,10 @@ import (
 // addressInterval is how often the address of this machine is checked.
 const addressInterval = time.Second
 
-// addressState is the state of a change of address. It belongs to the goroutine of join.
+// addressState is the state of a change of address. Only the goroutine that runs discovery.join uses it.
 type addressState struct {
 	closed    bool      // gossip was closed, and could not be reopened
-	changedAt time.Time // of the last change; zero once its effects are over
+	changedAt time.Time // when gossip was last reopened; reset to zero after searchAllFor
 }
 
 // followAddress announces a new gossip address if this machine no longer has the announced
@@ -21,8 +21,8 @@ type addressState struct {
 // its name and its id: peers accept the new address once they have detected that the old one
 // is dead.
 //
-// Only an address that was chosen automatically can change, not one that was set. True: this
-// controller has moved, and should search for its peers.
+// Only an address that was chosen automatically can change, not one that was configured. followAddress reports whether
+// this controller has moved, and should therefore search for its peers.
 func (d *discovery) followAddress(m *addressState) (moved bool) {
 	if !m.changedAt.IsZero() && time.Since(m.changedAt) > searchAllFor {
 		m.changedAt = time.Time{}
@@ -30,11 +30,11 @@ func (d *discovery) followAddress(m *addressState) (moved bool) {
 		d.members.markDeadExcept(d.list.Load().Members())
 	}
 	old := d.self.advertised.Load().ip
-	chosen := d.bound.IP.IsUnspecified() && d.self.o.GossipAdvertise == ""
-	if !m.closed && (!chosen || isLocal(old)) {
+	automatic := d.bound.IP.IsUnspecified() && d.self.o.GossipAdvertise == ""
+	if !m.closed && (!automatic || isLocal(old)) {
 		return false
 	}
-	if chosen {
+	if automatic {
 		now, _, err := d.transport.FinalAdvertiseAddr("", 0)
 		if err != nil || (!m.closed && now.Equal(old)) {
 			return false // the machine has no new address yet

@@ -24,7 +24,7 @@ const (
 type Admission struct {
 	Cluster [16]byte // the id of the cluster, random
 	Gen     uint32   // the generation of its data, part of every stamp in a backend
-	Seed    uint64   // of the hash of keys
+	Seed    uint64   // the seed of the hash function for keys
 }
 
 // Append encodes a.
@@ -45,9 +45,9 @@ func parseAdmission(b []byte) (a Admission, err error) {
 	return a, nil
 }
 
-// Enter returns the Admission of the cluster that this controller is to belong to, once a live
-// member answers a call of that kind with it, or once this controller is to bootstrap a cluster:
-// then founded is true. The caller continues with [Cluster.SetCluster]. The error is that of
+// Enter returns the Admission of the cluster that this controller is to belong to. Either a live member sends the
+// Admission in response to a call of the given kind, or this controller is to bootstrap a cluster: then the Admission
+// is random and founded is true. The caller continues with [Cluster.SetCluster]. Enter returns the same errors as
 // [Cluster.AwaitBootstrap].
 func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
 	c := p.cluster

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// promiseFor is how long a promise lasts: until then a controller supports no other founder, itself included.
+	// promiseFor is how long a promise lasts. A founder is a controller that bootstraps a cluster. A controller that
+	// has promised to support one founder supports no other for that time, itself included.
 	promiseFor        = 5 * time.Second
 	promiseTimeout    = 2 * time.Second
 	bootstrapInterval = 250 * time.Millisecond
@@ -26,12 +27,12 @@ const (
 // bootstrap is the state of this controller in the bootstrap of a cluster.
 type bootstrap struct {
 	mu            sync.Mutex
-	running       bool      // this controller collects promises, or has them all
-	promisedTo    uint64    // the controller that has this one's promise
-	promisedUntil time.Time // end of that promise
+	running       bool      // this controller is collecting promises, or has received all of them
+	promisedTo    uint64    // the founder that this controller has promised to support
+	promisedUntil time.Time // when that promise expires
 }
 
-// begin starts a bootstrap, unless another controller has this one's promise.
+// begin starts a bootstrap and returns true, unless this controller has promised to support another founder.
 func (b *bootstrap) begin() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -46,13 +47,13 @@ func (b *bootstrap) end() {
 	b.mu.Unlock()
 }
 
-// promise gives this controller's promise to a founder, or returns why not, in words that follow its
-// name. self is this controller, and member a live member of a cluster, or "".
+// promise promises to support the founder to, or returns the reason for refusing, as a phrase to put after this
+// controller's name. self is this controller. member is the name of a live member of a cluster, or "".
 func (b *bootstrap) promise(to uint64, self *identity, member string) (refusal string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch now := time.Now(); {
-	case self.hash.Load() != 0: // under the lock: setCluster sets it before it ends the bootstrap
+	case self.hash.Load() != 0: // read under the lock: setCluster sets the hash before it ends the bootstrap
 		return "belongs to a cluster"
 	case member != "":
 		return "found a cluster, through " + member
@@ -66,8 +67,8 @@ func (b *bootstrap) promise(to uint64, self *identity, member string) (refusal s
 	}
 }
 
-// handlePromise responds to a founder. An empty response is the promise, a text the reason
-// against it.
+// handlePromise responds to a founder's request for support. An empty response is the promise; any other is the reason
+// for refusing.
 func (c *Cluster) handlePromise(_ context.Context, from uint64, _ []byte) ([]byte, error) {
 	if refusal := c.bootstrap.promise(from, c.identity, c.bootstrapState().member); refusal != "" {
 		return []byte(c.o.Name + " " + refusal), nil
@@ -75,11 +76,11 @@ func (c *Cluster) handlePromise(_ context.Context, from uint64, _ []byte) ([]byt
 	return nil, nil
 }
 
-// bootstrapState is what the current members mean for a bootstrap.
+// bootstrapState describes whether the current members allow a bootstrap.
 type bootstrapState struct {
-	member  string   // a live member of a cluster, or ""
+	member  string   // the name of a live member of a cluster, or ""
 	ready   bool     // this controller may bootstrap, if all others promise
-	others  []Member // whose promises are needed
+	others  []Member // the controllers whose promises are needed
 	waiting string   // what AwaitBootstrap waits for
 }
 
@@ -111,23 +112,23 @@ func (c *Cluster) bootstrapState() bootstrapState {
 	return o
 }
 
-// BootstrapStatus describes what AwaitBootstrap waits for, "" if for nothing.
+// BootstrapStatus describes what AwaitBootstrap waits for. It returns "" if there is nothing to wait for.
 func (c *Cluster) BootstrapStatus() string { return c.bootstrapState().waiting }
 
-// AwaitBootstrap waits until this controller can join or bootstrap a cluster. With found false, a live
-// member belongs to a cluster: request admission from it. With found true there is none, and
-// this controller bootstraps one by calling SetCluster: it has the lowest name of at least Expect
-// live controllers, has reached a seed (unless Join names only itself), and enough of the
-// others to make it Expect have promised to support no other founder for some seconds.
+// AwaitBootstrap waits until this controller can join or bootstrap a cluster. If founder is false, a live member
+// belongs to a cluster, and the caller requests admission from it. If founder is true, there is no such member, and the
+// caller bootstraps a cluster by calling SetCluster. That requires that this controller has the lowest name of at least
+// Expect live controllers, that it has reached a seed (unless Join names only itself), and that Expect-1 others have
+// promised to support no other founder for some seconds.
 //
 // It may be called again if admission or bootstrap failed. The error is the cause of ctx's
 // end, or [ErrClosed].
-func (c *Cluster) AwaitBootstrap(ctx context.Context) (found bool, err error) {
-	c.bootstrap.end() // state of an earlier call
+func (c *Cluster) AwaitBootstrap(ctx context.Context) (founder bool, err error) {
+	c.bootstrap.end() // reset the state of an earlier call
 	tick := time.NewTicker(bootstrapInterval)
 	defer tick.Stop()
 	for {
-		changed := c.members.change()
+		changed := c.members.nextChange()
 		o := c.bootstrapState()
 		if o.member != "" {
 			return false, nil
@@ -162,15 +163,15 @@ func (c *Cluster) requestPromises(ctx context.Context, others []Member) bool {
 	var wg sync.WaitGroup
 	for i, m := range others {
 		wg.Go(func() {
-			no, err := c.call(ctx, m.ID, callPromise, nil)
+			refusal, err := c.call(ctx, m.ID, callPromise, nil)
 			if err != nil {
-				no = []byte(m.Name + ": " + err.Error())
+				refusal = []byte(m.Name + ": " + err.Error())
 			}
-			answers[i] = string(no)
+			answers[i] = string(refusal)
 		})
 	}
 	wg.Wait()
-	answers = slices.DeleteFunc(answers, func(no string) bool { return no == "" })
+	answers = slices.DeleteFunc(answers, func(refusal string) bool { return refusal == "" })
 	if len(answers) == 0 && time.Since(began) < promiseFor && c.bootstrapState().ready {
 		return true
 	}

@@ -43,7 +43,7 @@ type RemoteError struct {
 
 func (e *RemoteError) Error() string { return e.Text }
 
-// callCost is about the memory that a call takes besides its request while it is executed.
+// callCost is roughly the memory in bytes that a call needs while it is executed, besides its request.
 const callCost = 8 << 10
 
 type callHandler struct {
@@ -56,24 +56,23 @@ type callHandler struct {
 // is closed, and fn must return soon after. fn may keep the body, and must not use its result
 // after it returned. An error becomes the caller's [RemoteError].
 //
-// Calls are rejected with [ErrNotSent] while those of their kind have used up the budget. So the commands of
-// clients cannot crowd out the calls that keep the cluster together.
+// Calls are rejected with [ErrNotSent] while the running calls of their kind have used up the memory budget. So the
+// commands of clients cannot crowd out the calls that keep the cluster together.
 func (p *Port) HandleCall(kind byte, fn func(ctx context.Context, from uint64, body []byte) ([]byte, error), options ...HandleOption) {
 	checkKind(kind)
 	p.callees[kind].Store(&callHandler{limitOf(options), fn})
 }
 
-// Call sends a request to a peer and returns the response, which the caller may keep. The
-// body belongs to cluster from then on. The error wraps [ErrNotSent] if the request was
-// certainly not executed. If it may have been executed, the error is a [RemoteError], or
-// wraps [ErrLost] or the cause of ctx's end.
+// Call sends a request to a peer and returns the response, which the caller may keep. Call takes ownership of body. The
+// error wraps [ErrNotSent] if the request was certainly not executed. If it may have been executed, the error is a
+// [RemoteError], or wraps [ErrLost] or the cause of ctx's end.
 func (p *Port) Call(ctx context.Context, to uint64, kind byte, body []byte) ([]byte, error) {
 	checkKind(kind)
 	return p.call(ctx, to, kind, body)
 }
 
-// CallWhileResponding is Call that also fails with [ErrLost] or [ErrNotSent] when the peer falls silent: see
-// [Cluster.Responds]. It does not do so before a time, which may be zero.
+// CallWhileResponding is like Call, but also fails with [ErrLost] or [ErrNotSent] when the peer stops responding: see
+// [Cluster.Responds]. It does not fail for that reason before notBefore, which may be zero.
 func (p *Port) CallWhileResponding(ctx context.Context, to uint64, kind byte, body []byte, notBefore time.Time) ([]byte, error) {
 	checkKind(kind)
 	return p.request(ctx, to, kind, body, &notBefore)
@@ -83,8 +82,8 @@ func (p *Port) call(ctx context.Context, replica uint64, kind byte, body []byte)
 	return p.request(ctx, replica, kind, body, nil)
 }
 
-// request makes a call. impatientFrom is that of [call].
-func (p *Port) request(ctx context.Context, replica uint64, kind byte, body []byte, impatientFrom *time.Time) ([]byte, error) {
+// request sends a call and waits for its response. For failFastFrom, see [call].
+func (p *Port) request(ctx context.Context, replica uint64, kind byte, body []byte, failFastFrom *time.Time) ([]byte, error) {
 	c, to := p.cluster, p.controller(replica)
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, context.Cause(ctx))
@@ -103,7 +102,7 @@ func (p *Port) request(ctx context.Context, replica uint64, kind byte, body []by
 	if end, ok := ctx.Deadline(); ok {
 		timeout = max(time.Until(end), time.Millisecond)
 	}
-	request := c.calls.add(to, impatientFrom)
+	request := c.calls.add(to, failFastFrom)
 	f := frame{to: p.address(replica), kind: kindRequest, body: body, call: request}
 	putRequest(&f, request.id, timeout, kind)
 	if !l.send(f) {
@@ -139,9 +138,10 @@ const (
 type call struct {
 	id, to uint64
 	state  atomic.Int32
-	// impatientFrom is the time from which the call fails if the peer is silent; nil: never.
-	impatientFrom *time.Time
-	answer        chan answer // receives exactly one, from the goroutine that removed the call from the table
+	// failFastFrom is the time from which the call fails if the peer is silent. If it is nil, the call keeps waiting.
+	failFastFrom *time.Time
+	// answer receives exactly one value, from the goroutine that removed the call from calls.waiting.
+	answer chan answer
 }
 
 type answer struct {
@@ -149,26 +149,26 @@ type answer struct {
 	err  error
 }
 
-// calls are the requests of this controller that wait for a response. Their ids ascend from a random
-// number, so that a late response to a previous process of this controller matches none.
+// calls are the requests of this controller that wait for a response. Their ids ascend from a random number, so that a
+// late response to a previous process of this controller matches no request.
 type calls struct {
 	mu      sync.Mutex
 	next    uint64
 	waiting map[uint64]*call // by id
 }
 
-// requests are the calls of peers: which were received, and how many are being executed.
+// requests tracks the calls from peers: which were received, and how much memory the running ones use.
 type requests struct {
 	account *budget.Account
-	bytes   [256]atomic.Int64 // of those being executed, by kind
+	bytes   [256]atomic.Int64 // memory of the running calls, by kind
 	workers workers.Pool
 
 	mu       sync.Mutex
 	received map[uint64]*window // ids of the calls of each peer
 }
 
-// admit reports whether a request of n bytes is within the limit, as a single one always is. If so, the caller
-// calls done.
+// admit reports whether a request of n bytes fits within the memory limit of its kind, and if so counts it. The only
+// request of a kind always fits. If admit returns true, the caller calls done afterwards.
 func (rs *requests) admit(kind byte, n int) bool {
 	cost := int64(callCost + n)
 	if all := rs.bytes[kind].Add(cost); all > cost && all > rs.account.Limit() {
@@ -185,16 +185,17 @@ func (rs *requests) done(kind byte, n int) {
 	rs.account.Add(-cost)
 }
 
-// window is the newest id of a peer's calls, and which of those before it were received.
+// window detects duplicate calls. It has the newest id of a peer's calls, and records which of the last windowLen ids
+// were received.
 type window struct {
 	newest uint64
-	seen   [windowLen / 64]uint64 // a bit each, by id
+	seen   [windowLen / 64]uint64 // a bitmap, indexed by id modulo windowLen
 }
 
 const (
 	windowLen = 4096
-	// restarted is how far the ids of a new process of a peer are from those of the former.
-	restarted = 1 << 32
+	// restartGap is how far an id must lie behind the newest one to be attributed to a new process of the peer.
+	restartGap = 1 << 32
 )
 
 // isNew reports whether a call is received for the first time. A network that delivers a frame twice
@@ -204,15 +205,15 @@ func (rs *requests) isNew(from, id uint64) bool {
 	defer rs.mu.Unlock()
 	w := rs.received[from]
 	if w == nil {
-		if rs.received == nil || len(rs.received) >= maxUnlisted { // former processes are among them
+		if rs.received == nil || len(rs.received) >= maxUnlisted { // the map includes past processes
 			rs.received = make(map[uint64]*window)
 		}
-		w = &window{newest: id - restarted}
+		w = &window{newest: id - restartGap}
 		rs.received[from] = w
 	}
 	ahead := int64(id - w.newest)
 	switch {
-	case ahead >= windowLen || ahead <= -restarted:
+	case ahead >= windowLen || ahead <= -restartGap:
 		w.seen = [windowLen / 64]uint64{}
 		w.newest = id
 	case ahead > 0:
@@ -225,13 +226,13 @@ func (rs *requests) isNew(from, id uint64) bool {
 	}
 	at := id % windowLen
 	bit := uint64(1) << (at % 64)
-	is := w.seen[at/64]&bit == 0
+	unseen := w.seen[at/64]&bit == 0
 	w.seen[at/64] |= bit
-	return is
+	return unseen
 }
 
-func (cs *calls) add(to uint64, impatientFrom *time.Time) *call {
-	p := &call{to: to, impatientFrom: impatientFrom, answer: make(chan answer, 1)}
+func (cs *calls) add(to uint64, failFastFrom *time.Time) *call {
+	p := &call{to: to, failFastFrom: failFastFrom, answer: make(chan answer, 1)}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.waiting == nil {
@@ -243,7 +244,7 @@ func (cs *calls) add(to uint64, impatientFrom *time.Time) *call {
 	return p
 }
 
-// finish completes a call, unless it is complete.
+// finish completes a call, unless it is already complete.
 func (cs *calls) finish(p *call, body []byte, err error) {
 	cs.mu.Lock()
 	_, ok := cs.waiting[p.id]
@@ -280,17 +281,17 @@ func (cs *calls) failSent(to uint64) {
 	}
 }
 
-// failImpatient fails the calls to a silent peer that do not wait for such a one.
-func (cs *calls) failImpatient(to uint64) {
+// failFast fails the calls to a silent peer whose failFastFrom has passed.
+func (cs *calls) failFast(to uint64) {
 	cs.mu.Lock()
-	var impatient []*call
+	var failing []*call
 	for _, p := range cs.waiting {
-		if p.to == to && p.impatientFrom != nil && !time.Now().Before(*p.impatientFrom) {
-			impatient = append(impatient, p)
+		if p.to == to && p.failFastFrom != nil && !time.Now().Before(*p.failFastFrom) {
+			failing = append(failing, p)
 		}
 	}
 	cs.mu.Unlock()
-	for _, p := range impatient {
+	for _, p := range failing {
 		why := ErrLost
 		if p.state.CompareAndSwap(callQueued, callCanceled) {
 			why = ErrNotSent
@@ -352,7 +353,7 @@ func (p *Port) readRequest(r *bufio.Reader, from uint64, size int) error {
 		defer c.life.wg.Done()
 		defer p.running.Done()
 		defer c.requests.done(kind, n)
-		ctx, cancel := p.bounded(timeout)
+		ctx, cancel := p.handlerContext(timeout)
 		defer cancel()
 		out, err := handler.fn(ctx, from, body)
 		switch {

@@ -22,9 +22,9 @@ import (
 // Options configure a controller and name its seeds.
 type Options struct {
 	Name string // stable label, at most 64 bytes; unique among running controllers
-	ID   uint64 // of this state; not 0, random, never reused for another state
-	Kind string // of engine, at most 32 bytes; controllers of another kind are rejected
-	// Sharded replaces Kind: see [Cluster.Sharded].
+	ID   uint64 // identifies the controller's state; not 0, random, never reused for another state
+	Kind string // the kind of engine, at most 32 bytes; controllers of another kind are rejected
+	// Sharded announces a sharded cluster in place of Kind: see [Cluster.Sharded].
 	Sharded bool
 	// Expect is the number of controllers required to bootstrap a cluster, at least 1.
 	// It should be the number of all controllers: with half of that or less, two
@@ -45,7 +45,7 @@ type Options struct {
 	Join []string
 
 	Listen, Admin string // addresses that peers display
-	// ListenAlso is a second address for clients, if one uses TLS and one does not.
+	// ListenAlso is a second address for clients, for when one address uses TLS and the other does not.
 	ListenAlso string
 	AdminTLS   bool   // Admin uses TLS
 	Release    string // version of this program, which peers display
@@ -55,13 +55,13 @@ type Options struct {
 	// GossipKeys protect gossip: see [Cluster.SetGossipKeys].
 	GossipKeys GossipKeys
 
-	// Budget bounds the queues for peers and their calls; nil is a default one.
+	// Budget bounds the memory of the send queues and of the calls from peers; nil means a default budget.
 	Budget *budget.Budget
-	// MaxConns bounds the connections to the peer port; 0 is 4,096.
+	// MaxConns bounds the connections to the peer port; 0 means 4,096.
 	MaxConns int
 
 	Log *zap.Logger
-	// Net has the sockets; nil is the operating system.
+	// Net opens the sockets; nil means the network of the operating system.
 	Net Network
 
 	// slack is added to the timeouts of connections. Tests set it, as their machine may be busy.
@@ -76,10 +76,10 @@ const (
 // Cluster is this controller's membership in a cluster, and its connections to peers. Its
 // methods may be called concurrently.
 //
-// It joins the parts of this package, and hands what arrives at the peer port to the right [Port].
+// It connects the parts of this package, and passes the frames that arrive at the peer port to the right [Port].
 type Cluster struct {
 	*identity
-	*Port // of shard 0
+	*Port // the Port of shard 0
 
 	life      *lifetime
 	members   *members
@@ -94,7 +94,7 @@ type Cluster struct {
 	requests  requests
 
 	listener net.Listener
-	once     sync.Once // Close
+	once     sync.Once // makes Close idempotent
 
 	stats                     [classes]classCounters
 	refused, invalid, unknown atomic.Uint64
@@ -158,12 +158,12 @@ func (o *Options) check() error {
 
 // Hash returns the number that identifies a cluster on the wire and in [Member].
 func Hash(clusterID [16]byte) uint64 {
-	return max(xxh3.Hash(clusterID[:]), 1) // 0 is none
+	return max(xxh3.Hash(clusterID[:]), 1) // 0 means no cluster
 }
 
-// SetCluster makes this controller a member of a cluster: it announces that by gossip and in
-// its handshakes, and rejects members of other clusters. A controller belongs to one
-// cluster until Close: a later call with another id is Fatal, but see [Cluster.ChangeCluster].
+// SetCluster makes this controller a member of a cluster: it announces that by gossip and in its handshakes, and
+// rejects members of other clusters. A controller belongs to one cluster until Close: a later call with another id
+// sends an error to [Cluster.Fatal], but see [Cluster.ChangeCluster].
 func (c *Cluster) SetCluster(clusterID [16]byte) {
 	hash := Hash(clusterID)
 	switch old := c.hash.Load(); old {
@@ -175,15 +175,15 @@ func (c *Cluster) SetCluster(clusterID [16]byte) {
 	}
 }
 
-// ChangeCluster moves this controller to another cluster, after an operator forced it to continue
-// without its peers. Those are members of a foreign cluster from then on.
+// ChangeCluster moves this controller to another cluster, after an operator forced it to continue without its peers.
+// These peers are members of a foreign cluster from then on.
 func (c *Cluster) ChangeCluster(clusterID [16]byte) { c.setCluster(Hash(clusterID)) }
 
 func (c *Cluster) setCluster(hash uint64) {
 	c.hash.Store(hash)
 	c.conns.closeIf(func(p connPeer) bool { return foreign(p.cluster, hash) })
 	c.links.reconnectAll()
-	c.bootstrap.end() // from now on the cluster itself is the reason to reject founders
+	c.bootstrap.end() // from now on, founders are refused because this controller has a cluster
 	signal(c.metaChanged)
 	c.members.changed()
 }
@@ -196,7 +196,7 @@ func (c *Cluster) SetReady(ready bool) {
 	}
 }
 
-// Members returns all known controllers by name, including this one and dead ones.
+// Members returns all known controllers, sorted by name, including this one and dead ones.
 func (c *Cluster) Members() []Member { return c.members.all() }
 
 // Member returns the controller with an id, dead or alive.
@@ -214,15 +214,15 @@ func (c *Cluster) AddSeed(ctx context.Context, addr string) (answered []string, 
 	return c.discovery.addSeed(ctx, addr)
 }
 
-// Reconnect has the next frames to a peer use new connections. The existing ones may take
-// seconds to notice that the network has recovered. Recent ones are kept: each shard asks for this
-// when a peer is slow, and handshakes would delay its frames further.
+// Reconnect makes the next frames to a peer use new connections, because the existing ones may take seconds to notice
+// that the network has recovered. Recently opened connections are kept: every shard calls Reconnect when a peer is
+// slow, and repeated handshakes would delay the frames further.
 func (c *Cluster) Reconnect(id uint64) { c.links.reconnectOld(id) }
 
-// Abort aborts the connections of class Calls with a peer, in both directions. The kernel
-// discards their data: what this controller sent and the peer's machine has not acknowledged,
-// and what the peer sent and was not read here. A connection that is merely closed delivers
-// that once the network works again. The next frame opens a new connection.
+// Abort aborts the connections of class Calls with a peer, in both directions. The kernel discards their data: what
+// this controller sent and the peer's machine has not acknowledged, and what the peer sent and was not read here. A
+// connection that is merely closed delivers this data once the network works again. The next frame opens a new
+// connection.
 func (c *Cluster) Abort(id uint64) {
 	c.links.abort(id, Calls)
 	c.conns.closeIf(func(p connPeer) bool { return p.from == id && p.class == Calls })

@@ -15,8 +15,8 @@ func (d *discovery) nameConflict(peer endpoint, gossip string) {
 	s := &d.seeds
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Peers do not accept this controller while they take the other one for alive, so it
-	// contacts them more often than usual.
+	// Peers do not accept this controller while they consider the other one alive, so it contacts them more often than
+	// usual.
 	s.searchAllUntil = time.Now().Add(searchAllFor)
 	if s.resolving {
 		return
@@ -29,7 +29,8 @@ func (d *discovery) nameConflict(peer endpoint, gossip string) {
 	})
 }
 
-// resolveConflict identifies the controller at an address, and stops the younger one.
+// resolveConflict asks the controller at an address for its identity and age. If it has the same name and is older,
+// this controller gets a fatal error.
 func (d *discovery) resolveConflict(peer endpoint, gossip string) {
 	conn, other, err := d.self.handshake(d.life.ctx, peer, 0, Calls)
 	if err != nil {

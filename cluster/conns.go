@@ -30,7 +30,7 @@ func newConns(warnings *warner, limit int) *conns {
 	return &conns{warnings: warnings, limit: cmp.Or(limit, defaultMaxConns), open: make(map[net.Conn]connPeer)}
 }
 
-// add adds a connection. False: there are too many, or it is too late, and conn is closed.
+// add registers a connection. If there are too many, or close has been called, it closes conn and returns false.
 func (cs *conns) add(conn net.Conn) bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

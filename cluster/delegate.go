@@ -9,14 +9,14 @@ import (
 	"go.uber.org/zap"
 )
 
-// delegate has the callbacks of memberlist. It calls most of them under its lock, so they
-// neither call memberlist nor block. A replaced memberlist runs on for a while, and its
-// callbacks are ignored.
+// delegate has the callbacks of memberlist. memberlist calls most of them under its lock, so they must neither call
+// memberlist nor block. A replaced memberlist runs on for a while, and its callbacks are ignored.
 type delegate struct {
 	*discovery
-	at *advertised // announced by this memberlist
+	at *advertised // the addresses that this memberlist announces
 }
 
+// obsolete reports whether the memberlist of this delegate has been replaced.
 func (d delegate) obsolete() bool { return d.self.advertised.Load() != d.at }
 
 var (

@@ -31,8 +31,8 @@ type discovery struct {
 	links    linkCloser
 	peerPort *net.TCPAddr // the listener for peers
 
-	list      atomic.Pointer[memberlist.Memberlist] // replaced with self.advertised
-	transport *transport                            // of list; used while gossip is opened
+	list      atomic.Pointer[memberlist.Memberlist] // replaced together with self.advertised
+	transport *transport                            // the transport of list
 	bound     net.TCPAddr                           // the gossip listener
 	seeds     seeds
 	keys      gossipKeys
@@ -158,11 +158,10 @@ func hostPort(addr string) (string, int, error) {
 	return a.IP.String(), a.Port, nil
 }
 
-// announce has memberlist broadcast changed metadata, and repeats each broadcast once.
-// memberlist 0.7 may lose an update from its queue: the queue numbers a message, drops the
-// one it replaces, and restarts the numbering if that was the last; a message of the same
-// length from another member then takes the same place. Without the repetition, peers would
-// not receive the update before the next push/pull.
+// announce makes memberlist broadcast changed metadata, and repeats each broadcast once. memberlist 0.7 may lose an
+// update from its queue: the queue numbers a message, drops the one it replaces, and restarts the numbering if that was
+// the last; a message of the same length from another member then takes the same place. Without the repetition, peers
+// would not receive the update before the next push/pull.
 func (d *discovery) announce() {
 	for {
 		select {
@@ -206,8 +205,7 @@ func (g gossipLog) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// warnWrongKey logs a warning if memberlist reports gossip from a controller that has no key
-// of this one.
+// warnWrongKey logs a warning if memberlist reports gossip from a controller that shares no key with this one.
 func (g gossipLog) warnWrongKey(line []byte) {
 	if _, from, ok := strings.Cut(string(line), " from="); ok && bytes.Contains(line, []byte("crypt")) {
 		host, _, _ := net.SplitHostPort(strings.TrimSpace(from))

@@ -15,13 +15,13 @@
 //
 // A [Cluster] consists of these parts. Each uses only those before it, and none knows the Cluster.
 //
-//	lifetime   the goroutines, and their end            lifetime.go
-//	identity   this controller, and whom it accepts     identity.go, kind.go, handshake.go, secure.go
+//	lifetime   the goroutines, and their shutdown       lifetime.go
+//	identity   this controller, and its peer checks     identity.go, kind.go, handshake.go, secure.go
 //	members    its peers, dead ones included            members.go, leave.go, meta.go
 //	faults     injected faults of network and clock     fault.go
 //	conns      the connections that it reads            conns.go
 //	calls      its requests that wait for a response    call.go
-//	requests   those of its peers                       call.go
+//	requests   the requests of its peers                call.go
 //	bootstrap  its promise to a founder                 bootstrap.go
 //	links      queues, dials and writes                 links.go, link.go
 //	paths      silent peers, and detours to them        path.go, tunnel.go
@@ -34,11 +34,10 @@
 //
 // # Wire format
 //
-// Integers are little endian. A connection is simplex: the side that dialed sends, the
-// side that accepted only reads, so that a network failure in one direction affects only
-// that direction. A response therefore uses a connection that the other side dialed. The
-// first byte is the [Class], or that of a TLS handshake, which then contains all of the
-// following. Frames follow:
+// Integers are little endian. A connection is simplex: the side that dialed sends, the side that accepted only reads,
+// so that a network failure in one direction affects only that direction. A response therefore uses a connection that
+// the other side dialed. The first byte is the [Class], or the first byte of a TLS handshake; in that case the Class
+// and everything after it are sent inside TLS. Frames follow:
 //
 //	len u32 (of what follows) | kind u8 | body
 //
@@ -62,9 +61,9 @@
 // and stream, as it has no log. A HELLO to id 0 asks for the identity of the receiver.
 // Kinds from [MinKind] on are defined by users of this package.
 //
-// A frame for a replica of shard 0 is sent as it is, every other one in ADDRESSED, except
-// responses: with the shard, and the incarnations of the sending and of the receiving replica.
-// For the metadata group, from is the number of the attempt to reshard that made it, or 0.
+// A frame for a replica of shard 0 is sent as it is, and so is a response. Every other frame is wrapped in ADDRESSED,
+// which names the shard and the incarnations of the sending and the receiving replica. For the metadata group, from is
+// the number of the resharding attempt that created the group, or 0.
 //
 // A length is compared with the limit of its kind before memory is allocated, and memory
 // grows as the bytes arrive.

@@ -29,8 +29,8 @@ const (
 	MaxFault = time.Hour
 	// maxFaultDelay stays below deadAfter, or connections to peers would be closed.
 	maxFaultDelay = 2 * time.Second
-	// maxFaultOffset: some effects of timestamps from a clock that was ahead last for as
-	// long as it was ahead.
+	// maxFaultOffset limits the shift of the clock, because some effects of timestamps from a clock that was ahead last
+	// for as long as it was ahead.
 	maxFaultOffset = 24 * time.Hour
 )
 
@@ -47,7 +47,7 @@ type Fault struct {
 	Kind    string        `json:"kind"`
 	Peers   []string      `json:"peers,omitempty"` // names of controllers
 	Percent int           `json:"percent,omitempty"`
-	Delay   time.Duration `json:"delay,omitempty"` // nanoseconds in JSON, as Offset
+	Delay   time.Duration `json:"delay,omitempty"` // nanoseconds in JSON, like Offset
 	Offset  time.Duration `json:"offset,omitempty"`
 	Silent  bool          `json:"silent,omitempty"`
 	Until   time.Time     `json:"until"`
@@ -95,7 +95,7 @@ func (f *Fault) loses() bool {
 func (c *Cluster) Inject(f Fault, lasts time.Duration) (Fault, error) {
 	f, err := c.faults.start(f, lasts)
 	if err == nil && f.partitions() && !f.Silent {
-		// The peers wait for responses on these.
+		// The peers wait for responses to the requests on these connections.
 		c.conns.closeIf(func(p connPeer) bool {
 			carriesResponses := p.class == Calls || p.class == Bulk
 			return p.from != 0 && carriesResponses && f.affects(c.members.nameOf(p.from))
@@ -133,19 +133,19 @@ func (c *Cluster) ClockOffset() (sum time.Duration) {
 // measured with Go's monotonic clock, which faults do not change.
 func (c *Cluster) WallClock() time.Time { return time.Now().Add(c.ClockOffset()) }
 
-// faults are the active faults. Senders and receivers look up what becomes of each message.
+// faults are the active faults. Senders and receivers consult them for each message.
 type faults struct {
 	// active is read by hot paths: nil if there are no faults. Its target is never modified.
 	active atomic.Pointer[[]Fault]
 
 	life    *lifetime
-	members *members // faults name their peers
+	members *members // maps ids to the names that faults use
 	log     *zap.Logger
 	abort   func(id uint64) // see [Cluster.Abort]
 
 	mu   sync.Mutex                 // guards the fields below, and stores to active
-	next int                        // ID
-	ends map[int]context.CancelFunc // of the active faults, by ID
+	next int                        // the last ID that was assigned
+	ends map[int]context.CancelFunc // ends each active fault, by ID
 }
 
 func (fs *faults) open(life *lifetime, members *members, log *zap.Logger) {
@@ -214,7 +214,7 @@ func (fs *faults) start(f Fault, lasts time.Duration) (Fault, error) {
 	return f, nil
 }
 
-// endLocked ends a fault, unless it has ended.
+// endLocked ends a fault, unless it has already ended.
 func (fs *faults) endLocked(f Fault) {
 	cancel, ok := fs.ends[f.ID]
 	if !ok {
@@ -245,9 +245,9 @@ func (fs *faults) clear() {
 	}
 }
 
-// fate returns whether the next message to or from a peer is dropped, and else how long
-// it is delayed. It is called only if there are faults.
-func (fs *faults) fate(name string) (lost bool, hold time.Duration) {
+// effectOn returns whether the next message to or from a peer is dropped, and otherwise how long it is delayed. It is
+// called only if there are faults.
+func (fs *faults) effectOn(name string) (lost bool, hold time.Duration) {
 	for _, f := range fs.list() {
 		if f.affects(name) {
 			lost, hold = lost || f.loses(), max(hold, f.Delay)
@@ -290,7 +290,7 @@ func (fs *faults) apply(id uint64) error {
 	if fs.active.Load() == nil {
 		return nil
 	}
-	lost, hold := fs.fate(fs.members.nameOf(id))
+	lost, hold := fs.effectOn(fs.members.nameOf(id))
 	if lost {
 		return errFault
 	}
@@ -298,15 +298,15 @@ func (fs *faults) apply(id uint64) error {
 	return nil
 }
 
-// applyIn applies faults to a received frame, of whose body, n bytes, none is read
-// yet. Frames that arrive together are delayed together: separate delays would add up.
+// applyIn applies faults to a received frame whose body of n bytes has not been read yet. Frames that arrive together
+// are delayed together: separate delays would add up.
 func (fs *faults) applyIn(r *bufio.Reader, name string, class Class, kind byte, n int) (lost bool, err error) {
-	gone, hold := fs.fate(name)
+	dropped, hold := fs.effectOn(name)
 	if r.Buffered() <= n {
 		fs.life.sleep(hold)
 	}
 	switch {
-	case !gone || (kind == kindResponse && !fs.partitioned(name)):
+	case !dropped || (kind == kindResponse && !fs.partitioned(name)):
 		return false, nil
 	case class == Calls && !fs.silent(name):
 		return true, errFault
@@ -315,14 +315,14 @@ func (fs *faults) applyIn(r *bufio.Reader, name string, class Class, kind byte, 
 	return true, unexpectedEOF(err)
 }
 
-// gossipLost reports whether faults drop a packet or a connection of gossip. With anyPort, for
-// incoming connections, addr stands for any partitioned member on that host.
+// gossipLost reports whether faults drop a packet or a connection of gossip. anyPort is set for incoming connections,
+// whose source port identifies no member: then addr matches any partitioned member on its host.
 func (fs *faults) gossipLost(addr string, anyPort bool) bool {
 	if fs.active.Load() == nil {
 		return false
 	}
 	host, _, _ := net.SplitHostPort(addr)
-	lost, _ := fs.fate(fs.members.nameAt(func(name, gossip string) bool {
+	lost, _ := fs.effectOn(fs.members.nameAt(func(name, gossip string) bool {
 		at, _, _ := net.SplitHostPort(gossip)
 		sameHost := anyPort && at == host
 		return gossip == addr || (sameHost && fs.partitioned(name))

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/internal/rawio"
 )
 
-// rejection is the text of a peer's REFUSED.
+// rejection is the error of a refused handshake. reason is the text of the REFUSED frame.
 type rejection struct{ reason string }
 
 func (r *rejection) Error() string { return "rejected: " + r.reason }
@@ -21,7 +21,7 @@ func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class 
 	})
 }
 
-// handshakeOver is handshake over the stream that dial returns.
+// handshakeOver is like handshake, but uses the connection that dial returns.
 func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, class Class, dial func() (net.Conn, error)) (_ net.Conn, w welcome, err error) {
 	if s.o.TLS.Required && !at.tls {
 		return nil, w, &tlsError{"its peer port has no TLS, which this controller requires: set peer-tls there"}
@@ -95,7 +95,7 @@ func (s *identity) checkHello(h *hello) string {
 	if h.to == 0 && h.class == Calls {
 		return "" // asks for the identity only
 	}
-	// Gossip rejects releases without shards before they learn of this port.
+	// adopts is true: gossip rejects releases without shards before they learn the address of this port.
 	if err := s.checkPeerKind(h.name, h.kind, h.cluster, true); err != nil {
 		return err.Error()
 	}
@@ -113,7 +113,7 @@ func (s *identity) checkHello(h *hello) string {
 // keepAlive detects a dead peer on an idle connection.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 3}
 
-// printable makes text from a peer fit for a log.
+// printable truncates text from a peer and replaces its control characters, so that it is safe to log.
 func printable(b []byte) string {
 	b = b[:min(len(b), maxReason)]
 	text := make([]rune, 0, len(b))

@@ -9,21 +9,21 @@ import (
 	"go.uber.org/zap"
 )
 
-// identity is this controller's id and what it announces to its peers. It decides which peers are
-// accepted (kind.go, handshake.go), and knows no member.
+// identity is this controller's id and what it announces to its peers. It decides which peers are accepted (kind.go,
+// handshake.go), and does not depend on the member table.
 type identity struct {
 	o          Options
 	log        *zap.Logger
 	warnings   *warner
-	nonce      uint64 // of this Open
+	nonce      uint64 // random; differs for each call of Open
 	opened     time.Time
 	advertised atomic.Pointer[advertised]
 
-	hash        atomic.Uint64 // of this controller's cluster, 0 for none
+	hash        atomic.Uint64 // Hash of this controller's cluster, 0 for none
 	ready       atomic.Bool
 	sharded     atomic.Bool
 	whenSharded chan struct{}
-	shardsOf    atomic.Uint64           // hash of the cluster that it was adopted from
+	adoptedFrom atomic.Uint64           // hash of the cluster from which sharded was adopted
 	served      atomic.Pointer[Servers] // last argument of SetServers
 	zone        atomic.Pointer[string]  // last argument of SetZone
 	metaChanged chan struct{}           // capacity 1: the metadata has changed
@@ -49,7 +49,7 @@ func newIdentity(o Options) *identity {
 
 // advertised are the addresses at which peers reach this controller.
 type advertised struct {
-	ip     net.IP // of gossip
+	ip     net.IP // the IP address in gossip
 	gossip string // ip:port
 	peer   string // host:port
 }
@@ -100,8 +100,8 @@ func (s *identity) meta() meta {
 	return m
 }
 
-// Fatal receives an error when this controller must stop, as another running one has its
-// name. The text tells the operator what to do. The channel is never closed.
+// Fatal returns a channel that receives an error when this controller must stop: another running controller has its
+// name, or SetCluster named a second cluster. The text tells the operator what to do. The channel is never closed.
 func (s *identity) Fatal() <-chan error { return s.fatal }
 
 func (s *identity) fatalError(err error) {

@@ -21,9 +21,9 @@ const (
 	searchEvery  = 15 * time.Second
 	searchSoon   = time.Second
 	searchAllFor = 5 * time.Second
-	// A failed member is searched for at intervals of 1/searchShare of the time since it failed,
-	// and at least searchFailed (searchSoon, if many members search). So a partition lasts little
-	// longer than the network failure.
+	// A failed member is searched for at intervals of 1/searchShare of the time since it failed. The interval is at
+	// least searchFailed, or searchSoon if many members search. So a partition lasts little longer than the network
+	// failure.
 	searchShare  = 30
 	searchFailed = 200 * time.Millisecond
 	// searchGroup is the number of members that share the search: with more, each searches less often.
@@ -42,8 +42,8 @@ type seeds struct {
 	hasPeers       bool            // Join has a peer, or a name that does not resolve
 	reached        bool            // one of the seeds has responded
 	contacting     map[string]bool // addresses being contacted
-	searchAllUntil time.Time       // until then live members are contacted too: name conflict, or new address
-	resolving      bool            // resolveConflict runs
+	searchAllUntil time.Time       // live members are contacted too until then, after a name conflict or a move
+	resolving      bool            // resolveConflict is running
 	conflicts      int             // number of name conflicts found
 	conflict       string          // description of the last one
 }
@@ -63,8 +63,8 @@ func (s *seeds) pending() bool {
 	return !s.resolved || (s.hasPeers && !s.reached)
 }
 
-// join searches for peers until Close: the seeds, and members that died. memberlist does
-// neither after it has dropped a dead member.
+// join searches for peers until Close: the seeds, and members that died. memberlist does not contact either again after
+// it has dropped a dead member.
 func (d *discovery) join() {
 	timer, due := time.NewTimer(0), time.Now()
 	defer timer.Stop()
@@ -119,36 +119,36 @@ func (d *discovery) searchInterval() time.Duration {
 	return wait/2 + rand.N(wait/2) // so that members do not search simultaneously
 }
 
-// search contacts every address that may have an unknown controller, without waiting for
-// the responses.
+// search contacts every address that may have an unknown controller, without waiting for the responses. all reports
+// whether it has contacted the live members too.
 func (d *discovery) search() (all bool) {
-	named, unresolved := d.resolve()
+	seedAddrs, unresolved := d.resolve()
 	alive, dead := d.members.addresses()
 	s := &d.seeds
 	s.mu.Lock()
 	all = time.Now().Before(s.searchAllUntil)
 	first := !s.resolved
-	s.resolved, s.hasPeers = true, unresolved || len(named) > 0
-	if slices.ContainsFunc(named, func(a string) bool { return slices.Contains(alive, a) }) {
+	s.resolved, s.hasPeers = true, unresolved || len(seedAddrs) > 0
+	if slices.ContainsFunc(seedAddrs, func(a string) bool { return slices.Contains(alive, a) }) {
 		s.reached = true
 	}
 	s.mu.Unlock()
 	if first {
 		d.members.changed() // AwaitBootstrap may continue
 	}
-	for _, addr := range named {
+	for _, addr := range seedAddrs {
 		if all || !slices.Contains(alive, addr) {
 			d.contact(addr, true)
 		}
 	}
-	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(named, a) || d.isSelf(a) })
+	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(seedAddrs, a) || d.isSelf(a) })
 	rand.Shuffle(len(dead), func(i, j int) { dead[i], dead[j] = dead[j], dead[i] })
 	for _, addr := range dead[:min(len(dead), maxSearched)] {
 		d.contact(addr, false)
 	}
 	if all {
 		for _, addr := range alive {
-			if !slices.Contains(named, addr) {
+			if !slices.Contains(seedAddrs, addr) {
 				d.contact(addr, false)
 			}
 		}
@@ -157,7 +157,7 @@ func (d *discovery) search() (all bool) {
 }
 
 // contact exchanges members with the controller at an address, in the background.
-func (d *discovery) contact(addr string, named bool) {
+func (d *discovery) contact(addr string, isSeed bool) {
 	s := &d.seeds
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,13 +169,13 @@ func (d *discovery) contact(addr string, named bool) {
 	}
 	s.contacting[addr] = true
 	d.life.wg.Go(func() {
-		err := d.exchange(addr, named)
+		err := d.exchange(addr, isSeed)
 		s.mu.Lock()
 		delete(s.contacting, addr)
 		s.mu.Unlock()
 		if err != nil && d.life.ctx.Err() == nil {
 			d.self.log.Debug("no controller at a gossip address", zap.String("gossip", addr), zap.Error(err))
-			if named {
+			if isSeed {
 				d.warnUnreachable(addr, err)
 			}
 		}
@@ -184,17 +184,17 @@ func (d *discovery) contact(addr string, named bool) {
 
 // exchange exchanges members with the controller at an address, and waits for the result. A
 // seed that responds may be what bootstrap waits for.
-func (d *discovery) exchange(addr string, named bool) error {
+func (d *discovery) exchange(addr string, isSeed bool) error {
 	_, err := d.list.Load().Join([]string{addr})
-	// It may have been this controller itself, at an address that it does not know: then it
-	// has not reached a peer.
+	// The address may belong to this controller without isSelf recognizing it. So a seed counts as reached only if
+	// there is a live peer.
 	alive, _ := d.members.addresses()
 	s := &d.seeds
 	s.mu.Lock()
-	fresh := named && err == nil && len(alive) > 0 && !s.reached
-	s.reached = s.reached || fresh
+	firstReached := isSeed && err == nil && len(alive) > 0 && !s.reached
+	s.reached = s.reached || firstReached
 	s.mu.Unlock()
-	if fresh {
+	if firstReached {
 		d.members.changed()
 	}
 	return err
@@ -255,9 +255,8 @@ func (d *discovery) lookup(ctx context.Context, seed string) ([]string, error) {
 	return addrs, nil
 }
 
-// isSelf reports whether an address is that of this controller's gossip: the announced one,
-// or its port on an address on which it listens. Another address of the loopback network may
-// belong to another controller.
+// isSelf reports whether addr is a gossip address of this controller: the announced one, or its gossip port on an IP
+// address on which it listens. Another address of the loopback network may belong to another controller.
 func (d *discovery) isSelf(addr string) bool {
 	if addr == d.self.advertised.Load().gossip {
 		return true
@@ -274,10 +273,10 @@ func (d *discovery) isSelf(addr string) bool {
 	return ip.Equal(d.bound.IP) || (localhost(ip) && localhost(d.bound.IP))
 }
 
-// localhost reports whether the name localhost resolves to an address.
+// localhost reports whether ip is one of the addresses that the name localhost resolves to.
 func localhost(ip net.IP) bool { return ip.Equal(net.IPv6loopback) || ip.Equal(net.IPv4(127, 0, 0, 1)) }
 
-// isLocal reports whether this machine has an address.
+// isLocal reports whether ip is an address of this machine.
 func isLocal(ip net.IP) bool {
 	local, _ := net.InterfaceAddrs()
 	return slices.ContainsFunc(local, func(l net.Addr) bool {

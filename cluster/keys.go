@@ -15,7 +15,7 @@ import (
 // GossipKeys encrypt gossip: the first of Keys encrypts, and all of them decrypt. Without
 // keys, gossip is plain text.
 type GossipKeys struct {
-	Keys [][]byte // of 16, 24 or 32 bytes
+	Keys [][]byte // each 16, 24 or 32 bytes long
 	// AcceptPlain accepts plain text too, and SendPlain sends it. With both, keys can be
 	// introduced on one controller after the other while they gossip.
 	AcceptPlain, SendPlain bool
@@ -59,7 +59,7 @@ type gossipKeys struct {
 
 	mu      sync.Mutex
 	current GossipKeys
-	ring    *memberlist.Keyring // of the current memberlist; nil without keys
+	ring    *memberlist.Keyring // the keyring of the current memberlist; nil without keys
 }
 
 func (g *gossipKeys) open(k GossipKeys) { g.changed, g.current = make(chan struct{}, 1), k }
@@ -76,9 +76,8 @@ func (g *gossipKeys) configure(conf *memberlist.Config) {
 	conf.GossipVerifyIncoming, conf.GossipVerifyOutgoing = !g.current.AcceptPlain, !g.current.SendPlain
 }
 
-// SetGossipKeys replaces the keys at run time. A key must be known to all controllers before
-// any uses it as the first. To change from or to plain text, gossip is closed for a moment,
-// which peers do not notice.
+// SetGossipKeys replaces the keys at run time. A key must be known to all controllers before any controller lists it
+// first. To change from or to plain text, gossip is closed for a moment, which peers do not notice.
 func (c *Cluster) SetGossipKeys(k GossipKeys) { c.discovery.keys.set(k) }
 
 func (g *gossipKeys) set(k GossipKeys) {
@@ -100,9 +99,9 @@ func (g *gossipKeys) set(k GossipKeys) {
 	if !slices.ContainsFunc(g.ring.GetKeys(), stale) {
 		return
 	}
-	// memberlist 0.7 removes a key by moving those behind it, possibly during concurrent
-	// reads. So the keys to remove must be last. For a moment another key than the first
-	// encrypts; packets lost by that are sent again.
+	// memberlist 0.7 removes a key by moving those behind it, possibly during concurrent reads. So the keys to remove
+	// must be last. For a moment a key other than the first is used to encrypt; packets that are lost because of that
+	// are sent again.
 	for _, key := range slices.Backward(k.Keys) {
 		_ = g.ring.UseKey(key)
 	}

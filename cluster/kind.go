@@ -13,20 +13,22 @@ func (s *identity) Sharded() bool { return s.sharded.Load() }
 // controllers that join.
 func (s *identity) SetSharded() { s.adoptShards(s.hash.Load()) }
 
+// adoptShards marks this controller as sharded, and records the hash of the cluster that caused it. Only the first call
+// has an effect.
 func (s *identity) adoptShards(cluster uint64) {
 	if !s.sharded.Swap(true) {
-		s.shardsOf.Store(cluster)
+		s.adoptedFrom.Store(cluster)
 		close(s.whenSharded)
 		signal(s.metaChanged)
 	}
 }
 
-// WhenSharded is closed when Sharded becomes true.
+// WhenSharded returns a channel that is closed when Sharded becomes true.
 func (s *identity) WhenSharded() <-chan struct{} { return s.whenSharded }
 
-// OwnShards reports whether Sharded was adopted from the cluster of [Cluster.SetCluster]. Before
-// that call, it is adopted from any cluster.
-func (s *identity) OwnShards() bool { return s.shardsOf.Load() == s.hash.Load() }
+// OwnShards reports whether Sharded was adopted from the cluster that was passed to [Cluster.SetCluster]. Before that
+// call, a controller adopts Sharded from a peer of any cluster.
+func (s *identity) OwnShards() bool { return s.adoptedFrom.Load() == s.hash.Load() }
 
 // kind is the kind that this controller announces.
 func (s *identity) kind() string {

@@ -9,14 +9,12 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// A member announces itself that it leaves, by a call to each peer: memberlist does not
-// reveal whether a member left or failed. A partitioned peer learns it later from any member
-// that still has the record, with the exchange of members. A controller that started
-// afterwards has no record of that member at all.
+// A member that leaves announces so with a call to each peer, because memberlist does not reveal whether a member left
+// or failed. A partitioned peer learns it later from any member that still has the record, with the exchange of
+// members. A controller that started afterwards has no record of that member at all.
 
-// Leave announces that this controller leaves on purpose, so that peers do not wait for
-// failure detection. Only Close should follow. It returns when all reachable peers have
-// received that, or with an error when ctx ends.
+// Leave announces that this controller leaves on purpose, so that peers do not wait for failure detection. Only Close
+// should follow. It returns when all reachable peers have received the announcement, or with an error when ctx ends.
 func (c *Cluster) Leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, tcpTimeout)
 	defer cancel()
@@ -28,7 +26,8 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, m := range c.Members() {
 		if m.Alive && !m.Self {
-			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, nil) }) // if it fails, the peer takes this member for failed until it receives the announcement from another
+			// If the call fails, the peer considers this member failed until another member passes the announcement on.
+			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, nil) })
 		}
 	}
 	wg.Wait()

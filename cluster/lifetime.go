@@ -10,8 +10,9 @@ import (
 type lifetime struct {
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
-	mu     sync.Mutex // orders start and end
-	// wg counts the goroutines. Open, and those that are counted, may add to it without start.
+	mu     sync.Mutex // serializes start and end
+	// wg counts the goroutines. Open, and goroutines that wg already counts, may add to it directly instead of calling
+	// start.
 	wg sync.WaitGroup
 }
 
@@ -21,7 +22,7 @@ func newLifetime() *lifetime {
 	return l
 }
 
-// start runs fn on a goroutine of its own. False: it is too late, and fn does not run.
+// start runs fn on a new goroutine. After end it returns false, and fn does not run.
 func (l *lifetime) start(fn func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -39,7 +40,7 @@ func (l *lifetime) end() {
 	l.cancel()
 }
 
-// sleep waits for d, or for the end.
+// sleep waits for d, or until end is called.
 func (l *lifetime) sleep(d time.Duration) {
 	if d <= 0 {
 		return
@@ -50,7 +51,7 @@ func (l *lifetime) sleep(d time.Duration) {
 	}
 }
 
-// signal fills a channel of capacity 1, unless it is full.
+// signal sends on a channel of capacity 1 without blocking. It does nothing if a signal is already pending.
 func signal(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:

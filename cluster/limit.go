@@ -27,8 +27,8 @@ func newWarner(log *zap.Logger) *warner {
 	return &warner{log: log, last: make(map[string]time.Time)}
 }
 
-// fresh reports whether text was not logged about peer within warnEvery.
-func (w *warner) fresh(peer, text string) bool {
+// shouldLog reports whether text was not logged about peer within warnEvery, and if so records it as logged now.
+func (w *warner) shouldLog(peer, text string) bool {
 	key := peer + "\x00" + text
 	now := time.Now()
 	w.mu.Lock()
@@ -44,13 +44,13 @@ func (w *warner) fresh(peer, text string) bool {
 }
 
 func (w *warner) warn(peer, text string, fields ...zap.Field) {
-	if w.fresh(peer, text) {
+	if w.shouldLog(peer, text) {
 		w.log.Warn(text, append(fields, zap.String("peer", peer))...)
 	}
 }
 
 func (w *warner) error(peer, text string, fields ...zap.Field) {
-	if w.fresh(peer, text) {
+	if w.shouldLog(peer, text) {
 		w.log.Error(text, append(fields, zap.String("peer", peer))...)
 	}
 }

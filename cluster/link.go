@@ -18,7 +18,7 @@ const (
 	// deadAfter is how long a peer may leave bytes unacknowledged before its connection
 	// is closed.
 	deadAfter = 5 * time.Second
-	// stuckAfter is the same for a stream, whose receiver may be busy processing.
+	// stuckAfter replaces deadAfter for a stream, whose receiver may be busy processing.
 	stuckAfter = time.Minute
 
 	minBackoff = 50 * time.Millisecond
@@ -27,10 +27,10 @@ const (
 	// dialed without a delay of about minBackoff.
 	steadyAfter = time.Second
 
-	// copyBelow is the size from which a body is written from its own memory, and not
-	// copied into a buffer with other frames.
+	// copyBelow is the size in bytes below which a body is copied into a buffer with other frames. Larger bodies are
+	// written from their own memory.
 	copyBelow = 4 << 10
-	// tlsRecord is the most that TLS encrypts and writes at a time.
+	// tlsRecord is the largest number of bytes that TLS encrypts and writes at a time.
 	tlsRecord = 16 << 10
 	// congestedBytes is the backlog above which a connection counts as congested.
 	congestedBytes = 128 << 10
@@ -41,7 +41,7 @@ const (
 	keepScratch = 256 << 10
 )
 
-// controlQueue is the limit of a link of class Control, whose frames are small.
+// controlQueue limits the bytes that are queued on a link of class Control, whose frames are small.
 const controlQueue = 4 << 20
 
 // frame is a frame to send.
@@ -51,7 +51,7 @@ type frame struct {
 	headLen uint8
 	head    [requestHead]byte
 	body    []byte
-	call    *call // of a request; else nil
+	call    *call // the call, if the frame is a request; else nil
 }
 
 func (f *frame) size() int { return frameHead + f.to.size() + int(f.headLen) + len(f.body) }
@@ -75,17 +75,17 @@ type link struct {
 
 	mu      sync.Mutex
 	queue   []frame
-	bytes   int // of queue and of what is being written
+	bytes   int // size of the queued frames and of the batch being written
 	conn    net.Conn
-	opened  time.Time // when conn was; only the goroutine writes it
+	opened  time.Time // when conn was opened; only the link's goroutine writes it
 	broken  bool      // conn is unusable
 	renew   bool      // reconnect, with a new HELLO, before the next frame
 	closed  bool
-	givenUp bool      // OnDown is due for earlier connections: see giveUp
+	givenUp bool      // OnDown must be called for earlier connections: see giveUp
 	failed  int       // consecutive failed attempts to connect
 	retryAt time.Time // frames are rejected until then; set if failed > 0
 
-	// Used by the goroutine only.
+	// Only the link's goroutine uses these fields.
 	hop     uint64 // the controller that conn leads to first: the peer, or its relay
 	batch   []frame
 	scratch []byte
@@ -103,7 +103,7 @@ func (l *link) hasCapacityLocked(n int) bool {
 	return l.bytes == 0 || l.bytes+n <= limit
 }
 
-// send queues a frame. False: it will certainly not be sent.
+// send queues a frame. If it returns false, the frame will certainly not be sent.
 func (l *link) send(f frame) bool {
 	n := f.size()
 	l.mu.Lock()
@@ -118,7 +118,7 @@ func (l *link) send(f frame) bool {
 		l.stats.dropped.Add(1)
 		return false
 	}
-	if f.kind != kindResponse { // or pings would follow each other for ever
+	if f.kind != kindResponse { // a response gets no reply: counting it would cause pings for ever
 		l.path.sent()
 	}
 	l.stats.queued.Add(int64(n))
@@ -136,8 +136,8 @@ func (l *link) recent() bool {
 	return l.failed == 0 && (l.conn == nil || time.Since(l.opened) < deadAfter)
 }
 
-// reconnect has the link send a new HELLO, on a new connection, before the next frame.
-// Frames that were already written still arrive.
+// reconnect makes the link open a new connection, with a new HELLO, before the next frame. Frames that were already
+// written still arrive.
 func (l *link) reconnect() {
 	l.mu.Lock()
 	l.renew = true
@@ -146,24 +146,24 @@ func (l *link) reconnect() {
 	l.wake()
 }
 
-// abort closes the connection, if there is one, and has the kernel discard what is not acknowledged.
+// abort closes the connection, if there is one, and makes the kernel discard unacknowledged data.
 func (l *link) abort() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.conn == nil {
 		return
 	}
-	if c, ok := streamOf(l.conn).(interface{ SetLinger(seconds int) error }); ok {
+	if c, ok := underlyingConn(l.conn).(interface{ SetLinger(seconds int) error }); ok {
 		c.SetLinger(0)
 	}
 	l.conn.Close()
-	// The reader of the connection would mark it too late: after a reconnect, which reports no loss.
+	// The goroutine that reads the connection might set broken too late: after a reconnect, which reports no loss.
 	l.broken = true
 	l.wake()
 }
 
-// giveUp aborts the connection, and has all frames that were written reported as lost: also those of a connection
-// that was closed in order, when it was not yet known that its route is broken.
+// giveUp aborts the connection, and arranges that all written frames are reported as lost. That includes the frames of
+// a connection that was closed normally before its route was known to be broken.
 func (l *link) giveUp() {
 	l.mu.Lock()
 	l.givenUp = true
@@ -195,12 +195,12 @@ func (l *link) run() {
 	l.closed = true
 	l.mu.Unlock()
 	l.disconnect()
-	l.drop(l.take())
+	l.drop(l.takeQueue())
 	l.notifyDown()
 }
 
-// gather yields while that adds frames to the queue, so that the shards that are about to send share
-// one write. On an overloaded controller each yield takes long, and heartbeats must not wait for that.
+// gather yields the processor for as long as that adds frames to the queue, so that the shards that are about to send
+// share one write. On an overloaded controller each yield takes long, and heartbeats must not wait for that.
 func (l *link) gather() {
 	if l.class == Control || !l.links.self.Sharded() {
 		return
@@ -238,9 +238,9 @@ func (l *link) process() {
 			l.backOff()
 			return
 		}
-		l.reportGivenUp() // during the dial
+		l.reportGivenUp() // giveUp may have been called during the dial
 	}
-	batch := l.take()
+	batch := l.takeQueue()
 	if l.links.faults.active.Load() != nil {
 		batch = l.applyFaults(batch)
 	}
@@ -264,11 +264,11 @@ func (l *link) applyFaults(batch []frame) []frame {
 	kept, lost := make([]frame, 0, len(batch)), make([]frame, 0, len(batch))
 	var longest time.Duration
 	for _, f := range batch {
-		gone, hold := l.links.faults.fate(name)
+		dropped, hold := l.links.faults.effectOn(name)
 		isResponse := l.class == Calls && f.call == nil
-		gone = gone && (!isResponse || l.links.faults.partitioned(name))
+		dropped = dropped && (!isResponse || l.links.faults.partitioned(name))
 		longest = max(longest, hold)
-		if gone {
+		if dropped {
 			if f.call != nil && l.links.faults.silent(name) {
 				f.call.state.CompareAndSwap(callQueued, callSent)
 			} else if f.call != nil {
@@ -284,8 +284,8 @@ func (l *link) applyFaults(batch []frame) []frame {
 	return kept
 }
 
-// take removes and returns the queue. Its bytes count until release.
-func (l *link) take() []frame {
+// takeQueue removes and returns the queued frames. Their bytes count against the limit until release.
+func (l *link) takeQueue() []frame {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	batch := l.queue
@@ -310,7 +310,7 @@ func (l *link) release(batch []frame) int {
 
 // drop releases frames that were certainly not written.
 func (l *link) drop(batch []frame) {
-	var why error // the same for all
+	var why error // one error is shared by all calls
 	for i := range batch {
 		if call := batch[i].call; call != nil {
 			if why == nil {
@@ -328,9 +328,9 @@ func (l *link) lose(batch []frame) {
 	l.release(batch)
 }
 
-// connBroken reports a broken connection. If it was short, the next one is dialed after a
-// delay, as the peer may close that too. Frames sent meanwhile are queued: the peer is alive,
-// and if they were rejected, callers would send elsewhere what is meant for this peer.
+// connBroken reports a broken connection. If the connection was short-lived, the next one is dialed after a delay, as
+// the peer may close that one too. Frames sent meanwhile are queued: the peer is alive, and if they were rejected,
+// callers would send elsewhere what is meant for this peer.
 func (l *link) connBroken() {
 	l.notifyDown()
 	if time.Since(l.opened) < steadyAfter {
@@ -350,7 +350,7 @@ func (l *link) backOff() {
 	l.failed++
 	l.retryAt = time.Now().Add(wait)
 	l.mu.Unlock()
-	l.drop(l.take())
+	l.drop(l.takeQueue())
 	l.notifyDown()
 }
 
@@ -377,6 +377,8 @@ func (l *link) notifyDown() {
 	l.links.down(l.id, l.class)
 }
 
+// connect dials the peer, and reports whether it succeeded. It starts a goroutine that detects when the connection
+// breaks.
 func (l *link) connect() bool {
 	conn, hop, err := l.links.dial(l.ctx, l.id, l.class)
 	if err != nil {
@@ -389,8 +391,8 @@ func (l *link) connect() bool {
 	l.mu.Unlock()
 	l.stats.connsOut.Add(1)
 	l.links.life.wg.Go(func() {
-		// This read notices a write that blocks, or a peer that closes the connection.
-		// There is nothing to read: a peer must not send anything here.
+		// The read returns when the peer closes the connection, or when a blocked write times out. There is nothing to
+		// read: a peer must not send anything here.
 		stop := context.AfterFunc(l.ctx, func() { conn.Close() })
 		defer stop()
 		waitClosed(conn)
@@ -445,7 +447,7 @@ func (l *link) write(batch []frame) error {
 	if len(parts) == 1 {
 		_, err = l.conn.Write(parts[0])
 	} else {
-		_, err = rest.WriteTo(streamOf(l.conn)) // uses writev
+		_, err = rest.WriteTo(underlyingConn(l.conn)) // uses writev
 	}
 	clear(l.parts)
 	l.scratch = b
@@ -455,8 +457,8 @@ func (l *link) write(batch []frame) error {
 	return err
 }
 
-// writeRecords is write for TLS. As TLS copies everything anyway, it copies all frames into
-// full records.
+// writeRecords is the variant of write for TLS. As TLS copies everything anyway, it copies all frames into full
+// records.
 func (l *link) writeRecords(batch []frame) error {
 	if l.records == nil {
 		l.records = bufio.NewWriterSize(nil, tlsRecord)
@@ -476,6 +478,7 @@ func (l *link) writeRecords(batch []frame) error {
 	return l.records.Flush()
 }
 
+// putRequest encodes the head of a REQUEST into f.
 func putRequest(f *frame, id uint64, timeout time.Duration, kind byte) {
 	f.headLen = requestHead
 	binary.LittleEndian.PutUint64(f.head[:], id)
@@ -483,6 +486,7 @@ func putRequest(f *frame, id uint64, timeout time.Duration, kind byte) {
 	f.head[12] = kind
 }
 
+// putResponse encodes the head of a RESPONSE into f.
 func putResponse(f *frame, id uint64, status byte) {
 	f.headLen = responseHead
 	binary.LittleEndian.PutUint64(f.head[:], id)

@@ -19,7 +19,7 @@ type links struct {
 	life    *lifetime
 	members *members // has the addresses
 	faults  *faults
-	calls   *calls // which fail with their frames
+	calls   *calls // a call fails when its frame is lost
 	stats   *[classes]classCounters
 	down    func(id uint64, class Class) // see [Port.OnDown]
 
@@ -123,7 +123,7 @@ func (ls *links) remove(id uint64) {
 	}
 }
 
-// account counts the frames that are queued.
+// account returns the account that counts the bytes of queued frames.
 func (ls *links) account() *budget.Account { return &ls.self.o.Budget.Peers }
 
 // respond sends a response. If the caller is unreachable, its call fails by its deadline.
@@ -135,8 +135,9 @@ func (ls *links) respond(to, id uint64, status byte, body []byte) {
 	}
 }
 
-// awaitAndRespond is respond for the result of an executed call, which must not be dropped because the queue
-// is full. The call counts as running meanwhile, so further ones are rejected before they are executed.
+// awaitAndRespond is like respond, but waits while the queue is full, because the result of an executed call must not
+// be dropped for that reason. The call counts as running meanwhile, so further calls are rejected before they are
+// executed.
 func (ls *links) awaitAndRespond(ctx context.Context, to, id uint64, status byte, body []byte) {
 	l := ls.to(to, Calls)
 	if l == nil {
@@ -144,17 +145,17 @@ func (ls *links) awaitAndRespond(ctx context.Context, to, id uint64, status byte
 	}
 	f := frame{kind: kindResponse, body: body}
 	putResponse(&f, id, status)
-	for l.full(f) || (!l.send(f) && l.full(f)) { // another response may have taken the room
+	for l.full(f) || (!l.send(f) && l.full(f)) { // another response may have filled the queue
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			l.send(f) // which counts it as dropped
+			l.send(f) // send counts the frame as dropped
 			return
 		}
 	}
 }
 
-// full reports whether the queue of an open link has no room for a frame.
+// full reports whether the queue of an open link has no capacity left for a frame.
 func (l *link) full(f frame) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -167,13 +168,13 @@ func (ls *links) dial(ctx context.Context, id uint64, class Class) (_ net.Conn, 
 	for {
 		route := ls.paths.to(id).route.Load()
 		attempt, cancel := context.WithCancel(ctx)
-		stop := context.AfterFunc(route.current, cancel) // else it would wait for the timeout of a broken link
+		stop := context.AfterFunc(route.ctx, cancel) // or the dial would wait for a broken link to time out
 		conn, err := ls.dialVia(attempt, id, route.via, class)
 		outdated := !stop()
 		cancel()
 		if !outdated {
 			if err == nil && class == Calls {
-				route.tell(conn)
+				route.sendReroute(conn)
 			}
 			return conn, cmp.Or(route.via, id), err
 		}
@@ -183,7 +184,7 @@ func (ls *links) dial(ctx context.Context, id uint64, class Class) (_ net.Conn, 
 	}
 }
 
-// reaches reports whether a connection to a peer can be made through a relay, or with 0 directly.
+// reaches reports whether a connection to a peer can be made through the relay via, or directly if via is 0.
 func (ls *links) reaches(ctx context.Context, id, via uint64) bool {
 	conn, err := ls.dialVia(ctx, id, via, Bulk)
 	if err == nil {
@@ -192,7 +193,7 @@ func (ls *links) reaches(ctx context.Context, id, via uint64) bool {
 	return err == nil
 }
 
-// dialVia connects to a peer through a relay, or with 0 directly, and completes the handshake.
+// dialVia connects to a peer through the relay via, or directly if via is 0, and completes the handshake.
 func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.Conn, error) {
 	at := ls.members.endpoint(id)
 	if at.addr == "" {

@@ -26,7 +26,7 @@ type Member struct {
 	Peer   string // host:port of its peer port
 	Gossip string // ip:port
 	Listen string // address for clients
-	// ListenAlso is a second one: with TLS if Listen has none, or without. May be empty.
+	// ListenAlso is a second address for clients. It uses TLS if Listen does not, and vice versa. It may be empty.
 	ListenAlso string
 	Admin      string // address of the admin API
 	// AdminTLS reports whether Admin uses TLS.
@@ -41,7 +41,7 @@ type Member struct {
 	Servers  Servers
 	Release  string // version of its program; empty if it announces none
 
-	tunnels bool // its release has them
+	tunnels bool // its release supports tunnels
 }
 
 // members is the member table, by name. A controller that restarts with the same name and
@@ -55,10 +55,11 @@ type members struct {
 	mu       sync.Mutex
 	byName   map[string]*record // without this controller
 	byID     map[uint64]*record
-	unlisted map[uint64]endpoint // by id, from HELLOs; not in byID
+	unlisted map[uint64]endpoint // peers that are known only from their HELLO, by id
 	version  chan struct{}       // closed and replaced on every change
 }
 
+// record is the entry of a peer in the member table.
 type record struct {
 	name   string
 	gossip string // ip:port
@@ -72,8 +73,9 @@ type record struct {
 // soonestFailure is the least time in which memberlist detects a failure: three probe intervals.
 const soonestFailure = 1500 * time.Millisecond
 
-// left reports whether the member left on purpose, and did not fail. Gossip that the announcement
-// overtook looks like a return, but the death that follows comes too soon for a failure.
+// left reports whether the member left on purpose, and did not fail. Gossip that was sent before the announcement but
+// arrives after it makes the member look alive again. The death that follows comes too soon to be a detected failure,
+// so it still counts as leaving.
 func (r *record) left() bool {
 	return !r.alive && (r.leftAt.After(r.aliveSince) || r.diedAt.Sub(r.leftAt) < soonestFailure)
 }
@@ -108,14 +110,14 @@ func (m *members) changedLocked() {
 	signal(m.wakeup)
 }
 
-// change returns a channel that is closed at the next change.
-func (m *members) change() <-chan struct{} {
+// nextChange returns a channel that is closed at the next change.
+func (m *members) nextChange() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.version
 }
 
-// all returns this controller and its peers, by name.
+// all returns this controller and its peers, sorted by name.
 func (m *members) all() []Member {
 	m.mu.Lock()
 	all := make([]Member, 0, len(m.byName)+1)
@@ -140,7 +142,8 @@ func (m *members) find(id uint64) (Member, bool) {
 	return Member{}, false
 }
 
-// Condition is the part of a [Member] by which each command that is forwarded chooses its peer. It is cheaper to look up.
+// Condition is the part of a [Member] that is needed to choose the peer for a forwarded command. It is cheaper to look
+// up than a Member.
 type Condition struct {
 	Alive, Ready bool
 	Zone         string // see [Cluster.SetZone]; empty if it announces none
@@ -217,7 +220,7 @@ func (m *members) noteUnlisted(id uint64, at endpoint) {
 	}
 	if len(m.unlisted) >= maxUnlisted {
 		for other := range m.unlisted {
-			delete(m.unlisted, other) // any one: gossip announces real members
+			delete(m.unlisted, other) // evict any entry: gossip announces real members anyway
 			break
 		}
 	}
@@ -236,11 +239,11 @@ func (m *members) update(name, gossip string, info meta) (oldID uint64) {
 	}
 	oldID = r.id
 	if oldID == info.id || m.byID[oldID] != r {
-		oldID = 0 // or the id has another name now
+		oldID = 0 // the id is unchanged, or belongs to another name by now
 	}
 	delete(m.byID, oldID)
-	// A member that announces a change after it left has returned. The exception is that
-	// it is no longer ready: such an update may arrive after the call callLeave.
+	// A member that announces a change after it left has returned. An update that says it is no longer ready is the
+	// exception, as it may arrive after the callLeave.
 	returned := r.meta != info && info.ready && r.leftAt.After(r.aliveSince)
 	if !r.alive || returned {
 		r.alive, r.aliveSince = true, time.Now()
@@ -267,7 +270,7 @@ func (m *members) markDeadLocked(r *record) {
 	signal(m.failed)
 }
 
-// markDeadExcept records that all members died except those.
+// markDeadExcept marks all members that are not in living as dead.
 func (m *members) markDeadExcept(living []*memberlist.Node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

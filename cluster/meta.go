@@ -126,9 +126,9 @@ func parseMeta(b []byte) (meta, error) {
 	return m, nil
 }
 
-// Reachable returns the address at which other machines reach a controller that listens at
-// addr. If that means all addresses of its machine, the host is that of its peer port, which
-// peers are known to reach. A tls: prefix is kept.
+// Reachable returns the address at which other machines reach a controller that listens at addr. If that means all
+// addresses of its machine, the result has the host of its peer address, which peers are known to reach. A tls: prefix
+// is kept.
 func Reachable(addr, peer string) string {
 	if plain, secure := strings.CutPrefix(addr, "tls:"); secure {
 		return "tls:" + Reachable(plain, peer)
@@ -150,5 +150,5 @@ func appendText(b []byte, s string) []byte {
 	return append(append(b, byte(len(s))), s...)
 }
 
-// readText reads what appendText wrote.
+// readText reads a string that appendText wrote.
 func readText(r *wire.Reader) string { return string(r.Take(uint64(r.U8()))) }

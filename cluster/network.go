@@ -9,18 +9,18 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Network opens the sockets of a controller. A simulation replaces that of the operating system.
+// Network opens the sockets of a controller. A simulation substitutes its own for the network of the operating system.
 type Network interface {
 	// Listen accepts streams at host:port.
 	Listen(addr string) (net.Listener, error)
 	// Dial opens a stream to host:port. ctx bounds only the attempt.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
-	// ListenGossip receives packets and accepts streams at one port; 0 is any.
+	// ListenGossip receives packets and accepts streams at one port; port 0 means any free port.
 	ListenGossip(host string, port int, logger *log.Logger) (GossipTransport, error)
 }
 
-// GossipTransport is what this package uses of [memberlist.NetTransport]. Its methods that dial are
-// never called.
+// GossipTransport is the part of [memberlist.NetTransport] that this package uses. Its methods that dial are never
+// called.
 type GossipTransport interface {
 	memberlist.NodeAwareTransport
 	GetAutoBindPort() int

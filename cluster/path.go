@@ -27,7 +27,8 @@ import (
 //
 // Any frame from the peer ends the check. Nothing here is evidence that a peer is dead.
 const (
-	// pathTick is the unit of silence. Ticks are counted, so that a pause of this process is no silence.
+	// pathTick is the unit of silence. Ticks are counted, so that a pause of this process does not count as silence of
+	// the peer.
 	pathTick          = 50 * time.Millisecond
 	pingTicks         = 4
 	unresponsiveTicks = 9
@@ -50,7 +51,8 @@ const LongSilence = 4 * time.Second
 // path is the state of the connections to one peer.
 type path struct {
 	id uint64
-	// silence is 0 if nothing was sent since the last frame of the peer, else one more than the ticks since.
+	// silence is 0 if nothing was sent to the peer since its last frame arrived. Otherwise it is 1 plus the number of
+	// ticks since the first frame that was sent after that.
 	silence  atomic.Int32
 	route    atomic.Pointer[route]
 	checking atomic.Bool
@@ -58,23 +60,24 @@ type path struct {
 
 // route is how new connections to a peer are made.
 type route struct {
-	via      uint64 // the controller that relays them; 0: they are direct
-	chosen   time.Time
-	current  context.Context // ends when another route replaces this one
-	replaced context.CancelFunc
-	untold   atomic.Bool // the peer is to take this route, too, and has not been told
+	via        uint64 // the controller that relays the connections; 0 if they are direct
+	chosen     time.Time
+	ctx        context.Context // ends when another route replaces this one
+	cancel     context.CancelFunc
+	mustNotify atomic.Bool // a REROUTE must still be sent, so that the peer uses this route too
 }
 
 func newRoute(via uint64) *route {
 	r := &route{via: via, chosen: time.Now()}
-	r.current, r.replaced = context.WithCancel(context.Background())
+	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r
 }
 
-// tell asks the peer, on a new connection, to take the route. That comes before all requests, or their responses
-// would be lost on the broken link. If it does not arrive, the peer stays silent, and the next check repeats it.
-func (r *route) tell(conn net.Conn) {
-	if r.untold.Swap(false) {
+// sendReroute asks the peer, on a new connection, to use the route too, unless it was asked before. The REROUTE
+// precedes all requests, or their responses would be lost on the broken link. If the frame does not arrive, the peer
+// stays silent, and the next check repeats it.
+func (r *route) sendReroute(conn net.Conn) {
+	if r.mustNotify.Swap(false) {
 		// The next write notices an error.
 		_, _ = conn.Write(appendFrame(nil, kindReroute, nil, binary.LittleEndian.AppendUint64(nil, r.via)))
 	}
@@ -94,14 +97,15 @@ func (p *path) received() {
 	}
 }
 
-// refused records that no connection could be made, which is known sooner than silence.
+// refused records that no connection could be made. The peer counts as unresponsive at once, without waiting for the
+// ticks.
 func (p *path) refused() {
 	if p.silence.Load() < unresponsiveTicks {
 		p.silence.Store(unresponsiveTicks)
 	}
 }
 
-// tick counts silence, and returns it.
+// tick adds one tick to the silence, if the peer is silent, and returns the silence.
 func (p *path) tick() int32 {
 	ticks := p.silence.Load()
 	if ticks > 0 && ticks < int32(LongSilence/pathTick) {
@@ -189,40 +193,41 @@ func (c *Cluster) watchPaths() {
 				c.beginCheck(p)
 			}
 			if silence >= unresponsiveTicks {
-				c.calls.failImpatient(p.id)
+				c.calls.failFast(p.id)
 			}
 		}
 	}
 }
 
+// beginCheck runs checkPath in the background, unless the peer is dead or is being checked already.
 func (c *Cluster) beginCheck(p *path) {
 	if m, _ := c.Member(p.id); !m.Alive || p.checking.Swap(true) {
 		return
 	}
 	c.life.wg.Go(func() {
 		defer p.checking.Store(false)
-		c.check(p)
+		c.checkPath(p)
 	})
 }
 
-// check pings a silent peer, and changes the route to it if another one works.
-func (c *Cluster) check(p *path) {
+// checkPath pings a silent peer, and changes the route to it if another one works.
+func (c *Cluster) checkPath(p *path) {
 	ctx, cancel := context.WithTimeout(c.life.ctx, checkEvery)
 	defer cancel()
 	c.life.wg.Go(func() { _, _ = c.call(ctx, p.id, callPing, nil) }) // any response ends the silence
 	if !p.staysSilent(ctx, searchAfter) {
 		return
 	}
-	if via, found := c.search(ctx, p); found && p.staysSilent(ctx, confirmFor) {
+	if via, found := c.searchRoute(ctx, p); found && p.staysSilent(ctx, confirmFor) {
 		next := newRoute(via)
-		next.untold.Store(true)
+		next.mustNotify.Store(true)
 		c.reroute(p, next)
-		_, _ = c.call(ctx, p.id, callPing, nil) // opens the connection that tells the peer
+		_, _ = c.call(ctx, p.id, callPing, nil) // opens the connection that carries the REROUTE
 	}
 	p.staysSilent(ctx, checkEvery)
 }
 
-// staysSilent reports whether nothing arrives for a time, and ctx lasts as long.
+// staysSilent waits for up to lasts, and reports whether the peer is still silent. It returns false if ctx ends first.
 func (p *path) staysSilent(ctx context.Context, lasts time.Duration) bool {
 	for waited := time.Duration(0); waited < lasts && p.silence.Load() >= pingTicks; waited += pathTick {
 		select {
@@ -234,8 +239,8 @@ func (p *path) staysSilent(ctx context.Context, lasts time.Duration) bool {
 	return p.silence.Load() >= pingTicks
 }
 
-// search returns the route by which a new connection reaches a peer first.
-func (c *Cluster) search(ctx context.Context, p *path) (via uint64, found bool) {
+// searchRoute tries several routes concurrently, and returns the first by which a new connection reaches the peer.
+func (c *Cluster) searchRoute(ctx context.Context, p *path) (via uint64, found bool) {
 	candidates := c.relaysTo(p.id)
 	if p.route.Load().via != 0 {
 		candidates = append(candidates, 0)
@@ -274,7 +279,7 @@ func (c *Cluster) relaysTo(id uint64) (relays []uint64) {
 // reroute gives up the connections to a peer, and makes the next ones by another route.
 func (c *Cluster) reroute(p *path, next *route) {
 	was := p.route.Swap(next)
-	was.replaced()
+	was.cancel()
 	for _, l := range c.links.existing(p.id) {
 		l.giveUp()
 	}
@@ -293,7 +298,7 @@ func (c *Cluster) endDetour(p *path, detour *route) {
 	for {
 		select {
 		case <-time.After(returnEvery):
-		case <-detour.current.Done():
+		case <-detour.ctx.Done():
 			return
 		case <-c.life.ctx.Done():
 			return
@@ -306,9 +311,9 @@ func (c *Cluster) endDetour(p *path, detour *route) {
 	if !p.route.CompareAndSwap(detour, newRoute(0)) {
 		return
 	}
-	detour.replaced()
+	detour.cancel()
 	for _, l := range c.links.existing(p.id) {
-		l.reconnect() // what was written still arrives
+		l.reconnect() // frames that were already written still arrive
 	}
 	c.log.Info("connecting directly to a peer again", zap.String("peer", c.members.describe(p.id)))
 }

@@ -26,7 +26,7 @@ type Port struct {
 	replicas           atomic.Pointer[map[uint64]uint16] // incarnations by controller; nil if incarnation is 0
 	attempt            uint16                            // see Cluster.OpenMetadata
 	retired            atomic.Bool
-	left               sync.Map // when a replica announced that it leaves: time.Time, by replica id
+	left               sync.Map // by replica id, the time.Time when it announced that it leaves
 
 	frames    [256]atomic.Pointer[frameHandler]
 	callees   [256]atomic.Pointer[callHandler]
@@ -65,7 +65,7 @@ func ReplicaID(controller uint64, incarnation uint16) uint64 {
 // IncarnationOf returns the incarnation in the id of a replica.
 func IncarnationOf(replicaID uint64) uint16 { return uint16(replicaID >> incarnationShift) }
 
-// ports are the open Ports other than that of shard 0.
+// ports are the open Ports, except the Port of shard 0.
 type ports struct {
 	mu      sync.Mutex                       // for stores to byShard
 	byShard atomic.Pointer[map[uint16]*Port] // the map is replaced, never changed
@@ -125,8 +125,8 @@ func (c *Cluster) OpenPort(shard uint16, replicas map[uint64]uint16) (*Port, err
 // OpenMetadata opens the Port of the engine that stores the placement of shards. Its members are
 // all controllers, under their own ids. The caller closes it.
 //
-// Each attempt to reshard has a metadata group of its own, with the same members. attempt, unless 0, tells them
-// apart: frames of another attempt, which the network may deliver late, are dropped.
+// Each attempt to reshard has a metadata group of its own, with the same members. attempt, unless it is 0, tells the
+// groups apart: frames of another attempt, which the network may deliver late, are dropped.
 func (c *Cluster) OpenMetadata(attempt uint16) (*Port, error) {
 	p := newPort(c, metadataShard, 0)
 	p.attempt = attempt
@@ -139,12 +139,13 @@ func newPort(c *Cluster, shard, incarnation uint16) *Port {
 	return p
 }
 
-// sole reports whether p is the Port of a cluster with one shard: its engine stands for the
-// controller.
-func (p *Port) sole() bool { return p.shard == 0 && !p.cluster.Sharded() }
+// isOnlyShard reports whether p is the Port of a cluster with one shard. Then leaving, closing and readiness of its
+// engine apply to the whole controller.
+func (p *Port) isOnlyShard() bool { return p.shard == 0 && !p.cluster.Sharded() }
 
 // Obsolete reports whether no controller needs the data of the engine on p. That is the case for the former single
-// shard of a cluster that has been resharded, for a new shard of a cluster that has not, and for a retired shard.
+// shard of a cluster that has been resharded, for a new shard of a cluster that has not been resharded, and for a
+// retired shard.
 func (p *Port) Obsolete() bool { return p.retired.Load() || (p.shard == 0) == p.cluster.Sharded() }
 
 // Retire records that the shard has no keys any more, and all of its replicas are closed.
@@ -154,7 +155,7 @@ func (p *Port) Retire() { p.retired.Store(true) }
 // replicas that this one leaves, while its controller stays.
 func (p *Port) Leave(ctx context.Context) error {
 	switch {
-	case p.sole():
+	case p.isOnlyShard():
 		return p.cluster.Leave(ctx)
 	case p.incarnation == 0:
 		return nil // its members are the controllers
@@ -188,11 +189,11 @@ func (c *Cluster) noteConnected(controller uint64) {
 	}
 }
 
-// Close stops calling handlers, and waits for running ones. The caller must unblock handlers that
-// wait for it. In a cluster with one shard it calls [Cluster.Close].
+// Close stops calling handlers, and waits for running ones. Handlers that wait for the caller must be unblocked first.
+// In a cluster with one shard it calls [Cluster.Close].
 func (p *Port) Close() error {
 	switch {
-	case p.sole():
+	case p.isOnlyShard():
 		return p.cluster.Close()
 	case p.shard == 0:
 		p.release()
@@ -224,7 +225,7 @@ func (p *Port) release() {
 // SetReady calls [Cluster.SetReady] in a cluster with one shard. With several shards it does nothing, as the controller
 // itself announces whether it serves clients.
 func (p *Port) SetReady(ready bool) {
-	if p.sole() {
+	if p.isOnlyShard() {
 		p.cluster.SetReady(ready)
 	}
 }
@@ -266,8 +267,8 @@ func (p *Port) Members() []Member {
 			delete(unknown, m.ID)
 			since := p.cluster.members.aliveSince(m.ID)
 			m.ID = ReplicaID(m.ID, incarnation)
-			// That its controller has left does not mean that a peer has the data of the replica: only the replica's
-			// own announcement does. One that keeps its data rejoins when its controller restarts.
+			// A controller's leaving does not mean that a peer has the data of its replica: only the replica's own
+			// announcement means that. A replica that keeps its data rejoins when its controller restarts.
 			m.Left = false
 			if at, left := p.left.Load(m.ID); left && at.(time.Time).After(since) {
 				m.Alive, m.Ready, m.Left = false, false, true
@@ -275,8 +276,8 @@ func (p *Port) Members() []Member {
 			held = append(held, m)
 		}
 	}
-	// Gossip knows nothing of a controller that was cut off before this one started. Its replica counts all
-	// the same, or tombstones would be collected without it.
+	// Gossip knows nothing of a controller that was cut off before this one started. Its replica must be listed
+	// nevertheless, or tombstones would be collected without it.
 	for _, id := range slices.Sorted(maps.Keys(unknown)) {
 		held = append(held, Member{Name: p.cluster.members.describe(id), ID: ReplicaID(id, unknown[id]), Cluster: p.cluster.Hash()})
 	}
@@ -335,10 +336,10 @@ func (p *Port) down(controller uint64, class Class) {
 	}
 }
 
-// Send queues a frame of a kind from [MinKind] on for a peer, and never blocks. The body,
-// at most [MaxFrame] bytes, belongs to cluster from then on and must not change. Send returns false if the frame will
-// certainly not be sent: the peer is unknown or was unreachable a moment ago, or its queue is full. A result of true
-// does not guarantee delivery. Bulk is for streams only.
+// Send queues a frame for a peer, and never blocks. kind is at least [MinKind]. Send takes ownership of body, which has
+// at most [MaxFrame] bytes and must not change afterwards. Send returns false if the frame will certainly not be sent:
+// the peer is unknown or was unreachable a moment ago, or its queue is full. A result of true does not guarantee
+// delivery. Bulk is for streams only.
 func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 	checkKind(kind)
 	if class >= Bulk || len(body) > MaxFrame {
@@ -363,8 +364,8 @@ func (p *Port) Backlog(to uint64, class Class) int {
 	return l.bytes
 }
 
-// Congested reports whether frames of class Log wait for the connection to a peer. Then those without
-// an acknowledgement are probably late, not lost, and retransmissions would delay all others further.
+// Congested reports whether frames of class Log wait for the connection to a peer. If so, unacknowledged frames are
+// probably late, not lost, and retransmissions would delay all others further.
 func (p *Port) Congested(to uint64) bool { return p.Backlog(to, Log) > congestedBytes }
 
 // address identifies the sending and the receiving replica of a frame. On the Port of shard 0 it is
@@ -404,9 +405,9 @@ func (a address) size() int {
 	return addressLen
 }
 
-// readAddress reads the address of a frame of n bytes from a controller. It returns the Port that
-// the frame is for, which has no handlers if there is none here, and the sender, kind and length of
-// what follows.
+// readAddress reads the address of an ADDRESSED frame of n bytes from a controller. It returns the destination Port,
+// the sender, and the kind and length of the inner frame. If the destination is not open here, the Port is a closed one
+// without handlers.
 func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, from uint64, kind byte, left int, err error) {
 	if n < addressLen {
 		return nil, 0, 0, 0, protocolError("truncated address")
@@ -448,7 +449,7 @@ func (p *Port) begin() bool {
 
 // unknownLimit is the longest accepted body of a kind without handler.
 func (p *Port) unknownLimit() int {
-	if p.sole() {
+	if p.isOnlyShard() {
 		return DefaultLimit
 	}
 	return MaxFrame // the replica may have left a moment ago
@@ -480,6 +481,7 @@ func (p *Port) HandleBorrowed(kind byte, fn func(from uint64, body []byte), opti
 	p.frames[kind].Store(&frameHandler{limit: limitOf(options), fn: fn, borrows: true})
 }
 
+// readFrame reads a body of n bytes, and calls the handler of its kind.
 func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
 	handler := p.frames[kind].Load()
 	if handler == nil {
@@ -514,9 +516,9 @@ func (p *Port) readFrame(r *bufio.Reader, from uint64, kind byte, n int) error {
 	return nil
 }
 
-// bounded returns the context for a handler. It ends when p closes, or after the caller's timeout, which is in
-// milliseconds; 0 is no timeout.
-func (p *Port) bounded(timeout uint32) (context.Context, context.CancelFunc) {
+// handlerContext returns the context for a handler. It ends when p closes, or after the caller's timeout, which is in
+// milliseconds; 0 means no timeout.
+func (p *Port) handlerContext(timeout uint32) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return p.ctx, func() {}
 	}
@@ -527,10 +529,10 @@ func (p *Port) bounded(timeout uint32) (context.Context, context.CancelFunc) {
 // which of them hold a shard.
 type Replica struct {
 	ID        uint64    // see [ReplicaID]
-	Admission Admission // of the controller
-	// InitialMembers are the names of the initial replicas, by id, if this one is among them; nil if it
-	// joins later. All of them start at the time Founded, in unix milliseconds. At levels with a
-	// leader, the First one campaigns.
+	Admission Admission // the Admission of its controller
+	// InitialMembers are the names of the initial replicas, by id, if this one is among them; nil if it joins later.
+	// All of them start at the time Founded, in unix milliseconds. At levels with a leader, the replica that has First
+	// set campaigns.
 	InitialMembers map[uint64]string
 	Founded        int64
 	First          bool

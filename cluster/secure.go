@@ -31,8 +31,8 @@ type TLS struct {
 // close_notify, which could block on a peer that does not read: frames have a length, so
 // truncation is detected anyway.
 type socket struct {
-	net.Conn           // of TCP, or of a tunnel
-	relay    string    // the name of the controller that relays an accepted connection; "": none does
+	net.Conn           // a TCP connection, or a tunnel
+	relay    string    // the name of the controller that relays an accepted connection; "" if it is direct
 	tls      *tls.Conn // set before the connection is shared; nil: plain text
 }
 
@@ -50,8 +50,8 @@ func (s *socket) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// streamOf returns the connection that the [Network] has opened for conn.
-func streamOf(conn net.Conn) net.Conn {
+// underlyingConn returns the connection that the [Network] has opened for conn, without the wrappers around it.
+func underlyingConn(conn net.Conn) net.Conn {
 	if s, ok := conn.(*socket); ok {
 		conn = s.Conn
 	}
@@ -60,11 +60,11 @@ func streamOf(conn net.Conn) net.Conn {
 
 // tcpOf returns the TCP connection below conn, or nil.
 func tcpOf(conn net.Conn) *net.TCPConn {
-	tcp, _ := streamOf(conn).(*net.TCPConn)
+	tcp, _ := underlyingConn(conn).(*net.TCPConn)
 	return tcp
 }
 
-// tlsError is why TLS with a peer failed, for an operator.
+// tlsError explains to an operator why TLS with a peer failed.
 type tlsError struct{ reason string }
 
 func (d *tlsError) Error() string { return d.reason }
@@ -79,7 +79,7 @@ func (s *identity) acceptTLS(ctx context.Context, conn *socket) error {
 		// Session tickets would be unread data when the dialing side closes the connection:
 		// the kernel then resets it, and the frames sent last are lost.
 		SessionTicketsDisabled:      true,
-		DynamicRecordSizingDisabled: true, // that is an optimization for browsers
+		DynamicRecordSizingDisabled: true, // dynamic sizing is an optimization for browsers
 	}))
 	if err := server.HandshakeContext(ctx); errors.Is(err, os.ErrDeadlineExceeded) {
 		return &tlsError{fmt.Sprintf("its TLS handshake took longer than %v", handshakeTimeout)}
@@ -92,7 +92,7 @@ func (s *identity) acceptTLS(ctx context.Context, conn *socket) error {
 
 // startTLS starts TLS on a connection that this controller dialed.
 func (s *identity) startTLS(ctx context.Context, conn *socket) error {
-	config := s.o.TLS.Files.ClientOf() // the name is checked after the handshake of this package: verifyCert
+	config := s.o.TLS.Files.ClientOf() // verifyCert checks the name, once WELCOME has arrived
 	config.ClientSessionCache = nil
 	config.DynamicRecordSizingDisabled = true
 	client := tls.Client(conn.Conn, config)

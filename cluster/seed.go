@@ -22,7 +22,7 @@ const (
 	seedWarnAfter = 3 * time.Second
 )
 
-// addSeed is [Cluster.AddSeed].
+// addSeed implements [Cluster.AddSeed].
 func (d *discovery) addSeed(ctx context.Context, addr string) (answered []string, err error) {
 	resolving, cancel := context.WithTimeout(ctx, resolveTimeout)
 	found, err := d.lookup(resolving, addr)
@@ -110,7 +110,7 @@ func (d *discovery) explain(ctx context.Context, addr string, err error) error {
 // warnUnreachable logs why there is no controller at an address in Join, once this controller
 // has searched for longer than it takes to start its peers.
 func (d *discovery) warnUnreachable(addr string, err error) {
-	if d.self.hash.Load() != 0 || time.Since(d.self.opened) < seedWarnAfter || !d.self.warnings.fresh(addr, "join") {
+	if d.self.hash.Load() != 0 || time.Since(d.self.opened) < seedWarnAfter || !d.self.warnings.shouldLog(addr, "join") {
 		return
 	}
 	if err := d.explain(d.life.ctx, addr, err); d.life.ctx.Err() == nil {
@@ -118,8 +118,8 @@ func (d *discovery) warnUnreachable(addr string, err error) {
 	}
 }
 
-// otherPort returns which port an address is, if it is not for gossip, and which address to
-// give instead; "" if that is unknown. conn is a connection to it.
+// otherPort identifies an address that is not a gossip address. It returns which port addr is and which address to give
+// instead, or "" if that is unknown. conn is a connection to addr.
 func (d *discovery) otherPort(ctx context.Context, addr string, conn net.Conn) string {
 	for _, m := range d.members.all() {
 		for what, its := range map[string]string{"listen": strings.TrimPrefix(m.Listen, "tls:"), "admin": m.Admin, "peer": m.Peer} {

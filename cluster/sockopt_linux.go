@@ -13,8 +13,8 @@ func setUserTimeout(conn *net.TCPConn, d time.Duration) {
 	setTCPOption(conn, unix.TCP_USER_TIMEOUT, int(d/time.Millisecond))
 }
 
-// limitUnsent has writes block while the kernel holds that many bytes that it could not send yet.
-// Otherwise it takes megabytes, which [Port.Backlog] does not count.
+// limitUnsent makes writes block while the kernel holds that many unsent bytes. Otherwise the kernel buffers megabytes,
+// which [Port.Backlog] does not count.
 func limitUnsent(conn *net.TCPConn, bytes int) { setTCPOption(conn, unix.TCP_NOTSENT_LOWAT, bytes) }
 
 // setTCPOption ignores errors: a connection works without these options, and the next use of a closed

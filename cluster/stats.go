@@ -12,9 +12,9 @@ type Stats struct {
 
 // ClassStats counts the connections of one class.
 type ClassStats struct {
-	FramesIn, FramesOut uint64 // complete frames without HELLO; of Bulk: chunks
-	BytesIn, BytesOut   uint64 // of those frames
-	Dropped             uint64 // frames that Send rejected, or lost with a connection
+	FramesIn, FramesOut uint64 // complete frames, without HELLO; for Bulk, chunks
+	BytesIn, BytesOut   uint64 // the size of those frames
+	Dropped             uint64 // frames that Send rejected, or that were lost with a connection
 	Queued              int64  // gauge: bytes queued or being written
 	ConnsIn, ConnsOut   int64  // gauges
 }

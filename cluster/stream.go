@@ -68,7 +68,7 @@ func (p *Port) Stream(ctx context.Context, replica uint64, kind byte, request []
 	return s, nil
 }
 
-// streams is what both ends of all streams have in common.
+// streams is the state that the sending and receiving ends of all streams share.
 type streams struct {
 	life    *lifetime
 	conns   *conns
@@ -80,21 +80,21 @@ type streams struct {
 // stream is the receiving end of a stream.
 type stream struct {
 	streams     *streams
-	ctx         context.Context // of the caller
+	ctx         context.Context // the context of the caller of Stream
 	from        uint64
 	hop         uint64 // the controller whose faults apply: from, or its relay
 	conn        net.Conn
 	r           *bufio.Reader
-	idleTimeout time.Duration // for a sender that neither sends nor disconnects
+	idleTimeout time.Duration // how long to wait for a sender that neither sends nor disconnects
 	close       func()
 
-	buf   []byte // memory of the chunks
-	chunk []byte // unread part of the current one, in buf
+	buf   []byte // holds the current chunk; reused for the next
+	chunk []byte // the unread part of the current chunk, in buf
 	total uint64
-	err   error // of all further reads
+	err   error // returned by all further reads
 }
 
-// open reads r, which is conn except in tests, until ctx ends.
+// open returns a stream that reads from r until ctx ends. r is conn, except in tests.
 func (ss *streams) open(ctx context.Context, from uint64, conn net.Conn, r io.Reader) *stream {
 	ss.stats.connsOut.Add(1)
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
@@ -246,7 +246,7 @@ type chunkWriter struct {
 	conn    net.Conn
 	buf     []byte // the current frame, with its head
 	total   uint64
-	err     error // of the connection; nothing is written after it
+	err     error // the first error of the connection; nothing is written after it
 }
 
 func (w *chunkWriter) Write(p []byte) (int, error) {
@@ -265,7 +265,7 @@ func (w *chunkWriter) Write(p []byte) (int, error) {
 	return n, w.err
 }
 
-// Flush sends what was written, for a handler whose receiver waits for each part.
+// Flush sends the buffered data. It is for a handler whose receiver waits for each part.
 func (w *chunkWriter) Flush() error {
 	w.flush()
 	return w.err

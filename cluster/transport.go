@@ -16,8 +16,8 @@ type transport struct {
 	net     Network
 	faults  *faults
 	ctx     context.Context         // ends with the cluster
-	packets chan *memberlist.Packet // from filter
-	streams chan net.Conn           // from filter
+	packets chan *memberlist.Packet // filled by filter
+	streams chan net.Conn           // filled by filter
 	down    chan struct{}           // closed by closeDown
 
 	closeDown func()
@@ -50,6 +50,7 @@ func (t *transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	return &ctxConn{Conn: conn, stop: context.AfterFunc(t.ctx, func() { conn.Close() })}, nil
 }
 
+// ctxConn is a connection that is closed when a context ends. stop cancels that.
 type ctxConn struct {
 	net.Conn
 	stop func() bool

@@ -20,7 +20,7 @@ func (ls *links) openTunnel(ctx context.Context, peer, id uint64) (net.Conn, err
 		return nil, err
 	}
 	if tcp := tcpOf(conn); tcp != nil {
-		limitUnsent(tcp, congestedBytes) // as for class Log, which it may carry
+		limitUnsent(tcp, congestedBytes) // the tunnel may carry class Log, which needs this limit
 	}
 	if _, err := conn.Write(appendFrame(nil, kindTunnel, nil, binary.LittleEndian.AppendUint64(nil, id))); err != nil {
 		conn.Close()
@@ -29,7 +29,7 @@ func (ls *links) openTunnel(ctx context.Context, peer, id uint64) (net.Conn, err
 	return conn, nil
 }
 
-// serveTunnel serves a connection after the head of a TUNNEL frame of n bytes.
+// serveTunnel serves a TUNNEL frame whose head has been read, and whose body has n bytes.
 func (c *Cluster) serveTunnel(conn *socket, h hello, n int) error {
 	if n != 8 || conn.relay != "" || h.cluster == 0 {
 		return protocolError("invalid request for a tunnel")
@@ -69,7 +69,7 @@ func (c *Cluster) relay(conn net.Conn, from, to uint64) error {
 	return err
 }
 
-// relayWriter applies the faults of the relay to what it copies.
+// relayWriter applies the relay's injected faults to the bytes that it copies.
 type relayWriter struct {
 	conn     net.Conn
 	faults   *faults

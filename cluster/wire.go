@@ -45,9 +45,10 @@ const (
 	// without [Limit], in bytes.
 	DefaultLimit = 1<<20 + 64<<10
 
-	maxHandshake = 1 << 10 // HELLO, WELCOME, REFUSED
-	maxReason    = 512     // of REFUSED, so that it fits
+	maxHandshake = 1 << 10 // the longest body of HELLO, WELCOME and REFUSED, in bytes
+	maxReason    = 512     // the longest text of REFUSED, so that it fits maxHandshake
 
+	// The lengths of the heads, in bytes.
 	frameHead    = 5  // len, kind
 	requestHead  = 13 // call, timeout, kind
 	responseHead = 9  // call, status
@@ -77,7 +78,7 @@ const (
 	statusNotExecuted      // not executed, and never will be
 )
 
-// protocolError is the error of data that attune never sends.
+// protocolError reports data that violates the peer protocol, and that attune never sends.
 type protocolError string
 
 func (g protocolError) Error() string { return string(g) }
@@ -147,7 +148,7 @@ func parseWelcome(b []byte) (welcome, error) {
 	return w, nil
 }
 
-// appendFrame appends a frame, whose body is head and body.
+// appendFrame appends a frame, whose body is head followed by body.
 func appendFrame(b []byte, kind byte, head, body []byte) []byte {
 	b = appendHead(b, kind, len(head)+len(body))
 	b = append(b, head...)
@@ -189,8 +190,8 @@ func readFixed(r io.Reader, n int) ([]byte, error) {
 	return b, err
 }
 
-// bodyStep is how much memory is allocated for a body in advance. For a longer one it is doubled
-// as the bytes arrive, so that a peer must send what it makes this controller allocate.
+// bodyStep is how much memory is allocated for a body in advance. For a longer one it is doubled as the bytes arrive,
+// so that a peer cannot make this controller allocate much more memory than it sends.
 const bodyStep = 1 << 20
 
 // readBody reads n bytes into new memory. The caller has compared n with a limit.
