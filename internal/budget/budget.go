@@ -8,32 +8,33 @@ import (
 	"sync/atomic"
 )
 
-// Budget is the accounts of one controller. No load fills all of them at once.
+// Budget has the accounts of one controller. No workload fills all of them at once.
 type Budget struct {
-	// Commands is the buffers of connections that wait for an engine.
+	// Commands counts the buffers of connections that wait for an engine.
 	Commands Account
-	// Uploads is large values, from their first byte until they are written.
+	// Uploads counts large values, from their first byte until they are written.
 	Uploads Account
-	// Replies is long batches, their results, and replies that clients have not read.
+	// Replies counts long batches, their results, and replies that clients have not read.
 	Replies Account
-	// Log is the Raft logs and the gossip rings in memory. Its users have a [Claim].
+	// Log counts the Raft logs and the gossip rings in memory. Each of its users has a [Claim].
 	Log Account
-	// Peers is the frames that wait to be sent. Its limit applies to each connection to a peer.
+	// Peers counts the frames that wait to be sent. Its limit applies to each connection to a peer.
 	Peers Account
-	// Calls is the requests of peers that are being executed. Its limit applies to each kind of them.
+	// Calls counts the requests of peers that are being executed. Its limit applies to each kind of call.
 	Calls Account
-	// Backend is the write-behind queues.
+	// Backend counts the write-behind queues.
 	Backend Account
-	// Top is the samples and sketches of attune top.
+	// Top counts the samples and sketches of attune top.
 	Top Account
-	// Windows is the part of Log that gossip expects to need for writes without an acknowledgement. While it has
-	// room, a shard may have more of these than its share of Log allows. It is no memory of its own, so Each omits it.
+	// Windows counts the part of Log that the gossip engine expects to need for unacknowledged writes. While Windows is
+	// below its limit, a shard may have more such writes than its share of Log allows. Log counts the same memory, so
+	// Each omits Windows.
 	Windows Account
 
 	unit atomic.Int64
 }
 
-// New returns the budget for a memory limit in bytes. No limit, 0, counts as 1 GiB.
+// New returns the budget for a memory limit in bytes. A limit of 0, which means none, counts as 1 GiB.
 func New(memoryLimit int64) *Budget {
 	b := new(Budget)
 	b.Resize(memoryLimit)
@@ -50,7 +51,8 @@ func OrDefault(b *Budget) *Budget {
 
 // Resize applies another memory limit. Accounts that exceed their new limits are full until they have shrunk.
 func (b *Budget) Resize(memoryLimit int64) {
-	// The unit grows by a third of the 15 % that a process may have above its limit. The rest is for garbage.
+	// A process may use 15 % more than its memory limit. The unit grows by about a third of that margin; the rest is
+	// left for garbage that has not been collected yet.
 	const least, most = 16 << 20, 256 << 20
 	unit := min(least+cmp.Or(memoryLimit, 1<<30)/64*3, most)
 	b.unit.Store(unit)
@@ -95,10 +97,10 @@ func (a *Account) SetLimit(bytes int64) { a.limit.Store(bytes) }
 // Used returns the bytes that are counted.
 func (a *Account) Used() int64 { return a.used.Load() }
 
-// Free returns the bytes that are left. They are negative if the limit is exceeded.
+// Free returns the bytes that are left. The result is negative if the limit is exceeded.
 func (a *Account) Free() int64 { return a.Limit() - a.Used() }
 
-// Add counts bytes whatever the limit, or returns them if they are negative.
+// Add counts bytes regardless of the limit. A negative number releases bytes.
 func (a *Account) Add(bytes int64) { a.used.Add(bytes) }
 
 // Take counts bytes if they fit, and reports whether they did. Any number fits an empty account, or the largest
@@ -115,32 +117,32 @@ func (a *Account) Take(bytes int64) bool {
 	}
 }
 
-// Claim is what one shard has of an account. A third of the account is divided equally among the shards, and
-// each may fill its share for good. The rest is for whichever needs it at the moment. One goroutine at a time
-// uses a Claim.
+// Claim is one shard's part of an account. A third of the account is divided equally among the shards, and each shard
+// may keep its share filled indefinitely. The rest goes to whichever shard needs it at the moment. A Claim must not be
+// used concurrently.
 type Claim struct {
 	account *Account
 	shares  int64
 	held    int64
 }
 
-// Claim returns one of about so many claims on a; 0 is 1.
+// Claim returns a new claim on a. shares is the approximate number of claims on a; 0 counts as 1.
 func (a *Account) Claim(shares int) *Claim { return &Claim{account: a, shares: int64(max(shares, 1))} }
 
-// Share returns the bytes that c may hold for good.
+// Share returns the bytes that c may hold indefinitely.
 func (c *Claim) Share() int64 { return c.account.Limit() / 3 / c.shares }
 
-// Briefly returns the bytes that c may hold for some seconds, without a certain need. Such bytes fill half of the
-// account at most.
+// Briefly returns the bytes that c may hold for some seconds, for data that it may not need. Such bytes fill at most
+// half of the account.
 func (c *Claim) Briefly() int64 {
 	limit := c.account.Limit()
 	return max(c.Share(), min(c.held+c.account.Free()-limit/2, limit/3))
 }
 
-// Most returns the bytes that c may hold now.
+// Most returns the largest number of bytes that c may hold now.
 func (c *Claim) Most() int64 { return max(c.Share(), c.held+c.account.Free()) }
 
-// Hold records the bytes that c holds now. Its user ends with 0.
+// Hold records the bytes that c holds now. The user of c calls Hold(0) when it is done.
 func (c *Claim) Hold(bytes int64) {
 	if bytes != c.held {
 		c.account.Add(bytes - c.held)

@@ -3,16 +3,16 @@ package budget
 import "sync"
 
 const (
-	// keepScratch is the largest buffer that the owner of a Scratch keeps to itself.
+	// keepScratch is the capacity of the largest buffer that a Scratch keeps for itself between uses.
 	keepScratch = 32 << 10
-	// poolScratch is the largest one that is used again.
+	// poolScratch is the capacity of the largest buffer that is returned to the shared pool.
 	poolScratch = 8 << 20
 )
 
 var scratches sync.Pool // of *[]byte
 
-// Scratch is a buffer to encode in. Each shard has several, so large ones are shared between uses, and no
-// account has to count them. The zero value is ready.
+// Scratch is a reusable buffer for encoding. Each shard has several. Large buffers therefore go to a shared pool
+// between uses, so that no account has to count them. The zero value is ready for use.
 type Scratch struct {
 	own    []byte
 	shared *[]byte // from the pool, between Take and Return

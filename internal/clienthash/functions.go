@@ -60,7 +60,7 @@ func md5Parts(b []byte) (parts [4]uint32) {
 	return parts
 }
 
-// tail returns up to three bytes as a number, the first byte lowest.
+// tail returns up to three bytes as a little-endian number.
 func tail(b []byte) (n uint32) {
 	for i, c := range b {
 		n |= uint32(c) << (8 * i)
@@ -122,8 +122,8 @@ func javaHashCode(key []byte) (h uint32) {
 	return h
 }
 
-// jump returns the bucket of a key, from 0 (J. Lamping, E. Veach: "A Fast, Minimal Memory, Consistent Hash Algorithm",
-// 2014).
+// jump returns the bucket of a key, counted from 0 (J. Lamping, E. Veach: "A Fast, Minimal Memory, Consistent Hash
+// Algorithm", 2014).
 func jump(key uint64, buckets int) int {
 	bucket := 0
 	for {

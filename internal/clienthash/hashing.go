@@ -35,10 +35,10 @@ const (
 	maxWeight  = 1_000_000
 )
 
-// Server is an entry of the list that clients have.
+// Server is an entry of the server list that clients are configured with.
 type Server struct {
 	Addr   string // host:port, or the path of a Unix socket
-	Name   string // what clients hash in place of Addr; mostly empty
+	Name   string // the name that clients hash in place of Addr; usually empty
 	Weight int    // at least 1
 }
 
@@ -54,7 +54,7 @@ func (s Server) String() string {
 	return text
 }
 
-// Hashing is how one kind of clients distributes keys over servers. It must not be modified, and is safe for
+// Hashing describes how one kind of client distributes keys over servers. It must not be modified, and is safe for
 // concurrent use.
 type Hashing struct {
 	Servers []Server
@@ -65,7 +65,7 @@ type Hashing struct {
 	pick  picker // set by the first call of Pick
 }
 
-// New returns a Hashing, or an error if hash is unknown or does not go with the servers. hash may be empty if there is
+// New returns a Hashing, or an error if hash is unknown or does not support the servers. hash may be empty if there is
 // only one server.
 func New(servers []Server, hash, prefix string) (*Hashing, error) {
 	switch {

@@ -26,10 +26,10 @@ type picker func(key []byte) int
 // algorithm is a way to choose a server.
 type algorithm struct {
 	name string
-	// function is the name of its default hash function; empty if it has no choice.
+	// function is the name of its default hash function; empty if the function cannot be chosen.
 	function string
 	weights  bool // servers may have weights
-	// byPosition is set if the order of the list decides, and not what the servers are called.
+	// byPosition is set if the order of the list decides, and not the names of the servers.
 	byPosition bool
 	build      func(servers []Server, hash function) picker
 }
@@ -130,7 +130,7 @@ func (s Server) label() string {
 	return cmp.Or(s.Name, s.Addr)
 }
 
-// shortLabel is label without the default port, as libmemcached and twemproxy have it.
+// shortLabel is like label, but omits the default port, as libmemcached and twemproxy do.
 func (s Server) shortLabel() string {
 	return cmp.Or(s.Name, strings.TrimSuffix(s.label(), ":11211"))
 }
@@ -142,13 +142,14 @@ func totalWeight(servers []Server) (sum int) {
 	return sum
 }
 
-// point is the end of a section of the circle of hashes, which belongs to a server.
+// point is a point on the hash ring. The section of the ring that ends at it belongs to its server.
 type point struct {
 	at     uint32
 	server int
 }
 
-// circle gives a key to the server of the next point. Of equal points the earlier one counts.
+// circle returns a picker that assigns a key to the server of the next point on the ring. If points are equal, the one
+// that is earlier in points wins.
 func circle(points []point, hash function) picker {
 	slices.SortStableFunc(points, func(a, b point) int { return cmp.Compare(a.at, b.at) })
 	return func(key []byte) int {
@@ -157,7 +158,8 @@ func circle(points []point, hash function) picker {
 	}
 }
 
-// modulo divides the hash by the number of servers. A server with a weight counts as so many in a row.
+// modulo picks the server by the hash modulo the number of servers. A server of weight n counts as n consecutive
+// servers.
 func modulo(servers []Server, hash function) picker {
 	var points []point
 	total := uint32(0)
@@ -179,7 +181,8 @@ func ketama(servers []Server, hash function) picker {
 	return circle(points, hash)
 }
 
-// appendMD5Points appends four points of a server for each of some numbered labels.
+// appendMD5Points appends four points of a server for each of the texts label-0, label-1 and so on. labels is the
+// number of these texts.
 func appendMD5Points(points []point, server int, label string, labels int) []point {
 	for n := range labels {
 		for _, at := range md5Parts(fmt.Appendf(nil, "%s-%d", label, n)) {
@@ -189,12 +192,13 @@ func appendMD5Points(points []point, server int, label string, labels int) []poi
 	return points
 }
 
-// weightedKetama is the distribution of libketama, as libmemcached and twemproxy have it.
+// weightedKetama is the distribution of libketama, as libmemcached and twemproxy implement it.
 func weightedKetama(servers []Server, hash function) picker {
 	var points []point
 	total := totalWeight(servers)
 	for i, s := range servers {
-		// With equal weights that should be 40, but they compute in 32-bit floats, and get 39 for 25 servers, for example.
+		// With equal weights, labels should be 40. But those libraries compute in 32-bit floats, and get 39 for 25
+		// servers, for example.
 		share := float32(s.Weight) / float32(total)
 		labels := int(float32(share*40) * float32(len(servers)))
 		points = appendMD5Points(points, i, s.shortLabel(), labels)
@@ -205,13 +209,13 @@ func weightedKetama(servers []Server, hash function) picker {
 // spyKetama is the KetamaNodeLocator of spymemcached.
 func spyKetama(servers []Server, _ function) picker {
 	var points []point
-	for i, s := range slices.Backward(servers) { // of equal points it keeps that of the later server
+	for i, s := range slices.Backward(servers) { // if points are equal, spymemcached keeps the later server
 		points = appendMD5Points(points, i, s.label(), 40)
 	}
 	return circle(points, functions["md5"])
 }
 
-// dalli is the ring of Dalli. It gives a key to the previous point, so this circle is its mirror image.
+// dalli is the ring of Dalli. Dalli assigns a key to the previous point, so this circle is its mirror image.
 func dalli(servers []Server, _ function) picker {
 	var points []point
 	total := int64(totalWeight(servers))
@@ -236,7 +240,7 @@ func rendezvous(servers []Server, _ function) picker {
 		keyAt := len(text)
 		text = append(text, '-')
 		for r := range characters(key) {
-			text = append(text, byte(r)) // it hashes the lowest byte of each character
+			text = append(text, byte(r)) // pymemcache hashes the lowest byte of each character
 		}
 		best, top := 0, uint32(0)
 		for i, label := range labels {
@@ -251,7 +255,7 @@ func rendezvous(servers []Server, _ function) picker {
 	}
 }
 
-// sorted builds a picker over the servers in another order than that of their list.
+// sorted builds a picker over the servers sorted by compare. The picker returns indexes into the original list.
 func sorted(servers []Server, compare func(a, b Server) int, build func(sorted []Server) picker) picker {
 	ordered := slices.SortedStableFunc(slices.Values(servers), compare)
 	indexes := make([]int, len(servers))
@@ -272,7 +276,8 @@ func sortedModulo(servers []Server, hash function) picker {
 
 var digits = regexp.MustCompile(`[0-9]+`)
 
-// sortedJump is the selector of Grafana's dskit, which sorts its servers with the numbers in their names as numbers.
+// sortedJump is the selector of Grafana's dskit, which sorts its servers in natural order: digits in their names are
+// compared as numbers.
 func sortedJump(servers []Server, _ function) picker {
 	padded := make(map[Server]string)
 	for _, s := range servers {

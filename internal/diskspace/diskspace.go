@@ -18,14 +18,14 @@ const (
 	// Reserve is the minimum of free space in bytes. Writes that were accepted before the
 	// shortage was detected must still fit.
 	Reserve = 128 << 20
-	// every is the interval of the checks.
-	every = 500 * time.Millisecond
+	// checkInterval is how often the free space is checked.
+	checkInterval = 500 * time.Millisecond
 )
 
 // ErrFull is wrapped by [Watch.Err] if there is too little space.
 var ErrFull = failure.DiskFull
 
-// Watch monitors some directories; nil monitors none. Its methods may be called concurrently.
+// Watch monitors some directories; a nil Watch monitors none. Its methods may be called concurrently.
 type Watch struct {
 	dirs    []Reserved
 	report  func(err error) // only run calls it, after New
@@ -66,7 +66,7 @@ func (w *Watch) Err() error {
 type Disk struct {
 	Dir         string
 	Free, Total uint64
-	Reserve     uint64 // below that, Err is an error
+	Reserve     uint64 // Err returns an error while Free is below Reserve
 }
 
 // Disks checks all directories now. File systems that do not report their space are omitted.
@@ -92,7 +92,7 @@ func (w *Watch) Close() {
 }
 
 func (w *Watch) run() {
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -104,8 +104,8 @@ func (w *Watch) run() {
 	}
 }
 
-// check checks once. A file system that does not report its space counts as one with enough: a
-// write will fail if it is full.
+// check checks all directories once. A file system that does not report its space counts as having enough: a write will
+// fail if it is full.
 func (w *Watch) check() {
 	for _, d := range w.dirs {
 		free, _, err := usage(d.Dir)

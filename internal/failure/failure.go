@@ -1,14 +1,14 @@
-// Package failure is the catalogue of the errors that clients get as SERVER_ERROR. Each says whether the command
-// may have been executed. The Go client retries by it, the simulation holds the server to it, and the list in
-// docs/levels.md is generated from it.
+// Package failure is the catalogue of the errors that clients get as SERVER_ERROR. Each says whether the command may
+// have been executed. The Go client uses the catalogue to decide whether to retry, the simulation checks the server
+// against it, and the list in docs/levels.md is generated from it.
 //
-// Errors travel between controllers, and to clients, as text. So an entry is recognized by the beginning of a
-// text, and a released beginning never changes.
+// Errors travel between controllers, and to clients, as text. So an entry is recognized as a prefix of the text, and a
+// prefix never changes once it has been released.
 package failure
 
 import "strings"
 
-// Outcome is what a failure says about its command.
+// Outcome says whether a failed command may have been executed.
 type Outcome int
 
 const (
@@ -16,7 +16,7 @@ const (
 	Unknown Outcome = iota
 	// NotExecuted means that the command had no effect, and that another controller may well execute it.
 	NotExecuted
-	// Refused is NotExecuted where sending the command to another controller at once does not help.
+	// Refused is like NotExecuted, but retrying at once on another controller does not help.
 	Refused
 )
 
@@ -79,7 +79,7 @@ var (
 	SlowDisk       = define(Unknown, "the change took effect here, and was not written to the data directory in time: the disk is slow; see op-timeout")
 )
 
-// Find returns the entry with the longest text that begins text, which is without "SERVER_ERROR ". The result is
+// Find returns the entry whose Text is the longest prefix of text. text does not include "SERVER_ERROR ". The result is
 // nil for a text that is not in the catalogue, such as an error of a backend.
 func Find(text string) *Failure {
 	var found *Failure
@@ -92,7 +92,8 @@ func Find(text string) *Failure {
 	return found
 }
 
-// OfRead returns the error for a read that has failed with err. It has changed no value, so no outcome is unknown.
+// OfRead returns the error for a read that has failed with err. A read changes no value, so an unknown outcome becomes
+// ReadTimeout.
 func OfRead(err error) error {
 	if text := err.Error(); text == Timeout.Error() || strings.HasPrefix(text, "outcome unknown") {
 		return ReadTimeout
@@ -100,10 +101,10 @@ func OfRead(err error) error {
 	return err
 }
 
-// classes are the beginnings with which any release, also a later one, promises NotExecuted.
+// classes are the prefixes that mean NotExecuted in every release, including later ones.
 var classes = []string{"no quorum", "not ready", "clock skew"}
 
-// OutcomeOf returns what the text of an error, without "SERVER_ERROR ", says about its command.
+// OutcomeOf returns the Outcome for the text of an error, which does not include "SERVER_ERROR ".
 func OutcomeOf(text string) Outcome {
 	if f := Find(text); f != nil {
 		return f.Outcome

@@ -10,10 +10,9 @@ import (
 	"time"
 )
 
-// every is the interval at which files are checked. Polling detects every kind of change.
-// Notifications from the kernel do not: Kubernetes replaces a symbolic link to the directory,
-// and network file systems send none.
-const every = time.Second
+// pollInterval is the interval at which files are checked. Polling detects every kind of change. Notifications from the
+// kernel do not: Kubernetes replaces a symbolic link to the directory, and network file systems send none.
+const pollInterval = time.Second
 
 // Files is a set of files that belong together, such as a certificate and its key. Its methods
 // may be called concurrently.
@@ -25,16 +24,15 @@ type Files struct {
 	once   sync.Once
 	ended  sync.WaitGroup
 
-	mu    sync.Mutex // held while they are read and loaded
-	last  [sha256.Size]byte
-	tried [sha256.Size]byte
+	mu    sync.Mutex        // held while the files are read and loaded
+	last  [sha256.Size]byte // checksum of the latest read
+	tried [sha256.Size]byte // checksum of the content that was last loaded, successfully or not
 	err   error
 }
 
-// Open calls load with the content of the files, in the order of paths, and again each time
-// that it has changed, until Close. Calls of load do not overlap. After every later call,
-// report is called with the error of load, or with why a file could not be read. An error of
-// the first call is returned, and nothing stays open.
+// Open calls load with the content of the files, in the order of paths, and again each time that it has changed, until
+// Close. Calls of load do not overlap. After every later call, report is called with the error of load, or with the
+// error of reading a file. An error of the first call is returned, and nothing stays open.
 func Open(load func(raw [][]byte) error, report func(error), paths ...string) (*Files, error) {
 	f := &Files{paths: paths, load: load, report: report, stop: make(chan struct{})}
 	if err := f.Reload(); err != nil {
@@ -68,11 +66,11 @@ func (f *Files) Close() {
 }
 
 func (f *Files) run() {
-	looks := time.NewTicker(every)
-	defer looks.Stop()
+	ticker := time.NewTicker(pollInterval)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-looks.C:
+		case <-ticker.C:
 			if changed, err := f.check(); changed {
 				f.report(err)
 			}

@@ -7,8 +7,7 @@ import (
 	"syscall"
 )
 
-// OpenFiles returns how many descriptors this process may have. Go raises the soft limit to the hard one at
-// the start.
+// OpenFiles returns how many descriptors this process may have. Go raises the soft limit to the hard limit at startup.
 func OpenFiles() int {
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

@@ -76,19 +76,19 @@ func parseMount(line string) (m mount, ok bool) {
 		return m, false
 	}
 	m.group, m.dir = unescape.Replace(place[3]), unescape.Replace(place[4])
-	if system[0] == "cgroup" && lists(system[2], "memory") {
+	if system[0] == "cgroup" && listContains(system[2], "memory") {
 		m.controller = "memory"
 		return m, true
 	}
 	return m, system[0] == "cgroup2"
 }
 
-// directories returns those of the process's cgroup and of its ancestors in m. groups is the content of
+// directories returns the directories in m of the process's cgroup and of its ancestors. groups is the content of
 // /proc/self/cgroup.
 func (m mount) directories(groups string) (dirs []string) {
 	for line := range strings.Lines(groups) {
 		fields := strings.SplitN(strings.TrimSuffix(line, "\n"), ":", 3)
-		if len(fields) < 3 || !lists(fields[1], m.controller) {
+		if len(fields) < 3 || !listContains(fields[1], m.controller) {
 			continue
 		}
 		below, inside := strings.CutPrefix(fields[2]+"/", strings.TrimSuffix(m.group, "/")+"/")
@@ -103,5 +103,7 @@ func (m mount) directories(groups string) (dirs []string) {
 	return dirs
 }
 
-// lists reports whether a comma-separated list has an element.
-func lists(list, element string) bool { return slices.Contains(strings.Split(list, ","), element) }
+// listContains reports whether a comma-separated list contains an element.
+func listContains(list, element string) bool {
+	return slices.Contains(strings.Split(list, ","), element)
+}

@@ -22,7 +22,7 @@ const defaultTimeout = 200 * time.Millisecond
 type Fleet struct {
 	Servers []*Server
 
-	hashings []*clienthash.Hashing // one for each kind of clients; nil with hash=any
+	hashings []*clienthash.Hashing // one for each kind of client; nil with hash=any
 }
 
 // Item is an item of a memcached server.
@@ -35,7 +35,7 @@ type Item struct {
 // anyHash is the value of the option hash with which every server may have every key.
 const anyHash = "any"
 
-// Open parses the URL of a fleet, which is that of a [clienthash.Hashing] with more choices:
+// Open parses the URL of a fleet, which extends the URL of a [clienthash.Hashing]:
 //
 //	memcached://host:port[,host:port...]?hash=modula[:md5][,gomemcache][&prefix=app:][&timeout=200ms]
 //
@@ -80,7 +80,7 @@ func parse(spec string) (*Fleet, error) {
 	return f, nil
 }
 
-// hashingsOf returns a Hashing for each word of the option hash, and none for any.
+// hashingsOf returns a Hashing for each entry of the option hash, or nil for hash=any.
 func hashingsOf(servers []clienthash.Server, hashes, prefix string) (all []*clienthash.Hashing, err error) {
 	if hashes == anyHash {
 		return nil, nil
@@ -139,9 +139,9 @@ type Request struct {
 	Key    []byte
 	Item   Item // the result of a Get, or the item to Set
 
-	// Found: there was an item, or it was stored.
+	// Found reports whether the item existed or, for a Set, was stored.
 	Found bool
-	// Err is why the result is unknown, or the request was not executed. [ErrDown]: it was not
+	// Err is why the result is unknown, or why the request was not executed. It is [ErrDown] if the request was not
 	// sent.
 	Err error
 
@@ -181,7 +181,7 @@ func (s *Server) Flush() error {
 	return all[0].Err
 }
 
-// Keys calls fn for every key of s, until that returns false. It can take long.
+// Keys calls fn for every key of s, until fn returns false. It can take a long time.
 func (s *Server) Keys(ctx context.Context, fn func(key []byte) bool) error {
 	return kvadapter.MemcachedKeys(ctx, s.Addr, fn)
 }

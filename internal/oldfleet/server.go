@@ -27,9 +27,10 @@ const (
 	// down, and probeEvery the interval of the probes from then on.
 	downAfter  = 3
 	probeEvery = 100 * time.Millisecond
-	// stride is the number of bytes that may be transferred within the timeout.
-	stride = 1 << 20
-	// maxValue is the largest value of any memcached.
+	// bytesPerTimeout is the number of bytes that must be transferred within the timeout. After that many, the deadline
+	// is extended.
+	bytesPerTimeout = 1 << 20
+	// maxValue is the largest value that any memcached server can store, in bytes.
 	maxValue = 1 << 30
 )
 
@@ -46,7 +47,7 @@ type Server struct {
 
 	mu      sync.Mutex // guards the rest
 	waiting []*Request
-	trips   int
+	trips   int // goroutines that make round trips
 	idle    []*conn
 	down    bool
 	closed  bool
@@ -68,7 +69,7 @@ func (s *Server) Down() bool {
 // Errors returns the number of failed requests.
 func (s *Server) Errors() int64 { return s.errors.Load() }
 
-// Timeout bounds a round trip.
+// Timeout returns the timeout of a round trip.
 func (s *Server) Timeout() time.Duration { return s.timeout }
 
 func (s *Server) close() {
@@ -106,7 +107,7 @@ func (s *Server) add(r *Request) {
 func (s *Server) run() {
 	var batch []*Request
 	for {
-		batch = s.take(batch[:0])
+		batch = s.nextBatch(batch[:0])
 		if len(batch) == 0 {
 			return
 		}
@@ -122,8 +123,9 @@ func (s *Server) run() {
 	}
 }
 
-// take returns the next batch. If it is empty, this round trip has ended.
-func (s *Server) take(batch []*Request) []*Request {
+// nextBatch removes the next batch from the queue. If the batch is empty, the calling goroutine no longer counts in
+// trips, and must return.
+func (s *Server) nextBatch(batch []*Request) []*Request {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	size := 0
@@ -196,8 +198,7 @@ func (s *Server) probe() {
 	}
 }
 
-// exchange executes a batch. Each request has its result. err is set if the server did not
-// respond.
+// exchange executes a batch. It stores the result in each request. err is set if the server did not respond.
 func (s *Server) exchange(batch []*Request) (err error) {
 	now := time.Now()
 	left := batch
@@ -232,7 +233,7 @@ func (s *Server) exchange(batch []*Request) (err error) {
 		if !used || timedOut || time.Since(now) > s.timeout || s.ctx.Err() != nil {
 			break
 		}
-		// The connection broke while it was idle. All requests may be sent twice.
+		// The connection broke while it was idle: retry with another. Every kind of request is safe to send twice.
 	}
 	err = fmt.Errorf("%s: %w", s.Addr, err)
 	for _, r := range left {
@@ -302,7 +303,7 @@ func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err 
 		c.out = r.append(c.out)
 	}
 	for rest := c.out; len(rest) > 0; { // large values take time
-		n, err := c.Write(rest[:min(len(rest), stride)])
+		n, err := c.Write(rest[:min(len(rest), bytesPerTimeout)])
 		if err != nil {
 			return 0, err
 		}
@@ -321,7 +322,7 @@ func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err 
 			return i, err
 		}
 		moved += n
-		if moved > stride {
+		if moved > bytesPerTimeout {
 			moved = 0
 			if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
 				return i + 1, err
@@ -331,7 +332,7 @@ func (c *conn) exchange(batch []*Request, timeout time.Duration) (done int, err 
 	return len(batch), nil
 }
 
-// append appends r in wire format. Keys that the text protocol does not support are encoded.
+// append appends r in wire format. Keys that the text protocol does not support are sent in base64.
 func (r *Request) append(dst []byte) []byte {
 	if r.Verb == Flush {
 		return append(dst, "flush_all\r\n"...)
@@ -385,8 +386,8 @@ func (r *Request) read(in *bufio.Reader) (size int, err error) {
 	return len(line), nil
 }
 
-// readValue reads a value, whose line continues with the size and flags. An item that was
-// invalidated, or is a placeholder for one that a client computes, counts as absent.
+// readValue reads a value. rest is the remainder of its VA line: the size and the flags. An item that was invalidated,
+// or that is a placeholder for a value that a client is computing, counts as absent.
 func (r *Request) readValue(in *bufio.Reader, rest []byte) (int, error) {
 	fields := bytes.Fields(rest)
 	if r.Verb != Get || len(fields) == 0 {

@@ -39,7 +39,7 @@ type (
 		Start      string      `json:"startTimeUnixNano"`
 		End        string      `json:"endTimeUnixNano"`
 		Attributes []attribute `json:"attributes,omitempty"`
-		Events     []moment    `json:"events,omitempty"`
+		Events     []event     `json:"events,omitempty"`
 		Status     *status     `json:"status,omitempty"`
 	}
 	attribute struct {
@@ -49,7 +49,7 @@ type (
 	value struct {
 		String string `json:"stringValue"`
 	}
-	moment struct {
+	event struct {
 		Time string `json:"timeUnixNano"`
 		Name string `json:"name"`
 	}
@@ -89,8 +89,7 @@ func encode(about []attune.Attr, traces []*attune.Trace) []byte {
 	return body
 }
 
-// appendSpans appends a span for all of t, with its steps as events, and a child span for each
-// phase.
+// appendSpans appends a span for the whole of t, with its steps as events, and a child span for each phase.
 func appendSpans(spans []span, t *attune.Trace) []span {
 	took, failed := t.Outcome()
 	at := func(d time.Duration) string { return strconv.FormatInt(t.Began.UnixNano()+int64(d), 10) }
@@ -109,7 +108,7 @@ func appendSpans(spans []span, t *attune.Trace) []span {
 	spans = append(spans, whole)
 	for _, s := range t.Steps() {
 		if s.Phase == "" {
-			spans[first].Events = append(spans[first].Events, moment{at(s.At), s.Text})
+			spans[first].Events = append(spans[first].Events, event{at(s.At), s.Text})
 			continue
 		}
 		kind := kindInternal

@@ -21,8 +21,8 @@ const (
 	queueLen = 2048
 	batchLen = 200
 	linger   = time.Second
-	// postTimeout is the timeout of one request. tries is how often a batch is sent if a retry
-	// can help, with pauses of firstPause that double.
+	// postTimeout is the timeout of one request. tries is how often a batch is sent if a retry can help, with pauses
+	// that start at firstPause and double. longPause is the longest pause.
 	postTimeout = 5 * time.Second
 	tries       = 4
 	firstPause  = time.Second
@@ -199,8 +199,8 @@ func (x *Exporter) post(body []byte) (after time.Duration, err error) {
 
 // notify calls Told if the state has changed.
 func (x *Exporter) notify(err error) {
-	if ailing := err != nil; ailing != x.failing {
-		x.failing = ailing
+	if failed := err != nil; failed != x.failing {
+		x.failing = failed
 		x.o.Told(err)
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// MaxSegments is the most that WriteSegments sends in one call.
+// MaxSegments is the largest number of segments that WriteSegments sends in one call.
 const MaxSegments = 64
 
-// Wait is epoll_wait(2) for up to so many milliseconds, in which no other goroutine gets the processor.
-// A signal, as the garbage collector sends, ends it with EINTR.
+// Wait calls epoll_wait(2) with a timeout of ms milliseconds. No other goroutine can use the processor meanwhile. A
+// signal, such as the one that the garbage collector sends, ends it with EINTR.
 func Wait(epfd int, events []unix.EpollEvent, ms int) (int, syscall.Errno) {
 	n, _, errno := syscall.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epfd), uintptr(unsafe.Pointer(unsafe.SliceData(events))), uintptr(len(events)), uintptr(ms), 0, 0)
 	return result(n, errno)
@@ -114,7 +114,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return t.n, err
 }
 
-// Unwrap returns the connection of package net, for methods that only that has.
+// Unwrap returns the connection that was passed to [Conn], for methods that the wrapper lacks.
 func Unwrap(c net.Conn) net.Conn {
 	if q, ok := c.(*conn); ok {
 		return q.Conn

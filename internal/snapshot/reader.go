@@ -9,8 +9,9 @@ import (
 	"io"
 )
 
-// growth is the step by which memory for a block grows, as its length may be wrong.
-const growth = 1 << 20
+// growStep is the step in bytes by which the memory for a block grows as it is read: the length in the file may be
+// wrong.
+const growStep = 1 << 20
 
 // Reader reads a snapshot. It reads no byte after its end, and always whole blocks.
 type Reader struct {
@@ -20,15 +21,14 @@ type Reader struct {
 	at      int64 // bytes read
 	crc     uint32
 	block   []byte
-	rest    []byte // of block: unread records
-	restAt  int64  // offset of block
+	rest    []byte // the unread records of block
+	blockAt int64  // offset of block in the file
 	records int64
 	summary Summary
 	err     error // the error or io.EOF that ended reading
 }
 
-// NewReader reads the beginning of a snapshot. Errors are [ErrNone], [ErrFormat], and those of
-// Next.
+// NewReader reads the beginning of a snapshot. Errors are [ErrNone], [ErrFormat], and the errors of Next.
 func NewReader(r io.Reader) (*Reader, error) {
 	in := &Reader{r: r}
 	line := make([]byte, len(firstLine))
@@ -57,9 +57,8 @@ func NewReader(r io.Reader) (*Reader, error) {
 	return in, nil
 }
 
-// Next reads an item into rec, whose slices are valid until the next call. It returns [io.EOF]
-// at the end of a complete snapshot. Other errors are [ErrCorrupt], [ErrCutOff], [ErrFailed]
-// and those of r.
+// Next reads an item into rec, whose slices are valid until the next call. It returns [io.EOF] at the end of a complete
+// snapshot. Other errors are [ErrCorrupt], [ErrCutOff], [ErrFailed] and the errors of the underlying reader.
 func (r *Reader) Next(rec *Record) error {
 	for len(r.rest) == 0 {
 		if r.err != nil {
@@ -84,7 +83,7 @@ func (r *Reader) Summary() Summary { return r.summary }
 // Offset returns the number of bytes read.
 func (r *Reader) Offset() int64 { return r.at }
 
-// advance reads the next block.
+// advance reads the next block, and processes it according to its kind.
 func (r *Reader) advance() error {
 	kind, err := r.next()
 	if err != nil {
@@ -106,7 +105,7 @@ func (r *Reader) advance() error {
 		}
 		return io.EOF
 	case kindFailed:
-		return fmt.Errorf("%w, at byte %d: %s", ErrFailed, r.restAt, r.block)
+		return fmt.Errorf("%w, at byte %d: %s", ErrFailed, r.blockAt, r.block)
 	default:
 		return r.corrupt("a block of kind %q", kind)
 	}
@@ -114,7 +113,7 @@ func (r *Reader) advance() error {
 
 // next reads a block, and compares its checksum.
 func (r *Reader) next() (kind byte, err error) {
-	r.restAt = r.at
+	r.blockAt = r.at
 	var head [headLen]byte
 	if err := r.read(head[:]); err != nil {
 		return 0, err
@@ -125,7 +124,7 @@ func (r *Reader) next() (kind byte, err error) {
 	}
 	r.block = r.block[:0]
 	for left := int(size); left > 0; {
-		n := min(left, growth)
+		n := min(left, growStep)
 		have := len(r.block)
 		r.block = append(r.block, make([]byte, n)...)
 		if err := r.read(r.block[have:]); err != nil {
@@ -170,7 +169,7 @@ func (r *Reader) decode(rec *Record) error {
 
 // corrupt returns an error for the current block.
 func (r *Reader) corrupt(why string, args ...any) error {
-	return fmt.Errorf("%w, in the block at byte %d: %s", ErrCorrupt, r.restAt, fmt.Sprintf(why, args...))
+	return fmt.Errorf("%w, in the block at byte %d: %s", ErrCorrupt, r.blockAt, fmt.Sprintf(why, args...))
 }
 
 // read fills b. An end of the file is always unexpected.

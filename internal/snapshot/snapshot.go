@@ -24,16 +24,16 @@ const (
 )
 
 const (
-	// blockSize is the minimum size of a block of records, except the last one.
+	// blockSize is the target size of a block of records, in bytes. A block is larger only if it has a single record.
 	blockSize = 64 << 10
-	maxText   = 64 << 10 // of a block without records
+	maxText   = 64 << 10 // the largest block of any other kind
 	// MaxKey and MaxValue are the longest key and value of a record, in bytes.
 	MaxKey   = 250
 	MaxValue = 128 << 20
 
-	headLen  = 5 // of a block
-	sumLen   = 4
-	fixedLen = 1 + 1 + 4 + 8 + 4 // of a record
+	headLen  = 5                 // the head of a block: kind and length
+	sumLen   = 4                 // the checksum of a block
+	fixedLen = 1 + 1 + 4 + 8 + 4 // a record without its key and value
 	maxBlock = blockSize + fixedLen + MaxKey + MaxValue
 )
 
@@ -74,9 +74,9 @@ type Header struct {
 	Software string `json:"software"` // release of attune
 }
 
-// Left returns the remaining milliseconds of an item that expires, at now, in Unix milliseconds
-// by the wall clock of this machine. It assumes that this clock and the one of the controller
-// that saved the snapshot are right. It is 0 or less for an expired item.
+// Left returns how many milliseconds remain until an item expires. now is in Unix milliseconds by the wall clock of
+// this machine. Left assumes that this clock and the wall clock of the controller that saved the snapshot are right.
+// The result is 0 or less for an expired item. The item must have an expiry.
 func (h *Header) Left(rec *Record, now int64) int64 {
 	return rec.Expires - h.Clock - (now - h.Time)
 }

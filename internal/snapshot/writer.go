@@ -15,17 +15,17 @@ type Writer struct {
 	records int64
 }
 
-// NewWriter begins a snapshot. Errors are those of w.
+// NewWriter begins a snapshot. It fails only if w fails.
 func NewWriter(w io.Writer, h *Header) (*Writer, error) {
 	out := &Writer{w: w, block: make([]byte, headLen, headLen+blockSize+sumLen)}
 	if err := out.write([]byte(firstLine)); err != nil {
 		return nil, err
 	}
-	return out, out.text(kindHeader, h)
+	return out, out.putJSON(kindHeader, h)
 }
 
-// Add adds an item. Its slices are copied, or written. Errors are those of w, and one for a
-// record that a Reader would reject.
+// Add adds an item. It does not keep the slices of rec. It fails if the underlying writer fails, or if a Reader would
+// reject the record.
 func (w *Writer) Add(rec *Record) error {
 	if n := len(rec.Key); n < 1 || n > MaxKey || len(rec.Value) > MaxValue {
 		return fmt.Errorf("key of %d and value of %d bytes cannot be in a snapshot", n, len(rec.Value))
@@ -74,21 +74,22 @@ func (w *Writer) flush(value ...byte) error {
 	return w.sum()
 }
 
-// Close ends the snapshot. missing is as in [Summary]. Errors are those of w.
+// Close ends the snapshot. missing is as in [Summary]. Close fails only if the underlying writer fails.
 func (w *Writer) Close(missing int64) error {
 	if err := w.flush(); err != nil {
 		return err
 	}
-	return w.text(kindEnd, &Summary{Records: w.records, Missing: missing})
+	return w.putJSON(kindEnd, &Summary{Records: w.records, Missing: missing})
 }
 
-// Fail ends an incomplete snapshot, with the reason for its readers. Errors are those of w.
+// Fail ends an incomplete snapshot, with the reason for its readers. It fails only if the underlying writer fails.
 func (w *Writer) Fail(why error) error {
 	text := why.Error()
 	return w.put(kindFailed, []byte(text[:min(len(text), maxText)]))
 }
 
-func (w *Writer) text(kind byte, v any) error {
+// putJSON writes a block whose body is v as JSON.
+func (w *Writer) putJSON(kind byte, v any) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return err

@@ -8,18 +8,18 @@ import (
 	"strings"
 )
 
-// ClientOf is Client for a server whose certificate must be for one of hosts. Without hosts any
-// name is accepted, and the caller checks it.
+// ClientOf is like Client, for a server whose certificate must be for one of hosts. Without hosts any name is accepted,
+// and the caller checks it.
 func (f *Files) ClientOf(hosts ...string) *tls.Config {
 	c := f.Client("")
 	c.InsecureSkipVerify = true // VerifyConnection verifies
 	c.VerifyConnection = func(state tls.ConnectionState) error {
-		between := x509.NewCertPool()
+		intermediates := x509.NewCertPool()
 		for _, cert := range state.PeerCertificates[1:] {
-			between.AddCert(cert)
+			intermediates.AddCert(cert)
 		}
 		cert := state.PeerCertificates[0]
-		_, err := cert.Verify(x509.VerifyOptions{Roots: c.RootCAs, Intermediates: between})
+		_, err := cert.Verify(x509.VerifyOptions{Roots: c.RootCAs, Intermediates: intermediates})
 		if err == nil && len(hosts) > 0 {
 			err = For(cert, hosts...)
 		}
@@ -52,7 +52,8 @@ func hostsOf(cert *x509.Certificate) (hosts []string) {
 // Handshake is the first byte of every TLS connection.
 const Handshake = 22
 
-// Again returns conn with the bytes read put back.
+// Again returns a connection that first returns the bytes in read, which were already read from conn, and then
+// continues with conn.
 func Again(conn net.Conn, read ...byte) net.Conn { return &again{conn, read} }
 
 type again struct {

@@ -36,7 +36,7 @@ func NewCA(name string, until time.Time) (*CA, error) {
 	return &CA{cert, key}, err
 }
 
-// backdated returns the beginning of the validity of new certificates: clocks differ.
+// backdated returns the beginning of the validity of new certificates. It is an hour ago, because clocks differ.
 func backdated() time.Time { return time.Now().Add(-time.Hour) }
 
 // PEM returns the certificate and key of the CA itself.

@@ -23,11 +23,11 @@ import (
 // Names are paths of PEM files. Each may be empty.
 type Names struct {
 	Cert string // own certificate, followed by intermediate ones
-	Key  string // its key; empty: in Cert, too
+	Key  string // its key; if empty, the key is in the file Cert
 	CA   string // CA certificates for verification of the other side
-	// Peer is set if the other side has the same CA and verifies Cert, as server and as client.
-	// A Cert that it would reject is then an error. Peer has names, separated by blanks, of
-	// which Cert must have one; a single blank means any.
+	// Peer is set if the other side has the same CA and verifies Cert, as server and as client. A Cert that it would
+	// reject is then an error. Peer lists host names, separated by blanks, and Cert must be valid for one of them. A
+	// single blank accepts any name.
 	Peer string
 }
 
@@ -52,18 +52,17 @@ type Files struct {
 	now   atomic.Pointer[content]
 }
 
-// content is the content at one time.
+// content is one version of the content of the files.
 type content struct {
 	read     time.Time
-	certs    []tls.Certificate // own one, or none
+	certs    []tls.Certificate // the own certificate; empty if there is none
 	cas      *x509.CertPool    // nil without a CA file
 	expires  map[string]time.Time
 	sessions tls.ClientSessionCache
 }
 
-// Open reads the files, and reloads them when they change, until Close. report is called after
-// each later change: with nil if it is in use, else with the reason. Err does not include the
-// first error, which is returned.
+// Open reads the files, and reloads them when they change, until Close. report is called after each later change: with
+// nil if it is in use, else with the reason. An error of the first read is returned by Open, not by Err.
 func Open(names Names, report func(error)) (*Files, error) {
 	f := &Files{names: names}
 	var paths []string
@@ -89,7 +88,7 @@ func (f *Files) Err() error {
 	if err := f.files.Err(); err != nil {
 		return err
 	}
-	return f.now.Load().valid(f.names.Cert)
+	return f.now.Load().checkValidity(f.names.Cert)
 }
 
 // Expires returns the end of validity for each file: for the own certificate with its
@@ -127,7 +126,7 @@ func (f *Files) Client(host string) *tls.Config {
 	}
 }
 
-// load uses raw, the content of the files that are set.
+// load parses raw, the content of the files that are named, and puts it into use if it is valid.
 func (f *Files) load(raw [][]byte) error {
 	c := &content{read: time.Now(), expires: make(map[string]time.Time), sessions: tls.NewLRUClientSessionCache(0)}
 	next := func() []byte {
@@ -171,14 +170,15 @@ func (f *Files) load(raw [][]byte) error {
 			}
 		}
 	}
-	if f.names.Peer != "" && c.valid(f.names.Cert) == nil {
-		if err := c.accepted(strings.Fields(f.names.Peer)); err != nil {
+	if f.names.Peer != "" && c.checkValidity(f.names.Cert) == nil {
+		if err := c.checkAccepted(strings.Fields(f.names.Peer)); err != nil {
 			return fmt.Errorf("certificate %s: other controllers with CA certificates %s would reject it: %w", f.names.Cert, f.names.CA, err)
 		}
 	}
-	// At the start there is no alternative; later, a valid certificate stays in use.
-	if was := f.now.Load(); was != nil && was.valid(f.names.Cert) == nil {
-		if err := c.valid(f.names.Cert); err != nil {
+	// At startup a certificate is used even outside its validity period, as there is no alternative. Later such a
+	// certificate does not replace a valid one.
+	if was := f.now.Load(); was != nil && was.checkValidity(f.names.Cert) == nil {
+		if err := c.checkValidity(f.names.Cert); err != nil {
 			return err
 		}
 	}
@@ -219,8 +219,8 @@ func certificates(text []byte) (all []*x509.Certificate, err error) {
 	return all, nil
 }
 
-// valid returns why the certificate in use, from file, is not valid now, or nil.
-func (c *content) valid(file string) error {
+// checkValidity returns why the certificate, which was read from file, is not valid now, or nil.
+func (c *content) checkValidity(file string) error {
 	if len(c.certs) == 0 {
 		return nil
 	}
@@ -234,9 +234,8 @@ func (c *content) valid(file string) error {
 	return nil
 }
 
-// accepted returns why peers with the same CA certificates would reject the certificate in use,
-// or nil.
-func (c *content) accepted(hosts []string) error {
+// checkAccepted returns why peers with the same CA certificates would reject the certificate, or nil.
+func (c *content) checkAccepted(hosts []string) error {
 	leaf, others := c.certs[0].Leaf, x509.NewCertPool()
 	for _, der := range c.certs[0].Certificate[1:] {
 		one, err := x509.ParseCertificate(der)

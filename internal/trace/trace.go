@@ -1,5 +1,5 @@
-// Package trace records what happens to a command, and when. It has the clock, the ids and the lock
-// that package attune, whose Call carries a Trace, is to be free of.
+// Package trace records what happens to a command, and when. A Call of package attune carries a Trace. The Trace is
+// defined here so that package attune stays free of clocks, random ids and locks.
 package trace
 
 import (
@@ -27,7 +27,7 @@ type Trace struct {
 
 	mu        sync.Mutex // guards the rest
 	steps     []Step
-	announced time.Duration // of the last NewSpan: the peer may begin before Left is called
+	announced time.Duration // time of the last NewSpan: the peer may begin before Left is called
 	away      []away
 	phase     time.Duration // end of the newest phase
 	ended     bool
@@ -91,7 +91,7 @@ func (t *Trace) Kept() bool { return t.done != nil }
 // Note records an event. The same text is recorded once.
 func (t *Trace) Note(text string) { t.note(Step{Text: text}) }
 
-// Ended is Note for the end of a phase, which began at the end of the previous one.
+// Ended is like Note, and also ends a phase, which began at the end of the previous phase.
 func (t *Trace) Ended(phase, text string) { t.note(Step{Text: text, Phase: phase, Span: newSpanID()}) }
 
 func (t *Trace) note(s Step) {
@@ -117,7 +117,7 @@ func (t *Trace) addLocked(s Step, from time.Duration) {
 	t.steps = append(t.steps, s)
 }
 
-// NewSpan returns the id of a phase on another controller.
+// NewSpan returns the id for a new phase on another controller.
 func (t *Trace) NewSpan() SpanContext {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -125,7 +125,8 @@ func (t *Trace) NewSpan() SpanContext {
 	return SpanContext{t.ID.Trace, newSpanID()}
 }
 
-// Left is Note for the beginning of that phase. It runs concurrently with others, until Back.
+// Left records that a phase has begun on another controller. span is from NewSpan. The phase runs concurrently with
+// other phases, until Back.
 func (t *Trace) Left(span SpanID, phase, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +134,7 @@ func (t *Trace) Left(span SpanID, phase, text string) {
 	t.away = append(t.away, away{span, phase, t.announced})
 }
 
-// Back is Note for its end. Unknown spans are ignored.
+// Back records the end of a phase that Left has begun. Unknown spans are ignored.
 func (t *Trace) Back(span SpanID, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 
 var leadingDays = regexp.MustCompile(`^([0-9]+(?:\.[0-9]+)?)d`)
 
-// Duration parses a duration as [time.ParseDuration] does, in any case, and with days of 24 hours
-// in front: 1d, 1.5d or 1d12h.
+// Duration parses a duration as [time.ParseDuration] does, but ignores case, and accepts leading days of 24 hours: 1d,
+// 1.5d or 1d12h.
 func Duration(s string) (time.Duration, error) {
 	text := strings.ToLower(s)
 	if m := leadingDays.FindStringSubmatch(text); m != nil {

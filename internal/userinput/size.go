@@ -8,23 +8,23 @@ import (
 	"strings"
 )
 
-// sizes are the first letters of the units: powers of 1024, or of 1000.
-const sizes = "kmgtpe"
+// unitLetters are the first letters of the units, in ascending powers of 1024 or 1000.
+const unitLetters = "kmgtpe"
 
 var (
-	sized = regexp.MustCompile(`^([0-9.,]+)\s*(?:([kmgtpe])(i?b?)|b)?$`)
+	sizePattern = regexp.MustCompile(`^([0-9.,]+)\s*(?:([kmgtpe])(i?b?)|b)?$`)
 	// grouped matches a number with commas between thousands.
 	grouped = regexp.MustCompile(`^[0-9]{1,3}(,[0-9]{3})+(\.[0-9]+)?$`)
 )
 
-// Size parses a number of bytes. Units are KiB and K for 1024 bytes, as in memcached, KB for
-// 1000, and so on, in any case. A comma may separate thousands. A decimal comma is rejected, as
-// it could be misread as a size that is wrong by orders of magnitude.
+// Size parses a number of bytes. Units are KiB and K for 1024 bytes, as in memcached, KB for 1000, and so on; case is
+// ignored. A comma may separate thousands. A decimal comma is rejected, as it could be misread as a size that is wrong
+// by orders of magnitude.
 func Size(s string) (int64, error) {
 	bad := func(hint string) (int64, error) {
 		return 0, fmt.Errorf("want a size such as 64MiB or 1GiB, have %q%s", s, hint)
 	}
-	m := sized.FindStringSubmatch(strings.ToLower(strings.TrimSpace(s)))
+	m := sizePattern.FindStringSubmatch(strings.ToLower(strings.TrimSpace(s)))
 	if m == nil {
 		return bad("")
 	}
@@ -41,7 +41,7 @@ func Size(s string) (int64, error) {
 		if unit == "b" {
 			base = 1000
 		}
-		n *= math.Pow(base, float64(strings.Index(sizes, letter)+1))
+		n *= math.Pow(base, float64(strings.Index(unitLetters, letter)+1))
 	}
 	if err != nil || n >= math.MaxInt64 {
 		return bad("")

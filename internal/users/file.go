@@ -19,7 +19,7 @@ const maxCost = 15
 var (
 	// bcryptHash matches a supported hash.
 	bcryptHash = regexp.MustCompile(`^\$2[abxy]?\$[0-9]{2}\$[./A-Za-z0-9]{53}$`)
-	// anyHash also matches those that would otherwise count as the password itself.
+	// anyHash also matches unsupported hashes, which would otherwise be taken for a password in plain text.
 	anyHash = regexp.MustCompile(`^(\$(1|2[abxy]?|5|6|7|y|gy|apr1|argon2[a-z]*|scrypt|pbkdf2[a-z0-9-]*)\$|\{SHA\})`)
 )
 
@@ -55,7 +55,8 @@ func (u *Users) load(text string) error {
 	return nil
 }
 
-// add adds a user. A password that was verified against the same hash in before stays known.
+// add adds a user. If the previous list, before, has verified a password against the same hash, the user inherits that
+// result.
 func (l *list) add(user *User, before *list) {
 	if len(user.hash) > 0 {
 		l.hashed = user

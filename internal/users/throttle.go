@@ -23,9 +23,9 @@ const (
 // retry an old password do not lock out those with the new one. The caller gives each origin a key.
 // The zero value is ready for use, and its methods may be called concurrently.
 type Throttle struct {
-	mu    sync.Mutex // guards the rest, and the fields of each origin but turn
+	mu    sync.Mutex // guards the fields below, and all fields of each origin except turn
 	byKey map[string]*origin
-	swept time.Time
+	swept time.Time // when idle origins were last dropped
 }
 
 // origin is the state of a user at an address. It is created when a login from there cannot be accepted at once.
@@ -36,7 +36,7 @@ type origin struct {
 	used   time.Time
 }
 
-// use returns the origin of a key, which it creates if needed, and drops those that are idle.
+// use returns the origin of a key, which it creates if needed, and drops idle origins.
 func (th *Throttle) use(key string) *origin {
 	th.mu.Lock()
 	defer th.mu.Unlock()
@@ -85,9 +85,9 @@ func (th *Throttle) Fail(key string, attempt Attempt) {
 	o.paused = time.Now().Add(LoginPause)
 }
 
-// Try calls verify when it is the turn of the attempt, unless that has failed before, or has waited for
-// ten seconds. verify reports whether the password is right. Try reports whether stop has ended the wait,
-// by returning true.
+// Try waits for the attempt's turn, and calls verify, which reports whether the password is right. It does not call
+// verify if the attempt has failed before, or has waited ten seconds for its turn. stop is polled during pauses, and
+// ends them by returning true; Try reports whether that happened.
 func (th *Throttle) Try(key string, attempt Attempt, stop, verify func() bool) (stopped bool) {
 	o := th.use(key)
 	if th.Repeats(key, attempt) {
@@ -111,7 +111,7 @@ func (th *Throttle) Try(key string, attempt Attempt, stop, verify func() bool) (
 	return false
 }
 
-// sleep waits for d, or until stop returns true, which it reports.
+// sleep waits for d, or until stop returns true. It reports whether stop ended the wait.
 func sleep(d time.Duration, stop func() bool) (stopped bool) {
 	for until := time.Now().Add(d); !stop(); {
 		left := time.Until(until)

@@ -39,7 +39,7 @@ type Users struct {
 	key   [sha256.Size]byte // random: sums are useless outside of this process
 }
 
-// list is the content at one time.
+// list is one version of the content of the file.
 type list struct {
 	byName map[string][]*User
 	// inRealm has the users with a realm, as name@realm, by their name alone.
@@ -50,7 +50,7 @@ type list struct {
 	http      bool // users may log in over HTTP
 
 	warnings   []string
-	generation uint64 // counts the lists of one Users
+	generation uint64 // incremented each time that the file is loaded
 }
 
 // named returns the users that a client may mean by name. With memcached's SASL all names have a
@@ -160,7 +160,7 @@ func (u *Users) Anonymous() bool { return u.now.Load().anonymous }
 // HTTP reports whether users may log in over HTTP.
 func (u *Users) HTTP() bool { return u.now.Load().http }
 
-// Known returns how the file spells the name of a user, "" if there is none of that name.
+// Known returns the name of a user as the file spells it, or "" if there is no such user.
 func (u *Users) Known(name []byte) string {
 	if all := u.now.Load().named(name); len(all) > 0 {
 		return all[0].Name
@@ -171,8 +171,8 @@ func (u *Users) Known(name []byte) string {
 // Warnings describes the lines that are valid, but probably do not mean what their author meant.
 func (u *Users) Warnings() []string { return u.now.Load().warnings }
 
-// Means reports whether a name in a setting refers to user. A name without a realm refers to the users
-// of all realms; one with a realm also to the user as whom a client of that name logs in.
+// Means reports whether a name in a setting refers to user. A name without a realm refers to the users of all realms; a
+// name with a realm also refers to the user without a realm, if a client of that name would log in as that user.
 func (u *Users) Means(name string, user *User) bool {
 	switch {
 	case user == Operator:
@@ -190,9 +190,9 @@ func withoutRealm(name string) string {
 	return name
 }
 
-// Now returns the current rights of a user that logged in earlier; nil if it has none. If the line
-// with its password is gone, it can lose rights, but gains none: it has not shown the password of
-// another line.
+// Now returns the current rights of a user that logged in earlier, or nil if the user has none left. If the line with
+// the user's password was removed, the user can lose rights, but gains none, because the client has not presented the
+// password of another line.
 func (u *Users) Now(earlier *User) *User {
 	if earlier == Operator {
 		return Operator
@@ -242,8 +242,7 @@ func (u *Users) Quick(name, password []byte) (user *User, sure bool) {
 	return user, sure || user != nil
 }
 
-// Slow checks a password with bcrypt, and returns nil if it is wrong. An unknown name takes as
-// long.
+// Slow checks a password with bcrypt, and returns nil if it is wrong. An unknown name takes as long as a known one.
 func (u *Users) Slow(name, password []byte) *User {
 	user, sure := u.Quick(name, password)
 	if sure {

@@ -1,49 +1,49 @@
 package wire
 
-// Controllers exchange frames, calls and streams, each with a kind. The three are dispatched separately, so a call
-// and a stream may have the same number. Releases depend on the numbers: none changes, and none is used again.
-// Those below 16 belong to package cluster.
+// Controllers exchange frames, calls and streams, each with a kind. The three are dispatched separately, so a call and
+// a stream may have the same number. Releases depend on the numbers: none changes, and none is used again. Numbers
+// below 16 belong to package cluster.
 
 // Between the members of a Raft group.
 const (
-	FrameRaft       byte = 16 // messages of Raft: each length and protobuf
+	FrameRaft       byte = 16 // Raft messages, each as a length and a protobuf
 	FrameForward    byte = 17 // requests for the leader
-	FrameAnswer     byte = 18 // answers to these
+	FrameAnswer     byte = 18 // the leader's responses to forwarded requests
 	FrameFull       byte = 19 // a learner has all data and requests promotion
 	FrameLeave      byte = 20 // a member requests its removal
 	FrameLeft       byte = 21 // the removal is done
 	FrameSnapFailed byte = 22 // a snapshot could not be fetched
 	FrameRelayed    byte = 23 // a frame that a third member relays
-	FrameUnheard    byte = 24 // in a relayed frame: no direct frames arrive
+	FrameUnheard    byte = 24 // inside a relayed frame: the sender receives no direct frames
 	FrameAsk        byte = 25 // queries the outcome of requests
-	FrameQuestion   byte = 26 // a round of read indexes, for all shards of two controllers
-	FrameResponse   byte = 27 // and its result; both use the connection of any of these shards
+	FrameQuestion   byte = 26 // requests a round of read indexes, for all shards of two controllers
+	FrameResponse   byte = 27 // the result of that round; both use the connection of any of these shards
 
 	CallJoin    byte = 32 // a controller requests to become a member
 	StreamIndex byte = 33 // the index of an announced snapshot
 	StreamData  byte = 34 // all values
-	StreamRelay byte = 35 // one of these two, of a third member
-	CallApplied byte = 36 // how far a member has applied the log
+	StreamRelay byte = 35 // a StreamIndex or StreamData that is relayed from a third member
+	CallApplied byte = 36 // the position up to which a member has applied the log
 )
 
-// For read repair and backfill, at all levels. 48 was a call.
+// For read repair and backfill, at all levels. The number 48 is retired.
 const (
 	StreamKeys   byte = 49 // all keys whose values a controller has
 	StreamValues byte = 50 // the values of given keys
-	CallFetch    byte = 51 // one value, or whether some values are there
+	CallFetch    byte = 51 // requests one value, or asks whether the backend has certain values
 )
 
-// Between replicas that gossip. 74 was a frame.
+// Between replicas that gossip. The number 74 is retired.
 const (
-	GossipUpdates byte = 64 // frames, up to GossipMissing
+	GossipUpdates byte = 64 // this and the kinds through GossipMissing are frames
 	GossipDigest  byte = 65
-	GossipCells   byte = 66 // a reconciliation requests cells
-	GossipCellsOf byte = 67 // and gets them
-	GossipWant    byte = 68 // it requests records
-	GossipRecords byte = 69 // and gets them
+	GossipCells   byte = 66 // a reconciliation requests cells of the sketch
+	GossipCellsOf byte = 67 // the requested cells
+	GossipWant    byte = 68 // a reconciliation requests records
+	GossipRecords byte = 69 // the requested records
 	GossipGC      byte = 70 // a step of tombstone collection
 	GossipForward byte = 71 // ops for the owner of their keys
-	GossipAnswer  byte = 72 // and their results
+	GossipAnswer  byte = 72 // the results of forwarded ops
 	GossipFull    byte = 73 // requests a whole digest
 	GossipTrace   byte = 75 // the next GossipForward has ops that are traced
 	GossipMissing byte = 76 // requests the updates in gaps
@@ -62,16 +62,16 @@ const (
 
 // Between controllers themselves, and not their replicas.
 const (
-	CallExplain  byte = 128 // what a controller has of a key, as JSON
+	CallExplain  byte = 128 // a controller's state of a key, as JSON
 	StreamShards byte = 128 // a listing of some shards
 	CallExecute  byte = 129 // commands for shards of the receiver
-	CallReport   byte = 130 // the state of its replicas
-	CallRename   byte = 131 // it is to continue as a new cluster
-	CallProbe    byte = 132 // whether it uses the same backend servers
+	CallReport   byte = 130 // the state of the receiver's replicas
+	CallRename   byte = 131 // makes the receiver continue as a new cluster
+	CallProbe    byte = 132 // whether the receiver uses the same backend servers
 	CallReshard  byte = 133 // a step of a resharding
-	CallSwitch   byte = 134 // whether a connection may change to its replicas
-	CallOffers   byte = 135 // how much memory it offers to each shard
-	CallSample   byte = 136 // keys that clients have sent to it lately
-	CallTop      byte = 140 // what it has sampled for attune top
+	CallSwitch   byte = 134 // whether a client connection may switch to the receiver's replicas
+	CallOffers   byte = 135 // how much memory the receiver offers to each shard
+	CallSample   byte = 136 // keys that clients have recently sent to the receiver
+	CallTop      byte = 140 // the receiver's samples for attune top
 	CallAccesses byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
 )

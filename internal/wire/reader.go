@@ -10,14 +10,14 @@ import (
 	"slices"
 )
 
-// Reader reads fields from the front of a message. After an error it is Bad and returns zeros, so its user checks
-// once, at the end.
+// Reader reads fields from the front of a message. After an error, Bad is set and all reads return zeros, so the caller
+// checks only once, at the end.
 type Reader struct {
 	Rest []byte
 	Bad  bool
 }
 
-// Check makes r Bad unless ok.
+// Check sets Bad if ok is false.
 func (r *Reader) Check(ok bool) {
 	if !ok {
 		r.Bad = true
@@ -84,7 +84,7 @@ func (r *Reader) Varint() int64 {
 	return int64(u>>1) ^ -int64(u&1)
 }
 
-// Limited reads a varint that is not above most.
+// Limited reads a varint, and sets Bad if it exceeds most.
 func (r *Reader) Limited(most uint64) int {
 	n := r.Uvarint()
 	if n > most {
@@ -94,7 +94,8 @@ func (r *Reader) Limited(most uint64) int {
 	return int(n)
 }
 
-// Count reads the length of a list whose elements take at least so many bytes each.
+// Count reads the length of a list whose elements each take least bytes or more. It sets Bad if the rest of the message
+// is too short for the list.
 func (r *Reader) Count(least int) int {
 	n := r.Uvarint()
 	if n > uint64(len(r.Rest)/least) {
@@ -130,8 +131,8 @@ func AppendSized[T []byte | string](b []byte, data T) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(data))), data...)
 }
 
-// PrefixSize inserts the length of b[from:] before it. The result is that of [AppendSized], for data that was encoded
-// in place.
+// PrefixSize inserts the length of b[from:] before it. It produces the same encoding as [AppendSized], for data that
+// was encoded in place.
 func PrefixSize(b []byte, from int) []byte {
 	var size [binary.MaxVarintLen64]byte
 	return slices.Insert(b, from, binary.AppendUvarint(size[:0], uint64(len(b)-from))...)
