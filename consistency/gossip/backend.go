@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// reclaim deletes records of a durable backend that the index does not name.
+// reclaim deletes the records of a durable backend that the index does not refer to.
 func (e *Engine) reclaim() { e.replica.Reclaim(e.ctx, e.log, e.core.Journaled) }
 
 // backfill copies the values to a joining member's durable backend, as reconciliation
@@ -28,8 +28,8 @@ func (e *Engine) backfill() {
 	}
 }
 
-// keepFilled runs the backfill of an external backend, from the end of the initial sync. That brings entries without their
-// values, and may have replayed old updates over newer records, so the backend is checked first.
+// keepFilled runs the backfill of an external backend once the initial sync is complete. The sync brings entries
+// without their values, and may have replayed old updates over newer records, so the backend is checked first.
 func (e *Engine) keepFilled() {
 	select {
 	case <-e.ready:
@@ -42,8 +42,8 @@ func (e *Engine) keepFilled() {
 	e.backfiller.Run(e.ctx)
 }
 
-// backfillShard is backfill for one of several shards. The source may leave once this replica
-// serves, so a joining member retries until it has the values, or no peer serves.
+// backfillShard is backfill for one of several shards. The source may leave once this replica serves, so a joining
+// member retries until it has the values, or until no peer serves.
 func (e *Engine) backfillShard() {
 	for {
 		var ready []cluster.Member
@@ -98,8 +98,8 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 				e.fetcher.Evicted()
 				return attune.Item{}, nil
 			}
-		case e.complete():
-			return absent(it), repair.ErrSilent // gossip will detect whether the silent member is alive
+		case e.allPeersLive():
+			return absent(it), repair.ErrSilent // membership gossip will detect whether the silent member is alive
 		default:
 			return absent(it), nil
 		}
@@ -112,8 +112,8 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 // replaces exactly that version, and a read is a miss.
 func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
 
-// livePeers is the other live members; all reports whether no further member can have the data,
-// as every absent one has left or was expelled.
+// livePeers returns the other live members. all reports whether no further member can have the data, because every
+// absent member has left or was expelled.
 func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
 	members := e.cluster.Members()
 	ms = ranked(members)
@@ -132,7 +132,8 @@ func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
 	return ms, known >= expect
 }
 
-func (e *Engine) complete() bool {
+// allPeersLive reports whether every member that can have data is alive.
+func (e *Engine) allPeersLive() bool {
 	_, all := e.livePeers()
 	return all
 }
@@ -142,23 +143,23 @@ type keyProgress struct{ r *replica.Replica }
 
 var _ repair.Progress = keyProgress{}
 
-// Begun is 0: there is no total order.
+// Begun returns 0, as changes have no total order.
 func (keyProgress) Begun() uint64 { return 0 }
 
-// Behind reports whether a version of a key may be still to come.
+// Behind reports whether version v of a key may still arrive at this replica.
 func (p keyProgress) Behind(_ uint64, key attune.Key, v attune.Version) bool {
 	return !owner.Passed(p.r, key.Hash, replica.MarkOf(v, false))
 }
 
-// awaitEvery is how often values are fetched that did not arrive with the changes that name them,
-// and awaitWorkers how many at a time.
+// awaitEvery is the interval at which values are fetched that did not arrive with their changes. awaitWorkers is how
+// many are fetched at a time.
 const (
 	awaitEvery   = time.Second
 	awaitWorkers = 16
 )
 
-// fetchAwaited gets the values that this controller should have in memory and does not: see
-// [replica.Replica.Awaited]. Without it they would be lost with the last peer that has them.
+// fetchAwaited fetches the values that this controller should have in memory but lacks: see
+// [replica.Replica.Awaited]. Otherwise they would be lost with the last peer that has them.
 func (e *Engine) fetchAwaited() {
 	keys := e.replica.Awaited()
 	var wait sync.WaitGroup
@@ -167,7 +168,7 @@ func (e *Engine) fetchAwaited() {
 			for i := worker; i < len(keys) && e.ctx.Err() == nil; i += awaitWorkers {
 				it, err := e.replica.Get(e.ctx, keys[i], nil, false)
 				if !errors.Is(err, replica.ErrGone) {
-					continue // it has arrived, or is gone
+					continue // the value has arrived, or the item no longer exists
 				}
 				if a, err := e.fetcher.Fetch(e.ctx, keys[i], it); err != nil || (a.Value == nil && !a.Sure) {
 					e.replica.Await(keys[i])

@@ -6,15 +6,15 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// Bulk writes wait for room in the core's window, in the order of their arrival. In any other order some would run
-// out of time, and exceed the window.
+// Bulk writes wait, in the order of their arrival, while the core's window is full. In any other order some would
+// stop waiting near their deadline, and exceed the window.
 
-// lightValue is the size up to which a single write is no bulk write, in bytes. Such writes are too slow to outrun
-// replication, and must not wait for the bulk writes of others.
+// lightValue is the size, in bytes, up to which a single write does not count as a bulk write. Such writes are too
+// slow to outrun replication, and must not wait for the bulk writes of other clients.
 const lightValue = 2 << 10
 
-// queues reports whether ops have to call awaitTurn.
-func (e *Engine) queues(ops []attune.Op) bool {
+// mustQueue reports whether ops must wait in awaitTurn.
+func (e *Engine) mustQueue(ops []attune.Op) bool {
 	light := len(ops) == 1 && len(ops[0].Value) <= lightValue
 	if light || e.alone() {
 		return false
@@ -22,8 +22,8 @@ func (e *Engine) queues(ops []attune.Op) bool {
 	return len(e.turn) > 0 || e.core.WindowFull() != nil
 }
 
-// awaitTurn waits until c is the oldest bulk write that waits, and the window has room; but it leaves c a fifth of
-// its time. The next write goes on when endTurn is called, and should find c's bytes in the window then.
+// awaitTurn waits until c is the oldest waiting bulk write and the window is not full, but for at most four fifths of
+// c's remaining time. The next write proceeds when endTurn is called; c's bytes should be in the window by then.
 func (e *Engine) awaitTurn(c *attune.Call) (endTurn func()) {
 	if c.Trace != nil {
 		defer c.Trace.Ended("store room", "waited for peers to acknowledge earlier writes")

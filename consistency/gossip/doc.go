@@ -13,8 +13,8 @@
 //	backend.go  an external backend: backfill, cleaning up, read repair
 //	status.go   metrics and status
 //
-// A controller alone needs only the clock besides. In a cluster there are these parts, each of which
-// imports only some of those below it:
+// A controller without a cluster needs only package hlc besides this one. A cluster uses the following packages, each
+// of which imports only packages below it in the list:
 //
 //	sim        simulated clusters of cores, for tests and attune simulate
 //	owner      read-modify-write by the owner of a key
@@ -29,9 +29,9 @@
 //	sketch     set reconciliation
 //	journal    the files in the data-dir
 //
-// A set passes Engine.Write, route, execute, decide and apply in write.go. Core.Commit stamps it;
-// State.Publish merges it into the replica and appends it to the ring; the client gets its response.
-// Within a millisecond Core.Flush sends it to the peers, whose State.Receive applies it, and whose next
-// digest acknowledges it. An incr: Router.Write of package owner sends it to the owner of the key,
-// which does the same; the response waits until the change has been replicated back.
+// A set passes through Engine.Write, route, execute, decide and apply in write.go. Core.Commit stamps it,
+// State.Publish merges it into the replica and appends it to the ring, and the client gets its response. Within a
+// millisecond Core.Flush sends it to the peers, which apply it in State.Receive and acknowledge it in their next
+// digest. For an incr, Router.Write of package owner sends the op to the owner of the key, which executes it in the
+// same way. The response waits until the change has been replicated back.
 package gossip

@@ -22,12 +22,12 @@ import (
 )
 
 const (
-	// sweepEvery is the interval of the scan for expired and flushed items. Each covers a
-	// share of the index, so that a round takes sweepRound.
+	// sweepEvery is the interval of the scan for expired and flushed items. Each tick scans a share of the index, so
+	// that a full pass takes sweepRound.
 	sweepEvery = 100 * time.Millisecond
 	sweepRound = 10 * time.Second
-	// sweepMin entries are scanned even in a small index; sweepBatch bounds the removals
-	// held at a time.
+	// sweepMin is the minimum number of entries scanned per tick. sweepBatch limits the removals that are buffered at
+	// a time.
 	sweepMin   = 64
 	sweepBatch = 1024
 	// sweepMax bounds the time per tick during mass expiry.
@@ -47,11 +47,12 @@ type Options struct {
 	// OpenCluster opens the Port for member id. It is nil for a controller alone, which
 	// ignores DataDir and the options for clusters.
 	OpenCluster func(id uint64) (*cluster.Port, error)
-	// Shard is set if the cluster has several shards, for each of them.
+	// Shard describes this replica if the cluster has several shards. Otherwise it is nil.
 	Shard *cluster.Replica
 	// LogSegment is [disk.Options.SegmentBytes].
 	LogSegment int64
-	// Budget is that of the controller; nil is a default one. Shares is how many engines share it; 0 is 1.
+	// Budget is the controller's memory budget; nil selects a default. Shares is how many engines share it; 0 counts
+	// as 1.
 	Budget *budget.Budget
 	Shares int
 	// Causal applies a change only after its dependencies.
@@ -65,21 +66,21 @@ type Options struct {
 	TombstoneMaxAge time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *repair.Limiter
-	// DataDir stores the journal, synced according to Sync; empty: a restarted controller is
-	// a new member.
+	// DataDir is the directory of the journal, which is synced according to Sync. If it is empty, a restarted
+	// controller is a new member.
 	DataDir string
 	Sync    disk.Sync
 	// Full returns an error if the disks are full; it may be nil.
 	Full func() error
-	// Timeout is why an op failed that waited for a backend until its deadline.
+	// Timeout is the error of an op that waited for a backend until its deadline.
 	Timeout error
-	// Trace begins to trace forwarded ops as part of a peer's span, or returns nil; nil:
-	// they are never traced.
+	// Trace starts a trace of forwarded ops as part of a peer's span, or returns nil. If Trace is nil, forwarded ops
+	// are never traced.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 	Log   *zap.Logger
 }
 
-// All is a WriteAcks of every member that is alive.
+// All is the value of WriteAcks that requires every live member.
 const All = core.All
 
 // Engine serves one replica. Its methods may be called concurrently.
@@ -88,11 +89,11 @@ type Engine struct {
 	replica *replica.Replica
 	maxItem atomic.Int64
 	clock   *hlc.Clock
-	core    *core.Core    // nil alone
+	core    *core.Core    // nil without a cluster
 	ready   chan struct{} // closed when the level is first served
 	running sync.WaitGroup
 
-	ctx    context.Context // ends with Close, and so do all goroutines
+	ctx    context.Context // is cancelled by Close, which ends all goroutines
 	cancel context.CancelCauseFunc
 
 	flush struct {
@@ -104,13 +105,13 @@ type Engine struct {
 	scratches sync.Pool     // of *scratch
 	turn      chan struct{} // capacity 1: full while bulk writes wait; see awaitTurn
 	closing   sync.Once
-	repairLag time.Duration // the constant, but in tests
+	repairLag time.Duration // the constant repairLag, unless a test changes it
 
 	members // unused without a cluster
 }
 
-// Open starts an Engine. Alone, it is ready at once. Otherwise Open returns when the
-// cluster is known, or ctx ends, and the Engine is ready after its initial sync.
+// Open starts an Engine. Without a cluster, the Engine is ready at once. Otherwise Open returns when the cluster is
+// known, or ctx ends, and the Engine is ready after its initial sync.
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	e, start := newEngine(o), time.Now()
 	if o.OpenCluster != nil {
@@ -145,7 +146,7 @@ func newEngine(o Options) *Engine {
 // serialize its writes, and keeps no tombstones.
 func (e *Engine) alone() bool { return e.core == nil }
 
-// Tuning is the Options that may change at run time.
+// Tuning holds the options that may change at run time.
 type Tuning struct {
 	MaxItem                  int
 	WriteAcks                int
@@ -164,31 +165,31 @@ func (e *Engine) Tune(t Tuning) {
 // monotonic time since, in a cluster adjusted towards the peers' clocks.
 func (e *Engine) Now() int64 { return e.clock.Now() }
 
-// AdoptVersions has this member continue above all versions that it has received, even those ahead by
-// more than max-skew: items that move between shards take their versions along.
+// AdoptVersions advances this member's clock past all versions that it has received, even those that are ahead by
+// more than max-skew. Items that move between shards keep their versions.
 func (e *Engine) AdoptVersions() {
 	if !e.alone() {
 		e.core.AdoptVersions()
 	}
 }
 
-// Ready is closed when clients may be answered.
+// Ready returns a channel that is closed when clients may be served.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// behind reports whether a write should wait for an overloaded backend, of this or another
-// controller. Each backend receives all writes, so clients of a controller with a fast one would
-// otherwise keep a slow one overloaded.
-func (e *Engine) behind() bool {
+// backendBehind reports whether a write should wait for an overloaded backend, of this or another controller. Each
+// backend receives all writes, so the clients of a controller with a fast backend would otherwise keep a slow backend
+// overloaded.
+func (e *Engine) backendBehind() bool {
 	return !e.alone() && (e.replica.Queue().Behind() || e.core.Backpressure())
 }
 
 // await applies backpressure: it waits for the write-behind queues to drain enough. It
 // reports false if c has failed instead.
 func (e *Engine) await(c *attune.Call) bool {
-	if !e.behind() {
+	if !e.backendBehind() {
 		return true
 	}
-	ctx, cancel := e.bound(c)
+	ctx, cancel := e.callContext(c)
 	defer cancel()
 	err := e.replica.Queue().Await(ctx, e.core.Backpressure)
 	if c.Trace != nil {
@@ -200,9 +201,9 @@ func (e *Engine) await(c *attune.Call) bool {
 	return err == nil
 }
 
-// waits reports whether ops wait for an external backend: for a value that they are decided on;
-// or, on a controller alone, until it has stored theirs, as there is no other copy.
-func (e *Engine) waits(ops []attune.Op) bool {
+// waitsForBackend reports whether ops wait for an external backend. An op waits to read the value that it is decided
+// on. Without a cluster it also waits until the backend has stored its value, as there is no other copy.
+func (e *Engine) waitsForBackend(ops []attune.Op) bool {
 	if e.replica.Immediate() {
 		return false
 	}
@@ -214,22 +215,23 @@ func (e *Engine) waits(ops []attune.Op) bool {
 	return false
 }
 
-// Barrier answers at once: any replica may answer any read.
+// Barrier completes at once, as any replica may serve any read.
 func (e *Engine) Barrier(c *attune.Call) bool {
 	c.Err = nil
 	return true
 }
 
-// bound adds c's deadline to its context, if an op can block: a new context costs more
-// than an in-memory op.
-func (e *Engine) bound(c *attune.Call) (context.Context, context.CancelFunc) {
+// callContext returns c's context, with c's deadline added only if an op can block: a new context costs more than an
+// in-memory op.
+func (e *Engine) callContext(c *attune.Call) (context.Context, context.CancelFunc) {
 	if e.replica.Immediate() || c.Deadline.IsZero() {
 		return c.Ctx, func() {}
 	}
 	return context.WithDeadlineCause(c.Ctx, c.Deadline, e.o.Timeout)
 }
 
-// ReadRepair is read repair: it stores recoverItem's results in c.Res[0].Item and c.Err.
+// ReadRepair recovers an item whose value the backend has lost, as recoverItem describes, and stores the results in
+// c.Res[0].Item and c.Err. It returns true if c is complete, and otherwise calls c.Done when it is.
 func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	if e.alone() && e.replica.Immediate() {
 		c.Res[0].Item, c.Err = e.recoverItem(c.Ctx, key, lost)
@@ -249,16 +251,15 @@ func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bo
 		}
 		c.Res[0].Item, c.Err = e.recoverItem(ctx, key, lost)
 		if errors.Is(c.Err, repair.ErrSilent) && e.replica.Forgets() {
-			c.Err = nil // to a read it is a miss
+			c.Err = nil // the read becomes a miss
 		}
 		c.Done()
 	})
 	return false
 }
 
-// Close leaves the cluster, stops what Open started and waits for it. Calls of
-// Write may still be under way, and finish or fail; a flush that is pending never
-// comes.
+// Close leaves the cluster, stops the goroutines that Open started, and waits for them. Calls of Write may still be
+// in progress; they finish or fail. A pending delayed flush is never executed.
 func (e *Engine) Close() error {
 	e.closing.Do(func() {
 		if e.alone() {
@@ -275,7 +276,7 @@ func (e *Engine) Close() error {
 	e.running.Wait()
 	if !e.alone() {
 		defer e.core.ReturnMemory()
-		return e.left()
+		return e.closeMember()
 	}
 	e.replica.Queue().Close()
 	return nil
@@ -317,8 +318,8 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 		now := e.Now()
 		met := 0
 		if !e.alone() {
-			// The entry stays, as the other members have it, too, and know that it has expired.
-			// Freed bytes are not repaired, so the clock here alone must not decide that.
+			// The entry stays, as the other members also have it and know that it has expired. Freed values are not
+			// repaired, so the local clock alone must not decide that an item has expired.
 			if agreed, ok := e.clock.Agreed(); ok {
 				met = e.replica.Free(agreed, n)
 			}
@@ -343,8 +344,7 @@ func (e *Engine) remove(c *attune.Change, now int64) {
 		return
 	}
 	c.Stamp(e.clock.Next(now, c.Prior))
-	// It carries no bytes, so there is no error; an item that was written
-	// meanwhile is not removed, and that is right.
+	// A removal carries no value, so it cannot fail. If the item was written meanwhile, it correctly stays.
 	_, _ = e.replica.Apply(c)
 }
 
@@ -364,7 +364,7 @@ func (e *Engine) flushAll(exptime int64) {
 	e.flushNowLocked(now)
 }
 
-// FlushPending reports whether a flush_all of a client here is not due yet.
+// FlushPending reports whether a client of this controller has sent a delayed flush_all that is not due yet.
 func (e *Engine) FlushPending() bool {
 	e.flush.Lock()
 	defer e.flush.Unlock()
@@ -399,7 +399,7 @@ func (e *Engine) flushNowLocked(now int64) {
 	e.replica.FlushNow(func() attune.Version { return e.clock.Next(now, 0) })
 }
 
-// withinBound calls commit, and again with a new bound if the clock has passed that of the journal.
+// withinBound calls commit. If the clock has passed the journal's bound, it renews the bound and calls commit again.
 func (e *Engine) withinBound(commit func() error) error {
 	if err := commit(); err != core.ErrBound {
 		return err
@@ -417,7 +417,7 @@ func wake(ch chan struct{}) {
 	}
 }
 
-// sleep reports false if ctx ends before d has passed.
+// sleep waits for d. It reports false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-time.After(d):

@@ -5,8 +5,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// hasCapacity reports whether the change of op may be stored. Only the policy None rejects one, after the
-// expired and flushed items are removed.
+// hasCapacity reports whether the change of op may be stored. Only the eviction policy None rejects a change, and
+// only after the expired and flushed items have been removed.
 func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
 	if e.replica.Eviction() != replica.None {
 		return true
@@ -25,8 +25,8 @@ func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
 	return true
 }
 
-// evictToFit evicts until the replica is within its limit, but not the item
-// named, which was just written. It reports false if only that is left to evict, and is too large.
+// evictToFit evicts items until the replica is within its limit. It spares keep, the item that was just written, and
+// reports false if only that item is left and is too large.
 func (e *Engine) evictToFit(keep attune.KeyHash, now int64) bool {
 	for e.replica.Over() {
 		victim, ok := e.replica.Victim(keep)
@@ -39,14 +39,13 @@ func (e *Engine) evictToFit(keep attune.KeyHash, now int64) bool {
 	return true
 }
 
-// minTrim is how many bytes trim makes room for at least.
+// minTrim is the minimum number of bytes that trim frees in one tick, if the excess is that large.
 const minTrim = 64 << 10
 
-// trim evicts items after writes of other controllers. The controller that executed the write
-// evicts, too, mostly at once; so this is for what exceeds the limit a tick later. As all
-// controllers may do that at the same time, and select different items, each evicts its share
-// only, and checks again in the next tick. A new member leaves it to its peers until it knows
-// which items are in use.
+// trim evicts items after writes of other controllers. The controller that executed a write usually evicts at once,
+// so trim handles only an excess that is still there a tick later. All controllers may trim at the same time and
+// select different items, so each evicts only its share, and checks again in the next tick. A new member leaves
+// trimming to its peers until it knows which items are in use.
 func (e *Engine) trim() {
 	over := e.replica.Over() && !e.uninformed.Load()
 	if over && e.over {

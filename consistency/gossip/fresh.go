@@ -28,7 +28,7 @@ var (
 	errCatchingUp  = failure.CatchingUp
 )
 
-// Freshness has the barriers of such reads. They are used like [Engine.Barrier].
+// Freshness provides the barriers of reads that need more than the level gives. They are used like [Engine.Barrier].
 type Freshness struct {
 	e *Engine
 
@@ -39,38 +39,38 @@ type Freshness struct {
 
 type freshRead struct {
 	*attune.Call
-	quorum func(turnout) int // how many must respond
+	quorum func(turnout) int // how many members must respond
 }
 
 // turnout counts the members of a round, including this one.
 type turnout struct {
 	members, alive, responded int
-	// strangers are the live ones that rejected the request, and have never sent a digest. While a
-	// shard moves, its members include replicas that are not open yet, or were closed before this one opened.
+	// strangers counts the live members that rejected the request and have never sent a digest. While a shard moves,
+	// its members include replicas that are not open yet, or were closed before this one opened.
 	strangers int
-	peers     map[string]bool // by name: whether it has responded
+	peers     map[string]bool // by name, whether each peer has responded
 }
 
 // NewFreshness returns the barriers of e.
 func NewFreshness(e *Engine) *Freshness { return &Freshness{e: e} }
 
-// Latest waits for the changes that any member had at the call.
+// Latest waits for all changes that any member had at the time of the call.
 func (f *Freshness) Latest(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return t.members }})
 }
 
-// Recent waits for the changes of the responding members: a quorum, with this one.
+// Recent waits for the changes of the members that respond. Together with this one, they must form a quorum.
 func (f *Freshness) Recent(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return t.members/2 + 1 }})
 }
 
-// Sync waits for the changes that any running member had at the call.
+// Sync waits for all changes that any running member had at the time of the call.
 func (f *Freshness) Sync(c *attune.Call) bool {
 	return f.await(freshRead{c, func(t turnout) int { return t.alive - t.strangers }})
 }
 
-// CatchUp waits for the changes that the replica of the controller with the name before had at the call. If
-// that has closed its replica, any member may be the one that has taken them over.
+// CatchUp waits for the changes that the replica on the controller named before had at the time of the call. If that
+// controller has closed its replica, any member may have taken the changes over.
 func (f *Freshness) CatchUp(c *attune.Call, before string) bool {
 	return f.await(freshRead{c, func(t turnout) int {
 		switch responded, member := t.peers[before]; {
@@ -83,7 +83,7 @@ func (f *Freshness) CatchUp(c *attune.Call, before string) bool {
 	}})
 }
 
-// Monotonic waits for nothing: a replica never goes back, and has the writes of its connections.
+// Monotonic does not wait: a replica never reverts to an older state, and has the writes of its own connections.
 func (f *Freshness) Monotonic(c *attune.Call) bool { return f.e.Barrier(c) }
 
 func (f *Freshness) await(r freshRead) bool {
@@ -100,6 +100,7 @@ func (f *Freshness) await(r freshRead) bool {
 	return false
 }
 
+// run executes rounds until no read is waiting.
 func (f *Freshness) run() {
 	var reads []freshRead
 	for {
@@ -130,7 +131,8 @@ func (f *Freshness) run() {
 	}
 }
 
-// round returns nil if this replica covers all vectors received.
+// round asks the peers for their version vectors, and waits until this replica covers the vectors that it receives.
+// err is nil if the replica does so in time.
 func (f *Freshness) round() (t turnout, err error) {
 	ctx, cancel := context.WithTimeout(f.e.ctx, vectorTimeout)
 	defer cancel()

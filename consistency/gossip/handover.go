@@ -13,18 +13,19 @@ import (
 // When a member joins or leaves, some keys get another owner. An increment is lost if both owners execute
 // one at the same time, or if the new owner lacks the last result of the old one. So:
 //
-//   - A member that joins holds read-modify-write commands until its peers send them to it, have the
-//     responses to those that they sent elsewhere, and it has their changes.
+//   - A member that joins holds read-modify-write commands until its peers route such commands to it, until the
+//     peers have the responses to the commands that they sent elsewhere, and until it has the peers' changes.
 //   - A member that leaves holds them until its peers have its changes, and only then rejects them.
 //
-// Neither waits for longer than holdTimeout: a peer may be unreachable, and these levels serve regardless.
+// Neither waits longer than holdTimeout: a peer may be unreachable, and causal and eventual must stay available.
 const holdTimeout = 500 * time.Millisecond
 
 // thorough is the body of wire.CallOwners and wire.CallVector for a change of owners. A peer of an earlier release
 // ignores it.
 var thorough = []byte{1}
 
-// takeOver is called when digests begin to report this member as serving, with its ops on hold.
+// takeOver makes this member the owner of its keys, and then releases the ops on hold. It is called when digests
+// begin to report this member as serving.
 func (e *Engine) takeOver() {
 	defer e.owners.Hold(false)
 	ctx, cancel := context.WithTimeout(e.ctx, holdTimeout)
@@ -51,8 +52,8 @@ func (e *Engine) eachResponding(fn func(id uint64)) {
 	all.Wait()
 }
 
-// learnFromPeers waits until this replica has the changes of the peers that respond, or until the
-// deadline of ctx. With their changes it gets their coverage.
+// learnFromPeers waits until this replica has the changes of the peers that respond, or until the deadline of ctx. It
+// also adopts the coverage of each peer whose changes it has: see [core.Core.Coverage].
 func (e *Engine) learnFromPeers(ctx context.Context) {
 	deadline, _ := ctx.Deadline()
 	e.eachResponding(func(id uint64) {
@@ -77,8 +78,8 @@ func (e *Engine) serveVector(_ context.Context, _ uint64, body []byte) ([]byte, 
 	return wire.AppendDeps((&wire.Needs{Deps: vector}).Append(nil), times), nil
 }
 
-// Covers reports whether this replica is known to have all that the replica of another controller had at
-// a time, in unix milliseconds of its clock. It does not wait.
+// Covers reports whether this replica is known to have all changes that the replica of another controller had at a
+// given time, in unix milliseconds of that controller's clock. It does not wait.
 func (e *Engine) Covers(controller uint64, at int64) bool {
 	return e.core.CoveredUntil(controller) > at
 }
@@ -91,8 +92,8 @@ func (e *Engine) AwaitCover(ctx context.Context, controller uint64, at int64) bo
 	return e.Covers(controller, at)
 }
 
-// Resign hands the keys that this member owns to its peers. It takes no more read-modify-write commands, and
-// goes on replicating. Close does it, too.
+// Resign hands the keys that this member owns over to its peers. The member then accepts no more read-modify-write
+// commands, but continues to replicate. Close calls Resign, too.
 func (e *Engine) Resign() {
 	e.resigning.Do(func() {
 		orderly := !e.cluster.Obsolete() && !e.died.Load()
@@ -118,8 +119,8 @@ func (e *Engine) awaitNextOwners() {
 	_ = e.awaitHeld(ctx, next, []wire.Dependency{{Origin: e.ident.ID, Seq: e.core.Written()}}) // it leaves in any case
 }
 
-// AwaitHeldBy returns when each of some members has acknowledged all changes that this replica has now,
-// whichever member made them. An error is the cause of ctx.
+// AwaitHeldBy returns when all given members have acknowledged all changes that this replica has now, whichever
+// member made them. An error is the cause of ctx.
 func (e *Engine) AwaitHeldBy(ctx context.Context, members []uint64) error {
 	return e.awaitHeld(ctx, members, e.core.Vector())
 }
@@ -140,12 +141,13 @@ func (e *Engine) Orphaned() bool { return e.orphaned.Load() }
 // delete leaves a tombstone even if it finds no item, or the item would return with that member.
 func (e *Engine) SetIncomplete(incomplete bool) { e.incomplete.Store(incomplete) }
 
-// ConfirmMembers records that the map of shards from which the port has its replicas was the newest at a time.
-// Tombstones are collected only up to then.
+// ConfirmMembers records that the map of shards, from which the port takes its list of replicas, was current at the
+// given time. Tombstones are collected only up to that time.
 func (e *Engine) ConfirmMembers(at time.Time) { e.core.ConfirmMembers(time.Since(at)) }
 
-// dispensable reports whether the peers may go on as if this member had never existed, and collect tombstones
-// without it. Not so if it keeps data on disk that no serving peer has: that would be dropped when it returns.
+// dispensable reports whether the peers may continue as if this member had never existed, and collect tombstones
+// without it. They may not if this member has data on disk that no serving peer has, as that data would be dropped
+// when it returns.
 func (e *Engine) dispensable() bool {
 	if e.journal == nil || e.forGood.Load() {
 		return true

@@ -33,17 +33,17 @@ const (
 	logWaitEvery = 5 * time.Second
 	// batchDelay is how long changes are batched under load.
 	batchDelay = time.Millisecond
-	// With fewer than few changes in about that time, the wait is shorter.
-	few = 4
+	// If fewer than fewChanges changes were sent in about the last batchDelay, sendLoop waits less.
+	fewChanges = 4
 	// leaveTimeout is how long Close waits until a peer has all local writes; removalTimeout
 	// applies if this member leaves permanently.
 	leaveTimeout   = 2 * time.Second
 	removalTimeout = 30 * time.Second
-	// maxLeaveDelay is how much longer it waits while a peer is catching up.
+	// maxLeaveDelay is how much longer Close waits while a peer is catching up.
 	maxLeaveDelay = 6 * time.Second
 )
 
-// members is an Engine's part in its cluster.
+// members holds the fields of an Engine that only a member of a cluster needs.
 type members struct {
 	log        *zap.Logger
 	cluster    *cluster.Port
@@ -53,7 +53,7 @@ type members struct {
 	journal    *journal.Journal // nil without a data-dir
 	ident      disk.Identity
 	fatal      chan error
-	died       atomic.Bool // changes made here are not replicated any more
+	died       atomic.Bool // the journal has failed: local changes are no longer replicated
 	blocked    atomic.Bool // the last flush has left updates for a busy link
 	forGood    atomic.Bool // Close leaves the cluster permanently
 	belongs    atomic.Bool // ident is final
@@ -61,10 +61,10 @@ type members struct {
 	returned   bool
 	orphaned   atomic.Bool // see Orphaned
 	incomplete atomic.Bool // see SetIncomplete
-	uninformed atomic.Bool // the use of the initial data is not known yet
+	uninformed atomic.Bool // this member does not know yet which of its initial items are in use
 	resigning  sync.Once
 	changed    chan struct{} // capacity 1: the membership changed
-	outgrown   chan struct{} // capacity 1: a state is due
+	outgrown   chan struct{} // capacity 1: a checkpoint is due
 }
 
 // enter joins or bootstraps the cluster, and starts the member's goroutines.
@@ -135,7 +135,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		Budget: budget.OrDefault(e.o.Budget), Shares: e.o.Shares, Busy: e.linkIsBusy,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
-	if e.o.Shard != nil { // else the controller serves no client before the transfer has ended
+	if e.o.Shard != nil { // without shards there is no limit, as no client is served until the transfer ends
 		o.Rate = e.o.RepairRate
 	}
 	e.core = core.New(o)
@@ -195,8 +195,8 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	return nil
 }
 
-// openJournal opens the journal, if there is a data directory, and sets e.ident. known:
-// the identity was read from disk.
+// openJournal opens the journal, if there is a data directory, and sets e.ident. known reports whether the identity
+// was read from disk.
 func (e *Engine) openJournal() (known bool, err error) {
 	for {
 		e.ident = disk.Identity{ID: disk.NewID(), Name: e.o.Node}
@@ -216,7 +216,7 @@ func (e *Engine) openJournal() (known bool, err error) {
 			return false, cluster.ErrForgotten
 		case !known:
 			return false, nil
-		case e.o.Shard != nil && was.ID != e.ident.ID: // of a replica that was given up
+		case e.o.Shard != nil && was.ID != e.ident.ID: // the journal belongs to a replica that was given up
 			if err := e.journal.Forget(); err != nil {
 				return false, err
 			}
@@ -229,7 +229,7 @@ func (e *Engine) openJournal() (known bool, err error) {
 	}
 }
 
-// others are the live members besides this one, those that serve clients first.
+// others returns the live members besides this one. The members that serve clients come first.
 func (e *Engine) others() []cluster.Member { return ranked(e.cluster.Members()) }
 
 func ranked(all []cluster.Member) []cluster.Member {
@@ -249,7 +249,7 @@ func ranked(all []cluster.Member) []cluster.Member {
 // sendLoop sends new updates: at once after an idle period, else in batches of up to
 // batchDelay.
 func (e *Engine) sendLoop() {
-	recent, at := 0, time.Now() // changes sent; halved per batchDelay
+	recent, at := 0, time.Now() // recent counts the changes sent, and is halved every batchDelay
 	for {
 		wait := batchDelay
 		select {
@@ -263,8 +263,8 @@ func (e *Engine) sendLoop() {
 				recent, at = recent>>min(age, 16), time.Now()
 			}
 			recent += e.core.Flush()
-			if blocked := e.blocked.Swap(false); recent < few && !blocked {
-				wait /= 8 // a write may be waiting for it
+			if blocked := e.blocked.Swap(false); recent < fewChanges && !blocked {
+				wait /= 8 // a write may be waiting for the next flush
 			}
 		case <-e.ctx.Done():
 			return
@@ -275,8 +275,8 @@ func (e *Engine) sendLoop() {
 	}
 }
 
-// maxBacklog is the bytes in the queue for a peer above which further updates wait in the ring. The appends of
-// ordered keyspaces share that queue, and must neither find it full nor wait long in it.
+// maxBacklog is the size of the queue for a peer, in bytes, above which further updates wait in the ring. The Raft
+// appends of ordered keyspaces share that queue, and must neither find it full nor wait long in it.
 const maxBacklog = 512 << 10
 
 // linkIsBusy is [core.Options.Busy].
@@ -298,10 +298,10 @@ func (e *Engine) die(err error) {
 	}
 }
 
-// Fatal gets an error when this controller must stop. It is never closed.
+// Fatal returns a channel that receives an error when this controller must stop. It is never closed.
 func (e *Engine) Fatal() <-chan error { return e.fatal }
 
-// renew keeps the journal's bound of the clock ahead.
+// renew keeps the journal's bound ahead of the clock.
 func (e *Engine) renew() {
 	if e.died.Load() {
 		return
@@ -311,8 +311,8 @@ func (e *Engine) renew() {
 	}
 }
 
-// noteOutgrown wakes checkpointLoop if a state is due: a second of writes may be much more than a small
-// disk has room for.
+// noteOutgrown wakes checkpointLoop if a checkpoint is due. The loop's own timer is not enough, as one second of
+// writes may far exceed the free space of a small disk.
 func (e *Engine) noteOutgrown() {
 	if e.journal != nil && e.journal.Outgrown() {
 		wake(e.outgrown)
@@ -441,8 +441,8 @@ func awaitReplicated(end time.Time, unreplicated func() uint64) uint64 {
 	return left
 }
 
-// left ends what enter started, after the goroutines have.
-func (e *Engine) left() error {
+// closeMember closes what enter opened. It is called after the goroutines have ended.
+func (e *Engine) closeMember() error {
 	err := e.cluster.Close()
 	e.replica.Queue().Close()
 	if e.journal != nil {

@@ -41,7 +41,7 @@ func (e *Engine) purge() {
 				return true
 			}
 			live := e.owners.Live() // one member suffices
-			return len(live) > 0 && live[0] == e.ident.ID && e.complete() && e.backfiller.Status().From == ""
+			return len(live) > 0 && live[0] == e.ident.ID && e.allPeersLive() && e.backfiller.Status().From == ""
 		},
 	}
 	log := e.o.Log

@@ -13,11 +13,11 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// A joining member copies the data, announces that it serves, and accepts clients once its peers
-// know that. Earlier, it would execute commands on keys for which its peers use another owner,
-// and two clients could acquire one lock.
+// A joining member copies the data, announces that it serves, and accepts clients once its peers know that. If it
+// accepted clients earlier, it would execute commands on keys for which its peers use another owner, and two clients
+// could acquire one lock.
 
-// knownAfter is how long a member waits at most until all know that it serves.
+// knownAfter limits how long a member waits until all peers know that it serves.
 const knownAfter = 5 * time.Second
 
 // initialSync copies the data of a serving peer, and makes the engine ready.
@@ -27,7 +27,7 @@ func (e *Engine) initialSync() {
 		synced, serves := e.core.Readiness()
 		if serves {
 			e.log.Info("initial sync complete", zap.Int("items", e.replica.Len()))
-			e.untilKnown()
+			e.awaitOwnersAgreed()
 			close(e.ready)
 			return
 		}
@@ -71,17 +71,19 @@ func (e *Engine) endSync() {
 	e.takeOver()
 }
 
-// untilKnown returns when all live members agree with this one on which members own keys, or
-// after knownAfter: one of them may be unreachable, or still be copying data.
-func (e *Engine) untilKnown() {
-	for end := time.Now().Add(knownAfter); !e.known() && time.Now().Before(end); {
+// awaitOwnersAgreed returns when all live members agree with this one on which members own keys, or after knownAfter,
+// as a member may be unreachable or still be copying data.
+func (e *Engine) awaitOwnersAgreed() {
+	for end := time.Now().Add(knownAfter); !e.ownersAgreed() && time.Now().Before(end); {
 		if !sleep(e.ctx, peers.DigestEvery) {
 			return
 		}
 	}
 }
 
-func (e *Engine) known() bool {
+// ownersAgreed reports whether all live members have the same list of owners as this one, and whether that list can
+// be taken as complete.
+func (e *Engine) ownersAgreed() bool {
 	live := e.owners.Live()
 	known, expect := slices.Contains(live, e.ident.ID), 0
 	var asking sync.WaitGroup
@@ -109,8 +111,8 @@ func (e *Engine) known() bool {
 
 // ownersView is a member's response to the question which members own keys.
 type ownersView struct {
-	agrees bool // it has the same list of owners
-	serves bool // clients, already
+	agrees bool // the member has the same list of owners
+	serves bool // the member already serves clients
 }
 
 func (e *Engine) ownersView(id uint64, live []uint64) ownersView {

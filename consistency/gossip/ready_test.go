@@ -27,7 +27,7 @@ func oneWinnerFromTheFirstMoment(t *testing.T) {
 	const keys = 100
 	var apart atomic.Bool
 	agree := func(s *site) {
-		if !s.known() {
+		if !s.ownersAgreed() {
 			apart.Store(true)
 		}
 	}

@@ -33,7 +33,7 @@ func (e *Engine) salvageable() *disk.Salvage {
 	return rest
 }
 
-// Salvage reads rest into a replica that into opens, which keeps bytes in this process.
+// Salvage reads rest into a new replica, which it opens with into. That replica must keep its values in this process.
 func Salvage(rest *disk.Salvage, into func(replica.Options) *replica.Replica) (*replica.Replica, error) {
 	start := time.Now()
 	r := into(replica.Options{Gen: rest.Manifest.ID.Gen, Seed: rest.Manifest.ID.Seed, Tombstones: true, Start: start})

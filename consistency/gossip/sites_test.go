@@ -222,7 +222,7 @@ func (s *site) kill() {
 		s.cancel(core.ErrClosed)
 	})
 	s.running.Wait()
-	if err := errors.Join(s.left(), s.backend.Close()); err != nil {
+	if err := errors.Join(s.closeMember(), s.backend.Close()); err != nil {
 		s.t.Error(err)
 	}
 }

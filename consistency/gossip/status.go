@@ -23,21 +23,21 @@ type Status struct {
 	Held       int    // changes that wait for dependencies
 	HeldBytes  int
 	Waiting    int           // requests that wait for acknowledgements
-	Collected  time.Time     // the GC horizon; zero: none
-	Skew       time.Duration // of the median of all clocks to this one
-	Peers      []PeerStatus  // by name
+	Collected  time.Time     // the GC horizon; zero if there is none
+	Skew       time.Duration // how far the median of all clocks is ahead of this clock
+	Peers      []PeerStatus  // sorted by name
 
 	Sent         uint64 // bytes of changes
 	Received     uint64 // changes
-	Applied      uint64 // of them, those that were newer
+	Applied      uint64 // received changes that were newer than the local entry
 	Duplicates   uint64
-	Resent       uint64 // times that a peer was stuck
+	Resent       uint64 // how often a retransmission to a peer was started
 	HeldBack     uint64
 	Overflowed   uint64 // dropped from full buffers, to be retransmitted
 	TooFar       uint64 // with a version far ahead of this clock
 	Reconciles   uint64
-	Differing    uint64 // keys, in the last of them
-	Repaired     uint64 // records copied by all of them
+	Differing    uint64 // keys that differed in the last reconciliation
+	Repaired     uint64 // records copied by all reconciliations
 	ReconcileIn  uint64 // bytes
 	ReconcileOut uint64
 	Collections  uint64 // tombstone collections
@@ -50,7 +50,8 @@ type Status struct {
 	Forwarded, Served, Refused, Unknown uint64
 }
 
-// Add adds the figures of another shard of this controller. Of states it keeps the worse.
+// Add merges the status of another shard of this controller into st. It sums the counters, and keeps the worse value
+// of Waits, Collected and Skew.
 func (st *Status) Add(o Status) {
 	st.Seq += o.Seq
 	st.Tombstones += o.Tombstones
@@ -138,7 +139,7 @@ func (e *Engine) Owner(key attune.KeyHash) string {
 // bits match no known member, or several.
 func (e *Engine) Origin(v attune.Version) string { return e.nameOf(e.core.Origin(v)) }
 
-// nameOf is a member's name, "" if it is none any more.
+// nameOf returns the name of a member, or "" if id is no longer a member.
 func (e *Engine) nameOf(id uint64) string {
 	if id == e.ident.ID {
 		return e.o.Node

@@ -17,7 +17,7 @@ import (
 // writeWorkers is how many ops of one Write wait for a backend at a time.
 const writeWorkers = 8
 
-// builtSize is how long a built value may be without an allocation of its own.
+// builtSize is the size, in bytes, up to which a value that a decision builds needs no allocation of its own.
 const builtSize = 4 << 10
 
 // scratch is memory for one op at a time.
@@ -30,7 +30,7 @@ type scratch struct {
 // it is. A Value of [kvadapter.Large] bytes or more that takes effect is handed over: the caller
 // must never modify it again.
 func (e *Engine) Write(c *attune.Call) bool {
-	queues := e.queues(c.Ops)
+	queues := e.mustQueue(c.Ops)
 	if !queues && !e.needsBackend(c.Ops) {
 		return e.route(c)
 	}
@@ -43,7 +43,9 @@ func (e *Engine) Write(c *attune.Call) bool {
 }
 
 // needsBackend reports whether ops may have to wait for a backend, here or at a peer.
-func (e *Engine) needsBackend(ops []attune.Op) bool { return e.behind() || e.waits(ops) }
+func (e *Engine) needsBackend(ops []attune.Op) bool {
+	return e.backendBehind() || e.waitsForBackend(ops)
+}
 
 // writeLater is Write on a goroutine that may block.
 func (e *Engine) writeLater(c *attune.Call, queues bool) bool {
@@ -55,7 +57,7 @@ func (e *Engine) writeLater(c *attune.Call, queues bool) bool {
 			return true
 		}
 		if e.needsBackend(c.Ops) {
-			endTurn() // the others must not wait for that, too
+			endTurn() // other bulk writes must not wait for the backend with this one
 		}
 	}
 	return !e.await(c) || e.route(c)
@@ -69,7 +71,7 @@ func failAll(c *attune.Call, err error) {
 	}
 }
 
-// route has the ops executed here or by the owners of their keys. It returns as Write does.
+// route executes the ops here, or forwards them to the owners of their keys. Its result means the same as Write's.
 func (e *Engine) route(c *attune.Call) bool {
 	c.Err = nil
 	if !e.alone() && !e.owners.AllLocal(c.Ops) {
@@ -79,11 +81,11 @@ func (e *Engine) route(c *attune.Call) bool {
 	return e.alone() || !e.core.AwaitAcks(c)
 }
 
-// execute decides and applies c.Ops[from:to] here. Ops on one key are decided in the order given.
-// Those on different keys are too, unless they wait for an external backend. A flush is ordered
-// against everything. An op that c's context ends first has Status Failed and the cause.
+// execute decides and applies c.Ops[from:to] here. Ops on one key are decided in the order given. So are ops on
+// different keys, unless they wait for an external backend. A flush is ordered against all other ops. If c's context
+// ends before an op is decided, the op has Status Failed and the context's cause as its error.
 func (e *Engine) execute(c *attune.Call, from, to int) {
-	ctx, cancel := e.bound(c)
+	ctx, cancel := e.callContext(c)
 	for from < to {
 		if c.Ops[from].Verb == attune.Flush {
 			c.Res[from] = e.executeFlush(&c.Ops[from])
@@ -94,7 +96,7 @@ func (e *Engine) execute(c *attune.Call, from, to int) {
 		for end < to && c.Ops[end].Verb != attune.Flush {
 			end++
 		}
-		if ops, res := c.Ops[from:end], c.Res[from:end]; len(ops) > 1 && e.waits(ops) {
+		if ops, res := c.Ops[from:end], c.Res[from:end]; len(ops) > 1 && e.waitsForBackend(ops) {
 			e.decideConcurrently(ctx, ops, res)
 		} else {
 			s, at := e.scratches.Get().(*scratch), e.readClock()
@@ -125,8 +127,8 @@ func (e *Engine) executeFlush(op *attune.Op) attune.Result {
 	return attune.Result{Status: attune.Flushed}
 }
 
-// decideConcurrently lets ops wait for the backend together, so other clients may see them take
-// effect in any order. A key always has the same worker, so its ops keep theirs.
+// decideConcurrently lets ops wait for the backend together, so other clients may see them take effect in any order.
+// A key always has the same worker, so the ops on one key keep their order.
 func (e *Engine) decideConcurrently(ctx context.Context, ops []attune.Op, res []attune.Result) {
 	var workers sync.WaitGroup
 	for n := range uint64(writeWorkers) {
@@ -154,8 +156,8 @@ func (e *Engine) readClock() moment {
 	return moment{e.clock.At(mono), mono}
 }
 
-// decide decides one op until the decision holds when it is applied. Every failure
-// to apply means that another op on the key succeeded, so this ends.
+// decide decides and applies one op, and retries until the decision still holds when it is applied. Each retry means
+// that another op on the key succeeded, so the loop ends.
 func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, s *scratch, at moment) {
 	bump := op.Verb == attune.Touch || (op.Verb == attune.Get && !op.Mode.Has(attune.NoBump))
 	if e.clock.Skewed() {
@@ -189,11 +191,11 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 				*res = attune.Result{Status: attune.Failed, Err: err}
 				return
 			}
-			bump = false // decided again, it is still one use
+			bump = false // a retry must not count as another use
 		}
 		built := s.built
 		if op.Mode.Has(attune.WantValue) {
-			built = nil // the result may show it, long after s is used again
+			built = nil // the result may refer to the value long after s is reused
 		}
 		var c attune.Change
 		*res = attune.Result{}
@@ -223,8 +225,8 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 	}
 }
 
-// fillIn stores an item with the version that op names, which is older than those of all
-// writes since. So it loses to them, also to those that are not here yet.
+// fillIn stores an item with the version in op.Compare, which is older than the versions of all writes since the item
+// was read. So the item loses to those writes, including those that have not arrived here yet.
 func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, at moment) {
 	cur := e.replica.Peek(op.Key, false)
 	if cur.Live(at.unix) {
@@ -245,10 +247,10 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 	}
 }
 
-// Before returns the version for an item that another system stored, and that is read from
-// now on ([attune.Op.Fills]): older than that of any write that begins later, at whatever
-// member, as far apart as their clocks may be, and newer than the GC horizon.
-// A controller alone has no such version, and needs a claim.
+// Before returns the version for an item that another system stored, and that is read from now on
+// ([attune.Op.Fills]). The version is newer than the GC horizon, and older than any write that begins later on any
+// member, allowing for the maximum clock skew. A controller without a cluster has no such version, and must use a
+// claim instead ([attune.Op.Claims]).
 func (e *Engine) Before() attune.Version { return e.core.Before() }
 
 // read gets the item on which op is decided.
@@ -272,10 +274,13 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 	return it, err
 }
 
-// recoverItem returns an item whose bytes the backend has lost, with the bytes of a peer; or the
-// item that replaced it; or the zero Item, after exactly that version was removed, as no member
-// has its bytes; or, while a member is absent that may have them, an expired Item, and nothing was
-// removed. [repair.ErrSilent]: a live member did not respond, and the Item is an expired one.
+// recoverItem handles an item whose value the backend has lost. It returns one of these:
+//
+//   - the item, with the value from a peer;
+//   - the item that has replaced it;
+//   - the zero Item, after removing exactly that version, if no member has the value;
+//   - an expired Item, without removing anything, while a member that may have the value is absent;
+//   - an expired Item and [repair.ErrSilent], if a live member did not respond.
 func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
 	if !e.alone() {
 		return e.readRepair(ctx, key, lost)
@@ -388,8 +393,8 @@ func failedWrite(err error) attune.Result {
 	}
 }
 
-// needsTombstone reports whether a delete that finds no item must leave a tombstone: it asks for one, or a write of
-// the key may not have arrived here yet.
+// needsTombstone reports whether a delete that finds no item must leave a tombstone: either the op asks for one, or a
+// write of the key may not have arrived here yet.
 func (e *Engine) needsTombstone(op *attune.Op) bool {
 	return op.Mode.Has(attune.Vivify) || e.incomplete.Load() || e.owners.After(op.Key.Hash) != 0
 }

@@ -1,4 +1,4 @@
-// Package collect is tombstone collection.
+// Package collect implements tombstone collection.
 //
 // Tombstones prevent a deleted item from coming back from a member that has not seen its
 // deletion yet. Once all members have seen it, the tombstone can be collected. For that all
@@ -24,18 +24,19 @@
 //	         be equal for members that left.
 //	COMMIT   Sent to all members. One that misses it learns the horizon by a digest.
 //
-// Whatever frames are lost, no member drops anything that another one lacks: a horizon that one
-// member uses was covered by all. A member without a promise for it, because it was absent, or
-// because its promise had just ended, may have missed changes that were dropped. Before it takes
-// part again it must reconcile with a member that uses the horizon; items of its own below
-// the horizon that the other does not have are deleted.
+// Whatever frames are lost, no member drops anything that another member lacks: a horizon is used only after all
+// members have covered it. A member that holds no promise for the horizon, because it was absent or because its
+// promise had just ended, may have missed changes that were dropped. Before it takes part again, it must reconcile
+// with a member that uses the horizon. Its items below the horizon that the other member does not have are then
+// deleted.
 //
 // The coordinator aborts when a member fails or joins, so that a new one is not barred for long.
 // An absent member prevents further agreements until it is expelled. When it returns it must
 // reconcile in the same way.
 //
-// The replicas of a shard may all be cut off, and others be founded in their place. Their horizon would then
-// make the new ones drop items. So it never passes the time when the map of shards was last confirmed.
+// All replicas of a shard may be partitioned away, and new replicas be created in their place. The horizon of the old
+// replicas would then make the new ones drop items. So the horizon never passes the time at which the map of shards
+// was last confirmed.
 //
 // collect.go has what every member does, coordinate.go the coordinator, frame.go the frames. A
 // Collector has no lock.
@@ -59,13 +60,13 @@ import (
 )
 
 const (
-	// gcEvery is the time from one agreement to the next, in a cluster of up to gcMembers.
-	// In larger ones it grows with the size, as the traffic of each grows by its square.
+	// gcEvery is the interval between agreements in a cluster of up to gcMembers. In a larger cluster the interval
+	// grows with the size, as the traffic of an agreement grows with the square of the size.
 	gcEvery   = 5 * time.Second
 	gcMembers = 16
-	// gcRare: with few tombstones, only one in gcRare intervals is used.
+	// gcRare is how many intervals pass between agreements while there are few tombstones.
 	gcRare            = 12
-	fewTombstones     = 64 // few is less than one in this many entries
+	fewTombstones     = 64 // tombstones are few if there is less than one per this many items
 	checkMembersEvery = time.Second
 	// gcResendAfter is the time after which the frame of a step is sent again.
 	gcResendAfter = 500 * time.Millisecond
@@ -80,20 +81,20 @@ const (
 	// warnEvery is how often the log reports why tombstones are not collected.
 	warnEvery = 10 * time.Minute
 
-	// maxTombstones is how many are kept for a member that has been absent for at least minAbsent.
+	// maxTombstones is how many tombstones are kept for a member that has been absent for at least minAbsent.
 	maxTombstones = 1_000_000
 	minAbsent     = 30 * time.Second
 	// minorityLag is how much older the horizon of a minority is: if both parts of a
 	// partitioned cluster expelled each other, the newer horizon wins.
 	minorityLag = time.Minute
-	// confirmedFor is how long after a confirmation of the map a member counts as on the side of the majority.
+	// confirmedFor is how long a member counts as part of the majority after the map of shards was confirmed.
 	confirmedFor = 10 * time.Second
-	// passTicks is how many ticks a pass over the index takes, if it drops fewer than
-	// passDrops entries in each, and minPassEntries the least number of entries to visit in one.
+	// passTicks is how many ticks a pass over the index takes, if it drops fewer than passDrops entries per tick.
+	// minPassEntries is the minimum number of entries that it visits per tick.
 	passTicks      = 128
 	minPassEntries = 4096
 	passDrops      = 2 * minPassEntries
-	// resweepEvery is how often a difference between members makes for another pass.
+	// resweepEvery is the minimum interval between the extra passes that a difference between members triggers.
 	resweepEvery = 10 * time.Second
 )
 
@@ -101,8 +102,8 @@ const (
 type Collector struct {
 	Options
 	MaxAge time.Duration // how long tombstones are kept for an absent member
-	// Sharded means that members are assigned by a map, which may change without this member. Confirmed is then
-	// the time, in unix milliseconds of this member's clock, up to which it knows of all members.
+	// Sharded means that a map of shards assigns the members, and may change without this member's knowledge.
+	// Confirmed is then the time, in unix milliseconds of this member's clock, up to which it knows of all members.
 	Sharded   bool
 	Confirmed int64
 
@@ -112,28 +113,30 @@ type Collector struct {
 	syncer Syncer
 
 	checked time.Duration
-	known   uint64                   // a hash of all members
-	absent  map[uint64]time.Duration // since when, as observed here
+	known   uint64                   // hash of the ids of all members
+	absent  map[uint64]time.Duration // when this member first saw each absent member as absent
 	// expelled members are absent, and tombstones are not kept for them.
 	expelled map[uint64]bool
-	// covered is how many updates of an origin that takes no part all members have.
+	// covered is, for each origin that does not take part in agreements, how many of its updates all members have.
 	covered map[uint64]uint64
 	unsure  bool // the membership changed since the last agreement
 
-	promise *promise   // nil: none
-	run     *agreement // coordinated by this member; nil: none
+	promise *promise   // the promise that this member has given, or nil
+	run     *agreement // the agreement that this member coordinates, or nil
 	due     time.Duration
-	// requested: another member has tombstones.
+	// requested means that an agreement is wanted: another member has tombstones, or the last one was aborted.
 	requested bool
 
-	horizon attune.Version // of the pass
+	horizon attune.Version // the horizon of the current or last pass
 	passing bool
-	slice   int
-	swept   time.Duration // when the last pass ended
+	// passEntries is how many index entries the pass visits per tick.
+	passEntries int
+	swept       time.Duration // when the last pass ended
 
-	behind  bool // peers collected tombstones without this member: it must reconcile
+	behind bool // peers collected tombstones without this member: it must reconcile
+	// pulling is the number of the reconciliation in progress, or 0.
 	pulling uint64
-	pulled  time.Duration // when the reconciliation began, or is to be tried again
+	pulled  time.Duration // when that reconciliation began, or the earliest time of the next one
 
 	warned time.Duration
 	stats  Stats
@@ -143,7 +146,7 @@ type Collector struct {
 type Options struct {
 	Every         time.Duration // see gcEvery
 	MaxTombstones int64         // see maxTombstones
-	// Faults are injected to see that the simulations find them.
+	// Faults are deliberate bugs, which tests inject to check that the simulations find them.
 	Faults struct {
 		NoWaiting   bool // does not wait for members to have all changes
 		NoGathering bool // assumes that members which left had sent all members everything
@@ -151,7 +154,7 @@ type Options struct {
 	}
 }
 
-// Syncer reconciles.
+// Syncer reconciles this member with a peer.
 type Syncer interface {
 	// Sync calls done when this member has all of p's data, or with an error.
 	Sync(p *peers.Peer, done func(error))
@@ -161,7 +164,7 @@ type Syncer interface {
 type Stats struct {
 	Runs, Aborted uint64 // agreements
 	LastRun       time.Duration
-	Waits         string // why the last agreement failed; "": it did not
+	Waits         string // why the last agreement failed; empty if it succeeded
 	Collected     uint64 // tombstones
 	Expulsions    uint64
 	Pulls         uint64 // reconciliations
@@ -174,14 +177,14 @@ type Stats struct {
 type promise struct {
 	coordinator uint64
 	horizon     attune.Version
-	members     []uint64 // that take part, ascending
+	members     []uint64 // the members that take part, in ascending order
 	expelled    []uint64
-	seq         uint64 // of this member's newest update when it was given
+	seq         uint64 // seq of this member's newest update when it gave the promise
 	unsure      bool
 	lastFrame   time.Duration
-	asked       bool // whether it has all updates in seqs
+	asked       bool // COVER has arrived: the coordinator asks whether all updates in seqs are applied
 	seqs        []wire.Dependency
-	gather      bool // it must reconcile with the coordinator first
+	gather      bool // this member must reconcile with the coordinator first
 	answered    bool
 }
 
@@ -201,8 +204,8 @@ func (c *Collector) Stats() Stats {
 	return st
 }
 
-// Promised is the horizon of this member's promise, 0 if it has given none: it must not write a version
-// up to that.
+// Promised returns the horizon of this member's promise, or 0 if it has given none. The member must not write a
+// version at or below that horizon.
 func (c *Collector) Promised() attune.Version {
 	if c.promise == nil {
 		return 0
@@ -213,14 +216,14 @@ func (c *Collector) Promised() attune.Version {
 // Expelled reports whether a member is absent, and tombstones are not kept for it.
 func (c *Collector) Expelled(id uint64) bool { return c.expelled[id] }
 
-// SameHorizon reports whether p and this member have dropped the same tombstones, so
-// that a difference between their sketches is one of data.
+// SameHorizon reports whether p and this member have dropped the same tombstones, so that a difference between their
+// sketches means a difference in their data.
 func (c *Collector) SameHorizon(p *peers.Peer) bool {
 	return !c.passing && !c.behind && p.Horizon == c.state.Replica.Collected()
 }
 
-// collecting reports whether a pass is dropping tombstones. A member that reconciled with this
-// one meanwhile would keep items which the dropped ones had deleted.
+// collecting reports whether a pass is dropping tombstones. A member that reconciled with this one meanwhile would
+// keep items whose tombstones are already dropped here.
 func (c *Collector) collecting() bool { return c.passing || c.horizon != c.state.Replica.Collected() }
 
 // Lagging reports whether peers collected tombstones that this member has not seen. Until it
@@ -230,11 +233,11 @@ func (c *Collector) Lagging() bool { return c.behind }
 // Bars reports whether changes from a member must be rejected now.
 func (c *Collector) Bars(id uint64) bool { return c.promise != nil && !c.promise.takesPart(id) }
 
-// Drops reports whether a frame of a member must be dropped: one that takes no part may send
-// requests, and no changes.
+// Drops reports whether a frame must be dropped. A member that does not take part in the current agreement may send
+// requests, but no changes.
 func (c *Collector) Drops(from uint64, kind byte) bool {
 	asks := kind == wire.FrameCells || kind == wire.FrameWant || kind == wire.FrameFull
-	// A digest changes no data, and a member without digests is sent nothing.
+	// Digests are accepted, too: they change no data, and a member is sent no updates until its digest arrives.
 	asks = asks || kind == wire.FrameDigest
 	return !asks && c.Bars(from)
 }
@@ -244,7 +247,7 @@ func (v *promise) takesPart(id uint64) bool {
 	return ok
 }
 
-// Tick is called about every [peers.DigestEvery].
+// Tick does the periodic work. It is called about every [peers.DigestEvery].
 func (c *Collector) Tick(now time.Duration) {
 	if now-c.checked >= checkMembersEvery {
 		c.checkMembers(now)
@@ -306,7 +309,7 @@ func (c *Collector) checkMembers(now time.Duration) {
 	maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
 }
 
-// onlyItemsDiffer reports whether p has the same updates and flushes as this member, and yet other items.
+// onlyItemsDiffer reports whether p has the same updates and flushes as this member, but different items.
 func (c *Collector) onlyItemsDiffer(p *peers.Peer) bool {
 	return p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Floor() && p.Cell != c.state.Cell()
 }
@@ -318,7 +321,7 @@ func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
 	case p.Horizon > own:
 		c.committed(p.Horizon, now)
 	case own != 0 && c.SameHorizon(p) && c.onlyItemsDiffer(p):
-		// It may be an item that was deleted after the pass had visited it.
+		// The difference may be an item that was deleted after the pass had visited it.
 		if now-c.swept >= resweepEvery {
 			c.resweep()
 		}
@@ -327,7 +330,7 @@ func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
 
 // committed is called when other members use a horizon that this one does not.
 func (c *Collector) committed(horizon attune.Version, now time.Duration) {
-	// In any case: a write with a version below it could be lost.
+	// Advance the clock in any case, as a write with a version below the horizon could be lost.
 	c.state.Clock.Observe(horizon)
 	switch {
 	case c.promise != nil && c.promise.horizon == horizon && c.promise.answered:
@@ -340,18 +343,18 @@ func (c *Collector) committed(horizon attune.Version, now time.Duration) {
 // pass drops tombstones up to the horizon, a share of the index in each tick.
 func (c *Collector) pass(now time.Duration) {
 	if horizon := c.state.Replica.Collected(); horizon != c.horizon {
-		// By an agreement, or by a reconciliation.
+		// An agreement or a reconciliation has moved the horizon: start a new pass.
 		c.horizon, c.passing = horizon, true
 		if c.promise != nil && c.promise.horizon <= horizon {
 			c.release()
 		}
 		st := c.state.Replica.Stats()
-		c.slice = max(int(st.Items+st.Tombstones)/passTicks, minPassEntries)
+		c.passEntries = max(int(st.Items+st.Tombstones)/passTicks, minPassEntries)
 	}
 	if !c.passing {
 		return
 	}
-	for n, enough := 0, c.stats.Collected+passDrops; c.passing && n < c.slice && c.stats.Collected < enough; n += minPassEntries {
+	for n, enough := 0, c.stats.Collected+passDrops; c.passing && n < c.passEntries && c.stats.Collected < enough; n += minPassEntries {
 		dropped, done := c.state.Collect(c.horizon, minPassEntries)
 		c.stats.Collected += dropped
 		c.passing = !done
@@ -364,7 +367,7 @@ func (c *Collector) pass(now time.Duration) {
 // resweep begins another pass with the same horizon.
 func (c *Collector) resweep() {
 	if c.horizon != 0 && !c.passing {
-		c.state.Collect(0, 0) // ends the last pass, as this is another horizon
+		c.state.Collect(0, 0) // a different horizon resets the position of the last pass
 		c.passing = true
 	}
 }
@@ -382,7 +385,7 @@ func (c *Collector) catchUp(now time.Duration) {
 		c.behind = false
 		return
 	}
-	if c.state.Synced { // else it is reconciling already
+	if c.state.Synced { // otherwise the initial sync is already reconciling
 		c.pull(best, now, func(error) {})
 	}
 }
@@ -394,7 +397,7 @@ func (c *Collector) pull(p *peers.Peer, now time.Duration, done func(error)) {
 		return
 	}
 	c.stats.Pulls++
-	n := c.stats.Pulls // an earlier one that timed out may still end
+	n := c.stats.Pulls // identifies this pull, as an earlier one that timed out may still finish
 	c.pulling, c.pulled = n, now
 	c.syncer.Sync(p, func(err error) {
 		if c.pulling != n {
@@ -419,7 +422,7 @@ func (c *Collector) Step(from uint64, body []byte) {
 	case StepRequest:
 		c.requested = true
 		for _, id := range f.expelled {
-			// By agreements before this member joined.
+			// These members were expelled by agreements before this member joined.
 			if p := c.peers.ByID[id]; p != nil && !p.Alive {
 				c.expelled[id] = true
 			}
@@ -451,7 +454,7 @@ func (c *Collector) send(to uint64, f frame) {
 	c.net.Send(to, cluster.Control, wire.FrameGC, f.append(nil)) // if it is lost, it is sent again
 }
 
-// prepare gives a promise, or not, and returns the response.
+// prepare handles PREPARE: it gives or refuses a promise, and returns the response.
 func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
 	c.checkMembers(now)
 	v := c.promise
@@ -473,11 +476,12 @@ func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
 	}
 	v.lastFrame = now
 	return frame{
-		step: StepFixed, horizon: v.horizon, seq: v.seq, unsure: v.unsure || c.strays(v),
+		step: StepFixed, horizon: v.horizon, seq: v.seq, unsure: v.unsure || c.hasStrayUpdates(v),
 		cell: c.state.Cell(), floor: c.state.Replica.Floor(),
 	}
 }
 
+// refuses returns why this member cannot give the promise that f asks for, or refuseNothing.
 func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
 	party := c.known
 	for _, id := range f.expelled {
@@ -502,9 +506,9 @@ func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
 	return refuseNothing
 }
 
-// strays reports whether there are updates of members that left, of which it is unknown
-// whether all members have them.
-func (c *Collector) strays(v *promise) bool {
+// hasStrayUpdates reports whether this member has updates of members that left, and does not know that all members
+// have them.
+func (c *Collector) hasStrayUpdates(v *promise) bool {
 	for o, seq := range c.state.All() {
 		if seq != c.covered[o] && !v.takesPart(o) {
 			return true
@@ -513,7 +517,7 @@ func (c *Collector) strays(v *promise) bool {
 	return false
 }
 
-// answer responds to the coordinator when all updates are here.
+// answer responds to COVER once this member has all updates that the frame names.
 func (c *Collector) answer(now time.Duration) {
 	v := c.promise
 	if v == nil || !v.asked || v.answered {
@@ -537,7 +541,7 @@ func (c *Collector) answer(now time.Duration) {
 		}
 	}
 	v.answered = true
-	f := frame{step: StepCovered, horizon: v.horizon, rest: c.rest(v)}
+	f := frame{step: StepCovered, horizon: v.horizon, rest: c.restHash(v)}
 	if v.coordinator == c.state.ID {
 		c.answered(c.state.ID, &f, now)
 	} else {
@@ -545,8 +549,8 @@ func (c *Collector) answer(now time.Duration) {
 	}
 }
 
-// rest is a hash of the version vector, as far as its origins take no part.
-func (c *Collector) rest(v *promise) (hash uint64) {
+// restHash returns a hash of the vector entries of the origins that do not take part in the agreement.
+func (c *Collector) restHash(v *promise) (hash uint64) {
 	for o, seq := range c.state.All() {
 		if !v.takesPart(o) {
 			hash ^= wire.Mix(o, seq)

@@ -17,10 +17,10 @@ import (
 type agreement struct {
 	*promise
 	step        byte
-	answers     map[uint64]frame // to that step
+	answers     map[uint64]frame // the responses to the current step, by member
 	gathers     bool             // the members must reconcile with this one
 	todo        []uint64         // members that this one must still reconcile with
-	moved       time.Duration    // when there was progress
+	moved       time.Duration    // when the agreement last made progress
 	sentAt      time.Duration    // when the last frame was sent
 	commitsSent int              // how often the commit was sent
 }
@@ -45,12 +45,12 @@ func (c *Collector) begin(now time.Duration) {
 	}
 	f, why := c.proposal(now, st.Tombstones)
 	if why != "" {
-		c.wait(why, now)
+		c.noteBlocked(why, now)
 		return
 	}
 	reply := c.prepare(c.state.ID, &f, now)
 	if reply.step == StepRefuse {
-		c.wait(reply.why.String(), now)
+		c.noteBlocked(reply.why.String(), now)
 		return
 	}
 	c.run = &agreement{promise: c.promise, step: StepPrepare, answers: make(map[uint64]frame), moved: now, sentAt: now}
@@ -81,7 +81,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 	for _, id := range c.peers.Order {
 		if p := c.peers.ByID[id]; id == c.state.ID || (p != nil && p.Alive) {
 			if p != nil && p.LastDigest != 0 && p.Neighbour && now-p.LastDigest > silentFor {
-				return f, p.Name + " is silent" // and joining members would wait in vain
+				return f, p.Name + " is silent" // it would not respond, and joining members would wait in vain
 			}
 			continue
 		}
@@ -92,7 +92,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 	majority := 2*here > n || (2*here == n && !slices.Contains(f.expelled, c.peers.Order[0]))
 	upTo := c.state.Clock.Now()
 	if c.Sharded {
-		// Former replicas are members, too, so the members that are here may be few on the larger side.
+		// Former replicas count as members, too, so even the larger side of a partition may have few live members.
 		majority = upTo-c.Confirmed < confirmedFor.Milliseconds()
 		if majority {
 			upTo = min(upTo, c.Confirmed)
@@ -110,7 +110,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 		case c.expelled[id]:
 		case majority && away >= c.MaxAge:
 		case tombstones > c.MaxTombstones && away >= minAbsent:
-			// Else tombstones would fill the memory.
+			// Expel the member, or tombstones would fill the memory.
 		default:
 			return f, p.Name + " is away"
 		}
@@ -160,19 +160,19 @@ func (c *Collector) answered(from uint64, f *frame, now time.Duration) {
 	}
 	switch r.step {
 	case StepPrepare:
-		c.fixed(now)
+		c.onAllPromised(now)
 	case StepCover:
 		for _, a := range r.answers {
-			if a.rest != c.rest(r.promise) {
-				return // they are asked again
+			if a.rest != c.restHash(r.promise) {
+				return // drive sends COVER again
 			}
 		}
 		c.commit(now)
 	}
 }
 
-// fixed continues when all members have given their promise.
-func (c *Collector) fixed(now time.Duration) {
+// onAllPromised continues the agreement when all members have given their promise.
+func (c *Collector) onAllPromised(now time.Duration) {
 	r := c.run
 	own := r.answers[c.state.ID]
 	unsure, equal := false, true
@@ -225,7 +225,7 @@ func (c *Collector) cover() frame {
 func (c *Collector) commit(now time.Duration) {
 	r := c.run
 	if c.promise != r.promise {
-		return // drive aborts
+		return // the next call of drive aborts the agreement
 	}
 	c.adopt(now)
 	r.step, r.commitsSent, r.sentAt = StepCommit, 1, now
@@ -241,11 +241,11 @@ func (c *Collector) abort(why string, now time.Duration) {
 	c.run, c.due = nil, now+c.interval()
 	c.stats.Aborted++
 	c.requested = true
-	c.wait(why, now)
+	c.noteBlocked(why, now)
 }
 
-// wait notes why there is no agreement, and logs it if that lasts.
-func (c *Collector) wait(why string, now time.Duration) {
+// noteBlocked records why there is no agreement, and logs the reason if that lasts for warnEvery.
+func (c *Collector) noteBlocked(why string, now time.Duration) {
 	c.stats.Waits = why
 	if now-max(c.stats.LastRun, c.warned) >= warnEvery {
 		c.warned = now
@@ -297,19 +297,20 @@ func (c *Collector) drive(now time.Duration) {
 		r.answered = false
 		c.toAll(c.cover())
 	default:
-		// For members that have given their promise, it extends that.
+		// A repeated PREPARE also extends the promises that members have already given.
 		f := frame{step: StepPrepare, horizon: r.horizon, base: c.state.Replica.Collected(), participants: c.participants(r.promise), expelled: r.expelled}
 		c.toAll(f)
 	}
 }
 
-// membersChanged reports whether the live members are no longer those of the agreement. It cannot end without one
-// of its members, and while it lasts the changes of a new one are rejected.
+// membersChanged reports whether the live members differ from the members of the agreement. An agreement cannot
+// finish without all of its members, and while it lasts the changes of a new member are rejected.
 func (c *Collector) membersChanged() bool {
 	isLeftOut := func(id uint64) bool { return !c.gone(id) && !c.run.takesPart(id) }
 	return slices.ContainsFunc(c.run.members, c.gone) || slices.ContainsFunc(c.peers.Order, isLeftOut)
 }
 
+// participants returns a hash of the members that take part in the agreement.
 func (c *Collector) participants(v *promise) (hash uint64) {
 	for _, id := range v.members {
 		hash ^= wire.Mix(id, 1)

@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// Steps of an agreement on a horizon: the first byte of a frame of it.
+// The steps of an agreement on a horizon. The step is the first byte of a frame.
 const (
 	// StepRequest, to the coordinator: this member has tombstones.
 	StepRequest byte = 1 + iota
@@ -48,7 +48,7 @@ func (r refusal) String() string {
 	}[r]
 }
 
-// frame is one step. All but a request name the horizon they are about.
+// frame is the message of one step. Every frame except a request names the horizon of its agreement.
 //
 //	step u8
 //	request             expelled
@@ -66,7 +66,7 @@ type frame struct {
 	horizon      attune.Version
 	base         attune.Version // the present horizon
 	participants uint64         // a hash of the members that take part
-	expelled     []uint64       // members that do not
+	expelled     []uint64       // the members that do not take part
 	seq          uint64
 	unsure       bool // a member left that may have sent updates to some members only
 	cell         sketch.Cell

@@ -10,18 +10,17 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// Peers take over the keys of an owner that was paused or unreachable for seconds: they
-// execute the read-modify-write commands on them. When it returns, its own values are old:
-// a command executed on them would make the newest version and so lose every write that
-// was acknowledged meanwhile. It therefore does not serve as an owner until it has what
-// its peers have, which is soon.
+// When an owner is paused or unreachable for seconds, its peers take over its keys and execute the read-modify-write
+// commands on them. When the owner returns, its values are stale. A command executed on a stale value would get the
+// newest version, and overwrite every write that was acknowledged meanwhile. So the member does not act as an owner
+// until it has caught up with its peers, which takes little time.
 
 const (
-	// absentAfter is how long a controller may stand still before its peers take over its
-	// keys: silence, less the time since its last digest.
+	// absentAfter is how long a controller may be paused before its peers take over its keys. Its last digest may be
+	// IdleEvery old when the pause begins.
 	absentAfter = peers.Silence - peers.IdleEvery
-	// rejoinTimeout is how long a controller waits for its peers before it is an owner again:
-	// they may be gone.
+	// rejoinTimeout limits how long a controller waits to catch up before it is an owner again, as its peers may have
+	// failed.
 	rejoinTimeout = 2 * time.Second
 	// rejoinDelay is the time for peers to learn that it is an owner again, and for their
 	// last writes to its keys to arrive.
@@ -35,13 +34,13 @@ type absence struct {
 	peers *peers.Table
 	net   wire.Network
 
-	ticked atomic.Int64 // when tick was last called; 0 never
+	ticked atomic.Int64 // when tick was last called; 0 if never
 	// until is when ops may be decided here again: 0 if they may, forEver while since is set.
 	until atomic.Int64
 
 	// Guarded by Core.mu.
 	since      time.Duration // when the absence ended, while catching up; else 0
-	lastDigest time.Duration // of the last digest of a serving peer; 0 never
+	lastDigest time.Duration // when the last digest of a serving peer arrived; 0 if none has
 }
 
 // absent reports whether this member must not execute read-modify-write commands yet. It needs
@@ -52,9 +51,9 @@ func (a *absence) absent() bool {
 	return now < time.Duration(a.until.Load()) || (ticked != 0 && now-ticked > absentAfter)
 }
 
-// onDigest detects an absence of this member when a digest of a serving peer arrives:
-// either no peer has sent a digest for long, or the monotonic clock stopped here, as it does while
-// a machine is suspended.
+// onDigest detects an absence of this member when a digest of a serving peer arrives. The member was absent if no
+// peer has sent a digest for a long time, or if the local monotonic clock stopped, as it does while a machine is
+// suspended.
 func (a *absence) onDigest(p *peers.Peer, d *wire.Digest, now time.Duration) {
 	suspended := p.Steady.Known && d.Steady != 0 && d.Steady-a.state.Clock.Steady()-p.Steady.Most > absentAfter.Milliseconds()
 	if suspended || a.isolated(now) {
@@ -82,6 +81,7 @@ func (a *absence) beginCatchUp(now time.Duration) {
 	a.askAll()
 }
 
+// askAll requests a full digest from each live neighbour that has not sent one since the absence.
 func (a *absence) askAll() {
 	for _, p := range a.peers.Near {
 		if p.Alive && !p.Answered {
@@ -110,7 +110,8 @@ func (a *absence) tick(now time.Duration) (rejoined bool) {
 	return true
 }
 
-// lacks reports whether a live peer had updates when it answered that are not here yet.
+// lacks reports whether this member must still wait for a live peer: either the peer's full digest has not arrived,
+// or it names updates that are not applied here yet.
 func (a *absence) lacks(p *peers.Peer) bool {
 	if !p.Alive || p.CaughtUp {
 		return false

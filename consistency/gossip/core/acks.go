@@ -12,24 +12,24 @@ import (
 	"github.com/attunekv/attune/internal/failure"
 )
 
-// All is a WriteAcks of every member that is alive.
+// All is the value of WriteAcks that requires every live member.
 const All = math.MaxInt
 
 var errAcks = failure.TooFewAcks
 
 var errSlowDisk = failure.SlowDisk
 
-// acks are the Calls that wait for write acknowledgements.
+// acks tracks the Calls that wait for write acknowledgements.
 type acks struct {
 	state *state.State
 	peers *peers.Table
 
-	want  atomic.Int64 // members that must have a change, this one included; 0 and 1 are this one
+	want  atomic.Int64 // members that must have a change, this one included; 0 counts as 1
 	queue []ack
-	ended bool // by Close: there will be no more acknowledgements
+	ended bool // set by Close: no more acknowledgements will arrive
 }
 
-// ack waits until all changes of this origin up to seq are acknowledged.
+// ack is a Call that waits until all local updates up to seq are acknowledged.
 type ack struct {
 	seq  uint64
 	call *attune.Call
@@ -109,7 +109,7 @@ func (a *acks) complete() {
 		return
 	}
 	seq := a.confirmed()
-	a.note()
+	a.traceAcks()
 	n := 0
 	for n < len(a.queue) && a.queue[n].seq <= seq {
 		c := a.queue[n].call
@@ -122,8 +122,8 @@ func (a *acks) complete() {
 	a.queue = slices.Delete(a.queue, 0, n)
 }
 
-// note records which peers have the changes of traced Calls.
-func (a *acks) note() {
+// traceAcks records in each traced Call which peers have its changes, and whether the journal has them.
+func (a *acks) traceAcks() {
 	for _, w := range a.queue {
 		t := w.call.Trace
 		if t == nil {

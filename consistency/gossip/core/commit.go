@@ -2,10 +2,10 @@ package core
 
 import "github.com/attunekv/attune"
 
-// Commit gives a change decided here its version, which is newer than after, and its sequence number,
-// and applies it, in one step: so a write by a client that has read the change follows it on every
-// member. applied is false if the item has changed since the decision, which must be made again. A
-// change that has a version already keeps it. The error may be [ErrBound].
+// Commit assigns a local change its version, which is newer than after, and its sequence number, and applies it. It
+// does so atomically, so that a write by a client that has read the change is ordered after the change on every
+// member. applied is false if the item has changed since the decision; the op must then be decided again. A change
+// that already has a version keeps it. The error may be [ErrBound].
 func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -27,9 +27,9 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 	return applied, err
 }
 
-// Evict removes exactly version v of a key, or any with AnyVersion. The tombstone gets
-// no version of its own, so it never wins over a write, and concurrent evictions
-// converge. The key may have its text, by which members recognize a flushed item.
+// Evict removes exactly version v of a key, or the current version if v is AnyVersion. The tombstone gets no version
+// of its own, so it never wins over a write, and concurrent evictions converge. key may include its text, by which
+// members recognize a flushed item.
 func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -45,7 +45,7 @@ func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 	return applied
 }
 
-// FlushAll invalidates all local items, and earlier writes of peers. The error is [ErrBound].
+// FlushAll invalidates all local items, and earlier writes of peers. The only possible error is [ErrBound].
 func (k *Core) FlushAll() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -58,8 +58,8 @@ func (k *Core) FlushAll() error {
 	return nil
 }
 
-// FlushPrefix commits a change of [replica.Replica.PrefixRule]. It is newer than all items here,
-// of whatever clock. The error may be [ErrBound].
+// FlushPrefix commits a change that [replica.Replica.PrefixRule] returned. Its version is newer than all local items,
+// whichever clock stamped them. The error may be [ErrBound].
 func (k *Core) FlushPrefix(c *attune.Change) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -73,15 +73,15 @@ func (k *Core) FlushPrefix(c *attune.Change) error {
 	return err
 }
 
-// Before is a version that is older than now on every member's clock: a clock that is
-// ahead by more than MaxSkew issues none, and the GC horizon is older than twice that.
+// Before returns a version that is older than the current time on every member's clock, as a clock that is skewed by
+// more than MaxSkew issues no versions. It is newer than the GC horizon, which is at least twice MaxSkew old.
 func (k *Core) Before() attune.Version {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.clock.Before(k.state.MaxSkew + k.state.MaxSkew/4)
 }
 
-// AdoptVersions has the clock continue above all versions received, even those that are too far ahead.
+// AdoptVersions advances the clock past all versions received, even those that are more than MaxSkew ahead.
 func (k *Core) AdoptVersions() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

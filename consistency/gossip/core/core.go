@@ -8,12 +8,12 @@
 //	SetMembers  the membership
 //	Ready       signals that updates wait: Persist journals them, Flush sends them
 //
-// Unlike a RawNode it has a mutex, as a set is committed on the goroutine of its client, and it hands
-// frames to a [wire.Network] instead of returning them, as a stream of updates must stop where the
-// connection's queue is full.
+// Unlike a RawNode, a Core has a mutex, because a set is committed on the goroutine of its client. It also passes
+// frames to a [wire.Network] instead of returning them, because a stream of updates must stop when the connection's
+// queue is full.
 //
-// Under that mutex are two packages of data, state and peers, and three protocols that work on
-// them: spread, reconcile and collect. None of them knows the Core. It adds:
+// The mutex guards the data in packages state and peers, and the three protocols that work on that data: spread,
+// reconcile and collect. None of these packages refers to the Core. This package adds:
 //
 //	core.go     the inputs above, and correcting the clock
 //	commit.go   local changes: their versions
@@ -23,7 +23,7 @@
 //	persist.go  the journal in the data-dir
 //	member.go   from the initial sync to serving, and leaving
 //	absence.go  a member that was suspended or unreachable catches up first
-//	coverage.go up to which time this replica has all that another one had
+//	coverage.go up to which time this replica has all changes of another one
 //	forward.go  what package owner must know to forward ops
 //	status.go   metrics and status
 package core
@@ -53,9 +53,9 @@ import (
 const correctEvery = 500 * time.Millisecond
 
 var (
-	// ErrSkewed is why a member whose clock is [hlc.Clock.Skewed] does not write.
+	// ErrSkewed is the error of writes on a member whose clock is [hlc.Clock.Skewed].
 	ErrSkewed = failure.ClockSkew
-	// ErrClosed is why a Call fails after Close.
+	// ErrClosed is the error of a Call after Close.
 	ErrClosed = failure.ShuttingDown
 )
 
@@ -64,17 +64,17 @@ type Options struct {
 	state.Options
 	Tuning
 	Network   wire.Network
-	Synced    bool                 // it bootstraps the cluster, and needs no initial sync
-	RingBytes int                  // without Budget; 0: state.RingBytes
-	Budget    *budget.Budget       // for the updates that are kept; may be nil
-	Shares    int                  // how many cores share Budget; 0 is 1
+	Synced    bool                 // this member bootstraps the cluster, and needs no initial sync
+	RingBytes int                  // the ring's limit if Budget is nil; 0 means state.RingBytes
+	Budget    *budget.Budget       // limits the memory of retained updates; may be nil
+	Shares    int                  // how many cores share Budget; 0 counts as 1
 	Busy      func(to uint64) bool // see [spread.Spreader.Busy]
-	Rate      *repair.Limiter      // of the initial sync; nil: no limit
+	Rate      *repair.Limiter      // limits the rate of the initial sync; nil means no limit
 	Sharded   bool                 // see Coverage and ConfirmMembers
 	Collect   collect.Options
 }
 
-// Tuning is the Options that may change at run time.
+// Tuning holds the options that may change at run time.
 type Tuning struct {
 	// WriteAcks is how many members, this one included, must have a change before it is
 	// acknowledged, or [All].
@@ -85,15 +85,15 @@ type Tuning struct {
 	TombstoneMaxAge time.Duration
 }
 
-// Core is the state machine of one member. Its methods may be called concurrently: they take its
-// mutex, which is held for one batch at most. Reading the replica does not.
+// Core is the state machine of one member. Its methods may be called concurrently: they take its mutex, which is held
+// for one batch at most. Reads of the replica do not take the mutex.
 type Core struct {
 	id      uint64
 	replica *replica.Replica
 	clock   *hlc.Clock
 	net     wire.Network
-	memory  *budget.Claim // on the budget's Log; nil without one
-	windows *budget.Claim // on its Windows
+	memory  *budget.Claim // claim on Budget.Log; nil without a budget
+	windows *budget.Claim // claim on Budget.Windows
 	log     *zap.Logger
 
 	backpressure atomic.Bool // a neighbour's backend is slow
@@ -111,11 +111,11 @@ type Core struct {
 	covered *coverage
 
 	digested      time.Duration // when the last digest went out
-	reportedFlags byte          // in that one
+	reportedFlags byte          // the flags of that digest
 	leaving       bool          // digests report it as not ready: see Leave
-	corrected     time.Duration // when the clock last was
+	corrected     time.Duration // when the clock was last corrected
 	broken        bool          // an invariant of the state does not hold
-	skew          time.Duration // the median of all clocks, seen from this one
+	skew          time.Duration // how far the median of all clocks is ahead of this clock
 }
 
 // New returns a member without peers.
@@ -152,9 +152,9 @@ func (k *Core) Tune(t Tuning) {
 	k.acks.complete()
 }
 
-// SetMembers sets the other members of the cluster, including absent ones. A controller that left is
-// no member, and tombstones are not kept for it. If it comes back it must reconcile first: see package
-// collect. all is nil but in large simulations: see [peers.Table.Set].
+// SetMembers sets the other members of the cluster, including absent ones. A controller that has left is not a
+// member, and tombstones are not kept for it. If it returns, it must reconcile first: see package collect. all is nil
+// except in large simulations: see [peers.Table.Set].
 func (k *Core) SetMembers(members []peers.Member, all []uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -167,7 +167,7 @@ func (k *Core) SetMembers(members []peers.Member, all []uint64) {
 	}
 }
 
-// ConfirmMembers records that, some time ago, the shard had no other members than those of SetMembers.
+// ConfirmMembers records that SetMembers listed all members of the shard as of the given time ago.
 func (k *Core) ConfirmMembers(ago time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -210,14 +210,14 @@ func (k *Core) Tick() {
 	wait := now - k.digested
 	digestDue := wait >= peers.IdleEvery || (wait >= peers.DigestEvery && k.hasUnreported())
 	if rejoined || digestDue {
-		k.digests(now)
+		k.broadcastDigest(now)
 	}
 	if now-k.corrected >= correctEvery {
 		k.correctClock(now)
 		k.logBrokenInvariant()
 	}
 	k.noteBackpressure(now)
-	k.askFar()
+	k.askNonNeighbours()
 	k.spread.Tick(now, k.acks.waiting())
 	k.acks.expire(time.Now())
 	k.rec.Tick(now)
@@ -225,8 +225,8 @@ func (k *Core) Tick() {
 	k.fitMemory()
 }
 
-// logBrokenInvariant reports the first failure of [state.State.Check]. The member continues: its peers have the same
-// defect, and would all stop.
+// logBrokenInvariant logs the first failure of [state.State.Check]. The member keeps running: its peers have the same
+// defect, so stopping would stop the whole cluster.
 func (k *Core) logBrokenInvariant() {
 	if k.broken {
 		return
@@ -237,8 +237,8 @@ func (k *Core) logBrokenInvariant() {
 	}
 }
 
-// Ready has a value when there are updates to journal or to send. The receiver then calls
-// [Core.Persist] and [Core.Flush], at once or after more have gathered.
+// Ready returns a channel that is signalled when there are updates to journal or to send. The receiver then calls
+// [Core.Persist] and [Core.Flush], at once or after more updates have accumulated.
 func (k *Core) Ready() <-chan struct{} { return k.state.Ready() }
 
 // Flush sends new updates to the neighbours, and returns how many there were.
@@ -250,13 +250,14 @@ func (k *Core) Flush() int {
 	return fresh
 }
 
-// fitMemory applies the budget to the state and the window, and records what that holds.
+// fitMemory resizes the state and the window to fit the budget, and reports their memory use to the budget.
 func (k *Core) fitMemory() {
 	if k.memory == nil {
 		return
 	}
-	// The ring has the windows of all origins. Those of all shards may take half of the account, and leave the rest
-	// to held updates. What a ring holds now is no measure: the updates of other origins may still be in transit.
+	// The ring must hold the windows of all origins. The windows of all shards together may take half of the budget's
+	// account, which leaves the rest for held updates. The current size of the ring is not a usable measure, as the
+	// updates of other origins may still be in transit.
 	origins := int64(len(k.peers.Near) + 1)
 	k.window.size = max(k.memory.Share()*3/2, k.windows.Most()) / origins
 	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(k.clock.Mono()))
@@ -265,7 +266,7 @@ func (k *Core) fitMemory() {
 	k.memory.Hold(int64(k.state.Bytes()))
 }
 
-// ReturnMemory ends the claim on the budget, after the last use of k.
+// ReturnMemory releases the claims on the budget. It is called after the last use of k.
 func (k *Core) ReturnMemory() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

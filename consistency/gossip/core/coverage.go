@@ -11,22 +11,23 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// A client whose commands went to another controller's replica may continue here only if this replica
-// has all that the other one had then. If that one is gone, it cannot be asked. But each of its digests
-// named a time by its clock, and its version vector at that time: once this replica covers the vector,
-// it has everything up to that time.
+// A client whose commands went to another controller's replica may continue here only if this replica has all changes
+// that the other replica had at that time. The other replica may be gone and cannot be asked. But each of its digests
+// carried a time by its clock, and its version vector at that time. Once this replica covers that vector, it has all
+// changes up to that time.
 
-// maxCovered bounds the controllers that are remembered. Those with the oldest times go first.
+// maxCovered limits how many controllers are tracked. The one with the oldest time is dropped first.
 const maxCovered = 64
 
-// coverage records up to which time this replica has all that others had. It is nil without shards.
+// coverage records, for each other controller, the time up to which this replica has all changes of that controller's
+// replica. It is nil without shards.
 type coverage struct {
 	state   *state.State
 	until   map[uint64]int64  // by controller, in unix milliseconds of its clock
 	pending map[uint64]moment // by replica: the oldest of its digests that is not covered
 }
 
-// moment is what a replica had at a time.
+// moment is the version vector of a replica at a point in time.
 type moment struct {
 	time   int64
 	vector map[uint64]peers.Ack
@@ -36,11 +37,11 @@ func newCoverage(st *state.State) *coverage {
 	return &coverage{state: st, until: make(map[uint64]int64), pending: make(map[uint64]moment)}
 }
 
-// controllerOf identifies the controller of a replica, whose incarnations hand over to each other.
+// controllerOf returns the id of a replica's controller, which is the same for all incarnations of the replica.
 func controllerOf(id uint64) uint64 { return cluster.ReplicaID(id, 0) }
 
-// update looks at the newest digest of a peer. Under load that is never covered when it arrives, so an
-// earlier one is kept until it is.
+// update advances the coverage with the newest digest of a peer. Under load a digest is never covered when it
+// arrives, so an earlier digest stays pending until it is covered.
 func (c *coverage) update(p *peers.Peer) {
 	if c == nil || p.LastDigest == 0 {
 		return
@@ -50,7 +51,7 @@ func (c *coverage) update(p *peers.Peer) {
 		delete(c.pending, p.ID)
 	}
 	if p.Hash != p.ReportedHash {
-		return // a digest was lost, so the vector is not that of its time
+		return // a digest was lost, so p.Vector does not match p.Time
 	}
 	if c.covers(p.Vector) {
 		c.raise(p.ID, p.Time)
@@ -60,7 +61,7 @@ func (c *coverage) update(p *peers.Peer) {
 	}
 }
 
-// close takes a last look at a peer that is no member any more.
+// close updates the coverage for the last time, for a peer that is no longer a member.
 func (c *coverage) close(p *peers.Peer) {
 	if c != nil {
 		c.update(p)
@@ -77,6 +78,7 @@ func (c *coverage) covers(vector map[uint64]peers.Ack) bool {
 	return true
 }
 
+// raise advances the covered time of the controller of replica id.
 func (c *coverage) raise(id uint64, time int64) {
 	id = controllerOf(id)
 	c.until[id] = max(c.until[id], time)
@@ -86,8 +88,8 @@ func (c *coverage) raise(id uint64, time int64) {
 	}
 }
 
-// CoveredUntil returns the time, in unix milliseconds of another controller's clock, before which this
-// replica has all that its replica had. It is 0 if none is known.
+// CoveredUntil returns the time, in unix milliseconds of another controller's clock, before which this replica has
+// all changes that the other controller's replica had. It returns 0 if no such time is known.
 func (k *Core) CoveredUntil(controller uint64) int64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -100,8 +102,8 @@ func (k *Core) CoveredUntil(controller uint64) int64 {
 	return k.covered.until[controllerOf(controller)]
 }
 
-// Coverage returns the version vector, and all values of CoveredUntil as pairs of controller and time,
-// that of this member included. They hold for any replica that covers the vector.
+// Coverage returns the version vector, and the values of CoveredUntil for all controllers, including this one. In
+// times, Origin is a controller and Seq its time. The times are valid for any replica that covers the vector.
 func (k *Core) Coverage() (vector, times []wire.Dependency) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -114,7 +116,7 @@ func (k *Core) Coverage() (vector, times []wire.Dependency) {
 	return k.state.Vector(), times
 }
 
-// AdoptCoverage takes the times of a peer's Coverage, whose vector this replica covers.
+// AdoptCoverage merges the times of a peer's Coverage. This replica must cover the vector that came with them.
 func (k *Core) AdoptCoverage(times []wire.Dependency) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,7 +128,8 @@ func (k *Core) AdoptCoverage(times []wire.Dependency) {
 	}
 }
 
-// HeldBy reports whether each of some members has acknowledged a version vector.
+// HeldBy reports whether all given members have acknowledged a version vector. It requests a digest from those that
+// have not.
 func (k *Core) HeldBy(members []uint64, vector []wire.Dependency) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

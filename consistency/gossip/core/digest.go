@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// onUpdates receives an UPDATES frame, and acknowledges it at once if a client waits for that.
+// onUpdates receives an UPDATES frame, and acknowledges it at once if the sender asks for that.
 func (k *Core) onUpdates(p *peers.Peer, body []byte) {
 	switch flags, progress := k.state.Receive(body); {
 	case flags&wire.WantDigest == 0:
@@ -46,7 +46,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 	}
 	if first {
 		p.WantsFull = true
-		k.state.Wake() // from now on it is sent updates
+		k.state.Wake() // updates are sent to a peer only after its first digest
 	}
 	k.spread.OnDigest(p, grown)
 	k.acks.complete()
@@ -63,7 +63,7 @@ func requestDigest(net wire.Network, p *peers.Peer) {
 	net.Send(p.ID, cluster.Control, wire.FrameFull, nil)
 }
 
-// digest is that of this member now, with the entries that have changed.
+// digest returns the current digest of this member, with only the vector entries that have changed.
 func (k *Core) digest() wire.Digest {
 	return wire.Digest{
 		Flags: k.flags(), Time: k.clock.Now(), Steady: k.clock.Steady(), Node: uint16(k.clock.Node),
@@ -72,7 +72,7 @@ func (k *Core) digest() wire.Digest {
 	}
 }
 
-// flags are those of a digest now, but for wire.DigestFull.
+// flags returns the current flags of this member's digest, except wire.DigestFull.
 func (k *Core) flags() (f byte) {
 	if k.serves() && !k.leaving {
 		f |= wire.DigestReady
@@ -109,7 +109,7 @@ func (k *Core) missesPeer() bool {
 	})
 }
 
-// digestTo sends a digest to one peer: a full one if it needs that, or else what has changed.
+// digestTo sends a digest to one peer: a full digest if the peer needs one, otherwise only the changed entries.
 func (k *Core) digestTo(p *peers.Peer) {
 	d := k.digest()
 	if p.WantsFull {
@@ -120,8 +120,8 @@ func (k *Core) digestTo(p *peers.Peer) {
 	}
 }
 
-// digests sends one to all neighbours.
-func (k *Core) digests(now time.Duration) {
+// broadcastDigest sends a digest to all live neighbours.
+func (k *Core) broadcastDigest(now time.Duration) {
 	d := k.digest()
 	k.digested, k.reportedFlags = now, d.Flags
 	body := d.Append(nil)
@@ -137,9 +137,9 @@ func (k *Core) digests(now time.Duration) {
 	k.state.ResetChanged()
 }
 
-// askFar requests digests from members that are no neighbours, if a client waits for more
-// acknowledgements than neighbours can give.
-func (k *Core) askFar() {
+// askNonNeighbours requests digests from members that are not neighbours, if a client waits for more acknowledgements
+// than the neighbours can give.
+func (k *Core) askNonNeighbours() {
 	if !k.acks.waiting() || int(k.acks.want.Load()) <= len(k.peers.Near)+1 {
 		return
 	}

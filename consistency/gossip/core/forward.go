@@ -10,9 +10,9 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// Owners are the members that can own keys, by id. Members that send no digests to this one
-// are known by membership gossip alone; one that does not serve rejects the ops, which then
-// go to the owner that its neighbours know.
+// Owners returns the sorted ids of the members that can own keys. A member that is not a neighbour sends no digests
+// here, so only membership gossip decides about it. If such a member does not serve, it rejects the ops, which then
+// go to the owner that its neighbours have chosen.
 func (k *Core) Owners() []uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -39,7 +39,7 @@ func (k *Core) ServesForwarded() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if now := k.clock.Mono(); k.away.isolated(now) {
-		k.away.beginCatchUp(now) // the network works again, and their frame is earlier than any digest
+		k.away.beginCatchUp(now) // the partition has ended, and the peer's frame arrived before any digest
 	}
 	return k.serves()
 }
@@ -58,7 +58,7 @@ func (k *Core) Vector() []wire.Dependency {
 	return k.state.Vector()
 }
 
-// Unacknowledged names the changes here that a member may lack.
+// Unacknowledged returns the entries of the version vector that the given member may lack.
 func (k *Core) Unacknowledged(to uint64) (deps []wire.Dependency) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -71,7 +71,7 @@ func (k *Core) Unacknowledged(to uint64) (deps []wire.Dependency) {
 	return deps
 }
 
-// SkipApplied returns deps from the first one on that is not applied here.
+// SkipApplied returns deps without the leading dependencies that are already applied here.
 func (k *Core) SkipApplied(deps []wire.Dependency) []wire.Dependency {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -98,8 +98,8 @@ func (k *Core) TimeAt(id uint64) int64 {
 	return k.clock.Now()
 }
 
-// CompleteUntil returns the time, by a member's clock, up to which all of its changes have arrived
-// here. It is 0 if that is unknown, and the end of time if it is no member any more.
+// CompleteUntil returns the time, by a member's clock, up to which all of its changes have arrived here. It returns 0
+// if that is unknown, and math.MaxInt64 if id is no longer a member.
 func (k *Core) CompleteUntil(id uint64) int64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -115,11 +115,10 @@ func (k *Core) CompleteUntil(id uint64) int64 {
 // Clocks of different controllers agree only on their rate. So the deadline of a
 // forwarded op is expressed in the owner's steady clock, as estimated from its digests.
 
-// DeadlineAt converts a timeout to a deadline by a member's steady clock. It may be
-// early by the delay of a digest, but never late, so a frame that arrives after its
-// sender timed out is recognized at any clock skew. A member that is no neighbour sends
-// its time on request; until then its clock is assumed to be within max-skew, like that
-// of any serving member.
+// DeadlineAt converts a timeout to a deadline by a member's steady clock. The deadline may be early by the delay of a
+// digest, but never late, so a frame that arrives after its sender timed out is recognized at any clock skew. A
+// member that is not a neighbour sends its time on request. Until then its clock is assumed to be within max-skew, as
+// the clock of every serving member is.
 func (k *Core) DeadlineAt(to uint64, timeout time.Duration) int64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -159,8 +158,7 @@ func (k *Core) IsStale(id uint64) bool {
 	return p != nil && stale(p, k.clock.Mono())
 }
 
-// StalePeers are the members to which connections must be broken, as they have become
-// stale.
+// StalePeers returns the neighbours that have newly become stale. The caller must close the connections to them.
 func (k *Core) StalePeers() (ids []uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -29,6 +29,7 @@ func (k *Core) EndSync() {
 	k.state.Synced = true
 }
 
+// pickNode gives the clock node bits that no peer uses, if any are left.
 func (k *Core) pickNode() {
 	if node, ok := k.peers.FreeNode(); ok {
 		k.clock.Node = node
@@ -43,9 +44,12 @@ const (
 	peerWait = 2 * time.Second
 )
 
-// Orphaned reports whether this member, which has found no serving peer for so long, continues with
-// its own data: if it has written before and has a digest of every live neighbour; later, if it
-// is the live member with the lowest id; or later still, if that one has not begun to serve either.
+// Orphaned reports whether this member, which has waited in vain for a serving peer, should continue with its own
+// data. It should in three cases:
+//
+//   - after peerWait, if it has written before and has a digest of every live neighbour;
+//   - after orphanedAfter, if it is the live member with the lowest id;
+//   - after twice orphanedAfter, if it has a digest of every live neighbour.
 func (k *Core) Orphaned(waited time.Duration) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -62,7 +66,7 @@ func (k *Core) Orphaned(waited time.Duration) bool {
 	if waited > orphanedAfter && lowest {
 		return true
 	}
-	// The lowest one may never serve, for example a replica that has resigned and waits for its successor.
+	// The member with the lowest id may never serve, for example if it has resigned and waits for its successor.
 	return waited > 2*orphanedAfter && !silent
 }
 
@@ -78,7 +82,7 @@ func (k *Core) serves() bool {
 	return k.state.Synced && !k.clock.Skewed() && !k.gc.Lagging() && k.away.since == 0
 }
 
-// Unfit is why this controller must execute no commands, neither of clients nor of peers.
+// Unfit returns why this controller must not execute commands of clients or peers, or nil if it may.
 func (k *Core) Unfit() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -109,8 +113,8 @@ func (k *Core) Unreplicated() uint64 {
 	return k.state.Written() - min(has, k.state.Written())
 }
 
-// Leave has digests report this member as not serving, so that it owns no keys at its peers. It
-// returns the neighbours that may still forward ops to it.
+// Leave makes digests report this member as not serving, so that its peers no longer treat it as an owner. It returns
+// the neighbours that may still forward ops to it.
 func (k *Core) Leave() (ids []uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -123,7 +127,7 @@ func (k *Core) Leave() (ids []uint64) {
 	return ids
 }
 
-// Announce sends a peer a digest, and reports whether it has all local writes, or does not serve.
+// Announce sends a digest to a peer. It reports true if the peer has all local writes or does not serve.
 func (k *Core) Announce(id uint64) (replicated bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -16,10 +16,9 @@ import (
 	"github.com/attunekv/attune/internal/failure"
 )
 
-// With a data directory, a member is the same origin after a restart, with all of its data. So
-// changes made here are sent and acknowledged once they are in the journal, and digests
-// acknowledge changes of other members once these are. Changes that arrive while the journal is
-// written are written together.
+// With a data directory, a member is the same origin after a restart, with all of its data. So local changes are sent
+// and acknowledged only once they are in the journal, and digests acknowledge the changes of other members only once
+// those are in the journal. Changes that arrive during a journal write form the next batch.
 
 const (
 	// boundAhead is how far ahead of the clock the journal's bound on versions is set; it is
@@ -28,7 +27,7 @@ const (
 	BoundLeft  = 2 * time.Second
 )
 
-// ErrBound: the clock has passed the journal's bound; call [Core.Renew] and retry.
+// ErrBound means that the clock has passed the journal's bound. Call [Core.Renew] and retry.
 var ErrBound = failure.Suspended
 
 // Queue is the write-behind queue of the replica.
@@ -37,17 +36,17 @@ type Queue interface {
 	AwaitCapacity()
 	// Release sends the bytes of a change to a durable backend.
 	Release(attune.KeyHash, attune.Version)
-	// Drain waits until it has them.
+	// Drain waits until the backend has stored the released bytes.
 	Drain(context.Context) error
 }
 
-// storage is the persistent half of a member.
+// storage is the part of a member that deals with the data directory.
 type storage struct {
 	journal *journal.Journal // nil without a data-dir
 	queue   Queue
 
 	// Guarded by Core.mu.
-	limit    int64 // of the clock: see journal.Bound
+	limit    int64 // upper bound of the clock: see journal.Journal.Bound
 	outdated bool  // a peer has changes of this member that the journal lacks
 }
 
@@ -55,8 +54,8 @@ type storage struct {
 // could get an older version.
 func (d *storage) beyond(v attune.Version) bool { return d.journal != nil && hlc.Millis(v) > d.limit }
 
-// Load restores a new Core from its journal, which it uses from then on. If rest is not nil, its data is
-// added.
+// Load restores a new Core from its journal, which it uses from then on. If rest is not nil, Load adds the data
+// salvaged from a damaged directory.
 func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue, rest *disk.Salvage) error {
 	k.disk = storage{journal: j, queue: queue}
 	if err := k.state.Load(ctx, j); err != nil {
@@ -69,7 +68,7 @@ func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue, rest *
 		err = k.salvage(ctx, rest)
 	}
 	if err == nil {
-		k.state.HoldBytes() // values read from the journal were sent at once
+		k.state.HoldBytes() // only now, as values replayed from the journal go to the backend at once
 	}
 	return err
 }
@@ -109,7 +108,7 @@ func (k *Core) Persist() error {
 			return err
 		}
 	}
-	// Backpressure: a slow backend blocks this, and so local writes.
+	// Backpressure: a slow backend blocks this loop, and thereby local writes.
 	for _, u := range batch.Unsent {
 		d.queue.AwaitCapacity()
 		d.queue.Release(u.Hash, u.Version)
@@ -145,8 +144,8 @@ func (k *Core) Renew() error {
 	return nil
 }
 
-// Checkpoint writes the state, which replaces the journal so far once a durable backend has synced all
-// bytes that it names.
+// Checkpoint writes the state to disk. The state replaces the journal up to this point, once a durable backend has
+// synced all values that the state refers to.
 func (k *Core) Checkpoint(ctx context.Context) error {
 	d := &k.disk
 	k.mu.Lock()

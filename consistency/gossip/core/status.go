@@ -18,9 +18,9 @@ import (
 type Status struct {
 	Written uint64        // local updates
 	Waiting int           // Calls that wait for acknowledgements
-	Skew    time.Duration // of the median of all clocks to this one
-	Cell    sketch.Cell   // the first of the sketch
-	Peers   []PeerStatus  // by name
+	Skew    time.Duration // how far the median of all clocks is ahead of this clock
+	Cell    sketch.Cell   // the first cell of the sketch
+	Peers   []PeerStatus  // sorted by name
 
 	State     state.Stats
 	Spread    spread.Stats
@@ -34,11 +34,11 @@ type PeerStatus struct {
 	Name   string
 	Alive  bool
 	Ready  bool
-	Heard  time.Duration // since its last digest; negative: never
+	Heard  time.Duration // time since its last digest; negative if none has arrived
 	Lag    uint64        // changes here that it has not acknowledged
-	Behind uint64        // the other way round
+	Behind uint64        // changes that it has and this member lacks
 	Equal  bool          // it has identical data
-	Offset time.Duration // of its clock to this one
+	Offset time.Duration // how far its clock is ahead of this clock
 }
 
 // Status describes this member and its peers.
@@ -82,7 +82,7 @@ func (k *Core) Origin(v attune.Version) (origin uint64) {
 	}
 	for id, p := range k.peers.ByID {
 		node := id & bits
-		if p.LastDigest != 0 { // it may have chosen others after a collision
+		if p.LastDigest != 0 { // it may have chosen other bits after a collision
 			node = uint64(p.Node)
 		}
 		if uint64(v)&bits != node {
@@ -96,14 +96,14 @@ func (k *Core) Origin(v attune.Version) (origin uint64) {
 	return origin
 }
 
-// Hash is that of the version vector, as digests report it.
+// Hash returns the hash of the version vector, as digests report it.
 func (k *Core) Hash() uint64 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.state.Hash()
 }
 
-// NameOf is a peer's name, "" if it is none any more.
+// NameOf returns the name of a peer, or "" if id is no longer a peer.
 func (k *Core) NameOf(id uint64) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()

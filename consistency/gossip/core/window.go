@@ -6,30 +6,32 @@ import (
 )
 
 // Clients can write faster than peers apply. Updates are then dropped, from the ring or by the receiver, and the
-// reconciliation that must follow does not end while the load lasts. So each origin has a window, as a sender in
-// TCP has: while neighbours have not acknowledged so many bytes of its updates, its bulk writes wait. A neighbour
-// counts only as long as it makes progress.
+// reconciliation that must follow does not end while the load lasts. So each origin has a window, like a TCP sender:
+// its bulk writes wait while its unacknowledged updates exceed the size of the window. The window waits for a
+// neighbour only as long as that neighbour makes progress.
 
-// progressWithin is how long a neighbour may acknowledge nothing, and still count.
+// progressWithin is how long a neighbour may acknowledge nothing before the window stops waiting for it.
 const progressWithin = 500 * time.Millisecond
 
-// window is the flow control of local updates. The Core's mutex guards it, but opened may be read without.
+// window is the flow control of local updates. Core.mu guards it, but opened may be read without the mutex.
 type window struct {
-	size int64 // bytes; 0: there is no flow control
-	// marks are in ascending order. All neighbours that count have acknowledged the first, and none of the others.
+	size int64 // in bytes; 0 disables flow control
+	// marks are in ascending order. The first is the newest mark that all neighbours which make progress have
+	// acknowledged.
 	marks  []mark
-	opened atomic.Pointer[chan struct{}] // is closed when the window has room again; nil: it has room
+	opened atomic.Pointer[chan struct{}] // nil unless the window is full; closed when it is no longer full
 }
 
-// mark is how much this origin had written at a time.
+// mark records how much this origin had written at a point in time.
 type mark struct {
 	at       time.Duration
 	seq      uint64
 	bytes    int64
-	position uint64 // in the ring, of the next update
+	position uint64 // ring position of the next update
 }
 
-// WindowFull returns nil if the window has room, and otherwise a channel that is closed when it has. It takes no mutex.
+// WindowFull returns nil unless the window is full. Otherwise it returns a channel that is closed when the window is
+// no longer full. It takes no mutex.
 func (k *Core) WindowFull() <-chan struct{} {
 	if opened := k.window.opened.Load(); opened != nil {
 		return *opened
@@ -37,7 +39,7 @@ func (k *Core) WindowFull() <-chan struct{} {
 	return nil
 }
 
-// fillsWindow reports whether the unacknowledged local updates exceed a part of the window: 1 is all, 4 a quarter.
+// fillsWindow reports whether the unacknowledged local updates exceed 1/part of the window.
 func (k *Core) fillsWindow(part int64) bool {
 	return k.window.size > 0 && k.unacknowledged() > k.window.size/part
 }
@@ -75,7 +77,7 @@ func (k *Core) slideWindow(now time.Duration) (position uint64) {
 	return w.marks[0].position
 }
 
-// acknowledged returns the newest local update that all neighbours have which count.
+// acknowledged returns the seq of the newest local update that all neighbours which make progress have.
 func (k *Core) acknowledged(now time.Duration) uint64 {
 	seq, oldest := k.state.Written(), k.window.marks[0]
 	for _, p := range k.peers.Near {

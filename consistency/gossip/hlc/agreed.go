@@ -8,7 +8,7 @@ import (
 const (
 	// peerWait is how long a new clock waits for the offset of a peer before it trusts itself.
 	peerWait = 3 * time.Second
-	// jumpWait is how long a jump forward is doubted: an Offset shows it only after two turns.
+	// jumpWait is how long a forward jump is distrusted: an Offset reflects it only after two OffsetTurn periods.
 	jumpWait = 3 * OffsetTurn
 )
 
@@ -17,13 +17,13 @@ type agreement struct {
 	known atomic.Bool
 	lead  atomic.Int64 // milliseconds that the agreed time is ahead of the steady clock
 
-	doubted bool          // a time waits to be adopted
+	doubted bool          // a new lead is waiting to be adopted
 	since   time.Duration // when that wait began
 }
 
-// Agreed returns a time, in unix milliseconds, that neither this clock nor that of a peer contradicts;
-// ok is false until the clocks were compared. It is for what cannot be undone, such as freeing the
-// bytes of expired items: a clock that is ahead would take those of live ones.
+// Agreed returns a time, in unix milliseconds, that neither this clock nor a peer's clock contradicts. ok is false
+// until the clocks have been compared. Use it for actions that cannot be undone, such as freeing the values of
+// expired items: a clock that is ahead would free the values of live items.
 func (c *Clock) Agreed() (ms int64, ok bool) {
 	if !c.agreed.known.Load() {
 		return 0, false
@@ -31,7 +31,7 @@ func (c *Clock) Agreed() (ms int64, ok bool) {
 	return min(c.Now(), c.Steady()+c.agreed.lead.Load()), true
 }
 
-// agree updates the agreed time. The offsets are from before this clock moved by that many milliseconds.
+// agree updates the agreed time. The offsets were measured before this clock was adjusted by moved milliseconds.
 func (c *Clock) agree(offsets []int64, moved int64, maxSkew time.Duration) {
 	a, most := &c.agreed, maxSkew.Milliseconds()
 	behind := int64(0) // the offset of the slowest peer, unless the delay of a digest explains it

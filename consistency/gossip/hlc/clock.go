@@ -18,8 +18,7 @@ const (
 	timeShift   = NodeBits + counterBits
 )
 
-// VersionAt is the smallest version that a clock showing unix milliseconds ms
-// issues.
+// VersionAt returns the smallest version that a clock issues at the time ms, in unix milliseconds.
 func VersionAt(ms int64) attune.Version { return attune.Version(max(ms-epoch, 0)) << timeShift }
 
 // Millis is the time of a version, in unix milliseconds.
@@ -35,30 +34,30 @@ func Millis(v attune.Version) int64 { return int64(v>>timeShift) + epoch }
 // until the wall clock is set and the peers confirm its new time. An unset wall clock
 // counts from 2020.
 type Clock struct {
-	Mono  func() time.Duration // since some moment
+	Mono  func() time.Duration // monotonic time since an arbitrary start
 	Fault func() time.Duration // offset of an injected fault
 	Wall  func() int64         // the machine's clock, which may have been set since
-	// Node is the NodeBits of its versions. It must not change while one is issued.
+	// Node is the value of the lowest NodeBits of each version. It must not change while a version is issued.
 	Node uint64
 
-	began int64 // unix milliseconds when Mono was zero, of which they are a whole number
+	began int64 // unix milliseconds when Mono was zero, which was on a millisecond boundary
 	// ignored is an injected offset that was already corrected: when the fault ends, the
 	// clock must not be wrong the other way.
 	ignored atomic.Int64
 	// offset is the total correction, in milliseconds.
 	offset atomic.Int64
-	// last is the newest version issued or observed, without the node: milliseconds
-	// since 2020 and the counter. A counter that overflows carries into the
-	// milliseconds, so more than 4096 versions in one run ahead of time.
+	// last is the newest version issued or observed, without the node bits: milliseconds since 2020 and the counter.
+	// A counter that overflows carries into the milliseconds, so versions run ahead of the time if more than 4096 are
+	// issued in one millisecond.
 	last atomic.Uint64
 
 	skewed  atomic.Bool
-	forward int64 // milliseconds that Correct has set it forward at once
+	forward int64 // net milliseconds of the forward steps above maxSkew that Correct has made
 	agreed  agreement
-	leads   []int64 // of the peers' clocks over the steady one, when they were last compared
+	leads   []int64 // how far each peer's clock was ahead of Steady at the last comparison, in milliseconds
 }
 
-// New makes a clock for a node that shows unix milliseconds wall when mono is zero.
+// New returns a clock with the given node bits. It shows wall, in unix milliseconds, when mono returns zero.
 func New(node uint64, wall int64, mono func() time.Duration) *Clock {
 	c := &Clock{
 		Mono: mono, began: max(wall, epoch), Node: node & (Nodes - 1),
@@ -68,7 +67,7 @@ func New(node uint64, wall int64, mono func() time.Duration) *Clock {
 	return c
 }
 
-// System makes a clock that reads those of the machine, and begins at start.
+// System returns a clock that reads the machine's wall and monotonic clocks, and begins at start.
 func System(node uint64, start time.Time) *Clock {
 	start = start.Add(-time.Duration(start.Nanosecond()) % time.Millisecond) // see began
 	c := New(node, start.UnixMilli(), func() time.Duration { return time.Since(start) })
@@ -76,7 +75,7 @@ func System(node uint64, start time.Time) *Clock {
 	return c
 }
 
-// Now is unix milliseconds.
+// Now returns the current time in unix milliseconds.
 func (c *Clock) Now() int64 { return c.At(c.Mono()) }
 
 // At converts mono to unix milliseconds.
@@ -84,7 +83,7 @@ func (c *Clock) At(mono time.Duration) int64 {
 	return c.began + mono.Milliseconds() + c.offset.Load() + c.fault().Milliseconds()
 }
 
-// fault is the injected offset, unless that is ignored.
+// fault returns the injected offset, or 0 if that offset is ignored.
 func (c *Clock) fault() time.Duration {
 	if d := c.Fault(); d != time.Duration(c.ignored.Load()) {
 		return d
@@ -92,11 +91,11 @@ func (c *Clock) fault() time.Duration {
 	return 0
 }
 
-// Steady is a clock that is neither set nor slewed: unix milliseconds as this process began,
-// and the time since.
+// Steady returns a time that is never stepped or slewed, in unix milliseconds: the wall clock at start plus the
+// monotonic time since.
 func (c *Clock) Steady() int64 { return c.began + c.Mono().Milliseconds() }
 
-// Latest is the time now or that of the newest version, whichever is later.
+// Latest returns the current time or the time of the newest version, whichever is later.
 func (c *Clock) Latest() int64 { return max(c.Now(), c.newest()) }
 
 // newest is the time of the newest version that was issued or observed.
@@ -108,8 +107,7 @@ func (c *Clock) Before(d time.Duration) attune.Version {
 	return VersionAt(c.At(mono)-d.Milliseconds()) | attune.Version(fraction(mono)<<NodeBits|c.Node)
 }
 
-// Next issues a version newer than every one before, than prior, and not older
-// than now.
+// Next issues a version that is newer than prior and than all earlier versions, and not older than now.
 func (c *Clock) Next(now int64, prior attune.Version) attune.Version {
 	if prior == attune.AnyVersion {
 		prior = 0
@@ -129,6 +127,7 @@ func fraction(mono time.Duration) uint64 {
 	return uint64(mono%time.Millisecond) << counterBits / uint64(time.Millisecond)
 }
 
+// issue returns a new version that is newer than prior. v is its lower bound, without the node bits.
 func (c *Clock) issue(v uint64, prior attune.Version) attune.Version {
 	v = c.raise(max(v, uint64(prior)>>NodeBits+1), 1)
 	return attune.Version(v<<NodeBits | c.Node)

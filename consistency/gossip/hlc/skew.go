@@ -6,25 +6,25 @@ import (
 )
 
 const (
-	// OffsetTurn: an Offset is the maximum over one to two such periods.
+	// OffsetTurn is the period of an Offset, which is the maximum over the last one to two periods.
 	OffsetTurn = 5 * time.Second
 	// slewStep is how many milliseconds Correct sets a clock back at most: a twentieth of the
 	// half second between two calls.
 	slewStep = 25
 )
 
-// Offset is how far a peer's clock is ahead of one of this process, in milliseconds. The delay
-// of a digest makes it appear smaller, by seconds on a busy machine, so the largest recent
-// value is the best estimate.
+// Offset estimates how far a peer's clock is ahead of a local clock, in milliseconds. The delay of a digest makes the
+// offset appear smaller, by seconds on a busy machine, so the largest recent value is the best estimate.
 type Offset struct {
 	Most  int64
 	Known bool
-	// the most since turned, and the most in the OffsetTurn before
+	// latest is the maximum of the current period, which began at turned; earlier is the maximum of the period
+	// before.
 	latest, earlier int64
 	turned          time.Duration
 }
 
-// See adds an observation: a digest's time, less that of the clock here when it arrived.
+// See adds an observation: the time in a digest minus the local time at its arrival.
 func (o *Offset) See(by int64, now time.Duration) {
 	switch {
 	case !o.Known:
@@ -43,18 +43,20 @@ func (o *Offset) Shift(by int64) {
 
 // Correction is what [Clock.Correct] did, in milliseconds.
 type Correction struct {
-	Stepped int64 // at once
+	Stepped int64 // the immediate change; positive is forward
 	Skew    int64 // how far the median of all clocks was ahead after that step
-	Slewed  int64 // back, towards the median
+	Slewed  int64 // the gradual change towards the median; never positive
 }
 
-// Correct sets the clock to the median of all, given the offsets of the peers: forward at once, back
-// slowly. If it appears to be behind it is, as delays of digests only make the peers' clocks appear
-// slower: its machine was suspended, for example. A clock that is ahead by more than maxSkew is
-// [Clock.Skewed], unless it can be set back at once: if it was only set forward, or if the wall clock
-// agrees with the median and no version is from the time that is taken back.
+// Correct moves the clock to the median of all clocks, given the offsets of the peers. It steps forward at once, and
+// slews back slowly. A clock that appears to be behind really is, for example after its machine was suspended,
+// because delayed digests only make the peers' clocks appear slower.
 //
-// It is for one goroutine at a time.
+// A clock that is ahead by more than maxSkew becomes [Clock.Skewed], unless it can be stepped back. That is possible
+// if the step undoes an earlier forward step, or if the wall clock agrees with the median and no version is from the
+// interval that is skipped.
+//
+// Correct must not be called concurrently.
 func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction) {
 	c.remember(offsets)
 	median, most := c.median(offsets, maxSkew), maxSkew.Milliseconds()
@@ -76,13 +78,13 @@ func (c *Clock) Correct(offsets []int64, maxSkew time.Duration) (did Correction)
 		did.Stepped = median
 		c.offset.Add(did.Stepped)
 	}
-	if moved := c.offset.Load() - before; abs(moved) > most { // a fault that is ignored leaves nothing to take back
+	if moved := c.offset.Load() - before; abs(moved) > most { // ignoring a fault leaves no step to undo
 		c.forward = max(c.forward+moved, 0)
 	}
 	did.Skew = median - did.Stepped
 	c.skewed.Store(abs(did.Skew) > most)
-	// The delay of a digest looks like a clock that is behind. If clocks followed that, all
-	// would run slow, so small differences are ignored.
+	// A delayed digest makes the peer's clock appear to be behind. If every clock followed that, all would run slow,
+	// so small differences are ignored.
 	if band := most / 10; !c.Skewed() && did.Skew < -band {
 		did.Slewed = max(did.Skew+band, -slewStep)
 		c.offset.Add(did.Slewed)
@@ -100,8 +102,9 @@ func (c *Clock) remember(offsets []int64) {
 	}
 }
 
-// LastOffsets returns the offsets of the last call of Correct as they are now, if this clock is ahead of one
-// by more than maxSkew: being cut off does not make it right. It is for the goroutine of Correct.
+// LastOffsets returns the offsets of the last call of Correct, adjusted to the present, if this clock is ahead of one
+// of those peers by more than maxSkew; otherwise nil. So a skewed clock stays skewed while its member is partitioned.
+// It must not be called concurrently with Correct.
 func (c *Clock) LastOffsets(maxSkew time.Duration) (offsets []int64) {
 	own := c.Now() - c.Steady()
 	if len(c.leads) == 0 || slices.Min(c.leads)-own >= -maxSkew.Milliseconds() {
@@ -120,8 +123,8 @@ func (c *Clock) wallWasSetBack(offset int64, maxSkew time.Duration) bool {
 	return offset < -most && wall < -most && abs(wall-offset) <= most && c.Fault() == 0
 }
 
-// median is that of the offsets and this clock's own. Of two in the middle it is the one nearer to
-// this clock, or the other one if the wall clock agrees with it: of two members, that decides.
+// median returns the median of the offsets and this clock's own offset, 0. Of two middle values it picks the one
+// nearer to this clock, unless the wall clock agrees with the other. So in a cluster of two, the wall clock decides.
 func (c *Clock) median(offsets []int64, maxSkew time.Duration) int64 {
 	all := append([]int64{0}, offsets...)
 	slices.Sort(all)

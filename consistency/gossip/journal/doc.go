@@ -1,11 +1,11 @@
-// Package journal is the data directory of a controller at the levels causal and eventual. With it the
-// controller is the same origin of updates after a restart. It is a [disk.Log], and besides a bound of the
-// clock. What a state and an update contain is the engine's business.
+// Package journal manages the data directory of a controller at the causal and eventual levels. With a journal, the
+// controller is the same origin of updates after a restart. A journal is a [disk.Log] that also stores an upper bound
+// of the clock. The engine defines the contents of states and updates.
 //
-// At a start: Open. If [disk.Log.Identity] is known, LoadState and then Replay return everything that
-// was appended; else Start begins a new journal. From then on one goroutine passes the updates that
-// arrived meanwhile to Append. When the journal has Outgrown its state, the engine takes a snapshot of
-// its own, calls Mark, and has Checkpoint write that while appends continue.
+// At startup, call Open. If [disk.Log.Identity] is known, LoadState and then Replay return everything that was
+// appended; otherwise Start begins a new journal. From then on, one goroutine passes each batch of new updates to
+// Append. When Outgrown reports true, the engine takes a snapshot of its state, calls Mark, and writes the snapshot
+// with Checkpoint while appends continue.
 //
 // # Rules for the caller
 //
@@ -23,12 +23,12 @@
 //
 // # Files
 //
-// They are those of package disk. The payloads that it does not define:
+// The files are described in package disk. This package defines the following payloads:
 //
 //	segment   batch   the updates of one Append: uvarint length and bytes of each
 //	          bound   8 unix milliseconds
 //	state     head    8 position; 8 bound
 //
-// The position of a state must be the beginning of a record or the end of the last one. The bound is the
-// highest in the state and the segments behind it.
+// The position of a state must be the beginning of a record or the end of the last one. The bound in effect is the
+// highest one in the state and the segments that follow it.
 package journal

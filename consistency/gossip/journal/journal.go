@@ -15,16 +15,15 @@ const typeBound = disk.TypeOwn
 
 var le = binary.LittleEndian
 
-// Journal is the data directory of one controller. Its methods may be called from any goroutine,
-// save that those that take a function must not be called from within one.
+// Journal is the data directory of one controller. Its methods may be called from any goroutine, but a method that
+// takes a callback must not be called from within a callback.
 type Journal struct {
 	*disk.Log
 	mu    sync.Mutex   // held while a bound is written
 	bound atomic.Int64 // unix milliseconds, as durable as the records
 }
 
-// Open opens the journal in o.Dir: see [disk.OpenLog]. It reads all the files, so it takes as long as
-// that does.
+// Open opens the journal in o.Dir: see [disk.OpenLog]. It reads all files, so its time grows with their size.
 func Open(o disk.Options) (*Journal, error) {
 	r := reading{each: func([]byte) error { return nil }}
 	l, err := disk.OpenLog(o, disk.Journal, &r, nil)
@@ -38,8 +37,7 @@ func Open(o disk.Options) (*Journal, error) {
 	return j, nil
 }
 
-// Append appends records, in this order, as [disk.Log.Append] does. They may be modified when it
-// returned.
+// Append appends records in order, as [disk.Log.Append] does. The caller may modify them after it returns.
 func (j *Journal) Append(records [][]byte) error {
 	if len(records) == 0 {
 		return nil
@@ -54,10 +52,10 @@ func (j *Journal) Append(records [][]byte) error {
 	return nil
 }
 
-// SetBound promises that the clock issues no version of a millisecond above ms, unix milliseconds,
-// before SetBound is called again. When it returns, that is as durable as what is appended, and the
-// clock may issue them. A bound that is not above the one before changes nothing. As each call
-// writes, it should be some seconds ahead. Errors: as of Append, with the same consequence.
+// SetBound records that the clock will issue no version later than ms, in unix milliseconds, until SetBound is called
+// again. When it returns, the bound is as durable as appended records, and the clock may issue versions up to it. A
+// bound that is not above the previous one is ignored. Each call writes to disk, so ms should be some seconds ahead.
+// Errors are the same as for Append, and have the same consequence.
 func (j *Journal) SetBound(ms int64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -75,8 +73,8 @@ func (j *Journal) SetBound(ms int64) error {
 	return nil
 }
 
-// Bound is the highest value passed to SetBound, across restarts: the clock resumes from
-// it. 0 is none.
+// Bound returns the highest value passed to SetBound, also before a restart, or 0 if there is none. The clock resumes
+// from it.
 func (j *Journal) Bound() int64 { return j.bound.Load() }
 
 // Checkpoint saves the output of write as a state with all records before at, which Mark

@@ -5,14 +5,14 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// reading is a journal that is read: by Open, and again by Replay.
+// reading is the state of one pass over the journal's files. Open makes one pass, and Replay another.
 type reading struct {
 	from  uint64 // position of the state, or 0
-	at    uint64 // of the next record
+	at    uint64 // position of the next record
 	begun bool
 	met   bool // a record begins at from
 	bound int64
-	each  func(record []byte) error // called with those behind from
+	each  func(record []byte) error // called for each record at or after from
 }
 
 func (r *reading) State(n uint64, head []byte) error {
@@ -60,7 +60,7 @@ func (r *reading) Complete() error {
 	return nil
 }
 
-// EachSalvaged calls fn with the records that can be read. Errors: fn's, those of reading.
+// EachSalvaged calls fn with each record that can be read. It returns the error of fn, or a read error.
 func EachSalvaged(r *disk.Salvage, fn func(record []byte) error) error {
 	return r.Records(func(typ byte, payload []byte) error {
 		if typ != disk.TypeBatch {
@@ -70,8 +70,8 @@ func EachSalvaged(r *disk.Salvage, fn func(record []byte) error) error {
 	})
 }
 
-// eachRecord calls fn with the records of a batch, which alias b, until it fails.
-// Errors: fn's; disk.ErrBad, after the valid records.
+// eachRecord calls fn with each record of the batch b, and stops at the first error. The records alias b. If b is
+// malformed, it returns disk.ErrBad after the valid records.
 func eachRecord(b []byte, fn func(record []byte) error) error {
 	for r := (wire.Reader{Rest: b}); len(r.Rest) > 0; {
 		record := r.Sized()

@@ -18,34 +18,34 @@ import (
 const (
 	// maxDoubts bounds the keys that are remembered.
 	maxDoubts = 1 << 16
-	// doubtMargin is the time after its deadline for an op to reach its owner's journal; no
-	// digest reports it earlier.
+	// doubtMargin is the time that an op is given, after its deadline, to reach its owner's journal. No digest
+	// reports the op before it is in the journal.
 	doubtMargin = 5 * time.Second
-	// doubtAhead is how far ahead of its owner's clock the version of such an op may be.
-	// The versions of later writes are, too, so there is no use in much more.
+	// doubtAhead is how far the version of such an op may be ahead of its owner's clock. Later writes get versions
+	// that are equally far ahead, so a much larger value would not help.
 	doubtAhead = 100 * time.Millisecond
 	// resolveEvery is how often doubts are checked.
 	resolveEvery = 500 * time.Millisecond
 )
 
-// doubt is about one key.
+// doubt records that an op on a key has an unknown outcome.
 type doubt struct {
 	owner uint64
 	until int64 // the newest version that the op may have, in unix milliseconds
-	// over is when the op has taken effect, or never will.
+	// over is the time after which the op has either taken effect or never will.
 	over time.Time
 }
 
-// doubts are the keys of ops whose outcome is unknown. Mostly there are none.
+// doubts holds the keys of ops whose outcome is unknown. Usually there are none.
 type doubts struct {
 	n atomic.Int32 // len(keys)
 
-	mu       sync.Mutex // guards the rest; taken after Router.mu, and before the core's
+	mu       sync.Mutex // guards the rest; taken after Router.mu, and before the core's mutex
 	keys     map[attune.KeyHash]doubt
 	resolved time.Time
 }
 
-// add remembers a key, if there is room.
+// add records a doubt about a key, unless there are maxDoubts already.
 func (ds *doubts) add(key attune.KeyHash, d doubt) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -73,7 +73,7 @@ func (ds *doubts) wait(ops []attune.Op) (wait time.Duration) {
 	return wait
 }
 
-// resolve drops a doubt once all changes have arrived that its owner made before the deadline.
+// resolve drops each doubt whose owner's changes up to the op's deadline have all arrived.
 func (ds *doubts) resolve(completeUntil func(owner uint64) int64) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()

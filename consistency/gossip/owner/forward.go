@@ -15,17 +15,17 @@ import (
 //
 //	number u64 | timeout uvarint: milliseconds until the Calls time out,
 //	0: never | needs | uvarint count of hops, each: uvarint count of ops |
-//	all ops, as of codec
+//	all ops, encoded by package codec
 //
-// The timeout has no start time, and a frame may be delayed for long: in a queue, in a
-// connection while the network is partitioned, in a suspended process. So the first dependency
-// of its needs has seq 0, which every member has, and as its origin the deadline by the owner's
-// steady clock: see core.Core.DeadlineAt.
+// The timeout has no start time, and a frame may be delayed for a long time: in a queue, in a connection while the
+// network is partitioned, or in a suspended process. So the frame also carries a deadline by the owner's steady clock
+// (see core.Core.DeadlineAt). The deadline is encoded as the origin of the first dependency in needs. That dependency
+// has seq 0, so every member satisfies it.
 //
-// An ANSWER, for all of its hops or none, is
+// An ANSWER frame responds to all hops of a FORWARD frame at once. It is
 //
 //	number u64 | needs | uvarint count of hops, each: outcome u8 | the results of
-//	the ops that were executed, as of codec
+//	the ops that were executed, encoded by package codec
 //
 // For needs see wire.Needs. At the eventual level the dependencies of an ANSWER only name the
 // member with the changes, in case they must be requested.
@@ -37,16 +37,16 @@ const (
 )
 
 const (
-	// needsTimeout is how long an owner waits for changes that an op needs, but no longer than
-	// half of the op's time, so that another member can execute it instead. A change that
-	// was lost is sent again within this time.
+	// needsTimeout is how long an owner waits for the changes that an op needs. The wait is also limited to half of
+	// the op's remaining time, so that another member can execute the op instead. A lost change is retransmitted
+	// within needsTimeout.
 	needsTimeout = 2 * time.Second
-	// maxFrames is how many frames of one member are executed at a time. It has maxFlights
-	// in flight, and perhaps some that timed out.
+	// maxFrames is how many frames of one member are executed at a time. A member has at most maxFlights frames in
+	// flight, but frames that timed out may still be executing.
 	maxFrames = 16
 )
 
-// encode makes a FORWARD frame. Called with r.mu.
+// encode builds a FORWARD frame. The caller holds r.mu.
 func (r *Router) encode(number uint64, hops []*hop, to uint64, size int) []byte {
 	r.ops = r.ops[:0]
 	timeout := time.Duration(0)
@@ -80,12 +80,12 @@ func (r *Router) encode(number uint64, hops []*hop, to uint64, size int) []byte 
 	return b
 }
 
-// answered receives an ANSWER frame.
-func (r *Router) answered(from uint64, body []byte) {
+// onAnswer receives an ANSWER frame.
+func (r *Router) onAnswer(from uint64, body []byte) {
 	rd := wire.NewReader(body)
 	number := rd.U64()
 	w := wait{Needs: rd.Needs()}
-	var where []wire.Dependency // to request
+	var where []wire.Dependency // the updates to request if the changes are late
 	if !r.Causal {
 		where, w.Deps = w.Deps, nil
 	}
@@ -155,7 +155,7 @@ func (r *Router) answered(from uint64, body []byte) {
 			}
 		}
 	}
-	r.launch(from)
+	r.sendQueued(from)
 	r.unlock()
 	switch {
 	case !ok || given == len(done):
@@ -164,18 +164,18 @@ func (r *Router) answered(from uint64, body []byte) {
 	default:
 		r.mu.Lock()
 		r.sender.Sent(arriving, number, 0, done, 0)
-		r.spawn(func() { r.visible(from, &w, where, until, done, res) })
+		r.spawn(func() { r.deliverWhenVisible(from, &w, where, until, done, res) })
 		r.mu.Unlock()
 	}
 }
 
-// visible delivers results when the changes that they depend on are applied here, so that a
-// read after them sees these. If a change does not arrive in time, its outcome is reported as
-// unknown, as the client would not find it here. At the eventual level a failed condition may be
-// reported before the change that made it fail arrives.
-func (r *Router) visible(from uint64, w *wait, where []wire.Dependency, until time.Time, done []*hop, res []attune.Result) {
+// deliverWhenVisible delivers results once the changes that they depend on are applied here, so that a later read
+// sees those changes. If a change does not arrive in time, its outcome is reported as unknown, as the client would
+// not find it here. At the eventual level a failed condition may be reported before the change that made it fail
+// arrives.
+func (r *Router) deliverWhenVisible(from uint64, w *wait, where []wire.Dependency, until time.Time, done []*hop, res []attune.Result) {
 	if !r.Causal && !slices.ContainsFunc(res, func(res attune.Result) bool { return res.Status.Changed() }) {
-		if soon := time.Now().Add(arrival); until.IsZero() || soon.Before(until) {
+		if soon := time.Now().Add(conditionWait); until.IsZero() || soon.Before(until) {
 			until = soon
 		}
 	}
@@ -199,7 +199,7 @@ func (r *Router) visible(from uint64, w *wait, where []wire.Dependency, until ti
 		r.deliver(done, res)
 		return
 	}
-	at := 0 // of the hop's first result
+	at := 0 // index in res of the hop's first result
 	r.mu.Lock()
 	for _, p := range done {
 		seen := !r.Causal
@@ -207,7 +207,7 @@ func (r *Router) visible(from uint64, w *wait, where []wire.Dependency, until ti
 			seen = !res[j].Status.Changed() || Passed(r.Replica, w.ops[j].Key.Hash, w.Marks[j])
 		}
 		if !seen && !p.done {
-			r.unsure(p, ErrUnseen)
+			r.failInDoubt(p, ErrUnseen)
 		}
 		at += len(p.ops)
 	}
@@ -227,7 +227,7 @@ func (r *Router) deliver(done []*hop, res []attune.Result) {
 			if t := p.routed.call.Trace; t != nil {
 				t.Ended("arrival", "received the changes that the answer depends on")
 			}
-			r.arrived(p)
+			r.finish(p)
 		}
 		res = res[len(p.ops):]
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 )
 
-// An owner that only left the cluster and closed its port would leave ops with an unknown outcome:
+// If an owner simply left the cluster and closed its port, some ops would have an unknown outcome:
 //
 //  1. A peer updates its owners some time after it has confirmed the leave. What it forwards
 //     until then arrives at a closed port.
@@ -17,13 +17,13 @@ import (
 //     responses, which arrive on another one.
 //  3. A peer drops the updates of a member that has left, although a response waits for them.
 //
-// So the owner first hands its keys over, while it rejects ops (Router.Close). That needs digests,
-// so it does not reach members that are no neighbours.
+// So the owner first hands its keys over, while it rejects ops (Router.Close). The handover relies on digests, so it
+// reaches only neighbours.
 
 const (
 	// HandoverTimeout bounds the handover, as a peer may be paused or unreachable.
 	HandoverTimeout = time.Second
-	// HandoverPoll is the interval of its requests.
+	// HandoverPoll is the interval between the requests of a handover.
 	HandoverPoll = peers.DigestEvery / 5
 )
 
@@ -50,16 +50,16 @@ func (r *Router) handOverTo(ctx context.Context, id uint64, ask AskOwners) {
 			return
 		}
 		if replicated && !slices.Contains(owners, r.ID) {
-			// The peer's last op arrived before that response, and was rejected. The peer reads
-			// the rejection before this request.
+			// The peer's last op arrived before that response, and was rejected. One more call ensures that the peer
+			// has read the rejection, which precedes the call.
 			ask(ctx, id)
 			return
 		}
 	}
 }
 
-// AwaitOthers returns when the ops have ended that are under way now to members other than one, or when ctx
-// does.
+// AwaitOthers waits until the ops that are now queued or in flight have ended, or until ctx ends. It ignores the ops
+// for the member except.
 func (r *Router) AwaitOthers(ctx context.Context, except uint64) {
 	var open []*hop
 	r.mu.Lock()

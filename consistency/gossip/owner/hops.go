@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// dispatch sends ops of a Call to their owners.
+// dispatch groups ops of a Call into hops, and sends each hop to its owner. It skips the owners in tried.
 func (r *Router) dispatch(t *routedCall, ops []int, tried []uint64) {
 	live := r.Live()
 	var hops []*hop
@@ -36,14 +36,14 @@ func (r *Router) dispatch(t *routedCall, ops []int, tried []uint64) {
 			r.spawn(func() { r.executeLocal(p) })
 		default:
 			r.queues[p.to] = append(r.queues[p.to], p)
-			r.launch(p.to)
+			r.sendQueued(p.to)
 		}
 	}
 }
 
 // executeLocal executes a hop's ops on this member.
 func (r *Router) executeLocal(p *hop) {
-	if !r.present(p.routed.deadline) {
+	if !r.awaitUnpaused(p.routed.deadline) {
 		r.mu.Lock()
 		r.fail(p, ErrNotDone)
 		r.unlock()
@@ -57,13 +57,13 @@ func (r *Router) executeLocal(p *hop) {
 	}
 	r.mu.Lock()
 	p.routed.local = true
-	r.arrived(p)
+	r.finish(p)
 	r.unlock()
 }
 
-// present waits until ops may be decided here, and reports false if that is not before the
-// deadline, if there is one.
-func (r *Router) present(deadline time.Time) bool {
+// awaitUnpaused waits until ops may be decided here. It reports false if the deadline, unless it is zero, passes
+// first, or if r is closed.
+func (r *Router) awaitUnpaused(deadline time.Time) bool {
 	for r.paused() {
 		if r.ctx.Err() != nil || overdue(deadline) {
 			return false
@@ -73,9 +73,9 @@ func (r *Router) present(deadline time.Time) bool {
 	return true
 }
 
-// launch sends queued hops, up to maxFlights frames.
-func (r *Router) launch(to uint64) {
-	r.passOver(to)
+// sendQueued sends the hops that are queued for an owner, until maxFlights frames are in flight.
+func (r *Router) sendQueued(to uint64) {
+	r.bypassSilent(to)
 	for len(r.queues[to]) > 0 && r.sender.Len(to) < maxFlights {
 		var hops []*hop
 		queue, n, size := r.queues[to], 0, 0
@@ -90,7 +90,7 @@ func (r *Router) launch(to uint64) {
 			continue
 		}
 		number := r.sender.Next()
-		r.announce(number, hops, to)
+		r.sendTrace(number, hops, to)
 		if !r.Network.Send(to, cluster.Calls, wire.FrameForward, r.encode(number, hops, to, size)) {
 			for _, p := range hops {
 				r.reroute(p)
@@ -107,26 +107,26 @@ func (r *Router) launch(to uint64) {
 	}
 }
 
-// outlasts reports whether the owner of a hop has been silent for most of the time that the hop was given. The
-// hop would fail there, and so would all others until the failure is detected, which takes seconds.
-func (r *Router) outlasts(p *hop) bool {
+// ownerTooSilent reports whether the owner of a hop has been silent for most of the hop's timeout. The hop would fail
+// at that owner, as would all others until the failure is detected, which takes seconds.
+func (r *Router) ownerTooSilent(p *hop) bool {
 	return p.routed.patience > 0 && r.Silence(p.to) >= p.routed.patience
 }
 
-// passOver sends the queued hops that a silent owner outlasts to the next owners.
-func (r *Router) passOver(owner uint64) {
+// bypassSilent reroutes the queued hops whose owner has been silent for too long to the next owners.
+func (r *Router) bypassSilent(owner uint64) {
 	if r.Silence(owner) < leastPatience {
 		return
 	}
 	var waiting, outlasted []*hop
 	for _, p := range r.queues[owner] {
-		if r.outlasts(p) {
+		if r.ownerTooSilent(p) {
 			outlasted = append(outlasted, p)
 		} else {
 			waiting = append(waiting, p)
 		}
 	}
-	r.queues[owner] = waiting // first: another silent owner may pass hops on to this queue
+	r.queues[owner] = waiting // before rerouting, as another silent owner may pass hops to this queue
 	for _, p := range outlasted {
 		r.reroute(p)
 	}
@@ -138,22 +138,22 @@ func (r *Router) reroute(p *hop) {
 		return
 	}
 	r.dispatch(p.routed, p.ops, append(slices.Clip(p.tried), p.to))
-	r.arrived(p) // its ops belong to other hops now
+	r.finish(p) // its ops belong to other hops now
 }
 
 // lost fails a hop whose outcome is unknown.
 func (r *Router) lost(p *hop) {
 	if !p.done {
 		r.stats.Unknown += uint64(len(p.ops))
-		r.unsure(p, ErrUnknown)
+		r.failInDoubt(p, ErrUnknown)
 	}
 }
 
-// unsure fails a hop that was, or may have been, executed.
-func (r *Router) unsure(p *hop, err error) {
+// failInDoubt fails a hop that was, or may have been, executed, and records a doubt for each of its keys.
+func (r *Router) failInDoubt(p *hop, err error) {
 	left := time.Duration(0)
 	if err == ErrUnknown && !overdue(p.routed.deadline) {
-		// The connection broke. The owner may have the op, and wait for changes that it needs.
+		// The connection broke. The owner may have received the op, and still be waiting for changes that it needs.
 		left = needsTimeout + spread.StuckAfter
 		if t := p.routed; !t.deadline.IsZero() {
 			left = min(left, time.Until(t.deadline))
@@ -170,11 +170,11 @@ func (r *Router) fail(p *hop, err error) {
 	for _, i := range p.ops {
 		p.routed.call.Res[i] = attune.Result{Status: attune.Failed, Err: err}
 	}
-	r.arrived(p)
+	r.finish(p)
 }
 
-// arrived notes that a hop has its results.
-func (r *Router) arrived(p *hop) {
+// finish marks a hop as done. When all hops of a Call are done, unlock continues the Call.
+func (r *Router) finish(p *hop) {
 	t := p.routed
 	p.done = true
 	t.open--

@@ -8,8 +8,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// needsOf is what member to must have applied before it continues with ops that are executed here,
-// or sent from here, at this time.
+// needsOf returns the changes that member to must have applied before it continues with ops that are executed here,
+// or sent from here, now.
 func (r *Router) needsOf(to uint64, ops []attune.Op) (n wire.Needs) {
 	if !r.Causal {
 		n.Floor = r.Replica.Floor()
@@ -21,8 +21,8 @@ func (r *Router) needsOf(to uint64, ops []attune.Op) (n wire.Needs) {
 	return wire.Needs{Deps: r.Core.Unacknowledged(to)}
 }
 
-// prefixDeps is what the owner needs at the eventual level besides needsOf. The mark of a
-// key does not show that its prefix was flushed, and an incr of the old value would undo the flush.
+// prefixDeps returns the dependencies that the owner needs at the eventual level, in addition to needsOf. The mark of
+// a key does not show that its prefix was flushed, and an incr of the old value would undo the flush.
 func (r *Router) prefixDeps(to uint64, ops []attune.Op) []wire.Dependency {
 	for i := range ops {
 		if r.Replica.PrefixFloor(ops[i].Key.Text) != 0 {
@@ -32,17 +32,16 @@ func (r *Router) prefixDeps(to uint64, ops []attune.Op) []wire.Dependency {
 	return nil
 }
 
-// Passed reports whether a key's entry is m or newer, or m would be refused.
+// Passed reports whether the replica's entry for a key is at least as new as m, or the replica would reject m.
 func Passed(in *replica.Replica, key attune.KeyHash, m replica.Mark) bool {
 	return m == 0 || m.Version() <= max(in.Floor(), in.Collected()) || !m.Newer(in.MarkOf(key))
 }
 
-// wait is a wait for needs. A change that was applied stays applied, so each is checked until
-// it is, and never again.
+// wait is the state of a wait for Needs. An applied change stays applied, so a need that is met is not checked again.
 type wait struct {
 	wire.Needs
-	ops   []attune.Op // the marks are those of their keys
-	at    int         // marks before it are reached
+	ops   []attune.Op // Marks[i] belongs to the key of ops[i]
+	at    int         // the marks before this index are applied
 	ready chan struct{}
 }
 
@@ -99,8 +98,8 @@ func (r *Router) await(w *wait, d time.Duration) bool {
 	return came
 }
 
-// progress is called after every frame of another member, and ends the waits that are
-// covered now. Mostly there are none.
+// progress ends the waits that are now covered. It is called after every frame that goes to the core; usually there
+// are no waits.
 func (r *Router) progress() {
 	if r.waiting.Load() == 0 {
 		return

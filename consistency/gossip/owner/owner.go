@@ -1,19 +1,17 @@
-// Package owner has read-modify-write commands, such as incr and cas, executed by the key's owner: one
-// member, chosen by rendezvous hashing, so that all members which agree on the
-// membership agree on the owner; or a preferred member, if there is one. While they do, such commands on one key are executed
-// one after the other, and none is lost.
+// Package owner routes read-modify-write commands, such as incr and cas, to the owner of their key. The owner is a
+// preferred member if there is one, and is otherwise chosen by rendezvous hashing, so all members that agree on the
+// membership agree on the owner. As long as they agree, such commands on one key are executed one after the other,
+// and none is lost.
 //
-// The owner must have what the client wrote and read on this controller, and this
-// controller must have what the owner wrote before the client reads again. Neither requests
-// nor responses carry records: changes are replicated anyway, a millisecond later or sooner,
-// so each side names the changes that the other must have applied first (needs), and the
-// other waits for them. Records in the frames would save that millisecond, but would carry
-// values twice, need a path around external backends, and at the causal level overtake their
-// dependencies.
+// The owner must have the changes that the client wrote and read on this controller, and this controller must have
+// the owner's changes before the client reads again. Neither requests nor responses carry records, since changes are
+// replicated within a millisecond anyway. Instead each side names the changes that the other must have applied first
+// (the needs), and the other side waits for them. Records in the frames would save that millisecond, but would send
+// values twice, need a path around external backends, and at the causal level overtake their dependencies.
 //
-// An op that may have been executed is never retried. One that certainly was not is sent to
-// the next owner, and at last executed here: then another member may execute an op on the
-// same key at the same time.
+// An op that may have been executed is never retried. An op that certainly was not executed is sent to the next
+// owner, and as a last resort executed here. In that case another member may execute an op on the same key at the
+// same time.
 //
 // A [Router] is a layer above package core, with goroutines and a mutex of its own:
 //
@@ -44,53 +42,54 @@ import (
 )
 
 const (
-	// MaxForward bounds the ops of one Call that are under way together, and those
-	// of a frame unless one Call's are more, in bytes.
+	// MaxForward limits the bytes of the ops of one Call that are in flight together. It also limits the ops of a
+	// frame, unless the ops of a single Call exceed it.
 	MaxForward = 256 << 10
-	// valueWeight is the size that an op with a value in its response counts as. It
-	// bounds the response to a frame: 64 values.
+	// valueWeight is the size, in bytes, that is assumed for a value in a response. It limits the response to a frame
+	// to 64 values.
 	valueWeight = 4 << 10
 	// maxFlights is how many frames may be in flight to one owner. Meanwhile, ops
 	// gather for the next frame.
 	maxFlights = 2
-	// arrival is how long a failed condition waits, at the eventual level, for the change
-	// that made it fail to be replicated here.
-	arrival = 200 * time.Millisecond
-	// arriving is no member: the sender keeps under it the hops that have an answer, and wait for
-	// changes that it depends on, so that they time out as those without one do.
+	// conditionWait is how long a failed condition waits, at the eventual level, for the change that made it fail to
+	// be replicated here.
+	conditionWait = 200 * time.Millisecond
+	// arriving is a pseudo member id. Under it, Router.sender keeps the hops that have a response but wait for the
+	// changes that it depends on, so that they time out like hops without a response.
 	arriving = 0
-	// leastPatience is the shortest silence after which an owner is passed over. A broken link has its detour by then.
+	// leastPatience is the shortest silence after which an owner is bypassed. By then, frames are being relayed
+	// around a broken link.
 	leastPatience = 700 * time.Millisecond
 	// closeTimeout is how long Close waits for the ops that are being executed.
 	closeTimeout = 2 * time.Second
 )
 
 var (
-	// ErrUnknown: the op was sent to its owner, which did not respond.
+	// ErrUnknown means that the op was sent to its owner, which did not respond.
 	ErrUnknown = failure.OwnerLost
-	// ErrUnseen: it was executed, and must not be visible before its dependencies.
+	// ErrUnseen means that the op was executed, but its change or a dependency of it did not arrive here in time.
 	ErrUnseen = failure.Unseen
-	// ErrNotDone: it was not executed.
+	// ErrNotDone means that the op was not executed.
 	ErrNotDone = failure.NotBegun
 )
 
 // Options configure a Router.
 type Options struct {
-	state.Options // as those of Core
+	state.Options // the same as the Core's
 	Core          *core.Core
 	Network       wire.Network
 	// Nonce is a number that no other process of this member was given.
 	Nonce uint64
 	// Execute decides and applies c.Ops[from:to] here.
 	Execute func(c *attune.Call, from, to int)
-	// AwaitCapacity waits until the backend has room for a Call that another member sent, and
-	// reports false if its time is over first.
+	// AwaitCapacity waits until the backend has capacity for a Call that another member sent. It reports false if the
+	// Call times out first.
 	AwaitCapacity func(c *attune.Call) bool
 	// Disconnect closes the connections to a member and drops the frames in transit on them.
 	Disconnect func(id uint64)
 	// Silence returns how long a member has not responded, as far as that is measured.
 	Silence func(id uint64) time.Duration
-	// Trace traces ops of other members; nil: they are not traced.
+	// Trace starts a trace of ops from another member. If it is nil, they are not traced.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 }
 
@@ -103,24 +102,24 @@ type Router struct {
 	doubts    doubts
 	onHold    atomic.Bool // see Hold
 
-	ctx     context.Context // ends with Close
+	ctx     context.Context // is cancelled by Close
 	cancel  context.CancelCauseFunc
-	work    context.Context // ends when Close gives up waiting
+	work    context.Context // is cancelled when Close stops waiting for running ops
 	abort   context.CancelCauseFunc
 	running sync.WaitGroup
 	waiting atomic.Int32 // len(waits)
 
-	mu     sync.Mutex // guards the rest; taken before the core's, never after it
+	mu     sync.Mutex // guards the rest; taken before the core's mutex, never after it
 	closed bool
-	over   []*routedCall          // all hops are done: unlock continues them
-	queues map[uint64][]*hop      // for each owner, in order
-	sender forward.Sender[[]*hop] // of frames
-	ops    []attune.Op            // memory for encoding
+	over   []*routedCall          // Calls whose hops are all done; unlock continues them
+	queues map[uint64][]*hop      // the unsent hops for each owner, in order
+	sender forward.Sender[[]*hop] // tracks the frames in flight
+	ops    []attune.Op            // buffer of encode
 	waits  map[*wait]struct{}
 	// receiver detects duplicate frames.
 	receiver forward.Receiver
 	busy     map[uint64]int // frames of each member that are being executed
-	// traced is the TRACE frame of each member, about the frame that it sends next.
+	// traced holds each member's last TRACE frame, which describes its next FORWARD frame.
 	traced map[uint64][]byte
 	stats  Stats
 }
@@ -137,9 +136,9 @@ type Stats struct {
 type routedCall struct {
 	call     *attune.Call
 	deadline time.Time
-	patience time.Duration // with a silent owner; 0 is unlimited
+	patience time.Duration // how long an owner may be silent; 0 is unlimited
 	local    bool          // some ops were executed here
-	next     int           // the ops before it are done or in flight
+	next     int           // the ops before this index are done or in flight
 	open     int           // hops that are not done
 }
 
@@ -147,10 +146,10 @@ type routedCall struct {
 type hop struct {
 	routed *routedCall
 	to     uint64
-	ops    []int    // of the Call
+	ops    []int    // indexes into the ops of the Call
 	tried  []uint64 // owners that certainly did not execute them
 	size   int
-	span   attune.SpanID // of a traced Call: the owner's part
+	span   attune.SpanID // in a traced Call, the span of the owner's work
 	done   bool
 }
 
@@ -181,9 +180,8 @@ func needsOwner(op *attune.Op) bool {
 	return !op.Blind() && !op.Fills()
 }
 
-// Of is the member with the highest score for a key, without those in not
-// (rendezvous hashing: when a member leaves, only its keys change their owner). It is self
-// if there is no other.
+// Of returns the owner of a key: the member of live with the highest score, excluding the members in not. This is
+// rendezvous hashing: when a member leaves, only its keys change their owner. Of returns self if no member qualifies.
 func Of(live []uint64, self uint64, key attune.KeyHash, not []uint64) uint64 {
 	owner, top := self, uint64(0)
 	for _, id := range live {
@@ -213,7 +211,7 @@ func (r *Router) ownerAmong(live []uint64, key attune.KeyHash, not []uint64) uin
 // Owner returns the id of the member that owns a key now.
 func (r *Router) Owner(key attune.KeyHash) uint64 { return r.ownerAmong(r.Live(), key, nil) }
 
-// Live returns the members that can own keys, by id; this one too, if it serves. The caller must not
+// Live returns the sorted ids of the members that can own keys, including this one if it serves. The caller must not
 // modify the list.
 func (r *Router) Live() []uint64 { return *r.live.Load() }
 
@@ -239,11 +237,11 @@ func (r *Router) Refresh() {
 
 // AllLocal reports whether this member may execute all ops itself, and at once.
 func (r *Router) AllLocal(ops []attune.Op) bool {
-	return r.local(ops) == len(ops) && r.doubts.wait(ops) == 0 && !r.holds(ops)
+	return r.localPrefix(ops) == len(ops) && r.doubts.wait(ops) == 0 && !r.mustHold(ops)
 }
 
-// holds reports whether one of ops must not be decided here yet.
-func (r *Router) holds(ops []attune.Op) bool {
+// mustHold reports whether one of ops must not be decided here yet.
+func (r *Router) mustHold(ops []attune.Op) bool {
 	for i := range ops {
 		if needsOwner(&ops[i]) {
 			return r.paused()
@@ -255,7 +253,7 @@ func (r *Router) holds(ops []attune.Op) bool {
 // Hold sets whether ops that need an owner wait instead of being executed here, for a change of owners.
 func (r *Router) Hold(on bool) { r.onHold.Store(on) }
 
-// paused reports whether such ops must wait.
+// paused reports whether ops that need an owner must wait.
 func (r *Router) paused() bool { return r.onHold.Load() || r.Core.Absent() }
 
 // Write executes c's ops in order, each on this member or on the owner of its key. It
@@ -268,8 +266,8 @@ func (r *Router) Write(c *attune.Call) bool {
 	return r.proceed(t) && r.complete(t)
 }
 
-// local is how many ops, from the first one on, are executed here.
-func (r *Router) local(ops []attune.Op) (n int) {
+// localPrefix returns how many of the leading ops are executed here.
+func (r *Router) localPrefix(ops []attune.Op) (n int) {
 	live := r.Live()
 	for n < len(ops) && (!needsOwner(&ops[n]) || r.ownerAmong(live, ops[n].Key.Hash, nil) == r.ID) {
 		n++
@@ -277,9 +275,8 @@ func (r *Router) local(ops []attune.Op) (n int) {
 	return n
 }
 
-// proceed continues a Call. False: some ops are in flight, and the last response continues it.
-// Neighbouring ops for other members are in flight together; those on one key go to one owner, in
-// order.
+// proceed continues a Call. It reports false if the Call is postponed or has ops in flight; the last response then
+// continues it. Consecutive ops for other members are in flight together. Ops on one key go to one owner, in order.
 func (r *Router) proceed(t *routedCall) bool {
 	c := t.call
 	for t.next < len(c.Ops) {
@@ -290,12 +287,12 @@ func (r *Router) proceed(t *routedCall) bool {
 			return true
 		}
 		at := t.next
-		if end := at + r.local(c.Ops[at:]); end > at {
+		if end := at + r.localPrefix(c.Ops[at:]); end > at {
 			if wait := r.doubts.wait(c.Ops[at:end]); wait > 0 {
-				r.postpone(t, wait, wait+2*peers.DigestEvery) // rather late than not at all
+				r.postpone(t, wait, wait+2*peers.DigestEvery) // extend the deadline rather than fail the op
 				return false
 			}
-			if r.holds(c.Ops[at:end]) {
+			if r.mustHold(c.Ops[at:end]) {
 				r.postpone(t, peers.DigestEvery/2, 0)
 				return false
 			}
@@ -324,7 +321,7 @@ func (r *Router) refusal(t *routedCall) error {
 	return context.Cause(r.ctx)
 }
 
-// postpone continues a Call after wait, extending its time left to least.
+// postpone continues a Call after wait. If less than least remains until the deadline, it extends the deadline.
 func (r *Router) postpone(t *routedCall, wait, least time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -347,8 +344,8 @@ func (r *Router) resume(t *routedCall) {
 	}
 }
 
-// complete reports whether a Call is complete, all ops of which have results. Write
-// acknowledgements are awaited for ops executed here; an owner awaits those of its own part.
+// complete is called when all ops of a Call have results. It reports false if the Call must still wait for the write
+// acknowledgements of ops executed here. An owner waits for the acknowledgements of the ops that it executes.
 func (r *Router) complete(t *routedCall) bool { return !t.local || !r.Core.AwaitAcks(t.call) }
 
 // weight is the approximate size of an op, or of its response, in a frame.
@@ -381,8 +378,8 @@ func (r *Router) unlock() {
 	}
 }
 
-// spawn runs fn on a goroutine. Called with r.mu. Once r is closed, fn only fails its Call, and nothing waits
-// for that.
+// spawn runs fn on a goroutine. The caller holds r.mu. Once r is closed, fn only fails its Call, and Close does not
+// wait for it.
 func (r *Router) spawn(fn func()) {
 	if r.closed {
 		go fn()
@@ -391,7 +388,7 @@ func (r *Router) spawn(fn func()) {
 	}
 }
 
-// Step receives any frame of another member, and passes those on to the core that are not about ops.
+// Step receives any frame of another member. It handles the frames about ops, and passes the others to the core.
 func (r *Router) Step(from uint64, kind byte, body []byte) {
 	switch {
 	case kind != wire.FrameForward && kind != wire.FrameAnswer && kind != wire.FrameTrace:
@@ -399,11 +396,11 @@ func (r *Router) Step(from uint64, kind byte, body []byte) {
 		r.progress()
 	case r.Core.Bars(from):
 	case kind == wire.FrameForward:
-		r.forward(from, body)
+		r.onForward(from, body)
 	case kind == wire.FrameTrace:
-		r.announced(from, body)
+		r.onTrace(from, body)
 	default:
-		r.answered(from, body)
+		r.onAnswer(from, body)
 	}
 }
 
@@ -420,7 +417,7 @@ func (r *Router) Down(id uint64, class cluster.Class) {
 			r.lost(p)
 		}
 	}
-	r.launch(id)
+	r.sendQueued(id)
 }
 
 // Tick expires Calls and sends queued ops. It is called about every [peers.DigestEvery].
@@ -435,7 +432,7 @@ func (r *Router) Tick() {
 	defer r.unlock()
 	r.sender.DeleteFunc(func(hops []*hop) bool {
 		for _, p := range hops {
-			if overdue(p.routed.deadline) || r.outlasts(p) {
+			if overdue(p.routed.deadline) || r.ownerTooSilent(p) {
 				r.lost(p)
 			}
 		}
@@ -447,7 +444,7 @@ func (r *Router) Tick() {
 				r.fail(p, ErrNotDone)
 			}
 		}
-		r.launch(id)
+		r.sendQueued(id)
 	}
 }
 

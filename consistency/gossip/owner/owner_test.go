@@ -267,7 +267,7 @@ func FuzzForward(f *testing.F) {
 		m.mu.Lock()
 		m.sender.Sent(2, 5, 0, []*hop{{routed: tr, ops: []int{0, 1}}}, 0)
 		m.mu.Unlock()
-		m.answered(2, body)
+		m.onAnswer(2, body)
 		m.running.Wait()
 	})
 }

@@ -16,16 +16,16 @@ import (
 // forwarded is a FORWARD frame.
 type forwarded struct {
 	number   uint64
-	timeout  time.Duration // 0: no limit
-	until    int64         // the deadline by the steady clock of this member; 0: unknown
-	deadline time.Time     // the earlier of both; zero: none
+	timeout  time.Duration // 0 means no limit
+	until    int64         // the deadline by the steady clock of this member; 0 if unknown
+	deadline time.Time     // the earlier of timeout and until; zero if there is none
 	needs    wire.Needs
-	hops     []int // ops of each
+	hops     []int // the number of ops in each hop
 	ops      []attune.Op
-	spans    []byte // of each hop, if any of them is traced: see trace.go
+	spans    []byte // the span of each hop, if any of them is traced: see trace.go
 }
 
-// parseForward reads a FORWARD frame, but for the hashes of keys.
+// parseForward reads a FORWARD frame. It does not compute the hashes of the keys.
 func parseForward(body []byte) (f *forwarded, ok bool) {
 	rd := wire.NewReader(body)
 	f = &forwarded{number: rd.U64()}
@@ -64,10 +64,9 @@ func parseForward(body []byte) (f *forwarded, ok bool) {
 	return f, len(f.needs.Marks) == 0 || len(f.needs.Marks) == len(f.ops)
 }
 
-// forward receives a FORWARD frame. One whose number is not larger than the newest of its
-// sender is a duplicate or arrives out of order, and must not be executed. Its sender reports
-// an unknown outcome.
-func (r *Router) forward(from uint64, body []byte) {
+// onForward receives a FORWARD frame. A frame whose number is not above the newest number from its sender is a
+// duplicate or arrived out of order, and must not be executed. Its sender reports an unknown outcome.
+func (r *Router) onForward(from uint64, body []byte) {
 	f, ok := parseForward(body)
 	if !ok {
 		r.Log.Warn("a peer sent commands that cannot be decoded: do all controllers run one version?")
@@ -101,9 +100,9 @@ func (r *Router) forward(from uint64, body []byte) {
 	r.mu.Unlock()
 }
 
-// executeForwarded executes the ops of a frame as a Call of this controller, and responds. Frames may
-// be executed in any order: ops that must keep theirs are in one frame. It does not check that
-// this member owns the keys: if members disagree about that, the sender may be right.
+// executeForwarded executes the ops of a frame as a Call of this controller, and responds. Frames may be executed in
+// any order: ops whose order matters are in one frame. It does not check that this member owns the keys: if members
+// disagree about that, the sender may be right.
 func (r *Router) executeForwarded(from uint64, f *forwarded) {
 	traces := r.tracesOf(f)
 	accepted := r.accept(f)
@@ -150,13 +149,12 @@ func (r *Router) executeForwarded(from uint64, f *forwarded) {
 	traces.end("")
 }
 
-// accept reports for each hop of a frame whether it can be executed here. Mostly all can: the
-// changes that they need arrive on another connection at about the same time. Without them an
-// op would not see what its client has just written, and is better executed by the client's
-// own controller.
+// accept reports for each hop of a frame whether it can be executed here. Usually all can, as the changes that they
+// need arrive on another connection at about the same time. Without those changes an op would not see what its client
+// has just written, so the client's own controller should execute it instead.
 func (r *Router) accept(f *forwarded) []bool {
 	accepted := make([]bool, len(f.hops))
-	if !r.Core.ServesForwarded() || !r.present(f.deadline) || overdue(f.deadline) || r.ctx.Err() != nil {
+	if !r.Core.ServesForwarded() || !r.awaitUnpaused(f.deadline) || overdue(f.deadline) || r.ctx.Err() != nil {
 		return accepted
 	}
 	most := needsTimeout

@@ -8,15 +8,15 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
-// A TRACE frame precedes the FORWARD frame of the same number, if that has hops of traced Calls.
-// Earlier releases, which do not know it, drop it and nothing else. It is
+// A TRACE frame precedes the FORWARD frame with the same number, if that frame has hops of traced Calls. Earlier
+// releases do not know it, and drop only this frame. It is
 //
 //	number u64 | of each hop: trace 16 bytes, span 8 bytes, all 0 for one that is not traced
 
 const spanLen = 16 + 8
 
-// announce notifies an owner which hops of a frame are traced. Called with r.mu.
-func (r *Router) announce(number uint64, hops []*hop, to uint64) {
+// sendTrace sends a TRACE frame, which tells an owner which hops of a frame are traced. The caller holds r.mu.
+func (r *Router) sendTrace(number uint64, hops []*hop, to uint64) {
 	var b []byte
 	for i, p := range hops {
 		t := p.routed.call.Trace
@@ -40,8 +40,8 @@ func (r *Router) announce(number uint64, hops []*hop, to uint64) {
 	}
 }
 
-// announced handles a TRACE frame.
-func (r *Router) announced(from uint64, body []byte) {
+// onTrace receives a TRACE frame.
+func (r *Router) onTrace(from uint64, body []byte) {
 	if r.Trace != nil {
 		r.mu.Lock()
 		r.traced[from] = body
@@ -49,7 +49,7 @@ func (r *Router) announced(from uint64, body []byte) {
 	}
 }
 
-// spansOf returns the announced spans of the hops of a frame. Called with r.mu.
+// spansOf returns the spans that a TRACE frame announced for the hops of f. The caller holds r.mu.
 func (r *Router) spansOf(from uint64, f *forwarded) []byte {
 	body := r.traced[from]
 	delete(r.traced, from)

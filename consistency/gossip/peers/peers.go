@@ -1,5 +1,5 @@
-// Package peers is what a member of a gossip cluster knows of the others: which they are, which of
-// them are its neighbours, and what their digests have reported. It has no lock.
+// Package peers tracks the other members of a gossip cluster: their ids, which of them are neighbours, and what their
+// digests have reported. It has no lock.
 package peers
 
 import (
@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// DigestEvery is the time between digests while there is something new, and
-	// IdleEvery while there is not.
+	// DigestEvery is the interval between digests while there are changes to report, and IdleEvery the interval
+	// otherwise.
 	DigestEvery = 50 * time.Millisecond
 	IdleEvery   = time.Second
 	// Silence is the time without a digest after which a peer counts as unreachable, and owns no keys.
 	Silence = 2*IdleEvery + 500*time.Millisecond
-	// FullMesh is the largest cluster in which all members are neighbours. In a larger one
-	// each has about twice the logarithm of the size.
+	// FullMesh is the size of the largest cluster in which all members are neighbours. In a larger cluster of n
+	// members, each has about 2*log2(n) neighbours.
 	FullMesh = 16
 )
 
@@ -38,25 +38,25 @@ type Peer struct {
 	Member
 	Neighbour bool
 
-	LastDigest   time.Duration // when it arrived; 0 never
+	LastDigest   time.Duration // when its last digest arrived; 0 if none has
 	Ready        bool
 	MissesPeer   bool       // it receives nothing from some live members
 	Slow         bool       // its backend is overloaded
-	Offset       hlc.Offset // of its clock to this member's
-	Steady       hlc.Offset // of its steady clock; unknown for earlier releases
+	Offset       hlc.Offset // how far its clock is ahead of this member's clock
+	Steady       hlc.Offset // the same for the steady clocks; unknown for earlier releases
 	Time         int64      // its clock, in the last digest
-	Node         uint16     // the bits of its clock
+	Node         uint16     // the node bits of its versions
 	Vector       map[uint64]Ack
 	Hash         uint64 // of Vector
-	ReportedHash uint64 // the hash that it sent: another one if a digest was lost
+	ReportedHash uint64 // the hash in its last digest; differs from Hash if a digest was lost
 	Cell         sketch.Cell
 	Floor        attune.Version
 	Horizon      attune.Version
 
-	// The exchange of digests with it, which is the core's.
+	// The remaining fields are the state of the exchange of digests, which package core drives.
 	WantsFull bool          // it needs a full digest
 	DigestDue bool          // it is to be sent a digest once the journal has been written
-	Asked     time.Duration // when it was last asked for one
+	Asked     time.Duration // when it was last asked for a digest
 	// Disconnected: this member closed the connections to it since its last digest.
 	Disconnected bool
 	// Answered: the peer sent a full digest since this member was last absent; CaughtUp:
@@ -76,7 +76,7 @@ func (p *Peer) Has(origin uint64) uint64 { return p.Vector[origin].Seq }
 // Reporting reports whether p is alive and has ever sent a digest.
 func (p *Peer) Reporting() bool { return p.Alive && p.LastDigest != 0 }
 
-// Update takes a digest of p, and returns the origins of which it acknowledges more.
+// Update records a digest of p, and returns the origins for which p acknowledges more updates than before.
 func (p *Peer) Update(d *wire.Digest, clock *hlc.Clock, now time.Duration) (grown []uint64) {
 	p.LastDigest, p.Disconnected = max(now, 1), false
 	p.Ready = d.Flags&wire.DigestReady != 0
@@ -106,16 +106,16 @@ func (p *Peer) Update(d *wire.Digest, clock *hlc.Clock, now time.Duration) (grow
 	return grown
 }
 
-// Table is the peers of a member. Only Set changes which they are.
+// Table holds the peers of a member. Only Set adds or removes peers.
 type Table struct {
 	Self  uint64
 	ByID  map[uint64]*Peer
-	Near  []*Peer  // the neighbours, by id
-	Order []uint64 // all members by id, including this one and absent ones
+	Near  []*Peer  // the neighbours, sorted by id
+	Order []uint64 // the sorted ids of all members, including this one and absent ones
 }
 
-// Set sets the other members. If all is not nil, it is the Order, which Set keeps and does not
-// modify, and members may be the neighbours alone: thousands of tables of one simulation share it.
+// Set replaces the list of other members. If all is not nil, it becomes Order, and members may list only the
+// neighbours. Set retains all and does not modify it, so that thousands of tables in a simulation can share it.
 func (t *Table) Set(members []Member, all []uint64) {
 	t.Order = all
 	if all == nil {
@@ -142,7 +142,7 @@ func (t *Table) Set(members []Member, all []uint64) {
 	slices.SortFunc(t.Near, func(a, b *Peer) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Name is that of a peer, "" if it is none.
+// Name returns the name of a peer, or "" if id is not a peer.
 func (t *Table) Name(id uint64) string {
 	if p := t.ByID[id]; p != nil {
 		return p.Name
@@ -150,8 +150,8 @@ func (t *Table) Name(id uint64) string {
 	return ""
 }
 
-// Adjacent reports whether two members are neighbours, which exchange updates directly: in a
-// large cluster those whose positions, by id, are a power of two apart.
+// Adjacent reports whether two members are neighbours, which exchange updates directly. In a cluster larger than
+// FullMesh, they are neighbours if their positions in Order, taken as a circle, are a power of two apart.
 func (t *Table) Adjacent(a, b uint64) bool {
 	n := len(t.Order)
 	if n <= FullMesh {
@@ -166,8 +166,8 @@ func (t *Table) Adjacent(a, b uint64) bool {
 	return bits.OnesCount(d) == 1 || bits.OnesCount(uint(n)-d) == 1
 }
 
-// FreeNode returns bits for the clock that no other member has, if any are left: of two
-// changes with the same version neither would win.
+// FreeNode returns node bits for the clock that no peer has announced, if any are left. The bits must be unique,
+// because of two changes with the same version neither would win.
 func (t *Table) FreeNode() (node uint64, ok bool) {
 	var taken [hlc.Nodes]bool
 	for _, p := range t.ByID {
@@ -175,8 +175,8 @@ func (t *Table) FreeNode() (node uint64, ok bool) {
 			taken[p.Node%hlc.Nodes] = true
 		}
 	}
-	// Members that begin with the same bits continue in different steps. These are odd, so
-	// that they visit all values.
+	// Members that start from the same bits probe with different step sizes. The step is odd, so that the probe
+	// visits all values.
 	step := t.Self>>hlc.NodeBits | 1
 	for i := range uint64(hlc.Nodes) {
 		if n := (t.Self + i*step) % hlc.Nodes; !taken[n] {

@@ -8,15 +8,15 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// difference processes the requested cells or lists.
-func (r *Reconciler) difference(rd *wire.Reader, horizon attune.Version) (ok bool) {
+// onCells processes a CELLSOF response: the requested cells or lists. It reports false if they are malformed.
+func (r *Reconciler) onCells(rd *wire.Reader, horizon attune.Version) (ok bool) {
 	p, q := r.pull, r.pull.asked
 	if q.parts == 0 {
 		part, ok := readPart(rd)
 		if !ok || !rd.End() || len(part.cells) == 0 || len(part.cells) > max(q.cells, 1) {
 			return false
 		}
-		r.whole(&part, horizon)
+		r.compareWhole(&part, horizon)
 		return true
 	}
 	var again []redo
@@ -27,18 +27,18 @@ func (r *Reconciler) difference(rd *wire.Reader, horizon attune.Version) (ok boo
 			return false
 		}
 		at := partAt(i, q.parts)
-		found, done := r.inCommon(at, &part, horizon)
+		found, done := r.comparePart(at, &part, horizon)
 		if !done {
 			again = append(again, redo{i, 4 * len(part.cells)})
 			continue
 		}
-		// The next parts differ as much as this one, more or less.
+		// Assume that the next parts differ about as much as this one.
 		cells = max(cells, cellsFor(found))
 	}
 	if !rd.End() || i == q.first {
 		return false
 	}
-	if q.first < p.next { // it was asked for again
+	if q.first < p.next { // this was a repeated request for a part
 		p.again = p.again[1:]
 	} else {
 		p.next = i
@@ -50,8 +50,9 @@ func (r *Reconciler) difference(rd *wire.Reader, horizon attune.Version) (ok boo
 	return true
 }
 
-// whole takes cells of the whole index.
-func (r *Reconciler) whole(t *partOf, horizon attune.Version) {
+// compareWhole compares cells of the whole index. If they do not decode, it plans the next request: more cells, or
+// the index in parts.
+func (r *Reconciler) compareWhole(t *partOf, horizon attune.Version) {
 	p, n := r.pull, len(t.cells)
 	d := sketch.NewDecoder(r.secret, n)
 	if done, _ := d.Add(r.wholeCells(n), t.cells); done {
@@ -60,7 +61,7 @@ func (r *Reconciler) whole(t *partOf, horizon attune.Version) {
 		return
 	}
 	own := r.state.Cell().Count
-	least := max(own-t.items, t.items-own) // keys that differ, or more
+	least := max(own-t.items, t.items-own) // a lower bound of the number of keys that differ
 	if n == p.cells && n < state.SketchCells && least < state.SketchCells*2/3 {
 		for p.cells = 4 * n; int64(p.cells) < 2*least; {
 			p.cells *= 2
@@ -78,7 +79,7 @@ func (r *Reconciler) whole(t *partOf, horizon attune.Version) {
 // cellsFor is how many cells nearly always suffice for the given number of items.
 func cellsFor(items int) int { return min(items+items*3/4+firstCells/2, maxCells) }
 
-// wholeCells are the first n cells, including records kept aside.
+// wholeCells returns the first n cells of the local index, as if the records kept aside were applied.
 func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 	p := r.pull
 	cells := r.state.Cells()[:n]
@@ -97,7 +98,7 @@ func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 		}
 		over.Insert(sketch.Item{Key: state.SketchKey(c.Key.Hash), Mark: uint64(is)})
 	}
-	// Cells of the sum of two sets are the sums of theirs.
+	// The cells of the sum of two sets are the sums of their cells.
 	sum := over.Cells()
 	for i := range sum {
 		sum[i].Key ^= cells[i].Key
@@ -108,10 +109,10 @@ func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 	return sum
 }
 
-// inCommon compares a part with the source's, and returns the size of the difference,
-// and whether it could be decoded.
-func (r *Reconciler) inCommon(at part, t *partOf, horizon attune.Version) (found int, done bool) {
-	own := r.own(at)
+// comparePart compares a part of the index with the source's part. It returns the size of the difference, and whether
+// the difference could be decoded.
+func (r *Reconciler) comparePart(at part, t *partOf, horizon attune.Version) (found int, done bool) {
+	own := r.localItems(at)
 	if t.cells != nil {
 		d := sketch.NewDecoder(r.secret, len(t.cells))
 		if done, _ := d.Add(r.cellsOf(own, len(t.cells)), t.cells); !done {
@@ -141,8 +142,8 @@ func (r *Reconciler) inCommon(at part, t *partOf, horizon attune.Version) (found
 	return len(theirs) + len(ours), true
 }
 
-// own lists a part, including records kept aside.
-func (r *Reconciler) own(at part) []sketch.Item {
+// localItems lists the local entries of a part, as if the records kept aside were applied.
+func (r *Reconciler) localItems(at part) []sketch.Item {
 	p, items := r.pull, r.items[:0]
 	var aside map[uint64]replica.Mark
 	for _, places := range p.inSegment[at.first:at.end] {
@@ -172,8 +173,8 @@ func (r *Reconciler) own(at part) []sketch.Item {
 	return items
 }
 
-// compare notes the keys of a difference that are newer at the source. horizon is that
-// of the source's response.
+// compare records which keys of a difference are newer at the source, and which local items are obsolete. horizon is
+// the GC horizon in the source's response.
 func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version) {
 	p := r.pull
 	floor, ownHorizon := max(p.Floor, r.state.Replica.Floor()), r.state.Replica.Collected()

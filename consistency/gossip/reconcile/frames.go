@@ -14,8 +14,8 @@ import (
 //
 //	session u64, number uvarint, flags u8
 //
-// CELLS asks for cells of the whole index, with no parts, or else for parts of it;
-// WANT for the records of keys, each named by its 64 bits:
+// CELLS asks for cells of the whole index if parts is 0, and otherwise for cells of some parts. WANT asks for the
+// records of keys, each identified by its 64-bit sketch key:
 //
 //	CELLS    parts uvarint, first uvarint, count uvarint, cells of each uvarint
 //	WANT     u64 each key
@@ -26,7 +26,7 @@ import (
 //
 //	CELLSOF  each part: uvarint items, uvarint bytes*2 + 1 if a list
 //	         cells, as sketch.AppendCells writes them; or a list: key u64, mark u64
-//	RECORDS  each key, as far as there was room: u8 count, as many entries of wire.AppendEntry
+//	RECORDS  each key, as many as fit: u8 count, then that many entries of wire.AppendEntry
 const (
 	withVector   = 1 << iota // include the version vector
 	withoutBytes             // omit the values
@@ -50,9 +50,9 @@ type request struct {
 	kind            byte
 	session, number uint64
 	flags           byte
-	parts           int // of the index, a power of two; 0: undivided
+	parts           int // how many parts the index is divided into, a power of two; 0 if undivided
 	first, count    int // the requested parts
-	cells           int // how many of each
+	cells           int // how many cells of each part
 	keys            []uint64
 }
 
@@ -91,7 +91,7 @@ type answer struct {
 	session, number uint64
 	flags           byte
 	floor, horizon  attune.Version
-	vector          []wire.Dependency // with hasVector, by origin
+	vector          []wire.Dependency // only with hasVector; sorted by origin
 }
 
 func (a *answer) append(b []byte) []byte {
@@ -110,7 +110,7 @@ func (a *answer) append(b []byte) []byte {
 	return b
 }
 
-// parseAnswer leaves r at what follows.
+// parseAnswer reads the common head of a response, and leaves r at the body.
 func parseAnswer(r *wire.Reader) (a answer, ok bool) {
 	a = answer{session: r.U64(), number: r.Uvarint(), flags: r.U8()}
 	if a.flags&isBusy != 0 {

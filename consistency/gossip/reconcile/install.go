@@ -13,10 +13,10 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// take processes the requested records.
-func (r *Reconciler) take(rd *wire.Reader, horizon attune.Version) (ok bool) {
+// onRecords processes a RECORDS response. It reports false if the response is malformed.
+func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool) {
 	p := r.pull
-	var came []attune.Change
+	var received []attune.Change
 	n := 0
 	for ; len(rd.Rest) > 0; n++ {
 		if n == len(p.asked.keys) {
@@ -28,7 +28,7 @@ func (r *Reconciler) take(rd *wire.Reader, horizon attune.Version) (ok bool) {
 			if !ok {
 				return false
 			}
-			came = append(came, c)
+			received = append(received, c)
 		}
 		if count == 0 {
 			r.missing(p.asked.keys[n], horizon)
@@ -40,8 +40,8 @@ func (r *Reconciler) take(rd *wire.Reader, horizon attune.Version) (ok bool) {
 	p.wants = p.wants[n:]
 	p.vectorUnknown = r.state.Causal && p.asked.flags&withVector == 0
 	now := r.state.Clock.Mono()
-	for i := range came {
-		c := &came[i]
+	for i := range received {
+		c := &received[i]
 		if c.Key.Text != nil {
 			c.Key.Hash = r.state.Replica.Hash(c.Key.Text)
 		}
@@ -55,7 +55,7 @@ func (r *Reconciler) take(rd *wire.Reader, horizon attune.Version) (ok bool) {
 	return true
 }
 
-// missing notes that the source has no entry for a key any more.
+// missing handles a key that the source no longer has: a local entry up to the source's horizon is obsolete.
 func (r *Reconciler) missing(key uint64, horizon attune.Version) {
 	r.buf = r.state.Replica.Fetch(key, r.buf, func(h replica.Held) {
 		if h.Item.Version <= horizon {
@@ -64,7 +64,7 @@ func (r *Reconciler) missing(key uint64, horizon attune.Version) {
 	})
 }
 
-// keep puts a record aside.
+// keep puts a record aside for the atomic installation, unless a newer record of its key is already there.
 func (p *pull) keep(c *attune.Change) {
 	p.bytes += len(c.Item.Value)
 	i, known := p.at[c.Key.Hash]
@@ -81,7 +81,7 @@ func (p *pull) keep(c *attune.Change) {
 	}
 }
 
-// conclude ends a pull that has all the records, if it has all the updates, too.
+// conclude is called when a pull has all records. It ends the pull if all needed updates have arrived, too.
 func (r *Reconciler) conclude(now time.Duration) {
 	p := r.pull
 	p.finished = p.finished || r.install(now)

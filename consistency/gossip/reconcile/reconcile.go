@@ -1,10 +1,9 @@
 // Package reconcile finds and repairs the differences between two members.
 //
-// A member that misses updates which are in no ring any more, or whose sketch differs from a
-// peer's, reconciles: it requests the difference from one peer, the source, and then the records
-// that it lacks. Records that only this member has are left to the source's own reconciliation.
-// Each response is complete in itself, so the source keeps no state, and lost frames are requested
-// again:
+// A member reconciles if it lacks updates that are no longer in any ring, or if its sketch differs from a peer's. It
+// requests the difference from one peer, the source, and then the records that it lacks. This is called a pull.
+// Records that only this member has are left to the source's own reconciliation. Each response is self-contained, so
+// the source keeps no state, and lost frames are requested again:
 //
 //	CELLS, CELLSOF    the first 32, 128, 512, 1024 cells of the sketch, until they
 //	                  decode; else part by part of the index, as cells or as lists
@@ -14,13 +13,12 @@
 // response: every record that was equal, or was fetched, is at least as new here as it was there
 // at that time.
 //
-// That suffices at the eventual level. At the level causal the records are of many different
-// times. So they are kept aside until the last one has arrived, with the vector that the source
-// had by then. The updates in between, which arrived meanwhile and were held back, are added, and
-// all take effect in one step. Updates whose dependencies are met take effect meanwhile: this
-// member's data and the source's data at the end each contain all their causes, and so does their
-// union. If updates in between are missing, the difference to the records kept aside is fetched,
-// which is smaller, and so on.
+// That suffices at the eventual level. At the causal level it does not, because the source read the records at
+// different times. So they are kept aside until the last one has arrived, together with the vector that the source
+// had by then. The updates between the two vectors, which arrived meanwhile and were held back, are added, and all
+// take effect in one step. Updates whose dependencies are met may take effect meanwhile: this member's data and the
+// source's final data each contain all their causes, and so does their union. If some updates between the vectors are
+// missing, another round fetches the difference to the records kept aside, which is smaller, and so on.
 //
 //	reconcile.go  when to reconcile, and with which peer; the next request
 //	serve.go      the source
@@ -53,15 +51,15 @@ const (
 	// requestTimeout is the timeout of a request, maxAttempts the limit of attempts.
 	requestTimeout = time.Second
 	maxAttempts    = 12
-	// maxRounds is how often a difference is taken before the pull is given up.
+	// maxRounds is how often the difference is computed before the pull fails.
 	maxRounds = 10
 	// roundAfter is how long to wait for intermediate updates.
 	roundAfter = time.Second
 
-	// LagFor is how long this member must receive no updates of an origin of which a peer has
-	// more: they would have been sent again by then if they were in any ring.
+	// LagFor is how long an origin's entry must stay behind a peer's, without progress, before this member
+	// reconciles. Updates that are still in any ring would have been retransmitted by then.
 	LagFor = 2 * time.Second
-	// jitter keeps members that notice the same from pulling at once.
+	// jitter keeps members that notice the same difference from pulling at the same time.
 	jitter = 300 * time.Millisecond
 	// maxPullBackoff is the longest time between pulls that change nothing.
 	maxPullBackoff = 16 * time.Second
@@ -88,20 +86,20 @@ type Reconciler struct {
 	net    wire.Network
 	secret sketch.Secret
 	random uint64
-	rate   *repair.Limiter // of a Sync; nil: no limit
+	rate   *repair.Limiter // limits the rate of a Sync; nil means no limit
 
 	pull *pull // nil if none is under way
 
 	// When to pull.
 	turn      int            // index in peers.Near of the next peer to compare with
-	lags      map[uint64]lag // origins that a peer is ahead with
-	unequal   map[uint64]int // per peer, digests with an equal vector but different data
-	source    uint64         // the next source, when it is due; 0: none
+	lags      map[uint64]lag // the origins for which a peer has more updates
+	unequal   map[uint64]int // per peer, consecutive digests with an equal vector but different data
+	source    uint64         // the source of the planned pull, which starts at due; 0 if none
 	due       time.Duration
 	notBefore time.Duration // no pull is planned earlier
 	backoff   time.Duration
 
-	serving map[uint64]time.Duration // sessions of peers, and their last request
+	serving map[uint64]time.Duration // the pulls that this member serves: time of the last request, by session
 
 	stats Stats
 	items []sketch.Item
@@ -114,16 +112,16 @@ type Collector interface {
 	Bars(id uint64) bool
 	// Lagging reports whether this member may have items which are deleted everywhere else.
 	Lagging() bool
-	// SameHorizon reports whether a difference to the sketch of p is one of data.
+	// SameHorizon reports whether a difference from the sketch of p means a difference in the data.
 	SameHorizon(p *peers.Peer) bool
 }
 
 // Stats are metrics.
 type Stats struct {
 	Done, Failed uint64        // pulls
-	Differing    uint64        // keys, in the last one that was done
-	Took         time.Duration // by that one
-	Repaired     uint64        // records copied by all of them
+	Differing    uint64        // keys that differed in the last completed pull
+	Took         time.Duration // duration of that pull
+	Repaired     uint64        // records copied by all pulls
 	Obsolete     uint64        // items dropped as peers had collected their tombstones
 	In, Out      uint64        // bytes of frames
 }
@@ -134,19 +132,19 @@ type lag struct {
 	since time.Duration
 }
 
-// pull is one reconciliation, from the side that asks.
+// pull is the state of one reconciliation, on the member that requests the data.
 type pull struct {
 	from    uint64
-	name    string // of that peer
+	name    string // the name of the source
 	session uint64
 	began   time.Duration
-	done    func(error) // called at the end; or nil
+	done    func(error) // called at the end; may be nil
 	apart   bool        // records are kept aside and installed atomically
 
 	// The last request, repeated until there is a response.
 	asked    request
 	waits    bool
-	paused   bool // the next request waits for the rate
+	paused   bool // the rate limit delays the next request
 	askedAt  time.Duration
 	tries    int
 	round    int
@@ -155,8 +153,8 @@ type pull struct {
 
 	// Progress of the round.
 	cells         int
-	parts         int    // of the index; 0: undivided
-	next          int    // part
+	parts         int    // how many parts the index is divided into; 0 if undivided
+	next          int    // the next part to compare
 	again         []redo // parts of which more cells are needed
 	wants         []uint64
 	vectorUnknown bool // the source's vector at its last response is unknown
@@ -165,16 +163,16 @@ type pull struct {
 
 	// Records received.
 	changes   []attune.Change
-	at        map[attune.KeyHash]int // place in changes
+	at        map[attune.KeyHash]int // index into changes, by key
 	inSegment [replica.Segments][]int
 	bytes     int
-	obsolete  []sketch.Item // only here, and not above the source's horizon
+	obsolete  []sketch.Item // items that only this member has, at or below the source's horizon
 
 	differing, applied int
 	moved              bool
 }
 
-// redo is a part whose cells did not suffice.
+// redo is a part that must be requested again with more cells.
 type redo struct{ part, cells int }
 
 // New returns a Reconciler of st. rate limits a Sync, and may be nil.
@@ -188,18 +186,19 @@ func New(st *state.State, table *peers.Table, net wire.Network, rate *repair.Lim
 // Stats returns the metrics.
 func (r *Reconciler) Stats() Stats { return r.stats }
 
-// draw returns a random number, which in a simulation is always the same.
-func (r *Reconciler) draw() uint64 {
+// nextRandom returns a pseudo-random number. The sequence depends only on the member's id, so simulations repeat.
+func (r *Reconciler) nextRandom() uint64 {
 	r.random = wire.Mix(r.random, 1)
 	return r.random
 }
 
-func (r *Reconciler) upTo(d time.Duration) time.Duration {
-	return time.Duration(r.draw() % uint64(d))
+// randomUpTo returns a pseudo-random duration below d.
+func (r *Reconciler) randomUpTo(d time.Duration) time.Duration {
+	return time.Duration(r.nextRandom() % uint64(d))
 }
 
-// Sync pulls from p at once. done is called, by this or a later method, when this member has all of p's
-// data, or with an error: at once, if a sync is in progress.
+// Sync starts a pull from p at once. done is called, by this or a later method, with nil when this member has all of
+// p's data, or with an error. If another Sync is in progress, it fails immediately.
 func (r *Reconciler) Sync(p *peers.Peer, done func(error)) {
 	switch {
 	case r.pull != nil && r.pull.done != nil:
@@ -233,7 +232,7 @@ func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
 // Tick starts, continues or ends a pull. It is called about every [peers.DigestEvery].
 func (r *Reconciler) Tick(now time.Duration) {
 	if r.pull != nil {
-		r.wait(now)
+		r.tickPull(now)
 		return
 	}
 	if !r.state.Synced || len(r.peers.Near) == 0 || r.state.JournalBehind() {
@@ -257,12 +256,13 @@ func (r *Reconciler) Tick(now time.Duration) {
 	}
 }
 
+// usable reports whether p can be the source of a pull.
 func (r *Reconciler) usable(p *peers.Peer, now time.Duration) bool {
 	return p.Reporting() && p.Neighbour && now-p.LastDigest <= 3*peers.IdleEvery && !r.Collector.Bars(p.ID)
 }
 
-// lagging reports whether p is ahead with an origin that does not move here, or by more
-// than p can send.
+// lagging reports whether p has updates that retransmission will not deliver: p is ahead for an origin that makes no
+// progress here, or by more updates than p's ring holds.
 func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
 	if !r.usable(p, now) || p.Hash == r.state.Hash() {
 		return false
@@ -283,9 +283,10 @@ func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
 	return long
 }
 
+// plan schedules a pull from p after a random delay, unless a pull is planned or running, or a backoff lasts.
 func (r *Reconciler) plan(p *peers.Peer, now time.Duration) {
 	if r.source == 0 && r.pull == nil && now >= r.notBefore {
-		r.source, r.due = p.ID, now+r.upTo(jitter)
+		r.source, r.due = p.ID, now+r.randomUpTo(jitter)
 	}
 }
 
@@ -293,7 +294,7 @@ func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration
 	clear(r.unequal)
 	r.source = 0
 	r.pull = &pull{
-		from: from.ID, name: from.Name, session: r.draw(), began: now, done: done,
+		from: from.ID, name: from.Name, session: r.nextRandom(), began: now, done: done,
 		apart: r.state.Causal && r.state.Synced, at: make(map[attune.KeyHash]int),
 	}
 	r.nextRound(now)
@@ -350,6 +351,7 @@ func (p *pull) compared() bool {
 	return len(p.again) == 0 && p.next == max(p.parts, 1)
 }
 
+// ask sends the current request, for the first time or again.
 func (r *Reconciler) ask(now time.Duration) {
 	p := r.pull
 	p.tries++
@@ -357,8 +359,8 @@ func (r *Reconciler) ask(now time.Duration) {
 	r.send(p.from, p.asked.kind, p.asked.append(nil))
 }
 
-// wait retries, resumes or ends a pull.
-func (r *Reconciler) wait(now time.Duration) {
+// tickPull retries, resumes or ends the current pull.
+func (r *Reconciler) tickPull(now time.Duration) {
 	p := r.pull
 	source := r.peers.ByID[p.from]
 	switch {
@@ -383,7 +385,7 @@ func (r *Reconciler) fail(err error, now time.Duration) {
 	p := r.pull
 	r.pull = nil
 	r.stats.Failed++
-	r.notBefore = now + jitter + r.upTo(time.Second)
+	r.notBefore = now + jitter + r.randomUpTo(time.Second)
 	r.state.Log.Info("reconciliation with a peer failed", zap.String("peer", p.name), zap.Error(err))
 	if p.done != nil {
 		p.done(err)
@@ -407,7 +409,7 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 	sameRequest := a.session == p.session && a.number == p.asked.number
 	expectedKind := (kind == wire.FrameRecords) == (p.asked.kind == wire.FrameWant)
 	if !sameRequest || !expectedKind {
-		return // late, or twice
+		return // a late or duplicate response
 	}
 	p.waits = false
 	switch {
@@ -429,13 +431,13 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 		p.Need, p.vectorUnknown = a.vector, false
 		if kind == wire.FrameCellsOf {
 			p.Vector, p.Horizon = a.vector, a.horizon
-			r.forget(p.Vector)
+			r.dropCovered(p.Vector)
 		}
 	}
 	if kind == wire.FrameCellsOf {
-		ok = r.difference(&rd, a.horizon)
+		ok = r.onCells(&rd, a.horizon)
 	} else {
-		ok = r.take(&rd, a.horizon)
+		ok = r.onRecords(&rd, a.horizon)
 	}
 	if !ok {
 		r.fail(errPeerFrame, now)
@@ -447,9 +449,9 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 	}
 }
 
-// forget drops held updates covered by v, to make room for later ones: the pull
-// transfers their effects.
-func (r *Reconciler) forget(v []wire.Dependency) {
+// dropCovered drops the held updates that v covers if their buffer is half full, to free memory for later updates.
+// The pull transfers their effects.
+func (r *Reconciler) dropCovered(v []wire.Dependency) {
 	if !r.pull.apart || r.state.Stats().HeldBytes < r.state.Aside/2 {
 		return
 	}

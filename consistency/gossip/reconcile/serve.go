@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	// servedAtOnce limits concurrent pulls; further ones are rejected as busy. servedFor is
-	// how long an idle one counts.
+	// servedAtOnce limits the pulls that are served concurrently; further ones are rejected as busy. servedFor is how
+	// long an idle pull counts against that limit.
 	servedAtOnce = 4
 	servedFor    = 3 * time.Second
-	// maxScan limits the index entries scanned per response, unless the first part has
-	// more: some milliseconds, during which writes wait.
+	// maxScan limits the index entries scanned per response, unless the first part has more. Such a scan takes some
+	// milliseconds, during which writes wait.
 	maxScan = 16 << 10
-	// recordsBytes limits the records of a response, unless one is larger.
+	// recordsBytes limits the size of the records in a response. The last record may exceed it.
 	recordsBytes = 256 << 10
 
-	cellBytes = 26 // on the wire, mostly
+	cellBytes = 26 // the typical size of a cell on the wire
 	itemBytes = 16
 )
 
@@ -80,8 +80,8 @@ func (r *Reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 		to = wire.FrameRecords
 	}
 	a := answer{session: q.session, number: q.number, floor: r.state.Replica.Floor(), horizon: r.state.Replica.Collected()}
-	// A member that is copying the data of a causal cluster has parts of different times, and
-	// one that was absent may have deleted items. Neither may be a source.
+	// A member in the initial sync of a causal cluster has records from different times, and a member that was absent
+	// may have items that its peers have deleted. Neither may be a source.
 	copying := r.state.Causal && !r.state.Synced
 	if !r.admit(q.session, now) || copying || r.Collector.Lagging() {
 		a.flags = isBusy
@@ -132,7 +132,7 @@ func (r *Reconciler) send(to uint64, kind byte, body []byte) {
 	}
 }
 
-// records appends the records asked for, as many as have room.
+// records appends the requested records, as many as fit into a response.
 func (r *Reconciler) records(b []byte, q *request) []byte {
 	for start := len(b); len(q.keys) > 0 && len(b)-start < recordsBytes; q.keys = q.keys[1:] {
 		at := len(b)
@@ -145,8 +145,8 @@ func (r *Reconciler) records(b []byte, q *request) []byte {
 	return b
 }
 
-// parts appends those asked for, as many as have room: each as cells or, if that is
-// no longer, as a list.
+// parts appends the requested parts, as many as fit into a response. Each is encoded as cells, or as a list if the
+// list is not larger.
 func (r *Reconciler) parts(b []byte, q *request) []byte {
 	looked := 0
 	end := min(q.first+q.count, q.parts)
@@ -163,7 +163,7 @@ func (r *Reconciler) parts(b []byte, q *request) []byte {
 	return b
 }
 
-// cellsOf are the first n cells of a set.
+// cellsOf returns the first n cells of a set.
 func (r *Reconciler) cellsOf(items []sketch.Item, n int) []sketch.Cell {
 	s := sketch.New(r.secret, 0, n)
 	for _, it := range items {

@@ -7,16 +7,16 @@ import (
 
 // Sticky errors of [Decoder.Add].
 var (
-	// ErrInconsistent: the cells are not those of two sets. Either side's were
-	// taken while the set changed, or in different orders, or with another secret,
-	// or were damaged. Begin again with fresh ones.
+	// ErrInconsistent means that the cells do not describe two sets. The cells of one side were read while its set
+	// changed, or in a different order, or were made with another secret, or were damaged. Begin again with fresh
+	// cells.
 	ErrInconsistent = errors.New("the cells are not all of one set at one moment")
-	// ErrLimit: the difference needs more cells than allowed. Transfer everything.
+	// ErrLimit means that the difference needs more cells than allowed. Transfer everything instead.
 	ErrLimit = errors.New("the sets differ too much for their sketches")
 )
 
-// Decoder finds out in what two sets differ, given the cells of both. It is for
-// one goroutine, and one difference.
+// Decoder computes the difference of two sets from the cells of both. It decodes one difference only, and is not safe
+// for concurrent use.
 //
 // For any input, its time and memory are bounded by the number of cells.
 type Decoder struct {
@@ -25,8 +25,7 @@ type Decoder struct {
 
 	// cells are the remote cells minus the local ones and the decoded items.
 	cells []Cell
-	// found has one item of each cell that was emptied, so never more than there
-	// are cells.
+	// found holds the decoded items. Each emptied one cell, so there are never more of them than cells.
 	found []found
 	// candidates are the cells that may have one item left.
 	candidates []int
@@ -36,24 +35,22 @@ type Decoder struct {
 	err          error
 }
 
-// found is an item that only one side has, on its way to the first cell that was
-// not added yet.
+// found is a decoded item, which only one side has. Its walk stands at the first of its cells that has not been added
+// yet.
 type found struct {
 	one Cell // the item alone: its Count is 1 if it is theirs, -1 if ours
 	walk
 }
 
-// NewDecoder returns a Decoder that gives up beyond limit cells. It keeps some 40
-// bytes of each, and 80 of each item it finds.
+// NewDecoder returns a Decoder that gives up beyond limit cells. It keeps about 40 bytes per cell, and 80 bytes per
+// decoded item.
 func NewDecoder(secret Secret, limit int) *Decoder {
 	return &Decoder{secret: secret, limit: min(limit, MaxCells)}
 }
 
-// Add takes the next cells of both sides, as many of one as of the other, from
-// cell 0 on, and reports whether that was enough: [Decoder.Theirs] and
-// [Decoder.Ours] are then the difference. It looks at all that was found before,
-// so blocks should grow with the number of cells. Errors: [ErrInconsistent],
-// [ErrLimit].
+// Add takes the next cells of both sides, the same number of each, starting with cell 0. It reports whether decoding
+// is complete: [Decoder.Theirs] and [Decoder.Ours] are then the difference. Each call visits all items decoded so
+// far, so blocks should grow with the number of cells. Errors: [ErrInconsistent], [ErrLimit].
 func (d *Decoder) Add(ours, theirs []Cell) (done bool, err error) {
 	if d.done || d.err != nil {
 		return d.done, d.err
@@ -104,7 +101,7 @@ func (d *Decoder) add(ours, theirs []Cell) (bool, error) {
 	return true, nil
 }
 
-// peel takes the item of cell i out of all cells, if there is but one.
+// peel decodes the item in cell i and removes it from all cells, if cell i holds exactly one item.
 func (d *Decoder) peel(i int) error {
 	one := d.cells[i]
 	it := Item{one.Key, one.Mark}
@@ -124,7 +121,7 @@ func (d *Decoder) peel(i int) error {
 			d.candidates = append(d.candidates, int(f.at))
 		}
 	}
-	if d.cells[i] != (Cell{}) { // it does not belong there
+	if d.cells[i] != (Cell{}) { // the item does not map to cell i
 		return ErrInconsistent
 	}
 	d.found = append(d.found, f)
@@ -147,5 +144,5 @@ func (d *Decoder) Len() int { return len(d.cells) }
 // partial, and may be wrong if the cells are.
 func (d *Decoder) Theirs() []Item { return d.theirs }
 
-// Ours returns what only we have, like [Decoder.Theirs].
+// Ours returns the items only in our set, like [Decoder.Theirs].
 func (d *Decoder) Ours() []Item { return d.ours }

@@ -1,13 +1,12 @@
-// Package sketch finds the difference of two large sets for the price of the
-// difference: two replicas that each hold millions of records, and differ in a
-// hundred, learn which hundred from about 150 cells of 26 bytes.
+// Package sketch finds the difference of two large sets at a cost that depends on the size of the difference. Two
+// replicas that each hold millions of records, and differ in a hundred, identify those hundred from about 150 cells
+// of 26 bytes.
 //
-// A [Cell] is the XOR of many items, and how many there are. Every item is in cell 0,
-// and in cell i with probability 1/(1+i/2), so the cells that follow are ever thinner.
-// Subtract the cells of one set from those of another, and what both hold is gone; in
-// some cells one item is left, which a checksum shows. Take it out of all its cells, and
-// others are left with one. When cell 0 is empty everything was found, as everything was
-// in it. There is no size to guess beforehand: if decoding fails, request more cells.
+// A [Cell] is the XOR of many items, and their count. Every item is in cell 0, and in cell i with probability
+// 1/(1+i/2), so later cells hold fewer items. Subtracting the cells of one set from the cells of another cancels the
+// items that both have. Some cells are then left with one item, which a checksum confirms. Removing that item from
+// all its cells leaves further cells with one item. Cell 0 holds every item, so decoding is complete when cell 0 is
+// empty. The size of the difference need not be known beforehand: if decoding fails, request more cells.
 //
 // These are rateless invertible Bloom lookup tables: Lei Yang, Yossi Gilad,
 // Mohammad Alizadeh, "Practical Rateless Set Reconciliation", SIGCOMM 2024,
@@ -19,27 +18,24 @@
 //	decoder.go  Decoder: from two sets' cells to what only one of them has
 //	wire.go     cells as bytes
 //
-// The cells depend on the set and the cluster's secret alone, not on the peer
-// nor on the order of changes. So a replica does not encode when it is asked, it
-// keeps the first cells all the time ([Live]), at 0.4 µs per overwritten key and
-// less for one that is overwritten often, and two replicas compare without a look
-// at their records. Equal cells 0 are equal sets.
+// The cells depend only on the set and the cluster's secret, not on the peer or on the order of changes. So a replica
+// does not encode its set on request, but keeps the first cells up to date ([Live]). That costs 0.4 µs per
+// overwritten key, and less for a key that is overwritten often. Two replicas can then be compared without reading
+// their records. If cell 0 is equal, the sets are equal.
 //
-// One reconciliation: both sides copy their cells of one moment. One sends its
-// copy in blocks; the other hands them, with its own, to [Decoder.Add], until
-// that is done. A difference that needs more cells than are kept has each side
-// fill another [Sketch], of the cells from there on, by walking through its
-// records once. What changes meanwhile must be inserted and removed there as well;
-// order does not matter.
+// To reconcile, each side copies its cells at one moment. One side sends its copy in blocks. The other passes them,
+// with its own, to [Decoder.Add] until decoding is complete. If a difference needs more cells than are kept, each
+// side fills another [Sketch] with the further cells, in one pass over its records. Changes during the pass must be
+// applied to that Sketch as well, in any order.
 //
 // # What must be the same everywhere
 //
-// Two builds that place an item differently would find differences for ever. So
-// placing is arithmetic that rounds alike on every machine, and golden_test.go
-// holds it. On the wire, little endian, no length, no header, cell by cell:
+// Two builds that map an item to different cells would find differences for ever. So the mapping uses arithmetic that
+// rounds identically on every machine, and golden_test.go pins it. Cells are encoded one after the other, in
+// little-endian order, without a length or a header:
 //
 //	u64 key | u64 mark | u64 sum | zigzag varint of count - expected
 //
-// where expected is the sender's number of items, 2*items/(2+i) for cell i.
-// That is 25 or 26 bytes a cell, for sets of thousands and of millions.
+// where expected is 2*items/(2+i) for cell i, and items is the size of the sender's set. That is 25 or 26 bytes per
+// cell, for sets of thousands and of millions.
 package sketch

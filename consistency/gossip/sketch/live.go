@@ -1,35 +1,34 @@
 package sketch
 
-// Live is the first cells of a set that changes all the time, as the states of a
-// store's keys do. An item is a key and the mark of its state, which is not 0.
+// Live maintains the first cells of a set that changes continually, such as the states of a replica's keys. An item
+// is a key and the mark of its state, which is not 0.
 //
 // Cell 0 is always up to date. Updating the others dominates the cost of a change, and
 // is deferred until they are read or another key needs the slot. So a frequently
 // overwritten key pays for its first and last state only.
 //
-// A Live has no lock: using it is for one goroutine at a time.
+// A Live is not safe for concurrent use.
 type Live struct {
 	secret   Secret
 	cells    []Cell
-	deferred []deferred // a key's place is by its last bits
-	most     int        // places
+	deferred []deferred // slots, indexed by the low bits of a key
+	most     int        // the maximum number of slots
 }
 
-// deferred records that in the cells above 0 the mark of a key is still was.
+// deferred is a pending update: the cells above 0 still hold the key with the mark was, instead of the mark is.
 type deferred struct {
 	key, was, is uint64
-	sum          uint64 // of is
+	sum          uint64 // checksum of Item{key, is}
 }
 
-// There are about as many places as keys, within these bounds: 2 to 512 KiB.
+// There are about as many slots as keys, within these bounds, which amount to 2 KiB and 512 KiB.
 const (
 	leastDeferred = 1 << 6
 	mostDeferred  = 1 << 14
 	deferredBytes = 32
 )
 
-// NewLive returns cells 0 to cells-1 of the empty set. It panics unless there is
-// one at least, and [MaxCells] at most.
+// NewLive returns cells 0 to cells-1 of the empty set. It panics unless 1 <= cells <= [MaxCells].
 func NewLive(secret Secret, cells int) *Live {
 	l := &Live{secret: secret, cells: New(secret, 0, cells).cells, deferred: make([]deferred, leastDeferred), most: mostDeferred}
 	_ = l.cells[0]
@@ -47,14 +46,14 @@ func (l *Live) Limit(bytes int) {
 	}
 }
 
-// resize changes the number of places to a power of two.
+// resize applies the deferred updates and sets the number of slots, which must be a power of two.
 func (l *Live) resize(places int) {
 	l.Cells()
 	l.deferred = make([]deferred, places)
 }
 
-// Replace takes out key with mark was and puts in key with mark is; 0 is none.
-// As with [Sketch.Insert], nothing decodes any more if the old mark is wrong.
+// Replace removes Item{key, was} and inserts Item{key, is}; a mark of 0 means no item. As with [Sketch.Insert], a
+// wrong old mark makes the cells undecodable.
 func (l *Live) Replace(key, was, is uint64) {
 	d := l.place(key)
 	if d.key != key || d.is != was {
@@ -75,10 +74,10 @@ func (l *Live) Replace(key, was, is uint64) {
 	}
 }
 
-// Total is cell 0. It costs nothing, and equal ones are of equal sets.
+// Total returns cell 0, at no cost. Sets with equal totals are equal.
 func (l *Live) Total() Cell { return l.cells[0] }
 
-// Cells are all of them, as those of a [Sketch].
+// Cells applies the deferred updates and returns all cells, as [Sketch.Cells] does.
 func (l *Live) Cells() []Cell {
 	for i := range l.deferred {
 		l.applyDeferred(&l.deferred[i])

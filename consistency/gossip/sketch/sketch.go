@@ -6,14 +6,13 @@ import "fmt"
 // but several may have the same key.
 type Item struct{ Key, Mark uint64 }
 
-// Cell is the items of a set that fall into it, added up. The zero Cell is that
-// of an empty set.
+// Cell is the sum of the items of a set that map to it. In an empty set, every cell is the zero Cell.
 type Cell struct {
 	Key, Mark, Sum uint64 // XOR of the items and of their checksums
-	Count          int64  // how many; in cell 0, how many the set has
+	Count          int64  // the number of items; in cell 0, the size of the set
 }
 
-// add adds n items that are the same: 1, or -1 to take one out.
+// add adds an item to c if n is 1, and removes it if n is -1.
 func (c *Cell) add(it Item, sum uint64, n int64) {
 	c.Key ^= it.Key
 	c.Mark ^= it.Mark
@@ -21,8 +20,7 @@ func (c *Cell) add(it Item, sum uint64, n int64) {
 	c.Count += n
 }
 
-// Sketch holds some successive cells of a set. It has no lock: changing it and
-// reading its cells is for one goroutine at a time.
+// Sketch holds a range of consecutive cells of a set. It is not safe for concurrent use.
 type Sketch struct {
 	secret Secret
 	from   uint64
@@ -38,10 +36,9 @@ func New(secret Secret, from, to int) *Sketch {
 	return &Sketch{secret: secret, from: uint64(from), cells: make([]Cell, to-from)}
 }
 
-// Insert adds an item that the set does not have. Adding it twice is not
-// noticed, and then nothing decodes any more; so is removing an absent item.
-// To overwrite is to remove the old item and insert the new one. The time it
-// takes grows with the logarithm of the number of the last cell.
+// Insert adds an item that the set does not have. Inserting an item twice, or removing an absent one, is not detected
+// and makes the cells undecodable. To overwrite an item, remove the old one and insert the new one. The time of
+// Insert grows with the logarithm of the number of the last cell.
 func (s *Sketch) Insert(it Item) { s.add(it, 1) }
 
 // Remove takes out an item that the set has. See [Sketch.Insert].

@@ -8,14 +8,14 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// ErrCorrupt: not what [AppendCells] writes.
+// ErrCorrupt means that the input was not written by [AppendCells].
 var ErrCorrupt = errors.New("damaged or foreign cells")
 
 // MaxCellBytes is what one cell takes on the wire, at most.
 const MaxCellBytes = 3*8 + binary.MaxVarintLen64
 
-// AppendCells appends cells, the first of which is cell from of a set, to b.
-// items is the Count of the set's cell 0; it only makes them short.
+// AppendCells appends cells to b; the first of them is cell number from of a set. items is the Count of the set's
+// cell 0, and only serves to shorten the encoding.
 func AppendCells(b []byte, from int, items int64, cells []Cell) []byte {
 	for i := range cells {
 		c := &cells[i]
@@ -28,9 +28,8 @@ func AppendCells(b []byte, from int, items int64, cells []Cell) []byte {
 	return b
 }
 
-// ParseCells reads all of b as the cells that [AppendCells] wrote with the same
-// from and items; how many there are, len(b) bounds. It panics unless
-// 0 <= from <= [MaxCells]. Errors: [ErrCorrupt].
+// ParseCells reads all of b as the cells that [AppendCells] wrote with the same from and items. len(b) bounds the
+// number of cells. It panics unless 0 <= from <= [MaxCells]. Errors: [ErrCorrupt].
 func ParseCells(b []byte, from int, items int64) ([]Cell, error) {
 	if from < 0 || from > MaxCells {
 		panic(fmt.Sprintf("sketch: cells from %d", from))

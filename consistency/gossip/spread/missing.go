@@ -21,19 +21,19 @@ const (
 	// FetchAfter is how long to wait for the changes that a response depends on before
 	// requesting them from the owner; it doubles with each retry.
 	FetchAfter = 10 * time.Millisecond
-	// probeUpdates is how many of the last changes are requested then, and probeEvery how often
-	// while they have not arrived.
+	// probeUpdates is how many of the newest changes Request asks for. probeEvery is the interval at which it may ask
+	// again while they have not arrived.
 	probeUpdates = 4
 	probeEvery   = MissingAfter / 2
 	// missingBytes is the approximate size of a response to a request for updates.
 	missingBytes = 1 << 20
 	// maxSpans is how many gaps of an origin are asked for at a time.
 	maxSpans = 256
-	// LostAfter is how long updates wait for earlier ones that no member has any more.
+	// LostAfter is how long updates are held for predecessors that no reachable neighbour has.
 	LostAfter = 10 * time.Second
 )
 
-// span is updates of one origin.
+// span is a range of updates of one origin, including first and last.
 type span struct{ origin, first, last uint64 }
 
 // gap is the state of requests for one origin's updates.
@@ -42,7 +42,8 @@ type gap struct {
 	// last requested, and asks how often.
 	noticed, asked time.Duration
 	asks           int
-	// probe is the last update that was requested although no gap showed its loss, at probed.
+	// probe is the seq of the newest update that Request asked for although no gap showed its loss. probed is the
+	// time of that request.
 	probe  uint64
 	probed time.Duration
 }
@@ -54,8 +55,8 @@ func (s *Spreader) gap(origin uint64) *gap {
 	return s.gaps[origin]
 }
 
-// missing returns an origin's missing updates before those that are held; none if the next one is
-// here, and waits for another origin.
+// missing returns the gaps before an origin's held updates. It returns none if the origin's next update is held, and
+// only waits for an update of another origin.
 func (s *Spreader) missing(origin uint64) (spans []span) {
 	next := s.state.Seq(origin) + 1
 	if s.state.Holds(origin, next) {
@@ -77,7 +78,7 @@ func (s *Spreader) askMissing(now time.Duration) {
 	for _, origin := range s.state.HeldOrigins() {
 		g := s.gap(origin)
 		switch {
-		case s.state.Holds(origin, s.state.Seq(origin)+1): // it waits for another origin
+		case s.state.Holds(origin, s.state.Seq(origin)+1): // the next update waits for another origin
 			g.noticed, g.asked = 0, 0
 			continue
 		case g.noticed == 0 || s.state.Moved(origin) >= g.noticed:
@@ -106,13 +107,12 @@ func (s *Spreader) askMissing(now time.Duration) {
 	}
 }
 
-// Request asks a member for the missing changes up to deps. It skips origins
-// whose updates are still arriving. Those after the last one received may only be late, and a copy of
-// all for each waiting command would congest the connection for good. So it asks for the last few,
-// whose arrival shows any gap before them.
+// Request asks a member for the missing changes up to deps. It skips origins whose updates are still arriving. The
+// updates after the last one received may merely be late, and a copy of all of them for each waiting command would
+// congest the connection permanently. So it asks only for the last few, whose arrival reveals any gap before them.
 func (s *Spreader) Request(from uint64, deps []wire.Dependency) {
 	if p := s.peers.ByID[from]; len(deps) == 0 && p != nil {
-		deps = []wire.Dependency{{Origin: from, Seq: p.Has(from)}} // by its last digest
+		deps = []wire.Dependency{{Origin: from, Seq: p.Has(from)}} // all that its last digest reported
 	}
 	now := s.state.Clock.Mono()
 	var spans []span
@@ -136,8 +136,8 @@ func (s *Spreader) Request(from uint64, deps []wire.Dependency) {
 	}
 }
 
-// sourceOf is the member to request updates from: in turns their origin and other neighbours that
-// have them, as one of them may be unreachable. Nil: none has them.
+// sourceOf returns the member to request updates from, or nil if no responsive neighbour has them. It rotates among
+// their origin and the other neighbours that have them, as any one of these may be unreachable.
 func (s *Spreader) sourceOf(wanted *span, turn int, now time.Duration) *peers.Peer {
 	var have []*peers.Peer
 	for _, p := range s.peers.Near {
@@ -174,7 +174,7 @@ func (s *Spreader) Step(from uint64, body []byte) {
 	for _, sp := range spans {
 		wanted[sp.origin] = append(wanted[sp.origin], sp)
 	}
-	// The updates of an origin are in the ring in their order, and the spans in theirs.
+	// Scan back to the oldest wanted update. The ring and the spans both list the updates of an origin in order.
 	left, pos := len(wanted), s.state.Sendable()
 	for ; left > 0 && pos > s.state.Ring.First(); pos-- {
 		u := s.state.Ring.At(pos - 1)
@@ -194,14 +194,14 @@ func (s *Spreader) Step(from uint64, body []byte) {
 		var frame []byte
 		frame, pos = s.encode(pos, 0, isWanted)
 		if frame == nil || !s.send(from, frame) {
-			return // if some are left, it asks again
+			return // the peer asks again for any that are left
 		}
 		sent += len(frame)
 	}
 }
 
-// A MISSING frame is spans: uvarint count; each: origin u64, first uvarint, uvarint how
-// many more.
+// appendSpans appends the body of a MISSING frame: a uvarint count and then, for each span, origin u64, first
+// uvarint, and last-first uvarint.
 func appendSpans(b []byte, spans []span) []byte {
 	b = binary.AppendUvarint(b, uint64(len(spans)))
 	for _, s := range spans {

@@ -1,4 +1,4 @@
-// Package spread gets the updates in a member's ring to its peers. It sends each to the neighbours
+// Package spread sends the updates in a member's ring to its peers. It sends each to the neighbours
 // once ([Spreader.Flush]), and repairs losses from both sides:
 //
 //   - The sender retransmits what a peer's digests have not acknowledged after half a second, whatever
@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// StuckAfter is how long a peer may lack an update before it is sent again, and
-	// RelayFor how long it is then sent all updates of that origin; longer while the peer
-	// reports that it receives nothing from some live members.
+	// StuckAfter is how long a peer may lack an update before the update is retransmitted. RelayFor is how long all
+	// updates of that origin are then relayed to the peer. Relaying continues beyond that while the peer reports that
+	// it receives nothing from some live members.
 	StuckAfter = 500 * time.Millisecond
 	RelayFor   = 5 * time.Second
 )
@@ -41,26 +41,25 @@ type Spreader struct {
 	past    []wire.Dependency // the vector at pastAt
 	pastAt  time.Duration
 	flushed uint64   // ring position of the last Flush
-	chosen  []uint32 // buffer of encode: places in the ring, counted from where the frame begins
+	chosen  []uint32 // buffer of encode: ring positions, relative to the start of the frame
 	stats   Stats
 }
 
 // Stats are metrics.
 type Stats struct {
 	Sent   uint64 // bytes of updates
-	Resent uint64 // times that a peer was stuck
+	Resent uint64 // how often a retransmission to a peer was started
 }
 
 // link is the stream of updates to one peer.
 type link struct {
 	*peers.Peer
 	cursor uint64 // position in the ring of the next update to send
-	// resend are the origins whose updates do not reach it. Until the given time it is sent
-	// all updates of theirs that it has not acknowledged, and before position resendTo no
-	// others.
+	// resend holds the origins whose updates do not reach the peer. Until the given time, the peer is sent all their
+	// updates that it has not acknowledged. Before position resendTo, it is sent no other updates.
 	resend   map[uint64]time.Duration
 	resendTo uint64
-	tries    int // since it was first stuck, or made progress
+	tries    int // retransmissions since the peer last made progress
 }
 
 // New returns a Spreader of the updates of st.
@@ -71,7 +70,7 @@ func New(st *state.State, table *peers.Table, net wire.Network) *Spreader {
 // Stats returns the metrics.
 func (s *Spreader) Stats() Stats { return s.stats }
 
-// link returns that to p, which begins at the oldest update.
+// link returns the link to p. A new link starts at the oldest update.
 func (s *Spreader) link(p *peers.Peer) *link {
 	l := s.links[p]
 	if l == nil {
@@ -96,7 +95,7 @@ func (s *Spreader) Flush(wantAcks bool) int {
 	return fresh
 }
 
-// Unsent returns the position in the ring from which some neighbour that responds has not been sent the updates.
+// Unsent returns the position of the oldest update in the ring that has not been sent to all responsive neighbours.
 func (s *Spreader) Unsent() uint64 {
 	from, now := s.flushed, s.state.Clock.Mono()
 	for _, p := range s.peers.Near {
@@ -107,12 +106,12 @@ func (s *Spreader) Unsent() uint64 {
 	return from
 }
 
-// sentFrame is the frame that one peer was sent. Where all members are neighbours, the next
-// one mostly gets the same.
+// sentFrame caches the frame that was last sent to a peer. If all members are neighbours, the next peer usually needs
+// the same frame.
 type sentFrame struct {
-	from, to uint64 // positions
+	from, to uint64 // ring positions
 	body     []byte
-	after    uint64 // it has local changes after this seq
+	after    uint64 // the frame holds only local updates after this seq
 	valid    bool
 }
 
@@ -138,8 +137,8 @@ func (s *Spreader) stream(l *link, last *sentFrame, wantAcks bool) {
 	}
 }
 
-// gather is encode of the updates that a peer needs: those of this member, those that their origin
-// does not send it directly, and those that did not reach it.
+// gather encodes a frame of the updates that a peer needs: local updates, updates whose origin is not a neighbour of
+// the peer, and updates that failed to reach the peer.
 func (s *Spreader) gather(l *link, from uint64, wantAcks bool) (body []byte, to uint64) {
 	flags := byte(0)
 	if wantAcks {
@@ -156,8 +155,8 @@ func (s *Spreader) gather(l *link, from uint64, wantAcks bool) (body []byte, to 
 	})
 }
 
-// encode makes an UPDATES frame of the wanted updates from a position on, nil if there are none, and
-// returns the position behind them.
+// encode builds an UPDATES frame of the wanted updates, starting at ring position from. body is nil if there are
+// none. to is the position at which the next frame starts.
 func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos uint64) bool) (body []byte, to uint64) {
 	// The updates are measured first, so that the frame is allocated once, and no larger than it must be.
 	var prev wire.Update
@@ -210,12 +209,11 @@ func responsive(p *peers.Peer, now time.Duration) bool {
 	return p.Reporting() && now-p.LastDigest <= 2*peers.IdleEvery
 }
 
-// retransmit sends a peer the updates again which this member had a while ago, and it has not
-// acknowledged.
+// retransmit resends the updates that this member had at pastAt, and that the peer has not acknowledged.
 func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
 	maps.DeleteFunc(l.resend, func(_ uint64, until time.Duration) bool { return now > until && !l.MissesPeer })
 	if s.net.Congested(l.ID) {
-		return // they may only be late, and copies would be later still
+		return // the updates may merely be late, and copies would arrive later still
 	}
 	stuck := false
 	for _, d := range s.past {
@@ -232,16 +230,16 @@ func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
 	case l.tries == 0:
 		s.rewind(l)
 	default:
-		// That did not help. The peer may be overloaded, or the network lose many
-		// packets: only the first frame is sent until that has arrived. An exponential
-		// backoff would still wait when the network works again.
+		// The full retransmission did not help. The peer may be overloaded, or the network may lose many packets, so
+		// only the first frame is sent until it has arrived. An exponential backoff would still be waiting when the
+		// network works again.
 		if body, _ := s.gather(l, s.state.Ring.First(), wantAcks); body != nil && s.send(l.ID, body) {
 			l.tries++
 		}
 	}
 }
 
-// rewind sends a peer again all updates that did not reach it.
+// rewind moves the cursor back, so that the next Flush resends all updates that did not reach the peer.
 func (s *Spreader) rewind(l *link) {
 	l.tries = 1
 	l.resendTo = max(l.resendTo, l.cursor)
@@ -250,8 +248,8 @@ func (s *Spreader) rewind(l *link) {
 	s.state.Wake()
 }
 
-// OnDigest is called when p has acknowledged more updates of some origins. If these were sent again,
-// and only the first ones, the rest follows.
+// OnDigest is called when p has acknowledged more updates of the origins in grown. If only the first frame of their
+// updates was being retransmitted, the rest is sent now.
 func (s *Spreader) OnDigest(p *peers.Peer, grown []uint64) {
 	l := s.links[p]
 	if l == nil || !slices.ContainsFunc(grown, func(origin uint64) bool { _, stuck := l.resend[origin]; return stuck }) {

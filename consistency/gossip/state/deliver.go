@@ -15,23 +15,23 @@ import (
 // HeldBytes is the default of [State.Aside].
 const HeldBytes = 16 << 20
 
-// held are updates that arrived out of order, or before their dependencies.
+// held buffers the updates that arrived out of order, or before their dependencies.
 type held struct {
 	bytes  int
 	origin map[uint64]map[uint64]heldUpdate
-	// passed: some may have been applied by another path.
+	// passed means that the vector may have advanced past some held updates, which release must then drop.
 	passed bool
 }
 
 type heldUpdate struct {
 	wire.Decoded
-	// borrowed means that Data must be copied to be kept: its frame is reused, or is much larger and would stay
-	// in memory with it.
+	// borrowed means that Data must be copied before it is retained: either the memory of its frame is reused, or the
+	// frame is much larger than Data and would stay in memory with it.
 	borrowed bool
 }
 
-// own makes u fit to be kept.
-func (u *heldUpdate) own() {
+// detach copies the data of u out of its frame if it is borrowed, so that u can be retained.
+func (u *heldUpdate) detach() {
 	if u.borrowed {
 		r := wire.NewReader(bytes.Clone(u.Data))
 		r.Data(&u.Decoded) // Data and Record now point into the copy
@@ -39,7 +39,7 @@ func (u *heldUpdate) own() {
 	}
 }
 
-// add keeps u, unless that would exceed limit bytes. Then it is sent again later.
+// add holds u back. It reports false if that would exceed limit bytes; a peer then retransmits u later.
 func (h *held) add(u heldUpdate, limit int) bool {
 	waiting := h.origin[u.Origin]
 	if _, ok := waiting[u.Seq]; ok {
@@ -52,8 +52,8 @@ func (h *held) add(u heldUpdate, limit int) bool {
 		waiting = make(map[uint64]heldUpdate)
 		h.origin[u.Origin] = waiting
 	}
-	u.Deps = slices.Clone(u.Deps) // they are in a buffer of Receive
-	u.own()
+	u.Deps = slices.Clone(u.Deps) // u.Deps aliases a buffer that Receive reuses
+	u.detach()
 	waiting[u.Seq] = u
 	h.bytes += cost(len(u.Data))
 	return true
@@ -77,7 +77,7 @@ func (h *held) remove(origin, seq uint64) {
 	}
 }
 
-// count is how many there are.
+// count returns the number of held updates.
 func (h *held) count() (n int) {
 	for _, w := range h.origin {
 		n += len(w)
@@ -85,10 +85,10 @@ func (h *held) count() (n int) {
 	return n
 }
 
-// lookahead is how many changes are read before they take effect.
+// lookahead is how many updates Receive decodes and prefetches before it applies them.
 const lookahead = 32
 
-// Receive takes an UPDATES frame, which it may keep if it is longer than [wire.MaxBorrowed]. It returns the
+// Receive processes an UPDATES frame, which it may retain if it is longer than [wire.MaxBorrowed]. It returns the
 // frame's flags, and whether the vector grew.
 func (s *State) Receive(body []byte) (flags byte, progress bool) {
 	if s.JournalBehind() {
@@ -120,10 +120,10 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 			s.stats.Received++
 			c := &u.Record.Change
 			if len(c.Item.Value) >= kvadapter.Large {
-				u.own() // the backend keeps the value
+				u.detach() // the backend keeps the value
 			}
 			if c.Key.Text != nil {
-				// Most of the time that a change takes goes to waiting for memory.
+				// Prefetch the index entry, as cache misses dominate the cost of applying a change.
 				c.Key.Hash = s.Replica.Hash(c.Key.Text)
 				s.Replica.Prefetch(c.Key.Hash, 0)
 			}
@@ -151,7 +151,7 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 // deliver applies an update or holds it back, and reports whether its origin's vector
 // entry grew.
 func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
-	p := s.reach(u.Origin)
+	p := s.progressOf(u.Origin)
 	switch {
 	case u.Seq <= p.seq || u.Origin == s.ID:
 		s.stats.Duplicates++
@@ -160,8 +160,8 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 		s.accept(u, p, now)
 		return true
 	case !s.Causal:
-		// Last writer wins, so it may be applied out of order. The vector advances when the gap
-		// is filled; if there is no room to hold it, it is retransmitted.
+		// Last writer wins, so the update may be applied out of order. The vector advances when the gap is filled. If
+		// the buffer of held updates is full, a peer retransmits the update.
 		s.apply(&u.Record, now)
 		s.held.add(*u, s.Aside)
 		return false
@@ -174,18 +174,19 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 	return false
 }
 
+// accept applies u, the next update of its origin, advances the vector, and adds u to the ring.
 func (s *State) accept(u *heldUpdate, p *progress, now time.Duration) {
 	s.apply(&u.Record, now)
 	s.held.remove(u.Origin, u.Seq)
 	s.advance(p, u.Seq, now)
 	if len(u.Data) >= ringOwn {
-		u.own()
+		u.detach()
 	}
 	s.Ring.add(u.Update)
 }
 
-// Covers reports whether everything that an update depends on took effect; at the eventual level it
-// depends on nothing.
+// Covers reports whether all updates in deps have been applied. At the eventual level, which ignores dependencies, it
+// always reports true.
 func (s *State) Covers(deps []wire.Dependency) bool {
 	if !s.Causal {
 		return true
@@ -203,7 +204,7 @@ func (s *State) release(now time.Duration) {
 	for again := true; again; {
 		again = false
 		for _, origin := range s.HeldOrigins() {
-			p, waiting := s.reach(origin), s.held.origin[origin]
+			p, waiting := s.progressOf(origin), s.held.origin[origin]
 			for {
 				u, ok := waiting[p.seq+1]
 				if !ok || !s.Covers(u.Deps) {
@@ -223,8 +224,7 @@ func (s *State) release(now time.Duration) {
 	}
 }
 
-// HeldOrigins are the origins of which updates are held. They are sorted, to keep simulations
-// deterministic.
+// HeldOrigins returns the origins that have held updates. They are sorted, to keep simulations deterministic.
 func (s *State) HeldOrigins() []uint64 { return slices.Sorted(maps.Keys(s.held.origin)) }
 
 // Holds reports whether an update is held.

@@ -4,7 +4,7 @@ import "testing"
 
 func TestCheckFindsEachBrokenInvariant(t *testing.T) {
 	for name, defect := range map[string]func(*State){
-		"more is reported than applied": func(s *State) { s.report(s.reach(77), 2) },
+		"more is reported than applied": func(s *State) { s.report(s.progressOf(77), 2) },
 		"more is dropped than applied":  func(s *State) { s.Ring.dropped[77] = 2 },
 		"hash":                          func(s *State) { s.hash++ },
 		"bytes of the ring":             func(s *State) { s.Ring.bytes = 0 },

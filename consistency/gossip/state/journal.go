@@ -16,11 +16,11 @@ import (
 
 // Kinds of records in the journal.
 const (
-	recordUpdate byte = iota + 3 // and an update, its origin and seq given
-	recordGC                     // and a version: the GC horizon
-	recordFloor                  // and a version: the flush floor
-	recordEntry                  // and a reconciled entry: see wire.AppendEntry
-	recordVector                 // and dependencies: all are covered here
+	recordUpdate byte = iota + 3 // followed by an update, with explicit origin and seq
+	recordGC                     // followed by a version: the GC horizon
+	recordFloor                  // followed by a version: the flush floor
+	recordEntry                  // followed by a reconciled entry: see wire.AppendEntry
+	recordVector                 // followed by a version vector that this member covers
 )
 
 // headFormat is the first byte of the head of a checkpoint.
@@ -28,23 +28,24 @@ const headFormat = 1
 
 var errFormat = errors.New("the data directory was not written by this version of attune")
 
-// backlog is what waits for the journal, besides the ring's updates from its position keep on.
+// backlog holds the data that waits for the journal. The updates from position Ring.keep on also wait, but stay in
+// the ring.
 type backlog struct {
 	extra  []extra
 	unsent []Unsent
 
-	batch   Batch // reused, as ends is
+	batch   Batch // reused by Unsaved, like scratch and ends
 	scratch budget.Scratch
 	ends    []int
 }
 
-// extra is a record that belongs before the update at a position of the ring.
+// extra is a journal record other than an update. It is written before the update at ring position pos.
 type extra struct {
 	pos    uint64
 	record []byte
 }
 
-// Unsent is a change whose bytes wait for the journal.
+// Unsent identifies a change whose value is not sent to the backend until the change is in the journal.
 type Unsent struct {
 	Hash    attune.KeyHash
 	Version attune.Version
@@ -55,17 +56,17 @@ type Batch struct {
 	Records [][]byte
 	Unsent  []Unsent // to be released to the backend afterwards
 
-	buf  []byte            // has the records
-	next uint64            // the position in the ring behind its updates
-	seqs []wire.Dependency // that digests may report afterwards
+	buf  []byte            // backs Records
+	next uint64            // the ring position after the last update of the batch
+	seqs []wire.Dependency // the vector entries that digests may report once the batch is saved
 }
 
-// Durable reports whether changes wait for the journal: after Load.
+// Durable reports whether changes wait for the journal, which is the case after Load.
 func (s *State) Durable() bool { return s.backlog != nil }
 
-// HoldBytes has bytes go to a durable backend only once their change is in the journal, from now on.
-// Otherwise they could overwrite bytes that the index names after a crash, losing both the new change
-// and the old bytes.
+// HoldBytes delays, from now on, each write to a durable backend until its change is in the journal. Otherwise the
+// write could overwrite a value that the index refers to after a crash, and both the new change and the old value
+// would be lost.
 func (s *State) HoldBytes() {
 	s.holdsBytes = s.Replica.Durable()
 	if s.holdsBytes {
@@ -73,16 +74,16 @@ func (s *State) HoldBytes() {
 	}
 }
 
-// follow queues a change's bytes for the backend until it is journaled.
-func (s *State) follow(c *attune.Change) {
+// deferBackendWrite records that the value of c must be released to the backend once c is in the journal.
+func (s *State) deferBackendWrite(c *attune.Change) {
 	if s.Replica.Enqueues(c) {
 		s.backlog.unsent = append(s.backlog.unsent, Unsent{c.Key.Hash, c.Item.Version})
 		s.Wake()
 	}
 }
 
-// Sendable is the position in the ring before which updates may leave: they are in the journal, if
-// there is one.
+// Sendable returns the ring position before which updates may be sent to peers. If there is a journal, these updates
+// are in it.
 func (s *State) Sendable() uint64 { return min(s.Ring.keep, s.Ring.Next()) }
 
 // JournalBehind reports whether the journal, which a full backend can block, is so far behind that updates
@@ -91,26 +92,26 @@ func (s *State) JournalBehind() bool {
 	return s.Ring.first >= s.Ring.keep && s.Ring.bytes > s.Ring.Limit+s.Aside
 }
 
-// note queues a journal record after the ring's current updates.
-func (s *State) note(kind byte, fill func([]byte) []byte) {
+// queueRecord queues a journal record, which is written after the updates that are now in the ring.
+func (s *State) queueRecord(kind byte, fill func([]byte) []byte) {
 	if s.Durable() {
 		s.backlog.extra = append(s.backlog.extra, extra{s.Ring.Next(), fill([]byte{kind})})
 		s.Wake()
 	}
 }
 
-func (s *State) noteVersion(kind byte, v attune.Version) {
-	s.note(kind, func(b []byte) []byte { return binary.LittleEndian.AppendUint64(b, uint64(v)) })
+func (s *State) queueVersion(kind byte, v attune.Version) {
+	s.queueRecord(kind, func(b []byte) []byte { return binary.LittleEndian.AppendUint64(b, uint64(v)) })
 }
 
-func (s *State) noteEntry(c *attune.Change) {
-	s.note(recordEntry, func(b []byte) []byte {
+func (s *State) queueEntry(c *attune.Change) {
+	s.queueRecord(recordEntry, func(b []byte) []byte {
 		return wire.AppendEntry(b, &replica.Held{Key: c.Key, Item: c.Item, Mark: MarkOf(c)}, false)
 	})
 }
 
-// Unsaved returns all that waits for the journal. The caller writes it, which needs no lock, and
-// calls MarkSaved before it asks for the next one.
+// Unsaved returns all records that wait for the journal. The caller writes them, which needs no lock, and calls
+// MarkSaved before it calls Unsaved again.
 func (s *State) Unsaved() *Batch {
 	l := s.backlog
 	b := &l.batch
@@ -141,24 +142,24 @@ func (s *State) Unsaved() *Batch {
 	return b
 }
 
-// MarkSaved lets the updates of b be sent and acknowledged. It ends the life of its records.
+// MarkSaved allows the updates of b to be sent and acknowledged. b.Records must not be used afterwards.
 func (s *State) MarkSaved(b *Batch) {
 	s.Ring.keep = b.next
 	clear(b.Records)
 	s.backlog.scratch.Return(b.buf)
 	b.buf = nil
 	for _, d := range b.seqs {
-		s.report(s.reach(d.Origin), d.Seq)
+		s.report(s.progressOf(d.Origin), d.Seq)
 	}
 }
 
-// Head is the beginning of a checkpoint: everything but the replica.
+// Head returns the head of a checkpoint: the GC horizon and the version vector. The replica follows it.
 func (s *State) Head() []byte {
 	b := binary.LittleEndian.AppendUint64([]byte{headFormat}, uint64(s.Replica.Collected()))
 	return wire.AppendDeps(b, s.Vector())
 }
 
-// readHead sets the horizon, and returns the vector.
+// readHead reads what Head wrote, sets the GC horizon, and returns the vector.
 func (s *State) readHead(in *disk.StateReader) ([]wire.Dependency, error) {
 	head, err := disk.ReadHead(in, 64<<20)
 	if err != nil {
@@ -173,7 +174,7 @@ func (s *State) readHead(in *disk.StateReader) ([]wire.Dependency, error) {
 	return vector, nil
 }
 
-// Load restores a new State from its journal. From then on changes wait for that.
+// Load restores a new State from its journal. From then on, changes wait for the journal.
 func (s *State) Load(ctx context.Context, j *journal.Journal) error {
 	err := j.LoadState(func(_ uint64, in *disk.StateReader) error {
 		vector, err := s.readHead(in)
@@ -211,10 +212,10 @@ func (s *State) Salvage(ctx context.Context, rest *disk.Salvage) error {
 	return journal.EachSalvaged(rest, func(record []byte) error { return s.replay(record, false) })
 }
 
-// replay applies a record of the journal; to the vector and the ring only with withVector.
+// replay applies a journal record to the replica. With withVector, it also updates the vector and the ring.
 func (s *State) replay(record []byte, withVector bool) error {
 	var (
-		u       wire.Decoded // of a recordEntry and a recordFloor only its Record is set
+		u       wire.Decoded // for recordEntry and recordFloor, only u.Record is set
 		horizon attune.Version
 		vector  []wire.Dependency
 	)
@@ -250,7 +251,7 @@ func (s *State) replay(record []byte, withVector bool) error {
 		return nil
 	}
 	if u.Seq > s.Seq(u.Origin) {
-		s.advance(s.reach(u.Origin), u.Seq, 0)
+		s.advance(s.progressOf(u.Origin), u.Seq, 0)
 		s.Ring.add(u.Update)
 	}
 	for _, d := range vector {

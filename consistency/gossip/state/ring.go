@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	// chunkSize is the ring's unit of allocation. Each shard has two that are partly empty.
+	// chunkSize is the ring's unit of allocation, in bytes. Each shard has two chunks that are partly empty.
 	chunkSize = 32 << 10
 	// ringOwn is the size from which an update has its own allocation in the ring.
 	ringOwn = chunkSize / 8
 )
 
-// spareChunks has the released chunks of all rings. A ring grows and shrinks by many chunks at a time.
+// spareChunks pools the released chunks of all rings. A ring grows and shrinks by many chunks at a time.
 var spareChunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 
 // Ring keeps the newest updates of all origins, in the order in which they took effect here, to
@@ -22,37 +22,37 @@ var spareChunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
 // reconcile.
 type Ring struct {
 	Limit int // bytes
-	// The updates from position Needed on may exceed Limit, up to Most bytes in all.
+	// Updates from position Needed on are kept even above Limit, until the ring holds Most bytes.
 	Needed uint64
 	Most   int
 
 	bytes   int
 	first   uint64  // position of entries[head]
-	entries []place // without pointers: there are 100,000, and the garbage collector would look at each
+	entries []place // free of pointers, so that the garbage collector need not scan some 100,000 entries
 	head    int
-	// keep is a position: from there on nothing is dropped, whatever the limit.
+	// keep is the position from which no update is dropped, whatever the limit: the journal lacks these updates.
 	keep uint64
-	// dropped is the newest seq of each origin that is not kept any more.
+	// dropped is, for each origin, the newest seq that is no longer in the ring.
 	dropped map[uint64]uint64
 
 	chunks  []chunk
 	chunk0  uint32 // number of chunks[0]
-	fill    uint32 // number of the one that is being filled,
-	filling bool   // if there is one
+	fill    uint32 // number of the chunk that is being filled
+	filling bool   // whether fill is valid
 }
 
-// place is where an update is.
+// place is the location of an update's data in the chunks.
 type place struct {
 	origin, seq uint64
-	chunk       uint32 // its number
+	chunk       uint32 // the number of the chunk
 	from, n     uint32
 }
 
-// chunk is memory of one update that is large, or of many.
+// chunk is a block of memory that holds either one large update or many small ones.
 type chunk struct {
 	data   []byte // nil once released
-	live   int    // updates in it that are kept
-	shared bool   // of many, and the ring's own
+	live   int    // how many of its updates are still in the ring
+	shared bool   // it holds many updates, and was taken from spareChunks
 }
 
 func newRing(limit int) Ring {
@@ -74,18 +74,18 @@ func (r *Ring) At(pos uint64) wire.Update {
 	return wire.Update{Origin: e.origin, Seq: e.seq, Data: r.chunk(e.chunk).data[e.from : e.from+e.n : e.from+e.n]}
 }
 
-// Holds is about how many updates there is room for.
+// Holds estimates how many updates fit into the ring.
 func (r *Ring) Holds() uint64 {
 	if n := len(r.entries) - r.head; n > 0 {
 		return uint64(r.Limit) / uint64(r.bytes/n)
 	}
-	return uint64(r.Limit) / uint64(cost(100)) // it has seen none: a guess
+	return uint64(r.Limit) / uint64(cost(100)) // the ring is empty: assume 100 bytes of data each
 }
 
-// cost is the bytes that an update with n bytes of data is counted for.
+// cost returns how many bytes an update with n bytes of data counts against the limits.
 func cost(n int) int { return n + 40 }
 
-// add appends u. Its data, from ringOwn bytes on, is not copied, and must not be modified.
+// add appends u. Data of ringOwn bytes or more is not copied, and must not be modified afterwards.
 func (r *Ring) add(u wire.Update) {
 	r.entries = append(r.entries, r.store(u))
 	r.bytes += cost(len(u.Data))
@@ -102,6 +102,7 @@ func (r *Ring) trim() {
 	}
 }
 
+// store places the data of u in a chunk, and returns its location.
 func (r *Ring) store(u wire.Update) place {
 	if len(u.Data) >= ringOwn {
 		return place{u.Origin, u.Seq, r.push(chunk{data: u.Data, live: 1}), 0, uint32(len(u.Data))}

@@ -1,5 +1,5 @@
 // Package state is the replicated state of one member of a gossip cluster. Every change of the
-// replica goes through a [State], which keeps in step with it:
+// replica goes through a [State], which keeps the following consistent with the replica:
 //
 //   - the version vector: how many updates of each origin have taken effect (vector.go);
 //   - the ring: the newest of those updates, to be sent to peers (ring.go);
@@ -26,8 +26,8 @@ import (
 const (
 	// RingBytes is the default bound of the updates kept for sending and retransmission.
 	RingBytes = 16 << 20
-	// SketchCells is how many cells are maintained: enough for a difference of two
-	// thirds of that, without a pass over the index.
+	// SketchCells is how many cells of the sketch are maintained. They can decode a difference of about two thirds as
+	// many entries, without a pass over the index.
 	SketchCells = 1024
 )
 
@@ -48,8 +48,9 @@ type State struct {
 	MaxSkew time.Duration
 	Synced  bool // the initial sync is complete, or this member bootstrapped the cluster
 	Ring    Ring
-	// Aside bounds the bytes of each of these: the updates that wait for their dependencies, those that wait
-	// for the journal beyond the ring's limit, and the values that a reconciliation has not installed yet.
+	// Aside is a limit in bytes that applies separately to the updates that wait for their dependencies, to the
+	// updates that wait for the journal beyond the ring's limit, and to the values that a reconciliation has not
+	// installed yet.
 	Aside int
 
 	vector     map[uint64]*progress
@@ -57,7 +58,7 @@ type State struct {
 	ownBytes   int64     // see WrittenBytes
 	hash       uint64    // of the vector, as sent in digests
 	sketch     *sketch.Live
-	newest     attune.Version // of the changes received or loaded
+	newest     attune.Version // the newest version that was received or loaded
 	held       held
 	backlog    *backlog // nil without a journal
 	holdsBytes bool     // backend writes wait for the journal
@@ -66,18 +67,18 @@ type State struct {
 
 	build codec.Builder
 	data  []byte       // buffer of appendOwn
-	batch []heldUpdate // buffer of Receive, with deps
+	batch []heldUpdate // buffer of Receive, as is deps
 	deps  []wire.Dependency
 }
 
-// Stats are metrics, in updates unless they are called bytes.
+// Stats are metrics. They count updates, unless their name says bytes.
 type Stats struct {
 	Received, Applied, Duplicates uint64
 	HeldBack                      uint64 // had to wait for their dependencies
 	Overflowed                    uint64 // dropped from full buffers, to be retransmitted
 	TooFar                        uint64 // with a version far ahead of this clock
 
-	Held, HeldBytes, RingBytes int // now
+	Held, HeldBytes, RingBytes int // current values, not totals
 }
 
 // New returns the state of a member that has seen no update.
@@ -87,7 +88,7 @@ func New(o Options) *State {
 		held:  held{origin: make(map[uint64]map[uint64]heldUpdate)},
 		batch: make([]heldUpdate, 0, lookahead), deps: make([]wire.Dependency, 0, 8*lookahead),
 	}
-	s.own = s.reach(o.ID)
+	s.own = s.progressOf(o.ID)
 	s.Rescan()
 	return s
 }
@@ -99,21 +100,21 @@ func (s *State) Stats() Stats {
 	return st
 }
 
-// Resize sets the bytes that s may keep for good, and the most that it may keep now.
+// Resize sets the memory limits, in bytes: s may keep share permanently, and up to most at present.
 func (s *State) Resize(share, most int) {
 	s.Ring.Limit, s.Ring.Most = share, most-s.held.bytes
 	s.Aside = max(most-share, share)
 	s.Ring.trim()
-	s.sketch.Limit(share / 4) // or many shards would take tens of bytes for each key
+	s.sketch.Limit(share / 4) // without a limit, many shards would cost tens of bytes per key
 }
 
 // Bytes returns the memory of the updates that are kept.
 func (s *State) Bytes() int { return s.Ring.bytes + s.held.bytes }
 
-// Ready has a value when there are updates to journal or to send. It needs no lock.
+// Ready returns a channel that is signalled when there are updates to journal or to send. It needs no lock.
 func (s *State) Ready() <-chan struct{} { return s.ready }
 
-// Wake puts that value there. It needs no lock.
+// Wake signals the channel of Ready. It needs no lock.
 func (s *State) Wake() {
 	select {
 	case s.ready <- struct{}{}:
@@ -121,24 +122,24 @@ func (s *State) Wake() {
 	}
 }
 
-// Publish merges a local change, which has its version, into the replica. If it is applied, it becomes
-// the next update of this origin.
+// Publish merges a local change, which is already stamped, into the replica. If the change is applied, it becomes the
+// next update of this origin.
 func (s *State) Publish(c *attune.Change, now time.Duration) (applied bool, err error) {
 	was, is, applied, err := s.Replica.Merge(c, true, now)
 	if !applied {
 		return false, err
 	}
-	s.sketched(c.Key.Hash, was, is)
+	s.updateSketch(c.Key.Hash, was, is)
 	s.build.BeginBare()
 	s.build.Change(c)
 	s.appendOwn(now)
 	if s.holdsBytes {
-		s.follow(c)
+		s.deferBackendWrite(c)
 	}
 	return true, err
 }
 
-// PublishFlush is Publish of a flush of all versions up to v.
+// PublishFlush flushes all versions up to v, and makes the flush the next update of this origin.
 func (s *State) PublishFlush(v attune.Version, now time.Duration) {
 	s.RaiseFloor(v)
 	s.build.BeginBare()
@@ -146,12 +147,12 @@ func (s *State) PublishFlush(v attune.Version, now time.Duration) {
 	s.appendOwn(now)
 }
 
-// appendOwn makes the record that was built the next update of this origin.
+// appendOwn appends the record in s.build to the ring, as the next update of this origin.
 func (s *State) appendOwn(now time.Duration) {
 	var buf [8]wire.Dependency
 	deps := buf[:0]
 	if s.Causal {
-		// Only entries that grew since the last local update, which implies the rest.
+		// List only the entries that grew since the last local update. That update implies the others.
 		for _, p := range s.vector {
 			if p.fresh {
 				deps = append(deps, wire.Dependency{Origin: p.origin, Seq: p.seq})
@@ -189,14 +190,14 @@ func (s *State) apply(rec *codec.Record, now time.Duration) {
 		return
 	}
 	s.stats.Applied++
-	s.sketched(c.Key.Hash, was, is)
-	s.arrived(c)
+	s.updateSketch(c.Key.Hash, was, is)
+	s.afterApply(c)
 }
 
-// arrived is called with every remote change that was applied.
-func (s *State) arrived(c *attune.Change) {
+// afterApply is called with every remote change that was applied.
+func (s *State) afterApply(c *attune.Change) {
 	if s.holdsBytes {
-		s.follow(c)
+		s.deferBackendWrite(c)
 	} else {
 		s.Replica.Queue().AwaitReplayCapacity()
 	}
@@ -205,9 +206,8 @@ func (s *State) arrived(c *attune.Change) {
 	}
 }
 
-// Observe advances the clock to a version of another member, unless that is too far ahead: it
-// would set this clock wrong, too. Such a change is applied all the same, as replicas would
-// diverge without it.
+// Observe advances the clock to a version of another member, unless the version is more than MaxSkew ahead and would
+// make this clock wrong, too. The change is applied in either case, as replicas would diverge without it.
 func (s *State) Observe(v attune.Version, now time.Duration) {
 	s.newest = max(s.newest, v)
 	if s.Clock.Reached(v) {
@@ -228,7 +228,7 @@ func (s *State) Newest() attune.Version { return s.newest }
 func (s *State) RaiseFloor(v attune.Version) {
 	if v > s.Replica.Floor() {
 		s.Replica.Flush(v)
-		s.noteVersion(recordFloor, v)
+		s.queueVersion(recordFloor, v)
 		s.Rescan()
 	}
 }
@@ -236,41 +236,42 @@ func (s *State) RaiseFloor(v attune.Version) {
 // SetHorizon sets and journals the agreed GC horizon.
 func (s *State) SetHorizon(v attune.Version) {
 	s.Replica.SetCollected(v)
-	s.noteVersion(recordGC, v)
+	s.queueVersion(recordGC, v)
 }
 
 // Collect is [replica.Replica.Collect], and returns how many entries it dropped.
 func (s *State) Collect(horizon attune.Version, entries int) (dropped uint64, done bool) {
 	done = s.Replica.Collect(horizon, entries, func(h attune.KeyHash, was replica.Mark) {
-		s.sketched(h, was, 0)
+		s.updateSketch(h, was, 0)
 		dropped++
 	})
 	return dropped, done
 }
 
-// Cell is the first cell of the sketch: members with equal ones have equal entries.
+// Cell returns the first cell of the sketch. Members whose first cells are equal have equal entries.
 func (s *State) Cell() sketch.Cell { return s.sketch.Total() }
 
-// Cells are all SketchCells of them, until the next change.
+// Cells returns all SketchCells cells of the sketch. They are valid until the next change.
 func (s *State) Cells() []sketch.Cell { return s.sketch.Cells() }
 
-// Secret is that of the sketch. It is as secret as the hash's, and as equal on all members.
+// Secret returns the secret of the sketch. It is derived from the seed of the key hash, so it is equally secret, and
+// the same on all members.
 func (s *State) Secret() sketch.Secret { return sketch.Secret(s.Replica.Hash([]byte("sketch"))[0]) }
 
-// SketchKey are those bits of a hash by which the index finds it.
+// SketchKey returns the 64 bits of a key hash by which the index finds the entry.
 func SketchKey(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
 
-// sketched brings the sketch up to date with an entry of the index.
-func (s *State) sketched(h attune.KeyHash, was, is replica.Mark) {
+// updateSketch records in the sketch that the mark of an index entry has changed; 0 means no entry.
+func (s *State) updateSketch(h attune.KeyHash, was, is replica.Mark) {
 	s.sketch.Replace(SketchKey(h), uint64(was), uint64(is))
 }
 
-// Rescan derives the sketch and the newest version from the index, after that was changed directly.
+// Rescan rebuilds the sketch and finds the newest version. It is called after the index was changed directly.
 func (s *State) Rescan() {
 	s.sketch = sketch.NewLive(s.Secret(), SketchCells)
 	for i := range replica.Segments {
 		s.Replica.Each(i, func(h attune.KeyHash, m replica.Mark) {
-			s.sketched(h, 0, m)
+			s.updateSketch(h, 0, m)
 			s.newest = max(s.newest, m.Version())
 		})
 	}

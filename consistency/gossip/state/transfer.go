@@ -12,8 +12,8 @@ import (
 // Transfer is what a reconciliation has received from its source.
 type Transfer struct {
 	Floor, Horizon attune.Version
-	Vector         []wire.Dependency // of the source, when the comparison began
-	Need           []wire.Dependency // when the last entry was read; causal only
+	Vector         []wire.Dependency // the source's vector when the comparison began
+	Need           []wire.Dependency // the source's vector when it read the last entry; causal only
 }
 
 // MarkOf is the mark of the entry that results from c.
@@ -25,9 +25,9 @@ func MarkOf(c *attune.Change) replica.Mark {
 func (s *State) Merge(c *attune.Change, now time.Duration) (applied bool) {
 	was, is, applied, _ := s.Replica.Merge(c, false, now) // bytes that do not fit are left to read repair
 	if applied {
-		s.sketched(c.Key.Hash, was, is)
-		s.noteEntry(c)
-		s.arrived(c)
+		s.updateSketch(c.Key.Hash, was, is)
+		s.queueEntry(c)
+		s.afterApply(c)
 	}
 	return applied
 }
@@ -36,17 +36,17 @@ func (s *State) Merge(c *attune.Change, now time.Duration) (applied bool) {
 // reports whether the vector grew.
 func (s *State) Adopt(t *Transfer, now time.Duration) (moved bool) { return s.adopt(t, nil, now) }
 
-// adopt adds the intermediate updates, which have taken effect, after the vector.
+// adopt is Adopt, but also adds the updates in between, which are already applied, to the vector and the ring.
 func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (moved bool) {
 	for _, d := range t.Vector {
 		if d.Origin != s.ID && s.skipTo(d, now) {
 			moved = true
 		}
 	}
-	s.note(recordVector, func(b []byte) []byte { return wire.AppendDeps(b, t.Vector) })
+	s.queueRecord(recordVector, func(b []byte) []byte { return wire.AppendDeps(b, t.Vector) })
 	for i := range between {
 		u := &between[i]
-		s.advance(s.reach(u.Origin), u.Seq, now)
+		s.advance(s.progressOf(u.Origin), u.Seq, now)
 		s.Ring.add(u.Update)
 	}
 	if t.Horizon > s.Replica.Collected() {
@@ -57,8 +57,7 @@ func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (m
 	return moved
 }
 
-// Between returns the held updates between the source's first and last vector; ok if
-// none is missing.
+// Between returns the held updates between t.Vector and t.Need. ok is false if one of them is missing.
 func (s *State) Between(t *Transfer) (us []wire.Decoded, ok bool) {
 	first := make(map[uint64]uint64, len(t.Vector))
 	for _, d := range t.Vector {
@@ -103,12 +102,12 @@ func (s *State) Install(t *Transfer, changes []attune.Change, between []wire.Dec
 	s.Replica.MergeAll(changes, func(i int, was, is replica.Mark, ok bool, _ error) {
 		if ok {
 			applied = append(applied, i)
-			s.sketched(changes[i].Key.Hash, was, is)
+			s.updateSketch(changes[i].Key.Hash, was, is)
 		}
 	})
 	for _, i := range applied {
-		s.noteEntry(&changes[i])
-		s.arrived(&changes[i])
+		s.queueEntry(&changes[i])
+		s.afterApply(&changes[i])
 	}
 	return len(applied), s.adopt(t, between, now)
 }

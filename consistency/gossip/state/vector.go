@@ -12,15 +12,15 @@ import (
 // progress is one origin's entry in the version vector.
 type progress struct {
 	origin   uint64
-	seq      uint64        // all up to it took effect
-	reported uint64        // the seq sent in digests: with a journal, all up to it are in there
+	seq      uint64        // all updates up to this one are applied
+	reported uint64        // the seq sent in digests; with a journal, all updates up to it are saved
 	moved    time.Duration // when seq last grew
 	dirty    bool          // reported grew since the last digest
-	fresh    bool          // it grew since the last update made here
+	fresh    bool          // seq grew since the last local update
 }
 
-// reach returns an origin's entry, creating it if needed.
-func (s *State) reach(origin uint64) *progress {
+// progressOf returns an origin's entry, creating it if needed.
+func (s *State) progressOf(origin uint64) *progress {
 	p := s.vector[origin]
 	if p == nil {
 		p = &progress{origin: origin}
@@ -29,7 +29,7 @@ func (s *State) reach(origin uint64) *progress {
 	return p
 }
 
-// advance notes that everything of p's origin up to seq took effect here.
+// advance records that all updates of p's origin up to seq are applied here.
 func (s *State) advance(p *progress, seq uint64, now time.Duration) {
 	if s.held.bytes > 0 && (seq != p.seq+1 || s.held.has(p.origin, seq)) {
 		s.held.passed = true
@@ -44,7 +44,7 @@ func (s *State) advance(p *progress, seq uint64, now time.Duration) {
 // skipTo advances an origin's entry by updates that never enter the ring, so that this member cannot
 // send them. It reports whether the entry grew.
 func (s *State) skipTo(d wire.Dependency, now time.Duration) bool {
-	p := s.reach(d.Origin)
+	p := s.progressOf(d.Origin)
 	if d.Seq <= p.seq {
 		return false
 	}
@@ -78,13 +78,14 @@ func (s *State) Moved(origin uint64) time.Duration {
 // Written is how many updates were made here.
 func (s *State) Written() uint64 { return s.own.seq }
 
-// WrittenBytes is the memory that the updates take, or took, which this process has made.
+// WrittenBytes returns the total size of the updates that this process has made, including those that have left the
+// ring.
 func (s *State) WrittenBytes() int64 { return s.ownBytes }
 
 // Saved is how many local updates are in the journal; all, if there is none.
 func (s *State) Saved() uint64 { return s.own.reported }
 
-// Hash is that of the vector that digests report.
+// Hash returns the hash of the vector that digests report.
 func (s *State) Hash() uint64 { return s.hash }
 
 // All yields each origin that has updates here with its Seq, in no order.
@@ -98,7 +99,7 @@ func (s *State) All() iter.Seq2[uint64, uint64] {
 	}
 }
 
-// Vector returns the version vector, by origin.
+// Vector returns the version vector, sorted by origin.
 func (s *State) Vector() []wire.Dependency {
 	return s.list(func(p *progress) uint64 { return p.seq })
 }
@@ -125,7 +126,7 @@ func (s *State) ResetChanged() {
 	}
 }
 
-// list has the entries whose seq is not 0, by origin.
+// list returns the entries for which seq does not return 0, sorted by origin.
 func (s *State) list(seq func(*progress) uint64) (vector []wire.Dependency) {
 	for origin, p := range s.vector {
 		if n := seq(p); n != 0 {

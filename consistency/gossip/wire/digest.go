@@ -8,26 +8,26 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 )
 
-// Digest reports a member's version vector and state. On the wire its steady clock is
-// the origin of a first entry with seq 0, which names no update.
+// Digest reports a member's version vector and state. On the wire, Steady is encoded as the origin of an extra first
+// entry with seq 0, which names no update.
 type Digest struct {
 	Flags   byte
-	Time    int64  // its clock, unix milliseconds
-	Steady  int64  // see hlc.Clock.Steady; 0: not sent
-	Node    uint16 // that clock's bits in its versions
-	Hash    uint64 // of its whole vector
+	Time    int64  // the sender's clock, in unix milliseconds
+	Steady  int64  // see hlc.Clock.Steady; 0 if it was not sent
+	Node    uint16 // the node bits of the versions that the sender issues
+	Hash    uint64 // hash of the sender's whole version vector
 	Cell    sketch.Cell
-	Floor   attune.Version // of its newest flush
-	Horizon attune.Version // its GC horizon
-	Entries []Dependency   // what has changed in its vector, or all of it
+	Floor   attune.Version // version of the sender's newest flush
+	Horizon attune.Version // the sender's GC horizon
+	Entries []Dependency   // the changed entries of the vector; with DigestFull, all entries
 }
 
 // Flags of a digest.
 const (
 	DigestFull       = 1 << iota // Entries is the whole vector
-	DigestReady                  // it serves clients
-	DigestMissesPeer             // it receives nothing directly from some peers
-	DigestSlow                   // backpressure: its backend is overloaded
+	DigestReady                  // the sender serves clients
+	DigestMissesPeer             // the sender receives nothing directly from some peers
+	DigestSlow                   // backpressure: the sender's backend is overloaded
 	digestFlags      = 1<<iota - 1
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// An entry of the index, as a reconciliation and the journal carry it, is
+// Reconciliation and the journal encode an index entry as follows:
 //
 //	head u8
 //	key: uvarint length and text, with entryText; else the hash, 2 u64
@@ -16,8 +16,8 @@ import (
 //	unless deleted: uvarint version - stored, uvarint cas XOR stored,
 //	uvarint flags, uvarint expires, uvarint size, with entryValue as many bytes
 //
-// Unlike an update's, the bytes may be missing, or be those of an older version
-// than the entry's, which was touched since.
+// Unlike in an update, the value may be missing. It may also have been stored by an older version than the entry's,
+// if the item was touched since.
 const (
 	entryText = 1 << iota
 	entryValue
@@ -28,10 +28,10 @@ const (
 	entryBits = 1<<iota - 1
 )
 
-// maxText is the length of the longest key there is, in bytes.
+// maxText is the maximum length of a key, in bytes.
 const maxText = 250
 
-// AppendEntry appends an entry; a bare one has no value.
+// AppendEntry appends the encoding of an index entry. With bare, it omits the value and the text of the key.
 func AppendEntry(b []byte, h *replica.Held, bare bool) []byte {
 	it := &h.Item
 	head := byte(0)

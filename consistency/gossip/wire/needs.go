@@ -18,7 +18,9 @@ type Needs struct {
 	Marks []replica.Mark // of the keys of the ops, in order
 }
 
-// Append appends uvarint count, each: origin u64, seq uvarint | floor u64 | uvarint count, each: mark u64.
+// Append appends the encoding of n:
+//
+//	uvarint count, each: origin u64, seq uvarint | floor u64 | uvarint count, each: mark u64
 func (n *Needs) Append(b []byte) []byte {
 	b = AppendDeps(b, n.Deps)
 	b = binary.LittleEndian.AppendUint64(b, uint64(n.Floor))

@@ -5,13 +5,13 @@ import (
 	peerwire "github.com/attunekv/attune/internal/wire"
 )
 
-// Reader reads the fields of a frame, and those that only replicas that gossip have.
+// Reader reads the fields of a frame. It adds the encodings of the gossip engine to the common reader.
 type Reader struct{ peerwire.Reader }
 
 // NewReader returns a Reader of b.
 func NewReader(b []byte) Reader { return Reader{peerwire.Reader{Rest: b}} }
 
-// IDs reads a list of ids, each once and in ascending order.
+// IDs reads a list of ids, which must be in strictly ascending order.
 func (r *Reader) IDs() (ids []uint64) {
 	last := uint64(0)
 	for range r.Count(8) {
@@ -31,7 +31,7 @@ func (r *Reader) Deps(deps []Dependency) []Dependency {
 	return deps
 }
 
-// Vector is Deps of a list that names each origin once, in ascending order, and with an update.
+// Vector reads a list as Deps does, and requires strictly ascending origins and a seq above 0 in every entry.
 func (r *Reader) Vector() []Dependency {
 	vector, last := r.Deps(nil), uint64(0)
 	for _, d := range vector {

@@ -7,21 +7,22 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 )
 
-// WantDigest is the flag of an UPDATES frame that asks to acknowledge it at once: a client is waiting.
+// WantDigest is the flag of an UPDATES frame that asks for an acknowledgement at once, because a client is waiting
+// for one or the window is filling.
 const WantDigest = 1
 
-// Update is one replicated change, as encoded by its origin. An UPDATES frame is a byte of flags
-// and updates, each of which is
+// Update is one replicated change, as encoded by its origin. An UPDATES frame is a byte of flags followed by updates,
+// each encoded as
 //
 //	0, or 1 origin u64, seq uvarint      0: the same origin as before, the next seq
 //	uvarint count of dependencies; each: origin u64, seq uvarint
-//	uvarint length; record               of codec, bare
+//	uvarint length; record               a bare record of package codec
 type Update struct {
 	Origin, Seq uint64
 	Data        []byte // the part after the seq: dependencies and record
 }
 
-// Decoded is an update with the content of its Data.
+// Decoded is an update whose Data has been parsed.
 type Decoded struct {
 	Update
 	Deps   []Dependency
@@ -42,7 +43,7 @@ func UpdateSize(prev, u Update) int {
 	return 1 + 8 + binary.PutUvarint(seq[:], u.Seq) + len(u.Data)
 }
 
-// AppendUpdate appends u to a frame whose last update was prev, the zero update if none.
+// AppendUpdate appends u to a frame. prev is the last update in the frame, or the zero Update if there is none.
 func AppendUpdate(b []byte, prev, u Update) []byte {
 	if u.follows(prev) {
 		b = append(b, 0)
@@ -61,7 +62,8 @@ func AppendData(b []byte, deps []Dependency, record []byte) []byte {
 	return append(b, record...)
 }
 
-// Update reads the update behind prev to u. Its dependencies are appended to u.Deps[:0].
+// Update reads the update that follows prev into u, and reports whether it is valid. Its dependencies are appended to
+// u.Deps[:0].
 func (r *Reader) Update(prev *Update, u *Decoded) bool {
 	switch r.U8() {
 	case 0:
@@ -74,7 +76,7 @@ func (r *Reader) Update(prev *Update, u *Decoded) bool {
 	return r.Data(u) && u.Origin != 0 && u.Seq != 0
 }
 
-// Data reads the part of an update after its seq, which has exactly one record.
+// Data reads the part of an update after its seq into u, and reports whether it holds exactly one valid record.
 func (r *Reader) Data(u *Decoded) bool {
 	from := r.Rest
 	u.Deps = r.Deps(u.Deps[:0])

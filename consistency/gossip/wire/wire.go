@@ -1,6 +1,6 @@
-// Package wire has what the parts of the gossip engine share of the peer protocol: the kinds of
-// frames, the interface to the network, and the encodings that more than one part or the journal
-// uses. Numbers are little-endian, or uvarints in their shortest form.
+// Package wire defines the parts of the peer protocol that the packages of the gossip engine share: the kinds of
+// frames, the interface to the network, and the encodings that several packages or the journal use. Numbers are
+// little-endian, or uvarints in their shortest form.
 package wire
 
 import (
@@ -11,7 +11,7 @@ import (
 	peerwire "github.com/attunekv/attune/internal/wire"
 )
 
-// The kinds of frames, calls and streams between members, from the table of all kinds.
+// The kinds of frames, calls and streams between members. Package internal/wire assigns their numbers.
 const (
 	FrameUpdates = peerwire.GossipUpdates
 	FrameDigest  = peerwire.GossipDigest
@@ -34,7 +34,7 @@ const (
 	StreamBytes = peerwire.StreamBytes
 )
 
-// FrameBytes is how much of a stream of updates or cells goes into a frame, unless one is larger.
+// FrameBytes is the size at which a frame of updates or cells is full. The last element may exceed it.
 const FrameBytes = 64 << 10
 
 // MaxBorrowed is the length in bytes up to which the memory of a received UPDATES frame is reused.
@@ -42,7 +42,7 @@ const MaxBorrowed = cluster.MaxBorrowed
 
 // Network carries frames to other members: a [cluster.Port], or a simulation.
 type Network interface {
-	// Send queues a frame for a member and never blocks. False: certainly not sent.
+	// Send queues a frame for a member and never blocks. If it returns false, the frame was certainly not sent.
 	Send(to uint64, class cluster.Class, kind byte, body []byte) bool
 	// Congested reports whether updates wait for the connection to a member.
 	Congested(to uint64) bool
@@ -51,7 +51,7 @@ type Network interface {
 // Dependency names all updates of an origin up to Seq. A list of them is a version vector.
 type Dependency struct{ Origin, Seq uint64 }
 
-// AppendDeps appends a uvarint count; each: origin u64, seq uvarint.
+// AppendDeps appends a uvarint count and then, for each dependency, origin u64 and seq uvarint.
 func AppendDeps(b []byte, deps []Dependency) []byte {
 	b = binary.AppendUvarint(b, uint64(len(deps)))
 	for _, d := range deps {
@@ -61,7 +61,7 @@ func AppendDeps(b []byte, deps []Dependency) []byte {
 	return b
 }
 
-// Mix is one entry's part in the hash of a vector: the parts are added up by xor.
+// Mix returns the hash of one entry of a version vector. The hash of the vector is the XOR of these hashes.
 func Mix(origin, seq uint64) uint64 {
 	if seq == 0 {
 		return 0
@@ -72,7 +72,7 @@ func Mix(origin, seq uint64) uint64 {
 	return x ^ x>>31
 }
 
-// AppendIDs appends a uvarint count; each: id u64.
+// AppendIDs appends a uvarint count and then each id as a u64.
 func AppendIDs(b []byte, ids []uint64) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ids)))
 	for _, id := range ids {
@@ -89,7 +89,7 @@ func AppendCell(b []byte, c sketch.Cell) []byte {
 	return b
 }
 
-// Flag is the byte of a boolean.
+// Flag encodes a boolean as a byte.
 func Flag(on bool) byte {
 	if on {
 		return 1
