@@ -1,5 +1,5 @@
-// Package keyspace describes parts of the keys, by prefix, that have a level and limits of their own,
-// and reads and writes them as operators do:
+// Package keyspace describes keyspaces: sets of keys with a common prefix that have their own consistency level and
+// limits. It parses and formats them in the notation that operators use:
 //
 //	lock: level=linearizable max-ttl=1m, thumb: level=eventual memory=60%
 package keyspace
@@ -19,8 +19,8 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// Keyspace is the keys that begin with Prefix, and with no longer prefix of its [Table]. A field that
-// is zero has the value of the controller's setting, unless its comment says otherwise.
+// Keyspace describes the keys that begin with Prefix and match no longer prefix in its [Table]. A zero field takes its
+// value from the controller's setting, unless its comment says otherwise.
 type Keyspace struct {
 	Prefix   string `json:"prefix"`
 	Level    string `json:"level,omitempty"`
@@ -29,17 +29,18 @@ type Keyspace struct {
 	Replicas int    `json:"replicas,omitempty"`
 	Memory   int    `json:"memory,omitempty"` // see [Table.Share]
 	Eviction string `json:"eviction,omitempty"`
-	// TTL is that of items that are stored without one, and MaxTTL the longest; 0 is none.
+	// TTL is the time to live of items that are stored without one, and MaxTTL is the longest time to live allowed. 0
+	// means no default and no limit.
 	TTL         time.Duration `json:"ttl,omitempty"`
 	MaxTTL      time.Duration `json:"max_ttl,omitempty"`
 	MaxItemSize int           `json:"max_item_size,omitempty"` // bytes
-	ReadOnly    string        `json:"read_only,omitempty"`     // names of users, with commas; * is all
+	ReadOnly    string        `json:"read_only,omitempty"`     // comma-separated user names; * is all clients
 	Reads
 	// ClientHashing, unless nil, divides the keys among the shards as clients divide them among their servers.
 	ClientHashing *clienthash.Hashing `json:"client_hashing,omitempty"`
 }
 
-// Reads sets how old a replica may be that serves reads, and what happens if it is older.
+// Reads sets how stale a replica that serves reads may be, and what happens to a read if the replica is too stale.
 type Reads struct {
 	MaxStaleness time.Duration `json:"max_staleness,omitempty"` // 0: any age
 	WhenBehind   string        `json:"when_behind,omitempty"`   // Ask, the default, or Refuse
@@ -49,12 +50,12 @@ type Reads struct {
 // Values of [Reads].
 const (
 	Ask    = "ask"    // the read waits until the replica has caught up with its peers
-	Refuse = "refuse" // it fails
-	Stale  = "stale"  // it is served, if its protocol can mark the value as stale
-	Local  = "local"  // it is served
+	Refuse = "refuse" // the read fails
+	Stale  = "stale"  // the read is served if its protocol can mark the value as stale
+	Local  = "local"  // the read is served from the local replica
 )
 
-// Or returns r with the values of other where it has none.
+// Or returns r with each zero field replaced by the same field of other.
 func (r Reads) Or(other Reads) Reads {
 	return Reads{cmp.Or(r.MaxStaleness, other.MaxStaleness), cmp.Or(r.WhenBehind, other.WhenBehind), cmp.Or(r.Fallback, other.Fallback)}
 }
@@ -64,7 +65,7 @@ const (
 	MaxShards    = 1024 // of all keyspaces together
 	MinStaleness = 500 * time.Millisecond
 	maxPrefix    = 200
-	maxTTL       = 30 * 24 * time.Hour // memcache takes a longer one for a date
+	maxTTL       = 30 * 24 * time.Hour // memcache interprets a longer ttl as a unix time
 )
 
 // levels are the values of the option level.
@@ -81,10 +82,10 @@ func (k *Keyspace) ShardCount() int {
 	return k.ShardsPerServer() * len(k.ClientHashing.Servers)
 }
 
-// ShardsPerServer returns how many shards each server of ClientHashing has, which must not be nil.
+// ShardsPerServer returns how many shards each server of ClientHashing has. ClientHashing must not be nil.
 func (k *Keyspace) ShardsPerServer() int { return (k.Shards-1)/len(k.ClientHashing.Servers) + 1 }
 
-// Name is the prefix as operators write it.
+// Name returns the prefix as operators write it.
 func (k *Keyspace) Name() string { return cmp.Or(k.Prefix, `""`) }
 
 // MayWrite reports whether a user may change items; "" is a client without a login.
@@ -97,13 +98,14 @@ func (k *Keyspace) MayWrite(user string) bool {
 	return true
 }
 
-// option is a field of a Keyspace as text. The empty text is its zero value.
+// option reads and writes one field of a Keyspace as text. The empty text stands for the zero value of the field.
 type option struct {
 	name string
 	get  func() string
 	set  func(text string) error
 }
 
+// field returns the option for the field that at points to.
 func field[T comparable](name string, at *T, format func(T) string, parse func(string) (T, error)) option {
 	var zero T
 	return option{name, func() string {
@@ -120,6 +122,7 @@ func field[T comparable](name string, at *T, format func(T) string, parse func(s
 	}}
 }
 
+// word returns an option whose value is one of choices, or any name if there are no choices.
 func word(name string, at *string, choices ...string) option {
 	return field(name, at, strings.Clone, func(text string) (string, error) {
 		switch {
@@ -134,6 +137,7 @@ func word(name string, at *string, choices ...string) option {
 	})
 }
 
+// number returns an option whose value is an integer from 1 to most, followed by unit.
 func number(name string, at *int, most int, unit string) option {
 	return field(name, at, func(n int) string { return strconv.Itoa(n) + unit }, func(text string) (int, error) {
 		digits, ok := strings.CutSuffix(text, unit)
@@ -144,6 +148,7 @@ func number(name string, at *int, most int, unit string) option {
 	})
 }
 
+// duration returns an option whose value is 0, or a duration from least to maxTTL.
 func duration(name string, at *time.Duration, least time.Duration) option {
 	return field(name, at, time.Duration.String, func(text string) (time.Duration, error) {
 		d, err := userinput.Duration(text)
@@ -155,7 +160,7 @@ func duration(name string, at *time.Duration, least time.Duration) option {
 	})
 }
 
-// ttl is a duration that may also be a number of seconds, as in memcache commands.
+// ttl returns a duration option that also accepts a plain number of seconds, as in memcache commands.
 func ttl(name string, at *time.Duration) option {
 	o := duration(name, at, time.Second)
 	setDuration := o.set
@@ -211,10 +216,10 @@ func set(options []option, name, value string) error {
 	return fmt.Errorf("unknown option: there are %s", strings.Join(names, ", "))
 }
 
-// Set sets the option with a name. The error does not repeat the name.
+// Set sets the named option. The error does not repeat the name.
 func (r *Reads) Set(name, value string) error { return set(r.options(), name, value) }
 
-// Apply sets options, each written as name=value. An empty value is the default.
+// Apply sets options, each written as name=value. An empty value resets the option to its default.
 func (k *Keyspace) Apply(options ...string) error {
 	for _, o := range options {
 		name, value, ok := strings.Cut(o, "=")
@@ -228,13 +233,13 @@ func (k *Keyspace) Apply(options ...string) error {
 	return nil
 }
 
-// plain reports whether text can be a word of a table.
+// plain reports whether text can be written as one word in the text of a [Table].
 func plain(text string) bool {
 	return len(text) <= maxPrefix && utf8.ValidString(text) && !strings.HasSuffix(text, ",") &&
 		!strings.ContainsFunc(text, func(r rune) bool { return r == ' ' || r == '"' || !unicode.IsPrint(r) })
 }
 
-// Named returns the keyspace with a prefix, which may be in double quotes, and no options.
+// Named returns a keyspace with the given prefix and no options. The prefix may be in double quotes.
 func Named(prefix string) (Keyspace, error) {
 	if n := len(prefix); n >= 2 && prefix[0] == '"' && prefix[n-1] == '"' {
 		prefix = prefix[1 : n-1]
@@ -259,7 +264,7 @@ func Parse(spec string) (Keyspace, error) {
 	return k, err
 }
 
-// String returns what [Parse] reads. Clusters store checksums of this text, so it must not change.
+// String formats k in the notation that [Parse] reads. Clusters store checksums of this text, so it must not change.
 func (k Keyspace) String() string {
 	text := k.Name()
 	for _, o := range k.options() {

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// The checks of this file find keyspaces that are valid, but hardly what the operator meant. They
-// apply to new keyspaces only: a cluster that has such a keyspace must still start.
+// The checks in this file find keyspaces that are valid, but probably not what the operator meant. They apply to new
+// keyspaces only: a cluster that already has such a keyspace must still start.
 
 // quotes are the quotation marks that [Named] does not remove.
 const quotes = "'`‘’‚“”„«»"
@@ -37,7 +37,7 @@ func PrefixMistake(written string) error {
 	return fmt.Errorf(`keyspace %s: %s; if keys do begin like this, write "%[1]s"`, written, advice)
 }
 
-// isList reports whether a prefix looks like several.
+// isList reports whether a prefix looks like a list of several prefixes.
 func isList(prefix string) bool {
 	return strings.ContainsAny(prefix, ",;") || strings.Contains(prefix, ":|")
 }
@@ -58,7 +58,7 @@ func hasOption(prefix string) bool {
 	return strings.HasPrefix(prefix, "prefix=")
 }
 
-// UserMistake returns an error if the option read-only has a name that no user has.
+// UserMistake returns an error if the option read-only names an unknown user.
 func (k *Keyspace) UserMistake(isUser func(name string) bool) error {
 	for name := range strings.SplitSeq(k.ReadOnly, ",") {
 		if name != "" && name != "*" && !isUser(name) {

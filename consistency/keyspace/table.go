@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// MaxKeyspaces bounds a Table: a key is compared with each prefix.
+	// MaxKeyspaces bounds the length of a Table, because each key is compared with every prefix.
 	MaxKeyspaces = 64
+	// defaultShare is the percentage of memory that a keyspace without the option memory gets.
 	defaultShare = 10
 )
 
-// Table is the keyspaces of a cluster, the longest prefix first.
+// Table lists the keyspaces of a cluster, the longest prefix first.
 type Table []Keyspace
 
 // ParseTable reads keyspaces with a comma and a blank between them. Other commas belong to a prefix or
@@ -42,7 +43,7 @@ func specs(text string) []string {
 	return slices.DeleteFunc(all, func(spec string) bool { return strings.TrimSpace(spec) == "" })
 }
 
-// String returns what [ParseTable] reads.
+// String formats t in the notation that [ParseTable] reads.
 func (t Table) String() string {
 	var specs []string
 	for _, k := range t {
@@ -61,7 +62,7 @@ func (t Table) Find(prefix string) *Keyspace {
 	return nil
 }
 
-// Without returns a copy of t that lacks a keyspace.
+// Without returns a copy of t without the keyspace that has the given prefix.
 func (t Table) Without(prefix string) Table {
 	return slices.DeleteFunc(slices.Clone(t), func(k Keyspace) bool { return k.Prefix == prefix })
 }
@@ -73,8 +74,9 @@ func (t Table) With(k Keyspace) Table {
 	return t
 }
 
-// Complete returns a copy of t that has the keyspace "", by default with that level and number of
-// shards. The others have its level and one shard by default.
+// Complete returns a copy of t that contains the default keyspace "", and in which every keyspace has a level and a
+// number of shards. The default keyspace defaults to level and shards. The other keyspaces default to the level of the
+// default keyspace, and to one shard.
 func (t Table) Complete(level string, shards int) Table {
 	rest := *cmp.Or(t.Find(""), &Keyspace{})
 	rest.Level, rest.Shards = cmp.Or(rest.Level, level), cmp.Or(rest.Shards, shards)
@@ -99,7 +101,7 @@ func (t Table) WithoutClientHashing() Table {
 	return t
 }
 
-// Share returns the percentage of memory of a keyspace. That of "" is what the others leave.
+// Share returns the percentage of memory that a keyspace gets. The keyspace "" gets the remainder.
 func (t Table) Share(k *Keyspace) int {
 	if k.Prefix != "" {
 		return cmp.Or(k.Memory, defaultShare)
@@ -111,7 +113,7 @@ func (t Table) Share(k *Keyspace) int {
 	return left
 }
 
-// Check returns why the options or the keyspaces do not go together, or nil.
+// Check returns an error if options conflict, or if the keyspaces together exceed a limit.
 func (t Table) Check() error {
 	shards := 0
 	for _, k := range t {
@@ -134,7 +136,7 @@ func (t Table) Check() error {
 	return nil
 }
 
-// Diff describes the keyspaces in which t, of a controller, differs from that of its cluster.
+// Diff describes the keyspaces in which t, the table of a controller, differs from the table of its cluster.
 func (t Table) Diff(cluster Table) string {
 	var all []string
 	for _, k := range t {

@@ -6,15 +6,17 @@ import (
 	"github.com/attunekv/attune/internal/clienthash"
 )
 
-// With client-hashing, each shard belongs to one server of the clients' list. The controller that is this server is the
-// home of the shard: it holds a replica, and that replica should lead. A shard serves without its home as any other does.
+// With client-hashing, each shard belongs to one server in the clients' server list. The controller that clients reach
+// as this server is the home of the shard: it holds a replica, and that replica should lead. A shard whose home is down
+// is served like any other shard.
 
 // HasClientHashing reports whether a keyspace follows the hashing of clients, or will after the migration.
 func (m *Map) HasClientHashing() bool {
 	return m.Spaces.Table().HasClientHashing() || (m.Migration != nil && m.Migration.Spaces.Table().HasClientHashing())
 }
 
-// Server returns the entry of client-hashing whose keys a shard has. ok is false if its keyspace has no client-hashing.
+// Server returns the server of client-hashing to which clients send the keys of a shard. ok is false if the keyspace of
+// the shard has no client-hashing.
 func (m *Map) Server(shard int) (server clienthash.Server, ok bool) {
 	s := m.Space(shard)
 	if s == nil || s.ClientHashing == nil {
@@ -23,7 +25,8 @@ func (m *Map) Server(shard int) (server clienthash.Server, ok bool) {
 	return s.ClientHashing.Servers[(shard-s.First)/s.ShardsPerServer()], true
 }
 
-// findHomes sets the home of each shard. A home that does not respond stays, as its addresses are not known then.
+// findHomes sets the home of each shard. A home that does not respond is kept, because its addresses are unknown until
+// it responds again.
 func (p *planner) findHomes() {
 	homes := make(map[clienthash.Server]string)
 	for _, c := range p.cs {
@@ -48,7 +51,7 @@ func (sh *Shard) atHome() int {
 	return slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return s.Name == sh.Home })
 }
 
-// leadAtHome makes the replica on the home of each shard its first, once it serves.
+// leadAtHome moves the assignment on the home of each shard to the front, so that it leads, once its replica serves.
 func (p *planner) leadAtHome() {
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
@@ -59,8 +62,8 @@ func (p *planner) leadAtHome() {
 	}
 }
 
-// returnHome moves a replica to the home of each shard that has none there. If a holder is absent, the shard waits until
-// that one is back or is replaced.
+// returnHome moves a replica to the home of each shard that has no replica there. If a holder is absent, the move waits
+// until that holder has returned or has been replaced.
 func (p *planner) returnHome() {
 	absent := func(s Assignment) bool { return !p.runs(s) }
 	for i := range p.m.Shards {
@@ -74,7 +77,8 @@ func (p *planner) returnHome() {
 	}
 }
 
-// displaced returns the index of the assignment that makes way for one on home: that in its zone, or else the spare one.
+// displaced returns the index of the assignment that a new assignment on home replaces: the one in the zone of home, or
+// else the one that spare chooses.
 func (p *planner) displaced(sh *Shard, home *Controller) int {
 	sameZone := func(s Assignment) bool { return home.Zone != "" && p.controller(s.Name).Zone == home.Zone }
 	if n := slices.IndexFunc(sh.Assignments, sameZone); n >= 0 {

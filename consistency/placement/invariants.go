@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Check returns the first invariant that m breaks, or nil. All functions of this package keep them.
+// Check returns the first invariant that m breaks, or nil. All functions of this package preserve the invariants.
 func (m *Map) Check() error {
 	for i := range m.Shards {
 		if err := m.Shards[i].check(); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 )
 
-// Space is a keyspace with its shards, whose numbers begin at First. A number is never used again, so
-// no file, record or frame of a former shard can be taken for one of a later one.
+// Space is a keyspace with its shards, whose numbers begin at First. A shard number is never reused, so a file, record
+// or frame of a former shard cannot be mistaken for that of a later shard.
 type Space struct {
 	keyspace.Keyspace
 	First int `json:"first"`
@@ -39,7 +39,7 @@ func (all Spaces) Of(key []byte) *Space {
 	return &all[len(all)-1]
 }
 
-// Under returns the keyspaces that have keys with a prefix.
+// Under returns the keyspaces that can contain keys that begin with prefix.
 func (all Spaces) Under(prefix []byte) Spaces {
 	own := all.Of(prefix)
 	return slices.DeleteFunc(slices.Clone(all), func(s Space) bool {
@@ -47,7 +47,7 @@ func (all Spaces) Under(prefix []byte) Spaces {
 	})
 }
 
-// OfShard returns the keyspace that has a shard, or nil.
+// OfShard returns the keyspace to which a shard belongs, or nil.
 func (all Spaces) OfShard(shard int) *Space {
 	for i := range all {
 		if s := &all[i]; shard >= s.First && shard < s.First+s.ShardCount() {
@@ -76,7 +76,7 @@ func (all Spaces) Table() (t keyspace.Table) {
 
 // Migration is a change of one keyspace for which keys are copied to other shards.
 type Migration struct {
-	ID      uint64   `json:"id"` // the Epoch in which it began
+	ID      uint64   `json:"id"` // the Map.Epoch in which the migration began
 	Prefix  string   `json:"prefix"`
 	Spaces  Spaces   `json:"keyspaces"` // the keyspaces after the migration
 	Members []uint64 `json:"members"`   // the ids of all controllers, in ascending order
@@ -85,17 +85,17 @@ type Migration struct {
 
 // Outcome is the result of a change of the keyspaces that has ended.
 type Outcome struct {
-	ID    uint64 `json:"id"`              // the Epoch in which it began
-	Error string `json:"error,omitempty"` // why it failed; empty if it took effect
+	ID    uint64 `json:"id"`              // the Map.Epoch in which the change began
+	Error string `json:"error,omitempty"` // why the change failed; empty if it took effect
 }
 
 const (
 	maxNumber  = 16384 // the highest number of a shard
-	maxHistory = 1000  // the most checksums in Map.History
+	maxHistory = 1000  // the maximum number of checksums in Map.History
 )
 
-// Space returns the keyspace that has a shard, or that will have it after the migration. It returns nil if the shard is
-// retired.
+// Space returns the keyspace to which a shard belongs, or will belong after the migration. It returns nil if the shard
+// is retired.
 func (m *Map) Space(shard int) *Space {
 	s := m.Spaces.OfShard(shard)
 	if s == nil && m.Migration != nil {
@@ -138,7 +138,8 @@ func (m *Map) Change(t keyspace.Table, prefix string, cs []Controller, now int64
 	return next, nil
 }
 
-// allot gives the keyspaces of t their shards: the present ones if they fit, else new ones without assignments.
+// allot returns the keyspaces of t with their shard numbers. A keyspace keeps its current shards if its level, backend
+// and division into shards are unchanged. Otherwise allot appends new shards without assignments to m.
 func (m *Map) allot(t keyspace.Table) Spaces {
 	all := make(Spaces, len(t))
 	for i, k := range slices.Backward(t) {
@@ -155,7 +156,7 @@ func (m *Map) allot(t keyspace.Table) Spaces {
 	return all
 }
 
-// End returns the Map after its migration. The migration takes effect if failed is nil.
+// End returns the Map that follows m when its migration has ended. The migration takes effect if failed is nil.
 func (m *Map) End(failed error) *Map {
 	next := m.clone()
 	next.Epoch++
@@ -173,7 +174,7 @@ func (m *Map) End(failed error) *Map {
 	return next
 }
 
-// adopt makes all the current keyspaces, and records their settings in History.
+// adopt replaces the keyspaces of m by all, and records their settings in History.
 func (m *Map) adopt(all Spaces) {
 	m.Spaces = all
 	m.Version++
@@ -187,8 +188,8 @@ func (m *Map) adopt(all Spaces) {
 	}
 }
 
-// checksum identifies a setting in History. Releases that do not know NoTags would send keys to the wrong
-// shards. With it the checksums are different, so that the map admits no setting of theirs, and they stop.
+// checksum identifies a setting in History. Releases that do not know NoTags would send keys to the wrong shards. So
+// NoTags changes the checksums: such a release finds none of its settings in History, and stops.
 func (m *Map) checksum(setting any) uint32 {
 	text := fmt.Append(nil, setting)
 	if m.NoTags {
@@ -197,6 +198,7 @@ func (m *Map) checksum(setting any) uint32 {
 	return crc32.ChecksumIEEE(text)
 }
 
+// had reports whether a setting is in History.
 func (m *Map) had(setting any) bool { return slices.Contains(m.History, m.checksum(setting)) }
 
 // AdmitsTags returns an error unless a controller agrees with the cluster on NoTags.
@@ -209,7 +211,7 @@ func (m *Map) AdmitsTags(noTags bool) error {
 
 // Admits returns an error if a controller with these settings was meant for another cluster. Settings that the cluster
 // had earlier are accepted: otherwise a change would keep controllers from restarting. Any client-hashing is accepted,
-// as a wrong one changes no answer.
+// because a wrong value changes no response to a client.
 func (m *Map) Admits(t keyspace.Table, level string, shards int) error {
 	const hint = "; attune keyspace shows and changes those of the cluster"
 	switch own, rest := t.Complete(level, shards), m.Spaces.Of(nil); {

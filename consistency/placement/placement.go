@@ -2,9 +2,10 @@
 // from the current one and the state of the controllers. It changes as little as its constraints require, as each
 // replica that moves is copied over the network.
 //
-// The constraints, in order of priority: no shard has two replicas on one controller; each has
-// as many as are wanted, or one per controller if there are fewer; the first is on its home, if it has one; they are
-// in as many zones as possible; the numbers of replicas on any two controllers differ by at most one.
+// The constraints are, in order of priority: no shard has two replicas on one controller; each shard has the wanted
+// number of replicas, or one per controller if there are fewer controllers; the first replica of a shard is on its
+// home, if it has one; the replicas of a shard are in as many zones as possible; the numbers of replicas on any two
+// controllers differ by at most one.
 //
 // A controller that does not respond may be serving clients elsewhere. So its assignments are replaced, but they stay
 // in the Map until there is evidence that their data is gone, or was handed over.
@@ -20,11 +21,11 @@ import (
 	"github.com/attunekv/attune/internal/clienthash"
 )
 
-// Map assigns shards to controllers. It is an item that all controllers agree on.
+// Map assigns shards to controllers. It is stored as an item of the metadata group, so all controllers agree on it.
 type Map struct {
 	Epoch    uint64  `json:"epoch"`    // grows by one with each change
-	Replicas int     `json:"replicas"` // wanted of each shard, unless its keyspace sets a number
-	Shards   []Shard `json:"shards"`   // shard n is at index n-1; zero if it is retired
+	Replicas int     `json:"replicas"` // replicas per shard, unless its keyspace sets a number
+	Shards   []Shard `json:"shards"`   // shard n is at index n-1; a retired shard is the zero Shard
 	// Leaving are the names of controllers whose replicas are to move to other controllers.
 	Leaving []string `json:"leaving,omitempty"`
 
@@ -32,20 +33,20 @@ type Map struct {
 	NoTags bool `json:"no_tags,omitempty"`
 
 	Spaces    Spaces     `json:"keyspaces"`
-	Version   uint64     `json:"version"`             // of Spaces, from 1
-	History   []uint32   `json:"history"`             // checksums of all settings that Spaces have matched
+	Version   uint64     `json:"version"`             // counts the changes of Spaces, from 1
+	History   []uint32   `json:"history"`             // checksums of the current and earlier settings of Spaces
 	Migration *Migration `json:"migration,omitempty"` // the change in progress; nil if there is none
-	Last      Outcome    `json:"last,omitzero"`       // of the last change that has ended
+	Last      Outcome    `json:"last,omitzero"`       // the result of the last change that has ended
 }
 
 // Shard lists the replicas of one shard.
 type Shard struct {
 	Assignments    []Assignment `json:"seats,omitempty"`    // the first one should lead
 	InitialMembers []Assignment `json:"founders,omitempty"` // the first members of its group
-	Founded        int64        `json:"founded,omitempty"`  // when that began, in unix milliseconds
+	Founded        int64        `json:"founded,omitempty"`  // when the group was bootstrapped, in unix milliseconds
 	Outgoing       []Assignment `json:"before,omitempty"`   // assignments that were given up, and may still have data
-	Incarnations   uint16       `json:"lives,omitempty"`    // the newest Incarnation
-	// Survivor is the Incarnation of the assignment that continues without a quorum, by [Map.Recover]; else 0.
+	Incarnations   uint16       `json:"lives,omitempty"`    // the highest Incarnation issued so far
+	// Survivor is the Incarnation of the assignment that [Map.Recover] has chosen to continue without a quorum, or 0.
 	Survivor uint16 `json:"survivor,omitempty"`
 	// Source is the Incarnation of an assignment in Outgoing that was given up by a move, and has not failed since;
 	// otherwise 0. It still counts as a member: in a group of two, the other replica does not continue without it.
@@ -59,10 +60,11 @@ type Shard struct {
 type Assignment struct {
 	Name        string `json:"name"` // of the controller
 	ID          uint64 `json:"id"`   // of the controller
-	Incarnation uint16 `json:"life"` // counts the assignments of the shard, so that none has the id of another
-	Durable     bool   `json:"kept"` // on disk: it survives its process
-	// AtHome is set if it was made on the Home of its shard. At causal and eventual such a replica owns all keys. This never
-	// changes, so that owners change only when a replica joins or leaves, which hands the keys over.
+	Incarnation uint16 `json:"life"` // unique within the shard, so that replica ids are never reused
+	Durable     bool   `json:"kept"` // the replica is on disk, and survives a restart
+	// AtHome is set if the assignment was created on the Home of its shard. At causal and eventual such a replica owns
+	// all keys of the shard. The field never changes, so that owners change only when a replica joins or leaves,
+	// because only then are keys handed over.
 	AtHome bool `json:"at_home,omitempty"`
 }
 
@@ -79,13 +81,13 @@ type Controller struct {
 	Unreachable bool
 	// Exited means that its process has announced its exit. A lack of responses does not prove an exit.
 	Exited bool
-	// Stopping means that it is about to exit, and to lose its replicas.
+	// Stopping means that it is about to exit, and will lose its replicas.
 	Stopping bool
 	// AcceptsReplicas means that it may get more replicas.
 	AcceptsReplicas bool
 	// Durable means that its replicas are on disk.
 	Durable bool
-	// Servers are the entries of client-hashing at which clients reach it.
+	// Servers are the entries in the server list of client-hashing that refer to this controller.
 	Servers []clienthash.Server
 }
 
@@ -94,24 +96,24 @@ type State uint8
 
 // The states of a replica.
 const (
-	Absent   State = iota // it does not run
-	Filling               // it does not have all data yet
-	Serving               // it answers clients
-	Stalled               // it has the data, and does not answer clients: mostly it lacks a quorum
-	Lost                  // its controller runs, and has lost its files
-	Released              // it was given up, and its controller has seen that and has deleted it
+	Absent   State = iota // the replica is not running
+	Filling               // the replica does not have all data yet
+	Serving               // the replica serves clients
+	Stalled               // the replica has the data but does not serve, usually for lack of a quorum
+	Lost                  // the controller runs, but has lost the files of the replica
+	Released              // the assignment is outgoing, and the controller has seen that and deleted the replica
 )
 
 const (
-	// concurrent is how many replicas a controller copies at a time.
-	concurrent = 4
-	// maxOutgoing bounds the assignments of a shard that were given up. Those of controllers that never return stay
-	// until an operator declares them lost; beyond the bound the oldest counts as lost.
+	// maxFilling is how many replicas a controller copies at a time.
+	maxFilling = 4
+	// maxOutgoing bounds the outgoing assignments of a shard. Assignments on controllers that never return stay listed
+	// until an operator declares the controllers lost. Beyond the bound, the oldest assignment counts as lost.
 	maxOutgoing = 16
 )
 
-// New returns the Map of a new cluster with a complete table, over the controllers that accept replicas.
-// It has no assignments if there are none. now is in unix milliseconds.
+// New returns the Map of a new cluster with the complete table t. It places the replicas on the controllers that accept
+// replicas; if no controller does, the Map has no assignments. now is in unix milliseconds.
 func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64) *Map {
 	p := bootstrapPlanner(&Map{Epoch: 1, Replicas: replicas, NoTags: noTags}, cs, now)
 	p.m.adopt(p.m.allot(t))
@@ -119,7 +121,7 @@ func New(t keyspace.Table, replicas int, noTags bool, cs []Controller, now int64
 	return p.m
 }
 
-// SkipIncarnations raises all incarnations of a Map that [New] has just returned by n.
+// SkipIncarnations adds n to all incarnations of m, which [New] must have just returned.
 func (m *Map) SkipIncarnations(n uint16) {
 	for i := range m.Shards {
 		sh := &m.Shards[i]
@@ -174,9 +176,9 @@ func (m *Map) clone() *Map {
 	return &next
 }
 
-// Recover returns the Map after an operator has declared the controllers lost that are not alive. Their assignments
-// that were given up are forgotten. survivors has, by the number of each shard without a quorum, the assignment to
-// continue with alone, or the zero Assignment if the shard is to begin empty. now is in unix milliseconds.
+// Recover returns the Map that follows m when an operator has declared all controllers lost that are not alive. It
+// drops their outgoing assignments. survivors maps the number of each shard without a quorum to the assignment that
+// continues alone, or to the zero Assignment if the shard is to begin empty. now is in unix milliseconds.
 func (m *Map) Recover(survivors map[int]Assignment, cs []Controller, now int64) *Map {
 	p := bootstrapPlanner(m.clone(), cs, now)
 	for i := range p.m.Shards {
@@ -200,7 +202,7 @@ func (sh *Shard) Members() []Assignment {
 	return slices.DeleteFunc(sh.All(), func(s Assignment) bool { return s.Incarnation != sh.Source && slices.Contains(sh.Outgoing, s) })
 }
 
-// forget removes some outgoing assignments. If the Source is among them, there is none any more.
+// forget removes the outgoing assignments that satisfy a predicate. It clears Source if it removes that assignment.
 func (sh *Shard) forget(which func(Assignment) bool) {
 	sh.Outgoing = slices.DeleteFunc(sh.Outgoing, which)
 	if !slices.ContainsFunc(sh.Outgoing, func(a Assignment) bool { return a.Incarnation == sh.Source }) {
@@ -219,7 +221,7 @@ func (m *Map) Moving() bool {
 	return slices.ContainsFunc(m.Shards, func(sh Shard) bool { return len(sh.Outgoing) > 0 })
 }
 
-// Controllers returns one assignment of each controller that has any, outgoing ones included.
+// Controllers returns one assignment for each controller that has any, outgoing assignments included.
 func (m *Map) Controllers() (assignments []Assignment) {
 	seen := make(map[uint64]bool)
 	for i := range m.Shards {
@@ -240,7 +242,8 @@ func (m *Map) HeldOf(s *Space, name string) int {
 	return held(m.Shards[s.First-1:][:s.ShardCount()], name)
 }
 
-// MostHeld returns how many replicas of a shard's keyspace the fullest of its holders has, and at least 1.
+// MostHeld returns the largest number of replicas of the shard's keyspace that any holder of the shard has, and at
+// least 1.
 func (m *Map) MostHeld(shard int) int {
 	most, space := 1, m.Space(shard)
 	for _, a := range m.Shards[shard-1].Assignments {
@@ -260,9 +263,9 @@ func held(shards []Shard, name string) (n int) {
 	return n
 }
 
-// Encode returns m as a JSON object or, if it has client-hashing, as an array of that one object. Releases that do not
-// know client-hashing cannot read the array. Otherwise they would send keys to the wrong shards, and drop the setting
-// when they store the next map.
+// Encode returns m as a JSON object or, if m has client-hashing, as an array of that one object. Releases that do not
+// know client-hashing cannot read the array. If they could read the map, they would send keys to the wrong shards, and
+// drop the setting when they store the next map.
 func (m *Map) Encode() []byte {
 	var value any = m
 	if m.HasClientHashing() {
@@ -275,7 +278,7 @@ func (m *Map) Encode() []byte {
 	return b
 }
 
-// Decode reads what Encode returned. A map without keyspaces gets one, at level.
+// Decode parses the result of [Map.Encode]. A map without keyspaces gets a default keyspace with the given level.
 func Decode(b []byte, level string) (*Map, error) {
 	m := new(Map)
 	var into any = m

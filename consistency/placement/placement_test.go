@@ -238,7 +238,7 @@ func TestOneThingAtATime(t *testing.T) {
 			t.Errorf("shard %d has no replica that serves", i+1)
 		}
 	}
-	if got == 0 || got > concurrent {
+	if got == 0 || got > maxFilling {
 		t.Errorf("%d replicas are filled at a time", got)
 	}
 }

@@ -13,11 +13,12 @@ type planner struct {
 	now     int64
 	cs      []Controller
 	held    map[string]int // number of assignments, by the name of the controller
-	filling map[string]int // how many of these do not serve yet
+	filling map[string]int // how many of these assignments do not serve yet
 	changed bool
 }
 
-// bootstrapPlanner returns a planner for new shards, which wait for no copy.
+// bootstrapPlanner returns a planner for new shards. It treats all replicas as serving, because there is nothing to
+// copy.
 func bootstrapPlanner(m *Map, cs []Controller, now int64) *planner {
 	p := &planner{m: m, stateOf: func(int, Assignment) State { return Serving }, now: now}
 	p.setControllers(cs)
@@ -50,7 +51,7 @@ func (p *planner) controller(name string) *Controller {
 // bootstrapFrom bootstraps the shards from index first on, which are new.
 func (p *planner) bootstrapFrom(first int) {
 	p.findHomes()
-	// Each home counts with its shards from the beginning, so that it does not get too many copies of earlier ones.
+	// Count the shards of each home in advance, so that a home does not receive too many replicas of earlier shards.
 	for _, sh := range p.m.Shards[first:] {
 		p.held[sh.Home]++
 	}
@@ -81,14 +82,15 @@ func (p *planner) bootstrap(i int, before []Assignment) {
 	p.changed = true
 }
 
-// runs reports whether the process or data directory that got an assignment responds.
+// runs reports whether the controller of an assignment responds under the id of the assignment, that is, whether it is
+// still the same process or data directory.
 func (p *planner) runs(s Assignment) bool {
 	c := p.controller(s.Name)
 	return c != nil && c.Alive && c.ID == s.ID
 }
 
-// destroyed reports whether there is evidence that the data of a replica is gone: its controller has
-// reported that, is back without it, or had it in memory and has announced its exit.
+// destroyed reports whether there is evidence that the data of a replica is gone: its controller has reported the loss
+// or deletion, has restarted without the data, or kept the data in memory and has announced its exit.
 func (p *planner) destroyed(i int, s Assignment) bool {
 	c := p.controller(s.Name)
 	switch {
@@ -102,7 +104,8 @@ func (p *planner) destroyed(i int, s Assignment) bool {
 	return state == Lost || state == Released || exitedWithIt
 }
 
-// forget drops the assignments that were given up and have no data any more.
+// forget drops the outgoing assignments whose data is gone, and the oldest one if there are more than maxOutgoing. It
+// clears a Source that is no longer valid.
 func (p *planner) forget() {
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
@@ -128,9 +131,9 @@ func (p *planner) source(sh *Shard) (Assignment, bool) {
 	return Assignment{}, false
 }
 
-// revert gives the source of a move its assignment back if it has lost its quorum and no assigned replica has the data.
-// The source may then continue alone: the missing member cannot have done so, as the source counted as a member all the
-// time.
+// revert undoes a move: it gives the source its assignment back if the source has lost its quorum and no assigned
+// replica has the data. The source may then continue alone. The missing member cannot have continued alone too, because
+// the source has counted as a member throughout the move.
 func (p *planner) revert(i int) {
 	sh := &p.m.Shards[i]
 	source, moving := p.source(sh)
@@ -148,10 +151,11 @@ func (p *planner) revert(i int) {
 	p.held[source.Name]++
 }
 
-// refound bootstraps a shard again if none of its replicas can be the source of others, and reports whether
-// it did. With a quorum that needs evidence, as two groups would both serve. Replicas that gossip are also
-// given up after a long silence: they stay listed, and merge with the new ones if they return.
-func (p *planner) refound(i int, gossips bool) bool {
+// rebootstrap bootstraps a shard again if none of its replicas has data that new replicas could copy, and reports
+// whether it did. At the levels with a quorum this needs evidence that the data is gone, because otherwise two groups
+// might serve the shard. Replicas that gossip are also given up after a long silence: they stay listed as outgoing, and
+// merge with the new replicas if they return.
+func (p *planner) rebootstrap(i int, gossips bool) bool {
 	sh := &p.m.Shards[i]
 	var before []Assignment
 	for _, s := range sh.All() {
@@ -177,7 +181,7 @@ func (p *planner) refound(i int, gossips bool) bool {
 func (p *planner) restore() {
 	for i := range p.m.Shards {
 		sh, space := &p.m.Shards[i], p.m.Space(i+1)
-		if space == nil || p.refound(i, space.Gossips()) {
+		if space == nil || p.rebootstrap(i, space.Gossips()) {
 			continue
 		}
 		if !space.Gossips() {
@@ -194,20 +198,20 @@ func (p *planner) restore() {
 			alive, due := c != nil && c.Alive, c == nil || c.Replace
 			switch {
 			case alive && (c.ID != s.ID || p.stateOf(i+1, s) == Lost):
-				// It has returned without its data.
-				if p.filling[s.Name] < concurrent && !c.Stopping {
+				// The controller has returned without its data.
+				if p.filling[s.Name] < maxFilling && !c.Stopping {
 					p.put(sh, n, c)
 				}
 			case due || (c.Unreachable && pair):
 				to, leaving := p.best(sh, n), alive
 				switch {
 				case leaving && !settled:
-				case leaving && to != nil: // it can be the source itself
+				case leaving && to != nil: // the leaving replica can be the source of the copy
 					p.put(sh, n, to)
 				case !p.survives(i, n):
 				case to != nil:
 					p.put(sh, n, to)
-				case settled && len(sh.Assignments) > p.most(i):
+				case settled && len(sh.Assignments) > p.maxReplicas(i):
 					p.drop(sh, n)
 					n--
 				}
@@ -223,7 +227,8 @@ func (p *planner) restore() {
 	}
 }
 
-// voters returns how many assignments of a shard may be voters of its group: all but those that have not joined it yet.
+// voters returns how many assignments of a shard may be voters of its group: all except the replicas that are known not
+// to have joined the group yet.
 func (p *planner) voters(i int) (n int) {
 	for _, s := range p.m.Shards[i].Assignments {
 		if !p.runs(s) || p.stateOf(i+1, s) > Filling {
@@ -233,18 +238,19 @@ func (p *planner) voters(i int) (n int) {
 	return n
 }
 
-// rescue moves a replica to a controller that stays, even to a new one, if all running replicas of the shard are on
-// controllers that are stopping.
+// rescue moves a replica to a controller that is not stopping, if all running replicas of the shard are on controllers
+// that are stopping. The target may be a new controller that does not accept replicas yet.
 func (p *planner) rescue(i int) {
 	sh := &p.m.Shards[i]
 	stops := func(s Assignment) bool { return p.runs(s) && p.controller(s.Name).Stopping }
 	stays := func(s Assignment) bool { return p.runs(s) && !stops(s) }
-	n := slices.IndexFunc(sh.All(), stops) // if only an outgoing one stops, all assigned ones are absent
+	// If only an outgoing replica is stopping, all assigned replicas are absent, so n is replaced below.
+	n := slices.IndexFunc(sh.All(), stops)
 	if n < 0 || slices.ContainsFunc(sh.Assignments, stays) {
 		return
 	}
 	if absent := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return !p.runs(s) }); absent >= 0 {
-		n = absent // the group may have to continue without that one
+		n = absent // the group may have to continue without the absent replica
 	} else if sh.Source != 0 {
 		return // one move at a time
 	}
@@ -253,8 +259,8 @@ func (p *planner) rescue(i int) {
 	}
 }
 
-// spreadZones moves replicas that share a zone with another one of their shard to zones that have
-// none, even if few controllers there then hold more than the others.
+// spreadZones moves a replica that shares its zone with another replica of its shard to a zone without a replica of
+// that shard. It does so even if that zone has few controllers, which then hold more replicas than the others.
 func (p *planner) spreadZones() {
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
@@ -280,8 +286,8 @@ func (p *planner) inNewZone(sh *Shard, n int, c *Controller) bool {
 	})
 }
 
-// survives reports whether another replica than assignment n has the data of a shard, and responds. A stalled
-// replica counts only while it is a member: one that was replaced in its absence may lack any number of writes.
+// survives reports whether a replica other than assignment n has the data of a shard, and responds. A stalled replica
+// counts only while it is a member: a replica that was replaced in its absence may lack any number of writes.
 func (p *planner) survives(i, n int) bool {
 	sh := &p.m.Shards[i]
 	return slices.ContainsFunc(sh.All(), func(s Assignment) bool {
@@ -291,8 +297,8 @@ func (p *planner) survives(i, n int) bool {
 	})
 }
 
-// most returns how many replicas a shard can have with the current controllers.
-func (p *planner) most(i int) (n int) {
+// maxReplicas returns how many replicas a shard can have with the current controllers.
+func (p *planner) maxReplicas(i int) (n int) {
 	for _, c := range p.cs {
 		if c.AcceptsReplicas && !c.Replace {
 			n++
@@ -312,8 +318,8 @@ func (p *planner) settled(i int) bool {
 	return p.serves(i, sh.Assignments) && !slices.ContainsFunc(sh.Assignments, unready) && !slices.ContainsFunc(sh.Outgoing, p.runs)
 }
 
-// best returns the controller for a replica of sh, in place of assignment n or, with -1, in addition. It
-// is nil if there is none.
+// best returns the best controller for a new replica of sh, or nil if there is none. The replica replaces assignment n,
+// or is an additional one if n is -1.
 func (p *planner) best(sh *Shard, n int) *Controller {
 	return p.bestOf(sh, n, func(c *Controller) bool { return c.AcceptsReplicas })
 }
@@ -329,11 +335,12 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 		}
 		return p.held[c.Name] < p.held[than.Name]
 	}
-	// Of equal ones the next after the home is taken, so that the copies of different homes go to different controllers.
+	// Among equally good controllers the first after the home wins, so that the replicas of shards with different homes
+	// go to different controllers.
 	home := max(slices.IndexFunc(p.cs, func(c Controller) bool { return c.Name == sh.Home }), 0)
 	for i := range p.cs {
 		c := &p.cs[(home+i)%len(p.cs)]
-		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= concurrent || sh.has(c) {
+		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= maxFilling || sh.has(c) {
 			continue
 		}
 		if best == nil || better(c, best) {
@@ -343,8 +350,8 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 	return best
 }
 
-// has reports whether c has an assignment, or one that was given up: a controller runs one replica of a
-// shard at a time.
+// has reports whether c has an assignment of sh, current or outgoing. A controller runs only one replica of a shard at
+// a time.
 func (sh *Shard) has(c *Controller) bool {
 	return slices.ContainsFunc(sh.Assignments, func(s Assignment) bool { return s.Name == c.Name }) ||
 		slices.ContainsFunc(sh.Outgoing, func(s Assignment) bool { return s.ID == c.ID })
@@ -355,7 +362,7 @@ func (p *planner) serves(i int, assignments []Assignment) bool {
 	return slices.ContainsFunc(assignments, func(s Assignment) bool { return p.stateOf(i+1, s) == Serving })
 }
 
-// add adds a replica if a controller can take it.
+// add adds a replica to sh if a controller can accept it, and reports whether it did.
 func (p *planner) add(sh *Shard) bool {
 	c := p.best(sh, -1)
 	if c == nil {
@@ -375,7 +382,7 @@ func (sh *Shard) assign(c *Controller) Assignment {
 // put replaces assignment n by a new one on c.
 func (p *planner) put(sh *Shard, n int, c *Controller) {
 	p.release(sh, sh.Assignments[n])
-	sh.forget(func(s Assignment) bool { return s.Name == c.Name }) // its data is lost
+	sh.forget(func(s Assignment) bool { return s.Name == c.Name }) // the data of an earlier replica on c is lost
 	sh.Assignments[n] = sh.assign(c)
 	p.held[c.Name]++
 	p.filling[c.Name]++
@@ -389,7 +396,7 @@ func (p *planner) drop(sh *Shard, n int) {
 	p.changed = true
 }
 
-// release makes an assignment outgoing. It becomes the Source if it runs and there is none yet.
+// release makes an assignment outgoing. The assignment becomes the Source if it runs and the shard has no Source yet.
 func (p *planner) release(sh *Shard, s Assignment) {
 	if s == (Assignment{}) {
 		return
@@ -402,7 +409,8 @@ func (p *planner) release(sh *Shard, s Assignment) {
 }
 
 // spare returns the index of the assignment that a shard with too many replicas needs least: one that does not run or
-// is stopping, or else the one on the fullest controller. The first assignment is kept then, as it should lead.
+// is stopping, or else the one on the controller with the most replicas. In the last case it skips the first
+// assignment, which should lead.
 func (p *planner) spare(sh *Shard) (n int) {
 	if absent := slices.IndexFunc(sh.Assignments, func(s Assignment) bool { return !p.runs(s) }); absent >= 0 {
 		return absent
@@ -420,10 +428,10 @@ func (p *planner) spare(sh *Shard) (n int) {
 	return n
 }
 
-// balance moves replicas from the fullest controllers to the emptiest.
+// balance moves replicas from the controllers that hold the most to those that hold the fewest.
 func (p *planner) balance() {
 	for {
-		shard, n, to := p.move()
+		shard, n, to := p.nextMove()
 		if to == nil {
 			return
 		}
@@ -431,8 +439,9 @@ func (p *planner) balance() {
 	}
 }
 
-// move returns the replica that should move next, and where to; nil if none should.
-func (p *planner) move() (shard, n int, to *Controller) {
+// nextMove returns the shard index and the assignment index of the replica that should move next, and its destination.
+// to is nil if no replica should move.
+func (p *planner) nextMove() (shard, n int, to *Controller) {
 	byLoad := slices.Clone(p.cs)
 	slices.SortStableFunc(byLoad, func(a, b Controller) int { return cmp.Compare(p.held[b.Name], p.held[a.Name]) })
 	for _, from := range byLoad {
@@ -440,7 +449,7 @@ func (p *planner) move() (shard, n int, to *Controller) {
 			if p.held[from.Name]-p.held[c.Name] < 2 {
 				break
 			}
-			if !c.AcceptsReplicas || c.Replace || p.filling[c.Name] >= concurrent {
+			if !c.AcceptsReplicas || c.Replace || p.filling[c.Name] >= maxFilling {
 				continue
 			}
 			for _, number := range p.unevenFirst(from.Name, c.Name) {
@@ -455,8 +464,9 @@ func (p *planner) move() (shard, n int, to *Controller) {
 	return 0, 0, nil
 }
 
-// unevenFirst returns the numbers of all shards, ordered by keyspace. The keyspace in which from exceeds to by the most
-// replicas comes first, because shards of different keyspaces differ in size.
+// unevenFirst returns the numbers of all shards, grouped by keyspace. The first keyspace is the one in which controller
+// from has the largest surplus of replicas over controller to. The order matters because shards of different keyspaces
+// differ in size.
 func (p *planner) unevenFirst(from, to string) (numbers []int) {
 	more := func(s Space) int { return p.m.HeldOf(&s, from) - p.m.HeldOf(&s, to) }
 	for _, s := range slices.SortedStableFunc(slices.Values(p.m.Spaces), func(a, b Space) int { return more(b) - more(a) }) {
@@ -465,8 +475,8 @@ func (p *planner) unevenFirst(from, to string) (numbers []int) {
 	return numbers
 }
 
-// fits reports whether c may have assignment n of sh instead of its controller: it holds no other, and the
-// shard is in as many zones as before.
+// fits reports whether assignment n of sh may move to c: c holds no other replica of the shard, and the shard stays in
+// at least as many zones as before.
 func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
 	zones := func(of func(i int, s Assignment) string) int {
 		seen := make(map[string]bool)
@@ -490,8 +500,7 @@ func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
 		}) >= zones(zone)
 }
 
-// spreadLeads has each controller lead about as many shards as the others, by reordering assignments, which copies no
-// data.
+// spreadLeads reorders assignments so that all controllers lead about the same number of shards. No data is copied.
 func (p *planner) spreadLeads() {
 	leads := make(map[string]int)
 	for i := range p.m.Shards {

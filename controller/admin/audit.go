@@ -28,8 +28,8 @@ func tlsState(r *http.Request) tls.ConnectionState {
 	return tls.ConnectionState{}
 }
 
-// caller identifies the client of a request for the log: the name in its certificate, or how else
-// it was authorized.
+// caller identifies the client of a request for the log: by the name in its certificate, or else by the kind of its
+// credentials.
 func caller(r *http.Request, status int) string {
 	certificates := tlsState(r).PeerCertificates
 	_, _, basic := r.BasicAuth()
@@ -51,7 +51,7 @@ func Audit(log *zap.Logger) *zap.Logger {
 	return log.WithOptions(zap.WrapCore(func(core zapcore.Core) zapcore.Core { return auditCore{core} }))
 }
 
-// auditCore skips the checks of a core, in which it would drop a line.
+// auditCore bypasses the level check and the sampling of a core, so that no line is dropped.
 type auditCore struct{ zapcore.Core }
 
 func (auditCore) Enabled(zapcore.Level) bool { return true }
@@ -62,8 +62,8 @@ func (c auditCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.
 	return to.AddCore(line, c)
 }
 
-// audited passes requests to next, and logs with their outcome those that operate the controller or
-// copy all data, and all that are refused.
+// audited passes requests to next. It logs, with their status, the requests that operate the controller or copy all
+// data, and all requests that are refused.
 func (a *Server) audited(next http.Handler) http.Handler {
 	log := Audit(a.o.Log)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -95,7 +95,7 @@ func (a *Server) audited(next http.Handler) http.Handler {
 	})
 }
 
-// maxAudited bounds each text of a client in a line of the log, in bytes.
+// maxAudited bounds each client-supplied field of an audit log line, in bytes.
 const maxAudited = 512
 
 func shorten(text string) string {

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// maxHeader bounds the line and the headers of a request, in bytes.
+	// maxHeader bounds the request line and the headers of a request, in bytes.
 	maxHeader = 64 << 10
-	// maxBody bounds the body of all requests but those for keys, in bytes.
+	// maxBody bounds the body of a request, in bytes. It does not apply to requests for /keys/.
 	maxBody = 64 << 10
-	// maxDiscarded is how many more bytes of a longer body are read before it is refused.
+	// maxDiscarded is how many more bytes of an oversized body are read and discarded before the request is refused.
 	maxDiscarded = 1 << 20
 )
 
@@ -28,14 +28,14 @@ type connLimit struct {
 
 	mu   sync.Mutex
 	open map[net.Conn]*list.Element // the element is in idle, unless a request is in progress
-	idle list.List                  // of net.Conn, the oldest first
+	idle list.List                  // connections without a request in progress, the longest idle first
 }
 
 func newConnLimit(most int) *connLimit {
 	return &connLimit{most: most, open: make(map[net.Conn]*list.Element)}
 }
 
-// track is the ConnState of the server.
+// track is the [http.Server.ConnState] hook of the server.
 func (l *connLimit) track(c net.Conn, state http.ConnState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -43,7 +43,7 @@ func (l *connLimit) track(c net.Conn, state http.ConnState) {
 	if known {
 		l.idle.Remove(element)
 	} else if state != http.StateNew {
-		return // it was displaced
+		return // the connection was displaced
 	}
 	switch state {
 	case http.StateNew, http.StateIdle:
@@ -54,16 +54,16 @@ func (l *connLimit) track(c net.Conn, state http.ConnState) {
 	if l.most == 0 || len(l.open) <= l.most {
 		return
 	}
-	oldest := l.idle.Remove(l.idle.Front()).(net.Conn) // c itself, if all others have requests
+	oldest := l.idle.Remove(l.idle.Front()).(net.Conn) // c itself, if all other connections are busy
 	delete(l.open, oldest)
 	if secure, ok := oldest.(*tls.Conn); ok {
-		oldest = secure.NetConn() // closing TLS writes, which may wait for the client
+		oldest = secure.NetConn() // closing a TLS connection writes to it, which may block on the client
 	}
 	oldest.Close()
 }
 
-// boundBody passes to next the requests whose body is complete and within maxBody. A handler would take a
-// form that it cannot read for an empty one.
+// boundBody passes to next the requests whose body is complete and within maxBody. Without this check, a handler would
+// mistake a form that it cannot read for an empty form.
 func boundBody(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))

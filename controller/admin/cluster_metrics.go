@@ -65,7 +65,7 @@ var peerClasses = map[cluster.Class]string{
 	cluster.Control: "control", cluster.Log: "log", cluster.Calls: "calls", cluster.Bulk: "bulk",
 }
 
-// collectCluster collects the metrics of members, peers and of an engine in a cluster.
+// collectCluster collects the metrics of membership, of peer connections and of the engines, if there is a cluster.
 func (a *Server) collectCluster(s *Scrape) {
 	c := a.c.Cluster()
 	if c == nil {
@@ -184,7 +184,7 @@ func collectOrdered(s *Scrape, st consistency.Status) {
 	s.Count(unanchoredDesc, float64(st.Unanchored))
 	s.Count(brokenDesc, float64(st.Refused))
 	if st.Role == "leader" {
-		for _, m := range st.Members { // two of one name for a moment, when one replaces its predecessor
+		for _, m := range st.Members { // two members briefly share a name while one replaces its predecessor
 			s.Gauge(matchDesc, max(float64(st.Last)-float64(m.Match), 0), m.Name)
 		}
 	}

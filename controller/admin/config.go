@@ -11,8 +11,8 @@ type reload struct {
 	Error string    `json:"error,omitempty"` // why the previous settings stay in use
 }
 
-// Reloaded records for /config and /metrics that the settings were read, and why the previous ones
-// stay in use, if they do.
+// Reloaded records for /config and /metrics that the settings were read. err, unless nil, is why the previous settings
+// stay in use.
 func (a *Server) Reloaded(err error) {
 	last := reload{Time: time.Now()}
 	if err != nil {

@@ -19,29 +19,29 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// Options describe a controller that does not change while it runs.
+// Options holds the properties of a controller that do not change while it runs.
 type Options struct {
 	Name, Version string
 	Level         consistency.Level
-	Address       string   // of the admin API, as set
-	Hosts         []string // further names under which it is reached
-	Listen        []string // addresses of clients, as set
-	Alone         bool     // it has no cluster, and opens no port for one
+	Address       string   // the admin address, as configured
+	Hosts         []string // further host names under which the admin address is reached
+	Listen        []string // the client addresses, as configured
+	Alone         bool     // the controller has no cluster, and opens no peer port
 	Pprof         bool     // serve /debug/pprof
 	EnableFaults  bool     // let /fault inject faults
 
-	Budget *budget.Budget // nil is a default one
+	Budget *budget.Budget // nil selects a default budget
 
 	Log      *zap.Logger
 	LogLevel *zap.AtomicLevel // nil: /loglevel is not served
-	Events   *web.Events      // of Log
+	Events   *web.Events      // the recent lines of Log
 
-	// PeerTLS returns the configuration to ask the admin address of a peer with; nil: this
-	// controller has no CA certificates to verify peers with.
+	// PeerTLS returns the TLS configuration for requests to the admin address of a peer; nil: this controller has no CA
+	// certificates to verify peers with.
 	PeerTLS func(name, host string) (*tls.Config, error)
-	// RequireTLS forbids to ask peers in plain text.
+	// RequireTLS forbids requests to peers in plain text.
 	RequireTLS bool
-	// ReplaceAfter is how long a controller may be absent before its replicas are made anew.
+	// ReplaceAfter is how long a controller may be absent before its replicas are rebuilt on peers.
 	ReplaceAfter time.Duration
 	// MaxConns bounds the connections to the admin address; 0 is no limit.
 	MaxConns int
@@ -61,41 +61,42 @@ type Controller interface {
 	Ready() error
 	// Serving reports whether the start is complete and no stop has begun.
 	Serving() bool
-	// Cluster is nil until the peer port is open, and always if the controller is alone.
+	// Cluster returns nil until the peer port is open, and always if the controller is alone.
 	Cluster() *cluster.Cluster
-	// Shards is nil until there are engines. They are closed after the Server.
+	// Shards returns the local shards, or nil until there are engines. The shards are closed after the Server.
 	Shards() []Shard
-	// Route sets the hash of key and returns its shard, nil if that is not here, its number, from 1,
-	// and how many there are.
+	// Route sets the hash of key. It returns the local replica of the key's shard, or nil if there is none; the number
+	// of that shard, from 1; and the total number of shards.
 	Route(key *attune.Key) (sh *Shard, number, of int)
-	// Sharding is nil while the cluster has one shard.
+	// Sharding returns nil while the cluster has one shard.
 	Sharding() Sharding
-	// Reshard begins to divide a cluster without Sharding. In one with, it changes the replicas, unless 0.
+	// Reshard begins to divide a cluster that has no Sharding into shards. In a cluster with Sharding, it changes the
+	// number of replicas, unless replicas is 0.
 	Reshard(ctx context.Context, shards, replicas int) error
-	// Resharding is the last change from one shard to several that was begun here, or nil.
+	// Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
 	Resharding() *Resharding
 	// AbandonResharding ends a resharding that waits for lost controllers, and reports whether there was one.
 	AbandonResharding() bool
-	// DiskSpace monitors free disk space; nil if no disk is written to.
+	// DiskSpace returns the monitor of free disk space, or nil if the controller writes to no disk.
 	DiskSpace() *diskspace.Watch
 	// Counts returns the counters of client commands.
 	Counts() Counts
 	// Collect adds the metrics of clients and of everything else that only the controller knows.
 	Collect(*Scrape)
-	// Execute executes memcache commands as those of a connection, and returns the replies and
-	// the Trace, which the caller ends.
+	// Execute executes memcache commands as if a client had sent them on a connection. It returns the replies and the
+	// Trace, which the caller must end.
 	Execute(commands []byte) (reply string, t *attune.Trace, err error)
-	// Leave stops the controller permanently.
+	// Leave removes the controller from its cluster permanently, and stops it.
 	Leave()
 }
 
 // Shard is an engine with its replica and backend.
 type Shard struct {
-	Number  int // from 1, with Sharding
+	Number  int // from 1 in a cluster with Sharding
 	Engine  consistency.Engine
 	Replica *replica.Replica
 	Backend kvadapter.Backend
-	// Common is set for the first of several shards, which holds only internal items.
+	// Common is set only for the metadata group, which is the first of several shards and holds only internal items.
 	Common *Common
 }
 
@@ -116,11 +117,11 @@ type Sharding interface {
 	Number(key []byte) int
 	// Keyspace returns the keyspace of a key; nil until the shard map is loaded.
 	Keyspace(key []byte) *keyspace.Keyspace
-	// SetKeyspace adds or changes a keyspace, and RemoveKeyspace gives its keys to the next shorter
-	// prefix. They return the id of a [KeyspaceChange], which may not have ended.
+	// SetKeyspace adds or changes a keyspace. RemoveKeyspace removes one, and gives its keys to the keyspace with the
+	// next shorter prefix. Both return the id of a [KeyspaceChange], which may still be in progress.
 	SetKeyspace(ctx context.Context, prefix string, options []string) (id uint64, err error)
 	RemoveKeyspace(ctx context.Context, prefix string) (id uint64, err error)
-	// CancelMigration ends the change that is in progress, without effect.
+	// CancelMigration aborts the change that is in progress, and leaves the keyspaces as they were.
 	CancelMigration(ctx context.Context) error
 	// Local returns the replica of a shard that clients use here, or nil.
 	Local(shard int) *Shard
@@ -159,7 +160,7 @@ func (sh *Shard) remote() bool {
 // Settings are the current settings that this package needs.
 type Settings struct {
 	TokenFile     string // required for changes, keys and values; empty: no authentication
-	ReadTokenFile string // or that of TokenFile, for everything else
+	ReadTokenFile string // required for all other requests; the token in TokenFile is accepted too
 	Backend       string
 	MemoryLimit   int64
 	MemoryWarning string // why the settings cannot fit the container; empty if they can
@@ -169,10 +170,10 @@ type Settings struct {
 	All           []Setting
 }
 
-// Setting is one of the operator's choices, as /config shows it.
+// Setting is one setting of the controller, as /config shows it.
 type Setting struct {
 	Name  string `json:"name"`
-	Value string `json:"value"` // in use
+	Value string `json:"value"` // the value in use
 	// From is where Value was found: a flag, an environment variable, a line of the file, or
 	// default.
 	From string `json:"from"`
@@ -187,9 +188,9 @@ type Counts struct {
 	Hits, Misses  uint64 // keys read
 	Failed        uint64 // SERVER_ERROR
 	Reads, Writes Latencies
-	Connections   int64 // now
+	Connections   int64 // currently open
 }
 
-// Latencies is a histogram: bucket i counts latencies up to 2^i microseconds, the last one all
-// others.
+// Latencies is a histogram. Bucket i counts latencies up to 2^i microseconds, and the last bucket counts all longer
+// latencies.
 type Latencies [kvadapter.LatencyBuckets]uint64

@@ -5,14 +5,14 @@ type Copies struct {
 	Shards      int
 	Unavailable int // shards of which no copy serves
 	Short       int // shards that are served, by fewer copies than they should have
-	Single      int // those of Short that have one copy
-	Filling     int // those of Short of which another copy is being filled
-	Waiting     int // those of Short that have a copy on an unreachable controller
-	Wanted      int // the most copies that a shard should have
+	Single      int // shards counted in Short that have only one copy
+	Filling     int // shards counted in Short for which another copy is being filled
+	Waiting     int // shards counted in Short that have a copy on an unreachable controller
+	Wanted      int // the largest number of copies that any shard should have
 }
 
-// Copies counts the shards that lack copies. A cluster of fewer controllers than replicas is not meant
-// to have more copies than controllers.
+// Copies counts the shards that lack copies. controllers is the size of the cluster: no shard is expected to have more
+// copies than there are controllers.
 func (p *Placement) Copies(controllers int) Copies {
 	c := Copies{Shards: len(p.Shards)}
 	wanted := make(map[string]int) // by keyspace

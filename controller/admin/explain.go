@@ -37,8 +37,8 @@ type Explanation struct {
 	Shards     int    `json:"shards"`
 	Leader     string `json:"leader,omitempty"` // at levels that have one
 	Home       string `json:"home,omitempty"`   // the key's owner, at the other levels
-	Copies     []Copy `json:"copies"`           // by name
-	Get        string `json:"get"`              // at the controller asked: hit, miss, refused
+	Copies     []Copy `json:"copies"`           // sorted by controller name
+	Get        string `json:"get"`              // what a get at Controller returns: hit, miss or refused
 	Why        string `json:"why"`
 
 	forgets bool // a lost value is a miss although a peer may have it: see gossip.Engine.ReadRepair
@@ -50,12 +50,12 @@ type Copy struct {
 	Error      string         `json:"error,omitempty"`
 	State      replica.State  `json:"state,omitempty"`
 	Version    attune.Version `json:"version,string,omitempty"`
-	Changed    int64          `json:"changed_ms,omitempty"` // unix, by its version
+	Changed    int64          `json:"changed_ms,omitempty"` // unix milliseconds, derived from Version
 	Stored     attune.Version `json:"stored,string,omitempty"`
 	CAS        uint64         `json:"cas,string,omitempty"`
 	Size       int            `json:"size"`
 	Flags      uint32         `json:"flags"`
-	Expires    int64          `json:"expires_ms,omitempty"` // unix
+	Expires    int64          `json:"expires_ms,omitempty"` // unix milliseconds
 	TTL        int64          `json:"ttl_ms,omitempty"`     // by that controller's clock; negative: expired
 	Stale      bool           `json:"stale,omitempty"`
 	Bytes      replica.Where  `json:"bytes,omitempty"`
@@ -96,7 +96,7 @@ func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 	x.Copies = append(a.peerCopies(ctx, text), a.copyOf(ctx, text))
 	x.Copies = slices.DeleteFunc(x.Copies, func(c Copy) bool { return c.Error == errElsewhere })
 	slices.SortFunc(x.Copies, func(a, b Copy) int { return cmp.Compare(a.Controller, b.Controller) })
-	if sh == nil && len(x.Copies) > 0 { // this controller forwards to one of them
+	if sh == nil && len(x.Copies) > 0 { // this controller would forward a get to one of the holders
 		x.Controller = x.Copies[0].Controller
 	}
 	if len(x.Copies) == 0 {
@@ -134,8 +134,14 @@ func (a *Server) copyOf(ctx context.Context, text []byte) Copy {
 	return c
 }
 
+// The layout of an [attune.Version]: milliseconds since versionEpoch, shifted left by versionTimeShift bits.
+const (
+	versionEpoch     = 1577836800000 // 2020-01-01 UTC in unix milliseconds
+	versionTimeShift = 22
+)
+
 // changedAt returns the unix millisecond in which a version was issued.
-func changedAt(v attune.Version) int64 { return int64(v>>22) + 1577836800000 }
+func changedAt(v attune.Version) int64 { return int64(v>>versionTimeShift) + versionEpoch }
 
 // AnswerPeers serves peers' requests for the state of a key and for listings of shards.
 func (a *Server) AnswerPeers(c *cluster.Cluster) {
@@ -191,7 +197,7 @@ func (a *Server) peerCopies(ctx context.Context, key []byte) []Copy {
 	return copies
 }
 
-// serves reports whether that controller can return the value at once.
+// serves reports whether the controller of this copy can return the value at once.
 func (c *Copy) serves() bool {
 	switch c.Bytes {
 	case replica.InMemory, replica.Queued, replica.InHot, replica.InStore:
@@ -200,11 +206,11 @@ func (c *Copy) serves() bool {
 	return false
 }
 
-// judge sets what a get at the controller asked returns, and why. refused is why its barrier
-// failed, if it did.
+// judge sets x.Get and x.Why: what a get at x.Controller returns, and why. refused is the error of the read barrier, or
+// nil.
 func (x *Explanation) judge(refused error) {
 	var own *Copy
-	var holder, newer, silent string // of the others
+	var holder, newer, silent string // names of other controllers
 	for i := range x.Copies {
 		if x.Copies[i].Controller == x.Controller {
 			own = &x.Copies[i]
@@ -234,8 +240,9 @@ func (x *Explanation) judge(refused error) {
 	}
 }
 
-// judge returns what a get returns where this is the copy, and why. holder is another controller
-// that has the same value, silent one that does not respond; empty if there is none.
+// judge returns what a get returns on the controller that has this copy, and why. holder names another controller that
+// has the same value, and silent names a controller that does not respond. Each is empty if there is no such
+// controller.
 func (c *Copy) judge(holder, silent string, forgets bool) (get, why string) {
 	version := fmt.Sprintf("version %d", c.Version)
 	switch c.State {
@@ -281,7 +288,7 @@ func (c *Copy) judge(holder, silent string, forgets bool) (get, why string) {
 	return "miss", fmt.Sprintf("%s is current; %s, and no other controller has it", version, lack)
 }
 
-// age returns how long ago that was, rounded.
+// age returns the time since unixMilli, rounded to milliseconds and never negative.
 func age(unixMilli int64) time.Duration {
 	return max(time.Since(time.UnixMilli(unixMilli)).Round(time.Millisecond), 0)
 }

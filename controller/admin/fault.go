@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
-// serveFault lists faults, injects one, or ends all: GET, POST, DELETE. Each responds with the
-// faults that are active then.
+// serveFault lists the faults on GET, injects one on POST, and ends all on DELETE. Each method responds with the faults
+// that are active afterwards.
 func (a *Server) serveFault(w http.ResponseWriter, r *http.Request) {
 	c := a.c.Cluster()
 	switch {
@@ -50,8 +50,8 @@ func (a *Server) serveFault(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, shown)
 }
 
-// parseFault reads the form of a POST: kind, peers (comma-separated), percent, delay,
-// offset, silent (yes), and for, how long it lasts.
+// parseFault reads the form of a POST. Its fields are kind, peers (comma-separated), percent, delay, offset, silent
+// (yes), and for, which is the duration of the fault.
 func parseFault(r *http.Request) (f cluster.Fault, lasts time.Duration, err error) {
 	f.Kind = r.PostFormValue("kind")
 	f.Silent = r.PostFormValue("silent") == "yes"

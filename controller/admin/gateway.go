@@ -15,10 +15,10 @@ import (
 // Keys is the additional interface of a [Controller] that serves keys over HTTP. Its methods are
 // called only once the controller is serving.
 type Keys interface {
-	// Operator returns the Executor of a client without restrictions. remote is its address.
+	// Operator returns the Executor of a client without restrictions. remote is the client's address.
 	Operator(remote string) Executor
-	// Login returns the Executor of a user, or [ErrLogin], or another error if the password was not
-	// checked.
+	// Login returns the Executor of a user. It returns [ErrLogin] if the login is rejected, and another error if the
+	// password could not be checked.
 	Login(ctx context.Context, remote, user, password string) (Executor, error)
 	// Anonymous reports whether memcache clients need not log in.
 	Anonymous() bool
@@ -29,7 +29,7 @@ type Keys interface {
 // ErrLogin is returned by [Keys.Login] if the password is wrong, or users may not use HTTP.
 var ErrLogin = errors.New("login failed: wrong user or password, or auth-file lacks the line http")
 
-// Executor executes a command as the only one of a new connection, and returns the reply.
+// Executor executes a command as if it were the only command on a new connection, and returns the reply.
 type Executor func(Command) (reply []byte, err error)
 
 // Command is a command of the meta protocol. Its key may have any bytes.
@@ -65,14 +65,15 @@ func (a *Server) gateway() http.Handler {
 	return &gateway{a, keys, make(chan struct{}, maxKeyRequests)}
 }
 
-// ServeHTTP authenticates a request. Without a user it admits exactly the clients that /trace does.
+// ServeHTTP authenticates a request, and serves it. A request without a user name is admitted under the same rules as a
+// request to /trace.
 func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	// Any client may write a value, and this is the origin of the operators' page.
+	// Any client may write a value, and values are served from the same origin as the operators' web page.
 	h := w.Header()
 	h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'; sandbox")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
-	h.Set("Cache-Control", "no-store") // a cache would not keep the consistency level
+	h.Set("Cache-Control", "no-store") // an HTTP cache would violate the consistency level
 	h.Set("Attune-Controller", g.a.o.Name)
 	if g.a.c.Ready() != nil {
 		h.Set("Connection", "close") // so that a load balancer can choose another controller
@@ -131,8 +132,8 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor
 	return q.respond(w, reply, receipt{Controller: g.a.o.Name, Shard: shard, Version: reply.cas})
 }
 
-// maxValue returns the size limit for a key. The session would reject a larger value, too, but delete
-// the previous one, as memcached does.
+// maxValue returns the size limit for the value of a key. The session would also reject a larger value, but it would
+// delete the previous value, as memcached does.
 func (g *gateway) maxValue(key []byte) int {
 	most := g.keys.MaxValue()
 	return min(most, cmp.Or(g.a.keyspace(key).MaxItemSize, most))
@@ -144,6 +145,7 @@ type statusError struct {
 	status int
 }
 
+// failure returns an error that is sent with the given HTTP status.
 func failure(status int, format string, args ...any) error {
 	return statusError{fmt.Errorf(format, args...), status}
 }

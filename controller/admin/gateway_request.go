@@ -33,7 +33,8 @@ type keyRequest struct {
 	Command
 	json                 bool   // the value is in a JSON object
 	ifMatch, ifNoneMatch string // empty: no condition
-	// versions are those of which a write requires one, in ascending order; empty: it requires none.
+	// versions lists, in ascending order, the versions of which the item must have one for a write to succeed. If it is
+	// empty, the write requires no particular version.
 	versions []uint64
 }
 
@@ -41,7 +42,7 @@ func badRequest(format string, args ...any) error {
 	return failure(http.StatusBadRequest, format, args...)
 }
 
-// parseKeyRequest converts r into a command. No text of the client is copied into its flags.
+// parseKeyRequest converts r into a command. It never copies text from the client into the flags of the command.
 func parseKeyRequest(r *http.Request, maxValue func(key []byte) int, now time.Time) (*keyRequest, error) {
 	query, err := keyQuery(r)
 	if err != nil {
@@ -77,7 +78,8 @@ func parseKeyRequest(r *http.Request, maxValue func(key []byte) int, now time.Ti
 	return q, err
 }
 
-// keyQuery returns the parameters of r, if its method has them.
+// keyQuery returns the query parameters of r. It rejects unsupported methods, and parameters that the method does not
+// have.
 func keyQuery(r *http.Request) (url.Values, error) {
 	known, ok := keyParameters[r.Method]
 	if !ok {
@@ -116,7 +118,7 @@ func decodeKey(text, encoding string) (key []byte, err error) {
 	return key, nil
 }
 
-// queryNumber returns a parameter that is a number up to most; 0 if it is absent.
+// queryNumber returns a parameter that must be a number from 0 to most. An absent parameter is 0.
 func queryNumber(query url.Values, name string, most uint64) (uint64, error) {
 	if !query.Has(name) {
 		return 0, nil
@@ -128,6 +130,7 @@ func queryNumber(query url.Values, name string, most uint64) (uint64, error) {
 	return n, nil
 }
 
+// get makes q a meta get. value is whether the reply must include the value.
 func (q *keyRequest) get(query url.Values, value bool) error {
 	var options []string
 	if query.Has("read") {
@@ -159,6 +162,7 @@ func (q *keyRequest) get(query url.Values, value bool) error {
 	return nil
 }
 
+// put makes q a meta set with the ttl and the flags in query.
 func (q *keyRequest) put(query url.Values, now time.Time) error {
 	const longestRelative = 30 * 24 * 60 * 60 // in the protocol a larger number is a Unix time, of 31 bits
 	ttl, err := queryNumber(query, "ttl", uint64(max(math.MaxInt32-now.Unix(), longestRelative)))
@@ -176,7 +180,8 @@ func (q *keyRequest) put(query url.Values, now time.Time) error {
 	return q.condition()
 }
 
-// condition sets the condition of a write. It rejects those that commands cannot decide.
+// condition sets the condition of a write from If-Match and If-None-Match. It rejects conditions that meta commands
+// cannot express.
 func (q *keyRequest) condition() error {
 	switch put := q.Verb == "ms"; {
 	case put && q.ifNoneMatch == "*" && q.ifMatch == "":
@@ -191,14 +196,14 @@ func (q *keyRequest) condition() error {
 			return badRequest("If-Match on a write: want at most %d ETags", maxETags)
 		}
 		if len(q.versions) == 0 {
-			q.versions = []uint64{0} // no item has it, and the command still checks rights and existence
+			q.versions = []uint64{0} // no item has version 0, but the command still checks rights and existence
 		}
 	}
 	return nil
 }
 
-// commands returns the commands to execute until one does not find another version. Versions grow, so
-// an item that changes from one listed version to another meanwhile is not missed.
+// commands returns the commands to try in order, until one does not fail with a version mismatch. Versions only grow,
+// so an item that meanwhile changes from one listed version to another is not missed.
 func (q *keyRequest) commands() []Command {
 	if len(q.versions) == 0 {
 		return []Command{q.Command}
@@ -212,14 +217,14 @@ func (q *keyRequest) commands() []Command {
 	return all
 }
 
-// maxETags bounds the versions in the condition of a write, each of which may take a command.
+// maxETags bounds the number of versions in the condition of a write, because each version may cost one command.
 const maxETags = 100
 
 // etag matches an element of a list of ETags. Quotes may be left out, as shells remove them.
 var etag = regexp.MustCompile(`(W/)?("[^"]*"|[^\s,"]+)`)
 
-// versionsOf returns the versions in a list of ETags, in ascending order. Weak ones count only with
-// weak: RFC 9110 has If-None-Match compare them, and If-Match not.
+// versionsOf returns the versions in a list of ETags, in ascending order. Weak ETags count only if weak is set: by RFC
+// 9110, If-None-Match compares them, and If-Match does not.
 func versionsOf(list string, weak bool) (versions []uint64) {
 	for _, tag := range etag.FindAllStringSubmatch(list, -1) {
 		version, err := strconv.ParseUint(strings.Trim(tag[2], `"`), 10, 64)
@@ -247,7 +252,7 @@ func readValue(r *http.Request, inJSON bool, maxValue int) ([]byte, error) {
 	}
 	limit := int64(maxValue)
 	if inJSON {
-		limit = 2*limit + 1<<10 // room for base64, or for some escapes
+		limit = 2*limit + 1<<10 // allow for base64, or for some escapes
 	}
 	if r.ContentLength > limit {
 		return nil, tooLarge()

@@ -52,7 +52,8 @@ func parseMetaReply(raw []byte) (m metaReply, err error) {
 	return m, nil
 }
 
-// replyError converts an error line. Its texts are part of the protocol.
+// replyError converts an error line into an error with an HTTP status. The texts that it matches are part of the
+// protocol.
 func replyError(kind, text string) error {
 	err := errors.New(text)
 	switch {

@@ -12,11 +12,13 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// A client may be a browser, which any site that is open in it can make send requests here. If the
-// site has its own name resolve to this address, it can read the responses, too. So browsers cannot
-// change anything, nor does the page that is served here; a loopback address responds only to names
-// of this machine; and any other address, which may be published on a loopback one, gives keys and
-// values to anonymous clients, and its status to browsers, only under names that no other site can have.
+// A client may be a browser, and any web site that is open in the browser can make it send requests here. If the site
+// makes its own name resolve to this address (DNS rebinding), it can also read the responses. Therefore:
+//
+//   - Browsers cannot change anything, not even from the page that is served here.
+//   - A loopback address responds only to names of this machine.
+//   - Any other address may be published on a loopback address. It gives keys and values to anonymous clients, and
+//     its status to browsers, only under names that no other site can have.
 
 // guard passes to next the requests that are allowed on a listener at address.
 func (a *Server) guard(next http.Handler, address net.Addr) http.Handler {
@@ -61,12 +63,12 @@ func (a *Server) addressed(next http.Handler) http.Handler {
 	})
 }
 
-// authorized passes to next the requests that have the admin token, or all if there is none.
+// authorized passes to next the requests that have the admin token, or all requests if no token is configured.
 func (a *Server) authorized(next http.Handler) http.HandlerFunc { return a.requireToken(next, false) }
 
-// requireToken passes to next the requests that have the admin token or, if read, the read token; and
-// all requests if that setting is empty. The files are read each time, so that tokens can be rotated.
-// Browsers, which cannot send a token, send it as a password.
+// requireToken passes to next the requests that have the admin token. If read is set, it also accepts the read token.
+// It passes all requests if the required token is not configured. The files are read for each request, so that tokens
+// can be rotated. Browsers cannot send a bearer token, so they send the token as the password of basic authentication.
 func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		settings := a.c.Settings()
@@ -82,7 +84,7 @@ func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 		if _, password, ok := r.BasicAuth(); ok {
 			given = password
 		}
-		held := 0
+		matched := 0
 		for _, file := range files {
 			token, err := ReadToken(file)
 			if err != nil {
@@ -90,11 +92,11 @@ func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 				http.Error(w, "the admin token cannot be read here: see the log of this controller", http.StatusInternalServerError)
 				return
 			}
-			held |= subtle.ConstantTimeCompare([]byte(given), []byte(token))
+			matched |= subtle.ConstantTimeCompare([]byte(given), []byte(token))
 		}
-		if held != 1 {
+		if matched != 1 {
 			w.Header().Set("WWW-Authenticate", "Bearer")
-			// A Basic challenge makes a browser forget its password, also if the page has sent a token instead.
+			// A Basic challenge makes a browser forget its password, even if the page has sent a bearer token instead.
 			if read && !strings.HasPrefix(r.Header.Get("Authorization"), "Bearer ") {
 				w.Header().Set("WWW-Authenticate", `Basic realm="attune: the password is the token, the user does not matter"`)
 			}

@@ -13,13 +13,13 @@ import (
 // end in .svc or .local.
 var privateDomains = []string{".localhost", ".local", ".localdomain", ".internal", ".home.arpa", ".svc", ".lan", ".home", ".corp", ".consul"}
 
-// private passes to next, which exposes keys or values, the requests that have the admin token. If
-// there is none, it passes those that cannot come from another site in a browser.
+// private protects a handler that exposes keys or values. It passes to next the requests that have the admin token. If
+// no token is configured, it passes the requests that cannot come from another site in a browser.
 func (a *Server) private(next http.Handler) http.HandlerFunc {
 	authorized := a.authorized(next)
 	return func(w http.ResponseWriter, r *http.Request) {
 		hasToken := a.c.Settings().TokenFile != ""
-		verifiesName := tlsState(r).HandshakeComplete       // a browser has compared it with the certificate
+		verifiesName := tlsState(r).HandshakeComplete       // a browser has compared the host name with the certificate
 		isAttune := r.Header.Get("Sec-Attune-Client") != "" // a page cannot set headers that begin with Sec-
 		if hasToken || verifiesName || isAttune || a.knownHost(r.Host) {
 			authorized(w, r)
@@ -29,10 +29,10 @@ func (a *Server) private(next http.Handler) http.HandlerFunc {
 	}
 }
 
-// fromOtherSite reports whether a request may come from the page of a site whose name was made to resolve
-// to this address. It is for the status of the cluster, which programs request by any name. Browsers add
-// Accept-Language to all requests, and Sec-Fetch-Mode, which a page cannot set, only to those for https
-// and localhost: there the name is verified, also if a proxy ends TLS.
+// fromOtherSite reports whether a request may come from the page of a site whose name was made to resolve to this
+// address. It protects the status of the cluster, which programs other than browsers may request under any name.
+// Browsers add Accept-Language to all requests. They add Sec-Fetch-Mode, which a page cannot set, only to requests for
+// https and localhost. In those cases the name is verified, even if a proxy terminates TLS.
 func (a *Server) fromOtherSite(r *http.Request) bool {
 	_, isBrowser := r.Header["Accept-Language"]
 	verifiesName := tlsState(r).HandshakeComplete || r.Header.Get("Sec-Fetch-Mode") != ""
@@ -40,7 +40,7 @@ func (a *Server) fromOtherSite(r *http.Request) bool {
 }
 
 // localHost reports whether a Host header has an IP address, localhost, or a name of this controller.
-// HTTP/1.0 clients send none.
+// It also accepts an empty header, because HTTP/1.0 clients send none.
 func (a *Server) localHost(header string) bool {
 	host := hostOf(header)
 	if _, err := netip.ParseAddr(host); err == nil || host == "" {
@@ -57,7 +57,7 @@ func (a *Server) knownHost(header string) bool {
 	return a.localHost(header) || !strings.Contains(host, ".") || slices.ContainsFunc(privateDomains, inDomain)
 }
 
-// hostOf returns the host of an address, which may lack a port, in its usual form.
+// hostOf returns the host of an address, which may lack a port, in lower case and without a trailing dot.
 func hostOf(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

@@ -18,7 +18,7 @@ const joinTimeout = 10 * time.Second
 
 // clusterAddresses is the response to GET /join: what another controller needs to join.
 type clusterAddresses struct {
-	Controller string            `json:"controller"` // that was asked
+	Controller string            `json:"controller"` // the controller that served the request
 	Members    []memberAddresses `json:"members"`
 }
 
@@ -38,13 +38,13 @@ type joined struct {
 	Controller string   `json:"controller"`
 	Answered   []string `json:"answered"` // gossip addresses
 	Members    []string `json:"members"`  // names of all live members now
-	New        []string `json:"new"`      // those that were not members before
+	New        []string `json:"new"`      // the names in Members that were not members before
 }
 
-// serveJoin lists what another controller needs to join, or has this one join those at a gossip
-// address: GET, POST with at=ADDRESS.
+// serveJoin answers GET /join with the addresses that another controller needs to join. On POST with at=ADDRESS, this
+// controller joins the controllers at that gossip address.
 func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
-	why := a.c.Ready() // first: it is an error for as long as the cluster is not open
+	why := a.c.Ready() // call first: Ready returns an error for as long as the cluster is not open
 	c := a.c.Cluster()
 	switch {
 	case c == nil && a.o.Alone:
@@ -73,13 +73,13 @@ func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
 
 // join joins the controllers at a gossip address.
 func (a *Server) join(ctx context.Context, c *cluster.Cluster, at string) (*joined, error) {
-	before := answering(c)
+	before := liveNames(c)
 	answered, err := c.AddSeed(ctx, at)
 	if err != nil {
 		a.o.Log.Warn("join failed", zap.String("gossip", at), zap.Error(err))
 		return nil, err
 	}
-	answer := &joined{Controller: a.o.Name, Answered: answered, Members: answering(c), New: []string{}}
+	answer := &joined{Controller: a.o.Name, Answered: answered, Members: liveNames(c), New: []string{}}
 	for _, name := range answer.Members {
 		if !slices.Contains(before, name) {
 			answer.New = append(answer.New, name)
@@ -89,8 +89,8 @@ func (a *Server) join(ctx context.Context, c *cluster.Cluster, at string) (*join
 	return answer, nil
 }
 
-// answering lists the names of live members, this one included.
-func answering(c *cluster.Cluster) (names []string) {
+// liveNames lists the names of live members, this controller included.
+func liveNames(c *cluster.Cluster) (names []string) {
 	for _, m := range c.Members() {
 		if m.Alive {
 			names = append(names, m.Name)

@@ -10,15 +10,15 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 )
 
-// Keyspaces is the table of a cluster.
+// Keyspaces is the keyspace table of a cluster.
 type Keyspaces struct {
 	Version uint64         `json:"version"`
-	Setting string         `json:"setting"` // with all options, as the setting keyspaces has them
+	Setting string         `json:"setting"` // the table with all options, in the syntax of the setting keyspaces
 	All     []Keyspace     `json:"all"`     // the longest prefix first
 	Last    KeyspaceChange `json:"last_change"`
 }
 
-// Keyspace is the keys with a prefix.
+// Keyspace describes one keyspace: its settings, its size and its health.
 type Keyspace struct {
 	Prefix   string `json:"prefix"`
 	Level    string `json:"level"`
@@ -36,12 +36,12 @@ type Keyspace struct {
 
 // KeyspaceChange is the progress of a change of the table.
 type KeyspaceChange struct {
-	ID      uint64 `json:"id"`               // later ones have higher ids; 0: there was none
-	Prefix  string `json:"prefix,omitempty"` // while keys are copied
+	ID      uint64 `json:"id"`               // later changes have higher ids; 0 if there was no change
+	Prefix  string `json:"prefix,omitempty"` // set while keys are copied
 	Copied  int64  `json:"copied"`           // an item that changes is copied again
-	Items   int64  `json:"items"`            // of the source keyspace, while keys are copied
-	Skipped int64  `json:"skipped"`          // those of them that were found to stay there
-	Ended   bool   `json:"ended"`            // and all controllers that respond know it
+	Items   int64  `json:"items"`            // the items of the source keyspace, while keys are copied
+	Skipped int64  `json:"skipped"`          // the items among them that were found to stay in the source
+	Ended   bool   `json:"ended"`            // the change has ended, and all responding controllers know that
 	Error   string `json:"error,omitempty"`  // why the table stays as it was
 }
 
@@ -66,7 +66,8 @@ func (a *Server) getKeyspaces(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// postKeyspaces answers POST /keyspaces, with an action, a prefix, and any number of option.
+// postKeyspaces answers POST /keyspaces. The form has the fields action and prefix, and any number of fields named
+// option.
 func (a *Server) postKeyspaces(w http.ResponseWriter, r *http.Request) {
 	var change uint64
 	status := http.StatusConflict

@@ -54,7 +54,7 @@ func (a *Server) serveLeave(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "missing for-good=yes: this controller stops, and is removed from the cluster", http.StatusBadRequest)
 		return
 	}
-	if err := a.mayLeave(); err != nil {
+	if err := a.prepareLeave(); err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
@@ -63,9 +63,9 @@ func (a *Server) serveLeave(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, map[string]string{"status": "leaving", "controller": a.o.Name})
 }
 
-// mayLeave returns why this controller must not leave; if it may, the engine leaves the cluster when
-// it closes.
-func (a *Server) mayLeave() error {
+// prepareLeave returns why this controller must not leave. If it returns nil, it has set the engine to leave the
+// cluster when the engine closes.
+func (a *Server) prepareLeave() error {
 	l, ok := a.c.Shards()[0].Engine.(consistency.Leaver)
 	if !ok {
 		return fmt.Errorf("this controller is alone; to stop it, send SIGTERM")

@@ -20,20 +20,20 @@ import (
 type listing struct {
 	What   string
 	Shards []int  // exactly one, except for a watch
-	Prefix []byte // of a watch
+	Prefix []byte // the key prefix of a watch
 }
 
 const (
 	listItems   = "items"   // a snapshot
-	listKeys    = "keys"    // each as a listed, in gob
-	listChanges = "changes" // each as a watchMessage, in gob
+	listKeys    = "keys"    // a stream of gob-encoded values of type listed
+	listChanges = "changes" // a stream of gob-encoded values of type watchMessage
 )
 
 // errMoved ends a listing of a shard that this controller does not serve.
 var errMoved = errors.New(errElsewhere)
 
-// local returns the replica of a shard that clients use here, or nil. 0 is the one shard of a cluster
-// that has no others.
+// local returns the replica of a shard that clients use here, or nil. Shard 0 is the only shard of an unsharded
+// cluster.
 func (a *Server) local(shard int) *Shard {
 	all, s := a.c.Shards(), a.c.Sharding()
 	switch {
@@ -45,6 +45,7 @@ func (a *Server) local(shard int) *Shard {
 	return s.Local(shard)
 }
 
+// serveListing writes the listing that request describes to w. It handles wire.StreamShards.
 func (a *Server) serveListing(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
 	var l listing
 	if err := json.Unmarshal(request, &l); err != nil || len(l.Shards) == 0 {
@@ -91,7 +92,8 @@ func (a *Server) list(ctx context.Context, holder uint64, l listing, read func(*
 	return read(bufio.NewReader(r))
 }
 
-// eachShard passes a listing of each shard to read, from the first controller that begins one.
+// eachShard passes a listing of each shard to read. It tries the holders of a shard in order, and uses the first holder
+// that begins to send the listing.
 func (a *Server) eachShard(ctx context.Context, s Sharding, what string, read func(io.Reader) error) error {
 	all := s.Numbers()
 	for _, shard := range all {
@@ -130,8 +132,8 @@ type listed struct {
 	Item attune.Item
 }
 
-// Scan calls fn for the live items of the whole cluster, without their values, in no order, until it
-// returns false. The key is valid during the call. After an error some shards are missing.
+// Scan calls fn for the live items of the whole cluster, without their values and in no particular order, until fn
+// returns false. The key is valid only during the call. After an error, some shards have not been scanned.
 func (a *Server) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	if sh := a.local(0); sh != nil {
 		return a.scanShard(ctx, sh, fn)
@@ -156,6 +158,7 @@ func (a *Server) Scan(ctx context.Context, fn func(key []byte, it attune.Item) b
 	return err
 }
 
+// scanShard calls fn for the live items of a local replica that clients can reach, until fn returns false.
 func (a *Server) scanShard(ctx context.Context, sh *Shard, fn func(key []byte, it attune.Item) bool) error {
 	now := sh.Engine.Now()
 	return sh.Replica.Scan(ctx, func(key []byte, it attune.Item) bool {

@@ -65,7 +65,7 @@ func (a *Server) members() []web.Member {
 		if s, ok := byID[m.ID]; ok {
 			info.Role, info.Lag = roleOf(s, &st), lagOf(s, &st)
 			if m.Left {
-				info.State = stateFailed // it stopped, and still counts for the quorum
+				info.State = stateFailed // the member has stopped, but still counts for the quorum
 			}
 		}
 		seen[m.Name] = true
@@ -83,7 +83,7 @@ func (a *Server) members() []web.Member {
 // The states of a member.
 const (
 	stateReady  = "ready"
-	stateAlive  = "alive" // and does not serve its level
+	stateAlive  = "alive" // alive, but does not serve its level
 	stateFailed = "failed"
 	stateLeft   = "left" // stopped gracefully
 )
@@ -101,9 +101,9 @@ func stateOf(m cluster.Member) string {
 	}
 }
 
-// gossipMembers has as role how a member's replica compares with this one: equal if both have the
-// same data, by the member's last digest; while there are writes, they differ for moments. Lag
-// counts changes that this controller has and the member lacks.
+// gossipMembers lists the members at causal and eventual. The role of a member says how its replica compares with the
+// local one: it is "equal" if both have the same data according to the member's last digest. While there are writes,
+// replicas differ briefly. Lag counts the changes that this controller has and the member lacks.
 func gossipMembers(c *cluster.Cluster, st consistency.GossipStatus) []web.Member {
 	byID := make(map[uint64]consistency.PeerStatus, len(st.Peers))
 	for _, p := range st.Peers {

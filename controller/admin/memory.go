@@ -13,7 +13,7 @@ var (
 	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory: for peers that of each connection, for calls that of each kind.", []string{"part"}, nil)
 )
 
-// buffers lists where the memory is, besides the items and caches of replicas with those figures.
+// buffers lists the memory in use besides items and caches, by purpose. r is the sum of the statistics of the replicas.
 func (a *Server) buffers(r *replica.Stats) (all []web.Buffer) {
 	a.o.Budget.Each(func(name string, account *budget.Account) {
 		all = append(all, web.Buffer{Name: name, Bytes: account.Used(), Limit: account.Limit()})

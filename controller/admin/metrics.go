@@ -31,15 +31,15 @@ var (
 	infoDesc     = prometheus.NewDesc("attune_info", "Always 1; the labels describe the controller.", []string{"name", "version", "level"}, nil)
 )
 
-// Scrape receives the metrics of one scrape. Labels have names of peers, directories and servers,
-// which may be invalid UTF-8 or the same for two things: Prometheus would reject all metrics for
-// that.
+// Scrape receives the metrics of one scrape. Labels contain names of peers, directories and servers, which may be
+// invalid UTF-8 or duplicates. Prometheus would then reject all metrics, so Scrape replaces invalid bytes and drops
+// duplicates.
 type Scrape struct {
 	out  chan<- prometheus.Metric
 	seen map[string]bool
 }
 
-// add adds the metric with these labels, unless the scrape has it.
+// add adds the metric with these labels, unless the scrape already has it.
 func (s *Scrape) add(d *prometheus.Desc, labels []string, metric func(labels []string) prometheus.Metric) {
 	valid := make([]string, len(labels))
 	for i, l := range labels {
@@ -89,14 +89,14 @@ func (s *Scrape) Histogram(d *prometheus.Desc, perBucket *Latencies, sum float64
 	})
 }
 
-// collector shows the counters to Prometheus as they are at the scrape.
+// collector reports the current values of the counters to Prometheus at each scrape.
 type collector struct{ a *Server }
 
 // Describe sends nothing: the collector is unchecked, since the metrics of a backend depend on the
 // backend.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect implements prometheus.Collector. Before there is an engine it collects the rest.
+// Collect implements prometheus.Collector. Until there is an engine, it collects only the metrics that need none.
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	a, s := c.a, &Scrape{out, make(map[string]bool)}
 	a.c.Collect(s)

@@ -9,7 +9,7 @@ import (
 
 // Placement describes which controllers hold which shard.
 type Placement struct {
-	Epoch       uint64           `json:"epoch"` // how often it has changed
+	Epoch       uint64           `json:"epoch"` // grows by one with each change of the shard map
 	Replicas    int              `json:"replicas"`
 	Shards      []ShardPlacement `json:"shards"`
 	Controllers []ControllerLoad `json:"controllers"`
@@ -17,11 +17,11 @@ type Placement struct {
 	Fit         *Fit             `json:"fit,omitempty"` // only on request
 }
 
-// Fit says which known hashing explains at which controllers a sample of keys has arrived.
+// Fit reports which known hashing best explains at which controllers a sample of keys has arrived.
 type Fit struct {
-	Keys    int     `json:"keys"`              // in the sample
+	Keys    int     `json:"keys"`              // the number of keys in the sample
 	Hashing string  `json:"hashing,omitempty"` // as a value of client-hashing; empty if none fits
-	Share   float64 `json:"share"`             // of the keys that the best hashing explains, 0 to 1
+	Share   float64 `json:"share"`             // the fraction of the keys that the best hashing explains, 0 to 1
 	Summary string  `json:"summary"`           // for people
 }
 
@@ -31,7 +31,7 @@ type Fitter interface {
 	Fit(ctx context.Context) (*Fit, error)
 }
 
-// ShardPlacement is one shard.
+// ShardPlacement describes one shard and its replicas.
 type ShardPlacement struct {
 	Shard    int       `json:"shard"`    // from 1
 	Keyspace string    `json:"keyspace"` // its prefix
@@ -39,7 +39,8 @@ type ShardPlacement struct {
 	Items    int64     `json:"items"`
 	Bytes    int64     `json:"bytes"`
 	Replicas []Replica `json:"replicas"`
-	// With client-hashing, Server is the address to which clients send its keys, and Home the controller there, if any.
+	// With client-hashing, Server is the address to which clients send the keys of the shard, and Home is the
+	// controller at that address, if any.
 	Server string `json:"server,omitempty"`
 	Home   string `json:"home,omitempty"`
 }
@@ -70,14 +71,15 @@ type ControllerLoad struct {
 	Replicas   int    `json:"replicas"`
 	Leads      int    `json:"leads"`
 	Bytes      int64  `json:"bytes"`
-	// Commands counts those of its clients since its start, one for each key, and Forwarded those that took a hop.
+	// Commands counts the commands of the controller's clients since its start, one for each key. Forwarded counts the
+	// commands among them that were forwarded to a peer.
 	Commands  uint64 `json:"commands"`
 	Forwarded uint64 `json:"forwarded"`
 }
 
 // Resharding is the progress of a change from one shard to several.
 type Resharding struct {
-	Items  int64  `json:"items"`  // at its start
+	Items  int64  `json:"items"`  // the number of items when the resharding began
 	Copied int64  `json:"copied"` // an item that changes is copied again
 	Ended  bool   `json:"ended"`
 	Error  string `json:"error,omitempty"` // why the cluster keeps its one shard

@@ -14,23 +14,23 @@ const (
 	// checkEvery is the interval at which the states of this controller and of peers are checked.
 	checkEvery      = time.Second
 	checksPerSample = int(web.SampleEvery / checkEvery)
-	// quiet is how long no command must have failed before the next failure is logged.
-	quiet = time.Minute
+	// quietPeriod is how long no command must have failed before the next failure is logged.
+	quietPeriod = time.Minute
 )
 
-// samples is what this controller has observed, for the web page.
+// samples holds the states and statistics that this controller has observed, for the web page.
 type samples struct {
 	ring web.Samples
 
 	mu     sync.Mutex  // guards what follows
-	stores []web.Store // of the newest sample
-	health observed    // of this controller; its state is why the level is not served
+	stores []web.Store // the backend servers in the newest sample
+	health observed    // the state is why this controller does not serve its level, or ""
 	known  map[string]observed
 
 	// The rest is used only by the goroutine that takes samples.
 	before counted
 	failed time.Time                    // when commands were last seen to have failed
-	seen   map[string]kvadapter.Latency // by server of the backend
+	seen   map[string]kvadapter.Latency // the latencies at the last sample, by backend server
 }
 
 // observed is a state, and when it was first seen.
@@ -39,8 +39,8 @@ type observed struct {
 	since time.Time
 }
 
-// becomes sets the state, and returns the previous one.
-func (o *observed) becomes(state string) (was string) {
+// update sets the state, and returns the previous state.
+func (o *observed) update(state string) (was string) {
 	was = o.state
 	if state != was || o.since.IsZero() {
 		*o = observed{state, time.Now()}
@@ -48,7 +48,7 @@ func (o *observed) becomes(state string) (was string) {
 	return was
 }
 
-// millis is when it was first seen, in unix milliseconds; 0 if that is not known.
+// millis returns when the state was first seen, in unix milliseconds, or 0 if that is not known.
 func (o *observed) millis() int64 {
 	if o.since.IsZero() {
 		return 0
@@ -56,7 +56,7 @@ func (o *observed) millis() int64 {
 	return o.since.UnixMilli()
 }
 
-// counted are counters since the start, at one moment.
+// counted holds the values of the cumulative counters at one moment.
 type counted struct {
 	at time.Time
 	Counts
@@ -70,8 +70,8 @@ func (a *Server) count(now time.Time) counted {
 	return c
 }
 
-// since returns the histogram of the time after before, and its total. A counter that is lower than
-// before was reset: the server of the backend was replaced.
+// since returns the difference between l and the earlier histogram before, and the total count of that difference. A
+// bucket that is lower than in before was reset, because the backend server was replaced.
 func (l Latencies) since(before Latencies) (diff Latencies, n uint64) {
 	for b := range l {
 		diff[b] = l[b]
@@ -83,8 +83,8 @@ func (l Latencies) since(before Latencies) (diff Latencies, n uint64) {
 	return diff, n
 }
 
-// quantile returns the q-quantile in milliseconds, interpolated in its bucket; none if nothing was
-// counted.
+// quantile returns the q-quantile in milliseconds, interpolated within its bucket. It returns web.None if the histogram
+// is empty.
 func (l Latencies) quantile(q float64) web.Figure {
 	var n uint64
 	for _, count := range l {
@@ -101,7 +101,7 @@ func (l Latencies) quantile(q float64) web.Figure {
 			if b > 0 {
 				from, to = float64(uint64(1)<<(b-1)), float64(uint64(1)<<b)
 			}
-			if b == len(l)-1 { // it has no end
+			if b == len(l)-1 { // the last bucket has no upper bound
 				to = from
 			}
 			return web.Figure((from + (to-from)*(rank-below)/float64(count)) / 1000)
@@ -111,7 +111,7 @@ func (l Latencies) quantile(q float64) web.Figure {
 	return web.None
 }
 
-// figuresOf is a sample of what was counted between two moments.
+// figuresOf returns a sample with the rates and latencies between two readings of the counters.
 func figuresOf(before, now *counted) (f web.Sample) {
 	seconds := max(now.at.Sub(before.at).Seconds(), 1e-3)
 	hits, misses := float64(now.Hits-before.Hits), float64(now.Misses-before.Misses)
@@ -138,20 +138,21 @@ func (a *Server) observe() {
 	ticks := time.NewTicker(checkEvery)
 	defer ticks.Stop()
 	a.samples.before = a.count(time.Now())
-	for looks := 1; ; looks++ {
+	for checks := 1; ; checks++ {
 		select {
 		case <-ticks.C:
 		case <-a.ctx.Done():
 			return
 		}
 		a.checkStates()
-		if looks%checksPerSample == 0 && a.c.Shards() != nil {
+		if checks%checksPerSample == 0 && a.c.Shards() != nil {
 			a.takeSample(time.Now())
 		}
 	}
 }
 
-// checkStates logs changes of state since the last check that nothing else logs.
+// checkStates logs the state changes of this controller and of its peers since the last check. No other code logs these
+// changes.
 func (a *Server) checkStates() {
 	s := &a.samples
 	if a.c.Serving() {
@@ -160,7 +161,7 @@ func (a *Server) checkStates() {
 			health = err.Error()
 		}
 		s.mu.Lock()
-		was := s.health.becomes(health)
+		was := s.health.update(health)
 		s.mu.Unlock()
 		switch {
 		case health == "" && was != "":
@@ -180,7 +181,7 @@ func (a *Server) checkStates() {
 		}
 		now := s.known[m.Name] // written by this goroutine alone
 		state := stateOf(m)
-		was := now.becomes(state)
+		was := now.update(state)
 		known[m.Name] = now
 		switch {
 		case state == was:
@@ -205,7 +206,7 @@ func (a *Server) takeSample(now time.Time) {
 	counted := a.count(now)
 	f := figuresOf(&s.before, &counted)
 	if f[web.Failed] > 0 {
-		if now.Sub(s.failed) > quiet {
+		if now.Sub(s.failed) > quietPeriod {
 			a.o.Log.Warn("commands fail with SERVER_ERROR", zap.Uint64("count", counted.Failed-s.before.Failed))
 		}
 		s.failed = now

@@ -20,8 +20,8 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// Server is the admin API of one controller. Without an address for that it still answers peers
-// ([Server.AnswerPeers]) and `stats attune` ([Server.Stats]).
+// Server is the admin API of one controller. Even without an admin address it answers peers ([Server.AnswerPeers]) and
+// `stats attune` ([Server.Stats]).
 type Server struct {
 	o           Options
 	c           Controller
@@ -83,7 +83,8 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		// Reads and deletions are served, and most commands of a cache are reads.
+		// With a full disk the controller stays ready: it still serves reads and deletes, and most commands of a cache
+		// are reads.
 		if err := a.c.DiskSpace().Err(); err != nil {
 			fmt.Fprintf(w, "ready, but writes are refused: %v\n", err)
 			return
@@ -96,8 +97,8 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 		}
 		fmt.Fprintln(w, "ready")
 	})
-	// An engine may be there long before the controller is ready: after a restart without a
-	// quorum, /recover is what ends the wait.
+	// An engine may exist long before the controller is ready. After a restart without a quorum, /recover must work in
+	// order to end the wait.
 	whenEngine := func(h http.HandlerFunc) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			if err := a.starting(); err != nil {
@@ -123,10 +124,10 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	mux.HandleFunc("POST /flush", whileOpen(a.postFlush))
 	mux.HandleFunc("/trace", a.private(whileOpen(a.serveTrace)))
 	mux.HandleFunc("/leader/transfer", whenEngine(a.serveTransfer))
-	mux.HandleFunc("/join", a.serveJoin) // also while it looks for its cluster
+	mux.HandleFunc("/join", a.serveJoin) // works also while the controller looks for its cluster
 	mux.HandleFunc("/leave", whenEngine(a.serveLeave))
 	mux.HandleFunc("GET /config", a.serveConfig)
-	mux.HandleFunc("GET /openapi.yaml", serveOpenAPI) // of /keys/, which guard passes to the gateway
+	mux.HandleFunc("GET /openapi.yaml", serveOpenAPI) // describes /keys/, which guard passes to the gateway
 	mux.HandleFunc("/fault", a.serveFault)
 	mux.HandleFunc("/recover", whenEngine(a.serveRecover))
 	if a.o.Top != nil {
@@ -148,7 +149,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 
 // starting returns what startup is waiting for; nil once there is an engine.
 func (a *Server) starting() error {
-	why := a.c.Ready() // first: it is an error for as long as there are no shards
+	why := a.c.Ready() // call first: Ready returns an error for as long as there are no shards
 	if a.c.Shards() != nil {
 		return nil
 	}
@@ -160,13 +161,14 @@ func (a *Server) whileOpen(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		a.using.RLock()
 		defer a.using.RUnlock()
-		if !a.closed { // else the connection is closed, too
+		if !a.closed { // otherwise the connection is already closed, too
 			h(w, r)
 		}
 	}
 }
 
-// Close ends what Serve began. The context of New has ended.
+// Close stops the HTTP server and the goroutines that Serve started. The context that was passed to New must have
+// ended.
 func (a *Server) Close() error {
 	if a.http == nil {
 		return nil
@@ -175,7 +177,7 @@ func (a *Server) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	err := a.http.Shutdown(ctx)
-	if err != nil { // a scrape or profile that would not end
+	if err != nil { // a scrape or a profile did not finish in time
 		err = a.http.Close()
 	}
 	<-a.serving
@@ -186,8 +188,8 @@ func (a *Server) Close() error {
 	return err
 }
 
-// Remain answers at the admin address of a controller that does not run, with the reason, until
-// ctx ends: so an orchestrator that asks /healthz does not start it again.
+// Remain serves the admin address of a controller that does not run, until ctx ends. /healthz succeeds, so that an
+// orchestrator does not restart the controller. All other requests fail with the reason why.
 func Remain(ctx context.Context, ln net.Listener, log *zap.Logger, why string) error {
 	s := http.Server{
 		ReadHeaderTimeout: 5 * time.Second, ErrorLog: zap.NewStdLog(log),

@@ -6,7 +6,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// ReplicaStats adds up the replicas.
+// ReplicaStats adds up the statistics of the replicas, including those that have moved away.
 func ReplicaStats(shards []Shard) (sum replica.Stats) {
 	for _, sh := range shards {
 		if sh.Common != nil {
@@ -49,7 +49,8 @@ func backendServers(shards []Shard) (all []kvadapter.Server) {
 	return all
 }
 
-// orderedStatus is that of the one shard or of the metadata group, with the work of all shards added.
+// orderedStatus returns the Raft status of the only shard or of the metadata group, with the counters of all other Raft
+// shards added.
 func (a *Server) orderedStatus() (sum consistency.Status, ok bool) {
 	for _, sh := range a.c.Shards() {
 		g, is := sh.Engine.(consistency.Group)

@@ -23,8 +23,8 @@ const (
 	repairTimeout = 30 * time.Second
 )
 
-// serveSnapshot sends all items of one moment, for `attune snapshot save`. That moment follows a
-// barrier, so a snapshot is a read of everything, as consistent as any read at the level.
+// serveSnapshot sends a point-in-time snapshot of all items, for `attune snapshot save`. The snapshot is taken after a
+// read barrier, so it is as consistent as any read at the level.
 func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	defer cancel(nil)
@@ -97,8 +97,9 @@ func (a *Server) saveShards(ctx context.Context, w io.Writer) error {
 	return out.Close(missing)
 }
 
-// saveShard writes the items of a replica to what begin returns, once their moment is fixed. A later
-// error is written into the snapshot, too, as the status of the response was sent before.
+// saveShard writes a snapshot of a replica to the writer that begin returns. It calls begin once the point in time of
+// the snapshot is fixed. A later error is also written into the snapshot, because the HTTP status has already been
+// sent.
 func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Writer) error {
 	if err := consistency.Barrier(ctx, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout); err != nil {
 		return err
@@ -155,7 +156,8 @@ func (a *Server) repair(ctx context.Context, engine consistency.Engine, save *re
 	return failed
 }
 
-// pieceWriter disconnects a client that does not read.
+// pieceWriter writes in pieces of savePiece bytes with a deadline for each, so that a client that does not read is
+// disconnected.
 type pieceWriter struct {
 	w       io.Writer
 	control *http.ResponseController

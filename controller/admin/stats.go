@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Stats emits the rest of `stats attune`: backend and cluster as this controller knows them.
+// Stats emits the backend and cluster part of `stats attune`, as this controller sees them.
 func (a *Server) Stats(emit func(string, any)) {
 	shards := a.c.Shards()
 	for _, st := range backendStats(shards) {
@@ -38,8 +38,8 @@ func (a *Server) Stats(emit func(string, any)) {
 	a.clusterStats(emit)
 }
 
-// serverLine is a server in a word and two numbers: failed requests, and the mean duration of one
-// in microseconds, 0 for none.
+// serverLine describes a backend server in three fields: up or down, the number of failed requests, and the mean
+// duration of a request in microseconds, which is 0 if there was no request.
 func serverLine(v *kvadapter.Server) string {
 	state, mean, calls := "up", int64(0), uint64(0)
 	if v.Down {

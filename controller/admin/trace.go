@@ -17,13 +17,13 @@ type Traced struct {
 	TraceID    string       `json:"trace_id,omitempty"` // at the collector, if there is one
 }
 
-// TracedStep is what happened at a time after the commands were received.
+// TracedStep is one step of a trace. At is the time since the commands were received, in microseconds.
 type TracedStep struct {
 	At   int64  `json:"at_us"`
 	Text string `json:"step"`
 }
 
-// serveTrace executes the memcache commands in the body of a POST as those of a connection, and
+// serveTrace executes the memcache commands in the body of a POST as if a client had sent them on a connection, and
 // responds with the time of each step.
 func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {

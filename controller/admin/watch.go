@@ -21,25 +21,25 @@ import (
 const (
 	// watchBuffer is how many events are queued for a client that reads slowly; more are dropped.
 	watchBuffer = 4096
-	// watchHeartbeat is the interval of comment lines, which fail if the client is gone.
+	// watchHeartbeat is the interval between comment lines. Writing one fails if the client is gone.
 	watchHeartbeat = 5 * time.Second
 	// watchWriteTimeout is how long a write to the client may take.
 	watchWriteTimeout = time.Minute
-	// maxWatches bounds the clients: each costs every write a little.
+	// maxWatches bounds the number of clients of /watch, because each watch slows every write a little.
 	maxWatches = 16
 )
 
-// WatchEvent is a replica's event as it is sent.
+// WatchEvent is a [replica.Event] in the form that is sent to clients.
 type WatchEvent struct {
-	Time    int64        `json:"time_ms"`         // unix, of this controller
+	Time    int64        `json:"time_ms"`         // unix milliseconds, by the clock of the replica's controller
 	Shard   int          `json:"shard,omitempty"` // if there are several
 	Verb    replica.Verb `json:"verb"`
 	Key     string       `json:"key,omitempty"`
-	KeyB64  []byte       `json:"key_base64,omitempty"` // in place of a Key that is no UTF-8
+	KeyB64  []byte       `json:"key_base64,omitempty"` // replaces Key if the key is not valid UTF-8
 	Version uint64       `json:"version,string"`
-	By      string       `json:"by,omitempty"` // the controller that decided it
+	By      string       `json:"by,omitempty"` // the controller that decided the change
 	Size    int          `json:"size"`
-	Expires int64        `json:"expires_ms,omitempty"` // unix
+	Expires int64        `json:"expires_ms,omitempty"` // unix milliseconds
 	TTL     int64        `json:"ttl_ms,omitempty"`
 }
 
@@ -96,7 +96,7 @@ func (o *eventWriter) next(ctx context.Context, events <-chan watchMessage) erro
 	}
 }
 
-// describe converts an event.
+// describe converts an event of a replica into a WatchEvent.
 func (a *Server) describe(engine consistency.Engine, ev *replica.Event) *WatchEvent {
 	out := &WatchEvent{
 		Time: ev.Time, Verb: ev.Verb, Version: uint64(ev.Version), Size: ev.Size, Expires: ev.Expires,
@@ -109,7 +109,8 @@ func (a *Server) describe(engine consistency.Engine, ev *replica.Event) *WatchEv
 	if ev.Expires != 0 {
 		out.TTL = ev.Expires - engine.Now()
 	}
-	if ev.Verb != replica.VerbExpire && ev.Verb != replica.VerbEvict { // these are not decided, but follow on each controller
+	// Expiry and eviction have no deciding controller: they happen on each one.
+	if ev.Verb != replica.VerbExpire && ev.Verb != replica.VerbEvict {
 		out.By = a.o.Name
 		if e, ok := engine.(interface{ Origin(attune.Version) string }); ok {
 			out.By = e.Origin(ev.Version)

@@ -20,9 +20,11 @@ const (
 	// feedBuffer is how many events of all shards are queued for one client, so that they share a
 	// write.
 	feedBuffer = 64
-	// movedEvery is how often a watch checks that its shards are still local, or resubscribes.
+	// movedEvery is how often a watch checks that its shards are still local, and how long it waits before it
+	// resubscribes.
 	movedEvery = 250 * time.Millisecond
-	// maxPeerWatches bounds the watches for peers, which must leave streams for state transfers.
+	// maxPeerWatches bounds the watches that are served for peers, so that streams remain available for state
+	// transfers.
 	maxPeerWatches = 32
 )
 
@@ -30,7 +32,7 @@ const (
 // has begun.
 type watchMessage struct {
 	Event *WatchEvent
-	Lost  uint64 // events before it
+	Lost  uint64 // the number of events that were dropped before this message
 }
 
 // watchLocal passes the changes of local shards to send, until one of them moves away. idle is true
@@ -92,8 +94,8 @@ type feed struct {
 	running *sync.WaitGroup
 }
 
-// subscribe returns when shards (0 for all) are watched, or with an error if some are not. These are
-// retried until ctx ends.
+// subscribe begins to watch shards, or all shards if the first number is 0. It returns when all watches have begun or
+// failed, with an error if any has failed. Failed watches are retried until ctx ends.
 func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 	byHolder := map[uint64][]int{0: shards} // 0 is this controller
 	if s := f.a.c.Sharding(); s != nil {
@@ -119,9 +121,10 @@ func (f *feed) subscribe(ctx context.Context, shards []int) (err error) {
 	return err
 }
 
-// followKeyspaces subscribes to the shards that changes of keyspaces add to the known ones.
+// followKeyspaces subscribes to the shards that keyspace changes create. known lists the shards that are already
+// watched.
 func (f *feed) followKeyspaces(ctx context.Context, s Sharding, known []int) {
-	var events chan<- watchMessage // set while a lost event is due to the client
+	var events chan<- watchMessage // non-nil while the client has yet to be sent a "lost" event
 	for tick := time.Tick(movedEvery); ; {
 		select {
 		case <-tick:
@@ -171,7 +174,7 @@ func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun ch
 	if begun != nil {
 		begun <- fmt.Errorf("shard %d: %w", shards[0], err)
 	} else {
-		_ = send(watchMessage{Lost: 1}, true) // their number is unknown; an error: ctx has ended
+		_ = send(watchMessage{Lost: 1}, true) // the real number is unknown; send fails only if ctx has ended
 	}
 	select {
 	case <-time.After(movedEvery):
@@ -180,7 +183,7 @@ func (f *feed) follow(ctx context.Context, holder uint64, shards []int, begun ch
 	}
 }
 
-// servingAt returns a peer with a complete replica for each shard that is not served locally.
+// servingAt returns, for each shard that is not served locally, the id of a peer with a complete replica.
 func (f *feed) servingAt(ctx context.Context, s Sharding) map[int]uint64 {
 	d, err := s.Placement(ctx)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// handleWeb serves the web page, and its data as JSON: /api/node is the status of this controller,
-// /api/cluster that of all, as far as this one reaches them.
+// handleWeb serves the web page, and its data as JSON. /api/node is the status of this controller, and /api/cluster is
+// the status of all controllers that this one can reach.
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
@@ -24,7 +24,7 @@ func (a *Server) handleWeb(mux *http.ServeMux) {
 	}))
 }
 
-// encode encodes values that JSON can represent.
+// encode returns v as JSON. It panics if JSON cannot represent v.
 func encode(v any) []byte {
 	body, err := json.Marshal(v)
 	if err != nil {
@@ -33,7 +33,7 @@ func encode(v any) []byte {
 	return body
 }
 
-// view returns the status now. Before there is an engine, most of it is empty.
+// view returns the current status of this controller. Until there is an engine, most of it is empty.
 func (a *Server) view() web.View {
 	now, settings := time.Now(), a.c.Settings()
 	v := web.View{
@@ -65,7 +65,7 @@ func (a *Server) view() web.View {
 	}
 	v.SampledAt, v.Samples = a.samples.ring.Columns()
 	v.Members = a.members()
-	a.samples.observations(&v)
+	a.samples.setSince(&v)
 	shards := a.c.Shards()
 	if shards == nil {
 		return v
@@ -95,8 +95,8 @@ func (a *Server) view() web.View {
 	return v
 }
 
-// observations sets since when states hold.
-func (s *samples) observations(v *web.View) {
+// setSince records in v since when this controller and each member have been in their current states.
+func (s *samples) setSince(v *web.View) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v.HealthSince = s.health.millis()

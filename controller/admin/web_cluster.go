@@ -12,8 +12,8 @@ import (
 const (
 	// viewAge is how long a view of the cluster is reused, so that many pages cost as much as one.
 	viewAge = time.Second
-	// rememberEvery is how often peers are queried while no page is open, to keep the history of one
-	// that fails; not in clusters of more than maxRemembered.
+	// rememberEvery is how often peers are queried while no page is open, to keep the history of a peer that fails.
+	// Clusters with more than maxRemembered members skip these queries.
 	rememberEvery = time.Minute
 	maxRemembered = 16
 )
@@ -27,7 +27,7 @@ type ClusterView struct {
 	KeysNeedToken bool `json:"keys_need_token,omitempty"`
 }
 
-// peerViews makes the ClusterView.
+// peerViews builds the ClusterView, and caches it for viewAge.
 type peerViews struct {
 	a *Server
 
@@ -90,12 +90,12 @@ func (p *peerViews) view() []byte {
 	}
 	all := ClusterView{Asked: p.a.o.Name, KeysNeedToken: p.a.c.Settings().TokenFile != ""}
 	own := p.a.view()
-	// Several requests may wait for this, so it does not end with one of them.
+	// Several requests may wait for this view, so it does not use the context of any one request.
 	ctx, cancel := context.WithTimeout(p.a.ctx, web.PeerTimeout)
 	defer cancel()
 	var asking sync.WaitGroup
 	if s := p.a.c.Sharding(); s != nil {
-		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // without a map, the health reports that
+		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // a missing map shows up in the health
 	}
 	all.Nodes = p.peers.Views(ctx, members, &own)
 	asking.Wait()

@@ -18,7 +18,7 @@ func SplitAddr(a string) (network, address string) {
 	return "tcp", a
 }
 
-// tcpHost returns the host of a host:port. It may be empty: every address of the machine.
+// tcpHost returns the host of a host:port. An empty host means every address of the machine.
 func tcpHost(a string) (host string, err error) {
 	if err := checkAddr(a); err != nil || strings.HasPrefix(a, "unix:") {
 		return "", fmt.Errorf("%q is not host:port", a)
@@ -27,8 +27,8 @@ func tcpHost(a string) (host string, err error) {
 	return host, err
 }
 
-// commas returns a hint on how to separate several addresses, if a looks like that.
-func commas(a string) string {
+// commaHint returns a hint on how to separate addresses if a looks like a list of several, and "" otherwise.
+func commaHint(a string) string {
 	if strings.ContainsAny(a, " \t;|") {
 		return ", with commas between several"
 	}
@@ -44,7 +44,7 @@ func checkAddr(a string) error {
 		}
 		return nil
 	}
-	if hint := commas(a); hint != "" {
+	if hint := commaHint(a); hint != "" {
 		return fmt.Errorf("%q is not host:port%s", a, hint)
 	}
 	if _, _, err := net.SplitHostPort(address); err != nil {
@@ -53,8 +53,9 @@ func checkAddr(a string) error {
 	return nil
 }
 
-// SplitTLS strips prefix and options from an address of the setting listen. Clients speak TLS behind
-// tls:, and behind memcached's btls: and mtls:, where they never or always need a certificate.
+// SplitTLS strips the prefix and the options from an address of the setting listen, and reports whether clients use TLS
+// there. The TLS prefixes are tls: and memcached's btls: and mtls:. Clients never need a certificate with btls:, and
+// always need one with mtls:.
 func SplitTLS(addr string) (plain string, secure bool) {
 	addr, _ = readrule.SplitOptions(addr)
 	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
@@ -91,8 +92,8 @@ func (c *Config) ClientsTLS() bool {
 	return slices.ContainsFunc(c.Listen, func(a string) bool { _, secure := SplitTLS(a); return secure })
 }
 
-// SingleFamily returns tcp4 or tcp6 if Listen has addresses of both IP versions at the port of
-// addr, and otherwise "". With tcp, 0.0.0.0 and :: each take the port for both versions.
+// SingleFamily returns tcp4 or tcp6 if Listen has addresses of both IP versions at the port of addr, and otherwise "".
+// With the network tcp, 0.0.0.0 and :: would each bind the port for both versions.
 func (c *Config) SingleFamily(addr string) (network string) {
 	own, err := netip.ParseAddrPort(addr)
 	if err != nil {

@@ -8,14 +8,14 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// This file relates the settings to the memory and the descriptors of the process. docs/operations.md has
-// the same formulas.
+// This file relates the settings to the memory limit and the file descriptor limit of the process. docs/operations.md
+// has the same formulas.
 
 const (
-	// baseMemory is what a process takes besides items and caches: code, buffers and garbage.
+	// baseMemory is the memory that a process needs besides items and caches: code, buffers and garbage.
 	baseMemory = 64 << 20
-	// peerMemory is a reserve for what a member of a cluster has outside its budget: tombstones, and a second
-	// index and more log during a state transfer.
+	// peerMemory is a reserve for memory that a member of a cluster uses outside its budget: tombstones, and a second
+	// index and a longer log during a state transfer.
 	peerMemory = 192 << 20
 	// codeMemory is the part of baseMemory that the Go runtime does not count.
 	codeMemory = 32 << 20
@@ -35,13 +35,13 @@ func (c *Config) caches() int64 {
 	return pebble + hot
 }
 
-// leastMemory returns the smallest container in which a full controller runs.
+// leastMemory returns the size in bytes of the smallest container in which a controller with a full cache can run.
 func (c *Config) leastMemory() int64 {
 	return (c.MemoryLimit+c.caches())/100*overheadPercent + baseMemory
 }
 
-// MemoryThatFits returns the largest MemoryLimit for a container of so many bytes. It is negative if the
-// caches alone are too large.
+// MemoryThatFits returns the largest MemoryLimit for a container of the given size in bytes. The result is negative if
+// the caches alone are too large.
 func (c *Config) MemoryThatFits(container int64) int64 {
 	free := container - baseMemory
 	if !c.Alone() {
@@ -50,7 +50,7 @@ func (c *Config) MemoryThatFits(container int64) int64 {
 	return free/overheadPercent*100 - c.caches()
 }
 
-// MemoryWarning explains why the settings cannot fit a container of so many bytes. It is empty if they can,
+// MemoryWarning explains why the settings do not fit a container of the given size in bytes. It returns "" if they fit,
 // or if container is 0.
 func (c *Config) MemoryWarning(container int64) string {
 	switch {
@@ -80,20 +80,19 @@ func (c *Config) HeapLimit(container int64) int64 {
 	return limit
 }
 
-// AdminConns returns the bound on connections to the admin address, in a process that may have so many
-// descriptors.
+// AdminConns returns the limit on connections to the admin address, given the file descriptor limit of the process.
 func AdminConns(descriptors int) int { return min(max(descriptors/16, 8), 1024) }
 
-// PeerConns returns the bound on the connections that peers open, and on streams, in a process that may have so
-// many descriptors.
+// PeerConns returns the limit on the connections that peers open, and on streams, given the file descriptor limit of
+// the process.
 func PeerConns(descriptors int) int { return min(max(descriptors/16, 32), 4096) }
 
-// ConnsThatFit returns the largest MaxConns for a process that may have so many descriptors. The others are
-// reserved, as a log that cannot open its next file ends the process.
+// ConnsThatFit returns the largest MaxConns for the given file descriptor limit. The remaining descriptors are
+// reserved, because the process exits if a log cannot open its next file.
 func (c *Config) ConnsThatFit(descriptors int) int {
 	const perLoop = 3 // epoll, eventfd and io_uring
 	reserve := 32 + perLoop*c.EventLoops() + AdminConns(descriptors)
-	reserve += descriptors / 16 // to peers, and to the servers of backends
+	reserve += descriptors / 16 // connections to peers and to backend servers
 	if !c.Alone() {
 		reserve += PeerConns(descriptors)
 	}

@@ -29,15 +29,15 @@ const MaxMaxItemSize = 128 << 20
 // Setting is the name and the value of a setting, as /config shows it.
 type Setting = admin.Setting
 
-// Config is the configuration of a Node. The zero value of a field is its default where the comment
+// Config is the configuration of a controller. The zero value of a field is its default only if the field's comment
 // says so.
 type Config struct {
-	// Name is the node's name in the cluster and in logs.
+	// Name is the controller's name in the cluster and in logs.
 	Name string
 	// Version is the release of this binary, shown in stats and metrics.
 	Version string
-	// Listen holds memcache addresses: host:port, or unix:/path. With tls: in front, clients
-	// speak TLS there. ?read=LEVEL&max-staleness=2s behind one applies to its reads.
+	// Listen holds memcache addresses: host:port, or unix:/path. With the prefix tls:, clients use TLS at that address.
+	// A suffix such as ?read=LEVEL&max-staleness=2s applies to the reads at that address.
 	Listen []string
 	// SocketMode has the permissions of the Unix sockets in Listen; 0 leaves them to the umask.
 	SocketMode fs.FileMode
@@ -45,7 +45,7 @@ type Config struct {
 	// whether clients need a certificate.
 	ListenTLS  tlsfiles.Names
 	TLSClients TLSClients
-	// DisableTLSResumption has every TLS connection of a client make a full handshake.
+	// DisableTLSResumption forces a full handshake for every TLS connection of a client.
 	DisableTLSResumption bool
 	// AuthFile names the file of users and passwords; empty: clients need not log in.
 	AuthFile string
@@ -54,16 +54,17 @@ type Config struct {
 	// AdminTokenFile names the file of the token that requests to Admin need to change something,
 	// or to read keys or values; empty: none is needed.
 	AdminTokenFile string
-	// AdminHosts are host names under which Admin is reached, in addition to those that the controller knows itself.
+	// AdminHosts are host names under which Admin is reached, in addition to the names that the controller already
+	// knows.
 	AdminHosts []string
-	// AdminReadTokenFile names the file of the token for all other requests to Admin but /healthz
-	// and /readyz; empty: none is needed.
+	// AdminReadTokenFile names the file of the token for all other requests to Admin, except /healthz and /readyz;
+	// empty: no token is needed.
 	AdminReadTokenFile string
-	// TLS names the certificate, key and CA of all ports without their own.
+	// TLS names the default certificate, key and CA, for ports that do not name their own.
 	TLS tlsfiles.Names
 	// TLSMinVersion is the oldest version that all ports accept, and at least tls.VersionTLS12.
 	TLSMinVersion uint16
-	// AdminTLS and PeerTLS are how these ports speak TLS.
+	// AdminTLS and PeerTLS are the TLS settings of the admin port and the peer port.
 	AdminTLS, PeerTLS PortTLS
 	// Pprof serves /debug/pprof on Admin.
 	Pprof bool
@@ -72,7 +73,7 @@ type Config struct {
 	// Peer is the listen address for peers; PeerAdvertise is the address advertised to them, if it
 	// differs.
 	Peer, PeerAdvertise string
-	// Gossip is the address of membership, TCP and UDP.
+	// Gossip is the address of the membership protocol, for both TCP and UDP.
 	Gossip string
 	// GossipKeyFile names the file of the keys that encrypt gossip; empty: it is plain text.
 	GossipKeyFile string
@@ -87,10 +88,10 @@ type Config struct {
 	Shards, Replicas int
 	Zone             string
 	ReplaceAfter     time.Duration
-	// NoHashTags lets the whole key select its shard, even if it has braces. All controllers have the same,
-	// and it cannot change once the cluster has shards.
+	// NoHashTags lets the whole key select its shard, even if it has braces. It must be the same on all controllers,
+	// and cannot change once the cluster has shards.
 	NoHashTags bool
-	// ClientHashing, unless nil, is that of the keyspaces of a new cluster that have none of their own.
+	// ClientHashing, unless nil, is the default client-hashing for the keyspaces of a new cluster.
 	ClientHashing *clienthash.Hashing
 	// Keyspaces is the keyspace table of a new cluster. For an existing cluster it must match the
 	// current or an earlier table; an empty one matches any. KeyspaceBackends are the kvadapter URLs
@@ -99,8 +100,8 @@ type Config struct {
 	KeyspaceBackends map[string]string
 	// Reads is the default read policy of keyspaces.
 	Reads keyspace.Reads
-	// DataDir is the directory of the replication log. Empty: none, or one beside the values if
-	// Backend stores these in a directory of this machine. Sync is when it is synced: os or always.
+	// DataDir is the directory of the replication log. If it is empty there is no log on disk, unless Backend stores
+	// its values in a local directory: see [Config.StateDir]. Sync sets when the log is synced to disk: os or always.
 	DataDir, Sync string
 	// WriteAcks is how many replicas, this one included, must have a write before it is
 	// acknowledged, or consistency.AllAcks. MaxSkew is how far this clock may differ from the
@@ -114,8 +115,8 @@ type Config struct {
 	// WarmFrom is the URL of memcached servers that this cluster takes over from; empty for
 	// none. See oldfleet.Open.
 	WarmFrom string
-	// RepairRate bounds the bytes per second that are fetched from peers for an external backend
-	// that lacks them; 0 is no limit.
+	// RepairRate bounds the bytes per second that are fetched from peers to replace values that an external backend
+	// lacks; 0 is no limit.
 	RepairRate int64
 	// MemoryLimit bounds index and in-process values together, in bytes;
 	// 0 is no limit.
@@ -131,19 +132,19 @@ type Config struct {
 	MaxConns int
 	// MaxConnsPerAddress bounds the client connections from one IP address; 0 is no limit.
 	MaxConnsPerAddress int
-	// Threads is the number of event loops that serve connections, on systems that have them; 0 is
-	// GOMAXPROCS, which the process may set to the same number. Fewer loops use less CPU per
-	// command, more serve more commands.
+	// Threads is the number of event loops that serve connections, on systems that have event loops; 0 is GOMAXPROCS.
+	// The process may set GOMAXPROCS to the same number. Fewer loops use less CPU per command; more loops serve more
+	// commands.
 	Threads int
-	// IdleTimeout closes a connection without traffic, 0 never; also one whose client does not read
-	// its responses.
+	// IdleTimeout is the time after which a connection is closed if it has no traffic, or if its client does not read
+	// the responses; 0 is never.
 	IdleTimeout time.Duration
 	// OpTimeout is how long a command may wait for the engine or the backend.
 	OpTimeout time.Duration
 	// DrainTimeout is how long Close lets sessions finish.
 	DrainTimeout time.Duration
-	// DrainIdle has Close go on executing commands until no client has sent one for this long, within
-	// DrainTimeout; 0 rejects them at once.
+	// DrainIdle makes Close keep executing commands until no client has sent one for this long, but at most for
+	// DrainTimeout. With 0, commands are rejected at once.
 	DrainIdle time.Duration
 	// DisableFlush rejects flush_all.
 	DisableFlush bool
@@ -153,13 +154,13 @@ type Config struct {
 	DisableTop bool
 	// DisableWatch rejects the memcache command `watch`.
 	DisableWatch bool
-	// PrefixDelimiter is the byte that ends a prefix in `stats detail`, which then counts from the start. If it is
-	// empty, a colon ends a prefix, and counting begins with `stats detail on`.
+	// PrefixDelimiter is the byte that ends a prefix in `stats detail`. If it is set, counting begins when the
+	// controller starts. If it is empty, a colon ends a prefix, and counting begins with `stats detail on`.
 	PrefixDelimiter string
-	// EnableShutdown lets clients stop the node with `shutdown`.
+	// EnableShutdown lets clients stop the controller with `shutdown`.
 	EnableShutdown bool
 
-	// EnableFaults allows /fault on Admin to disturb the network and the clock of this node.
+	// EnableFaults allows /fault on Admin to disturb the network and the clock of this controller.
 	EnableFaults bool
 	// Settings are the source of this Config, for /config.
 	Settings []Setting
@@ -233,16 +234,16 @@ type Eviction = replica.Eviction
 // ParseEviction reads the name of a policy: adaptive, lru or none.
 func ParseEviction(name string) (Eviction, error) { return replica.ParseEviction(name) }
 
-// Alone reports whether this controller has no cluster: at the levels causal and eventual, if it
-// expects no others, joins none, and stores nothing on disk. It opens no peer port, and causal is
-// then the same as eventual.
+// Alone reports whether this controller runs without a cluster. That is the case at the levels causal and eventual if
+// it is not sharded, expects no peers, joins none, and stores nothing on disk. Such a controller opens no peer port,
+// and causal is then the same as eventual.
 func (c *Config) Alone() bool {
 	return !c.Sharded() && c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.StateDir() == ""
 }
 
-// StateDir returns DataDir or, if that is empty and values are stored in a directory of this
-// machine, one beside them: values survive a restart only together with the index, which says which
-// of them are current.
+// StateDir returns the data directory. That is DataDir or, if DataDir is empty and the backend stores its values in a
+// local directory, a subdirectory of that directory. Values survive a restart only together with the index, which
+// records which of them are current.
 func (c *Config) StateDir() string {
 	if dir, _ := kvadapter.PebbleDir(c.Backend); c.DataDir == "" && dir != "" {
 		return filepath.Join(dir, "state")
@@ -264,8 +265,8 @@ func (c *Config) Adopt(next *Config) {
 	c.AdminTokenFile, c.AdminReadTokenFile, c.Settings = next.AdminTokenFile, next.AdminReadTokenFile, next.Settings
 }
 
-// LogSample limits lines of a log with the same message: in each second the First are written, and
-// of the others every Every-th, or none if that is 0. The zero value writes all.
+// LogSample limits log lines with the same message. In each second the first First lines are written, and after that
+// one in Every lines, or none if Every is 0. The zero value writes all lines.
 //
 // Lines of level error and above are always written.
 type LogSample struct{ First, Every int }

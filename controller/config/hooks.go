@@ -7,8 +7,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-// Hooks is what tests, and the simulation of whole clusters, replace or observe in a controller. The zero
-// value is a real controller.
+// Hooks lets tests, and the simulation of whole clusters, replace or observe parts of a controller. A real controller
+// has the zero value.
 type Hooks struct {
 	// Goroutines serves every connection on its own goroutine, as on systems without event loops.
 	Goroutines bool
@@ -20,8 +20,8 @@ type Hooks struct {
 	Net cluster.Network
 	// HoldTimeout is how long a cutover may hold commands; 0 is the default.
 	HoldTimeout time.Duration
-	// AfterStep is called after each step, counted from 0, that this controller takes as the
-	// coordinator of a resharding or as a part of a migration. The change waits until it returns.
+	// AfterStep is called after each step, counted from 0, that this controller executes as the coordinator of a
+	// resharding or as a participant in a migration. The change waits until AfterStep returns.
 	AfterStep func(change Change, step int)
 }
 

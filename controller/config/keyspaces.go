@@ -40,9 +40,10 @@ func (c *Config) EvictionOf(k *keyspace.Keyspace) Eviction {
 	return c.Eviction
 }
 
-// MaxItemOf returns the largest value of a keyspace, in bytes.
+// MaxItemOf returns the size limit for values in a keyspace, in bytes.
 func (c *Config) MaxItemOf(k *keyspace.Keyspace) int { return cmp.Or(k.MaxItemSize, c.MaxItemSize) }
 
+// validateBackends checks the setting keyspace-backends.
 func (c *Config) validateBackends() error {
 	for name, spec := range c.KeyspaceBackends {
 		if name == "" || name == "embedded" {
@@ -85,8 +86,8 @@ func LevelOf(s *placement.Space) consistency.Level {
 	return level
 }
 
-// DiskShare returns the fraction of its backend's size that a keyspace has. Keyspaces with the same backend divide it
-// in the ratio of their memory shares.
+// DiskShare returns the fraction of its backend's size that a keyspace gets. Keyspaces with the same backend divide the
+// size in the ratio of their memory shares.
 func DiskShare(t keyspace.Table, k *keyspace.Keyspace) float64 {
 	own := t.Share(k)
 	all := own

@@ -17,8 +17,8 @@ func (c *Config) KeyspacesMistake(text string) error {
 	return keyspace.TableMistake(text, isUser)
 }
 
-// ReadOnlyMistake returns an error if a change gives the option read-only of k a name that no user
-// has. before is the previous value of the option.
+// ReadOnlyMistake returns an error if the option read-only of k has changed, and names an unknown user. before is the
+// previous value of the option.
 func (c *Config) ReadOnlyMistake(k *keyspace.Keyspace, before string) error {
 	if k.ReadOnly == before {
 		return nil
@@ -48,6 +48,6 @@ func (c *Config) ReadUsers() (*users.Users, error) {
 	if err != nil {
 		return nil, fmt.Errorf("auth-file: %w", err)
 	}
-	all.Close() // the users that it has read stay
+	all.Close() // the users that were read remain usable
 	return all, nil
 }

@@ -13,12 +13,12 @@ import (
 // The values of PortTLS.Mode.
 const (
 	TLSOff     = "off"
-	TLSAccept  = "accept"  // TLS and plain text, while some still use plain text
+	TLSAccept  = "accept"  // both TLS and plain text, while some clients or peers still use plain text
 	TLSRequire = "require" // plain text is refused
 	TLSMutual  = "mutual"  // clients also need a certificate; only for Admin
 )
 
-// PortTLS is how one port speaks TLS.
+// PortTLS holds the TLS settings of one port.
 type PortTLS struct {
 	Mode  string         // empty is TLSOff
 	Files tlsfiles.Names // empty names default to Config.TLS
@@ -30,7 +30,7 @@ func (p *PortTLS) On() bool { return p.Mode != "" && p.Mode != TLSOff }
 // Plain reports whether plain text is accepted.
 func (p *PortTLS) Plain() bool { return !p.On() || p.Mode == TLSAccept }
 
-// validateTLS checks that each port has the TLS files it needs.
+// validateTLS checks that the peer and admin ports have the TLS files they need, and checks admin-read-token-file.
 func (c *Config) validateTLS() error {
 	for _, p := range []struct {
 		key string
@@ -78,7 +78,7 @@ func (c *Config) Unprotected(plainGossip bool) string {
 	return strings.Join(ports, ", ")
 }
 
-// onlyLocal reports whether only this machine reaches an address.
+// onlyLocal reports whether an address is reachable only from this machine.
 func onlyLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	ip, err := netip.ParseAddr(host)

@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/oldfleet"
 )
 
-// invalid returns the error about a setting.
+// invalid returns an error that names the invalid setting key.
 func invalid(key, format string, args ...any) error {
 	return fmt.Errorf("%s: %s", key, fmt.Sprintf(format, args...))
 }
@@ -138,13 +138,13 @@ func (c *Config) validateCluster() error {
 			return invalid(a.key, "want host:port, have %q", a.addr)
 		}
 	}
-	// Peers dial these. With an empty host they would dial themselves.
+	// Peers dial these addresses. With an empty host they would dial themselves.
 	if host, err := tcpHost(c.PeerAdvertise); c.PeerAdvertise != "" && (err != nil || host == "") {
 		return invalid("peer-advertise", "want host:port, have %q", c.PeerAdvertise)
 	}
 	for _, a := range c.Join {
 		if host, err := tcpHost(a); err != nil || host == "" {
-			return invalid("join", "want host:port of each%s, have %q", commas(a), a)
+			return invalid("join", "want host:port of each%s, have %q", commaHint(a), a)
 		}
 	}
 	if c.Expect < 1 || c.Expect > 99 {

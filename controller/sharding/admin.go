@@ -16,7 +16,8 @@ import (
 
 // This file implements the operations on shards that package admin uses.
 
-// Route returns the local replica for a key, or nil, with the number of its shard and the number of all shards.
+// Route returns the local replica for a key, or nil if there is none. It also returns the number of the key's shard,
+// and the total number of shards.
 func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	table := set.gate.Table()
 	sh = table.Route(key).AdminView()
@@ -26,7 +27,7 @@ func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	return sh, table.Number(key), set.Count()
 }
 
-// Sharding returns the operations on several shards, or nil if there is one.
+// Sharding returns the operations of a cluster with several shards, or nil if the cluster has only one shard.
 func (set *Set) Sharding() admin.Sharding {
 	if mgr := set.manager.Load(); mgr != nil {
 		return adminAdapter{mgr}
@@ -34,8 +35,8 @@ func (set *Set) Sharding() admin.Sharding {
 	return nil
 }
 
-// Reshard begins to divide one shard into several, or changes the number of replicas of several. An argument of 0 keeps
-// the current value.
+// Reshard begins to divide a cluster with one shard into several shards. In a cluster that is already sharded it
+// changes the number of replicas. An argument of 0 keeps the current value.
 func (set *Set) Reshard(ctx context.Context, shards, replicas int) error {
 	c := *set.env.InUse()
 	c.Shards, c.Replicas = max(shards, 1), cmp.Or(replicas, c.Replicas)
@@ -56,8 +57,8 @@ func (set *Set) Reshard(ctx context.Context, shards, replicas int) error {
 // Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
 func (set *Set) Resharding() *admin.Resharding { return set.resharder.status() }
 
-// AbandonResharding ends a resharding that cannot be decided without lost controllers, and reports whether there
-// was one.
+// AbandonResharding ends a resharding whose outcome cannot be decided because controllers are lost, and reports whether
+// there was such a resharding.
 func (set *Set) AbandonResharding() bool { return set.resharder.abandon() }
 
 // adminAdapter implements [admin.Sharding] for a Manager.

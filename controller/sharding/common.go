@@ -35,7 +35,7 @@ func (mgr *common) numbers() []int {
 	return nil
 }
 
-// servesAll reports whether commands reach every replica that the map gives this controller.
+// servesAll reports whether the routing table has every replica that the map assigns to this controller.
 func (mgr *common) servesAll() bool {
 	table, serving := mgr.table(), 0
 	for range table.Serving() {
@@ -44,7 +44,7 @@ func (mgr *common) servesAll() bool {
 	return table.Map != nil && serving >= table.Map.Held(mgr.env.Config.Name)
 }
 
-// sync calls Sync on the replicas of a keyspace that are here.
+// sync calls Sync on the local replicas of a keyspace. It also fails if a replica of this controller is not served.
 func (mgr *common) sync(ctx context.Context, s *placement.Space) error {
 	errs := make([]error, s.ShardCount())
 	var syncing sync.WaitGroup

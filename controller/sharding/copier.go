@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// copiers is the number of concurrent workers. Each copies copyKeys keys at once, in requests of
-	// about copyBytes.
+	// copiers is the number of concurrent workers. Each worker copies a batch of copyKeys keys, in requests of about
+	// copyBytes bytes.
 	copiers   = 8
 	copyKeys  = 256
 	copyBytes = 512 << 10
@@ -28,10 +28,10 @@ const (
 	// maxPasses, less than a quarter of the time for which commands may be held.
 	shortPass = 100 * time.Millisecond
 	maxPasses = 20
-	// copyTimeout is the op-timeout of copies: no client waits, and a write whose outcome is unknown
-	// ends the attempt.
+	// copyTimeout is the op-timeout of copies. It is long because no client waits for a copy, and a write whose outcome
+	// is unknown ends the attempt.
 	copyTimeout = 30 * time.Second
-	// eventCost is the memory of a change event and its key while it is queued, roughly.
+	// eventCost is the approximate memory of a queued change event and its key, in bytes.
 	eventCost = 256
 )
 
@@ -45,15 +45,18 @@ type copier struct {
 	to      *placement.Space
 	selects func(key []byte) bool
 	copied  *atomic.Int64
-	skipped *atomic.Int64 // keys that are not selected
-	changes *changes      // the creator of the copier closes it
+	skipped *atomic.Int64  // counts the keys that are not selected
+	changes *changeTracker // the creator of the copier closes it
 	// inUse is set if clients already use the target shards. Then a flush is executed there too,
 	// unordered with respect to the copies.
 	inUse bool
-	// texts are the keys that were copied: a flush names none, and an eviction may name only a hash.
+	// texts maps the hashes of the copied keys to their text. It is needed because a flush event names no keys, and an
+	// eviction event may name only a hash.
 	texts map[attune.KeyHash]string
 }
 
+// newCopier returns a copier from old to the shards of to, for the keys that selects accepts. It begins to track the
+// changes of old at once.
 func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
 	events := int(mgr.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
 	return &copier{
@@ -86,7 +89,7 @@ func (c *copier) copyAll() error {
 
 // copyChanges copies the keys that have changed since its last call, or since the copier was created.
 func (c *copier) copyChanges() error {
-	changed := c.changes.take()
+	changed := c.changes.drain()
 	if changed.lost {
 		return errors.New("this controller could not follow the writes: retry at a quieter time")
 	}
@@ -128,13 +131,13 @@ func (c *copier) raiseVersions() error {
 	return c.router.ExecuteAll(c.ctx, c.to, ops, copyTimeout)
 }
 
-// pass copies the current state of the keys in list from the old shard to the new ones. Without a
-// rate it runs unthrottled.
+// pass copies the current state of the keys that list yields from the old shard to the new shards. If rate is nil, it
+// runs unthrottled.
 func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte) bool) error) error {
 	group, ctx := errgroup.WithContext(c.ctx)
 	group.SetLimit(copiers)
 	if rate != nil && !c.old.Remote {
-		group.SetLimit(1) // more would only take the CPU from clients
+		group.SetLimit(1) // more workers would only take CPU time from clients
 	}
 	var keys []attune.Key
 	send := func() {
@@ -177,7 +180,7 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 			return err
 		}
 		c.copied.Add(int64(len(ops)))
-		// Small items use up the CPU long before the rate, so half of the time is left to clients.
+		// Small items exhaust the CPU long before they reach the rate, so leave at least half of the time to clients.
 		if rate != nil && !env.Sleep(ctx, max(rate.Take(size), time.Since(began))) {
 			return context.Cause(ctx)
 		}
@@ -186,7 +189,8 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 	return nil
 }
 
-// read returns the write that copies a key.
+// read reads a key from the old shard, and returns the write that copies its state: a set, or a delete if there is no
+// live item.
 func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	it, err := c.old.Replica.Get(ctx, key, nil, false)
 	if errors.Is(err, replica.ErrGone) {
@@ -201,7 +205,7 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 		return attune.Op{Verb: attune.Delete, Key: key}, err
 	}
 	op := attune.Op{Verb: attune.Set, Mode: attune.Copy | attune.ChooseCAS, Key: key, Value: it.Value, Flags: it.Flags, CAS: it.CAS}
-	op.Compare = uint64(it.Version) // a replica that joins later continues above it, too
+	op.Compare = uint64(it.Version) // a replica that joins later also continues above this version
 	if it.Expires != 0 {
 		op.Delta = uint64(it.Expires - now)
 	}
@@ -214,25 +218,26 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	return op, nil
 }
 
-// changes tracks which keys of a replica change.
-type changes struct {
+// changeTracker tracks which keys of a replica change.
+type changeTracker struct {
 	watch     *replica.Watch
-	requests  chan struct{} // closed at the end
-	responses chan changed  // closed after that
+	requests  chan struct{}  // closed by close
+	responses chan changeSet // closed when run returns
 }
 
-// changed holds the changes since the last take.
-type changed struct {
+// changeSet holds the changes since the last call of drain.
+type changeSet struct {
 	keys    map[attune.KeyHash]string // "" where the text is unknown
-	flushed map[string]bool           // prefixes
+	flushed map[string]bool           // the flushed prefixes
 	lost    bool                      // events were dropped, so the changes are incomplete
 }
 
-func noChanges() changed {
-	return changed{keys: make(map[attune.KeyHash]string), flushed: make(map[string]bool)}
+func noChanges() changeSet {
+	return changeSet{keys: make(map[attune.KeyHash]string), flushed: make(map[string]bool)}
 }
 
-func (c *changed) flushes(key string) bool {
+// flushes reports whether key has one of the flushed prefixes.
+func (c *changeSet) flushes(key string) bool {
 	for n := range len(key) + 1 {
 		if c.flushed[key[:n]] {
 			return true
@@ -241,13 +246,14 @@ func (c *changed) flushes(key string) bool {
 	return false
 }
 
-func watchChanges(r *replica.Replica, capacity int, selects func([]byte) bool) *changes {
-	c := &changes{replica.NewWatch("", capacity, r), make(chan struct{}), make(chan changed)}
+// watchChanges begins to track the keys of r that selects accepts. capacity is the number of events that can be queued.
+func watchChanges(r *replica.Replica, capacity int, selects func([]byte) bool) *changeTracker {
+	c := &changeTracker{replica.NewWatch("", capacity, r), make(chan struct{}), make(chan changeSet)}
 	go c.run(selects)
 	return c
 }
 
-func (c *changes) run(selects func([]byte) bool) {
+func (c *changeTracker) run(selects func([]byte) bool) {
 	defer close(c.responses)
 	all := noChanges()
 	note := func(ev replica.Event) {
@@ -276,13 +282,13 @@ func (c *changes) run(selects func([]byte) bool) {
 	}
 }
 
-// take returns all changes that took effect between the previous call and this one.
-func (c *changes) take() changed {
+// drain returns all changes that took effect between the previous call and this one.
+func (c *changeTracker) drain() changeSet {
 	c.requests <- struct{}{}
 	return <-c.responses
 }
 
-func (c *changes) close() {
+func (c *changeTracker) close() {
 	c.watch.Close()
 	close(c.requests)
 	<-c.responses

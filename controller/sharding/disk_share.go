@@ -6,8 +6,9 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// divideDisks gives each shard its part of the size of its backend, if the backend has a size limit. All replicas of a
-// shard evict the same items, so each gets the part that its fullest controller can afford. mgr.mu is held.
+// divideDisks gives each shard its share of the size of its backend, if the backend has a size limit. All replicas of a
+// shard evict the same items, so each replica gets the share that the holder with the most replicas can afford. mgr.mu
+// is held.
 func (mgr *Manager) divideDisks(m *placement.Map) {
 	for number, rep := range mgr.replicas {
 		space := m.Space(number)

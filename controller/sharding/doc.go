@@ -5,7 +5,7 @@
 // The shard map, a [placement.Map], is an item of the metadata group: a small Raft group without client keys, which
 // every controller replicates.
 //
-// A [Set] is what the node uses, with one shard or several:
+// A [Set] holds the shards of a controller, whether the cluster has one shard or several:
 //
 //	set.go      opens the one shard, or the Manager of several
 //	admin.go    the operations of the admin API; metrics.go: metrics
@@ -17,7 +17,7 @@
 //	replicas.go    opens and maintains each replica
 //	retire.go      closes replicas that have moved; sweep.go: deletes the records that they leave in a backend
 //	stop.go        hands over last copies before a stop
-//	memory.go      how the replicas share the memory limit; disk_share.go: and the size of a backend
+//	memory.go      how the replicas share the memory limit; disk_share.go: how they share the size of a backend
 //	health.go      whether the controller is ready
 //	report.go      what a controller reports of its replicas; keyspace_report.go: the same by keyspace
 //
@@ -32,7 +32,7 @@
 //
 //	migration.go  the steps of a change of a keyspace
 //	reshard*.go   the two-phase commit from one shard to several
-//	copier.go     the copy, for both
+//	copier.go     copies the items, for migrations and reshardings
 //
 // # A replica moves
 //

@@ -12,19 +12,19 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 )
 
-// Each controller keeps a sample of the keys that its clients send. A hashing fits the clients if it picks, for nearly
-// all of these keys, the server at which they have arrived.
+// Each controller keeps a sample of the keys that its clients send. A hashing fits the clients if, for nearly all of
+// these keys, it picks the server at which the key arrived.
 
 const (
-	// leastSample is the number of keys from which a hashing does not fit by chance.
+	// leastSample is the minimum number of sampled keys. With fewer keys a hashing could fit by chance.
 	leastSample = 50
-	// goodFit is the share of the keys from which a hashing counts as that of the clients.
+	// goodFit is the fraction of the keys that a hashing must explain to count as the hashing of the clients.
 	goodFit = 0.9
 )
 
 // sample is the response to wire.CallSample.
 type sample struct {
-	Listen []string `json:"listen"` // as in a report
+	Listen []string `json:"listen"` // the same as report.Listen
 	Keys   [][]byte `json:"keys"`
 }
 
@@ -32,7 +32,7 @@ func (mgr *Manager) serveSample(context.Context, struct{}) (sample, error) {
 	return sample{clientAddrs(mgr.env.Config.Listen, mgr.c.PeerAddr()), mgr.gate.Arrivals.Sample()}, nil
 }
 
-// fit finds the hashing that fits the keys which have lately arrived at the controllers that respond.
+// fit collects the samples of all controllers that respond, and finds the hashing that fits them best.
 func (mgr *Manager) fit(ctx context.Context) (*admin.Fit, error) {
 	table := mgr.table()
 	if table.Map == nil {
@@ -47,7 +47,7 @@ func (mgr *Manager) fit(ctx context.Context) (*admin.Fit, error) {
 	for _, m := range members {
 		f.keys[m.Name], all[m.Name] = samples[m.ID].Keys, samples[m.ID].Listen
 	}
-	for _, space := range table.Map.Spaces { // that of "" comes last, and wins
+	for _, space := range table.Map.Spaces { // the keyspace "" comes last, so its hashing wins
 		if space.ClientHashing != nil {
 			f.used = space.ClientHashing
 		}
@@ -59,7 +59,7 @@ func (mgr *Manager) fit(ctx context.Context) (*admin.Fit, error) {
 	return f.result(table.HasTag), nil
 }
 
-// serverList is a list that clients may have, with the name of the controller that each server is.
+// serverList is a server list that clients may use. controllers[i] is the name of the controller behind servers[i].
 type serverList struct {
 	servers     []clienthash.Server
 	controllers []string
@@ -69,7 +69,7 @@ func (l *serverList) add(server clienthash.Server, controller string) {
 	l.servers, l.controllers = append(l.servers, server), append(l.controllers, controller)
 }
 
-// listOf returns the first address of each controller.
+// listOf returns a server list with the first client address of each controller, ordered by name.
 func listOf(all listeners) (l serverList) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if len(all[name]) > 0 {
@@ -81,12 +81,13 @@ func listOf(all listeners) (l serverList) {
 
 // fitting compares hashings with samples.
 type fitting struct {
-	keys  map[string][][]byte // by the name of the controller at which they have arrived
-	used  *clienthash.Hashing // by the cluster; nil if it has none
-	lists []serverList        // to try; the first is that of used, if there is one
+	keys  map[string][][]byte // the sampled keys, by the name of the controller at which they arrived
+	used  *clienthash.Hashing // the hashing that the cluster uses; nil if it has none
+	lists []serverList        // the lists to try; if used is set, its list is the first
 }
 
-// hits returns how many keys a hashing sends to where they have arrived. controllers are those of its servers.
+// hits returns how many keys h sends to the controller at which they arrived. controllers names the controller behind
+// each server of h.
 func (f *fitting) hits(h *clienthash.Hashing, controllers []string) (n int) {
 	for name, keys := range f.keys {
 		for _, key := range keys {
@@ -98,7 +99,8 @@ func (f *fitting) hits(h *clienthash.Hashing, controllers []string) (n int) {
 	return n
 }
 
-// reorder returns l with each controller at the position that h picks for most of its keys, as far as that is free.
+// reorder returns l with each controller moved to the position that h picks for most of its keys. A controller without
+// keys, or whose position is already taken, gets one of the remaining positions.
 func (f *fitting) reorder(h *clienthash.Hashing, l serverList) (ordered serverList) {
 	at := slices.Repeat([]int{-1}, len(l.servers)) // the index in l, by position
 	var rest []int
@@ -122,7 +124,7 @@ func (f *fitting) reorder(h *clienthash.Hashing, l serverList) (ordered serverLi
 	return ordered
 }
 
-// best returns the hashing with the most hits, and their number. Among equal ones that in use wins.
+// best returns the hashing with the most hits, and the number of its hits. In a tie, the hashing in use wins.
 func (f *fitting) best() (best *clienthash.Hashing, most int) {
 	prefix := ""
 	if f.used != nil {
@@ -131,7 +133,7 @@ func (f *fitting) best() (best *clienthash.Hashing, most int) {
 	try := func(l serverList, hash string) *clienthash.Hashing {
 		h, err := clienthash.New(l.servers, hash, prefix)
 		if err != nil || len(l.servers) == 0 {
-			return nil // such clients cannot have this list
+			return nil // clients with this hash function cannot use this list
 		}
 		if n := f.hits(h, l.controllers); n > most {
 			best, most = h, n

@@ -28,8 +28,8 @@ func (mgr *Manager) announce() {
 	}
 }
 
-// mayServe reports whether the map is good enough for a replica: one from disk suffices at causal and eventual. mgr.mu is
-// held.
+// mayServe reports whether the map is recent enough for a replica to serve. At causal and eventual, a map from disk
+// suffices. mgr.mu is held.
 func (mgr *Manager) mayServe(sh *shard.Shard) bool { return mgr.checked || sh.Gossips() }
 
 // health returns why this controller is not ready, or nil. mgr.mu is held.
@@ -51,9 +51,9 @@ func (mgr *Manager) health() error {
 	return mgr.reach(shardMap)
 }
 
-// reach returns an error if commands fail here for more than half of the shards, or for any while this controller
-// is partitioned from the majority. If a few shards counted within the majority too, all controllers would be unready
-// at once, and the clients of a load balancer would lose the other shards as well.
+// reach returns an error if commands fail here for more than half of the shards, or for any shard while this controller
+// is partitioned from the majority. On the majority side a few failing shards must not count: all controllers would be
+// unready at once, and the clients behind a load balancer would lose the other shards as well.
 func (mgr *Manager) reach(shardMap *placement.Map) error {
 	bad, err := mgr.unserved(shardMap)
 	if err == nil {
@@ -86,7 +86,7 @@ func (mgr *Manager) unserved(shardMap *placement.Map) (bad int, err error) {
 	return bad, fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
 }
 
-// reachShard returns why the commands for a shard fail here, as far as that is known without asking a peer.
+// reachShard returns why the commands for a shard fail here, or nil. It uses only local knowledge, and asks no peer.
 func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[uint64]cluster.Member) error {
 	if sh := mgr.table().Here(number); sh != nil {
 		return sh.Engine.Health()
@@ -95,11 +95,11 @@ func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[
 	alive, voters := 0, 0
 	for n, s := range sh.All() {
 		m := members[s.ID]
-		exited := m.Left && !s.Durable // it has left its Raft group, too
+		exited := m.Left && !s.Durable // the replica has left its Raft group, too
 		if n < len(sh.Assignments) && !exited {
 			voters++
 		}
-		// Gossip alone is not enough: on a controller that is cut off, it slows its probes down.
+		// Alive alone is not enough: on a controller that is cut off, gossip slows down its probes.
 		if m.Alive && !m.Self && mgr.c.Silence(s.ID) < cluster.LongSilence {
 			alive++
 		}
@@ -127,7 +127,7 @@ func (mgr *Manager) starting(shardMap *placement.Map) error {
 		if rep := mgr.replicas[i+1]; rep != nil && rep.sh != nil && mgr.mayServe(rep.sh) {
 			err = rep.sh.Health()
 			if !rep.served && rep.joins {
-				continue // it is being filled, and its commands are forwarded meanwhile
+				continue // the replica is being filled, and its commands are forwarded meanwhile
 			}
 		}
 		if err != nil {
@@ -141,9 +141,9 @@ func (mgr *Manager) starting(shardMap *placement.Map) error {
 	return fmt.Errorf("%d of the %d shards here are not served: %w", bad, all, why)
 }
 
-// refilling returns an error during the state transfer to a controller that restarted without its
-// data: a rolling restart proceeds as soon as this one is ready. A shard whose other replicas are
-// lost must not block startup, so it waits only while there is progress.
+// refilling returns an error during the state transfer to a controller that restarted without its data, because a
+// rolling restart proceeds as soon as this controller is ready. A shard whose other replicas are lost must not block
+// startup, so the error ends after startTimeout without progress.
 func (mgr *Manager) refilling(shardMap *placement.Map) error {
 	lacks, progress := shardMap.Held(mgr.env.Config.Name), int64(0)
 	for _, rep := range mgr.replicas {

@@ -27,6 +27,7 @@ func (set *Set) KeyspaceStats(emit func(string, any)) {
 	}
 }
 
+// describeKeyspaces describes the keyspaces of m and their last change for operators. reports are by controller id.
 func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspaces {
 	table := m.Spaces.Table()
 	d := admin.Keyspaces{Version: m.Version, Setting: table.String(), Last: admin.KeyspaceChange{ID: m.Last.ID, Ended: true, Error: m.Last.Error}}

@@ -20,8 +20,8 @@ import (
 
 // This file applies an operator's changes to the keyspace table, and advances migrations.
 
-// settleTimeout is how long a change waits for shards that move. Such a move often follows a migration, to even
-// out the copies, and a short one must not fail a script that makes two changes in a row.
+// settleTimeout is how long a change waits for shard moves to finish. Moves often follow a migration, to balance the
+// replicas, and a short move must not fail a script that makes two changes in a row.
 const settleTimeout = 3 * time.Second
 
 var errShardsMoving = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
@@ -78,7 +78,7 @@ func lacksClientHashing(cs []placement.Controller, reports map[uint64]report) er
 	return nil
 }
 
-// participants returns the controllers that would take part in a migration, and an error if none can begin now.
+// participants returns the controllers that would take part in a migration, and an error if no migration can begin now.
 func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
 	complete := !m.Moving() && len(m.Leaving) == 0
 	for i, sh := range m.Shards { // no shard is repaired during a migration
@@ -117,10 +117,10 @@ func (pl *planner) members(m *placement.Map) map[uint64]string {
 	return all
 }
 
-// advance moves the migration to its next step once all controllers have completed the current one,
-// or ends it.
+// advance moves the migration to its next step once all controllers have completed the current one. It ends the
+// migration after the last step, or after a failure. The item is the one from which m was read.
 func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
-	mig, taken := m.Migration, true
+	mig, allDone := m.Migration, true
 	var failed error
 	all := pl.members(m)
 	if !slices.Equal(slices.Sorted(maps.Keys(all)), mig.Members) {
@@ -135,11 +135,11 @@ func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]
 		case r.Migration.ID == mig.ID && r.Migration.Error != "":
 			failed = fmt.Errorf("%s: %s", name, r.Migration.Error)
 		case r.Migration.ID != mig.ID || r.Migration.Done <= mig.Step:
-			taken = false
+			allDone = false
 		}
 	}
 	switch {
-	case failed == nil && !taken:
+	case failed == nil && !allDone:
 		return nil
 	case failed == nil && mig.Step < migrateSteps-1:
 		mig.Step++

@@ -15,42 +15,43 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// layoutFile is in the data directory of a controller with several shards. Each shard has a directory beside it, and so
-// has the metadata group, as number 0.
+// layoutFile is a file in the data directory of a controller with several shards. Each shard has a directory beside it.
+// The metadata group has the directory of shard 0.
 const layoutFile = "shards.json"
 
 // Layout is a controller's record of its shards. With a data directory it is persisted in layoutFile.
 type Layout struct {
-	dir string // "" for none
+	dir string // the data directory; "" if there is none
 
 	mu    sync.Mutex // guards saved, and the file
 	saved savedLayout
 }
 
 type savedLayout struct {
-	Shards int `json:"shards,omitempty"` // above 0 if there is a metadata group, which knows the number
-	// Incarnations holds, by shard, the incarnation of the newest replica that the controller with ID
-	// opened.
+	Shards int `json:"shards,omitempty"` // above 0 if there is a metadata group; its map has the current number
+	// ID is the id of the controller that saved this state. Incarnations holds, by shard, the incarnation of the newest
+	// replica that this controller has opened.
 	ID           uint64         `json:"id,omitempty"`
 	Incarnations map[int]uint16 `json:"lives,omitempty"`
-	// Migration is the id of the last migration that this controller took part in. An older map may
-	// route keys to shards that they have left.
+	// Migration is the id of the last migration that this controller took part in. A map older than that migration may
+	// route keys to their former shards.
 	Migration uint64 `json:"migration,omitempty"`
-	// Attempt is set while the one shard is copied into several, and Held once this controller must
-	// not use it without knowing the outcome.
+	// Attempt is set while a resharding copies the single shard into several. Held is set once this controller must not
+	// use the single shard without knowing the outcome of the attempt.
 	Attempt *attempt `json:"attempt,omitempty"`
 	Held    bool     `json:"held,omitempty"`
 }
 
-// ReadLayout reads the layout of the data directory, and records in c if it is sharded. It is an
-// error if c is sharded and the data directory is not, as its items would not be found, or if layoutFile is damaged.
+// ReadLayout reads the layout of the data directory, and sets c.FoundShards if the directory is sharded. It returns an
+// error if layoutFile is damaged, or if c is sharded and the data directory is not, because the items in the directory
+// would not be found.
 func ReadLayout(c *config.Config) (*Layout, error) {
 	l := &Layout{dir: c.StateDir()}
 	if l.dir == "" {
 		return l, nil
 	}
 	name := filepath.Join(l.dir, layoutFile)
-	// Errors of reading concern the whole data directory; its engine reports them.
+	// A read error concerns the whole data directory, so it is left to the engine to report.
 	if raw, err := os.ReadFile(name); err == nil {
 		if err := json.Unmarshal(raw, &l.saved); err != nil {
 			return nil, fmt.Errorf("%s is damaged: start this controller with an empty data-dir, and its peers fill it: %w", name, err)
@@ -70,7 +71,7 @@ func ReadLayout(c *config.Config) (*Layout, error) {
 // Unsharded reports whether the data directory has the files of a cluster with one shard.
 func (l *Layout) Unsharded() bool { return l.dir != "" && disk.Used(l.dir) }
 
-// shardDir returns the directory of a shard, "" without data-dir.
+// shardDir returns the directory of a shard, or "" if there is no data directory.
 func (l *Layout) shardDir(number int) string {
 	if l.dir == "" {
 		return ""
@@ -93,15 +94,16 @@ func (l *Layout) update(change func(*savedLayout)) error {
 	return disk.WriteFile(l.dir, layoutFile, raw)
 }
 
-// opened records that a replica runs.
-func (l *Layout) opened(number int, s placement.Assignment) error {
+// recordOpened records durably that this controller has opened the replica of an assignment.
+func (l *Layout) recordOpened(number int, s placement.Assignment) error {
 	return l.update(func(saved *savedLayout) {
 		saved.bind(s.ID)
 		saved.Incarnations[number] = s.Incarnation
 	})
 }
 
-// bind discards state saved under another id, perhaps in another cluster.
+// bind sets the controller id of the layout. It discards state that was saved under another id, perhaps in another
+// cluster.
 func (s *savedLayout) bind(id uint64) {
 	if s.ID != id {
 		s.ID, s.Incarnations, s.Migration = id, nil, 0
@@ -111,8 +113,8 @@ func (s *savedLayout) bind(id uint64) {
 	}
 }
 
-// migration returns the id of the last migration that the controller with an id took part in. known is false if the
-// layout was not saved under that id.
+// migration returns the id of the last migration that this controller took part in. id is the controller's id; known is
+// false if the layout was not saved under that id.
 func (l *Layout) migration(id uint64) (last uint64, known bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,7 +124,7 @@ func (l *Layout) migration(id uint64) (last uint64, known bool) {
 	return l.saved.Migration, true
 }
 
-// ran reports whether a replica was opened before.
+// ran reports whether the replica of an assignment, or a later incarnation, was opened before.
 func (l *Layout) ran(number int, s placement.Assignment) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

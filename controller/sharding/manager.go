@@ -35,7 +35,7 @@ const (
 	startTimeout = 10 * time.Second
 	// confirmEvery is how often the manager has a quorum confirm that its map is the newest.
 	confirmEvery = 2 * time.Second
-	// mapKey is the item of the metadata group that has the map of shards.
+	// mapKey is the key of the shard map in the metadata group.
 	mapKey = shard.Reserved + "shards"
 )
 
@@ -57,11 +57,11 @@ type Manager struct {
 	current atomic.Bool
 	// stopping is set when the controller is about to exit without keeping its replicas.
 	stopping atomic.Bool
-	// exiting is set when it relies on the replicas of others, and hands nothing over any more.
+	// exiting is set when the controller relies on the replicas of its peers, and no longer hands any over.
 	exiting atomic.Bool
 
 	mu         sync.Mutex            // guards the next group
-	version    attune.Version        // of the map that was read last
+	version    attune.Version        // the version of the map item that was read last
 	conf       *config.Config        // the settings last applied to the replicas
 	replicas   map[int]*localReplica // by number of the shard
 	changed    bool                  // replicas has changed since the last reconcile
@@ -69,7 +69,7 @@ type Manager struct {
 	checked    bool                  // the settings were compared with a current map
 	refused    error                 // why the settings do not fit the map
 	migration  *migration            // the newest; nil before the first
-	refilled   int64                 // see refilling
+	refilled   int64                 // the last measure of progress in refilling; refilledAt is when it changed
 	refilledAt time.Time
 	past       replica.Stats         // counters of retired replicas
 	pools      map[int]*replica.Pool // by the first shard of the keyspace
@@ -78,14 +78,14 @@ type Manager struct {
 	sweeper sweeper
 	leaving sync.Once
 	opening chan struct{}      // semaphore of capacity maxOpening
-	ready   chan struct{}      // closed when this controller first serves what the map gives it
+	ready   chan struct{}      // closed when this controller first serves its assigned replicas
 	cancel  context.CancelFunc // ends ctx
 	loops   sync.WaitGroup
 }
 
-// openManager opens the metadata group, and then the shards that belong here. The metadata group gets its port
-// from openCluster. If this controller is a member of the cluster already, as identifies its replica of the metadata
-// group; otherwise it is nil.
+// openManager opens the metadata group, and starts the loops that open the shards assigned to this controller. The
+// metadata group gets its port from openCluster. If this controller is already a member of the cluster, the parameter
+// as identifies its replica of the metadata group; otherwise that parameter is nil.
 func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gate, f bootstrap, as *cluster.Replica, openCluster shard.PortOpener) (*Manager, error) {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
@@ -159,7 +159,7 @@ func (mgr *Manager) confirm() {
 	for {
 		asked := time.Now()
 		err := shard.AwaitBarrier(mgr.ctx, confirmEvery, mgr.meta.Engine.Latest)
-		if !env.Sleep(mgr.ctx, confirmEvery) { // meanwhile that map reaches the replicas
+		if !env.Sleep(mgr.ctx, confirmEvery) { // meanwhile reconcile applies the confirmed map to the replicas
 			return
 		}
 		for sh := range mgr.table().Serving() {
@@ -212,10 +212,11 @@ func (mgr *Manager) reconcile() {
 	mgr.divideMemory(next.Map)
 }
 
-// accept reports whether this controller may act on a map. Until the metadata group is current, the map
-// comes from disk: it serves causal and eventual without a quorum.
+// accept reports whether this controller may act on a map. Until the metadata group is current, the map comes from
+// disk. Such a map suffices to serve causal and eventual without a quorum. The first current map is compared with the
+// settings, and the controller stops if they do not match.
 func (mgr *Manager) accept(m *placement.Map, current bool) bool {
-	if mgr.checked { // without the lock of the layout, which is held while that is written
+	if mgr.checked { // avoid the lock of the layout, which is held during writes to disk
 		return mgr.refused == nil
 	}
 	last, returns := mgr.storage.layout.migration(mgr.id)
@@ -226,7 +227,7 @@ func (mgr *Manager) accept(m *placement.Map, current bool) bool {
 	mgr.checked, mgr.refused = true, cmp.Or(m.AdmitsTags(c.NoHashTags), m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.CheckKeyspaces(m.Spaces.Table(), m.Replicas))
 	if mgr.refused != nil {
 		if !returns {
-			_ = mgr.meta.Leaver.LeaveForGood() // else it counts as missing until it is replaced
+			_ = mgr.meta.Leaver.LeaveForGood() // otherwise this controller counts as missing until it is replaced
 		}
 		mgr.env.MustStop(mgr.refused)
 	} else if diff := c.Table().Diff(m.Spaces.Table()); diff != "" && len(c.Keyspaces) > 0 {

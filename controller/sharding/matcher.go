@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// resolveEvery is how long the addresses of a host name are used, and resolveTimeout how long the planner waits for them.
+	// resolveEvery is how long the IP addresses of a host name are cached, and resolveTimeout is how long the planner
+	// waits for a lookup.
 	resolveEvery   = 30 * time.Second
 	resolveTimeout = time.Second
 )
@@ -33,14 +34,16 @@ func clientAddrs(listen []string, peer string) (addrs []string) {
 	return addrs
 }
 
-// listeners has the addresses for clients of each controller, by its name. One that does not respond has none.
+// listeners maps the name of each controller to its client addresses. A controller that does not respond has no
+// addresses.
 type listeners map[string][]string
 
-// only returns the name of the one controller for which is returns true; it is empty if there is none, or several.
-func (all listeners) only(is func(name string, addrs []string) bool) (found string) {
+// only returns the name of the only controller for which matches returns true. It returns "" if there is no such
+// controller, or more than one.
+func (all listeners) only(matches func(name string, addrs []string) bool) (found string) {
 	for name, addrs := range all {
 		switch {
-		case !is(name, addrs):
+		case !matches(name, addrs):
 		case found != "":
 			return ""
 		default:
@@ -58,6 +61,7 @@ type matcher struct {
 	hosts map[string]resolved // guarded by mu
 }
 
+// resolved is the cached result of a DNS lookup.
 type resolved struct {
 	ips []string
 	at  time.Time
@@ -67,7 +71,7 @@ func newMatcher(lookUp func(ctx context.Context, host string) ([]string, error))
 	return &matcher{lookUp: lookUp, hosts: make(map[string]resolved)}
 }
 
-// setServers sets the field Servers of controllers, for the lists of all keyspaces.
+// setServers sets the field Servers of each controller in cs, from the server lists of all keyspaces in t.
 func (m *matcher) setServers(ctx context.Context, t keyspace.Table, cs []placement.Controller, reports map[uint64]report) {
 	all := make(listeners)
 	for _, c := range cs {
@@ -87,15 +91,16 @@ func (m *matcher) setServers(ctx context.Context, t keyspace.Table, cs []placeme
 	}
 }
 
-// match returns the name of the controller for each server; it is empty if none matches. The first of these that fits
-// exactly one controller decides: the address as it is written, the name, the IP addresses of the host names.
+// match returns the name of the controller behind each server, or "" for a server that matches no controller. It
+// compares the address as it is written, then the name, then the IP addresses of the host names. The first comparison
+// that matches exactly one controller decides.
 func (m *matcher) match(ctx context.Context, servers []clienthash.Server, all listeners) []string {
 	names := make([]string, len(servers))
 	var unmatched []string
 	for i, s := range servers {
 		names[i] = all.only(func(_ string, addrs []string) bool { return slices.Contains(addrs, s.Addr) })
 		if names[i] == "" {
-			names[i] = all.only(func(name string, _ []string) bool { return aloneIsCalled(servers, i, name) })
+			names[i] = all.only(func(name string, _ []string) bool { return isOnlyServerNamed(servers, i, name) })
 		}
 		if names[i] == "" {
 			unmatched = append(unmatched, s.Addr)
@@ -116,8 +121,8 @@ func (m *matcher) match(ctx context.Context, servers []clienthash.Server, all li
 	return names
 }
 
-// aloneIsCalled reports whether server i has a name, and no other server of the list has it.
-func aloneIsCalled(servers []clienthash.Server, i int, name string) bool {
+// isOnlyServerNamed reports whether server i is the only server of the list that matches name.
+func isOnlyServerNamed(servers []clienthash.Server, i int, name string) bool {
 	called := func(s clienthash.Server) bool {
 		host, _, _ := net.SplitHostPort(s.Addr)
 		firstLabel, _, _ := strings.Cut(host, ".")
@@ -132,7 +137,7 @@ func isIP(host string) bool {
 	return err == nil
 }
 
-// resolve returns IP:port, as often as a host has addresses, for each of some host:port.
+// resolve maps each host:port in addrs to a list of IP:port, with one element for each IP address of the host.
 func (m *matcher) resolve(ctx context.Context, addrs []string) map[string][]string {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
@@ -157,7 +162,8 @@ func (m *matcher) resolve(ctx context.Context, addrs []string) map[string][]stri
 	return endpoints
 }
 
-// ipsOf returns the addresses of a host. While a lookup fails the previous ones stay, so that an outage of DNS moves nothing.
+// ipsOf returns the IP addresses of a host. If a lookup fails it keeps the previous addresses, so that a DNS outage
+// moves no replica.
 func (m *matcher) ipsOf(ctx context.Context, host string) []string {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []string{ip.String()}
@@ -174,7 +180,8 @@ func (m *matcher) ipsOf(ctx context.Context, host string) []string {
 	last.at = time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(m.hosts, func(_ string, r resolved) bool { return time.Since(r.at) > 10*resolveEvery }) // no list has them any more
+	// Drop the hosts that are no longer in any list.
+	maps.DeleteFunc(m.hosts, func(_ string, r resolved) bool { return time.Since(r.at) > 10*resolveEvery })
 	m.hosts[host] = last
 	return last.ips
 }

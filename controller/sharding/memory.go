@@ -16,11 +16,12 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// The shards of a keyspace share its memory on each controller: see [replica.Pool]. Any holder of a shard
-// may decide its evictions, and each has other shards besides. So holders ask each other what their pools
-// offer, and the least offer is the limit of the shard.
+// The shards of a keyspace share its memory on each controller: see [replica.Pool]. Any holder of a shard may decide
+// the evictions of that shard, but each holder has a different set of other shards. So holders ask each other how much
+// memory their pools offer, and the smallest offer is the limit of the shard.
 
-// offersEvery is how often a holder is asked. For about that long, shards can outgrow its pool.
+// offersEvery is how often each holder is asked for its offers. Shards can outgrow the pool of a holder for about that
+// long.
 const offersEvery = 100 * time.Millisecond
 
 // offers holds the memory that a controller offers to each of its shards, in bytes, by the number of the shard.
@@ -34,9 +35,10 @@ type peerOffers struct {
 	of map[uint64]*peerOffer // guarded by mu; by the id of the controller
 }
 
+// peerOffer is the state of the requests for offers to one peer.
 type peerOffer struct {
 	offers offers // nil before the first response; replaced, never modified
-	fixed  bool   // its release has no pools
+	fixed  bool   // the release of the peer has no pools
 	silent bool   // the last request has failed
 	asking bool   // a request is in progress
 }
@@ -50,9 +52,10 @@ func (mgr *Manager) serveOffers(context.Context, struct{}) (offers, error) {
 	return all, nil
 }
 
-// requestOffers asks the holders that share a shard with this controller, and does not wait for them.
+// requestOffers requests the offers of the peers that share a shard with this controller. It does not wait for the
+// responses.
 func (mgr *Manager) requestOffers() {
-	held := (*mgr.published.Load())[1:] // first, so that the routing table has a map with all of them
+	held := (*mgr.published.Load())[1:] // read first, so that the map of the routing table lists all these shards
 	routes, wanted := mgr.table(), make(map[uint64]bool)
 	for _, sh := range held {
 		if space := routes.Map.Space(sh.Number); space != nil && space.ShardCount() > 1 {
@@ -81,6 +84,7 @@ func (mgr *Manager) requestOffers() {
 	}
 }
 
+// requestOffer requests the offers of one peer, and records the result in last.
 func (mgr *Manager) requestOffer(id uint64, last *peerOffer) {
 	ctx, cancel := context.WithTimeout(mgr.ctx, reportTimeout)
 	defer cancel()
@@ -103,8 +107,9 @@ func (mgr *Manager) requestOffer(id uint64, last *peerOffer) {
 	}
 }
 
-// member returns a replica with the bounds that the other holders set. A holder that has never responded
-// sets none: else a restart while it is down would evict all items for which a shard has borrowed memory.
+// member returns a replica as a member of its pool, with the bounds that the other holders set. A holder that has never
+// responded sets no bound. Otherwise a restart of this controller while that holder is down would evict all items for
+// which a shard has borrowed memory.
 func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignment) replica.Member {
 	m := replica.Member{Replica: rep.sh.Replica, Filling: !rep.served}
 	p.mu.Lock()
@@ -121,7 +126,7 @@ func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignmen
 		if offer <= 0 {
 			continue
 		}
-		if last.silent { // it cannot raise its offer
+		if last.silent { // a peer that does not respond cannot raise its offer
 			offer = max(offer, rep.share)
 		}
 		m.Granted = min(offer, cmp.Or(m.Granted, offer))
@@ -129,10 +134,10 @@ func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignmen
 	return m
 }
 
-// memoryOf returns the part of the memory limit that a keyspace has.
+// memoryOf returns the bytes of the memory limit that a keyspace gets.
 func (mgr *Manager) memoryOf(m *placement.Map, space *placement.Space) int64 {
 	spaces := m.Spaces
-	if m.Migration != nil { // "" makes room for a new keyspace, or gets the share of a removed one
+	if m.Migration != nil { // the keyspace "" gives up the share of a new keyspace, or gets that of a removed one
 		spaces = m.Migration.Spaces
 	}
 	return mgr.conf.MemoryLimit / 100 * int64(spaces.Table().Share(&space.Keyspace))

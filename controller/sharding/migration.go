@@ -45,14 +45,14 @@ type migration struct {
 
 	shardMap *placement.Map // the map in which the migration was first seen
 	from, to *placement.Space
-	ctx      context.Context // ends under mu: see stop
+	ctx      context.Context // ends only while mu is held: see stop
 	cancel   context.CancelFunc
-	late     bool           // this process started after it began
+	late     bool           // this process started after the migration began
 	timeouts sync.WaitGroup // the timers of holdLocked
 	ended    chan struct{}  // closed when run has returned
 	copiers  []*copier
 	copied   atomic.Int64
-	skipped  atomic.Int64 // keys of the source that stay there
+	skipped  atomic.Int64 // counts the keys that stay in the source shards
 
 	mu   sync.Mutex // guards the rest, and the changes of the gate
 	done int        // the number of completed steps
@@ -62,7 +62,7 @@ type migration struct {
 // migrationReport is a controller's progress in a migration.
 type migrationReport struct {
 	ID      uint64 `json:"id"`
-	Done    int    `json:"done"` // steps
+	Done    int    `json:"done"` // the number of completed steps
 	Copied  int64  `json:"copied"`
 	Skipped int64  `json:"skipped,omitempty"`
 	Error   string `json:"error,omitempty"`
@@ -79,15 +79,15 @@ func newMigration(mgr *common, shardMap *placement.Map) *migration {
 	m.ctx, m.cancel = context.WithCancel(mgr.ctx)
 	last, _ := mgr.storage.layout.migration(mgr.id)
 	m.late = last >= next.ID || !slices.Contains(next.Members, mgr.id)
-	if m.late { // it may be committed without this process
+	if m.late { // the migration may be committed without this process
 		m.err = errors.New("it has started meanwhile")
 		m.locked(func() { m.holdLocked(shardMap) })
 	}
 	return m
 }
 
-// stop opens the gate and ends the migration. It is called when the published map has no migration any more, or
-// another one.
+// stop opens the gate and ends the migration. It is called when the published map has no migration any more, or has a
+// different migration.
 func (m *migration) stop() {
 	m.locked(func() {
 		m.cancel()
@@ -129,7 +129,7 @@ func (m *migration) locked(fn func()) {
 	}
 }
 
-// run takes the steps once the previous migration, which may be nil, has ended.
+// run executes the steps once the previous migration, which may be nil, has ended.
 func (m *migration) run(previous *migration) {
 	defer close(m.ended)
 	defer m.timeouts.Wait()
@@ -143,7 +143,7 @@ func (m *migration) run(previous *migration) {
 	for step := 0; step < migrateSteps && err == nil; step++ {
 		err = m.await(step)
 		if err == nil {
-			err = m.take(step)
+			err = m.execute(step)
 		}
 		if err == nil {
 			m.manager.env.Config.Hooks.Stepped(config.Migration, step)
@@ -165,6 +165,7 @@ func (m *migration) run(previous *migration) {
 	m.copiers = nil
 }
 
+// flush returns the op that flushes the prefix of the migration.
 func (m *migration) flush() attune.Op {
 	return attune.Op{Verb: attune.Flush, Key: attune.Key{Text: []byte(m.shardMap.Migration.Prefix)}}
 }
@@ -176,7 +177,7 @@ func (m *migration) await(step int) error {
 		if now := shardMap.Migration; (now != nil && now.Step >= step) || !env.Sleep(m.ctx, pace(shardMap, m.manager.gate, reconcileEvery)) {
 			return m.ctx.Err()
 		}
-		if step == migrateHold { // peers may take much longer
+		if step == migrateHold { // peers may copy for much longer, so keep up with the changes
 			if err := m.each((*copier).copyChanges); err != nil {
 				return err
 			}
@@ -184,8 +185,8 @@ func (m *migration) await(step int) error {
 	}
 }
 
-// take executes one step on this controller.
-func (m *migration) take(step int) error {
+// execute executes one step on this controller.
+func (m *migration) execute(step int) error {
 	ctx, cancel := context.WithTimeoutCause(m.ctx, copyTimeout, errors.New("a shard does not serve: see attune show shards, and the logs"))
 	defer cancel()
 	switch step {
@@ -209,6 +210,7 @@ func (m *migration) take(step int) error {
 // merges reports whether the keys go to shards that clients use already.
 func (m *migration) merges() bool { return m.shardMap.Spaces.OfShard(m.to.First) != nil }
 
+// open executes the step migrateOpen.
 func (m *migration) open(ctx context.Context) error {
 	mgr, next := m.manager, m.shardMap.Migration
 	err := cmp.Or(mgr.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas), m.checkMemory(), m.manager.storage.layout.update(func(saved *savedLayout) {
@@ -226,8 +228,8 @@ func (m *migration) open(ctx context.Context) error {
 	return err
 }
 
-// checkMemory returns an error unless the memory limit has room for a second copy of the keyspace. A new keyspace has
-// its own share from the beginning.
+// checkMemory returns an error unless a second copy of the keyspace fits within the memory limit. A new keyspace always
+// passes, because it has its own share of the memory from the beginning.
 func (m *migration) checkMemory() error {
 	var need int64
 	for sh := range m.manager.table().Serving() {
@@ -248,7 +250,7 @@ func (m *migration) check() error {
 		switch s := m.shardMap.Space(sh.Number); {
 		case s == m.from && sh.Leaver.FlushPending():
 			return errFlushPending
-		case s == m.to && sh.Replica.Stats().Evicted > 0: // not after a merge, which has another Space
+		case s == m.to && sh.Replica.Stats().Evicted > 0: // never true for a merge, whose target shards map to another Space
 			return errors.New("the items do not fit into the memory of the keyspace: raise its share, or memory-limit")
 		}
 	}
@@ -268,7 +270,7 @@ func (m *migration) copy() error {
 		c := newCopier(m.ctx, m.manager, sh, m.to, m.shardMap.Migrates, &m.copied)
 		c.skipped = &m.skipped
 		c.inUse, m.copiers = m.merges(), append(m.copiers, c)
-		if err := c.copyAll(); err != nil { // one at a time leaves CPU to clients
+		if err := c.copyAll(); err != nil { // copying one shard at a time leaves CPU time to clients
 			return err
 		}
 	}
@@ -284,9 +286,9 @@ func (m *migration) each(fn func(*copier) error) error {
 	return all.Wait()
 }
 
-// holdLocked holds the commands for the keys that migrate in only, or all commands if only is nil. After holdTimeout,
-// commands for the migrating keys are rejected: only the metadata group knows which shards have these keys. m.mu is
-// held.
+// holdLocked holds the commands for the keys that migrate in the map only, or all commands if only is nil. After
+// holdTimeout, commands for the migrating keys are rejected, because only the metadata group knows which shards have
+// these keys. m.mu is held.
 func (m *migration) holdLocked(only *placement.Map) {
 	m.manager.gate.Set(route.GateHolding, only)
 	m.timeouts.Go(func() {

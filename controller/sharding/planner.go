@@ -40,9 +40,9 @@ type presence struct {
 	since time.Time
 }
 
-// planner reads and changes the map of shards. Any controller changes it for an operator; the leader of
-// the metadata group also does so when members change, and advances migrations. The planner knows replicas
-// only by the reports of their controllers.
+// planner reads and changes the shard map. Any controller changes the map at the request of an operator. The leader of
+// the metadata group also changes it when members change, and advances migrations. The planner knows replicas only from
+// the reports of their controllers.
 type planner struct {
 	env       *env.Env
 	ctx       context.Context // ends when the manager closes
@@ -51,7 +51,7 @@ type planner struct {
 	meta      *shard.Shard
 	ownReport func(context.Context, struct{}) (report, error)
 	matcher   *matcher
-	warned    peers.Older // the controllers about which dropOlder has just logged
+	warned    peers.Older // the controllers for which dropOlder has recently logged a warning
 }
 
 // bootstrap describes the first map of a cluster.
@@ -60,8 +60,8 @@ type bootstrap struct {
 	Replicas    int  `json:"Replicas"`
 	Controllers int  `json:"Controllers"`
 	NoTags      bool `json:"NoTags,omitempty"`
-	// Attempt counts the attempts to reshard, from 1. It is 0 in a cluster that begins with shards, and if an earlier
-	// release coordinates.
+	// Attempt is the number of the attempt to reshard, from 1. It is 0 in a cluster that begins with shards, and if the
+	// coordinator runs an earlier release.
 	Attempt uint16 `json:"Attempt,omitempty"`
 }
 
@@ -101,7 +101,7 @@ func (pl *planner) readMap() (m *placement.Map, it attune.Item, err error) {
 // reportTimeout is how long a controller may take to report.
 const reportTimeout = time.Second
 
-// reports asks members, and returns the reports of those that respond.
+// reports requests a report from each of members, and returns the reports that arrive in time, by controller id.
 func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
@@ -122,7 +122,8 @@ func (pl *planner) decide(f bootstrap, seen presences, live bool) {
 	}
 }
 
-// rebalance stores the next map, if it differs.
+// rebalance computes the next map, and stores it if it differs from the current one. It also creates the first map, and
+// advances migrations.
 func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 	m, it, err := pl.readMap()
 	if err != nil {
@@ -176,8 +177,9 @@ func (pl *planner) dropOlder(reports map[uint64]report) {
 	}
 }
 
-// removeReplaced removes replaced controllers from the metadata group. As voters they would count as
-// missing for ever, until one more failure costs the quorum. Three stay, as two are no safer.
+// removeReplaced removes replaced controllers from the metadata group. As voters they would count as missing for ever,
+// until one more failure costs the quorum. It removes none if fewer than three would remain, because a group of two is
+// no safer.
 func (pl *planner) removeReplaced(cs []placement.Controller) {
 	var stay []uint64
 	for _, c := range cs {
@@ -250,7 +252,7 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 	return cs
 }
 
-// setReplicas changes the number of replicas of each shard. They are added or dropped later.
+// setReplicas changes the wanted number of replicas of each shard. The planner adds or drops replicas later.
 func (pl *planner) setReplicas(ctx context.Context, replicas int) error {
 	return pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		m.Replicas, m.Epoch = replicas, m.Epoch+1
@@ -283,7 +285,7 @@ func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*place
 // errMapChanged.
 func (pl *planner) store(ctx context.Context, m *placement.Map, was attune.Item) error {
 	if err := m.Check(); err != nil {
-		// It is stored all the same: else no shard could be repaired any more.
+		// Store the map anyway: otherwise no shard could be repaired any more.
 		pl.env.Log.Error("the map of shards breaks an invariant, which is a bug in attune", zap.Error(err))
 	}
 	op := attune.Op{Verb: attune.Add, Key: pl.meta.Key(mapKey), Value: m.Encode()}

@@ -28,8 +28,8 @@ const (
 )
 
 // recover continues without the controllers that do not respond, which an operator has declared lost.
-// Each shard without a quorum goes on with its most complete replica, or empty; the others are not
-// touched. It returns a description of its actions for the operator.
+// Each shard without a quorum continues with its most complete replica, or empty if it has none. The other shards do
+// not change. recover returns a description of its actions for the operator.
 func (pl *planner) recover(ctx context.Context) (string, error) {
 	done, err := pl.recoverMeta(ctx)
 	if err != nil {
@@ -49,8 +49,8 @@ func (pl *planner) recover(ctx context.Context) (string, error) {
 	}
 }
 
-// survivorOf returns the controller with the most complete of the replicas of a group, 0 if none has
-// the data. lost is false if the group may have a quorum.
+// survivorOf returns the id of the controller that has the most complete replica of a group, or 0 if no replica has the
+// data. replicas is by controller id. lost is false if the group may have a quorum.
 func survivorOf(replicas map[uint64]replicaReport) (id uint64, lost bool) {
 	for of, h := range replicas {
 		best := replicas[id]
@@ -71,8 +71,8 @@ type renaming struct {
 	Survivor uint64   `json:"Survivor"` // the controller whose metadata group continues; the others join it again
 }
 
-// recoverMeta gives the metadata group a quorum, if it has none. The live controllers become a new
-// cluster, as the lost ones would be a quorum of the old one if they returned.
+// recoverMeta gives the metadata group a quorum, if it has none. The live controllers become a new cluster, because the
+// lost controllers would form a quorum of the old cluster if they returned.
 func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
 	members := peers.LiveMembers(pl.c)
 	reports, err := peers.CallAll(ctx, pl.c, members, wire.CallReport, pl.ownReport, struct{}{})

@@ -36,15 +36,15 @@ type localReplica struct {
 	port       *cluster.Port
 	sh         *shard.Shard     // nil until it is open
 	placed     *placement.Shard // as last passed to port and engine
-	share      int64            // bytes of memory, if the fullest holder divided its memory equally
-	joins      bool             // it began without data, in a group that has some
+	share      int64            // memory in bytes, if the holder with the most replicas divided its memory equally
+	joins      bool             // the replica began empty, and joins an existing group
 	lost       bool             // its files are lost, so the map must give it a new incarnation
-	served     bool             // it was ready once
-	listed     bool             // the map lists it, if only as reassigned
-	reassigned bool             // the map has given it to another controller
-	closing    bool             // it is reassigned, and is closed once its successor has caught up
-	retired    bool             // it is closing, and clients do not use it any more
-	failed     time.Time        // when it could not be opened
+	served     bool             // the replica has been ready at least once
+	listed     bool             // the map lists the replica, at least as outgoing
+	reassigned bool             // the map has given the replica to another controller
+	closing    bool             // retire has begun, and closes the replica once its successor has caught up
+	retired    bool             // the replica is closing, and clients no longer use it
+	failed     time.Time        // when opening the replica failed
 	forced     time.Time        // last attempt to continue alone
 	offered    time.Time        // last attempt at a leader transfer
 }
@@ -54,7 +54,7 @@ func (rep *localReplica) id() uint64 {
 	return cluster.ReplicaID(rep.assignment.ID, rep.assignment.Incarnation)
 }
 
-// otherVoters returns the ids of the voters among the members of its group, without its own.
+// otherVoters returns the ids of the voters in members, except the id of rep.
 func (rep *localReplica) otherVoters(members []consistency.MemberStatus) (ids []uint64) {
 	for _, m := range members {
 		if m.Voter && m.ID != rep.id() {
@@ -81,7 +81,7 @@ func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 	i := slices.IndexFunc(all, func(s placement.Assignment) bool { return s.ID == mgr.id })
 	rep := mgr.replicas[number]
 	switch {
-	case rep == nil && i >= 0 && mgr.opens(number, all[i], i >= len(sh.Assignments)):
+	case rep == nil && i >= 0 && mgr.shouldOpen(number, all[i], i >= len(sh.Assignments)):
 		mgr.open(number, m, all[i])
 	case rep == nil && !mgr.cleaned[number] && current: // an older map may not list the files yet
 		mgr.cleaned[number] = true
@@ -98,13 +98,15 @@ func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 	}
 }
 
-// opens reports whether the replica of an assignment of this controller is to be opened.
-func (mgr *Manager) opens(number int, assignment placement.Assignment, reassigned bool) bool {
+// shouldOpen reports whether this controller should open the replica of one of its assignments.
+func (mgr *Manager) shouldOpen(number int, assignment placement.Assignment, reassigned bool) bool {
 	if reassigned {
-		// After a restart it may still be the source of its successor, or have writes that no other one has.
+		// After a restart the replica may still be the source of its successor, or have writes that no other replica
+		// has.
 		return !mgr.cleaned[number] && mgr.storage.layout.hasFiles(number, assignment)
 	}
-	// A map from disk may be older than the files, which opening an earlier replica would delete.
+	// A map from disk may be older than the files of the shard. Opening an earlier incarnation would delete these
+	// files.
 	assignment.Incarnation++
 	return !mgr.storage.layout.ran(number, assignment)
 }
@@ -113,7 +115,7 @@ func (mgr *Manager) opens(number int, assignment placement.Assignment, reassigne
 func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 	if rep.placed != sh && rep.listed {
 		rep.placed = sh
-		preferOwners(rep.sh, sh) // first: a new member must not be live before
+		preferOwners(rep.sh, sh) // must come first: a new member must not become live before the owners are set
 		rep.port.SetReplicas(incarnations(sh))
 		if rep.sh.Group != nil {
 			rep.sh.Group.SetHolders(replicaIDs(sh.Assignments))
@@ -155,7 +157,7 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 			}
 		})
 	case rep.sh.Group.Status().Role != "leader":
-		// A replica that stops hands over first, and must not get the leadership back before it has left.
+		// A replica that is stopping transfers its leadership first, and must not get it back before it has left.
 		rep.offered = time.Now().Add(-transferEvery / 2)
 	case rep.assignment != sh.Assignments[0] && time.Since(rep.offered) > transferEvery:
 		rep.offered = time.Now()
@@ -173,10 +175,10 @@ func (mgr *Manager) transferLeader(rep *localReplica, to string) {
 	}
 }
 
-// survivor reports whether rep is the last one of a group of two, whose other member was replaced in
-// the map. Every write was acknowledged by both, and neither can commit anything without the other,
-// so rep may continue alone. In larger groups a quorum remains, or writes may be lost: there an operator
-// names the survivor.
+// survivor reports whether rep may continue alone because it is the last replica of a group of two, whose other member
+// was replaced in the map. Both replicas acknowledged every write, and neither can commit anything without the other.
+// In larger groups either a quorum remains, or writes may be lost; there an operator names the survivor. A true result
+// is recorded in rep.forced, so that attempts are at least survivorAfter apart.
 func (mgr *Manager) survivor(rep *localReplica, sh *placement.Shard) bool {
 	st := rep.sh.Group.Status()
 	entitled := st.Paired || sh.Survivor == rep.assignment.Incarnation
@@ -192,15 +194,16 @@ func (mgr *Manager) survivor(rep *localReplica, sh *placement.Shard) bool {
 	return true
 }
 
-// replaced reports whether the map has given up the replica with an id. A map from disk, or that of a controller which
-// is cut off, may be older than the replica. Then it does not list it either, and the replica may be the survivor.
+// replaced reports whether the map has given up the replica with the given id. A map from disk, or the map of a
+// controller that is cut off, may be older than the replica. Such a map does not list the replica either, but the
+// replica may be the survivor, so it does not count as replaced.
 func replaced(sh *placement.Shard, id uint64) bool {
 	known := cluster.IncarnationOf(id) <= sh.Incarnations
 	return known && !slices.Contains(replicaIDs(sh.Members()), id)
 }
 
-// preferOwners has the replica on the home of a shard own its keys, at causal and eventual. If a former one still
-// runs, the newer replica wins: it has the higher id.
+// preferOwners makes the replica on the home of a shard the owner of all its keys, at causal and eventual. If the
+// replica on a former home still runs, the newer replica wins, because it has the higher id.
 func preferOwners(local *shard.Shard, sh *placement.Shard) {
 	if g, ok := local.Gossiping(); ok {
 		ids := replicaIDs(slices.DeleteFunc(sh.All(), func(s placement.Assignment) bool { return !s.AtHome }))
@@ -271,7 +274,7 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 	mgr.sweeper.await()
 	count := max(len(m.Spaces.Numbers()), space.ShardCount())
 	shares := min(count, 1+count*len(placed.Assignments)/max(len(peers.LiveMembers(mgr.c)), 1))
-	part, err := backend.Part(rep.number, shares, func() float64 { return mgr.share(rep) })
+	part, err := backend.Part(rep.number, shares, func() float64 { return mgr.itemShare(rep) })
 	if err != nil {
 		return nil, err
 	}
@@ -291,15 +294,15 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 	}
 	preferOwners(sh, placed)
 	if !as.Returns {
-		if err := mgr.storage.layout.opened(rep.number, rep.assignment); err != nil {
+		if err := mgr.storage.layout.recordOpened(rep.number, rep.assignment); err != nil {
 			return nil, errors.Join(err, sh.Close())
 		}
 	}
 	return sh, nil
 }
 
-// share returns the fraction of the items in its backend that a replica has.
-func (mgr *Manager) share(of *localReplica) float64 {
+// itemShare returns the fraction of items that a replica has, among all local replicas with the same backend.
+func (mgr *Manager) itemShare(of *localReplica) float64 {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	all := 0

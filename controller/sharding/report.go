@@ -15,16 +15,17 @@ import (
 type report struct {
 	Zone      string                `json:"zone,omitempty"`
 	Durable   bool                  `json:"keeps,omitempty"`    // its replicas are on disk
-	Stopping  bool                  `json:"stopping,omitempty"` // it is about to exit, and to lose its replicas
-	Exiting   bool                  `json:"exiting,omitempty"`  // and it hands nothing over any more
+	Stopping  bool                  `json:"stopping,omitempty"` // it is about to exit, and will lose its replicas
+	Exiting   bool                  `json:"exiting,omitempty"`  // it is stopping, and no longer hands replicas over
 	Meta      replicaReport         `json:"directory"`          // its replica of the metadata group
 	Replicas  map[int]replicaReport `json:"holds"`              // by shard
-	Epoch     uint64                `json:"epoch"`              // of the map in use
+	Epoch     uint64                `json:"epoch"`              // the epoch of the map in use
 	Migration migrationReport       `json:"migration,omitzero"`
 
-	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // its release does
-	Listen             []string `json:"listen,omitempty"`               // host:port or path of each address for clients
-	// Commands counts those of its clients since its start, and Forwarded those that it has sent to a peer.
+	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // its release supports client-hashing
+	Listen             []string `json:"listen,omitempty"`               // host:port or path of each client address
+	// Commands counts the commands of the controller's clients since its start. Forwarded counts the commands among
+	// them that it has sent to a peer.
 	Commands  uint64 `json:"commands,omitempty"`
 	Forwarded uint64 `json:"forwarded,omitempty"`
 }
@@ -33,15 +34,15 @@ type report struct {
 type replicaReport struct {
 	Incarnation uint16          `json:"life"`
 	State       placement.State `json:"state"`
-	Leaves      bool            `json:"leaves,omitempty"` // it is outgoing
+	Leaves      bool            `json:"leaves,omitempty"` // the replica is outgoing
 	Items       int64           `json:"items"`
 	Bytes       int64           `json:"bytes"`
-	Fallback    bool            `json:"fallback,omitempty"` // its reads fall back
+	Fallback    bool            `json:"fallback,omitempty"` // it is partitioned from its peers, and serves reads by the fallback
 	// The rest is set at the ordered levels only. Log is the term and the index of the newest entry.
 	Leads      bool          `json:"leads,omitempty"`
 	Leaderless time.Duration `json:"leaderless,omitempty"`
 	Log        [2]uint64     `json:"log,omitzero"`
-	Members    []uint64      `json:"members,omitempty"` // of its group, by id
+	Members    []uint64      `json:"members,omitempty"` // the ids of the members of its group
 }
 
 // of returns the reported status of a replica; zero if it is not running.
@@ -54,13 +55,14 @@ func (r report) of(shard int, s placement.Assignment) replicaReport {
 
 // stateIn returns the state of a replica that a map lists.
 func (r report) stateIn(m *placement.Map, shard int, s placement.Assignment) placement.State {
-	// With an older map, the controller may still be going to open it.
+	// A controller with an older map may still open the replica.
 	if r.Epoch >= m.Epoch && r.Replicas[shard].Incarnation != s.Incarnation && slices.Contains(m.Shards[shard-1].Outgoing, s) {
 		return placement.Released
 	}
 	return r.of(shard, s).State
 }
 
+// describe returns the report of an open replica, with the state Filling or Stalled. The caller sets the other states.
 func describe(sh *shard.Shard) replicaReport {
 	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
 	if sh.Group != nil {

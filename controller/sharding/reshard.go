@@ -28,8 +28,8 @@ import (
 // A running cluster changes from one shard to several by a copy and a two-phase commit:
 //
 //  1. All controllers open a metadata group and empty shards beside the one that clients use.
-//  2. One of them, the coordinator, copies all items into these, and again those that change
-//     (copier.go).
+//  2. One of them, the coordinator, copies all items into these shards, and then copies the items that have
+//     changed meanwhile (copier.go).
 //  3. All controllers hold their clients' commands ([route.Gate]), and the coordinator copies the rest.
 //  4. The coordinator adds the outcome to the metadata group, and controllers that read it cut over.
 //
@@ -80,8 +80,8 @@ type reshardStatus struct {
 	Attempt uint64 `json:"Attempt"`          // the ID of the attempt that the controller takes part in; 0 for none
 	Ready   bool   `json:"Ready"`            // its new shards are ready
 	Sharded bool   `json:"Sharded"`          // in its view, the cluster is sharded
-	NoTags  bool   `json:"NoTags,omitempty"` // its setting, in response to stepCheck
-	// Last is the number of the last attempt that it has opened, in response to stepCheck.
+	NoTags  bool   `json:"NoTags,omitempty"` // its setting NoHashTags, in response to stepCheck
+	// Last is the number of the last attempt that the controller has opened. It is set in response to stepCheck.
 	Last uint16 `json:"Last,omitempty"`
 }
 
@@ -98,8 +98,8 @@ type resharder struct {
 	current  atomic.Pointer[participation] // nil: no attempt
 	progress atomic.Pointer[progress]      // of the last attempt that this controller coordinated
 
-	mu      sync.Mutex // held while current begins, holds or ends
-	busy    bool       // from the beginning of an attempt until its shards are removed
+	mu      sync.Mutex // held while an attempt begins, begins to hold commands, or ends
+	busy    bool       // true from the beginning of an attempt until its shards are removed
 	running sync.WaitGroup
 }
 
@@ -189,7 +189,7 @@ func (r *resharder) check(a *attempt) error {
 	if c.Level != a.Level {
 		return fmt.Errorf("its level is %v, not %v: with shards all controllers have the same", c.Level, a.Level)
 	}
-	if c.WarmFrom != "" { // the one shard has the markers of the old servers that were given up
+	if c.WarmFrom != "" { // the single shard stores the markers of retired old servers
 		return errors.New("it has warm-from: finish the move first, or start a cluster with shards")
 	}
 	if c.NoHashTags != a.NoTags {
@@ -214,8 +214,8 @@ func (r *resharder) check(a *attempt) error {
 	return nil
 }
 
-// sameMembers returns an error unless the controllers are those of the attempt, and all alive. Any
-// other one would go on serving the old shard.
+// sameMembers returns an error unless the controllers of the cluster are exactly the members of the attempt, and all
+// are alive. Any other controller would go on serving the old shard.
 func (r *resharder) sameMembers(a *attempt) error {
 	members := slices.DeleteFunc(r.c.Members(), func(m cluster.Member) bool { return m.Left })
 	for _, m := range members {
@@ -229,8 +229,8 @@ func (r *resharder) sameMembers(a *attempt) error {
 	return nil
 }
 
-// open opens the metadata group and the shards of an attempt. held says that the previous process held
-// commands for it.
+// open opens the metadata group and the shards of an attempt. held is true if the previous process held commands for
+// the attempt.
 func (r *resharder) open(a *attempt, held bool) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -292,7 +292,7 @@ func (r *resharder) closeGate(p *participation) error {
 	return nil
 }
 
-// propose adds an outcome to the metadata group, unless that has one.
+// propose adds an outcome to the metadata group, unless the group already has an outcome.
 func (p *participation) propose(outcome string) {
 	d := p.manager.meta
 	_, _ = d.Do(p.ctx, attune.Op{Verb: attune.Add, Key: d.Key(outcomeKey), Value: []byte(outcome)}) // finish reads the winning outcome
@@ -312,7 +312,8 @@ func (r *resharder) watchPeers(p *participation) {
 			case st.Attempt == p.ID:
 				joined[m.ID] = true
 			case joined[m.ID] || held != nil || time.Since(began) > copyTimeout:
-				// It never held commands, so there is no commit; or it knows that there is none.
+				// Either the peer never held commands, so there can be no commit, or it knows that the attempt was
+				// aborted.
 				p.abort(fmt.Errorf("%s: %w", m.Name, errGivenUp))
 			}
 		}
@@ -334,7 +335,8 @@ func (r *resharder) watchPeers(p *participation) {
 }
 
 // undecidable reports whether the metadata group of an attempt can never have an outcome, and no controller can be
-// using its shards: each one has just responded that it does not, or has restarted without its data.
+// using the new shards. The latter holds if each controller has just responded that it does not use them, or has
+// restarted without its data.
 func (r *resharder) undecidable(p *participation, responses map[uint64]reshardStatus) bool {
 	members := r.c.Members()
 	voters, lost := min(len(p.Members), maxInitialMembers), 0
@@ -375,16 +377,16 @@ func (r *resharder) finish(p *participation) {
 		}
 	}
 	switch {
-	case r.env.Ctx.Err() != nil: // the next process resumes it
+	case r.env.Ctx.Err() != nil: // the next process resumes the attempt
 	case !r.c.Sharded():
 		r.discard(p)
-	case r.env.Opened.Load() && p.held.Load() != nil: // else the controller stops, or Open begins again
-		r.changeOver(p)
+	case r.env.Opened.Load() && p.held.Load() != nil: // otherwise the controller stops, or Open begins again
+		r.cutOver(p)
 	}
 }
 
-// changeOver switches clients to the new shards after a commit, and removes the old shard.
-func (r *resharder) changeOver(p *participation) {
+// cutOver switches clients to the new shards after a commit, and removes the old shard.
+func (r *resharder) cutOver(p *participation) {
 	old := r.shards.root()
 	r.mu.Lock()
 	r.shards.switchTo(p.manager)
@@ -415,8 +417,8 @@ func (r *resharder) discard(p *participation) {
 	r.busy = err != nil // another attempt must not find these files: the next start removes them
 }
 
-// sweep deletes the records of the old or the new shards, by their generation, from the servers of the
-// backend.
+// sweep deletes the records with the generation gen from the servers of the backend. gen selects either the old shard
+// or the new shards.
 func (r *resharder) sweep(p *participation, gen uint32) error {
 	if r.storage.Backends[""].Fleet() == nil {
 		return nil
@@ -447,8 +449,8 @@ func (r *resharder) resume() (err error) {
 	return err
 }
 
-// awaitPeers keeps a starting controller from serving the old shard while peers may be retiring it.
-// Its arrival aborts their attempt, unless that is in its last step.
+// awaitPeers keeps a starting controller from serving the old shard while peers may be retiring that shard. The arrival
+// of this controller aborts their attempt, unless the attempt is in its last step.
 func (r *resharder) awaitPeers(ctx context.Context) error {
 	for r.c != nil {
 		all, _ := r.callStep(ctx, peers.LiveMembers(r.c), stepStatus, nil) // releases without shards do not answer
@@ -469,7 +471,7 @@ func (r *resharder) awaitPeers(ctx context.Context) error {
 	return nil
 }
 
-// close ends an attempt in progress, and leaves its files. The controller's context has ended.
+// close ends an attempt in progress, and keeps its files. The controller's context must have ended.
 func (r *resharder) close() error {
 	r.mu.Lock()
 	r.busy = true

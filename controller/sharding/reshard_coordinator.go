@@ -71,7 +71,8 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	return nil
 }
 
-// checkAll returns why a controller cannot take part in an attempt. Otherwise it gives the attempt its number.
+// checkAll returns an error if any controller cannot take part in an attempt. Otherwise it sets the number of the
+// attempt.
 func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 	all, err := r.callStep(ctx, a.Members, stepCheck, a)
 	if errors.Is(err, cluster.ErrNotSent) {
@@ -81,7 +82,7 @@ func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 		return err
 	}
 	for _, m := range a.Members {
-		if all[m.ID].NoTags != a.NoTags { // it has not objected, so it does not know the setting
+		if all[m.ID].NoTags != a.NoTags { // a release that knows the setting would have returned an error
 			return fmt.Errorf("%s: its release lacks the setting hash-tags: upgrade it first", m.Name)
 		}
 		a.Attempt = max(a.Attempt, all[m.ID].Last)
@@ -108,7 +109,8 @@ func (r *resharder) status() *admin.Resharding {
 	return st
 }
 
-// coordinate copies, and proposes the commit. After an error it has not proposed it.
+// coordinate copies the items to the new shards, and proposes the commit. If it returns an error, it has not proposed
+// the commit.
 func (r *resharder) coordinate(p *participation, old *shard.Shard, copied *atomic.Int64) error {
 	step := func(name string) func() error {
 		return func() error {
@@ -119,7 +121,8 @@ func (r *resharder) coordinate(p *participation, old *shard.Shard, copied *atomi
 	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
 	c := newCopier(p.ctx, &p.manager.common, old, to, func([]byte) bool { return true }, copied)
 	defer c.changes.close()
-	// A write of one controller may be executed by another, so all hold before any syncs.
+	// A write that one controller has received may be executed by another, so all controllers hold commands before any
+	// of them syncs.
 	for i, next := range []func() error{
 		func() error { return r.awaitShards(p) }, c.copyAll, c.catchUp,
 		step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),

@@ -41,7 +41,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	if complete {
 		complete = mgr.await(rep, mgr.leftGroup)
 	}
-	if mgr.ctx.Err() != nil || (!complete && mgr.kept(rep)) {
+	if mgr.ctx.Err() != nil || (!complete && mgr.reinstate(rep)) {
 		return
 	}
 	err := rep.sh.Close()
@@ -70,19 +70,20 @@ func (mgr *Manager) handedOver(rep *localReplica) bool {
 	return g.AwaitHeldBy(ctx, slices.Collect(maps.Keys(successors))) == nil
 }
 
-// leftGroup makes the group independent of a replica that clients do not use any more, and reports whether it
-// may be deleted.
+// leftGroup withdraws a replica that clients no longer use from its group, and reports whether the replica may be
+// deleted.
 func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	if g, ok := rep.sh.Gossiping(); ok {
 		g.Resign()
-		return mgr.handedOver(rep) // with its last writes
+		return mgr.handedOver(rep) // check again, for the last writes of the replica
 	}
 	ctx, cancel := context.WithTimeout(mgr.ctx, handoverRound)
 	defer cancel()
 	if rep.sh.Group.Withdraw(ctx) == nil {
 		return true
 	}
-	// If its peers have removed it while it was down, they do not notify it.
+	// If the group has removed the replica while it was down, the replica is not notified. So check the successors'
+	// member lists.
 	successors, complete := mgr.successors(rep.number)
 	for _, r := range successors {
 		complete = complete && !slices.Contains(r.Members, rep.id())
@@ -90,8 +91,8 @@ func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	return complete
 }
 
-// await waits until a condition of an outgoing replica holds. It returns false if the replica is not outgoing
-// any more, or the manager is closed.
+// await polls until holds returns true for an outgoing replica. It returns false if the replica is no longer outgoing,
+// or if the manager is closed.
 func (mgr *Manager) await(rep *localReplica, holds func(*localReplica) bool) bool {
 	for mgr.outgoing(rep) {
 		if holds(rep) {
@@ -111,9 +112,9 @@ func (mgr *Manager) outgoing(rep *localReplica) bool {
 	return rep.listed && rep.reassigned
 }
 
-// kept reports whether a reassigned replica has its assignment again, as the survivor of its shard. Then clients use
-// it again.
-func (mgr *Manager) kept(rep *localReplica) bool {
+// reinstate reports whether a reassigned replica has its assignment again, as the survivor of its shard. If so, it
+// cancels the retirement, and clients use the replica again.
+func (mgr *Manager) reinstate(rep *localReplica) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	rep.closing, rep.retired = rep.reassigned, rep.reassigned
@@ -137,7 +138,7 @@ func (mgr *Manager) cleanUp(number int) {
 	mgr.mu.Lock()
 	free := mgr.replicas[number] == nil
 	if free {
-		mgr.replicas[number] = &localReplica{number: number} // so that it is not opened meanwhile
+		mgr.replicas[number] = &localReplica{number: number} // a placeholder, so that no replica is opened meanwhile
 	}
 	mgr.mu.Unlock()
 	if !free {
@@ -150,10 +151,10 @@ func (mgr *Manager) cleanUp(number int) {
 	delete(mgr.replicas, number)
 }
 
-// successors returns the reports of the assigned replicas of a shard that serve, by id. complete means that all
-// assigned replicas on live controllers serve, and that at least one does, or that the shard is retired.
+// successors returns the reports of the assigned replicas of a shard that serve, by replica id. complete is true if all
+// assigned replicas on live controllers serve and at least one does. It is also true if the shard is retired.
 func (mgr *Manager) successors(number int) (serving map[uint64]replicaReport, complete bool) {
-	mgr.mu.Lock() // the reconcile that started the caller publishes its map first
+	mgr.mu.Lock() // wait until the reconcile that started the caller has published its map
 	assignments := mgr.table().Map.Shards[number-1].Assignments
 	mgr.mu.Unlock()
 	members := slices.DeleteFunc(peers.LiveMembers(mgr.c), func(m cluster.Member) bool {
@@ -164,12 +165,12 @@ func (mgr *Manager) successors(number int) (serving map[uint64]replicaReport, co
 	for _, s := range assignments {
 		r, answers := reports[s.ID]
 		switch m, ok := mgr.c.Member(s.ID); {
-		case r.Exiting: // it counts as gone
+		case r.Exiting: // an exiting controller counts as gone
 		case answers && r.of(number, s).State == placement.Serving:
 			serving[cluster.ReplicaID(s.ID, s.Incarnation)] = r.of(number, s)
 		case ok && m.Alive:
 			return nil, false
 		}
 	}
-	return serving, len(serving) > 0 || len(assignments) == 0 // retired
+	return serving, len(serving) > 0 || len(assignments) == 0 // a retired shard has no assignments
 }

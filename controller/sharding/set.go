@@ -32,8 +32,7 @@ type Set struct {
 	resharder resharder
 }
 
-// NewSet returns the shards of a controller, of which none is open yet. ready returns why the controller does not
-// serve clients, or nil.
+// NewSet returns a Set in which no shard is open yet. ready returns why the controller does not serve clients, or nil.
 func NewSet(e *env.Env, st *shard.Storage, l *Layout, g *route.Gate, ready func() error) *Set {
 	set := &Set{env: e, storage: &shardStorage{st, l}, gate: g}
 	set.resharder = resharder{env: e, shards: set, storage: set.storage, ready: ready}
@@ -103,7 +102,7 @@ func (set *Set) switchTo(mgr *Manager) {
 	mgr.goLive()
 }
 
-// root returns the one shard, or the metadata group of several; nil until that is open.
+// root returns the only shard, or the metadata group if there are several shards. It returns nil until that is open.
 func (set *Set) root() *shard.Shard { return set.gate.Table().Root }
 
 // Resume continues a resharding whose outcome was unknown to the previous process.
@@ -111,7 +110,7 @@ func (set *Set) Resume(context.Context) error { return set.resharder.resume() }
 
 // Reconfigure applies settings that are about to be used.
 func (set *Set) Reconfigure(c *config.Config) {
-	sh := set.root()               // first: without a manager it is not the metadata group
+	sh := set.root()               // load first: if there is still no manager afterwards, sh is not the metadata group
 	if set.manager.Load() == nil { // a manager notices the change itself
 		sh.Tune(c, new(keyspace.Keyspace))
 		sh.Replica.Resize(c.MemoryLimit, c.HotCache)
@@ -128,8 +127,9 @@ func (set *Set) Leave(done func()) {
 	done()
 }
 
-// HandOver prepares the stop of a controller. Without a data directory, it hands over the shards of which it has
-// the last copy, for as long as that makes progress and ctx lasts. An error names the shards that may be lost.
+// HandOver prepares a controller to stop. If the controller has no data directory, HandOver hands over the shards of
+// which it has the last copy, for as long as the transfer makes progress and ctx has not ended. An error names the
+// shards that may be lost.
 func (set *Set) HandOver(ctx context.Context) error {
 	if mgr := set.manager.Load(); mgr != nil && set.env.Config.StateDir() == "" {
 		return mgr.handOverLastCopies(ctx)
@@ -137,7 +137,7 @@ func (set *Set) HandOver(ctx context.Context) error {
 	return nil
 }
 
-// Close closes the engines and the cluster, as far as they are open.
+// Close closes the engines and the cluster, if they are open.
 func (set *Set) Close() error {
 	errs := []error{set.resharder.close()}
 	mgr := set.manager.Load()
@@ -147,17 +147,17 @@ func (set *Set) Close() error {
 		errs = append(errs, sh.Close())
 	}
 	if c := set.env.Cluster.Load(); c != nil {
-		if mgr != nil { // else the one engine has done that
+		if mgr != nil { // with one shard, the engine has already left the cluster
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			defer cancel()
-			_ = c.Leave(ctx) // a peer that misses it considers this controller failed
+			_ = c.Leave(ctx) // a peer that misses the message considers this controller failed
 		}
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)
 }
 
-// service is what serves the level: the one shard, or the manager of several.
+// service reports whether the consistency level is served. It is the only shard, or the Manager of several shards.
 type service interface {
 	Ready() <-chan struct{}
 	Health() error

@@ -16,14 +16,15 @@ import (
 	"github.com/attunekv/attune/controller/peers"
 )
 
-// A controller without a data directory loses its replicas when it exits. So it first reports that it is
-// stopping, and then asks its peers: of several that stop at the same time, at least the last one sees
-// that the others do. If no controller that stays has a shard, the map moves a replica to one, while this
-// controller goes on serving.
+// A controller without a data directory loses its replicas when it exits. So it first reports that it is stopping, and
+// then requests the reports of its peers. If several controllers stop at the same time, at least the last one sees that
+// the others are stopping too. If no remaining controller has a replica of a shard, the planner moves a replica to one
+// of them, while this controller goes on serving.
 //
-// The map may meanwhile drop the replica that this controller relies on, which would hand over to this one. So the
-// controller reports that it is exiting before it asks for the last time, and a dropped replica reports that it leaves
-// before it asks its successors. At least one of them sees the other, and keeps the data.
+// Meanwhile the map may drop the replica that this controller relies on, and that replica would then hand over to this
+// controller. So the controller reports that it is exiting before it requests reports for the last time, and a dropped
+// replica reports that it is leaving before it checks its successors. At least one of the two sees the flag of the
+// other, and keeps the data.
 
 // handoverPatience is how long a stopping controller waits without progress.
 const handoverPatience = 10 * time.Second
@@ -50,7 +51,7 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 		if now := [2]int64{int64(len(last)), copied}; now != progress {
 			progress, progressed = now, time.Now()
 		}
-		why := mgr.hopeless(reports)
+		why := mgr.cannotMove(reports)
 		if time.Since(progressed) > handoverPatience {
 			why = fmt.Errorf("no progress for %v", handoverPatience)
 		}
@@ -67,8 +68,8 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 	}
 }
 
-// lastCopies returns the shards here that no staying controller serves, and how many bytes of them such
-// controllers have so far.
+// lastCopies returns the local shards that are served by no controller that keeps running. copied is how many bytes of
+// these shards such controllers have received so far.
 func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied int64) {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
@@ -98,8 +99,8 @@ func (mgr *Manager) allStop(reports map[uint64]report) bool {
 	})
 }
 
-// hopeless returns why no replica can move, or nil.
-func (mgr *Manager) hopeless(reports map[uint64]report) error {
+// cannotMove returns why no replica can move to a peer, or nil.
+func (mgr *Manager) cannotMove(reports map[uint64]report) error {
 	if !slices.ContainsFunc(peers.LiveMembers(mgr.c), func(m cluster.Member) bool { return !m.Self && !reports[m.ID].Stopping }) {
 		return errors.New("no controller that stays can be reached")
 	}

@@ -13,8 +13,8 @@ type shardStorage struct {
 	layout *Layout
 }
 
-// becomeSharded records that this controller has several shards, and removes the files of the one that
-// it may have had, which is closed.
+// becomeSharded records that this controller has several shards. It removes the files of the former single shard, if
+// there was one; that shard must be closed.
 func (st *shardStorage) becomeSharded(shards int) error {
 	l := st.layout
 	err := l.update(func(saved *savedLayout) { saved.Shards, saved.Attempt, saved.Held = shards, nil, false })
@@ -29,7 +29,7 @@ func (st *shardStorage) becomeSharded(shards int) error {
 	return disk.Supersede(l.dir)
 }
 
-// removeShard removes the files of a shard that is closed, or with 0 those of the metadata group.
+// removeShard removes the files of a closed shard. Number 0 is the metadata group.
 func (st *shardStorage) removeShard(number int) error {
 	for _, b := range st.Backends {
 		if number == 0 {

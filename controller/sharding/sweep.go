@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	// sweepEvery is how often the manager checks whether its servers need a sweep, and sweepRetry how long
-	// it waits after one has failed.
+	// sweepEvery is how often the manager checks whether the backend servers need a sweep, and sweepRetry is how long
+	// it waits after a failed sweep.
 	sweepEvery = time.Second
 	sweepRetry = time.Minute
 	// probes is the number of records written to detect shared servers: enough to reach every server.
 	probes = 64
 )
 
-// sweeper deletes the records of shards that have moved away from memcached or Valkey servers. A server that does not
-// evict would keep them for ever.
+// sweeper deletes, from memcached or Valkey servers, the records of shards that have moved to other controllers. A
+// server that does not evict would keep these records for ever.
 type sweeper struct {
 	done     atomic.Bool // no shard has moved away since the last sweep
 	deleting sync.Mutex  // held from the check that a shard is not here until its record is deleted
@@ -44,7 +44,8 @@ func (s *sweeper) await() {
 	defer s.deleting.Unlock()
 }
 
-// sweep sweeps after the start, as shards may have moved meanwhile, and after each move.
+// sweep runs a sweep after the start, because shards may have moved while this controller was down, and after each
+// move. It returns when the manager closes.
 func (mgr *Manager) sweep() {
 	for pause := sweepEvery; env.Sleep(mgr.ctx, pause); {
 		pause = sweepEvery
@@ -98,9 +99,9 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 	})
 }
 
-// sharesServers reports whether a peer finds records that this controller writes: then the records of
-// a shard that has moved may be in use. Addresses do not tell: 127.0.0.1 is another server on each
-// machine, and one server has many names.
+// sharesServers reports whether a peer can read records that this controller writes to a backend. If so, the records of
+// a shard that has moved may still be in use. Comparing addresses would not work: 127.0.0.1 is a different server on
+// each machine, and one server can have many names.
 func (mgr *Manager) sharesServers(shardMap *placement.Map, backend string) (bool, error) {
 	ctx, cancel := context.WithTimeout(mgr.ctx, sweepRetry)
 	defer cancel()
@@ -110,7 +111,7 @@ func (mgr *Manager) sharesServers(shardMap *placement.Map, backend string) (bool
 		if err := w.To(ctx, mgr.storage.Backends[backend].Fleet()); err != nil {
 			return false, err
 		}
-		defer mgr.storage.Backends[backend].Fleet().Delete(ctx, w.Key) // else it expires
+		defer mgr.storage.Backends[backend].Fleet().Delete(ctx, w.Key) // if the delete fails, the record expires
 	}
 	var others []cluster.Member
 	for _, s := range shardMap.Controllers() {

@@ -24,20 +24,20 @@ import (
 //
 //  1. A write deletes its key in the old fleet, then executes, then is acknowledged. So the old
 //     fleet has only keys that were never written in this cluster.
-//  2. A client may write the key between the read of an old value and its storing. So the value is
+//  2. A client may write the key after an old value was read and before that value is stored. So the value is
 //     stored with [attune.Op.Fills]: only if the key was not written, or with a version that loses
 //     to the write.
-//  3. If the delete fails, the whole cluster retires that server before the write is acknowledged,
-//     by a marker item (ended). Every read of the old fleet checks for the marker afterwards. With several shards
-//     the marker is in the metadata group, so that it outlasts migrations, and the check needs a quorum there.
+//  3. If the delete fails, the whole cluster retires that server before the write is acknowledged. A marker item
+//     records this (see retirement), and every read of the old fleet checks for the marker afterwards. With several
+//     shards the marker is in the metadata group, so that it outlasts migrations, and the check needs a quorum there.
 //
 // Sessions are parked while they wait for the old fleet, as for an external backend.
 type Fleet struct {
-	env     *env.Env
-	root    *shard.Shard // has the markers: the one shard, or the metadata group of several
-	fleet   *oldfleet.Fleet
-	ended   map[*oldfleet.Server]*endedServer
-	running sync.WaitGroup
+	env         *env.Env
+	root        *shard.Shard // stores the markers: the only shard, or the metadata group if there are several
+	fleet       *oldfleet.Fleet
+	retirements map[*oldfleet.Server]*retirement
+	running     sync.WaitGroup
 
 	mu     sync.Mutex // guards closed, and additions to running
 	closed bool
@@ -46,28 +46,29 @@ type Fleet struct {
 	kept                  atomic.Int64 // found items that were stored here
 }
 
-// endedServer records whether an old server is retired.
-type endedServer struct {
-	mark attune.Key // of the marker item that retires it in this cluster
-	is   atomic.Bool
-	mu   sync.Mutex // held while the item is written
+// retirement records whether an old server is retired.
+type retirement struct {
+	mark      attune.Key // the key of the marker item that retires the server in this cluster
+	isRetired atomic.Bool
+	mu        sync.Mutex // held while the marker is written
 }
 
 const (
-	// warmingKey has the addresses of the old fleet while there is one.
+	// warmingKey is the key of the item that lists the addresses of the old fleet, while the cluster uses one.
 	warmingKey = shard.Reserved + "warm-from"
 	// fillRounds limits the attempts to store a value if its key is written, or its claim is
 	// garbage-collected, meanwhile.
 	fillRounds = 8
-	// checkEnded is how often the markers of retired servers are checked and restored: they may be
-	// evicted or flushed.
-	checkEnded = time.Second
+	// markersEvery is how often the markers of retired servers are checked and restored: they may be evicted or
+	// flushed.
+	markersEvery = time.Second
 )
 
-// Open returns the old fleet, nil without warm-from. root is the one shard, or the metadata group. It runs before this
-// controller serves: it may have to retire the old fleet on its peers, as its own writes would not invalidate it.
+// Open returns the old fleet, or nil if warm-from is not set. root is the only shard, or the metadata group. Open must
+// run before this controller serves: without warm-from it may have to make its peers retire the old fleet, because the
+// writes of this controller would not delete keys there.
 func Open(ctx context.Context, e *env.Env, root *shard.Shard) (_ *Fleet, err error) {
-	o := &Fleet{env: e, root: root, ended: make(map[*oldfleet.Server]*endedServer)}
+	o := &Fleet{env: e, root: root, retirements: make(map[*oldfleet.Server]*retirement)}
 	if e.Config.WarmFrom == "" {
 		return nil, o.retireAll(ctx)
 	}
@@ -76,7 +77,7 @@ func Open(ctx context.Context, e *env.Env, root *shard.Shard) (_ *Fleet, err err
 		return nil, err
 	}
 	for _, s := range o.fleet.Servers {
-		o.ended[s] = &endedServer{mark: root.Key(shard.Reserved + s.Addr)}
+		o.retirements[s] = &retirement{mark: root.Key(shard.Reserved + s.Addr)}
 	}
 	if err := o.announce(ctx); err != nil {
 		o.fleet.Close()
@@ -87,7 +88,8 @@ func Open(ctx context.Context, e *env.Env, root *shard.Shard) (_ *Fleet, err err
 	return o, nil
 }
 
-// announce stores the list of the servers, unless the cluster has it: a restart then needs no quorum.
+// announce stores the list of the old servers, unless the cluster already has that list, so that a restart needs no
+// quorum.
 func (o *Fleet) announce(ctx context.Context) error {
 	it, err := o.root.Replica.Get(ctx, o.root.Key(warmingKey), nil, false)
 	if err == nil && it.Live(o.root.Engine.Now()) && string(it.Value) == o.addrs() {
@@ -102,7 +104,7 @@ func Pending(e *env.Env, root *shard.Shard) bool {
 	return !e.Opened.Load() && (e.Config.WarmFrom != "" || root.Has(root.Key(warmingKey), false))
 }
 
-// addrs lists the servers.
+// addrs returns the addresses of the old servers, separated by commas.
 func (o *Fleet) addrs() string {
 	var all []string
 	for _, s := range o.fleet.Servers {
@@ -132,7 +134,7 @@ func (o *Fleet) retireAll(ctx context.Context) error {
 	return err
 }
 
-// Close waits for requests in flight. The controller's context has ended.
+// Close waits for requests in flight. The controller's context must have ended.
 func (o *Fleet) Close() {
 	o.mu.Lock()
 	o.closed = true
@@ -141,8 +143,8 @@ func (o *Fleet) Close() {
 	o.running.Wait()
 }
 
-// background runs fn on a goroutine. Peers may still forward commands after Close; then fn fails without waiting, and runs
-// at once.
+// background runs fn on a new goroutine. Peers may still forward commands after Close. Then fn runs on the caller's
+// goroutine, where it fails without blocking.
 func (o *Fleet) background(fn func()) {
 	o.mu.Lock()
 	closed := o.closed
@@ -155,7 +157,7 @@ func (o *Fleet) background(fn func()) {
 	}
 }
 
-// write executes ops on a shard, and waits.
+// write executes ops on a shard, and waits for their results.
 func (o *Fleet) write(ctx context.Context, sh *shard.Shard, ops []attune.Op) ([]attune.Result, error) {
 	return sh.Write(ctx, o.env.InUse().OpTimeout, ops...)
 }
@@ -176,9 +178,10 @@ func (o *Fleet) store(ctx context.Context, name, value string) error {
 	}
 }
 
-// maintainMarkers maintains the markers of retired servers, and the item that lists all servers.
+// maintainMarkers periodically restores the markers of retired servers, and the item that lists all servers, if they
+// are missing.
 func (o *Fleet) maintainMarkers() {
-	ticks := time.NewTicker(checkEnded)
+	ticks := time.NewTicker(markersEvery)
 	defer ticks.Stop()
 	for {
 		select {
@@ -187,54 +190,55 @@ func (o *Fleet) maintainMarkers() {
 		case <-ticks.C:
 		}
 		used := false
-		for s, e := range o.ended {
+		for s, e := range o.retirements {
 			if !o.retired(s) {
 				used = true
 			} else if !o.marked(e) {
-				_ = o.retire(s, errors.New("its marker is missing")) // tried again
+				_ = o.retire(s, errors.New("its marker is missing")) // a failure is retried at the next tick
 			}
 		}
 		if used && !o.root.Has(o.root.Key(warmingKey), true) {
-			_ = o.store(o.env.Ctx, warmingKey, o.addrs()) // an error: this controller stops
+			_ = o.store(o.env.Ctx, warmingKey, o.addrs()) // it fails only if this controller is stopping
 		}
 	}
 }
 
-func (o *Fleet) marked(e *endedServer) bool { return o.root.Has(e.mark, true) }
+// marked reports whether the local replica has the marker of a server.
+func (o *Fleet) marked(e *retirement) bool { return o.root.Has(e.mark, true) }
 
 // retired reports whether a server is no longer used.
 func (o *Fleet) retired(s *oldfleet.Server) bool {
-	e := o.ended[s]
-	if !e.is.Load() && o.marked(e) && !e.is.Swap(true) {
+	e := o.retirements[s]
+	if !e.isRetired.Load() && o.marked(e) && !e.isRetired.Swap(true) {
 		o.env.Log.Warn("an old server is not used any more: another controller has given it up, and its log says why", zap.String("server", s.Addr))
 	}
-	return e.is.Load()
+	return e.isRetired.Load()
 }
 
-// retire retires a server in the whole cluster. After an error it is not retired, so no key may be
-// written that had to be invalidated there.
+// retire retires a server in the whole cluster. After an error the server is not retired, so the caller must not write
+// any key that it failed to delete there.
 func (o *Fleet) retire(s *oldfleet.Server, why error) error {
-	e := o.ended[s]
+	e := o.retirements[s]
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.is.Load() && o.marked(e) {
+	if e.isRetired.Load() && o.marked(e) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeoutCause(o.env.Ctx, cmp.Or(o.env.InUse().OpTimeout, time.Minute), errNotEnded)
+	ctx, cancel := context.WithTimeoutCause(o.env.Ctx, cmp.Or(o.env.InUse().OpTimeout, time.Minute), errRetireTimeout)
 	defer cancel()
 	if err := o.store(ctx, string(e.mark.Text), ""); err != nil {
 		return fmt.Errorf("not executed: %w; %w", why, err)
 	}
-	if !e.is.Swap(true) {
+	if !e.isRetired.Swap(true) {
 		o.env.Log.Warn("an old server is not used any more: a written key could not be removed there", zap.String("server", s.Addr), zap.Error(why))
 	}
 	return nil
 }
 
-var errNotEnded = errors.New("timed out telling the other controllers that this server of the old fleet is outdated")
+var errRetireTimeout = errors.New("timed out telling the other controllers that this server of the old fleet is outdated")
 
-// send sends requests to the servers in use that may have their keys, and merges the responses. The Err of a request is
-// the error of its Server; another server may have found the key.
+// send sends each request to the servers that may have its key and are not retired, and merges the responses. If a
+// server fails, send sets Err and Server of the request; another server may still have found the key.
 func (o *Fleet) send(requests []oldfleet.Request) {
 	asked, of := make([]oldfleet.Request, 0, len(requests)), make([]int, 0, len(requests))
 	for i := range requests {
@@ -260,14 +264,14 @@ func (o *Fleet) send(requests []oldfleet.Request) {
 		case a.Err != nil:
 			r.Server, r.Err = a.Server, a.Err
 		case !a.Found || r.Found:
-		case a.Verb == oldfleet.Delete || !o.retired(a.Server): // it may have been retired meanwhile
+		case a.Verb == oldfleet.Delete || !o.retired(a.Server): // the server may have been retired meanwhile
 			r.Found, r.Item = true, a.Item
 		}
 	}
 }
 
-// awaitMarkers returns when this controller has all markers that were stored before. Only the metadata group needs that:
-// in the one shard, a marker is replicated like the write that follows it.
+// awaitMarkers waits until this controller has all markers that were stored before the call. Only the metadata group
+// needs this wait: with one shard, a marker is replicated like the write that follows it.
 func (o *Fleet) awaitMarkers() error {
 	if !o.env.Config.Sharded() {
 		return nil

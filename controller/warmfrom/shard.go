@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/oldfleet"
 )
 
-// Shard is the old fleet as the commands of one local shard use it.
+// Shard gives the commands of one local shard access to the old fleet.
 type Shard struct {
 	*Fleet
 	sh       *shard.Shard
@@ -22,7 +22,7 @@ type Shard struct {
 // For returns the old fleet for the keys of sh, whose items get the limits of k.
 func (o *Fleet) For(sh *shard.Shard, k *keyspace.Keyspace) Shard { return Shard{o, sh, k} }
 
-// Has reports whether the shard has an item for a key, so that the old fleet need not be asked.
+// Has reports whether the shard has an item for a key, in which case the old fleet need not be read.
 func (o Shard) Has(key attune.Key) bool { return o.sh.Has(key, false) }
 
 // Warm fetches missing items from the old fleet in the background, stores them, and calls done.
@@ -48,7 +48,8 @@ func Adapt(ops []attune.Op) {
 	}
 }
 
-// MergeDelete corrects the result of a write whose key existed in the old fleet: a delete has removed an item.
+// MergeDelete corrects the result of a write whose key existed in the old fleet. A delete that found no item here
+// reports Deleted, because it has removed the item there.
 func MergeDelete(op *attune.Op, res *attune.Result) {
 	if op.Verb == attune.Delete && res.Status == attune.NotFound {
 		res.Status = attune.Deleted
@@ -89,8 +90,8 @@ func (o Shard) warmClaimed(keys []attune.Key) {
 			case looks[i].Found:
 				claims = append(claims, attune.Op{Verb: attune.Get, Mode: attune.Vivify, VivifyTTL: -1, Key: keys[i]})
 			case it.Claim() && looks[i].Err == nil:
-				// Another session read the value before it was deleted there, and may be about to
-				// store it: then this miss would be wrong.
+				// Another session read the value before it was deleted in the old fleet, and may be about to store it.
+				// That would make this miss wrong, so delete the claim of that session.
 				claims = append(claims, attune.Op{Verb: attune.Delete, Mode: attune.IfCAS, Compare: it.CAS, Key: keys[i]})
 			}
 			if round == 0 {
@@ -115,9 +116,9 @@ func (o Shard) warmClaimed(keys []attune.Key) {
 	}
 }
 
-// fill fetches values from the old fleet and stores them. With uniques, which are the cas values of the keys' claims, a
-// value is stored only if its claim still holds. Otherwise it is stored with the version before. fill returns the keys
-// to retry.
+// fill fetches values from the old fleet and stores them. uniques, unless nil, are the cas values of the claims on the
+// keys, and a value is stored only if its claim still holds. If uniques is nil, the values are stored with before as
+// their version. fill returns the keys to retry.
 func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key) {
 	gets := make([]oldfleet.Request, len(keys))
 	for i, key := range keys {
@@ -137,7 +138,7 @@ func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again [
 		switch {
 		case r.Found && len(r.Item.Value) <= o.env.InUse().MaxItemOf(o.keyspace):
 			op.Value, op.Flags, op.Exptime = r.Item.Value, r.Item.Flags, exptime(o.limitTTL(r.Item.TTL), o.env.Cluster.Load().WallClock())
-		case uniques != nil: // deleted since, or unreachable
+		case uniques != nil: // the key was deleted after the claim, or its server is unreachable
 			op = attune.Op{Verb: attune.Delete, Mode: attune.IfCAS, Compare: uniques[i], Key: keys[i]}
 		default:
 			continue
@@ -157,13 +158,13 @@ func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again [
 		case res[i].Status == attune.Stored:
 			o.kept.Add(1)
 		case uniques != nil && (res[i].Status == attune.NotFound || res[i].Status == attune.Exists):
-			again = append(again, fills[i].Key) // there may be an item, or just another claim
+			again = append(again, fills[i].Key) // the key may have an item now, or just another claim
 		}
 	}
 	return again
 }
 
-// count counts a lookup.
+// count counts a lookup by its outcome.
 func (o *Fleet) count(r *oldfleet.Request) {
 	switch {
 	case r.Found:
@@ -175,7 +176,8 @@ func (o *Fleet) count(r *oldfleet.Request) {
 	}
 }
 
-// limitTTL returns the seconds that the keyspace allows an item which has so many left; 0 is no expiry.
+// limitTTL applies the default and the maximum ttl of the keyspace to the remaining ttl of an item. Both the argument
+// and the result are in seconds; 0 is no expiry.
 func (o Shard) limitTTL(ttl int64) int64 {
 	k := o.keyspace
 	switch {
@@ -189,16 +191,16 @@ func (o Shard) limitTTL(ttl int64) int64 {
 
 // exptime converts a remaining ttl in seconds to a protocol exptime; 0 is no expiry.
 func exptime(ttl int64, now time.Time) int64 {
-	const longest = 60 * 60 * 24 * 30 // a larger one is unix time
+	const longest = 60 * 60 * 24 * 30 // a larger exptime is a unix time
 	if ttl > longest {
 		return now.Unix() + ttl
 	}
 	return ttl
 }
 
-// prepare readies the old fleet for writes: it copies the items that read-modify-write ops depend on,
-// then deletes all keys of ops there. removed reports which existed. After an error the ops must not
-// be executed.
+// prepare readies the old fleet for writes: it copies the items that read-modify-write ops depend on, and then deletes
+// all keys of ops in the old fleet. Bit i of removed is set if the key of ops[i] existed there. After an error the ops
+// must not be executed.
 func (o Shard) prepare(ops []attune.Op) (removed uint32, err error) {
 	if ops[0].FlushesPrefix() {
 		return 0, errors.New("not executed: the servers of warm-from cannot flush a prefix; finish the move first")
