@@ -21,9 +21,8 @@ const maxReply = 512
 
 // Access configures TLS and logins.
 type Access struct {
-	// TLS returns the configuration for a connection to an address with tls: in front, whose
-	// name or IP is host. nil: the server's certificate must be signed by a CA that the system
-	// trusts.
+	// TLS returns the TLS configuration for an address that begins with "tls:". host is the name or IP of that
+	// address. If TLS is nil, the server's certificate must be signed by a CA that the system trusts.
 	TLS func(host string) (*tls.Config, error)
 	// User and Password are sent on each new connection, with memcached's text authentication,
 	// unless User is empty.
@@ -39,8 +38,8 @@ type Access struct {
 // login, and received none or a wrong one.
 type LoginError struct {
 	Server string
-	User   string // empty: none was given
-	Reply  string // the server's line
+	User   string // empty if no user was given
+	Reply  string // the server's response
 }
 
 func (e *LoginError) Error() string {
@@ -56,6 +55,7 @@ func (a *Access) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return a.dial(ctx, new(net.Dialer).DialContext, addr)
 }
 
+// dial is Dial with a custom function that opens the connection.
 func (a *Access) dial(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), addr string) (net.Conn, error) {
 	plain, secure := strings.CutPrefix(addr, tlsPrefix)
 	if a.User != "" && a.OnlyTLS && !secure {
@@ -92,6 +92,7 @@ func (a *Access) dial(ctx context.Context, dial func(ctx context.Context, networ
 	return nc, nil
 }
 
+// encrypt performs the TLS handshake on nc and returns the TLS connection.
 func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, address string) (net.Conn, error) {
 	host := "localhost"
 	if network != "unix" {
@@ -121,14 +122,14 @@ func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, address stri
 	return secure, err
 }
 
-// login sends user and password as the value of a first set. A server that requires no login
-// stores it, as expired.
+// login sends the user and the password as the value of the first set on the connection. A server that requires
+// no login stores that value as an item that has already expired.
 func (a *Access) login(nc net.Conn, addr string) error {
 	value := a.User + " " + a.Password
 	if _, err := fmt.Fprintf(nc, "set attune:login 0 -1 %d\r\n%s\r\n", len(value), value); err != nil {
 		return err
 	}
-	// Byte by byte, as later bytes belong to the next reader.
+	// Read byte by byte, because the bytes after this line belong to the next reader of nc.
 	var line []byte
 	for b := make([]byte, 1); len(line) < maxReply && !bytes.HasSuffix(line, []byte("\n")); {
 		if n, err := nc.Read(b); n == 0 && err != nil {
@@ -149,7 +150,8 @@ func (a *Access) login(nc net.Conn, addr string) error {
 	return fmt.Errorf("unexpected response to the login: %q", reply)
 }
 
-// sasl logs in in the binary protocol. A server that requires no login may not know the command.
+// sasl logs in with SASL PLAIN over the binary protocol. The status "unknown command" counts as success,
+// because a server that requires no login may not support the command.
 func (a *Access) sasl(nc net.Conn, addr string) error {
 	const request, reply, auth, unknown, mechanism = 0x80, 0x81, 0x21, 0x81, "PLAIN"
 	body := mechanism + "\x00" + a.User + "\x00" + a.Password

@@ -4,6 +4,6 @@ package client
 
 import "net"
 
-// alive cannot check this without blocking here, so the first request after a restart of the
-// server may end in a LostError.
+// alive always reports true, because on this system an idle connection cannot be checked without blocking. So
+// the first request after a restart of the server may end in a LostError.
 func alive(net.Conn) bool { return true }

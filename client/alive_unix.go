@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// alive reports whether an idle connection is open, with nothing to read: a read would block.
-// At the end of file the server has closed it. Any byte is an unexpected response, after which
+// alive reports whether an idle connection is still usable, which is the case if a read would block. End of
+// file means that the server has closed the connection. Any pending byte is an unexpected response, after which
 // the stream cannot be parsed.
 func alive(nc net.Conn) bool {
 	if secure, ok := nc.(*tls.Conn); ok {

@@ -25,8 +25,8 @@ var ErrUnreachable = errors.New("no controller reachable")
 // it was started. Its outcome is unknown: it may have been executed. The caller decides whether
 // it can be repeated.
 type LostError struct {
-	Controller string // its address, as given to New
-	Err        error  // of the connection: io.EOF, a *net.OpError, ...
+	Controller string // the controller's address, as given to New
+	Err        error  // the connection's error: io.EOF, a *net.OpError, ...
 }
 
 func (e *LostError) Error() string {
@@ -39,8 +39,8 @@ func (e *LostError) Unwrap() error { return e.Err }
 // concurrently. Its fields, and those of the embedded client, must be set before the first
 // call.
 type Client struct {
-	// Client is the embedded gomemcache client. Its own DialContext is in use: set the one
-	// below.
+	// Client is the embedded gomemcache client. Do not set its DialContext, which this package uses; set the
+	// DialContext field below instead.
 	*memcache.Client
 
 	// DialContext, if not nil, connects to a controller instead of net.Dialer. The network is
@@ -68,7 +68,7 @@ func New(servers ...string) *Client {
 		// gomemcache's deadline is for one dial, and connect may need several.
 		cn, err := c.connect(context.WithoutCancel(ctx))
 		if err != nil {
-			return nil, err // not cn: a nil *conn is not a nil net.Conn
+			return nil, err // do not return cn: a nil *conn is not a nil net.Conn
 		}
 		return cn, nil
 	}
@@ -86,7 +86,7 @@ func (c *Client) Controller() string {
 
 // Close closes the idle connections. The Client may still be used.
 func (c *Client) Close() error {
-	c.keep(nil)
+	c.setIdle(nil)
 	return c.Client.Close()
 }
 
@@ -97,8 +97,9 @@ func (c *Client) timeout() time.Duration {
 	return memcache.DefaultTimeout // as gomemcache does
 }
 
-// connect dials the current controller, and if that fails the next ones: each once, for at most
-// Timeout. Any operation may switch controllers here, writes included, as nothing was sent yet.
+// connect dials the current controller and, if that fails, the following ones. It dials each controller once,
+// for at most Timeout. Any operation may switch controllers here, even a write, because nothing has been sent
+// yet.
 func (c *Client) connect(ctx context.Context) (*conn, error) {
 	at := c.controllers.current.Load()
 	var failures []string
@@ -109,7 +110,7 @@ func (c *Client) connect(ctx context.Context) (*conn, error) {
 		}
 		var login *LoginError
 		if errors.Is(err, context.Canceled) || errors.As(err, &login) {
-			return nil, err // canceled by the caller: no failure of the controller
+			return nil, err // a cancellation or a rejected login is not a failure of the controller
 		}
 		failures = append(failures, err.Error())
 		c.controllers.failed(at)
@@ -134,7 +135,7 @@ func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 // ErrorLine returns the line with which the server rejected the operation that failed with err:
 // ERROR, CLIENT_ERROR or SERVER_ERROR, with its text. It returns false for any other err.
 //
-// gomemcache has the line only in its error texts, in one of three forms.
+// gomemcache exposes the line only inside its errors, in one of three forms.
 func ErrorLine(err error) (line string, ok bool) {
 	if err == nil {
 		return "", false
@@ -158,7 +159,7 @@ func ErrorLine(err error) (line string, ok bool) {
 	return line, isErrorLine(line)
 }
 
-// errorLine is the error of a Raw call: the server's line.
+// errorLine is an error response of the server, as Raw returns it.
 type errorLine string
 
 func (r errorLine) Error() string { return string(r) }

@@ -314,7 +314,7 @@ func TestRaw(t *testing.T) {
 	}
 	at(t, c, a)
 	c.Timeout = 10 * short
-	if err := c.Raw(t.Context(), []byte("mg k v\r\n"), collect("")); readAgain(err) == false {
+	if err := c.Raw(t.Context(), []byte("mg k v\r\n"), collect("")); canRetryRead(err) == false {
 		t.Fatalf("got %v, want a LostError", err)
 	}
 }
@@ -344,8 +344,8 @@ func TestErrorLine(t *testing.T) {
 			if got, ok := ErrorLine(err); got != line || !ok {
 				t.Errorf("%d: got %q from %v, want %q", i, got, err, line)
 			}
-			if server := strings.HasPrefix(line, "SERVER_ERROR"); readAgain(err) != server || notExecuted(err) {
-				t.Errorf("%d: after %v a read would be asked for again: %v, and a write: %v", i, err, readAgain(err), notExecuted(err))
+			if server := strings.HasPrefix(line, "SERVER_ERROR"); canRetryRead(err) != server || notExecuted(err) {
+				t.Errorf("%d: after %v a read would be asked for again: %v, and a write: %v", i, err, canRetryRead(err), notExecuted(err))
 			}
 		}
 	}

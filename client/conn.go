@@ -14,15 +14,14 @@ const unauthenticated = "CLIENT_ERROR unauthenticated"
 // conn is a connection in the pool of gomemcache, or of Raw. It is used by one goroutine at a
 // time.
 type conn struct {
-	net.Conn // to the controller below; replaced by ready
+	net.Conn // the connection to the controller with index at; ready may replace it
 	client   *Client
 	at       uint32 // index of the controller
-	// busy: a request was started, and nothing of its response was read yet. A client without
-	// pipelining reads a response before it writes again, so the first Write while not busy is
-	// the beginning of a request.
+	// busy is true from the start of a request until the first byte of its response is read. A client without
+	// pipelining reads a response before it writes again, so a Write while busy is false begins a new request.
 	busy bool
-	// used: a response was read. Before that, unread data may be what a TLS server sends after
-	// the handshake, and not an unexpected response.
+	// used is true once a response has been read. Until then, pending data may be messages that a TLS server
+	// sends after the handshake, rather than an unexpected response.
 	used bool
 }
 
@@ -38,6 +37,7 @@ func (cn *conn) Write(p []byte) (int, error) {
 	return n, cn.lost(err)
 }
 
+// Read reads part of a response. It returns an error if the server responds with HTTP or requires a login.
 func (cn *conn) Read(p []byte) (int, error) {
 	n, err := cn.Conn.Read(p)
 	if cn.busy {
@@ -70,16 +70,16 @@ func (cn *conn) ready(ctx context.Context) error {
 	}
 	cn.Conn.Close()
 	cn.Conn, cn.at, cn.used = fresh.Conn, fresh.at, false
-	return cn.extend()
+	return cn.extendDeadline()
 }
 
-// extend gives the next step the whole Timeout.
-func (cn *conn) extend() error {
+// extendDeadline sets the connection's deadline to Timeout from now.
+func (cn *conn) extendDeadline() error {
 	return cn.SetDeadline(time.Now().Add(cn.client.timeout()))
 }
 
-// lost turns a failure of the connection into a LostError and switches to the next controller.
-// A connection closed by this client is no failure of the controller.
+// lost turns a failure of the connection into a LostError and switches to the next controller. If this client
+// closed the connection itself, the controller has not failed, and err is returned unchanged.
 func (cn *conn) lost(err error) error {
 	if err == nil || errors.Is(err, net.ErrClosed) {
 		return err

@@ -8,10 +8,10 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
-// controllers is the list of controllers, and which of them is current. It is the selector that
-// gomemcache queries for the server of a key, and also the server that it returns: one address
-// for all controllers. So gomemcache's pool, which is keyed by address, has no connections that
-// only a former controller could use.
+// controllers is the list of controllers and the index of the current one. It is both the selector that
+// gomemcache asks for the server of a key, and the single address that the selector returns. gomemcache keys
+// its connection pool by address, so all controllers share one pool, and no connection is stranded in the pool
+// of a former controller.
 type controllers struct {
 	addrs   []string
 	current atomic.Uint32 // an index into addrs
@@ -33,9 +33,8 @@ func (cs *controllers) PickServer(string) (net.Addr, error) {
 	return cs, nil
 }
 
-// Each implements memcache.ServerSelector. It returns only one controller: a flush_all on any
-// of them applies to every replica, and a second one would only delete what was written since
-// the first.
+// Each implements memcache.ServerSelector. It calls f only once: a flush_all on any controller applies to every
+// replica, and a second flush_all would only delete the items written since the first.
 func (cs *controllers) Each(f func(net.Addr) error) error {
 	if len(cs.addrs) == 0 {
 		return memcache.ErrNoServers
@@ -43,12 +42,14 @@ func (cs *controllers) Each(f func(net.Addr) error) error {
 	return f(cs)
 }
 
-// failed makes the controller after at the current one. Requests to one controller often fail
-// together. Only the first switches: for the others at is no longer current.
+// failed records that the controller with index at has failed, and makes the next controller the current one.
+// Concurrent requests to one controller often fail together. Only the first call switches, because at is no
+// longer current for the later ones.
 func (cs *controllers) failed(at uint32) {
 	cs.current.CompareAndSwap(at, cs.after(at))
 }
 
+// after returns the index that follows at, wrapping around at the end of the list.
 func (cs *controllers) after(at uint32) uint32 { return (at + 1) % uint32(len(cs.addrs)) }
 
 // endpoint returns the arguments of net.Dial for an address: a path, with or without "unix:"

@@ -5,14 +5,14 @@
 //	err := c.Set(&memcache.Item{Key: "greeting", Value: []byte("hello")})
 //
 // Memcache clients normally distribute keys over their servers, as each server has a part of
-// them. All controllers of an attune cluster have the same items, so distribution has no
-// benefit. It would also cost the session guarantees of the levels causal and sequential, which
+// the keys. Every controller of an attune cluster serves all keys, so distribution is not
+// needed. It would also cost the session guarantees of the levels causal and sequential, which
 // apply to the connections of one controller.
 //
 // # Parts
 //
 //   - [Client] embeds *memcache.Client, and repeats operations that can be repeated safely.
-//   - controllers is gomemcache's ServerSelector, and the only address that it returns. It has
+//   - controllers is gomemcache's ServerSelector, and the only address that it returns. It tracks
 //     the current controller.
 //   - conn is a pooled connection. It is bound to a controller per request, not for its
 //     lifetime: between two requests it switches to the current controller, and reconnects if
@@ -46,11 +46,11 @@
 //   - [LostError]: the connection broke, or Timeout passed, after the request was started. The
 //     outcome of a write is unknown, and it is never repeated: a second incr would count twice.
 //     Get and GetMulti are repeated, at most once per controller.
-//   - a line for which [ErrorLine] reports a SERVER_ERROR such as not ready or no quorum: not
-//     executed. So any operation, except Raw, was sent to each of the other controllers once,
-//     and this is the response of the last. docs/levels.md lists these errors.
-//   - a line for which ErrorLine reports another SERVER_ERROR: unless that list says otherwise, the outcome of
-//     a write is unknown, and a read was sent to the other controllers. After a write the
+//   - a SERVER_ERROR (see [ErrorLine]) such as not ready or no quorum: the operation was not
+//     executed. Any operation except Raw has then been tried once on every controller, and the
+//     error is the response of the last one. docs/levels.md lists these errors.
+//   - any other SERVER_ERROR: unless that list says otherwise, the outcome of a write is
+//     unknown. A read has been tried on the other controllers. After a write the
 //     controller stays the current one, as it is alive and responds with a reason.
 //
 // So an orderly stop of a controller fails no operation: until it closes a connection, it

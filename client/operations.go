@@ -12,14 +12,14 @@ import (
 // Get returns the item of a key, or memcache.ErrCacheMiss. If the connection is lost, or the
 // controller responds with SERVER_ERROR, it tries the other controllers.
 func (c *Client) Get(key string) (item *memcache.Item, err error) {
-	err = c.try(readAgain, func() error { item, err = c.Client.Get(key); return err })
+	err = c.try(canRetryRead, func() error { item, err = c.Client.Get(key); return err })
 	return item, err
 }
 
 // GetMulti returns the existing items, by key. If the connection is lost, or the controller
 // responds with SERVER_ERROR, it tries the other controllers.
 func (c *Client) GetMulti(keys []string) (items map[string]*memcache.Item, err error) {
-	err = c.try(readAgain, func() error { items, err = c.Client.GetMulti(keys); return err })
+	err = c.try(canRetryRead, func() error { items, err = c.Client.GetMulti(keys); return err })
 	return items, err
 }
 
@@ -35,30 +35,28 @@ func (c *Client) Set(item *memcache.Item) error {
 	return c.try(notExecuted, func() error { return c.Client.Set(item) })
 }
 
-// Add writes an item if its key has none; else it returns memcache.ErrNotStored.
+// Add writes an item if its key does not exist; otherwise it returns memcache.ErrNotStored.
 func (c *Client) Add(item *memcache.Item) error {
 	return c.try(notExecuted, func() error { return c.Client.Add(item) })
 }
 
-// Replace writes an item if its key has one; else it returns memcache.ErrNotStored.
+// Replace writes an item if its key exists; otherwise it returns memcache.ErrNotStored.
 func (c *Client) Replace(item *memcache.Item) error {
 	return c.try(notExecuted, func() error { return c.Client.Replace(item) })
 }
 
-// Append adds to the end of a value, or returns memcache.ErrNotStored if there is
-// none.
+// Append adds to the end of a value, or returns memcache.ErrNotStored if the key does not exist.
 func (c *Client) Append(item *memcache.Item) error {
 	return c.try(notExecuted, func() error { return c.Client.Append(item) })
 }
 
-// Prepend adds to the front of a value, or returns memcache.ErrNotStored if there
-// is none.
+// Prepend adds to the front of a value, or returns memcache.ErrNotStored if the key does not exist.
 func (c *Client) Prepend(item *memcache.Item) error {
 	return c.try(notExecuted, func() error { return c.Client.Prepend(item) })
 }
 
-// CompareAndSwap writes an item that was read, unless it was written since. Then it returns
-// memcache.ErrCASConflict, or memcache.ErrCacheMiss if the item no longer exists.
+// CompareAndSwap writes an item that was read earlier. It returns memcache.ErrCASConflict if the item has been
+// written since that read, and memcache.ErrCacheMiss if the item no longer exists.
 func (c *Client) CompareAndSwap(item *memcache.Item) error {
 	return c.try(notExecuted, func() error { return c.Client.CompareAndSwap(item) })
 }
@@ -87,8 +85,8 @@ func (c *Client) FlushAll() error {
 // attune. Nothing was deleted.
 var ErrNoFlushPrefix = errors.New("the server does not support flush_prefix")
 
-// FlushPrefix deletes all items whose keys begin with prefix, which has 1 to 237 bytes that are valid
-// in a key; else it returns memcache.ErrMalformedKey.
+// FlushPrefix deletes all items whose keys begin with prefix. The prefix must consist of 1 to 237 bytes that
+// are valid in a key; otherwise FlushPrefix returns memcache.ErrMalformedKey.
 func (c *Client) FlushPrefix(prefix string) error {
 	if prefix == "" {
 		return memcache.ErrMalformedKey
@@ -114,16 +112,16 @@ func (c *Client) Decrement(key string, delta uint64) (value uint64, err error) {
 	return value, err
 }
 
-// try executes an operation, at most once per controller: it repeats it after errors that again
-// accepts.
-func (c *Client) try(again func(error) bool, op func() error) error {
+// try executes op, and repeats it on the next controller while retryable accepts its error. It makes at most as
+// many attempts as there are controllers.
+func (c *Client) try(retryable func(error) bool, op func() error) error {
 	for tries := len(c.controllers.addrs); ; tries-- {
 		at := c.controllers.current.Load()
 		err := op()
-		if !again(err) {
+		if !retryable(err) {
 			return err
 		}
-		if _, answered := ErrorLine(err); answered { // else conn has switched already
+		if _, answered := ErrorLine(err); answered { // otherwise conn has already switched controllers
 			c.controllers.failed(at)
 		}
 		if tries <= 1 {
@@ -132,20 +130,22 @@ func (c *Client) try(again func(error) bool, op func() error) error {
 	}
 }
 
-// notExecuted reports whether a controller did not execute an operation that another one may. After other
-// errors the outcome is unknown, or repetition does not help, as with an overloaded controller.
+// notExecuted reports whether err means that the controller did not execute the operation, and that another
+// controller may. After other errors the outcome is unknown, or a retry does not help, as with an overloaded
+// controller.
 func notExecuted(err error) bool {
 	line, _ := ErrorLine(err)
 	text, failed := strings.CutPrefix(line, "SERVER_ERROR ")
 	return failed && failure.OutcomeOf(text) == failure.NotExecuted
 }
 
-// readAgain reports whether a read that failed with err may be repeated: the connection was
-// lost, or the controller could not serve it, for example because its memcached is down. For a
-// read it does not matter whether the request was executed. ErrUnreachable is not among them,
-// as all controllers were tried. Writes (GetAndTouch is one) are repeated only if they were
-// rejected: those that were certainly not sent have already been tried elsewhere by connect.
-func readAgain(err error) bool {
+// canRetryRead reports whether a read that failed with err may be repeated: the connection was lost, or the
+// controller could not serve the read, for example because its memcached is down. For a read it does not matter
+// whether the request was executed. ErrUnreachable is not retried, because all controllers have been tried.
+//
+// Writes, including GetAndTouch, are repeated only if they were rejected. If a write could not be sent at all,
+// connect has already tried the other controllers.
+func canRetryRead(err error) bool {
 	var lost *LostError
 	line, _ := ErrorLine(err)
 	return errors.As(err, &lost) || strings.HasPrefix(line, "SERVER_ERROR")

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	maxLine  = 8 << 10 // a response line; the longest have a key of 250 bytes
-	maxBlock = 1 << 30 // a data block: the largest item size that memcached accepts as a setting
+	maxLine  = 8 << 10 // bytes in a response line; the longest lines contain a key of 250 bytes
+	maxBlock = 1 << 30 // bytes in a data block: the largest item size that memcached can be configured for
 )
 
 // rawConn is a connection of Raw.
@@ -51,7 +51,7 @@ func (c *Client) Raw(ctx context.Context, request []byte, each func(line, block 
 		nc.Close()
 		return err
 	}
-	c.keep(rc)
+	c.setIdle(rc)
 	return nil
 }
 
@@ -75,9 +75,9 @@ func (c *Client) rawConn(ctx context.Context) (*rawConn, error) {
 	return rc, nil
 }
 
-// keep makes rc, which may be nil, the idle connection, and closes the previous one: of
-// concurrent calls only one keeps its connection.
-func (c *Client) keep(rc *rawConn) {
+// setIdle makes rc, which may be nil, the idle connection, and closes the previous one. So if several calls of
+// Raw run concurrently, only one of their connections is kept.
+func (c *Client) setIdle(rc *rawConn) {
 	c.mu.Lock()
 	old := c.idle
 	c.idle = rc
@@ -87,15 +87,16 @@ func (c *Client) keep(rc *rawConn) {
 	}
 }
 
+// roundTrip writes request and passes the responses to each, as described at Raw.
 func (rc *rawConn) roundTrip(request []byte, each func(line, block []byte) bool) error {
-	if err := rc.extend(); err != nil {
+	if err := rc.extendDeadline(); err != nil {
 		return err
 	}
 	if _, err := rc.Write(request); err != nil {
 		return err
 	}
 	for {
-		if err := rc.extend(); err != nil {
+		if err := rc.extendDeadline(); err != nil {
 			return err
 		}
 		line, err := rc.r.ReadSlice('\n')
@@ -116,8 +117,8 @@ func (rc *rawConn) roundTrip(request []byte, each func(line, block []byte) bool)
 	}
 }
 
-// block reads the data block after line. That overwrites the buffer that contains line, so line
-// is copied first.
+// block reads the data block that follows a VA or VALUE line; after other lines it returns nil. Reading
+// overwrites the buffer that contains line, so block first replaces *line by a copy.
 func (rc *rawConn) block(line *[]byte) ([]byte, error) {
 	fields := bytes.Fields(*line)
 	var size []byte

@@ -39,8 +39,8 @@ type Client struct {
 	// TokenFile is a file with the admin token, which is read for each request; empty if the
 	// controller requires none.
 	TokenFile string
-	// Controller, if set, is the name of the controller that requests are for. Another one at
-	// Addr rejects them.
+	// Controller, if set, is the name of the controller that requests are meant for. If a different controller
+	// listens at Addr, it rejects them.
 	Controller string
 	// TLS enables TLS if it has a CA.
 	TLS TLS
@@ -50,11 +50,11 @@ type Client struct {
 
 // TLS names files in PEM format, which are read for each request.
 type TLS struct {
-	CA        string // CA certificates that must have signed the controller's
+	CA        string // CA certificates that verify the controller's certificate
 	Cert, Key string // client certificate, if the controller requires one; Cert may contain the key
 }
 
-// Config returns the TLS configuration for host. Without a CA, those of the system are used.
+// Config returns the TLS configuration for host. Without a CA, the system's CAs are used.
 func (t TLS) Config(host string) (*tls.Config, error) {
 	files, err := tlsfiles.Open(tlsfiles.Names{CA: t.CA, Cert: t.Cert, Key: t.Key}, func(error) {})
 	if err != nil {
@@ -67,14 +67,14 @@ func (t TLS) Config(host string) (*tls.Config, error) {
 // Refused is an error response of a controller, with its reason.
 type Refused struct {
 	Addr   string
-	Status int    // of HTTP
-	Text   string // safe for a terminal
+	Status int    // HTTP status code
+	Text   string // the reason, safe to print on a terminal
 }
 
 func (r *Refused) Error() string { return r.Addr + " refuses: " + r.Text }
 
-// Get requests path and returns the body of the response, which the caller closes. Errors are
-// [Refused], those of the network and of ctx.
+// Get requests path and returns the body of the response, which the caller must close. An error response is
+// returned as a [Refused]; other errors come from the network or from ctx.
 func (c *Client) Get(ctx context.Context, path string, query url.Values) (io.ReadCloser, error) {
 	if len(query) > 0 {
 		path += "?" + query.Encode()
@@ -82,7 +82,7 @@ func (c *Client) Get(ctx context.Context, path string, query url.Values) (io.Rea
 	return c.do(ctx, http.MethodGet, path, "", nil)
 }
 
-// GetJSON is Get for a JSON response: it is decoded into v, and returned unchanged.
+// GetJSON is like Get for a JSON response. It decodes the response into v, and also returns the raw bytes.
 func (c *Client) GetJSON(ctx context.Context, path string, query url.Values, v any) ([]byte, error) {
 	body, err := c.Get(ctx, path, query)
 	return c.decode(body, err, v)
@@ -99,12 +99,14 @@ func (c *Client) Send(ctx context.Context, method, path string, form url.Values,
 	return err
 }
 
-// Post sends body. The response is JSON: it is decoded into v, and returned unchanged.
+// Post sends body to path. It decodes the JSON response into v, and also returns the raw bytes.
 func (c *Client) Post(ctx context.Context, path string, body []byte, v any) ([]byte, error) {
 	answer, err := c.do(ctx, http.MethodPost, path, "application/octet-stream", bytes.NewReader(body))
 	return c.decode(answer, err, v)
 }
 
+// decode takes the results of do. Unless err is set, it decodes the JSON in body into v, closes body, and
+// returns the raw bytes.
 func (c *Client) decode(body io.ReadCloser, err error, v any) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -120,7 +122,8 @@ func (c *Client) decode(body io.ReadCloser, err error, v any) ([]byte, error) {
 	return raw, nil
 }
 
-// do sends a request. Any status other than 200 is an error.
+// do sends a request and returns the body of the response. kind is the Content-Type of the request, or empty.
+// Any status other than 200 is an error.
 func (c *Client) do(ctx context.Context, method, path, kind string, body io.Reader) (io.ReadCloser, error) {
 	if c.Addr == "off" {
 		return nil, errors.New("the admin address is off; start the controller with --admin host:port")
@@ -133,7 +136,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	if err != nil {
 		name = host
 	}
-	var secure *tls.Config // nil is plain text
+	var secure *tls.Config // nil means no TLS
 	scheme := "http://"
 	if c.TLS.CA != "" {
 		secure, err = c.TLS.Config(name)
@@ -158,7 +161,8 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 		query.Set("controller", c.Controller)
 		req.URL.RawQuery = query.Encode()
 	}
-	req.Header.Set("Sec-Attune-Client", "1") // a browser cannot send it, so any host name is accepted
+	// Browsers cannot send this header, so the controller accepts any host name in a request that has it.
+	req.Header.Set("Sec-Attune-Client", "1")
 	if kind != "" {
 		req.Header.Set("Content-Type", kind)
 	}
@@ -179,8 +183,8 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	resp, err := transport.RoundTrip(req)
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) {
-		// The certificates may be those of the client port, which has the same flags. Within
-		// this machine the connection cannot be intercepted.
+		// The admin address has no TLS. The certificates may be meant for the client port, which uses the same
+		// flags. Retry without TLS if the address is local, where the connection cannot be intercepted.
 		if ip, bad := netip.ParseAddr(name); name == "localhost" || (bad == nil && ip.IsLoopback()) {
 			local := *c
 			local.TLS = TLS{}
@@ -222,14 +226,14 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	return nil, refused
 }
 
-// isAnswer reports whether the text of a 404 is a controller's answer on a route that it has, and
-// not the default of its router, or the page of another server.
+// isAnswer reports whether the text of a 404 response comes from one of a controller's handlers, rather than
+// from its router's default handler or from another kind of server.
 func isAnswer(resp *http.Response, text string) bool {
 	return strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain") && text != "" && text != "404 page not found"
 }
 
-// Identify checks that Addr belongs to the intended controller. It is for releases that execute
-// requests meant for another one.
+// Identify checks that Addr belongs to the intended controller. It protects against releases that execute a
+// request even if it names a different controller.
 func (c *Client) Identify(ctx context.Context) error {
 	var node struct{ Name string }
 	if _, err := c.GetJSON(ctx, "/api/node", nil, &node); err != nil {
@@ -238,7 +242,7 @@ func (c *Client) Identify(ctx context.Context) error {
 	return c.Is(node.Name)
 }
 
-// Is returns an error if name, the controller at Addr, is not the one that requests are for.
+// Is returns an error if c.Controller is set and differs from name, the name that the controller at Addr reported.
 func (c *Client) Is(name string) error {
 	if c.Controller == "" || c.Controller == name {
 		return nil
@@ -246,8 +250,8 @@ func (c *Client) Is(name string) error {
 	return fmt.Errorf("%s is the admin address of %s, not of %s: not executed; give the admin address of %s with --admin", c.Addr, clean(name), c.Controller, c.Controller)
 }
 
-// Reach returns the admin address addr of the controller called name, as it is dialed from
-// here, if clients reach it at server.
+// Reach translates addr, the admin address that the controller called name reports, into an address that can be
+// dialed from this machine. server is the address at which memcache clients reach that controller.
 func Reach(addr, server, name string) (string, error) {
 	server = strings.TrimPrefix(server, "tls:")
 	if strings.HasPrefix(addr, "unix:") {
@@ -273,14 +277,14 @@ func Reach(addr, server, name string) (string, error) {
 		}
 		return net.JoinHostPort(serverHost, port), nil
 	}
-	// Its loopback address is that of another machine, unless it is on this one.
+	// The admin address is a loopback address, so it is reachable only if the controller runs on this machine.
 	if serverHost != "localhost" && (atErr != nil || !at.IsLoopback()) {
 		return "", fmt.Errorf("the admin address of %s, %s, is reachable only on its own machine: run this there, or give a reachable one with --admin", name, addr)
 	}
 	return addr, nil
 }
 
-// clean removes control characters, which could change the terminal.
+// clean quotes s if it contains unprintable characters, which a terminal could interpret as commands.
 func clean(s string) string {
 	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return strconv.Quote(s)

@@ -15,25 +15,25 @@ import (
 // peers.
 const adminTimeout = 15 * time.Second
 
-// adminContext returns the context of the running command with that limit.
+// adminContext returns the context of the running command, limited to adminTimeout.
 func (sh *shell) adminContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(sh.ctx, adminTimeout, errors.New("timed out waiting for the controller"))
 }
 
-// FindAdmin returns the admin client of the controller at o's servers. Its address is o.Admin,
-// or the one that the controller reports.
+// FindAdmin returns an admin client for the controller at o.Servers. The admin address is o.Admin or, if that
+// is empty, the address that the controller reports.
 func FindAdmin(ctx context.Context, o Options) (*admin.Client, error) {
 	sh := newShell(ctx, o)
 	defer sh.client.Close()
 	at, err := sh.admin()
 	if err != nil {
-		return nil, verdict(err)
+		return nil, translateError(err)
 	}
 	return at, nil
 }
 
-// admin returns the admin client of the current controller. Its address is the given one, or
-// the one that the controller reports.
+// admin returns an admin client for the current controller. The admin address is Options.Admin or, if that is
+// empty, the address that the controller reports.
 func (sh *shell) admin() (*admin.Client, error) {
 	at := &admin.Client{Addr: sh.adminAddr, TokenFile: sh.tokenFile, TLS: sh.adminTLS, DialContext: sh.dial}
 	if at.Addr != "" {
@@ -56,8 +56,8 @@ func (sh *shell) admin() (*admin.Client, error) {
 	if err != nil || its.peers == "" || its.peers == at.Addr {
 		return at, err
 	}
-	// At the host of the client address, another controller may have that port: containers
-	// publish theirs side by side.
+	// The admin port on the host of the client address may belong to a different controller, because several
+	// containers publish their ports on one host. In that case, use the admin address that the peers use.
 	ctx, cancel := sh.adminContext()
 	defer cancel()
 	if at.Identify(ctx) != nil {
@@ -66,8 +66,8 @@ func (sh *shell) admin() (*admin.Client, error) {
 	return at, nil
 }
 
-// identity has the fields of "stats attune" that describe a controller. Without a name the
-// server is another memcache server.
+// identity has the fields of "stats attune" that describe a controller. If name is empty, the server is some
+// other memcache server.
 type identity struct {
 	name, level string
 	admin       string // its admin address, as in its settings

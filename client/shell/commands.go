@@ -15,23 +15,23 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// command is a row of the table for execution, help and completion.
+// command is a row of the command table, which drives execution, help and completion.
 type command struct {
 	name     string
 	aliases  []string
 	args     string   // as printed by help
 	min, max int      // number of arguments; max < 0 means any number
-	options  []string // accepted ones of --ttl, --flags, --raw and --json
+	options  []string // which of --ttl, --flags, --raw and --json it accepts
 	sections []string // completions of its first argument
 	short    string   // one line for the list
-	long     string   // more, for `help NAME`; may be empty
+	long     string   // further text for `help NAME`; may be empty
 	run      func(sh *shell, in input) error
 	meta     bool // the line is sent as typed
 	local    bool // not a memcache command
 	operator bool // executed by Options.Operate
 }
 
-// input is the input of a command.
+// input is the parsed arguments and options of a command.
 type input struct {
 	verb  string
 	args  []word
@@ -41,10 +41,11 @@ type input struct {
 	json  bool
 	// For meta commands only.
 	line  string // as typed, up to " -- "
-	block *word  // what follows it, or nil
+	block *word  // the value after " -- ", or nil
 }
 
-// commands is a function, not a variable, because help is in the table it prints.
+// commands returns the command table. A variable would be an initialization cycle, because the help command is
+// in the table and prints it.
 func commands() []command {
 	stores := []string{"--ttl", "--flags"}
 	raw := []string{"--raw"}
@@ -167,10 +168,10 @@ type Command struct {
 	Name    string
 	Aliases []string
 	Args    string            // as in a usage line
-	Short   string            // in a line
-	Long    string            // more, or empty
-	Options map[string]string // what they mean, by name without dashes
-	Local   bool              // it is a command of attune, not of memcache
+	Short   string            // one-line description
+	Long    string            // further description; may be empty
+	Options map[string]string // help text of each option, by name without dashes
+	Local   bool              // an attune command rather than a memcache command
 }
 
 // Commands lists the commands that programs can offer outside a shell, with [Run]. It does not
@@ -238,7 +239,7 @@ func (sh *shell) getAndTouch(in input) error {
 	return sh.showItems(keys, items, in)
 }
 
-// getsAndTouch is gats, which gomemcache does not have.
+// getsAndTouch implements gats, which gomemcache does not support.
 func (sh *shell) getsAndTouch(ttl int32, keys []string, in input) error {
 	items := map[string]*memcache.Item{}
 	request := fmt.Sprintf("gats %d %s\r\n", ttl, strings.Join(keys, " "))
@@ -258,8 +259,8 @@ func (sh *shell) getsAndTouch(ttl int32, keys []string, in input) error {
 	return sh.showItems(keys, items, in)
 }
 
-// showItems prints the existing items, each below a line with its key if there are several. If
-// one is missing, the command returns a "no".
+// showItems prints the items that exist, each below a line with its key if there are several keys. If a key is
+// missing, it returns a negativeReply.
 func (sh *shell) showItems(keys []string, items map[string]*memcache.Item, in input) error {
 	var missing []string
 	for _, key := range keys {
@@ -277,7 +278,7 @@ func (sh *shell) showItems(keys []string, items map[string]*memcache.Item, in in
 		sh.show(item.Value, in.raw)
 	}
 	if missing != nil {
-		return no("NOT_FOUND " + strings.Join(missing, " "))
+		return negativeReply("NOT_FOUND " + strings.Join(missing, " "))
 	}
 	return nil
 }
@@ -321,6 +322,7 @@ func (sh *shell) storeItem(in input, w word, unique uint64) error {
 	return sh.result("STORED", err)
 }
 
+// count implements incr and decr.
 func (sh *shell) count(in input) error {
 	keys, err := keysOf(in.args[:1])
 	if err != nil {
@@ -402,7 +404,8 @@ func (sh *shell) version(input) error {
 	})
 }
 
-// lines sends a command that gomemcache lacks or supports only in part.
+// lines sends a command that gomemcache lacks or supports only in part, and calls each for every response line
+// until each returns false.
 func (sh *shell) lines(verb string, args []word, each func(line string) (more bool)) error {
 	for _, a := range args {
 		if !printable([]byte(a.text)) || strings.ContainsAny(a.text, " \t\n") || a.text == "" {
@@ -413,8 +416,8 @@ func (sh *shell) lines(verb string, args []word, each func(line string) (more bo
 	return sh.client.Raw(sh.ctx, []byte(verb+"\r\n"), func(line, _ []byte) bool { return each(string(line)) })
 }
 
-// meta sends a line as it is. An "mn" after it marks the end of the response, as the flag q may
-// suppress it.
+// meta sends a meta command as typed. It appends an "mn" to mark the end of the response, because the flag q
+// may suppress the command's own response.
 func (sh *shell) meta(in input) error {
 	line, value, err := sh.metaRequest(in)
 	if err != nil {
@@ -436,7 +439,7 @@ func (sh *shell) meta(in input) error {
 		status, _, _ := bytes.Cut(line, []byte(" "))
 		switch string(status) {
 		case "EN", "NF", "NS", "EX":
-			answer = no("")
+			answer = negativeReply("")
 		}
 		switch {
 		case in.raw && block != nil:
@@ -510,7 +513,8 @@ func (sh *shell) value(w word) ([]byte, error) {
 	return []byte(w.text), nil
 }
 
-// keysOf rejects words that are not a single key on the wire. gomemcache accepts the empty one.
+// keysOf converts words to keys, and rejects a word that would not be exactly one key on the wire. gomemcache's
+// own check accepts the empty key.
 func keysOf(words []word) ([]string, error) {
 	keys := make([]string, len(words))
 	for i, w := range words {

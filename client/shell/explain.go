@@ -26,8 +26,8 @@ type explanation struct {
 	Get, Why string
 }
 
-// explain prints each controller's copy of a key and whether a get would hit; if not, it
-// returns a "no".
+// explain prints each controller's copy of a key and whether a get would hit. If a get would not hit, it
+// returns a negativeReply.
 func (sh *shell) explain(in input) error {
 	keys, err := keysOf(in.args)
 	if err != nil {
@@ -50,7 +50,7 @@ func (sh *shell) explain(in input) error {
 		sh.showExplanation(&x)
 	}
 	if x.Get != "hit" {
-		return no("")
+		return negativeReply("")
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func (sh *shell) showExplanation(x *explanation) {
 	where := fmt.Sprintf("%s: level %s, shard %d", clean(x.Key), x.Level, x.Shard)
 	if x.Keyspace != "" {
 		where += fmt.Sprintf(" of keyspace %s (the longest prefix that matches)", clean(x.Keyspace))
-	} else if x.Shard <= x.Shards { // numbers are not used again
+	} else if x.Shard <= x.Shards { // shard numbers are not reused, so they may exceed the count
 		where += fmt.Sprint(" of ", x.Shards)
 	}
 	if x.Leader != "" {

@@ -19,7 +19,7 @@ import (
 	"github.com/attunekv/attune/client"
 )
 
-// promptSetup is the longest time in which a prompt sets the mode of the terminal.
+// promptSetup is the longest time that a new prompt takes to set the mode of the terminal.
 const promptSetup = 20 * time.Millisecond
 
 // interact prompts until Ctrl-D.
@@ -72,7 +72,7 @@ func (sh *shell) interact() int {
 		if errors.Is(err, errQuit) {
 			return ExitOK
 		}
-		if exitCode(verdict(err)) == ExitError {
+		if exitCode(translateError(err)) == ExitError {
 			label.server = "" // the controller may have changed
 		}
 	}
@@ -85,6 +85,7 @@ const labelTimeout = 300 * time.Millisecond
 // does not respond or is another memcache server.
 type label struct{ server, text string }
 
+// of returns the text of the prompt. It queries the current controller unless the text for it is cached.
 func (l *label) of(sh *shell, session context.Context) string {
 	if l.server == sh.client.Controller() && l.server != "" {
 		return l.text
@@ -99,13 +100,13 @@ func (l *label) of(sh *shell, session context.Context) string {
 	case at.name != "" && at.level != "":
 		l.text = clean(at.name) + " (" + clean(at.level) + ")"
 	case err != nil && !answered:
-		l.server = "" // query again
+		l.server = "" // query again at the next prompt
 	}
 	return l.text
 }
 
-// prompt is editor.Prompt that returns when ctx ends. The read from the terminal cannot be
-// canceled; it is abandoned, as the process is about to end.
+// prompt is like editor.Prompt, but also returns when ctx ends. The read from the terminal cannot be canceled;
+// it is abandoned, as the process is about to end.
 func prompt(ctx context.Context, editor *liner.State, text string) (line string, err error) {
 	done := make(chan struct{})
 	go func() {
@@ -120,9 +121,9 @@ func prompt(ctx context.Context, editor *liner.State, text string) (line string,
 	}
 }
 
-// runInterruptibly runs a line until it is done or Ctrl-C is pressed, which is a signal only
-// while no line is being edited. It leaves no connection open: an idle one would delay a
-// controller that drains.
+// runInterruptibly runs a line until it is done or Ctrl-C is pressed. Ctrl-C raises a signal only while no line
+// is being edited. No connection stays open afterwards, because an idle connection would delay a controller
+// that drains.
 func (sh *shell) runInterruptibly(session context.Context, line string) error {
 	ctx, stop := signal.NotifyContext(session, os.Interrupt)
 	defer stop()
@@ -141,7 +142,7 @@ func (sh *shell) dial(ctx context.Context, network, address string) (net.Conn, e
 	defer cancel()
 	defer context.AfterFunc(running, cancel)()
 	nc, err := new(net.Dialer).DialContext(ctx, network, address)
-	if err != nil || running.Done() == nil { // of a script or a single command
+	if err != nil || running.Done() == nil { // scripts and single commands are not interruptible
 		return nc, err
 	}
 	sh.mu.Lock()

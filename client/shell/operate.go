@@ -24,10 +24,11 @@ func (sh *shell) operate(in input) error {
 	for _, w := range in.args {
 		args = append(args, w.text)
 	}
-	return sh.operator(sh.ctx, sh.target(), args, sh.plain, sh.err)
+	return sh.operator(sh.ctx, sh.target(), args, sh.unbuffered, sh.err)
 }
 
-// complete is [Complete], and for operators' commands Options.Complete.
+// complete returns the completions of a line: from Options.Complete for the arguments of an operator's command,
+// and otherwise from [Complete].
 func (sh *shell) complete(line string) (lines []string) {
 	line = strings.TrimLeft(line, " ")
 	words := strings.Fields(line)
@@ -48,7 +49,7 @@ func (sh *shell) complete(line string) (lines []string) {
 	sh.ctx = ctx
 	defer sh.closeConns()
 	for _, word := range sh.completer(ctx, sh.target(), words) {
-		if !strings.HasSuffix(word, "/") { // an address follows that
+		if !strings.HasSuffix(word, "/") { // no blank after a URL scheme: an address follows
 			word += " "
 		}
 		lines = append(lines, line[:last]+word)

@@ -37,10 +37,10 @@ const (
 // Options configure a shell.
 type Options struct {
 	Servers []string      // controllers, the preferred one first: see client.New
-	Timeout time.Duration // of each network step; 0 is client.DefaultTimeout
+	Timeout time.Duration // limits each network step; 0 means client.DefaultTimeout
 	Raw     bool          // print the exact bytes of values
-	Admin   string        // admin address of the controller; empty: the one that it reports
-	Token   string        // file with the admin token; empty: none is needed
+	Admin   string        // admin address of the controller; if empty, the controller is asked for it
+	Token   string        // file with the admin token; empty if no token is required
 	TLS     admin.TLS     // for the admin address
 	Access  client.Access // for Servers
 	// Operate runs an operator's command, such as show, for the current controller. [Misused]
@@ -80,10 +80,10 @@ func Run(ctx context.Context, o Options, args []string) int {
 }
 
 func newShell(ctx context.Context, o Options) *shell {
-	sh := &shell{client: client.New(o.Servers...), raw: o.Raw, adminAddr: o.Admin, tokenFile: o.Token, adminTLS: o.TLS, operator: o.Operate, completer: o.Complete, plain: o.Out, ctx: ctx}
+	sh := &shell{client: client.New(o.Servers...), raw: o.Raw, adminAddr: o.Admin, tokenFile: o.Token, adminTLS: o.TLS, operator: o.Operate, completer: o.Complete, unbuffered: o.Out, ctx: ctx}
 	sh.out, sh.colourOut = bufio.NewWriter(o.Out), colours(o.Out)
 	sh.err, sh.colourErr = o.Err, colours(o.Err)
-	sh.person = isTerminal(o.Out)
+	sh.outIsTerminal = isTerminal(o.Out)
 	if o.Timeout > 0 {
 		sh.client.Timeout = o.Timeout
 	}
@@ -95,7 +95,7 @@ func newShell(ctx context.Context, o Options) *shell {
 type shell struct {
 	client *client.Client
 	raw    bool
-	stdin  io.Reader // input of the value "-"; nil if it has the commands
+	stdin  io.Reader // source of the value "-"; nil if standard input supplies the commands
 	out    *bufio.Writer
 	err    io.Writer
 
@@ -103,45 +103,45 @@ type shell struct {
 	adminTLS             admin.TLS
 	operator             func(ctx context.Context, at Target, args []string, out, err io.Writer) error
 	completer            func(ctx context.Context, at Target, words []string) []string
-	plain                io.Writer // below out
+	unbuffered           io.Writer // the writer that out wraps
 
 	colourOut, colourErr bool
-	person               bool // out is a terminal
+	outIsTerminal        bool
 
-	// ctx is that of the running command. Interactively it ends at Ctrl-C, and open has the
-	// connections to close then, as gomemcache does not support contexts.
+	// ctx is the context of the running command. In an interactive session Ctrl-C cancels it. gomemcache does
+	// not support contexts, so the command is interrupted by closing the connections in open.
 	ctx  context.Context
 	mu   sync.Mutex // guards open
 	open []net.Conn
 }
 
-// Failures other than those of the network and the server.
+// These are the failures of a command that are neither network errors nor server errors.
 type (
-	no         string // a negative response, as sent by the server; "" if it is printed already
-	usageError string
+	negativeReply string // a negative response, as sent by the server; "" if already printed
+	usageError    string
 )
 
-func (e no) Error() string         { return string(e) }
-func (e usageError) Error() string { return string(e) }
+func (e negativeReply) Error() string { return string(e) }
+func (e usageError) Error() string    { return string(e) }
 
 // Misused marks err as the error of an invalid command.
 func Misused(err error) error { return usageError(err.Error()) }
 
 // ErrNo is a negative response that was printed already.
-var ErrNo error = no("")
+var ErrNo error = negativeReply("")
 
 // errQuit ends a session.
 var errQuit = errors.New("quit")
 
-// verdict converts errors of gomemcache into those that are printed.
-func verdict(err error) error {
+// translateError converts an error of gomemcache into the error that the shell prints. For errQuit it returns nil.
+func translateError(err error) error {
 	switch {
 	case errors.Is(err, memcache.ErrCacheMiss):
-		return no("NOT_FOUND")
+		return negativeReply("NOT_FOUND")
 	case errors.Is(err, memcache.ErrNotStored):
-		return no("NOT_STORED")
+		return negativeReply("NOT_STORED")
 	case errors.Is(err, memcache.ErrCASConflict):
-		return no("EXISTS")
+		return negativeReply("EXISTS")
 	case errors.Is(err, memcache.ErrMalformedKey):
 		return usageError("a key has 1 to 250 bytes, without blanks and control characters")
 	case errors.Is(err, errQuit):
@@ -158,7 +158,7 @@ func exitCode(err error) int {
 	switch err.(type) {
 	case nil:
 		return ExitOK
-	case no:
+	case negativeReply:
 		return ExitNo
 	case usageError:
 		return ExitUsage
@@ -166,16 +166,16 @@ func exitCode(err error) int {
 	return ExitError
 }
 
-// report flushes the output of a command, prints its error, with where in front, and returns it.
+// report flushes the output of a command, prints its error with the prefix where, and returns that error.
 func (sh *shell) report(err error, where string) error {
-	err = verdict(err)
+	err = translateError(err)
 	if sh.ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted; the command may or may not have been executed")
 	}
 	if flushed := sh.out.Flush(); flushed != nil && err == nil {
 		err = flushed
 	}
-	if err != nil && err != no("") {
+	if err != nil && err != negativeReply("") {
 		fmt.Fprintln(sh.err, paint(sh.colourErr, "31", where+err.Error()))
 	}
 	return err
@@ -198,7 +198,7 @@ func (sh *shell) script(r io.Reader) int {
 
 // runLine runs one line of a session or script.
 func (sh *shell) runLine(line string) error {
-	line = strings.TrimLeft(line, " \t") // at the end a blank may be escaped
+	line = strings.TrimLeft(line, " \t") // do not trim the end, where a blank may be escaped
 	if strings.TrimSpace(line) == "" || line[0] == '#' {
 		return nil
 	}
@@ -220,12 +220,12 @@ func (sh *shell) runLine(line string) error {
 	return sh.run(words)
 }
 
-// split splits a line into words, and prints their doubts.
+// split splits a line into words, and prints their warnings.
 func (sh *shell) split(line string) ([]word, error) {
 	words, err := split(line)
 	for _, w := range words {
-		if w.doubt != "" {
-			fmt.Fprintln(sh.err, "warning:", w.doubt)
+		if w.warning != "" {
+			fmt.Fprintln(sh.err, "warning:", w.warning)
 		}
 	}
 	return words, err
@@ -257,6 +257,7 @@ func (sh *shell) runWords(words []word) error {
 	return sh.runMeta(cmd, strings.Join(line, " "), nil)
 }
 
+// runMeta runs a meta command. line is the text before " -- ", and value the words after it, or nil.
 func (sh *shell) runMeta(cmd command, line string, value []word) error {
 	verb, rest, _ := strings.Cut(strings.TrimRight(line, " "), " ")
 	if value == nil && isHelp(strings.TrimSpace(rest)) {
@@ -281,6 +282,7 @@ func cutRaw(line string, raw bool) (string, bool) {
 	return before, ok || raw
 }
 
+// run parses and executes any command other than a meta command.
 func (sh *shell) run(words []word) error {
 	cmd, ok := lookup(words[0].text)
 	if !ok {
@@ -303,8 +305,8 @@ func (sh *shell) run(words []word) error {
 // isHelp reports whether a word is a help option.
 func isHelp(word string) bool { return word == "--help" || word == "-h" }
 
-// requestsHelp reports whether the words after a command request its help. A word in the position
-// of a value is always a value. Operators' commands and traced ones do this themselves. valid:
+// requestsHelp reports whether the words after a command request its help. A word in the position of a value is
+// always a value. Operators' commands and traced commands handle help options themselves. valid tells whether
 // the command has a valid number of arguments.
 func (c command) requestsHelp(words []word, valid bool) bool {
 	traced := c.name == "trace" && len(words) > 1
@@ -367,19 +369,19 @@ func (sh *shell) result(text string, err error) error {
 	return err
 }
 
-// mostShown is the number of bytes of a value that are printed to a terminal.
-const mostShown = 8 << 10
+// maxShown is the maximum number of bytes of a value that are printed to a terminal.
+const maxShown = 8 << 10
 
-// show prints a value: text unchanged, anything else like hexdump -C, as control characters
-// could change the terminal.
+// show prints a value: text unchanged, and anything else like hexdump -C, because a terminal could interpret
+// control characters.
 func (sh *shell) show(value []byte, raw bool) {
 	if raw {
 		sh.out.Write(value)
 		return
 	}
 	shown, text := value, printable(value)
-	if sh.person && len(value) > mostShown {
-		shown = value[:mostShown]
+	if sh.outIsTerminal && len(value) > maxShown {
+		shown = value[:maxShown]
 	}
 	if text {
 		sh.out.Write(bytes.ToValidUTF8(shown, nil)) // the last character may be truncated
@@ -392,6 +394,7 @@ func (sh *shell) show(value []byte, raw bool) {
 	}
 }
 
+// header prints a line that is not part of a value, dimmed if colours are on.
 func (sh *shell) header(format string, args ...any) {
 	fmt.Fprintln(sh.out, paint(sh.colourOut, "2", fmt.Sprintf(format, args...)))
 }
@@ -406,6 +409,7 @@ func printable(value []byte) bool {
 	})
 }
 
+// paint wraps text in the ANSI escape sequence for colour, if on is true.
 func paint(on bool, colour, text string) string {
 	if !on {
 		return text

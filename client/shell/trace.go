@@ -40,7 +40,7 @@ func (sh *shell) trace(in input) error {
 	if in.json {
 		inner.out = bufio.NewWriter(io.Discard)
 	}
-	inner.client = client.New(strings.TrimPrefix(sh.client.Controller(), "tls:")) // it is not dialed
+	inner.client = client.New(strings.TrimPrefix(sh.client.Controller(), "tls:")) // the address is never dialed
 	inner.client.Timeout = adminTimeout
 	inner.client.DialContext = func(context.Context, string, string) (net.Conn, error) {
 		return &traceConn{post: func(request []byte) (reply []byte, err error) {
@@ -81,8 +81,8 @@ func (sh *shell) trace(in input) error {
 	return err
 }
 
-// traceConn is a connection to a memcache server that sends its requests with post: the first
-// Read after a Write posts the written bytes.
+// traceConn acts as a connection to a memcache server, but sends requests through post: the first Read after a
+// Write posts the written bytes.
 type traceConn struct {
 	post     func(request []byte) (reply []byte, err error)
 	out, in  bytes.Buffer

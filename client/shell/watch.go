@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// maxEvent is the longest line of an event stream: a key has 250 bytes, of which JSON makes at
-// most six each.
+// maxEvent limits a line of an event stream, in bytes. A key has at most 250 bytes, and JSON encodes each of
+// them in at most six.
 const maxEvent = 8 << 10
 
 // watched is an event of /watch, or the number of lost events.
@@ -43,7 +43,7 @@ func (sh *shell) watch(in input) error {
 		return err
 	}
 	defer stream.Close()
-	if sh.person && !in.json {
+	if sh.outIsTerminal && !in.json {
 		sh.header("-- watching; press Ctrl-C to stop")
 	}
 	err = readEvents(bufio.NewReaderSize(stream, maxEvent), func(data []byte) error {

@@ -12,10 +12,10 @@ import (
 // word is one argument. Quoted and escaped text is literal: it is never an option or a file
 // name.
 type word struct {
-	text   string
-	quoted bool   // any part of the word is
-	plain  int    // then, the number of bytes before that part
-	doubt  string // a warning, if the word may have been meant otherwise
+	text    string
+	quoted  bool   // some part of the word is quoted or escaped
+	plain   int    // if quoted, the number of bytes before the first such part
+	warning string // set if the user may have meant the word differently
 }
 
 // bare reports whether the first n bytes, or all if there are fewer, are not quoted.
@@ -46,7 +46,7 @@ var (
 //	'...'    literal
 //	"..."    with escapes: \n \r \t \0 \\ \" \' \xHH and backslash blank
 //
-// See bareWord for words without quotes. What could be read in two ways is an error or has a doubt, as a
+// See bareWord for words without quotes. Ambiguous input is an error or gets a warning, because a
 // wrong guess would end up in the data.
 func split(line string) (words []word, err error) {
 	for {
@@ -69,7 +69,7 @@ func split(line string) (words []word, err error) {
 	}
 }
 
-// endsWord reports whether rest, the text behind a word, is empty or begins with a blank.
+// endsWord reports whether rest, the text after a word, is empty or begins with a blank.
 func endsWord(rest string) bool { return rest == "" || strings.IndexByte(blanks, rest[0]) >= 0 }
 
 // jsonLength returns the length of the JSON object or array that is the first word of line, or 0.
@@ -92,7 +92,7 @@ func quotedWord(line string, plain int) (w word, rest string, err error) {
 	if rest[0] == '"' && escapedPath.MatchString(rest[1:]) {
 		return w, "", errWindowsPath
 	}
-	var open, closed byte // the open quote; the quote that the previous byte has closed
+	var open, closed byte // the quote that is open, and the quote that the previous byte closed; 0 if none
 	for open != 0 || !endsWord(rest) {
 		if rest == "" {
 			return w, "", errQuote
@@ -120,8 +120,9 @@ func quotedWord(line string, plain int) (w word, rest string, err error) {
 	return word{text: string(text), quoted: true, plain: plain}, rest, nil
 }
 
-// bareWord reads a word that does not begin with a quote. It may have the escapes of double quotes.
-// It stays as it was typed if it is a Windows path, has a quote, or has a backslash that is no escape.
+// bareWord reads a word that does not begin with a quote. The word may contain the same escapes as text in
+// double quotes. It stays as typed if it is a Windows path, contains a quote, or contains a backslash that does
+// not begin a valid escape.
 func bareWord(line string) (w word, rest string, err error) {
 	end := strings.IndexAny(line+" ", blanks)
 	asTyped := word{text: line[:end]}
@@ -129,7 +130,7 @@ func bareWord(line string) (w word, rest string, err error) {
 		return asTyped, line[end:], nil
 	}
 	if m := domainUser.FindStringSubmatch(asTyped.text); m != nil {
-		w.doubt = fmt.Sprintf(`%s in %s is taken for an escape: put the word in 'single quotes' if it is none, and in "double quotes" if it is`, m[1], m[0])
+		w.warning = fmt.Sprintf(`%s in %s is taken for an escape: put the word in 'single quotes' if it is none, and in "double quotes" if it is`, m[1], m[0])
 	}
 	var text []byte
 	for rest = line; !endsWord(rest); {

@@ -28,21 +28,22 @@ func addAdmin(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	fs.StringVar(&c.Controller, "controller", "", "expected name of the controller at --admin; any other one rejects the request")
 }
 
+// addAddresses adds the flags of addAdmin except --controller. whose completes the help text of --admin.
 func addAddresses(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	fs.StringVar(&c.Addr, "admin", orDefault(os.Getenv(envName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
 	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
 	addAccess(fs, &c.TokenFile, &c.TLS)
 }
 
-// addAccess adds the flags for controllers that require a token, and those of addTLS.
+// addAccess adds --admin-token-file and the flags of addTLS.
 func addAccess(fs *pflag.FlagSet, token *string, t *admin.TLS) {
 	fs.StringVar(token, "admin-token-file", os.Getenv(envName("admin-token-file")), "file with the admin token, if the controllers require one")
 	addTLS(fs, t)
 }
 
-// addTLS adds the flags for servers that use TLS, or require memcache clients to log in, and
-// --config, from which useConfig fills them. There is no flag for a password, as other users of
-// the machine could see it.
+// addTLS adds the flags for TLS and for the login of memcache clients. It also adds --config, the file from
+// which useConfig fills those flags. There is no flag for a password, as other users of the machine could see
+// it.
 func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("config", os.Getenv(envName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
 	fs.StringVar(&t.CA, "tls-ca", os.Getenv(clientEnv("tls-ca")), "file with the CA certificate of the controllers, for addresses that use TLS")
@@ -52,7 +53,7 @@ func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("password-file", os.Getenv(clientEnv("password-file")), "file with the password of --user (default: the variable ATTUNE_CLIENT_PASSWORD)")
 }
 
-// access returns the values of those flags, for a command that has them.
+// access returns the token file and the TLS files from the flags of addAccess. Flags that f lacks count as empty.
 func access(f *pflag.FlagSet) (token string, t admin.TLS) {
 	for name, to := range map[string]*string{"admin-token-file": &token, "tls-ca": &t.CA, "tls-cert": &t.Cert, "tls-key": &t.Key} {
 		if flag := f.Lookup(name); flag != nil {
@@ -92,8 +93,8 @@ func setAdmin(f *pflag.FlagSet, at *admin.Client) error {
 	return f.Lookup("admin").Value.Set(at.Addr)
 }
 
-// findServers is the reverse of findAdmin: it returns the client addresses of the controller at
-// --admin, if that is given instead of --server, and else servers.
+// findServers is the reverse of findAdmin. If --admin is given instead of --server, it returns the client
+// addresses of the controller at --admin. Otherwise it returns servers.
 func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]string, error) {
 	if !f.Changed("admin") || f.Changed("server") {
 		return servers, nil
@@ -112,9 +113,9 @@ func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]str
 	var plain, secure []string
 	for _, addr := range node.Listen {
 		if addr, is := strings.CutPrefix(addr, "tls:"); is {
-			secure = append(secure, "tls:"+beside(addr, at.Addr))
+			secure = append(secure, "tls:"+withAdminHost(addr, at.Addr))
 		} else {
-			plain = append(plain, beside(addr, at.Addr))
+			plain = append(plain, withAdminHost(addr, at.Addr))
 		}
 	}
 	// A password is sent over TLS if the controller supports it.
@@ -124,9 +125,9 @@ func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]str
 	return plain, nil
 }
 
-// beside returns an address of a controller as it is dialed from here, given its admin address.
-// A loopback address or one that means all addresses gets the host of the admin address.
-func beside(addr, its string) string {
+// withAdminHost translates addr, an address that a controller reports, into one that can be dialed from this
+// machine. It replaces a loopback or wildcard host by the host of the controller's admin address.
+func withAdminHost(addr, its string) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || strings.HasPrefix(addr, "unix:") {
 		return addr

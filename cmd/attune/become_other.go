@@ -4,7 +4,7 @@ package main
 
 import "errors"
 
-// become returns an error for a user: this system has no such users.
+// become returns an error unless name is empty, because this system cannot switch to another user.
 func become(name string) error {
 	if name != "" {
 		return errors.New("-u: this system has no way to run as another user")

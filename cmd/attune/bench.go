@@ -153,7 +153,7 @@ func benchProgress(w io.Writer) (draw func(bench.Progress), clear func()) {
 	)
 	draw = func(p bench.Progress) {
 		bar.Describe(fmt.Sprintf("%-22s %9.0f ops/s", p.Stage, p.Rate))
-		// Never complete, as the bar would end its line, and the next stage would start another.
+		// Never let the bar complete: it would end its line, and the next stage would start a new line.
 		_ = bar.Set(int(math.Min(p.Fraction*whole, whole-1))) // a bar that cannot be drawn is ignored
 	}
 	return draw, func() { _ = bar.Clear() }

@@ -98,7 +98,7 @@ func (o *certsFlags) run(out io.Writer, args []string) error {
 	return nil
 }
 
-// openCA reads the CA in the directory, or creates one with a key for gossip.
+// openCA reads the CA in the directory. If there is no CA, it creates one, and also a gossip key.
 func (o *certsFlags) openCA(out io.Writer) (*tlsfiles.CA, error) {
 	certFile, keyFile := filepath.Join(o.dir, "ca.crt"), filepath.Join(o.dir, "ca.key")
 	cert, err := os.ReadFile(certFile)
@@ -130,7 +130,7 @@ func (o *certsFlags) openCA(out io.Writer) (*tlsfiles.CA, error) {
 		name string
 		text []byte
 	}{
-		{"ca.key", key}, // first: a certificate without its key would look like a CA
+		{"ca.key", key}, // written first: ca.crt without its key would be taken for an existing CA
 		{"ca.crt", cert},
 		{"gossip.key", []byte(base64.StdEncoding.EncodeToString(gossip) + "\n")},
 	} {
@@ -152,7 +152,8 @@ func (o *certsFlags) openCA(out io.Writer) (*tlsfiles.CA, error) {
 	return ca, nil
 }
 
-// issue writes a certificate and its key. make is called with the hosts of the existing one.
+// issue writes a certificate and its key, which make creates. make receives the hosts of the existing
+// certificate, or nil if there is none.
 func (o *certsFlags) issue(out io.Writer, name string, make func(old []string) (cert, key []byte, err error)) error {
 	if name == "" || name == "ca" || name == "gossip" || strings.ContainsAny(name, `/\ ,`) || name[0] == '.' {
 		return fmt.Errorf("invalid name of a certificate %q: want that of a controller, such as n1", name)

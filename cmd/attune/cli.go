@@ -130,7 +130,7 @@ func newShellCommands() (all []*cobra.Command) {
 	return all
 }
 
-// splitFlags separates the flags of own, each of which has a value, from the words of a command.
+// splitFlags separates the flags that are defined in own from the words of a command. Every flag in own takes a value.
 func splitFlags(own *pflag.FlagSet, args []string) (flags, words []string) {
 	for i := 0; i < len(args); i++ {
 		name, _, given := strings.Cut(args[i], "=")
@@ -150,8 +150,9 @@ func splitFlags(own *pflag.FlagSet, args []string) (flags, words []string) {
 	return flags, words
 }
 
-// operate runs an operator's command from the shell: with the shell's flags, given, and for the
-// current controller of the shell unless the command's flags select another one.
+// operate returns the function that runs an operator's command from the shell. The command inherits the shell's
+// flags, which are in given. It addresses the shell's current controller unless its own flags select another
+// one.
 func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, args []string, out, errs io.Writer) error {
 	return func(ctx context.Context, at shell.Target, args []string, out, errs io.Writer) error {
 		root := newRootCommand()

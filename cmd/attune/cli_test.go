@@ -122,7 +122,7 @@ func TestBeside(t *testing.T) {
 		{"[::]:8000", "unix:/run/a.sock", "127.0.0.1:8000"},
 		{"unix:/run/m.sock", "10.0.0.9:9090", "unix:/run/m.sock"},
 	} {
-		if got := beside(c[0], c[1]); got != c[2] {
+		if got := withAdminHost(c[0], c[1]); got != c[2] {
 			t.Errorf("%s beside %s: %s, want %s", c[0], c[1], got, c[2])
 		}
 	}

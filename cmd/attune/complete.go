@@ -19,8 +19,7 @@ import (
 // completeTimeout limits the query for the members in a completion.
 const completeTimeout = 300 * time.Millisecond
 
-// complete registers the possible values of flags and arguments for the completion of shells
-// (attune completion).
+// complete registers the possible values of flags and arguments for shell completion (attune completion).
 func complete(root *cobra.Command) {
 	levels := []string{"linearizable", "sequential", "causal", "eventual"}
 	for name, flags := range map[string]map[string][]string{
@@ -57,12 +56,13 @@ func complete(root *cobra.Command) {
 	}
 }
 
-// completeLine completes the words after before like attune's shell.
+// completeLine returns a function that completes a command line as attune's shell does. The words in before are
+// put in front of the arguments.
 func completeLine(before ...string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, begun string) (all []string, how cobra.ShellCompDirective) {
 		if len(before) == 0 && len(args) > 0 {
 			if own, _, err := cmd.Root().Find(args[:1]); err == nil && !own.DisableFlagParsing && shell.Complete(args[0]) != nil {
-				_ = useConfig(cmd) // without its file, the default address is asked
+				_ = useConfig(cmd) // if the file cannot be read, the default address is queried
 				return completeOperator(cmd.Context(), selected(cmd.Flags()), append(slices.Clone(args), begun)), cobra.ShellCompDirectiveNoFileComp
 			}
 		}
@@ -87,11 +87,11 @@ func selected(f *pflag.FlagSet) shell.Target {
 	}}
 }
 
-// targetKey is the key of a context for the [shell.Target] of a completion.
+// targetKey is the context key for the [shell.Target] of a completion.
 type targetKey struct{}
 
-// completeOperator completes an operator's command in attune's shell, for the controller at,
-// like other shells do.
+// completeOperator completes an operator's command in attune's shell, for the controller at. It runs the same
+// cobra completion that system shells use.
 func completeOperator(ctx context.Context, at shell.Target, words []string) (all []string) {
 	var out strings.Builder
 	root := newRootCommand()
@@ -148,8 +148,8 @@ func completeList(values func(cmd *cobra.Command) []string) cobra.CompletionFunc
 	}
 }
 
-// members returns the names of all members, from the controller that the flags of a command
-// select; none if it does not respond in time.
+// members returns the names of all members, as reported by the controller that the flags of cmd select. It
+// returns nil if that controller does not respond in time.
 func members(cmd *cobra.Command) (names []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), completeTimeout)
 	defer cancel()
@@ -160,7 +160,7 @@ func members(cmd *cobra.Command) (names []string) {
 		if err != nil {
 			return nil
 		}
-		at.Addr, at.TokenFile, at.TLS = its.Addr, its.TokenFile, its.TLS // the timeout is that of Admin
+		at.Addr, at.TokenFile, at.TLS = its.Addr, its.TokenFile, its.TLS // target.Admin has its own timeout
 	} else {
 		if useConfig(cmd) != nil || findAdmin(ctx, cmd) != nil {
 			return nil

@@ -26,18 +26,18 @@ import (
 // settings is the configuration of `attune serve`.
 type settings struct {
 	controller.Config
-	logLevel  zapcore.Level
-	logFormat string            // auto, console or json
-	waits     bool              // after-leave = wait
-	values    map[string]string // the text of every setting
-	from      map[string]string // its source: a flag, a variable, a line of the file, or default
-	file      string            // configuration file; empty if there is none
-	raw       []byte            // content of file
-	lines     map[string]int    // line numbers of its settings; negative if commented out
-	ended     bool              // file ends with a line end
-	client    map[string]string // values of the clientKeys in file
-	warnings  []string          // about values that are used, but may not be what was meant
-	// listening, if not nil, is called once clients are served, with their addresses.
+	logLevel       zapcore.Level
+	logFormat      string            // auto, console or json
+	waitAfterLeave bool              // the setting after-leave is "wait"
+	values         map[string]string // the text of every setting
+	from           map[string]string // the source of every setting: a flag, a variable, a file line, or "default"
+	file           string            // configuration file; empty if there is none
+	raw            []byte            // content of file
+	lines          map[string]int    // line number of each setting in file; negative if commented out
+	endsInNewline  bool              // file ends with a newline
+	client         map[string]string // values of the clientKeys in file
+	warnings       []string          // about values that are in use, but may be mistakes
+	// listening, if not nil, is called with the listen addresses once the controller serves clients.
 	listening func(addrs []string)
 	// stopSignals stop the controller as SIGTERM does.
 	stopSignals []os.Signal
@@ -52,8 +52,8 @@ type setting struct {
 	set   func(s *settings, value string) error
 }
 
-// allSettings is in the order of config.ini and of the table in docs/settings.md, which a test
-// compares with it.
+// allSettings lists every setting, in the order of config.ini and of the table in docs/settings.md. A test
+// compares them with this list.
 var allSettings = []setting{
 	{"name", "n1", "name of this controller, unique in its cluster",
 		func(s *settings, v string) error { s.Name = v; return nil }},
@@ -138,11 +138,11 @@ var allSettings = []setting{
 	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one",
 		func(s *settings, v string) error { s.Join = list(v); return nil }},
 	{"expect", "1", "number of controllers required to bootstrap a new cluster",
-		func(s *settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return plain(err) }},
+		func(s *settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return numberError(err) }},
 	{"shards", "1", "parts into which a new cluster divides its keys, the same on all controllers; 1: every controller has all keys",
-		func(s *settings, v string) (err error) { s.Shards, err = strconv.Atoi(v); return plain(err) }},
+		func(s *settings, v string) (err error) { s.Shards, err = strconv.Atoi(v); return numberError(err) }},
 	{"replicas", "3", "with several shards: controllers that have a copy of each in a new cluster; attune shards changes it",
-		func(s *settings, v string) (err error) { s.Replicas, err = strconv.Atoi(v); return plain(err) }},
+		func(s *settings, v string) (err error) { s.Replicas, err = strconv.Atoi(v); return numberError(err) }},
 	{"client-hashing", "", "the clients' list of servers and their hash, memcached://host:port[,host:port...]?hash=ketama: a new cluster places keys where clients send them; attune shards changes it",
 		func(s *settings, v string) (err error) {
 			if v != "" {
@@ -211,14 +211,14 @@ var allSettings = []setting{
 			return err
 		}},
 	{"max-conns", "10000", "maximum number of client connections",
-		func(s *settings, v string) (err error) { s.MaxConns, err = strconv.Atoi(v); return plain(err) }},
+		func(s *settings, v string) (err error) { s.MaxConns, err = strconv.Atoi(v); return numberError(err) }},
 	{"max-conns-per-address", "0", "maximum number of client connections from one address; 0 is no limit",
 		func(s *settings, v string) (err error) {
 			s.MaxConnsPerAddress, err = strconv.Atoi(v)
-			return plain(err)
+			return numberError(err)
 		}},
 	{"threads", "0", "CPU cores to use, and event loops that serve connections; 0 means all available",
-		func(s *settings, v string) (err error) { s.Threads, err = strconv.Atoi(v); return plain(err) }},
+		func(s *settings, v string) (err error) { s.Threads, err = strconv.Atoi(v); return numberError(err) }},
 	{"idle-timeout", "0s", "close connections that are idle for this long; 0s means never",
 		func(s *settings, v string) (err error) { s.IdleTimeout, err = userinput.Duration(v); return }},
 	{"op-timeout", "1s", "how long a command may wait for other controllers or the backend before SERVER_ERROR; 0s means forever",
@@ -229,8 +229,8 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.DrainIdle, err = userinput.Duration(v); return }},
 	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)",
 		func(s *settings, v string) error {
-			s.waits = v == "wait"
-			if !s.waits && v != "exit" {
+			s.waitAfterLeave = v == "wait"
+			if !s.waitAfterLeave && v != "exit" {
 				return fmt.Errorf("want exit or wait, have %q", v)
 			}
 			return nil
@@ -287,7 +287,7 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.LogSample, err = logSample(v); return }},
 }
 
-// tlsMode validates a TLS mode: one of those for all ports, or of more.
+// tlsMode validates a TLS mode. All ports accept off, accept and require; more lists further valid modes.
 func tlsMode(v string, more ...string) (string, error) {
 	modes := append([]string{config.TLSOff, config.TLSAccept, config.TLSRequire}, more...)
 	if !slices.Contains(modes, v) {
@@ -320,6 +320,7 @@ func socketMode(v string) (os.FileMode, error) {
 	return mode, nil
 }
 
+// logSample parses the setting log-sample: "first:every" or "off".
 func logSample(v string) (s config.LogSample, err error) {
 	if v == "off" {
 		return s, nil
@@ -335,8 +336,8 @@ func logSample(v string) (s config.LogSample, err error) {
 	return s, err
 }
 
-// plain removes strconv's prefix from its errors.
-func plain(err error) error {
+// numberError replaces an error of strconv by a message for users. It returns other errors, and nil, unchanged.
+func numberError(err error) error {
 	var num *strconv.NumError
 	if errors.As(err, &num) {
 		return fmt.Errorf("want a whole number, have %q", num.Num)
@@ -356,15 +357,14 @@ func addFlags(fs *pflag.FlagSet) {
 	fs.String("config", "", "file of settings, see config.ini; the environment and flags override it")
 }
 
-// load reads and validates the settings. An error has the flag, variable, or file and line that it
-// concerns.
+// load reads and validates the settings. An error names the flag, the variable, or the file and line that caused it.
 func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 	s, err := readSettings(fs, environ)
 	if err != nil {
 		return s, err
 	}
 	if err := s.Validate(); err != nil {
-		// The error of Validate has the setting; add its source.
+		// The error of Validate begins with the name of the setting; replace that name by the source of the value.
 		key, rest, _ := strings.Cut(err.Error(), ": ")
 		if _, isSetting := s.from[key]; !isSetting {
 			return s, err
@@ -374,7 +374,8 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 	return s, nil
 }
 
-// readSettings resolves every setting: flag before environment before file before default.
+// readSettings resolves every setting. A flag overrides the environment, which overrides the file, which
+// overrides the default.
 func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 	s := settings{Config: config.Default(), values: make(map[string]string), from: make(map[string]string), client: make(map[string]string)}
 	v := viper.New()
@@ -393,7 +394,7 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 			return s, fmt.Errorf("config: %w", err)
 		}
 		text := userinput.Text(s.raw)
-		s.ended = strings.HasSuffix(text, "\n")
+		s.endsInNewline = strings.HasSuffix(text, "\n")
 		var values map[string]any
 		s.lines, values, err = parse(file, text)
 		if err != nil {
@@ -429,7 +430,8 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 	return s, nil
 }
 
-// valueOf returns the value of a setting, given its text, which may have a comment unless it is a flag.
+// valueOf converts the text of a setting into its value. comments tells whether the text may end in a comment,
+// which is the case unless it comes from a flag.
 func (s *settings) valueOf(st *setting, text string, comments bool) (value string, err error) {
 	whole := st.clean(text)
 	if comments {
@@ -458,8 +460,8 @@ func (s *settings) warn(key, format string, args ...any) {
 	s.warnings = append(s.warnings, s.source(key)+": "+fmt.Sprintf(format, args...))
 }
 
-// checkKeyspaces rejects keyspaces that would match none of the intended keys or users. If a
-// cluster may have them already, it only warns, so that the controller can return to it.
+// checkKeyspaces rejects keyspaces that would match none of the intended keys or users. If an existing cluster
+// may already have these keyspaces, it only warns, so that the controller can rejoin that cluster.
 func (s *settings) checkKeyspaces() error {
 	if len(s.Keyspaces) == 0 {
 		return nil
@@ -475,7 +477,7 @@ func (s *settings) checkKeyspaces() error {
 	return nil
 }
 
-// source returns the source of key's value, for an error.
+// source formats the source of key's value as the prefix of an error or a warning.
 func (s *settings) source(key string) string {
 	switch from := s.from[key]; {
 	case from == "default":
@@ -487,7 +489,7 @@ func (s *settings) source(key string) string {
 	}
 }
 
-// origin returns the source of key's value.
+// origin determines where key's value comes from: a flag, a variable, a line of the file, or the default.
 func origin(key string, fs *pflag.FlagSet, env map[string]bool, file string, lines map[string]int) string {
 	switch {
 	case fs.Changed(key):
@@ -500,17 +502,17 @@ func origin(key string, fs *pflag.FlagSet, env map[string]bool, file string, lin
 	return "default"
 }
 
+// envName returns the environment variable for a setting, such as ATTUNE_DATA_DIR for data-dir.
 func envName(key string) string {
 	return "ATTUNE_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))
 }
 
-// clientEnv returns the variable for a flag that clients and controllers share with different
-// values: a shell for operators may also start controllers.
+// clientEnv returns the ATTUNE_CLIENT_ variable for a flag of client commands. Controllers have flags of the
+// same name that need different values, and an operator may run both from one shell.
 func clientEnv(key string) string { return envName("client-" + key) }
 
-// envNames returns the ATTUNE_ variables that are set. One that is similar to a setting is
-// rejected as a typing error. Others are ignored, as Kubernetes sets some for a service called
-// attune.
+// envNames returns the ATTUNE_ variables that are set. A variable whose name is close to a setting's is
+// rejected as a typo. Other unknown variables are ignored, as Kubernetes sets some for a service called attune.
 func envNames(environ []string) (map[string]bool, error) {
 	set := make(map[string]bool)
 	valid := []string{"config"}

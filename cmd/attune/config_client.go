@@ -16,16 +16,16 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// clientKeys are the lines of a configuration file that only client commands use. Each is the
-// default of the flag without client- in front, like the variable of the same name.
+// clientKeys are the keys of a configuration file that only client commands use. Each supplies the default of a
+// flag, as its environment variable does: client-user, for example, is the default of --user.
 var clientKeys = []string{"client-user", "client-password-file", "client-tls-ca", "client-tls-cert", "client-tls-key"}
 
-// useConfig gives the flags of a client command the values that lead to the controller of the
-// configuration file, if there is one. Flags and variables that are set keep their values.
+// useConfig fills the flags of a client command from the configuration file, if there is one, so that the
+// command connects to the controller that the file configures. Values from flags and variables are kept.
 func useConfig(cmd *cobra.Command) error {
 	f := cmd.Flags()
 	if f.Lookup("password-file") == nil || f.Changed("local") {
-		return nil // the command is no client, or starts its own controllers
+		return nil // the command is not a client, or starts its own controllers
 	}
 	file := f.Lookup("config").Value.String()
 	addressGiven := f.Changed("server") || f.Changed("admin")
@@ -62,20 +62,20 @@ func useConfig(cmd *cobra.Command) error {
 	return f.Lookup("server").Value.Set(server.address)
 }
 
-// usesAdmin reports whether a command begins at the admin address, and not as a memcache client.
+// usesAdmin reports whether a command connects to the admin address first, rather than as a memcache client.
 func usesAdmin(f *pflag.FlagSet) bool {
 	admin := f.Lookup("admin")
 	return admin != nil && admin.DefValue != ""
 }
 
-// fill sets a flag that the command has, unless it has a value.
+// fill sets a flag, if the command has that flag and it has no value yet.
 func fill(f *pflag.FlagSet, name, value string) {
 	if flag := f.Lookup(name); flag != nil && !flag.Changed && flag.Value.String() == "" {
 		_ = flag.Value.Set(value) // any text is valid
 	}
 }
 
-// fillLogin sets user and password. The password of the file is for the user of the file only.
+// fillLogin fills --user and --password-file. The configured password file is used only for the configured user.
 func (s *settings) fillLogin(f *pflag.FlagSet) {
 	user := s.client["client-user"]
 	fill(f, "user", user)
@@ -85,8 +85,8 @@ func (s *settings) fillLogin(f *pflag.FlagSet) {
 	}
 }
 
-// fillTLS sets the CA and the client certificate. Unless the file has those of clients, they are
-// the controller's own.
+// fillTLS fills the flags for the CA and the client certificate. It uses the client-tls- settings if the file
+// has them, and otherwise the controller's own TLS files.
 func (s *settings) fillTLS(f *pflag.FlagSet, server clientPort) {
 	var own tlsfiles.Names
 	var mutual bool
@@ -103,7 +103,7 @@ func (s *settings) fillTLS(f *pflag.FlagSet, server clientPort) {
 	}
 	fill(f, "tls-ca", cmp.Or(s.client["client-tls-ca"], own.CA, own.Cert))
 	switch {
-	case f.Lookup("tls-cert").Value.String() != "": // its key is not that of the file
+	case f.Lookup("tls-cert").Value.String() != "": // the configured key would not match the given certificate
 	case s.client["client-tls-cert"] != "":
 		fill(f, "tls-cert", s.client["client-tls-cert"])
 		fill(f, "tls-key", s.client["client-tls-key"])
@@ -116,11 +116,11 @@ func (s *settings) fillTLS(f *pflag.FlagSet, server clientPort) {
 // clientPort is an address of the setting listen, as a client on this machine uses it.
 type clientPort struct {
 	address        string // as --server takes it
-	secure, mutual bool   // it has TLS; it requires a client certificate
+	secure, mutual bool   // whether the port uses TLS, and whether it requires a client certificate
 }
 
-// clientAddress chooses an address of listen: one with TLS for a login, and otherwise one without,
-// if there are such.
+// clientAddress chooses an address from the setting listen. It prefers an address with TLS if login is true,
+// and one without TLS otherwise.
 func (s *settings) clientAddress(login bool) clientPort {
 	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (tlsPrefix(addr) != "") == login })
 	addr, _, _ := strings.Cut(s.Listen[max(i, 0)], "?")
@@ -140,8 +140,8 @@ func (s *settings) adminAddress() string {
 	return s.dialed(s.Admin, s.AdminTLS.Mode != config.TLSOff)
 }
 
-// dialed replaces a host that means all addresses: by the loopback address or, for TLS, by the
-// host of peer, which certificates name.
+// dialed returns addr in a form that can be dialed. It replaces a wildcard host by the loopback address or, for
+// TLS, by the host of the setting peer, because certificates name that host.
 func (s *settings) dialed(addr string, secure bool) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || !isWildcard(host) {

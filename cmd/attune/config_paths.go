@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// This file makes the paths in settings name what their author meant. A mistake in one of them is
-// worse than in other values: a directory is created, and the controller starts without its data.
+// This file expands and checks the paths in settings. A mistake in a path is worse than in other values: a new
+// directory is created, and the controller starts without its data.
 
 var (
 	pathSetting = regexp.MustCompile(`-(dir|file|cert|key|ca)$`)
-	// strayMark matches what is left of a comment or of quotes: data# ssd, data; or "data.
+	// strayMark matches the remains of a comment or of quotes: data# ssd, data; or "data.
 	strayMark = regexp.MustCompile(`[#;]\s|\s[#;]|[;,]$|^["'“”‘’]|["'“”‘’]$`)
 )
 
@@ -29,7 +29,7 @@ func (st *setting) pathsIn(value string) (paths []string) {
 	case st.key == "backend":
 		elements = []string{value}
 	case st.key == "keyspace-backends":
-		named, _ := namedBackends(value) // the setting reports its errors
+		named, _ := namedBackends(value) // errors are reported when the setting is applied
 		for _, url := range named {
 			elements = append(elements, url)
 		}
@@ -45,8 +45,8 @@ func (st *setting) pathsIn(value string) (paths []string) {
 	return paths
 }
 
-// pathWithComment returns the path that a setting names if its comment is a part of it, if there
-// are data at that path. Earlier releases created such directories.
+// pathWithComment returns the path that a setting names if its trailing comment is read as part of the path.
+// found reports whether there are data at that path. Earlier releases created such directories.
 func (st *setting) pathWithComment(value, withComment string) (path string, found bool) {
 	paths := st.pathsIn(withComment)
 	if len(paths) != 1 || slices.Contains(st.pathsIn(value), paths[0]) {
@@ -55,8 +55,8 @@ func (st *setting) pathWithComment(value, withComment string) (path string, foun
 	return paths[0], hasData(paths[0])
 }
 
-// expandPaths returns value with home directories in place of ~. It rejects a path that looks like
-// a mistake, unless that exists. quoted: the value was in quotes.
+// expandPaths returns value with home directories in place of ~. It rejects a path that looks like a mistake,
+// unless the path exists. quoted tells whether the value was in quotes.
 func (s *settings) expandPaths(st *setting, value string, quoted bool) (string, error) {
 	for _, path := range st.pathsIn(value) {
 		_, err := os.Stat(path)

@@ -16,11 +16,11 @@ import (
 // quotePairs are the opening and closing quotation marks around a value.
 var quotePairs = [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"‘", "’"}}
 
-// listSettings have several elements, which may be on several lines of a variable.
+// listSettings are the settings whose values are lists. In an environment variable, a list may span several lines.
 var listSettings = []string{"listen", "join", "keyspaces", "keyspace-backends", "backend", "warm-from", "client-hashing"}
 
 var (
-	// commentMark matches the beginning of a comment, behind a blank.
+	// commentMark matches the beginning of a comment. It is applied to text that follows a blank.
 	commentMark = regexp.MustCompile(`^(#|;|//(\s|$))`)
 	// numberSign matches a word such as #1, which is part of a value such as rack #1.
 	numberSign = regexp.MustCompile(`^#[0-9]+(\s|$)`)
@@ -30,8 +30,8 @@ var (
 	variable = regexp.MustCompile(`\$[A-Za-z_{(]`)
 )
 
-// withoutComment removes the comment behind a value in a file. Variables are treated alike, as
-// the environment files of Docker and systemd pass such comments on.
+// withoutComment removes the comment that follows a value in a file. Environment variables are treated alike,
+// because the environment files of Docker and systemd leave such comments in the value.
 func (st *setting) withoutComment(text string) (string, error) {
 	value, comment := cutComment(text)
 	hasValue := strings.TrimSpace(value) != ""
@@ -114,6 +114,7 @@ func (b *boolFlag) Set(text string) error {
 	return err
 }
 
+// list splits a comma-separated value, unquotes its elements, and drops the empty ones.
 func list(v string) []string {
 	var out []string
 	for part := range strings.SplitSeq(v, ",") {
@@ -171,8 +172,8 @@ func (st *setting) clean(v string) string {
 	return v
 }
 
-// withoutPassword returns text that was not validated for a message. If a URL in it may have a
-// password, it ends behind the first scheme.
+// withoutPassword makes unvalidated text safe to quote in a message. If a URL in the text may contain a
+// password, everything after the first scheme is cut off.
 func withoutPassword(text string) string {
 	before, rest, isURL := strings.Cut(text, "://")
 	if isURL && (strings.Contains(rest, "@") || strings.Contains(strings.ToLower(rest), "password=")) {

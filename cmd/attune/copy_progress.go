@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// copyProgress is how far the items of shards are copied into others.
+// copyProgress is the progress of copying items from one set of shards to another.
 type copyProgress struct {
-	Items   int64 // of the source shards; 0: the controller does not report them
-	Copied  int64 // an item that changes is copied again
+	Items   int64 // items in the source shards; 0 if the controller does not report the number
+	Copied  int64 // items copied so far; an item that changes is copied again
 	Skipped int64 // items that stay in the source shards
 }
 
-// total estimates how many items are to be copied, as only a pass over the keys shows which have a prefix.
+// total estimates how many items are to be copied. The exact number is unknown, because only a pass over all
+// keys shows which of them have the prefix of the keyspace.
 func (p copyProgress) total() string {
 	if p.Skipped == 0 {
 		return fmt.Sprint(p.Items)
@@ -21,7 +22,7 @@ func (p copyProgress) total() string {
 	return fmt.Sprintf("about %.0f", share*float64(p.Items))
 }
 
-// done returns how much is copied.
+// done describes how many items have been copied.
 func (p copyProgress) done() string {
 	switch examined := p.Copied + p.Skipped; {
 	case p.Items == 0:

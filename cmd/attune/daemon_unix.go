@@ -19,7 +19,7 @@ const (
 	daemonPipe     = 3
 )
 
-// gracefulStop are the further signals at which memcached stops, and saves its items for -e.
+// gracefulStop lists the additional signals on which memcached stops and saves its items for -e.
 var gracefulStop = []os.Signal{syscall.SIGUSR1}
 
 // isDaemon reports whether startDaemon has started this process.
@@ -50,16 +50,16 @@ func startDaemon() error {
 	return exitCode(max(daemon.ProcessState.ExitCode(), 1))
 }
 
-// detach lets the process that has started this one exit. Unless keepLog is set, the log is discarded
-// from now on, as that of memcached is without -v.
+// detach tells the parent process that it may exit. Unless keepLog is set, the log is discarded from now on, as
+// memcached does without -v.
 func detach(keepLog bool) {
 	if null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0); err == nil {
 		if !keepLog {
-			_ = unix.Dup2(int(null.Fd()), int(os.Stderr.Fd())) // else the log goes on
+			_ = unix.Dup2(int(null.Fd()), int(os.Stderr.Fd())) // if this fails, the log stays on standard error
 		}
 		null.Close()
 	}
 	report := os.NewFile(daemonPipe, "pipe")
-	_, _ = report.Write([]byte{0}) // an error: nothing waits any more
+	_, _ = report.Write([]byte{0}) // an error means that the parent no longer waits
 	report.Close()
 }

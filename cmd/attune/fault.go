@@ -84,7 +84,7 @@ injected faults into account.`,
 	return cmd
 }
 
-// fault sends a request to the controller, and prints the active faults after it.
+// fault sends a request to the controller, and prints the faults that are active afterwards.
 func fault(cmd *cobra.Command, at *admin.Client, method string, form url.Values) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
 	defer cancel()

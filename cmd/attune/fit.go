@@ -14,8 +14,9 @@ func fitted(s settings) settings {
 	return s
 }
 
-// fitMemory lowers the defaults of memory-limit and hot-cache for a container of so many bytes, 0 for none.
-// Values that the user has chosen stay, with a warning if they cannot fit.
+// fitMemory lowers the defaults of memory-limit and hot-cache to fit container, the memory limit of the process
+// in bytes (0 if there is no limit). Values that the user has chosen are kept, with a warning if they cannot
+// fit.
 func (s *settings) fitMemory(container int64) {
 	tooLarge := container > 0 && s.MemoryLimit > s.MemoryThatFits(container)
 	if tooLarge && s.from["memory-limit"] == "default" {
@@ -46,7 +47,7 @@ func (s *settings) fitHotCache(container int64) {
 
 func mebibytes(bytes int64) string { return fmt.Sprint(bytes>>20, "MiB") }
 
-// fitConns lowers max-conns for a process that may have so many descriptors.
+// fitConns lowers max-conns to fit descriptors, the process's limit of open files.
 func (s *settings) fitConns(descriptors int) {
 	most := s.ConnsThatFit(descriptors)
 	if s.MaxConns <= most {

@@ -11,20 +11,21 @@ import (
 	"github.com/attunekv/attune/internal/limits"
 )
 
-// The garbage collector has a memory limit that is little above what the settings allow. If more than that is
-// in use, as with thousands of connections or a million tombstones, a fixed limit would make it run without
-// pause, and free nothing. So the limit is checked after each collection, and gives way as far as the
-// container allows.
+// The garbage collector's memory limit is set slightly above the memory that the settings allow. If more is in
+// use, as with thousands of connections or a million tombstones, a fixed limit would make the collector run
+// continuously and free nothing. So the limit is checked after each collection, and raised if necessary, as far
+// as the container allows.
 //
-// Far below the limit, the runtime would let the heap grow to twice what is live. But most of a cache is values, in
-// which a collection has nothing to scan. So the garbage is bounded by what a collection costs instead.
+// Far below the limit, the runtime would let the heap grow to twice its live size. But most of a cache consists
+// of values, which a collection need not scan. So the allowed garbage depends on the cost of a collection
+// instead.
 
-// heap is the state of that limit.
+// heap holds the bounds of the garbage collector's memory limit.
 var heap struct {
 	watch sync.Once
 
 	mu           sync.Mutex
-	wanted, most int64 // by the settings, and by the container
+	wanted, most int64 // the limit that the settings ask for, and the highest that the container allows
 }
 
 // limitHeap tells the garbage collector how much memory the process may use, unless GOMEMLIMIT does.
@@ -41,6 +42,8 @@ func (s *settings) limitHeap() {
 	heap.watch.Do(adjustAfterCollection)
 }
 
+// adjustAfterCollection arranges for adjustHeapLimit to run after every garbage collection. The cleanup of an
+// unreachable object runs after the next collection, and registers itself again.
 func adjustAfterCollection() {
 	runtime.AddCleanup(new(*byte), func(struct{}) {
 		adjustHeapLimit()
@@ -48,6 +51,8 @@ func adjustAfterCollection() {
 	}, struct{}{})
 }
 
+// adjustHeapLimit sets the runtime's memory limit and, unless GOGC is set, its GC percentage from the current
+// use of the heap.
 func adjustHeapLimit() {
 	heap.mu.Lock()
 	defer heap.mu.Unlock()
@@ -58,11 +63,11 @@ func adjustHeapLimit() {
 	}
 }
 
-// heapUse is what the last collection has found, in bytes.
+// heapUse is the use of the heap as of the last collection, in bytes.
 type heapUse struct {
 	live     int64
-	scanned  int64 // of live objects, stacks and variables: the work of a collection
-	overhead int64 // what counts against the limit besides objects and free memory
+	scanned  int64 // scannable bytes of live objects, stacks and variables: the work of a collection
+	overhead int64 // memory that counts against the limit, other than objects and free memory
 }
 
 func readHeapUse() heapUse {
@@ -75,9 +80,11 @@ func readHeapUse() heapUse {
 	return heapUse{live: bytes(0), scanned: bytes(1), overhead: bytes(2) - bytes(3) - bytes(4) - bytes(5)}
 }
 
-// limit returns wanted or, if that leaves too little room for garbage, more, up to most.
+// limit returns the memory limit to set. That is wanted, or more if wanted leaves too little space for garbage,
+// but never more than most.
 func (u heapUse) limit(wanted, most int64) int64 {
-	// The runtime keeps 3 % of its limit free. The rest bounds the CPU that collections take for each byte.
+	// The first term covers the 3 % of its limit that the runtime keeps free. The other terms bound the CPU
+	// time that collections take per allocated byte.
 	garbage := u.live/32 + u.scanned/2 + 8<<20
 	return min(max(wanted, u.live+u.overhead+garbage), most)
 }

@@ -35,7 +35,7 @@ address of the new machine.`,
   attune join --admin 10.0.0.1:9090`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return furtherController(cmd, &at)
+				return printAddCommand(cmd, &at)
 			}
 			for _, addr := range args {
 				var met struct {
@@ -66,8 +66,8 @@ type addresses struct {
 	Listen, Admin, Peer, Gossip string
 }
 
-// furtherController prints how to start an additional controller.
-func furtherController(cmd *cobra.Command, at *admin.Client) error {
+// printAddCommand prints how to start an additional controller.
+func printAddCommand(cmd *cobra.Command, at *admin.Client) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
 	defer cancel()
 	var known struct {
@@ -90,14 +90,14 @@ func furtherController(cmd *cobra.Command, at *admin.Client) error {
 }
 
 // addCommand returns the command that starts an additional controller of a cluster, based on the
-// settings of one of its members, and notes on what the user must adapt.
+// settings of the member named like, and notes on what the user must adapt.
 func addCommand(like string, members []addresses, all []config.Setting) (line string, notes []string) {
 	n := newController{like: like, members: members}
 	words := []string{"attune serve"}
 	for _, s := range all {
 		if v := n.setting(s); v != "" {
 			between := " "
-			if v == "true" || v == "false" { // which a boolean flag accepts only in this form
+			if v == "true" || v == "false" { // a boolean flag accepts its value only as --name=value
 				between = "="
 			}
 			words = append(words, "--"+s.Name+between+shellWord(v))
@@ -118,12 +118,12 @@ func addCommand(like string, members []addresses, all []config.Setting) (line st
 	return strings.Join(words, " \\\n  "), notes
 }
 
-// newController is an additional controller.
+// newController derives the settings of an additional controller from an existing member.
 type newController struct {
 	like    string // the member whose settings are copied
 	members []addresses
 
-	elsewhere, directory, certificate, servers bool // notes that apply
+	elsewhere, directory, certificate, servers bool // which notes addCommand must return
 }
 
 // setting returns the new controller's value of a setting, "" if it is the default.
@@ -198,9 +198,9 @@ func (n *newController) name() string {
 	}
 }
 
-// address returns an address for the new controller, given one of a member and a function that
-// returns those of the others. On one machine the port is incremented. A listener on all
-// addresses stays one on another machine.
+// address returns an address for the new controller. like is the copied member's address, and of returns the
+// same kind of address of any member. If the cluster is on one machine, the new port is one above the highest
+// port in use. Otherwise a wildcard address is kept, and any other host becomes the placeholder HOST.
 func (n *newController) address(like string, of func(m *addresses) string) string {
 	host, port, err := net.SplitHostPort(like)
 	if err != nil { // off, or a unix socket, which needs another name in its directory
@@ -227,8 +227,8 @@ func (n *newController) address(like string, of func(m *addresses) string) strin
 	return net.JoinHostPort(host, strconv.Itoa(top+1))
 }
 
-// sameMachine reports whether all members are on one machine, so that the new controller must
-// be there too.
+// sameMachine reports whether a member gossips on a loopback address. Then all members are on one machine, and
+// the new controller must be there too.
 func (n *newController) sameMachine() bool {
 	return slices.ContainsFunc(n.members, func(m addresses) bool {
 		host, _, _ := net.SplitHostPort(m.Gossip)
@@ -237,8 +237,8 @@ func (n *newController) sameMachine() bool {
 	})
 }
 
-// dir returns a directory for the new controller, similar to that of another one. On another
-// machine it is the same.
+// dir returns a directory for the new controller, derived from like, the copied member's directory. On another
+// machine the path stays the same.
 func (n *newController) dir(like string) string {
 	n.directory = true
 	switch {

@@ -68,7 +68,7 @@ how many items are copied, an estimate of their total, the rate, and the time le
 	return cmd
 }
 
-// keyspaceAction makes cmd request the action of the same name, and wait for it.
+// keyspaceAction makes cmd send its own name as the action to /keyspaces, and wait until the change has ended.
 func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 	var at admin.Client
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -55,7 +55,7 @@ lost. It is not needed before a shutdown: a leader that stops transfers leadersh
 			if err != nil {
 				return err
 			}
-			if err := asked.turnTo(&at, orDefault(asked.leader(), asked.Name)); err != nil {
+			if err := asked.redirect(&at, orDefault(asked.leader(), asked.Name)); err != nil {
 				return err
 			}
 			var answer struct{ Leader string }

@@ -14,7 +14,7 @@ import (
 )
 
 // fetch returns attune show --json of a controller.
-func fetch(t *testing.T, p *process) (s shown) {
+func fetch(t *testing.T, p *process) (s clusterState) {
 	t.Helper()
 	out, errs, code := run(t, "", "show", "--json", "-s", p.addr)
 	if err := json.Unmarshal([]byte(out), &s); code != 0 || err != nil {
@@ -91,7 +91,7 @@ func TestShellOfACluster(t *testing.T) {
 	showing := exec.CommandContext(t.Context(), attune, "show", "-s", cluster[0].addr, "--watch=100ms", "--json")
 	next = lines(t, showing)
 	for range 3 {
-		var s shown
+		var s clusterState
 		if line := <-next; json.Unmarshal([]byte(line), &s) != nil || len(s.Traffic) != 3 {
 			t.Fatal(line)
 		}
@@ -157,13 +157,13 @@ func lines(t *testing.T, cmd *exec.Cmd) <-chan string {
 func TestTraffic(t *testing.T) {
 	now := time.Now()
 	for name, c := range map[string]struct {
-		was, is counted
+		was, is counters
 		want    []string
 	}{
-		"the first time": {counted{}, counted{now, 10, 100, 50, 25}, []string{"n1", "10", "50.0 %"}},
-		"since then":     {counted{now.Add(-2 * time.Second), 10, 100, 50, 25}, counted{now, 12, 300, 60, 26}, []string{"n1", "100", "10.0 %"}},
-		"no gets":        {counted{now.Add(-2 * time.Second), 10, 100, 50, 25}, counted{now, 12, 300, 50, 25}, []string{"n1", "100", "-"}},
-		"restarted":      {counted{now.Add(-2 * time.Second), 10, 100, 50, 25}, counted{now, 1, 7, 4, 4}, []string{"n1", "7", "100.0 %"}},
+		"the first time": {counters{}, counters{now, 10, 100, 50, 25}, []string{"n1", "10", "50.0 %"}},
+		"since then":     {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 12, 300, 60, 26}, []string{"n1", "100", "10.0 %"}},
+		"no gets":        {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 12, 300, 50, 25}, []string{"n1", "100", "-"}},
+		"restarted":      {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 1, 7, 4, 4}, []string{"n1", "7", "100.0 %"}},
 	} {
 		tr := traffic{Name: "n1"}
 		tr.between(c.was, c.is)

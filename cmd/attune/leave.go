@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// leavePoll is the interval at which a leaving controller is queried, and leavePrint the
-	// one at which the state is printed.
+	// leavePoll is the interval at which a leaving controller is queried, and leavePrint the interval at which
+	// its state is printed.
 	leavePoll  = 200 * time.Millisecond
 	leavePrint = 2 * time.Second
 )
@@ -25,7 +25,7 @@ const (
 // newLeaveCommand returns `attune leave`.
 func newLeaveCommand() *cobra.Command {
 	var at admin.Client
-	var patience time.Duration
+	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "leave [NAME]",
 		Short: "Remove a controller from its cluster for good",
@@ -45,14 +45,14 @@ The command waits until the other members have removed the controller. It fails 
 longer than --timeout, or if no member can be queried: check with attune show.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if patience <= 0 {
-				return fmt.Errorf("--timeout must be more than 0, not %v", patience)
+			if timeout <= 0 {
+				return fmt.Errorf("--timeout must be more than 0, not %v", timeout)
 			}
 			login, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String()))
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), patience)
+			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
 			asked, err := query(ctx, &at)
 			if err != nil {
@@ -63,7 +63,7 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if len(args) > 0 {
 				name = args[0]
 			}
-			if err := asked.turnTo(&at, name); err != nil {
+			if err := asked.redirect(&at, name); err != nil {
 				return err
 			}
 			if err := post(ctx, &at, "/leave", url.Values{"for-good": {"yes"}}, nil); err != nil {
@@ -79,17 +79,17 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 		},
 	}
 	addAdmin(cmd.Flags(), &at, "of the controller, or of another one of its cluster")
-	cmd.Flags().DurationVar(&patience, "timeout", time.Minute, "how long to wait; the controller continues to leave after that")
+	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "how long to wait; the controller continues to leave after that")
 	return cmd
 }
 
-// leaving is a controller that is leaving.
+// leaving tracks a controller that is leaving its cluster.
 type leaving struct {
 	name    string
 	at      *admin.Client
 	first   *admin.Client // the controller that was queried first
-	others  *view         // the members that it reported
-	access  client.Access // to them
+	others  *view         // the view of that first controller, with the members
+	access  client.Access // TLS and login for the members' client ports
 	out     io.Writer
 	began   time.Time
 	printed time.Time // when the state was last printed
@@ -119,8 +119,8 @@ func (l *leaving) wait(ctx context.Context) error {
 	}
 }
 
-// state returns what is being waited for, "" if the controller has left, and an error if it was
-// restarted.
+// state describes what the command is still waiting for. It returns "" if the controller has left, and an error
+// if the controller was restarted.
 func (l *leaving) state(ctx context.Context) (waits string, err error) {
 	at := func(c *admin.Client) (*view, error) {
 		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
@@ -132,7 +132,8 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 	} else if err == nil {
 		return fmt.Sprintf("%s is draining, %d connections open", l.name, v.Connections), nil
 	}
-	// The addresses of other members may be unreachable from here, as those of containers are.
+	// Try the first controller before the other members, whose addresses may be unreachable from here, as with
+	// containers.
 	if l.others.Name != l.name {
 		if v, err := at(l.first); err == nil {
 			if m := v.member(l.name); m != nil && !gone(m.State, m.Role) {
@@ -141,7 +142,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 			return "", nil
 		}
 	}
-	var silent []string
+	var unreachable []string
 	for _, m := range l.others.Members {
 		if m.Name == l.name || m.Listen == "" {
 			continue
@@ -153,7 +154,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 		cancel()
 		c.Close()
 		if err != nil {
-			silent = append(silent, m.Name)
+			unreachable = append(unreachable, m.Name)
 			continue
 		}
 		for _, other := range s.Members {
@@ -163,7 +164,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 		}
 		return "", nil
 	}
-	return fmt.Sprintf("%s no longer responds, and no other member is reachable from here (%s)", l.name, strings.Join(silent, ", ")), nil
+	return fmt.Sprintf("%s no longer responds, and no other member is reachable from here (%s)", l.name, strings.Join(unreachable, ", ")), nil
 }
 
 // gone reports whether a member with that state and role has left.

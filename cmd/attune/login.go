@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// clientAccess returns a command's access to servers as a memcache client, according to its
-// flags.
+// clientAccess returns the TLS configuration and the login that a command's flags specify for memcache
+// connections to servers.
 func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err error) {
 	_, files := access(f)
 	a.TLS = files.Config

@@ -57,7 +57,7 @@ func newRootCommand() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			if cmd.DisableFlagParsing { // its flags are not known yet
+			if cmd.DisableFlagParsing { // the command has not parsed its flags yet
 				return nil
 			}
 			if err := useConfig(cmd); err != nil {
@@ -98,7 +98,7 @@ func newRootCommand() *cobra.Command {
 	return root
 }
 
-// groups are the groups of commands in `attune --help`: first those for new users.
+// groups are the groups of commands in `attune --help`. The commands for new users come first.
 var groups = []struct {
 	title string
 	names []string
@@ -178,7 +178,7 @@ func about() string {
 	return fmt.Sprintf("attune %s %s %s/%s", release(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-// release returns the version set at link time, or else that in the build information.
+// release returns the version set at link time, or else the version in the build information.
 func release() string {
 	if version != "dev" {
 		return version

@@ -33,8 +33,8 @@ To read one without a package: attune man /tmp/man && man /tmp/man/attune-serve.
 	}
 }
 
-// manual returns the manual pages by name. The memcache commands have no separate pages: they
-// are in that of attune cli.
+// manual returns the manual pages by name. The memcache commands have no separate pages: the page of attune cli
+// describes them.
 func manual(root *cobra.Command) map[string]string {
 	pages := make(map[string]string)
 	var b strings.Builder
@@ -73,7 +73,7 @@ func heading(w io.Writer, cmd *cobra.Command) {
 	fmt.Fprintf(w, ".TH %s 1 \"\" \"attune %s\" \"User Commands\"\n.SH NAME\n%s \\- %s\n", strings.ToUpper(roff(name)), release(), roff(name), roff(cmd.Short))
 }
 
-// describe writes usage, description and flags of a command, under headings of a size.
+// describe writes the usage, description and flags of a command. size is the roff macro for the headings, SH or SS.
 func describe(w io.Writer, cmd *cobra.Command, size string) {
 	section(w, size, "Synopsis")
 	text(w, cmd.UseLine())
@@ -116,7 +116,7 @@ func section(w io.Writer, size, title string) {
 	fmt.Fprintf(w, ".%s %s\n", size, roff(title))
 }
 
-// text writes paragraphs. One with indented lines, such as commands or a table, is not reflowed.
+// text writes paragraphs. A paragraph with indented lines, such as commands or a table, is not reflowed.
 func text(w io.Writer, s string) {
 	for i, paragraph := range strings.Split(strings.Trim(s, "\n"), "\n\n") {
 		if i > 0 {

@@ -21,11 +21,11 @@ import (
 // its equivalent in attune.
 type memcachedFlag struct {
 	short, long string
-	value       string // its default; "false": a boolean option
+	value       string // the default; "false" marks a boolean option
 	usage       string
 	number      bool // memcached reads the value with atoi
-	// One of these: a setting of serve and, if its values differ, their translation; why the
-	// option is ignored.
+	// At most one of key and ignored is set. key is the equivalent setting of attune serve, and translate, if
+	// not nil, converts the option's value for that setting. ignored is the reason why the option is ignored.
 	key       string
 	translate func(value string) string
 	ignored   string
@@ -89,8 +89,8 @@ func tlsPrefix(addr string) string {
 
 const digits = "0123456789"
 
-// megabytes adds the unit that memcached assumes for a number. memcached ignores a unit behind it,
-// so MB is the same.
+// megabytes appends the unit that memcached assumes for a number, MiB. memcached ignores a unit after the
+// number, so a suffix MB also means MiB.
 func megabytes(v string) string {
 	number := strings.TrimSuffix(strings.ToLower(v), "mb")
 	if strings.Trim(number, digits) == "" {
@@ -102,9 +102,9 @@ func megabytes(v string) string {
 // firstByte returns the part of a delimiter that memcached reads.
 func firstByte(v string) string { return v[:min(len(v), 1)] }
 
-// argument returns the value of an option as memcached reads it: charts pass "-m 64" as one
-// argument, whose value begins with a blank. Of a number it also returns the words behind it, which
-// memcached ignores.
+// argument returns the value of an option as memcached reads it. Helm charts pass "-m 64" as one argument, so
+// the value may begin with a blank. For a numeric option it also returns any further options in the same
+// argument, which memcached ignores.
 func (f *memcachedFlag) argument(fs *pflag.FlagSet) (value, ignored string) {
 	value = strings.TrimSpace(fs.Lookup(f.long).Value.String())
 	if i := strings.Index(value, " -"); f.number && i >= 0 {
@@ -113,8 +113,8 @@ func (f *memcachedFlag) argument(fs *pflag.FlagSet) (value, ignored string) {
 	return value, ""
 }
 
-// completeLongName completes the beginning of one long option of memcached, as getopt_long does.
-// Other names stay.
+// completeLongName expands an unambiguous prefix of one of memcached's long options, as getopt_long does. It
+// returns other names unchanged.
 func completeLongName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	var matches []string
 	for _, f := range memcachedFlags {
@@ -231,7 +231,7 @@ func runMemcached(cmd *cobra.Command, args []string) error {
 			defer os.Remove(file)
 		}
 	}
-	waitsForPeers := len(s.Join) > 0 || s.Expect > 1 // they may be started after this command has returned
+	waitsForPeers := len(s.Join) > 0 || s.Expect > 1 // peers may start only after this command has returned
 	if daemon && waitsForPeers {
 		detach(verbose > 0)
 	}
@@ -249,8 +249,8 @@ func runMemcached(cmd *cobra.Command, args []string) error {
 	return serve(s, read)
 }
 
-// fromMemcached translates flags of memcached into settings of serve, and returns notes on the
-// ignored ones.
+// fromMemcached translates flags of memcached into settings of serve. It returns the settings by key in run,
+// and notes on the flags that are ignored.
 func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, err error) {
 	run = make(map[string]string)
 	fs.Visit(func(f *pflag.Flag) { run[f.Name] = f.Value.String() })
@@ -311,7 +311,7 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 		run["unix-socket-mode"] = cmp.Or(run["unix-socket-mode"], arguments["a"])
 	}
 	if run["admin"] == "" {
-		run["admin"] = "off" // several servers on one machine may have only different client ports
+		run["admin"] = "off" // several servers on one machine may differ only in their client ports
 	}
 	if run["join"] != "" {
 		joinAsMemcached(run, listen[0][len(tlsPrefix(listen[0])):])
@@ -334,8 +334,8 @@ func limitSizes(run map[string]string) (notes []string) {
 	return notes
 }
 
-// joinAsMemcached makes controllers with the same command line on several machines form a
-// cluster. They differ only in the address of the listener, or the name of the machine.
+// joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
+// command line. The controllers differ only in their listen address or their host name.
 func joinAsMemcached(run map[string]string, listen string) {
 	seeds := list(run["join"])
 	for i, seed := range seeds {

@@ -13,8 +13,8 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// memcached keeps data in single files, and attune in directories. So the directory for a file of
-// memcached is beside it, with this suffix.
+// dirSuffix is appended to the name of a memcached data file to name the directory that attune uses instead.
+// memcached keeps its data in single files, whereas attune needs directories.
 const dirSuffix = ".attune"
 
 // extPath is the value of -o ext_path: FILE:SIZE[:BUCKET].
@@ -63,16 +63,17 @@ func translateDisk(run map[string]string, memoryFile string) (notes []string) {
 
 // defaultsForDisk lets a controller with a data directory start wherever memcached would.
 func defaultsForDisk(run map[string]string) {
-	if runtime.GOOS != "linux" { // the default needs it
+	if runtime.GOOS != "linux" { // the default, sync = os, requires Linux
 		run["sync"] = cmp.Or(run["sync"], "always")
 	}
 	if run["join"] == "" && run["expect"] == "" {
-		// It is a cluster of one then, and several servers on a machine differ only in their client ports.
+		// The controller forms a cluster of one. Use any free ports, because several servers on one machine
+		// differ only in their client ports.
 		run["peer"], run["gossip"] = cmp.Or(run["peer"], "127.0.0.1:0"), cmp.Or(run["gossip"], "127.0.0.1:0")
 	}
 }
 
-// unusedFile returns a note on a file that memcached has left: it may take most of the disk.
+// unusedFile returns a note on a file that memcached has left behind, because the file may occupy most of the disk.
 func unusedFile(file string) []string {
 	info, err := os.Stat(file)
 	if err != nil || !info.Mode().IsRegular() || info.Size() == 0 {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// This file has the addresses of `attune memcached`.
+// This file handles the listen addresses of `attune memcached`.
 
 // listenerLabels matches the protocol and the tag that memcached accepts in front of a host.
 var listenerLabels = regexp.MustCompile(`^(proto\[(ascii|binary|negotiating)\]:)?(tag(\[\w+\]|_[^_]+_):)?`)
@@ -61,13 +61,13 @@ func resolveListeners(addrs []string, lookup func(name string) ([]string, error)
 		name, port, _ := net.SplitHostPort(addr[len(tls):])
 		var hosts []string
 		if net.ParseIP(name) == nil && name != "unix" {
-			hosts, _ = lookup(name) // listening reports the error
+			hosts, _ = lookup(name) // an error is reported later, when listening fails
 		}
 		hosts = slices.DeleteFunc(hosts, unavailable)
 		if len(hosts) == 0 {
 			hosts = []string{name}
 		}
-		// The first address is announced to clients, and more of them have IPv4.
+		// Put IPv4 first: the first address is announced to clients, and more clients have IPv4 than IPv6.
 		slices.SortStableFunc(hosts, func(a, b string) int { return strings.Count(a, ":") - strings.Count(b, ":") })
 		for _, host := range hosts {
 			if one := tls + net.JoinHostPort(host, port); !slices.Contains(all, one) {
@@ -87,8 +87,8 @@ func unavailable(ip string) bool {
 	return errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EAFNOSUPPORT)
 }
 
-// writePorts writes the TCP ports to a file, in memcached's format. Test suites of clients have it
-// listen on any free port, and wait for this file.
+// writePorts writes the TCP ports to a file, in memcached's format. The test suites of client libraries start
+// memcached on any free port, and wait for this file.
 func writePorts(file string, addrs []string) error {
 	var lines []byte
 	for _, addr := range addrs {

@@ -24,7 +24,7 @@ import (
 	"github.com/attunekv/attune/internal/snapshot"
 )
 
-// importer makes a cluster fetch all items of its old fleet.
+// importer makes a cluster fetch all items from its old fleet, the memcached servers in the setting warm-from.
 type importer struct {
 	servers     []string
 	access      client.Access
@@ -34,8 +34,8 @@ type importer struct {
 	fleet *oldfleet.Fleet
 	errs  io.Writer
 
-	there, gone, refused atomic.Int64
-	left                 atomic.Int64 // misses in the cluster that the old servers may still have
+	present, absent, refused atomic.Int64
+	notCopied                atomic.Int64 // misses in the cluster that the old servers may still have
 }
 
 func newImportCommand() *cobra.Command {
@@ -108,19 +108,19 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 	}
 	fmt.Fprintf(errs, "the old servers have %d items\n", total)
 	began, reported := time.Now(), time.Now()
-	var listed, astray int64
+	var listed, misplaced int64
 	err = sendBatches(ctx, m.servers, m.access, m.connections, m.count, func(send func(*batch) error) error {
-		var failed error // of a server; the others are copied nevertheless
+		var failed error // errors of single servers; the other servers are still copied
 		for _, s := range fleet.Servers {
 			b := &batch{}
 			var stopped error
 			err := s.Keys(ctx, func(key []byte) bool {
 				listed++
 				if !fleet.Has(s, key) {
-					astray++
+					misplaced++
 					return true
 				}
-				b.test(key)
+				b.addProbe(key)
 				if len(b.ends) == restoreBatch {
 					stopped = send(b)
 					b = &batch{}
@@ -128,11 +128,11 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 				if time.Since(reported) > importReport {
 					reported = time.Now()
 					fmt.Fprintf(errs, "%d of %d items, %.0f per second\n", listed, total, float64(listed)/time.Since(began).Seconds())
-					if wrongHash(astray, listed) {
+					if wrongHash(misplaced, listed) {
 						fmt.Fprintln(errs, "most of them are not where clients look for them: warm-from seems to have the wrong hash")
 					}
 				}
-				return stopped == nil && m.pause(ctx, began, listed)
+				return stopped == nil && m.throttle(ctx, began, listed)
 			})
 			if stopped == nil && len(b.ends) > 0 && ctx.Err() == nil {
 				stopped = send(b)
@@ -145,31 +145,32 @@ func (m *importer) run(ctx context.Context, out, errs io.Writer) error {
 		return failed
 	})
 	fmt.Fprintf(out, "listed %d items: %d are in the cluster; %d are not, as they have expired or were deleted; not copied %d; rejected %d\n",
-		listed, m.there.Load(), m.gone.Load(), m.left.Load(), m.refused.Load())
-	if astray > 0 {
-		fmt.Fprintf(errs, "left %d items that are on another server than the one where clients look for them; warm-from with hash=any takes them, too\n", astray)
+		listed, m.present.Load(), m.absent.Load(), m.notCopied.Load(), m.refused.Load())
+	if misplaced > 0 {
+		fmt.Fprintf(errs, "left %d items that are on another server than the one where clients look for them; warm-from with hash=any takes them, too\n", misplaced)
 	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("import incomplete, it can be repeated: %w", err)
-	case wrongHash(astray, listed):
+	case wrongHash(misplaced, listed):
 		return fmt.Errorf("import incomplete: warm-from has the wrong hash, or its servers in another order: %s", spec)
 	}
-	if m.left.Load() > 0 {
+	if m.notCopied.Load() > 0 {
 		fmt.Fprintln(errs, "import incomplete: items that were not copied exceed max-item-size, or the controller could not read their server: see its log")
 	}
 	evicted := evictions()
 	if evicted > 0 {
 		fmt.Fprintf(errs, "import incomplete: the cluster evicted %d items meanwhile: raise memory-limit, and repeat it\n", evicted)
 	}
-	if m.refused.Load() > 0 || m.left.Load() > 0 || evicted > 0 {
+	if m.refused.Load() > 0 || m.notCopied.Load() > 0 || evicted > 0 {
 		return exitCode(1)
 	}
 	return nil
 }
 
-// watchEvictions returns a function that reports how many items the first of servers that answers has
-// evicted since this call. That is 0 if the server has no such statistic, as with a proxy.
+// watchEvictions returns a function that reports how many items a server has evicted since this call. It
+// queries the first of servers that responds. The count is 0 if the server has no such statistic, as with a
+// proxy.
 func watchEvictions(ctx context.Context, access client.Access, servers ...string) func() int64 {
 	read := func() (n int64, known bool) {
 		c := client.New(servers...)
@@ -194,13 +195,14 @@ func watchEvictions(ctx context.Context, access client.Access, servers ...string
 	}
 }
 
-// watchEvictions is [watchEvictions] for the controller that evicts most. With shards, each evicts other items.
+// watchEvictions is like the function [watchEvictions], but reports the highest count of any controller. With
+// shards, each controller evicts different items.
 func (m *importer) watchEvictions(ctx context.Context) func() int64 {
 	all := []func() int64{watchEvictions(ctx, m.access, m.servers...)}
 	c := client.New(m.servers...)
 	defer c.Close()
 	c.Access = m.access
-	s := &shown{Stats: make(map[string]string)}
+	s := &clusterState{Stats: make(map[string]string)}
 	if err := s.query(ctx, c, "attune"); err == nil && s.Stats["routed_commands"] != "" {
 		for _, member := range s.Members {
 			if len(member.Fields) > 2 && member.Fields[0] == "ready" {
@@ -216,12 +218,13 @@ func (m *importer) watchEvictions(ctx context.Context) func() int64 {
 	}
 }
 
-// wrongHash distinguishes a wrong hash, with which at least half of the items are astray, from the
-// remains of a previous list of servers.
-func wrongHash(astray, listed int64) bool { return astray > listed/4 }
+// wrongHash reports whether so many items are misplaced that warm-from must name the wrong hash. A wrong hash
+// misplaces at least half of the items; fewer may be left over from a previous list of servers.
+func wrongHash(misplaced, listed int64) bool { return misplaced > listed/4 }
 
-// pause limits the rate. False: ctx has ended.
-func (m *importer) pause(ctx context.Context, began time.Time, n int64) bool {
+// throttle sleeps as needed to keep to the rate limit, given that n items have been listed since began. It
+// returns false if ctx has ended.
+func (m *importer) throttle(ctx context.Context, began time.Time, n int64) bool {
 	if m.rate == 0 || n%restoreBatch != 0 {
 		return ctx.Err() == nil
 	}
@@ -233,7 +236,7 @@ func (m *importer) pause(ctx context.Context, began time.Time, n int64) bool {
 	}
 }
 
-// warmFrom returns the old fleet of the cluster.
+// warmFrom returns the cluster's setting warm-from, which names the old fleet.
 func (m *importer) warmFrom(ctx context.Context) (spec string, err error) {
 	c := client.New(m.servers...)
 	defer c.Close()
@@ -250,8 +253,8 @@ func (m *importer) warmFrom(ctx context.Context) (spec string, err error) {
 	return spec, err
 }
 
-// test appends a request that tests whether a key exists.
-func (b *batch) test(key []byte) {
+// addProbe appends a request that tests whether a key exists.
+func (b *batch) addProbe(key []byte) {
 	req, binary := appendKey(append(b.requests, "mg "...), key)
 	if binary {
 		req = append(req, " b"...)
@@ -265,22 +268,23 @@ func (b *batch) test(key []byte) {
 func (m *importer) count(key, reply string) {
 	switch {
 	case reply == "HD":
-		m.there.Add(1)
+		m.present.Add(1)
 	case reply != "EN":
 		if m.refused.Add(1) <= maxListed {
 			fmt.Fprintf(m.errs, "rejected: %q: %s\n", key, reply)
 		}
 	case m.inOldFleet([]byte(key)):
-		if m.left.Add(1) <= maxListed {
+		if m.notCopied.Add(1) <= maxListed {
 			fmt.Fprintf(m.errs, "not copied: %q\n", key)
 		}
 	default:
-		m.gone.Add(1)
+		m.absent.Add(1)
 	}
 }
 
-// inOldFleet reports whether an old server has a key, or does not answer. A controller answers with a
-// miss if it cannot fetch an item, too; but what was deleted in the cluster is deleted there as well.
+// inOldFleet reports whether an old server has a key, or does not respond. This tells the two causes of a miss
+// apart: an item that the controller could not fetch is still in the old fleet, whereas an item that was
+// deleted in the cluster is deleted in the old fleet as well.
 func (m *importer) inOldFleet(key []byte) bool {
 	var looks []oldfleet.Request
 	m.fleet.Pick(key, func(s *oldfleet.Server) {
@@ -295,8 +299,8 @@ type exporter struct {
 	fleet *oldfleet.Fleet
 	errs  io.Writer
 
-	stored, left, refused int64
-	missing               int64 // items whose values the cluster has lost
+	stored, skipped, refused int64
+	missing                  int64 // items whose values the cluster has lost
 
 	mu      sync.Mutex // guards the rest
 	changed map[string]bool
@@ -365,7 +369,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 	}
 	err = e.copy(ctx, body)
 	_ = body.Close()
-	fmt.Fprintf(out, "stored %d items; skipped %d that have expired, were invalidated or never filled; rejected %d\n", e.stored, e.left, e.refused)
+	fmt.Fprintf(out, "stored %d items; skipped %d that have expired, were invalidated or never filled; rejected %d\n", e.stored, e.skipped, e.refused)
 	if err != nil {
 		return fmt.Errorf("export incomplete, it can be repeated: %w", err)
 	}
@@ -392,7 +396,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 	return nil
 }
 
-// watchEvictions is [watchEvictions] for the sum of all plain servers.
+// watchEvictions is like the function [watchEvictions], but reports the sum over all plain servers.
 func (e *exporter) watchEvictions(ctx context.Context) func() int64 {
 	var all []func() int64
 	for _, s := range e.fleet.Servers {
@@ -443,7 +447,7 @@ func (e *exporter) copy(ctx context.Context, from io.Reader) error {
 		}
 		expired, neverFilled := rec.Expires != 0 && ttl <= 0, rec.Leased && len(rec.Value) == 0
 		if expired || rec.Stale || neverFilled {
-			e.left++
+			e.skipped++
 			continue
 		}
 		r := oldfleet.Request{Verb: oldfleet.Set, Key: bytes.Clone(rec.Key), Item: oldfleet.Item{Value: bytes.Clone(rec.Value), Flags: rec.Flags, TTL: ttl}}

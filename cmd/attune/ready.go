@@ -74,8 +74,8 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 	return strings.TrimSpace(string(answer)), err
 }
 
-// filled returns an error while a controller that serves still receives data from its peers, or would
-// not get them if its backend lacked them.
+// filled returns an error while a serving controller is still receiving data from its peers, or while its
+// backend is down or cannot be backfilled.
 func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 	var node struct {
 		Name    string
@@ -100,7 +100,7 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 		if !node.Repairs.NoStats {
 			return blocked
 		}
-		fmt.Fprintln(warnings, "attune: warning:", blocked) // a pod or a script would wait for ever
+		fmt.Fprintln(warnings, "attune: warning:", blocked) // after an error, a pod or a script would wait forever
 	}
 	for _, s := range node.Stores {
 		if s.Down {
@@ -115,10 +115,11 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 	}
 	_, err := at.GetJSON(ctx, "/shards", nil, &placement)
 	if refused, ok := errors.AsType[*admin.Refused](err); ok && refused.Status == http.StatusNotFound {
-		return nil // one shard
+		return nil // the cluster has only one shard
 	}
 	for _, shard := range placement.Shards {
-		var lacks, source bool // a shard without a source must not keep clients from the others
+		// A shard that no replica can supply does not count: it must not keep clients from the other shards.
+		var lacks, source bool
 		for _, r := range shard.Replicas {
 			has := r.State == "serving" || r.State == "leaving"
 			lacks, source = lacks || (!has && r.Controller == node.Name), source || has

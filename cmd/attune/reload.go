@@ -23,9 +23,9 @@ var reloadable = []string{
 	"eviction", "trace-endpoint", "trace-sample", "log-level", "log-sample", "max-staleness", "when-behind", "fallback", "disable-top",
 }
 
-// reload reads the settings again and applies to node those that can change. It returns the
-// settings in use from now on; after an error these are the previous ones. raw is that of the
-// new file in either case. whole: see missing.
+// reload reads the settings again and applies the reloadable ones to node. It returns the settings that are in
+// use from now on; after an error these are the previous ones. In either case, their field raw has the content
+// of the new file. whole is described at [settings.missing].
 func reload(node *controller.Node, inUse settings, whole bool, read func() (settings, error)) settings {
 	next, err := read()
 	merged := inUse
@@ -44,12 +44,13 @@ func reload(node *controller.Node, inUse settings, whole bool, read func() (sett
 	return merged
 }
 
-// missing returns an error if the file next looks truncated, compared with the one in use: by a
-// full disk, or because a program is still writing it. If its missing settings reverted to
-// their defaults, most items could be evicted. A setting that was removed on purpose is
-// missing, too, so there must be evidence that the file is complete: a setting that followed
-// the missing ones still exists, or is commented out; or whole is set, which means that the
-// file was replaced in one step, or that an operator requested the reload.
+// missing returns an error if the file of next looks truncated, compared with the file in use. A full disk can
+// cause that, or a program that is still writing the file. If the missing settings reverted to their defaults,
+// most items could be evicted.
+//
+// A setting that was removed on purpose is missing too, so a removal is accepted only with evidence that the
+// file is complete. Either a setting that followed the missing ones still exists, possibly commented out, or
+// whole is true, which means that the file was replaced in one step or that an operator requested the reload.
 func (s *settings) missing(next *settings, whole bool) error {
 	var gone []string
 	last, kept, tail := 0, 0, ""
@@ -67,7 +68,7 @@ func (s *settings) missing(next *settings, whole bool) error {
 			tail = st.key
 		}
 	}
-	broken := s.ended && !next.ended // ends in the middle of a line
+	broken := s.endsInNewline && !next.endsInNewline // ends in the middle of a line
 	was, is := s.values[tail], next.values[tail]
 	const remedy = "comment out a setting to go back to its default"
 	switch {
@@ -85,7 +86,8 @@ func (s *settings) missing(next *settings, whole bool) error {
 	return nil
 }
 
-// applySettings applies new settings.
+// applySettings applies the reloadable settings of next to node, and returns the settings that are then in use.
+// It logs changes that require a restart.
 func applySettings(node *controller.Node, inUse settings, next *settings) (settings, error) {
 	merged := inUse
 	merged.values, merged.from = make(map[string]string), make(map[string]string)
@@ -107,7 +109,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 		merged.values[st.key], merged.from[st.key] = before, inUse.from[st.key]
 		restart = append(restart, change)
 	}
-	merged.lines, merged.ended = next.lines, next.ended
+	merged.lines, merged.endsInNewline = next.lines, next.endsInNewline
 	merged.Settings = merged.shown(next)
 	if err := node.Reconfigure(merged.Config); err != nil {
 		return inUse, err
@@ -133,7 +135,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 	return merged, nil
 }
 
-// shown returns the settings for /config, with the values of next that are not in use.
+// shown returns the settings as /config reports them, including values of next that are not in use yet.
 func (s *settings) shown(next *settings) (all []config.Setting) {
 	for _, st := range allSettings {
 		one := config.Setting{
@@ -150,92 +152,93 @@ func (s *settings) shown(next *settings) (all []config.Setting) {
 // checkEvery is the interval at which the settings file is checked.
 const checkEvery = time.Second
 
-// watched is a file that is polled, instead of requesting notifications from the kernel.
-// Polling detects every kind of change: an editor that renames a new file into place,
-// Kubernetes, which replaces the symbolic link to the directory, a network file system, and an
-// edit that does not change size and time. A check takes some microseconds.
-type watched struct {
+// fileWatcher polls a file instead of requesting notifications from the kernel. Polling detects every kind of
+// change: an editor that renames a new file into place, Kubernetes replacing the symbolic link to the
+// directory, a write on a network file system, and an edit that keeps size and modification time. A check takes
+// a few microseconds.
+type fileWatcher struct {
 	path string
-	was  found // the last reported content
-	last found // the content at the last check
+	was  fileState // the last reported content
+	last fileState // the content at the last check
 }
 
-// found is the result of a check: raw is nil if the file cannot be read.
-type found struct {
-	raw []byte
-	in  os.FileInfo // identifies the file
+// fileState is the state of a file at one check. raw is nil if the file cannot be read.
+type fileState struct {
+	raw  []byte
+	info os.FileInfo // identifies the file
 }
 
 // edit is a change of a file.
 type edit struct {
 	raw []byte
-	// replaced: the path names another file than before, one that was written elsewhere and
-	// moved there complete, and not one that is written in place.
+	// replaced is true if the path names a different file than before. Such a file was written elsewhere and
+	// moved into place when complete, rather than written in place.
 	replaced bool
 }
 
-// same reports whether two contents of a file are equal. That of an unreadable file, nil,
-// differs from that of an empty one.
-func same(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+// sameContent reports whether two contents of a file are equal. nil, which stands for an unreadable file,
+// differs from the content of an empty file.
+func sameContent(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
-func find(path string) (now found) {
+// readFileState reads the file at path. It returns the zero value if the file cannot be read.
+func readFileState(path string) (now fileState) {
 	f, err := os.Open(path)
 	if err != nil {
-		return found{}
+		return fileState{}
 	}
 	defer f.Close()
-	now.in, err = f.Stat()
+	now.info, err = f.Stat()
 	if err != nil {
-		return found{}
+		return fileState{}
 	}
 	now.raw, err = io.ReadAll(f)
 	if err != nil {
-		return found{}
+		return fileState{}
 	}
 	return now
 }
 
 // watch starts to watch path, whose current content is raw.
-func watch(path string, raw []byte) *watched {
-	w := &watched{path: path, was: find(path)}
+func watch(path string, raw []byte) *fileWatcher {
+	w := &fileWatcher{path: path, was: readFileState(path)}
 	w.was.raw = raw
 	return w
 }
 
-// check returns a change of the file, once two consecutive checks have found the same content.
-// Otherwise an incomplete file could be used, as it is mostly valid without its last lines. The
-// same holds for a missing file, as some programs remove it for a moment when they replace it.
-func (w *watched) check() (news edit, ok bool) {
-	now := find(w.path)
-	settled := same(now.raw, w.last.raw)
+// check returns a change of the file once two consecutive checks have found the same content. Otherwise a
+// half-written file could be used, as a file is usually valid without its last lines. A missing file must also
+// be seen twice, as some programs remove the file for a moment when they replace it.
+func (w *fileWatcher) check() (change edit, ok bool) {
+	now := readFileState(w.path)
+	settled := sameContent(now.raw, w.last.raw)
 	w.last = now
-	if !settled || same(now.raw, w.was.raw) {
-		return news, false
+	if !settled || sameContent(now.raw, w.was.raw) {
+		return change, false
 	}
-	news = edit{now.raw, now.in != nil && w.was.in != nil && !os.SameFile(now.in, w.was.in)}
+	change = edit{now.raw, now.info != nil && w.was.info != nil && !os.SameFile(now.info, w.was.info)}
 	w.was.raw = now.raw
-	if now.in != nil {
-		w.was.in = now.in
+	if now.info != nil {
+		w.was.info = now.info
 	}
-	return news, true
+	return change, true
 }
 
 // run sends changes to edits until stop is closed.
-func (w *watched) run(edits chan<- edit, stop <-chan struct{}) {
-	looks := time.NewTicker(checkEvery)
-	defer looks.Stop()
+func (w *fileWatcher) run(edits chan<- edit, stop <-chan struct{}) {
+	ticker := time.NewTicker(checkEvery)
+	defer ticker.Stop()
 	for {
 		select {
-		case <-looks.C:
+		case <-ticker.C:
 		case <-stop:
 			return
 		}
-		news, ok := w.check()
+		change, ok := w.check()
 		if !ok {
 			continue
 		}
 		select {
-		case edits <- news:
+		case edits <- change:
 		case <-stop:
 			return
 		}

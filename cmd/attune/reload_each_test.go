@@ -364,7 +364,7 @@ func TestWatchWaitsForTheWhole(t *testing.T) {
 			}
 		}
 		got, ok := w.check()
-		if ok != step.news || (ok && (!same(got.raw, want) || (step.text == "c" != got.replaced && step.text != "b"))) {
+		if ok != step.news || (ok && (!sameContent(got.raw, want) || (step.text == "c" != got.replaced && step.text != "b"))) {
 			t.Errorf("look %d at %q: %v, %q, replaced: %v", i, step.text, ok, got.raw, got.replaced)
 		}
 	}

@@ -76,8 +76,8 @@ func checkSettings(cmd *cobra.Command, s settings) error {
 	return err
 }
 
-// sameSignal is the time after a signal in which another one counts as the same: timeout(1)
-// sends its signal to the process and to its group, and so do terminals if there is a wrapper
+// sameSignal is the time after a signal during which a second signal counts as a duplicate. timeout(1) sends
+// its signal both to the process and to its group, and a terminal has the same effect if there is a wrapper
 // process.
 const sameSignal = 200 * time.Millisecond
 
@@ -89,7 +89,7 @@ func serve(s settings, read func() (settings, error)) error {
 	s = fitted(s)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, append(s.stopSignals, os.Interrupt, syscall.SIGTERM)...)
-	hangups := make(chan os.Signal, 1) // capacity 1: further ones are redundant
+	hangups := make(chan os.Signal, 1) // one pending SIGHUP is enough
 	signal.Notify(hangups, syscall.SIGHUP)
 
 	edits, stop := make(chan edit), make(chan struct{})
@@ -120,7 +120,7 @@ func serve(s settings, read func() (settings, error)) error {
 		runtime.GOMAXPROCS(s.Threads)
 	}
 	if why := controller.LeftMessage(&s.Config); why != "" {
-		return stayAway(s, why, signals)
+		return exitAfterLeave(s, why, signals)
 	}
 	node, err := open(s.Config, signals)
 	if node == nil {
@@ -130,16 +130,16 @@ func serve(s settings, read func() (settings, error)) error {
 		s.listening(node.Addrs())
 	}
 	var failed error
-	var signalled time.Time // when the first signal came
+	var signalled time.Time // when the first signal arrived
 	for stopping := false; !stopping; {
 		stopping = true
 		select {
 		case <-hangups:
 			s, stopping = reload(node, s, true, read), false
-		case news := <-edits:
+		case change := <-edits:
 			stopping = false
-			if !same(news.raw, s.raw) { // else SIGHUP has already reloaded it
-				s = reload(node, s, news.replaced, read)
+			if !sameContent(change.raw, s.raw) { // else SIGHUP has already reloaded it
+				s = reload(node, s, change.replaced, read)
 			}
 		case sig := <-signals:
 			signalled = time.Now()
@@ -158,7 +158,7 @@ func serve(s settings, read func() (settings, error)) error {
 			done = true
 		case sig := <-signals:
 			if signalled.IsZero() {
-				signalled, s.waits = time.Now(), false
+				signalled, s.waitAfterLeave = time.Now(), false
 			} else if time.Since(signalled) >= sameSignal {
 				return errors.Join(failed, fmt.Errorf("stopped uncleanly: exited at once on a second signal: %v", sig))
 			}
@@ -168,7 +168,7 @@ func serve(s settings, read func() (settings, error)) error {
 		if err != nil {
 			s.Log.Warn("stopped uncleanly", zap.Error(err))
 		}
-		return stayAway(s, orDefault(controller.LeftMessage(&s.Config), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
+		return exitAfterLeave(s, orDefault(controller.LeftMessage(&s.Config), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
 	}
 	if err != nil {
 		return errors.Join(failed, fmt.Errorf("stopped uncleanly: %w", err))
@@ -176,11 +176,11 @@ func serve(s settings, read func() (settings, error)) error {
 	return failed
 }
 
-// stayAway handles the end of a controller that has left its cluster permanently. Exit status 0
-// prevents a restart by supervisors that restart only after failures.
-func stayAway(s settings, why string, signals <-chan os.Signal) error {
+// exitAfterLeave ends a controller that has left its cluster permanently; with after-leave = wait it first
+// waits for a signal. Exit status 0 prevents a restart by supervisors that restart only after failures.
+func exitAfterLeave(s settings, why string, signals <-chan os.Signal) error {
 	s.Log.Warn(why)
-	if !s.waits {
+	if !s.waitAfterLeave {
 		return nil
 	}
 	s.Log.Info("waiting to be stopped (after-leave = wait)")
@@ -219,7 +219,7 @@ func open(cfg controller.Config, signals chan os.Signal) (*controller.Node, erro
 	case sig := <-signals:
 		cfg.Log.Info("stopping before this controller joined its cluster", zap.Stringer("signal", sig))
 		cancel(errors.New(sig.String()))
-		if o := <-done; o.node != nil { // it has started meanwhile: it is stopped like any other
+		if o := <-done; o.node != nil { // the node started anyway: pass the signal on for a normal shutdown
 			select {
 			case signals <- sig:
 			default: // two more signals have arrived

@@ -62,7 +62,7 @@ shards. It copies all items as well, one keyspace after the other.`,
 	return cmd
 }
 
-// changeShards changes the number of shards or replicas, as a form for /shards says, and waits for the outcome.
+// changeShards posts form to /shards to change the number of shards or replicas, and waits for the outcome.
 func changeShards(cmd *cobra.Command, at *admin.Client, form url.Values) error {
 	var begun struct {
 		Resharding bool
@@ -93,8 +93,9 @@ func changeShards(cmd *cobra.Command, at *admin.Client, form url.Values) error {
 	return err
 }
 
-// setClientHashing changes the client-hashing of the keyspace "", and of all that have the same. "" comes last, so that
-// the command can be repeated after a failure.
+// setClientHashing changes the client-hashing of the default keyspace "", and of all keyspaces that have the
+// same client-hashing as "". The keyspace "" is changed last, so that the command can be repeated after a
+// failure.
 func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 	if text != "" {
 		h, err := clienthash.Parse(text)

@@ -86,14 +86,14 @@ queries at the controllers' addresses for clients.`,
 	return cmd
 }
 
-// shown is the state of a cluster as reported by a controller.
-type shown struct {
+// clusterState is the state of a cluster as reported by a controller.
+type clusterState struct {
 	Status   string            `json:"status"` // ok, degraded, or why the controller does not serve
 	Degraded diagnosis         `json:"degraded,omitzero"`
 	Stats    map[string]string `json:"stats"`
 	Members  []member          `json:"members,omitempty"`
-	Servers  []storeServer     `json:"servers,omitempty"` // of its backend
-	Faults   []string          `json:"faults,omitempty"`  // injected there
+	Servers  []storeServer     `json:"servers,omitempty"` // servers of the controller's backend
+	Faults   []string          `json:"faults,omitempty"`  // faults injected at the controller
 	Traffic  []traffic         `json:"traffic,omitempty"` // with --watch
 }
 
@@ -104,7 +104,7 @@ type member struct {
 	Version string   `json:"version,omitempty"`
 }
 
-// storeServer is a server of a backend: its state, failed calls, mean microseconds.
+// storeServer is a server of a backend. Fields has its state, its failed calls, and its mean latency in microseconds.
 type storeServer struct {
 	Addr   string   `json:"addr"`
 	Fields []string `json:"fields"`
@@ -119,7 +119,7 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 	for {
 		s, err := queryStats(ctx, c)
 		if err != nil {
-			return ended(ctx, every, err)
+			return ignoreInterrupt(ctx, every, err)
 		}
 		if every > 0 {
 			s.Traffic = before.since(ctx, s, c.Controller(), login)
@@ -135,8 +135,8 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 	}
 }
 
-// ended returns err, or nil if it was caused by Ctrl-C, which ends a watch.
-func ended(ctx context.Context, every time.Duration, err error) error {
+// ignoreInterrupt returns err, or nil if err was caused by Ctrl-C, which is the normal end of --watch.
+func ignoreInterrupt(ctx context.Context, every time.Duration, err error) error {
 	if every > 0 && ctx.Err() != nil {
 		return nil
 	}
@@ -144,8 +144,8 @@ func ended(ctx context.Context, every time.Duration, err error) error {
 }
 
 // queryStats requests "stats attune" and "stats shards".
-func queryStats(ctx context.Context, c *client.Client) (*shown, error) {
-	s := &shown{Stats: make(map[string]string)}
+func queryStats(ctx context.Context, c *client.Client) (*clusterState, error) {
+	s := &clusterState{Stats: make(map[string]string)}
 	if err := s.query(ctx, c, "attune"); err != nil {
 		return nil, err
 	}
@@ -164,7 +164,7 @@ func queryStats(ctx context.Context, c *client.Client) (*shown, error) {
 }
 
 // query adds a section of the stats to s. A server that does not have it adds nothing.
-func (s *shown) query(ctx context.Context, c *client.Client, section string) error {
+func (s *clusterState) query(ctx context.Context, c *client.Client, section string) error {
 	err := c.Raw(ctx, []byte("stats "+section+"\r\n"), func(line, _ []byte) bool {
 		stat, isStat := strings.CutPrefix(withoutControls(string(line)), "STAT ")
 		if !isStat {
@@ -188,8 +188,8 @@ func (s *shown) query(ctx context.Context, c *client.Client, section string) err
 	return err
 }
 
-// print writes s. again: it is repeated.
-func (s *shown) print(out io.Writer, asJSON, again bool) error {
+// print writes s as text or JSON. again is true if the output is repeated, as with --watch.
+func (s *clusterState) print(out io.Writer, asJSON, again bool) error {
 	if asJSON {
 		enc := json.NewEncoder(out)
 		if !again {
@@ -212,7 +212,7 @@ func (s *shown) print(out io.Writer, asJSON, again bool) error {
 }
 
 // text writes s as text.
-func (s *shown) text(out *strings.Builder) {
+func (s *clusterState) text(out *strings.Builder) {
 	stats := s.Stats
 	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], s.Status)
 	s.Degraded.text(out)
@@ -273,7 +273,8 @@ func (s *shown) text(out *strings.Builder) {
 	s.members(out, "NAME\tSTATE\tROLE\tCLIENTS\tADMIN\tLAG")
 }
 
-func (s *shown) members(out *strings.Builder, head string) {
+// members writes the table of members under the column titles head, and then the remaining tables.
+func (s *clusterState) members(out *strings.Builder, head string) {
 	var rows [][]string
 	for _, m := range s.Members {
 		rows = append(rows, slices.Concat([]string{m.Name}, m.Fields, []string{orDefault(m.Version, "-")}))
@@ -283,7 +284,7 @@ func (s *shown) members(out *strings.Builder, head string) {
 }
 
 // tables writes the tables that depend on backend and flags, and the use of memory.
-func (s *shown) tables(out *strings.Builder) {
+func (s *clusterState) tables(out *strings.Builder) {
 	if len(s.Servers) > 0 {
 		var rows [][]string
 		for _, v := range s.Servers {
@@ -314,7 +315,7 @@ func table(out *strings.Builder, head string, rows [][]string) {
 	w.Flush()
 }
 
-// withoutControls replaces the control characters in a text of a controller, which could change the terminal.
+// withoutControls replaces the control characters in text from a controller, which a terminal could interpret.
 func withoutControls(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {

@@ -9,21 +9,21 @@ import (
 // settleSeconds is how long a controller may take after its start to learn that its peers are ready.
 const settleSeconds = 10
 
-// diagnosis is what is wrong with a cluster whose controller may still serve.
+// diagnosis describes the problems of a cluster. The queried controller may still be serving.
 type diagnosis struct {
 	Problems []string `json:"problems,omitempty"`
-	Data     []string `json:"data,omitempty"` // what they mean for the data
-	Next     []string `json:"next,omitempty"` // what happens now, or has to be done
+	Data     []string `json:"data,omitempty"` // consequences for the data
+	Next     []string `json:"next,omitempty"` // what happens next, or what the operator must do
 }
 
-// number returns a figure of the stats; 0 if the controller has not reported it.
-func (s *shown) number(name string) int {
+// number returns a statistic as an integer, or 0 if the controller has not reported it.
+func (s *clusterState) number(name string) int {
 	n, _ := strconv.Atoi(s.Stats[name])
 	return n
 }
 
 // inState returns the names of the members in a state.
-func (s *shown) inState(state string) (names []string) {
+func (s *clusterState) inState(state string) (names []string) {
 	for _, m := range s.Members {
 		if len(m.Fields) > 0 && m.Fields[0] == state {
 			names = append(names, m.Name)
@@ -32,17 +32,18 @@ func (s *shown) inState(state string) (names []string) {
 	return names
 }
 
-func (s *shown) serves() bool { return orDefault(s.Stats["health"], "ok") == "ok" }
+func (s *clusterState) serves() bool { return orDefault(s.Stats["health"], "ok") == "ok" }
 
-// reassure notes that keys are served, which only a controller that serves can tell.
-func (s *shown) reassure(text string) {
+// noteServed adds text, which states that keys are served, to the diagnosis. It does so only if the queried
+// controller serves, because no other controller can confirm that.
+func (s *clusterState) noteServed(text string) {
 	if s.serves() {
 		s.Degraded.Data = append(s.Degraded.Data, text)
 	}
 }
 
 // diagnose sets Status and Degraded.
-func (s *shown) diagnose() {
+func (s *clusterState) diagnose() {
 	d, failed := &s.Degraded, s.inState("failed")
 	if len(failed) > 0 {
 		d.Problems = append(d.Problems, subject(failed, "has", "have")+" failed")
@@ -69,12 +70,12 @@ func (s *shown) diagnose() {
 	}
 }
 
-// diagnoseReplicas explains failed controllers in a cluster in which each has all keys.
-func (s *shown) diagnoseReplicas(failed []string) {
+// diagnoseReplicas explains failed controllers in a cluster in which every controller has all keys.
+func (s *clusterState) diagnoseReplicas(failed []string) {
 	d := &s.Degraded
 	d.Next = append(d.Next, fmt.Sprintf("Start %s again, or a replacement under the same name; a controller catches up by itself.", strings.Join(failed, ", ")))
 	if s.Stats["origin"] != "" {
-		s.reassure("All keys are served. Writes that only a failed controller had are missing until it returns with its data-dir.")
+		s.noteServed("All keys are served. Writes that only a failed controller had are missing until it returns with its data-dir.")
 		return
 	}
 	voters, live := s.number("voters"), 0
@@ -90,14 +91,14 @@ func (s *shown) diagnoseReplicas(failed []string) {
 		d.Data = append(d.Data, up+", which is no quorum: nothing can be written.")
 		d.Next = append(d.Next, `If they cannot return with their data, see "Quorum lost" in docs/failures.md.`)
 	case spare == 0:
-		s.reassure("All keys are served, and no acknowledged write is lost. " + up + ": one more failure costs the quorum.")
+		s.noteServed("All keys are served, and no acknowledged write is lost. " + up + ": one more failure costs the quorum.")
 	default:
-		s.reassure(fmt.Sprintf("All keys are served, and no acknowledged write is lost. %s: %d more may fail.", up, spare))
+		s.noteServed(fmt.Sprintf("All keys are served, and no acknowledged write is lost. %s: %d more may fail.", up, spare))
 	}
 }
 
 // diagnoseShards explains the figures of "stats shards".
-func (s *shown) diagnoseShards(failed []string) {
+func (s *clusterState) diagnoseShards(failed []string) {
 	d := &s.Degraded
 	all, unavailable, short := s.number("shards"), s.number("shards_unavailable"), s.number("shards_short")
 	if unavailable > 0 {
@@ -105,9 +106,9 @@ func (s *shown) diagnoseShards(failed []string) {
 		d.Data = append(d.Data, "Commands for the keys of a shard that is not served end in SERVER_ERROR.")
 		d.Next = append(d.Next, `A shard is served again when enough of its controllers are back. If they cannot return, see "Failures" in docs/sharding.md.`)
 	} else if short > 0 {
-		s.reassure("All keys are served.")
+		s.noteServed("All keys are served.")
 	} else if len(failed) > 0 {
-		s.reassure("All keys are served, and each shard has all of its copies.")
+		s.noteServed("All keys are served, and each shard has all of its copies.")
 		d.Next = append(d.Next, "A failed controller may be started again; if not, it is forgotten after a day.")
 	}
 	if short == 0 {
@@ -137,7 +138,7 @@ func (s *shown) diagnoseShards(failed []string) {
 }
 
 // diagnoseStorage explains the trouble of the queried controller's backend and disk.
-func (s *shown) diagnoseStorage() {
+func (s *clusterState) diagnoseStorage() {
 	d, name := &s.Degraded, s.Stats["name"]
 	var down []string
 	for _, server := range s.Servers {
@@ -172,7 +173,7 @@ func (d *diagnosis) text(out *strings.Builder) {
 	}
 }
 
-// subject returns names with the verb for their number.
+// subject joins names and appends a verb: one after a single name, and several otherwise.
 func subject(names []string, one, several string) string {
 	return strings.Join(names, ", ") + " " + plural(len(names), one, several)
 }

@@ -35,7 +35,7 @@ func TestDiagnosis(t *testing.T) {
 		{sharded + "shards_short=0 shards_unavailable=2", "ready/leader", "degraded", []string{"2 of 18 shards are not served", "SERVER_ERROR"}},
 		{sharded + "shards_short=3 leader=-", "ready/voter", "degraded", []string{"map of shards has no quorum"}},
 	} {
-		s := &shown{Stats: map[string]string{"name": "n1"}}
+		s := &clusterState{Stats: map[string]string{"name": "n1"}}
 		for stat := range strings.FieldsSeq(c.stats) {
 			name, value, _ := strings.Cut(stat, "=")
 			s.Stats[name] = value

@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// memoryLine tells where the memory of a controller is, without the parts that are nearly empty. It is empty for
-// releases that do not report that.
+// memoryLine returns a line that breaks down the memory use of a controller, omitting parts that are nearly
+// empty. It returns "" for releases that do not report their memory use.
 func memoryLine(stats map[string]string) string {
 	mebibytes := func(key string) float64 {
-		bytes, _ := strconv.ParseFloat(stats[key], 64) // 0 if there is none
+		bytes, _ := strconv.ParseFloat(stats[key], 64) // 0 if the statistic is missing
 		return bytes / (1 << 20)
 	}
 	if stats["item_memory_bytes"] == "" {

@@ -62,7 +62,7 @@ func (d hashingFit) print(out io.Writer) error {
 	return err
 }
 
-// hopShare returns the percentage of some commands that were forwarded.
+// hopShare formats forwarded as a percentage of commands.
 func hopShare(forwarded, commands uint64) string {
 	if commands == 0 {
 		return "-"
@@ -134,7 +134,7 @@ func (d placement) print(out io.Writer) error {
 	return w.Flush()
 }
 
-// printServers prints which controller each server of client-hashing is, and its shards.
+// printServers prints, for each server in client-hashing, the matching controller and the server's shards.
 func (d placement) printServers(w io.Writer) {
 	var rows []string
 	shards := make(map[string][]string)

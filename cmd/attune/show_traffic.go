@@ -14,7 +14,7 @@ import (
 // trafficTimeout limits a query of a controller's statistics.
 const trafficTimeout = time.Second
 
-// traffic is the load of a controller since the last query; the first time, since its start.
+// traffic is the load of a controller since the previous query or, at the first query, since the controller started.
 type traffic struct {
 	Name     string  `json:"name"`
 	Commands float64 `json:"commands_per_second"`
@@ -34,19 +34,20 @@ func (t *traffic) row() []string {
 	return []string{t.Name, fmt.Sprintf("%.0f", t.Commands), fmt.Sprintf("%.1f %%", 100*float64(t.Hits)/float64(t.Gets))}
 }
 
-// counted are counters of a controller since its start.
-type counted struct {
+// counters are a controller's cumulative statistics since its start.
+type counters struct {
 	at                   time.Time
 	uptime               uint64
 	commands, gets, hits uint64
 }
 
 // rates are the counters of the last query, by controller.
-type rates map[string]counted
+type rates map[string]counters
 
-// since queries all controllers of s concurrently, at their addresses for clients. A single
-// controller is at addr.
-func (r *rates) since(ctx context.Context, s *shown, addr string, login client.Access) []traffic {
+// since returns the traffic of each controller of s since the previous call, and stores the new counters in r.
+// It queries the controllers concurrently, at their client addresses. If s has no members, it queries the
+// single controller at addr.
+func (r *rates) since(ctx context.Context, s *clusterState, addr string, login client.Access) []traffic {
 	var all []traffic
 	var addrs []string
 	for _, m := range s.Members {
@@ -57,12 +58,12 @@ func (r *rates) since(ctx context.Context, s *shown, addr string, login client.A
 	if len(s.Members) == 0 {
 		all, addrs = []traffic{{Name: s.Stats["name"]}}, []string{addr}
 	}
-	now := make([]counted, len(all))
+	now := make([]counters, len(all))
 	var wait sync.WaitGroup
 	for i := range all {
 		wait.Go(func() {
 			var err error
-			now[i], err = count(ctx, addrs[i], login)
+			now[i], err = readCounters(ctx, addrs[i], login)
 			if err != nil {
 				all[i].Error = err.Error()
 			}
@@ -81,18 +82,18 @@ func (r *rates) since(ctx context.Context, s *shown, addr string, login client.A
 	return all
 }
 
-// between computes the load between two queries, or since the start if there is no first one.
-func (t *traffic) between(was, is counted) {
+// between computes the load between two queries, or since the controller's start if was is the zero value.
+func (t *traffic) between(was, is counters) {
 	took := is.at.Sub(was.at).Seconds()
 	if was.at.IsZero() || is.uptime < was.uptime || is.commands < was.commands || is.gets < was.gets || is.hits < was.hits {
-		was, took = counted{}, float64(max(is.uptime, 1)) // it was restarted, or its statistics were reset
+		was, took = counters{}, float64(max(is.uptime, 1)) // it was restarted, or its statistics were reset
 	}
 	t.Commands = float64(is.commands-was.commands) / took
 	t.Gets, t.Hits = is.gets-was.gets, is.hits-was.hits
 }
 
-// count reads the counters of the controller at addr.
-func count(ctx context.Context, addr string, login client.Access) (n counted, err error) {
+// readCounters reads the counters of the controller at addr.
+func readCounters(ctx context.Context, addr string, login client.Access) (n counters, err error) {
 	ctx, cancel := context.WithTimeout(ctx, trafficTimeout)
 	defer cancel()
 	c := client.New(addr)
@@ -112,7 +113,7 @@ func count(ctx context.Context, addr string, login client.Access) (n counted, er
 }
 
 // add adds a line of stats.
-func (n *counted) add(name string, v uint64) {
+func (n *counters) add(name string, v uint64) {
 	switch name {
 	case "uptime":
 		n.uptime = v

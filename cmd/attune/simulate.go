@@ -106,7 +106,7 @@ func (o *simulateOptions) run(cmd *cobra.Command) error {
 		r, err := consistency.Simulate(ctx, o.SimOptions)
 		clear()
 		if errors.Is(err, context.Canceled) && len(reports) > 0 {
-			break // the finished sizes are valid
+			break // report the cluster sizes that have finished
 		}
 		if err != nil {
 			return fmt.Errorf("simulate %d nodes: %w", n, err)
@@ -134,7 +134,7 @@ func (o *simulateOptions) run(cmd *cobra.Command) error {
 	return err
 }
 
-// simulateProgress returns functions that show the simulated time, and that remove it.
+// simulateProgress returns one function that shows the simulated time, and one that erases it.
 func simulateProgress(w io.Writer) (progress func(time.Duration), clear func()) {
 	last := time.Now()
 	return func(at time.Duration) {

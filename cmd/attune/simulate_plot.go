@@ -10,10 +10,10 @@ import (
 	"github.com/attunekv/attune/consistency"
 )
 
-// panel is one diagram of a plot, with both axes logarithmic or linear.
+// panel is one diagram of a plot. Each axis is either logarithmic or linear.
 type panel struct {
 	b              *bytes.Buffer
-	x, y           float64 // of its upper left corner
+	x, y           float64 // position of the upper left corner
 	w, h           float64
 	minX, maxX     float64
 	minY, maxY     float64
@@ -24,8 +24,8 @@ type panel struct {
 // colours are the colours of lines, readable on white and with red-green colour blindness.
 var colours = []string{"#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#000000"}
 
-// plotSimulation draws two diagrams: the share of controllers that have a write over the time
-// since it, and the bytes that a controller sends over the number of controllers.
+// plotSimulation draws two diagrams: the share of controllers that have a write against the time since the
+// write, and the bytes that a controller sends against the number of controllers.
 func plotSimulation(reports []consistency.SimReport) []byte {
 	var b bytes.Buffer
 	fmt.Fprint(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="960" height="400" viewBox="0 0 960 400" font-family="sans-serif" font-size="12">`+"\n")
@@ -98,7 +98,7 @@ func plotBytes(b *bytes.Buffer, reports []consistency.SimReport) {
 	}
 }
 
-// bytesFor returns the bytes for one purpose, or for all.
+// bytesFor returns the bytes sent for one purpose, or for all purposes if purpose is empty.
 func bytesFor(ts []consistency.SimTraffic, purpose string) (sum float64) {
 	for _, t := range ts {
 		if purpose == "" || t.Purpose == purpose {
@@ -160,7 +160,7 @@ func tickText(v float64) string {
 	}
 }
 
-// line draws through points, x and y in turn.
+// line draws a line through points. xy has their coordinates as x0, y0, x1, y1 and so on.
 func (p *panel) line(colour string, xy []float64) {
 	fmt.Fprintf(p.b, `<polyline fill="none" stroke="%s" stroke-width="2" points="`, colour)
 	for i := 0; i < len(xy); i += 2 {

@@ -81,7 +81,7 @@ be able to list its keys: all can, except memcached before 1.6.9.`,
 	return cmd
 }
 
-// minRate prevents the controller from timing out.
+// minRate is the lowest --rate, in bytes per second. The controller would time out on a slower reader.
 const minRate = 64 << 10
 
 // interruptible returns a context that ends with ctx or the first signal; a second one ends the
@@ -113,19 +113,19 @@ func save(ctx context.Context, cmd *cobra.Command, at *admin.Client, file string
 func saveFrom(cmd *cobra.Command, from io.Reader, file, incomplete string) (*contents, error) {
 	out := cmd.OutOrStdout()
 	if file == "-" {
-		sum, err := check(from, out)
+		sum, err := copyVerified(from, out)
 		if err == nil {
 			warnMissing(cmd.ErrOrStderr(), sum.missing)
 		}
 		return sum, err
 	}
-	// In the directory of FILE, so that it can be renamed to it; with a random name, as several
-	// processes may do this.
+	// The temporary file is in the same directory as file, so that it can be renamed. Its name is random, as
+	// several processes may be saving to the same file.
 	temp, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.part")
 	if err != nil {
 		return nil, err
 	}
-	sum, err := check(from, temp)
+	sum, err := copyVerified(from, temp)
 	if err == nil {
 		err = temp.Sync()
 	}
@@ -151,7 +151,7 @@ func saveFrom(cmd *cobra.Command, from io.Reader, file, incomplete string) (*con
 	return sum, nil
 }
 
-// syncDir syncs the list of files in a directory.
+// syncDir flushes the entries of a directory to disk.
 func syncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil // not supported there, and not required by the file system
@@ -170,7 +170,7 @@ func warnMissing(errs io.Writer, missing int64) {
 	}
 }
 
-// status returns the result of a command that has read the whole snapshot: exit status 1 if that lacks items.
+// status returns the result of a command that has read the whole snapshot: exit status 1 if the snapshot lacks items.
 func (sum *contents) status() error {
 	if sum.missing > 0 {
 		return exitCode(1)
@@ -178,13 +178,13 @@ func (sum *contents) status() error {
 	return nil
 }
 
-// check copies a snapshot, and returns an error if it is damaged or cut off. It copies all bytes
-// nevertheless, as the reason is at their end.
-func check(from io.Reader, to io.Writer) (sum *contents, err error) {
+// copyVerified copies a snapshot, and returns an error if it is damaged or truncated. Even then it writes all
+// bytes that it has read, because the reason for the failure is at their end.
+func copyVerified(from io.Reader, to io.Writer) (sum *contents, err error) {
 	buffered := bufio.NewWriterSize(to, 256<<10)
 	in, err := snapshot.NewReader(io.TeeReader(from, buffered))
 	if err == nil {
-		sum, err = survey(in, func(*snapshot.Record) error { return nil })
+		sum, err = summarize(in, func(*snapshot.Record) error { return nil })
 	}
 	return sum, errors.Join(err, buffered.Flush())
 }
@@ -215,7 +215,7 @@ func (s *slowReader) Read(b []byte) (int, error) {
 
 // contents is the summary of a snapshot.
 type contents struct {
-	items, bytes, file int64 // bytes are those of keys and values
+	items, bytes, file int64 // number of items, bytes of keys and values, and size of the file
 	expiring, expired  int64
 	stale              int64
 	missing            int64
@@ -230,8 +230,8 @@ type biggest struct {
 // maxBiggest is the number of biggest items that are shown.
 const maxBiggest = 10
 
-// survey reads a snapshot to its end.
-func survey(in *snapshot.Reader, each func(*snapshot.Record) error) (*contents, error) {
+// summarize reads a snapshot to its end, calls each for every record, and returns the summary.
+func summarize(in *snapshot.Reader, each func(*snapshot.Record) error) (*contents, error) {
 	sum := &contents{}
 	now := time.Now().UnixMilli()
 	var rec snapshot.Record
@@ -299,7 +299,8 @@ stale if the item was invalidated.`,
 	return cmd
 }
 
-// withSnapshot opens a snapshot. file is nil if it cannot be read twice.
+// withSnapshot opens the snapshot called name ("-" is standard input) and calls fn with it. fn's argument file
+// is nil if the snapshot cannot be read twice.
 func withSnapshot(cmd *cobra.Command, name string, fn func(in *snapshot.Reader, file *os.File) error) error {
 	from := cmd.InOrStdin()
 	var file *os.File
@@ -325,7 +326,7 @@ func withSnapshot(cmd *cobra.Command, name string, fn func(in *snapshot.Reader, 
 }
 
 func inspect(w io.Writer, in *snapshot.Reader) error {
-	sum, err := survey(in, func(*snapshot.Record) error { return nil })
+	sum, err := summarize(in, func(*snapshot.Record) error { return nil })
 	if err != nil {
 		return err
 	}
@@ -349,7 +350,7 @@ func inspect(w io.Writer, in *snapshot.Reader) error {
 func listItems(w, errs io.Writer, in *snapshot.Reader) error {
 	out := bufio.NewWriter(w)
 	var line []byte
-	sum, err := survey(in, func(rec *snapshot.Record) error {
+	sum, err := summarize(in, func(rec *snapshot.Record) error {
 		expires := rec.Expires
 		if expires != 0 {
 			expires += in.Header.Time - in.Header.Clock

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// restoreBatch and restoreBytes limit the requests that are sent before responses are read.
-	// An item as large as the latter is sent alone.
+	// restoreBatch and restoreBytes limit the number and the total size of the requests that are sent before
+	// responses are read. An item of restoreBytes or more is sent alone.
 	restoreBatch = 256
 	restoreBytes = 64 << 10
 	// retryTimeout limits the retries after temporary errors.
@@ -104,7 +104,7 @@ func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Read
 		return fmt.Errorf("nothing was restored: %w", err)
 	}
 	if file != nil {
-		if _, err := survey(in, func(*snapshot.Record) error { return ctx.Err() }); err != nil {
+		if _, err := summarize(in, func(*snapshot.Record) error { return ctx.Err() }); err != nil {
 			return fmt.Errorf("nothing was restored: %w", err)
 		}
 		if _, err := file.Seek(0, io.SeekStart); err != nil {
@@ -130,8 +130,8 @@ func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Read
 	return nil
 }
 
-// checkServers fails at once if the addresses are wrong, instead of after all retries. It only warns
-// about a server that accepts connections and does not answer, as that may be starting.
+// checkServers fails at once if the addresses are wrong, instead of after all retries. It only warns about a
+// server that accepts connections and does not respond, as that server may be starting.
 func (r *restorer) checkServers(ctx context.Context) error {
 	c := client.New(r.servers...)
 	defer c.Close()
@@ -196,7 +196,7 @@ func sendBatches(ctx context.Context, servers []string, access client.Access, co
 // batch is a number of requests that are sent together.
 type batch struct {
 	requests []byte
-	ends     []int // end of each request
+	ends     []int // offset in requests at which each request ends
 	keys     []string
 }
 
@@ -241,7 +241,7 @@ func (r *restorer) skip(rec *snapshot.Record, left int64) bool {
 	case rec.Expires != 0 && left <= 0:
 		r.expired++
 	case rec.Stale:
-		r.stale++ // it would no longer be marked as stale
+		r.stale++ // a restored item would lose its stale mark
 	case rec.Leased && len(rec.Value) == 0:
 		r.unfilled++
 	default:
@@ -250,7 +250,8 @@ func (r *restorer) skip(rec *snapshot.Record, left int64) bool {
 	return true
 }
 
-// add appends the request for an item with left remaining milliseconds.
+// add appends the request that stores an item. left is the item's remaining time to live in milliseconds. If
+// keep is true, the request does not overwrite an existing item.
 func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
 	req, binary := appendKey(append(b.requests, "ms "...), rec.Key)
 	req = strconv.AppendInt(append(req, ' '), int64(len(rec.Value)), 10)
@@ -276,8 +277,8 @@ func (b *batch) add(rec *snapshot.Record, left int64, keep bool) {
 	b.keys = append(b.keys, string(rec.Key))
 }
 
-// appendKey appends the key of a meta command. If the text protocol cannot carry it, it is in base64,
-// and the command needs the flag b.
+// appendKey appends the key of a meta command. If the text protocol cannot carry the key, appendKey encodes it
+// in base64 and returns true: the command then needs the flag b.
 func appendKey(req, key []byte) (_ []byte, binary bool) {
 	if slices.ContainsFunc(key, func(c byte) bool { return c <= ' ' || c == 0x7f }) {
 		return base64.StdEncoding.AppendEncode(req, key), true

@@ -22,7 +22,7 @@ import (
 // topSource requests the reports of attune top.
 type topSource struct {
 	at admin.Client
-	of string // a controller; empty for the cluster
+	of string // name of the controller to report on; empty for the whole cluster
 }
 
 func newTopCommand() *cobra.Command {
@@ -80,7 +80,7 @@ func terminalOf(stream any) *os.File {
 	return nil
 }
 
-// fetch returns a report with so many rows in each list, also as JSON.
+// fetch requests a report with at most rows rows in each list, and returns it both decoded and as raw JSON.
 func (s *topSource) fetch(ctx context.Context, rows int) (*top.Report, []byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
@@ -93,7 +93,7 @@ func (s *topSource) fetch(ctx context.Context, rows int) (*top.Report, []byte, e
 	return r, raw, err
 }
 
-// print prints one report. It is an error if no controller has a part in it.
+// print prints one report. Unless asJSON is set, it returns an error if no controller contributed to the report.
 func (s *topSource) print(ctx context.Context, out io.Writer, rows int, asJSON bool) error {
 	r, raw, err := s.fetch(ctx, rows)
 	if err != nil {

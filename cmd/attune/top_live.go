@@ -13,7 +13,7 @@ import (
 	"github.com/attunekv/attune/controller/top"
 )
 
-// Sequences of terminals.
+// ANSI escape sequences for terminals.
 const (
 	enterScreen = "\x1b[?1049h\x1b[?25l\x1b[?7l" // the alternate screen, without cursor and line wrap
 	leaveScreen = "\x1b[?7h\x1b[?25h\x1b[?1049l"
@@ -41,11 +41,12 @@ var topPages = []struct {
 type topScreen struct {
 	of     string
 	report *top.Report
-	failed error // of the last request; report is then older
+	failed error // error of the last request; if set, report is from an earlier request
 	page   int
 }
 
-// live shows reports on a terminal until the user ends it. Only the first request may fail.
+// live shows reports on a terminal until the user quits. If the first request fails, live returns the error;
+// later failures are shown on the screen.
 func (s *topSource) live(ctx context.Context, in, out *os.File, every time.Duration) error {
 	first, _, err := s.fetch(ctx, top.MaxRows)
 	if err != nil {
@@ -75,7 +76,7 @@ func (s *topSource) live(ctx context.Context, in, out *os.File, every time.Durat
 	}()
 
 	screen, shown := topScreen{of: s.of, report: first}, ""
-	resized := time.Tick(200 * time.Millisecond) // not all systems have a signal for it
+	resized := time.Tick(200 * time.Millisecond) // poll the size: not all systems signal a resize
 	for {
 		width, height, err := term.GetSize(int(out.Fd()))
 		if err != nil || width == 0 || height == 0 {
@@ -115,7 +116,7 @@ func (s *topSource) poll(ctx context.Context, every time.Duration, change func(f
 	}
 }
 
-// readKeys turns keys into changes, and returns at one that ends the view.
+// readKeys turns key presses into changes of the screen, and returns when a key quits the view.
 func readKeys(in io.Reader, change func(func(*topScreen))) {
 	const ctrlC, ctrlD = 3, 4
 	turn := func(by int) { change(func(s *topScreen) { s.page = (s.page + by + len(topPages)) % len(topPages) }) }
@@ -130,7 +131,7 @@ func readKeys(in io.Reader, change func(func(*topScreen))) {
 			turn(1)
 		case keys == "\x1b[D" || keys == "\x1b[Z":
 			turn(-1)
-		case strings.HasPrefix(keys, "\x1b"): // the digits of another sequence are no keys
+		case strings.HasPrefix(keys, "\x1b"): // ignore other escape sequences, whose digits are not key presses
 		default:
 			for _, key := range keys {
 				switch page := int(key - '1'); {
@@ -169,7 +170,8 @@ func (s *topScreen) lines(width, height int) []string {
 	return append(lines[:height-1], s.menu(width))
 }
 
-// shareRows cuts tables to so many rows in all. Those with few rows leave more for the others.
+// shareRows shortens the longest tables until all tables together have at most rows rows. So short tables leave
+// more space for the others.
 func shareRows(tables []topTable, rows int) {
 	for {
 		longest, all := &tables[0], 0

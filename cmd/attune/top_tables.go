@@ -24,7 +24,7 @@ func wholeReport(r *top.Report, of string) []string {
 	return lines
 }
 
-// answering returns how many controllers have a part in the report.
+// answering returns how many controllers contributed to the report.
 func answering(r *top.Report) (n int) {
 	for _, c := range r.Controllers {
 		if c.Missing == "" {
@@ -34,7 +34,7 @@ func answering(r *top.Report) (n int) {
 	return n
 }
 
-// absences returns a sentence for each reason why the report lacks something.
+// absences returns a sentence for each reason why the report is incomplete.
 func absences(r *top.Report) (sentences []string) {
 	var reasons []string
 	names := make(map[string][]string)
@@ -152,7 +152,7 @@ func slowTable(r *top.Report) topTable {
 	return t
 }
 
-// memoryTables returns the curve of the cluster, and those of the keyspaces if there are any.
+// memoryTables returns the table with the cluster's miss ratio curve, and tables for the keyspaces if there are any.
 func memoryTables(r *top.Report) []topTable {
 	const barWidth = 40
 	c := r.Curve

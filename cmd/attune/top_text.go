@@ -18,7 +18,7 @@ type topTable struct {
 
 func (t *topTable) add(cells ...string) { t.rows = append(t.rows, cells) }
 
-// lines returns the head and the rows, in at most so many columns. Long names are shortened first.
+// lines returns the head and the rows, each no wider than most terminal columns. Long names are shortened first.
 func (t *topTable) lines(most int) (lines []string) {
 	const gap, shortestName = "  ", 16
 	if len(t.rows) == 0 {
@@ -64,7 +64,7 @@ func columns(text string) (n int) {
 	return n
 }
 
-// fit returns the beginning of a text that fits so many columns, without control characters.
+// fit replaces the control characters in text, and truncates it to a width of most terminal columns.
 func fit(text string, most int) string {
 	text = withoutControls(text)
 	for i, r := range text {
@@ -76,7 +76,8 @@ func fit(text string, most int) string {
 	return text
 }
 
-// shorten leaves out the middle of a name that is wider than so many columns: keys tend to differ at their end.
+// shorten cuts out the middle of a name that is wider than most terminal columns. It keeps the end, because
+// keys tend to differ there.
 func shorten(name string, most int) string {
 	if columns(name) <= most {
 		return name
@@ -88,7 +89,8 @@ func shorten(name string, most int) string {
 	return head + "…" + string(tail)
 }
 
-// scaled prints a number with at most three digits, and the first of the units that allows that.
+// scaled formats v with at most three digits, in the first of units that allows this. Each unit is step times
+// the previous one.
 func scaled(v, step float64, units ...string) string {
 	unit := 0
 	for ; v >= 999.5 && unit < len(units)-1; unit++ {
@@ -110,7 +112,7 @@ func latency(seconds float64) string {
 	return scaled(float64(int64(seconds*1e6)), 1000, " µs", " ms", " s")
 }
 
-// lifetime prints a TTL in the largest unit of which it has two, or exactly one.
+// lifetime formats a TTL in the largest unit in which it is at least 2, or exactly 1.
 func lifetime(seconds int64) string {
 	for _, unit := range []struct {
 		name    string
@@ -123,7 +125,7 @@ func lifetime(seconds int64) string {
 	return fmt.Sprintf("%ds", seconds)
 }
 
-// percentage has a decimal where a whole number would hide much.
+// percentage formats a share. It adds a decimal below 10% and above 99%, where a whole number is too coarse.
 func percentage(share float64) string {
 	small := share > 0 && share < 0.0995
 	nearlyAll := share > 0.99 && share < 0.9995

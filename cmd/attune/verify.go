@@ -136,9 +136,9 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	return cmd
 }
 
-// encrypt makes the controllers of --local, their clients and memcacheds use TLS, with files in
-// dir. They share a certificate, also with the network between the controllers, which drops
-// single frames and so must read them. The test queries their admin addresses without TLS.
+// encrypt makes the controllers of --local, their clients and their memcached servers use TLS, with files in
+// dir. They share one certificate. The test network between the controllers has it too, because that network
+// drops individual frames and so must decrypt them. The test queries the admin addresses without TLS.
 func (o *verifyOptions) encrypt(dir string) error {
 	names := make([]string, o.local.Nodes)
 	for i := range names {
@@ -242,7 +242,7 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 	if o.Local != nil {
 		stop, violated := o.Local.Close, err == nil && report.Verdict == verify.Violated
 		if violated {
-			stop = o.Local.Cluster.Close // which keeps the logs
+			stop = o.Local.Cluster.Close // unlike o.Local.Close, this keeps the logs
 		}
 		broken := stop()
 		if err != nil {

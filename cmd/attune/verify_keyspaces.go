@@ -47,7 +47,7 @@ func (o *verifyOptions) runningKeyspaces() (err error) {
 
 // choose makes the run check the named keyspaces of a complete table, and the keys outside them.
 func (o *verifyOptions) choose(named, table keyspace.Table) error {
-	// of returns the keyspace that has the keys of the run behind a prefix.
+	// of returns the keyspace that contains the run's keys if they begin with prefix.
 	of := func(prefix string) *keyspace.Keyspace {
 		return &table[slices.IndexFunc(table, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix+verify.KeyPrefix, k.Prefix) })]
 	}
@@ -73,7 +73,8 @@ func (o *verifyOptions) choose(named, table keyspace.Table) error {
 	return nil
 }
 
-// unverifiable returns the option of k whose effect the checkers would report as a violation, or "".
+// unverifiable returns why k cannot be verified, or "". The reason is an option of k whose effect the checkers
+// would report as a violation.
 func (o *verifyOptions) unverifiable(k *keyspace.Keyspace) string {
 	switch ttl := cmp.Or(k.TTL, k.MaxTTL); {
 	case ttl != 0 && ttl < o.Time+o.Settle:

@@ -11,15 +11,15 @@ import (
 // view is the part of a controller's /api/node that commands use.
 type view struct {
 	Name, Level string
-	Health      string // why it does not serve its level; empty if it does
+	Health      string // why the controller does not serve its level; empty if it does
 	Connections int64
-	Uptime      int64    // seconds
-	Members     []viewed // including itself; none for a single controller
+	Uptime      int64        // seconds
+	Members     []memberView // includes the controller itself; empty for a single controller
 	Ordered     *struct{ Role, Leader string }
 }
 
-// viewed is a controller as reported by another one.
-type viewed struct{ Name, State, Role, Listen, Admin string }
+// memberView is a controller as reported by another one.
+type memberView struct{ Name, State, Role, Listen, Admin string }
 
 // query requests a controller's view.
 func query(ctx context.Context, at *admin.Client) (*view, error) {
@@ -38,17 +38,17 @@ func (v *view) leader() string {
 	return v.Ordered.Leader
 }
 
-func (v *view) member(name string) *viewed {
-	i := slices.IndexFunc(v.Members, func(m viewed) bool { return m.Name == name })
+func (v *view) member(name string) *memberView {
+	i := slices.IndexFunc(v.Members, func(m memberView) bool { return m.Name == name })
 	if i < 0 {
 		return nil
 	}
 	return &v.Members[i]
 }
 
-// turnTo sets at to the address of the controller called name, and makes it reject requests for
-// others. v is the view of the controller that at addressed before.
-func (v *view) turnTo(at *admin.Client, name string) error {
+// redirect points at to the admin address of the controller called name, and sets at.Controller so that any
+// other controller rejects the requests. v is the view of the controller that at addressed before.
+func (v *view) redirect(at *admin.Client, name string) error {
 	at.Controller = name
 	if name == v.Name {
 		return nil
