@@ -25,7 +25,7 @@ var (
 	changesDesc    = prometheus.NewDesc("attune_raft_changes_total", "Changes of role or leader seen here.", nil, nil)
 	unanchoredDesc = prometheus.NewDesc("attune_unanchored_sessions_total", "Connections at the sequential level that began without a read index, because no quorum answered.", nil, nil)
 	brokenDesc     = prometheus.NewDesc("attune_refused_changes_total", "Committed changes that did not apply. Always 0, or there is a bug: report it.", nil, nil)
-	matchDesc      = prometheus.NewDesc("attune_raft_member_lag", "Log entries that a member lacks; known to the leader.", []string{"member"}, nil)
+	matchDesc      = prometheus.NewDesc("attune_raft_member_lag", "Log entries that a member lacks; known to the leader. With shards, the most in any group that this controller leads.", []string{"member"}, nil)
 	equalDesc      = prometheus.NewDesc("attune_gossip_peer_equal", "1 if a live peer has exactly the same data, by version vector and sketch.", []string{"member"}, nil)
 	lagDesc        = prometheus.NewDesc("attune_gossip_lag", "Changes that one of two members lacks: missing at the peer, or missing here.", []string{"member", "missing"}, nil)
 	offsetDesc     = prometheus.NewDesc("attune_gossip_clock_offset_seconds", "How far a peer's clock is ahead of this one's.", []string{"member"}, nil)
@@ -70,6 +70,9 @@ func (a *Server) collectCluster(s *Scrape) {
 	c := a.c.Cluster()
 	if c == nil {
 		return
+	}
+	for name, lag := range memberLags(a.c.Shards()) {
+		s.Gauge(matchDesc, float64(lag), name)
 	}
 	if st, ok := a.orderedStatus(); ok {
 		collectOrdered(s, st)
@@ -183,9 +186,4 @@ func collectOrdered(s *Scrape, st consistency.Status) {
 	s.Count(changesDesc, float64(st.Terms))
 	s.Count(unanchoredDesc, float64(st.Unanchored))
 	s.Count(brokenDesc, float64(st.Refused))
-	if st.Role == "leader" {
-		for _, m := range st.Members { // two members briefly share a name while one replaces its predecessor
-			s.Gauge(matchDesc, max(float64(st.Last)-float64(m.Match), 0), m.Name)
-		}
-	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -212,32 +213,50 @@ func (a *Server) takeSample(now time.Time) {
 		s.failed = now
 	}
 	s.before = counted
-	if g, ok := a.group(); ok {
-		st := g.Status()
-		f[web.Behind] = web.Figure(max(int64(st.Commit)-int64(st.Applied), 0))
-		if st.Role == "leader" { // only the leader knows
-			f[web.Ahead] = 0
-			for _, m := range st.Members {
-				f[web.Ahead] = max(f[web.Ahead], web.Figure(int64(st.Last)-int64(m.Match)))
-			}
-		}
-	} else if gossip, ok := a.gossiping(); ok {
-		f[web.Behind], f[web.Ahead], f[web.Differing] = 0, 0, 0
-		for _, p := range gossip.Status().Peers {
-			if p.Heard < 0 {
-				continue // no digest yet
-			}
-			f[web.Behind], f[web.Ahead] = max(f[web.Behind], web.Figure(p.Behind)), max(f[web.Ahead], web.Figure(p.Lag))
-			if p.Alive && !p.Equal {
-				f[web.Differing]++
-			}
-		}
-	}
+	setLag(&f, a.c.Shards())
 	s.ring.Add(now, f)
 	stores := a.sampleStores()
 	s.mu.Lock()
 	s.stores = stores
 	s.mu.Unlock()
+}
+
+// setLag sets the figures of replication: the largest lag in any shard that has keys of clients, and the number of
+// members that differ in any of them. A figure that no shard has stays [web.None].
+func setLag(f *web.Sample, shards []Shard) {
+	raise := func(figure int, to int64) { f[figure] = max(f[figure], web.Figure(to), 0) }
+	differing := make(map[string]bool)
+	for _, sh := range shards {
+		if sh.Common != nil {
+			continue // the metadata group
+		}
+		switch engine := sh.Engine.(type) {
+		case interface{ Status() consistency.Status }:
+			st := engine.Status()
+			raise(web.Behind, int64(st.Commit)-int64(st.Applied))
+			if st.Role != "leader" {
+				continue // only the leader knows the positions of the others
+			}
+			raise(web.Ahead, 0)
+			for _, m := range st.Members {
+				raise(web.Ahead, int64(st.Last)-int64(m.Match))
+			}
+		case interface{ Status() consistency.GossipStatus }:
+			raise(web.Behind, 0)
+			raise(web.Ahead, 0)
+			for _, p := range engine.Status().Peers {
+				if p.Heard < 0 {
+					continue // no digest yet
+				}
+				raise(web.Behind, int64(p.Behind))
+				raise(web.Ahead, int64(p.Lag))
+				if p.Alive && !p.Equal {
+					differing[p.Name] = true
+				}
+			}
+			raise(web.Differing, int64(len(differing)))
+		}
+	}
 }
 
 // sampleStores lists the servers of backends, with their latencies since the last sample.

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"maps"
 	"math/bits"
 	"math/rand/v2"
 	"slices"
@@ -95,5 +96,64 @@ func TestSampleOfEachLevel(t *testing.T) {
 				t.Errorf("in a cluster %v: behind %v, ahead %v", want, got["behind"], got["ahead"])
 			}
 		})
+	}
+}
+
+// groupWith is an engine at an ordered level that only reports a status.
+type groupWith struct {
+	consistency.Engine
+	status consistency.Status
+}
+
+func (g groupWith) Status() consistency.Status { return g.status }
+
+// gossipWith is the same at the gossip levels.
+type gossipWith struct {
+	consistency.Engine
+	peers []consistency.PeerStatus
+}
+
+func (g gossipWith) Status() (st consistency.GossipStatus) {
+	st.Peers = g.peers
+	return st
+}
+
+func TestLagIsThatOfTheShardsWithKeys(t *testing.T) {
+	metadata := Shard{Common: &Common{}, Engine: groupWith{status: consistency.Status{Commit: 1000}}}
+	follower := Shard{Engine: groupWith{status: consistency.Status{Commit: 30, Applied: 10}}}
+	leader := Shard{Engine: groupWith{status: consistency.Status{
+		Role: "leader", Last: 50, Members: []consistency.MemberStatus{{Match: 50}, {Match: 45}},
+	}}}
+	gossips := Shard{Engine: gossipWith{peers: []consistency.PeerStatus{
+		{Name: "n2", Alive: true, Behind: 3, Lag: 7},
+		{Name: "n3", Alive: true, Equal: true},
+		{Name: "n4", Alive: true, Heard: -1, Lag: 1000},
+	}}}
+	for name, c := range map[string]struct {
+		shards []Shard
+		want   [3]web.Figure // behind, ahead, differing
+	}{
+		"no replica":  {[]Shard{metadata}, [3]web.Figure{web.None, web.None, web.None}},
+		"follower":    {[]Shard{metadata, follower}, [3]web.Figure{20, web.None, web.None}},
+		"both roles":  {[]Shard{metadata, follower, leader}, [3]web.Figure{20, 5, web.None}},
+		"gossip":      {[]Shard{metadata, gossips, gossips}, [3]web.Figure{3, 7, 1}},
+		"both levels": {[]Shard{metadata, gossips, follower, leader}, [3]web.Figure{20, 7, 1}},
+	} {
+		f := figuresOf(&counted{}, &counted{})
+		setLag(&f, c.shards)
+		if got := [3]web.Figure{f[web.Behind], f[web.Ahead], f[web.Differing]}; got != c.want {
+			t.Errorf("%s: behind, ahead and differing are %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestLagOfAMemberIsItsLargestInTheGroupsLedHere(t *testing.T) {
+	group := func(role string, n2, n3 uint64) Shard {
+		members := []consistency.MemberStatus{{Name: "n1", Match: 100}, {Name: "n2", Match: n2}, {Name: "n3", Match: n3}}
+		return Shard{Engine: groupWith{status: consistency.Status{Role: role, Last: 100, Members: members}}}
+	}
+	shards := []Shard{group("follower", 0, 0), group("leader", 90, 99), group("leader", 95, 60), {Engine: gossipWith{}}}
+	if got, want := memberLags(shards), map[string]int64{"n1": 0, "n2": 10, "n3": 40}; !maps.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
 	}
 }

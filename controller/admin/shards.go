@@ -63,6 +63,23 @@ func (a *Server) orderedStatus() (sum consistency.Status, ok bool) {
 	return sum, ok
 }
 
+// memberLags returns, by the name of a member, the most log entries that it lacks in any Raft group led here.
+func memberLags(shards []Shard) map[string]int64 {
+	lags := make(map[string]int64)
+	for _, sh := range shards {
+		g, ok := sh.Engine.(interface{ Status() consistency.Status })
+		if !ok {
+			continue
+		}
+		if st := g.Status(); st.Role == "leader" {
+			for _, m := range st.Members {
+				lags[m.Name] = max(lags[m.Name], int64(st.Last)-int64(m.Match))
+			}
+		}
+	}
+	return lags
+}
+
 // gossipStatus sums up the shards at the levels causal and eventual.
 func (a *Server) gossipStatus() (sum consistency.GossipStatus, ok bool) {
 	for _, sh := range a.c.Shards() {
