@@ -1,12 +1,15 @@
 package controller
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/admin"
 )
 
 // A get of keys in all shards is one trace, with the steps of the local shard and a hop for each peer.
@@ -47,5 +50,28 @@ func TestKeyspaceShowsItsLevel(t *testing.T) {
 	}
 	if acks := c.stats("settings")["write_acks"]; acks != "1" {
 		t.Errorf("write_acks is %q", acks)
+	}
+}
+
+// The trace of an operator names the level of its key, and does not take the metadata group for the key's shard.
+func TestTraceOfAnOperatorInAKeyspace(t *testing.T) {
+	t.Parallel()
+	cfg := clusterConfig(t, consistency.Linearizable)
+	cfg.Keyspaces, cfg.Admin = tableOf(t, "e: level=eventual"), "127.0.0.1:0"
+	n := start(t, cfg)
+	for command, level := range map[string]string{
+		"set e:k 0 0 1\r\nv\r\n": "eventual",
+		"get e:k k\r\n":          "eventual",
+		"mg k\r\n":               "linearizable",
+		"mn\r\n":                 "linearizable",
+	} {
+		code, body := httpDo(t, n, "POST", "/trace", command)
+		var got admin.Traced
+		if err := json.Unmarshal([]byte(body), &got); code != 200 || err != nil {
+			t.Fatalf("%q: %d %s: %v", command, code, body, err)
+		}
+		if got.Level != level || !strings.Contains(got.Lacks, "the key's shard") {
+			t.Errorf("%q: level %q, not measured: %q", command, got.Level, got.Lacks)
+		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/hex"
 	"io"
 	"net/http"
+
+	"github.com/attunekv/attune"
 )
 
 // Traced is the response to POST /trace.
@@ -50,7 +52,7 @@ func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer t.End("")
-	out := Traced{Controller: a.o.Name, Level: a.keyspace(nil).Level, Reply: reply, Lacks: a.notMeasured()}
+	out := Traced{Controller: a.o.Name, Level: a.levelOf(t), Reply: reply, Lacks: a.notMeasured()}
 	for _, step := range t.Steps() {
 		out.Steps = append(out.Steps, TracedStep{step.At.Microseconds(), step.Text})
 		if step.Text == "answered" {
@@ -63,8 +65,24 @@ func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, out)
 }
 
+// LevelAttr is the attribute of a trace that names the consistency level of its first key.
+const LevelAttr = "attune.level"
+
+// levelOf returns the level that a trace names, or else the level of the controller.
+func (a *Server) levelOf(t *attune.Trace) string {
+	for _, attr := range t.About {
+		if attr.Key == LevelAttr {
+			return attr.Value
+		}
+	}
+	return a.o.Level.String()
+}
+
 // notMeasured describes what a trace at this controller cannot show.
 func (a *Server) notMeasured() string {
+	if a.c.Sharding() != nil { // each shard has a level and a leader of its own
+		return "the steps on other controllers, such as the leader of the key's shard or the owner of the key"
+	}
 	if g, ok := a.group(); ok {
 		if st := g.Status(); st.Role != "leader" && st.Leader != "" {
 			return "how the leader, " + st.Leader + ", executes a write: trace it there"

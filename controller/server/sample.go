@@ -23,11 +23,15 @@ func (s *session) sample(op *attune.Op, number, ops int) {
 	if s.exec.Call.Trace != nil || !s.tracer.Picks(ops) {
 		return
 	}
-	level := s.env.Config.Level.String()
+	s.exec.Call.Trace = s.env.Tracing.Begin(s.tracer, number, s.levelOf(op.Key.Text), op, ops)
+}
+
+// levelOf returns the name of the consistency level of a key.
+func (s *session) levelOf(key []byte) string {
 	if table := s.gate.Table(); table.Sharded() {
-		level = table.Map.Spaces.Of(op.Key.Text).Level
+		return table.Map.Spaces.Of(key).Level
 	}
-	s.exec.Call.Trace = s.env.Tracing.Begin(s.tracer, number, level, op, ops)
+	return s.env.Config.Level.String()
 }
 
 // traced ends the trace of the current commands, if res is the result of the last of them.

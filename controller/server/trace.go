@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/protocol"
 )
 
 // Trace executes commands in a session of its own, and returns the replies and the Trace, which
@@ -31,7 +32,7 @@ func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err er
 	}
 	s.received(copy(s.space(), commands))
 	c := &captured{limit: s.conf.MaxItemSize + highWater}
-	begun := srv.env.Tracing.NewTrace("trace", srv.env.Config.Level.String(), srv.env.Tracing.Exporter())
+	begun := srv.env.Tracing.NewTrace("trace", s.levelOf(firstKey(s.parser, commands)), srv.env.Tracing.Exporter())
 	s.exec.Call.Trace, s.callerTrace = begun, true
 	defer func() {
 		if err != nil {
@@ -57,6 +58,13 @@ func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err er
 		fmt.Fprintf(&c.Buffer, "\r\n(%d more bytes are left out)\r\n", c.dropped)
 	}
 	return c.String(), begun, nil
+}
+
+// firstKey returns the key of the first command, or nil. It uses a copy of the parser, which has state.
+func firstKey(parser protocol.Parser, commands []byte) []byte {
+	var r protocol.Request
+	_, _ = parser.Next(commands, &r) // the session reports an error
+	return r.Op.Key.Text
 }
 
 // socketless returns a session without a connection, and the channel to pass to [session.pump].
