@@ -71,10 +71,10 @@ func New(servers []Server, hash, prefix string) (*Hashing, error) {
 	switch {
 	case hash == "" && len(servers) > 1:
 		return nil, fmt.Errorf("add ?hash= and how the clients of these servers choose one of them: %s", algorithmNames())
-	case hash == "":
-		hash = algorithms[0].name
 	case len(prefix) > maxText:
 		return nil, fmt.Errorf("prefix: want at most %d bytes", maxText)
+	case hash == "":
+		hash = algorithms[0].name
 	}
 	a, _, err := lookUp(hash)
 	if err != nil {

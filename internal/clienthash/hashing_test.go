@@ -33,6 +33,8 @@ var refused = map[string]string{
 	"memcached://a:1:2?hash=ketama":            "ketama_weighted:default",
 	"memcached://a:1:2?hash=pymemcache":        "no weights",
 	"memcached://a:1?hash=spymemcached_ketama": "host/IP:port=host:port",
+
+	"memcached://a:1?prefix=" + strings.Repeat("p", maxText+1): "prefix: want at most",
 }
 
 func TestParseRefuses(t *testing.T) {
