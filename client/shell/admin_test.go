@@ -194,3 +194,21 @@ func TestAdminIsTheControllersOwn(t *testing.T) {
 		t.Errorf("%d %s%s", code, &out, &errs)
 	}
 }
+
+func TestTracedValueIsShortenedOnATerminal(t *testing.T) {
+	reply := fmt.Sprintf("VALUE k 0 %d 1\r\n%s\r\nEND\r\n", maxShown+5, strings.Repeat("v", maxShown+5))
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		json.NewEncoder(w).Encode(map[string]any{"reply": reply})
+	}))
+	defer s.Close()
+	var out strings.Builder
+	sh := newShell(t.Context(), Options{Servers: []string{"127.0.0.1:1"}, Admin: strings.TrimPrefix(s.URL, "http://"), Out: &out, Err: &out})
+	sh.outIsTerminal = true
+	if err := sh.runLine("trace get k"); err != nil {
+		t.Fatal(err)
+	}
+	sh.out.Flush()
+	if !strings.Contains(out.String(), "... 5 more bytes") {
+		t.Errorf("the output ends in %q", out.String()[max(out.Len()-100, 0):])
+	}
+}

@@ -107,15 +107,19 @@ func (l *label) of(sh *shell, session context.Context) string {
 
 // prompt is like editor.Prompt, but also returns when ctx ends. The read from the terminal cannot be canceled;
 // it is abandoned, as the process is about to end.
-func prompt(ctx context.Context, editor *liner.State, text string) (line string, err error) {
-	done := make(chan struct{})
+func prompt(ctx context.Context, editor *liner.State, text string) (string, error) {
+	type result struct {
+		line string
+		err  error
+	}
+	done := make(chan result, 1)
 	go func() {
-		line, err = editor.Prompt(text)
-		close(done)
+		line, err := editor.Prompt(text)
+		done <- result{line, err}
 	}()
 	select {
-	case <-done:
-		return line, err
+	case r := <-done:
+		return r.line, r.err
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
 	}

@@ -36,7 +36,7 @@ func (sh *shell) trace(in input) error {
 	}
 	var results []traced
 	var raws []json.RawMessage
-	inner := &shell{raw: in.raw, ctx: sh.ctx, stdin: sh.stdin, out: sh.out, err: sh.err, colourOut: sh.colourOut}
+	inner := &shell{raw: in.raw, ctx: sh.ctx, stdin: sh.stdin, out: sh.out, err: sh.err, colourOut: sh.colourOut, outIsTerminal: sh.outIsTerminal}
 	if in.json {
 		inner.out = bufio.NewWriter(io.Discard)
 	}
