@@ -29,7 +29,7 @@ func (r *Reconciler) onCells(rd *wire.Reader, horizon attune.Version) (ok bool) 
 		at := partAt(i, q.parts)
 		found, done := r.comparePart(at, &part, horizon)
 		if !done {
-			again = append(again, redo{i, 4 * len(part.cells)})
+			again = append(again, redo{i, min(4*len(part.cells), maxCells)})
 			continue
 		}
 		// Assume that the next parts differ about as much as this one.
