@@ -33,7 +33,7 @@ type settings struct {
 	from           map[string]string // the source of every setting: a flag, a variable, a file line, or "default"
 	file           string            // configuration file; empty if there is none
 	raw            []byte            // content of file
-	lines          map[string]int    // line number of each setting in file; negative if commented out
+	lines          settingLines      // where file has each setting
 	endsInNewline  bool              // file ends with a newline
 	client         map[string]string // values of the clientKeys in file
 	warnings       []string          // about values that are in use, but may be mistakes
@@ -490,14 +490,14 @@ func (s *settings) source(key string) string {
 }
 
 // origin determines where key's value comes from: a flag, a variable, a line of the file, or the default.
-func origin(key string, fs *pflag.FlagSet, env map[string]bool, file string, lines map[string]int) string {
+func origin(key string, fs *pflag.FlagSet, env map[string]bool, file string, lines settingLines) string {
 	switch {
 	case fs.Changed(key):
 		return "--" + key
 	case env[envName(key)]:
 		return envName(key)
-	case lines[key] > 0:
-		return fmt.Sprintf("%s:%d", file, lines[key])
+	case lines.set[key] > 0:
+		return fmt.Sprintf("%s:%d", file, lines.set[key])
 	}
 	return "default"
 }
@@ -532,10 +532,16 @@ func envNames(environ []string) (map[string]bool, error) {
 	return set, nil
 }
 
-// parse finds the lines and values of the settings in a flat INI file, and rejects unknown
-// settings. For those that are commented out, as in # name = n1, the line number is negative.
-func parse(file, text string) (lines map[string]int, values map[string]any, err error) {
-	lines, values = make(map[string]int), make(map[string]any)
+// settingLines records which settings a file has.
+type settingLines struct {
+	set       map[string]int  // the line number of each setting, from 1
+	mentioned map[string]bool // these settings, and those that are commented out, as in # name = n1
+}
+
+// parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings.
+func parse(file, text string) (lines settingLines, values map[string]any, err error) {
+	lines = settingLines{set: make(map[string]int), mentioned: make(map[string]bool)}
+	values = make(map[string]any)
 	valid := slices.Clone(clientKeys)
 	for _, st := range allSettings {
 		valid = append(valid, st.key)
@@ -548,31 +554,31 @@ func parse(file, text string) (lines map[string]int, values map[string]any, err 
 		if line[0] == '#' || line[0] == ';' {
 			key, _, found := strings.Cut(strings.TrimLeft(line, "#; \t"), "=")
 			key = strings.TrimSpace(key)
-			if found && lines[key] == 0 && slices.Contains(valid, key) {
-				lines[key] = -i - 1
+			if found && slices.Contains(valid, key) {
+				lines.mentioned[key] = true
 			}
 			continue
 		}
 		at := fmt.Sprintf("%s:%d", file, i+1)
 		if line[0] == '[' {
-			return nil, nil, fmt.Errorf("%s: sections are not used here; write key = value", at)
+			return settingLines{}, nil, fmt.Errorf("%s: sections are not used here; write key = value", at)
 		}
 		key, value, found := strings.Cut(line, "=")
 		key = strings.TrimSpace(key)
 		if !found || strings.Contains(key, "://") { // the = of a URL's option does not count
-			return nil, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
+			return settingLines{}, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
 		}
 		if !slices.Contains(valid, key) {
 			hint := "attune serve --help lists them"
 			if near := userinput.Nearest(key, valid); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}
-			return nil, nil, fmt.Errorf("%s: unknown setting %q; %s", at, key, hint)
+			return settingLines{}, nil, fmt.Errorf("%s: unknown setting %q; %s", at, key, hint)
 		}
-		if first := lines[key]; first > 0 {
-			return nil, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)
+		if first := lines.set[key]; first > 0 {
+			return settingLines{}, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)
 		}
-		lines[key], values[key] = i+1, value
+		lines.set[key], lines.mentioned[key], values[key] = i+1, true, value
 	}
 	return lines, values, nil
 }

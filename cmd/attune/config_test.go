@@ -165,7 +165,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 
 func clean(s settings) settings {
 	// The sources of the values differ.
-	s.Config, s.values, s.from, s.file, s.raw, s.lines, s.endsInNewline = bare(s.Config), nil, nil, "", nil, nil, false
+	s.Config, s.values, s.from, s.file, s.raw, s.lines, s.endsInNewline = bare(s.Config), nil, nil, "", nil, settingLines{}, false
 	return s
 }
 

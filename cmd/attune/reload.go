@@ -55,16 +55,16 @@ func (s *settings) missing(next *settings, whole bool) error {
 	var gone []string
 	last, kept, tail := 0, 0, ""
 	for _, st := range allSettings {
-		line := s.lines[st.key]
+		line := s.lines.set[st.key]
 		switch {
-		case line <= 0:
-		case next.lines[st.key] == 0:
+		case line == 0:
+		case !next.lines.mentioned[st.key]:
 			gone = append(gone, st.key)
 			last = max(last, line)
 		default:
 			kept = max(kept, line)
 		}
-		if at := next.lines[st.key]; at > 0 && at >= next.lines[tail] {
+		if at := next.lines.set[st.key]; at > 0 && at >= next.lines.set[tail] {
 			tail = st.key
 		}
 	}
@@ -76,7 +76,7 @@ func (s *settings) missing(next *settings, whole bool) error {
 		return fmt.Errorf("%s: the file ends in the middle of its last line, %s = %s, and may be cut short", s.file, tail, is)
 	case len(gone) == 0:
 		return nil
-	case len(next.lines) == 0:
+	case len(next.lines.mentioned) == 0:
 		return fmt.Errorf("%s: the file has lost all of its settings; %s", s.file, remedy)
 	case broken:
 		return fmt.Errorf("%s: the file ends in the middle of a line, and lacks %s: it may be cut short", s.file, strings.Join(gone, ", "))

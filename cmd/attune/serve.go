@@ -104,7 +104,7 @@ func serve(s settings, read func() (settings, error)) error {
 	level := zap.NewAtomicLevelAt(s.logLevel)
 	s.Log = newLogger(s.logFormat, level)
 	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and returns an error
-	if s.file != "" && len(s.lines) == 0 {
+	if s.file != "" && len(s.lines.mentioned) == 0 {
 		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.file))
 	}
 	for _, warning := range s.warnings {

@@ -49,9 +49,10 @@ func (c *Certificates) Check(context.Context) error {
 func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
 	names := own.Or(c.cfg.TLS)
 	if c.cfg.PeerTLS.On() && names == c.cfg.PeerTLS.Files.Or(c.cfg.TLS) {
-		names.Peer = " " // accept any name: the address may be unknown until the cluster is open
+		names.Peer = true
+		// If the address is unknown until the cluster is open, any name is accepted.
 		if host, _, _ := net.SplitHostPort(cmp.Or(c.cfg.PeerAdvertise, c.cfg.Peer)); host != "" && !net.ParseIP(host).IsUnspecified() {
-			names.Peer = c.cfg.Name + " " + host
+			names.PeerHosts = c.cfg.Name + " " + host
 		}
 	}
 	return c.Files(names)

@@ -23,6 +23,7 @@ type loopConn struct {
 	gathered     bool        // a response is in turn.sends, and is sent at the end of the turn
 	registered   bool        // fd is registered with epoll
 	parked       bool        // the engine has not responded, and the session must not be touched
+	detached     bool        // it has left the loop for a stream before, and still counts as live
 	streamFailed bool        // a write failed while the connection was detached
 	interrupted  atomic.Bool // session.interrupt was called: the loop must close the connection
 	info         *connInfo

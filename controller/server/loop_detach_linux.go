@@ -13,6 +13,7 @@ import (
 func (l *loop) detach(lc *loopConn) {
 	l.unregister(lc)
 	l.conns[lc.fd] = nil
+	lc.detached = true
 	if lc.tls != nil {
 		lc.keepCipherIn()
 	}
@@ -24,7 +25,6 @@ func (l *loop) detach(lc *loopConn) {
 			w = encryptingWriter{lc.tls, w}
 		}
 		lc.streamFailed = lc.s.stream(w, lc.hasDisconnected) != nil
-		lc.after = wantDetach
 		l.post(lc) // cannot fail: the loop does not end while lc counts as live
 	}()
 }

@@ -285,12 +285,12 @@ func (l *loop) handleWake() {
 		}
 		l.conns[lc.fd] = lc
 		lc.active, lc.since, l.attached = l.now, l.now, l.now
-		if lc.after != wantDetach {
+		if !lc.detached {
 			l.live++
 		}
 		if lc.streamFailed {
 			l.close(lc)
-		} else if l.register(lc, unix.EPOLLIN) && lc.after == wantDetach {
+		} else if l.register(lc, unix.EPOLLIN) && lc.detached {
 			l.pump(lc) // a stream ended: continue with the commands behind it
 		} else if lc.registered && lc.tls != nil {
 			l.decrypt(lc) // a command may have come with the end of the handshake

@@ -43,7 +43,7 @@ type localReplica struct {
 	listed     bool             // the map lists the replica, at least as outgoing
 	reassigned bool             // the map has given the replica to another controller
 	closing    bool             // retire has begun, and closes the replica once its successor has caught up
-	retired    bool             // the replica is closing, and clients no longer use it
+	withdrawn  bool             // the replica is closing, and clients no longer use it
 	failed     time.Time        // when opening the replica failed
 	forced     time.Time        // last attempt to continue alone
 	offered    time.Time        // last attempt at a leader transfer
@@ -67,7 +67,7 @@ func (rep *localReplica) otherVoters(members []consistency.MemberStatus) (ids []
 // serves reports whether clients use the replica. A reassigned replica may have been removed from its
 // group without notice, and would serve stale data for ever.
 func (rep *localReplica) serves() bool {
-	if !rep.served || rep.lost || !rep.listed || rep.retired {
+	if !rep.served || rep.lost || !rep.listed || rep.withdrawn {
 		return false
 	}
 	return !rep.reassigned || rep.sh.Engine.Health() == nil

@@ -32,7 +32,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	complete := mgr.await(rep, mgr.handedOver)
 	if complete {
 		mgr.mu.Lock()
-		rep.retired = true
+		rep.withdrawn = true
 		mgr.mu.Unlock()
 	}
 	if !env.Sleep(mgr.ctx, retireAfter) {
@@ -117,7 +117,7 @@ func (mgr *Manager) outgoing(rep *localReplica) bool {
 func (mgr *Manager) reinstate(rep *localReplica) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	rep.closing, rep.retired = rep.reassigned, rep.reassigned
+	rep.closing, rep.withdrawn = rep.reassigned, rep.reassigned
 	return !rep.reassigned
 }
 

@@ -26,9 +26,10 @@ type Names struct {
 	Key  string // its key; if empty, the key is in the file Cert
 	CA   string // CA certificates for verification of the other side
 	// Peer is set if the other side has the same CA and verifies Cert, as server and as client. A Cert that it would
-	// reject is then an error. Peer lists host names, separated by blanks, and Cert must be valid for one of them. A
-	// single blank accepts any name.
-	Peer string
+	// reject is then an error.
+	Peer bool
+	// PeerHosts lists host names, separated by blanks. With Peer, Cert must be valid for one of them, if there are any.
+	PeerHosts string
 }
 
 // Or returns n with missing files from shared. A key belongs to its certificate, so both are
@@ -170,8 +171,8 @@ func (f *Files) load(raw [][]byte) error {
 			}
 		}
 	}
-	if f.names.Peer != "" && c.checkValidity(f.names.Cert) == nil {
-		if err := c.checkAccepted(strings.Fields(f.names.Peer)); err != nil {
+	if f.names.Peer && c.checkValidity(f.names.Cert) == nil {
+		if err := c.checkAccepted(strings.Fields(f.names.PeerHosts)); err != nil {
 			return fmt.Errorf("certificate %s: other controllers with CA certificates %s would reject it: %w", f.names.Cert, f.names.CA, err)
 		}
 	}

@@ -258,7 +258,7 @@ func TestPeersWouldReject(t *testing.T) {
 	f := fixture{t, t.TempDir()}
 	ca, other := f.ca("ours"), f.ca("other")
 	names := f.issue(ca, "n1", time.Time{}, later)
-	names.CA, names.Peer = f.caFile("ca", ca), "n1 192.0.2.1"
+	names.CA, names.Peer, names.PeerHosts = f.caFile("ca", ca), true, "n1 192.0.2.1"
 	files := f.open(names)
 	cert, key, err := ca.IssueClient("n1", later)
 	if err != nil {

@@ -136,7 +136,8 @@ type Collector struct {
 	behind bool // peers collected tombstones without this member: it must reconcile
 	// pulling is the number of the reconciliation in progress, or 0.
 	pulling uint64
-	pulled  time.Duration // when that reconciliation began, or the earliest time of the next one
+	// nextPull is the earliest time of the next reconciliation. While one is in progress, that is when it times out.
+	nextPull time.Duration
 
 	warned time.Duration
 	stats  Stats
@@ -393,19 +394,19 @@ func (c *Collector) catchUp(now time.Duration) {
 // pull reconciles with p, then calls done. It does nothing if a reconciliation is in progress
 // or has just ended.
 func (c *Collector) pull(p *peers.Peer, now time.Duration, done func(error)) {
-	if now < c.pulled || (c.pulling != 0 && now < c.pulled+pullTimeout) {
+	if now < c.nextPull {
 		return
 	}
 	c.stats.Pulls++
 	n := c.stats.Pulls // identifies this pull, as an earlier one that timed out may still finish
-	c.pulling, c.pulled = n, now
+	c.pulling, c.nextPull = n, now+pullTimeout
 	c.syncer.Sync(p, func(err error) {
 		if c.pulling != n {
 			return
 		}
-		c.pulling, c.pulled = 0, c.state.Clock.Mono()
+		c.pulling, c.nextPull = 0, c.state.Clock.Mono()
 		if err != nil {
-			c.pulled += pullAgain
+			c.nextPull += pullAgain
 		}
 		done(err)
 	})

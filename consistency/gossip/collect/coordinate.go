@@ -192,7 +192,7 @@ func (c *Collector) onAllPromised(now time.Duration) {
 			}
 		}
 	}
-	r.step = 0
+	r.step = stepGather
 	c.gather(now)
 }
 
@@ -285,7 +285,7 @@ func (c *Collector) drive(now time.Duration) {
 		return
 	}
 	r.lastFrame = now
-	if r.step == 0 {
+	if r.step == stepGather {
 		c.gather(now)
 	}
 	if now-r.sentAt < gcResendAfter {

@@ -10,8 +10,10 @@ import (
 
 // The steps of an agreement on a horizon. The step is the first byte of a frame.
 const (
+	// stepGather has no frame: between StepFixed and StepCover, the coordinator may reconcile with the members.
+	stepGather byte = iota
 	// StepRequest, to the coordinator: this member has tombstones.
-	StepRequest byte = 1 + iota
+	StepRequest
 	// StepPrepare asks for a promise, and StepFixed gives it, with the number of the member's
 	// newest update.
 	StepPrepare
