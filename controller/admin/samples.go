@@ -241,7 +241,9 @@ func setLag(f *web.Sample, shards []Shard) {
 			for _, m := range st.Members {
 				raise(web.Ahead, int64(st.Last)-int64(m.Match))
 			}
-		case interface{ Status() consistency.GossipStatus }:
+		case interface {
+			Status() consistency.GossipStatus
+		}:
 			raise(web.Behind, 0)
 			raise(web.Ahead, 0)
 			for _, p := range engine.Status().Peers {
