@@ -18,9 +18,9 @@ type dialect interface {
 	set(out, key []byte, v value, serial uint32) []byte
 	// incr appends a request to add 1 to an existing counter, and to return its new value.
 	incr(out, key []byte, serial uint32) []byte
-	// reply parses the response to one of these for key at the start of in. n is its length; 0
-	// means that more bytes are needed. An error means that the bytes are no such response, and
-	// that the rest cannot be parsed either.
+	// reply parses the response at the start of in, to a request of kind v for key. n is its length; 0 means that
+	// more bytes are needed. An error means that the bytes are not such a response, and that the rest cannot be
+	// parsed either.
 	reply(in, key []byte, v verb, serial uint32) (n int, a answer, err error)
 }
 
@@ -168,7 +168,7 @@ func (meta) reply(in, _ []byte, v verb, _ uint32) (int, answer, error) {
 	if n == 0 {
 		return 0, answer{}, err
 	}
-	line = bytes.TrimRight(line, " ") // memcached 1.6.18 has one after "HD"
+	line = bytes.TrimRight(line, " ") // memcached 1.6.18 sends a blank after "HD"
 	name := [...]string{verbGet: "mg", verbSet: "ms", verbIncr: "ma"}[v]
 	switch {
 	case v == verbSet && bytes.Equal(line, wordHD):

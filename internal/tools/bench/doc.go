@@ -3,16 +3,18 @@
 //
 // # Parts
 //
-// - [Options] configure the load. [Run] validates them. - A target is one server under test
-// with its connections, or one cluster with its connections spread over all addresses. With a
-// second target the two take turns, A B A B ..., so that other load on the machine affects
-// both. - A pass is one period of load: the prefill, a warm-up, a measured round. All its
-// requests are completed, or given up, before the pass ends, so that the CPU times before and
-// after it cover exactly its requests. - A worker is one thread of a pass. It drives its share
-// of the connections with a driver: epoll on Linux, blocking goroutines elsewhere. - A stream
-// is one connection without its I/O: it generates requests, tracks those in flight, and checks
-// responses. A dialect formats and parses one protocol. - [Report] has the results, written as
-// text, JSON or CSV.
+//   - [Options] configure the load. [Run] validates them.
+//   - A target is one server under test with its connections, or one cluster with its connections spread over
+//     all addresses. With a second target the two take turns, A B A B ..., so that other load on the machine
+//     affects both.
+//   - A pass is one period of load: the prefill, a warm-up, a measured round. All its requests are completed,
+//     or given up, before the pass ends, so that the CPU times before and after it cover exactly its
+//     requests.
+//   - A worker is one thread of a pass. It drives its share of the connections with a driver: epoll on Linux,
+//     blocking goroutines elsewhere.
+//   - A stream is one connection without its I/O: it generates requests, tracks those in flight, and checks
+//     responses. A dialect formats and parses one protocol.
+//   - [Report] has the results, written as text, JSON or CSV.
 //
 // A [Player] is separate from these: it counts the misses of full caches under a look-aside load or a
 // [Trace].

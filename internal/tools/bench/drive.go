@@ -20,8 +20,8 @@ type link interface{ close() }
 // netDriver is the portable driver: two blocking goroutines per connection. Compared with epoll
 // it costs one more goroutine switch per request.
 //
-// There are two, as with deep pipelines of large values the server may stop reading until some
-// of its responses are read.
+// Reading and writing need separate goroutines: with deep pipelines of large values, the server may stop
+// reading until some of its responses are read.
 var netDriver = &driver{
 	attach: func(c net.Conn) (link, error) { return netLink{c}, nil },
 	run:    runNet,
@@ -48,7 +48,7 @@ func runNet(w *worker) {
 		}
 		c := s.link.(netLink).Conn
 		conns = append(conns, c)
-		wake := make(chan struct{}, 1) // a response may have made room for requests
+		wake := make(chan struct{}, 1) // after a response, more requests may be allowed
 		r.all.Go(func() { r.write(s, c, wake) })
 		r.all.Go(func() { r.read(s, c, wake) })
 	}

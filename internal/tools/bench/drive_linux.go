@@ -55,7 +55,7 @@ type poller struct {
 	// batch makes the socket calls of a turn together; nil if the system cannot.
 	batch *rawio.Batch
 	calls []rawio.Transfer
-	of    []*stream // of calls
+	of    []*stream // the stream of each of calls
 
 	// The next due request of the open loop, in the order of the schedule: request cycle of
 	// streams[turn].
@@ -64,9 +64,9 @@ type poller struct {
 	armed int64 // the time for which the timer is set; 0 if it is stopped
 }
 
-// turnMost bounds the connections of a turn: the server works on those of one while the next is
-// prepared, and their responses share a reading of the clock.
-const turnMost = 16
+// maxConnsPerTurn is the most connections that one turn of the loop handles. The server works on the requests of one
+// turn while the next is prepared, and the responses of a turn share one reading of the clock.
+const maxConnsPerTurn = 16
 
 // timerEvent marks events of the timer. The data of other events is the slot of a stream.
 const timerEvent = -1
@@ -82,7 +82,7 @@ func runEpoll(w *worker) {
 		return
 	}
 	defer q.close()
-	q.batch, _ = rawio.NewBatch(turnMost)
+	q.batch, _ = rawio.NewBatch(maxConnsPerTurn)
 	if q.batch != nil {
 		defer q.batch.Close()
 	}
@@ -93,7 +93,7 @@ func runEpoll(w *worker) {
 			q.flush(s, now)
 		}
 	}
-	events := make([]unix.EpollEvent, turnMost)
+	events := make([]unix.EpollEvent, maxConnsPerTurn)
 	for ; !w.done(now); now = clock() {
 		if w.p.interval > 0 {
 			q.schedule(now)

@@ -18,7 +18,7 @@ import (
 // their order.
 const missBatch = 100
 
-// Misses is what a server or cluster has missed of a load.
+// Misses counts the reads and misses of a server or cluster under a load.
 type Misses struct {
 	Server                 string
 	Reads, Missed          int64
@@ -104,7 +104,7 @@ type missCounter struct {
 type textConn struct {
 	net.Conn
 	in  *bufio.Reader
-	out *bufio.Writer // its first error is that of Flush
+	out *bufio.Writer // Flush returns its first write error
 }
 
 func (c *missCounter) connect(ctx context.Context, dial func(context.Context, string) (net.Conn, error)) error {

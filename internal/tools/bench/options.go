@@ -35,7 +35,7 @@ type Options struct {
 	// [clienthash.Hashing]: then each connection has only the keys that such clients send to its server.
 	Server string `json:"server"`
 	VS     string `json:"vs,omitempty"`
-	PID    PIDs   `json:"pid,omitempty"`    // of Server, to read their CPU time; none does not
+	PID    PIDs   `json:"pid,omitempty"`    // processes of Server, whose CPU time is measured; may be empty
 	VSPID  PIDs   `json:"vs_pid,omitempty"` // of VS
 
 	Protocol string `json:"protocol"` // text, meta or binary

@@ -36,7 +36,7 @@ type pass struct {
 
 	interval float64 // nanoseconds from one number to the next; 0 is a closed loop
 	start    int64
-	end      atomic.Int64 // no request starts later; a cancel moves it forward
+	end      atomic.Int64 // no request starts later; a cancel moves it earlier
 	taken    atomic.Int64 // numbers issued in a closed loop; may exceed limit
 }
 
@@ -86,7 +86,7 @@ func (p *pass) stop() {
 
 // tally counts results.
 type tally struct {
-	hits, misses, stored int64 // the last counts incrs too
+	hits, misses, stored int64 // stored also counts incrs
 	errors               int64 // error responses, wrong values, and requests in flight on a lost connection
 	unanswered           int64 // scheduled, but given up when the pass ended
 	lost                 int64 // connections

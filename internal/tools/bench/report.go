@@ -78,7 +78,7 @@ type CPU struct {
 	OpsPerSecond float64 `json:"ops_per_second"` // per second of processor time; 0 if none was measured
 }
 
-// Ratios is one metric of A divided by that of B.
+// Ratios is a metric of A divided by the same metric of B.
 type Ratios struct {
 	Metric string    `json:"metric"`
 	Rounds []float64 `json:"rounds"`

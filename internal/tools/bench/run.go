@@ -87,7 +87,7 @@ func (r *Report) finish() {
 	}
 }
 
-// ratios compares the rounds that both sides finished, each with the neighboring one.
+// ratios divides the metrics of A by the metrics of B, for each round that both have finished.
 func ratios(a, b []*Measure) []Ratios {
 	metrics := []struct {
 		name string

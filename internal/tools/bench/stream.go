@@ -53,10 +53,9 @@ type stream struct {
 	outFrom  int
 	wantsOut bool // the driver waits until the socket is writable
 
-	// In a closed loop, the numbers of the batch without requests yet; in an open loop, the
-	// next number of this connection.
+	// next is the number of the stream's next request in the pass.
 	next int64
-	left int64 // of the batch
+	left int64 // requests of a closed loop's batch that have not started
 }
 
 // prepare prepares the stream for a pass.

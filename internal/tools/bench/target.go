@@ -14,7 +14,7 @@ type target struct {
 	o       *Options
 	name    string   // A or B
 	server  string   // as the options name it
-	addrs   []string // of server; connection i goes to number i modulo their count
+	addrs   []string // the addresses in server; connection i uses addrs[i%len(addrs)]
 	hashed  bool     // each address has keys of its own
 	pids    PIDs     // empty if unknown
 	version string   // as reported by the server; "" if unknown
@@ -164,7 +164,7 @@ func (t *target) prefill(ctx context.Context) error {
 	return nil
 }
 
-// setKeys sets the keys of the streams once, which all have the same.
+// setKeys sets every key of the streams once. All streams must use the same keys.
 func (t *target) setKeys(ctx context.Context) error {
 	p, keys := newPass(t.o, "prefill "+t.name, 0, 0), t.streams[0].mix.keys()
 	p.prefill, p.interval, p.limit, p.depth = true, 0, keys, max(t.o.Pipeline, prefillDepth)

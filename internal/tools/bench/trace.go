@@ -50,7 +50,7 @@ func Skewed(n, keys int64, exponent float64, sizes Sizes, seed uint64) iter.Seq2
 // columns are the positions of fields in the lines of a trace; verb is -1 if there is none.
 type columns struct{ key, size, verb int }
 
-// twitterColumns are those of github.com/twitter/cache-trace, which has no header: time, key, size of
+// twitterColumns are the columns of github.com/twitter/cache-trace, which has no header: time, key, size of
 // the key, size of the value, client, command, TTL.
 var twitterColumns = columns{key: 1, size: 3, verb: 5}
 

@@ -106,7 +106,7 @@ type keyLog struct {
 	highs    []uint64 // by removal, once they are sorted: its version is below this
 }
 
-// entry summarizes the first pos events of a connection for a key. Its events are -1 for none.
+// entry summarizes the first pos events of a connection for a key. An event index of -1 means no event.
 type entry struct {
 	pos    int32
 	newest int // the event with the newest version
@@ -298,7 +298,7 @@ func (w *graph) visit(node int) error {
 	return nil
 }
 
-// join computes the clock of a node from those of its direct dependencies.
+// join computes the clock of a node from the clocks of its direct dependencies.
 func (w *graph) join(node int) {
 	var clock []int32
 	own := false // whether clock is a copy that may be modified
@@ -446,7 +446,7 @@ func (w *graph) note(i int, key string, p entry) {
 	if w.version[i] != 0 {
 		w.merge(&e, entry{newest: i, killer: -1})
 	}
-	// It replaces the newest version it depends on, with an unknown one.
+	// An event of unknown version supersedes the newest version that it depends on.
 	unknownVersion := (ev.writes() && w.version[i] == 0) || ev.absent()
 	if p.newest >= 0 && unknownVersion {
 		w.merge(&e, entry{newest: -1, killer: i, below: w.version[p.newest]})
@@ -531,21 +531,21 @@ func (w *graph) violation(what string, j, i int) error {
 
 // path explains by which shortest path event i depends on event j.
 func (w *graph) path(j, i int) string {
-	knower := map[int]int{i: -1} // by node: the next one on the path to i
+	nextOnPath := map[int]int{i: -1} // by node: the next one on the path to i
 	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {
 		w.dependencies(queue[0], func(k int) bool {
-			if _, ok := knower[k]; !ok {
-				knower[k] = queue[0]
+			if _, ok := nextOnPath[k]; !ok {
+				nextOnPath[k] = queue[0]
 				queue = append(queue, k)
 			}
 			return true
 		})
 	}
-	if _, ok := knower[j]; !ok {
+	if _, ok := nextOnPath[j]; !ok {
 		return ""
 	}
 	var way History
-	for node := j; node >= 0; node = knower[node] {
+	for node := j; node >= 0; node = nextOnPath[node] {
 		if node < len(w.h) {
 			way = append(way, w.h[node])
 		}

@@ -117,8 +117,8 @@ func fill(b []byte, value string, size int) []byte {
 	return append(b, strings.Repeat(value, padding/len(value)+1)[:padding]...)
 }
 
-// unfill returns the token of a padded value. Of a corrupt one it returns everything, which is
-// not a value that was written.
+// unfill returns the token of a padded value. For a corrupt value it returns a text that no command has
+// written.
 func unfill(data []byte) string {
 	i := bytes.IndexByte(data, '~')
 	if i <= 0 {
@@ -291,5 +291,5 @@ func (c *Client) textAnswer(op Op, line string) (out Outcome, ok bool, err error
 	return out, false, nil
 }
 
-// giveUp limits the pending request to a duration.
+// giveUp makes the pending request time out after the given duration.
 func (c *Client) giveUp(after time.Duration) { _ = c.conn.SetDeadline(time.Now().Add(after)) }

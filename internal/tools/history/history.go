@@ -23,15 +23,15 @@ const (
 	Incr
 	Decr
 	Delete
-	Flush // of all keys
+	Flush // removes all keys
 )
 
 func (k Kind) String() string {
 	return [...]string{"get", "set", "add", "replace", "cas", "append", "prepend", "incr", "decr", "delete", "flush_all"}[k]
 }
 
-// Op is one command. Values consist of tokens that no other command writes, so that a value
-// identifies its writers; those of counters are numbers.
+// Op is one command. Values consist of tokens that no other command writes, so that a value identifies its
+// writers. The values of counters are plain numbers.
 type Op struct {
 	Kind    Kind
 	Key     string
@@ -63,8 +63,8 @@ func (o Op) String() string {
 type Status uint8
 
 const (
-	// Unknown is no response, or one that reports a failure of unknown outcome: the command was
-	// executed, or will be, or never.
+	// Unknown means no response, or an error whose outcome is unknown: the command may have been executed, may be
+	// executed later, or may never be executed.
 	Unknown Status = iota
 	Hit
 	Miss // of a Get
@@ -107,7 +107,7 @@ func (o Outcome) String() string {
 	return text
 }
 
-// Forever is the Return of an Unknown.
+// Forever is the Return time of an event whose outcome is Unknown.
 const Forever = math.MaxInt64
 
 // Event is one command of one client.
@@ -224,7 +224,7 @@ func tokens(value string) (pieces []string) {
 	return pieces
 }
 
-// story formats events, at most the last ones.
+// story formats events, one per line. If there are more than most, it formats only the last ones.
 func story(h History, most int) string {
 	var b strings.Builder
 	if len(h) > most {

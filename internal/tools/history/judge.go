@@ -33,9 +33,9 @@ type Trial struct {
 	StableMembers bool
 	// Begin is the initial value of the counter of Increments.
 	Begin uint64
-	// Unsearched: there is too much concurrency for a search.
+	// Unsearched skips the search of [Linearizable], for histories with too much concurrency.
 	Unsearched bool
-	// Deadline and Overdue are those of [Deadlines]. 0: the limit for a command is not known.
+	// Deadline and Overdue are the arguments limit and excused of [Deadlines]. A Deadline of 0 skips that check.
 	Deadline time.Duration
 	Overdue  func(e Event) bool
 	// Patience limits the search, and Dir is the directory for its drawings. See Linearizable.

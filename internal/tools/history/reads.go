@@ -12,7 +12,7 @@ import (
 // ReadOptions are what a Get demands, instead of the level of its keyspace. Only the meta dialect
 // has them.
 type ReadOptions struct {
-	Level        string        // empty: that of the keyspace
+	Level        string        // empty means the level of the keyspace
 	After        uint64        // at least this version of the key
 	MaxStaleness time.Duration // 0: no bound
 }
@@ -50,7 +50,7 @@ func MixedLevels() Workload {
 		read := ReadOptions{Level: levels[g.rand.IntN(len(levels))]}
 		switch n := g.rand.IntN(6); {
 		case g.client%4 == 3:
-			// The others leave a partitioned controller at their first error, before it is far behind.
+			// Other clients leave a partitioned controller at their first error, before it is far behind.
 			read = ReadOptions{Level: "eventual", MaxStaleness: 500 * time.Millisecond}
 		case n < 2:
 			return g.write(Set, key)

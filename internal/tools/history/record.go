@@ -255,7 +255,7 @@ func ReadAll(target Target, keys []string) (map[string]Outcome, error) {
 	return read, nil
 }
 
-// DeleteAll deletes the existing ones of keys at target, in pipelined batches.
+// DeleteAll deletes keys at target, in pipelined batches. Missing keys are not an error.
 func DeleteAll(target Target, keys []string) error {
 	return batches(target, keys, Delete, func(string, Outcome) {})
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Process defines the program order of Sequential: commands with the same result are of one
-// process.
+// Process defines the program order for Sequential: commands for which it returns the same number belong to
+// one process.
 type Process func(e *Event) int
 
 // BySession makes each connection a process, which is the guarantee for clients without state
@@ -35,7 +35,6 @@ func ByClient(e *Event) int { return e.Client }
 // any between what its process saw before and what it did later. Failed conditions (NOT_STORED
 // of an add, EXISTS) are not checked. The previous item of a write is checked only for a cas:
 // no other write is between the version it compares and its own.
-// between the version it compares and its own.
 func Sequential(h History, process Process) error {
 	if err := sane(h); err != nil {
 		return err
@@ -67,7 +66,7 @@ func Sequential(h History, process Process) error {
 // sequence is the order of the writes, as far as it is known.
 type sequence struct {
 	writes  map[string][]uint64   // by key, ascending
-	deletes map[string][]*removal // by key; those of a Flush under ""
+	deletes map[string][]*removal // by key; flushes are under ""
 }
 
 // removal is a delete or flush: its version is above low and below high.

@@ -30,8 +30,8 @@ func (r *Recorder) Survey(targets []Target, keys []string) (Survey, error) {
 	return s, nil
 }
 
-// Settle reads keys from targets until they agree, as long as ctx lasts, and returns the last
-// survey. The error is the difference between controllers, or that one does not respond.
+// Settle reads keys from targets until they agree or ctx ends, and returns the last survey. The error
+// describes how the controllers differ, or why one of them could not be read.
 func (r *Recorder) Settle(ctx context.Context, targets []Target, keys []string) (Survey, error) {
 	for {
 		s, err := r.Survey(targets, keys)
@@ -93,7 +93,7 @@ func (s Survey) final(key string) (out Outcome, ok bool) {
 	return out, false
 }
 
-// events converts the responses to events of h, each of its own connection.
+// events converts the responses to events that can be added to h, with one new connection per controller.
 func (s Survey) events(h History) (events History) {
 	last := 0
 	for _, e := range h {

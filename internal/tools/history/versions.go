@@ -72,8 +72,8 @@ func FreshReads(h History) error {
 	return nil
 }
 
-// ordered calls check with each event of second, and the one with the greatest version of those
-// in first that had returned before its call.
+// ordered calls check for each event e of second. The other argument is the event with the greatest version
+// among the events of first that returned before e was called. If there is no such event, e is skipped.
 func ordered(first, second []*Event, check func(first, second *Event) error) error {
 	first, second = slices.Clone(first), slices.Clone(second)
 	slices.SortFunc(first, func(a, b *Event) int { return cmp.Compare(a.Return, b.Return) })

@@ -166,9 +166,9 @@ type Gen struct {
 	tokens  int
 	count   int
 	last    Op              // the last completed command
-	version uint64          // of the item it read or wrote
-	value   string          // that it read
-	held    string          // a lock
+	version uint64          // the version that last read or wrote
+	value   string          // the value that last read
+	held    string          // the key of the lock that the client holds
 	absent  map[string]bool // missing keys, to be created
 }
 
@@ -214,8 +214,8 @@ func (g *Gen) token() string {
 
 func (g *Gen) write(kind Kind, key string) Op { return Op{Kind: kind, Key: key, Value: g.token()} }
 
-// compare reads, and then compares with the version that was read. Occasionally the key is set
-// or removed, so that there are misses.
+// compare returns a get of key or, after a get, a cas with the version that was read. After a miss it returns
+// an add.
 func (g *Gen) compare(key string) Op {
 	if g.version != 0 && g.last.Kind == Get {
 		op := g.write(CAS, g.last.Key)

@@ -41,7 +41,7 @@ type Options struct {
 	// that runs it in a network namespace). If set, there is no [Network] between the
 	// controllers, but a real one.
 	Host func(i int) (ip string, prefix []string)
-	// Seed and TLS are those of the Network.
+	// Seed and TLS configure the Network.
 	Seed uint64
 	TLS  *tls.Config
 	// Dial connects a client to a controller that uses TLS at its Listen; nil: plain TCP.
@@ -181,7 +181,7 @@ func (n *Controller) flags(o *Options, gossips []string) error {
 	}
 	n.args = append(n.args, "--backend", backend)
 	if n != n.cluster.Nodes[0] {
-		n.args = append(n.args, "--hot-cache", "0") // which would hide faults of their backends
+		n.args = append(n.args, "--hot-cache", "0") // a hot cache would hide faults of the backend
 	}
 	if o.Durable {
 		n.args = append(n.args, "--data-dir", dir)
@@ -212,8 +212,8 @@ func (c *Cluster) Names(except ...string) (names []string) {
 	return names
 }
 
-// WaitReady waits until /readyz of all nodes returns 200. The error has the controller that is
-// not ready, and why, after [Patience], or when it has exited or ctx has ended.
+// WaitReady waits until /readyz of all nodes returns 200. It gives up after [Patience], when a controller has
+// exited, or when ctx ends. The error then names the controller that is not ready, and the reason.
 func (c *Cluster) WaitReady(ctx context.Context, nodes ...*Controller) error {
 	began := time.Now()
 	for _, n := range nodes {

@@ -21,7 +21,7 @@ type Controller struct {
 	// Network listens.
 	Listen, Peer, Advertise, Gossip, Admin string
 	Memcached                              *Memcached // its backend, or nil
-	Valkey                                 *Valkey    // the same
+	Valkey                                 *Valkey    // its backend, or nil
 	Store                                  *Daemon    // the process of its backend, or nil
 	// Prefix is a program, with arguments, under which the next Start runs attune.
 	Prefix []string
@@ -32,7 +32,7 @@ type Controller struct {
 	args     []string
 	cmd      *exec.Cmd       // nil before the first Start
 	exited   <-chan struct{} // closed when cmd has ended
-	stopping bool            // to stop
+	stopping bool            // the exit is expected, or was already reported
 	paused   bool
 }
 
@@ -79,8 +79,8 @@ func (n *Controller) Start(extra ...string) error {
 	return nil
 }
 
-// Kill kills the process, paused or not, if it is running. The error is that it had exited
-// before.
+// Kill kills the process, paused or not, if it is running. It returns an error if the process had already
+// exited unexpectedly.
 func (n *Controller) Kill() error {
 	err := n.unexpectedExit()
 	if n.Ended() {
@@ -92,8 +92,8 @@ func (n *Controller) Kill() error {
 	return err
 }
 
-// Stop stops the process in order, waits for its end, and returns how long that took. After
-// [Patience] it is killed.
+// Stop sends SIGTERM, waits until the process exits, and returns how long that took. After [Patience] it kills
+// the process.
 func (n *Controller) Stop() (took time.Duration, err error) {
 	if err := n.unexpectedExit(); err != nil || n.Ended() {
 		return 0, err
@@ -112,8 +112,8 @@ func (n *Controller) Stop() (took time.Duration, err error) {
 	return time.Since(began), err
 }
 
-// Pause suspends the process: it no longer accepts, reads or sends anything, but its machine
-// does. It returns once every thread has stopped.
+// Pause suspends the process: it no longer accepts, reads or sends anything, but the kernel keeps its sockets
+// open. Pause returns once every thread has stopped.
 func (n *Controller) Pause() error {
 	if n.Ended() {
 		return fmt.Errorf("pause: %s is not running", n.Name)
@@ -154,7 +154,7 @@ func (n *Controller) Fault(form url.Values) error {
 	return nil
 }
 
-// unexpectedExit returns, once, that the process exited unexpectedly.
+// unexpectedExit returns an error if the process exited unexpectedly. It reports each exit only once.
 func (n *Controller) unexpectedExit() error {
 	if n.cmd == nil || !n.Ended() || n.stopping {
 		return nil

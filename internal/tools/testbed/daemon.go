@@ -19,7 +19,7 @@ type Daemon struct {
 	exited  <-chan struct{} // closed when cmd has ended
 }
 
-// open starts it, at Addr or, if that is empty, on a free loopback port.
+// open starts the server at Addr or, if Addr is empty, on a free loopback port.
 func (d *Daemon) open() (err error) {
 	if d.Addr != "" {
 		return d.start()
@@ -72,7 +72,7 @@ func (d *Daemon) Kill() error {
 	return nil
 }
 
-// Start starts it again after Kill, at the same address.
+// Start starts the server again after Kill, at the same address.
 func (d *Daemon) Start() error {
 	err := d.start()
 	for tries := 0; err != nil && tries < 20; tries++ {
@@ -82,9 +82,8 @@ func (d *Daemon) Start() error {
 	return err
 }
 
-// Pause stops the process: it accepts and reads nothing any more. It returns
-// once every thread has stopped; the signal alone leaves them time for an answer
-// or two.
+// Pause suspends the process, so that it no longer accepts or reads anything. It returns once every thread has
+// stopped: just after the signal, a thread could still send a response or two.
 func (d *Daemon) Pause() error {
 	if d.cmd == nil {
 		return errors.New("pause: the server does not run")
@@ -92,7 +91,7 @@ func (d *Daemon) Pause() error {
 	return pause(d.cmd.Process)
 }
 
-// Resume lets it go on after Pause, with all it was sent meanwhile.
+// Resume continues the process after Pause. The server then reads everything that it was sent meanwhile.
 func (d *Daemon) Resume() error {
 	if d.cmd == nil {
 		return errors.New("resume: the server does not run")

@@ -60,7 +60,8 @@ func (m *Memcached) line() *exec.Cmd {
 	return exec.Command(m.path, args...)
 }
 
-// answers checks the process id, as another memcached may have taken the port.
+// answers reports whether this memcached responds at Addr. It checks the process id, as another memcached may
+// have taken the port.
 func (m *Memcached) answers() bool {
 	c, err := m.Dial()
 	if err != nil {

@@ -35,7 +35,7 @@ func Launch(cmd *exec.Cmd) (exited <-chan struct{}, err error) {
 	started, done := make(chan error), make(chan struct{})
 	go func() {
 		defer close(done)
-		// For Linux the parent is a thread: this one must exist as long as the child.
+		// Linux kills the child when the thread that started it ends, so this thread must outlive the child.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 		err := cmd.Start()

@@ -49,7 +49,6 @@ type Traffic struct{ Frames, Dropped, Duplicated, Reordered uint64 }
 // are forwarded if both directions are on Pass.
 //
 // Its methods may be called concurrently.
-// Its methods may be called on any goroutine.
 type Network struct {
 	// TLS, if set before Proxy is called, is used on both sides.
 	TLS *tls.Config
@@ -212,7 +211,7 @@ func (n *Network) open(gone <-chan struct{}, links ...link) error {
 		for i, l := range links {
 			r, c := n.rule(l)
 			if i == 0 {
-				changed = c // of the first check, so that no change is missed
+				changed = c // the channel of the first check, so that no change is missed
 			}
 			if r.Mode == Reset {
 				return errReset
@@ -230,8 +229,8 @@ func (n *Network) open(gone <-chan struct{}, links ...link) error {
 	}
 }
 
-// fate draws the fate of a frame: the delay of each of its copies; none if it is dropped. Late
-// copies may be overtaken.
+// fate decides at random what happens to a frame. It returns the delay of each copy to deliver, and no copy if
+// the frame is dropped. Other frames may overtake a copy that is marked late.
 func (n *Network) fate(l link) (due []time.Duration, late []bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -55,7 +55,7 @@ func (w *wire) Read(p []byte) (int, error) {
 // Close implements net.Conn, also without close_notify.
 func (w *wire) Close() error { return w.tcp.Close() }
 
-// SetLinger calls that of TCP.
+// SetLinger calls SetLinger on the TCP connection.
 func (w *wire) SetLinger(sec int) error { return w.tcp.SetLinger(sec) }
 
 // serve forwards one connection.
@@ -83,7 +83,7 @@ func (n *Network) serve(dialer *wire, to, target string) {
 		err = n.forward(ctx, cancel, l, class, hello, r, dialer, target)
 	}
 	if errors.Is(err, errReset) {
-		_ = dialer.SetLinger(0) // a reset, not an end
+		_ = dialer.SetLinger(0) // close with RST instead of FIN
 	}
 }
 
@@ -162,7 +162,7 @@ func (n *Network) forwardResponses(ctx context.Context, l link, class byte, acce
 	}
 }
 
-// read reads frames from the dialer and draws their fate.
+// read reads frames from the dialer, applies the rule of the link, and queues them.
 func (n *Network) read(ctx context.Context, l link, class byte, r *bufio.Reader, q *queue) error {
 	for {
 		// Most held data stays in the sender's buffers.
@@ -191,7 +191,8 @@ func (n *Network) read(ctx context.Context, l link, class byte, r *bufio.Reader,
 	}
 }
 
-// readNext reads a frame, or of class Bulk whatever has arrived: a tunnel carries a whole connection.
+// readNext reads one frame. For class Bulk it reads all bytes that have arrived, as a tunnel carries a whole
+// connection.
 func readNext(r *bufio.Reader, class byte) ([]byte, error) {
 	if class != bulk {
 		return readFrame(r, maxFrame)
@@ -288,7 +289,7 @@ type queue struct {
 	seq    uint64
 	ended  bool
 	filled chan struct{} // capacity 1: a frame may be due
-	taken  chan struct{} // capacity 1: there may be room
+	taken  chan struct{} // capacity 1: the queue may be below maxQueued
 }
 
 func newQueue() *queue {
@@ -319,7 +320,7 @@ func (q *queue) end() {
 	wake(q.filled)
 }
 
-// awaitCapacity waits until there is room for one more frame.
+// awaitCapacity waits until fewer than maxQueued bytes are queued. It returns false if gone is closed first.
 func (q *queue) awaitCapacity(gone <-chan struct{}) bool {
 	for {
 		q.mu.Lock()
@@ -336,7 +337,8 @@ func (q *queue) awaitCapacity(gone <-chan struct{}) bool {
 	}
 }
 
-// take waits until a frame is due. False: there are no more.
+// take waits until a frame is due and returns it. It returns false if the queue has ended and is empty, or if
+// gone is closed.
 func (q *queue) take(gone <-chan struct{}) ([]byte, bool) {
 	for {
 		q.mu.Lock()
@@ -381,7 +383,7 @@ type timed struct {
 	seq uint64
 }
 
-// frames is a heap, the next one first.
+// frames is a min-heap by due time.
 type frames []timed
 
 func (f frames) Len() int { return len(f) }

@@ -12,8 +12,7 @@ import (
 	"time"
 )
 
-// Valkey is a running Valkey or Redis. One that is killed comes back empty, unless its
-// arguments say that it saves.
+// Valkey is a running Valkey or Redis. After Kill it restarts empty, unless its arguments enable persistence.
 type Valkey struct {
 	Daemon
 
@@ -32,8 +31,9 @@ func FindValkey() (path string, err error) {
 	return "", errors.New("install valkey-server or redis-server (Debian: apt-get install redis-server)")
 }
 
-// StartValkey starts the server at path with these arguments, at addr or, if that is empty,
-// on a free loopback port. Its files are in dir, from where it loads what was saved. It returns once that serves; Kill it.
+// StartValkey starts the server at path with these arguments, at addr or, if addr is empty, on a free loopback
+// port. The server keeps its files in dir, and loads saved data from there. StartValkey returns once the
+// server is ready. The caller kills it.
 func StartValkey(path, addr, dir string, args ...string) (*Valkey, error) {
 	v := &Valkey{Daemon: Daemon{Addr: addr}, path: path, dir: dir, args: args}
 	v.command, v.serves = v.line, v.answers
@@ -44,20 +44,21 @@ func StartValkey(path, addr, dir string, args ...string) (*Valkey, error) {
 func (v *Valkey) line() *exec.Cmd {
 	host, port, _ := net.SplitHostPort(v.Addr)
 	own := []string{"--bind", host, "--port", port, "--dir", v.dir, "--daemonize", "no"}
-	if slices.Contains(v.args, "--sentinel") { // its file comes first
+	if slices.Contains(v.args, "--sentinel") { // the configuration file must be the first argument
 		return exec.Command(v.path, append(v.args[:1:1], append(own, v.args[1:]...)...)...)
 	}
 	return exec.Command(v.path, append(append(own, "--save", ""), v.args...)...)
 }
 
-// answers asks for the process number: another server may have been faster to take the port.
+// answers reports whether this server responds at Addr. It checks the process id, as another server may have
+// taken the port.
 func (v *Valkey) answers() bool {
 	text, err := v.Do("INFO server")
 	return err == nil && strings.Contains(text, fmt.Sprintf("\nprocess_id:%d\r", v.cmd.Process.Pid))
 }
 
-// Do sends a command, a line, and returns the reply: a text, or the line of anything else. An
-// error is one of the connection.
+// Do sends an inline command. It returns the content of a bulk string reply, or the first line of any other
+// reply. It returns an error only if the connection fails.
 func (v *Valkey) Do(command string) (string, error) {
 	c, err := net.Dial("tcp", v.Addr)
 	if err != nil {

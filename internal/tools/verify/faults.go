@@ -194,9 +194,8 @@ type injector struct {
 	done    []Fault
 }
 
-// injectFaults injects one fault after the other until ctx ends, ends the last one, and returns all
-// of them. The error is that the cluster did not recover from a fault, or that a process exited
-// unexpectedly.
+// injectFaults injects one fault after the other until ctx ends, ends the last one, and returns all of them.
+// It returns an error if the cluster did not recover from a fault, or if a process exited unexpectedly.
 func (l *Local) injectFaults(ctx context.Context, seed uint64, jobs []*job, note func(Fault)) ([]Fault, error) {
 	b := &injector{Local: l, jobs: jobs, note: note}
 	span := 3 * time.Second
@@ -266,8 +265,8 @@ func (l *Local) waitRecovered(ctx context.Context) (err error) {
 // continue to write, and each value takes some milliseconds.
 const maxQueued = 64 << 10
 
-// incomplete returns what the cluster lacks. filled has the backends that were complete at some
-// time: there may be no moment at which all are complete.
+// incomplete returns an error that says why the cluster has not recovered yet, or nil. filled records the
+// backends that were complete in an earlier call, as there may be no moment at which all are complete.
 func (l *Local) incomplete(filled map[string]bool) error {
 	if !history.Leaderless(l.o.Level) && l.Leader() == nil {
 		return errors.New("all controllers are ready, but do not agree on a leader")
@@ -312,7 +311,7 @@ func (l *Local) lossesAt(level string) []history.Loss {
 	return losses
 }
 
-// restart stops a controller in order and starts it again.
+// restart stops a controller gracefully and starts it again.
 func (b *injector) restart(ctx context.Context) error {
 	b.begin("restart %s", b.one.Name)
 	_, err := b.one.Stop()
@@ -393,9 +392,9 @@ func (b *injector) clock(ctx context.Context) error {
 	return errors.Join(err, b.one.Fault(nil))
 }
 
-// lossNoticedAfter is how long a controller may report a backend as filled that has lost its items: it counts them
-// every 2 s. The next fault must not begin before the backfill, or a controller that is cut off would miss items
-// that still exist.
+// lossNoticedAfter is how long a controller may still report its backend as filled after the backend has lost
+// its items: the controller counts them every 2 s. The next fault must not begin before the backfill, or a
+// controller that is cut off would miss items that still exist.
 const lossNoticedAfter = 2500 * time.Millisecond
 
 // backend suspends the backend process of a controller, or kills and restarts it, which loses its

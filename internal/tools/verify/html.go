@@ -115,7 +115,7 @@ func drawStory(workload string, c Check) drawnStory {
 	if len(c.Offending) == 0 {
 		return s
 	}
-	// They are sorted by call. A command without response extends to the right edge.
+	// The commands are sorted by call time. A command without response extends to the right edge.
 	from, to := c.Offending[0].Call, c.Offending[0].Call+time.Microsecond
 	for _, o := range c.Offending {
 		to = max(to, o.Call, o.Return)

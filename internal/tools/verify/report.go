@@ -36,7 +36,7 @@ type Report struct {
 	Notes    []string `json:"notes,omitempty"`
 	// Timeline has the responses by time.
 	Timeline []Step `json:"timeline"`
-	// Step is the duration of its steps.
+	// Step is the duration of each step of Timeline.
 	Step time.Duration `json:"step_ns"`
 }
 
@@ -119,8 +119,8 @@ func (r *run) report(faults []Fault, problems []string, evicted bool) *Report {
 	return rep
 }
 
-// judge determines the verdict from checks and problems. evicted: what looks like a violation
-// may be an eviction, at the levels whose checkers do not allow for it.
+// judge determines the verdict from checks and problems. If evicted is set, a violation counts as Unknown at
+// the levels whose checkers do not allow for evictions.
 func (rep *Report) judge(evicted bool) {
 	rep.Verdict = Held
 	for _, w := range rep.Workloads {

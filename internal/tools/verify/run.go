@@ -46,7 +46,7 @@ type Options struct {
 	Seed uint64
 	// Local is the cluster, if faults may be injected; nil: there are none.
 	Local *Local
-	// StableMembers: there are no faults from elsewhere either.
+	// StableMembers is set if no faults occur other than those that the run injects.
 	StableMembers bool
 	// Note is called at the beginning and end of every fault, Progress several times a second
 	// with the progress of the run. Both may be nil.
@@ -185,8 +185,9 @@ func Discover(addrs []string, dialer history.Dialer) (targets []history.Target, 
 	return targets, level, sharded, err
 }
 
-// likeAddr returns that of a member's addresses which uses TLS if asked does, or else the first:
-// clients that log in over TLS send their password to no other address.
+// likeAddr chooses between a member's addresses first and also. It prefers the one that uses TLS exactly if
+// asked does, and otherwise returns first. So clients that log in over TLS do not send their password to a
+// plain address.
 func likeAddr(asked, first, also string) string {
 	secure := func(addr string) bool { return strings.HasPrefix(addr, "tls:") }
 	if also != "" && secure(first) != secure(asked) {
@@ -195,7 +196,7 @@ func likeAddr(asked, first, also string) string {
 	return first
 }
 
-// Run runs the workloads and checks the results of their clients. The error is why that was
+// Run runs the workloads and checks the results of their clients. It returns an error if the run was
 // impossible; violations are in the report.
 func Run(ctx context.Context, o Options) (*Report, error) {
 	if len(o.Targets) == 0 {
@@ -265,7 +266,7 @@ func (r *run) addJobs(space Keyspace) {
 		case history.Large.Name:
 			rec.Size = min(largeValue, cmp.Or(space.MaxValue, largeValue))
 		case history.MixedLevelsName:
-			rec.Clients = max(rec.Clients, 12) // each kind of its clients at three controllers
+			rec.Clients = max(rec.Clients, 12) // each kind of client on each of three controllers
 		}
 		r.jobs = append(r.jobs, &job{space: space, rec: rec})
 	}
@@ -354,7 +355,8 @@ func (r *run) work(ctx context.Context) (faults []Fault, problems []string) {
 	return faults, problems
 }
 
-// overtime is the multiple of Time that the clients may go on for a verdict.
+// overtime limits, as a multiple of Time, how much longer the clients run to get enough responses for a
+// verdict.
 const overtime = 30
 
 // lacksAnswers reports whether a workload has too few answers for a verdict.
@@ -447,8 +449,9 @@ func (r *run) judge(lossy bool, faults []Fault) {
 	judging.Wait()
 }
 
-// excused returns when items may expire too early or too late: during faults that affect the
-// time. If the log has the time, wall clocks do not matter.
+// excused returns a function that reports whether items may expire too early or too late in a period, because
+// it overlaps a fault. Clock faults do not count at the levels with a leader, where the time comes from the
+// log.
 func (r *run) excused(level string, faults []Fault) func(from, to int64) bool {
 	return func(from, to int64) bool {
 		return slices.ContainsFunc(faults, func(f Fault) bool {

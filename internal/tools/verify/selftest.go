@@ -28,7 +28,7 @@ func SelfTest(ctx context.Context, seed uint64, each time.Duration, note func(Se
 	ok = true
 	var mu sync.Mutex // guards ok, and calls of note
 	var running sync.WaitGroup
-	// They are mostly idle.
+	// The tests are mostly idle, so several run per processor.
 	slots := make(chan struct{}, 6*runtime.GOMAXPROCS(0))
 	for _, d := range slices.Concat(broken.Honest(), broken.Defects()) {
 		slots <- struct{}{}

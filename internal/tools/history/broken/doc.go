@@ -17,12 +17,11 @@ type Defect struct {
 	Log    LogFault    // at the levels linearizable and sequential
 	Gossip GossipFault // at causal and eventual
 	Read   ReadFault
-	// Immortal items never expire, Hasty ones in half their time. In Undead stores old writes
-	// arrive again. Rot corrupts large values. Belated stores execute some commands long after
-	// their timeout.
+	// With Immortal, items never expire; with Hasty, they expire after half their TTL. Undead delivers old writes
+	// again. Rot corrupts large values. Belated executes some commands long after their timeout.
 	Immortal, Hasty, Undead, Rot, Belated bool
 
-	// Workload is the name of the workload that reveals the defect, Check that of the checker.
+	// Workload names the workload that reveals the defect, and Check the checker that detects it.
 	Workload, Check string
 }
 

@@ -55,7 +55,7 @@ type replica struct {
 	inbox []update
 	copy  []string // keys still to be copied from peer
 	peer  int
-	goal  [replicas]int // seen of peer when that began
+	goal  [replicas]int // peer's seen when the copy began
 }
 
 // Gossip is a store whose replicas execute commands independently and replicate them later, one

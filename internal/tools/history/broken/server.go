@@ -26,8 +26,8 @@ type Server struct {
 
 	mu       sync.Mutex // guards the fields below
 	rand     *rand.Rand
-	log      *Log    // this,
-	gossip   *Gossip // or that
+	log      *Log    // nil at the levels without a leader
+	gossip   *Gossip // nil at the levels with a leader
 	sessions int
 	conns    map[net.Conn]bool
 	due      []expiry  // in the order of time
@@ -58,8 +58,7 @@ type kept struct {
 	version    uint64
 }
 
-// Serve starts a store with a defect, which the caller closes. seed is that of its random
-// numbers.
+// Serve starts a store with a defect, which the caller closes. seed determines its random numbers.
 func Serve(d Defect, seed uint64) (*Server, error) {
 	s := &Server{defect: d, lived: time.Now(), closing: make(chan struct{}), rand: rand.New(rand.NewPCG(seed, 2)), conns: make(map[net.Conn]bool)}
 	if history.Leaderless(d.Level) {
