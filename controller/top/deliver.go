@@ -18,14 +18,14 @@ import (
 // controller, by name, that is alive and samples.
 
 const (
-	// batchTime is how long accesses are collected, unless they are many.
+	// batchTime is how long accesses are collected, for a batch, unless the batch becomes long sooner.
 	batchTime = 250 * time.Millisecond
 	// measureEvery is how often the replicas are measured, and the sampling rates are reviewed.
 	measureEvery = time.Second
-	// deliverTimeout bounds the call with a batch. One that fails is dropped.
+	// deliverTimeout bounds the delivery of a batch. A batch whose delivery fails is dropped.
 	deliverTimeout = time.Second
 
-	// otherMemory bounds what a sampler takes besides its simulator, in bytes.
+	// otherMemory bounds the memory that a sampler uses apart from its simulator, in bytes.
 	otherMemory = 4 << 20
 )
 
@@ -35,13 +35,14 @@ type delivery struct {
 	Batch *curve.Batch `json:"batch"`
 }
 
-// receipt is the response to it.
+// receipt is the response to wire.CallAccesses.
 type receipt struct {
 	Accepted   bool                       `json:"accepted"`
 	Selections map[string]curve.Selection `json:"selections"` // by the prefix of the keyspace
 }
 
-// deliverAll sends batches until ctx ends. An idle controller sends one only to remain known.
+// deliverAll sends batches until ctx ends. An idle controller sends a batch only often enough for the simulator
+// to keep counting it (see curve.Silence).
 func (s *sampler) deliverAll(ctx context.Context) {
 	tick := time.NewTicker(measureEvery)
 	defer tick.Stop()
@@ -121,7 +122,7 @@ func (s *sampler) deliver(ctx context.Context, b *curve.Batch) {
 	}
 }
 
-// offerToPeers offers a batch to the controllers that precede this one, until one accepts it.
+// offerToPeers offers a batch to the controllers whose names sort before this one's, until one accepts it.
 func (s *sampler) offerToPeers(ctx context.Context, d delivery) (r receipt, err error) {
 	c := s.o.Cluster()
 	if c == nil {
@@ -161,7 +162,7 @@ func (s *sampler) receive(d delivery) receipt {
 	simulator := s.simulator.Load()
 	if simulator == nil {
 		simulator = curve.NewSimulator(prefixesOf(*s.spaces.Load()), s.o.Account.Limit()-otherMemory)
-		s.simulator.CompareAndSwap(nil, simulator) // if another batch has created one meanwhile, this one is lost
+		s.simulator.CompareAndSwap(nil, simulator) // if a concurrent call won the race, this batch is lost
 	}
 	return receipt{true, simulator.Add(d.From, d.Batch, time.Now())}
 }

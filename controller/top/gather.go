@@ -18,7 +18,7 @@ import (
 const (
 	// gatherTimeout is how long a report waits for a peer.
 	gatherTimeout = surveyPatience + time.Second
-	// oldSurvey is the age from which a report mentions that of a survey.
+	// oldSurvey is the age from which a report mentions how old a survey is.
 	oldSurvey = time.Minute
 )
 
@@ -27,10 +27,10 @@ var ErrUnknownController = errors.New("the cluster has no such controller")
 
 // question is the request of wire.CallTop.
 type question struct {
-	Of string `json:"of"` // unless it is empty, the other controllers respond only with their estimates
+	Of string `json:"of"` // a controller's name, or empty for all; the others respond only with estimates
 }
 
-// part is the response to it. It is never modified.
+// part is one controller's share of a report, and the response to wire.CallTop. It is never modified.
 type part struct {
 	Off         bool             `json:"off,omitempty"`
 	Traffic     *traffic         `json:"traffic,omitempty"`
@@ -94,8 +94,9 @@ func (m *Monitor) ask(ctx context.Context, member cluster.Member, q question) (p
 	return p, ""
 }
 
-// Report asks all controllers, and returns the report for the one with the name of, or for the cluster if that is empty.
-// A list has at most so many rows, from 1 to [MaxRows]. A controller that does not take part is named in the report.
+// Report asks all controllers, and returns the report for the controller named of, or for the cluster if of is empty.
+// rows limits the length of each list, and must be from 1 to [MaxRows].
+// A controller that does not take part is named in the report.
 // The only error is [ErrUnknownController].
 func (m *Monitor) Report(ctx context.Context, of string, rows int) (*Report, error) {
 	members := m.members()

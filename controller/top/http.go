@@ -31,8 +31,8 @@ func (m *Monitor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store") // it has keys
+	w.Header().Set("Cache-Control", "no-store") // the report contains keys
 	enc := json.NewEncoder(w)
 	enc.SetIndent("", "  ")
-	_ = enc.Encode(report) // an error: the client is gone
+	_ = enc.Encode(report) // an error means that the client has disconnected
 }

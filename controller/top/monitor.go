@@ -20,7 +20,7 @@ type Options struct {
 	Internal  func(key []byte) bool   // reports whether an item belongs to the controllers themselves
 }
 
-// Layout is where the items are at the moment.
+// Layout describes the current keyspaces and local replicas of a controller.
 type Layout struct {
 	MemoryLimit int64      // of this controller, in bytes
 	Keyspaces   []Keyspace // a key is in the first whose prefix it has; the last has the prefix ""
@@ -31,9 +31,10 @@ type Keyspace struct {
 	Prefix string
 	Shards int // in the whole cluster
 	Copies int // how many replicas of a shard are alive
-	// Limit is its part of the memory limit in bytes, 0 for none, and Usable the part of that which it can fill.
+	// Limit is the keyspace's share of the memory limit, in bytes; 0 means no limit. Usable is the part of Limit that
+	// the keyspace can fill.
 	Limit, Usable int64
-	Replicas      map[int]*replica.Replica // those that are here, by the number of their shard
+	Replicas      map[int]*replica.Replica // the local replicas, by shard number
 }
 
 // Monitor samples for one controller, and answers requests for reports. Its methods may be called concurrently.

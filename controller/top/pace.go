@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// At most so many samples are taken in a second, once the rate has followed the load.
+	// These are the most samples taken per second, once the sampling rate has adapted to the load.
 	commandSamples  = 2048
 	evictionSamples = 256
 	// exactBurst is how many events in a row are all sampled, however fast they come. After that, the rate is halved
@@ -18,10 +18,10 @@ const (
 
 // pace chooses a sampling rate that bounds the samples per second, and so their processor time.
 type pace struct {
-	oneIn     atomic.Uint32 // so many events have one sample; a power of two
-	perSecond float64       // the bound
+	oneIn     atomic.Uint32 // one in oneIn events is sampled; a power of two
+	perSecond float64       // the most samples per second
 
-	began   time.Time // of the period in which samples are counted
+	began   time.Time // the start of the period in which samples are counted
 	samples int
 }
 
@@ -40,7 +40,8 @@ func (p *pace) review(now time.Time) (changed bool) {
 	return now.Sub(p.began) >= time.Second && p.adapt(now)
 }
 
-// adapt ends a period. It takes one step at most, so that a load with pauses does not begin each time with all events.
+// adapt ends a period. It at most doubles or halves oneIn, so that a load with pauses does not return to sampling
+// every event after each pause.
 func (p *pace) adapt(now time.Time) (changed bool) {
 	allowed, samples := p.perSecond*now.Sub(p.began).Seconds(), float64(p.samples)
 	p.began, p.samples = now, 0

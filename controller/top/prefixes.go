@@ -84,7 +84,7 @@ func (n *node) rows(root *node) (rows []*node) {
 	return rows
 }
 
-// findPrefixes returns at most so many disjoint prefixes, by descending memory. The prefix "" has all other keys.
+// findPrefixes returns up to most disjoint prefixes, by descending memory. The prefix "" covers all other keys.
 func findPrefixes(sample []weighted, total shardTotal, t *traffic, most int) []Prefix {
 	root := &node{traffic: t.Total}
 	for _, it := range sample {

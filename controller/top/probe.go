@@ -21,7 +21,7 @@ type Probe struct {
 	several      bool   // there is more than one keyspace
 
 	spaces *[]*space
-	space  *space // of the last command
+	space  *space // the keyspace of the last command
 	stripe int
 	oneIn  uint32    // the rate at which skip was drawn
 	now    time.Time // of the current step
@@ -30,8 +30,8 @@ type Probe struct {
 	timing        timing
 }
 
-// Attach turns the probe on or off, as the monitor is. m may be nil. Probes that run on one core should have the same
-// stripe.
+// Attach turns the probe on or off to match the monitor. m may be nil. Probes that run on one core should have the
+// same stripe.
 func (p *Probe) Attach(m *Monitor, stripe int) {
 	var s *sampler
 	if m != nil {
@@ -69,7 +69,7 @@ func (p *Probe) enter(sp *space) {
 	p.space, p.selection = sp, *sp.selection.Load()
 }
 
-// Flush adds the gets that the probe has counted to those of their keyspace.
+// Flush adds the gets that the probe has counted to the counters of their keyspace.
 func (p *Probe) Flush() {
 	if p.hits > 0 {
 		p.space.counters[p.stripe].hits.Add(uint64(p.hits))
@@ -88,7 +88,8 @@ func costOf(op *attune.Op, res *attune.Result) int {
 	return 1 + int(uint(len(op.Value)+len(res.Item.Value))/costUnit)
 }
 
-// Observe is called with each executed op, which has its hash. clock is the time of the result, in unix milliseconds.
+// Observe is called with each executed op, whose key must already be hashed.
+// clock is the time of the result, in unix milliseconds.
 func (p *Probe) Observe(op *attune.Op, res *attune.Result, clock int64) {
 	if p.several {
 		if sp := spaceOf(*p.spaces, op.Key.Text); sp != p.space {
@@ -96,7 +97,7 @@ func (p *Probe) Observe(op *attune.Op, res *attune.Result, clock int64) {
 		}
 	}
 	if op.Verb == attune.Get {
-		if found(res) {
+		if isHit(res) {
 			p.hits++
 		} else if res.Status != attune.Failed {
 			p.misses++
@@ -114,8 +115,8 @@ func (p *Probe) Observe(op *attune.Op, res *attune.Result, clock int64) {
 	}
 }
 
-// found reports whether a get has hit.
-func found(res *attune.Result) bool { return res.Status == attune.Hit && !res.Absent }
+// isHit reports whether a get has hit.
+func isHit(res *attune.Result) bool { return res.Status == attune.Hit && !res.Absent }
 
 // draw sets skip so that each unit of cost is sampled with the same probability.
 func (p *Probe) draw() {
@@ -125,11 +126,12 @@ func (p *Probe) draw() {
 	}
 }
 
-// maxThinning is of how many samples of small commands one counts in all sketches. Ranking keys that are nearly as hot
-// takes the most samples.
+// maxThinning bounds the thinning of small commands: every sample counts in the ranking of keys by commands, but only
+// one in up to maxThinning counts in the other sketches. Ranking keys that are almost equally hot needs the most
+// samples.
 const maxThinning = 4
 
-// sample counts a command for all those that it stands for.
+// sample counts a sampled command, weighted by the number of commands that it represents.
 func (p *Probe) sample(op *attune.Op, res *attune.Result) {
 	weight, thinning := float64(p.oneIn), min(p.oneIn, maxThinning)
 	if cost := costOf(op, res); cost > 1 {
@@ -141,7 +143,7 @@ func (p *Probe) sample(op *attune.Op, res *attune.Result) {
 	}
 	if op.Verb == attune.Get && res.Status != attune.Failed {
 		c.Gets = weight
-		if found(res) {
+		if isHit(res) {
 			c.Hits = weight
 		}
 	}
@@ -162,7 +164,7 @@ func (p *Probe) record(op *attune.Op, res *attune.Result, clock int64) {
 	}
 	switch {
 	case res.Status == attune.Failed:
-	case op.Verb == attune.Get && found(res):
+	case op.Verb == attune.Get && isHit(res):
 		if p.selection.Hits {
 			as(curve.Hit)
 		}
@@ -173,7 +175,7 @@ func (p *Probe) record(op *attune.Op, res *attune.Result, clock int64) {
 		a.Key = op.Key.Text
 		as(curve.Miss)
 	case op.Verb == attune.Delete:
-		// Also without an item here: a larger cache may have one.
+		// Record the delete even if the real cache had no item: a larger cache may have one.
 		if res.Status != attune.Exists && op.Mode&(attune.Invalidate|attune.Clear) == 0 {
 			as(curve.Delete)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/controller/top/curve"
 )
 
-// MaxRows is the longest list of a [Report].
+// MaxRows is the maximum length of a list in a [Report].
 const MaxRows = 100
 
 // Report is the response to GET /top. Its lists are sorted and never nil. Rates are per second, and shares from 0 to 1.
@@ -18,7 +18,7 @@ const MaxRows = 100
 // backslash before an x.
 type Report struct {
 	Time        time.Time    `json:"time"`
-	Window      float64      `json:"window_seconds"` // that the rates cover
+	Window      float64      `json:"window_seconds"` // the time that the rates cover
 	Controllers []Controller `json:"controllers"`
 	Total       Total        `json:"total"`
 
@@ -35,11 +35,11 @@ type Report struct {
 	Keyspaces []KeyspaceCurve `json:"keyspaces"` // empty if there is only the default one
 }
 
-// Controller is one that was asked for a report.
+// Controller describes a controller that was asked for its part of a report.
 type Controller struct {
 	Name    string `json:"name"`
 	Missing string `json:"missing,omitempty"` // why it has no part in the report; a sentence without its subject
-	// Items tells, in the same form, why its items are left out or not current.
+	// Items explains, in the same form as Missing, why the controller's items are left out or not current.
 	Items string `json:"items,omitempty"`
 }
 
@@ -58,7 +58,7 @@ type Total struct {
 type Load struct {
 	Commands float64  `json:"commands_per_second"`
 	Bytes    float64  `json:"bytes_per_second"` // of keys and values, in both directions
-	Share    float64  `json:"share"`            // of what its list is sorted by
+	Share    float64  `json:"share"`            // of all commands or all bytes, whichever its list is sorted by
 	HitRatio *float64 `json:"hit_ratio"`
 }
 
@@ -66,7 +66,7 @@ type Load struct {
 type Key struct {
 	Key string `json:"key"`
 	Load
-	Size int `json:"value_bytes"` // the largest that was seen
+	Size int `json:"value_bytes"` // the largest value size that was sampled
 }
 
 // Large is a stored item with a large value.
@@ -96,8 +96,8 @@ type Client struct {
 	Load
 }
 
-// Slow is commands that a client has sent together, and that were slow. Command and Key are those of the last one that
-// has waited, or else of the first.
+// Slow describes a slow batch of commands that a client sent together. Command and Key identify the last command that
+// had to wait, or the first command if none waited.
 type Slow struct {
 	Time       time.Time `json:"time"`
 	Controller string    `json:"controller"`
@@ -116,7 +116,7 @@ type Phase struct {
 	Seconds float64 `json:"seconds"`
 }
 
-// Misses tells why gets miss.
+// Misses has the rate and the causes of misses.
 type Misses struct {
 	Rate float64 `json:"per_second"`
 	curve.Causes
@@ -129,7 +129,7 @@ type KeyspaceCurve struct {
 	Curve    curve.Curve `json:"curve"`
 }
 
-// share returns 0 if there is no whole.
+// share returns part/whole, at most 1. It returns 0 if whole is not positive.
 func share(part, whole float64) float64 {
 	if whole <= 0 {
 		return 0
@@ -144,7 +144,8 @@ func (c *counts) hitRatio() *float64 {
 	return new(share(c.Hits, c.Gets))
 }
 
-// rate returns a count per second. The first command of a window is not taken for a flood.
+// rate returns a count per second. It divides by at least 1 s, so that the first command of a window does not
+// appear as a very high rate.
 func (t *traffic) rate(count float64) float64 { return count / max(t.Seconds, 1) }
 
 func (t *traffic) load(c counts, weight func(counts) float64) Load {
@@ -159,7 +160,7 @@ func (t *traffic) hottest(keys table, most int, weight func(counts) float64) []K
 	return rows
 }
 
-// merge returns the report for the parts of some controllers, with at most so many rows in a list.
+// merge returns the report for the parts of some controllers, with up to most rows in each list.
 func merge(parts []*part, most int) *Report {
 	t, sizes := newTraffic(), make(map[string]int)
 	var surveys []*survey

@@ -42,7 +42,7 @@ type space struct {
 
 	footprint curve.Footprint
 	evictedAt time.Time
-	delivered getCounts // what earlier batches have had; used by deliverAll
+	delivered getCounts // the gets that earlier batches reported; used by deliverAll
 
 	counters [stripes]struct {
 		_            [48]byte
@@ -123,7 +123,7 @@ func (s *sampler) measure(now time.Time) {
 	s.evicted = evicted
 	if !slices.Equal(all, former) {
 		s.spaces.Store(&all)
-		s.simulator.Store(nil) // keys have changed their keyspace, and keyspaces their memory
+		s.simulator.Store(nil) // the keyspaces now have other keys and other shares of the memory
 	}
 }
 

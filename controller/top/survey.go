@@ -14,7 +14,7 @@ import (
 const (
 	// sampledItems is the size of the sample of a survey.
 	sampledItems = 6144
-	// surveyRest is how many times longer than a survey took the next one waits. So surveys take at most a
+	// surveyRest is the pause after a survey, as a multiple of that survey's duration. So surveys take at most a
 	// hundredth of the time, however large the cache is.
 	surveyRest = 100
 	// surveyPatience is how long a report waits for a survey, before it uses the previous one.
@@ -30,8 +30,9 @@ type survey struct {
 	Error  string             `json:"error,omitempty"` // why a shard is missing
 	Shards map[int]shardTotal `json:"shards"`          // by number
 
-	// Items is a priority sample. The weight of an item is its memory plus Mean, so that prefixes with many items
-	// have enough of it, and also those with large ones. Its random number is its hash, so replicas choose alike.
+	// Items is a priority sample. The weight of an item is its memory plus Mean, so that the sample represents
+	// both prefixes with many items and prefixes with large items. The hash of an item serves as its random number,
+	// so all replicas choose the same items.
 	Items     []item  `json:"items"`
 	Mean      float64 `json:"mean"`
 	Threshold float64 `json:"threshold"`
@@ -51,11 +52,11 @@ type item struct {
 	Hash    uint64 `json:"h"`
 	Stem    string `json:"p,omitempty"` // the longest prefix of its key, printable
 	Memory  int64  `json:"m"`
-	TTL     int64  `json:"t,omitempty"` // seconds; 0 is none
-	Fetched bool   `json:"f,omitempty"` // from this replica
+	TTL     int64  `json:"t,omitempty"` // seconds; 0 means no expiry
+	Fetched bool   `json:"f,omitempty"` // the item was read from this replica
 }
 
-// standsFor returns for how many items one of the sample stands.
+// standsFor returns how many items a sampled item represents.
 func (s *survey) standsFor(it *item) float64 { return max(1, s.Threshold/(float64(it.Memory)+s.Mean)) }
 
 // surveyor makes the surveys of a controller, one at a time and only on request.
@@ -67,7 +68,7 @@ type surveyor struct {
 
 func newSurveyor(o *Options) *surveyor { return &surveyor{o: o, requests: make(chan chan struct{})} }
 
-// get returns the newest survey, or nil if the first one takes long.
+// get returns the newest survey, or nil if there is none within surveyPatience.
 func (v *surveyor) get(ctx context.Context) *survey {
 	ctx, cancel := context.WithTimeout(ctx, surveyPatience)
 	defer cancel()
@@ -103,7 +104,7 @@ func (v *surveyor) run(ctx context.Context) {
 	}
 }
 
-// memory returns about the bytes of the last survey.
+// memory returns the approximate size of the last survey, in bytes.
 func (v *surveyor) memory() int64 {
 	s := v.last.Load()
 	if s == nil {
@@ -183,7 +184,8 @@ type weighted struct {
 
 // mergeSurveys returns a sample of all items, in which each shard counts once, and their exact totals.
 func mergeSurveys(surveys []*survey) (sample []weighted, total shardTotal) {
-	// The smallest sample of a shard is nearly a subset of the others, which tell whether its items were read there.
+	// For each shard, use the smallest sample. It is nearly a subset of the samples of the other replicas, so those
+	// show whether its items were read on another replica.
 	chosen, fetched := make(map[int]*survey), make(map[uint64]bool)
 	for _, s := range surveys {
 		for shard := range s.Shards {

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// printable returns text that is safe in a terminal. Each byte of any other character becomes \xNN, and so does a
+// printable returns text that is safe in a terminal. Each byte of an unprintable character becomes \xNN, and so does a
 // backslash before an x, so that the original can be restored.
 func printable(raw string) string {
 	var b strings.Builder
@@ -27,7 +27,7 @@ func printable(raw string) string {
 	return b.String()
 }
 
-// hostOf returns the address of a client without its port. The clients of Unix sockets have none.
+// hostOf returns the address of a client without its port. For a client of a Unix socket it returns "local".
 func hostOf(address string) string {
 	if host, _, err := net.SplitHostPort(address); err == nil {
 		return host

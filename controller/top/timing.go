@@ -16,7 +16,7 @@ const (
 	Barrier              // a read barrier
 	Fetch                // a value of a backend, a peer or the old fleet
 	Write                // the engine: a quorum, the log, the backend
-	Shards               // commands for several shards, or for a peer's
+	Shards               // commands for several shards, or for a shard on a peer
 	OldFleet             // the old fleet, before a write
 	numWaits
 )
@@ -30,7 +30,7 @@ type timing struct {
 	since   time.Time // when the current wait began; zero if there is none
 	current Wait
 
-	// The command that stands for all: the last that has waited, or else the first.
+	// These identify the command that represents the batch: the last one that waited, or else the first.
 	named bool
 	verb  attune.Verb
 	key   []byte
@@ -62,7 +62,7 @@ func (p *Probe) Await(w Wait, op *attune.Op) {
 	}
 }
 
-// Answered is called when so many commands were answered, and with how long that took from their arrival.
+// Answered is called when a batch has been answered, with its number of commands and the time since their arrival.
 func (p *Probe) Answered(commands int, took time.Duration) {
 	t := &p.timing
 	if t.named && commands > 0 && p.sampler.window.isSlow(took) {

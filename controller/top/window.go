@@ -52,8 +52,8 @@ func (c *counts) times(n float64) *counts {
 	return &counts{n * c.Commands, n * c.Bytes, n * c.Gets, n * c.Hits, n * c.Evictions, c.Size}
 }
 
-// window counts the sampled commands and evictions of the last 20 to 30 seconds. Its lock is taken under those of
-// replicas.
+// window counts the sampled commands and evictions of the last 20 to 30 seconds. Its lock is taken while the
+// lock of a replica is held.
 type window struct {
 	tap    *replica.Tap
 	copies func(key []byte) float64 // how many replicas evict an item
@@ -61,7 +61,7 @@ type window struct {
 	commands, evictions pace
 	slowerThan          atomic.Int64 // the duration that a command must exceed to be kept
 
-	mu     sync.Mutex        // guards the rest, and the paces but for their oneIn
+	mu     sync.Mutex        // guards the fields below, and both paces except their oneIn
 	slices [numSlices]*slice // by their number, modulo numSlices; nil until one is needed
 	newest int64             // the highest number so far
 	client []byte            // a buffer
@@ -71,7 +71,7 @@ type window struct {
 // slice is the samples of one sliceLength.
 type slice struct {
 	number int64     // its beginning, in sliceLengths since 1970
-	first  time.Time // of its samples
+	first  time.Time // the time of its first sample
 	total  counts
 
 	byCommands, byBytes *sketch.Heavy[counts] // keys
@@ -106,7 +106,7 @@ func (w *window) close() {
 
 func sliceNumber(t time.Time) int64 { return t.UnixNano() / int64(sliceLength) }
 
-// currentLocked returns the slice that counts now.
+// currentLocked returns the slice for the time now. It resets a slice that it reuses.
 func (w *window) currentLocked(now time.Time) *slice {
 	// A sample may be a little older than the previous one. If it is much older, the clock was set back.
 	if number := sliceNumber(now); number != w.newest-1 {
@@ -140,7 +140,8 @@ func (s *slice) addToPrefixes(key []byte, c *counts) {
 	}
 }
 
-// addCommand counts c for the ranking by commands and, in one of thinning calls, so many times c for everything else.
+// addCommand adds c to the ranking by commands. With probability 1/thinning it also adds c, multiplied by thinning,
+// to the total and to the other sketches.
 func (w *window) addCommand(key []byte, address, user string, c *counts, thinning uint32, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +158,7 @@ func (w *window) addCommand(key []byte, address, user string, c *counts, thinnin
 	s.clients.Add(w.client, c.Commands).add(c)
 }
 
-// addEviction counts so many evictions for a key, which is nil if it is unknown.
+// addEviction adds evictions to the total and to the prefixes of key. key is nil if it is unknown.
 func (w *window) addEviction(key []byte, evictions float64) {
 	now := time.Now()
 	w.mu.Lock()

@@ -21,21 +21,21 @@ const (
 	shardsWithin = 30 * time.Second
 )
 
-// Event is a line of the log, or several that are alike. Time and Text are those of the newest.
+// Event is a line of the log, or several that are alike. Time and Text come from the newest line.
 type Event struct {
 	Time   time.Time `json:"time"`
 	Level  string    `json:"level"`
 	Text   string    `json:"text"`
 	Times  int       `json:"times"`            // how many lines
 	Since  time.Time `json:"since,omitzero"`   // the time of the first of several
-	Shards []int     `json:"shards,omitempty"` // that the lines are about, in ascending order
+	Shards []int     `json:"shards,omitempty"` // the shards that the lines name, in ascending order
 
 	message string // Text without the fields
 }
 
-// Events are the newest lines of a log, of level info and above, whether they are written or not:
-// for the web page, which shows those of all controllers. A line that is repeated, or logged for one
-// shard after the other, is one event, so that it does not displace what led to it. The zero value is empty.
+// Events holds the newest log lines of level info and above, even if the logger does not write them. The web page
+// shows the events of all controllers. A line that is repeated, or logged for one shard after another, counts as
+// one event, so that it does not displace the earlier events that explain it. The zero value is empty.
 type Events struct {
 	mu  sync.Mutex // guards all
 	all []Event    // oldest first
@@ -95,7 +95,7 @@ func (e *Events) List() []Event {
 	return all
 }
 
-// Keep returns a core that adds the lines of core to the events.
+// Keep returns a core that passes each log line to core and also records it in e.
 func (e *Events) Keep(core zapcore.Core) zapcore.Core {
 	return zapcore.NewTee(core, eventCore{events: e})
 }
@@ -130,7 +130,7 @@ func (c eventCore) Write(line zapcore.Entry, fields []zapcore.Field) error {
 		for _, f := range fs {
 			enc := zapcore.NewMapObjectEncoder()
 			f.AddTo(enc)
-			if v, ok := enc.Fields[f.Key]; ok { // else it has no value, such as an error of nil
+			if v, ok := enc.Fields[f.Key]; ok { // some fields, such as a nil error, have no value
 				ev.Text += fmt.Sprintf("; %s %v", f.Key, v)
 			}
 			if f.Key == "shard" && f.Type == zapcore.Int64Type {

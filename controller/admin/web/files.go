@@ -35,15 +35,15 @@ func HandleFiles(mux *http.ServeMux) {
 	}
 }
 
-// Answer sends an encoded view, which pages request every other second, and peers every second:
-// compressed if the client accepts that.
+// Answer sends an encoded view, compressed if the client accepts gzip. Pages request a view every other second, and
+// peers every second.
 func Answer(w http.ResponseWriter, r *http.Request, body []byte) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
 	if !acceptsGzip(r.Header.Get("Accept-Encoding")) {
-		_, _ = w.Write(body) // an error: the client is gone
+		_, _ = w.Write(body) // an error means that the client has disconnected
 		return
 	}
 	h.Set("Content-Encoding", "gzip")
@@ -52,7 +52,7 @@ func Answer(w http.ResponseWriter, r *http.Request, body []byte) {
 	_ = packed.Close()
 }
 
-// acceptsGzip reads an Accept-Encoding header.
+// acceptsGzip reports whether an Accept-Encoding header allows gzip.
 func acceptsGzip(header string) bool {
 	for part := range strings.SplitSeq(header, ",") {
 		name, quality, _ := strings.Cut(part, ";")

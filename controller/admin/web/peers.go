@@ -20,7 +20,7 @@ import (
 const (
 	// PeerTimeout is how long a peer may take to respond.
 	PeerTimeout = time.Second
-	// maxView bounds its response, in bytes.
+	// maxView bounds the response of a peer, in bytes.
 	maxView = 4 << 20
 )
 
@@ -29,15 +29,15 @@ type PeerView struct {
 	Name  string `json:"name"`
 	Error string `json:"error"`
 	View  *View  `json:"view"` // null with an Error
-	// Last is, with an Error, its last response.
+	// Last is the last successful response of the controller. It is set only together with Error.
 	Last *View `json:"last,omitempty"`
 }
 
-// PeerOptions tell how peers are asked.
+// PeerOptions configure the requests to peers.
 type PeerOptions struct {
-	// TLS returns the configuration to ask the admin address of a peer with; nil: peers cannot be verified.
+	// TLS returns the TLS configuration for the admin address of a peer. If TLS is nil, peers cannot be verified.
 	TLS func(name, host string) (*tls.Config, error)
-	// RequireTLS forbids to ask peers in plain text.
+	// RequireTLS forbids plain-text requests to peers.
 	RequireTLS bool
 	// Token returns the token for reading; empty if none is needed.
 	Token func() (string, error)
@@ -48,10 +48,10 @@ type PeerOptions struct {
 type Peers struct {
 	o    PeerOptions
 	http http.Client
-	last map[string]*View // of each member, from its last response
+	last map[string]*View // the last response of each member, by name
 }
 
-// NewPeers returns Peers that have not asked yet.
+// NewPeers returns a client for the admin addresses of peers. It connects on first use.
 func NewPeers(o PeerOptions) *Peers {
 	p := &Peers{o: o}
 	p.http = http.Client{
@@ -65,7 +65,7 @@ func NewPeers(o PeerOptions) *Peers {
 // Close closes the connections to peers.
 func (p *Peers) Close() { p.http.CloseIdleConnections() }
 
-// Views returns the status of each member; own is that of this controller. ctx should end after PeerTimeout.
+// Views returns the status of each member; own is this controller's status. ctx should end after PeerTimeout.
 func (p *Peers) Views(ctx context.Context, members []cluster.Member, own *View) []PeerView {
 	all := make([]PeerView, len(members))
 	var asking sync.WaitGroup
@@ -146,7 +146,7 @@ func (p *Peers) ask(ctx context.Context, m cluster.Member) (*View, error) {
 	return parseView(body, addr, m.Name)
 }
 
-// peerName is the key, in the context of dialTLS, of the name of the controller that is called.
+// peerName is the context key under which dialTLS finds the name of the peer that it connects to.
 type peerName struct{}
 
 // dialTLS connects to the admin address of a peer.
@@ -161,7 +161,7 @@ func (p *Peers) dialTLS(ctx context.Context, network, addr string) (net.Conn, er
 }
 
 // parseView decodes the View of the controller of that name. Fields of newer releases are dropped:
-// the page of this one cannot show them.
+// the page of this release cannot show them.
 func parseView(body []byte, addr, name string) (*View, error) {
 	var v View
 	switch err := json.Unmarshal(body, &v); {

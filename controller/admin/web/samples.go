@@ -44,12 +44,12 @@ func (f *Figure) UnmarshalJSON(text []byte) error {
 	return err
 }
 
-// The figures of a [Sample]: of the time since the previous one, or of the moment.
+// The indexes of the figures in a [Sample]. A figure covers the time since the previous sample, or is a current value.
 const (
 	Reads       = iota // commands that read, per second
-	Writes             // all others
+	Writes             // all other commands, per second
 	Failed             // SERVER_ERRORs per second
-	Hits               // of all keys read, 0 to 1
+	Hits               // the share of the keys read that were hits, 0 to 1
 	ReadP50            // latency in milliseconds
 	ReadP99            //
 	ReadP999           //
@@ -57,7 +57,7 @@ const (
 	WriteP99           //
 	WriteP999          //
 	Behind             // log entries or changes that are missing here
-	Ahead              // the most of them that a member lacks
+	Ahead              // the most log entries or changes that any member lacks
 	Differing          // live members whose replica differs
 	Misses             // of keys read, per second
 	Evicted            // items, per second

@@ -17,14 +17,15 @@ type View struct {
 	Ordered     *Ordered `json:"ordered,omitempty"`
 	Gossip      *Gossip  `json:"gossip,omitempty"`
 
-	// With several shards: why the commands for some fail here, if they do; and replace-after, in milliseconds.
+	// These two are set only with several shards. Unserved is why commands for some shards fail on this controller,
+	// if they do. ReplaceAfter is the setting replace-after, in milliseconds.
 	Unserved     string `json:"unserved,omitempty"`
 	ReplaceAfter int64  `json:"replace_after,omitempty"`
 
 	Items         int64    `json:"items"`
 	MemoryUsed    int64    `json:"memory_used"` // bytes
 	MemoryWarning string   `json:"memory_warning,omitempty"`
-	MemoryLimit   int64    `json:"memory_limit"` // bytes; 0 is none
+	MemoryLimit   int64    `json:"memory_limit"` // bytes; 0 means no limit
 	Buffers       []Buffer `json:"buffers"`
 	Evicted       uint64   `json:"evicted"`
 	Backend       string   `json:"backend"`
@@ -89,7 +90,7 @@ type Repairs struct {
 	Lacking  int64  `json:"fill_lacking"`
 	Filled   int64  `json:"filled"`
 	Blocked  string `json:"fill_blocked"`  // why no backfill can run; empty if one can
-	NoStats  bool   `json:"fill_no_stats"` // that reason is a proxy without statistics
+	NoStats  bool   `json:"fill_no_stats"` // Blocked is due to a proxy without statistics
 }
 
 // Disk is a directory that the controller writes to.
@@ -97,7 +98,7 @@ type Disk struct {
 	Dir     string `json:"dir"`
 	Free    uint64 `json:"free"` // bytes
 	Total   uint64 `json:"total"`
-	Reserve uint64 `json:"reserve"` // with less free, writes are rejected
+	Reserve uint64 `json:"reserve"` // writes are rejected while Free is below this
 }
 
 // Member is the status of a member as this controller knows it.
@@ -124,5 +125,5 @@ type Member struct {
 type Buffer struct {
 	Name  string `json:"name"`
 	Bytes int64  `json:"bytes"`
-	Limit int64  `json:"limit"` // 0 is none
+	Limit int64  `json:"limit"` // 0 means no limit
 }

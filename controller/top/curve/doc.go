@@ -9,7 +9,7 @@
 // caches for each keyspace, and responds with a [Selection]. It lowers a threshold if the sample has too many keys or
 // accesses.
 //
-// A sample misjudges the total number of gets, as it lacks a hot key or has too much of it. So it supplies only
-// differences: the miss ratio at another size is the real one, plus the further misses of that size, scaled up and
-// divided by all real gets.
+// A sample misjudges the total number of gets, because it either omits a hot key or overweights it. The simulations
+// therefore supply only differences: the miss ratio at another size is the real miss ratio, plus the additional misses
+// at that size, scaled up and divided by the number of real gets.
 package curve

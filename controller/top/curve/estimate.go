@@ -18,18 +18,18 @@ type Estimate struct {
 
 // Causes are shares of the misses. Their sum is 1, or 0 without misses.
 type Causes struct {
-	NeverStored float64 `json:"never_stored"` // or not since the sample has had the key
+	NeverStored float64 `json:"never_stored"` // or not stored since the key entered the sample
 	Expired     float64 `json:"expired"`
 	Evicted     float64 `json:"evicted"` // or lost by a backend
 	Deleted     float64 `json:"deleted"` // or flushed
 }
 
-// Curve is the miss ratio over the limit.
+// Curve is the miss ratio as a function of the memory or disk limit.
 type Curve struct {
 	Resource Resource `json:"resource"`
-	Limit    int64    `json:"limit_bytes"` // on each controller; 0 is none
+	Limit    int64    `json:"limit_bytes"` // on each controller; 0 means no limit
 	Policy   string   `json:"policy"`
-	Summary  string   `json:"summary"` // a sentence that reads the points, or tells why there are none
+	Summary  string   `json:"summary"` // a sentence that interprets the points, or explains why there are none
 	Points   []Point  `json:"points"`  // ascending
 }
 
@@ -52,10 +52,10 @@ const (
 	tooManyKeyspaces = "no curve: too many other keyspaces have one"
 )
 
-// minKeys is how many keys a sample needs, unless it has all.
+// minKeys is how many keys a sample needs, unless it includes all keys.
 const minKeys = 64
 
-// None returns the estimate without any data, whose summary is why.
+// None returns an estimate without data. The argument why becomes the summary of its curve.
 func None(why string) Estimate {
 	return Estimate{Curve: Curve{Resource: Memory, Summary: why, Points: []Point{}}}
 }
@@ -115,7 +115,8 @@ func (p *period) shares() Causes {
 	for _, misses := range causes {
 		explained += misses
 	}
-	// Many more misses than the sample shows are those of a few hot keys. Such a key would hit if it were ever stored.
+	// If the real cache has many more misses than the sample explains, they come from a few hot keys. They count as
+	// never stored, because a hot key would hit if it had ever been stored.
 	if explained < 0.75*p.misses {
 		causes[neverStored] += p.misses - explained
 		explained = p.misses
@@ -126,7 +127,7 @@ func (p *period) shares() Causes {
 	return Causes{causes[neverStored] / explained, causes[expired] / explained, causes[evicted] / explained, causes[deleted] / explained}
 }
 
-// missRatios returns the miss ratio for each factor. More memory never has a higher one.
+// missRatios returns the miss ratio for each factor. The ratio never rises with more memory.
 func (p *period) missRatios() (ratios [len(factors)]float64) {
 	// A small difference between the real and the simulated misses is an error of the sample, which shrinks with the
 	// misses. A larger one comes from hot keys, which miss at any size.
@@ -167,8 +168,8 @@ func (c *Curve) draw(ratios [len(factors)]float64) {
 	}
 }
 
-// matters reports whether an operator would care about the difference of two miss ratios: it is a point, or a tenth of
-// the misses and still visible.
+// matters reports whether an operator would care about the difference between two miss ratios. The difference must be
+// at least one percentage point, or at least both a tenth of the higher ratio and 0.1 percentage points.
 func matters(higher, lower float64) bool {
 	gain := higher - lower
 	return gain >= 0.01 || gain >= max(higher/10, 0.001)

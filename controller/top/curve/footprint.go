@@ -11,14 +11,14 @@ const (
 	Disk   Resource = "disk"
 )
 
-// Footprint describes the replicas of a keyspace on one controller. Its sizes are sums over these, in bytes.
+// Footprint describes the replicas of a keyspace on one controller. Its sizes are sums over those replicas, in bytes.
 type Footprint struct {
 	Shards int `json:"shards"` // of the keyspace, in the whole cluster
-	Held   int `json:"held"`   // how many of them are here; with 0 the other fields mean nothing
+	Held   int `json:"held"`   // shards on this controller; if 0, the other fields are meaningless
 
 	Policy   string   `json:"policy"`             // as in the setting eviction
 	Resource Resource `json:"resource,omitempty"` // empty if no limit of attune counts the values
-	Limit    int64    `json:"limit"`              // of the resource, as it is set; 0 is none
+	Limit    int64    `json:"limit"`              // the configured limit of the resource; 0 means no limit
 	Usable   int64    `json:"usable"`             // the part of Limit at which the replicas evict
 	Used     int64    `json:"used"`               // of the resource
 	Fixed    int64    `json:"fixed"`              // the part of Used that does not grow with the items
@@ -32,7 +32,7 @@ func capacity(footprints []Footprint, factor float64) float64 {
 	var allItems, allHeld float64
 	growth, smallestShard := math.Inf(1), math.Inf(1)
 	for _, r := range footprints {
-		// So that an empty cache has a ratio of items to used bytes, too.
+		// Assume a few extra bytes of items, so that the ratio of items to used bytes is defined for an empty cache.
 		assumed := float64(r.Usable)/100 + 1
 		items := float64(r.Items) + assumed
 		ownGrowth := (factor*float64(r.Usable) - float64(r.Fixed)) / (float64(r.Used-r.Fixed) + assumed)

@@ -11,8 +11,9 @@ const (
 	numCauses
 )
 
-// history remembers why the items of keys are gone that no simulated cache has any more. A bucket has four entries of
-// 16 bits, the newest lowest: 14 bits of the hash, and the cause. A new entry displaces the oldest.
+// history records, for keys that are no longer in any simulated cache, why their items are gone. A bucket has four
+// 16-bit entries, with the newest in the lowest bits. An entry holds 14 bits of the hash and 2 bits for the cause.
+// A new entry displaces the oldest.
 type history [1 << 15]uint64
 
 func (h *history) bucket(hash uint64) (bucket *uint64, tag uint64) {
@@ -24,7 +25,7 @@ func (h *history) put(hash uint64, why cause) {
 	*bucket = *bucket<<16 | tag<<2 | uint64(why)
 }
 
-// get returns neverStored for a key that was forgotten, too.
+// get returns the recorded cause for a key, or neverStored if the key has no entry or its entry was displaced.
 func (h *history) get(hash uint64) cause {
 	bucket, tag := h.bucket(hash)
 	for entries := *bucket; entries != 0; entries >>= 16 {
@@ -39,10 +40,10 @@ func (h *history) get(hash uint64) cause {
 // get misses it.
 type flushes struct {
 	at      map[string]int64 // unix milliseconds, by prefix
-	lengths [256]bool        // of those prefixes
+	lengths [256]bool        // lengths[n] is true if a prefix in at has n bytes
 }
 
-// maxFlushes bounds the prefixes. Beyond it, all are forgotten.
+// maxFlushes bounds the number of recorded prefixes. One more flush discards all of them.
 const maxFlushes = 1024
 
 func (f *flushes) add(prefix []byte, at int64) {

@@ -12,7 +12,7 @@ const (
 type pace struct {
 	excess   float64 // accesses beyond the rate
 	last     int64   // when the bucket last leaked
-	began    int64   // of the period in which accesses are counted
+	began    int64   // the start of the period in which accesses are counted
 	accesses float64
 }
 
@@ -27,7 +27,8 @@ func (s *simulation) charge(now int64) {
 	}
 }
 
-// allow lets time pass at a rate of so many accesses per second. It doubles a sample that could be four times larger.
+// allow drains the leaky bucket at perSecond accesses per second. It doubles the sample if the limits on accesses and
+// keys would permit one four times as large.
 func (s *simulation) allow(perSecond float64, now int64) {
 	p := &s.pace
 	p.excess = max(p.excess-perSecond*float64(max(now-p.last, 0))/1000, 0)

@@ -1,28 +1,30 @@
 package curve
 
-// A period ends when it has lasted the shortest time and has enough sampled gets, or after the longest time, in
-// milliseconds. The results cover the last three, so they follow a heavy load quickly, and have enough gets of a light one.
+// A period ends when it has lasted shortestPeriod and has enoughGets sampled gets, or else after longestPeriod. Both
+// durations are in milliseconds. The results cover the last three periods, so they follow a heavy load quickly and
+// still include enough gets under a light load.
 const (
 	shortestPeriod = 10_000
 	enoughGets     = 4000
 	longestPeriod  = 5 * 60_000
 )
 
-// periods are the last ones, the newest first.
+// periods holds the most recent periods, newest first.
 type periods [3]period
 
-// period counts gets.
+// period counts the gets and misses of one interval of time.
 type period struct {
 	began   int64 // unix milliseconds
 	sampled int   // gets
 
 	gets, misses float64 // of all keys, in the real cache
-	// The misses of the sample, scaled up to all keys: of each simulated cache, and of the real one by their cause.
+	// These are the misses of the sample, scaled up to all keys: simulated counts them for each simulated cache, and
+	// causes counts the misses of the real cache by cause.
 	simulated [len(factors)]float64
 	causes    [numCauses]float64
 }
 
-// current returns the period that counts now.
+// current returns the period to count in. It starts a new period if the newest one has ended.
 func (ps *periods) current(now int64) *period {
 	newest := &ps[0]
 	age := now - newest.began
@@ -33,7 +35,7 @@ func (ps *periods) current(now int64) *period {
 	return newest
 }
 
-// count counts a get of the sample, which stands for so many.
+// count counts a sampled get, which represents weight real gets.
 func (p *period) count(o *outcome, weight float64) {
 	p.sampled++
 	if o.missed {

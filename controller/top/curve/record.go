@@ -31,7 +31,7 @@ type Access struct {
 	Key   []byte // with Miss and Flush
 }
 
-// Threshold selects a sample of keys: those whose hash has a smaller number in its high 32 bits.
+// Threshold selects a sample of keys: a key is in it if the high 32 bits of its hash are below the threshold.
 type Threshold uint64
 
 // AllKeys is the highest Threshold.
@@ -45,13 +45,13 @@ func (t Threshold) share() float64 { return float64(t) / float64(AllKeys) }
 // Selection is the accesses to a keyspace that a simulator needs.
 type Selection struct {
 	Keys Threshold `json:"keys"`
-	Hits bool      `json:"hits"` // else only the other kinds
+	Hits bool      `json:"hits"` // if false, accesses of the kind Hit are not recorded
 }
 
 // Everything is the selection before the simulator has responded.
 var Everything = Selection{AllKeys, true}
 
-// Batch is what the clients of one controller did since its previous batch.
+// Batch holds the accesses by the clients of one controller since its previous batch.
 type Batch struct {
 	Sent      int64      `json:"sent"` // unix microseconds
 	Keyspaces []Keyspace `json:"keyspaces"`
@@ -70,7 +70,7 @@ type Keyspace struct {
 }
 
 const (
-	// MaxAccessBytes bounds Batch.Accesses, and at dueBytes they should be sent.
+	// MaxAccessBytes bounds Batch.Accesses. A batch should be sent once it reaches dueBytes.
 	MaxAccessBytes = 256 << 10
 	dueBytes       = 16 << 10
 	// maxRecord is more than the longest record.

@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// factors are the simulated sizes, relative to the present one, whose index is present.
+// factors are the simulated sizes, relative to the current size. factors[present] is the current size.
 var factors = [...]float64{0.25, 0.5, 1, 2, 4}
 
 const present = 2
@@ -28,7 +28,8 @@ type simulation struct {
 	keys    []key
 	free    []int32 // indexes of keys that are unused
 
-	// Of the known keys that missed: how often another access followed, and how often that was a store.
+	// followed counts the misses of known keys that another access to the key followed. refilled counts the cases in
+	// which that access was a store.
 	followed, refilled int
 
 	periods periods
@@ -38,19 +39,19 @@ type simulation struct {
 type key struct {
 	hash    uint64
 	stored  int64
-	expires int64 // 0 is never
+	expires int64 // 0 means no expiry
 	ttl     int64 // the lifetime that the application gives it; 0 is unlimited
 	bytes   int32 // of its item
-	used    bool  // the element is not free
+	used    bool  // this element of simulation.keys holds a key
 	deleted bool
-	missed  bool // by the last access
+	missed  bool // the last access was a miss
 }
 
 const (
 	// ownKeyBytes is the most memory that a simulation needs for a key, and keyBytes includes its caches.
 	ownKeyBytes = int64(unsafe.Sizeof(key{}))*5/4 + 44
 	keyBytes    = ownKeyBytes + int64(len(factors))*replica.MiniatureKeyBytes
-	// simulationBytes is what it needs besides.
+	// simulationBytes is the fixed memory of a simulation, apart from its keys.
 	simulationBytes = int64(len(factors)) * replica.MiniatureBytes
 )
 
@@ -138,14 +139,14 @@ func (s *simulation) follow(k *key, kind Kind) (refill bool) {
 	if kind == Store {
 		s.refilled++
 	}
-	if s.followed == 1024 { // the application may change
+	if s.followed == 1024 { // decay the counts, because the application's behaviour may change
 		s.followed, s.refilled = s.followed/2, s.refilled/2
 	}
 	return kind == Store && s.refills()
 }
 
 // refills reports whether the application stores the items that it misses. Then its stores depend on the size of the
-// cache. Without evidence it is taken to.
+// cache. Before any evidence, refills returns true.
 func (s *simulation) refills() bool { return 3*s.refilled >= 2*s.followed }
 
 func expiry(ttl, now int64) int64 {
@@ -199,7 +200,7 @@ func (s *simulation) miss(number int, a *Access, now int64) outcome {
 const expirySlack = 20
 
 // whyGone returns why the real cache does not have the item. An evicted item that would have expired by now counts as
-// expired, as no memory would have kept it.
+// expired, because more memory would not have kept it.
 func (k *key) whyGone(now int64) cause {
 	switch {
 	case k.deleted:
@@ -232,7 +233,7 @@ func (s *simulation) flush(now int64) {
 	}
 }
 
-// add adds a key after reserve, and returns its number.
+// add adds a key and returns its index in s.keys. The caller must have called reserve.
 func (s *simulation) add(hash uint64) int {
 	number := len(s.keys)
 	if last := len(s.free) - 1; last >= 0 {
@@ -255,7 +256,7 @@ func (s *simulation) keyLimit() int {
 	return max(int(float64(s.maxKeys)*float64(used)/float64(limit)), min(s.maxKeys, minKeyLimit))
 }
 
-// reserve frees memory for a key. It drops those that no cache has, and then shrinks the sample.
+// reserve frees memory for a key. It drops the keys that no cache has, and then shrinks the sample if necessary.
 func (s *simulation) reserve(now int64) {
 	limit := s.keyLimit()
 	if len(s.numbers) < limit {
@@ -293,7 +294,7 @@ func (s *simulation) drop(number int, now int64) {
 	s.free = append(s.free, int32(number))
 }
 
-// shrink keeps that share of the sample.
+// shrink multiplies the threshold by share, and drops the keys that are no longer in the sample.
 func (s *simulation) shrink(share float64, now int64) {
 	s.threshold = Threshold(float64(s.threshold) * share)
 	for number := range s.keys {

@@ -23,7 +23,8 @@ const (
 	// reorder is how long accesses wait for earlier ones of other controllers, and maxWaiting bounds their bytes.
 	reorder    = 500 * time.Millisecond
 	maxWaiting = 2 * MaxAccessBytes
-	// maxSkew is by how much the clock of a sender is trusted. Beyond it, its times are shifted to the arrival.
+	// maxSkew is the largest tolerated difference between the send time and the arrival time of a batch. Beyond it,
+	// the times in the batch are shifted by that difference.
 	maxSkew = 100 * time.Millisecond
 	// Silence is the time without a batch after which a controller no longer counts.
 	Silence = 30 * time.Second
@@ -46,9 +47,9 @@ type Simulator struct {
 	waitingBytes int
 }
 
-// sender is what is known of a controller.
+// sender is the state of a controller as of its last batch.
 type sender struct {
-	heard      time.Time
+	lastBatch  time.Time
 	footprints map[string]Footprint // by prefix
 }
 
@@ -68,8 +69,8 @@ func (b *arrival) advance() {
 	b.ended = b.rest.Bad
 }
 
-// NewSimulator returns a simulator for the keyspaces with those prefixes that takes at most so many bytes, of at least
-// 4 MiB.
+// NewSimulator returns a simulator for the keyspaces with the given prefixes. It uses at most memory bytes, which
+// must be at least 4 MiB.
 func NewSimulator(prefixes []string, memory int64) *Simulator {
 	each := (memory-baseBytes)/int64(min(max(len(prefixes), 1), MaxKeyspaces)) - simulationBytes
 	return &Simulator{
@@ -78,8 +79,9 @@ func NewSimulator(prefixes []string, memory int64) *Simulator {
 	}
 }
 
-// Add takes a batch of the controller with that name, and keeps it. It returns the accesses that the
-// controller is to record from now on, by the prefix of the keyspace. One that is left out has [Everything].
+// Add queues a batch from the named controller for replay, and retains b. It returns the accesses that the
+// controller is to record from now on, by the prefix of the keyspace. For a keyspace that is missing from the result,
+// the selection is [Everything].
 func (m *Simulator) Add(from string, b *Batch, now time.Time) map[string]Selection {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -90,7 +92,7 @@ func (m *Simulator) Add(from string, b *Batch, now time.Time) map[string]Selecti
 		}
 	}
 	m.senders[from] = &sender{now, footprints}
-	maps.DeleteFunc(m.senders, func(_ string, s *sender) bool { return now.Sub(s.heard) > Silence })
+	maps.DeleteFunc(m.senders, func(_ string, s *sender) bool { return now.Sub(s.lastBatch) > Silence })
 	for prefix, s := range m.simulations {
 		m.measureLocked(prefix, s)
 		s.allow(float64(accessRate*min(len(m.senders), ratedControllers)/len(m.simulations)), now.UnixMilli())
@@ -150,7 +152,8 @@ func (m *Simulator) simulationLocked(prefix []byte, now int64) *simulation {
 	return s
 }
 
-// replayLocked replays the waiting accesses that no earlier one can follow, in the order of their times.
+// replayLocked replays waiting accesses in time order. It stops at an access that is so recent that an earlier one
+// may still arrive from another controller.
 func (m *Simulator) replayLocked(now time.Time) {
 	until := now.Add(-reorder).UnixMicro()
 	for {

@@ -20,7 +20,7 @@ type ranked[V any] struct {
 	value    V
 }
 
-// NewPriority returns a sketch that keeps so many values.
+// NewPriority returns a sketch that keeps the size values with the highest priorities.
 func NewPriority[V any](size int) *Priority[V] { return &Priority[V]{size: size} }
 
 // Wants reports whether a value with that priority may be among the highest.

@@ -1,7 +1,7 @@
 // Package sketch finds the heaviest names of a stream, in a fixed amount of memory.
 //
-// The method is Space-Saving (Metwally, Agrawal and El Abbadi, 2005): a name without a slot takes that of the lightest
-// name, and inherits its weight. Here a hash first selects a bucket of eight slots, and only these compete, so an update
+// The method is Space-Saving (Metwally, Agrawal and El Abbadi, 2005): a name without a slot takes the slot of the
+// lightest name, and inherits its weight. Here a hash first selects a bucket of eight slots, and only these compete, so an update
 // takes constant time and needs no heap. A name keeps its slot if it has more than an eighth of the weight of its
 // bucket.
 package sketch
@@ -29,7 +29,7 @@ type bucket[V any] struct {
 	values  [ways]V
 }
 
-// New returns a sketch with at least so many slots. seed keys its hash.
+// New returns a sketch with at least the given number of slots. seed keys its hash.
 func New[V any](slots int, seed uint64) *Heavy[V] {
 	return &Heavy[V]{seed: seed, buckets: make([]bucket[V], (slots+ways-1)/ways)}
 }

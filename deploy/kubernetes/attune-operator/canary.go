@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Each connection returns to a key after 5 s, by when its last write has arrived at every level.
+// Each connection returns to a key after 5 s, by which time its last write has propagated at any consistency level.
 const (
 	canaryConns = 8
 	canaryKeys  = 250

@@ -83,7 +83,7 @@ func converge(ctx context.Context, name string, g rollout.Goal) error {
 		if step.Phase == rollout.Refused {
 			return false, fmt.Errorf("%w: %s", errRefused, step.Message)
 		}
-		// Without a change of size an unhealthy cluster is not waited for: the upgrade may be its repair.
+		// Unless the size changes, do not wait for an unhealthy cluster: the upgrade may be what repairs it.
 		needed = needed || g.Resizes(s)
 		if !needed || step.Phase == rollout.Ready {
 			log.Print("done")

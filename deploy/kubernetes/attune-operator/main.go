@@ -42,7 +42,7 @@ func main() {
 	if err := root.ExecuteContext(ctrl.SetupSignalHandler()); err != nil {
 		fmt.Fprintln(os.Stderr, "attune operator:", err)
 		if errors.Is(err, errRefused) {
-			os.Exit(1) // the jobs of the chart are not retried then
+			os.Exit(1) // the jobs of the chart are not retried after this exit status
 		}
 		os.Exit(2)
 	}

@@ -11,7 +11,7 @@ import (
 
 const (
 	sampleSeconds = 5 // between the samples of a controller
-	// minReads per second make latency and hit rate meaningful.
+	// minReads is the number of reads per second below which latency and hit rate are not meaningful.
 	minReads = 10
 )
 
@@ -32,8 +32,8 @@ type usage struct {
 	evicts  bool
 }
 
-// measure averages over the controllers, weighted by their reads. Of each it takes the median of the
-// last seconds, so that a spike moves no data.
+// measure averages over the controllers, weighted by their reads. For each controller it takes the median over
+// the given number of seconds, so that a spike does not cause a resize.
 func measure(s *rollout.State, seconds int) usage {
 	var u usage
 	var total float64
@@ -78,7 +78,7 @@ func (s *spec) recommend(state *rollout.State, readyFor time.Duration) (int, str
 		return more, fmt.Sprintf("the 99th percentile of reads is %.0f microseconds", u.latency)
 	case a.MemoryPercent > 0 && memory(size) > a.MemoryPercent:
 		return more, fmt.Sprintf("%d%% of the memory is in use", memory(size))
-	case u.evicts && u.hitRate < float64(a.HitRatePercent): // without evictions, more room brings no hits
+	case u.evicts && u.hitRate < float64(a.HitRatePercent): // without evictions, more memory adds no hits
 		return more, fmt.Sprintf("the hit rate is %.0f%%, and items are evicted", u.hitRate)
 	case latency > 0 && u.latency > latency/2,
 		s.Shards > 1 && (u.evicts || memory(fewer) > cmp.Or(a.MemoryPercent, 100)*4/5):

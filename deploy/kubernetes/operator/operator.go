@@ -33,7 +33,8 @@ const (
 	pollReady    = 10 * time.Second
 )
 
-// Run manages the Attunes of a namespace until ctx ends. Of several processes one is active.
+// Run manages the Attunes of a namespace until ctx ends. If several operators run, only the elected
+// leader is active.
 func Run(ctx context.Context, config *rest.Config, namespace string) error {
 	m, err := ctrl.NewManager(config, ctrl.Options{
 		Cache:          cache.Options{DefaultNamespaces: map[string]cache.Config{namespace: {}}},

@@ -62,7 +62,7 @@ func (s *spec) goal() rollout.Goal {
 	}
 }
 
-// count sets the current numbers.
+// count sets the current numbers of pods, shards and replicas.
 func (st *status) count(s *rollout.State) {
 	st.Controllers, st.Ready, st.Updated = len(s.Pods), 0, 0
 	for _, p := range s.Pods {

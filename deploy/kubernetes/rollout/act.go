@@ -42,8 +42,8 @@ func (c Cluster) execute(ctx context.Context, s *State, step Step, g Goal) error
 	}
 	p := s.Pods[step.Pod]
 	if s.Volumes && (step.Action == Shrink || step.Action == Rejoin) {
-		// With this volume a later pod would stay away. The StatefulSet's retention policy is no
-		// alternative: scaling that to 0 by hand would delete all data.
+		// A later pod that reused this volume would not join the cluster. The StatefulSet's retention policy is no
+		// alternative: scaling the StatefulSet to 0 by hand would delete all data.
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: c.Namespace, Name: "data-" + p.Name}}
 		if err := c.Client.Delete(ctx, claim); client.IgnoreNotFound(err) != nil {
 			return err

@@ -20,7 +20,7 @@ import (
 
 const adminTimeout = 5 * time.Second
 
-// errNotFound is status 404, by which a controller says that it has no shards, or has not divided any.
+// errNotFound is status 404, which a controller returns if it has no shards, or has not done a resharding.
 var errNotFound = errors.New("not found")
 
 // admin is a client of the admin API of one pod.
@@ -64,7 +64,7 @@ func (a admin) call(ctx context.Context, method, path, token string, form url.Va
 	case http.StatusNotFound:
 		return errNotFound
 	}
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // the status says enough without it
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // on an error, the status code is enough
 	return fmt.Errorf("%s (%d)", strings.TrimSpace(string(text)), resp.StatusCode)
 }
 

@@ -12,7 +12,8 @@ const maxVoters = 7
 // unhealthy returns why the cluster cannot spare a controller now, or "".
 func (s *State) unhealthy() string { return cmp.Or(s.missingMember(""), s.missingReplica("")) }
 
-// missingMember returns "" if all pods but except are full members in the view of each of them.
+// missingMember returns "" if all pods see each other as full members, and otherwise the reason. It ignores the pod
+// named except.
 func (s *State) missingMember(except string) string {
 	pods := slices.DeleteFunc(slices.Clone(s.Pods), func(p Pod) bool { return p.Name == except })
 	for _, p := range pods {
@@ -21,7 +22,7 @@ func (s *State) missingMember(except string) string {
 			return fmt.Sprintf("waiting for %s: %s", p.Name, p.Problem)
 		case p.View.Repairs.FillFrom != "":
 			return fmt.Sprintf("waiting for the backfill of %s", p.Name)
-		// An outdated pod is not waited for: its replacement may be the repair.
+		// Do not wait for an outdated pod: replacing it may be what unblocks the backfill.
 		case p.View.Repairs.FillBlocked != "" && !p.Outdated:
 			return fmt.Sprintf("waiting for the backfill of %s, which cannot run: %s", p.Name, p.View.Repairs.FillBlocked)
 		case p.View.Cluster != pods[0].View.Cluster:

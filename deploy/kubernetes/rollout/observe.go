@@ -30,7 +30,7 @@ type Cluster struct {
 	Namespace, Name string
 }
 
-// Observe returns the current state. A controller that does not respond is no error.
+// Observe returns the current state. A controller that does not respond is not an error.
 func (c Cluster) Observe(ctx context.Context) (*State, error) {
 	var set appsv1.StatefulSet
 	if err := c.Client.Get(ctx, client.ObjectKey{Namespace: c.Namespace, Name: c.Name}, &set); err != nil {

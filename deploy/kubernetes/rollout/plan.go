@@ -6,15 +6,15 @@ import (
 	"slices"
 )
 
-// Goal is what a cluster is to become. Numbers that are 0 stay as they are.
+// Goal is the desired state of a cluster. A number that is 0 keeps its current value.
 type Goal struct {
 	Controllers, Shards, Replicas int
 	Memory                        int64 // bytes of each controller, once the pods are replaced
-	Replace                       bool  // outdated pods
+	Replace                       bool  // whether to replace outdated pods
 	AllowDataLoss                 bool
 }
 
-// Phase says what happens to a cluster.
+// Phase summarizes the state of a cluster, or the change in progress.
 type Phase string
 
 // The phases.
@@ -83,8 +83,8 @@ func Next(s *State, g Goal) Step {
 	if step, ok := repair(s, g); ok {
 		return step
 	}
-	// One at a time, as several new controllers could bootstrap a cluster of their own. Those of a
-	// cluster that is down cannot become ready before they have a quorum.
+	// Add one pod at a time, because several new controllers could bootstrap a cluster of their own. If the cluster is
+	// down, do not wait for the last pod: its controllers cannot become ready before they have a quorum.
 	if size < g.Controllers && (s.Layout == nil || s.Pods[size-1].Problem == "") {
 		return Step{Scaling, Grow, size, fmt.Sprintf("adding controller %d of %d", size+1, g.Controllers)}
 	}
@@ -92,7 +92,8 @@ func Next(s *State, g Goal) Step {
 		return Step{Phase: phase, Message: why}
 	}
 	for _, p := range s.Pods {
-		// It would not start again. An older release may just not know a new setting.
+		// A controller that rejects its settings would not start again. Outdated pods are exempt, because an older
+		// release may just not know a new setting.
 		if g.Replace && !p.Outdated && p.Rejected != "" {
 			return Step{Phase: Degraded, Message: fmt.Sprintf("%s rejects its settings: %s", p.Name, p.Rejected)}
 		}
@@ -104,7 +105,8 @@ func Next(s *State, g Goal) Step {
 		return size == 1 || slices.ContainsFunc(s.Layout.Shards, func(sh Shard) bool { return len(sh.Replicas) == 1 })
 	}
 	onlyCopy := !s.durable() && !g.AllowDataLoss && unreplicated()
-	// Fewer replicas make room for pods with less memory, and a second one makes a restart safe.
+	// Reshard first if that helps: fewer replicas fit into pods with less memory, and a second replica makes a restart
+	// safe.
 	reshardsFirst := outdated < 0 || onlyCopy || g.Memory < s.Pods[outdated].View.MemoryLimit
 	switch {
 	case g.reshards(s) && reshardsFirst:
@@ -226,7 +228,8 @@ func (s *State) Need(g Goal) (bytes int64) {
 	return bytes
 }
 
-// Resizes reports whether the numbers of s differ from g, or are not known yet although it serves.
+// Resizes reports whether the numbers of controllers, shards or replicas in s differ from g, or are not known yet
+// although a pod is ready.
 func (g Goal) Resizes(s *State) bool {
 	g = g.complete(s)
 	unknown := s.Layout == nil && slices.ContainsFunc(s.Pods, func(p Pod) bool { return p.Problem == "" })

@@ -12,14 +12,14 @@ import (
 // State is a cluster at one moment.
 type State struct {
 	Pods    []Pod // by ordinal; as many as the StatefulSet asks for
-	Surplus int   // pods beyond those, which are stopping
+	Surplus int   // the number of additional pods, which are stopping
 	Stale   bool  // Kubernetes has yet to process a change of the StatefulSet
 	Volumes bool
 	Sidecar bool // values are in a memcached server in each pod
 	// Layout is nil if no controller reports it.
 	Layout *Layout
 
-	version string // of the StatefulSet
+	version string // the resource version of the StatefulSet
 }
 
 // Pod is a pod and its controller.
@@ -130,7 +130,7 @@ func (v *View) member(pod string) Member {
 
 func (m Member) votes() bool { return m.Role == "voter" || m.Role == "leader" }
 
-// podOf returns the pod of a controller, whose name has a domain with TLS.
+// podOf returns the pod of a controller, whose name includes a domain if TLS is on.
 func podOf(controller string) string {
 	pod, _, _ := strings.Cut(controller, ".")
 	return pod
