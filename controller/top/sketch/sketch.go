@@ -1,9 +1,9 @@
 // Package sketch finds the heaviest names of a stream, in a fixed amount of memory.
 //
 // The method is Space-Saving (Metwally, Agrawal and El Abbadi, 2005): a name without a slot takes the slot of the
-// lightest name, and inherits its weight. Here a hash first selects a bucket of eight slots, and only these compete, so an update
-// takes constant time and needs no heap. A name keeps its slot if it has more than an eighth of the weight of its
-// bucket.
+// lightest name, and inherits its weight. Here a hash first selects a bucket of eight slots, and only these compete, so
+// an update takes constant time and needs no heap. A name keeps its slot if it has more than an eighth of the weight of
+// its bucket.
 package sketch
 
 import (
