@@ -153,8 +153,8 @@ func versionValues(key string, h History) (map[uint64]string, error) {
 }
 
 // openEnded converts events into operations for the search. If the token of a write with
-// unknown outcome was read, the write happened before the end of that read. likely has these;
-// all also has those whose effects were never seen.
+// unknown outcome was read, the write happened before the end of that read. likely has these
+// writes and all commands with a response; all also has the writes whose effects were never seen.
 func openEnded(h History) (likely, all []porcupine.Operation) {
 	seen := make(map[string]int64)  // token -> end of the first read that returned it
 	writers := make(map[string]int) // token -> number of commands with it

@@ -23,8 +23,8 @@ type authors struct {
 	key       string
 	byToken   map[string]int
 	byVersion map[uint64]int
-	// loose: a number was written whose version is unknown, so that it may be any unknown
-	// version.
+	// loose is set if a number was written whose version is unknown. A read of a number with a
+	// version that has no known writer is then not an error.
 	loose bool
 }
 
