@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -24,6 +25,9 @@ type Client struct {
 
 // maxValue is the longest value that a client accepts, in bytes.
 const maxValue = 16 << 20
+
+// errValueSize means that a response announces a value whose size is not a number from 0 to maxValue.
+var errValueSize = errors.New("invalid size of a value")
 
 // Dial connects to a memcached. A command that takes longer than timeout has the outcome
 // Unknown.
@@ -75,9 +79,9 @@ func (c *Client) Do(op Op, size int) Outcome {
 		out, ok, err = c.metaAnswer(op, line)
 	}
 	switch {
-	case err != nil:
+	case err != nil && !errors.Is(err, errValueSize):
 		return Outcome{Value: err.Error()}
-	case !ok:
+	case err != nil || !ok:
 		return Outcome{Status: Broken, Value: line}
 	}
 	return out
@@ -95,7 +99,7 @@ func (c *Client) line() (string, error) {
 func (c *Client) block(size string) (string, error) {
 	n, err := strconv.Atoi(size)
 	if err != nil || n < 0 || n > maxValue {
-		return "", fmt.Errorf("a value of %q bytes", size)
+		return "", errValueSize
 	}
 	data := make([]byte, n+2)
 	if _, err := io.ReadFull(c.r, data); err != nil {

@@ -498,7 +498,7 @@ func (r *run) evictions() (n uint64) {
 	return n
 }
 
-// remove deletes all keys of the run, on all reachable controllers.
+// remove deletes all keys of the run, through the first controller at which that succeeds.
 func (r *run) remove(ctx context.Context) (err error) {
 	var keys []string
 	for _, j := range r.jobs {
