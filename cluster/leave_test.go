@@ -27,32 +27,6 @@ func leave(t *testing.T, c *Cluster) {
 	c.Close()
 }
 
-// A member that calls Leave has left, and one that is closed without it has failed, until it
-// returns: an earlier announcement does not count for the next time.
-func TestLeavingIsNotFailing(t *testing.T) {
-	t.Parallel()
-	a := start(t, options("a"))
-	b := start(t, options("b", a.GossipAddr()))
-	o := options("c", a.GossipAddr())
-	for _, leaves := range []bool{true, false, true} {
-		c := start(t, o) // with the same id, as with a data directory
-		meet(t, a, b, c)
-		if m, _ := a.Member(o.ID); m.Left {
-			t.Error("it is alive and has left")
-		}
-		if leaves {
-			leave(t, c)
-		}
-		c.Close()
-		for _, n := range []*Cluster{a, b} {
-			if left := gone(t, n, o.ID); left != leaves {
-				t.Errorf("at %s it has left: %v, want %v", n.o.Name, left, leaves)
-			}
-		}
-		time.Sleep(soonestFailure) // gossip repeats this death, which must not pass for the next
-	}
-}
-
 func TestLateGossipDoesNotUndoLeaving(t *testing.T) {
 	now := time.Now()
 	for after, want := range map[time.Duration]bool{200 * time.Millisecond: true, 2 * time.Second: false} {

@@ -300,33 +300,6 @@ func TestReplicaLosesItsFiles(t *testing.T) {
 	}
 }
 
-// A new replica is filled no faster than repair-rate.
-func TestMovesKeepTheRate(t *testing.T) {
-	t.Parallel()
-	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			nodes := startThree(t, level, func(_ int, cfg *Config) {
-				// On a busy machine a controller may count as away, lose its replica, and be given one after replace-after.
-				cfg.Shards, cfg.Replicas, cfg.RepairRate, cfg.ReplaceAfter = 2, 1, 200_000, stuck
-			})
-			c := dial(t, nodes[0])
-			for i := range 70 {
-				c.set(fmt.Sprint("{one}", i), make([]byte, 10_000))
-			}
-			for i := 0; i < 20 && level == consistency.Eventual; i++ { // recent writes are replicated at once
-				c.set("{one}", make([]byte, 1e6))
-				c.ask("delete {one}\r\n", "DELETED\r\n")
-			}
-			began := time.Now()
-			setReplicas(t, nodes[0], 2)
-			if time.Since(began) < 3*time.Second {
-				t.Errorf("700 kB at 200 kB/s took %v", time.Since(began))
-			}
-		})
-	}
-}
-
 // A pipeline of 32 commands over all shards is one request to each other controller.
 func TestPipelineIsOneRequestPerController(t *testing.T) {
 	t.Parallel()

@@ -336,3 +336,26 @@ func TestSimMemberIsReplacedDuringAnAgreement(t *testing.T) {
 		l.finish()
 	})
 }
+
+// A controller that stops in order has left, and one that is killed has failed. With its data directory it returns
+// under the same id, and an earlier announcement does not count for the next time.
+func TestSimLeavingIsNotFailing(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 3, durable: true}, func(w *world) {
+		for _, want := range []string{"left", "failed", "left"} {
+			if want == "left" {
+				w.must(w.stop(w.n(3)))
+			} else {
+				w.kill(w.n(3))
+			}
+			time.Sleep(10 * time.Second)
+			for _, m := range w.running() {
+				if got := w.stats(m)["member_n3"]; !strings.HasPrefix(got, want+" ") {
+					w.t.Errorf("at %v it is %q, want %s", m, got, want)
+				}
+			}
+			w.start(w.n(3))
+			w.await("all are ready", w.allReady)
+			time.Sleep(2 * time.Second)
+		}
+	})
+}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/tools/history"
@@ -245,5 +246,29 @@ func TestSimHolderReturnsWithAMapOlderThanItsPeer(t *testing.T) {
 		w.heal()
 		w.awaitHealthy()
 		w.must(w.have(kept, "new"))
+	})
+}
+
+// A new replica is filled at repair-rate.
+func TestSimMovesKeepTheRate(t *testing.T) {
+	s := shape{controllers: 3, shards: 2, replicas: 1, tune: func(c *controller.Config) { c.RepairRate = 200_000 }}
+	everyLevel(t, []consistency.Level{sequential, eventual}, s, func(w *world) {
+		w.fill(w.n(1), "{one}", 70, strings.Repeat("v", 10_000))
+		// A gossip replica would get these items from the recent updates, at once. So push them out of the ring.
+		large := "set {one} 0 0 1000000\r\n" + strings.Repeat("v", 1e6) + "\r\ndelete {one}\r\n"
+		for range 20 {
+			w.say(w.n(1), large, "STORED\r\nDELETED\r\n")
+		}
+		began := time.Now()
+		w.must(w.setReplicas(w.n(1), 2))
+		w.await("two replicas serve", func() error {
+			if len(w.firstShard().Replicas) < 2 {
+				return errors.New("the planner has not added a replica yet")
+			}
+			return w.replication(w.running())
+		})
+		if took := time.Since(began); took < 3*time.Second || took > 8*time.Second {
+			w.t.Errorf("700 kB at 200 kB/s took %v", took)
+		}
 	})
 }
