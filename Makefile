@@ -19,10 +19,10 @@ NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For the compiler and for long simulations: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
 TEST = go test -vet=off -p $(AT_ONCE) -timeout 30m
-# The packages whose tests start clusters of real processes, and all others. Of those the longest begin first, so
-# that none of them is left at the end.
+# The packages whose tests start clusters of real processes, and all others but controller. The longest begin first,
+# so that none of them is left at the end.
 PROCESSES = faults internal/tools/release cmd/attune docs/examples
-IN_PROCESS = ./controller ./internal/tests/sim ./kvadapter $$(go list ./... | grep -v $(PROCESSES:%=-e '/%$$'))
+OTHERS = ./internal/tests/sim ./kvadapter $$(go list ./... | grep -v -e '/controller$$' $(PROCESSES:%=-e '/%$$'))
 
 .PHONY: build operator test test-in-process lint test-all test-timed test-untimed race fuzz lint-systems test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify replay verify
@@ -46,7 +46,7 @@ test: deps
 	@$(MAKE) -j 2 test-in-process lint
 
 test-in-process:
-	$(STATIC) $(TEST) $(IN_PROCESS)
+	$(STATIC) $(TEST) ./controller $(OTHERS)
 
 lint:
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
@@ -72,10 +72,11 @@ lint-systems:
 	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
 # The race detector would make simulations (TestSim...) ten times slower, and tests that move or measure
-# much memory (TestBulk...) meaningless. The packages with real processes run one at a time: beside them, a cluster
-# would get a tenth of a core, and its commands would time out.
+# much memory (TestBulk...) meaningless. The packages with clusters in real time run one at a time: beside others, a
+# cluster would get a tenth of a core, and its commands would time out.
 race:
-	$(RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' $(IN_PROCESS)
+	$(RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' $(OTHERS)
+	$(RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' ./controller
 	$(RACE) $(TEST) -race -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 	$(STATIC) $(TEST) -run '^TestBulk' ./faults
 

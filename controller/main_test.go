@@ -4,13 +4,11 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"flag"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -28,9 +26,12 @@ import (
 // memory, goroutines, processor time.
 func TestMain(m *testing.M) {
 	// Most of them wait for timers and peers, so more run at a time than there are cores. -parallel
-	// overrides this.
-	if err := flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0))); err != nil {
-		panic(err)
+	// overrides this. With the race detector even an idle cluster takes a sixth of a core, and clusters
+	// that get less miss their own deadlines.
+	if attunetest.RaceDetector {
+		attunetest.SetParallel(2)
+	} else {
+		attunetest.SetParallel(3)
 	}
 	// The Shutdown of memberlist does not wait for a probe of a dead peer, which times out by itself.
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
