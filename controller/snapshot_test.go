@@ -304,16 +304,17 @@ func TestSnapshotHasWhatOthersHave(t *testing.T) {
 				c.set(fmt.Sprint("k", i), pattern(i, i))
 			}
 			for i, m := range stores { // k9 is nowhere
-				direct := behind(t, m)
+				direct, queue := behind(t, m), nodes[i].gate.Table().Root.Replica.Queue()
+				// A controller keeps a value in its queue until it has read the response of memcached.
+				attunetest.Eventually(t, "only memcached has the values", func() bool {
+					return direct.stats("")["curr_items"] == "50" && queue.Bytes() == 0
+				})
 				lost := []string{"k9"}
 				if i == 0 {
 					lost = []string{"k7", "k8", "k9"}
 				}
 				for _, key := range lost {
-					attunetest.Eventually(t, key+" is there to be lost", func() bool {
-						direct.send("delete " + key + "\r\n")
-						return direct.line() == "DELETED"
-					})
+					direct.ask("delete "+key+"\r\n", "DELETED\r\n")
 				}
 			}
 			items, in := saved(t, nodes[0])
