@@ -50,11 +50,21 @@ type frame struct {
 	kind    byte
 	headLen uint8
 	head    [requestHead]byte
+	prefix  []byte // follows the head, and precedes the body
 	body    []byte
 	call    *call // the call, if the frame is a request; else nil
 }
 
-func (f *frame) size() int { return frameHead + f.to.size() + int(f.headLen) + len(f.body) }
+func (f *frame) size() int {
+	return frameHead + f.to.size() + int(f.headLen) + len(f.prefix) + len(f.body)
+}
+
+// appendBeforeBody appends all of the frame but its body.
+func (f *frame) appendBeforeBody(b []byte) []byte {
+	b = f.to.appendHead(b, f.kind, int(f.headLen)+len(f.prefix)+len(f.body))
+	b = append(b, f.head[:f.headLen]...)
+	return append(b, f.prefix...)
+}
 
 // link is the sending end of one connection: its queue, and the goroutine that dials on
 // demand and writes.
@@ -414,9 +424,9 @@ func (l *link) write(batch []frame) error {
 	}
 	need := 0
 	for i := range batch {
-		need += frameHead + batch[i].to.size() + int(batch[i].headLen)
-		if n := len(batch[i].body); n < copyBelow {
-			need += n
+		need += batch[i].size()
+		if n := len(batch[i].body); n >= copyBelow {
+			need -= n
 		}
 	}
 	b := l.scratch[:0]
@@ -429,8 +439,7 @@ func (l *link) write(batch []frame) error {
 		if f.call != nil && !f.call.state.CompareAndSwap(callQueued, callSent) {
 			continue // its caller has canceled it
 		}
-		b = f.to.appendHead(b, f.kind, int(f.headLen)+len(f.body))
-		b = append(b, f.head[:f.headLen]...)
+		b = f.appendBeforeBody(b)
 		if len(f.body) < copyBelow {
 			b = append(b, f.body...)
 			continue
@@ -470,8 +479,7 @@ func (l *link) writeRecords(batch []frame) error {
 		if f.call != nil && !f.call.state.CompareAndSwap(callQueued, callSent) {
 			continue // its caller has canceled it
 		}
-		l.scratch = f.to.appendHead(l.scratch[:0], f.kind, int(f.headLen)+len(f.body))
-		l.scratch = append(l.scratch, f.head[:f.headLen]...)
+		l.scratch = f.appendBeforeBody(l.scratch[:0])
 		l.records.Write(l.scratch) // Flush returns the error
 		l.records.Write(f.body)
 	}

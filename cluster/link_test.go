@@ -22,6 +22,22 @@ func send(t testing.TB, c *Cluster, to uint64, class Class, kind byte, body []by
 	attunetest.Eventually(t, "the frame is accepted", func() bool { return c.Send(to, class, kind, body) })
 }
 
+func TestABodyInTwoPartsArrivesWhole(t *testing.T) {
+	t.Parallel()
+	a, b := pair(t)
+	got := make(chan []byte, 1)
+	b.Handle(testKind, func(_ uint64, body []byte) { got <- body })
+	for _, size := range []int{0, copyBelow - 1, copyBelow, 1 << 20} {
+		first, second := []byte("first"), bytes.Repeat([]byte{2}, size)
+		if !a.SendJoined(b.o.ID, Log, testKind, first, second) {
+			t.Fatal("refused")
+		}
+		if body := receive(t, "the frame", got); !bytes.Equal(body, append(first, second...)) {
+			t.Errorf("with a second part of %d bytes, %d bytes have arrived, or others", size, len(body))
+		}
+	}
+}
+
 func TestFramesArriveInOrder(t *testing.T) {
 	t.Parallel()
 	a, b := pair(t)

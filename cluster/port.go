@@ -341,8 +341,14 @@ func (p *Port) down(controller uint64, class Class) {
 // the peer is unknown or was unreachable a moment ago, or its queue is full. A result of true does not guarantee
 // delivery. Bulk is for streams only.
 func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
+	return p.SendJoined(to, class, kind, nil, body)
+}
+
+// SendJoined is [Port.Send] of a body that consists of first and second. Only first, which should be short, is always
+// copied.
+func (p *Port) SendJoined(to uint64, class Class, kind byte, first, second []byte) bool {
 	checkKind(kind)
-	if class >= Bulk || len(body) > MaxFrame {
+	if class >= Bulk || len(first)+len(second) > MaxFrame {
 		return false
 	}
 	l := p.cluster.links.to(p.controller(to), class)
@@ -350,7 +356,7 @@ func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 		p.cluster.stats[class].dropped.Add(1)
 		return false
 	}
-	return l.send(frame{to: p.address(to), kind: kind, body: body})
+	return l.send(frame{to: p.address(to), kind: kind, prefix: first, body: second})
 }
 
 // Backlog returns the bytes that are queued for a peer, by all shards.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -192,11 +193,11 @@ func readFixed(r io.Reader, n int) ([]byte, error) {
 
 // bodyStep is how much memory is allocated for a body in advance. For a longer one it is doubled as the bytes arrive,
 // so that a peer cannot make this controller allocate much more memory than it sends.
-const bodyStep = 1 << 20
+const bodyStep = DefaultLimit
 
 // readBody reads n bytes into new memory. The caller has compared n with a limit.
 func readBody(r io.Reader, n int) ([]byte, error) {
-	b := make([]byte, min(n, bodyStep))
+	b := budget.Uncleared(min(n, bodyStep))
 	for have := 0; ; {
 		if _, err := io.ReadFull(r, b[have:]); err != nil {
 			return nil, unexpectedEOF(err)
@@ -205,7 +206,7 @@ func readBody(r io.Reader, n int) ([]byte, error) {
 		if have == n {
 			return b, nil
 		}
-		grown := make([]byte, min(n, 2*have))
+		grown := budget.Uncleared(min(n, 2*have))
 		copy(grown, b)
 		b = grown
 	}

@@ -1,6 +1,7 @@
 package codec_test
 
 import (
+	"bytes"
 	"fmt"
 	"testing"
 
@@ -33,13 +34,12 @@ func BenchmarkEntry(b *testing.B) {
 		}
 	}
 	build()
-	data := bd.Bytes()
+	data := bytes.Clone(bd.Raw())
 	b.Run("build", func(b *testing.B) {
 		b.ReportAllocs()
 		b.SetBytes(int64(len(data)))
 		for b.Loop() {
 			build()
-			bd.Bytes()
 		}
 	})
 	b.Run("read", func(b *testing.B) {

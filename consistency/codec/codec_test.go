@@ -1,6 +1,7 @@
 package codec_test
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"reflect"
@@ -125,7 +126,7 @@ func build(b *codec.Builder, h codec.Header, recs []codec.Record) []byte {
 			b.Mark(r.Kind, r.Version, r.At)
 		}
 	}
-	return b.Bytes()
+	return bytes.Clone(b.Raw())
 }
 
 func TestEntriesComeBack(t *testing.T) {

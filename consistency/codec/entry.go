@@ -120,9 +120,6 @@ func (b *Builder) Len() int { return len(b.buf) }
 // Count returns the number of records in the entry so far.
 func (b *Builder) Count() int { return b.count }
 
-// Bytes returns a copy of the entry, which Raft can keep while the Builder begins the next one.
-func (b *Builder) Bytes() []byte { return append(make([]byte, 0, len(b.buf)), b.buf...) }
-
 // start appends the common prefix of all records.
 func (b *Builder) start(head byte, v attune.Version) {
 	b.buf = append(b.buf, head)

@@ -30,7 +30,7 @@ func entries() []sample {
 		var b codec.Builder
 		b.Begin(codec.Header{Batch: 7, Time: now, Base: base})
 		f(&b)
-		out = append(out, sample{"entry " + name, b.Bytes()})
+		out = append(out, sample{"entry " + name, bytes.Clone(b.Raw())})
 	}
 	one := func(name string, c attune.Change) {
 		entry(name, func(b *codec.Builder) { b.Change(stamped(c, base+2)) })

@@ -1,6 +1,7 @@
 package codec_test
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"math"
@@ -158,7 +159,7 @@ func TestAppendingToWhatWasDecodedLeavesTheRest(t *testing.T) {
 	b.Begin(codec.Header{Time: now, Base: base})
 	b.Change(set("a", 3))
 	b.Change(set("b", 3))
-	data := b.Bytes()
+	data := bytes.Clone(b.Raw())
 	want := string(data)
 	_, recs, err := records(data)
 	if err != nil {
@@ -180,7 +181,7 @@ func TestNothingIsAllocatedPerRecord(t *testing.T) {
 	for i := range changes {
 		b.Change(&changes[i])
 	}
-	entry := b.Bytes()
+	entry := bytes.Clone(b.Raw())
 	encodedOps, encodedRes := codec.AppendOps(nil, ops), codec.AppendResults(nil, res)
 	buf := make([]byte, 0, len(encodedOps)+len(encodedRes))
 	for name, f := range map[string]func(){

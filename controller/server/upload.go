@@ -1,10 +1,9 @@
 package server
 
 import (
-	"strings"
 	"sync"
-	"unsafe"
 
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -52,7 +51,7 @@ func (s *session) beginUpload(r *protocol.Request, head []byte) {
 		s.queues.uploads.setReceiving(t, s.interrupt)
 		s.queues.uploads.advanced(s.exec.Turn)
 	}
-	s.big = uncleared(size)
+	s.big = budget.Uncleared(size)
 	s.bigFilled = copy(s.big, head)
 	s.start, s.unread = s.end, false
 }
@@ -86,14 +85,4 @@ func (s *session) leaveUpload() {
 		s.queues.uploads.setReceiving(t, nil)
 		s.queues.uploads.leave(t, s.hasFailed(), s.exec.Turn)
 	}
-}
-
-// uncleared returns new memory with arbitrary content. Clearing it, as make does, would take a tenth of the time of a
-// large set, and all of it is overwritten before use. A strings.Builder is the only allocator of the standard library
-// that does not clear. Writing to its buffer is safe here, because nothing keeps the string.
-func uncleared(size int) []byte {
-	var b strings.Builder
-	b.Grow(size)
-	b.WriteByte(0) // an empty string need not point to the buffer
-	return unsafe.Slice(unsafe.StringData(b.String()), size)
 }

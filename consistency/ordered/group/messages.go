@@ -188,13 +188,21 @@ func (c *Core) separate(d time.Duration) {
 func (c *Core) flush() {
 	c.receiver.SendLate(c.now, func(to uint64, body []byte) bool { return c.router.Send(to, cluster.Calls, wire.FrameAnswer, body) })
 	c.out.flush(c.now, c.keepsUp, func(f *outFrame) {
-		switch sent := c.router.Send(f.to, f.class, f.kind, f.body); {
+		switch sent := c.send(f); {
 		case f.kind == wire.FrameAnswer:
 			c.receiver.Answered(f.to, f.body, sent, c.now)
 		case f.class == cluster.Log && !sent:
 			c.raft.ReportUnreachable(f.to)
 		}
 	})
+}
+
+// send queues a frame for its connection. False means that it will certainly not be sent.
+func (c *Core) send(f *outFrame) bool {
+	if f.entry != nil {
+		return c.router.SendJoined(f.to, f.class, f.kind, f.body, f.entry)
+	}
+	return c.router.Send(f.to, f.class, f.kind, f.body)
 }
 
 // maxPiggybackLag is how many entries a follower may lack and still count as keeping up.

@@ -24,6 +24,9 @@ const (
 	commitDelay = time.Millisecond
 	// maxPiggybackBytes limits the answers that use the connection of an append to the same follower.
 	maxPiggybackBytes = 4 << 10
+	// largeEntry is the size in bytes from which an entry is sent in a frame of its own. The leader sends it from the
+	// memory of its log, and the follower keeps the frame in its log, so neither makes a copy.
+	largeEntry = 8 << 10
 )
 
 // outbox collects the frames of a turn, and omits messages that would only wake the receiver.
@@ -39,10 +42,12 @@ type outFrame struct {
 	class cluster.Class
 	kind  byte
 	body  []byte
+	entry []byte // the data of a large entry, which follows body and ends the frame; else nil
 }
 
 func (f *outFrame) full() bool {
-	return len(f.body) > answerBytes || (f.kind == wire.FrameRaft && len(f.body) > raftBytes)
+	size := len(f.body) + len(f.entry)
+	return size > answerBytes || (f.kind == wire.FrameRaft && size > raftBytes)
 }
 
 // sentIndex is the position in the log that a message named, and when it was sent.
@@ -58,21 +63,50 @@ type commit struct {
 	at time.Duration
 }
 
-// frame returns a frame that is not full. The pointer is valid until the next call.
+// frame returns a frame that takes more messages, and follows all others of its kind. The pointer is valid until the
+// next call.
 func (o *outbox) frame(to uint64, class cluster.Class, kind byte) *outFrame {
 	for i := len(o.frames) - 1; i >= 0; i-- {
-		if f := &o.frames[i]; f.to == to && f.class == class && f.kind == kind && !f.full() {
-			return f
+		f := &o.frames[i]
+		if f.to != to || f.class != class || f.kind != kind {
+			continue
 		}
+		if f.full() || f.entry != nil {
+			break
+		}
+		return f
 	}
 	o.frames = append(o.frames, outFrame{to: to, class: class, kind: kind})
 	return &o.frames[len(o.frames)-1]
 }
 
+// add queues a message. An append with large entries is divided into several appends, as if Raft had sent them one
+// after the other.
 func (o *outbox) add(m *pb.Message, class cluster.Class) {
-	f := o.frame(m.GetTo(), class, wire.FrameRaft)
-	f.body = appendMessage(f.body, m)
+	if !slices.ContainsFunc(m.Entries, isLarge) {
+		f := o.frame(m.GetTo(), class, wire.FrameRaft)
+		f.body = appendMessage(f.body, m)
+		return
+	}
+	part := pb.Message{Type: m.Type, To: m.To, From: m.From, Term: m.Term, LogTerm: m.LogTerm, Index: m.Index, Commit: m.Commit}
+	for rest := m.Entries; len(rest) > 0; rest = rest[len(part.Entries):] {
+		switch large := slices.IndexFunc(rest, isLarge); large {
+		case 0:
+			part.Entries = rest[:1]
+			o.frames = append(o.frames, outFrame{m.GetTo(), class, wire.FrameRaft, encodeWithoutData(&part), rest[0].Data})
+		case -1:
+			part.Entries = rest
+			o.add(&part, class)
+		default:
+			part.Entries = rest[:large]
+			o.add(&part, class)
+		}
+		last := part.Entries[len(part.Entries)-1]
+		part.Index, part.LogTerm = last.Index, last.Term
+	}
 }
+
+func isLarge(e *pb.Entry) bool { return len(e.Data) >= largeEntry }
 
 // duplicateAck reports whether m duplicates a recent acknowledgement. The leader announces each
 // commit in an empty append. Acknowledging those, as Raft does, would double the messages of an

@@ -26,9 +26,10 @@ func TestSimPartlyCommittedBatchIsNotRepeated(t *testing.T) {
 	s.tap = nil
 	s.isolate(old)
 	for _, f := range *appends {
-		if m := f.messages()[0]; f.to == other && len(m.Entries) > 1 {
+		if m := f.messages()[0]; f.to == other && len(m.Entries) > 0 {
 			m.Entries = m.Entries[:1]
 			other.receive(m)
+			break
 		}
 	}
 	s.run(s.now + 5*time.Second)

@@ -35,6 +35,9 @@ const (
 // Otherwise the data is copied, because the log counts only the entry against its memory budget.
 const maxPinned = 128
 
+// maxHead is the size in bytes of the buffers for a few fields that are numbers.
+const maxHead = 8 * (1 + binary.MaxVarintLen64)
+
 // appendMessage appends the length of m, and m.
 func appendMessage(buf []byte, m *pb.Message) []byte {
 	if m.Snapshot != nil || m.Reject != nil || m.RejectHint != nil || m.Vote != nil || len(m.Responses) > 0 {
@@ -44,9 +47,8 @@ func appendMessage(buf []byte, m *pb.Message) []byte {
 		}
 		return protowire.AppendBytes(buf, b)
 	}
-	var headBuf, tailBuf, entryBuf [6 * (1 + binary.MaxVarintLen64)]byte
-	head := appendNumber(appendNumber(appendNumber(headBuf[:0], tagType, m.Type), tagTo, m.To), tagFrom, m.From)
-	head = appendNumber(appendNumber(appendNumber(head, tagTerm, m.Term), tagLogTerm, m.LogTerm), tagIndex, m.Index)
+	var headBuf, tailBuf, entryBuf [maxHead]byte
+	head := appendMessageHead(headBuf[:0], m)
 	tail := appendLength(appendNumber(tailBuf[:0], tagCommit, m.Commit), tagContext, m.Context)
 	size := len(head) + len(tail) + len(m.Context)
 	for _, e := range m.Entries {
@@ -59,6 +61,28 @@ func appendMessage(buf []byte, m *pb.Message) []byte {
 		buf = append(append(buf, head...), e.Data...)
 	}
 	return append(append(buf, tail...), m.Context...)
+}
+
+// encodeWithoutData returns the length of m, and m up to the data of its only entry. That entry is the last field, so
+// its data completes the message. m must be an append.
+func encodeWithoutData(m *pb.Message) []byte {
+	var headBuf, entryBuf [maxHead]byte
+	entry := m.Entries[0]
+	entryHead := appendEntryHead(entryBuf[:0], entry)
+	entrySize := len(entryHead) + len(entry.Data)
+	head := appendMessageHead(headBuf[:0], m)
+	head = appendNumber(head, tagCommit, m.Commit)
+	head = binary.AppendUvarint(append(head, tagEntry), uint64(entrySize))
+
+	buf := make([]byte, 0, binary.MaxVarintLen64+len(head)+len(entryHead))
+	buf = binary.AppendUvarint(buf, uint64(len(head)+entrySize))
+	return append(append(buf, head...), entryHead...)
+}
+
+// appendMessageHead appends the fields of m whose numbers are below that of the entries.
+func appendMessageHead(b []byte, m *pb.Message) []byte {
+	b = appendNumber(appendNumber(appendNumber(b, tagType, m.Type), tagTo, m.To), tagFrom, m.From)
+	return appendNumber(appendNumber(appendNumber(b, tagTerm, m.Term), tagLogTerm, m.LogTerm), tagIndex, m.Index)
 }
 
 // appendEntryHead appends the encoding of e up to its data.

@@ -106,6 +106,10 @@ func (n *simNode) Send(to uint64, class cluster.Class, kind byte, body []byte) b
 	return true
 }
 
+func (n *simNode) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return n.Send(to, class, kind, slices.Concat(first, second))
+}
+
 func (n *simNode) Congested(to uint64) bool { return n.busy[to]-n.s.now > 256<<10*n.s.perByte }
 
 func (n *simNode) Backlog(to uint64, _ cluster.Class) int { return n.queued[to] }

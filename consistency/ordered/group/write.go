@@ -18,7 +18,7 @@ const maxInflight = 2
 
 // proposal is one log entry in flight.
 type proposal struct {
-	machine.Entry
+	*machine.Entry
 	index, term uint64     // 0 until Raft has appended it
 	waiters     []*request // answered when it is applied
 	noted       bool       // the traces of the waiters have recorded the local append
@@ -104,7 +104,7 @@ func (c *Core) decide() {
 		c.nextSweep = c.now + TickEvery
 		d.Sweep()
 	}
-	c.counts.Records += uint64(d.Propose(len(waiters) > 0, func(entries []machine.Entry) bool { return c.propose(entries, waiters) }))
+	c.counts.Records += uint64(d.Propose(len(waiters) > 0, func(entries []*machine.Entry) bool { return c.propose(entries, waiters) }))
 }
 
 // prefetch loads the memory needed to decide reqs into the CPU cache.
@@ -133,7 +133,7 @@ func (c *Core) fetchFirst(r *request) bool {
 }
 
 // propose gives entries to Raft, and reports whether it has appended them.
-func (c *Core) propose(entries []machine.Entry, waiters []*request) bool {
+func (c *Core) propose(entries []*machine.Entry, waiters []*request) bool {
 	m := c.in.spare // Raft copies the entries
 	*m = message{}
 	m.address(pb.MsgProp, c.cfg.ID, 0)
@@ -178,6 +178,7 @@ func (c *Core) recordPositions(entries []*pb.Entry) {
 		for _, p := range c.inflight {
 			if p.index == 0 && p.Number == rd.Header.Batch {
 				p.index, p.term = e.GetIndex(), e.GetTerm()
+				p.Logged(e.GetData())
 			}
 		}
 	}

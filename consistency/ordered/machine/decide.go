@@ -41,8 +41,8 @@ func (d *Decider) value(fetched Values, key attune.Key, it *attune.Item, from in
 	if from >= 0 {
 		return d.batch.changes[from].Item.Value, true
 	}
-	if p, found := d.overlay[key.Hash]; found && p.data != nil && p.item.Stored == it.Stored {
-		return valueOf(p.data, p.rec), true
+	if p, found := d.overlay[key.Hash]; found && p.entry != nil && p.item.Stored == it.Stored {
+		return valueOf(p.entry.Data, p.rec), true
 	}
 	if f, found := fetched[key.Hash]; found && f.Stored == it.Stored && f.Err == nil {
 		return f.Value, true

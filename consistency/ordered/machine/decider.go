@@ -1,6 +1,8 @@
 package machine
 
 import (
+	"sync"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/replica"
@@ -56,9 +58,9 @@ type Decider struct {
 // pending is a change that is proposed and not applied.
 type pending struct {
 	item attune.Item // without Value
-	// If data is not nil, it is a log entry, and its record number rec has the item's value.
-	data []byte
-	rec  int
+	// If entry is not nil, its record number rec has the item's value.
+	entry *Entry
+	rec   int
 }
 
 // pendingMarks are the unapplied decisions that concern more than one key.
@@ -88,8 +90,7 @@ type batch struct {
 	read    []byte // buffer for the value that an op is decided on
 	evicted int64
 	grown   int64
-	builder codec.Builder
-	entries []Entry
+	entries []*Entry
 
 	before pendingMarks // restored if the proposal fails
 }
@@ -107,6 +108,18 @@ type Entry struct {
 	Data    []byte
 	evicted int64
 	grown   int64
+	builder *codec.Builder // owns the memory of Data, until Logged
+}
+
+// builders holds the builders of logged entries, for reuse.
+var builders = sync.Pool{New: func() any { return new(codec.Builder) }}
+
+// Logged replaces Data by the log's copy of it, so that the memory of Data is reused instead of collected. Call it at
+// most once, and before the next batch begins: results of that batch may point into Data.
+func (e *Entry) Logged(data []byte) {
+	e.builder.Release()
+	builders.Put(e.builder)
+	e.Data, e.builder = data, nil
 }
 
 // NewDecider returns a Decider without pending changes.
@@ -186,16 +199,15 @@ func (d *Decider) nextVersion(now int64) attune.Version {
 // once. If log returns false nothing was appended, and the batch is void. An empty batch makes an entry only if
 // awaited is set, which means that requests wait for an entry, or to advance the clock. The result is the number of
 // changes that are pending now, and were not before.
-func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
+func (d *Decider) Propose(awaited bool, log func([]*Entry) bool) (changes int) {
 	b := &d.batch
 	d.evictToFit()
 	if !awaited && len(b.changes) == 0 && len(b.marks) == 0 && b.now-d.proposed < ClockGrain {
 		return 0
 	}
 	where := d.encode()
-	b.builder.Release()
 	defer clear(b.entries)
-	last := &b.entries[len(b.entries)-1]
+	last := b.entries[len(b.entries)-1]
 	last.evicted, last.grown = b.evicted, b.grown
 	if !log(b.entries) {
 		d.pendingMarks = b.before
@@ -209,9 +221,9 @@ func (d *Decider) Propose(awaited bool, log func([]Entry) bool) (changes int) {
 		ch.Item.Value = nil // it may be large
 		p := pending{item: ch.Item}
 		if from := b.valueAt[i]; from >= 0 {
-			p.data, p.rec = b.entries[where[from].entry].Data, where[from].rec
+			p.entry, p.rec = b.entries[where[from].entry], where[from].rec
 		} else if old, ok := d.overlay[ch.Key.Hash]; ok && old.item.Stored == ch.Item.Stored {
-			p.data, p.rec = old.data, old.rec
+			p.entry, p.rec = old.entry, old.rec
 		}
 		d.overlay[ch.Key.Hash] = p
 	}
@@ -226,23 +238,25 @@ func (d *Decider) encode() []place {
 	b := &d.batch
 	b.entries = b.entries[:0]
 	where := make([]place, len(b.changes))
+	var builder *codec.Builder
 	begin := func() {
 		d.number++
-		b.builder.Begin(codec.Header{Batch: d.number, Time: b.now, Base: b.base})
+		builder = builders.Get().(*codec.Builder)
+		builder.Begin(codec.Header{Batch: d.number, Time: b.now, Base: b.base})
 	}
-	end := func() { b.entries = append(b.entries, Entry{Number: d.number, Data: b.builder.Bytes()}) }
+	end := func() { b.entries = append(b.entries, &Entry{Number: d.number, Data: builder.Raw(), builder: builder}) }
 	begin()
 	for i, marks := 0, b.marks; ; i++ {
 		for ; len(marks) > 0 && marks[0].before == i; marks = marks[1:] {
-			b.builder.Mark(marks[0].kind, marks[0].v, marks[0].at)
+			builder.Mark(marks[0].kind, marks[0].v, marks[0].at)
 		}
 		if i == len(b.changes) {
 			end()
 			return where
 		}
-		where[i] = place{len(b.entries), b.builder.Count()}
-		b.builder.Change(&b.changes[i])
-		if b.builder.Count() >= maxRecords || b.builder.Len() >= MaxEntryBytes {
+		where[i] = place{len(b.entries), builder.Count()}
+		builder.Change(&b.changes[i])
+		if builder.Count() >= maxRecords || builder.Len() >= MaxEntryBytes {
 			end()
 			begin()
 		}
@@ -250,7 +264,7 @@ func (d *Decider) encode() []place {
 }
 
 // Applied drops the pending decisions of an entry that the Machine has applied.
-func (d *Decider) Applied(e Entry) {
+func (d *Decider) Applied(e *Entry) {
 	d.evicting = max(d.evicting-e.evicted, 0)
 	d.growing -= e.grown
 	d.forgetPrefixes()

@@ -15,7 +15,7 @@ import (
 // leader is a Decider whose entries are applied when a test says so.
 type leader struct {
 	*Decider
-	log []Entry // proposed, and not applied
+	log []*Entry // proposed, and not applied
 }
 
 const testTime = Epoch + 1000
@@ -40,7 +40,7 @@ func (l *leader) decide(taken bool, ops ...attune.Op) (res attune.Result) {
 	for i := range ops {
 		l.Decide(&ops[i], &res, nil)
 	}
-	l.Propose(true, func(entries []Entry) bool {
+	l.Propose(true, func(entries []*Entry) bool {
 		if taken {
 			l.log = append(l.log, entries...)
 		}

@@ -30,7 +30,7 @@ func TestSweepGoesOnAfterARestart(t *testing.T) {
 		}
 		l.Begin(now)
 		l.Sweep()
-		l.Propose(false, func(entries []Entry) bool {
+		l.Propose(false, func(entries []*Entry) bool {
 			l.log = append(l.log, entries...)
 			return true
 		})

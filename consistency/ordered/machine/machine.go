@@ -154,7 +154,7 @@ func (m *Machine) applyRecord(rec *codec.Record, entrySize int) {
 // applyChange applies a change to the replica. Its precondition holds, because the leader decided
 // it on all preceding log entries; the replica verifies that.
 func (m *Machine) applyChange(ch *attune.Change, entrySize int) {
-	if len(ch.Item.Value) >= large && entrySize > 2*len(ch.Item.Value) {
+	if len(ch.Item.Value) >= large && entrySize > len(ch.Item.Value)+len(ch.Item.Value)/32 {
 		// The replica retains a large value, which would pin the whole entry in memory.
 		ch.Item.Value = append(make([]byte, 0, len(ch.Item.Value)), ch.Item.Value...)
 	}

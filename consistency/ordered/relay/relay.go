@@ -36,6 +36,8 @@ const (
 type Network interface {
 	// Send queues a frame. False means that it will certainly not be sent.
 	Send(to uint64, class cluster.Class, kind byte, body []byte) bool
+	// SendJoined is Send of a body in two parts. It does not copy a large second part.
+	SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool
 	// Backlog returns the bytes that wait for a connection.
 	Backlog(to uint64, class cluster.Class) int
 	// Congested reports whether appends wait for the connection to a peer.
@@ -115,6 +117,14 @@ func (r *Router) Send(to uint64, class cluster.Class, kind byte, body []byte) bo
 		r.direct(to, class, kind, body)
 	}
 	return r.direct(relay, class, wire.FrameRelayed, wrap(r.id, to, class, kind, body))
+}
+
+// SendJoined is Send of a body in two parts, on the connection of its class.
+func (r *Router) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	if relay := r.Via(to); relay != 0 {
+		return r.net.SendJoined(relay, class, wire.FrameRelayed, wrap(r.id, to, class, kind, first), second)
+	}
+	return r.net.SendJoined(to, class, kind, first, second)
 }
 
 func (r *Router) direct(to uint64, class cluster.Class, kind byte, body []byte) bool {

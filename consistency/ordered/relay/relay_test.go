@@ -45,6 +45,10 @@ func (n network) Send(to uint64, class cluster.Class, kind byte, body []byte) bo
 	return true
 }
 
+func (n network) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return n.Send(to, class, kind, slices.Concat(first, second))
+}
+
 func (n network) Backlog(uint64, cluster.Class) int { return n.backlog }
 func (network) Congested(uint64) bool               { return false }
 func (network) Reconnect(uint64)                    {}
@@ -91,5 +95,17 @@ func TestSmallFramesShareOnlyAnIdleConnection(t *testing.T) {
 	r.Send(2, cluster.Calls, testKind, nil)
 	if want := []cluster.Class{cluster.Calls, cluster.Log, cluster.Calls, cluster.Calls}; !slices.Equal(net.classes, want) {
 		t.Errorf("classes %v, want %v", net.classes, want)
+	}
+}
+
+func TestABodyInTwoPartsIsRelayedWhole(t *testing.T) {
+	net := newTrio()
+	net.cut = true
+	for range relay.UnheardTicks + 1 {
+		net.tick()
+	}
+	net.routers[1].SendJoined(2, cluster.Log, testKind, []byte("head, "), []byte("data"))
+	if !slices.Contains(net.received, "head, data") {
+		t.Errorf("received %q", net.received)
 	}
 }
