@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"iter"
 	"math/bits"
 	"time"
 
@@ -79,15 +80,17 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 }
 
 // MergeAll merges changes of other replicas atomically: no reader sees some of them and not
-// others. out is called with the results of each Merge, in order, under all locks: it must not call
-// r.
-func (r *Replica) MergeAll(cs []attune.Change, out func(i int, was, is Mark, applied bool, err error)) {
+// others. cs yields the changes with their numbers. out is called with the results of each Merge, before the next change
+// is yielded. Both run under all locks: they must call no method of r but Hash.
+func (r *Replica) MergeAll(cs iter.Seq2[int, attune.Change], out func(i int, was, is Mark, applied bool, err error)) {
 	defer r.compactAll()
 	now := r.now()
 	r.lockAll()
 	defer r.unlockAll()
-	for i := range cs {
-		was, is, applied, err := r.merge(r.segment(cs[i].Key.Hash), &cs[i], false, now)
+	var c attune.Change // one variable, as it escapes to the heap
+	var i int
+	for i, c = range cs {
+		was, is, applied, err := r.merge(r.segment(c.Key.Hash), &c, false, now)
 		out(i, was, is, applied, err)
 	}
 }

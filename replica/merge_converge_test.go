@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -68,7 +69,7 @@ func TestMergingConverges(t *testing.T) {
 			}
 			rest := mine[one:]
 			var applied []int
-			r.MergeAll(rest, func(i int, _, _ Mark, ok bool, _ error) {
+			r.MergeAll(slices.All(rest), func(i int, _, _ Mark, ok bool, _ error) {
 				if ok {
 					applied = append(applied, i)
 				}
@@ -138,7 +139,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 		return cs
 	}
-	r.MergeAll(step(1), func(int, Mark, Mark, bool, error) {})
+	r.MergeAll(slices.All(step(1)), func(int, Mark, Mark, bool, error) {})
 	done := make(chan struct{})
 	var wait sync.WaitGroup
 	for range readers {
@@ -168,7 +169,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 	})
 	for n := range rounds {
-		r.MergeAll(step(n+2), func(i int, was, is Mark, applied bool, err error) {
+		r.MergeAll(slices.All(step(n+2)), func(i int, was, is Mark, applied bool, err error) {
 			if was != Mark(n+1) || is != Mark(n+2) || !applied || err != nil {
 				t.Errorf("key %d: %d, %d, %v, %v", i, was, is, applied, err)
 			}
@@ -218,7 +219,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 			for i := range cs[:1000] {
 				mustMerge(t, peer, cs[i])
 			}
-			peer.MergeAll(cs[1000:], func(_ int, was, is Mark, applied bool, err error) {
+			peer.MergeAll(slices.All(cs[1000:]), func(_ int, was, is Mark, applied bool, err error) {
 				if was != 0 || is == 0 || !applied || err != nil {
 					t.Error(was, is, applied, err)
 				}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -186,7 +187,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 			var applied []int
 			next := 0
-			r.MergeAll(cs, func(i int, was, is Mark, ok bool, err error) {
+			r.MergeAll(slices.All(cs), func(i int, was, is Mark, ok bool, err error) {
 				wantWas, wantIs, want := g.merge(keys[i], &cs[i], false)
 				if i != next || was != wantWas || is != wantIs || ok != want || err != nil {
 					t.Fatalf("change %d: %x, %x, %v, %v; want %d: %x, %x, %v", i, was, is, ok, err, next, wantWas, wantIs, want)

@@ -83,20 +83,21 @@ func cellsFor(items int) int { return min(items+items*3/4+firstCells/2, maxCells
 func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 	p := r.pull
 	cells := r.state.Cells()[:n]
-	if len(p.changes) == 0 {
+	if p.aside.bytes == 0 {
 		return cells
 	}
 	over := sketch.New(r.secret, 0, n)
-	for i := range p.changes {
-		c := &p.changes[i]
-		was, is := r.state.Replica.MarkOf(c.Key.Hash), state.MarkOf(c)
-		if !is.Newer(was) || is.Version() <= r.state.Replica.Floor() {
-			continue
+	for segment := range replica.Segments {
+		for hash, is := range r.marksAside(part{first: segment, end: segment + 1}) {
+			was := r.state.Replica.MarkOf(hash)
+			if !is.Newer(was) {
+				continue
+			}
+			if was != 0 {
+				over.Remove(sketch.Item{Key: state.SketchKey(hash), Mark: uint64(was)})
+			}
+			over.Insert(sketch.Item{Key: state.SketchKey(hash), Mark: uint64(is)})
 		}
-		if was != 0 {
-			over.Remove(sketch.Item{Key: state.SketchKey(c.Key.Hash), Mark: uint64(was)})
-		}
-		over.Insert(sketch.Item{Key: state.SketchKey(c.Key.Hash), Mark: uint64(is)})
 	}
 	// The cells of the sum of two sets are the sums of their cells.
 	sum := over.Cells()
@@ -142,20 +143,23 @@ func (r *Reconciler) comparePart(at part, t *partOf, horizon attune.Version) (fo
 	return len(theirs) + len(ours), true
 }
 
+// marksAside returns the newest mark of each key of a part that has a record aside, unless a flush has removed it.
+func (r *Reconciler) marksAside(at part) map[attune.KeyHash]replica.Mark {
+	marks, floor := make(map[attune.KeyHash]replica.Mark), r.state.Replica.Floor()
+	for c := range r.pull.aside.changes(r.state.Replica, at.first, at.end) {
+		m := state.MarkOf(&c)
+		if at.has(state.SketchKey(c.Key.Hash)) && m.Version() > floor && m.Newer(marks[c.Key.Hash]) {
+			marks[c.Key.Hash] = m
+		}
+	}
+	return marks
+}
+
 // localItems lists the local entries of a part, as if the records kept aside were applied.
 func (r *Reconciler) localItems(at part) []sketch.Item {
-	p, items := r.pull, r.items[:0]
-	var aside map[uint64]replica.Mark
-	for _, places := range p.inSegment[at.first:at.end] {
-		for _, i := range places {
-			c := &p.changes[i]
-			if key := state.SketchKey(c.Key.Hash); at.has(key) && c.Item.Version > r.state.Replica.Floor() {
-				if aside == nil {
-					aside = make(map[uint64]replica.Mark)
-				}
-				aside[key] = state.MarkOf(c)
-			}
-		}
+	items, aside := r.items[:0], make(map[uint64]replica.Mark)
+	for hash, m := range r.marksAside(at) {
+		aside[state.SketchKey(hash)] = m
 	}
 	r.walk(at, func(it sketch.Item) {
 		if m, ok := aside[it.Key]; ok {

@@ -8,7 +8,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
-	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -47,7 +46,7 @@ func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool
 		}
 		r.state.Observe(c.Item.Version, now)
 		if p.apart {
-			p.keep(c)
+			p.aside.add(c)
 		} else if r.state.Merge(c, now) {
 			p.applied++
 		}
@@ -62,23 +61,6 @@ func (r *Reconciler) missing(key uint64, horizon attune.Version) {
 			r.pull.obsolete = append(r.pull.obsolete, sketch.Item{Key: key, Mark: uint64(h.Mark)})
 		}
 	})
-}
-
-// keep puts a record aside for the atomic installation, unless a newer record of its key is already there.
-func (p *pull) keep(c *attune.Change) {
-	p.bytes += len(c.Item.Value)
-	i, known := p.at[c.Key.Hash]
-	switch {
-	case !known:
-		i = len(p.changes)
-		p.at[c.Key.Hash] = i
-		segment := c.Key.Hash[0] >> 56
-		p.inSegment[segment] = append(p.inSegment[segment], i)
-		p.changes = append(p.changes, *c)
-	case state.MarkOf(c).Newer(state.MarkOf(&p.changes[i])):
-		p.bytes -= len(p.changes[i].Item.Value)
-		p.changes[i] = *c
-	}
 }
 
 // conclude is called when a pull has all records. It ends the pull if all needed updates have arrived, too.
@@ -112,7 +94,10 @@ func (r *Reconciler) install(now time.Duration) bool {
 	}
 	between, ok := r.state.Between(&p.Transfer)
 	if ok {
-		applied, moved := r.state.Install(&p.Transfer, append(p.changes, r.obsoleteEvictions()...), between, now)
+		for _, c := range r.obsoleteEvictions() {
+			p.aside.add(&c)
+		}
+		applied, moved := r.state.Install(&p.Transfer, p.aside.changes(r.state.Replica, 0, replica.Segments), between, now)
 		p.applied, p.moved = p.applied+applied, p.moved || moved
 	}
 	return ok

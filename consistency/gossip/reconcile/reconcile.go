@@ -24,6 +24,7 @@
 //	serve.go      the source
 //	compare.go    from cells and lists to the records to fetch
 //	install.go    records, and the end of a reconciliation
+//	aside.go      the records that wait for that end, at the causal level
 //	frames.go     requests and responses
 //
 // A Reconciler has no lock.
@@ -35,13 +36,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/replica"
 )
 
 const (
@@ -162,11 +161,8 @@ type pull struct {
 	state.Transfer // as reported by the source
 
 	// Records received.
-	changes   []attune.Change
-	at        map[attune.KeyHash]int // index into changes, by key
-	inSegment [replica.Segments][]int
-	bytes     int
-	obsolete  []sketch.Item // items that only this member has, at or below the source's horizon
+	aside    aside
+	obsolete []sketch.Item // items that only this member has, at or below the source's horizon
 
 	differing, applied int
 	moved              bool
@@ -295,7 +291,7 @@ func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration
 	r.source = 0
 	r.pull = &pull{
 		from: from.ID, name: from.Name, session: r.nextRandom(), began: now, done: done,
-		apart: r.state.Causal && r.state.Synced, at: make(map[attune.KeyHash]int),
+		apart: r.state.Causal && r.state.Synced,
 	}
 	r.nextRound(now)
 }
@@ -320,7 +316,7 @@ func (r *Reconciler) askNext(now time.Duration) {
 	switch {
 	case len(p.wants) > 0:
 		q.keys = p.wants[:min(len(p.wants), wantKeys)]
-		if p.bytes > r.state.Aside { // the remaining values are left to read repair
+		if p.aside.bytes > r.state.Aside { // the remaining values are left to read repair
 			q.flags |= withoutBytes
 		}
 		if r.state.Causal && p.compared() && len(q.keys) == len(p.wants) {

@@ -185,7 +185,7 @@ func TestATransferIsOnDisk(t *testing.T) {
 		c.Stamp(hlc.VersionAt(wall) + 90)
 		transfer := &Transfer{Vector: []wire.Dependency{{Origin: 77, Seq: 90}}, Horizon: hlc.VersionAt(wall - 1000)}
 		if causal {
-			s.Install(transfer, []attune.Change{c}, nil, 0)
+			s.Install(transfer, slices.Values([]attune.Change{c}), nil, 0)
 		} else {
 			s.Merge(&c, 0)
 			s.Adopt(transfer, 0)

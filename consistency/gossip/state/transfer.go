@@ -1,11 +1,14 @@
 package state
 
 import (
+	"bytes"
+	"iter"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -79,35 +82,72 @@ func (s *State) Between(t *Transfer) (us []wire.Decoded, ok bool) {
 }
 
 // Install atomically applies the entries of a transfer and the updates of [State.Between], and ends
-// it as Adopt does. It returns how many changes were newer.
-func (s *State) Install(t *Transfer, changes []attune.Change, between []wire.Decoded, now time.Duration) (n int, moved bool) {
+// it as Adopt does. It iterates over entries twice, and returns how many changes were newer.
+func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []wire.Decoded, now time.Duration) (n int, moved bool) {
 	floor := t.Floor
 	for i := range between {
 		rec := &between[i].Record
 		s.Observe(rec.Version, now)
 		if rec.Kind == codec.KindFlush {
 			floor = max(floor, rec.Version)
-			continue
 		}
-		c := rec.Change
-		if c.Key.Text != nil {
-			c.Key.Hash = s.Replica.Hash(c.Key.Text)
-		}
-		changes = append(changes, c)
 	}
 	// Flush first: it invalidates older versions of any origin, and no local write can
 	// intervene.
 	s.RaiseFloor(floor)
-	var applied []int
-	s.Replica.MergeAll(changes, func(i int, was, is replica.Mark, ok bool, _ error) {
+	changes := s.numbered(entries, between)
+	var current attune.Change
+	merging := func(yield func(int, attune.Change) bool) {
+		for i, c := range changes {
+			if len(c.Item.Value) >= kvadapter.Large {
+				c.Item.Value = bytes.Clone(c.Item.Value) // the backend keeps it, and so would keep its neighbours
+			}
+			current = c
+			if !yield(i, c) {
+				return
+			}
+		}
+	}
+	var applied []bool
+	s.Replica.MergeAll(merging, func(_ int, was, is replica.Mark, ok bool, _ error) {
+		applied = append(applied, ok)
 		if ok {
-			applied = append(applied, i)
-			s.updateSketch(changes[i].Key.Hash, was, is)
+			s.updateSketch(current.Key.Hash, was, is)
 		}
 	})
-	for _, i := range applied {
-		s.queueEntry(&changes[i])
-		s.afterApply(&changes[i])
+	for i, c := range changes {
+		if applied[i] {
+			current = c
+			s.queueEntry(&current)
+			s.afterApply(&current)
+			n++
+		}
 	}
-	return len(applied), s.adopt(t, between, now)
+	return n, s.adopt(t, between, now)
+}
+
+// numbered yields the entries, and then the changes of the updates, with consecutive numbers.
+func (s *State) numbered(entries iter.Seq[attune.Change], updates []wire.Decoded) iter.Seq2[int, attune.Change] {
+	return func(yield func(int, attune.Change) bool) {
+		n := 0
+		for c := range entries {
+			if !yield(n, c) {
+				return
+			}
+			n++
+		}
+		for i := range updates {
+			if updates[i].Record.Kind == codec.KindFlush {
+				continue
+			}
+			c := updates[i].Record.Change
+			if c.Key.Text != nil {
+				c.Key.Hash = s.Replica.Hash(c.Key.Text)
+			}
+			if !yield(n, c) {
+				return
+			}
+			n++
+		}
+	}
 }
