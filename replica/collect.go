@@ -16,6 +16,18 @@ func (r *Replica) SetCollected(horizon attune.Version) { raise(&r.collected, uin
 // Collected is the GC horizon; 0 if it was never set.
 func (r *Replica) Collected() attune.Version { return attune.Version(r.collected.Load()) }
 
+// Tombstones returns [Stats.Tombstones], without a lock.
+func (r *Replica) Tombstones() int64 { return r.bare.Load() }
+
+// ChargeTombstones makes all but free tombstones count against the memory limit until its next call, so that
+// items are evicted for them. They take at most half of the limit; the result reports whether that is enough. Over an
+// external backend nothing is charged: an eviction there turns an index entry into a tombstone, and frees nothing.
+func (r *Replica) ChargeTombstones(free int64) (fit bool) {
+	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.limit.Load()
+	r.charged.Store(min(excess, limit/2))
+	return limit == 0 || excess <= limit/2
+}
+
 // Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon
 // c that are deleted, evicted, or had expired by the timestamp of c. done reports the end of the pass. A different
 // c begins a new pass. fn is called for every dropped entry, and must not call r. Flushed entries already count as

@@ -24,7 +24,7 @@ type entry struct {
 
 const entrySize = int64(unsafe.Sizeof(entry{}))
 
-// TombstoneBytes is the memory of a tombstone, which the limit does not count.
+// TombstoneBytes is the memory of a tombstone. The limit counts it only after [Replica.ChargeTombstones].
 const TombstoneBytes = entrySize
 
 // The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which end in 2159. An expiry of 0 means

@@ -67,7 +67,7 @@ func (r *Replica) ResizeHot(hotCache int64) {
 }
 
 // Over reports whether index and bytes together exceed the memory limit, or the items the capacity of the disk.
-// Tombstones do not count: an eviction adds one, so it cannot free them, and their number has a bound of its own.
+// Tombstones count only as far as [Replica.ChargeTombstones] has charged them.
 func (r *Replica) Over() bool {
 	usage, limit := r.fill()
 	return limit > 0 && usage > limit
@@ -84,7 +84,7 @@ func (r *Replica) Excess() int64 {
 func (r *Replica) Usage() int64 {
 	n := r.size.Load() - r.bare.Load()*entrySize
 	if r.memory != nil {
-		n += r.memory.Used()
+		n += r.memory.Used() + r.charged.Load()
 	}
 	return n
 }

@@ -22,6 +22,7 @@ type index struct {
 	size     atomic.Int64  // of the index, in bytes
 	items    atomic.Int64  // entries that have bytes
 	bare     atomic.Int64  // entries without bytes
+	charged  atomic.Int64  // bytes of tombstones that count against the limit
 	expiring atomic.Int64  // items with an expiry
 	soonest  atomic.Uint64 // no item expires earlier, except items that a deadSearch has yet to visit
 

@@ -55,7 +55,7 @@ type Stats struct {
 	Tombstones int64 // entries without bytes: those kept by Options.Tombstones, and the rules of Prefixes
 	Bytes      int64 // keys and values of Items
 	IndexBytes int64 // memory the index takes
-	UsedBytes  int64 // IndexBytes without tombstones, plus an in-process backend
+	UsedBytes  int64 // IndexBytes without uncharged tombstones, plus an in-process backend
 	Limit      int64 // limit on UsedBytes; 0 means none
 	Queued     int64 // keys in the write-behind queue
 	HotBytes   int64 // memory the hot values take, besides UsedBytes

@@ -248,9 +248,8 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 }
 
 // Before returns the version for an item that another system stored, and that is read from now on
-// ([attune.Op.Fills]). The version is newer than the GC horizon, and older than any write that begins later on any
-// member, allowing for the maximum clock skew. A controller without a cluster has no such version, and must use a
-// claim instead ([attune.Op.Claims]).
+// ([attune.Op.Fills]). The version is older than any write that begins later on any member, allowing for the maximum
+// clock skew. A controller without a cluster has no such version, and must use a claim instead ([attune.Op.Claims]).
 func (e *Engine) Before() attune.Version { return e.core.Before() }
 
 // read gets the item on which op is decided.

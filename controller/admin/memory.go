@@ -18,7 +18,7 @@ func (a *Server) buffers(r *replica.Stats) (all []web.Buffer) {
 	a.o.Budget.Each(func(name string, account *budget.Account) {
 		all = append(all, web.Buffer{Name: name, Bytes: account.Used(), Limit: account.Limit()})
 	})
-	return append(all, web.Buffer{Name: "tombstones", Bytes: r.Tombstones * replica.TombstoneBytes})
+	return append(all, web.Buffer{Name: "tombstones", Bytes: r.Tombstones * replica.TombstoneBytes, Limit: a.o.Budget.Tombstones()})
 }
 
 func (a *Server) collectBuffers(s *Scrape, r *replica.Stats) {

@@ -56,7 +56,7 @@ func (b *Budget) Resize(memoryLimit int64) {
 	const least, most = 16 << 20, 256 << 20
 	unit := min(least+cmp.Or(memoryLimit, 1<<30)/64*3, most)
 	b.unit.Store(unit)
-	b.Commands.SetLimit(unit / 4)
+	b.Commands.SetLimit(unit / 8) // commands in progress take several times as much again, in frames and sub-batches
 	b.Uploads.SetLimit(unit / 4)
 	b.Replies.SetLimit(unit / 2)
 	b.Log.SetLimit(unit / 4 * 3)
@@ -69,6 +69,9 @@ func (b *Budget) Resize(memoryLimit int64) {
 
 // Copies returns how many bytes a snapshot or a move may keep of the items that change while it runs.
 func (b *Budget) Copies() int64 { return b.unit.Load() }
+
+// Tombstones returns how many bytes the tombstones of all shards may take besides the memory limit.
+func (b *Budget) Tombstones() int64 { return b.unit.Load() / 4 }
 
 // Each calls fn with each account and its name.
 func (b *Budget) Each(fn func(name string, a *Account)) {

@@ -7,14 +7,14 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 	b := New(0)
 	for limit, unit := range map[int64]int64{0: 64 << 20, 256 << 20: 28 << 20, 1 << 30: 64 << 20, 1 << 40: 256 << 20} {
 		b.Resize(limit)
-		quarters := map[string]int64{"commands": 1, "uploads": 1, "replies": 2, "log": 3, "peers": 2, "calls": 2, "backend": 2, "top": 2}
+		eighths := map[string]int64{"commands": 1, "uploads": 2, "replies": 4, "log": 6, "peers": 4, "calls": 4, "backend": 4, "top": 4}
 		b.Each(func(name string, a *Account) {
-			if want := unit / 4 * quarters[name]; a.Limit() != want {
+			if want := unit / 8 * eighths[name]; a.Limit() != want {
 				t.Errorf("memory-limit %d: %s has %d bytes, want %d", limit, name, a.Limit(), want)
 			}
 		})
-		if b.Copies() != unit {
-			t.Errorf("memory-limit %d: copies have %d bytes, want %d", limit, b.Copies(), unit)
+		if b.Copies() != unit || b.Tombstones() != unit/4 {
+			t.Errorf("memory-limit %d: copies have %d bytes and tombstones %d, with a unit of %d", limit, b.Copies(), b.Tombstones(), unit)
 		}
 	}
 }

@@ -38,8 +38,8 @@
 // replicas would then make the new ones drop items. So the horizon never passes the time at which the map of shards
 // was last confirmed.
 //
-// collect.go has what every member does, coordinate.go the coordinator, frame.go the frames. A
-// Collector has no lock.
+// collect.go has what every member does, coordinate.go the coordinator, pass.go the dropping of tombstones, pressure.go
+// what changes when they are many, and frame.go the frames. A Collector has no lock.
 package collect
 
 import (
@@ -89,13 +89,6 @@ const (
 	minorityLag = time.Minute
 	// confirmedFor is how long a member counts as part of the majority after the map of shards was confirmed.
 	confirmedFor = 10 * time.Second
-	// passTicks is how many ticks a pass over the index takes, if it drops fewer than passDrops entries per tick.
-	// minPassEntries is the minimum number of entries that it visits per tick.
-	passTicks      = 128
-	minPassEntries = 4096
-	passDrops      = 2 * minPassEntries
-	// resweepEvery is the minimum interval between the extra passes that a difference between members triggers.
-	resweepEvery = 10 * time.Second
 )
 
 // Collector is a member's part in tombstone collection.
@@ -119,7 +112,7 @@ type Collector struct {
 	expelled map[uint64]bool
 	// covered is, for each origin that does not take part in agreements, how many of its updates all members have.
 	covered map[uint64]uint64
-	unsure  bool // the membership changed since the last agreement
+	unsure  bool // the membership changed since this member last knew that all have its changes
 
 	promise *promise   // the promise that this member has given, or nil
 	run     *agreement // the agreement that this member coordinates, or nil
@@ -127,11 +120,8 @@ type Collector struct {
 	// requested means that an agreement is wanted: another member has tombstones, or the last one was aborted.
 	requested bool
 
-	horizon attune.Version // the horizon of the current or last pass
-	passing bool
-	// passEntries is how many index entries the pass visits per tick.
-	passEntries int
-	swept       time.Duration // when the last pass ended
+	pass     pass
+	pressure pressure
 
 	behind bool // peers collected tombstones without this member: it must reconcile
 	// pulling is the number of the reconciliation in progress, or 0.
@@ -143,10 +133,13 @@ type Collector struct {
 	stats  Stats
 }
 
-// Options change the defaults, for tests.
+// Options change the defaults.
 type Options struct {
 	Every         time.Duration // see gcEvery
 	MaxTombstones int64         // see maxTombstones
+	// Share is how many tombstones may be kept besides the memory limit; 0 means any number. It may be changed between
+	// calls.
+	Share int64
 	// Faults are deliberate bugs, which tests inject to check that the simulations find them.
 	Faults struct {
 		NoWaiting   bool // does not wait for members to have all changes
@@ -181,6 +174,7 @@ type promise struct {
 	members     []uint64 // the members that take part, in ascending order
 	expelled    []uint64
 	seq         uint64 // seq of this member's newest update when it gave the promise
+	removals    int64  // the result of Collector.removals at that time
 	unsure      bool
 	lastFrame   time.Duration
 	asked       bool // COVER has arrived: the coordinator asks whether all updates in seqs are applied
@@ -220,12 +214,14 @@ func (c *Collector) Expelled(id uint64) bool { return c.expelled[id] }
 // SameHorizon reports whether p and this member have dropped the same tombstones, so that a difference between their
 // sketches means a difference in their data.
 func (c *Collector) SameHorizon(p *peers.Peer) bool {
-	return !c.passing && !c.behind && p.Horizon == c.state.Replica.Collected()
+	return !c.pass.running && !c.behind && p.Horizon == c.state.Replica.Collected()
 }
 
 // collecting reports whether a pass is dropping tombstones. A member that reconciled with this one meanwhile would
 // keep items whose tombstones are already dropped here.
-func (c *Collector) collecting() bool { return c.passing || c.horizon != c.state.Replica.Collected() }
+func (c *Collector) collecting() bool {
+	return c.pass.running || c.pass.horizon != c.state.Replica.Collected()
+}
 
 // Lagging reports whether peers collected tombstones that this member has not seen. Until it
 // has reconciled it may have items which are deleted everywhere else.
@@ -248,12 +244,13 @@ func (v *promise) takesPart(id uint64) bool {
 	return ok
 }
 
-// Tick does the periodic work. It is called about every [peers.DigestEvery].
+// Tick does the periodic work. It is called about every [peers.DigestEvery], and followed by [Collector.DropMore].
 func (c *Collector) Tick(now time.Duration) {
+	c.chargeTombstones()
 	if now-c.checked >= checkMembersEvery {
-		c.checkMembers(now)
+		c.CheckMembers(now)
 	}
-	c.pass(now)
+	c.continuePass(now)
 	if c.behind {
 		c.catchUp(now)
 	}
@@ -262,6 +259,11 @@ func (c *Collector) Tick(now time.Duration) {
 	}
 	c.answer(now)
 	switch {
+	case c.urgent(now):
+		c.run, c.due = nil, now+c.interval() // members that missed the last commit learn it from digests
+		c.pressure.notBefore = now + c.interval()/urgentSpeedup
+		c.requested = true
+		c.begin(now)
 	case c.run != nil:
 		c.drive(now)
 	case now >= c.due:
@@ -280,8 +282,8 @@ func (c *Collector) interval() time.Duration {
 	return c.Every * time.Duration(max(len(c.peers.Order)/gcMembers, 1))
 }
 
-// checkMembers notes membership changes, and which members are absent.
-func (c *Collector) checkMembers(now time.Duration) {
+// CheckMembers notes membership changes, and which members are absent. Call it when the table of peers has changed.
+func (c *Collector) CheckMembers(now time.Duration) {
 	c.checked = now
 	known := uint64(0)
 	for _, id := range c.peers.Order {
@@ -315,15 +317,28 @@ func (c *Collector) onlyItemsDiffer(p *peers.Peer) bool {
 	return p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Floor() && p.Cell != c.state.Cell()
 }
 
+// allHaveSameItems reports whether the last digests of all members show the items and flushes of this replica. This one
+// then has no change that others lack. Under load that is rare, and gathering takes seconds, so it is checked early.
+func (c *Collector) allHaveSameItems() bool {
+	cell, floor := c.state.Cell(), c.state.Replica.Floor()
+	mayDiffer := func(p *peers.Peer) bool { return !p.Reporting() || p.Cell != cell || p.Floor != floor }
+	allAreNeighbours := len(c.peers.Near)+1 == len(c.peers.Order)
+	return allAreNeighbours && !slices.ContainsFunc(c.peers.Near, mayDiffer)
+}
+
 // OnDigest is called after each digest of p.
 func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
-	c.unsure = c.unsure || c.expelled[p.ID]
+	if c.expelled[p.ID] {
+		c.unsure = true
+	} else if c.unsure && c.allHaveSameItems() {
+		c.unsure = false
+	}
 	switch own := c.state.Replica.Collected(); {
 	case p.Horizon > own:
 		c.committed(p.Horizon, now)
 	case own != 0 && c.SameHorizon(p) && c.onlyItemsDiffer(p):
 		// The difference may be an item that was deleted after the pass had visited it.
-		if now-c.swept >= resweepEvery {
+		if now-c.pass.ended >= resweepEvery {
 			c.resweep()
 		}
 	}
@@ -338,38 +353,6 @@ func (c *Collector) committed(horizon attune.Version, now time.Duration) {
 		c.adopt(now)
 	case !c.Faults.NoHorizon:
 		c.behind = true
-	}
-}
-
-// pass drops tombstones up to the horizon, a share of the index in each tick.
-func (c *Collector) pass(now time.Duration) {
-	if horizon := c.state.Replica.Collected(); horizon != c.horizon {
-		// An agreement or a reconciliation has moved the horizon: start a new pass.
-		c.horizon, c.passing = horizon, true
-		if c.promise != nil && c.promise.horizon <= horizon {
-			c.release()
-		}
-		st := c.state.Replica.Stats()
-		c.passEntries = max(int(st.Items+st.Tombstones)/passTicks, minPassEntries)
-	}
-	if !c.passing {
-		return
-	}
-	for n, enough := 0, c.stats.Collected+passDrops; c.passing && n < c.passEntries && c.stats.Collected < enough; n += minPassEntries {
-		dropped, done := c.state.Collect(c.horizon, minPassEntries)
-		c.stats.Collected += dropped
-		c.passing = !done
-	}
-	if !c.passing {
-		c.swept = now
-	}
-}
-
-// resweep begins another pass with the same horizon.
-func (c *Collector) resweep() {
-	if c.horizon != 0 && !c.passing {
-		c.state.Collect(0, 0) // a different horizon resets the position of the last pass
-		c.passing = true
 	}
 }
 
@@ -457,7 +440,7 @@ func (c *Collector) send(to uint64, f frame) {
 
 // prepare handles PREPARE: it gives or refuses a promise, and returns the response.
 func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
-	c.checkMembers(now)
+	c.CheckMembers(now)
 	v := c.promise
 	if v == nil || v.coordinator != from || v.horizon != f.horizon {
 		if why := c.refuses(from, f, now); why != refuseNothing {
@@ -467,6 +450,7 @@ func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
 			c.release()
 		}
 		v = &promise{coordinator: from, horizon: f.horizon, expelled: f.expelled, seq: c.state.Written(), unsure: c.unsure}
+		v.removals = c.removals()
 		for _, id := range c.peers.Order {
 			if _, ok := slices.BinarySearch(f.expelled, id); !ok {
 				v.members = append(v.members, id)
@@ -500,8 +484,7 @@ func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
 		return refuseBusy
 	case party != f.participants:
 		return refuseMembers
-	case hlc.Millis(f.horizon) > c.state.Clock.Now()-c.state.MaxSkew.Milliseconds():
-		// The clock would be set forward, and items expire too early.
+	case hlc.Millis(f.horizon) > c.latestHorizon(now):
 		return refuseClock
 	}
 	return refuseNothing
@@ -570,6 +553,7 @@ func (c *Collector) release() {
 func (c *Collector) adopt(now time.Duration) {
 	v := c.promise
 	c.promise = nil
+	c.pressure.agreed = v.removals
 	for o, seq := range c.state.All() {
 		if !v.takesPart(o) {
 			c.covered[o] = seq
@@ -592,5 +576,5 @@ func (c *Collector) adopt(now time.Duration) {
 		return
 	}
 	c.state.SetHorizon(v.horizon)
-	c.pass(now)
+	c.continuePass(now)
 }

@@ -2,6 +2,8 @@ package collect
 
 import (
 	"bytes"
+	"fmt"
+	"math"
 	"reflect"
 	"testing"
 	"time"
@@ -42,7 +44,7 @@ func newCollector(t testing.TB) *Collector {
 	table := &peers.Table{Self: 1}
 	table.Set([]peers.Member{{ID: 2, Alive: true}, {ID: 3, Alive: true}}, nil)
 	c := New(st, table, nowhere{}, nowhere{}, Options{})
-	c.checkMembers(time.Minute)
+	c.CheckMembers(time.Minute)
 	return c
 }
 
@@ -80,7 +82,11 @@ func TestPromiseIsRefused(t *testing.T) {
 	}{
 		{"other members", refuseMembers, func(f *frame) { f.participants++ }, nil},
 		{"other horizon before", refuseBehind, func(f *frame) { f.base = 5 }, nil},
-		{"too new a horizon", refuseClock, func(f *frame) { f.horizon = hlc.VersionAt(c.state.Clock.Now() - 500) }, nil},
+		{"a horizon in the future", refuseClock, func(f *frame) { f.horizon = hlc.VersionAt(c.state.Clock.Now() + 1) }, nil},
+		{"a recent horizon, and old versions", refuseClock, func(f *frame) {
+			c.KeepAge(now)
+			f.horizon = hlc.VersionAt(c.state.Clock.Now() - 500)
+		}, nil},
 		{"one expelled is here", refuseAlive, func(f *frame) {
 			f.expelled = []uint64{3}
 			f.participants ^= wire.Mix(3, 1)
@@ -169,4 +175,26 @@ func FuzzGCFrame(f *testing.F) {
 		}
 		c.Step(2, b) // with any content
 	})
+}
+
+func TestTombstonesBeyondTheirShareCountAgainstTheLimit(t *testing.T) {
+	const limit, share = 1 << 20, 100
+	c := newCollector(t)
+	r := c.state.Replica
+	r.Resize(limit, 0)
+	for _, tombstones := range []int64{100, 1000, 20_000} {
+		for i := r.Tombstones(); i < tombstones; i++ {
+			tombstone := attune.Change{Key: attune.Key{Hash: r.Hash(fmt.Append(nil, i))}, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}
+			tombstone.Stamp(1)
+			c.state.Merge(&tombstone, 0)
+		}
+		r.ChargeTombstones(math.MaxInt64)
+		before := r.Usage()
+		c.Share = share
+		c.Tick(time.Minute)
+		excess := (tombstones - share) * replica.TombstoneBytes
+		if charged := r.Usage() - before; charged != min(excess, limit/2) || c.tooMany() != (excess > limit/2) {
+			t.Errorf("%d tombstones: %d bytes are charged; too many: %v", tombstones, charged, c.tooMany())
+		}
+	}
 }

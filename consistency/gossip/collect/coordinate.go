@@ -27,7 +27,7 @@ type agreement struct {
 
 // begin starts an agreement, if there are tombstones to collect and it can succeed.
 func (c *Collector) begin(now time.Duration) {
-	c.checkMembers(now)
+	c.CheckMembers(now)
 	first := c.coordinator()
 	st := c.state.Replica.Stats()
 	worth := st.Tombstones > 0 && (st.Tombstones*fewTombstones >= st.Items || now-c.stats.LastRun >= gcRare*c.Every)
@@ -43,7 +43,7 @@ func (c *Collector) begin(now time.Duration) {
 	if !worth || !upToDate || busy || c.state.Clock.Skewed() {
 		return
 	}
-	f, why := c.proposal(now, st.Tombstones)
+	f, why := c.proposal(now)
 	if why != "" {
 		c.noteBlocked(why, now)
 		return
@@ -76,7 +76,7 @@ func (c *Collector) coordinator() uint64 {
 }
 
 // proposal returns a horizon to agree on, or why none is possible.
-func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why string) {
+func (c *Collector) proposal(now time.Duration) (f frame, why string) {
 	party := c.known
 	for _, id := range c.peers.Order {
 		if p := c.peers.ByID[id]; id == c.state.ID || (p != nil && p.Alive) {
@@ -96,7 +96,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 		majority = upTo-c.Confirmed < confirmedFor.Milliseconds()
 		if majority {
 			upTo = min(upTo, c.Confirmed)
-		} else if tombstones <= c.MaxTombstones {
+		} else if !c.tooMany() {
 			return f, "the map of shards is not confirmed by a quorum"
 		}
 	}
@@ -109,7 +109,7 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 		switch {
 		case c.expelled[id]:
 		case majority && away >= c.MaxAge:
-		case tombstones > c.MaxTombstones && away >= minAbsent:
+		case c.tooMany() && away >= minAbsent:
 			// Expel the member, or tombstones would fill the memory.
 		default:
 			return f, p.Name + " is away"
@@ -119,9 +119,13 @@ func (c *Collector) proposal(now time.Duration, tombstones int64) (f frame, why 
 	if !majority {
 		age += minorityLag
 	}
+	horizon := upTo - age.Milliseconds()
+	if majority && len(f.expelled) == 0 && c.wantsRecentHorizon(now) {
+		horizon = max(horizon, min(upTo, c.slowestClock()))
+	}
 	f.step, f.base, f.participants = StepPrepare, c.state.Replica.Collected(), party
 	// With the node's bits in it, no two coordinators propose the same horizon.
-	f.horizon = hlc.VersionAt(upTo-age.Milliseconds()) | attune.Version(c.state.Clock.Node)
+	f.horizon = hlc.VersionAt(horizon) | attune.Version(c.state.Clock.Node)
 	if f.horizon <= f.base {
 		return f, "nothing is old enough"
 	}
@@ -145,6 +149,9 @@ func (c *Collector) answered(from uint64, f *frame, now time.Duration) {
 		return
 	}
 	if f.step == StepRefuse {
+		if f.why == refuseClock {
+			c.horizonRefused(now)
+		}
 		c.abort(c.peers.Name(from)+": "+f.why.String(), now)
 		return
 	}

@@ -26,12 +26,14 @@ func TestSimDeletedNeverComesBack(t *testing.T) {
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			wrong, n := randomGCRun(t, uint64(seed), nil)
-			if wrong != "" {
-				t.Error(wrong)
-				n.dump()
+			for _, share := range []int64{0, 2} { // with the second, any tombstone is pressure
+				wrong, n := randomGCRun(t, uint64(seed), func(o *core.Options) { o.Collect.Share = share })
+				if wrong != "" {
+					t.Errorf("share %d: %s", share, wrong)
+					n.dump()
+				}
+				t.Logf("share %d: %s; trace %x", share, n.sum(), n.Trace)
 			}
-			t.Logf("%s; trace %x", n.sum(), n.Trace)
 		})
 	}
 }

@@ -74,10 +74,12 @@ func (k *Core) FlushPrefix(c *attune.Change) error {
 }
 
 // Before returns a version that is older than the current time on every member's clock, as a clock that is skewed by
-// more than MaxSkew issues no versions. It is newer than the GC horizon, which is at least twice MaxSkew old.
+// more than MaxSkew issues no versions. It is newer than the GC horizon, unless tombstones were collected under
+// pressure in the last seconds. After a call they are not: see [collect.Collector.KeepAge].
 func (k *Core) Before() attune.Version {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.gc.KeepAge(k.clock.Mono())
 	return k.clock.Before(k.state.MaxSkew + k.state.MaxSkew/4)
 }
 

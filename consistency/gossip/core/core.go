@@ -66,7 +66,7 @@ type Options struct {
 	Network   wire.Network
 	Synced    bool                 // this member bootstraps the cluster, and needs no initial sync
 	RingBytes int                  // the ring's limit if Budget is nil; 0 means state.RingBytes
-	Budget    *budget.Budget       // limits the memory of retained updates; may be nil
+	Budget    *budget.Budget       // limits the memory of retained updates and tombstones; may be nil
 	Shares    int                  // how many cores share Budget; 0 counts as 1
 	Busy      func(to uint64) bool // see [spread.Spreader.Busy]
 	Rate      *repair.Limiter      // limits the rate of the initial sync; nil means no limit
@@ -92,8 +92,10 @@ type Core struct {
 	replica *replica.Replica
 	clock   *hlc.Clock
 	net     wire.Network
-	memory  *budget.Claim // claim on Budget.Log; nil without a budget
-	windows *budget.Claim // claim on Budget.Windows
+	budget  *budget.Budget // may be nil
+	shares  int64          // how many cores share budget
+	memory  *budget.Claim  // claim on Budget.Log; nil without a budget
+	windows *budget.Claim  // claim on Budget.Windows
 	log     *zap.Logger
 
 	backpressure atomic.Bool // a neighbour's backend is slow
@@ -124,6 +126,7 @@ func New(o Options) *Core {
 	st.Synced, st.Ring.Limit = o.Synced, cmp.Or(o.RingBytes, st.Ring.Limit)
 	k := &Core{
 		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, state: st, peers: table,
+		budget: o.Budget, shares: int64(max(o.Shares, 1)),
 		spread: spread.New(st, table, o.Network),
 		rec:    reconcile.New(st, table, o.Network, o.Rate),
 		acks:   acks{state: st, peers: table},
@@ -160,6 +163,7 @@ func (k *Core) SetMembers(members []peers.Member, all []uint64) {
 	defer k.mu.Unlock()
 	were := k.peers.Near
 	k.peers.Set(members, all)
+	k.gc.CheckMembers(k.clock.Mono())
 	for _, p := range were {
 		if k.peers.ByID[p.ID] == nil {
 			k.covered.close(p)
@@ -203,6 +207,19 @@ func (k *Core) Step(from uint64, kind byte, body []byte) {
 
 // Tick does the periodic work. It is called about every [peers.DigestEvery].
 func (k *Core) Tick() {
+	k.tick()
+	for k.dropTombstones() {
+	}
+}
+
+// dropTombstones continues an urgent collection for a moment, and reports whether there is more to do in this tick.
+func (k *Core) dropTombstones() (more bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.gc.DropMore(k.clock.Mono())
+}
+
+func (k *Core) tick() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
@@ -221,6 +238,9 @@ func (k *Core) Tick() {
 	k.spread.Tick(now, k.acks.waiting())
 	k.acks.expire(time.Now())
 	k.rec.Tick(now)
+	if k.budget != nil {
+		k.gc.Share = max(k.budget.Tombstones()/k.shares/replica.TombstoneBytes, 1) // a reload may have changed it
+	}
 	k.gc.Tick(now)
 	k.fitMemory()
 }

@@ -117,6 +117,9 @@ var builders = sync.Pool{New: func() any { return new(codec.Builder) }}
 // Logged replaces Data by the log's copy of it, so that the memory of Data is reused instead of collected. Call it at
 // most once, and before the next batch begins: results of that batch may point into Data.
 func (e *Entry) Logged(data []byte) {
+	if &data[0] == &e.Data[0] {
+		return // the log has made no copy, so the memory is still in use
+	}
 	e.builder.Release()
 	builders.Put(e.builder)
 	e.Data, e.builder = data, nil

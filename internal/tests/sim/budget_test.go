@@ -197,3 +197,29 @@ func TestSimKeyspacesShareTheLinks(t *testing.T) {
 		flood.Wait()
 	})
 }
+
+// Tombstones that would outgrow their buffer in the usual ten seconds are collected sooner, and nothing returns.
+func TestSimTombstonesOfManyDeletes(t *testing.T) {
+	const keysPerSecond, seconds = 9000, 18
+	for level, shards := range map[consistency.Level]int{causal: 1, eventual: 3} {
+		everyLevel(t, []consistency.Level{level}, shape{controllers: 3, shards: shards, tune: withSmallLimit}, func(w *world) {
+			kept := w.fill(w.n(2), "kept", 50, "v")
+			p := w.pipeline(w.n(1))
+			defer p.Close()
+			var doomed []string
+			for round := range seconds * 10 {
+				next := time.Now().Add(time.Second / 10)
+				doomed = keys(fmt.Sprint("doomed", round, "-"), keysPerSecond/10)
+				w.must(p.ask(setsOf(doomed, 1), strings.Repeat("STORED\r\n", len(doomed))))
+				w.must(p.ask("delete "+strings.Join(doomed, "\r\ndelete ")+"\r\n", strings.Repeat("DELETED\r\n", len(doomed))))
+				if bytes := w.stat(w.n(3), "buffer_bytes_tombstones"); int64(bytes) > budget.New(smallLimit).Tombstones() {
+					w.t.Fatalf("tombstones take %d KiB in round %d", bytes>>10, round)
+				}
+				time.Sleep(time.Until(next))
+			}
+			time.Sleep(settling)
+			w.must(w.have(doomed, ""))
+			w.must(w.have(kept, "v"))
+		})
+	}
+}

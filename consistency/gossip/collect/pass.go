@@ -1,0 +1,78 @@
+package collect
+
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// sliceEntries is how many index entries a pass visits at a time. Writes wait meanwhile.
+	sliceEntries = 4096
+	// passTicks is how many ticks a pass takes, if it drops fewer than passDrops entries per tick.
+	passTicks = 128
+	passDrops = 2 * sliceEntries
+	// urgentTicks is how many ticks a pass takes at most under pressure. All members make it at the same time, so a
+	// quicker one would take the CPU from replication for too long.
+	urgentTicks = 8
+	// resweepEvery is the minimum interval between the extra passes that a difference between members triggers.
+	resweepEvery = 10 * time.Second
+)
+
+// pass is a scan of the index that drops the tombstones up to a horizon, a part of it in each tick.
+type pass struct {
+	horizon attune.Version // of the current or last pass
+	running bool
+	urgent  bool          // there was pressure during this pass
+	entries int           // the size of the index at its beginning
+	slices  int           // how many more slices DropMore may visit in this tick
+	ended   time.Duration // when the last pass ended
+}
+
+// continuePass begins a pass if an agreement or a reconciliation has moved the horizon, and does the work of one tick.
+func (c *Collector) continuePass(now time.Duration) {
+	p := &c.pass
+	if horizon := c.state.Replica.Collected(); horizon != p.horizon {
+		entries := c.state.Replica.Len() + int(c.state.Replica.Tombstones())
+		*p = pass{horizon: horizon, running: true, entries: entries, ended: p.ended}
+		if c.promise != nil && c.promise.horizon <= horizon {
+			c.release()
+		}
+	}
+	p.urgent = p.running && (p.urgent || c.underPressure())
+	if p.urgent {
+		p.slices = p.entries / urgentTicks / sliceEntries
+	}
+	most, enough := max(p.entries/passTicks, sliceEntries), c.stats.Collected+passDrops
+	for n := 0; p.running && n < most && c.stats.Collected < enough; n += sliceEntries {
+		c.dropSlice(now)
+	}
+}
+
+// DropMore continues an urgent pass for a moment, and reports whether it wants another call before the next tick. The
+// caller can let writes run between the calls.
+func (c *Collector) DropMore(now time.Duration) (again bool) {
+	p := &c.pass
+	if !p.running || p.slices == 0 {
+		return false
+	}
+	p.slices--
+	c.dropSlice(now)
+	return true
+}
+
+func (c *Collector) dropSlice(now time.Duration) {
+	dropped, done := c.state.Collect(c.pass.horizon, sliceEntries)
+	c.stats.Collected += dropped
+	if done {
+		c.pass.running, c.pass.slices, c.pass.ended = false, 0, now
+	}
+}
+
+// resweep begins another pass with the same horizon.
+func (c *Collector) resweep() {
+	if c.pass.horizon != 0 && !c.pass.running {
+		c.state.Collect(0, 0) // a different horizon resets the position of the last pass
+		c.pass.running = true
+	}
+}
