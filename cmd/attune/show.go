@@ -220,7 +220,7 @@ func (s *clusterState) text(out *strings.Builder) {
 		fmt.Fprintln(out, "Keys with some prefixes have their own level: see attune keyspace.")
 	}
 	if n := orDefault(stats["shards"], "1"); n != "1" {
-		fmt.Fprintf(out, "%s shards: see attune show shards. Leader and roles below are those of their directory.\n", n)
+		fmt.Fprintf(out, "%s shards: see attune show shards. Leader and roles below are those of the metadata group.\n", n)
 	}
 	if forwarded, _ := strconv.ParseUint(stats["forwarded_commands"], 10, 64); forwarded > 0 {
 		commands, _ := strconv.ParseUint(stats["routed_commands"], 10, 64)
