@@ -307,23 +307,27 @@ func TestSimWriteAcks(t *testing.T) {
 // While an agreement on tombstones lasts, its members accept no changes of others. A controller that is killed in the
 // middle of one, and returns as a new member, must not be ignored until the agreement times out.
 func TestSimMemberIsReplacedDuringAnAgreement(t *testing.T) {
-	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+	everyLevel(t, gossipLevels, shape{controllers: 4}, func(w *world) {
 		w.net.SetQuality(20*time.Millisecond, 0)
+		leaver := w.n(4)
+		stayers := w.except(leaver)
+		w.fill(leaver, "old", 1, "v")
 		before := make(map[*machine]int)
-		for _, m := range w.machines {
+		for _, m := range stayers {
 			before[m] = w.stat(m, "reconciles")
 		}
-		l := w.startLoad(w.machines, briskly, history.Removals)
-		// In a healthy cluster only the coordinator of the first agreement begins to reconcile.
+		w.must(w.stop(leaver))
+		l := w.startLoad(stayers, briskly, history.Removals)
+		// The first agreement without a member that has written is a long one: its coordinator begins to reconcile.
 		reconciled := func(m *machine) bool { return w.stat(m, "reconciles") > before[m] }
 		coordinator := -1
 		for end := time.Now().Add(patience); coordinator < 0; time.Sleep(20 * time.Millisecond) {
 			if time.Now().After(end) {
 				w.t.Fatal("no agreement has gathered the changes of its members")
 			}
-			coordinator = slices.IndexFunc(w.machines, reconciled)
+			coordinator = slices.IndexFunc(stayers, reconciled)
 		}
-		victim := w.except(w.machines[coordinator])[0]
+		victim := stayers[(coordinator+1)%len(stayers)]
 		w.kill(victim)
 		loss := history.Loss{Node: victim.name, At: l.now() + int64(time.Millisecond)}
 		w.start(victim)

@@ -197,7 +197,7 @@ func TestSimControllerThatIsCutOffIsNotReady(t *testing.T) {
 }
 
 // Of five controllers two are lost: shards that have a quorum go on, and recover concerns the others. Then a
-// third one is lost, and with it the quorum of the directory.
+// third one is lost, and with it the quorum of the metadata group.
 func TestSimShardsWithoutAQuorum(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 5, shards: 5}, func(w *world) {
 		at, kept := w.n(4), w.fill(w.n(4), "kept", w.forEveryShard(), "v")
