@@ -26,8 +26,8 @@ import (
 // memory, goroutines, processor time.
 func TestMain(m *testing.M) {
 	// Most of them wait for timers and peers, so more run at a time than there are cores. -parallel
-	// overrides this. With the race detector even a lightly loaded cluster takes a sixth of a core, and clusters
-	// that get less miss their own deadlines.
+	// overrides this. With the race detector even a lightly loaded cluster takes a sixth of a core, and
+	// clusters that get less miss their own deadlines.
 	if attunetest.RaceDetector {
 		attunetest.SetParallel(2)
 	} else {

@@ -23,7 +23,7 @@ func (r *Replica) Tombstones() int64 { return r.bare.Load() }
 // items are evicted for them. They take at most half of the limit; the result reports whether that is enough. Over an
 // external backend nothing is charged: an eviction there turns an index entry into a tombstone, and frees nothing.
 func (r *Replica) ChargeTombstones(free int64) (fit bool) {
-	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.limit.Load()
+	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.most.Load() // in a pool, limit fluctuates
 	r.charged.Store(min(excess, limit/2))
 	return limit == 0 || excess <= limit/2
 }
