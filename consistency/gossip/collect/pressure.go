@@ -15,6 +15,9 @@ const (
 	urgentSpeedup = 25
 	// keepAgeFor is how long [Collector.KeepAge] lasts.
 	keepAgeFor = time.Minute
+	// refusedIntervals is for how many intervals no recent horizon is proposed after one was refused. It exceeds 1, or
+	// the next regular agreement would be refused again.
+	refusedIntervals = 6
 )
 
 // pressure is the state that decides when an agreement is urgent.
@@ -85,8 +88,8 @@ func (c *Collector) latestHorizon(now time.Duration) int64 {
 	return c.state.Clock.Now()
 }
 
-// horizonRefused makes the agreements of the next interval use the usual age. Members of earlier releases refuse all
+// horizonRefused makes the agreements of the next intervals use the usual age. Members of earlier releases refuse all
 // recent horizons.
 func (c *Collector) horizonRefused(now time.Duration) {
-	c.pressure.keepAgeUntil = max(c.pressure.keepAgeUntil, now+c.interval())
+	c.pressure.keepAgeUntil = max(c.pressure.keepAgeUntil, now+refusedIntervals*c.interval())
 }

@@ -67,6 +67,7 @@ func TestSimPressureSparesOldVersions(t *testing.T) {
 		if most := n.churn(5 * time.Second); most < 10_000 || most > 11_500 {
 			t.Errorf("%d tombstones, want those of ten seconds; %s", most, n.sum())
 		}
+		n.eventually(30*time.Second, "they are collected after the load, when no agreement is urgent", n.forgotten)
 	}
 }
 
