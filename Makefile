@@ -4,7 +4,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 AT_ONCE ?= 3
 BINARY ?= bin/attune
 OPERATOR_BINARY ?= bin/attune-operator
-STATICCHECK = go run honnef.co/go/tools/cmd/staticcheck@v0.8.2
+STATICCHECK = bin/tools/staticcheck
 NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 VERIFY ?= --faults all --time 30s
 
@@ -48,7 +48,12 @@ test: deps
 test-in-process:
 	$(STATIC) $(TEST) ./controller $(OTHERS)
 
-lint:
+# This asks the module proxy. At the lowest priority and on busy cores, the TLS handshake would time out.
+$(STATICCHECK): Makefile
+	$(STATIC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
+	@touch $@
+
+lint: $(STATICCHECK)
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
 	$(STATIC) $(LAZY_GC) nice -n 19 go vet ./...
 	$(STATIC) nice -n 19 $(STATICCHECK) ./...
@@ -61,7 +66,7 @@ test-timed:
 	@$(MAKE) race
 	@$(MAKE) fuzz
 
-test-untimed:
+test-untimed: $(STATICCHECK)
 	@nice -n 19 $(MAKE) lint-systems
 	@nice -n 19 $(MAKE) lint-kubernetes
 	@$(MAKE) -o lint-kubernetes test-kubernetes
@@ -88,8 +93,7 @@ fuzz:
 kubernetes-tools:
 	$(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
-lint-kubernetes: kubernetes-tools
-	$(STATIC) GOBIN="$(CURDIR)/bin/tools" $(subst go run,go install,$(STATICCHECK))
+lint-kubernetes: kubernetes-tools $(STATICCHECK)
 	$(KUBERNETES) && $(LAZY_GC) go vet ./... && staticcheck ./...
 
 # Chart and operator against an API server without nodes.
