@@ -103,6 +103,27 @@ func (term *terminal) send(keys string) {
 	}
 }
 
+// sendToEditor sends keys that include Ctrl-C to the line editor. The editor prints the prompt before it
+// turns off the terminal's signals, and until then Ctrl-C would be a signal and not a key.
+func (term *terminal) sendToEditor(keys string) {
+	term.t.Helper()
+	for deadline := time.Now().Add(time.Minute); term.localModes()&unix.ISIG != 0; time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			term.t.Fatal("the editor did not turn off the terminal's signals")
+		}
+	}
+	term.send(keys)
+}
+
+func (term *terminal) localModes() uint32 {
+	term.t.Helper()
+	mode, err := unix.IoctlGetTermios(int(term.pty.Fd()), unix.TCGETS)
+	if err != nil {
+		term.t.Fatal(err)
+	}
+	return mode.Lflag
+}
+
 // exit waits for the end of the shell.
 func (term *terminal) exit(want int) {
 	term.t.Helper()
@@ -143,7 +164,7 @@ func TestTerminal(t *testing.T) {
 	term.send("ver" + tab + enter)
 	term.expect("1.6.0-fake")
 	term.expect(prompt)
-	term.send("this is not sent" + ctrlC)
+	term.sendToEditor("this is not sent" + ctrlC)
 	term.expect(prompt)
 
 	// A command that hangs is canceled, and the session continues.
@@ -155,7 +176,8 @@ func TestTerminal(t *testing.T) {
 	term.send(ctrlC)
 	term.expect("interrupted; the command may or may not have been executed")
 	term.expect(prompt)
-	term.send(ctrlC + ctrlC)
+	term.sendToEditor(ctrlC + ctrlC)
+	term.expect(prompt)
 	term.expect(prompt)
 	term.send("get k" + enter)
 	term.expect("first value")
@@ -227,12 +249,9 @@ func TestTerminalIsRestoredOnSIGTERM(t *testing.T) {
 	term.expect(f.Addr + "> ")
 	term.cmd.Process.Signal(syscall.SIGTERM)
 	term.exit(ExitError)
-	mode, err := unix.IoctlGetTermios(int(term.pty.Fd()), unix.TCGETS)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if want := uint32(unix.ECHO | unix.ICANON | unix.ISIG); mode.Lflag&want != want {
-		t.Fatalf("local modes are %#x", mode.Lflag)
+	modes := term.localModes()
+	if want := uint32(unix.ECHO | unix.ICANON | unix.ISIG); modes&want != want {
+		t.Fatalf("local modes are %#x", modes)
 	}
 }
 
