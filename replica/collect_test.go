@@ -269,3 +269,21 @@ func TestCollectMeetsEverything(t *testing.T) {
 		audit(t, r)
 	}
 }
+
+// Over an external backend an eviction frees no memory, so items must not be evicted for tombstones.
+func TestTombstonesAreChargedOnlyBesideValuesInMemory(t *testing.T) {
+	for kind, want := range map[string]int64{"embedded": 100 * TombstoneBytes, "remote": 0} {
+		r := gossiping(kinds[kind]())
+		r.Resize(1<<20, 0)
+		for i := range 100 {
+			tombstone := attune.Change{Key: keyOf(r, fmt.Sprint(i)), Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}
+			tombstone.Stamp(at(1, 0))
+			mustMerge(t, r, tombstone)
+		}
+		before := r.Usage()
+		r.ChargeTombstones(0)
+		if charged := r.Usage() - before; charged != want {
+			t.Errorf("%s: %d bytes are charged, want %d", kind, charged, want)
+		}
+	}
+}

@@ -80,18 +80,17 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 }
 
 // MergeAll merges changes of other replicas atomically: no reader sees some of them and not
-// others. cs yields the changes with their numbers. out is called with the results of each Merge, before the next change
-// is yielded. Both run under all locks: they must call no method of r but Hash.
-func (r *Replica) MergeAll(cs iter.Seq2[int, attune.Change], out func(i int, was, is Mark, applied bool, err error)) {
+// others. out is called with each change and the results of its Merge, and must not retain c. Both cs and out run under
+// all locks: they must call no method of r but Hash.
+func (r *Replica) MergeAll(cs iter.Seq[attune.Change], out func(c *attune.Change, was, is Mark, applied bool, err error)) {
 	defer r.compactAll()
 	now := r.now()
 	r.lockAll()
 	defer r.unlockAll()
 	var c attune.Change // one variable, as it escapes to the heap
-	var i int
-	for i, c = range cs {
+	for c = range cs {
 		was, is, applied, err := r.merge(r.segment(c.Key.Hash), &c, false, now)
-		out(i, was, is, applied, err)
+		out(&c, was, is, applied, err)
 	}
 }
 

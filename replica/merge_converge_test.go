@@ -68,14 +68,14 @@ func TestMergingConverges(t *testing.T) {
 				}
 			}
 			rest := mine[one:]
-			var applied []int
-			r.MergeAll(slices.All(rest), func(i int, _, _ Mark, ok bool, _ error) {
+			var applied []attune.Change
+			r.MergeAll(slices.Values(rest), func(c *attune.Change, _, _ Mark, ok bool, _ error) {
 				if ok {
-					applied = append(applied, i)
+					applied = append(applied, *c)
 				}
 			})
-			for _, i := range applied {
-				if err := r.AwaitStored(context.Background(), &rest[i]); err != nil {
+			for i := range applied {
+				if err := r.AwaitStored(context.Background(), &applied[i]); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -139,7 +139,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 		return cs
 	}
-	r.MergeAll(slices.All(step(1)), func(int, Mark, Mark, bool, error) {})
+	r.MergeAll(slices.Values(step(1)), func(*attune.Change, Mark, Mark, bool, error) {})
 	done := make(chan struct{})
 	var wait sync.WaitGroup
 	for range readers {
@@ -169,9 +169,9 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 	})
 	for n := range rounds {
-		r.MergeAll(slices.All(step(n+2)), func(i int, was, is Mark, applied bool, err error) {
+		r.MergeAll(slices.Values(step(n+2)), func(c *attune.Change, was, is Mark, applied bool, err error) {
 			if was != Mark(n+1) || is != Mark(n+2) || !applied || err != nil {
-				t.Errorf("key %d: %d, %d, %v, %v", i, was, is, applied, err)
+				t.Errorf("key %s: %d, %d, %v, %v", c.Key.Text, was, is, applied, err)
 			}
 		})
 	}
@@ -219,7 +219,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 			for i := range cs[:1000] {
 				mustMerge(t, peer, cs[i])
 			}
-			peer.MergeAll(slices.All(cs[1000:]), func(_ int, was, is Mark, applied bool, err error) {
+			peer.MergeAll(slices.Values(cs[1000:]), func(_ *attune.Change, was, is Mark, applied bool, err error) {
 				if was != 0 || is == 0 || !applied || err != nil {
 					t.Error(was, is, applied, err)
 				}

@@ -187,10 +187,11 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 			var applied []int
 			next := 0
-			r.MergeAll(slices.All(cs), func(i int, was, is Mark, ok bool, err error) {
+			r.MergeAll(slices.Values(cs), func(c *attune.Change, was, is Mark, ok bool, err error) {
+				i := next
 				wantWas, wantIs, want := g.merge(keys[i], &cs[i], false)
-				if i != next || was != wantWas || is != wantIs || ok != want || err != nil {
-					t.Fatalf("change %d: %x, %x, %v, %v; want %d: %x, %x, %v", i, was, is, ok, err, next, wantWas, wantIs, want)
+				if c.Key.Hash != cs[i].Key.Hash || was != wantWas || is != wantIs || ok != want || err != nil {
+					t.Fatalf("change %d: %x, %x, %v, %v; want %x, %x, %v", i, was, is, ok, err, wantWas, wantIs, want)
 				}
 				next++
 				if ok {

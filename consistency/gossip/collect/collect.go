@@ -244,7 +244,8 @@ func (v *promise) takesPart(id uint64) bool {
 	return ok
 }
 
-// Tick does the periodic work. It is called about every [peers.DigestEvery], and followed by [Collector.DropMore].
+// Tick does the periodic work. It is called about every [peers.DigestEvery], and followed by
+// calls of [Collector.DropSlice].
 func (c *Collector) Tick(now time.Duration) {
 	c.chargeTombstones()
 	if now-c.checked >= checkMembersEvery {

@@ -177,17 +177,67 @@ func FuzzGCFrame(f *testing.F) {
 	})
 }
 
+// addTombstones adds tombstones of the oldest version until there are total of them.
+func addTombstones(c *Collector, total int64) {
+	r := c.state.Replica
+	for i := r.Tombstones(); i < total; i++ {
+		tombstone := attune.Change{Key: attune.Key{Hash: r.Hash(fmt.Append(nil, i))}, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}
+		tombstone.Stamp(1)
+		c.state.Merge(&tombstone, 0)
+	}
+}
+
+// Under pressure a pass takes a few ticks, however large the index is. Otherwise it leaves the CPU to clients.
+func TestPaceOfAPass(t *testing.T) {
+	const tombstones = 20 * passDrops
+	for share, want := range map[int64]struct{ least, most int }{
+		tombstones:     {urgentTicks - 1, urgentTicks},
+		4 * tombstones: {tombstones / passDrops, passTicks},
+	} {
+		c := newCollector(t)
+		c.Share = share
+		addTombstones(c, tombstones)
+		c.state.SetHorizon(2)
+		ticks := 0
+		for ; c.state.Replica.Tombstones() > 0 && ticks <= want.most; ticks++ {
+			c.Tick(time.Minute)
+			for c.DropSlice(time.Minute) {
+			}
+		}
+		if ticks < want.least || ticks > want.most {
+			t.Errorf("with a share of %d, the pass took %d ticks, want %v", share, ticks, want)
+		}
+	}
+}
+
+// After a change of the members an agreement must gather their changes, unless all digests show the same items.
+func TestEqualDigestsSpareTheGathering(t *testing.T) {
+	c := newCollector(t)
+	addTombstones(c, 1)
+	for i, p := range c.peers.Near {
+		if !c.unsure {
+			t.Fatalf("sure after %d digests", i)
+		}
+		p.LastDigest, p.Vector = time.Minute, map[uint64]peers.Ack{}
+		c.OnDigest(p, time.Minute)
+		if !c.unsure {
+			t.Fatal("sure after a digest with other items")
+		}
+		p.Cell = c.state.Cell()
+		c.OnDigest(p, time.Minute)
+	}
+	if c.unsure {
+		t.Error("unsure, although all digests are equal")
+	}
+}
+
 func TestTombstonesBeyondTheirShareCountAgainstTheLimit(t *testing.T) {
 	const limit, share = 1 << 20, 100
 	c := newCollector(t)
 	r := c.state.Replica
 	r.Resize(limit, 0)
 	for _, tombstones := range []int64{100, 1000, 20_000} {
-		for i := r.Tombstones(); i < tombstones; i++ {
-			tombstone := attune.Change{Key: attune.Key{Hash: r.Hash(fmt.Append(nil, i))}, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}
-			tombstone.Stamp(1)
-			c.state.Merge(&tombstone, 0)
-		}
+		addTombstones(c, tombstones)
 		r.ChargeTombstones(math.MaxInt64)
 		before := r.Usage()
 		c.Share = share

@@ -25,11 +25,12 @@ type pass struct {
 	running bool
 	urgent  bool          // there was pressure during this pass
 	entries int           // the size of the index at its beginning
-	slices  int           // how many more slices DropMore may visit in this tick
+	visited int           // entries in this tick
+	dropped uint64        // entries in this tick
 	ended   time.Duration // when the last pass ended
 }
 
-// continuePass begins a pass if an agreement or a reconciliation has moved the horizon, and does the work of one tick.
+// continuePass begins a pass if an agreement or a reconciliation has moved the horizon, and begins the work of a tick.
 func (c *Collector) continuePass(now time.Duration) {
 	p := &c.pass
 	if horizon := c.state.Replica.Collected(); horizon != p.horizon {
@@ -40,33 +41,32 @@ func (c *Collector) continuePass(now time.Duration) {
 		}
 	}
 	p.urgent = p.running && (p.urgent || c.underPressure())
-	if p.urgent {
-		p.slices = p.entries / urgentTicks / sliceEntries
-	}
-	most, enough := max(p.entries/passTicks, sliceEntries), c.stats.Collected+passDrops
-	for n := 0; p.running && n < most && c.stats.Collected < enough; n += sliceEntries {
-		c.dropSlice(now)
-	}
+	p.visited, p.dropped = 0, 0
+	c.DropSlice(now)
 }
 
-// DropMore continues an urgent pass for a moment, and reports whether it wants another call before the next tick. The
+// DropSlice visits the next slice of the index, if a pass has work left in this tick, and reports whether it did. The
 // caller can let writes run between the calls.
-func (c *Collector) DropMore(now time.Duration) (again bool) {
+func (c *Collector) DropSlice(now time.Duration) (visited bool) {
 	p := &c.pass
-	if !p.running || p.slices == 0 {
+	if !p.running || p.tickIsDone() {
 		return false
 	}
-	p.slices--
-	c.dropSlice(now)
+	dropped, done := c.state.Collect(p.horizon, sliceEntries)
+	c.stats.Collected += dropped
+	p.visited += sliceEntries
+	p.dropped += dropped
+	if done {
+		p.running, p.ended = false, now
+	}
 	return true
 }
 
-func (c *Collector) dropSlice(now time.Duration) {
-	dropped, done := c.state.Collect(c.pass.horizon, sliceEntries)
-	c.stats.Collected += dropped
-	if done {
-		c.pass.running, c.pass.slices, c.pass.ended = false, 0, now
+func (p *pass) tickIsDone() bool {
+	if p.urgent {
+		return p.visited > p.entries/urgentTicks
 	}
+	return p.visited > p.entries/passTicks || p.dropped >= passDrops
 }
 
 // resweep begins another pass with the same horizon.

@@ -212,11 +212,11 @@ func (k *Core) Tick() {
 	}
 }
 
-// dropTombstones continues an urgent collection for a moment, and reports whether there is more to do in this tick.
+// dropTombstones continues a collection for a moment, and reports whether there may be more to do in this tick.
 func (k *Core) dropTombstones() (more bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.gc.DropMore(k.clock.Mono())
+	return k.gc.DropSlice(k.clock.Mono())
 }
 
 func (k *Core) tick() {

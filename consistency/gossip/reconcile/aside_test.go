@@ -11,13 +11,17 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-func TestAsideKeepsRecordsInFewBytes(t *testing.T) {
+func emptyReplica(t *testing.T) *replica.Replica {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer backend.Close()
-	r := replica.Open(replica.Options{Backend: backend, Seed: 1, Gen: 1, Tombstones: true})
+	t.Cleanup(func() { backend.Close() })
+	return replica.Open(replica.Options{Backend: backend, Seed: 1, Gen: 1, Tombstones: true})
+}
+
+func TestAsideKeepsRecordsInFewBytes(t *testing.T) {
+	r := emptyReplica(t)
 	const v = attune.Version(1) << 59
 	item := attune.Item{Version: v, Stored: v, CAS: uint64(v), Size: 3, Flags: 7}
 	withValue := item
@@ -37,6 +41,27 @@ func TestAsideKeepsRecordsInFewBytes(t *testing.T) {
 		a.add(&c)
 		if got := slices.Collect(a.changes(r, 0, replica.Segments)); !reflect.DeepEqual(got, []attune.Change{c}) || a.bytes > 35 {
 			t.Errorf("%+v comes back as %+v, and takes %d bytes", c, got, a.bytes)
+		}
+	}
+}
+
+func TestAsideKeepsLargeValuesApartAndInOrder(t *testing.T) {
+	r := emptyReplica(t)
+	key := attune.Key{Text: []byte("key"), Hash: r.Hash([]byte("key"))}
+	var a aside
+	var added []attune.Change
+	for i, size := range []int{1, kvadapter.Large, kvadapter.Large, 2, 3} {
+		v := attune.Version(1<<59 + i)
+		item := attune.Item{Version: v, Stored: v, CAS: uint64(v), Size: size, Value: make([]byte, size)}
+		added = append(added, attune.Change{Key: key, Item: item, Prior: attune.AnyVersion})
+		a.add(&added[i])
+	}
+	if got := slices.Collect(a.changes(r, 0, replica.Segments)); !reflect.DeepEqual(got, added) {
+		t.Error("the records come back changed, or in another order")
+	}
+	for _, chunk := range a.segments[key.Hash[0]>>56].chunks {
+		if len(chunk) > kvadapter.Large+35 {
+			t.Errorf("a large value shares a chunk of %d bytes", len(chunk))
 		}
 	}
 }

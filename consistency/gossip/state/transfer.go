@@ -1,14 +1,12 @@
 package state
 
 import (
-	"bytes"
 	"iter"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -82,7 +80,8 @@ func (s *State) Between(t *Transfer) (us []wire.Decoded, ok bool) {
 }
 
 // Install atomically applies the entries of a transfer and the updates of [State.Between], and ends
-// it as Adopt does. It iterates over entries twice, and returns how many changes were newer.
+// it as Adopt does. It iterates over entries twice, and returns how many changes were newer. The backend
+// keeps values of [kvadapter.Large] bytes or more, so these should not share their memory with other entries.
 func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []wire.Decoded, now time.Duration) (n int, moved bool) {
 	floor := t.Floor
 	for i := range between {
@@ -95,46 +94,34 @@ func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []
 	// Flush first: it invalidates older versions of any origin, and no local write can
 	// intervene.
 	s.RaiseFloor(floor)
-	changes := s.numbered(entries, between)
-	var current attune.Change
-	merging := func(yield func(int, attune.Change) bool) {
-		for i, c := range changes {
-			if len(c.Item.Value) >= kvadapter.Large {
-				c.Item.Value = bytes.Clone(c.Item.Value) // the backend keeps it, and so would keep its neighbours
-			}
-			current = c
-			if !yield(i, c) {
-				return
-			}
-		}
-	}
+	changes := s.withUpdates(entries, between)
 	var applied []bool
-	s.Replica.MergeAll(merging, func(_ int, was, is replica.Mark, ok bool, _ error) {
+	s.Replica.MergeAll(changes, func(c *attune.Change, was, is replica.Mark, ok bool, _ error) {
 		applied = append(applied, ok)
 		if ok {
-			s.updateSketch(current.Key.Hash, was, is)
+			s.updateSketch(c.Key.Hash, was, is)
 		}
 	})
-	for i, c := range changes {
-		if applied[i] {
-			current = c
-			s.queueEntry(&current)
-			s.afterApply(&current)
+	// The rest may wait for a backend, and so cannot be done under the locks of the index.
+	var c attune.Change // one variable, as it escapes to the heap
+	for c = range changes {
+		if applied[0] {
+			s.queueEntry(&c)
+			s.afterApply(&c)
 			n++
 		}
+		applied = applied[1:]
 	}
 	return n, s.adopt(t, between, now)
 }
 
-// numbered yields the entries, and then the changes of the updates, with consecutive numbers.
-func (s *State) numbered(entries iter.Seq[attune.Change], updates []wire.Decoded) iter.Seq2[int, attune.Change] {
-	return func(yield func(int, attune.Change) bool) {
-		n := 0
+// withUpdates yields the entries, and then the changes of the updates.
+func (s *State) withUpdates(entries iter.Seq[attune.Change], updates []wire.Decoded) iter.Seq[attune.Change] {
+	return func(yield func(attune.Change) bool) {
 		for c := range entries {
-			if !yield(n, c) {
+			if !yield(c) {
 				return
 			}
-			n++
 		}
 		for i := range updates {
 			if updates[i].Record.Kind == codec.KindFlush {
@@ -144,10 +131,9 @@ func (s *State) numbered(entries iter.Seq[attune.Change], updates []wire.Decoded
 			if c.Key.Text != nil {
 				c.Key.Hash = s.Replica.Hash(c.Key.Text)
 			}
-			if !yield(n, c) {
+			if !yield(c) {
 				return
 			}
-			n++
 		}
 	}
 }
