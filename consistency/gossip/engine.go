@@ -176,24 +176,24 @@ func (e *Engine) AdoptVersions() {
 // Ready returns a channel that is closed when clients may be served.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// backendBehind reports whether a write should wait for an overloaded backend, of this or another controller. Each
-// backend receives all writes, so the clients of a controller with a fast backend would otherwise keep a slow backend
-// overloaded.
-func (e *Engine) backendBehind() bool {
+// mustSlowDown reports whether a write should wait for tombstones to be collected, or for an overloaded backend, of this
+// or another controller. Each backend receives all writes, so the clients of a controller with a fast backend would
+// otherwise keep a slow backend overloaded.
+func (e *Engine) mustSlowDown() bool {
 	return !e.alone() && (e.replica.Queue().Behind() || e.core.Backpressure())
 }
 
-// await applies backpressure: it waits for the write-behind queues to drain enough. It
+// await applies backpressure: it waits for a moment, or until the write-behind queue has drained enough. It
 // reports false if c has failed instead.
 func (e *Engine) await(c *attune.Call) bool {
-	if !e.backendBehind() {
+	if !e.mustSlowDown() {
 		return true
 	}
 	ctx, cancel := e.callContext(c)
 	defer cancel()
 	err := e.replica.Queue().Await(ctx, e.core.Backpressure)
 	if c.Trace != nil {
-		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer")
+		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer, or for tombstones to be collected")
 	}
 	if err != nil {
 		failAll(c, err)

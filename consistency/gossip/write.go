@@ -31,7 +31,7 @@ type scratch struct {
 // must never modify it again.
 func (e *Engine) Write(c *attune.Call) bool {
 	queues := e.mustQueue(c.Ops)
-	if !queues && !e.needsBackend(c.Ops) {
+	if !queues && !e.mayBlock(c.Ops) {
 		return e.route(c)
 	}
 	e.running.Go(func() {
@@ -42,9 +42,9 @@ func (e *Engine) Write(c *attune.Call) bool {
 	return false
 }
 
-// needsBackend reports whether ops may have to wait for a backend, here or at a peer.
-func (e *Engine) needsBackend(ops []attune.Op) bool {
-	return e.backendBehind() || e.waitsForBackend(ops)
+// mayBlock reports whether ops may have to wait for backpressure or for a backend.
+func (e *Engine) mayBlock(ops []attune.Op) bool {
+	return e.mustSlowDown() || e.waitsForBackend(ops)
 }
 
 // writeLater is Write on a goroutine that may block.
@@ -56,8 +56,8 @@ func (e *Engine) writeLater(c *attune.Call, queues bool) bool {
 			failAll(c, core.ErrClosed)
 			return true
 		}
-		if e.needsBackend(c.Ops) {
-			endTurn() // other bulk writes must not wait for the backend with this one
+		if e.mayBlock(c.Ops) {
+			endTurn() // other bulk writes must not wait with this one
 		}
 	}
 	return !e.await(c) || e.route(c)

@@ -247,7 +247,7 @@ func (v *promise) takesPart(id uint64) bool {
 // Tick does the periodic work. It is called about every [peers.DigestEvery], and followed by
 // calls of [Collector.DropSlice].
 func (c *Collector) Tick(now time.Duration) {
-	c.chargeTombstones()
+	c.chargeTombstones(now)
 	if now-c.checked >= checkMembersEvery {
 		c.CheckMembers(now)
 	}

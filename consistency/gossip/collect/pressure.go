@@ -1,11 +1,16 @@
 package collect
 
-import "time"
+import (
+	"time"
+
+	"go.uber.org/zap"
+)
 
 // At the usual pace a tombstone lasts ten to twenty seconds. A cache that evicts or deletes quickly would then have more
 // tombstones than items. So once they fill half of their share of the memory, they are under pressure: the next
 // agreement begins at once, its horizon is as recent as the clocks allow, and the pass is quick. Tombstones that exceed
-// their share all the same, as while a member is absent, count against the memory limit.
+// their share all the same, as while a member is absent, count against the memory limit. Beyond half of that they
+// overflow, and writes are slowed down.
 //
 // A recent horizon is as safe for the members of the agreement as an old one. The usual age is a margin for versions
 // that come from elsewhere: from an expelled member, and from an old fleet. So it stays while there may be such versions.
@@ -22,7 +27,8 @@ const (
 
 // pressure is the state that decides when an agreement is urgent.
 type pressure struct {
-	overflows bool          // the tombstones exceed their share and the part of the memory limit that they may take
+	overflows bool          // see Collector.Overflows
+	warnAfter time.Duration // no overflow is logged earlier
 	agreed    int64         // Collector.removals at the last successful agreement
 	notBefore time.Duration // no urgent agreement begins earlier
 	// Until keepAgeUntil, this member neither proposes nor accepts a recent horizon.
@@ -33,11 +39,22 @@ type pressure struct {
 func (c *Collector) KeepAge(now time.Duration) { c.pressure.keepAgeUntil = now + keepAgeFor }
 
 // chargeTombstones makes the tombstones beyond their share count against the memory limit.
-func (c *Collector) chargeTombstones() {
-	if c.Share > 0 {
-		c.pressure.overflows = !c.state.Replica.ChargeTombstones(c.Share)
+func (c *Collector) chargeTombstones(now time.Duration) {
+	if c.Share == 0 {
+		return
+	}
+	p := &c.pressure
+	p.overflows = !c.state.Replica.ChargeTombstones(c.Share)
+	if p.overflows && now >= p.warnAfter {
+		p.warnAfter = now + warnEvery
+		c.state.Log.Warn("writes are slowed down until tombstones are collected, as these take half of memory-limit",
+			zap.String("why", c.stats.Waits), zap.Int64("tombstones", c.state.Replica.Tombstones()))
 	}
 }
+
+// Overflows reports whether the tombstones exceed their share and the part of the memory limit that they may take.
+// Writes should wait then, as each may add one.
+func (c *Collector) Overflows() bool { return c.pressure.overflows }
 
 // tooMany reports whether tombstones must be collected, even if that harms an absent member.
 func (c *Collector) tooMany() bool {

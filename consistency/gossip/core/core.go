@@ -98,7 +98,7 @@ type Core struct {
 	windows *budget.Claim  // claim on Budget.Windows
 	log     *zap.Logger
 
-	backpressure atomic.Bool // a neighbour's backend is slow
+	backpressure atomic.Bool // see Backpressure
 
 	mu      sync.Mutex // guards the rest
 	state   *state.State
@@ -136,12 +136,12 @@ func New(o Options) *Core {
 	if o.Budget != nil {
 		k.memory, k.windows = o.Budget.Log.Claim(o.Shares), o.Budget.Windows.Claim(o.Shares)
 	}
-	k.fitMemory()
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
 	if o.Sharded {
 		k.covered = newCoverage(st)
 	}
+	k.fitMemory()
 	k.Tune(o.Tuning)
 	return k
 }

@@ -86,14 +86,14 @@ func (k *Core) flags() (f byte) {
 	return f
 }
 
-// noteBackpressure notes whether a live neighbour has an overloaded backend.
+// noteBackpressure makes Backpressure report the present state.
 func (k *Core) noteBackpressure(now time.Duration) {
-	k.backpressure.Store(slices.ContainsFunc(k.peers.Near, func(p *peers.Peer) bool {
-		return p.Slow && p.Alive && now-p.LastDigest < peers.Silence
-	}))
+	slow := func(p *peers.Peer) bool { return p.Slow && p.Alive && now-p.LastDigest < peers.Silence }
+	k.backpressure.Store(k.gc.Overflows() || slices.ContainsFunc(k.peers.Near, slow))
 }
 
-// Backpressure reports whether writes should wait for the backend of a neighbour. It takes no mutex.
+// Backpressure reports whether all writes should wait for a moment, because the backend of a neighbour is overloaded,
+// or tombstones overflow. It takes no mutex.
 func (k *Core) Backpressure() bool { return k.backpressure.Load() }
 
 // missesPeer reports whether this member receives nothing from a neighbour that is alive as far as

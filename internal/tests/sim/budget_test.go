@@ -223,3 +223,50 @@ func TestSimTombstonesOfManyDeletes(t *testing.T) {
 		})
 	}
 }
+
+// While a peer is absent no tombstone can be dropped. Once they take half of the limit, writes slow down, and none fails.
+func TestSimTombstonesForAnAbsentPeerSlowWritesDown(t *testing.T) {
+	const limit, batch = 8 << 20, 32
+	tune := func(c *controller.Config) { c.MemoryLimit = limit }
+	everyLevel(t, []consistency.Level{eventual}, shape{controllers: 3, shards: 1, tune: tune}, func(w *world) {
+		kept := w.fill(w.n(2), "kept", 50, "v")
+		w.awaitValues(kept, "v")
+		w.partition(w.n(3))
+		p := w.pipeline(w.n(1))
+		defer p.Close()
+		var doomed []string
+		churn := func(round int) time.Duration {
+			began := time.Now()
+			doomed = keys(fmt.Sprint("doomed", round, "-"), batch)
+			w.must(p.ask(setsOf(doomed, 1), strings.Repeat("STORED\r\n", batch)))
+			w.must(p.ask("delete "+strings.Join(doomed, "\r\ndelete ")+"\r\n", strings.Repeat("DELETED\r\n", batch)))
+			return time.Since(began)
+		}
+		for round, end := 0, time.Now().Add(20*time.Second); time.Now().Before(end); round++ {
+			time.Sleep(2*time.Millisecond - churn(round))
+		}
+		most := budget.New(limit).Tombstones() + limit/2
+		if bytes := int64(w.stat(w.n(2), "buffer_bytes_tombstones")); bytes < most || bytes > most+most/50 {
+			w.t.Errorf("tombstones take %d KiB, want a little more than %d", bytes>>10, most>>10)
+		}
+		began := time.Now()
+		w.must(p.ask(setsOf([]string{"light"}, 1), "STORED\r\n"))
+		if took := time.Since(began); took < 50*time.Millisecond || took > 100*time.Millisecond {
+			w.t.Errorf("a single write took %v", took)
+		}
+		if took := churn(-1); took < 1600*time.Millisecond {
+			w.t.Errorf("two batches took %v, want four fifths of op-timeout for each", took)
+		}
+
+		w.heal()
+		w.await("writes are quick again", func() error {
+			if took := churn(-2); took > 40*time.Millisecond {
+				return fmt.Errorf("two batches took %v", took)
+			}
+			return nil
+		})
+		time.Sleep(settling)
+		w.must(w.have(doomed, ""))
+		w.must(w.have(kept, "v"))
+	})
+}
