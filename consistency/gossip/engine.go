@@ -101,9 +101,9 @@ type Engine struct {
 		at         int64         // unix milliseconds of the pending flush, 0 if none
 		changed    chan struct{} // wakes the sweeper, which waits for that time
 	}
-	over      bool          // over the memory limit at the last sweep
-	scratches sync.Pool     // of *scratch
-	turn      chan struct{} // capacity 1: full while bulk writes wait; see awaitTurn
+	over      bool      // over the memory limit at the last sweep
+	scratches sync.Pool // of *scratch
+	bulk      bulkQueue
 	closing   sync.Once
 	repairLag time.Duration // the constant repairLag, unless a test changes it
 
@@ -134,10 +134,12 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 }
 
 func newEngine(o Options) *Engine {
-	e := &Engine{o: o, ready: make(chan struct{}), turn: make(chan struct{}, 1), repairLag: repairLag}
+	e := &Engine{o: o, ready: make(chan struct{}), repairLag: repairLag}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.maxItem.Store(int64(o.MaxItem))
 	e.flush.changed = make(chan struct{}, 1)
+	e.bulk.sooner = make(chan struct{}, 1)
+	e.bulk.windowFull = func() <-chan struct{} { return e.core.WindowFull() }
 	e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
 	return e
 }

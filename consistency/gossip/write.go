@@ -30,37 +30,24 @@ type scratch struct {
 // it is. A Value of [kvadapter.Large] bytes or more that takes effect is handed over: the caller
 // must never modify it again.
 func (e *Engine) Write(c *attune.Call) bool {
-	queues := e.mustQueue(c.Ops)
-	if !queues && !e.mayBlock(c.Ops) {
+	if e.mustQueue(c.Ops) {
+		e.queueBulk(c)
+		return false
+	}
+	return e.start(c)
+}
+
+// start is Write without the queue of bulk writes.
+func (e *Engine) start(c *attune.Call) bool {
+	if !e.mustSlowDown() && !e.waitsForBackend(c.Ops) {
 		return e.route(c)
 	}
 	e.running.Go(func() {
-		if e.writeLater(c, queues) {
+		if !e.await(c) || e.route(c) {
 			c.Done()
 		}
 	})
 	return false
-}
-
-// mayBlock reports whether ops may have to wait for backpressure or for a backend.
-func (e *Engine) mayBlock(ops []attune.Op) bool {
-	return e.mustSlowDown() || e.waitsForBackend(ops)
-}
-
-// writeLater is Write on a goroutine that may block.
-func (e *Engine) writeLater(c *attune.Call, queues bool) bool {
-	if queues {
-		endTurn := sync.OnceFunc(e.awaitTurn(c))
-		defer endTurn()
-		if e.ctx.Err() != nil { // no peer would get the changes
-			failAll(c, core.ErrClosed)
-			return true
-		}
-		if e.mayBlock(c.Ops) {
-			endTurn() // other bulk writes must not wait with this one
-		}
-	}
-	return !e.await(c) || e.route(c)
 }
 
 // failAll gives all ops of c an error as their result.
