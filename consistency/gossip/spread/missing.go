@@ -191,12 +191,12 @@ func (s *Spreader) Step(from uint64, body []byte) {
 		return len(of) > 0 && seq >= of[0].first
 	}
 	for sent := 0; sent < missingBytes; {
-		var frame []byte
-		frame, pos = s.encode(pos, 0, isWanted)
-		if frame == nil || !s.send(from, frame) {
+		f := s.encode(pos, 0, isWanted)
+		if f.empty() || !s.send(from, f) {
 			return // the peer asks again for any that are left
 		}
-		sent += len(frame)
+		sent += f.size()
+		pos = f.next
 	}
 }
 

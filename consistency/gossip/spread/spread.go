@@ -5,7 +5,8 @@
 //     the origin (spread.go). That also relays updates around a broken link or a failed origin.
 //   - The receiver requests the gaps that later updates reveal, which is faster (missing.go).
 //
-// Updates that no ring has any more are left to package reconcile. A Spreader has no lock.
+// frame.go encodes the frames. Updates that no ring has any more are left to package reconcile.
+// A Spreader has no lock.
 package spread
 
 import (
@@ -13,7 +14,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
@@ -40,8 +40,9 @@ type Spreader struct {
 	gaps    map[uint64]*gap   // by origin
 	past    []wire.Dependency // the vector at pastAt
 	pastAt  time.Duration
-	flushed uint64   // ring position of the last Flush
-	chosen  []uint32 // buffer of encode: ring positions, relative to the start of the frame
+	flushed uint64        // ring position of the last Flush
+	shared  []sharedFrame // the frames of the current Flush
+	chosen  []uint32      // buffer of encode: ring positions, relative to the start of the frame
 	stats   Stats
 }
 
@@ -86,12 +87,13 @@ func (s *Spreader) Flush(wantAcks bool) int {
 	now := s.state.Sendable()
 	fresh := int(now - s.flushed)
 	s.flushed = now
-	var last sentFrame
 	for _, p := range s.peers.Near {
 		if p.Reporting() {
-			s.stream(s.link(p), &last, wantAcks)
+			s.stream(s.link(p), wantAcks)
 		}
 	}
+	clear(s.shared)
+	s.shared = s.shared[:0]
 	return fresh
 }
 
@@ -106,17 +108,8 @@ func (s *Spreader) Unsent() uint64 {
 	return from
 }
 
-// sentFrame caches the frame that was last sent to a peer. If all members are neighbours, the next peer usually needs
-// the same frame.
-type sentFrame struct {
-	from, to uint64 // ring positions
-	body     []byte
-	after    uint64 // the frame holds only local updates after this seq
-	valid    bool
-}
-
 // stream sends a peer the updates in the ring that it needs.
-func (s *Spreader) stream(l *link, last *sentFrame, wantAcks bool) {
+func (s *Spreader) stream(l *link, wantAcks bool) {
 	l.cursor = max(l.cursor, s.state.Ring.First())
 	for l.cursor < s.state.Sendable() {
 		if s.Busy != nil && s.Busy(l.ID) {
@@ -125,68 +118,12 @@ func (s *Spreader) stream(l *link, last *sentFrame, wantAcks bool) {
 			}
 			return
 		}
-		plain := len(s.peers.Order) <= peers.FullMesh && len(l.resend) == 0 && l.resendTo <= l.cursor
-		if has := l.Has(s.state.ID); !plain || !last.valid || last.from != l.cursor || has < last.after {
-			body, to := s.gather(l, l.cursor, wantAcks)
-			*last = sentFrame{l.cursor, to, body, has, plain}
-		}
-		if last.body != nil && !s.send(l.ID, last.body) {
+		f := s.nextFrame(l, wantAcks)
+		if !f.empty() && !s.send(l.ID, f) {
 			return // the connection is busy: the next flush continues
 		}
-		l.cursor = last.to
+		l.cursor = f.next
 	}
-}
-
-// gather encodes a frame of the updates that a peer needs: local updates, updates whose origin is not a neighbour of
-// the peer, and updates that failed to reach the peer.
-func (s *Spreader) gather(l *link, from uint64, wantAcks bool) (body []byte, to uint64) {
-	flags := byte(0)
-	if wantAcks {
-		flags = wire.WantDigest
-	}
-	return s.encode(from, flags, func(origin, seq, pos uint64) bool {
-		if origin == l.ID || seq <= l.Has(origin) {
-			return false
-		}
-		if _, stuck := l.resend[origin]; stuck {
-			return true
-		}
-		return pos >= l.resendTo && (origin == s.state.ID || !s.peers.Adjacent(origin, l.ID))
-	})
-}
-
-// encode builds an UPDATES frame of the wanted updates, starting at ring position from. body is nil if there are
-// none. to is the position at which the next frame starts.
-func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos uint64) bool) (body []byte, to uint64) {
-	// The updates are measured first, so that the frame is allocated once, and no larger than it must be.
-	var prev wire.Update
-	size := 1 // the flags
-	s.chosen = s.chosen[:0]
-	for to = from; to < s.state.Sendable() && size < wire.FrameBytes; to++ {
-		if u := s.state.Ring.At(to); wanted(u.Origin, u.Seq, to) {
-			s.chosen = append(s.chosen, uint32(to-from))
-			size += wire.UpdateSize(prev, u)
-			prev = u
-		}
-	}
-	if len(s.chosen) == 0 {
-		return nil, to
-	}
-	body, prev = append(make([]byte, 0, size), flags), wire.Update{}
-	for _, offset := range s.chosen {
-		u := s.state.Ring.At(from + uint64(offset))
-		body = wire.AppendUpdate(body, prev, u)
-		prev = u
-	}
-	return body, to
-}
-
-func (s *Spreader) send(to uint64, updates []byte) bool {
-	sent := s.net.Send(to, cluster.Log, wire.FrameUpdates, updates)
-	if sent {
-		s.stats.Sent += uint64(len(updates))
-	}
-	return sent
 }
 
 // Tick retransmits and requests updates. It is called about every [peers.DigestEvery]. wantAcks is as
@@ -233,7 +170,8 @@ func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
 		// The full retransmission did not help. The peer may be overloaded, or the network may lose many packets, so
 		// only the first frame is sent until it has arrived. An exponential backoff would still be waiting when the
 		// network works again.
-		if body, _ := s.gather(l, s.state.Ring.First(), wantAcks); body != nil && s.send(l.ID, body) {
+		f := s.gather(l, s.state.Ring.First(), wantAcks)
+		if !f.empty() && s.send(l.ID, f) {
 			l.tries++
 		}
 	}

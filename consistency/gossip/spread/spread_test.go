@@ -145,10 +145,51 @@ func TestAFrameTakesNoMoreMemoryThanItNeeds(t *testing.T) {
 		m.receive(seq + 1)
 	}
 	for _, every := range []uint64{1, 3, 200} {
-		frame, _ := m.encode(0, 0, func(_, seq, _ uint64) bool { return seq%every == 0 })
+		frame := m.encode(0, 0, func(_, seq, _ uint64) bool { return seq%every == 0 }).body
 		if len(frame) == 0 || cap(frame) != len(frame) {
 			t.Errorf("one update in %d: a frame of %d bytes takes %d", every, len(frame), cap(frame))
 		}
+	}
+}
+
+// joining is a network that records the memory of the frames that it is given.
+type joining struct {
+	*member
+	parts map[uint64][]*byte // for each peer, the first byte of the last part of each frame
+}
+
+func (j joining) Send(to uint64, class cluster.Class, kind byte, body []byte) bool {
+	return j.SendJoined(to, class, kind, nil, body)
+}
+
+func (j joining) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	j.parts[to] = append(j.parts[to], &second[0])
+	return j.member.Send(to, class, kind, slices.Concat(first, second))
+}
+
+// Each frame is encoded once for all peers, and a large update is sent alone, from the memory of the ring.
+func TestFramesAreNotCopied(t *testing.T) {
+	m := newMember(t)
+	net := joining{m, make(map[uint64][]*byte)}
+	m.net = net
+	m.run(peers.DigestEvery, 0)
+	for i, size := range []int{1, wire.FrameBytes, 40_000, 40_000, 1} {
+		key := []byte{'a' + byte(i)}
+		c := attune.Change{Key: attune.Key{Text: key, Hash: m.state.Replica.Hash(key)}, Item: attune.Item{Value: make([]byte, size), Size: size}}
+		c.Stamp(hlc.VersionAt(wall))
+		if applied, err := m.state.Publish(&c, m.now); !applied || err != nil {
+			t.Fatal(applied, err)
+		}
+	}
+	m.Flush(false)
+	if want := []uint64{1, 2, 3, 4, 5}; !slices.Equal(m.updates[2], want) || !slices.Equal(m.updates[3], want) {
+		t.Errorf("sent %v", m.updates)
+	}
+	if len(net.parts[2]) != 4 || !slices.Equal(net.parts[2], net.parts[3]) {
+		t.Fatalf("want the same four frames for both peers: %v", net.parts)
+	}
+	if net.parts[2][1] != &m.state.Ring.At(1).Data[0] {
+		t.Error("the large update was copied")
 	}
 }
 

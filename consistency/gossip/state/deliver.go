@@ -26,7 +26,7 @@ type held struct {
 type heldUpdate struct {
 	wire.Decoded
 	// borrowed means that Data must be copied before it is retained: either the memory of its frame is reused, or the
-	// frame is much larger than Data and would stay in memory with it.
+	// frame is larger than Data, and the rest would stay in memory with it, uncounted.
 	borrowed bool
 }
 
@@ -116,7 +116,7 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 				deps = deps[:n+len(u.Deps)]
 			}
 			prev = u.Update
-			u.borrowed = len(body) <= wire.MaxBorrowed || len(u.Data) < len(body)/2
+			u.borrowed = len(body) <= wire.MaxBorrowed || len(u.Data) < len(body)-len(body)/32
 			s.stats.Received++
 			c := &u.Record.Change
 			if len(c.Item.Value) >= kvadapter.Large {

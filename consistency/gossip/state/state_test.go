@@ -96,6 +96,21 @@ func TestDeliveryOrder(t *testing.T) {
 	})
 }
 
+// The backend keeps the memory of a large value, and counts only the value. So that may be the frame only if little
+// else is in it.
+func TestLargeValueIsCopiedOutOfALargerFrame(t *testing.T) {
+	value := strings.Repeat("v", wire.MaxBorrowed)
+	for others, wantCopy := range map[int]bool{1: false, len(value) / 16: true} {
+		s := newState(t, false)
+		frame := frameOf(madeBy(77, 1, "other", value[:others]), madeBy(77, 2, "large", value))
+		s.Receive(frame)
+		clear(frame)
+		if copied := s.get("large") == value; copied != wantCopy {
+			t.Errorf("beside %d other bytes, the value is copied: %v", others, copied)
+		}
+	}
+}
+
 // TestTheRingKeepsNoFrames: a few new changes among many that are known do not keep
 // all of them in memory.
 func TestTheRingKeepsNoFrames(t *testing.T) {
