@@ -53,7 +53,7 @@ func (s *Indexed) Put(ctx context.Context, key attune.Key, rec Record) error {
 }
 
 // bound is what Records.Used promises of the memory taken.
-func (s *Indexed) bound() int64 { return s.used.Load()*108/100 + 2<<20 }
+func (s *Indexed) bound() int64 { return s.used.Load()*102/100 + 2<<20 }
 
 // audit goes through the whole store and returns what does not add up.
 func (s *Indexed) audit() error {

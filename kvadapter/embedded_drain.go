@@ -99,8 +99,7 @@ func (a *arena) empty(c uint8, n uint32) bool {
 	defer cl.mu.Unlock()
 	pg := a.page(n)
 	if pg.live == 0 {
-		cl.pages.Add(-1)
-		a.freePage(n)
+		a.freePage(cl, n)
 		return true
 	}
 	// No handle was left, or the index is being replaced and has not freed its old records yet. The page is used

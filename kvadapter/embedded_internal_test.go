@@ -441,6 +441,25 @@ func TestEmbeddedRefusesKeys(t *testing.T) {
 }
 
 // TestClassSteps: what rounding up to a class may waste.
+// Each shard has a store, and memory-limit counts only the records. So one that has shrunk must keep little else.
+func TestSmallStoreKeepsLittleBesidesItsRecords(t *testing.T) {
+	ctx, s := context.Background(), NewIndexed()
+	const records = 8000
+	for i := range records {
+		if err := s.Put(ctx, numbered(i), Record{Stamp{1, 1}, make([]byte, 1000)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := 0; i < records; i += 5 {
+		if err := s.Delete(ctx, numbered(i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if taken, used := s.taken.Load(), s.Used(); taken-used > 384<<10 {
+		t.Errorf("%d KiB are taken for %d KiB of records", taken>>10, used>>10)
+	}
+}
+
 func TestClassSteps(t *testing.T) {
 	var p pool
 	p.init()

@@ -98,11 +98,12 @@ type pool struct {
 	pages atomic.Int64 // buffers held, spare ones included
 	taken atomic.Int64 // bytes allocated, with overhead; see embedded.Stats
 	used  atomic.Int64 // the part of taken that live records use
+	inUse atomic.Int64 // how many classes have a page
 }
 
 // maxSpare limits the pages kept for reuse. Further pages are left to the garbage collector, so
-// that the rest of the process can use their memory.
-const maxSpare = 16
+// that the rest of the process can use their memory. Even an empty pool may keep leastSpare.
+const leastSpare, maxSpare = 4, 16
 
 func (p *pool) init() {
 	for size := minChunk; ; {
@@ -199,8 +200,7 @@ func (p *pool) release(h Handle) {
 	if pg.live == 0 {
 		cl.unlink(p, pg)
 		cl.free.Add(-int64(cl.perPage))
-		cl.pages.Add(-1)
-		p.freePage(n)
+		p.freePage(cl, n)
 		return
 	}
 	if int(pg.live) == cl.perPage-1 {
@@ -275,7 +275,9 @@ func (p *pool) newPage(c uint8) uint32 {
 	*pg = page{buf: buf, size: uint16(cl.size), class: c}
 	cl.link(p, n, pg)
 	cl.free.Add(int64(cl.perPage))
-	cl.pages.Add(1)
+	if cl.pages.Add(1) == 1 {
+		p.inUse.Add(1)
+	}
 	return n
 }
 
@@ -306,8 +308,11 @@ func (p *pool) takeNumberLocked() uint32 {
 	return 0
 }
 
-// freePage frees a page that is in no band and has no chunk in use.
-func (p *pool) freePage(n uint32) {
+// freePage frees a page of cl that is in no band and has no chunk in use. Callers hold the class's mu.
+func (p *pool) freePage(cl *class, n uint32) {
+	if cl.pages.Add(-1) == 0 {
+		p.inUse.Add(-1)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := int(n >> leafBits)
@@ -340,11 +345,11 @@ func (p *pool) dropSpare() {
 	p.taken.Add(-n * pageCost)
 }
 
-// slack is the number of allocated bytes above the budget for the live records: their size plus a
-// sixteenth, plus less than a page in each class. That budget is within the bound of Records.Used,
-// and can always be met: while it is exceeded, either a page is spare or some class has a page's
-// worth of free chunks, so that one of its pages can be drained into the rest.
+// slack is the number of allocated bytes above the budget for the live records: their size plus a 64th, a page for
+// each class in use, and leastSpare pages. It is tight because each shard has a pool, and memory-limit counts only the
+// records. The budget is within the bound of Records.Used, and can always be met: while it is exceeded, either a page
+// is spare or some class has a page's worth of free chunks, so that one of its pages can be drained into the rest.
 func (p *pool) slack() int64 {
 	used := p.used.Load()
-	return p.taken.Load() - used - used/16 - int64(len(p.classes))*pageCost
+	return p.taken.Load() - used - used/64 - (p.inUse.Load()+leastSpare)*pageCost
 }

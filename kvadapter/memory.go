@@ -39,7 +39,7 @@ type Records interface {
 	// Prefetch loads the beginning of a record into the processor's cache.
 	Prefetch(h Handle)
 	// Used is the memory of the records in bytes, overhead included. The memory taken from the
-	// operating system stays within 8 % of it, plus 2 MiB.
+	// operating system stays within 2 % of it, plus 2 MiB.
 	Used() int64
 	// Compact moves records to keep the memory within the bound that Used describes. Call it after Write and Free,
 	// without holding a lock of the index. It stops after a few hundred moves, and reports whether it is worth
