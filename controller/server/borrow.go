@@ -92,9 +92,7 @@ func (s *session) extendBatch() bool {
 		longBatches.Put(long)
 		return false
 	}
-	for i := range s.n { // swap: a copy would share the buffers that a Request keeps
-		long.batch[i], w.batch[i] = w.batch[i], long.batch[i]
-	}
+	swapRequests(long.batch, w.batch[:s.n])
 	w.commands, *long = *long, w.commands
 	w.short = long
 	return true

@@ -98,9 +98,9 @@ func (l *loop) serve(events []unix.EpollEvent) {
 				l.handleReadTLS(lc, read.B, read.N, read.Errno)
 				continue
 			}
-			space := lc.s.spaceFor(min(read.N+1, smallRead)) // +1: a full buffer means more may follow
+			space := lc.s.spaceFor(min(read.N+1, len(read.B))) // +1: a full buffer means more may follow
 			n := copy(space, read.B[:max(read.N, 0)])
-			if n == smallRead && n < len(space) { // there may be more; the next turn detects EOF or an error
+			if n == len(read.B) && n < len(space) { // there may be more; the next turn detects EOF or an error
 				more, _ := rawio.Read(lc.fd, space[n:])
 				n += max(more, 0)
 			}
@@ -120,8 +120,11 @@ func (l *loop) readAhead(events []unix.EpollEvent) {
 			continue
 		}
 		if lc := l.conns[ev.Fd]; lc != nil && !lc.parked && lc.unsent == nil && lc.s.hasCapacity(smallRead) {
-			at := len(t.reads) * smallRead
-			t.reads = append(t.reads, rawio.Transfer{FD: lc.fd, B: t.in[at : at+smallRead]})
+			at, size := len(t.reads)*smallRead, smallRead
+			if lc.tls == nil && lc.s.readsLittle() {
+				size = smallIn
+			}
+			t.reads = append(t.reads, rawio.Transfer{FD: lc.fd, B: t.in[at : at+size]})
 			t.readers = append(t.readers, lc)
 		}
 	}

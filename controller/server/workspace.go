@@ -35,6 +35,8 @@ type workspace struct {
 	// The workspace's own buffers, set aside while it uses borrowed ones.
 	short   *commands
 	shortIn []byte
+	// widened is the small workspace that this one has replaced. A batch may point into its input.
+	widened *workspace
 
 	held time.Time // when the gate began to hold the batch; zero if the batch was not held
 
@@ -69,6 +71,10 @@ func smallWorkspace(in int) *workspace {
 func (w *workspace) recycle() {
 	switch {
 	case !w.small:
+		if w.widened != nil {
+			w.widened.recycle()
+			w.widened = nil
+		}
 		w.shrink()
 		workspaces.Put(w)
 	case max(len(w.in), cap(w.reply), w.ValueCapacity()) <= smallIn:
@@ -85,6 +91,10 @@ func (s *session) memoryIsShort() bool {
 	b := s.env.Budget
 	return min(b.Commands.Free(), b.Replies.Free()) < int64(workspaceCost) || s.queues.uploads.length.Load() > 0
 }
+
+// readsLittle reports whether the next read should take at most smallIn bytes. While the session waits for a large
+// workspace, all that it has read stays in memory.
+func (s *session) readsLittle() bool { return s.work == nil && s.memoryIsShort() }
 
 // space returns the memory for the next received bytes.
 func (s *session) space() []byte { return s.spaceFor(0) }
@@ -125,15 +135,23 @@ func (s *session) needsLargeWorkspace(more bool) bool {
 	return s.work.small && s.unread
 }
 
-// widen replaces a small workspace by a large one, in the middle of parsing a batch. The small one is not
-// recycled, as the batch points into it.
+// widen replaces a small workspace by a large one, in the middle of parsing a batch.
 func (s *session) widen() {
 	small := s.work
 	s.work = workspaces.Get().(*workspace)
-	copy(s.work.batch, small.batch[:s.n])
+	s.work.widened = small
+	swapRequests(s.work.batch, small.batch[:s.n])
 	s.start, s.end = 0, copy(s.work.in, small.in[s.start:s.end])
 	if s.out.empty() {
 		s.out.buf, s.work.reply = s.work.reply, nil
+	}
+}
+
+// swapRequests exchanges the requests of from with the first ones of to. A copy would share the buffers that a Request
+// keeps.
+func swapRequests(to, from []protocol.Request) {
+	for i := range from {
+		to[i], from[i] = from[i], to[i]
 	}
 }
 
