@@ -245,6 +245,26 @@ func TestAnswersWithoutSpace(t *testing.T) {
 	}
 }
 
+// The answers that are kept in case they were lost take no more memory with 4 shards than with one.
+func TestShardsDivideTheKeptAnswers(t *testing.T) {
+	for shares, wantKept := range map[int]bool{1: true, 4: false} {
+		c := newControllers(1)
+		c.Shares = shares
+		c.receive(c.request("lost"))
+		for range 100 {
+			c.outcomes(2, c.receive(c.request(string(make([]byte, 4<<10)))))
+		}
+		kept := false
+		c.Ask(time.Second, 0, func(_ uint64, frame []byte) {
+			_, again := c.Asked(1, frame, 5)
+			kept = len(again) > 0
+		})
+		if kept != wantKept {
+			t.Errorf("with %d shards, an answer is kept behind 400 KiB of others: %v", shares, kept)
+		}
+	}
+}
+
 func FuzzFrames(f *testing.F) {
 	c := newControllers(1)
 	frame := c.request("a", "b")

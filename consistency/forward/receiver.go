@@ -14,10 +14,11 @@ const (
 	// dedupWindow is the size of the deduplication window. A request that fewer than this many later requests have
 	// overtaken is still reported to its sender as not executed.
 	dedupWindow = 1 << 10
-	// sentBytes limits the bytes of sent answers that are kept in case they were lost. frameCost is the approximate
-	// overhead of each kept frame, in bytes.
-	sentBytes = 1 << 20
-	frameCost = 64
+	// sentBytes limits the bytes of sent answers that are kept in case they were lost. Shards divide it, but each has at least
+	// leastSentBytes. frameCost is the approximate overhead of each kept frame, in bytes.
+	sentBytes      = 1 << 20
+	leastSentBytes = sentBytes / 4
+	frameCost      = 64
 	// lateBytes limits the bytes of answers that wait for space in a connection's send queue. A single frame may
 	// exceed it. Answers wait for at most lateTimeout.
 	lateBytes   = 64 << 20
@@ -28,6 +29,9 @@ const (
 // bytes per sending process and never drops them: it cannot know that a process has ended, and
 // without the entry it would execute a duplicate, or report an executed request as not executed.
 type Receiver struct {
+	// Shares is the number of shards of the controller, each of which has a Receiver; 0 counts as 1.
+	Shares int
+
 	numbers map[process]*numbers
 	// late holds the answers that could not be sent yet, and sent holds the newest answers that were sent.
 	late, sent         []answers
@@ -143,7 +147,7 @@ func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Dura
 	case !wasSent && (r.lateSize == 0 || r.lateSize+len(frame) <= lateBytes):
 		r.late = append(r.late, answers{to: to, frame: frame, until: now + lateTimeout})
 		r.lateSize += len(frame)
-	case wasSent && len(frame) <= sentBytes/4:
+	case wasSent && len(frame) <= leastSentBytes:
 		a := answers{to: to, frame: frame}
 		if number, _, _, _, _, ok := nextRecord(frame, answerHead); ok {
 			if n := r.numbers[process{to, number >> numberBits}]; n != nil {
@@ -151,10 +155,10 @@ func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Dura
 			}
 		}
 		r.sent = append(r.sent, a)
-		r.sentSize += len(frame) + frameCost
-		n := 0
-		for ; r.sentSize > sentBytes; n++ {
-			r.sentSize -= len(r.sent[n].frame) + frameCost
+		r.sentSize += cap(frame) + frameCost
+		n, limit := 0, max(sentBytes/max(r.Shares, 1), leastSentBytes)
+		for ; r.sentSize > limit && n < len(r.sent)-1; n++ {
+			r.sentSize -= cap(r.sent[n].frame) + frameCost
 			r.sent[n].frame = nil
 		}
 		r.sent = r.sent[n:] // append copies the remaining elements when it grows the slice

@@ -157,7 +157,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		return e.replica.Export(ctx, w)
 	})
 	e.owners = owner.New(owner.Options{
-		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(),
+		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(), Shares: e.o.Shares,
 		Execute: e.execute, AwaitCapacity: e.await, Disconnect: e.cluster.Abort, Silence: e.cluster.Silence, Trace: e.o.Trace,
 	})
 	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {

@@ -80,6 +80,8 @@ type Options struct {
 	Network       wire.Network
 	// Nonce is a number that no other process of this member was given.
 	Nonce uint64
+	// Shares is how many shards share the memory of the controller; 0 counts as 1.
+	Shares int
 	// Execute decides and applies c.Ops[from:to] here.
 	Execute func(c *attune.Call, from, to int)
 	// AwaitCapacity waits until the backend has capacity for a Call that another member sent. It reports false if the
@@ -158,7 +160,7 @@ func New(o Options) *Router {
 	r := &Router{
 		Options: o, sender: forward.NewSender[[]*hop](o.Nonce), doubts: doubts{keys: make(map[attune.KeyHash]doubt)},
 		queues: make(map[uint64][]*hop), waits: make(map[*wait]struct{}),
-		busy: make(map[uint64]int), traced: make(map[uint64][]byte),
+		busy: make(map[uint64]int), traced: make(map[uint64][]byte), receiver: forward.Receiver{Shares: o.Shares},
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.work, r.abort = context.WithCancelCause(context.Background())

@@ -43,6 +43,7 @@ type Config struct {
 	Expect int // number of members that completes the bootstrap
 	// Sharded means that the controller has further groups, which share connections and ticks.
 	Sharded bool
+	Shares  int // how many groups share the memory of the controller; 0 counts as 1
 	// Rejoins means that the group also removes members that are merely absent. A removed member then requests
 	// admission again, instead of stopping.
 	Rejoins bool
@@ -150,6 +151,7 @@ func New(cfg Config, now time.Duration) (*Core, error) {
 	c := &Core{
 		cfg: cfg, st: &cfg.Machine.State, now: now, since: now, decider: machine.NewDecider(cfg.Machine, cfg.Rules),
 		in: newInbox(), sender: forward.NewSender[*request](cfg.Random()), members: newMembership(nil),
+		receiver: forward.Receiver{Shares: cfg.Shares},
 	}
 	// A response to a previous process of this member must not match a request of this one.
 	c.reads.counter = cfg.Random()
