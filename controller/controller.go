@@ -140,6 +140,9 @@ func (n *Node) Ready() error {
 // Addrs lists the client addresses, as bound.
 func (n *Node) Addrs() []string { return n.server.Addrs() }
 
+// Clients returns the number of open client connections.
+func (n *Node) Clients() int64 { return n.server.Stats().Open }
+
 // AdminAddr returns the HTTP address as bound, or "".
 func (n *Node) AdminAddr() string { return n.adminAddr }
 

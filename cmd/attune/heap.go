@@ -8,11 +8,12 @@ import (
 	"runtime/metrics"
 	"sync"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/limits"
 )
 
 // The garbage collector's memory limit is set slightly above the memory that the settings allow. If more is in
-// use, as with thousands of connections or a million tombstones, a fixed limit would make the collector run
+// use, as during a state transfer, a fixed limit would make the collector run
 // continuously and free nothing. So the limit is checked after each collection, and raised if necessary, as far
 // as the container allows.
 //
@@ -25,7 +26,18 @@ var heap struct {
 	watch sync.Once
 
 	mu           sync.Mutex
-	wanted, most int64 // the limit that the settings ask for, and the highest that the container allows
+	wanted, most int64        // the limit that the settings ask for, and the highest that the container allows
+	clients      func() int64 // returns the number of client connections; nil until the controller is open
+}
+
+// clientMemory is the memory that the sizing formula allows for each client connection, in bytes.
+const clientMemory = 8 << 10
+
+// countClients makes the garbage collector's memory limit grow with the client connections of node.
+func countClients(node *controller.Node) {
+	heap.mu.Lock()
+	defer heap.mu.Unlock()
+	heap.clients = node.Clients
 }
 
 // limitHeap tells the garbage collector how much memory the process may use, unless GOMEMLIMIT does.
@@ -57,6 +69,9 @@ func adjustHeapLimit() {
 	heap.mu.Lock()
 	defer heap.mu.Unlock()
 	use := readHeapUse()
+	if heap.clients != nil {
+		use.clients = heap.clients()
+	}
 	debug.SetMemoryLimit(use.limit(heap.wanted, heap.most))
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(use.growthPercent())
@@ -68,6 +83,7 @@ type heapUse struct {
 	live     int64
 	scanned  int64 // scannable bytes of live objects, stacks and variables: the work of a collection
 	overhead int64 // memory that counts against the limit, other than objects and free memory
+	clients  int64 // the number of client connections
 }
 
 func readHeapUse() heapUse {
@@ -80,13 +96,14 @@ func readHeapUse() heapUse {
 	return heapUse{live: bytes(0), scanned: bytes(1), overhead: bytes(2) - bytes(3) - bytes(4) - bytes(5)}
 }
 
-// limit returns the memory limit to set. That is wanted, or more if wanted leaves too little space for garbage,
-// but never more than most.
+// limit returns the memory limit to set. That is wanted and the allowance of the clients, or more if that leaves too
+// little space for garbage, but never more than most.
 func (u heapUse) limit(wanted, most int64) int64 {
 	// The first term covers the 3 % of its limit that the runtime keeps free. The other terms bound the CPU
 	// time that collections take per allocated byte.
-	garbage := u.live/32 + u.scanned/2 + 8<<20
-	return min(max(wanted, u.live+u.overhead+garbage), most)
+	garbage := u.live/32 + u.scanned/4 + 7<<20
+	allowed := wanted + min(u.clients*clientMemory, most-wanted) // wanted may be the largest int64
+	return min(max(allowed, u.live+u.overhead+garbage), most)
 }
 
 // growthPercent returns by how much the heap may grow until the next collection, as GOGC does.

@@ -9,9 +9,9 @@ func TestHeapLimitGivesWayToLiveMemory(t *testing.T) {
 	const wanted, container = 320 << 20, 400 << 20
 	for _, c := range []struct{ live, most, want int64 }{
 		{256 << 20, container, wanted},
-		{320 << 20, container, (320 + 10 + 10 + 4 + 8) << 20},
+		{320 << 20, container, (320 + 10 + 10 + 2 + 7) << 20},
 		{640 << 20, container, container},
-		{640 << 20, math.MaxInt64, (640 + 10 + 20 + 4 + 8) << 20},
+		{640 << 20, math.MaxInt64, (640 + 10 + 20 + 2 + 7) << 20},
 	} {
 		if got := (heapUse{live: c.live, scanned: 8 << 20, overhead: 10 << 20}).limit(wanted, c.most); got != c.want {
 			t.Errorf("%d MiB are live: a limit of %d MiB, want %d", c.live>>20, got>>20, c.want>>20)
@@ -19,6 +19,19 @@ func TestHeapLimitGivesWayToLiveMemory(t *testing.T) {
 	}
 	if u := readHeapUse(); u.overhead <= 0 { // it panics if the runtime lacks a metric
 		t.Errorf("%+v", u)
+	}
+}
+
+func TestHeapLimitGrowsWithTheClients(t *testing.T) {
+	use := heapUse{live: 256 << 20, clients: 2048}
+	for _, c := range []struct{ wanted, most, want int64 }{
+		{320 << 20, 400 << 20, 336 << 20},
+		{320 << 20, 330 << 20, 330 << 20},
+		{math.MaxInt64, math.MaxInt64, math.MaxInt64},
+	} {
+		if got := use.limit(c.wanted, c.most); got != c.want {
+			t.Errorf("%+v: a limit of %d", c, got)
+		}
 	}
 }
 

@@ -126,6 +126,7 @@ func serve(s settings, read func() (settings, error)) error {
 	if node == nil {
 		return err
 	}
+	countClients(node)
 	if s.listening != nil {
 		s.listening(node.Addrs())
 	}

@@ -71,7 +71,7 @@ func (c *Config) HeapLimit(container int64) int64 {
 	limit := int64(math.MaxInt64)
 	if c.MemoryLimit > 0 {
 		live := c.MemoryLimit + c.caches()
-		limit = live + live/8 + baseMemory - codeMemory // a little less than overheadPercent, as the limit is soft
+		limit = live + live/7 + baseMemory - codeMemory // a little less than overheadPercent, as the limit is soft
 	}
 	if container > 0 {
 		// The limit is soft: the heap exceeds it while a collection runs.
