@@ -78,7 +78,7 @@ var allowed = map[string][]string{
 	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica"},
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
 	"consistency/gossip/sketch":    {"internal/wire"},
-	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire"},
+	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "internal/budget"},
 	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget"},
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica", "internal/wire"},
 

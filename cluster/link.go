@@ -52,7 +52,8 @@ type frame struct {
 	head    [requestHead]byte
 	prefix  []byte // follows the head, and precedes the body
 	body    []byte
-	call    *call // the call, if the frame is a request; else nil
+	buffer  *[]byte // the memory of prefix or body, if it is to be recycled; else nil
+	call    *call   // the call, if the frame is a request; else nil
 }
 
 func (f *frame) size() int {
@@ -126,6 +127,7 @@ func (l *link) send(f frame) bool {
 	l.mu.Unlock()
 	if !ok {
 		l.stats.dropped.Add(1)
+		recycleBuffer(f.buffer)
 		return false
 	}
 	if f.kind != kindResponse { // a response gets no reply: counting it would cause pings for ever
@@ -308,6 +310,7 @@ func (l *link) release(batch []frame) int {
 	n := 0
 	for i := range batch {
 		n += batch[i].size()
+		recycleBuffer(batch[i].buffer)
 	}
 	clear(batch)
 	l.mu.Lock()

@@ -344,8 +344,8 @@ func (p *Port) Send(to uint64, class Class, kind byte, body []byte) bool {
 	return p.SendJoined(to, class, kind, nil, body)
 }
 
-// SendJoined is [Port.Send] of a body that consists of first and second. Only first, which should be short, is always
-// copied.
+// SendJoined is [Port.Send] of a body that consists of first and second. It copies first, so the caller may reuse
+// that memory at once.
 func (p *Port) SendJoined(to uint64, class Class, kind byte, first, second []byte) bool {
 	checkKind(kind)
 	if class >= Bulk || len(first)+len(second) > MaxFrame {
@@ -356,7 +356,16 @@ func (p *Port) SendJoined(to uint64, class Class, kind byte, first, second []byt
 		p.cluster.stats[class].dropped.Add(1)
 		return false
 	}
-	return l.send(frame{to: p.address(to), kind: kind, prefix: first, body: second})
+	f := frame{to: p.address(to), kind: kind, body: second}
+	if len(first) > 0 {
+		f.buffer = copyToBuffer(first)
+		if second == nil {
+			f.body = *f.buffer
+		} else {
+			f.prefix = *f.buffer
+		}
+	}
+	return l.send(f)
 }
 
 // Backlog returns the bytes that are queued for a peer, by all shards.

@@ -281,6 +281,7 @@ func (k *Core) fitMemory() {
 	origins := int64(len(k.peers.Near) + 1)
 	k.window.size = max(k.memory.Share()*3/2, k.windows.Most()) / origins
 	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(k.clock.Mono()))
+	k.state.Ring.OnlyOwnNeeded = !k.spread.Relays()
 	k.windows.Hold(k.unacknowledged() * origins)
 	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()))
 	k.memory.Hold(int64(k.state.Bytes()))

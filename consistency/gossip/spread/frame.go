@@ -11,7 +11,7 @@ import (
 // frame is an UPDATES frame. An update of [wire.FrameBytes] or more has a frame to itself, so that neither the sender
 // nor the receiver has to copy it.
 type frame struct {
-	body  []byte // nil if there is no update to send
+	body  []byte // nil if there is no update to send; valid until forgetFrames
 	large []byte // the data of such an update, in the memory of the ring; it follows body
 	next  uint64 // the ring position at which the next frame starts
 }
@@ -65,14 +65,14 @@ func (s *Spreader) gather(l *link, from uint64, wantAcks bool) frame {
 
 // encode builds a frame of the wanted updates, starting at ring position from.
 func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos uint64) bool) frame {
-	// The updates are measured first, so that the frame is allocated once, and no larger than it must be.
+	// The updates are measured first, so that the buffer grows at most once.
 	var prev wire.Update
 	size := 1 // the flags
 	s.chosen = s.chosen[:0]
 	to := from
 	for ; to < s.state.Sendable() && size < wire.FrameBytes; to++ {
 		u := s.state.Ring.At(to)
-		if !wanted(u.Origin, u.Seq, to) {
+		if u.Data == nil || !wanted(u.Origin, u.Seq, to) {
 			continue
 		}
 		if len(u.Data) >= wire.FrameBytes {
@@ -89,16 +89,30 @@ func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos 
 	if len(s.chosen) == 0 {
 		return frame{next: to}
 	}
-	body, prev := append(make([]byte, 0, size), flags), wire.Update{}
+	if s.bodies == nil {
+		s.bodies = s.scratch.Take()
+	}
+	start := len(s.bodies)
+	s.bodies, prev = append(slices.Grow(s.bodies, size), flags), wire.Update{}
 	for _, offset := range s.chosen {
 		u := s.state.Ring.At(from + uint64(offset))
-		body = wire.AppendUpdate(body, prev, u)
+		s.bodies = wire.AppendUpdate(s.bodies, prev, u)
 		prev = u
 	}
-	return frame{body: body, next: to}
+	return frame{body: s.bodies[start:], next: to}
 }
 
-// joiner is a network that can send a frame from two parts, as [cluster.Port] does.
+// forgetFrames releases the memory of all frames that were encoded since its last call.
+func (s *Spreader) forgetFrames() {
+	clear(s.shared)
+	s.shared = s.shared[:0]
+	if s.bodies != nil {
+		s.scratch.Return(s.bodies)
+		s.bodies = nil
+	}
+}
+
+// joiner is a network that copies the first part of a frame into memory that it reuses, as [cluster.Port] does.
 type joiner interface {
 	SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool
 }
@@ -107,12 +121,9 @@ var _ joiner = (*cluster.Port)(nil)
 
 // send queues a frame for a peer, and reports whether the connection has accepted it.
 func (s *Spreader) send(to uint64, f frame) (sent bool) {
-	switch net, joins := s.net.(joiner); {
-	case f.large == nil:
-		sent = s.net.Send(to, cluster.Log, wire.FrameUpdates, f.body)
-	case joins:
+	if net, ok := s.net.(joiner); ok {
 		sent = net.SendJoined(to, cluster.Log, wire.FrameUpdates, f.body, f.large)
-	default:
+	} else {
 		sent = s.net.Send(to, cluster.Log, wire.FrameUpdates, slices.Concat(f.body, f.large))
 	}
 	if sent {

@@ -190,6 +190,7 @@ func (s *Spreader) Step(from uint64, body []byte) {
 		}
 		return len(of) > 0 && seq >= of[0].first
 	}
+	defer s.forgetFrames()
 	for sent := 0; sent < missingBytes; {
 		f := s.encode(pos, 0, isWanted)
 		if f.empty() || !s.send(from, f) {

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 const (
@@ -42,7 +43,9 @@ type Spreader struct {
 	pastAt  time.Duration
 	flushed uint64        // ring position of the last Flush
 	shared  []sharedFrame // the frames of the current Flush
-	chosen  []uint32      // buffer of encode: ring positions, relative to the start of the frame
+	bodies  []byte        // the memory of frames, from scratch; nil between the calls of methods
+	scratch budget.Scratch
+	chosen  []uint32 // buffer of encode: ring positions, relative to the start of the frame
 	stats   Stats
 }
 
@@ -92,8 +95,7 @@ func (s *Spreader) Flush(wantAcks bool) int {
 			s.stream(s.link(p), wantAcks)
 		}
 	}
-	clear(s.shared)
-	s.shared = s.shared[:0]
+	s.forgetFrames()
 	return fresh
 }
 
@@ -106,6 +108,21 @@ func (s *Spreader) Unsent() uint64 {
 		}
 	}
 	return from
+}
+
+// Relays reports whether a neighbour is being sent the updates of other origins.
+func (s *Spreader) Relays() bool {
+	if len(s.peers.Order) > peers.FullMesh {
+		return true
+	}
+	for _, l := range s.links {
+		for origin := range l.resend {
+			if origin != s.state.ID {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // stream sends a peer the updates in the ring that it needs.
@@ -174,6 +191,7 @@ func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
 		if !f.empty() && s.send(l.ID, f) {
 			l.tries++
 		}
+		s.forgetFrames()
 	}
 }
 

@@ -138,33 +138,19 @@ func TestRequestedUpdatesAreSent(t *testing.T) {
 	}
 }
 
-// The ring has the updates of all origins, of which a frame takes a part.
-func TestAFrameTakesNoMoreMemoryThanItNeeds(t *testing.T) {
-	m := newMember(t)
-	for seq := range uint64(5000) {
-		m.receive(seq + 1)
-	}
-	for _, every := range []uint64{1, 3, 200} {
-		frame := m.encode(0, 0, func(_, seq, _ uint64) bool { return seq%every == 0 }).body
-		if len(frame) == 0 || cap(frame) != len(frame) {
-			t.Errorf("one update in %d: a frame of %d bytes takes %d", every, len(frame), cap(frame))
-		}
-	}
-}
-
 // joining is a network that records the memory of the frames that it is given.
 type joining struct {
 	*member
 	parts map[uint64][]*byte // for each peer, the first byte of the last part of each frame
 }
 
-func (j joining) Send(to uint64, class cluster.Class, kind byte, body []byte) bool {
-	return j.SendJoined(to, class, kind, nil, body)
-}
-
 func (j joining) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
-	j.parts[to] = append(j.parts[to], &second[0])
-	return j.member.Send(to, class, kind, slices.Concat(first, second))
+	last := first
+	if second != nil {
+		last = second
+	}
+	j.parts[to] = append(j.parts[to], &last[0])
+	return j.Send(to, class, kind, slices.Concat(first, second))
 }
 
 // Each frame is encoded once for all peers, and a large update is sent alone, from the memory of the ring.

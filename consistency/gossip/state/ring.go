@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// chunkSize is the ring's unit of allocation, in bytes. Each shard has two chunks that are partly empty.
+	// chunkSize is the ring's unit of allocation, in bytes. Each shard has four chunks that are partly empty.
 	chunkSize = 32 << 10
 	// ringOwn is the size from which an update has its own allocation in the ring.
 	ringOwn = chunkSize / 8
@@ -25,20 +25,32 @@ type Ring struct {
 	// Updates from position Needed on are kept even above Limit, until the ring holds Most bytes.
 	Needed uint64
 	Most   int
+	// OnlyOwnNeeded means that Needed does not apply to the updates of other origins. These arrive at a pace that no
+	// window here bounds, and would otherwise push out the updates that a peer has not been sent.
+	OnlyOwnNeeded bool
 
-	bytes   int
-	first   uint64  // position of entries[head]
-	entries []place // free of pointers, so that the garbage collector need not scan some 100,000 entries
-	head    int
+	self       uint64 // the origin of own updates
+	others     int    // the part of bytes that is the data of other origins
+	firstOther uint64 // no update of another origin before this position has its data
+	bytes      int
+	first      uint64  // position of entries[head]
+	entries    []place // free of pointers, so that the garbage collector need not scan some 100,000 entries
+	head       int
 	// keep is the position from which no update is dropped, whatever the limit: the journal lacks these updates.
 	keep uint64
 	// dropped is, for each origin, the newest seq that is no longer in the ring.
 	dropped map[uint64]uint64
 
-	chunks  []chunk
-	chunk0  uint32 // number of chunks[0]
-	fill    uint32 // number of the chunk that is being filled
-	filling bool   // whether fill is valid
+	chunks []chunk
+	chunk0 uint32 // number of chunks[0]
+	// Own updates and others have separate chunks, so that dropping the others frees memory.
+	ownFill, otherFill fill
+}
+
+// fill names the chunk that is being filled, if there is one.
+type fill struct {
+	chunk uint32
+	valid bool
 }
 
 // place is the location of an update's data in the chunks.
@@ -46,6 +58,7 @@ type place struct {
 	origin, seq uint64
 	chunk       uint32 // the number of the chunk
 	from, n     uint32
+	gone        bool // the data was dropped before its turn
 }
 
 // chunk is a block of memory that holds either one large update or many small ones.
@@ -55,8 +68,8 @@ type chunk struct {
 	shared bool   // it holds many updates, and was taken from spareChunks
 }
 
-func newRing(limit int) Ring {
-	return Ring{Limit: limit, keep: math.MaxUint64, dropped: make(map[uint64]uint64)}
+func newRing(self uint64, limit int) Ring {
+	return Ring{self: self, Limit: limit, keep: math.MaxUint64, dropped: make(map[uint64]uint64)}
 }
 
 // First is the position of the oldest update.
@@ -68,11 +81,17 @@ func (r *Ring) Dropped(origin uint64) uint64 { return r.dropped[origin] }
 // Next is the position after the newest update.
 func (r *Ring) Next() uint64 { return r.first + uint64(len(r.entries)-r.head) }
 
-// At is the update at a position between First and Next. Its data is valid until the ring changes.
+// At is the update at a position between First and Next. Its data is valid until the ring changes, and nil if the
+// update was dropped before its turn.
 func (r *Ring) At(pos uint64) wire.Update {
-	e := &r.entries[r.head+int(pos-r.first)]
+	e := r.place(pos)
+	if e.gone {
+		return wire.Update{Origin: e.origin, Seq: e.seq}
+	}
 	return wire.Update{Origin: e.origin, Seq: e.seq, Data: r.chunk(e.chunk).data[e.from : e.from+e.n : e.from+e.n]}
 }
+
+func (r *Ring) place(pos uint64) *place { return &r.entries[r.head+int(pos-r.first)] }
 
 // Holds estimates how many updates fit into the ring.
 func (r *Ring) Holds() uint64 {
@@ -89,37 +108,64 @@ func cost(n int) int { return n + 40 }
 func (r *Ring) add(u wire.Update) {
 	r.entries = append(r.entries, r.store(u))
 	r.bytes += cost(len(u.Data))
+	if u.Origin != r.self {
+		r.others += len(u.Data)
+	}
 	r.trim()
 }
 
 // trim drops the updates that exceed the limits, but never the newest.
 func (r *Ring) trim() {
 	for r.bytes > r.Limit && len(r.entries)-r.head > 1 && r.first < r.keep {
-		if r.first >= r.Needed && r.bytes <= r.Most {
+		needed := r.first >= r.Needed
+		if needed && r.dropOther() {
+			continue
+		}
+		if needed && r.bytes <= r.Most {
 			return
 		}
 		r.Drop()
 	}
 }
 
-// store places the data of u in a chunk, and returns its location.
-func (r *Ring) store(u wire.Update) place {
-	if len(u.Data) >= ringOwn {
-		return place{u.Origin, u.Seq, r.push(chunk{data: u.Data, live: 1}), 0, uint32(len(u.Data))}
+// dropOther drops the oldest update of another origin before its turn, if those exceed Limit or the ring exceeds Most.
+// It reports whether it did.
+func (r *Ring) dropOther() bool {
+	if !r.OnlyOwnNeeded || (r.others <= r.Limit && r.bytes <= r.Most) {
+		return false
 	}
-	if !r.filling || chunkSize-len(r.chunk(r.fill).data) < len(u.Data) {
-		data := spareChunks.Get().(*[chunkSize]byte)[:0]
-		full, was := r.fill, r.filling
-		r.fill, r.filling = r.push(chunk{data: data, shared: true}), true
-		if was {
-			r.release(full)
+	for r.firstOther = max(r.firstOther, r.first); r.firstOther < min(r.keep, r.Next()-1); r.firstOther++ {
+		if e := r.place(r.firstOther); e.origin != r.self && !e.gone {
+			r.dropData(e)
+			return true
 		}
 	}
-	c := r.chunk(r.fill)
-	from := len(c.data)
+	return false
+}
+
+// store places the data of u in a chunk, and returns its location.
+func (r *Ring) store(u wire.Update) place {
+	at := place{origin: u.Origin, seq: u.Seq, n: uint32(len(u.Data))}
+	if len(u.Data) >= ringOwn {
+		at.chunk = r.push(chunk{data: u.Data, live: 1})
+		return at
+	}
+	f := r.fillOf(u.Origin)
+	if !f.valid || chunkSize-len(r.chunk(f.chunk).data) < len(u.Data) {
+		*f = fill{chunk: r.push(chunk{data: spareChunks.Get().(*[chunkSize]byte)[:0], shared: true}), valid: true}
+	}
+	c := r.chunk(f.chunk)
+	at.chunk, at.from = f.chunk, uint32(len(c.data))
 	c.data = append(c.data, u.Data...)
 	c.live++
-	return place{u.Origin, u.Seq, r.fill, uint32(from), uint32(len(u.Data))}
+	return at
+}
+
+func (r *Ring) fillOf(origin uint64) *fill {
+	if origin == r.self {
+		return &r.ownFill
+	}
+	return &r.otherFill
 }
 
 // push adds a chunk and returns its number.
@@ -130,11 +176,21 @@ func (r *Ring) push(c chunk) uint32 {
 
 func (r *Ring) chunk(number uint32) *chunk { return &r.chunks[number-r.chunk0] }
 
-// release frees an empty chunk, unless it is being filled.
-func (r *Ring) release(number uint32) {
-	c := r.chunk(number)
-	if c.live > 0 || (r.filling && number == r.fill) {
+// dropData drops the data of an update, and frees its chunk if that is empty then.
+func (r *Ring) dropData(e *place) {
+	e.gone = true
+	r.bytes -= int(e.n)
+	if e.origin != r.self {
+		r.others -= int(e.n)
+	}
+	r.dropped[e.origin] = max(r.dropped[e.origin], e.seq)
+	c := r.chunk(e.chunk)
+	c.live--
+	if c.live > 0 {
 		return
+	}
+	if f := r.fillOf(e.origin); f.chunk == e.chunk {
+		f.valid = false
 	}
 	if c.shared {
 		spareChunks.Put((*[chunkSize]byte)(c.data[:chunkSize]))
@@ -146,16 +202,22 @@ func (r *Ring) release(number uint32) {
 
 // Drop drops the oldest update.
 func (r *Ring) Drop() {
-	e := &r.entries[r.head]
-	r.bytes -= cost(int(e.n))
-	r.dropped[e.origin] = max(r.dropped[e.origin], e.seq)
-	r.chunk(e.chunk).live--
-	r.release(e.chunk)
+	if e := &r.entries[r.head]; !e.gone {
+		r.dropData(e)
+	}
+	r.bytes -= cost(0)
 	r.head++
 	r.first++
-	// Compact once half is dropped, so that the amortized cost is constant.
-	if r.head > 1024 && r.head > len(r.entries)/2 {
-		n := copy(r.entries, r.entries[r.head:])
-		r.entries, r.head = r.entries[:n], 0
+	if r.head > 256 && r.head > len(r.entries)/4 { // so that the amortized cost is constant
+		r.compact()
 	}
+}
+
+// compact removes the places of dropped updates. With small updates, places are most of the ring's memory.
+func (r *Ring) compact() {
+	kept, to := r.entries[r.head:], r.entries[:0]
+	if cap(to) > 2*(len(kept)+256) {
+		to = make([]place, 0, len(kept)*3/2)
+	}
+	r.entries, r.head = append(to, kept...), 0
 }

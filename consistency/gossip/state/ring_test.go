@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -13,7 +14,7 @@ import (
 func bytesOf(n int) []byte { return []byte(strings.Repeat("v", n)) }
 
 func TestRingIsBounded(t *testing.T) {
-	r := newRing(1 << 10)
+	r := newRing(1, 1<<10)
 	for seq := uint64(1); seq <= 3000; seq++ {
 		r.add(wire.Update{Origin: 1 + seq%2, Seq: seq, Data: bytesOf(100)})
 		if r.bytes > 1<<10 {
@@ -58,7 +59,7 @@ func TestBulkTheRingKeepsWhatItIsGiven(t *testing.T) {
 	sizes := []int{0, 1, 100, 3000, ringOwn - 1, ringOwn, chunkSize, 2 * chunkSize}
 	for range 20 {
 		const limit = 2 << 20
-		r := newRing(limit)
+		r := newRing(1, limit)
 		given := make(map[uint64][]byte) // by seq
 		for seq := uint64(1); seq <= 2000; seq++ {
 			n := sizes[rng.IntN(len(sizes))]
@@ -92,7 +93,7 @@ func TestBulkTheRingKeepsWhatItIsGiven(t *testing.T) {
 // Updates that a peer has not been sent may exceed the limit, but not the most.
 func TestTheRingKeepsNeededUpdates(t *testing.T) {
 	each := cost(100)
-	r := newRing(10 * each)
+	r := newRing(1, 10*each)
 	r.Needed, r.Most = 5, 30*each
 	add := func(n int) {
 		for range n {
@@ -111,5 +112,45 @@ func TestTheRingKeepsNeededUpdates(t *testing.T) {
 	r.trim()
 	if r.bytes != r.Limit {
 		t.Errorf("the ring has %d bytes after all was sent", r.bytes)
+	}
+}
+
+// While a peer has not been sent own updates, those of other origins give way, however many arrive.
+func TestOtherOriginsDoNotPushOutNeededUpdates(t *testing.T) {
+	const limit, size = 4 * chunkSize, 1000
+	r := newRing(1, limit)
+	r.Most, r.OnlyOwnNeeded = 8*limit, true
+	for seq := uint64(1); seq <= 3000; seq++ {
+		if seq%10 == 0 {
+			r.add(wire.Update{Origin: 1, Seq: seq / 10, Data: bytes.Repeat([]byte{byte(seq / 10)}, size)})
+		}
+		r.add(wire.Update{Origin: 2, Seq: seq, Data: bytes.Repeat([]byte{byte(seq)}, size)})
+	}
+	kept := make(map[uint64]int)
+	for pos := r.First(); pos < r.Next(); pos++ {
+		u := r.At(pos)
+		if (u.Data == nil) != (u.Seq <= r.Dropped(u.Origin)) || bytes.Count(u.Data, []byte{byte(u.Seq)}) != len(u.Data) {
+			t.Fatalf("update %d of origin %d has %d bytes, and %d are dropped", u.Seq, u.Origin, len(u.Data), r.Dropped(u.Origin))
+		}
+		kept[u.Origin] += len(u.Data) / size
+	}
+	if kept[1] != 300 || kept[2] != limit/size {
+		t.Errorf("kept, by origin: %v", kept)
+	}
+	takes := 0
+	for _, c := range r.chunks {
+		takes += cap(c.data)
+	}
+	if most := 300*size + limit + 4*chunkSize; takes > most {
+		t.Errorf("the chunks take %d bytes, at most %d should be", takes, most)
+	}
+
+	// The lists shrink again, although one chunk is never filled.
+	r.Needed = math.MaxUint64
+	for seq := uint64(3001); seq <= 6000; seq++ {
+		r.add(wire.Update{Origin: 2, Seq: seq, Data: make([]byte, size)})
+	}
+	if r.bytes > limit || len(r.chunks) > 6 || cap(r.entries) > 1024 {
+		t.Errorf("%d bytes in %d chunks, and %d places, after all was sent", r.bytes, len(r.chunks), cap(r.entries))
 	}
 }

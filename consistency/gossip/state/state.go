@@ -84,7 +84,7 @@ type Stats struct {
 // New returns the state of a member that has seen no update.
 func New(o Options) *State {
 	s := &State{
-		Options: o, Ring: newRing(RingBytes), Aside: HeldBytes, vector: make(map[uint64]*progress), ready: make(chan struct{}, 1),
+		Options: o, Ring: newRing(o.ID, RingBytes), Aside: HeldBytes, vector: make(map[uint64]*progress), ready: make(chan struct{}, 1),
 		held:  held{origin: make(map[uint64]map[uint64]heldUpdate)},
 		batch: make([]heldUpdate, 0, lookahead), deps: make([]wire.Dependency, 0, 8*lookahead),
 	}
