@@ -48,7 +48,7 @@ func (c *Collector) chargeTombstones(now time.Duration) {
 	if p.overflows && now >= p.warnAfter {
 		p.warnAfter = now + warnEvery
 		c.state.Log.Warn("writes are slowed down until tombstones are collected, as these take half of memory-limit",
-			zap.String("why", c.stats.Waits), zap.Int64("tombstones", c.state.Replica.Tombstones()))
+			zap.Int64("tombstones", c.state.Replica.Tombstones()))
 	}
 }
 

@@ -58,6 +58,12 @@ const (
 	// LagFor is how long an origin's entry must stay behind a peer's, without progress, before this member
 	// reconciles. Updates that are still in any ring would have been retransmitted by then.
 	LagFor = 2 * time.Second
+	// farLagFor replaces LagFor if the peer is ahead by more updates than its ring usually holds. It is not 0, because
+	// a ring holds more while peers need that.
+	farLagFor = 500 * time.Millisecond
+	// differFor is how long replicas with the same updates must differ in the same way before they reconcile. A digest
+	// does not show that its sender is still dropping tombstones, but then the difference changes with each tick.
+	differFor = 4 * peers.DigestEvery
 	// jitter keeps members that notice the same difference from pulling at the same time.
 	jitter = 300 * time.Millisecond
 	// maxPullBackoff is the longest time between pulls that change nothing.
@@ -90,10 +96,10 @@ type Reconciler struct {
 	pull *pull // nil if none is under way
 
 	// When to pull.
-	turn      int            // index in peers.Near of the next peer to compare with
-	lags      map[uint64]lag // the origins for which a peer has more updates
-	unequal   map[uint64]int // per peer, consecutive digests with an equal vector but different data
-	source    uint64         // the source of the planned pull, which starts at due; 0 if none
+	turn      int                   // index in peers.Near of the next peer to compare with
+	lags      map[uint64]lag        // the origins for which a peer has more updates
+	unequal   map[uint64]difference // the peers that had the same updates, but other items
+	source    uint64                // the source of the planned pull, which starts at due; 0 if none
 	due       time.Duration
 	notBefore time.Duration // no pull is planned earlier
 	backoff   time.Duration
@@ -168,6 +174,12 @@ type pull struct {
 	moved              bool
 }
 
+// difference is how the items of a peer differ from those here, and since when.
+type difference struct {
+	sum   uint64 // XOR of the checksums of the items that only one side has
+	since time.Duration
+}
+
 // redo is a part that must be requested again with more cells.
 type redo struct{ part, cells int }
 
@@ -175,7 +187,7 @@ type redo struct{ part, cells int }
 func New(st *state.State, table *peers.Table, net wire.Network, rate *repair.Limiter) *Reconciler {
 	return &Reconciler{
 		state: st, peers: table, net: net, rate: rate, secret: st.Secret(), random: st.ID,
-		lags: make(map[uint64]lag), unequal: make(map[uint64]int), serving: make(map[uint64]time.Duration),
+		lags: make(map[uint64]lag), unequal: make(map[uint64]difference), serving: make(map[uint64]time.Duration),
 	}
 }
 
@@ -211,16 +223,20 @@ func (r *Reconciler) sameItems(p *peers.Peer) bool {
 	return p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell()
 }
 
-// OnDigest processes a digest of p: equal vectors with different sketches or floors, twice
-// in a row, mean that the replicas have diverged.
+// OnDigest processes a digest of p: equal vectors with sketches or floors that keep differing mean that the replicas
+// have diverged.
 func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
-	sameUpdates := r.state.Synced && p.ReportedHash == r.state.Hash()
-	if !sameUpdates || r.sameItems(p) || !r.Collector.SameHorizon(p) {
+	if sameUpdates := r.state.Synced && p.ReportedHash == r.state.Hash(); !sameUpdates {
+		return
+	}
+	if r.sameItems(p) || !r.Collector.SameHorizon(p) {
 		delete(r.unequal, p.ID)
 		return
 	}
-	r.unequal[p.ID]++
-	if r.unequal[p.ID] >= 2 {
+	sum := p.Cell.Sum ^ r.state.Cell().Sum
+	if d, ok := r.unequal[p.ID]; !ok || d.sum != sum {
+		r.unequal[p.ID] = difference{sum, now}
+	} else if now-d.since >= differFor {
 		r.plan(p, now)
 	}
 }
@@ -258,7 +274,7 @@ func (r *Reconciler) usable(p *peers.Peer, now time.Duration) bool {
 }
 
 // lagging reports whether p has updates that retransmission will not deliver: p is ahead for an origin that makes no
-// progress here, or by more updates than p's ring holds.
+// progress here.
 func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
 	if !r.usable(p, now) || p.Hash == r.state.Hash() {
 		return false
@@ -268,11 +284,13 @@ func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
 		if o == r.state.ID || h.Seq <= own {
 			continue
 		}
+		patience := LagFor
 		if h.Seq-own > 2*r.state.Ring.Holds() {
-			long = true // probably more than p's ring holds
-		} else if l, ok := r.lags[o]; !ok || l.seq != own {
+			patience = farLagFor
+		}
+		if l, ok := r.lags[o]; !ok || l.seq != own {
 			r.lags[o] = lag{own, now}
-		} else if now-l.since >= LagFor {
+		} else if now-l.since >= patience {
 			long = true
 		}
 	}

@@ -355,3 +355,48 @@ func BenchmarkReconcile(b *testing.B) {
 		})
 	}
 }
+
+// digest gives the puller a digest of the source, and reports whether a pull is planned or has begun since the start.
+func (s *pair) digest(d *wire.Digest) (pulls bool) {
+	r := s.puller
+	p := r.peers.ByID[sourceID]
+	p.Update(d, r.state.Clock, s.now)
+	r.OnDigest(p, s.now)
+	s.run(peers.DigestEvery)
+	return r.source != 0 || s.compared > 0
+}
+
+// While the source drops tombstones that the puller has dropped already, they differ, but have not diverged.
+func TestOnlyALastingDifferenceIsReconciled(t *testing.T) {
+	s := newPair(t, false)
+	var d wire.Digest
+	for d.Cell.Sum = 20; d.Cell.Sum > 1; d.Cell.Sum-- {
+		if s.digest(&d) || s.digest(&d) {
+			t.Fatal("a pull for a difference that changes")
+		}
+	}
+	for began := s.now; !s.digest(&d); {
+		if s.now-began > differFor {
+			t.Fatal("no pull for a difference that stays")
+		}
+	}
+}
+
+// Under load a peer may be ahead by more updates than a ring usually holds. They need no pull while they arrive.
+func TestOnlyALagWithoutProgressIsReconciled(t *testing.T) {
+	s := newPair(t, false)
+	ahead := []wire.Dependency{{Origin: sourceID, Seq: 1 << 30}}
+	d := wire.Digest{Entries: ahead, Hash: wire.Mix(sourceID, ahead[0].Seq)}
+	for i := range 60 {
+		s.source.set(fmt.Sprint(i), []byte("v"))
+		s.puller.state.Receive(wire.AppendUpdate([]byte{0}, wire.Update{}, s.source.state.Ring.At(uint64(i))))
+		if s.digest(&d) {
+			t.Fatal("a pull while updates arrive")
+		}
+	}
+	for began := s.now; !s.digest(&d); {
+		if s.now-began > farLagFor {
+			t.Fatal("no pull, although no update arrives")
+		}
+	}
+}

@@ -60,23 +60,35 @@ func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (m
 
 // Between returns the held updates between t.Vector and t.Need. ok is false if one of them is missing.
 func (s *State) Between(t *Transfer) (us []wire.Decoded, ok bool) {
+	n := 0
+	for origin, seq := range s.needed(t) { // first without allocating, as a pull that waits asks in each tick
+		if !s.held.has(origin, seq) {
+			return nil, false
+		}
+		n++
+	}
+	us = make([]wire.Decoded, 0, n)
+	for origin, seq := range s.needed(t) {
+		us = append(us, s.held.origin[origin][seq].Decoded)
+	}
+	return us, true
+}
+
+// needed yields the updates of other origins between t.Vector and t.Need that have not taken effect.
+func (s *State) needed(t *Transfer) iter.Seq2[uint64, uint64] {
 	first := make(map[uint64]uint64, len(t.Vector))
 	for _, d := range t.Vector {
 		first[d.Origin] = d.Seq
 	}
-	for _, d := range t.Need {
-		if d.Origin == s.ID {
-			continue
-		}
-		for seq := max(s.Seq(d.Origin), first[d.Origin]) + 1; seq <= d.Seq; seq++ {
-			u, ok := s.held.origin[d.Origin][seq]
-			if !ok {
-				return nil, false
+	return func(yield func(origin, seq uint64) bool) {
+		for _, d := range t.Need {
+			for seq := max(s.Seq(d.Origin), first[d.Origin]) + 1; d.Origin != s.ID && seq <= d.Seq; seq++ {
+				if !yield(d.Origin, seq) {
+					return
+				}
 			}
-			us = append(us, u.Decoded)
 		}
 	}
-	return us, true
 }
 
 // Install atomically applies the entries of a transfer and the updates of [State.Between], and ends
