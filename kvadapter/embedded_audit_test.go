@@ -135,6 +135,13 @@ func (s *Indexed) audit() error {
 	if len(held) != 0 {
 		return fmt.Errorf("%d chunks of records are not in use", len(held))
 	}
+	surplus := int64(len(s.spare))
+	for c := range s.classes {
+		surplus += free[c] / int64(s.classes[c].perPage)
+	}
+	if surplus != s.surplus.Load() {
+		return fmt.Errorf("%d pages are surplus, counted %d", surplus, s.surplus.Load())
+	}
 	for c := range s.classes {
 		cl := &s.classes[c]
 		if cl.free.Load() != free[c] || cl.pages.Load() != perClass[c] {

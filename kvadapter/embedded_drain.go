@@ -77,7 +77,7 @@ func (a *arena) claim(c uint8) (n uint32, ok bool) {
 	pg := a.page(n)
 	cl.unlink(&a.pool, pg)
 	pg.draining = true
-	cl.free.Add(int64(pg.live) - int64(cl.perPage))
+	cl.addFree(&a.pool, int64(pg.live)-int64(cl.perPage))
 	a.drain.found = a.drain.found[:0]
 	for slot := range int(pg.carved) {
 		if b := pg.buf[slot*cl.size:]; b[offKind] != kindFree {
@@ -113,7 +113,7 @@ func (a *arena) empty(c uint8, n uint32) bool {
 		}
 	}
 	if free := int64(cl.perPage) - int64(pg.live); free > 0 {
-		cl.free.Add(free)
+		cl.addFree(&a.pool, free)
 		cl.link(&a.pool, n, pg)
 	}
 	return false

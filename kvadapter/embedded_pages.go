@@ -54,7 +54,8 @@ type class struct {
 	nonEmpty uint16           // guarded by mu: bit i is set if bands[i] has a page
 
 	// free counts the free chunks of the pages in bands. Written under mu.
-	free atomic.Int64
+	free  atomic.Int64
+	whole int64 // guarded by mu: free, in whole pages
 	// pages counts the pages of the class. Written under mu.
 	pages atomic.Int64
 }
@@ -98,7 +99,8 @@ type pool struct {
 	pages atomic.Int64 // buffers held, spare ones included
 	taken atomic.Int64 // bytes allocated, with overhead; see embedded.Stats
 	used  atomic.Int64 // the part of taken that live records use
-	inUse atomic.Int64 // how many classes have a page
+	// surplus counts the spare pages, and those that draining could free: the whole pages in the free chunks of each class.
+	surplus atomic.Int64
 }
 
 // maxSpare limits the pages kept for reuse. Further pages are left to the garbage collector, so
@@ -171,7 +173,7 @@ func (p *pool) alloc(c, kind uint8, name []byte) Handle {
 		pg.carved++
 	}
 	pg.live++
-	cl.free.Add(-1)
+	cl.addFree(p, -1)
 	cl.rank(p, n, pg)
 	b := pg.buf[slot*cl.size:]
 	copy(b[offName:], name)
@@ -196,10 +198,10 @@ func (p *pool) release(h Handle) {
 	}
 	binary.LittleEndian.PutUint16(b[offName:], pg.firstFree)
 	pg.firstFree = uint16(slot) + 1
-	cl.free.Add(1)
+	cl.addFree(p, 1)
 	if pg.live == 0 {
 		cl.unlink(p, pg)
-		cl.free.Add(-int64(cl.perPage))
+		cl.addFree(p, -int64(cl.perPage))
 		p.freePage(cl, n)
 		return
 	}
@@ -208,6 +210,14 @@ func (p *pool) release(h Handle) {
 		return
 	}
 	cl.rank(p, n, pg)
+}
+
+// addFree counts n more free chunks; n may be negative. Callers hold mu.
+func (cl *class) addFree(p *pool, n int64) {
+	if whole := int64(uint32(cl.free.Add(n)) / uint32(cl.perPage)); whole != cl.whole {
+		p.surplus.Add(whole - cl.whole)
+		cl.whole = whole
+	}
 }
 
 // bandOf returns the band for a page that has live chunks in use.
@@ -260,6 +270,7 @@ func (p *pool) newPage(c uint8) uint32 {
 		buf = p.spare[last]
 		p.spare[last] = nil
 		p.spare = p.spare[:last]
+		p.surplus.Add(-1)
 	}
 	p.mu.Unlock()
 	if n == 0 {
@@ -274,10 +285,8 @@ func (p *pool) newPage(c uint8) uint32 {
 	pg := p.page(n)
 	*pg = page{buf: buf, size: uint16(cl.size), class: c}
 	cl.link(p, n, pg)
-	cl.free.Add(int64(cl.perPage))
-	if cl.pages.Add(1) == 1 {
-		p.inUse.Add(1)
-	}
+	cl.addFree(p, int64(cl.perPage))
+	cl.pages.Add(1)
 	return n
 }
 
@@ -310,9 +319,7 @@ func (p *pool) takeNumberLocked() uint32 {
 
 // freePage frees a page of cl that is in no band and has no chunk in use. Callers hold the class's mu.
 func (p *pool) freePage(cl *class, n uint32) {
-	if cl.pages.Add(-1) == 0 {
-		p.inUse.Add(-1)
-	}
+	cl.pages.Add(-1)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := int(n >> leafBits)
@@ -326,8 +333,9 @@ func (p *pool) freePage(cl *class, n uint32) {
 		p.top[i].Store(nil)
 	}
 	p.first = min(p.first, i)
-	if len(p.spare) < maxSpare && p.slack() <= 0 {
+	if len(p.spare) < maxSpare && p.slack()+pageCost <= 0 {
 		p.spare = append(p.spare, buf)
+		p.surplus.Add(1)
 		return
 	}
 	p.pages.Add(-1)
@@ -341,15 +349,12 @@ func (p *pool) dropSpare() {
 	n := int64(len(p.spare))
 	clear(p.spare)
 	p.spare = p.spare[:0]
+	p.surplus.Add(-n)
 	p.pages.Add(-n)
 	p.taken.Add(-n * pageCost)
 }
 
-// slack is the number of allocated bytes above the budget for the live records: their size plus a 64th, a page for
-// each class in use, and leastSpare pages. It is tight because each shard has a pool, and memory-limit counts only the
-// records. The budget is within the bound of Records.Used, and can always be met: while it is exceeded, either a page
-// is spare or some class has a page's worth of free chunks, so that one of its pages can be drained into the rest.
-func (p *pool) slack() int64 {
-	used := p.used.Load()
-	return p.taken.Load() - used - used/64 - (p.inUse.Load()+leastSpare)*pageCost
-}
+// slack returns by how many bytes the surplus pages exceed their allowance: a 64th of the live records, and leastSpare
+// pages. The allowance is tight because each shard has a pool. Besides the surplus, less than a page is free in each
+// class, so the whole is within the bound of Records.Used.
+func (p *pool) slack() int64 { return (p.surplus.Load()-leastSpare)*pageCost - p.used.Load()/64 }

@@ -250,3 +250,6 @@ func (a *arena) Prefetch(h Handle) {
 
 // Used implements Records.
 func (a *arena) Used() int64 { return a.used.Load() }
+
+// Unused implements Records.
+func (a *arena) Unused() int64 { return a.taken.Load() - a.used.Load() }

@@ -41,6 +41,8 @@ type Records interface {
 	// Used is the memory of the records in bytes, overhead included. The memory taken from the
 	// operating system stays within 2 % of it, plus 2 MiB.
 	Used() int64
+	// Unused is the memory in bytes that was taken besides Used: the free parts of pages.
+	Unused() int64
 	// Compact moves records to keep the memory within the bound that Used describes. Call it after Write and Free,
 	// without holding a lock of the index. It stops after a few hundred moves, and reports whether it is worth
 	// calling again.

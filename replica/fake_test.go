@@ -171,6 +171,8 @@ func (m *memory) Prefetch(h kvadapter.Handle) { m.key(h) }
 
 func (m *memory) Compact() bool { return false }
 
+func (m *memory) Unused() int64 { return 0 }
+
 func (m *memory) Used() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -13,6 +13,9 @@ const (
 	// 1/poolReserve of a pool is held in reserve. A replica that begins to grow uses the reserve while the large
 	// ones evict.
 	poolReserve = 16
+	// The backends of a pool may have 1/unusedPart of its limit unused, or leastUnused bytes, before that counts.
+	// Each may have unusedEach bytes besides, as it keeps a few pages whatever is evicted.
+	unusedPart, leastUnused, unusedEach = 32, 4 << 20, 160 << 10
 )
 
 // Pool divides one memory limit among replicas by need. While memory is free, any replica may use it. When the pool
@@ -97,6 +100,7 @@ func (p *Pool) divideLocked() {
 		}
 		return
 	}
+	limit -= p.excessUnused()
 	free := limit
 	for i := range p.claims {
 		c := &p.claims[i]
@@ -105,7 +109,7 @@ func (p *Pool) divideLocked() {
 	}
 	p.percent.Store((limit - free) * 100 / limit)
 	share := limit / int64(len(p.claims))
-	level := p.offerLevel(share)
+	level := p.offerLevel(limit, share)
 	for i := range p.claims {
 		c := &p.claims[i]
 		r := c.Replica
@@ -121,17 +125,30 @@ func (p *Pool) divideLocked() {
 	}
 }
 
+// excessUnused returns how much of the unused memory of the backends counts against the limit: at most a quarter of it.
+// Each backend has a partly filled page for each size of records, which adds up with many members.
+func (p *Pool) excessUnused() int64 {
+	limit := p.options.Limit
+	excess := -max(limit/unusedPart, leastUnused)
+	for i := range p.claims {
+		if records := p.claims[i].Replica.memory; records != nil {
+			excess += max(records.Unused()-unusedEach, 0)
+		}
+	}
+	return min(max(excess, 0), limit/4)
+}
+
 // lesser returns the lesser of two limits, of which the second may be 0 for none.
 func lesser(limit, other int64) int64 { return min(limit, cmp.Or(other, limit)) }
 
 // offerLevel sets the offer of each claim to the size that it is entitled to, and returns the largest.
-func (p *Pool) offerLevel(share int64) (level int64) {
+func (p *Pool) offerLevel(limit, share int64) (level int64) {
 	o := &p.options
-	lent := o.Limit - o.Limit/poolReserve
-	least := min(2*o.MaxItem, o.Limit) // space for the largest item alongside others
+	lent := limit - limit/poolReserve
+	least := min(2*o.MaxItem, limit) // space for the largest item alongside others
 	tooSmall := false
 	if o.Eviction == None || len(p.claims) == 1 {
-		level = o.Limit
+		level = limit
 	} else {
 		level = max(commonLevel(p.claims, lent), share)
 		tooSmall = level < least

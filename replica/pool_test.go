@@ -161,3 +161,22 @@ func TestPoolHeedsOtherReplicas(t *testing.T) {
 		t.Errorf("without a limit: %d, and the offer %d", r.Stats().Limit, r.Offer())
 	}
 }
+
+// With values of many sizes, each backend has many pages that are partly empty. They must not add to the limit.
+func TestPoolCountsThePagesThatManyBackendsLeaveUnused(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const limit, members = 32 << 20, 10
+		s := newShards(t, members, PoolOptions{Limit: limit, MaxItem: 64 << 10})
+		for range 3 {
+			for size := 30; size < 2000; size += size/12 + 1 {
+				s.write(t, 0, members-1, members*50, size)
+			}
+		}
+		taken := s.usage()
+		for _, m := range s.members {
+			taken += m.Replica.memory.Unused()
+		}
+		within(t, "items", s.usage(), limit, 75, 90)
+		within(t, "items and unused memory", taken, limit+leastUnused+members*unusedEach, 97, 101)
+	})
+}

@@ -55,5 +55,6 @@ func (s *store) Write(h *kvadapter.Handle, key attune.Key, rec kvadapter.Record)
 
 func (s *store) Free(h kvadapter.Handle)   { delete(s.recs, h) }
 func (s *store) Used() int64               { return 0 }
+func (s *store) Unused() int64             { return 0 }
 func (s *store) Prefetch(kvadapter.Handle) {}
 func (s *store) Compact() bool             { return false }
