@@ -13,9 +13,8 @@ import (
 )
 
 // The garbage collector's memory limit is set slightly above the memory that the settings allow. If more is in
-// use, as during a state transfer, a fixed limit would make the collector run
-// continuously and free nothing. So the limit is checked after each collection, and raised if necessary, as far
-// as the container allows.
+// use, as during a state transfer, a fixed limit would make the collector run continuously and free nothing. So the
+// limit is checked after each collection, and raised if necessary, as far as the container allows.
 //
 // Far below the limit, the runtime would let the heap grow to twice its live size. But most of a cache consists
 // of values, which a collection need not scan. So the allowed garbage depends on the cost of a collection
@@ -78,7 +77,7 @@ func adjustHeapLimit() {
 	}
 }
 
-// heapUse is the use of the heap as of the last collection, in bytes.
+// heapUse is the use of the heap as of the last collection. Sizes are in bytes.
 type heapUse struct {
 	live     int64
 	scanned  int64 // scannable bytes of live objects, stacks and variables: the work of a collection

@@ -14,8 +14,8 @@ const (
 	// dedupWindow is the size of the deduplication window. A request that fewer than this many later requests have
 	// overtaken is still reported to its sender as not executed.
 	dedupWindow = 1 << 10
-	// sentBytes limits the bytes of sent answers that are kept in case they were lost. Shards divide it, but each has at least
-	// leastSentBytes. frameCost is the approximate overhead of each kept frame, in bytes.
+	// sentBytes limits the bytes of sent answers that are kept in case they were lost. Shards divide it, but each has
+	// at least leastSentBytes. frameCost is the approximate overhead of each kept frame, in bytes.
 	sentBytes      = 1 << 20
 	leastSentBytes = sentBytes / 4
 	frameCost      = 64

@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/core"
 )
 
-// While the window is full, a light write does not wait, and a bulk write leaves itself a fifth of its
-// time. If the engine is closed meanwhile it is not executed: no peer would get it.
+// While the window is full, a light write does not wait, and a bulk write leaves itself a fifth of its time. If the
+// engine is closed meanwhile it is not executed: no peer would get it.
 func TestWritesWaitForTheirTurn(t *testing.T) {
 	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
 		a := s.nodes[0]

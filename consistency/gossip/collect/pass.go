@@ -25,8 +25,8 @@ type pass struct {
 	running bool
 	urgent  bool          // there was pressure during this pass
 	entries int           // the size of the index at its beginning
-	visited int           // entries in this tick
-	dropped uint64        // entries in this tick
+	visited int           // how many entries it has visited in this tick
+	dropped uint64        // how many of them it has dropped
 	ended   time.Duration // when the last pass ended
 }
 

@@ -64,3 +64,30 @@ func TestSimShardsDivideTheWindow(t *testing.T) {
 		t.Errorf("%d bytes of windows are not returned", used)
 	}
 }
+
+// While the connections of a member are busy for a moment, another one writes more than the rings hold. The updates
+// that the first has not sent yet must stay in its ring, or its peers would have to reconcile.
+func TestSimUnsentUpdatesOutlastAFloodOfOthers(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		busy := false
+		s := sim.New(sim.Config{Seed: 1, Size: 3, Causal: causal, Boot: func(n *sim.Node, o *core.Options) {
+			o.Budget = budget.New(32 << 20)
+			o.Busy = func(uint64) bool { return busy && n.Slot == 0 }
+		}})
+		s.Run(time.Second)
+		a, b, c := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+		busy = true
+		a.Set("unsent", bytesOf(1))
+		for range 300 {
+			for range 4 {
+				b.Set("flood", bytesOf(windowValue))
+			}
+			s.Run(time.Millisecond)
+		}
+		busy = false
+		s.Run(100 * time.Millisecond)
+		if seqOf(b.Core, a.ID) != 1 || seqOf(c.Core, a.ID) != 1 {
+			t.Error("the update has not arrived")
+		}
+	})
+}
