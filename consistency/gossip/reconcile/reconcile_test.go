@@ -371,8 +371,10 @@ func TestOnlyALastingDifferenceIsReconciled(t *testing.T) {
 	s := newPair(t, false)
 	var d wire.Digest
 	for d.Cell.Sum = 20; d.Cell.Sum > 1; d.Cell.Sum-- {
-		if s.digest(&d) || s.digest(&d) {
-			t.Fatal("a pull for a difference that changes")
+		for range 2 {
+			if s.digest(&d) {
+				t.Fatal("a pull for a difference that changes")
+			}
 		}
 	}
 	for began := s.now; !s.digest(&d); {
