@@ -67,7 +67,7 @@ const (
 	IfMatch
 	// Copy: a Set stores an unchanged copy of an item from another shard. The item expires in Delta milliseconds (0
 	// is never). It is stale if Invalidate is set, and leased if Lease is set. Its version, and all later versions
-	// that the engine issues, exceed Compare. No client protocol can set this bit.
+	// that the engine issues, exceed Compare; that also holds for a Delete. No client protocol can set this bit.
 	Copy
 )
 

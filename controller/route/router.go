@@ -75,8 +75,9 @@ func (rt *Router) Executing() int { return int(rt.executing.Load()) }
 func (rt *Router) Close() { rt.forwarding.Close() }
 
 // ExecuteAll executes writes of distinct keys in the shards of a keyspace, which need not be in use by clients yet. It
-// returns an error if a write fails, or takes longer than timeout. A flush and [shard.VersionKey] go to every shard.
-func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) error {
+// returns the newest version that they were given, or an error if a write fails, or takes longer than timeout. A flush
+// and [shard.VersionKey] go to every shard.
+func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) (version attune.Version, err error) {
 	batch := rt.newBlockingBatch()
 	newest := make(map[int]*subBatch)
 	for i := range ops {
@@ -95,17 +96,18 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 	}
 	rt.send(batch.Batch, nil)
 	if err := batch.wait(ctx); err != nil {
-		return err
+		return 0, err
 	}
 	defer batch.release()
 	for _, sub := range batch.subs {
 		for _, res := range sub.results {
 			if !res.Status.Changed() && res.Status != attune.NotFound {
-				return fmt.Errorf("shard %d: %w", sub.number, cmp.Or(res.Err, errDoesNotFit))
+				return 0, fmt.Errorf("shard %d: %w", sub.number, cmp.Or(res.Err, errDoesNotFit))
 			}
+			version = max(version, res.Item.Version)
 		}
 	}
-	return nil
+	return version, nil
 }
 
 var errDoesNotFit = errors.New("an item exceeds max-item-size, the memory of its shard, or what the backend takes")

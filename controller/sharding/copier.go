@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -53,6 +54,9 @@ type copier struct {
 	// texts maps the hashes of the copied keys to their text. It is needed because a flush event names no keys, and an
 	// eviction event may name only a hash.
 	texts map[attune.KeyHash]string
+
+	mu     sync.Mutex
+	newest attune.Version // the newest version that the target has given a copy; guarded by mu
 }
 
 // newCopier returns a copier from old to the shards of to, for the keys that selects accepts. It begins to track the
@@ -128,7 +132,7 @@ func (c *copier) raiseVersions() error {
 		return errors.Join(errors.New("cannot read the newest version of the old shard"), err)
 	}
 	ops[0].Compare = uint64(res[0].Item.Version)
-	return c.router.ExecuteAll(c.ctx, c.to, ops, copyTimeout)
+	return c.write(c.ctx, ops)
 }
 
 // pass copies the current state of the keys that list yields from the old shard to the new shards. If rate is nil, it
@@ -176,7 +180,7 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 			continue
 		}
 		began := time.Now()
-		if err := c.router.ExecuteAll(ctx, c.to, ops, copyTimeout); err != nil {
+		if err := c.write(ctx, ops); err != nil {
 			return err
 		}
 		c.copied.Add(int64(len(ops)))
@@ -187,6 +191,22 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 		ops, size = nil, 0
 	}
 	return nil
+}
+
+// write executes copies in the target shards. At causal and eventual they may reach a replica that lacks the earlier
+// copies of their keys, as after a partition. So they get versions above all of those, whatever its clock shows.
+func (c *copier) write(ctx context.Context, ops []attune.Op) error {
+	c.mu.Lock()
+	after := c.newest
+	c.mu.Unlock()
+	for i := range ops {
+		ops[i].Compare = max(ops[i].Compare, uint64(after))
+	}
+	version, err := c.router.ExecuteAll(ctx, c.to, ops, copyTimeout)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.newest = max(c.newest, version)
+	return err
 }
 
 // read reads a key from the old shard, and returns the write that copies its state: a set, or a delete if there is no
@@ -202,7 +222,8 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	}
 	now := c.old.Engine.Now()
 	if err != nil || !it.Live(now) {
-		return attune.Op{Verb: attune.Delete, Key: key}, err
+		// Vivify leaves a tombstone even in a replica that an earlier copy has not reached yet.
+		return attune.Op{Verb: attune.Delete, Mode: attune.Copy | attune.Vivify, Key: key}, err
 	}
 	op := attune.Op{Verb: attune.Set, Mode: attune.Copy | attune.ChooseCAS, Key: key, Value: it.Value, Flags: it.Flags, CAS: it.CAS}
 	op.Compare = uint64(it.Version) // a replica that joins later also continues above this version

@@ -223,7 +223,7 @@ func (m *migration) open(ctx context.Context) error {
 		}
 	}
 	if err == nil && m.merges() && next.Members[0] == mgr.id { // the target may have old items of these keys
-		return mgr.router.ExecuteAll(ctx, m.to, []attune.Op{m.flush()}, copyTimeout)
+		_, err = mgr.router.ExecuteAll(ctx, m.to, []attune.Op{m.flush()}, copyTimeout)
 	}
 	return err
 }

@@ -7,16 +7,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // The steps of the coordinator of a resharding, and of each controller in a migration.
 const (
-	reshardSteps   = 8
-	reshardCopied  = 2 // after this step, all items have been copied once
-	reshardHolds   = 3 // after this step, commands are held
-	migrationSteps = 7
+	reshardSteps    = 8
+	reshardCopied   = 2 // after this step, all items have been copied once
+	reshardHolds    = 3 // after this step, commands are held
+	migrationSteps  = 7
+	migrationCopied = 2 // after this step, the copies follow the changes of the source
 )
 
 // Without data-dir, the coordinator dies while commands are held, and the rest is no majority.
@@ -194,5 +196,35 @@ func TestSimReshardingRightAfterAFailedOne(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// A migration copies an item to one replica of the target. When the item is deleted, only the other replica can be
+// reached, which has not received the copy. No side of the partitions has a quorum, so the migration waits for their end.
+func TestSimMigrationCopiesADeleteToAnotherReplica(t *testing.T) {
+	for first := range 3 { // one of the pairs of the other controllers holds a target shard
+		everyLevel(t, []consistency.Level{causal, eventual}, shape{controllers: 4, shards: 4, replicas: 2}, func(w *world) {
+			copied, migrated := w.atStep(config.Migration, migrationCopied), make(chan error, 1)
+			go func() { migrated <- w.setKeyspace(w.n(1), "k:", "shards=2") }()
+			copier := <-copied
+			others := w.except(copier)
+			w.partition(copier, others[first])
+			time.Sleep(3 * time.Second)
+			stored := having(history.Stored, w.doAll(copier, history.Set, keys("k:", 100), "v"))
+			time.Sleep(time.Second)
+			w.heal()
+			w.partition(copier, others[(first+1)%3])
+			time.Sleep(3 * time.Second)
+			deleted := having(history.Deleted, w.doAll(copier, history.Delete, stored, ""))
+			time.Sleep(time.Second)
+			w.heal()
+			<-migrated // a copy that is in transit at a partition ends the migration, which must bring nothing back either
+			w.awaitHealthy()
+			time.Sleep(settling)
+			if len(deleted) == 0 {
+				w.t.Fatal("nothing was deleted")
+			}
+			w.must(w.have(deleted, ""))
+		})
 	}
 }
