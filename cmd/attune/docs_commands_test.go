@@ -31,6 +31,7 @@ var notRun = []struct{ command, why string }{
 	{"memcaslap ", "needs a server of the next block"},
 	{"internal/tools/bench/peers/hashing.sh", "starts up to 18 servers at a time, for minutes"},
 	{"internal/tools/bench/peers/overload.sh", "opens thousands of connections, for minutes"},
+	{"SECS=6 internal/tools/bench/peers/memory.sh", "fills the caches of many clusters, for minutes"},
 	{"SHARE=10 ROUNDS=3 internal/tools/bench/peers/hashing.sh", "needs to create control groups"},
 	{"SHARE=35 RATIOS=0:1 internal/tools/bench/peers/alone.sh", "needs to create control groups"},
 	{"SHARE=15 ", "needs to create control groups"},

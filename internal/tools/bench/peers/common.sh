@@ -111,22 +111,34 @@ needs() { # PROGRAM...
 # our_admin, addresses, and our_pids.
 own=()
 controllers() {
-	local i gossip=()
-	ours=() our_admin=() our_pids=()
-	for i in $(seq 0 $((${MEMBERS:-3} - 1))); do
-		freeport; ours+=("127.0.0.1:$free")
-		freeport; gossip+=("127.0.0.1:$free")
-		freeport; our_admin+=("127.0.0.1:$free")
-	done
+	local i
+	ours=() our_admin=() our_gossip=() our_pids=()
+	for i in $(seq 0 $((${MEMBERS:-3} - 1))); do controller_ports; done
 	[ -z "${FOLLOW:-}" ] || set -- "$@" --client-hashing "memcached://$(commas "${ours[@]}")?hash=$FOLLOW"
-	for i in $(seq 0 $((${MEMBERS:-3} - 1))); do
-		freeport
-		# shellcheck disable=SC2086 # several words
-		"$ATTUNE" serve --name "n$i" --listen "${ours[i]}" --admin "${our_admin[i]}" --peer "127.0.0.1:$free" \
-			--gossip "${gossip[i]}" --join "$(commas "${gossip[@]}")" --expect "${MEMBERS:-3}" --threads 1 ${own[i]:-} "$@" >"$logs/n$i.log" 2>&1 &
-		servers+=($!) our_pids+=($!)
-	done
+	for i in $(seq 0 $((${MEMBERS:-3} - 1))); do start_controller "$@"; done
 	for i in "${our_admin[@]}"; do await curl -fs "http://$i/readyz"; done
+}
+
+# join_controller FLAG...: adds a controller to that cluster, and waits until it is ready.
+join_controller() {
+	controller_ports
+	start_controller "$@"
+	await curl -fs "http://${our_admin[-1]}/readyz"
+}
+
+controller_ports() {
+	freeport; ours+=("127.0.0.1:$free")
+	freeport; our_gossip+=("127.0.0.1:$free")
+	freeport; our_admin+=("127.0.0.1:$free")
+}
+
+start_controller() { # FLAG...; the first one that has ports and no process
+	local i=${#our_pids[@]}
+	freeport
+	# shellcheck disable=SC2086 # several words
+	"$ATTUNE" serve --name "n$i" --listen "${ours[i]}" --admin "${our_admin[i]}" --peer "127.0.0.1:$free" \
+		--gossip "${our_gossip[i]}" --join "$(commas "${our_gossip[@]}")" --expect "${MEMBERS:-3}" --threads 1 ${own[i]:-} "$@" >"$logs/n$i.log" 2>&1 &
+	servers+=($!) our_pids+=($!)
 }
 
 # etcd NAME DIRECTORY: starts three members, with their data under that. Sets addresses[NAME] and pids[NAME].

@@ -15,7 +15,7 @@
 // pipeline goroutines share --channels of these to each member.
 //
 // run.sh starts the servers and three controllers on loopback, and loads them in turns. overload.sh
-// loads attune and etcd with more and more connections.
+// loads attune and etcd with more and more connections. memory.sh measures the peak memory of full controllers.
 // twemproxy.sh and alone.sh are independent of this command: they compare attune over
 // memcacheds with twemproxy over memcacheds, and three controllers with one, by `attune bench`
 // alone. So does hashing.sh, for shards that follow the clients' hashing. common.sh has shared functions.

@@ -1,0 +1,141 @@
+#!/usr/bin/env bash
+# Puts three full controllers under a load, and prints their peak resident memory beside the formula of
+# docs/operations.md. Each row has a new cluster. Linux only.
+#
+#   memory.sh                                          all loads, both engines, with one shard and with 16
+#   SYSTEMS=causal:1 LOADS="pause join" MEMORY=32 memory.sh
+#   BACKEND=pebble LOADS="sets large" memory.sh
+#
+# Except for large and deletes, the load is sets of VALUE bytes, for many more keys than fit:
+#
+#   sets       nothing else happens
+#   large      300 connections set values of 1 MB
+#   deletes    new keys are set and deleted
+#   pause      a controller is stopped for half of the time
+#   join       a fourth controller joins
+#   snapshot   a snapshot is saved
+#
+# ATTUNE is the program to bench, built from this tree unless given.
+set -euo pipefail
+
+SYSTEMS=${SYSTEMS:-$(echo {linearizable,causal}:{1,16})} # level:shards
+LOADS=${LOADS:-sets large deletes pause join snapshot}
+BACKEND=${BACKEND:-embedded} # or memcached, valkey or pebble
+MEMORY=${MEMORY:-256}        # memory-limit, in MiB
+CACHE=${CACHE:-64}           # hot-cache and pebble's cache, in MiB
+VALUE=${VALUE:-1000}         # bytes
+SECS=${SECS:-8}              # of the load, once the cache is full
+# shellcheck source-path=SCRIPTDIR
+source "$(dirname "$0")/common.sh" "$@"
+needs curl python3
+
+directory "${TMPDIR:-/tmp}"
+bin=$dir logs=$dir
+build "$bin"
+
+# backends starts a backend for each of four controllers. It sets own, caches in MiB, and fill, the number of sets that
+# fill the cache. An external backend gets enough to fill the caches, as the limit bounds only the index there.
+backends() {
+	local i
+	own=() caches=$CACHE fill=$((CACHE * 3 * 1024 * 1024 / (VALUE + 200)))
+	for i in 0 1 2 3; do
+		freeport
+		case $BACKEND in
+		embedded) caches=0 fill=$((MEMORY * 1300000 / (VALUE + 80))) ;;
+		memcached)
+			memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 2048 -I 2m -t 1 >/dev/null 2>&1 &
+			servers+=($!) own[i]="--backend memcached://127.0.0.1:$free"
+			;;
+		valkey)
+			"$(type -P valkey-server redis-server | head -1)" --bind 127.0.0.1 --port "$free" --save '' --maxmemory 2g \
+				--maxmemory-policy allkeys-lru >/dev/null 2>&1 &
+			servers+=($!) own[i]="--backend valkey://127.0.0.1:$free"
+			;;
+		pebble) own[i]="--backend pebble://$data/n$i/pebble?cache=${CACHE}MiB --data-dir $data/n$i" caches=$((2 * CACHE)) ;;
+		esac
+	done
+}
+
+sets() { # FLAG...
+	"$ATTUNE" bench --server "$(commas "${targets[@]}")" --ratio 0:1 --keys 100000000 --value-size "$VALUE" --prefill=false --warmup 0s \
+		--conns 60 --pipeline 32 --timeout 30s --duration "${SECS}s" --seed $RANDOM --output json "$@" >"$bin/out" 2>"$bin/err" ||
+		[ -s "$bin/out" ] || { cat "$bin/err" >&2; return 1; }
+	python3 -c '
+import json, sys
+total = json.load(sys.stdin)["targets"][0]["total"]
+print("%d | %d" % (total["ops_per_second"], total["errors"] + total["unanswered"]))
+if total.get("first_error"):
+    print(total["first_error"], file=sys.stderr)
+' <"$bin/out" >"$bin/result"
+}
+
+deletes() {
+	python3 - "$SECS" "${targets[@]}" >"$bin/result" <<'END'
+import socket, sys, time
+seconds, batch = int(sys.argv[1]), 500
+conns = [socket.create_connection(tuple(a.split(":"))).makefile("rwb") for a in sys.argv[2:] * 4]
+keys = failed = 0
+start = time.time()
+while time.time() < start + seconds:
+    for c in conns:
+        c.write(b"".join(b"set d%d 0 0 1\r\nx\r\ndelete d%d\r\n" % (k, k) for k in range(keys, keys + batch)))
+        c.flush()
+        keys += batch
+    for c in conns:
+        failed += sum(b"ERROR" in c.readline() for _ in range(2 * batch))
+print("%d | %d" % (2 * keys / (time.time() - start), failed))
+END
+}
+
+# beside COMMAND...: runs it a second after the sets have begun, and waits for both.
+beside() {
+	sets &
+	loader=$!
+	sleep 1
+	"$@" >"$bin/event" 2>&1 || tail -2 "$bin/event" >&2
+	wait "$loader"
+	loader=
+}
+
+pause() {
+	kill -STOP "${our_pids[2]}"
+	sleep $((SECS / 2))
+	kill -CONT "${our_pids[2]}"
+}
+
+peak() { # PID...; prints the highest resident memory that one of them has had, in MiB
+	local pid
+	for pid in "$@"; do awk '/^VmHWM/ { print int($2 / 1024) }' "/proc/$pid/status"; done | sort -n | tail -1
+}
+
+measure() { # level:shards LOAD
+	local shards=${1#*:} conns=20
+	directory "${TMPDIR:-/tmp}"
+	data=$dir
+	backends
+	local flags=(--consistency "${1%:*}" --shards "$shards" --memory-limit "${MEMORY}MiB" --hot-cache "${CACHE}MiB")
+	controllers "${flags[@]}"
+	targets=("${ours[@]}")
+	loads sets --duration 10m --ops "$fill"
+	case $2 in
+	sets) loads sets ;;
+	large) conns=100 && loads sets --conns 300 --pipeline 1 --value-size 1000000 ;;
+	deletes) deletes ;;
+	pause) targets=("${ours[@]:0:2}") && beside pause && await curl -fs "http://${our_admin[2]}/readyz" ;;
+	join) beside join_controller "${flags[@]}" ;;
+	snapshot) beside "$ATTUNE" snapshot save "$data/snapshot" --admin "${our_admin[0]}" ;;
+	*) echo "unknown load: $2" >&2 && exit 2 ;;
+	esac
+	sleep 2 # peers are still catching up
+	echo "| $1 | $2 | $(cat "$bin/result") | $(peak "${our_pids[@]}") | $(((MEMORY + caches) * 115 / 100 + 64 + conns * 8 / 1024)) |"
+	stop
+	rm -rf "$data"
+}
+
+echo "$(nproc) cores, $BACKEND, memory-limit $MEMORY MiB, $VALUE bytes, $SECS s each"
+echo
+echo "| system | load | ops/s | failed | peak resident MiB | formula |"
+echo "|---|---|---|---|---|---|"
+for system in $SYSTEMS; do
+	for load in $LOADS; do measure "$system" "$load"; done
+done
