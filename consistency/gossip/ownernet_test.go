@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -217,6 +218,10 @@ func (x *ownerNode) tick() {
 			return
 		}
 	}
+}
+
+func (x *ownerNode) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return x.Send(to, class, kind, slices.Concat(first, second))
 }
 
 func (x *ownerNode) Congested(uint64) bool { return false }

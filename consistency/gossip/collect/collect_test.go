@@ -32,9 +32,10 @@ func newReplica(t testing.TB) *replica.Replica {
 // nowhere is a network that loses everything.
 type nowhere struct{}
 
-func (nowhere) Send(uint64, cluster.Class, byte, []byte) bool { return true }
-func (nowhere) Congested(uint64) bool                         { return false }
-func (nowhere) Sync(*peers.Peer, func(error))                 {}
+func (nowhere) Send(uint64, cluster.Class, byte, []byte) bool               { return true }
+func (nowhere) SendJoined(uint64, cluster.Class, byte, []byte, []byte) bool { return true }
+func (nowhere) Congested(uint64) bool                                       { return false }
+func (nowhere) Sync(*peers.Peer, func(error))                               {}
 
 // newCollector is that of member 1 of three.
 func newCollector(t testing.TB) *Collector {

@@ -109,6 +109,10 @@ func (l *lone) Send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
 	return true
 }
 
+func (l *lone) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return l.Send(to, class, kind, slices.Concat(first, second))
+}
+
 func (l *lone) Congested(uint64) bool { return false }
 
 // digest asks for a full digest, as the peer.

@@ -245,6 +245,10 @@ func (w *fullQueues) Send(to uint64, class cluster.Class, kind byte, body []byte
 	return !w.full && w.Node.Send(to, class, kind, body)
 }
 
+func (w *fullQueues) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return w.Send(to, class, kind, slices.Concat(first, second))
+}
+
 // TestSimQueuesAreFull: updates that could not be sent are sent later, even without further writes.
 func TestSimQueuesAreFull(t *testing.T) {
 	w := new(fullQueues)
@@ -405,6 +409,10 @@ func (l *slowLink) Send(to uint64, class cluster.Class, kind byte, body []byte) 
 	l.busy[to] = max(l.busy[to], l.net.Now) + time.Duration(len(body))*time.Microsecond
 	l.Later(l.busy[to]-l.net.Now, func() { l.Node.Send(to, class, kind, body) })
 	return true
+}
+
+func (l *slowLink) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return l.Send(to, class, kind, slices.Concat(first, second))
 }
 
 // After a stall, a connection with twice the necessary bandwidth catches up, although commands keep

@@ -107,6 +107,10 @@ type member struct {
 
 func (m *member) Congested(uint64) bool { return false }
 
+func (m *member) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return m.Send(to, class, kind, slices.Concat(first, second))
+}
+
 func (m *member) Send(_ uint64, _ cluster.Class, kind byte, _ []byte) bool {
 	if kind == wire.FrameAnswer {
 		m.answers.Add(1)

@@ -78,6 +78,10 @@ func (m *member) Lagging() bool                { return false }
 func (m *member) SameHorizon(*peers.Peer) bool { return true }
 func (m *member) Congested(uint64) bool        { return false }
 
+func (m *member) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return m.Send(to, class, kind, slices.Concat(first, second))
+}
+
 func (m *member) Send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
 	s := m.pair
 	if kind == wire.FrameCells || kind == wire.FrameCellsOf {

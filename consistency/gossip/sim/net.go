@@ -388,6 +388,11 @@ func (n *Node) Send(to uint64, class cluster.Class, kind byte, body []byte) bool
 	return true
 }
 
+// SendJoined implements [wire.Network].
+func (n *Node) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return n.Send(to, class, kind, slices.Concat(first, second))
+}
+
 // Congested implements [wire.Network]: simulated connections have no limit.
 func (n *Node) Congested(uint64) bool { return false }
 

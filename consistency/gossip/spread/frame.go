@@ -112,20 +112,9 @@ func (s *Spreader) forgetFrames() {
 	}
 }
 
-// joiner is a network that copies the first part of a frame into memory that it reuses, as [cluster.Port] does.
-type joiner interface {
-	SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool
-}
-
-var _ joiner = (*cluster.Port)(nil)
-
 // send queues a frame for a peer, and reports whether the connection has accepted it.
-func (s *Spreader) send(to uint64, f frame) (sent bool) {
-	if net, ok := s.net.(joiner); ok {
-		sent = net.SendJoined(to, cluster.Log, wire.FrameUpdates, f.body, f.large)
-	} else {
-		sent = s.net.Send(to, cluster.Log, wire.FrameUpdates, slices.Concat(f.body, f.large))
-	}
+func (s *Spreader) send(to uint64, f frame) bool {
+	sent := s.net.SendJoined(to, cluster.Log, wire.FrameUpdates, f.body, f.large)
 	if sent {
 		s.stats.Sent += uint64(f.size())
 	}

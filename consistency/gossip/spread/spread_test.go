@@ -79,6 +79,10 @@ func (m *member) Send(to uint64, _ cluster.Class, kind byte, body []byte) bool {
 	return true
 }
 
+func (m *member) SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool {
+	return m.Send(to, class, kind, slices.Concat(first, second))
+}
+
 // receive gives m updates of origin 3.
 func (m *member) receive(seqs ...uint64) {
 	for _, seq := range seqs {

@@ -44,6 +44,8 @@ const MaxBorrowed = cluster.MaxBorrowed
 type Network interface {
 	// Send queues a frame for a member and never blocks. If it returns false, the frame was certainly not sent.
 	Send(to uint64, class cluster.Class, kind byte, body []byte) bool
+	// SendJoined is Send of a body that consists of first and second. The caller may reuse first at once.
+	SendJoined(to uint64, class cluster.Class, kind byte, first, second []byte) bool
 	// Congested reports whether updates wait for the connection to a member.
 	Congested(to uint64) bool
 }
