@@ -107,6 +107,11 @@ func TestBackpressureOfPeers(t *testing.T) {
 				if a.core.Backpressure() != want || b.core.Backpressure() != want {
 					t.Fatalf("backpressure: %t and %t, want %t", a.core.Backpressure(), b.core.Backpressure(), want)
 				}
+				for i, n := range s.nodes {
+					if full := n.core.WindowFull() != nil; full != want {
+						t.Fatalf("bulk writes wait at controller %d: %t, want %t", i, full, want)
+					}
+				}
 			}
 			value := string(make([]byte, 64<<10))
 			for i := range 300 { // 16 MiB are 256 of them

@@ -301,7 +301,7 @@ func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
 		}
 		return err
 	}
-	if e.replica.Queue().Full() {
+	if e.replica.Queue().Overfull() {
 		return writebehind.ErrBehind
 	}
 	return nil

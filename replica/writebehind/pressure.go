@@ -14,11 +14,26 @@ import (
 	"github.com/attunekv/attune/internal/failure"
 )
 
+// level is a number of queued bytes, in eighths of the capacity.
+type level int64
+
 const (
-	// leastCapacity keeps the bounds of a queue above the size of a batch.
+	sendAt   level = 1  // records are sent without waiting for more
+	slowAt   level = 2  // peers write less
+	behindAt level = 4  // local writes wait for maxDelay
+	fullAt   level = 8  // local writes wait until their deadline
+	rejectAt level = 16 // local writes that have waited already are rejected
+	dropAt   level = 32 // records are dropped, as peers decide writes, too
+)
+
+// of returns the level in bytes, for a capacity in bytes.
+func (l level) of(capacity int64) int64 { return capacity / 8 * int64(l) }
+
+const (
+	// leastCapacity keeps the capacity of all queues together above the size of a batch.
 	leastCapacity = 8 << 20
-	// overrun is the multiple of the budget at which records are dropped, as peers decide writes, too.
-	overrun = 4
+	// noCeiling is the ceiling of a backend whose size has no bound.
+	noCeiling = 1 << 50
 	// leastCeiling is the lower bound, in bytes, of the queue capacity for a small [kvadapter.Bounded] backend.
 	leastCeiling = 2 << 20
 	// poll is how often a delayed write checks whether the queue has capacity. peersPoll is the same for the
@@ -51,7 +66,7 @@ var (
 type pressure struct {
 	account  *budget.Account // counts the bytes of all queues
 	shares   int64           // number of queues that share account
-	ceiling  int64           // upper bound of capacity, in bytes
+	ceiling  int64           // upper bound of the capacity of this queue, in bytes
 	waiting  atomic.Int64    // bytes not sent yet, or rejected by a durable backend
 	rejected atomic.Int64    // bytes rejected by any other backend
 	lost     atomic.Int64    // records that were dropped
@@ -82,36 +97,32 @@ func (p *pressure) Lost() int64 { return p.lost.Load() }
 // slow, counts as behind only while none of its servers is marked as failing. After that, writes fail instead of
 // waiting: see [Queue.Rejects].
 func (p *pressure) Behind() bool {
-	long := p.waiting.Load() > p.capacity()/2 || p.exceedsShare()
-	return long || (p.Overloaded() && p.failing.Load() == 0)
+	return p.exceeds(p.waiting.Load(), behindAt) || (p.Overloaded() && p.failing.Load() == 0)
 }
 
-// capacity returns the number of queued bytes by which backpressure is scaled. Above a quarter of it peers write
-// less, above half of it local writes wait, and above all of it they are rejected. It also bounds the bytes that a
-// backend may have rejected before writes for its failing servers are rejected.
-func (p *pressure) capacity() int64 {
-	return min(max(p.account.Limit()/p.shares, leastCapacity), p.ceiling)
+// exceeds reports whether bytes of this queue are above a level. A queue may take the whole budget while the others do
+// not need it. Once all queues together are above the level, each has only its share.
+func (p *pressure) exceeds(bytes int64, l level) bool {
+	limit := l.of(max(p.account.Limit(), leastCapacity))
+	aboveShare := bytes > limit/p.shares && p.account.Used() > limit
+	return aboveShare || bytes > l.of(p.ceiling)
 }
-
-// exceedsShare reports whether the queues together have used up the budget, and this one is among the causes.
-func (p *pressure) exceedsShare() bool {
-	return p.account.Free() < 0 && p.waiting.Load() > p.account.Limit()/p.shares
-}
-
-// maxQueued is the hard limit of queued bytes.
-func (p *pressure) maxQueued() int64 { return overrun * p.account.Limit() }
 
 // Overloaded reports whether the backend has rejected so many bytes that writes fail.
-func (p *pressure) Overloaded() bool { return p.rejected.Load() > p.capacity() }
+func (p *pressure) Overloaded() bool { return p.exceeds(p.rejected.Load(), fullAt) }
 
 // Full is Behind for callers that cannot wait, with a higher limit.
-func (p *pressure) Full() bool { return p.waiting.Load() > p.capacity() }
+func (p *pressure) Full() bool { return p.exceeds(p.waiting.Load(), fullAt) }
+
+// Overfull reports whether a write that has passed [Queue.Await] must be rejected all the same. Writes that pass it
+// together may fill the queue, so the limit is higher than that of Full.
+func (p *pressure) Overfull() bool { return p.exceeds(p.waiting.Load(), rejectAt) }
 
 // Slow reports whether the backend is overloaded, with a lower limit than Behind, but still stores records. Other
 // controllers should then write less; they learn of it with a delay. A backend that rejects records may do so for
 // days, and is not slow.
 func (p *pressure) Slow() bool {
-	return (p.waiting.Load() > p.capacity()/4 || p.Behind()) && p.recentRejection() == nil
+	return (p.exceeds(p.waiting.Load(), slowAt) || p.Behind()) && p.recentRejection() == nil
 }
 
 // Await applies backpressure. It returns when this backend is not Behind, and others reports that no peer's backend

@@ -2,7 +2,6 @@ package writebehind
 
 import (
 	"context"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -109,7 +108,7 @@ func New(o Options) *Queue {
 	q.account = &budget.OrDefault(o.Budget).Backend
 	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)
-	q.ceiling = math.MaxInt64
+	q.ceiling = noCeiling
 	if disk := kvadapter.BoundOf(o.Backend); disk != nil {
 		q.deletions = &serverQueue{wakeup: make(chan struct{}, 1)}
 		// The engine's log must retain the changes that wait in this queue, and has little disk space.
@@ -164,7 +163,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 	if done != nil {
 		e.waiters = append(e.waiters, waiter{n.Version, done})
 	}
-	if q.peerCheck != nil && !q.durable && q.Bytes() > q.maxQueued() {
+	if q.peerCheck != nil && !q.durable && q.exceeds(q.Bytes(), dropAt) {
 		defer q.drop(s, e)()
 	} else {
 		q.schedule(e)

@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// pace is the time between two batches if fewer than sendThreshold records wait, and no caller waits for their
-	// outcome. For a few records, the system calls cost controller and backend more than the records do; and the
-	// backend receives only one record per batch of a key that is written often.
+	// pace is the time between two batches if fewer than sendThreshold records wait, they are below sendAt, and no caller
+	// waits for their outcome. For a few records, the system calls cost controller and backend more than the records do;
+	// and the backend receives only one record per batch of a key that is written often.
 	pace          = 32 * time.Millisecond
 	sendThreshold = 1024
 	// batchLen and batchBytes bound a batch, and sendTimeout is how long the backend may take for
@@ -38,7 +38,7 @@ type serverQueue struct {
 	mu       sync.Mutex // taken under the lock of a shard
 	fresh    []*entry
 	rejected []*entry
-	urgent   bool // an entry has a waiter
+	urgent   bool // an entry has a waiter, or the queues have reached sendAt
 	running  bool
 
 	reading
@@ -71,7 +71,7 @@ func (q *Queue) schedule(e *entry) {
 		e.listed = true
 		l.fresh = append(l.fresh, e)
 	}
-	urgent := len(e.waiters) > 0 && !l.urgent
+	urgent := !l.urgent && (len(e.waiters) > 0 || q.exceeds(q.waiting.Load(), sendAt))
 	l.urgent = l.urgent || urgent
 	if !l.running {
 		l.running = true

@@ -86,10 +86,11 @@ func (k *Core) flags() (f byte) {
 	return f
 }
 
-// noteBackpressure makes Backpressure report the present state.
+// noteBackpressure makes Backpressure and WindowFull report the present state.
 func (k *Core) noteBackpressure(now time.Duration) {
 	slow := func(p *peers.Peer) bool { return p.Slow && p.Alive && now-p.LastDigest < peers.Silence }
 	k.backpressure.Store(k.gc.Overflows() || slices.ContainsFunc(k.peers.Near, slow))
+	k.signalWindow()
 }
 
 // Backpressure reports whether all writes should wait for a moment, because the backend of a neighbour is overloaded,

@@ -8,7 +8,8 @@ import (
 // Clients can write faster than peers apply. Updates are then dropped, from the ring or by the receiver, and the
 // reconciliation that must follow does not end while the load lasts. So each origin has a window, like a TCP sender:
 // its bulk writes wait while its unacknowledged updates exceed the size of the window. The window waits for a
-// neighbour only as long as that neighbour makes progress. It also counts as full while tombstones overflow.
+// neighbour only as long as that neighbour makes progress. It also counts as full while tombstones overflow, or the
+// backend of this member or of a neighbour is slow.
 
 // progressWithin is how long a neighbour may acknowledge nothing before the window stops waiting for it.
 const progressWithin = 500 * time.Millisecond
@@ -50,7 +51,9 @@ func (k *Core) unacknowledged() int64 { return k.state.WrittenBytes() - k.window
 // signalWindow makes WindowFull report the present state.
 func (k *Core) signalWindow() {
 	w := &k.window
-	full, wasFull := k.fillsWindow(1) || k.gc.Overflows(), w.opened.Load() != nil
+	// The short delay of each call does not relieve a slow backend, because a pipeline has many writes in one call.
+	overloaded := k.gc.Overflows() || k.Backpressure() || k.replica.Queue().Slow()
+	full, wasFull := k.fillsWindow(1) || overloaded, w.opened.Load() != nil
 	switch {
 	case full && !wasFull:
 		w.opened.Store(new(make(chan struct{})))
