@@ -85,9 +85,9 @@ var recordedKinds = []struct {
 	{"classic", 30, func(seed uint64) script { return newScript(seed, "classic") }},
 	{"meta", 30, func(seed uint64) script { return newScript(seed, "meta") }},
 	{"binary", 30, func(seed uint64) script { return newScript(seed, "binary") }},
-	{"classic broken", 30, func(seed uint64) script { return mutated(seed, newScript(seed, "classic")) }},
-	{"meta broken", 30, func(seed uint64) script { return mutated(seed, newScript(seed, "meta")) }},
-	{"binary broken", 30, func(seed uint64) script { return mutated(seed, newScript(seed, "binary")) }},
+	{"classic broken", 30, func(seed uint64) script { return brokenScript(seed, "classic") }},
+	{"meta broken", 30, func(seed uint64) script { return brokenScript(seed, "meta") }},
+	{"binary broken", 30, func(seed uint64) script { return brokenScript(seed, "binary") }},
 }
 
 // A client cannot tell attune from the newest memcached either, which need not be here:

@@ -21,6 +21,8 @@ type writer struct {
 	// flushes: the script may flush, and then chooses no uniques: memcached takes
 	// an item whose unique is lower than those before a flush for one flushed.
 	flushes bool
+	// expiry is the unix time that commands use as an absolute expiration time.
+	expiry int64
 }
 
 // scriptKeys are the keys that scripts are about, few, so that commands meet.
@@ -33,7 +35,11 @@ func (w *writer) one(n int) bool { return w.IntN(n) == 0 }
 
 // newScript makes a script of a dialect: classic, meta, mixed or binary.
 func newScript(seed uint64, dialect string) script {
-	w := &writer{Rand: rand.New(rand.NewPCG(seed, 1))}
+	return scriptWithExpiry(seed, dialect, time.Now().Unix()+5025)
+}
+
+func scriptWithExpiry(seed uint64, dialect string, expiry int64) script {
+	w := &writer{Rand: rand.New(rand.NewPCG(seed, 1)), expiry: expiry}
 	w.flushes = w.one(3)
 	var s script
 	for range 1 + w.IntN(3) {
@@ -92,7 +98,7 @@ func (w *writer) value() string {
 // were given in different seconds.
 func (w *writer) exptime() string {
 	if w.one(12) {
-		return strconv.FormatInt(time.Now().Unix()+5025, 10) // as unix time
+		return strconv.FormatInt(w.expiry, 10)
 	}
 	if w.one(30) {
 		return w.pick("", "x", "1x", "99999999999999999999", "1000000000", "4294967295", "2147483648", "-2147483648", "-2147483649",
@@ -288,7 +294,7 @@ func (w *writer) binary() string {
 	be64 := func(v uint64) string { return string(binary.BigEndian.AppendUint64(nil, v)) }
 	exptime := func() string {
 		if w.one(10) {
-			return be32(uint32(time.Now().Unix() + 5025))
+			return be32(uint32(w.expiry))
 		}
 		if w.one(50) {
 			return be32(1<<32 - 50)
@@ -351,8 +357,11 @@ func (w *writer) binary() string {
 	}
 }
 
-// mutated damages a script somewhere.
-func mutated(seed uint64, s script) script {
+// brokenScript makes a script that is damaged in up to three places. Damage can turn any byte into a key or a length, so
+// no byte depends on the clock.
+func brokenScript(seed uint64, dialect string) script {
+	const january2038 = 2_147_000_000
+	s := scriptWithExpiry(seed, dialect, january2038)
 	w := &writer{Rand: rand.New(rand.NewPCG(seed, 2))}
 	batch := s[len(s)-1]
 	for range 1 + w.IntN(3) {

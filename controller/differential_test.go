@@ -142,7 +142,7 @@ func TestLikeMemcached(t *testing.T) {
 				for seed := first; seed < first+uint64(n); seed++ {
 					s := newScript(seed, dialect)
 					if broken {
-						s = mutated(seed, s)
+						s = brokenScript(seed, dialect)
 					}
 					why, err := p.compare(s)
 					if err != nil {
