@@ -12,7 +12,8 @@ import (
 type Budget struct {
 	// Commands counts the buffers of connections that wait for an engine.
 	Commands Account
-	// Uploads counts large values, from their first byte until they are written.
+	// Uploads counts large values, from their first byte until they are written. A value that exceeds the window of a
+	// gossip shard counts until peers acknowledge it.
 	Uploads Account
 	// Replies counts long batches, their results, and replies that clients have not read.
 	Replies Account

@@ -150,16 +150,9 @@ func (q *Queue) Await(ctx context.Context, others func() bool) error {
 	}
 }
 
-// AwaitCapacity waits until q is not Behind, or is closed. It waits only for a durable backend, whose queue drops
-// nothing.
-func (q *Queue) AwaitCapacity() {
-	for q.durable && q.Behind() && q.ctx.Err() == nil {
-		time.Sleep(poll)
-	}
-}
-
-// AwaitReplayCapacity is AwaitCapacity for the replay of a log at the start. It does not wait for a backend that
-// rejects records, or a controller with a full disk would never serve; the log bounds the queue then.
+// AwaitReplayCapacity paces the replay of a log at the start: it waits until q is not Behind, or is closed. It waits
+// only for a durable backend, whose queue drops nothing. It does not wait for one that rejects records, or a controller
+// with a full disk would never serve; the log bounds the queue then.
 func (q *Queue) AwaitReplayCapacity() {
 	for q.durable && q.Behind() && q.recentRejection() == nil && q.ctx.Err() == nil {
 		time.Sleep(poll)

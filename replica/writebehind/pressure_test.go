@@ -191,7 +191,9 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 			}
 			full.Store(false)
 		}()
-		q.AwaitCapacity()
+		if err := q.Await(t.Context(), func() bool { return false }); err != nil {
+			t.Error(err)
+		}
 		if time.Since(began) < time.Minute {
 			t.Error("there was no room")
 		}

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/attunekv/attune"
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
 
 // Commit assigns a local change its version, which is newer than after, and its sequence number, and applies it. It
 // does so atomically, so that a write by a client that has read the change is ordered after the change on every
@@ -22,6 +25,10 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 		return false, nil // the promise rules out versions this old
 	}
 	c.Stamp(v)
+	if len(c.Item.Value) >= kvadapter.Large {
+		k.expectLarge(len(c.Item.Value), now)
+		defer k.fitMemory() // charges the value before the next upload is admitted
+	}
 	applied, err = k.state.Publish(c, now)
 	k.signalWindow()
 	return applied, err

@@ -96,6 +96,7 @@ type Core struct {
 	shares  int64          // how many cores share budget
 	memory  *budget.Claim  // claim on Budget.Log; nil without a budget
 	windows *budget.Claim  // claim on Budget.Windows
+	uploads *budget.Claim  // claim on Budget.Uploads
 	log     *zap.Logger
 
 	backpressure atomic.Bool // see Backpressure
@@ -135,6 +136,7 @@ func New(o Options) *Core {
 	k.spread.Busy = o.Busy
 	if o.Budget != nil {
 		k.memory, k.windows = o.Budget.Log.Claim(o.Shares), o.Budget.Windows.Claim(o.Shares)
+		k.uploads = o.Budget.Uploads.Claim(o.Shares)
 	}
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
@@ -278,13 +280,15 @@ func (k *Core) fitMemory() {
 	// The ring must hold the windows of all origins. The windows of all shards together may take half of the budget's
 	// account, which leaves the rest for held updates. The current size of the ring is not a usable measure, as the
 	// updates of other origins may still be in transit.
-	origins := int64(len(k.peers.Near) + 1)
+	origins, now := int64(len(k.peers.Near)+1), k.clock.Mono()
 	k.window.size = max(k.memory.Share()*3/2, k.windows.Most()) / origins
-	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(k.clock.Mono()))
+	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(now))
 	k.state.Ring.OnlyOwnNeeded = !k.spread.Relays()
 	k.windows.Hold(k.unacknowledged() * origins)
-	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()))
-	k.memory.Hold(int64(k.state.Bytes()))
+	allowed, uploads := k.overshoot(now)
+	k.uploads.Hold(uploads)
+	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()), int(allowed))
+	k.memory.Hold(max(int64(k.state.Bytes()+k.rec.Bytes())-uploads, 0))
 }
 
 // ReturnMemory releases the claims on the budget. It is called after the last use of k.
@@ -294,6 +298,7 @@ func (k *Core) ReturnMemory() {
 	if k.memory != nil {
 		k.memory.Hold(0)
 		k.windows.Hold(0)
+		k.uploads.Hold(0)
 		k.memory = nil
 	}
 }

@@ -51,7 +51,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 	k.spread.OnDigest(p, grown)
 	k.acks.complete()
 	if k.WindowFull() != nil {
-		k.slideWindow(now)
+		k.fitMemory()
 	}
 	k.covered.update(p)
 	k.rec.OnDigest(p, now)

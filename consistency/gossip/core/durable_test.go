@@ -200,8 +200,6 @@ type sending struct {
 	drain   func()
 }
 
-func (q *sending) AwaitCapacity() {}
-
 func (q *sending) Release(h attune.KeyHash, v attune.Version) {
 	q.changes = append(q.changes, state.Unsent{Hash: h, Version: v})
 }

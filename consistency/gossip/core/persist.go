@@ -32,8 +32,6 @@ var ErrBound = failure.Suspended
 
 // Queue is the write-behind queue of the replica.
 type Queue interface {
-	// AwaitCapacity waits while the backend is behind.
-	AwaitCapacity()
 	// Release sends the bytes of a change to a durable backend.
 	Release(attune.KeyHash, attune.Version)
 	// Drain waits until the backend has stored the released bytes.
@@ -108,9 +106,8 @@ func (k *Core) Persist() error {
 			return err
 		}
 	}
-	// Backpressure: a slow backend blocks this loop, and thereby local writes.
+	// This must not wait for capacity: the queue may be full of the very values that are released here.
 	for _, u := range batch.Unsent {
-		d.queue.AwaitCapacity()
 		d.queue.Release(u.Hash, u.Version)
 	}
 	k.mu.Lock()

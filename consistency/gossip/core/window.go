@@ -14,6 +14,10 @@ import (
 // progressWithin is how long a neighbour may acknowledge nothing before the window stops waiting for it.
 const progressWithin = 500 * time.Millisecond
 
+// holdUploadsFor is how long an unacknowledged value may delay further uploads. The server refuses uploads that have
+// waited five times as long, and a slow peer must not cause that.
+const holdUploadsFor = time.Second
+
 // window is the flow control of local updates. Core.mu guards it, but opened may be read without the mutex.
 type window struct {
 	size int64 // in bytes; 0 disables flow control
@@ -21,6 +25,14 @@ type window struct {
 	// acknowledged.
 	marks  []mark
 	opened atomic.Pointer[chan struct{}] // nil unless the window is full; closed when it is no longer full
+	large  largeUpdate                   // the newest
+}
+
+// largeUpdate is a local update with a large value.
+type largeUpdate struct {
+	at   time.Duration
+	seq  uint64
+	size int64 // of the value, in bytes
 }
 
 // mark records how much this origin had written at a point in time.
@@ -47,6 +59,29 @@ func (k *Core) fillsWindow(part int64) bool {
 
 // unacknowledged returns the bytes of the local updates that are in the window.
 func (k *Core) unacknowledged() int64 { return k.state.WrittenBytes() - k.window.marks[0].bytes }
+
+// expectLarge makes room in the ring for the next local update, which has a large value of size bytes.
+func (k *Core) expectLarge(size int, now time.Duration) {
+	k.window.large = largeUpdate{now, k.state.Written() + 1, int64(size)}
+	k.fitMemory()
+}
+
+// overshoot returns how many bytes the ring may keep beyond its budget, and how many of them count as uploads now.
+//
+// A window that is not full admits a value of any size, and with many shards one value is larger than a window. So the
+// excess counts as an upload until peers acknowledge the value. Further values then wait in their sockets, whatever
+// their shard.
+func (k *Core) overshoot(now time.Duration) (allowed, uploads int64) {
+	w := &k.window
+	if w.large.seq <= w.marks[0].seq {
+		return 0, 0
+	}
+	allowed = k.budget.Uploads.Limit() + w.large.size
+	if now-w.large.at > holdUploadsFor {
+		return allowed, 0
+	}
+	return allowed, min(max(k.unacknowledged()-w.size, 0), allowed)
+}
 
 // signalWindow makes WindowFull report the present state.
 func (k *Core) signalWindow() {

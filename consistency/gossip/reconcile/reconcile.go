@@ -194,6 +194,14 @@ func New(st *state.State, table *peers.Table, net wire.Network, rate *repair.Lim
 // Stats returns the metrics.
 func (r *Reconciler) Stats() Stats { return r.stats }
 
+// Bytes returns the memory of the records that wait for the end of a pull.
+func (r *Reconciler) Bytes() int {
+	if r.pull == nil {
+		return 0
+	}
+	return r.pull.aside.bytes
+}
+
 // nextRandom returns a pseudo-random number. The sequence depends only on the member's id, so simulations repeat.
 func (r *Reconciler) nextRandom() uint64 {
 	r.random = wire.Mix(r.random, 1)
@@ -247,7 +255,7 @@ func (r *Reconciler) Tick(now time.Duration) {
 		r.tickPull(now)
 		return
 	}
-	if !r.state.Synced || len(r.peers.Near) == 0 || r.state.JournalBehind() {
+	if !r.state.Synced || len(r.peers.Near) == 0 || r.state.DiskBehind() {
 		return
 	}
 	r.turn = (r.turn + 1) % len(r.peers.Near)

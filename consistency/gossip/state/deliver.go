@@ -17,8 +17,9 @@ const HeldBytes = 16 << 20
 
 // held buffers the updates that arrived out of order, or before their dependencies.
 type held struct {
-	bytes  int
-	origin map[uint64]map[uint64]heldUpdate
+	bytes int
+	// origin has the data of each update, by origin and seq. Decoded, a small update would take several times as much.
+	origin map[uint64]map[uint64][]byte
 	// passed means that the vector may have advanced past some held updates, which release must then drop.
 	passed bool
 }
@@ -49,14 +50,26 @@ func (h *held) add(u heldUpdate, limit int) bool {
 		return false
 	}
 	if waiting == nil {
-		waiting = make(map[uint64]heldUpdate)
+		waiting = make(map[uint64][]byte)
 		h.origin[u.Origin] = waiting
 	}
-	u.Deps = slices.Clone(u.Deps) // u.Deps aliases a buffer that Receive reuses
-	u.detach()
-	waiting[u.Seq] = u
+	if u.borrowed {
+		u.Data = bytes.Clone(u.Data)
+	}
+	waiting[u.Seq] = u.Data
 	h.bytes += cost(len(u.Data))
 	return true
+}
+
+// decode sets u to a held update, and reports whether there is one. It reuses the memory of u.Deps.
+func (h *held) decode(origin, seq uint64, u *wire.Decoded) bool {
+	data, ok := h.origin[origin][seq]
+	if ok {
+		*u = wire.Decoded{Update: wire.Update{Origin: origin, Seq: seq}, Deps: u.Deps[:0]}
+		r := wire.NewReader(data)
+		r.Data(u) // Receive has decoded it before
+	}
+	return ok
 }
 
 func (h *held) has(origin, seq uint64) bool {
@@ -66,11 +79,11 @@ func (h *held) has(origin, seq uint64) bool {
 
 func (h *held) remove(origin, seq uint64) {
 	waiting := h.origin[origin]
-	u, ok := waiting[seq]
+	data, ok := waiting[seq]
 	if !ok {
 		return
 	}
-	h.bytes -= cost(len(u.Data))
+	h.bytes -= cost(len(data))
 	delete(waiting, seq)
 	if len(waiting) == 0 {
 		delete(h.origin, origin)
@@ -91,7 +104,7 @@ const lookahead = 32
 // Receive processes an UPDATES frame, which it may retain if it is longer than [wire.MaxBorrowed]. It returns the
 // frame's flags, and whether the vector grew.
 func (s *State) Receive(body []byte) (flags byte, progress bool) {
-	if s.JournalBehind() {
+	if s.DiskBehind() {
 		s.stats.Overflowed++
 		return 0, false
 	}
@@ -204,12 +217,8 @@ func (s *State) release(now time.Duration) {
 	for again := true; again; {
 		again = false
 		for _, origin := range s.HeldOrigins() {
-			p, waiting := s.progressOf(origin), s.held.origin[origin]
-			for {
-				u, ok := waiting[p.seq+1]
-				if !ok || !s.Covers(u.Deps) {
-					break
-				}
+			var u heldUpdate
+			for p := s.progressOf(origin); s.held.decode(origin, p.seq+1, &u.Decoded) && s.Covers(u.Deps); {
 				s.accept(&u, p, now)
 				again = true
 			}

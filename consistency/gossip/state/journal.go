@@ -56,9 +56,10 @@ type Batch struct {
 	Records [][]byte
 	Unsent  []Unsent // to be released to the backend afterwards
 
-	buf  []byte            // backs Records
-	next uint64            // the ring position after the last update of the batch
-	seqs []wire.Dependency // the vector entries that digests may report once the batch is saved
+	buf   []byte            // backs Records
+	next  uint64            // the ring position after the last update of the batch
+	added int64             // Ring.added at that position
+	seqs  []wire.Dependency // the vector entries that digests may report once the batch is saved
 }
 
 // Durable reports whether changes wait for the journal, which is the case after Load.
@@ -86,10 +87,11 @@ func (s *State) deferBackendWrite(c *attune.Change) {
 // are in it.
 func (s *State) Sendable() uint64 { return min(s.Ring.keep, s.Ring.Next()) }
 
-// JournalBehind reports whether the journal, which a full backend can block, is so far behind that updates
-// of peers are dropped. Retransmission or reconciliation recovers them.
-func (s *State) JournalBehind() bool {
-	return s.Ring.first >= s.Ring.keep && s.Ring.bytes > s.Ring.Limit+s.Aside
+// DiskBehind reports whether so much waits for the journal, or for a durable backend, that updates of peers are
+// dropped. Retransmission or reconciliation recovers them.
+func (s *State) DiskBehind() bool {
+	journalBehind := s.Durable() && s.Ring.added-s.Ring.saved > int64(s.Ring.Limit+s.Aside)
+	return journalBehind || (s.holdsBytes && s.Replica.Queue().Overfull())
 }
 
 // queueRecord queues a journal record, which is written after the updates that are now in the ring.
@@ -115,7 +117,7 @@ func (s *State) queueEntry(c *attune.Change) {
 func (s *State) Unsaved() *Batch {
 	l := s.backlog
 	b := &l.batch
-	*b = Batch{Records: b.Records[:0], Unsent: l.unsent, next: s.Ring.Next(), seqs: b.seqs[:0]}
+	*b = Batch{Records: b.Records[:0], Unsent: l.unsent, next: s.Ring.Next(), added: s.Ring.added, seqs: b.seqs[:0]}
 	buf, ends, more := l.scratch.Take(), l.ends[:0], l.extra
 	for pos := s.Ring.keep; ; pos++ {
 		for ; len(more) > 0 && more[0].pos <= pos; more = more[1:] {
@@ -144,7 +146,7 @@ func (s *State) Unsaved() *Batch {
 
 // MarkSaved allows the updates of b to be sent and acknowledged. b.Records must not be used afterwards.
 func (s *State) MarkSaved(b *Batch) {
-	s.Ring.keep = b.next
+	s.Ring.keep, s.Ring.saved = b.next, b.added
 	clear(b.Records)
 	s.backlog.scratch.Return(b.buf)
 	b.buf = nil
@@ -193,7 +195,8 @@ func (s *State) Load(ctx context.Context, j *journal.Journal) error {
 		return err
 	}
 	s.Rescan()
-	s.Ring.keep, s.backlog = s.Ring.Next(), new(backlog)
+	s.Ring.keep, s.Ring.saved = s.Ring.Next(), s.Ring.added
+	s.backlog = new(backlog)
 	return nil
 }
 

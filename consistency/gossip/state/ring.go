@@ -38,6 +38,8 @@ type Ring struct {
 	head       int
 	// keep is the position from which no update is dropped, whatever the limit: the journal lacks these updates.
 	keep uint64
+	// added counts the bytes of all updates so far, and saved the bytes of those before keep.
+	added, saved int64
 	// dropped is, for each origin, the newest seq that is no longer in the ring.
 	dropped map[uint64]uint64
 
@@ -108,24 +110,34 @@ func cost(n int) int { return n + 40 }
 func (r *Ring) add(u wire.Update) {
 	r.entries = append(r.entries, r.store(u))
 	r.bytes += cost(len(u.Data))
+	r.added += int64(cost(len(u.Data)))
 	if u.Origin != r.self {
 		r.others += len(u.Data)
 	}
 	r.trim()
 }
 
-// trim drops the updates that exceed the limits, but never the newest.
+// trim drops the updates that exceed the limits. The newest stays for as long as it is needed, whatever its size.
 func (r *Ring) trim() {
-	for r.bytes > r.Limit && len(r.entries)-r.head > 1 && r.first < r.keep {
+	for r.bytes > r.Limit && r.first < min(r.keep, r.Next()) {
 		needed := r.first >= r.Needed
 		if needed && r.dropOther() {
 			continue
 		}
-		if needed && r.bytes <= r.Most {
+		if needed && (r.neededBytes() <= r.Most || r.first == r.Next()-1) {
 			return
 		}
 		r.Drop()
 	}
+}
+
+// neededBytes returns the bytes that count against Most. The updates of other origins that dropOther has to leave must
+// not push out own ones.
+func (r *Ring) neededBytes() int {
+	if r.OnlyOwnNeeded {
+		return r.bytes - r.others
+	}
+	return r.bytes
 }
 
 // dropOther drops the oldest update of another origin before its turn, if those exceed Limit or the ring exceeds Most.

@@ -85,7 +85,7 @@ type Stats struct {
 func New(o Options) *State {
 	s := &State{
 		Options: o, Ring: newRing(o.ID, RingBytes), Aside: HeldBytes, vector: make(map[uint64]*progress), ready: make(chan struct{}, 1),
-		held:  held{origin: make(map[uint64]map[uint64]heldUpdate)},
+		held:  held{origin: make(map[uint64]map[uint64][]byte)},
 		batch: make([]heldUpdate, 0, lookahead), deps: make([]wire.Dependency, 0, 8*lookahead),
 	}
 	s.own = s.progressOf(o.ID)
@@ -100,9 +100,10 @@ func (s *State) Stats() Stats {
 	return st
 }
 
-// Resize sets the memory limits, in bytes: s may keep share permanently, and up to most at present.
-func (s *State) Resize(share, most int) {
-	s.Ring.Limit, s.Ring.Most = share, most-s.held.bytes
+// Resize sets the memory limits, in bytes: s may keep share permanently, and up to most at present. The ring may
+// keep extra bytes more of the updates that peers need.
+func (s *State) Resize(share, most, extra int) {
+	s.Ring.Limit, s.Ring.Most = share, max(most-s.held.bytes, share)+extra
 	s.Aside = max(most-share, share)
 	s.Ring.trim()
 	s.sketch.Limit(share / 4) // without a limit, many shards would cost tens of bytes per key

@@ -125,7 +125,8 @@ func TestTheRingKeepsNoFrames(t *testing.T) {
 		s.Receive(frame)
 		clear(frame) // were it kept, it would be destroyed
 		if causal {
-			if u := s.held.origin[77][103]; string(u.Record.Change.Key.Text) != "k103" {
+			var u wire.Decoded
+			if !s.held.decode(77, 103, &u) || string(u.Record.Change.Key.Text) != "k103" {
 				t.Errorf("held back, and a piece of a frame: %+v", u)
 			}
 		}
@@ -246,11 +247,11 @@ func TestNothingOfABorrowedFrameIsKept(t *testing.T) {
 	})
 }
 
-// TestWhatWaitsForTheJournalIsBounded: while the journal is blocked, as by a full backend, updates of
+// TestWhatWaitsForTheJournalIsBounded: while the journal is blocked, as by a slow disk, updates of
 // peers use bounded memory. Dropped ones are accepted when they are sent again.
 func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 	s := load(t, t.TempDir(), false)
-	s.Resize(1<<20, 2<<20)
+	s.Resize(1<<20, 2<<20, 0)
 	const n, size = 100, 64 << 10
 	value := strings.Repeat("v", size)
 	send := func(from uint64) (next uint64) {
@@ -276,7 +277,7 @@ func TestWhatWaitsForTheJournalIsBounded(t *testing.T) {
 	s.Ring.Limit = size / 2
 	s.Receive(frameOf(madeBy(77, n+1, "k", value)))
 	s.persist()
-	if s.JournalBehind() {
+	if s.DiskBehind() {
 		t.Error("overloaded by updates that are journaled")
 	}
 }
@@ -309,7 +310,7 @@ func BenchmarkPass(b *testing.B) {
 func TestSketchFitsItsShare(t *testing.T) {
 	const share = 64 << 10
 	s := New(Options{ID: 1, Replica: newReplica(t)})
-	s.Resize(share, share)
+	s.Resize(share, share, 0)
 	for key := range uint64(10_000) {
 		s.sketch.Replace(key, 0, 1)
 	}

@@ -69,7 +69,9 @@ func (s *State) Between(t *Transfer) (us []wire.Decoded, ok bool) {
 	}
 	us = make([]wire.Decoded, 0, n)
 	for origin, seq := range s.needed(t) {
-		us = append(us, s.held.origin[origin][seq].Decoded)
+		var u wire.Decoded
+		s.held.decode(origin, seq, &u)
+		us = append(us, u)
 	}
 	return us, true
 }

@@ -149,3 +149,47 @@ func TestSimWritesPassOverAFrozenPeer(t *testing.T) {
 		}
 	})
 }
+
+// Each value is larger than a shard's part of the rings and of the window. No update is dropped before it is sent.
+func TestSimLargeValuesInManyShards(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 64 << 20 }
+	everyLevel(t, []consistency.Level{causal}, shape{controllers: 3, shards: 16, tune: small}, func(w *world) {
+		time.Sleep(2 * time.Second)
+		w.net.SetQuality(5*time.Millisecond, 0)
+		reconciled := w.journal.count("reconciled with a peer")
+		var clients sync.WaitGroup
+		for i := range 60 {
+			p := w.pipeline(w.machines[i%3])
+			clients.Go(func() {
+				defer p.Close()
+				for _, key := range keys(fmt.Sprint("client", i, ":"), 2) {
+					if err := p.ask(setsOf([]string{key}, 1_000_000), "STORED\r\n"); err != nil {
+						w.t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		clients.Wait()
+		time.Sleep(5 * time.Second)
+		if n := w.journal.count("reconciled with a peer") - reconciled; n > 0 {
+			w.t.Errorf("%d reconciliations", n)
+		}
+	})
+}
+
+// A value goes to a backend on disk once the journal has it. So the journal must not wait for the backend's queue,
+// which such values fill.
+func TestSimValuesThatFillTheQueueReachTheDisk(t *testing.T) {
+	overPebble := func(c *controller.Config) {
+		c.MemoryLimit, c.MaxItemSize, c.Backend = 32<<20, 8<<20, "pebble://"+c.DataDir+"/pebble"
+	}
+	everyLevel(t, []consistency.Level{eventual}, shape{controllers: 2, durable: true, tune: overPebble}, func(w *world) {
+		for _, m := range w.machines {
+			p := w.pipeline(m)
+			defer p.Close()
+			w.must(p.ask(setsOf(keys(m.name, 3), 6<<20), strings.Repeat("STORED\r\n", 3)))
+		}
+		w.awaitValues(w.fill(w.n(1), "later", 10, "value"), "value")
+	})
+}
