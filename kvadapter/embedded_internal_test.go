@@ -479,3 +479,30 @@ func TestClassSteps(t *testing.T) {
 		t.Errorf("%d classes may strand %d bytes", len(p.classes), slack)
 	}
 }
+
+// After evictions a store has as many free chunks as it may. The only record of another size must still not cost a new
+// page each time that it is stored.
+func TestSparseStoreReusesAnEmptyPage(t *testing.T) {
+	const n = 4000
+	s, key := NewIndexed(), testKey([]byte("lock"))
+	for i := range n {
+		if err := s.Put(t.Context(), numbered(i), Record{Value: make([]byte, 1000)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := 0; i < n; i += 3 {
+		if err := s.Delete(t.Context(), numbered(i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var h Handle
+	if allocations := testing.AllocsPerRun(100, func() {
+		if err := s.Write(&h, key, Record{}); err != nil {
+			t.Error(err)
+		}
+		s.forget(&h)
+		s.Compact()
+	}); allocations != 0 {
+		t.Errorf("%v allocations", allocations)
+	}
+}

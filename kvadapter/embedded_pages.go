@@ -104,7 +104,8 @@ type pool struct {
 }
 
 // maxSpare limits the pages kept for reuse. Further pages are left to the garbage collector, so
-// that the rest of the process can use their memory. Even an empty pool may keep leastSpare.
+// that the rest of the process can use their memory. Every pool may keep leastSpare, even if it has to drain
+// sparse pages for that: a class that is often empty would otherwise allocate a page for each record.
 const leastSpare, maxSpare = 4, 16
 
 func (p *pool) init() {
@@ -333,7 +334,8 @@ func (p *pool) freePage(cl *class, n uint32) {
 		p.top[i].Store(nil)
 	}
 	p.first = min(p.first, i)
-	if len(p.spare) < maxSpare && p.slack()+pageCost <= 0 {
+	allowed := len(p.spare) < maxSpare && p.slack()+pageCost <= 0
+	if allowed || len(p.spare) < leastSpare {
 		p.spare = append(p.spare, buf)
 		p.surplus.Add(1)
 		return
@@ -342,13 +344,14 @@ func (p *pool) freePage(cl *class, n uint32) {
 	p.taken.Add(-pageCost)
 }
 
-// dropSpare gives the spare pages to the garbage collector.
+// dropSpare gives the spare pages beyond leastSpare to the garbage collector.
 func (p *pool) dropSpare() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := int64(len(p.spare))
-	clear(p.spare)
-	p.spare = p.spare[:0]
+	kept := min(len(p.spare), leastSpare)
+	n := int64(len(p.spare) - kept)
+	clear(p.spare[kept:])
+	p.spare = p.spare[:kept]
 	p.surplus.Add(-n)
 	p.pages.Add(-n)
 	p.taken.Add(-n * pageCost)
