@@ -127,3 +127,15 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 		}
 	})
 }
+
+// The keys of other shards take no memory. A hashed key is kept, as only its record tells its shard.
+func TestMemcachedListKeepsOnlyWantedKeys(t *testing.T) {
+	list := memcachedList{bound: 1000, wanted: func(key []byte) bool { return bytes.HasPrefix(key, []byte("~1~")) }}
+	list.begin()
+	for _, name := range []string{"~1~a", "~2~b", "\xff012"} {
+		list.add([]byte(name), 1)
+	}
+	if len(list.entries) != 2*(listHead+4) || bytes.Contains(list.entries, []byte("~2~b")) {
+		t.Errorf("the list has %q", list.entries)
+	}
+}

@@ -50,9 +50,15 @@ func (m *memcached) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, s
 // Keys implements Lister. It fetches records only for hashed keys, whose text is not in the
 // listing.
 func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
+	return m.siftKeys(ctx, nil, fn)
+}
+
+// siftKeys implements servers.
+func (m *memcached) siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error {
 	return m.scan(ctx, &memcachedScan{
-		each:  func(key []byte, _ Stamp, _ int) bool { return fn(key) },
-		plain: fn,
+		wanted: wanted,
+		each:   func(key []byte, _ Stamp, _ int) bool { return fn(key) },
+		plain:  fn,
 	})
 }
 
@@ -86,14 +92,12 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 
 // Sift implements Expirer.
 func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return m.scan(ctx, &memcachedScan{wanted: wanted, each: func(key []byte, stamp Stamp, size int) bool {
-		return (wanted != nil && !wanted(key)) || fn(key, stamp, size) // a hashed key was not filtered yet
-	}})
+	return m.scan(ctx, &memcachedScan{wanted: wanted, each: fn})
 }
 
 // memcachedScan is the callbacks of a scan.
 type memcachedScan struct {
-	// wanted filters the keys that are not hashed; nil selects all.
+	// wanted filters the keys; nil selects all.
 	wanted func(key []byte) bool
 	// each is called for every record. If plain is set, keys that are not hashed are passed to plain instead, and
 	// their records are not fetched. Both return whether to continue.
@@ -122,7 +126,7 @@ func (m *memcached) scan(ctx context.Context, scan *memcachedScan) error {
 
 // scanServer scans one server, and reports whether the scan should continue.
 func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *memcachedScan) (bool, error) {
-	list := memcachedList{bound: memcachedListBound}
+	list := memcachedList{bound: memcachedListBound, wanted: scan.wanted}
 	for {
 		if err := s.list(ctx, &list); err != nil {
 			return true, err
@@ -143,7 +147,7 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, list *me
 			entry, rest = cutListEntry(rest)
 			name := entry[listHead:]
 			switch {
-			case f.pick(string(name)) != s, scan.wanted != nil && name[0] != memcachedHashed && !scan.wanted(name):
+			case f.pick(string(name)) != s:
 			case scan.plain == nil || name[0] == memcachedHashed:
 				batch = append(batch, string(name))
 				size += int(binary.LittleEndian.Uint32(entry[1:]))
@@ -171,6 +175,9 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, list *me
 			}
 			if text == nil {
 				text = []byte(name)
+			}
+			if scan.wanted != nil && !scan.wanted(text) { // a hashed key was not filtered yet
+				continue
 			}
 			if !scan.each(text, rec.Stamp, len(rec.Value)) {
 				return false, nil
@@ -247,10 +254,11 @@ func (m *memcached) Restarts() (n int64) {
 // in a range that is narrow enough to fit.
 type memcachedList struct {
 	bound   int
-	foreign bool   // also keep keys that cannot be the stored key of a record
-	from    uint64 // the range's first checksum
-	to      uint64 // the range's end, exclusive; 0 before the first listing
-	entries []byte // 1 key length | 4 size of the item | key
+	wanted  func(key []byte) bool // filters the keys that are not hashed; nil keeps all
+	foreign bool                  // also keep keys that cannot be the stored key of a record
+	from    uint64                // the range's first checksum
+	to      uint64                // the range's end, exclusive; 0 before the first listing
+	entries []byte                // 1 key length | 4 size of the item | key
 }
 
 const (
@@ -278,9 +286,10 @@ func (l *memcachedList) has(name []byte) bool {
 	return l.from <= sum && sum < l.to
 }
 
-// add appends a key if it is in the range. It then halves the range until the keys fit into the bound.
+// add appends a key if it is wanted and in the range. It then halves the range until the keys fit into the bound.
 func (l *memcachedList) add(name []byte, size uint32) {
-	if !l.has(name) {
+	filtered := l.wanted != nil && name[0] != memcachedHashed
+	if !l.has(name) || (filtered && !l.wanted(name)) {
 		return
 	}
 	l.entries = append(l.entries, byte(len(name)))

@@ -18,6 +18,9 @@ import (
 type servers interface {
 	Fleet
 	Expirer
+	// siftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
+	// matters when all shards list the same servers at once.
+	siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
 }
 
 // Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the
@@ -197,10 +200,8 @@ func (p *part) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size i
 }
 
 func (p *part) Keys(ctx context.Context, fn func(key []byte) bool) error {
-	return p.all.Keys(ctx, func(name []byte) bool {
-		key, own := bytes.CutPrefix(name, p.prefix)
-		return !own || fn(key)
-	})
+	own := func(name []byte) bool { return bytes.HasPrefix(name, p.prefix) }
+	return p.all.siftKeys(ctx, own, func(name []byte) bool { return fn(name[len(p.prefix):]) })
 }
 
 func (p *part) Items(ctx context.Context) (int64, error) {

@@ -2,6 +2,7 @@ package kvadapter
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -93,28 +94,19 @@ func (s *valkeySite) takeCensus(ctx context.Context) {
 	c.running = nil
 }
 
-// countForeign returns about how many keys lack the prefix.
-func (s *valkeySite) countForeign(ctx context.Context) (int64, error) {
-	_, nodes, err := s.primaries(ctx)
+// countForeign returns about how many keys lack the prefix. It keeps nothing of the keys, so one that a server lists
+// twice counts twice. An overestimate costs at most a needless backfill.
+func (s *valkeySite) countForeign(ctx context.Context) (foreign int64, err error) {
+	l, err := s.layout(ctx)
 	if err != nil {
 		return 0, err
 	}
-	before, err := s.size(ctx, nodes)
-	if err != nil {
-		return 0, err
-	}
-	var ours int64
-	err = s.list(ctx, func(_ valkey.Client, names []string) (bool, error) {
-		ours += int64(len(names))
+	own := func(name string) bool { return strings.HasPrefix(name, s.options.prefix) }
+	_, err = s.listOnce(ctx, l, "", own, func(_ valkey.Client, names []string) (bool, error) {
+		foreign += int64(len(names))
 		return true, nil
 	})
-	if err != nil {
-		return 0, err
-	}
-	after, err := s.size(ctx, nodes)
-	// Records that were added or removed meanwhile may or may not be listed. An overestimate of the foreign keys
-	// costs a needless backfill, but an underestimate would hide a loss.
-	return max(max(before, after)-ours, 0), err
+	return foreign, err
 }
 
 // size counts all keys, foreign ones too.

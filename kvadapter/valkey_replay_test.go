@@ -203,7 +203,7 @@ func TestValkeyWithManyKeysIsCounted(t *testing.T) {
 		switch {
 		case strings.HasPrefix(command, "SCAN 0 "):
 			begun.Add(1)
-			return "*2\r\n" + bulk("17") + "*1\r\n" + bulk("attune:k")
+			return "*2\r\n" + bulk("17") + "*3\r\n" + bulk("attune:k") + bulk("foreign") + bulk("attune")
 		case command == "DBSIZE":
 			return ":3000000\r\n"
 		case strings.HasPrefix(command, "SCAN ") && !mayEnd.Load():
@@ -225,7 +225,7 @@ func TestValkeyWithManyKeysIsCounted(t *testing.T) {
 		attunetest.Eventually(t, "all keys are counted", counts(3_000_000))
 	}
 	mayEnd.Store(true)
-	attunetest.Eventually(t, "foreign keys are left out", counts(1))
+	attunetest.Eventually(t, "foreign keys are left out", counts(3_000_000-2))
 	if n := begun.Load(); n != 1 {
 		t.Errorf("the census began %d times", n)
 	}

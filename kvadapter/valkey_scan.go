@@ -21,23 +21,19 @@ func (v *valkeyStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 // Sift implements Expirer. Only stamps and lengths are read, not values.
 func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
 	s := v.site.Load()
-	return s.list(ctx, func(c valkey.Client, names []string) (bool, error) {
+	return s.list(ctx, wanted, func(c valkey.Client, names []string) (bool, error) {
 		commands := make(valkey.Commands, 0, 2*len(names))
-		kept := names[:0]
 		for _, name := range names {
-			if wanted == nil || wanted([]byte(name[len(s.options.prefix):])) {
-				kept = append(kept, name)
-				commands = append(commands, c.B().Getrange().Key(name).Start(0).End(memcachedStampSize-1).Build(), c.B().Strlen().Key(name).Build())
-			}
+			commands = append(commands, c.B().Getrange().Key(name).Start(0).End(memcachedStampSize-1).Build(), c.B().Strlen().Key(name).Build())
 		}
-		if len(kept) == 0 {
+		if len(names) == 0 {
 			return true, nil
 		}
 		results, err := s.ask(ctx, c, commands...)
 		if err != nil {
 			return false, err
 		}
-		for i, name := range kept {
+		for i, name := range names {
 			head, err := results[2*i].AsBytes()
 			size, failed := results[2*i+1].AsInt64()
 			if isWrongType(err) {
@@ -58,8 +54,13 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 
 // Keys implements Lister.
 func (v *valkeyStore) Keys(ctx context.Context, fn func(key []byte) bool) error {
+	return v.siftKeys(ctx, nil, fn)
+}
+
+// siftKeys implements servers.
+func (v *valkeyStore) siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error {
 	s := v.site.Load()
-	return s.list(ctx, func(_ valkey.Client, names []string) (bool, error) {
+	return s.list(ctx, wanted, func(_ valkey.Client, names []string) (bool, error) {
 		for _, name := range names {
 			if ctx.Err() != nil {
 				return false, context.Cause(ctx)
@@ -75,19 +76,28 @@ func (v *valkeyStore) Keys(ctx context.Context, fn func(key []byte) bool) error 
 // pageFunc receives names of records, and the client that reaches them wherever they are by now.
 type pageFunc func(c valkey.Client, names []string) (more bool, err error)
 
-// list calls fn with the names of all records, a page at a time, until it returns false. A server that resizes its
-// table returns some names twice. To skip these duplicates, list keeps the hash of every name, which costs 8 bytes
-// plus the map's overhead per name.
+// list calls fn with the names of the records that wanted selects, or of all if it is nil, a page at a time, until fn
+// returns false. A server that resizes its table returns some names twice. To skip these duplicates, list keeps the
+// hash of every selected name, which costs 8 bytes plus the map's overhead per name.
 //
 // A Cluster may move a key from a primary that is still to be listed to one that was already listed. So if slots
 // moved, all primaries are listed once more.
-func (s *valkeySite) list(ctx context.Context, fn pageFunc) error {
+func (s *valkeySite) list(ctx context.Context, wanted func(key []byte) bool, fn pageFunc) error {
 	seen := make(map[uint64]struct{})
+	skip := func(name string) bool {
+		if wanted != nil && !wanted([]byte(name[len(s.options.prefix):])) {
+			return true
+		}
+		h := xxh3.HashString(name)
+		_, again := seen[h]
+		seen[h] = struct{}{}
+		return again
+	}
 	before, err := s.layout(ctx)
 	if err != nil {
 		return err
 	}
-	more, err := s.listOnce(ctx, before, seen, fn)
+	more, err := s.listOnce(ctx, before, s.options.prefix, skip, fn)
 	if !more || err != nil || before.client.Mode() != valkey.ClientModeCluster {
 		return err
 	}
@@ -98,15 +108,15 @@ func (s *valkeySite) list(ctx context.Context, fn pageFunc) error {
 	if !before.moving && slices.Equal(before.slots, after.slots) {
 		return nil
 	}
-	_, err = s.listOnce(ctx, after, seen, fn)
+	_, err = s.listOnce(ctx, after, s.options.prefix, skip, fn)
 	return err
 }
 
-// listOnce passes fn the names on all primaries that are not in seen, and adds them to seen.
-func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, seen map[uint64]struct{}, fn pageFunc) (more bool, err error) {
+// listOnce passes fn the names with a prefix on all primaries, except those for which skip returns true.
+func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, prefix string, skip func(name string) bool, fn pageFunc) (more bool, err error) {
 	for _, node := range l.primaries {
 		for cursor := uint64(0); ; {
-			scan := node.client.B().Scan().Cursor(cursor).Match(globEscape(s.options.prefix) + "*").Count(valkeyPage).Build()
+			scan := node.client.B().Scan().Cursor(cursor).Match(globEscape(prefix) + "*").Count(valkeyPage).Build()
 			results, err := s.ask(ctx, node.client, scan)
 			if err != nil {
 				return false, err
@@ -115,15 +125,7 @@ func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, seen map[uin
 			if err != nil {
 				return false, s.explain(ctx, err)
 			}
-			names := page.Elements[:0]
-			for _, name := range page.Elements {
-				h := xxh3.HashString(name)
-				if _, again := seen[h]; !again {
-					seen[h] = struct{}{}
-					names = append(names, name)
-				}
-			}
-			if more, err := fn(l.client, names); !more || err != nil {
+			if more, err := fn(l.client, slices.DeleteFunc(page.Elements, skip)); !more || err != nil {
 				return false, err
 			}
 			cursor = page.Cursor

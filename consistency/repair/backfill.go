@@ -208,6 +208,10 @@ func (f *Backfiller) lacksValues(ctx context.Context, last *backendState) bool {
 	last.gone, last.damages = st.Gone, st.Damages
 	ctx, cancel := context.WithTimeout(ctx, f.every)
 	defer cancel()
+	// Values that are queued, or are written while the backend counts, are not missing. Under load they would start
+	// one pass after another.
+	before, _ := f.replica.Expected()
+	queued := f.replica.Queue().Len()
 	held, err := f.replica.BackendItems(ctx)
 	last.countErr = nil
 	switch {
@@ -221,7 +225,7 @@ func (f *Backfiller) lacksValues(ctx context.Context, last *backendState) bool {
 	// count matters more than the count.
 	expected, steady := f.replica.Expected()
 	dropped := steady && held+slack < last.held
-	is = is || held+slack < expected || dropped
+	is = is || held+queued+slack < min(before, expected) || dropped
 	// The restart count falls when servers are replaced in the settings, which requires a pass, too.
 	if n := f.replica.Restarts(); n != last.restarts {
 		last.restarts, last.restarted = n, true

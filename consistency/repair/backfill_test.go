@@ -319,3 +319,27 @@ func TestDroppedValuesAreBackfilled(t *testing.T) {
 	a.runBackfill(t)
 	attunetest.Eventually(t, "the backend has it", func() bool { return a.store.has("k") == 1 })
 }
+
+// A backend under load is always behind the index. A pass would only add to that load.
+func TestQueuedValuesStartNoBackfill(t *testing.T) {
+	t.Parallel()
+	a := peers(t, 1)[0]
+	write := func(prefix string) {
+		for i := range 100 {
+			a.apply(t, fmt.Sprint(prefix, i), 1, "v")
+		}
+	}
+	a.store.before = func(_ context.Context, call, _ string) error {
+		switch call {
+		case "put":
+			<-t.Context().Done()
+		case "items":
+			write("during the count")
+		}
+		return nil
+	}
+	write("before the count")
+	if a.filler.LacksValues(t.Context()) {
+		t.Error("queued values count as lost")
+	}
+}
