@@ -143,7 +143,9 @@ func (c *Core) propose(entries []*machine.Entry, waiters []*request) bool {
 		m.Entries = append(m.Entries, &pb.Entry{Data: e.Data})
 	}
 	// If forwarding were not disabled, Raft on a follower would forward the proposal, and so retain m.
-	if c.raft.Step(&m.Message) != nil {
+	err := c.raft.Step(&m.Message)
+	m.Entries, c.in.spareEntry.Data = nil, nil // they would keep the buffers of the entries in memory
+	if err != nil {
 		// A leader transfer is in progress, or too much is in flight: the requests wait until their
 		// deadlines.
 		c.writes = append(waiters, c.writes...)

@@ -210,6 +210,7 @@ func (d *Decider) Propose(awaited bool, log func([]*Entry) bool) (changes int) {
 	}
 	where := d.encode()
 	defer clear(b.entries)
+	defer clear(b.changes) // their keys and values may point into large frames
 	last := b.entries[len(b.entries)-1]
 	last.evicted, last.grown = b.evicted, b.grown
 	if !log(b.entries) {
@@ -297,4 +298,5 @@ func (d *Decider) Applied(e *Entry) {
 			delete(d.overlay, h)
 		}
 	}
+	d.rec = codec.Record{} // it would keep the entry in memory
 }

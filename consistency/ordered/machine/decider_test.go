@@ -2,8 +2,10 @@ package machine
 
 import (
 	"math"
+	"runtime"
 	"slices"
 	"testing"
+	"weak"
 
 	"go.uber.org/zap"
 
@@ -127,5 +129,20 @@ func TestExptimeThatIsUnixTime(t *testing.T) {
 		if got := c.exptime(math.MaxInt64, now); got < now/1000 {
 			t.Errorf("never became %d", got)
 		}
+	}
+}
+
+// The key of a forwarded op points into its frame, which may take megabytes, in each of many shards.
+func TestDeciderKeepsNoFrameAlive(t *testing.T) {
+	for _, taken := range []bool{true, false} {
+		l := newLeader(t)
+		frame := make([]byte, 1<<20)
+		alive := weak.Make(&frame[0])
+		l.decide(taken, attune.Op{Verb: attune.Set, Key: attune.Key{Text: frame[:1], Hash: l.replica.Hash(frame[:1])}, Value: frame[1:]})
+		runtime.GC()
+		if alive.Value() != nil {
+			t.Errorf("taken by the log: %t; the frame is still in memory", taken)
+		}
+		l.apply()
 	}
 }
