@@ -57,6 +57,10 @@ type poller struct {
 	calls []rawio.Transfer
 	of    []*stream // the stream of each of calls
 
+	// spare has the send buffers of streams that have sent everything. With a buffer for each of thousands of
+	// connections, page faults and cache misses would take the CPU that the server is measured with.
+	spare [][]byte
+
 	// The next due request of the open loop, in the order of the schedule: request cycle of
 	// streams[turn].
 	turn  int
@@ -209,7 +213,7 @@ func (q *poller) turnOf(events []unix.EpollEvent) {
 		if err := received(s, &q.calls[i], now); err != nil {
 			q.w.drop(s, err)
 		} else {
-			s.generate(now)
+			q.generate(s, now)
 			if len(s.pending()) > 0 {
 				q.calls[writes], q.of[writes] = rawio.Transfer{FD: q.calls[i].FD, B: s.pending()}, s
 				writes++
@@ -238,6 +242,18 @@ func received(s *stream, read *rawio.Transfer, now int64) error {
 	return s.received(read.N, now)
 }
 
+// generate generates the requests of s. A stream keeps a send buffer only while it has bytes to send.
+func (q *poller) generate(s *stream, now int64) {
+	if last := len(q.spare) - 1; s.out == nil && last >= 0 {
+		s.out, q.spare = q.spare[last], q.spare[:last]
+	}
+	s.generate(now)
+	if s.out != nil && len(s.out) == 0 {
+		q.spare = append(q.spare, s.out)
+		s.out = nil
+	}
+}
+
 // flush generates requests and writes as much as the socket accepts.
 func (q *poller) flush(s *stream, now int64) {
 	if s.link == nil {
@@ -245,7 +261,7 @@ func (q *poller) flush(s *stream, now int64) {
 	}
 	fd := int(s.link.(fdLink))
 	for {
-		s.generate(now)
+		q.generate(s, now)
 		b := s.pending()
 		if len(b) == 0 {
 			q.wantOut(s, fd, false)
