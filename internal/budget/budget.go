@@ -12,8 +12,7 @@ import (
 type Budget struct {
 	// Commands counts the buffers of connections that wait for an engine.
 	Commands Account
-	// Uploads counts large values, from their first byte until they are written. A value that exceeds the window of a
-	// gossip shard counts until peers acknowledge it.
+	// Uploads counts large values, from their first byte until they are written.
 	Uploads Account
 	// Replies counts long batches, their results, and replies that clients have not read.
 	Replies Account
@@ -31,6 +30,9 @@ type Budget struct {
 	// below its limit, a shard may have more such writes than its share of Log allows. Log counts the same memory, so
 	// Each omits Windows.
 	Windows Account
+	// Overshoot counts the part of Log by which large values exceed their windows. It has no limit of its own, but leaves
+	// that much less for Uploads. Each omits it, too.
+	Overshoot Account
 
 	unit atomic.Int64
 }
@@ -38,6 +40,7 @@ type Budget struct {
 // New returns the budget for a memory limit in bytes. A limit of 0, which means none, counts as 1 GiB.
 func New(memoryLimit int64) *Budget {
 	b := new(Budget)
+	b.Uploads.sharedWith = &b.Overshoot
 	b.Resize(memoryLimit)
 	return b
 }
@@ -89,7 +92,8 @@ func (b *Budget) Each(fn func(name string, a *Account)) {
 // Account counts bytes against a limit. Its methods may be called concurrently.
 type Account struct {
 	used, limit atomic.Int64
-	_           [48]byte // the next account is on another cache line
+	sharedWith  *Account // Take counts its bytes against the limit, too; may be nil
+	_           [40]byte // the next account is on another cache line
 }
 
 // Limit returns the limit in bytes.
@@ -110,9 +114,13 @@ func (a *Account) Add(bytes int64) { a.used.Add(bytes) }
 // Take counts bytes if they fit, and reports whether they did. Any number fits an empty account, or the largest
 // values could never be written.
 func (a *Account) Take(bytes int64) bool {
+	var shared int64
+	if a.sharedWith != nil {
+		shared = a.sharedWith.Used()
+	}
 	for {
 		used := a.Used()
-		if used > 0 && used+bytes > a.Limit() {
+		if all := used + shared; all > 0 && all+bytes > a.Limit() {
 			return false
 		}
 		if a.used.CompareAndSwap(used, used+bytes) {

@@ -88,16 +88,16 @@ type Tuning struct {
 // Core is the state machine of one member. Its methods may be called concurrently: they take its mutex, which is held
 // for one batch at most. Reads of the replica do not take the mutex.
 type Core struct {
-	id      uint64
-	replica *replica.Replica
-	clock   *hlc.Clock
-	net     wire.Network
-	budget  *budget.Budget // may be nil
-	shares  int64          // how many cores share budget
-	memory  *budget.Claim  // claim on Budget.Log; nil without a budget
-	windows *budget.Claim  // claim on Budget.Windows
-	uploads *budget.Claim  // claim on Budget.Uploads
-	log     *zap.Logger
+	id        uint64
+	replica   *replica.Replica
+	clock     *hlc.Clock
+	net       wire.Network
+	budget    *budget.Budget // may be nil
+	shares    int64          // how many cores share budget
+	memory    *budget.Claim  // claim on Budget.Log; nil without a budget
+	windows   *budget.Claim  // claim on Budget.Windows
+	overshoot *budget.Claim  // claim on Budget.Overshoot
+	log       *zap.Logger
 
 	backpressure atomic.Bool // see Backpressure
 
@@ -136,7 +136,7 @@ func New(o Options) *Core {
 	k.spread.Busy = o.Busy
 	if o.Budget != nil {
 		k.memory, k.windows = o.Budget.Log.Claim(o.Shares), o.Budget.Windows.Claim(o.Shares)
-		k.uploads = o.Budget.Uploads.Claim(o.Shares)
+		k.overshoot = o.Budget.Overshoot.Claim(o.Shares)
 	}
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
@@ -285,10 +285,9 @@ func (k *Core) fitMemory() {
 	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(now))
 	k.state.Ring.OnlyOwnNeeded = !k.spread.Relays()
 	k.windows.Hold(k.unacknowledged() * origins)
-	allowed, uploads := k.overshoot(now)
-	k.uploads.Hold(uploads)
-	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()), int(allowed))
-	k.memory.Hold(max(int64(k.state.Bytes()+k.rec.Bytes())-uploads, 0))
+	k.overshoot.Hold(k.overshootBytes(now))
+	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()), int(k.roomForLarge()))
+	k.memory.Hold(int64(k.state.Bytes() + k.rec.Bytes()))
 }
 
 // ReturnMemory releases the claims on the budget. It is called after the last use of k.
@@ -298,7 +297,7 @@ func (k *Core) ReturnMemory() {
 	if k.memory != nil {
 		k.memory.Hold(0)
 		k.windows.Hold(0)
-		k.uploads.Hold(0)
+		k.overshoot.Hold(0)
 		k.memory = nil
 	}
 }

@@ -66,21 +66,27 @@ func (k *Core) expectLarge(size int, now time.Duration) {
 	k.fitMemory()
 }
 
-// overshoot returns how many bytes the ring may keep beyond its budget, and how many of them count as uploads now.
-//
-// A window that is not full admits a value of any size, and with many shards one value is larger than a window. So the
-// excess counts as an upload until peers acknowledge the value. Further values then wait in their sockets, whatever
-// their shard.
-func (k *Core) overshoot(now time.Duration) (allowed, uploads int64) {
+// A window that is not full admits a value of any size, and with many shards one value is larger than a window, and
+// than a ring. So the ring grows until peers acknowledge the value, and uploads get that much less memory. Further
+// values then wait in their sockets, whatever their shard.
+
+// roomForLarge returns how many bytes the ring needs beyond its share, in order to keep the newest large value and the
+// unacknowledged updates around it.
+func (k *Core) roomForLarge() int64 {
 	w := &k.window
 	if w.large.seq <= w.marks[0].seq {
-		return 0, 0
+		return 0
 	}
-	allowed = k.budget.Uploads.Limit() + w.large.size
-	if now-w.large.at > holdUploadsFor {
-		return allowed, 0
+	return min(k.unacknowledged(), k.budget.Uploads.Limit()) + w.large.size
+}
+
+// overshootBytes returns how much less memory uploads get.
+func (k *Core) overshootBytes(now time.Duration) int64 {
+	w := &k.window
+	if w.large.seq <= w.marks[0].seq || now-w.large.at > holdUploadsFor {
+		return 0
 	}
-	return allowed, min(max(k.unacknowledged()-w.size, 0), allowed)
+	return max(k.unacknowledged()-w.size, 0)
 }
 
 // signalWindow makes WindowFull report the present state.

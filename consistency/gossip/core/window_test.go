@@ -93,22 +93,22 @@ func TestSimUnsentUpdatesOutlastAFloodOfOthers(t *testing.T) {
 }
 
 // What a large value takes beyond the window of its shard delays the uploads of all shards, until peers have it.
-func TestSimLargeValueCountsAsAnUpload(t *testing.T) {
+func TestSimLargeValueDelaysUploads(t *testing.T) {
 	const size, window = 3 << 20, 1792 << 10
 	b := budget.New(256 << 20)
 	s := shardOf(b, 16)
 	n := s.Nodes[0]
 	n.Set("large", bytesOf(size))
-	if used := b.Uploads.Used(); used < size-window || used > size {
-		t.Errorf("%d bytes count as uploads, want about %d", used, size-window)
+	if b.Uploads.Take(b.Uploads.Limit()-(size-window)) || !b.Uploads.Take(b.Uploads.Limit()-size) {
+		t.Errorf("uploads have %d bytes less, want about %d", b.Overshoot.Used(), size-window)
 	}
 	s.Run(100 * time.Millisecond)
-	if used := b.Uploads.Used() + b.Log.Used(); used != 0 {
+	if used := b.Overshoot.Used() + b.Log.Used(); used != 0 {
 		t.Errorf("%d bytes are kept of a value that all peers have", used)
 	}
 	n.Set("large", bytesOf(size))
 	n.Core.ReturnMemory()
-	if used := b.Uploads.Used(); used != 0 {
-		t.Errorf("%d bytes of uploads are not returned", used)
+	if used := b.Overshoot.Used(); used != 0 {
+		t.Errorf("%d bytes are not returned", used)
 	}
 }

@@ -100,10 +100,10 @@ func (s *State) Stats() Stats {
 	return st
 }
 
-// Resize sets the memory limits, in bytes: s may keep share permanently, and up to most at present. The ring may
-// keep extra bytes more of the updates that peers need.
+// Resize sets the memory limits, in bytes: s may keep share permanently, and up to most at present. Even if most is
+// less, the ring may keep share and extra of the updates that peers need.
 func (s *State) Resize(share, most, extra int) {
-	s.Ring.Limit, s.Ring.Most = share, max(most-s.held.bytes, share)+extra
+	s.Ring.Limit, s.Ring.Most = share, max(most-s.held.bytes, share+extra)
 	s.Aside = max(most-share, share)
 	s.Ring.trim()
 	s.sketch.Limit(share / 4) // without a limit, many shards would cost tens of bytes per key
