@@ -4,9 +4,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -19,8 +21,9 @@ const (
 	writeCost = 512
 	// lightBatch is the largest cost, in bytes, of a batch that goes to the window for light writes.
 	lightBatch = 2 << 10
-	// The minimum and initial size of a window, in bytes. The maximum is half the limit of a peer's send queue.
-	leastWindow, firstWindow = 1 << 20, 4 << 20
+	// leastWindow is the minimum size of a window, in bytes. It is also the initial size, as the links may be slow. The
+	// maximum is half the limit of a peer's send queue.
+	leastWindow = 1 << 20
 )
 
 // window is a queue whose limit adapts to the latency of batches.
@@ -34,7 +37,7 @@ type window struct {
 
 func (w *window) init(e *env.Env) {
 	w.queue = queue{env: e, account: &w.bytes, stallTimeout: func() time.Duration { return e.InUse().OpTimeout }}
-	w.bytes.SetLimit(firstWindow)
+	w.bytes.SetLimit(leastWindow)
 }
 
 // resize adapts the window to the latency of a finished batch, which took the given number of round trips.
@@ -90,11 +93,23 @@ func (s *session) quorumWrites() (cost, runs int) {
 			if run == 0 {
 				runs++
 			}
-			run += writeCost + len(r.Op.Key.Text) + len(r.Op.Value)
+			run += costOfWrite(&r.Op, table.Sharded())
 			cost = max(cost, run)
 		}
 	}
 	return cost, runs
+}
+
+// costOfWrite returns how many bytes of a window a write takes.
+//
+// On its way a value is copied into a frame and into a log entry. A Raft group bounds these copies in bytes, but takes
+// at least two entries of any size. With many groups that is no bound for large values, so the window counts the copies.
+func costOfWrite(op *attune.Op, sharded bool) int {
+	copies := 1
+	if sharded && len(op.Value) >= kvadapter.Large {
+		copies = 3
+	}
+	return writeCost + len(op.Key.Text) + copies*len(op.Value)
 }
 
 // leaveAdmission frees the session's share of its window for other batches, if the session was admitted.

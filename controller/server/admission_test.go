@@ -15,9 +15,10 @@ func TestAdmission(t *testing.T) {
 		cfg.MemoryLimit = 0
 		e := env.New(cfg, nil)
 		w := &newQueues(e).heavy
+		w.bytes.SetLimit(4 * leastWindow)
 		continued := make(chan int, 100)
 		tickets := make([]ticket, 20)
-		enter := func(i int) bool { return w.enter(&tickets[i], firstWindow/4, time.Now(), func() { continued <- i }) }
+		enter := func(i int) bool { return w.enter(&tickets[i], leastWindow, time.Now(), func() { continued <- i }) }
 		leave := func(i int, failed bool) {
 			w.resize(&tickets[i], 1, time.Now())
 			w.leave(&tickets[i], failed, time.Now())
@@ -75,7 +76,7 @@ func TestAQueueThatMovesRefusesNothing(t *testing.T) {
 		q := &newQueues(e).heavy.queue
 		tickets := make([]ticket, 100)
 		for i := range tickets {
-			q.enter(&tickets[i], firstWindow, time.Now(), func() {})
+			q.enter(&tickets[i], leastWindow, time.Now(), func() {})
 		}
 		for i := range tickets {
 			if i > 0 && !q.endWait(&tickets[i]) {

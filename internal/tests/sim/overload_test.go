@@ -28,23 +28,22 @@ func setsOf(keys []string, size int) string {
 func TestSimOverload(t *testing.T) {
 	small := func(c *controller.Config) { c.MemoryLimit = 64 << 20 }
 	for name, c := range map[string]struct {
-		shards, clients int
-		sets            []string
-		size            int
+		shards, clients, sets, size int
 	}{
-		"large values": {1, 90, keys("key", 1), 500 << 10},
-		"pipelines":    {1, 1500, keys("key", 32), 1000},
-		"shards":       {3, 1500, keys("key", 32), 1000},
+		"large values": {1, 90, 1, 500 << 10},
+		"pipelines":    {1, 1500, 32, 1000},
+		"shards":       {3, 1500, 32, 1000},
 	} {
 		t.Run(name, func(t *testing.T) {
 			everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 3, shards: c.shards, tune: small}, func(w *world) {
 				w.net.SetQuality(30*time.Millisecond, 0)
 				light := w.startWriter(w.n(2), history.Set, 0)
-				sets, stored := setsOf(c.sets, c.size), strings.Repeat("STORED\r\n", len(c.sets))
+				stored := strings.Repeat("STORED\r\n", c.sets)
 				var clients sync.WaitGroup
 				var report sync.Once
 				for i := range c.clients {
-					p := w.pipeline(w.machines[i%3])
+					// Each client has its own keys, as a leader would merge the writes of one key.
+					p, sets := w.pipeline(w.machines[i%3]), setsOf(keys(fmt.Sprint(i, ":"), c.sets), c.size)
 					clients.Go(func() {
 						defer p.Close()
 						for range 2 {
