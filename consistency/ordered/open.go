@@ -139,7 +139,7 @@ func (e *Engine) config(complete bool) group.Config {
 	return group.Config{
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
-		Rules: machine.Rules{MaxItem: e.o.MaxItem, MaxBatch: int(window / 4), Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
+		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
 		LogMemory: e.logMemory, Window: window, Shares: e.o.Shares,
 		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -332,6 +333,11 @@ func (c *Core) advance() {
 	}
 	c.noteCommitted(rd.CommittedEntries)
 	c.noteLeader()
+	if !changesMembers && takeLongToApply(rd.CommittedEntries) {
+		// Otherwise leader and followers would take turns, each idle while the other applies.
+		c.flush()
+		runtime.Gosched() // with one thread, the connections write only then
+	}
 	for _, e := range rd.CommittedEntries {
 		c.apply(e)
 	}
@@ -339,6 +345,15 @@ func (c *Core) advance() {
 	if len(rd.CommittedEntries) > 0 {
 		c.publish()
 	}
+}
+
+// takeLongToApply reports whether applying entries costs much more than sending the frames of a turn in two parts.
+func takeLongToApply(entries []*pb.Entry) bool {
+	bytes := 0
+	for _, e := range entries {
+		bytes += len(e.GetData())
+	}
+	return bytes >= bulkBytes
 }
 
 // mustLog ends the process after a failed write or fsync, because the content of the disk is then unknown.

@@ -2,6 +2,7 @@ package group_test
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -39,5 +40,23 @@ func TestSimPartlyCommittedBatchIsNotRepeated(t *testing.T) {
 	s.want(other, "k", "1")
 	if !errors.Is(call.Err, group.ErrUnknown) {
 		t.Errorf("answered with %v", call.Err)
+	}
+}
+
+// While no follower responds, a leader proposes two small batches, but large ones up to a number of bytes.
+func TestSimBulkBatchesDoNotWaitForEachOther(t *testing.T) {
+	for size, want := range map[int]uint64{10: 2, 200 << 10: 21} { // 21 reach 4 MiB
+		s := newSim(t, 1, broken{})
+		leader, _ := s.roles(t)
+		s.run(s.now + time.Second)
+		s.isolate(leader)
+		before, _ := leader.store.LastIndex()
+		for i := range 30 {
+			leader.submit(group.Write, 0, leader.op(attune.Set, fmt.Sprint("k", i), strings.Repeat("v", size)))
+			leader.turn()
+		}
+		if last, _ := leader.store.LastIndex(); last-before != want {
+			t.Errorf("values of %d bytes: %d entries are in flight, want %d", size, last-before, want)
+		}
 	}
 }

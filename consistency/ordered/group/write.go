@@ -12,9 +12,14 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// maxInflight limits the proposals in flight. Writes that arrive meanwhile are batched into the next
-// one.
-const maxInflight = 2
+const (
+	// maxInflight limits the small proposals in flight. Writes that arrive meanwhile are batched into the next one.
+	maxInflight = 2
+	// bulkBytes is the size from which a batch gains nothing by waiting for more writes.
+	bulkBytes = machine.MaxEntryBytes / 2
+	// maxInflightBytes limits the proposals in flight beyond maxInflight. So does a quarter of Config.Window.
+	maxInflightBytes = 4 << 20
+)
 
 // proposal is one log entry in flight.
 type proposal struct {
@@ -52,15 +57,33 @@ func (c *Core) FlushPending() bool { return c.decider.FlushPending() }
 func (c *Core) moveWrites() {
 	switch {
 	case c.leads():
-		mayPropose := len(c.inflight) < maxInflight && !c.retention.waits
-		if mayPropose && c.hasProposal() {
+		for c.hasProposal() && c.mayPropose() { // these batches share one write to the disk
+			waiting := len(c.writes)
 			c.decide()
+			if len(c.writes) == 0 || len(c.writes) >= waiting {
+				return
+			}
 		}
 	case len(c.writes) == 0:
 	case c.isLeader(): // elected, but may not decide yet
 	default:
 		c.forward()
 	}
+}
+
+// mayPropose reports whether the leader may add a batch to those in flight.
+func (c *Core) mayPropose() bool {
+	if c.retention.waits {
+		return false
+	}
+	if len(c.inflight) < maxInflight {
+		return true
+	}
+	var bytes int64
+	for _, p := range c.inflight {
+		bytes += int64(len(p.Data))
+	}
+	return bytes < min(c.cfg.Window/4, maxInflightBytes) && forwardSize(c.writes) >= bulkBytes
 }
 
 // formable reports whether the leader should now log that bootstrap is complete.

@@ -42,7 +42,11 @@ func (d *Decider) value(fetched Values, key attune.Key, it *attune.Item, from in
 		return d.batch.changes[from].Item.Value, true
 	}
 	if p, found := d.overlay[key.Hash]; found && p.entry != nil && p.item.Stored == it.Stored {
-		return valueOf(p.entry.Data, p.rec), true
+		v = valueOf(p.entry.Data, p.rec)
+		if p.entry.builder != nil {
+			v = bytes.Clone(v) // Logged will reuse the memory, and a result may outlast that
+		}
+		return v, true
 	}
 	if f, found := fetched[key.Hash]; found && f.Stored == it.Stored && f.Err == nil {
 		return f.Value, true

@@ -12,8 +12,9 @@ const (
 	// An entry ends when it has this many records or bytes. Its last record may exceed the limit on bytes.
 	maxRecords    = 1024
 	MaxEntryBytes = 256 << 10
-	// maxBatchBytes limits the bytes decided in one batch.
-	maxBatchBytes = 4 << 20
+	// maxBatchBytes limits the bytes decided in one batch. With its last request and its evictions, a batch is then
+	// usually one entry, and stays in the processor's cache until it is encoded.
+	maxBatchBytes = MaxEntryBytes / 4 * 3
 	// ClockGrain is how far behind the log clock may be without writes, in milliseconds.
 	ClockGrain = 250
 	// Epoch and versionShift define a version as at all levels: milliseconds since 2020 in the upper
@@ -28,7 +29,6 @@ func VersionAt(time int64) attune.Version { return attune.Version(max(time-Epoch
 // Rules are the limits and callbacks that a Decider needs besides the Machine.
 type Rules struct {
 	MaxItem        int          // limits the result of an append, in bytes; 0 is no limit
-	MaxBatch       int          // lowers the limit of the bytes in a batch, unless it is 0
 	Wall           func() int64 // the clients' clock, in unix milliseconds
 	MayFlushPrefix func() error // returns an error if a member would ignore the flush of a prefix
 }
@@ -115,7 +115,7 @@ type Entry struct {
 var builders = sync.Pool{New: func() any { return new(codec.Builder) }}
 
 // Logged replaces Data by the log's copy of it, so that the memory of Data is reused instead of collected. Call it at
-// most once, and before the next batch begins: results of that batch may point into Data.
+// most once.
 func (e *Entry) Logged(data []byte) {
 	if &data[0] == &e.Data[0] {
 		return // the log has made no copy, so the memory is still in use
@@ -178,9 +178,7 @@ func (d *Decider) Begin(now int64) {
 }
 
 // Full reports whether further ops should wait for the next batch.
-func (d *Decider) Full() bool {
-	return d.batch.size > maxBatchBytes || (d.MaxBatch > 0 && d.batch.size > d.MaxBatch)
-}
+func (d *Decider) Full() bool { return d.batch.size > maxBatchBytes }
 
 // Formed reports whether the end of the bootstrap is decided.
 func (d *Decider) Formed() bool { return d.formed || d.machine.State.Formed }

@@ -4,6 +4,7 @@ import (
 	"math"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"weak"
 
@@ -144,5 +145,18 @@ func TestDeciderKeepsNoFrameAlive(t *testing.T) {
 			t.Errorf("taken by the log: %t; the frame is still in memory", taken)
 		}
 		l.apply()
+	}
+}
+
+// A batch may be decided before the log has copied the one before it, whose memory is then reused.
+func TestResultOutlastsTheBufferOfAPendingEntry(t *testing.T) {
+	l, value := newLeader(t), strings.Repeat("v", large)
+	l.decide(true, l.op(attune.Set, "k", value))
+	gat := l.op(attune.Get, "k", "")
+	gat.Mode = attune.WantValue
+	res := l.decide(true, gat)
+	clear(l.log[0].Data)
+	if string(res.Item.Value) != value {
+		t.Errorf("the result has %.20q", res.Item.Value)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -244,5 +245,34 @@ func TestSimRecoverAfterARestart(t *testing.T) {
 		w.must(err)
 		w.awaitHealthy()
 		w.must(w.have(kept, "v"))
+	})
+}
+
+// Under bulk writes a leader has many batches in flight when it is cut off or killed.
+func TestSimLeaderFailsUnderBulkWrites(t *testing.T) {
+	bothStorages(t, orderedLevels[:1], shape{controllers: 3}, func(w *world) {
+		l := w.startLoad(w.machines, briskly, history.Mixed, history.UniqueSets)
+		w.net.SetQuality(5*time.Millisecond, 0)
+		for _, fail := range []func(...*machine){w.partition, w.kill} {
+			leader := w.leader(w.machines...)
+			var bulk sync.WaitGroup
+			for i := range 120 {
+				p := w.pipeline(w.machines[i%3])
+				bulk.Go(func() {
+					defer p.Close()
+					_ = p.ask(setsOf(keys(fmt.Sprint("bulk", i, ":"), 32), 2000), strings.Repeat("STORED\r\n", 32)) // it may fail
+				})
+			}
+			time.Sleep(60 * time.Millisecond)
+			fail(leader)
+			bulk.Wait()
+			w.leader(w.except(leader)...)
+			w.heal()
+			if !slices.Contains(w.running(), leader) {
+				w.start(leader)
+			}
+			w.awaitHealthy()
+		}
+		l.finish()
 	})
 }
