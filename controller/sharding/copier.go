@@ -51,9 +51,9 @@ type copier struct {
 	// inUse is set if clients already use the target shards. Then a flush is executed there too,
 	// unordered with respect to the copies.
 	inUse bool
-	// texts maps the hashes of the copied keys to their text. It is needed because a flush event names no keys, and an
+	// texts has the copied keys. It is needed because a flush event names no keys, and an
 	// eviction event may name only a hash.
-	texts map[attune.KeyHash]string
+	texts *keyTexts
 
 	mu     sync.Mutex
 	newest attune.Version // the newest version that the target has given a copy; guarded by mu
@@ -65,7 +65,7 @@ func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement
 	events := int(mgr.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
 	return &copier{
 		router: mgr.router, rate: &mgr.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
-		changes: watchChanges(old.Replica, events, selects), texts: make(map[attune.KeyHash]string), hold: holdTimeout(mgr.env),
+		changes: watchChanges(old.Replica, events, selects), texts: &keyTexts{hash: old.Replica.Hash}, hold: holdTimeout(mgr.env),
 	}
 }
 
@@ -101,23 +101,25 @@ func (c *copier) copyChanges() error {
 		if c.inUse {
 			return errors.New("a client has flushed keys meanwhile: retry")
 		}
-		for hash, text := range c.texts {
-			if changed.flushes(text) {
-				changed.keys[hash] = text
+		for text := range c.texts.all() {
+			if changed.flushes(string(text)) {
+				changed.keys.add(text)
 			}
 		}
 	}
-	return c.pass(nil, func(each func([]byte) bool) error {
-		for hash, text := range changed.keys {
-			text = cmp.Or(text, c.texts[hash])
-			// A key without a known text was never copied, which is correct if it no longer exists.
-			if text == "" && c.old.Replica.Peek(attune.Key{Hash: hash}, false).Size > 0 {
-				return errors.New("the replica of this controller was being repaired: retry")
-			}
-			if text != "" && !each([]byte(text)) {
-				break
-			}
+	for hash := range changed.hashes {
+		if changed.keys.find(hash) != nil {
+			continue
 		}
+		// A key without a known text was never copied, which is correct if it no longer exists.
+		if text := c.texts.find(hash); text != nil {
+			changed.keys.add(text)
+		} else if c.old.Replica.Peek(attune.Key{Hash: hash}, false).Size > 0 {
+			return errors.New("the replica of this controller was being repaired: retry")
+		}
+	}
+	return c.pass(nil, func(each func([]byte) bool) error {
+		changed.keys.all()(each)
 		return nil
 	})
 }
@@ -154,9 +156,8 @@ func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte)
 			c.skipped.Add(1)
 			return ctx.Err() == nil
 		}
-		key := c.old.Key(string(text))
-		c.texts[key.Hash] = string(text)
-		keys = append(keys, key)
+		c.texts.add(text)
+		keys = append(keys, c.old.Key(string(text)))
 		if len(keys) == copyKeys {
 			send()
 		}
@@ -248,13 +249,14 @@ type changeTracker struct {
 
 // changeSet holds the changes since the last call of drain.
 type changeSet struct {
-	keys    map[attune.KeyHash]string // "" where the text is unknown
-	flushed map[string]bool           // the flushed prefixes
-	lost    bool                      // events were dropped, so the changes are incomplete
+	keys    *keyTexts
+	hashes  map[attune.KeyHash]bool // of the keys whose events had no text
+	flushed map[string]bool         // the flushed prefixes
+	lost    bool                    // events were dropped, so the changes are incomplete
 }
 
-func noChanges() changeSet {
-	return changeSet{keys: make(map[attune.KeyHash]string), flushed: make(map[string]bool)}
+func noChanges(r *replica.Replica) changeSet {
+	return changeSet{keys: &keyTexts{hash: r.Hash}, hashes: make(map[attune.KeyHash]bool), flushed: make(map[string]bool)}
 }
 
 // flushes reports whether key has one of the flushed prefixes.
@@ -270,19 +272,22 @@ func (c *changeSet) flushes(key string) bool {
 // watchChanges begins to track the keys of r that selects accepts. capacity is the number of events that can be queued.
 func watchChanges(r *replica.Replica, capacity int, selects func([]byte) bool) *changeTracker {
 	c := &changeTracker{replica.NewWatch("", capacity, r), make(chan struct{}), make(chan changeSet)}
-	go c.run(selects)
+	go c.run(r, selects)
 	return c
 }
 
-func (c *changeTracker) run(selects func([]byte) bool) {
+func (c *changeTracker) run(r *replica.Replica, selects func([]byte) bool) {
 	defer close(c.responses)
-	all := noChanges()
+	all := noChanges(r)
 	note := func(ev replica.Event) {
 		all.lost = all.lost || ev.Lost > 0
-		if ev.Verb == replica.VerbFlush {
+		switch text := []byte(ev.Key); {
+		case ev.Verb == replica.VerbFlush:
 			all.flushed[ev.Key] = true
-		} else if ev.Key == "" || selects([]byte(ev.Key)) {
-			all.keys[ev.Hash] = cmp.Or(ev.Key, all.keys[ev.Hash])
+		case len(text) == 0:
+			all.hashes[ev.Hash] = true
+		case selects(text):
+			all.keys.add(text)
 		}
 	}
 	for {
@@ -298,7 +303,7 @@ func (c *changeTracker) run(selects func([]byte) bool) {
 			}
 			all.lost = all.lost || c.watch.Lost() > 0
 			c.responses <- all
-			all = noChanges()
+			all = noChanges(r)
 		}
 	}
 }

@@ -14,6 +14,7 @@
 #   pause      a controller is stopped for half of the time
 #   join       a fourth controller joins
 #   snapshot   a snapshot is saved
+#   reshard    one shard becomes 16; not by default. The cache is two fifths full, as it must hold its items twice
 #
 # ATTUNE is the program to bench, built from this tree unless given.
 set -euo pipefail
@@ -57,7 +58,7 @@ backends() {
 }
 
 sets() { # FLAG...
-	"$ATTUNE" bench --server "$(commas "${targets[@]}")" --ratio 0:1 --keys 100000000 --value-size "$VALUE" --prefill=false --warmup 0s \
+	"$ATTUNE" bench --server "$(commas "${targets[@]}")" --ratio 0:1 --keys "$keys" --value-size "$VALUE" --prefill=false --warmup 0s \
 		--conns 60 --pipeline 32 --timeout 30s --duration "${SECS}s" --seed $RANDOM --output json "$@" >"$bin/out" 2>"$bin/err" ||
 		[ -s "$bin/out" ] || { cat "$bin/err" >&2; return 1; }
 	python3 -c '
@@ -109,7 +110,8 @@ peak() { # PID...; prints the highest resident memory that one of them has had, 
 }
 
 measure() { # level:shards LOAD
-	local shards=${1#*:} conns=20
+	local shards=${1#*:} conns=20 keys=100000000
+	[ "$2" != reshard ] || keys=$((MEMORY * 400000 / (VALUE + 100)))
 	directory "${TMPDIR:-/tmp}"
 	data=$dir
 	backends
@@ -124,6 +126,7 @@ measure() { # level:shards LOAD
 	pause) targets=("${ours[@]:0:2}") && beside pause && await curl -fs "http://${our_admin[2]}/readyz" ;;
 	join) beside join_controller "${flags[@]}" ;;
 	snapshot) beside "$ATTUNE" snapshot save "$data/snapshot" --admin "${our_admin[0]}" ;;
+	reshard) beside "$ATTUNE" shards 16 --admin "${our_admin[0]}" ;;
 	*) echo "unknown load: $2" >&2 && exit 2 ;;
 	esac
 	sleep 2 # peers are still catching up
