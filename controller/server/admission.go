@@ -44,7 +44,8 @@ func (w *window) init(e *env.Env) {
 func (w *window) resize(t *ticket, trips int, at time.Time) {
 	now, timeout := w.clock(at), w.timeout()
 	took := (now - t.since) / time.Duration(trips)
-	slow, quick := took > timeout*2/5, took < timeout/4 && w.length.Load() > 0
+	most := w.env.Budget.Peers.Limit() / 2
+	slow, quick := took > timeout*2/5, w.bytes.Limit() != most && w.whenFull(took) < timeout/4
 	if !slow && !quick {
 		return
 	}
@@ -52,11 +53,20 @@ func (w *window) resize(t *ticket, trips int, at time.Time) {
 	defer w.resizing.Unlock()
 	switch {
 	case quick:
-		w.bytes.SetLimit(min(w.bytes.Limit()+t.cost/4, w.env.Budget.Peers.Limit()/2))
+		w.bytes.SetLimit(min(w.bytes.Limit()+t.cost/4, most))
 	case t.since > w.shrunk: // older batches ran in a larger window
 		w.bytes.SetLimit(max(w.bytes.Limit()/2, leastWindow))
 		w.shrunk = now
 	}
+}
+
+// whenFull estimates how long a batch would have taken in a full window. So a window on fast links grows before it is
+// needed, and the writes for a shard whose leader hangs do not fill it at once.
+func (w *window) whenFull(took time.Duration) time.Duration {
+	if w.length.Load() > 0 {
+		return took
+	}
+	return took * time.Duration(1+w.bytes.Limit()/max(w.bytes.Used(), 1))
 }
 
 // enterAdmission passes a new batch through its window. It returns false if the session has to wait.

@@ -87,3 +87,21 @@ func TestAQueueThatMovesRefusesNothing(t *testing.T) {
 		}
 	})
 }
+
+// Although no batch waits, a window grows to what the links are known to carry in a quarter of op-timeout.
+func TestWindowGrowsBeforeItIsFull(t *testing.T) {
+	const batch = leastWindow / 4
+	for took, want := range map[time.Duration]int64{time.Millisecond: 16 << 20, 25 * time.Millisecond: 9 * batch, 100 * time.Millisecond: leastWindow} {
+		w, now := &newQueues(env.New(config.Default(), nil)).heavy, time.Now()
+		for range 1000 {
+			var one ticket
+			w.enter(&one, batch, now, nil)
+			now = now.Add(took)
+			w.resize(&one, 1, now)
+			w.leave(&one, false, now)
+		}
+		if got := w.bytes.Limit(); got != want {
+			t.Errorf("batches take %v: the window has %d bytes, want %d", took, got, want)
+		}
+	}
+}
