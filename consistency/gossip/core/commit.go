@@ -2,7 +2,7 @@ package core
 
 import (
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/consistency/gossip/state"
 )
 
 // Commit assigns a local change its version, which is newer than after, and its sequence number, and applies it. It
@@ -25,7 +25,7 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 		return false, nil // the promise rules out versions this old
 	}
 	c.Stamp(v)
-	if len(c.Item.Value) >= kvadapter.Large {
+	if len(c.Item.Value) >= state.LargeValue {
 		k.expectLarge(len(c.Item.Value), now)
 		defer k.fitMemory() // charges the value before the next upload is admitted
 	}

@@ -20,12 +20,15 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
 	// RingBytes is the default bound of the updates kept for sending and retransmission.
 	RingBytes = 16 << 20
+	// LargeValue is the size in bytes from which a value may need extra room in the ring: see [State.Resize].
+	LargeValue = kvadapter.Large
 	// SketchCells is how many cells of the sketch are maintained. They can decode a difference of about two thirds as
 	// many entries, without a pass over the index.
 	SketchCells = 1024

@@ -270,3 +270,24 @@ func TestSimTombstonesForAnAbsentPeerSlowWritesDown(t *testing.T) {
 		w.must(w.have(kept, "v"))
 	})
 }
+
+// A controller whose disk takes nothing drops the updates of its peers, once these have filled its queue twice.
+func TestSimQueueOfAFullDiskIsBounded(t *testing.T) {
+	secondIsFull := func(c *controller.Config) {
+		withSmallLimit(c)
+		if c.Name == "n2" {
+			c.Backend = "pebble://" + c.DataDir + "/pebble?reserve=1PiB"
+		}
+	}
+	simulateStart(t, shape{level: eventual, controllers: 2, durable: true, tune: secondIsFull}, func(w *world) {
+		w.start(w.machines...)
+		time.Sleep(10 * time.Second)
+		w.crowd(1, 1, w.machines[:1], keys("key", 28), 1_000_000)
+		time.Sleep(5 * time.Second)
+		queued, err := strconv.ParseInt(w.stats(w.n(2))["buffer_bytes_backend"], 10, 64)
+		w.must(err)
+		if limit := budget.New(smallLimit).Backend.Limit(); queued < limit || queued > 2*limit+1<<20 {
+			w.t.Errorf("%d bytes are queued, with a limit of %d", queued, limit)
+		}
+	})
+}
