@@ -14,7 +14,7 @@ PIPELINE=${PIPELINE:-32}
 VALUE=${VALUE:-1000} # bytes
 KEYS=${KEYS:-1000000} # of attune: far more than fit
 MEMORY=${MEMORY:-256MiB}
-DURATION=${DURATION:-4s}
+DURATION=${DURATION:-8s}
 # shellcheck source-path=SCRIPTDIR
 source "$(dirname "$0")/common.sh" "$@"
 needs curl python3
