@@ -4,6 +4,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -25,10 +26,24 @@ import (
 
 func TestVersion(t *testing.T) {
 	t.Parallel()
-	for _, word := range []string{"version", "--version"} {
+	for _, word := range []string{"version", "--version", "-v"} {
 		out, _, code := run(t, "", word)
 		if want := fmt.Sprintf("attune v1.2.3-test %s %s/%s\n", runtime.Version(), runtime.GOOS, runtime.GOARCH); out != want || code != 0 {
 			t.Errorf("attune %s says %q (exit %d), want %q", word, out, code, want)
+		}
+	}
+}
+
+// If any code looks up methods by name, as templates do, the linker keeps all exported methods of all libraries.
+func TestUnusedMethodsAreNotLinked(t *testing.T) {
+	t.Parallel()
+	program, err := os.ReadFile(attune)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for method, want := range map[string]bool{"cobra.(*Command).ExecuteC": true, "cobra.(*Command).DebugFlags": false} {
+		if linked := bytes.Contains(program, []byte(method)); linked != want {
+			t.Errorf("%s is linked: %v; go build -ldflags=-dumpdep marks the cause with ReflectMethod", method, linked)
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
@@ -53,7 +52,6 @@ func newRootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "attune",
 		Short:         "A memcache server and proxy with tunable consistency",
-		Version:       about(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
@@ -69,20 +67,11 @@ func newRootCommand() *cobra.Command {
 			return findAdmin(cmd.Context(), cmd)
 		},
 	}
-	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetFlagErrorFunc(suggestFlag)
 	root.DisableSuggestions = true // see suggestCommand
 	root.AddCommand(newServeCommand(), newMemcachedCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newTopCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand())
 	root.AddCommand(newShellCommands()...)
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages", ".FlagUsagesWrapped 100"))
-	help := root.HelpFunc()
-	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
-		if cmd == root {
-			fmt.Fprint(cmd.OutOrStdout(), overview(root))
-			return
-		}
-		help(cmd, args)
-	})
+	setHelp(root)
 	complete(root)
 	for _, cmd := range root.Commands() {
 		if cmd.HasSubCommands() && !cmd.Runnable() {
@@ -96,50 +85,6 @@ func newRootCommand() *cobra.Command {
 		}
 	}
 	return root
-}
-
-// groups are the groups of commands in `attune --help`. The commands for new users come first.
-var groups = []struct {
-	title string
-	names []string
-}{
-	{"Get started", []string{"serve", "memcached", "cli", "show"}},
-	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "shards", "keyspace", "recover", "snapshot", "import", "export", "certs", "passwd", "operator"}},
-	{"Look into a cluster", []string{"top", "explain", "watch", "trace"}},
-	{"Test and measure", []string{"fault", "verify", "bench", "simulate"}},
-	{"Other", []string{"completion", "man", "version"}},
-}
-
-// overview returns the help of attune itself. The memcache commands are in a compact list.
-func overview(root *cobra.Command) string {
-	var b strings.Builder
-	b.WriteString(`attune is a memcache server and proxy with tunable consistency. It keeps data in memory, in files
-or in memcached servers.
-
-Usage:
-  attune COMMAND [flags]
-`)
-	for i, g := range groups {
-		fmt.Fprintf(&b, "\n%s:\n", g.title)
-		for _, name := range g.names {
-			if cmd, _, err := root.Find([]string{name}); err == nil && cmd != root {
-				fmt.Fprintf(&b, "  %-11s %s\n", name, cmd.Short)
-			}
-		}
-		if i == 0 {
-			b.WriteString("\nMemcache commands, such as attune set greeting hello:\n")
-			var names []string
-			for _, c := range shell.Commands() {
-				if !c.Local && c.Name != "version" {
-					names = append(names, c.Name)
-				}
-			}
-			half := len(names) / 2
-			fmt.Fprintf(&b, "  %s\n  %s\n", strings.Join(names[:half], " "), strings.Join(names[half:], " "))
-		}
-	}
-	b.WriteString("\nattune COMMAND --help explains a command.\n")
-	return b.String()
 }
 
 // suggestCommand adds the most similar command to the error for an unknown one.

@@ -1,143 +1,144 @@
 package verify
 
 import (
+	"bytes"
 	_ "embed"
 	"fmt"
-	"html/template"
+	"html"
 	"io"
-	"math"
-	"strings"
 	"time"
 )
 
-//go:embed page.html
-var pageText string
+//go:embed page.css
+var style string
 
-var page = template.Must(template.New("page").Funcs(template.FuncMap{"seconds": seconds}).Parse(pageText))
+// page is an HTML document that is being written. It replaces html/template, which would enlarge every controller:
+// see docs/design/server.md#the-executable.
+type page struct{ bytes.Buffer }
+
+// write appends markup, in which each %s stands for a value. The values are escaped, so they may be text or part of a
+// quoted attribute, but not of a URL, a style or a script.
+func (p *page) write(markup string, values ...any) {
+	escaped := make([]any, len(values))
+	for i, v := range values {
+		escaped[i] = html.EscapeString(fmt.Sprint(v))
+	}
+	fmt.Fprintf(p, markup, escaped...)
+}
+
+// line is like write, and ends the line.
+func (p *page) line(markup string, values ...any) { p.write(markup+"\n", values...) }
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.1f s", d.Seconds()) }
 
 // HTML writes the report as a self-contained page.
 func (rep *Report) HTML(w io.Writer) error {
-	data := struct {
-		*Report
-		Chart   chart
-		Stories []drawnStory
-	}{rep, rep.chart(), nil}
+	var p page
+	p.line(`<!DOCTYPE html>`)
+	p.line(`<html lang="en"><head><meta charset="utf-8">`)
+	p.line(`<meta name="viewport" content="width=device-width, initial-scale=1">`)
+	p.line(`<title>attune verify: %s</title>`, rep.Summary())
+	p.WriteString("<style>\n" + style + "</style>\n")
+	p.line(`</head><body>`)
+	p.summary(rep)
+	p.chart(rep.chart())
+	p.faults(rep.Faults)
+	p.workloads(rep.Workloads)
 	for _, wl := range rep.Workloads {
 		for _, c := range wl.Checks {
 			if c.Verdict != Held {
-				data.Stories = append(data.Stories, drawStory(wl.Title(), c))
+				p.story(drawStory(wl.Title(), c))
 			}
 		}
 	}
-	return page.Execute(w, data)
+	p.line(`</body></html>`)
+	_, err := p.WriteTo(w)
+	return err
 }
 
-// width is the width of drawings, in their own units.
-const width = 900
-
-// box is a rectangle of a drawing.
-type box struct {
-	X, Y, W, H float64
-	What       string
-	Class      string
-}
-
-// chart is the drawing of the timeline: responses from y 150 up, latencies from 300 up.
-type chart struct {
-	Width              int
-	Bands, Lost        []box
-	Answered, P50, P99 string // points
-	MostAnswers        int
-	MostLatency        string
-	Seconds            string
-}
-
-func (rep *Report) chart() chart {
-	const high = 140.0
-	whole := max(rep.Step*time.Duration(len(rep.Timeline)), time.Millisecond)
-	x := func(at time.Duration) float64 { return round(width * float64(at) / float64(whole)) }
-	c := chart{Width: width, Seconds: fmt.Sprintf("%.0f", whole.Seconds())}
-	most, slowest := 1, time.Millisecond
-	for _, s := range rep.Timeline {
-		most, slowest = max(most, s.Answered, s.Unknown), max(slowest, s.P99)
+func (p *page) summary(rep *Report) {
+	p.line(`<h1 class="%s">%s: %s</h1>`, rep.Verdict, rep.Level, rep.Verdict)
+	p.write(`<p class="facts">%s UTC, %s, seed %s`, rep.Began.UTC().Format(time.DateTime), seconds(rep.Took), rep.Seed)
+	if rep.Store != "" {
+		p.write(`, store %s`, rep.Store)
 	}
-	const fastest = 100 * time.Microsecond
-	latency := func(d time.Duration) float64 {
-		return 300 - high*math.Log(float64(max(d, fastest))/float64(fastest))/math.Log(float64(slowest)/float64(fastest))
+	p.write(`. %s of %s commands were answered by`, rep.Total.Answered, rep.Total.Commands)
+	for _, c := range rep.Controllers {
+		p.write(` %s (%s)`, c.Name, c.Addr)
 	}
-	var answered, p50, p99 strings.Builder
-	for i, s := range rep.Timeline {
-		at := x(rep.Step*time.Duration(i) + rep.Step/2)
-		fmt.Fprintf(&answered, "%g,%g ", at, round(150-high*float64(s.Answered)/float64(most)))
-		if s.Answered > 0 {
-			fmt.Fprintf(&p50, "%g,%g ", at, round(latency(s.P50)))
-			fmt.Fprintf(&p99, "%g,%g ", at, round(latency(s.P99)))
+	p.line(`.</p>`)
+	for _, note := range rep.Notes {
+		p.line(`<p>%s</p>`, note)
+	}
+	for _, problem := range rep.Problems {
+		p.line(`<pre class="violated">%s</pre>`, problem)
+	}
+}
+
+func (p *page) chart(c chart) {
+	p.line(`<h2>By time</h2>`)
+	p.line(`<figure><figcaption>Above: answers a second, up to %s; red are commands that were never answered.`, c.MostAnswers)
+	p.line(`Below: latency, half and 99 %% of answers, from 0.1 ms to %s, logarithmic.`, c.MostLatency)
+	p.line(`The bands are faults. All of it is %s s.</figcaption>`, c.Seconds)
+	p.line(`<svg class="time" viewBox="0 0 %s 300" preserveAspectRatio="none" role="img" aria-label="answers, latency and faults by time">`, width)
+	for _, b := range c.Bands {
+		p.line(`<rect class="band" x="%s" y="0" width="%s" height="300"><title>%s</title></rect>`, b.X, b.W, b.What)
+	}
+	for _, y := range []int{150, 300} {
+		p.line(`<line class="axis" x1="0" y1="%s" x2="%s" y2="%s"/>`, y, width, y)
+	}
+	for _, b := range c.Lost {
+		p.line(`<rect class="lost" x="%s" y="%s" width="%s" height="%s"/>`, b.X, b.Y, b.W, b.H)
+	}
+	p.line(`<polyline class="answered" points="%s"/>`, c.Answered)
+	p.line(`<polyline class="p50" points="%s"/><polyline class="p99" points="%s"/>`, c.P50, c.P99)
+	p.line(`</svg></figure>`)
+}
+
+func (p *page) faults(faults []Fault) {
+	if len(faults) == 0 {
+		return
+	}
+	p.line(`<div class="wide"><table><tr><th>from</th><th>until</th><th>fault</th></tr>`)
+	for _, f := range faults {
+		p.line(`<tr><td class="n">%s</td><td class="n">%s</td><td>%s</td></tr>`, seconds(f.At), seconds(f.Until), f.What)
+	}
+	p.line(`</table></div>`)
+}
+
+func (p *page) workloads(workloads []Workload) {
+	p.line(`<h2>By workload</h2>`)
+	p.line(`<div class="wide"><table><tr><th>workload</th><th>commands</th><th>answered</th><th>checks</th></tr>`)
+	for _, w := range workloads {
+		p.write(`<tr><td>%s</td><td class="n">%s</td><td class="n">%s</td><td>`, w.Title(), w.Commands, w.Answered)
+		for i, c := range w.Checks {
+			if i > 0 {
+				p.write(`, `)
+			}
+			text := c.Name
+			if c.Verdict != Held {
+				text += " " + string(c.Verdict)
+			}
+			p.write(`<span class="%s">%s</span>`, c.Verdict, text)
 		}
-		if s.Unknown > 0 {
-			h := round(max(2, high*float64(s.Unknown)/float64(most)))
-			c.Lost = append(c.Lost, box{X: x(rep.Step * time.Duration(i)), Y: 150 - h, W: max(1, x(rep.Step)), H: h})
-		}
+		p.line(`</td></tr>`)
 	}
-	c.Answered, c.P50, c.P99 = answered.String(), p50.String(), p99.String()
-	c.MostAnswers = int(float64(most) / max(rep.Step.Seconds(), 0.001))
-	c.MostLatency = slowest.Round(100 * time.Microsecond).String()
-	for _, f := range rep.Faults {
-		from := x(f.At)
-		c.Bands = append(c.Bands, box{X: from, W: max(1, round(x(f.Until)-from)), What: f.What})
-	}
-	return c
+	p.line(`</table></div>`)
 }
 
-func round(x float64) float64 { return math.Round(x*10) / 10 }
-
-// drawnStory is a failed check, with a drawing of the commands involved.
-type drawnStory struct {
-	Workload      string
-	Check         Check
-	Rows          []row
-	Width, Height int
-	From, To      string
-}
-
-// row has the commands of a client.
-type row struct {
-	Client int
-	Node   string
-	Y      int
-	Bars   []box
-}
-
-func drawStory(workload string, c Check) drawnStory {
-	const left, line = 130.0, 18
-	s := drawnStory{Workload: workload, Check: c, Width: width}
-	if len(c.Offending) == 0 {
-		return s
-	}
-	// The commands are sorted by call time. A command without response extends to the right edge.
-	from, to := c.Offending[0].Call, c.Offending[0].Call+time.Microsecond
-	for _, o := range c.Offending {
-		to = max(to, o.Call, o.Return)
-	}
-	x := func(at time.Duration) float64 { return left + (width-left)*float64(at-from)/float64(to-from) }
-	rows := make(map[int]int)
-	for _, o := range c.Offending {
-		i, ok := rows[o.Client]
-		if !ok {
-			i = len(s.Rows)
-			rows[o.Client] = i
-			s.Rows = append(s.Rows, row{Client: o.Client, Node: o.Node, Y: line*i + 13})
+func (p *page) story(s drawnStory) {
+	p.line(`<h2 class="%s">%s: %s</h2>`, s.Check.Verdict, s.Workload, s.Check.Name)
+	if len(s.Rows) > 0 {
+		p.line(`<figure><div class="wide">`)
+		p.line(`<svg class="ops" viewBox="0 0 %s %s" role="img" aria-label="the commands told of below, by client and time">`, width, s.Height)
+		for _, r := range s.Rows {
+			p.line(`<text x="0" y="%s">client %s at %s</text>`, r.Y, r.Client, r.Node)
+			for _, b := range r.Bars {
+				p.line(`<rect class="%s" x="%s" y="%s" width="%s" height="12"><title>%s</title></rect>`, b.Class, b.X, b.Y, b.W, b.What)
+			}
 		}
-		b := box{X: round(x(o.Call)), Y: float64(line*i + 3), What: o.Text, Class: "op"}
-		end := o.Return
-		if end == 0 {
-			end, b.Class = to, "open"
-		}
-		b.W = max(2, round(x(end)-b.X))
-		s.Rows[i].Bars = append(s.Rows[i].Bars, b)
+		p.line(`</svg></div><figcaption>From %s to %s;`, s.From, s.To)
+		p.line(`a bar is a command from call to return, and says which where the pointer rests.</figcaption></figure>`)
 	}
-	s.Height = line*len(s.Rows) + 4
-	s.From, s.To = fmt.Sprintf("%.3f s", from.Seconds()), fmt.Sprintf("%.3f s", to.Seconds())
-	return s
+	p.line(`<pre>%s</pre>`, s.Check.Story)
 }

@@ -157,7 +157,7 @@ func TestVerdict(t *testing.T) {
 
 // Pages of an empty run, and of one with every kind of result.
 func TestPages(t *testing.T) {
-	wellFormed(t, html(t, &Report{}))
+	wellFormed(t, pageOf(t, &Report{}))
 	rep := &Report{
 		Verdict: Unknown, Step: 100 * time.Millisecond,
 		Timeline:  []Step{{Answered: 3, P50: time.Microsecond, P99: time.Second}, {Unknown: 2}, {Answered: 1}},
@@ -165,7 +165,7 @@ func TestPages(t *testing.T) {
 		Problems:  []string{"n1 </pre> ended"},
 		Workloads: []Workload{{Checks: []Check{{Verdict: Unknown, Story: "<b>", Offending: []Command{{Client: 1}, {Client: 2, Call: 5, Return: 9}, {Client: 1, Call: 7}}}}}},
 	}
-	page := html(t, rep)
+	page := pageOf(t, rep)
 	if n := wellFormed(t, page); n != 1+1+3 {
 		t.Errorf("%d rectangles", n)
 	}
@@ -174,7 +174,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-func html(t *testing.T, rep *Report) string {
+func pageOf(t *testing.T, rep *Report) string {
 	t.Helper()
 	var b bytes.Buffer
 	if err := rep.HTML(&b); err != nil {
