@@ -124,6 +124,15 @@ func (x *index) MarkOf(h attune.KeyHash) Mark {
 	return e.mark(x.Floor())
 }
 
+// HasItem reports whether the entry of a key names bytes. A tombstone does not, nor does the rule of a flushed prefix.
+func (x *index) HasItem(h attune.KeyHash) bool {
+	s := x.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(h)
+	return e != nil && !e.bare()
+}
+
 // Each calls fn for every entry of one of the [Segments] parts of the index, tombstones included,
 // under that part's lock: fn must not call the replica. Flushed entries are skipped.
 func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
@@ -142,7 +151,7 @@ func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
 // remove removes the entry at position i, and only then frees its record, which an open Save may have to copy.
 func (x *index) remove(s *segment, i uint32) {
 	e := s.at(i)
-	h := *s.handle(e)
+	h := e.record
 	x.count(s, e, -1)
 	s.remove(i)
 	x.release(&h)
@@ -207,11 +216,10 @@ func (x *index) Digest() uint64 {
 	le.PutUint64(b[:], floor)
 	sum := xxh3.Hash(b[:8])
 	x.walkAll(func(s *segment, at *entry, _ uint32) {
-		e := s.flatten(at)
+		e := s.flatten(at).replicated()
 		if uint64(e.version) <= floor {
 			return
 		}
-		e.meta &^= usedMask << usedShift
 		if x.tombs {
 			e.meta &^= 0xff << keyShift // unknown to a replica without the key's text
 		}

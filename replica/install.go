@@ -19,7 +19,7 @@ import (
 //	entry: 16 hash  8 version  8 stored  8 cas  8 meta  4 flags  4 size  4 used
 //
 // Each block has its own count, so that a reader allocates for data it has read, never for a claimed length.
-// Nothing depends on how the index is divided.
+// The entries are in the order of their segments, but only [Prepared.freeSuperseded] depends on that.
 const (
 	indexFormat = 1
 	entryLen    = 60
@@ -56,6 +56,16 @@ func (s *segment) insertFlat(flat *flatEntry) *entry {
 	} else {
 		s.setOrigin(e, origin{stored: flat.stored, cas: flat.cas, flags: flat.flags})
 	}
+	return e
+}
+
+// usedAt is the time of the last use.
+func (e *flatEntry) usedAt() uint64 { return (&entry{meta: e.meta, used: e.used}).usedAt() }
+
+// replicated returns e without the time of its last use.
+func (e flatEntry) replicated() flatEntry {
+	e.meta &^= usedMask << usedShift
+	e.used = 0
 	return e
 }
 
@@ -109,15 +119,14 @@ func (e *flatEntry) decode(b *[entryLen]byte, tombs bool) error {
 
 // Install replaces the whole index, and the floor, by what [IndexSnapshot.WriteTo] wrote, and reads nothing beyond
 // it. Readers see the replacement atomically, after the whole snapshot was read and verified; until then, and if
-// Install fails, nothing changes.
+// Install fails, the index stays as it is. But see [Replica.Prepare] for the bytes of a full replica.
 //
 // The new index must be newer than every change applied here, as a log's snapshot is. Bytes stay in the backend and
 // its queue, and are served if the new index names their version; pending calls of AwaitStored are not affected. A
 // [kvadapter.Memory] frees all other bytes, as nothing else would ever remove them. An open IndexSnapshot is not
 // affected.
 //
-// Both indexes are in memory for a while. Errors: [ErrCorrupt], rd's; [io.ErrUnexpectedEOF] if the stream ends
-// early.
+// Errors: [ErrCorrupt], rd's; [io.ErrUnexpectedEOF] if the stream ends early.
 func (r *Replica) Install(rd io.Reader) error {
 	in, err := r.Prepare(rd)
 	if err == nil {
@@ -126,33 +135,15 @@ func (r *Replica) Install(rd io.Reader) error {
 	return err
 }
 
-// Prepared is an index that was read and not installed yet; after Swap, the previous one.
-type Prepared struct{ index index }
-
-// Prepare is the slow part of Install, and changes nothing.
-func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
-	in := r.prepared()
-	if err := in.index.read(rd, r.now); err != nil {
-		return nil, fmt.Errorf("index of a snapshot: %w", err)
-	}
-	return in, nil
-}
-
-func (r *Replica) prepared() *Prepared {
-	in := new(Prepared)
-	in.index.init(r.seed, r.gen, r.tombs)
-	return in
-}
-
-// read fills an empty index from a snapshot. No entry counts as used after now.
-func (x *index) read(rd io.Reader, now func() uint64) error {
+// read fills in from a snapshot.
+func (in *Prepared) read(rd io.Reader) error {
 	src := &sumReader{r: rd}
-	if err := x.readFloor(src); err != nil {
+	if err := in.own.readFloor(src); err != nil {
 		return err
 	}
 	b := make([]byte, blockLen*entryLen)
 	for {
-		n, err := x.readBlock(src, b, now())
+		n, err := in.readBlock(src, b)
 		if err != nil {
 			return err
 		}
@@ -163,8 +154,8 @@ func (x *index) read(rd io.Reader, now func() uint64) error {
 	if err := src.read(b[:8]); err != nil {
 		return err
 	}
-	if have, n := uint64(x.items.Load()+x.bare.Load()), le.Uint64(b); n != have {
-		return fmt.Errorf("%w: %d entries, want %d", ErrCorrupt, have, n)
+	if n := le.Uint64(b); n != in.entries {
+		return fmt.Errorf("%w: %d entries, want %d", ErrCorrupt, in.entries, n)
 	}
 	return src.check()
 }
@@ -182,7 +173,7 @@ func (x *index) readFloor(src *sumReader) error {
 }
 
 // readBlock reads a block into b, and adds its n entries: 0 at the end.
-func (x *index) readBlock(src *sumReader, b []byte, now uint64) (n uint32, err error) {
+func (in *Prepared) readBlock(src *sumReader, b []byte) (n uint32, err error) {
 	if err := src.read(b[:4]); err != nil {
 		return 0, err
 	}
@@ -193,76 +184,15 @@ func (x *index) readBlock(src *sumReader, b []byte, now uint64) (n uint32, err e
 	if err := src.read(b[:n*entryLen]); err != nil {
 		return 0, err
 	}
+	now := in.replica.now()
 	for i := range n {
-		if err := x.add((*[entryLen]byte)(b[i*entryLen:]), now); err != nil {
+		var flat flatEntry
+		if err := flat.decode((*[entryLen]byte)(b[i*entryLen:]), in.own.tombs); err != nil {
+			return 0, err
+		}
+		if err := in.add(&flat, now); err != nil {
 			return 0, err
 		}
 	}
 	return n, nil
-}
-
-func (x *index) add(b *[entryLen]byte, now uint64) error {
-	var flat flatEntry
-	if err := flat.decode(b, x.tombs); err != nil {
-		return err
-	}
-	s := x.segment(flat.hash)
-	if old, _ := s.find(flat.hash); old != nil {
-		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, flat.hash)
-	}
-	e := s.insertFlat(&flat)
-	// If a peer's clock is ahead, its items would always be evicted last.
-	e.use(min(e.usedAt(), now))
-	if isRule(&attune.Item{Stored: flat.stored, CAS: flat.cas, Flags: flat.flags}) {
-		e.makeRule()
-		x.rules.put(e, flat.flags)
-	}
-	x.count(s, e, 1)
-	return nil
-}
-
-// Swap completes Install, and may be called only once for each Prepared. It is quick except for a
-// [kvadapter.Memory] that has many records.
-func (r *Replica) Swap(in *Prepared) {
-	r.swapping.Lock()
-	defer r.swapping.Unlock()
-	r.lockAll()
-	if sv := r.save.Load(); sv != nil {
-		sv.fail(ErrSaveReplaced) // the new index takes over the records
-	}
-	r.swap(&in.index)
-	r.unlockAll()
-	for i := range r.segs {
-		r.inheritAll(&r.segs[i], &in.index.segs[i])
-	}
-	r.compactAll()
-	r.watchers.lose()
-	r.cleaner.indexReplaced()
-	r.use.nearlyFull.Store(false) // the new entries have no use counts: request them from peers again
-	r.checkFull()
-}
-
-// swap moves the entries of in to x, and the former entries of x to in. The caller has locked all segments.
-func (x *index) swap(in *index) {
-	for i := range x.segs {
-		s, t := &x.segs[i], &in.segs[i]
-		for _, v := range s.views {
-			v.of = t
-		}
-		s.views, s.former = nil, t
-		s.table, t.table = t.table, s.table
-		s.pages, t.pages = t.pages, s.pages
-		s.origins, t.origins = t.origins, s.origins
-		s.n, t.n = t.n, s.n
-		former := s.bytes
-		x.countBytes(s, t.bytes-former)
-		t.bytes = former
-		x.account(s)
-	}
-	x.rules.replace(&in.rules.ruleSet, in.Floor())
-	x.floor.Store(in.floor.Load())
-	x.items.Store(in.items.Load())
-	x.bare.Store(in.bare.Load())
-	x.expiring.Store(in.expiring.Load())
-	x.soonest.Store(in.soonest.Load())
 }

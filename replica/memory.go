@@ -14,37 +14,19 @@ import (
 // guards both. A bare entry has none. A record has no stamp, and is never stale: it is freed when its
 // entry names other bytes.
 
-// inheritAll takes over or frees the records of the segment that s has replaced, a page at a time.
-func (x *index) inheritAll(s, former *segment) {
-	for at := uint32(0); at < former.n && x.memory != nil; at += pageLen {
-		s.mu.Lock()
-		for i := at; i < min(at+pageLen, former.n); i++ {
-			old := former.at(i)
-			if e, _ := s.find(old.hash); e != nil {
-				s.handle(e)
-			}
-			x.release(&old.record)
-		}
-		s.mu.Unlock()
-	}
-	s.mu.Lock()
-	s.former = nil
-	s.mu.Unlock()
-}
-
 // WithHandle implements [kvadapter.Index].
 func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle, kvadapter.Stamp)) {
 	s := x.segment(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, _ := s.find(key); e != nil && !e.bare() {
-		fn(s.handle(e), kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)})
+		fn(&e.record, kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)})
 	}
 }
 
 // store stores the value that e names. After an error e has no record.
 func (x *index) store(s *segment, e *entry, key attune.Key, value []byte) error {
-	h := s.handle(e)
+	h := &e.record
 	err := x.memory.Write(h, key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)}, Value: value})
 	if err != nil {
 		x.release(h)
@@ -73,7 +55,7 @@ func (x *index) compactAll() {
 // textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no record.
 // current reports whether the record exists and has the size that the entry names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {
-	h := *x.segment(e.hash).handle(e)
+	h := e.record
 	if h == 0 {
 		return nil, false
 	}

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -82,33 +81,6 @@ func TestRecordsFollowTheirEntries(t *testing.T) {
 		if used := r.memory.Used(); used != peer.memory.Used() || backendStat(r, "chunks_moved") == 0 || backendStat(r, "bytes_taken") > used*108/100+2<<20 {
 			t.Errorf("%s: %v, want %d bytes used", name, r.backend.(kvadapter.Statter).Stats(), peer.memory.Used())
 		}
-	}
-}
-
-// Between the two halves of Swap the former index has the handles.
-func TestChangesDuringSwap(t *testing.T) {
-	r := openEmbedded(t)
-	for _, text := range []string{"read", "written", "deleted", "idle"} {
-		mustApply(t, r, put(keyOf(r, text), 1, "old"))
-	}
-	in, err := r.Prepare(bytes.NewReader(snapshot(t, r)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustApply(t, r, put(keyOf(r, "dropped"), 1, "old"))
-	r.swap(&in.index)
-	mustGet(t, r, keyOf(r, "read"), "old")
-	long := strings.Repeat("new", 100)
-	mustApply(t, r, put(keyOf(r, "written"), 2, long))
-	mustApply(t, r, deleteOf(keyOf(r, "deleted"), 2))
-	for i := range in.index.segs {
-		r.inheritAll(&r.segs[i], &in.index.segs[i])
-	}
-	for text, value := range map[string]string{"read": "old", "written": long, "idle": "old"} {
-		mustGet(t, r, keyOf(r, text), value)
-	}
-	if n := backendStat(r, "records"); n != 3 {
-		t.Errorf("%d records, want 3", n)
 	}
 }
 

@@ -200,7 +200,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 			r.withoutValues.Add(1)
 		}
 	case !keeps:
-		r.release(s.handle(e))
+		r.release(&e.record)
 		if !c.Item.Deleted {
 			r.awaited.add(c.Key)
 		}

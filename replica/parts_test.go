@@ -13,18 +13,16 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// An index keeps its totals through reading, removal and a swap, without a replica.
-func TestIndexAlone(t *testing.T) {
-	var x, read index
-	x.init(1, 1, true)
-	read.init(1, 1, true)
+// An index keeps its totals through an install and a removal.
+func TestIndexKeepsItsTotals(t *testing.T) {
+	r := openEmbedded(t)
+	x := &r.index
+	x.tombs = true
 	item := flatEntry{hash: x.Hash([]byte("item")), version: 9, stored: 9, size: 6, meta: 4<<keyShift | 77<<timeShift}
 	tombstone := flatEntry{hash: x.Hash([]byte("deleted")), version: 8, meta: metaBare}
-	if err := read.read(bytes.NewReader(indexOf(5, item, tombstone)), func() uint64 { return 1 }); err != nil {
-		t.Fatal(err)
-	}
-	digest := read.Digest()
-	x.swap(&read)
+	in := mustPrepare(t, r, bytes.NewReader(indexOf(5, item, tombstone)))
+	digest := in.own.Digest()
+	r.Swap(in)
 	s := x.segment(item.hash)
 	if x.Len() != 1 || x.bare.Load() != 1 || x.Expiring() != 1 || s.bytes != 10 || x.Floor() != 5 || x.Digest() != digest {
 		t.Errorf("%d items of %d bytes, %d bare, %d expiring, floor %d", x.Len(), s.bytes, x.bare.Load(), x.Expiring(), x.Floor())

@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -101,7 +100,6 @@ type Replica struct {
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open Save, or nil
-	swapping     sync.Mutex           // held by Swap
 
 	eviction atomic.Uint32 // an Eviction
 	use      use
@@ -205,7 +203,7 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	if !used.IsZero() {
 		r.noteRead(e, r.after(used.Sub(r.start)))
 	}
-	h := *s.handle(e)
+	h := e.record
 	if h == 0 {
 		s.lost(false)
 		return ErrGone

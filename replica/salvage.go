@@ -21,19 +21,22 @@ type Torn interface {
 // follows it, if the backend is memory in this process. Errors: those of reading,
 // [io.ErrUnexpectedEOF] if the beginning is missing.
 //
+// The replica must be empty.
+//
 // A gap is usually followed by the start of an index block or of a value record. In a state of an earlier release
 // that start may be anywhere, so it is searched for. A misidentified entry does no harm, as no client has a key
 // with its hash; and bytes count only if an entry names them.
 func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*entryLen))}
 	prepared := r.prepared()
-	in, src := &prepared.index, &sumReader{r: t.buf}
+	defer prepared.Close()
+	in, src := &prepared.own, &sumReader{r: t.buf}
 	if err := in.readFloor(src); err != nil {
 		return err
 	}
 	b := make([]byte, blockLen*entryLen)
 	for more, damaged := true, false; more; {
-		n, err := in.readBlock(src, b, r.now())
+		n, err := prepared.readBlock(src, b)
 		more = n > 0
 		// After damage, a count of 0 need not be the end of the index.
 		damaged = damaged || missing(err)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/prefetch"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // Segments is the number of segments of the index. Each has its own lock.
@@ -38,9 +37,7 @@ type segment struct {
 
 	ghosts ghosts // nil until the replica is nearly full
 
-	// former is the segment that Swap has replaced, until its records are taken over or freed.
-	former *segment
-	// views holds the views of an open IndexSnapshot and of an open Save.
+	// views holds the views of an open IndexSnapshot, Save or Prepared.
 	views []*view
 
 	counters
@@ -137,24 +134,5 @@ func (s *segment) rehash() {
 	for i := range s.n {
 		s.prefetch(i + pageLen)
 		s.table.add(s.hashAt(i), i)
-	}
-}
-
-// handle returns the record handle of an entry. After a Swap the handle may still be in the former index; it is
-// taken over if the former entry named the same bytes.
-func (s *segment) handle(e *entry) *kvadapter.Handle {
-	if e.record == 0 {
-		s.inherit(e)
-	}
-	return &e.record
-}
-
-func (s *segment) inherit(e *entry) {
-	if s.former == nil || e.bare() {
-		return
-	}
-	old, _ := s.former.find(e.hash)
-	if old != nil && old.record != 0 && s.former.storedOf(old) == s.storedOf(e) {
-		e.record, old.record = old.record, 0
 	}
 }

@@ -1,12 +1,15 @@
 package replica
 
-import "slices"
+import (
+	"math"
+	"slices"
+)
 
 // view is a segment as it was at one moment, by copy-on-write. Each entry of that moment is pending
 // until it is taken, which happens once: by the reader of the view, or by preserve before the entry
 // changes. The segment's lock guards the view.
 type view struct {
-	of       *segment               // holds the pending entries; after a Swap, the replaced segment
+	of       *segment               // holds the pending entries
 	preserve func(*segment, *entry) // copies what the reader needs of an entry
 
 	n     uint32   // no position from n on is pending
@@ -18,6 +21,20 @@ type view struct {
 func (s *segment) open(v *view, preserve func(*segment, *entry)) {
 	*v = view{of: s, preserve: preserve, n: s.n, pos: s.n}
 	s.views = append(s.views, v)
+}
+
+// openEmpty makes v a view in which only those entries are pending that are passed to include.
+func (s *segment) openEmpty(v *view, preserve func(*segment, *entry)) {
+	s.open(v, preserve)
+	v.taken = slices.Repeat([]uint64{math.MaxUint64}, int(v.n+63)/64)
+}
+
+// include makes the entry at position i pending. It reports false if the position was added after the view was opened.
+func (v *view) include(i uint32) bool {
+	if i < v.n {
+		v.taken[i/64] &^= 1 << (i % 64)
+	}
+	return i < v.n
 }
 
 // close ends a view: nothing is pending any more.
@@ -67,7 +84,7 @@ func (s *segment) beforeRemove(i uint32) {
 	last := s.n - 1
 	for _, v := range s.views {
 		if v.pending(last) {
-			v.taken[i/64] &^= 1 << (i % 64)
+			v.include(i)
 		}
 		v.n = min(v.n, last)
 	}

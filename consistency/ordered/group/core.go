@@ -232,7 +232,7 @@ func (c *Core) Ready() Ready {
 	c.trimLog()
 	c.drive()
 	c.in.reset()
-	c.snaps.prepared = nil // if Raft has not accepted it by now, the log has caught up first
+	c.dropPrepared()
 	c.expire()
 	c.flush()
 	c.publishQuorumState()

@@ -106,6 +106,14 @@ func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
 	_ = c.raft.Step(f.m)
 }
 
+// dropPrepared discards a fetched index that Raft has not accepted in this turn, because the log has caught up first.
+func (c *Core) dropPrepared() {
+	if c.snaps.prepared != nil {
+		c.snaps.prepared.Close()
+		c.snaps.prepared = nil
+	}
+}
+
 // install replaces all state with a snapshot. The values follow later: until they have arrived, this member may vote,
 // but does not serve.
 func (c *Core) install(snap *pb.Snapshot) {

@@ -1,6 +1,7 @@
 package group_test
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -16,10 +17,9 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
-	"github.com/attunekv/attune/replica"
 )
 
-// A fetched index that the log has made redundant is as large as the replica's own: it must not be
+// A fetched index that the log has made redundant may grow as large as the replica's own: it must not be
 // kept until the next snapshot, which may never come.
 func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
 	s := newSim(t, 1, broken{})
@@ -32,7 +32,19 @@ func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
 		Snapshot: &pb.Snapshot{Metadata: meta, Data: n.m.State.Encode(make([]byte, 8))},
 	})
 	s.ask(leader, simInput{verb: attune.Set, key: "k", value: "v"})
-	index := new(replica.Prepared)
+	var stream bytes.Buffer
+	snap, err := leader.rep.IndexSnapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer snap.Close()
+	if _, err := snap.WriteTo(&stream); err != nil {
+		t.Fatal(err)
+	}
+	index, err := n.rep.Prepare(&stream)
+	if err != nil {
+		t.Fatal(err)
+	}
 	kept := weak.Make(index)
 	n.core.IndexFetched(fetch, index, nil)
 	n.turn()

@@ -1,0 +1,196 @@
+package replica
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/attunekv/attune"
+)
+
+// A replica and its Prepared may exceed the memory limit by 1/preparedExcess of it before bytes are freed.
+const preparedExcess = 64
+
+// Prepared is an index that was read and not installed yet. A replica that has fallen behind has most entries of that
+// index already, and a second copy of them would take up to half of its memory. So a Prepared shares those with the
+// replica, by copy-on-write.
+type Prepared struct {
+	replica *Replica
+	// The lock of each segment of the replica guards the same segment of these two.
+	own    index          // the entries that differ from those of the replica
+	shared [segments]view // the other entries are pending here
+
+	entries  uint64         // how many were read
+	newest   attune.Version // of those
+	complete int            // the segments below this one were read
+}
+
+// Prepare is the slow part of Install, and changes no entry. If the replica has no room for the entries that differ,
+// it frees bytes that the snapshot has superseded: reading these returns [ErrGone], even if Prepare fails. The caller
+// must pass the result to Swap, or Close it.
+func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
+	in := r.prepared()
+	if err := in.read(rd); err != nil {
+		in.Close()
+		return nil, fmt.Errorf("index of a snapshot: %w", err)
+	}
+	return in, nil
+}
+
+func (r *Replica) prepared() *Prepared {
+	in := &Prepared{replica: r}
+	in.own.init(r.seed, r.gen, r.tombs)
+	unshare := func(s *segment, e *entry) { in.keep(new(s.flatten(e))) }
+	for i := range r.segs {
+		s := &r.segs[i]
+		s.mu.Lock()
+		s.openEmpty(&in.shared[i], unshare)
+		s.mu.Unlock()
+	}
+	return in
+}
+
+// Close discards an index that is not installed. After Swap it does nothing.
+func (in *Prepared) Close() {
+	for i := range in.shared {
+		s := &in.replica.segs[i]
+		s.mu.Lock()
+		s.close(&in.shared[i])
+		s.mu.Unlock()
+	}
+}
+
+// add adds an entry of the snapshot. It does not count as used after now: if a peer's clock is ahead, its items would
+// always be evicted last.
+func (in *Prepared) add(flat *flatEntry, now uint64) error {
+	number := int(flat.hash[0] >> 56)
+	for ; in.complete < number; in.complete++ {
+		in.freeSuperseded(in.complete)
+	}
+	s, shared := &in.replica.segs[number], &in.shared[number]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, at := s.find(flat.hash)
+	if kept, _ := in.own.segs[number].find(flat.hash); kept != nil || (e != nil && shared.pending(at)) {
+		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, flat.hash)
+	}
+	in.entries++
+	in.newest = max(in.newest, flat.version)
+	used := min(flat.usedAt(), now)
+	same := e != nil && !e.bare() && s.flatten(e).replicated() == flat.replicated()
+	if same && shared.include(at) {
+		e.use(max(e.usedAt(), used))
+	} else {
+		in.keep(flat).use(used)
+	}
+	return nil
+}
+
+// keep adds an entry that is not shared.
+func (in *Prepared) keep(flat *flatEntry) *entry {
+	s := in.own.segment(flat.hash)
+	e := s.insertFlat(flat)
+	if isRule(&attune.Item{Stored: flat.stored, CAS: flat.cas, Flags: flat.flags}) {
+		e.makeRule()
+		in.own.rules.put(e, flat.flags)
+	}
+	in.own.count(s, e, 1)
+	return e
+}
+
+// heir returns the entry that replaces e, an entry of s that is not shared, if both name the same bytes. Otherwise it
+// returns nil.
+func (in *Prepared) heir(s *segment, e *entry) *entry {
+	own := in.own.segment(e.hash)
+	if next, _ := own.find(e.hash); next != nil && !next.bare() && own.storedOf(next) == s.storedOf(e) {
+		return next
+	}
+	return nil
+}
+
+// freeSuperseded frees the records of a segment that Swap would free, if memory is short. The snapshot's part of that
+// segment must have been read.
+func (in *Prepared) freeSuperseded(number int) {
+	r := in.replica
+	limit := r.limit.Load()
+	needed := r.Usage() + int64(in.own.Len())*indexOverhead
+	if r.memory == nil || limit == 0 || needed <= limit+limit/preparedExcess {
+		return
+	}
+	defer r.compactAll()
+	s := &r.segs[number]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range s.n {
+		e := s.at(i)
+		// An entry may also differ because the replica has overtaken the snapshot meanwhile.
+		superseded := !in.shared[number].pending(i) && e.version < in.newest
+		if superseded && e.record != 0 && in.heir(s, e) == nil {
+			s.beforeChange(i)
+			r.release(&e.record)
+		}
+	}
+}
+
+// Swap completes Install, and may be called only once for each Prepared. It takes time for each entry that differs,
+// unless the replica is empty, and other calls wait meanwhile.
+func (r *Replica) Swap(in *Prepared) {
+	r.lockAll()
+	if sv := r.save.Load(); sv != nil {
+		sv.fail(ErrSaveReplaced)
+	}
+	for i := range r.segs {
+		in.removeUnshared(i)
+		r.takeEntries(&r.segs[i], &in.own.segs[i])
+	}
+	r.rules.replace(&in.own.rules.ruleSet, in.own.Floor())
+	r.floor.Store(in.own.floor.Load())
+	r.items.Add(in.own.items.Load())
+	r.bare.Add(in.own.bare.Load())
+	r.expiring.Add(in.own.expiring.Load())
+	lower(&r.soonest, in.own.soonest.Load())
+	r.unlockAll()
+	r.compactAll()
+	r.watchers.lose()
+	r.cleaner.indexReplaced()
+	r.use.nearlyFull.Store(false) // the new entries have no use counts: request them from peers again
+	r.checkFull()
+}
+
+// removeUnshared removes the entries that are not shared from a segment of the replica, which is locked.
+func (in *Prepared) removeUnshared(number int) {
+	s, shared := &in.replica.segs[number], &in.shared[number]
+	defer s.close(shared)
+	for i := s.n; i > 0; { // downwards, as the last entry takes the place of a removed one
+		i--
+		if shared.pending(i) {
+			continue
+		}
+		if e := s.at(i); e.record != 0 {
+			if heir := in.heir(s, e); heir != nil {
+				s.beforeChange(i)
+				heir.record, e.record = e.record, 0
+			}
+		}
+		in.replica.remove(s, i)
+	}
+}
+
+// takeEntries moves all entries of from to s, which has none of their keys. Of the totals it updates only the bytes.
+func (x *index) takeEntries(s, from *segment) {
+	if s.n == 0 {
+		s.table, s.pages, s.origins, s.n = from.table, from.pages, from.origins, from.n
+	} else {
+		for i := range from.n {
+			moved := from.at(i)
+			e := s.insert(moved.hash)
+			*e = *moved
+			if moved.hasOrigin() {
+				e.sized &^= sizedOrigin
+				s.setOrigin(e, from.originOf(moved))
+			}
+		}
+	}
+	x.countBytes(s, from.bytes)
+	x.account(s)
+	*from = segment{} // the collector can free it while the next segments grow
+}

@@ -1,0 +1,138 @@
+package replica
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/attunekv/attune"
+)
+
+// setRange sets the keys from first to end, without end. Each gets a version above those of all lower keys.
+func setRange(t *testing.T, r *Replica, first, end int) {
+	for i := first; i < end; i++ {
+		mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), fmt.Sprintf("%60d", i)))
+	}
+}
+
+func mustHaveRange(t *testing.T, r *Replica, first, end int) {
+	t.Helper()
+	for i := first; i < end; i++ {
+		mustGet(t, r, keyOf(r, fmt.Sprint(i)), fmt.Sprintf("%60d", i))
+	}
+}
+
+func mustPrepare(t *testing.T, r *Replica, rd io.Reader) *Prepared {
+	t.Helper()
+	in, err := r.Prepare(rd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return in
+}
+
+func TestFullReplicaStaysWithinItsLimitDuringAnInstall(t *testing.T) {
+	const n = 20_000
+	for _, missed := range []int{0, 100, n / 2, n} {
+		r, peer := openEmbedded(t), openEmbedded(t)
+		setRange(t, r, 0, n)
+		setRange(t, peer, missed, n+missed)
+		limit := r.Usage()
+		r.Resize(limit, 0)
+		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
+		if own := in.own.Len(); own != missed || r.Usage()+int64(own)*indexOverhead > limit+limit/32 {
+			t.Errorf("%d items missed: %d entries are prepared beside %d bytes, with a limit of %d", missed, own, r.Usage(), limit)
+		}
+		if missed <= 100 {
+			mustHaveRange(t, r, 0, n) // there was no need to free anything
+		}
+		r.Swap(in)
+		audit(t, r)
+		mustHaveRange(t, r, missed, n)
+		if r.Digest() != peer.Digest() {
+			t.Errorf("%d items missed: the replicas differ", missed)
+		}
+	}
+}
+
+// The log may overtake a snapshot that is being fetched. The snapshot is then discarded.
+func TestPrepareFreesNoNewerBytes(t *testing.T) {
+	const n = 5000
+	r, peer := openEmbedded(t), openEmbedded(t)
+	setRange(t, peer, 0, n)
+	setRange(t, r, n/2, n+n/2)
+	r.Resize(r.Usage(), 0)
+	stream := snapshot(t, peer)
+	mustPrepare(t, r, bytes.NewReader(stream)).Close()
+	if _, err := r.Prepare(bytes.NewReader(stream[:len(stream)/2])); !errors.Is(err, io.ErrUnexpectedEOF) {
+		t.Fatal(err)
+	}
+	mustHaveRange(t, r, n/2, n+n/2)
+	for i := range r.segs {
+		if len(r.segs[i].views) != 0 {
+			t.Fatalf("segment %d still copies its entries", i)
+		}
+	}
+}
+
+// busyReader calls before ahead of each read.
+type busyReader struct {
+	io.Reader
+	before func()
+}
+
+func (b busyReader) Read(p []byte) (int, error) {
+	b.before()
+	return b.Reader.Read(p)
+}
+
+func TestChangesDoNotReachAPreparedIndex(t *testing.T) {
+	const n = 4000
+	for seed := range uint64(5) {
+		r, peer := openEmbedded(t), openEmbedded(t)
+		setRange(t, r, 0, n)
+		setRange(t, peer, 0, n)
+		random, version, rewritten := rand.New(rand.NewPCG(seed, 0)), attune.Version(n), map[int]bool{}
+		change := func(r *Replica) {
+			i := random.IntN(n + n/10)
+			key := keyOf(r, fmt.Sprint(i))
+			version++
+			switch old, kind := r.Peek(key, false), random.IntN(3); {
+			case kind == 0 && old.Version != 0: // a touch
+				old.Version, old.Expires = version, 4_000_000_000_000
+				mustApply(t, r, &attune.Change{Key: key, Item: old, Prior: attune.AnyVersion})
+				return
+			case kind == 1 && old.Version != 0:
+				mustApply(t, r, deleteOf(key, version))
+			default:
+				mustApply(t, r, put(key, version, "new"))
+			}
+			rewritten[i] = true
+		}
+		for range n / 4 {
+			change(peer)
+		}
+		in := mustPrepare(t, r, busyReader{bytes.NewReader(snapshot(t, peer)), func() { change(r) }})
+		for range n / 4 {
+			change(r)
+		}
+		r.Swap(in)
+		audit(t, r)
+		if r.Digest() != peer.Digest() {
+			t.Fatalf("seed %d: the replicas differ", seed)
+		}
+		var intact int64
+		for i := range n {
+			if !rewritten[i] {
+				mustHaveRange(t, r, i, i+1)
+				intact++
+			}
+		}
+		if records := backendStat(r, "records"); records != intact {
+			t.Errorf("seed %d: %d records, want %d", seed, records, intact)
+		}
+	}
+}
