@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
+	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -45,13 +46,20 @@ func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool
 			c.Key.Hash = r.state.Replica.Hash(c.Key.Text)
 		}
 		r.state.Observe(c.Item.Version, now)
-		if p.apart {
+		if p.apart && !r.evictsItem(c) {
 			p.aside.add(c)
 		} else if r.state.Merge(c, now) {
 			p.applied++
 		}
 	}
 	return true
+}
+
+// evictsItem reports whether c is an eviction, and its key has an item here. Such a record need not wait for its causes,
+// as this member could have evicted the item itself; and in a full cache it frees the memory for the records that wait.
+// Other evictions do wait: one may end the flush of a prefix, and so depend on the removal of the flushed items.
+func (r *Reconciler) evictsItem(c *attune.Change) bool {
+	return state.MarkOf(c).Evicted() && r.state.Replica.HasItem(c.Key.Hash)
 }
 
 // missing handles a key that the source no longer has: a local entry up to the source's horizon is obsolete.

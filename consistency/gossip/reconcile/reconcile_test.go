@@ -177,6 +177,46 @@ func TestSimPullKeepsLittleAside(t *testing.T) {
 	}
 }
 
+// At causal, the evictions of items make room before a pull ends. Deletes and the removal of a rule wait for its end.
+func TestSimPullAppliesOnlyEvictionsEarly(t *testing.T) {
+	const n = 3000
+	s := newPair(t, true)
+	stock(n, s.source, s.puller)
+	source, here := s.source.state, s.puller.state.Replica
+	rule, err := here.PrefixRule([]byte("flushed:"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule.Stamp(source.Clock.Stamp(s.now, 0))
+	source.Merge(&rule, s.now)
+	s.puller.state.Merge(&rule, s.now)
+	remove := func(h attune.KeyHash, evict bool) {
+		v := source.Replica.MarkOf(h).Version()
+		c := attune.Change{Key: attune.Key{Hash: h}, Item: attune.Item{Deleted: true, Version: v}, Prior: v}
+		if !evict {
+			c.Item.Version = source.Clock.Stamp(s.now, 0)
+		}
+		if applied, err := source.Publish(&c, s.now); !applied {
+			t.Fatal(err)
+		}
+	}
+	remove(rule.Key.Hash, true)
+	for i := range n {
+		remove(here.Hash(fmt.Appendf(nil, "stock%07d", i)), i%3 != 0)
+	}
+	s.intercept = func(byte, []byte) bool {
+		s.source.set("new", nil) // the pull waits for these updates
+		return false
+	}
+	s.sync(nil)
+	s.run(roundAfter / 2)
+	if s.puller.pull == nil || here.Len() != n/3 || !here.HasPrefixes() {
+		t.Errorf("%d items and %d rules are left, want %d and 1; %+v", here.Len(), here.Prefixes(), n/3, s.puller.Stats())
+	}
+	s.intercept = nil
+	s.mustSync()
+}
+
 // TestSimPullFails with the reason if the source leaves, is busy, or never responds.
 func TestSimPullFails(t *testing.T) {
 	try := func(why error, spoil func(s *pair)) {
