@@ -23,13 +23,16 @@ type leader struct {
 
 const testTime = Epoch + 1000
 
-func newLeader(t *testing.T) *leader {
-	backend, err := kvadapter.Open("embedded")
+func newLeader(t *testing.T) *leader { return newLeaderOver(t, "embedded") }
+
+func newLeaderOver(t *testing.T, spec string) *leader {
+	backend, err := kvadapter.Open(spec)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { backend.Close() })
 	m := New(replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1}), zap.NewNop())
+	t.Cleanup(func() { m.Replica.Queue().Close() })
 	return &leader{Decider: NewDecider(m, Rules{MayFlushPrefix: func() error { return nil }})}
 }
 

@@ -89,7 +89,7 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 		}
 		it := d.replica.Peek(victim.Key, false)
 		d.add(victim, -1)
-		d.batch.evicted += int64(it.Size) + entryCost
+		d.batch.evicted += d.replica.Footprint(shortKey, it.Size)
 		left, misses = left-1, 0
 	}
 	return true
@@ -116,3 +116,6 @@ func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 
 // entryCost is the approximate overhead of an item, in bytes.
 const entryCost = 76
+
+// shortKey stands for the length of a victim's key, which the Decider does not know.
+const shortKey = 12

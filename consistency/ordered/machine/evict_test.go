@@ -61,3 +61,22 @@ func TestBulkEvictionKeepsUpWithLargeBatches(t *testing.T) {
 		}
 	}
 }
+
+// Over an external backend an eviction frees an index entry, however large its value is.
+func TestBulkEvictionBoundsTheIndexAlone(t *testing.T) {
+	const limit, batch = 1 << 20, 500
+	l := newLeaderOver(t, "pebble://"+t.TempDir())
+	l.replica.Resize(limit, 0)
+	value := string(make([]byte, 2000))
+	for round := range 60 {
+		var ops []attune.Op
+		for i := range batch {
+			ops = append(ops, l.op(attune.Set, fmt.Sprint(round, "-", i), value))
+		}
+		l.decide(true, ops...)
+		l.apply()
+	}
+	if used := l.replica.Usage(); used > limit+limit/8 {
+		t.Errorf("the index takes %d bytes, with a limit of %d", used, limit)
+	}
+}
