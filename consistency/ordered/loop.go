@@ -10,17 +10,21 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
+// A frame of at most smallFrame bytes, such as a heartbeat or a vote, does not wait behind values: it is queued until
+// its group alone fills the inbox.
+const smallFrame = 1 << 10
+
 // loop runs a core in turns on one goroutine, and queues the core's input from all other goroutines.
 type loop struct {
 	wake chan struct{} // capacity 1
 	stop chan struct{}
-	// The limit of peers bounds the bytes of the frames that are queued for the core. Above the limit, backpressure
-	// blocks the connections that deliver them.
-	peers *budget.Account
+	// inbox counts the frames of all groups until their turn has ended. While it is full, the connections that deliver
+	// frames are blocked.
+	inbox *budget.Account
 
 	mu       sync.Mutex // guards the rest
 	in       input
-	bytes    int        // total size of in.frames
+	bytes    int        // what this loop has charged to inbox
 	hasSpace *sync.Cond // signaled when more frames may be queued
 	awake    bool       // the goroutine was woken, and has not read the input yet
 	stopped  bool       // no more input is accepted
@@ -31,10 +35,11 @@ type input struct {
 	tasks    []func(*group.Core)
 	frames   []relay.Frame
 	requests []group.Request
+	bytes    int // total size of frames
 }
 
-func newLoop(peers *budget.Account) *loop {
-	l := &loop{wake: make(chan struct{}, 1), stop: make(chan struct{}), peers: peers}
+func newLoop(inbox *budget.Account) *loop {
+	l := &loop{wake: make(chan struct{}, 1), stop: make(chan struct{}), inbox: inbox}
 	l.hasSpace = sync.NewCond(&l.mu)
 	return l
 }
@@ -65,16 +70,36 @@ func (l *loop) post(fn func(*group.Core)) {
 // frame queues a frame from a peer.
 func (l *loop) frame(f relay.Frame) {
 	l.mu.Lock()
-	for int64(l.bytes) > l.peers.Limit() && !l.stopped {
+	for !l.hasRoom(len(f.Body)) && !l.stopped {
 		l.hasSpace.Wait()
 	}
 	if l.stopped {
 		l.mu.Unlock()
 		return
 	}
+	l.inbox.Add(int64(len(f.Body)))
 	l.bytes += len(f.Body)
+	l.in.bytes += len(f.Body)
 	l.in.frames = append(l.in.frames, f)
 	l.wakeAndUnlock()
+}
+
+// hasRoom reports whether a frame of that size may be queued. One frame always may, so a group that is stuck does not
+// stop the others. The caller holds mu.
+func (l *loop) hasRoom(size int) bool {
+	if size <= smallFrame {
+		return int64(l.bytes) < l.inbox.Limit()
+	}
+	return l.bytes <= smallFrame || l.inbox.Free() > 0
+}
+
+// release returns the memory of processed frames to the budget.
+func (l *loop) release(bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.inbox.Add(-int64(bytes))
+	l.bytes -= bytes
+	l.hasSpace.Broadcast()
 }
 
 func (l *loop) wakeAndUnlock() {
@@ -93,13 +118,22 @@ func (l *loop) signal() {
 	}
 }
 
-// take swaps in, which must be empty, with the queued input. If last is set, the loop accepts no more input.
-func (l *loop) take(in *input, last bool) {
+// take swaps in, which must be empty, with the queued input.
+func (l *loop) take(in *input) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	*in, l.in = l.in, *in
-	l.bytes, l.awake, l.stopped = 0, false, last
-	l.hasSpace.Broadcast()
+	l.awake = false
+}
+
+// refuseInput makes the loop accept no more input. It drops the queued frames and tasks, and returns the requests.
+func (l *loop) refuseInput() []group.Request {
+	l.mu.Lock()
+	in := l.in
+	l.in, l.stopped = input{}, true
+	l.mu.Unlock()
+	l.release(in.bytes)
+	return in.requests
 }
 
 // close makes run return.
@@ -119,9 +153,9 @@ func (l *loop) run(c *group.Core, start time.Time, ready func(*group.Ready)) {
 		<-l.wake
 		select {
 		case <-l.stop:
-			l.take(&in, true)
+			requests := l.refuseInput()
 			c.Close()
-			for _, r := range in.requests {
+			for _, r := range requests {
 				c.Submit(r)
 			}
 			return
@@ -129,7 +163,7 @@ func (l *loop) run(c *group.Core, start time.Time, ready func(*group.Ready)) {
 		}
 		// Yield so that runnable goroutines can add requests to this turn.
 		runtime.Gosched()
-		l.take(&in, false)
+		l.take(&in)
 		now := time.Since(start)
 		c.Tick(now)
 		for _, task := range in.tasks {
@@ -145,7 +179,8 @@ func (l *loop) run(c *group.Core, start time.Time, ready func(*group.Ready)) {
 		clear(in.tasks)
 		clear(in.frames)
 		clear(in.requests)
-		in = input{in.tasks[:0], in.frames[:0], in.requests[:0]}
+		l.release(in.bytes)
+		in = input{tasks: in.tasks[:0], frames: in.frames[:0], requests: in.requests[:0]}
 		ready(&rd)
 		// A timer that fires early costs one idle turn; resetting it would cost time in every turn.
 		if alarm <= now || now+rd.Wait < alarm {

@@ -33,7 +33,7 @@ const joinEvery = 300 * time.Millisecond
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.Budget = budget.OrDefault(o.Budget)
 	e := &Engine{
-		o: o, log: o.Log, loop: newLoop(&o.Budget.Peers), logMemory: o.Budget.Log.Claim(o.Shares),
+		o: o, log: o.Log, loop: newLoop(&o.Budget.Inbox), logMemory: o.Budget.Log.Claim(o.Shares),
 		ready: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
@@ -46,6 +46,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 
 // abandon releases the resources of an open that has failed.
 func (e *Engine) abandon() error {
+	e.loop.refuseInput()
 	var errs []error
 	if e.cluster != nil {
 		errs = append(errs, e.cluster.Close())

@@ -20,6 +20,8 @@ type Budget struct {
 	Log Account
 	// Peers counts the frames that wait to be sent. Its limit applies to each connection to a peer.
 	Peers Account
+	// Inbox counts the frames of peers that the Raft groups have received and not processed.
+	Inbox Account
 	// Calls counts the requests of peers that are being executed. Its limit applies to each kind of call.
 	Calls Account
 	// Backend counts the write-behind queues.
@@ -57,15 +59,20 @@ func OrDefault(b *Budget) *Budget {
 func (b *Budget) Resize(memoryLimit int64) {
 	// A process may use 15 % more than its memory limit. The unit grows by about a third of that margin; the rest is
 	// left for garbage that has not been collected yet.
-	const least, most = 16 << 20, 256 << 20
-	unit := min(least+cmp.Or(memoryLimit, 1<<30)/64*3, most)
+	const base, most = 16 << 20, 256 << 20
+	limit := cmp.Or(memoryLimit, 1<<30)
+	unit := min(base+limit/64*3, most)
+	// Below 256 MiB the executable and the runtime take most of the margin. That leaves less for the accounts that
+	// a load of writes fills together.
+	writes := min(base/2+limit/64*5, unit)
 	b.unit.Store(unit)
 	b.Commands.SetLimit(unit / 8) // commands in progress take several times as much again, in frames and sub-batches
-	b.Uploads.SetLimit(unit / 4)
+	b.Uploads.SetLimit(writes / 4)
 	b.Replies.SetLimit(unit / 2)
-	b.Log.SetLimit(unit / 4 * 3)
+	b.Log.SetLimit(writes / 4 * 3)
 	b.Windows.SetLimit(b.Log.Limit() / 4)
-	b.Peers.SetLimit(unit / 2)
+	b.Peers.SetLimit(writes / 2)
+	b.Inbox.SetLimit(writes / 2)
 	b.Calls.SetLimit(unit / 2)
 	b.Backend.SetLimit(unit / 2)
 	b.Top.SetLimit(unit / 2)
@@ -84,6 +91,7 @@ func (b *Budget) Each(fn func(name string, a *Account)) {
 	fn("replies", &b.Replies)
 	fn("log", &b.Log)
 	fn("peers", &b.Peers)
+	fn("inbox", &b.Inbox)
 	fn("calls", &b.Calls)
 	fn("backend", &b.Backend)
 	fn("top", &b.Top)

@@ -7,7 +7,7 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 	b := New(0)
 	for limit, unit := range map[int64]int64{0: 64 << 20, 256 << 20: 28 << 20, 1 << 30: 64 << 20, 1 << 40: 256 << 20} {
 		b.Resize(limit)
-		eighths := map[string]int64{"commands": 1, "uploads": 2, "replies": 4, "log": 6, "peers": 4, "calls": 4, "backend": 4, "top": 4}
+		eighths := map[string]int64{"commands": 1, "uploads": 2, "replies": 4, "log": 6, "peers": 4, "inbox": 4, "calls": 4, "backend": 4, "top": 4}
 		b.Each(func(name string, a *Account) {
 			if want := unit / 8 * eighths[name]; a.Limit() != want {
 				t.Errorf("memory-limit %d: %s has %d bytes, want %d", limit, name, a.Limit(), want)
@@ -16,6 +16,15 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 		if b.Copies() != unit || b.Tombstones() != unit/4 {
 			t.Errorf("memory-limit %d: copies have %d bytes and tombstones %d, with a unit of %d", limit, b.Copies(), b.Tombstones(), unit)
 		}
+	}
+}
+
+func TestSmallLimitsLeaveLessForWrites(t *testing.T) {
+	const unit, writes = 19 << 20, 13 << 20
+	b := New(64 << 20)
+	got := [...]int64{b.Uploads.Limit(), b.Log.Limit(), b.Peers.Limit(), b.Inbox.Limit(), b.Replies.Limit()}
+	if want := [...]int64{writes / 4, writes / 4 * 3, writes / 2, writes / 2, unit / 2}; got != want {
+		t.Errorf("the limits are %d, want %d", got, want)
 	}
 }
 
