@@ -17,6 +17,7 @@ type options struct {
 	log         *zap.Logger
 	tlsFiles    func(tlsfiles.Names) (*tlsfiles.Files, error)
 	shard, held int // see Shards.Part
+	compactions *compactionSlots
 }
 
 // Log sets the backend's logger. By default nothing is logged.
@@ -68,6 +69,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		}
 		if o.shard != 0 {
 			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleStoreDir), int64(o.held)
+			p.compactions = o.compactions
 		}
 		s, err := newPebble(p, o.log)
 		if err != nil {

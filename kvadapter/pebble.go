@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -186,7 +185,10 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		MemTableStopWritesThreshold: pebbleMemTables,
 		L0CompactionThreshold:       2,
 		L0StopWritesThreshold:       64,
-		CompactionConcurrencyRange:  func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
+		CompactionConcurrencyRange:  func() (int, int) { return 1, maxCompactions() },
+	}
+	if o.compactions != nil {
+		opts.Experimental.CompactionScheduler = &storeScheduler{slots: o.compactions}
 	}
 	for i := range opts.Levels {
 		opts.Levels[i].FilterPolicy = bloom.FilterPolicy(pebbleBloomBits)
@@ -205,6 +207,9 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		s.db, err = pebble.Open(o.dir, opts)
 	}
 	if err != nil {
+		if o.compactions != nil {
+			opts.Experimental.CompactionScheduler.Unregister() // Pebble may have failed after it registered
+		}
 		s.diskSpace.Close()
 		return nil, errors.Join(err, s.unlock())
 	}

@@ -29,8 +29,9 @@ const (
 type pebbleURL struct {
 	dir            string
 	cache, reserve int64
-	size           int64 // limit for all files, in bytes; 0 is no limit
-	shares         int64 // number of stores that share memory and size; 0 means 1
+	size           int64            // limit for all files, in bytes; 0 is no limit
+	shares         int64            // number of stores that share memory and size; 0 means 1
+	compactions    *compactionSlots // of those stores; nil for a single one
 }
 
 // PebbleDir returns the directory that a backend's URL names, and how many bytes are to be left free on its disk.

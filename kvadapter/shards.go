@@ -31,6 +31,8 @@ type Shards struct {
 	spec    string
 	opts    []Option
 	servers servers // nil in memory and on disk
+
+	compactions compactionSlots
 }
 
 // OpenShards is [Open] for a controller that may hold several shards.
@@ -75,7 +77,8 @@ func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
 	if s.servers != nil {
 		return &part{s.servers, shard, fmt.Appendf(nil, "%c%d%[1]c", partMark, shard), share}, nil
 	}
-	return Open(s.spec, append(slices.Clone(s.opts), func(o *options) { o.shard, o.held = shard, held })...)
+	ofShard := func(o *options) { o.shard, o.held, o.compactions = shard, held, &s.compactions }
+	return Open(s.spec, append(slices.Clone(s.opts), ofShard)...)
 }
 
 // Remove removes the files of a shard that is closed. Shard 0 stands for the backend of [Shards.Whole]. Records on
