@@ -195,7 +195,7 @@ func (r *resharder) check(a *attempt) error {
 	if c.NoHashTags != a.NoTags {
 		return fmt.Errorf("it has hash-tags = %t: with shards all controllers have the same", !c.NoHashTags)
 	}
-	if err := cmp.Or(c.Validate(), r.ready(), r.sameMembers(a)); err != nil {
+	if err := cmp.Or(c.Validate(), r.ready(), r.allRun(nil), r.sameMembers(a)); err != nil {
 		return err
 	}
 	old := r.shards.root()
@@ -214,15 +214,21 @@ func (r *resharder) check(a *attempt) error {
 	return nil
 }
 
-// sameMembers returns an error unless the controllers of the cluster are exactly the members of the attempt, and all
-// are alive. Any other controller would go on serving the old shard.
-func (r *resharder) sameMembers(a *attempt) error {
-	members := slices.DeleteFunc(r.c.Members(), func(m cluster.Member) bool { return m.Left })
-	for _, m := range members {
-		if !m.Alive {
+// allRun returns an error if a controller has failed. One that has just responded has not, whatever the failure detector
+// says: a suspicion may outlast the partition that caused it.
+func (r *resharder) allRun(responses map[uint64]reshardStatus) error {
+	for _, m := range r.c.Members() {
+		if _, responded := responses[m.ID]; !m.Left && !m.Alive && !responded {
 			return fmt.Errorf("%s does not respond: all controllers must run", m.Name)
 		}
 	}
+	return nil
+}
+
+// sameMembers returns an error unless the controllers of the cluster are exactly the members of the attempt. Any other
+// controller would go on serving the old shard.
+func (r *resharder) sameMembers(a *attempt) error {
+	members := slices.DeleteFunc(r.c.Members(), func(m cluster.Member) bool { return m.Left })
 	if !slices.EqualFunc(members, a.Members, func(a, b cluster.Member) bool { return a.ID == b.ID }) {
 		return errors.New("a controller has joined, left or restarted")
 	}
@@ -322,7 +328,7 @@ func (r *resharder) watchPeers(p *participation) {
 		if late && r.shards.gate.State() == route.GateHolding {
 			r.shards.gate.Set(route.GateRejecting, nil)
 		}
-		if err := r.sameMembers(p.attempt); err != nil && p.held.Load() == nil {
+		if err := cmp.Or(r.allRun(all), r.sameMembers(p.attempt)); err != nil && p.held.Load() == nil {
 			p.abort(err)
 		}
 		r.mu.Unlock()
