@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
@@ -14,7 +15,8 @@ import (
 
 // Writes that wait for a quorum take longer as their number grows. If all were started at once, all would time out
 // after their work was done. So batches are admitted only up to a window of bytes, which shrinks when they take too
-// large a part of op-timeout.
+// large a part of op-timeout. The same holds for writes that return values, such as gat, at every level: the leader or
+// the owner of the key sends the value.
 
 const (
 	// writeCost is the fixed cost of a write, in bytes. The sizes of its key and value are added to it.
@@ -69,57 +71,99 @@ func (w *window) whenFull(took time.Duration) time.Duration {
 	return took * time.Duration(1+w.bytes.Limit()/max(w.bytes.Used(), 1))
 }
 
-// enterAdmission passes a new batch through its window. It returns false if the session has to wait.
+// enterAdmission passes the rest of the batch through its window. It returns false if the session has to wait.
 func (s *session) enterAdmission() bool {
+	s.lapsed = false
 	if s.queues == nil || !s.routed || s.busy {
 		return true
 	}
-	cost, runs := s.quorumWrites()
-	if cost == 0 {
+	d := s.demand()
+	switch {
+	case d.cost == 0:
 		return true
-	}
-	s.window, s.trips = &s.queues.heavy, runs
-	if cost <= lightBatch {
+	case !d.quorum:
+		s.window = &s.queues.owners
+	case d.cost <= lightBatch:
 		s.window = &s.queues.light
+	default:
+		s.window = &s.queues.heavy
 	}
-	return s.enterQueue(waitAdmission, cost)
+	s.trips = d.runs
+	return s.enterQueue(waitAdmission, d.cost)
 }
 
-// quorumWrites finds the writes of the batch that need a quorum. They are executed in runs, with reads between
-// them. It returns the cost of the largest run, and the number of runs.
-func (s *session) quorumWrites() (cost, runs int) {
+// mustReenter reports whether the current command is a write that has lost its place in the window.
+func (s *session) mustReenter(r *protocol.Request) bool {
+	if !s.lapsed || r.Kind != protocol.Op || shard.IsRead(&r.Op) {
+		return false
+	}
+	return s.unanswered == 0 && !s.routedBatch.Has(s.next)
+}
+
+// demand is what the writes of a batch need of a window. They are executed in runs, with reads between them.
+type demand struct {
+	cost   int // of the largest run, in bytes
+	runs   int
+	quorum bool // a write needs a quorum
+}
+
+// demand returns the demand of the commands that are not answered. It ends where their results will make the session
+// wait for its client.
+func (s *session) demand() (d demand) {
 	table := s.gate.Table()
-	if !table.Sharded() && table.Root.Group == nil {
-		return 0, 0
-	}
-	run := 0
-	for i := range s.n {
+	run, results := 0, 0
+	for i := s.next; i < s.n && results < shard.MaxWriteResults; i++ {
 		r := &s.work.batch[i]
-		switch {
-		case r.Kind != protocol.Op:
-		case shard.IsRead(&r.Op):
-			run = 0
-		case !table.Sharded() || !table.Map.Spaces.Of(r.Op.Key.Text).Gossips():
-			if run == 0 {
-				runs++
-			}
-			run += costOfWrite(&r.Op, table.Sharded())
-			cost = max(cost, run)
+		if r.Kind != protocol.Op {
+			continue
 		}
+		if shard.IsRead(&r.Op) {
+			run = 0
+			continue
+		}
+		quorum, result := needsQuorum(table, &r.Op), s.resultSize(table, &r.Op)
+		if !quorum && result <= lightBatch {
+			continue
+		}
+		if run == 0 {
+			d.runs++
+		}
+		run += costOfWrite(&r.Op, result, table.Sharded())
+		results += result
+		d.cost, d.quorum = max(d.cost, run), d.quorum || quorum
 	}
-	return cost, runs
+	return d
 }
 
-// costOfWrite returns how many bytes of a window a write takes.
+func needsQuorum(table *route.Table, op *attune.Op) bool {
+	if !table.Sharded() {
+		return table.Root.Group != nil
+	}
+	return !table.Map.Spaces.Of(op.Key.Text).Gossips()
+}
+
+// resultSize estimates the size of the value that a write returns. Without a replica of the key, it goes by the
+// connection's earlier results.
+func (s *session) resultSize(table *route.Table, op *attune.Op) int {
+	if !shard.ReturnsValue(op) {
+		return 0
+	}
+	if sh := table.Route(&op.Key); sh != nil {
+		return sh.SizeOf(&op.Key)
+	}
+	return s.valueSize
+}
+
+// costOfWrite returns how many bytes of a window a write takes, if it returns a value of result bytes.
 //
 // On its way a value is copied into a frame and into a log entry. A Raft group bounds these copies in bytes, but takes
 // at least two entries of any size. With many groups that is no bound for large values, so the window counts the copies.
-func costOfWrite(op *attune.Op, sharded bool) int {
+func costOfWrite(op *attune.Op, result int, sharded bool) int {
 	copies := 1
 	if sharded && len(op.Value) >= kvadapter.Large {
 		copies = 3
 	}
-	return writeCost + len(op.Key.Text) + copies*len(op.Value)
+	return writeCost + len(op.Key.Text) + copies*len(op.Value) + result
 }
 
 // leaveAdmission frees the session's share of its window for other batches, if the session was admitted.

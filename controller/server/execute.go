@@ -34,6 +34,9 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
+		if s.mustReenter(r) && !s.enterAdmission() {
+			return wantAnswer
+		}
 		if r.Kind == protocol.Op && s.mustAdmit() && !s.admit() {
 			return wantAnswer
 		}
@@ -86,7 +89,7 @@ func (s *session) executeOp(r *protocol.Request) bool {
 	case s.leaving:
 		s.refused = true
 		s.refuse(r, failure.Draining)
-	case s.busy:
+	case s.busy && !s.routedBatch.Has(s.next):
 		s.refuse(r, failure.Busy)
 	case s.rejected && !s.routedBatch.Has(s.next):
 		s.refuse(r, failure.Cutover)

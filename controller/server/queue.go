@@ -28,6 +28,8 @@ type queues struct {
 	uploads  uploads
 	// Light writes have a window of their own, so that they never wait behind heavy ones.
 	light, heavy window
+	// owners is for values that the owners of keys return. It stays open while other keyspaces lack a quorum.
+	owners window
 }
 
 func newQueues(e *env.Env) *queues {
@@ -38,12 +40,14 @@ func newQueues(e *env.Env) *queues {
 	qs.uploads.receivers = make(map[*ticket]func())
 	qs.light.init(e)
 	qs.heavy.init(e)
+	qs.owners.init(e)
 	return qs
 }
 
 // length returns how many connections wait.
 func (qs *queues) length() int {
-	return int(qs.commands.length.Load() + qs.uploads.length.Load() + qs.light.length.Load() + qs.heavy.length.Load())
+	forWindows := qs.light.length.Load() + qs.heavy.length.Load() + qs.owners.length.Load()
+	return int(qs.commands.length.Load() + qs.uploads.length.Load() + forWindows)
 }
 
 // queue hands out the bytes of an account in the order of arrival. It takes no lock while no session waits.

@@ -125,6 +125,7 @@ type loans struct {
 	tickets   struct{ workspace, upload, writes ticket }
 	window    *window // the window that tickets.writes belongs to
 	trips     int     // how many round trips the writes of the batch take
+	lapsed    bool    // the session has left that window in the middle of the batch, to write responses
 	busy      bool    // a queue has refused the batch
 	interrupt func()  // closes the connection; any goroutine may call it
 }
@@ -225,6 +226,7 @@ func (s *session) step(now time.Time) want {
 	case w != wantAnswer:
 		s.pass.Exit()
 		// A client that does not read must not keep others waiting.
+		s.lapsed = s.lapsed || s.tickets.writes.cost > 0
 		s.leaveAdmission()
 		s.leaveCommands()
 	case s.pending == waitUpload:

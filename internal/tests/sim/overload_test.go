@@ -192,3 +192,33 @@ func TestSimValuesThatFillTheQueueReachTheDisk(t *testing.T) {
 		w.awaitValues(w.fill(w.n(1), "later", 10, "value"), "value")
 	})
 }
+
+// The request of a gat is small, but its value comes from the leader or from the owner of the key.
+func TestSimOverloadByReturnedValues(t *testing.T) {
+	const clients, size = 120, 500_000
+	for _, shards := range []int{1, 3} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			everyLevel(t, outerLevels, shape{controllers: 3, shards: shards, tune: withSmallLimit}, func(w *world) {
+				value := strings.Repeat("v", size)
+				all := w.fill(w.n(1), "key", 4, value)
+				w.awaitValues(all, value)
+				w.net.SetQuality(30*time.Millisecond, 0)
+				var reply string
+				for _, key := range all {
+					reply += fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\n", key, size, value)
+				}
+				reply += "END\r\n"
+				var running sync.WaitGroup
+				var report sync.Once
+				for i := range clients {
+					running.Go(func() {
+						if err := w.pipelineOnce(w.machines[i%3], "gat 1000 "+strings.Join(all, " ")+"\r\n", reply); err != nil {
+							report.Do(func() { w.t.Errorf("%.300s", err) })
+						}
+					})
+				}
+				running.Wait()
+			})
+		})
+	}
+}
