@@ -31,8 +31,9 @@ func (e *Engine) evictToFit(keep attune.KeyHash, now int64) bool {
 	for e.replica.Over() {
 		victim, ok := e.replica.Victim(keep)
 		if !ok {
-			// In a pool the limit may be low only until other replicas have evicted.
-			return e.replica.Fits(int(e.replica.Usage())) || e.replica.Eviction() == replica.None
+			// If other items are left, a concurrent eviction has made room for a moment. In a pool the limit may be low
+			// only until other replicas have evicted.
+			return e.replica.Len() > 1 || e.replica.Fits(int(e.replica.Usage())) || e.replica.Eviction() == replica.None
 		}
 		e.remove(&victim, now)
 	}
