@@ -202,18 +202,22 @@ func (l *loop) send(lc *loopConn) bool {
 			return false
 		}
 		lc.s.tally.add(BytesWritten, n)
-		for n > 0 || (len(lc.unsent) > 0 && len(lc.unsent[0]) == 0) {
-			if n < len(lc.unsent[0]) {
-				lc.unsent[0] = lc.unsent[0][n:]
-				break
-			}
-			n -= len(lc.unsent[0])
-			lc.unsent = lc.unsent[1:]
-		}
+		lc.dropSent(n)
 	}
 	lc.unsent = nil
 	lc.s.out.release()
 	return true
+}
+
+// dropSent removes the first n bytes from lc.unsent, and the empty segments that follow them.
+func (lc *loopConn) dropSent(n int) {
+	for len(lc.unsent) > 0 && n >= len(lc.unsent[0]) {
+		n -= len(lc.unsent[0])
+		lc.unsent = lc.unsent[1:]
+	}
+	if n > 0 {
+		lc.unsent[0] = lc.unsent[0][n:]
+	}
 }
 
 func (l *loop) close(lc *loopConn) {

@@ -13,9 +13,10 @@ const keepBuffer = 2 * highWater
 // output gathers responses until they are written in one system call. Small values are copied into buf. A large value
 // is not copied: it becomes a segment of its own.
 type output struct {
-	segs [][]byte // finished segments, older than buf
-	buf  []byte   // the segment being appended to
-	size int      // bytes in segs and buf
+	segs  [][]byte // finished segments, older than buf
+	buf   []byte   // the segment being appended to
+	first []byte   // what buf was when it was first split, to be used again
+	size  int      // bytes in segs and buf
 
 	flushes int // counts the calls of take, each of which invalidates all marks
 }
@@ -39,6 +40,9 @@ func (o *output) undo(m mark) {
 		clear(o.segs[m.segs:]) // the dropped segments would keep values from being collected
 		o.segs = o.segs[:m.segs]
 	}
+	if len(o.segs) == 0 {
+		o.first = nil
+	}
 	o.buf = o.buf[:m.buf]
 	o.size = m.size
 }
@@ -51,6 +55,9 @@ func (o *output) grew(buf []byte) {
 
 // refer appends value without copying it. The value must not change until it is written.
 func (o *output) refer(value []byte) {
+	if len(o.segs) == 0 {
+		o.first = o.buf
+	}
 	o.segs = append(o.segs, o.buf, value)
 	o.buf = o.buf[len(o.buf):]
 	o.size += len(value)
@@ -68,10 +75,12 @@ func (o *output) take() [][]byte {
 
 // release is called when the taken segments were written.
 func (o *output) release() {
-	split := len(o.segs) > 1 // then buf may be the short tail of a large buffer
+	if o.first != nil {
+		o.buf, o.first = o.first, nil
+	}
 	clear(o.segs)
 	o.segs = o.segs[:0]
-	if split || cap(o.buf) > keepBuffer {
+	if cap(o.buf) > keepBuffer {
 		o.buf = nil
 	} else {
 		o.buf = o.buf[:0]

@@ -88,6 +88,7 @@ type input struct {
 	// line stays in the input buffer, because work.batch[0] points into it.
 	big       []byte
 	bigFilled int
+	uploaded  bool // big was used since the last call of expectsUpload
 }
 
 // batchState is the progress of a session in its batch: the commands in work.batch that are parsed and not answered.

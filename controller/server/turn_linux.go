@@ -15,8 +15,8 @@ import (
 )
 
 // A system call costs more than a small command. So a turn of the loop makes two: one reads from all
-// ready connections, and one sends all small responses. Large responses are sent separately, as are
-// all responses if the system does not support batched calls.
+// ready connections, and one sends all responses that are small apart from one value. Others are sent separately, as
+// are all responses if the system does not support batched calls.
 
 const (
 	// maxTurn bounds the connections served in a turn.
@@ -28,6 +28,8 @@ const (
 	// so that neighbouring buffers do not compete for cache lines.
 	smallRead = 4<<10 - 64
 	smallSend = 4<<10 - 64
+	// maxValues is the bytes of large values after which the gathered responses are sent, for the same reason as maxCalls.
+	maxValues = 1 << 20
 )
 
 // turn holds the batched socket reads and writes of a loop.
@@ -41,6 +43,7 @@ type turn struct {
 	out     []byte
 	sends   []rawio.Transfer // their buffers are parts of out
 	senders []*loopConn      // parallel to sends
+	values  int              // bytes of the large values of sends, which are not in out
 }
 
 // newTurn returns the buffers of a loop for batched socket calls. If the system does not support these, it logs why,
@@ -100,7 +103,8 @@ func (l *loop) serve(events []unix.EpollEvent) {
 			}
 			space := lc.s.spaceFor(min(read.N+1, len(read.B))) // +1: a full buffer means more may follow
 			n := copy(space, read.B[:max(read.N, 0)])
-			if n == len(read.B) && n < len(space) { // there may be more; the next turn detects EOF or an error
+			mayHaveMore := n == len(read.B) && n < len(space)
+			if mayHaveMore && !lc.s.expectsUpload() { // the next turn detects EOF or an error
 				more, _ := rawio.Read(lc.fd, space[n:])
 				n += max(more, 0)
 			}
@@ -174,26 +178,37 @@ func (l *loop) prefetchAnswered(answers []*loopConn) {
 	clear(t.lookups)
 }
 
-// gather adds a small response to the batched write, if lc has nothing else to send in this turn, and reports whether
+// gather adds a response to the batched write, if lc has nothing else to send in this turn, and reports whether
 // it did. If lc does send more later, flush runs first.
 func (l *loop) gather(lc *loopConn) bool {
 	t := &l.turn
-	small := len(lc.unsent) == 1 && len(lc.unsent[0]) <= smallSend
 	tlsPending := lc.tls != nil && (lc.tls.more || lc.tls.ended)
 	moreFollows := lc.after != wantInput || tlsPending
-	if !t.open || !small || moreFollows {
+	if !t.open || moreFollows {
 		return false
 	}
-	if len(t.sends) == maxTurn {
+	var parts [3][]byte // as output.refer leaves them
+	copy(parts[:], lc.unsent)
+	head, value, tail := parts[0], parts[1], parts[2]
+	if len(lc.unsent) > len(parts) || len(head)+len(tail) > smallSend {
+		return false
+	}
+	if len(t.sends) == maxTurn || t.values >= maxValues {
 		l.flush()
 	}
-	from := len(t.out)
-	t.out = append(t.out, lc.unsent[0]...)
-	t.sends = append(t.sends, rawio.Transfer{FD: lc.fd, B: t.out[from:]})
+	t.sends = append(t.sends, rawio.Transfer{FD: lc.fd, B: t.copy(head), Value: value, Tail: t.copy(tail)})
+	t.values += len(value)
 	t.senders = append(t.senders, lc)
 	lc.gathered, lc.unsent = true, nil
 	lc.s.out.release()
 	return true
+}
+
+// copy returns a copy of b that is valid until the end of the next flush.
+func (t *turn) copy(b []byte) []byte {
+	from := len(t.out)
+	t.out = append(t.out, b...)
+	return t.out[from:]
 }
 
 // flush sends the gathered responses.
@@ -209,13 +224,16 @@ func (l *loop) flush() {
 		lc.gathered = false
 		lc.s.tally.add(BytesWritten, max(send.N, 0))
 		switch {
-		case send.N == len(send.B):
+		case send.N == send.Len():
 		case send.Errno == 0 || send.Errno == unix.EAGAIN || send.Errno == unix.EINTR:
-			lc.unsent = [][]byte{bytes.Clone(send.B[max(send.N, 0):])}
+			lc.unsent = [][]byte{bytes.Clone(send.B), send.Value, bytes.Clone(send.Tail)}
+			lc.dropSent(max(send.N, 0))
+			lc.s.awaitClient(send.Len())
 			l.register(lc, unix.EPOLLOUT)
 		default:
 			l.close(lc)
 		}
+		send.Value = nil
 	}
-	t.sends, t.senders, t.out = t.sends[:0], t.senders[:0], t.out[:0]
+	t.sends, t.senders, t.out, t.values = t.sends[:0], t.senders[:0], t.out[:0], 0
 }

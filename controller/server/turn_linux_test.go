@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -174,6 +175,43 @@ func TestAFullSocketInATurn(t *testing.T) {
 	}
 	if len(all) != filled+8 || !strings.HasSuffix(all, "MN\r\nMN\r\n") {
 		t.Errorf("got %d bytes, want %d and two replies; they end in %.20q", len(all), filled, all[max(len(all)-20, 0):])
+	}
+}
+
+// Large values share the write of a turn, whether or not their sockets take them at once. What is left counts against
+// the budget until it is sent.
+func TestLargeValuesInATurn(t *testing.T) {
+	sizes := []int{40_000, 900_000, 100_000, 700_000, 10}
+	w := newTurning(t, len(sizes))
+	var replies []string
+	for i, size := range sizes {
+		w.conns[i].s.queues, w.conns[i].s.interrupt = w.srv.queues, func() {}
+		value := strings.Repeat(fmt.Sprint(i, "abcdefghi"), size/10)
+		for part := range slices.Chunk(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", i, size, value), 30_000) {
+			w.send(i, string(part))
+			w.turnOnce()
+		}
+		w.want(i, "STORED\r\n")
+		replies = append(replies, fmt.Sprintf("VALUE k%d 0 %d\r\n%s\r\nEND\r\n", i, size, value))
+	}
+	for round := range 2 {
+		for i := range sizes {
+			w.send(i, fmt.Sprintf("get k%d\r\n", i))
+		}
+		w.turnOnce()
+		if used := w.env.Budget.Replies.Used(); used < 1_600_000 {
+			t.Errorf("round %d: %d bytes count as unsent", round, used)
+		}
+		got := make([]string, len(sizes))
+		for range 30 {
+			for i := range got {
+				got[i] += w.got(i)
+			}
+			w.turnOnce()
+		}
+		if used := w.env.Budget.Replies.Used(); !slices.Equal(got, replies) || used != 0 {
+			t.Errorf("round %d: got %.40q, and %d bytes still count as unsent", round, got, used)
+		}
 	}
 }
 

@@ -53,7 +53,15 @@ func (s *session) beginUpload(r *protocol.Request, head []byte) {
 	}
 	s.big = budget.Uncleared(size)
 	s.bigFilled = copy(s.big, head)
-	s.start, s.unread = s.end, false
+	s.start, s.unread, s.uploaded = s.end, false, true
+}
+
+// expectsUpload guesses whether a long input begins with a large value: it does if the last long input had one. The
+// rest is then better left in the socket, as it would have to be copied out of the input buffer.
+func (s *session) expectsUpload() bool {
+	uploaded := s.uploaded
+	s.uploaded = false
+	return uploaded
 }
 
 // receivedUpload is called when n bytes of the data block were read.

@@ -160,6 +160,7 @@ func swapRequests(to, from []protocol.Request) {
 func (s *session) release() {
 	switch rest := s.end - s.start; {
 	case s.work == nil:
+		s.holdForClient(0)
 	case s.big != nil || s.n > 0 || s.out.size > 0:
 		s.awaitClient(0)
 	case rest == 0:

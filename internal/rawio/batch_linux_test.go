@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -47,13 +48,16 @@ func TestBatch(t *testing.T) {
 		var writes, reads []rawio.Transfer
 		for i := range n {
 			writes = append(writes, rawio.Transfer{FD: from[i], B: fmt.Appendf(nil, "%d to %d", round, i)})
+			if (round+i)%3 == 0 {
+				writes[i].Value, writes[i].Tail = []byte(" value"), []byte(" tail")[:round%2*5]
+			}
 			reads = append(reads, rawio.Transfer{FD: to[i], B: make([]byte, 32)})
 		}
 		b.Write(writes)
 		b.Read(reads)
 		for i := range n {
 			w, r := writes[i], reads[i]
-			if w.N != len(w.B) || w.Errno != 0 || r.Errno != 0 || !bytes.Equal(r.B[:max(r.N, 0)], w.B) {
+			if w.N != w.Len() || w.Errno != 0 || r.Errno != 0 || !bytes.Equal(r.B[:max(r.N, 0)], slices.Concat(w.B, w.Value, w.Tail)) {
 				t.Fatalf("round %d, socket %d: wrote %d of %q (%v), read %d: %q (%v)", round, i, w.N, w.B, w.Errno, r.N, r.B, r.Errno)
 			}
 		}
