@@ -107,6 +107,9 @@ func (u heapUse) limit(wanted, most int64) int64 {
 
 // growthPercent returns by how much the heap may grow until the next collection, as GOGC does.
 func (u heapUse) growthPercent() int {
-	garbage := u.live/16 + 4*u.scanned + 32<<20
-	return int(min(100, garbage*100/max(u.live, 1)))
+	// The runtime takes a smaller heap for one of leastHeap. Without leastGarbage, a proxy with a small heap would collect
+	// after every few large values.
+	const leastHeap, leastGarbage = 4 << 20, 32 << 20
+	garbage := min(u.live/16+4*u.scanned+leastGarbage, max(u.live, leastGarbage))
+	return int(garbage * 100 / max(u.live, leastHeap))
 }

@@ -40,8 +40,8 @@ func TestGarbageFollowsTheCostOfACollection(t *testing.T) {
 		use  heapUse
 		want int
 	}{
-		{heapUse{}, 100},
-		{heapUse{live: 16 << 20, scanned: 2 << 20}, 100},
+		{heapUse{}, 800},
+		{heapUse{live: 16 << 20, scanned: 2 << 20}, 200},
 		{heapUse{live: 1 << 30, scanned: 2 << 20}, 10},    // values
 		{heapUse{live: 1 << 40, scanned: 2 << 20}, 6},     // never 0, which would collect without pause
 		{heapUse{live: 1 << 30, scanned: 512 << 20}, 100}, // pointers
