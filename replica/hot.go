@@ -52,13 +52,22 @@ func newHot(bytes int64) *hot {
 	h.most.Store(bytes / hotShare)
 	h.cache = otter.Must(&otter.Options[attune.KeyHash, kvadapter.Record]{
 		MaximumWeight: uint64(bytes),
-		Weigher: func(_ attune.KeyHash, rec kvadapter.Record) uint32 {
-			return uint32(cap(rec.Value) + hotOverhead)
-		},
+		Weigher:       weightOf,
 		Executor:      func(task func()) { task() },
 		StatsRecorder: &h.evicted,
 	})
 	return h
+}
+
+// weightOf returns the memory of a cached record. The heap rounds a small value up to its capacity, and a large one to
+// pages.
+func weightOf(_ attune.KeyHash, rec kvadapter.Record) uint32 {
+	const heapPage = 8 << 10
+	size := cap(rec.Value)
+	if size >= kvadapter.Large {
+		size = (size + heapPage - 1) / heapPage * heapPage
+	}
+	return uint32(size + hotOverhead)
 }
 
 // resize changes the capacity; cached values stay if they fit.
@@ -83,7 +92,7 @@ func (h *hot) add(key attune.KeyHash, rec kvadapter.Record) {
 		return
 	}
 	if len(rec.Value) < kvadapter.Large {
-		rec.Value = append(make([]byte, 0, len(rec.Value)), rec.Value...)
+		rec.Value = append([]byte{}, rec.Value...)
 	}
 	h.cache.Set(key, rec)
 }

@@ -361,3 +361,13 @@ func TestTryGetReturnsTheIndexedVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestHotCacheCountsWhatTheHeapRoundsUp(t *testing.T) {
+	for size, allocated := range map[int]int64{1025: 1152, 33_000: 40 << 10} {
+		h := newHot(8 << 20)
+		h.add(attune.KeyHash{1}, kvadapter.Record{Value: make([]byte, size)})
+		if got := h.size(); got != allocated+hotOverhead {
+			t.Errorf("a value of %d bytes counts as %d", size, got)
+		}
+	}
+}

@@ -154,7 +154,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 			n.Key.Text = append([]byte(nil), n.Key.Text...)
 		}
 		if len(n.Record.Value) < kvadapter.Large {
-			n.Record.Value = append(make([]byte, 0, len(n.Record.Value)), n.Record.Value...)
+			n.Record.Value = append([]byte{}, n.Record.Value...) // its capacity tells the hot cache its real size
 		}
 		e.Entry, e.cost = n, int64(len(n.Key.Text)+len(n.Record.Value))+overhead
 		q.count(e, false)

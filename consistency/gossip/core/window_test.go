@@ -36,7 +36,7 @@ func fillWindow(n *sim.Node) (written int) {
 
 // The window has the size that docs/operations.md names, and opens again when the peers have acknowledged it.
 func TestSimSizeOfTheWindow(t *testing.T) {
-	for shards, want := range map[int]int{1: 3584 << 10, 16: 1792 << 10} {
+	for shards, want := range map[int]int{1: 3584<<10 - windowValue, 16: 1792 << 10} { // the overhead of updates counts
 		s := shardOf(budget.New(256<<20), shards)
 		n := s.Nodes[0]
 		if written := fillWindow(n); written != want {

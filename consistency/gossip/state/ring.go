@@ -103,8 +103,9 @@ func (r *Ring) Holds() uint64 {
 	return uint64(r.Limit) / uint64(cost(100)) // the ring is empty: assume 100 bytes of data each
 }
 
-// cost returns how many bytes an update with n bytes of data counts against the limits.
-func cost(n int) int { return n + 40 }
+// cost returns how many bytes an update with n bytes of data counts against the limits. Its place takes 32 bytes, in a
+// slice that may be half empty.
+func cost(n int) int { return n + 64 }
 
 // add appends u. Data of ringOwn bytes or more is not copied, and must not be modified afterwards.
 func (r *Ring) add(u wire.Update) {

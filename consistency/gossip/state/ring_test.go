@@ -24,14 +24,14 @@ func TestRingIsBounded(t *testing.T) {
 			t.Fatalf("the newest is %d, want %d", u.Seq, seq)
 		}
 	}
-	if n := r.Next() - r.first; n != 7 { // of 140 each
+	if n := r.Next() - r.first; n != 6 { // of 164 each
 		t.Errorf("%d are kept", n)
 	}
-	if r.dropped[1] != 2992 || r.dropped[2] != 2993 {
+	if r.dropped[1] != 2994 || r.dropped[2] != 2993 {
 		t.Errorf("dropped: %v", r.dropped)
 	}
 	if len(r.entries) > 4096 {
-		t.Errorf("%d places for 7", len(r.entries))
+		t.Errorf("%d places for 6", len(r.entries))
 	}
 	r.add(wire.Update{Origin: 1, Seq: 3002, Data: bytesOf(5000)}) // the newest is always kept
 	if r.Next()-r.first != 1 {
