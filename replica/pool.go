@@ -16,6 +16,10 @@ const (
 	// The backends of a pool may have 1/unusedPart of its limit unused, or leastUnused bytes, before that counts.
 	// Each may have unusedEach bytes besides, as it keeps a few pages whatever is evicted.
 	unusedPart, leastUnused, unusedEach = 32, 4 << 20, 160 << 10
+	// memberCost is the memory of a shard that is in no account: its structures, and the least that its buffers take.
+	// It counts against the limit as far as all members together exceed 1/unusedPart of the limit, and the cost of
+	// freeMembers.
+	memberCost, freeMembers = 512 << 10, 4
 )
 
 // Pool divides one memory limit among replicas by need. While memory is free, any replica may use it. When the pool
@@ -52,10 +56,18 @@ type Member struct {
 
 // PoolCapacity returns the total bytes of the members of a full pool, given its limit and the number of members.
 func PoolCapacity(limit int64, members int) int64 {
+	limit = usable(limit, members, 0)
 	if members > 1 {
 		return limit - limit/poolReserve
 	}
 	return limit
+}
+
+// usable returns what the memberCost of the members and some unused bytes leave of a limit: at least three quarters.
+func usable(limit int64, members int, unused int64) int64 {
+	free := max(limit/unusedPart, freeMembers*memberCost)
+	cost := max(int64(members)*memberCost-free, 0)
+	return limit - min(cost+unused, limit/4)
 }
 
 // claim is a member during a division.
@@ -100,7 +112,7 @@ func (p *Pool) divideLocked() {
 		}
 		return
 	}
-	limit -= p.excessUnused()
+	limit = usable(limit, len(p.claims), p.excessUnused())
 	free := limit
 	for i := range p.claims {
 		c := &p.claims[i]
@@ -125,7 +137,7 @@ func (p *Pool) divideLocked() {
 	}
 }
 
-// excessUnused returns how much of the unused memory of the backends counts against the limit: at most a quarter of it.
+// excessUnused returns how much of the unused memory of the backends counts against the limit.
 // Each backend has a partly filled page for each size of records, which adds up with many members.
 func (p *Pool) excessUnused() int64 {
 	limit := p.options.Limit
@@ -135,7 +147,7 @@ func (p *Pool) excessUnused() int64 {
 			excess += max(records.Unused()-unusedEach, 0)
 		}
 	}
-	return min(max(excess, 0), limit/4)
+	return max(excess, 0)
 }
 
 // lesser returns the lesser of two limits, of which the second may be 0 for none.

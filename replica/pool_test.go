@@ -118,14 +118,15 @@ func TestPoolWithItemsLargerThanAShare(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const size = 256 << 10
 		s := newShards(t, 64, PoolOptions{Limit: poolLimit, MaxItem: size})
+		const forItems = poolLimit * 3 / 4 // the rest is the cost of so many members
 		s.write(t, 0, 63, 3000, 8000)
-		within(t, "small items", s.usage(), poolLimit, 90, 100)
+		within(t, "small items", s.usage(), forItems, 90, 100)
 		s.write(t, 7, 7, 1, size)
 		within(t, "a replica with a large item", s.at(7).Usage(), size, 100, 200)
 		for i := range 200 {
 			s.write(t, i*37%64, i*37%64, 1, size)
 		}
-		within(t, "large items", s.usage(), poolLimit, 85, 100)
+		within(t, "large items", s.usage(), forItems, 85, 100)
 	})
 }
 
@@ -165,7 +166,7 @@ func TestPoolHeedsOtherReplicas(t *testing.T) {
 // With values of many sizes, each backend has many pages that are partly empty. They must not add to the limit.
 func TestPoolCountsThePagesThatManyBackendsLeaveUnused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		const limit, members = 32 << 20, 10
+		const limit, members = 32 << 20, 8
 		s := newShards(t, members, PoolOptions{Limit: limit, MaxItem: 64 << 10})
 		for range 3 {
 			for size := 30; size < 2000; size += size/12 + 1 {
@@ -176,7 +177,26 @@ func TestPoolCountsThePagesThatManyBackendsLeaveUnused(t *testing.T) {
 		for _, m := range s.members {
 			taken += m.Replica.memory.Unused()
 		}
-		within(t, "items", s.usage(), limit, 75, 90)
-		within(t, "items and unused memory", taken, limit+leastUnused+members*unusedEach, 97, 101)
+		const left = limit - (members-freeMembers)*memberCost
+		within(t, "items", s.usage(), left, 75, 90)
+		within(t, "items and unused memory", taken, left+leastUnused+members*unusedEach, 97, 101)
 	})
+}
+
+// The figures are those of docs/sharding.md.
+func TestSmallShardsPayForTheirStructures(t *testing.T) {
+	for _, c := range []struct{ limit, members, want int }{{32, 4, 32}, {32, 16, 26}, {256, 16, 256}, {256, 64, 232}, {64, 64, 48}} {
+		if got := usable(int64(c.limit)<<20, c.members, 0); got != int64(c.want)<<20 {
+			t.Errorf("%+v: %d bytes", c, got)
+		}
+	}
+}
+
+func TestSmallIndexTakesNoPages(t *testing.T) {
+	r := openEmbedded(t)
+	empty := r.size.Load()
+	setRange(t, r, 0, 2000)
+	if size := r.size.Load() - empty; size > segments*pageSize/3 {
+		t.Errorf("2,000 entries take %d bytes", size)
+	}
 }

@@ -178,7 +178,7 @@ func (in *Prepared) removeUnshared(number int) {
 // takeEntries moves all entries of from to s, which has none of their keys. Of the totals it updates only the bytes.
 func (x *index) takeEntries(s, from *segment) {
 	if s.n == 0 {
-		s.table, s.pages, s.origins, s.n = from.table, from.pages, from.origins, from.n
+		s.table, s.pages, s.few, s.origins, s.n = from.table, from.pages, from.few, from.origins, from.n
 	} else {
 		for i := range from.n {
 			moved := from.at(i)

@@ -20,6 +20,9 @@ const (
 	// have just allocated or are about to release. The heap has no waste at this size.
 	pageSize = 2048
 	pageLen  = 42 // entries; an even number
+	// maxFew is how many entries a segment holds before it gets a page. With many shards most segments are that small,
+	// and their pages would take a quarter of a small limit.
+	maxFew = 24
 )
 
 type page [pageLen]entry
@@ -34,6 +37,7 @@ type segment struct {
 	pages   []*page
 	n       uint32
 	origins []origin
+	few     []entry // stands in for the first page, as long as there is none; its length is even
 
 	ghosts ghosts // nil until the replica is nearly full
 
@@ -45,6 +49,9 @@ type segment struct {
 }
 
 func (s *segment) at(i uint32) *entry {
+	if int(i/pageLen) >= len(s.pages) {
+		return &s.few[i]
+	}
 	p := s.pages[i/pageLen]
 	if p == nil { // else the compiler's nil check reads the page: one more cache miss
 		panic("replica: an entry without a page")
@@ -68,8 +75,8 @@ func prefetchPair(e *entry) {
 
 // memory is the size of the segment in bytes.
 func (s *segment) memory() int64 {
-	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(cap(s.origins))*originSize
-	return entries + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
+	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(len(s.few))*entrySize
+	return entries + int64(cap(s.origins))*originSize + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
 }
 
 // find returns the hash's entry and position, or nil.
@@ -82,10 +89,23 @@ func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
 	return nil, 0
 }
 
-// insert adds an entry for a hash that has none.
+// grow makes room for more entries.
+func (s *segment) grow() {
+	few := s.few
+	if s.n < maxFew {
+		s.few = make([]entry, len(few)+maxFew/3)
+		copy(s.few, few)
+		return
+	}
+	next := new(page)
+	copy(next[:], few)
+	s.pages, s.few = append(s.pages, next), nil
+}
+
+// insert adds an entry for a hash that has none. It may move the other entries in memory.
 func (s *segment) insert(h attune.KeyHash) *entry {
-	if int(s.n) == len(s.pages)*pageLen {
-		s.pages = append(s.pages, new(page))
+	if int(s.n) == len(s.pages)*pageLen+len(s.few) {
+		s.grow()
 	}
 	if s.table.full(s.n) {
 		s.rehash()
