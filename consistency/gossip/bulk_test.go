@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // While the window is full, a light write does not wait, and a bulk write leaves itself a fifth of its time. If the
@@ -64,5 +66,20 @@ func TestQueuedWritesKeepOrderAndDeadlines(t *testing.T) {
 				t.Errorf("write %d has overtaken the one before it", i)
 			}
 		}
+	})
+}
+
+func TestWriteThatTimesOutBeforeItsTurnIsRejected(t *testing.T) {
+	ownerCluster(t, 2, false, func(t *testing.T, s *ownerNet) {
+		a := s.nodes[0]
+		ctx, cancel := context.WithCancelCause(t.Context())
+		a.o.Timeout = errors.New("timed out")
+		cancel(a.o.Timeout)
+		res := make([]attune.Result, 1)
+		a.run(ctx, []attune.Op{a.op(attune.Set, "late", "v")}, res)
+		if !errors.Is(res[0].Err, writebehind.ErrBehind) {
+			t.Errorf("%+v, want an error that says that it was not executed", res[0])
+		}
+		a.wantMiss("late")
 	})
 }

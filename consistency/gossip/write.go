@@ -70,7 +70,7 @@ func (e *Engine) route(c *attune.Call) bool {
 
 // execute decides and applies c.Ops[from:to] here. Ops on one key are decided in the order given. So are ops on
 // different keys, unless they wait for an external backend. A flush is ordered against all other ops. If c's context
-// ends before an op is decided, the op has Status Failed and the context's cause as its error.
+// ends before an op is decided, the op has Status Failed and the error of whyNotBegun.
 func (e *Engine) execute(c *attune.Call, from, to int) {
 	ctx, cancel := e.callContext(c)
 	for from < to {
@@ -167,7 +167,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 	for ; ; at = e.readClock() {
 		if ctx.Err() != nil {
 			// Fail before starting: an abandoned write would lose the item.
-			*res = attune.Result{Status: attune.Failed, Err: context.Cause(ctx)}
+			*res = attune.Result{Status: attune.Failed, Err: e.whyNotBegun(ctx)}
 			return
 		}
 		var cur attune.Item
@@ -210,6 +210,16 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 			return
 		}
 	}
+}
+
+// whyNotBegun returns the error of an op whose context has ended before it was decided. In a cluster, backpressure has
+// then taken its time. The error of a timeout would tell the client that the op may have been executed.
+func (e *Engine) whyNotBegun(ctx context.Context) error {
+	cause := context.Cause(ctx)
+	if !e.alone() && errors.Is(cause, e.o.Timeout) {
+		return writebehind.ErrBehind
+	}
+	return cause
 }
 
 // fillIn stores an item with the version in op.Compare, which is older than the versions of all writes since the item
