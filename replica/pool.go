@@ -19,7 +19,7 @@ const (
 	// memberCost is the memory of a shard that is in no account: its structures, and the least that its buffers take.
 	// It counts against the limit as far as all members together exceed 1/unusedPart of the limit, and the cost of
 	// freeMembers.
-	memberCost, freeMembers = 512 << 10, 4
+	memberCost, freeMembers = 768 << 10, 4
 )
 
 // Pool divides one memory limit among replicas by need. While memory is free, any replica may use it. When the pool

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 )
@@ -102,6 +103,18 @@ func TestWindowGrowsBeforeItIsFull(t *testing.T) {
 		}
 		if got := w.bytes.Limit(); got != want {
 			t.Errorf("batches take %v: the window has %d bytes, want %d", took, got, want)
+		}
+	}
+}
+
+func TestCostOfAWrite(t *testing.T) {
+	for _, c := range []struct {
+		value, result int
+		sharded       bool
+		want          int
+	}{{1000, 0, true, 1000}, {100_000, 0, false, 100_000}, {100_000, 0, true, 300_000}, {0, 100_000, true, 100_000}} {
+		if got := costOfWrite(&attune.Op{Value: make([]byte, c.value)}, c.result, c.sharded); got != writeCost+c.want {
+			t.Errorf("%+v: %d", c, got)
 		}
 	}
 }
