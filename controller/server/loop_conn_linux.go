@@ -30,6 +30,10 @@ type loopConn struct {
 	onClose      func()
 }
 
+// idle reports whether no command is in progress. The session does not know of responses that were gathered or
+// encrypted, and are not sent yet.
+func (lc *loopConn) idle() bool { return lc.unsent == nil && lc.s.idle() }
+
 // handle handles the events of a connection.
 func (l *loop) handle(lc *loopConn, events uint32) {
 	if lc.gathered {

@@ -334,15 +334,15 @@ func (l *loop) sweep() (over bool) {
 		case idle > 0 && l.now.Sub(lc.active) > idle:
 			l.srv.counts.idle.Add(1)
 			l.close(lc)
-		case !draining || !lc.s.idle():
+		case !draining || !lc.idle():
 		case !lc.s.leaving:
 			// Commands that already reached the socket are still answered.
-			if l.read(lc) && lc.s.idle() {
+			if l.read(lc) && lc.idle() {
 				lc.s.leave(time.Now()) // l.now may be old
 			}
 		case l.now.After(lc.s.until):
 			// Commands received meanwhile are rejected: this loop may not have run for a while.
-			if l.read(lc) && lc.s.idle() {
+			if l.read(lc) && lc.idle() {
 				l.close(lc)
 			}
 		}

@@ -215,6 +215,29 @@ func TestLargeValuesInATurn(t *testing.T) {
 	}
 }
 
+// A session is done with a response that the loop has gathered. If the socket has not taken it, a drain must neither
+// close the connection, nor answer its next command first.
+func TestDrainWaitsForAGatheredResponse(t *testing.T) {
+	w := newTurning(t, 2)
+	for err := error(nil); err == nil; {
+		_, err = unix.Write(w.conns[0].fd, make([]byte, 1000))
+	}
+	w.send(0, "get a\r\n")
+	w.send(1, "get a\r\n")
+	w.turnOnce()
+	w.send(0, "mn\r\n")
+	w.env.Draining.Store(true)
+	w.sweep()
+	all := ""
+	for range 100 {
+		all += w.got(0)
+		w.turnOnce()
+	}
+	if got := strings.TrimLeft(all, "\x00"); got != "END\r\nMN\r\n" {
+		t.Errorf("got %q", got)
+	}
+}
+
 // TestAClientThatLeavesInATurn, between the read of its command and the reply.
 func TestAClientThatLeavesInATurn(t *testing.T) {
 	w := newTurning(t, 3)
