@@ -11,7 +11,7 @@ import (
 )
 
 // A frame of at most smallFrame bytes, such as a heartbeat or a vote, does not wait behind values: it is queued until
-// its group alone fills the inbox.
+// its group alone has twice the limit of the inbox.
 const smallFrame = 1 << 10
 
 // loop runs a core in turns on one goroutine, and queues the core's input from all other goroutines.
@@ -88,7 +88,7 @@ func (l *loop) frame(f relay.Frame) {
 // stop the others. The caller holds mu.
 func (l *loop) hasRoom(size int) bool {
 	if size <= smallFrame {
-		return int64(l.bytes) < l.inbox.Limit()
+		return int64(l.bytes) < 2*l.inbox.Limit()
 	}
 	return l.bytes <= smallFrame || l.inbox.Free() > 0
 }
