@@ -26,16 +26,16 @@ var allowed = map[string][]string{
 	"internal/wire":    {},
 
 	"protocol":            {""},
-	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles"},
+	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget"},
+	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
 	"controller":            {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "controller/keylog", "controller/peers", "controller/top"},
-	"controller/server":     {"", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top"},
+	"controller/server":     {"", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill"},
 	"controller/sharding":   {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash"},
 	"controller/warmfrom":   {"", "controller/admin", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace"},
 	"controller/route":      {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers"},
@@ -62,9 +62,9 @@ var allowed = map[string][]string{
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
 	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire"},
-	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/wire"},
+	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/wire", "internal/spill"},
 	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/wire"},
-	"consistency/ordered/raftlog": {"consistency/disk", "internal/wire"},
+	"consistency/ordered/raftlog": {"consistency/disk", "internal/wire", "internal/spill", "internal/budget"},
 	"consistency/ordered/relay":   {"cluster", "internal/wire"},
 	"consistency/ordered/rounds":  {"", "cluster", "internal/wire"},
 
@@ -72,14 +72,14 @@ var allowed = map[string][]string{
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire"},
 	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 	"consistency/gossip/hlc":       {""},
-	"consistency/gossip/journal":   {"consistency/disk", "internal/wire"},
+	"consistency/gossip/journal":   {"consistency/disk", "internal/wire", "internal/spill"},
 	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure"},
 	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
-	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica"},
+	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica", "internal/spill"},
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
 	"consistency/gossip/sketch":    {"internal/wire"},
 	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "internal/budget"},
-	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget"},
+	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget", "internal/spill"},
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica", "internal/wire"},
 
 	// Clients share no code with the server, but for the catalogue of its errors.
@@ -96,7 +96,8 @@ var allowed = map[string][]string{
 	"internal/users":                {"internal/filewatch", "internal/userinput"},
 	"internal/otlp":                 {""},
 	"internal/diskspace":            {"internal/failure"},
-	"internal/budget":               {},
+	"internal/spill":                {"internal/diskspace"},
+	"internal/budget":               {"internal/spill"},
 	"internal/limits":               {},
 	"internal/workers":              {},
 	"internal/clienthash":           {},

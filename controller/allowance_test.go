@@ -92,9 +92,9 @@ func TestPartsThatStopEarly(t *testing.T) {
 	}
 }
 
-// Beyond the budget, a client that does not read holds one value.
+// Beyond the budget, a client that does not read holds much less than a value.
 func TestSlowReadersOfShardsAreBounded(t *testing.T) {
-	const slow, size = 20, 1 << 20
+	const slow, size = 60, 1 << 20
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
 		cfg.Shards, cfg.Replicas, cfg.MemoryLimit = 6, 1, 256<<20
 	})
@@ -120,7 +120,7 @@ func TestSlowReadersOfShardsAreBounded(t *testing.T) {
 		written = nodes[0].server.Stats().Counters[server.BytesWritten]
 		return written == last && nodes[1].gate.Router().Executing()+nodes[2].gate.Router().Executing() == 0
 	})
-	bound := nodes[0].env.Budget.Replies.Limit() + slow*2*size
+	bound := nodes[0].env.Budget.Replies.Limit() + slow*size/3
 	if grown := heapInUse() - before; grown > bound {
 		t.Errorf("%d clients hold %d MiB of heap, more than %d", slow, grown>>20, bound>>20)
 	}

@@ -74,8 +74,9 @@ type Loader interface {
 // Batcher is a Backend on servers, where a batch of calls is cheaper than the same calls one by one. If a server
 // fails, only the calls for its keys fail.
 type Batcher interface {
-	// GetMulti sets recs[i] and errs[i] to what Get would return for keys[i].
-	GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error)
+	// GetMulti sets recs[i] and errs[i] to what Get would return for keys[i]. large is a hint that a value of Large or more
+	// is expected.
+	GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error)
 	// WriteMulti executes writes of different keys: errs[i] is what Put or Delete would return.
 	WriteMulti(ctx context.Context, writes []Write, errs []error)
 	// Server returns the number of the key's server, from 0.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -28,7 +29,7 @@ const (
 // gomemcache's own ServerList would choose (crc32 modulo the number of servers, in the order of
 // the URL), so other tools find records where they expect them.
 //
-// Each server has a gomemcache client of its own, and a pipelined connection for small writes
+// Each server has a gomemcache client of its own, connections for large values, and a pipelined one for small writes
 // (memcachedPipe). So an error names its server, a failure closes the connections of that server
 // only, and a hanging server holds no lock that others need.
 //
@@ -50,6 +51,7 @@ const (
 type memcached struct {
 	fleet    atomic.Pointer[memcachedFleet]
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
+	spill    *spill.File // may be nil
 
 	mu    sync.Mutex // held while fleet is replaced; guards watch
 	watch func(addr string, why error)
@@ -87,7 +89,7 @@ const (
 // counting the connection for small writes. Names are resolved when a connection is made, not before: a server may
 // start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
-	m := &memcached{tlsFiles: o.tlsFiles}
+	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill}
 	if err := m.Reconfigure(spec); err != nil {
 		return nil, err
 	}
@@ -234,14 +236,19 @@ func (m *memcached) Get(ctx context.Context, key attune.Key, buf []byte) (Record
 	return getOne(ctx, m, key, buf)
 }
 
-// GetMulti implements Batcher, concurrently for all servers. Equal keys share their value's
-// memory.
-func (m *memcached) GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error) {
+// GetMulti implements Batcher, concurrently for all servers. Equal keys may share their value's memory.
+func (m *memcached) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error) {
 	names := make([]string, len(keys))
 	for i, key := range keys {
 		names[i] = memcachedKey(key)
 	}
-	m.fleet.Load().each(names, func(s *memcachedServer, idx []int) { s.getMulti(ctx, names, idx, recs, errs) })
+	m.fleet.Load().each(names, func(s *memcachedServer, idx []int) {
+		if large {
+			s.getLarge(ctx, names, idx, recs, errs)
+		} else {
+			s.getMulti(ctx, names, idx, recs, errs)
+		}
+	})
 }
 
 // each calls fn concurrently for every server of the names, with the indexes of its names, and

@@ -9,6 +9,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/internal/spill"
 )
 
 // TestMemcachedListInParts lists more keys than a list may hold, which change while
@@ -25,10 +27,10 @@ func TestMemcachedListInParts(t *testing.T) {
 			for i := range items / 2 {
 				list.add(fmt.Appendf(nil, "part %d key %d", parts, i), 0)
 			}
-			if len(list.entries) > bound {
-				t.Fatalf("%d bytes of keys, want %d at most", len(list.entries), bound)
+			if len(list.entries.Tail) > bound {
+				t.Fatalf("%d bytes of keys, want %d at most", len(list.entries.Tail), bound)
 			}
-			for rest := list.entries; len(rest) > 0; {
+			for rest := list.entries.Tail; len(rest) > 0; {
 				var entry []byte
 				entry, rest = cutListEntry(rest)
 				seen[string(entry[listHead:])]++
@@ -55,7 +57,7 @@ func TestMemcachedListOfEqualSums(t *testing.T) {
 		for range 10 {
 			list.add([]byte("a key"), 1)
 		}
-		seen += len(list.entries) / (listHead + 5)
+		seen += len(list.entries.Tail) / (listHead + 5)
 		parts++
 	}
 	if seen != 10 || parts > 64 {
@@ -135,7 +137,69 @@ func TestMemcachedListKeepsOnlyWantedKeys(t *testing.T) {
 	for _, name := range []string{"~1~a", "~2~b", "\xff012"} {
 		list.add([]byte(name), 1)
 	}
-	if len(list.entries) != 2*(listHead+4) || bytes.Contains(list.entries, []byte("~2~b")) {
-		t.Errorf("the list has %q", list.entries)
+	if len(list.entries.Tail) != 2*(listHead+4) || bytes.Contains(list.entries.Tail, []byte("~2~b")) {
+		t.Errorf("the list has %q", list.entries.Tail)
+	}
+}
+
+// With a temporary file one listing is enough. If the file fills up, each key is still listed once.
+func TestMemcachedListInATemporaryFile(t *testing.T) {
+	const n = 60_000
+	for fileLimit, once := range map[int64]bool{1 << 30: true, 3 * listPiece: false} {
+		file := &spill.File{Dir: t.TempDir()}
+		file.SetLimit(fileLimit)
+		list, seen, listed, parts := memcachedList{file: file, bound: 2 * listPiece}, make(map[string]bool), 0, 0
+		for more := true; more; more = list.next() {
+			list.begin()
+			for i := range n {
+				list.add(fmt.Appendf(nil, "key-%d", i), 0)
+			}
+			for piece, err := range list.pieces {
+				for rest := spill.Must(piece, err); len(rest) > 0; listed++ {
+					var entry []byte
+					entry, rest = cutListEntry(rest)
+					seen[string(entry[listHead:])] = true
+				}
+			}
+			parts++
+		}
+		list.entries.Free()
+		if len(seen) != n || listed != n || (parts == 1) != once || file.Used() != 0 {
+			t.Errorf("a file of %d bytes: %d keys are listed %d times in %d parts", fileLimit, len(seen), listed, parts)
+		}
+	}
+}
+
+// FuzzMemcachedValue checks that a value is read only from a complete response for its key.
+func FuzzMemcachedValue(f *testing.F) {
+	for _, response := range []string{
+		"END\r\n", "VALUE k 0 1 7\r\nv\r\nEND\r\n", "VALUE k 0 0\r\n\r\nEND\r\n", "VALUE other 0 1\r\nv\r\nEND\r\n",
+		"VALUE k 0 -1\r\n", "VALUE k 0 99999999999\r\n", "VALUE k 0 1\r\nvv\r\nEND\r\n", "VALUE k 0 9\r\nv", "SERVER_ERROR no\r\n",
+	} {
+		f.Add(response)
+	}
+	f.Fuzz(func(t *testing.T, response string) {
+		value, err := readValue(bufio.NewReader(strings.NewReader(response)), "k")
+		line, rest, _ := strings.Cut(response, "\n")
+		miss := value == nil && line == "END\r"
+		hit := value != nil && strings.HasPrefix(line, "VALUE k ") && strings.HasPrefix(rest, string(value)+"\r\nEND\r\n")
+		if err == nil && !miss && !hit {
+			t.Errorf("%q is read as %q", response, value)
+		}
+	})
+}
+
+func TestListedNamesAreForgottenExceptInACluster(t *testing.T) {
+	const n = 10 * recentNames
+	for _, all := range []bool{false, true} {
+		seen := seenNames{all: all}
+		for i := range n {
+			if !seen.add(fmt.Sprint(i)) || seen.add(fmt.Sprint(max(i-valkeyPage, 0))) {
+				t.Fatalf("name %d counts as seen, or that of a page before does not", i)
+			}
+		}
+		if kept := len(seen.newer) + len(seen.older); (all && kept != n) || (!all && kept > 2*recentNames) {
+			t.Errorf("all %t: %d names are kept", all, kept)
+		}
 	}
 }

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/bradfitz/gomemcache/memcache"
 )
 
 // memcachedPipe sends many small records and deletions to a server in one round trip, which gomemcache cannot do.
@@ -125,16 +123,6 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 	large.Wait()
 }
 
-// putLarge stores a record through the gomemcache client, which needs stamp and value in one slice.
-func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
-	s.puts.Add(1)
-	raw := make([]byte, 0, memcachedOverhead(w.Key.Text)+len(w.Record.Value))
-	item := memcache.Item{
-		Key: name, Value: appendMemcachedRecord(raw, w.Key.Text, w.Record), Expiration: s.exptime(w.Keep),
-	}
-	return s.call(ctx, func() error { return s.client.Set(&item) })
-}
-
 // command encodes w as a command for the pipe. The result comes from the pool memcachedWrites.
 func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
 	c := memcachedWrites.Get().(*memcachedWrite)
@@ -154,11 +142,16 @@ func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
 }
 
 func appendSet(dst []byte, name string, exptime int32, text []byte, rec Record) []byte {
+	dst = append(appendSetHead(dst, name, exptime, text, rec), rec.Value...)
+	return append(dst, '\r', '\n')
+}
+
+// appendSetHead appends a set as far as the value of its record.
+func appendSetHead(dst []byte, name string, exptime int32, text []byte, rec Record) []byte {
 	dst = append(append(dst, "set "...), name...)
 	dst = strconv.AppendInt(append(dst, " 0 "...), int64(exptime), 10)
 	dst = strconv.AppendInt(append(dst, ' '), int64(memcachedOverhead(text)+len(rec.Value)), 10)
-	dst = appendMemcachedRecord(append(dst, '\r', '\n'), text, rec)
-	return append(dst, '\r', '\n')
+	return appendMemcachedRecord(append(dst, '\r', '\n'), text, Record{Stamp: rec.Stamp})
 }
 
 func appendDelete(dst []byte, name string) []byte {
@@ -236,13 +229,7 @@ func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrit
 }
 
 func (p *memcachedPipe) connect() error {
-	ctx, cancel := context.WithTimeout(context.Background(), p.server.timeout)
-	defer cancel()
-	addr := &memcachedAddr{p.server.addr}
-	nc, err := p.server.dial(ctx)
-	if timeout, ok := err.(net.Error); ok && timeout.Timeout() {
-		return &memcache.ConnectTimeoutError{Addr: addr}
-	}
+	nc, err := p.server.dialWithin(p.server.dial)
 	if err != nil {
 		return err
 	}

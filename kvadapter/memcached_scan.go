@@ -8,7 +8,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"net"
 	"os"
@@ -18,11 +17,13 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune/internal/spill"
 )
 
 const (
-	// memcachedListBound is the memory in bytes that the keys of a server may take during a scan, which is enough
-	// for about a million keys. A server with more keys is listed in parts.
+	// memcachedListBound is the memory in bytes that the keys of a server may take without a temporary file, which is
+	// enough for about a million keys. A server with more keys is listed in parts.
 	memcachedListBound = 32 << 20
 	// memcachedListBytes is the approximate maximum number of bytes fetched in one request.
 	memcachedListBytes = 1 << 20
@@ -41,8 +42,7 @@ const (
 //
 // The listing walks memcached's hash table. A listing by LRU lists would skip items that are read or written
 // meanwhile, because those lists are reordered. Before 1.6.19, memcached holds a lock while it writes a listing, so
-// all keys are read before the first record is fetched. If there are too many keys, only the keys in one range of
-// hashes are kept, and the listing is repeated for the next range.
+// all keys are read before the first record is fetched. See memcachedList for where they are kept.
 func (m *memcached) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
 	return m.Sift(ctx, nil, fn)
 }
@@ -76,7 +76,7 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 		if err := s.list(ctx, &list); err != nil {
 			return err
 		}
-		for rest := list.entries; len(rest) > 0; {
+		for rest := list.entries.Tail; len(rest) > 0; { // without a file, nothing is spilled
 			var entry []byte
 			entry, rest = cutListEntry(rest)
 			if ctx.Err() != nil {
@@ -109,7 +109,7 @@ func (m *memcached) scan(ctx context.Context, scan *memcachedScan) error {
 	var failed error
 	fleet := m.fleet.Load()
 	for _, s := range fleet.servers {
-		more, err := fleet.scanServer(ctx, s, scan)
+		more, err := fleet.scanServer(ctx, s, scan, m.spill)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -125,22 +125,28 @@ func (m *memcached) scan(ctx context.Context, scan *memcachedScan) error {
 }
 
 // scanServer scans one server, and reports whether the scan should continue.
-func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *memcachedScan) (bool, error) {
-	list := memcachedList{bound: memcachedListBound, wanted: scan.wanted}
-	for {
+func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *memcachedScan, file *spill.File) (bool, error) {
+	list := memcachedList{file: file, bound: memcachedListBound, wanted: scan.wanted}
+	defer list.entries.Free()
+	for ranges := true; ranges; ranges = list.next() {
 		if err := s.list(ctx, &list); err != nil {
 			return true, err
 		}
-		more, err := f.visit(ctx, s, &list, scan)
-		if !more || err != nil || !list.next() {
-			return more, err
+		for entries, err := range list.pieces {
+			if err != nil {
+				return true, s.unavailable(err.Error())
+			}
+			if more, err := f.visit(ctx, s, entries, scan); !more || err != nil {
+				return more, err
+			}
 		}
 	}
+	return true, nil
 }
 
-// visit passes the listed keys to scan, and reports whether to continue.
-func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, list *memcachedList, scan *memcachedScan) (bool, error) {
-	for rest := list.entries; len(rest) > 0; {
+// visit passes listed keys to scan, and reports whether to continue.
+func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries []byte, scan *memcachedScan) (bool, error) {
+	for rest := entries; len(rest) > 0; {
 		var batch []string
 		for size := 0; len(rest) > 0 && len(batch) < memcachedBatch && size < memcachedListBytes; {
 			var entry []byte
@@ -250,65 +256,6 @@ func (m *memcached) Restarts() (n int64) {
 	return n
 }
 
-// memcachedList holds the keys of one server. If they exceed bound bytes, it holds only the keys whose checksum is
-// in a range that is narrow enough to fit.
-type memcachedList struct {
-	bound   int
-	wanted  func(key []byte) bool // filters the keys that are not hashed; nil keeps all
-	foreign bool                  // also keep keys that cannot be the stored key of a record
-	from    uint64                // the range's first checksum
-	to      uint64                // the range's end, exclusive; 0 before the first listing
-	entries []byte                // 1 key length | 4 size of the item | key
-}
-
-const (
-	listHead = 5
-	// listEnd is greater than every checksum.
-	listEnd = 1 << 32
-)
-
-func cutListEntry(b []byte) (entry, rest []byte) {
-	n := listHead + int(b[0])
-	return b[:n], b[n:]
-}
-
-// begin empties the list, and extends its range to all remaining checksums.
-func (l *memcachedList) begin() { l.to, l.entries = listEnd, l.entries[:0] }
-
-// next advances to the remaining range, and reports whether there is one.
-func (l *memcachedList) next() bool {
-	l.from = l.to
-	return l.to != listEnd
-}
-
-func (l *memcachedList) has(name []byte) bool {
-	sum := uint64(crc32.ChecksumIEEE(name))
-	return l.from <= sum && sum < l.to
-}
-
-// add appends a key if it is wanted and in the range. It then halves the range until the keys fit into the bound.
-func (l *memcachedList) add(name []byte, size uint32) {
-	filtered := l.wanted != nil && name[0] != memcachedHashed
-	if !l.has(name) || (filtered && !l.wanted(name)) {
-		return
-	}
-	l.entries = append(l.entries, byte(len(name)))
-	l.entries = binary.LittleEndian.AppendUint32(l.entries, size)
-	l.entries = append(l.entries, name...)
-	for len(l.entries) > l.bound && l.to-l.from > 1 {
-		l.to = l.from + (l.to-l.from)/2
-		kept := l.entries[:0]
-		for rest := l.entries; len(rest) > 0; {
-			var entry []byte
-			entry, rest = cutListEntry(rest)
-			if l.has(entry[listHead:]) {
-				kept = append(kept, entry...)
-			}
-		}
-		l.entries = kept
-	}
-}
-
 var (
 	memcachedEnd = []byte("END")
 	memcachedOK  = []byte("OK")
@@ -378,11 +325,12 @@ func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool,
 //
 // The other fields differ between memcached versions.
 func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
-	fields := bytes.Split(line, []byte{' '})
-	quoted, ok := bytes.CutPrefix(fields[0], []byte("key="))
+	first, fields, _ := bytes.Cut(line, []byte{' '})
+	quoted, ok := bytes.CutPrefix(first, []byte("key="))
 	if !ok {
 		return nil, 0, false
 	}
+	name = make([]byte, 0, len(quoted))
 	for i := 0; i < len(quoted); i++ {
 		b := quoted[i]
 		if b == '%' {
@@ -402,7 +350,7 @@ func parseListLine(line []byte) (name []byte, size uint32, ok bool) {
 	if len(name) == 0 || len(name) > 250 {
 		return nil, 0, false
 	}
-	for _, field := range fields[1:] {
+	for field := range bytes.SplitSeq(fields, []byte{' '}) {
 		if digits, ok := bytes.CutPrefix(field, []byte("size=")); ok {
 			n, err := strconv.ParseUint(string(digits), 10, 32)
 			return name, uint32(n), err == nil

@@ -1,12 +1,10 @@
 package kvadapter
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -23,7 +21,8 @@ type memcachedServer struct {
 	options memcachedOptions
 	access  memcachedAccess
 	timeout time.Duration
-	client  *memcache.Client // for reads, and records of Large or more
+	client  *memcache.Client // for reads
+	large   largeConns       // for writes of Large or more, and reads that expect that size
 	pipe    memcachedPipe    // for the other records, and deletions
 	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
 	// sessions would dial a thousand connections, and close all but max_idle of them a moment
@@ -85,7 +84,7 @@ func (a *memcachedAddr) PickServer(string) (net.Addr, error) { return a, nil }
 // Each implements memcache.ServerSelector.
 func (a *memcachedAddr) Each(fn func(net.Addr) error) error { return fn(a) }
 
-// call runs op, a request of the gomemcache client that is safe to repeat. It converts the error to one that the
+// call runs op, a request that is safe to repeat. It converts the error to one that the
 // Backend interface specifies: nil, ErrNotFound, an error that wraps one of the sentinels, or the cause of ctx.
 func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 	if ctx.Err() != nil {
@@ -197,7 +196,10 @@ func (s *memcachedServer) acquire(ctx context.Context) error {
 }
 
 // dropIdle closes the connections that no call is using. The client dials anew.
-func (s *memcachedServer) dropIdle() { _ = s.client.Close() }
+func (s *memcachedServer) dropIdle() {
+	_ = s.client.Close()
+	s.large.closeIdle()
+}
 
 // getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. After a batch has failed, the remaining
 // batches are not sent.
@@ -230,7 +232,7 @@ func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []in
 		for _, i := range part {
 			switch item := items[names[i]]; {
 			case item != nil:
-				recs[i], errs[i] = s.record(item)
+				recs[i], errs[i] = s.record(item.Value)
 			case failed != nil:
 				recs[i], errs[i] = Record{}, failed
 			default:
@@ -241,8 +243,8 @@ func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []in
 }
 
 // record returns the record in an item, or ErrNotFound if the item is not a record.
-func (s *memcachedServer) record(item *memcache.Item) (Record, error) {
-	_, rec, ok := parseMemcachedRecord(item.Value)
+func (s *memcachedServer) record(item []byte) (Record, error) {
+	_, rec, ok := parseMemcachedRecord(item)
 	if !ok {
 		s.foreign.Add(1)
 		return Record{}, ErrNotFound
@@ -270,11 +272,6 @@ func (s *memcachedServer) explain(err error) error {
 		return s.unavailable(errTooManyConns.Error())
 	case errors.As(err, &op):
 		return s.unavailable(op.Err.Error()) // the rest names the address again
-	// gomemcache has no error values for the server's errors; it only quotes the response line.
-	case strings.Contains(text, `from "set": "SERVER_ERROR object too large`):
-		return s.tooLarge()
-	case strings.Contains(text, `from "set": "SERVER_ERROR out of memory`):
-		return s.full()
 	}
 	return s.unavailable(strings.TrimPrefix(text, "memcache: "))
 }
@@ -307,8 +304,32 @@ type diedIdleError struct{ error }
 
 func (e *diedIdleError) Unwrap() error { return e.error }
 
+// dialWithin dials with the timeout of a request, as gomemcache does.
+func (s *memcachedServer) dialWithin(dial func(context.Context) (*memcachedConn, error)) (*memcachedConn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
+	defer cancel()
+	nc, err := dial(ctx)
+	if timeout, ok := err.(net.Error); ok && timeout.Timeout() {
+		return nil, &memcache.ConnectTimeoutError{Addr: &memcachedAddr{s.addr}}
+	}
+	return nc, err
+}
+
 // dialClient implements memcache.Client.DialContext.
 func (s *memcachedServer) dialClient(ctx context.Context, _, _ string) (net.Conn, error) {
+	return s.dialPooled(ctx, s.large.closeIdle)
+}
+
+func (s *memcachedServer) dialLarge(ctx context.Context) (*memcachedConn, error) {
+	return s.dialPooled(ctx, func() { _ = s.client.Close() })
+}
+
+// dialPooled makes a connection for the gomemcache client or for large values. If max_idle or the server allow no
+// further one, closeOthers closes the idle connections of the other kind.
+func (s *memcachedServer) dialPooled(ctx context.Context, closeOthers func()) (*memcachedConn, error) {
+	if !s.slots.mayDial() || s.slots.open.Load() >= int64(cap(s.busy)) {
+		closeOthers()
+	}
 	if !s.slots.mayDial() {
 		return nil, errTooManyConns
 	}
@@ -361,98 +382,4 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 		_ = nc.SetDeadline(deadline) // cannot fail on an open connection
 	}
 	return &memcachedConn{Conn: rawio.Conn(nc), server: s, timeout: s.timeout}, nil
-}
-
-// memcachedStride is the number of bytes after which a request gets a fresh timeout. Large values need more time,
-// but a server that sends a few bytes now and then must not hold a call for ever.
-const memcachedStride = 1 << 20
-
-// memcachedConn enforces a request's timeout. gomemcache moves the deadline with each value of an answer, and gives
-// a dial a timeout of its own; here a request has a single deadline. For the first request of a connection, the
-// timeout includes the dial.
-type memcachedConn struct {
-	net.Conn
-	server   *memcachedServer
-	closed   func()        // called when the connection is closed; may be nil
-	known    *[]netip.Addr // the last lookup result that contained this connection's address
-	timeout  time.Duration
-	moved    int  // bytes since the deadline was set
-	answered bool // the last thing done was a Read
-	served   bool // an earlier request was answered
-}
-
-// SetDeadline does nothing: see memcachedConn.
-func (c *memcachedConn) SetDeadline(time.Time) error { return nil }
-
-func (c *memcachedConn) restart() {
-	c.moved = 0
-	_ = c.Conn.SetDeadline(time.Now().Add(c.timeout)) // fails if closed, as the next I/O will
-}
-
-func (c *memcachedConn) progress(n int) {
-	c.moved += n
-	if c.moved >= memcachedStride {
-		c.restart()
-	}
-}
-
-// Write implements net.Conn. The first Write after a Read begins a request.
-func (c *memcachedConn) Write(p []byte) (n int, err error) {
-	if c.answered {
-		if c.server.names.moved(c) {
-			return 0, &diedIdleError{errMoved}
-		}
-		c.answered, c.served = false, true
-		c.restart()
-	}
-	for n < len(p) && err == nil {
-		var m int
-		m, err = c.Conn.Write(p[n:min(len(p), n+memcachedStride)])
-		n += m
-		c.progress(m)
-	}
-	if err != nil && !c.served && !errors.Is(err, os.ErrDeadlineExceeded) {
-		// The server may have sent a reason. The connection is broken, so this does not wait.
-		if _, readErr := c.Read(make([]byte, len(tooManyConns))); errors.Is(readErr, errTooManyConns) {
-			return n, readErr
-		}
-	}
-	return n, c.classify(err)
-}
-
-// Close implements net.Conn.
-func (c *memcachedConn) Close() error {
-	if c.closed != nil {
-		c.closed()
-		c.closed = nil
-	}
-	return c.Conn.Close()
-}
-
-// Read implements net.Conn.
-func (c *memcachedConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if !c.served && !c.answered && bytes.HasPrefix(p[:n], tooManyConns) {
-		c.server.slots.backOff()
-		return 0, errTooManyConns
-	}
-	c.answered = true
-	c.progress(n)
-	return n, c.classify(err)
-}
-
-// classify wraps the error of a reused connection in a diedIdleError, unless it is a timeout. A connection that
-// timed out is set to close with a reset. Otherwise the kernel may keep retransmitting, for minutes, a request that
-// was abandoned and has perhaps been repeated or superseded since.
-func (c *memcachedConn) classify(err error) error {
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		if tcp := memcachedSocket(c.Conn); tcp != nil {
-			_ = tcp.SetLinger(0) // fails if closed already
-		}
-		return err
-	}
-	if err == nil || !c.served {
-		return err
-	}
-	return &diedIdleError{err}
 }

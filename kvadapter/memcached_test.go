@@ -70,7 +70,7 @@ func multi(ctx context.Context, b kvadapter.Backend, texts ...string) ([]kvadapt
 		keys[i] = mkey(text)
 	}
 	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	b.(kvadapter.Batcher).GetMulti(ctx, keys, recs, errs)
+	b.(kvadapter.Batcher).GetMulti(ctx, keys, false, recs, errs)
 	return recs, errs
 }
 

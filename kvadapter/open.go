@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -18,10 +19,14 @@ type options struct {
 	tlsFiles    func(tlsfiles.Names) (*tlsfiles.Files, error)
 	shard, held int // see Shards.Part
 	compactions *compactionSlots
+	spill       *spill.File
 }
 
 // Log sets the backend's logger. By default nothing is logged.
 func Log(l *zap.Logger) Option { return func(o *options) { o.log = l } }
+
+// Spill gives the backend a temporary file for long listings of keys.
+func Spill(f *spill.File) Option { return func(o *options) { o.spill = f } }
 
 // TLSFiles makes the backend get its TLS files from open. The caller of TLSFiles is responsible for closing them.
 // Without this option, the files are read once.

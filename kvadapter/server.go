@@ -172,7 +172,7 @@ func (l *serverLatency) snapshot() (out Latency) {
 func getOne(ctx context.Context, b Batcher, key attune.Key, buf []byte) (Record, error) {
 	var rec [1]Record
 	var err [1]error
-	b.GetMulti(ctx, []attune.Key{key}, rec[:], err[:])
+	b.GetMulti(ctx, []attune.Key{key}, false, rec[:], err[:])
 	if value := rec[0].Value; err[0] == nil && len(value) < Large {
 		if buf == nil {
 			buf = make([]byte, 0, len(value))

@@ -175,12 +175,12 @@ func (p *part) Delete(ctx context.Context, key attune.Key) error {
 
 func (p *part) Close() error { return nil }
 
-func (p *part) GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error) {
+func (p *part) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error) {
 	names := make([]attune.Key, len(keys))
 	for i, key := range keys {
 		names[i] = p.name(key)
 	}
-	p.all.GetMulti(ctx, names, recs, errs)
+	p.all.GetMulti(ctx, names, large, recs, errs)
 }
 
 func (p *part) WriteMulti(ctx context.Context, writes []Write, errs []error) {

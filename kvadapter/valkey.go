@@ -121,7 +121,7 @@ func (v *valkeyStore) Get(ctx context.Context, key attune.Key, buf []byte) (Reco
 }
 
 // GetMulti implements Batcher.
-func (v *valkeyStore) GetMulti(ctx context.Context, keys []attune.Key, recs []Record, errs []error) {
+func (v *valkeyStore) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {
 	if len(keys) == 0 {
 		return
 	}

@@ -43,7 +43,7 @@ func BenchmarkValkey(b *testing.B) {
 				})
 			}
 			run("put", func() { store.(kvadapter.Batcher).WriteMulti(b.Context(), writes, errs) })
-			run("get", func() { store.(kvadapter.Batcher).GetMulti(b.Context(), keys, recs, errs) })
+			run("get", func() { store.(kvadapter.Batcher).GetMulti(b.Context(), keys, false, recs, errs) })
 		}
 	}
 }

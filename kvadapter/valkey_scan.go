@@ -77,25 +77,22 @@ func (v *valkeyStore) siftKeys(ctx context.Context, wanted, fn func(key []byte) 
 type pageFunc func(c valkey.Client, names []string) (more bool, err error)
 
 // list calls fn with the names of the records that wanted selects, or of all if it is nil, a page at a time, until fn
-// returns false. A server that resizes its table returns some names twice. To skip these duplicates, list keeps the
-// hash of every selected name, which costs 8 bytes plus the map's overhead per name.
+// returns false.
+//
+// A server that shrinks its table returns some names again: those of the bucket at the cursor, which has absorbed the
+// buckets that were listed last (dictScan in its dict.c). So it is enough to remember the latest names.
 //
 // A Cluster may move a key from a primary that is still to be listed to one that was already listed. So if slots
-// moved, all primaries are listed once more.
+// moved, all primaries are listed once more. For that, all selected names are remembered.
 func (s *valkeySite) list(ctx context.Context, wanted func(key []byte) bool, fn pageFunc) error {
-	seen := make(map[uint64]struct{})
-	skip := func(name string) bool {
-		if wanted != nil && !wanted([]byte(name[len(s.options.prefix):])) {
-			return true
-		}
-		h := xxh3.HashString(name)
-		_, again := seen[h]
-		seen[h] = struct{}{}
-		return again
-	}
 	before, err := s.layout(ctx)
 	if err != nil {
 		return err
+	}
+	seen := seenNames{all: before.client.Mode() == valkey.ClientModeCluster}
+	skip := func(name string) bool {
+		unwanted := wanted != nil && !wanted([]byte(name[len(s.options.prefix):]))
+		return unwanted || !seen.add(name)
 	}
 	more, err := s.listOnce(ctx, before, s.options.prefix, skip, fn)
 	if !more || err != nil || before.client.Mode() != valkey.ClientModeCluster {
@@ -110,6 +107,26 @@ func (s *valkeySite) list(ctx context.Context, wanted func(key []byte) bool, fn 
 	}
 	_, err = s.listOnce(ctx, after, s.options.prefix, skip, fn)
 	return err
+}
+
+// seenNames remembers the hashes of at least the last recentNames names.
+type seenNames struct {
+	all          bool // none are forgotten
+	newer, older map[uint64]struct{}
+}
+
+const recentNames = 3 * valkeyPage
+
+// add reports whether name is new.
+func (s *seenNames) add(name string) bool {
+	if s.newer == nil || (len(s.newer) == recentNames && !s.all) {
+		s.newer, s.older = make(map[uint64]struct{}), s.newer
+	}
+	h := xxh3.HashString(name)
+	_, inNewer := s.newer[h]
+	_, inOlder := s.older[h]
+	s.newer[h] = struct{}{}
+	return !inNewer && !inOlder
 }
 
 // listOnce passes fn the names with a prefix on all primaries, except those for which skip returns true.

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -17,6 +18,9 @@ import (
 
 // Queue returns the write-behind queue of the backend. It stays empty if the backend is in this process.
 func (r *Replica) Queue() *writebehind.Queue { return r.queue }
+
+// Spill returns the temporary file of the controller.
+func (r *Replica) Spill() *spill.File { return r.spill }
 
 // Immediate reports whether the backend is in this process: then AwaitStored never
 // waits, and Get never fails because a server is unavailable.

@@ -21,11 +21,15 @@ func (r *Replica) Tombstones() int64 { return r.bare.Load() }
 
 // ChargeTombstones makes all but free tombstones count against the memory limit until its next call, so that
 // items are evicted for them. They take at most half of the limit; the result reports whether that is enough. Over an
-// external backend nothing is charged: an eviction there turns an index entry into a tombstone, and frees nothing.
+// external backend nothing is charged, and they may take only the memory that the items leave.
 func (r *Replica) ChargeTombstones(free int64) (fit bool) {
 	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.most.Load() // in a pool, limit fluctuates
-	r.charged.Store(min(excess, limit/2))
-	return limit == 0 || excess <= limit/2
+	room := limit / 2
+	if r.memory == nil {
+		room = min(room, r.items.Load()*r.tombstoneReserve()+max(r.full.Load()-r.Usage(), 0))
+	}
+	r.charged.Store(min(excess, room))
+	return limit == 0 || excess <= room
 }
 
 // Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon

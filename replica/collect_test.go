@@ -287,3 +287,20 @@ func TestTombstonesAreChargedOnlyBesideValuesInMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestTombstonesAndAFullIndexShareTheLimitOverAnExternalBackend(t *testing.T) {
+	const limit = 4 << 20
+	r := gossiping(kinds["remote"]())
+	t.Cleanup(r.Queue().Close)
+	r.Resize(limit, 0)
+	n := 0
+	for ; !r.Over(); n++ {
+		mustMerge(t, r, whole(r, fmt.Sprint(n), at(1, 0), at(1, 0)))
+	}
+	for ; r.ChargeTombstones(0); n++ {
+		mustMerge(t, r, lost(r, fmt.Sprint(n), at(1, 0)))
+	}
+	if size := r.size.Load(); size > limit+limit/20 || r.Tombstones()*TombstoneBytes < limit/8 {
+		t.Errorf("%d items and %d tombstones take %d bytes", r.Len(), r.Tombstones(), size)
+	}
+}

@@ -51,6 +51,7 @@ func (r *Replica) Resize(memoryLimit, hotCache int64) {
 func (r *Replica) setLimit(limit, most, full int64) {
 	r.limit.Store(limit)
 	r.most.Store(most)
+	r.full.Store(min(limit, full))
 	r.use.round.Store(min(limit, full) / roundsPerLimit)
 	r.checkFull()
 }
@@ -86,7 +87,16 @@ func (r *Replica) Usage() int64 {
 	if r.memory != nil {
 		n += r.memory.Used() + r.charged.Load()
 	}
-	return n
+	return n + r.items.Load()*r.tombstoneReserve()
+}
+
+// tombstoneReserve returns how many bytes each item counts for the tombstones that may come. An eviction frees no
+// memory over an external backend, as it turns an entry into a tombstone. So a fifth of the limit is kept for them.
+func (r *Replica) tombstoneReserve() int64 {
+	if r.tombs && r.memory == nil {
+		return indexOverhead / 4
+	}
+	return 0
 }
 
 // The approximate memory of an item besides its key and value, in bytes.
@@ -101,7 +111,7 @@ func (r *Replica) Footprint(key, value int) int64 {
 		return kvadapter.DiskOverhead + int64(key) + int64(value)
 	}
 	if r.memory == nil {
-		return indexOverhead
+		return indexOverhead + r.tombstoneReserve()
 	}
 	return indexOverhead + recordOverhead + int64(key) + int64(value)
 }

@@ -119,13 +119,14 @@ func (x *exporter) add(text []byte) error {
 // flush writes the batched keys' bytes.
 func (x *exporter) flush() error {
 	var keys []attune.Key
+	var sizes []int
 	var ask []*Got
 	for i := range x.got {
 		if got := &x.got[i]; got.Stored != 0 {
-			keys, ask = append(keys, x.keys[i]), append(ask, got)
+			keys, sizes, ask = append(keys, x.keys[i]), append(sizes, got.Size), append(ask, got)
 		}
 	}
-	for i, found := range x.r.queue.Fetch(x.ctx, keys) {
+	for i, found := range x.r.queue.Fetch(x.ctx, keys, sizes) {
 		ask[i].Record, ask[i].Err = found.Record, found.Err
 	}
 	for i, key := range x.keys {

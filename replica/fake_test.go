@@ -92,7 +92,7 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 			missing, ask = append(missing, key), append(ask, &got[i])
 		}
 	}
-	for i, found := range r.queue.Fetch(ctx, missing) {
+	for i, found := range r.queue.Fetch(ctx, missing, make([]int, len(missing))) {
 		ask[i].Record, ask[i].Err = found.Record, found.Err
 	}
 	for i, key := range keys {
@@ -246,7 +246,7 @@ func (f *remote) Delete(ctx context.Context, key attune.Key) error {
 	return err
 }
 
-func (f *remote) GetMulti(ctx context.Context, keys []attune.Key, recs []kvadapter.Record, errs []error) {
+func (f *remote) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, errs []error) {
 	f.multis.Add(1)
 	err, _ := f.call()
 	for i, key := range keys {

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// hotOverhead is the measured size of a cache entry without its value, in bytes.
-	hotOverhead = 160
+	// hotOverhead is the memory of a cache entry without its value, in bytes: 160 as measured, and the slack that the
+	// garbage collector needs for small objects with pointers.
+	hotOverhead = 240
 	// One value may take at most 1/hotShare of the cache.
 	hotShare = 64
 )

@@ -320,8 +320,9 @@ func TestTryGetReturnsTheIndexedVersion(t *testing.T) {
 		if !r.Lacks(key, got) {
 			t.Fatal("nothing to fetch")
 		}
-		found := r.queue.Fetch(ctx, []attune.Key{key})[0]
-		got.Record, got.Err = found.Record, found.Err
+		for _, found := range r.queue.Fetch(ctx, []attune.Key{key}, []int{got.Size}) {
+			got.Record, got.Err = found.Record, found.Err
+		}
 		return got
 	}
 	here(new(Got), true, "", nil) // absent

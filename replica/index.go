@@ -60,6 +60,16 @@ func (x *index) Floor() attune.Version { return attune.Version(x.floor.Load()) }
 // Len is the number of items in the index, including expired and flushed items, but not tombstones.
 func (x *index) Len() int { return int(x.items.Load()) }
 
+// KeyBytes returns the total length of the keys of the items. It scans the whole index.
+func (x *index) KeyBytes() (n int64) {
+	x.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if !e.bare() {
+			n += int64(e.keyLen())
+		}
+	})
+	return n
+}
+
 // Expiring is the number of entries that have an expiry, expired ones included.
 func (x *index) Expiring() int64 { return x.expiring.Load() }
 

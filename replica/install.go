@@ -19,7 +19,7 @@ import (
 //	entry: 16 hash  8 version  8 stored  8 cas  8 meta  4 flags  4 size  4 used
 //
 // Each block has its own count, so that a reader allocates for data it has read, never for a claimed length.
-// The entries are in the order of their segments, but only [Prepared.freeSuperseded] depends on that.
+// The entries are in the order of their segments, but only [Prepared.makeRoom] depends on that.
 const (
 	indexFormat = 1
 	entryLen    = 60
@@ -55,6 +55,9 @@ func (s *segment) insertFlat(flat *flatEntry) *entry {
 		e.flagsOrOrigin = flat.flags
 	} else {
 		s.setOrigin(e, origin{stored: flat.stored, cas: flat.cas, flags: flat.flags})
+	}
+	if isRule(&attune.Item{Stored: flat.stored, CAS: flat.cas, Flags: flat.flags}) {
+		e.makeRule()
 	}
 	return e
 }

@@ -3,11 +3,13 @@ package replica
 import (
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/spill"
 )
 
-// A replica and its Prepared may exceed the memory limit by 1/preparedExcess of it before bytes are freed.
+// A replica and its Prepared may exceed the memory limit by 1/preparedExcess of it before it makes room.
 const preparedExcess = 64
 
 // Prepared is an index that was read and not installed yet. A replica that has fallen behind has most entries of that
@@ -18,15 +20,21 @@ type Prepared struct {
 	// The lock of each segment of the replica guards the same segment of these two.
 	own    index          // the entries that differ from those of the replica
 	shared [segments]view // the other entries are pending here
+	// spilled has the entries that were moved from own to the temporary file. The totals of own include them.
+	spilled  [segments]*spill.Chunk
+	resident int // how many entries of the snapshot are in own
+	encoded  []byte
 
 	entries  uint64         // how many were read
 	newest   attune.Version // of those
 	complete int            // the segments below this one were read
 }
 
-// Prepare is the slow part of Install, and changes no entry. If the replica has no room for the entries that differ,
-// it frees bytes that the snapshot has superseded: reading these returns [ErrGone], even if Prepare fails. The caller
-// must pass the result to Swap, or Close it.
+// Prepare is the slow part of Install, and changes no entry. The caller must pass the result to Swap, or Close it.
+//
+// The replica may have no room for the entries that differ. Over an external backend they then go to the temporary
+// file. A backend in this process frees bytes that the snapshot has superseded: reading these returns [ErrGone], even
+// if Prepare fails.
 func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
 	in := r.prepared()
 	if err := in.read(rd); err != nil {
@@ -51,11 +59,9 @@ func (r *Replica) prepared() *Prepared {
 
 // Close discards an index that is not installed. After Swap it does nothing.
 func (in *Prepared) Close() {
-	for i := range in.shared {
-		s := &in.replica.segs[i]
-		s.mu.Lock()
-		s.close(&in.shared[i])
-		s.mu.Unlock()
+	in.replica.closeViews(&in.shared)
+	for _, chunk := range in.spilled {
+		chunk.Free()
 	}
 }
 
@@ -64,7 +70,10 @@ func (in *Prepared) Close() {
 func (in *Prepared) add(flat *flatEntry, now uint64) error {
 	number := int(flat.hash[0] >> 56)
 	for ; in.complete < number; in.complete++ {
-		in.freeSuperseded(in.complete)
+		in.makeRoom(in.complete)
+	}
+	if in.spilled[number] != nil {
+		return fmt.Errorf("%w: the entry of hash %x is out of order", ErrCorrupt, flat.hash)
 	}
 	s, shared := &in.replica.segs[number], &in.shared[number]
 	s.mu.Lock()
@@ -81,6 +90,7 @@ func (in *Prepared) add(flat *flatEntry, now uint64) error {
 		e.use(max(e.usedAt(), used))
 	} else {
 		in.keep(flat).use(used)
+		in.resident++
 	}
 	return nil
 }
@@ -89,8 +99,7 @@ func (in *Prepared) add(flat *flatEntry, now uint64) error {
 func (in *Prepared) keep(flat *flatEntry) *entry {
 	s := in.own.segment(flat.hash)
 	e := s.insertFlat(flat)
-	if isRule(&attune.Item{Stored: flat.stored, CAS: flat.cas, Flags: flat.flags}) {
-		e.makeRule()
+	if e.rule() {
 		in.own.rules.put(e, flat.flags)
 	}
 	in.own.count(s, e, 1)
@@ -107,15 +116,64 @@ func (in *Prepared) heir(s *segment, e *entry) *entry {
 	return nil
 }
 
-// freeSuperseded frees the records of a segment that Swap would free, if memory is short. The snapshot's part of that
-// segment must have been read.
-func (in *Prepared) freeSuperseded(number int) {
+// makeRoom frees memory of a segment, if memory is short. The snapshot's part of that segment must have been read.
+func (in *Prepared) makeRoom(number int) {
 	r := in.replica
-	limit := r.limit.Load()
-	needed := r.Usage() + int64(in.own.Len())*indexOverhead
-	if r.memory == nil || limit == 0 || needed <= limit+limit/preparedExcess {
+	limit := r.full.Load()
+	needed := r.Usage() + int64(in.resident)*indexOverhead
+	switch {
+	case limit == 0 || r.Len() == 0 || needed <= limit+limit/preparedExcess:
+	case r.memory == nil:
+		in.spill(number)
+	default:
+		in.freeSuperseded(number)
+	}
+}
+
+// spill moves the entries of a segment of own to the temporary file.
+func (in *Prepared) spill(number int) {
+	s, own := &in.replica.segs[number], &in.own.segs[number]
+	if !in.replica.spill.Usable() {
 		return
 	}
+	s.mu.Lock()
+	n := own.n
+	in.encoded = slices.Grow(in.encoded[:0], int(n)*entryLen)[:int(n)*entryLen]
+	for i := range n {
+		flat := own.flatten(own.at(i))
+		flat.encode((*[entryLen]byte)(in.encoded[i*entryLen:]))
+	}
+	s.mu.Unlock()
+	chunk := in.replica.spill.Put(in.encoded)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if chunk == nil || own.n != n { // a change of the replica may have added an entry
+		chunk.Free()
+		return
+	}
+	*own = segment{table: newTable(0), counters: own.counters}
+	in.spilled[number] = chunk
+	in.resident -= int(n)
+}
+
+// unspill adds the spilled entries of a segment to the replica, whose segment is locked.
+func (in *Prepared) unspill(number int) {
+	chunk, s := in.spilled[number], &in.replica.segs[number]
+	if chunk == nil {
+		return
+	}
+	defer chunk.Free()
+	for encoded := range slices.Chunk(spill.Must(chunk.Read()), entryLen) {
+		var flat flatEntry
+		_ = flat.decode((*[entryLen]byte)(encoded), in.own.tombs) // it was valid when it was read
+		s.insertFlat(&flat)
+	}
+	in.replica.account(s)
+}
+
+// freeSuperseded frees the records of a segment that Swap would free.
+func (in *Prepared) freeSuperseded(number int) {
+	r := in.replica
 	defer r.compactAll()
 	s := &r.segs[number]
 	s.mu.Lock()
@@ -141,6 +199,7 @@ func (r *Replica) Swap(in *Prepared) {
 	for i := range r.segs {
 		in.removeUnshared(i)
 		r.takeEntries(&r.segs[i], &in.own.segs[i])
+		in.unspill(i)
 	}
 	r.rules.replace(&in.own.rules.ruleSet, in.own.Floor())
 	r.floor.Store(in.own.floor.Load())

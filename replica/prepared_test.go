@@ -136,3 +136,66 @@ func TestChangesDoNotReachAPreparedIndex(t *testing.T) {
 		}
 	}
 }
+
+func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
+	const n = 20_000
+	for _, hasFile := range []bool{true, false} {
+		r, peer := Open(Options{Backend: kinds["remote"](), Gen: 1, Seed: 1}), Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
+		t.Cleanup(r.Queue().Close)
+		setRange(t, r, 0, n)
+		setRange(t, peer, n*3/4, n*7/4)
+		for i := range 20 {
+			rule, _ := peer.PrefixRule(fmt.Append(nil, "flushed", i))
+			rule.Stamp(attune.Version(2*n + i))
+			mustApply(t, peer, &rule)
+			touch(t, peer, keyOf(peer, fmt.Sprint(n+i)), attune.Version(3*n+i))
+		}
+		r.Resize(r.Usage(), 0)
+		if !hasFile {
+			r.spill.Dir = "/missing"
+		}
+		mustPrepare(t, r, bytes.NewReader(snapshot(t, peer))).Close()
+		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
+		resident := 0
+		for i := range in.own.segs {
+			resident += int(in.own.segs[i].n)
+		}
+		if fits := resident < n/16; fits != hasFile {
+			t.Errorf("file %t: %d entries are in memory", hasFile, resident)
+		}
+		mustHaveRange(t, r, 0, n)
+		for i := n - 100; i < n; i++ { // these entries are shared, and their segments are spilled
+			touch(t, r, keyOf(r, fmt.Sprint(i)), attune.Version(4*n+i))
+		}
+		r.Swap(in)
+		audit(t, r)
+		mustHaveRange(t, r, n*3/4, n)
+		if r.Digest() != peer.Digest() || r.Prefixes() != 20 || r.spill.Used() != 0 {
+			t.Errorf("file %t: the replicas differ, or %d bytes are left in the file", hasFile, r.spill.Used())
+		}
+	}
+}
+
+// BenchmarkSwap measures the pause of a replica in which all of a million entries are replaced.
+func BenchmarkSwap(b *testing.B) {
+	const n = 1_000_000
+	streams := make([][]byte, 2)
+	for i := range streams {
+		peer := Open(Options{Backend: embedded(b)})
+		for k := i * n; k < (i+1)*n; k++ {
+			mustApply(b, peer, put(keyOf(peer, fmt.Sprint(k)), attune.Version(k+1), ""))
+		}
+		streams[i] = snapshot(b, peer)
+	}
+	r := Open(Options{Backend: kinds["remote"](), MemoryLimit: 1})
+	mustInstall(b, r, streams[1])
+	for i := 0; b.Loop(); i++ {
+		b.StopTimer()
+		in, err := r.Prepare(bytes.NewReader(streams[i%2]))
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.StartTimer()
+		r.Swap(in)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -63,8 +64,8 @@ type Options struct {
 	// Tombstones keeps a tombstone for each removed item until Collect drops it. Changes are then
 	// made by Merge and MergeAll, which require it, and never by Apply.
 	Tombstones bool
-	// Budget bounds the write-behind queue; nil selects a default. Shares is the number of replicas that share it;
-	// 0 means 1.
+	// Budget bounds the write-behind queue, and has the temporary file; nil selects a default. Shares is the number of
+	// replicas that share it; 0 means 1.
 	Budget *budget.Budget
 	Shares int
 	// Start is the origin of the times passed to Merge and ApplyAt; zero means now.
@@ -81,6 +82,7 @@ type Replica struct {
 	queue   *writebehind.Queue  // stays empty if the backend is in this process
 	held    atomic.Bool         // see HoldBytes
 	hot     atomic.Pointer[hot] // nil if there is no hot cache
+	spill   *spill.File
 	renewer renewer
 	cleaner cleaner
 	// awaited holds the keys whose values are not in a [kvadapter.Memory], though the index names them: a touch may
@@ -94,6 +96,7 @@ type Replica struct {
 	taps      []*Tap
 	limit     atomic.Int64         // the memory limit, in bytes
 	most      atomic.Int64         // the largest value that limit can take; see setLimit
+	full      atomic.Int64         // the size that it can have without taking memory from other replicas; at most limit
 	offer     atomic.Int64         // see Offer
 	pool      atomic.Pointer[Pool] // nil if the replica does not share its limit
 	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
@@ -118,7 +121,8 @@ type Replica struct {
 
 // Open returns an empty Replica over o.Backend. It starts nothing.
 func Open(o Options) *Replica {
-	r := &Replica{backend: o.Backend, taps: o.Taps}
+	o.Budget = budget.OrDefault(o.Budget)
+	r := &Replica{backend: o.Backend, spill: &o.Budget.Spill, taps: o.Taps}
 	r.expirer, _ = o.Backend.(kvadapter.Expirer)
 	r.syncer, _ = o.Backend.(kvadapter.Syncer)
 	r.clock.init(o.Start)

@@ -423,8 +423,8 @@ type overwriting struct {
 	left  int
 }
 
-func (o *overwriting) GetMulti(ctx context.Context, keys []attune.Key, recs []kvadapter.Record, errs []error) {
-	o.remote.GetMulti(ctx, keys, recs, errs)
+func (o *overwriting) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, errs []error) {
+	o.remote.GetMulti(ctx, keys, false, recs, errs)
 	if o.left > 0 {
 		o.left--
 		o.write()

@@ -85,12 +85,12 @@ func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []att
 // probe asks an external backend for the bytes of recs. Each result is nil if it has them,
 // [kvadapter.ErrNotFound] if not, or its error.
 func (r *Replica) probe(ctx context.Context, recs []content) []error {
-	keys := make([]attune.Key, len(recs))
+	keys, sizes := make([]attune.Key, len(recs)), make([]int, len(recs))
 	for i := range recs {
-		keys[i] = recs[i].key
+		keys[i], sizes[i] = recs[i].key, recs[i].size
 	}
 	errs := make([]error, len(recs))
-	for i, found := range r.queue.Fetch(ctx, keys) {
+	for i, found := range r.queue.Fetch(ctx, keys, sizes) {
 		errs[i] = found.Err
 		if found.Err == nil && !r.matchesItem(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
 			errs[i] = kvadapter.ErrNotFound

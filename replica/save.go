@@ -111,12 +111,7 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 
 // Close ends the Save: nothing is copied for it any more.
 func (sv *Save) Close() {
-	for i := range sv.views {
-		s := &sv.replica.segs[i]
-		s.mu.Lock()
-		s.close(&sv.views[i])
-		s.mu.Unlock()
-	}
+	sv.replica.closeViews(&sv.views)
 	sv.replica.save.CompareAndSwap(sv, nil)
 }
 
@@ -335,18 +330,16 @@ func (sv *Save) preserve(s *segment, e *entry) {
 func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
 	r := sv.replica
 	var keys []attune.Key
+	var sizes []int
 	for _, w := range writes {
 		s := r.segment(w.Key.Hash)
 		s.mu.Lock()
 		if it, ok := sv.changed[w.Key.Hash[0]>>56][w.Key.Hash]; ok && (w.Delete || w.Record.Stamp.Version != it.Stored) {
-			keys = append(keys, w.Key)
+			keys, sizes = append(keys, w.Key), append(sizes, it.Size)
 		}
 		s.mu.Unlock()
 	}
-	if len(keys) == 0 {
-		return
-	}
-	for i, found := range r.queue.Fetch(ctx, keys) {
+	for i, found := range r.queue.Fetch(ctx, keys, sizes) {
 		key, s := keys[i], r.segment(keys[i].Hash)
 		if loader, ok := r.backend.(kvadapter.Loader); ok && key.Text == nil {
 			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
@@ -358,6 +351,10 @@ func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
 			sv.takeLocked(key.Hash)
 		}
 		s.mu.Unlock()
+		if sv.held.Load()-int64(sizes[i]) > sv.limit {
+			sv.fail(ErrSaveBehind)
+			return
+		}
 	}
 }
 

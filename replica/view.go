@@ -43,6 +43,16 @@ func (s *segment) close(v *view) {
 	*v = view{of: s}
 }
 
+// closeViews closes a view of each segment.
+func (x *index) closeViews(views *[segments]view) {
+	for i := range views {
+		s := &x.segs[i]
+		s.mu.Lock()
+		s.close(&views[i])
+		s.mu.Unlock()
+	}
+}
+
 func (v *view) pending(i uint32) bool {
 	return i < v.n && (v.taken == nil || v.taken[i/64]&(1<<(i%64)) == 0)
 }

@@ -139,6 +139,12 @@ func (b *Builder) Mark(kind Kind, v attune.Version, at int64) {
 // otherwise Value is omitted. A delete has only key, Prior and Version. Replica-local fields are not encoded. It
 // panics on a key of more than 255 bytes.
 func (b *Builder) Change(c *attune.Change) {
+	value := b.ChangeHead(c)
+	b.buf = append(b.buf, value...)
+}
+
+// ChangeHead is Change without the bytes of the value, which end the record. It returns these bytes.
+func (b *Builder) ChangeHead(c *attune.Change) (value []byte) {
 	it := &c.Item
 	head, more := byte(KindChange), byte(0)
 	if c.Key.Text != nil {
@@ -187,12 +193,14 @@ func (b *Builder) Change(c *attune.Change) {
 	switch {
 	case it.Deleted:
 	case head&hasBytes != 0:
-		buf = wire.AppendSized(buf, it.Value)
+		value = it.Value
+		buf = binary.AppendUvarint(buf, uint64(len(value)))
 	default:
 		buf = binary.AppendUvarint(buf, uint64(it.Version-it.Stored))
 		buf = binary.AppendUvarint(buf, uint64(it.Size))
 	}
 	b.buf = buf
+	return value
 }
 
 // Reader reads an entry.

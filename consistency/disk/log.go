@@ -3,7 +3,9 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
+	"iter"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -219,19 +221,46 @@ func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64
 	}
 	rec, end := record(append(l.scratch.Take(), make([]byte, HeadLen)...), l.end.Load())
 	defer l.scratch.Return(rec)
-	if n := len(rec) - HeadLen; n > MaxRecord {
-		return fmt.Errorf("a record of %d bytes: at most %d", n, MaxRecord)
+	return l.appendLocked(len(rec)-HeadLen, end, func() error { return l.active.append(typ, rec) })
+}
+
+// AppendPieces is Append for a payload that does not fit in memory, with a write for each piece. It reads the pieces
+// twice. The end of the log advances by the bytes of the record.
+func (l *Log) AppendPieces(typ byte, pieces iter.Seq2[[]byte, error]) error {
+	if l.files == nil {
+		return nil
+	}
+	p := recordHead{typ: typ}
+	for piece, err := range pieces {
+		if err != nil {
+			return err
+		}
+		p.size += len(piece)
+		p.sum = crc32.Update(p.sum, castagnoli, piece)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.usable(); err != nil {
+		return err
+	}
+	return l.appendLocked(p.size, l.end.Load()+uint64(HeadLen+p.size), func() error { return l.active.appendPieces(p, pieces) })
+}
+
+// appendLocked has write append a record with a payload of size bytes, after which the log has the given end.
+func (l *Log) appendLocked(size int, end uint64, write func() error) error {
+	if size > MaxRecord {
+		return fmt.Errorf("a record of %d bytes: at most %d", size, MaxRecord)
 	}
 	if l.active.size >= l.SegmentBytes {
 		if err := l.roll(); err != nil {
 			return l.fail(fmt.Errorf("begin another segment: %w", err))
 		}
 	}
-	if err := l.active.append(typ, rec); err != nil {
+	if err := write(); err != nil {
 		return l.fail(err)
 	}
 	l.end.Store(end)
-	l.sinceState.Add(int64(len(rec)))
+	l.sinceState.Add(int64(HeadLen + size))
 	return nil
 }
 

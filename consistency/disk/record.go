@@ -50,10 +50,22 @@ func check(head []byte, seed uint32, at int64) uint32 {
 
 // seal fills in the head of a record. rec consists of HeadLen bytes reserved for the head, and then the payload.
 func seal(rec []byte, typ byte, seed uint32, at int64) {
-	le.PutUint32(rec, uint32(len(rec)-HeadLen))
-	le.PutUint32(rec[4:], crc32.Checksum(rec[HeadLen:], castagnoli))
-	rec[8] = typ
-	le.PutUint32(rec[9:], check(rec, seed, at))
+	recordHead{typ, len(rec) - HeadLen, crc32.Checksum(rec[HeadLen:], castagnoli)}.put(rec, seed, at)
+}
+
+// recordHead describes the payload of a record.
+type recordHead struct {
+	typ  byte
+	size int
+	sum  uint32
+}
+
+// put encodes the head of a record at offset at.
+func (h recordHead) put(b []byte, seed uint32, at int64) {
+	le.PutUint32(b, uint32(h.size))
+	le.PutUint32(b[4:], h.sum)
+	b[8] = h.typ
+	le.PutUint32(b[9:], check(b, seed, at))
 }
 
 // ErrBad reports a corrupt record. It is never an I/O error.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 
 	"go.uber.org/zap"
@@ -73,10 +74,33 @@ func (a *active) append(typ byte, rec []byte) error {
 	if err := a.files.write(a.file, rec); err != nil {
 		return err
 	}
+	return a.endRecord(len(rec))
+}
+
+// appendPieces is append for a payload in pieces. A crash between two of them leaves a short record, as one in the
+// middle of a write does.
+func (a *active) appendPieces(h recordHead, pieces iter.Seq2[[]byte, error]) error {
+	var head [HeadLen]byte
+	h.put(head[:], a.seed, a.size)
+	if err := a.files.write(a.file, head[:]); err != nil {
+		return err
+	}
+	for piece, err := range pieces {
+		if err == nil {
+			err = a.files.write(a.file, piece)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return a.endRecord(HeadLen + h.size)
+}
+
+func (a *active) endRecord(size int) error {
 	if err := a.files.syncIfRequired(a.file); err != nil {
 		return fmt.Errorf("sync: %w", err)
 	}
-	a.size += int64(len(rec))
+	a.size += int64(size)
 	return nil
 }
 

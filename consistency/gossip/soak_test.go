@@ -167,7 +167,7 @@ func (c *soaker) run() {
 					keys, ask = append(keys, c.key(text)), append(ask, &got[i])
 				}
 			}
-			for i, found := range c.replica.Queue().Fetch(ctx, keys) {
+			for i, found := range c.replica.Queue().Fetch(ctx, keys, make([]int, len(keys))) {
 				ask[i].Record, ask[i].Err = found.Record, found.Err
 			}
 			for i, text := range c.keys {

@@ -96,6 +96,7 @@ type Engine struct {
 	sharer     *sharer // nil without Options.Rounds
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
+	stopCopy   func() // see startCopy; only the loop uses it
 
 	ready  chan struct{} // closed by the loop when the level is first served
 	status atomic.Pointer[Status]
@@ -217,7 +218,7 @@ func (e *Engine) afterTurn(rd *group.Ready) {
 		e.tasks.Go(func() { e.fetchIndex(f) })
 	}
 	if index := rd.Values; index != 0 {
-		e.tasks.Go(func() { e.copyValues(index) })
+		e.startCopy(index)
 	}
 	if s := rd.Save; s != nil {
 		e.tasks.Go(func() {

@@ -142,7 +142,7 @@ func (e *Engine) config(complete bool) group.Config {
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
-		LogMemory: e.logMemory, Window: window, Shares: e.o.Shares,
+		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: window, Shares: e.o.Shares,
 		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
 			m, _ := e.cluster.Member(id)

@@ -98,10 +98,27 @@ func (e *Engine) relayStream(ctx context.Context, _ uint64, request []byte, w io
 	return err
 }
 
+// startCopy starts copyValues. It first stops the copy for an earlier snapshot, which can no longer complete the replica.
+func (e *Engine) startCopy(index uint64) {
+	ctx, cancel := context.WithCancel(e.ctx)
+	stopEarlier, ended := e.stopCopy, make(chan struct{})
+	e.stopCopy = func() {
+		cancel()
+		<-ended
+	}
+	e.tasks.Go(func() {
+		defer close(ended)
+		if stopEarlier != nil {
+			stopEarlier()
+		}
+		e.copyValues(ctx, index)
+	})
+}
+
 // copyValues fetches the values that an installed snapshot lacks. An external backend may still have
 // them, so it is checked first. If peers cannot list their keys because their backends fail, read
 // repair fetches each value on demand.
-func (e *Engine) copyValues(index uint64) {
+func (e *Engine) copyValues(ctx context.Context, index uint64) {
 	// The source of one of several shards may leave as soon as this replica serves.
 	sharded := e.o.Shard != nil
 	sources, transfer := e.sources, e.backfiller.All(wire.StreamData, nil) // unlimited: no client is served yet
@@ -117,14 +134,14 @@ func (e *Engine) copyValues(index uint64) {
 		}
 		return transfer(ctx, peer)
 	}
-	for e.backfiller.Once(e.ctx, sources(), checked) != nil {
-		if e.replica.Forgets() && !sharded {
+	for e.backfiller.Once(ctx, sources(), checked) != nil {
+		if e.replica.Forgets() && !sharded && ctx.Err() == nil {
 			e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read")
 			break
 		}
 		select {
 		case <-time.After(copyRetry):
-		case <-e.ctx.Done():
+		case <-ctx.Done():
 			return
 		}
 	}

@@ -110,7 +110,8 @@ func (f *Backfiller) Run(ctx context.Context) {
 			continue
 		}
 		f.setBlocked(ctx, cmp.Or(seen.countErr, passErr))
-		if !lacking || time.Now().Before(next) {
+		passRuns := f.Status().From != "" // for a new replica
+		if !lacking || passRuns || time.Now().Before(next) {
 			continue
 		}
 		seen.restarted = false
@@ -251,11 +252,11 @@ func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer 
 		if err == nil {
 			return nil
 		}
-		f.log.Warn("values could not be fetched from a controller", zap.String("from", m.Name), zap.Error(err))
 		failed = errors.Join(failed, fmt.Errorf("%s: %w", m.Name, err))
 		if ctx.Err() != nil {
 			break
 		}
+		f.log.Warn("values could not be fetched from a controller", zap.String("from", m.Name), zap.Error(err))
 	}
 	return failed
 }

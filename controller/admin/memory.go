@@ -11,6 +11,7 @@ import (
 var (
 	bufferDesc      = prometheus.NewDesc("attune_buffer_bytes", "Memory besides items and caches, by purpose.", []string{"part"}, nil)
 	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory: for peers that of each connection, for calls that of each kind.", []string{"part"}, nil)
+	spillDesc       = prometheus.NewDesc("attune_spill_bytes", "Data in the temporary file, which does not fit that memory.", nil, nil)
 )
 
 // buffers lists the memory in use besides items and caches, by purpose. r is the sum of the statistics of the replicas.
@@ -22,6 +23,7 @@ func (a *Server) buffers(r *replica.Stats) (all []web.Buffer) {
 }
 
 func (a *Server) collectBuffers(s *Scrape, r *replica.Stats) {
+	s.Gauge(spillDesc, float64(a.o.Budget.Spill.Used()))
 	for _, b := range a.buffers(r) {
 		s.Gauge(bufferDesc, float64(b.Bytes), b.Name)
 		if b.Limit > 0 {

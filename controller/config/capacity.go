@@ -15,7 +15,7 @@ const (
 	// baseMemory is the memory that a process needs besides items and caches: code, buffers and garbage.
 	baseMemory = 64 << 20
 	// peerMemory is a reserve for memory that a member of a cluster uses outside its budget: some tombstones, and
-	// further index entries and a longer log during a state transfer.
+	// the data of state transfers if there is no temporary file.
 	peerMemory = 192 << 20
 	// codeMemory is the part of baseMemory that the Go runtime does not count.
 	codeMemory = 32 << 20

@@ -8,15 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/spill"
 )
 
 // loopConn is a connection that a loop reads from and writes to.
 type loopConn struct {
-	fd     int
-	s      *session
-	tls    *tlsConn // nil without TLS
-	unsent [][]byte // responses that the socket has not accepted yet; nothing is read meanwhile
-	after  want     // what the session wants once its responses are written
+	fd      int
+	s       *session
+	tls     *tlsConn       // nil without TLS
+	unsent  [][]byte       // responses that the socket has not accepted yet; nothing is read meanwhile
+	spilled []*spill.Chunk // what follows unsent
+	after   want           // what the session wants once its responses are written
 	// active is when the connection last had an event. The idle timeout counts from it.
 	active       time.Time
 	since        time.Time   // when the current commands were received
@@ -133,7 +135,7 @@ func (l *loop) pump(lc *loopConn) bool {
 			}
 			if lc.unsent != nil {
 				lc.keepCipherOut()
-				lc.s.awaitClient(size)
+				lc.holdUnsent(size)
 				return l.register(lc, unix.EPOLLOUT)
 			}
 		}
@@ -207,6 +209,10 @@ func (l *loop) send(lc *loopConn) bool {
 		}
 		lc.s.tally.add(BytesWritten, n)
 		lc.dropSent(n)
+		if !lc.unspill() {
+			l.close(lc)
+			return false
+		}
 	}
 	lc.unsent = nil
 	lc.s.out.release()
@@ -232,6 +238,7 @@ func (l *loop) close(lc *loopConn) {
 		lc.closeNotify()
 	}
 	unix.Close(lc.fd) // closing the last descriptor removes it from epoll
+	lc.freeSpilled()
 	l.srv.endSession(lc.s)
 	lc.onClose()
 }

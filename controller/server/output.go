@@ -18,7 +18,8 @@ type output struct {
 	first []byte   // what buf was when it was first split, to be used again
 	size  int      // bytes in segs and buf
 
-	flushes int // counts the calls of take, each of which invalidates all marks
+	copied  bool // the latest large value is not in the embedded backend, so the output may be all that keeps it in memory
+	flushes int  // counts the calls of take, each of which invalidates all marks
 }
 
 // empty reports whether nothing is buffered and all taken segments are released.

@@ -59,6 +59,8 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	}
 	s.out.grew(buf)
 	s.out.refer(value)
+	sh := s.gate.Table().Route(&r.Op.Key)
+	s.out.copied = sh == nil || sh.Remote || !shard.IsRead(&r.Op)
 	s.out.grew(r.AppendTail(s.out.buf))
 }
 

@@ -228,7 +228,7 @@ func (l *loop) flush() {
 		case send.Errno == 0 || send.Errno == unix.EAGAIN || send.Errno == unix.EINTR:
 			lc.unsent = [][]byte{bytes.Clone(send.B), send.Value, bytes.Clone(send.Tail)}
 			lc.dropSent(max(send.N, 0))
-			lc.s.awaitClient(send.Len())
+			lc.holdUnsent(send.Len())
 			l.register(lc, unix.EPOLLOUT)
 		default:
 			l.close(lc)

@@ -291,3 +291,48 @@ func TestADescriptorUsedAgainInATurn(t *testing.T) {
 	w.turnOnce()
 	w.want(1, "EN\r\n")
 }
+
+// Beyond the budget, copies of large values wait in the temporary file. Values of the embedded backend cost nothing where
+// they are. Without a file, all responses still arrive.
+func TestUnsentCopiesAreSpilled(t *testing.T) {
+	value := strings.Repeat("0123456789abc", 70_000)
+	response := "VALUE k 0 910000\r\n" + value + "\r\nEND\r\n"
+	for _, c := range []struct {
+		command   string
+		fileLimit int64
+		spills    bool
+	}{{"gat 0 k\r\n", 1 << 30, true}, {"get k\r\n", 1 << 30, false}, {"gat 0 k\r\n", 3 * unsentPiece, false}} {
+		w := newTurning(t, 3)
+		for piece := range slices.Chunk([]byte("set k 0 0 910000\r\n"+value+"\r\n"), 2000) {
+			w.send(0, string(piece))
+			w.turnOnce()
+		}
+		w.want(0, "STORED\r\n")
+		file := &w.env.Budget.Spill
+		file.SetLimit(c.fileLimit)
+		w.env.Budget.Replies.SetLimit(-1)
+		for i := range w.clients { // the first response is gathered, and the others are not
+			w.send(i, strings.Repeat(c.command, i+1))
+		}
+		w.turnOnce()
+		for i, lc := range w.conns {
+			if inMemory := len(slices.Concat(lc.unsent...)); (inMemory <= unsentPiece) != c.spills {
+				t.Errorf("%+v: client %d has %d bytes in memory", c, i, inMemory)
+			}
+		}
+		w.close(w.conns[2])
+		for i := range 2 {
+			got := ""
+			for range 40 {
+				got += w.got(i)
+				w.turnOnce()
+			}
+			if got != strings.Repeat(response, i+1) {
+				t.Errorf("%+v: client %d has got %d bytes, or other ones", c, i, len(got))
+			}
+		}
+		if file.Used() != 0 {
+			t.Errorf("%+v: %d bytes are left in the file", c, file.Used())
+		}
+	}
+}

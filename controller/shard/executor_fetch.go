@@ -47,6 +47,7 @@ func (x *Executor) loadRemote(op *attune.Op, index int, bump bool) (attune.Item,
 		}
 		if ok {
 			a.rounds = 0
+			*got = replica.Got{} // only the response keeps the value in memory
 			return item, err
 		}
 		if x.fetchAhead(index) {

@@ -37,7 +37,7 @@ func NewStorage(e *env.Env) *Storage { return &Storage{env: e} }
 func (st *Storage) OpenBackends(context.Context) error {
 	st.Backends = make(map[string]*kvadapter.Shards)
 	for name, spec := range st.env.Config.Backends() {
-		b, err := kvadapter.OpenShards(spec, kvadapter.Log(st.env.Log), kvadapter.TLSFiles(st.env.Certificates.Files))
+		b, err := kvadapter.OpenShards(spec, kvadapter.Log(st.env.Log), kvadapter.Spill(&st.env.Budget.Spill), kvadapter.TLSFiles(st.env.Certificates.Files))
 		if err != nil {
 			return err
 		}

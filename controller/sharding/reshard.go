@@ -203,7 +203,9 @@ func (r *resharder) check(a *attempt) error {
 		return errFlushPending
 	}
 	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
-	if need := old.Replica.Usage()*int64(a.Shards+held)/int64(a.Shards) + int64(held)*replica.Slack; c.MemoryLimit > 0 && need > c.MemoryLimit {
+	need := old.Replica.Usage()*int64(a.Shards+held)/int64(a.Shards) + int64(held)*replica.Slack
+	need += max(keyTextsBytes(old.Replica)-r.env.Budget.Copies(), 0)
+	if c.MemoryLimit > 0 && need > c.MemoryLimit {
 		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
 	}
 	r.mu.Lock()

@@ -50,6 +50,18 @@ func TestUserIDCanBeLeftOut(t *testing.T) {
 	}
 }
 
+// The image has its temporary directory at /data.
+func TestTemporaryVolumeStandsInForStorage(t *testing.T) {
+	for set, want := range map[string][2]int{
+		"temporaryVolume=false": {0, 0}, "temporaryVolume=true": {1, 1}, "temporaryVolume=true,storage=1Gi": {1, 0},
+	} {
+		all := helm(t, "template cache chart --set "+set)
+		if got := [2]int{strings.Count(all, "mountPath: /data}"), strings.Count(all, "emptyDir")}; got != want {
+			t.Errorf("%s: mounts and emptyDirs are %v, want %v", set, got, want)
+		}
+	}
+}
+
 // oneSet is a cluster that has a StatefulSet, and no pods.
 type oneSet struct {
 	client.Client

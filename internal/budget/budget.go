@@ -6,6 +6,8 @@ package budget
 import (
 	"cmp"
 	"sync/atomic"
+
+	"github.com/attunekv/attune/internal/spill"
 )
 
 // Budget has the accounts of one controller. No workload fills all of them at once.
@@ -35,6 +37,9 @@ type Budget struct {
 	// Overshoot counts the part of Log by which large values exceed their windows. It has no limit of its own, but leaves
 	// that much less for Uploads. Each omits it, too.
 	Overshoot Account
+
+	// Spill takes the data of transfers and listings that does not fit in memory.
+	Spill spill.File
 
 	unit atomic.Int64
 }
@@ -76,6 +81,7 @@ func (b *Budget) Resize(memoryLimit int64) {
 	b.Calls.SetLimit(unit / 2)
 	b.Backend.SetLimit(unit / 2)
 	b.Top.SetLimit(unit / 2)
+	b.Spill.SetLimit(4 * min(max(limit, 256<<20), 1<<40))
 }
 
 // Copies returns how many bytes a snapshot or a move may keep of the items that change while it runs.

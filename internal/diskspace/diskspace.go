@@ -82,6 +82,12 @@ func (w *Watch) Disks() (all []Disk) {
 	return all
 }
 
+// Free returns the free bytes on the file system of dir, if that reports them.
+func Free(dir string) (bytes uint64, known bool) {
+	bytes, _, err := usage(dir)
+	return bytes, err == nil
+}
+
 // Close stops the checks.
 func (w *Watch) Close() {
 	if w == nil {

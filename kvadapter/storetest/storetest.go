@@ -473,11 +473,16 @@ func (s *suite) writeMulti() {
 }
 
 func (s *suite) multi() {
+	s.multiWith(false)
+	s.multiWith(true)
+}
+
+func (s *suite) multiWith(large bool) {
 	batcher, ok := s.b.(kvadapter.Batcher)
 	if !ok {
 		s.Skip("fetches one by one only")
 	}
-	batcher.GetMulti(s.Context(), nil, nil, nil) // of none
+	batcher.GetMulti(s.Context(), nil, large, nil, nil) // of none
 	sizes := []int{0, 1, 100, 3000, kvadapter.Large, s.o.MaxValue / 4}
 	var keys []attune.Key
 	for i := range 100 {
@@ -491,7 +496,7 @@ func (s *suite) multi() {
 	for i := range keys { // stale content must be overwritten
 		recs[i], errs[i] = record(5, 99), errors.New("left over")
 	}
-	batcher.GetMulti(s.Context(), keys, recs, errs)
+	batcher.GetMulti(s.Context(), keys, large, recs, errs)
 	for i, key := range keys {
 		want, err := s.b.Get(s.Context(), key, nil)
 		switch {
@@ -510,7 +515,7 @@ func (s *suite) multi() {
 	reason := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(s.Context())
 	cancel(reason)
-	batcher.GetMulti(ctx, keys, recs, errs)
+	batcher.GetMulti(ctx, keys, large, recs, errs)
 	for i, err := range errs {
 		if !errors.Is(err, reason) || recs[i].Value != nil {
 			s.Fatalf("GetMulti: %q, %v, want the cause", recs[i].Value, err)

@@ -73,7 +73,8 @@ type Entry struct {
 type shard struct {
 	mu      sync.Mutex
 	entries map[attune.KeyHash]*entry
-	_       [48]byte // the next mutex is on another cache line
+	grown   bool     // entries has had more than smallMap elements
+	_       [47]byte // the next mutex is on another cache line
 }
 
 // entry is a key's queued write with its state of delivery. The mutex of its shard guards it.
@@ -98,8 +99,13 @@ type waiter struct {
 	done    func(error)
 }
 
-// overhead is the approximate memory of an entry besides key and value, in bytes.
-const overhead = 256
+const (
+	// overhead is the approximate memory of an entry besides key and value, in bytes. A third of it is the slack that
+	// the garbage collector needs for short-lived objects with pointers.
+	overhead = 384
+	// smallMap is how many elements the smallest map of the runtime holds.
+	smallMap = 8
+)
 
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
 func New(o Options) *Queue {
@@ -142,6 +148,7 @@ func (q *Queue) put(n Entry, due attune.Version, done func(error)) {
 		}
 		e = &entry{hash: n.Key.Hash}
 		s.entries[n.Key.Hash] = e
+		s.grown = s.grown || len(s.entries) > smallMap
 	}
 	if n.Spare && !e.Delete && e.Record.Stamp == n.Record.Stamp {
 		n.Version = e.Version // the same bytes, and perhaps the only copy
@@ -204,6 +211,9 @@ func (q *Queue) remove(s *shard, e *entry) {
 	q.uncount(e)
 	e.gone = true
 	delete(s.entries, e.hash)
+	if s.grown && len(s.entries) == 0 { // a map never shrinks, and each queue may have had the whole budget once
+		s.entries, s.grown = nil, false
+	}
 }
 
 // takeWaiters removes and returns the waiters for versions up to v.

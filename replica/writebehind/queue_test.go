@@ -87,7 +87,7 @@ func (b batching) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs
 	}
 }
 
-func (b batching) GetMulti(ctx context.Context, keys []attune.Key, recs []kvadapter.Record, errs []error) {
+func (b batching) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, errs []error) {
 	for i, key := range keys {
 		recs[i], errs[i] = b.Get(ctx, key, nil)
 	}

@@ -2,6 +2,8 @@ package writebehind
 
 import (
 	"context"
+	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -172,14 +174,32 @@ func (q *Queue) fetch(t *readBatch) {
 		ctx, cancel = context.WithDeadlineCause(ctx, last, t.all[0].of.Timeout)
 		defer cancel()
 	}
-	for i, found := range q.Fetch(ctx, t.keys[:n]) {
+	large := slices.ContainsFunc(t.got[:n], func(got *Got) bool { return got.Size >= kvadapter.Large })
+	for i, found := range q.fetchKeys(ctx, t.keys[:n], large) {
 		t.got[i].Record, t.got[i].Err = found.Record, found.Err
 	}
 }
 
-// Fetch asks the backend for the records of keys, and waits. It does not share a round trip with other reads. The
-// results for equal keys may share one Value.
-func (q *Queue) Fetch(ctx context.Context, keys []attune.Key) []Got {
+// Fetch asks the backend for the records of keys, and yields the index and the result of each. sizes has the expected
+// sizes of their values, of which about readBytes are in memory at a time. It does not share a round trip with other
+// reads. The results for equal keys may share one Value.
+func (q *Queue) Fetch(ctx context.Context, keys []attune.Key, sizes []int) iter.Seq2[int, Got] {
+	return func(yield func(int, Got) bool) {
+		for first, end := 0, 0; first < len(keys); first = end {
+			for bytes := 0; end < len(keys) && bytes < readBytes; end++ {
+				bytes += sizes[end]
+			}
+			for i, got := range q.fetchKeys(ctx, keys[first:end], slices.Max(sizes[first:end]) >= kvadapter.Large) {
+				if !yield(first+i, got) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// fetchKeys makes one round trip. large is the hint of [kvadapter.Batcher.GetMulti].
+func (q *Queue) fetchKeys(ctx context.Context, keys []attune.Key, large bool) []Got {
 	got := make([]Got, len(keys))
 	if q.batcher == nil {
 		for i, key := range keys {
@@ -188,7 +208,7 @@ func (q *Queue) Fetch(ctx context.Context, keys []attune.Key) []Got {
 		return got
 	}
 	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	q.batcher.GetMulti(ctx, keys, recs, errs)
+	q.batcher.GetMulti(ctx, keys, large, recs, errs)
 	for i := range keys {
 		got[i].Record, got[i].Err = recs[i], errs[i]
 	}

@@ -24,7 +24,7 @@ type servers struct {
 
 func (b *servers) Server(key attune.Key) int { return int(key.Text[len(key.Text)-1]) }
 
-func (b *servers) GetMulti(_ context.Context, keys []attune.Key, recs []kvadapter.Record, _ []error) {
+func (b *servers) GetMulti(_ context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, _ []error) {
 	var names []string
 	for i, key := range keys {
 		names = append(names, string(key.Text))
@@ -145,6 +145,23 @@ func TestReadWhoseTimeIsUp(t *testing.T) {
 		}
 		if r, done := request(q, 1, time.Now().Add(time.Second), "2x"); !ended(done) || r.Got[0].Err != nil {
 			t.Error(r.Got[0].Err)
+		}
+	})
+}
+
+// A backfill looks up hundreds of keys at a time, whose values may have a megabyte each.
+func TestFetchIsBoundedByBytes(t *testing.T) {
+	overServers(t, func(t *testing.T, q *Queue, b *servers) {
+		keys := []attune.Key{keyOf("a"), keyOf("b"), keyOf("c"), keyOf("d"), keyOf("e")}
+		trips, results := []int{1, 1, 2, 3, 3}, 0
+		for i, got := range q.Fetch(t.Context(), keys, []int{1, readBytes, 2 * readBytes, 0, 1}) {
+			results++
+			if string(got.Record.Value) != string(keys[i].Text) || len(b.trips) != trips[i] {
+				t.Errorf("key %d has %q, after the round trips %v", i, got.Record.Value, b.trips)
+			}
+		}
+		if results != len(keys) {
+			t.Errorf("%d results", results)
 		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 // At the usual pace a tombstone lasts ten to twenty seconds. A cache that evicts or deletes quickly would then have more
 // tombstones than items. So once they fill half of their share of the memory, they are under pressure: the next
 // agreement begins at once, its horizon is as recent as the clocks allow, and the pass is quick. Tombstones that exceed
-// their share all the same, as while a member is absent, count against the memory limit. Beyond half of that they
+// their share all the same, as while a member is absent, count against the memory limit. Beyond their part of that they
 // overflow, and writes are slowed down.
 //
 // A recent horizon is as safe for the members of the agreement as an old one. The usual age is a margin for versions
@@ -47,7 +47,7 @@ func (c *Collector) chargeTombstones(now time.Duration) {
 	p.overflows = !c.state.Replica.ChargeTombstones(c.Share)
 	if p.overflows && now >= p.warnAfter {
 		p.warnAfter = now + warnEvery
-		c.state.Log.Warn("writes are slowed down until tombstones are collected, as these take half of memory-limit",
+		c.state.Log.Warn("writes are slowed down until tombstones are collected, as these have used up their part of memory-limit",
 			zap.Int64("tombstones", c.state.Replica.Tombstones()))
 	}
 }

@@ -294,6 +294,8 @@ func (k *Core) fitMemory() {
 func (k *Core) ReturnMemory() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.rec.DropPull()
+	k.state.DropUnsaved()
 	if k.memory != nil {
 		k.memory.Hold(0)
 		k.windows.Hold(0)

@@ -101,10 +101,8 @@ func (k *Core) Persist() error {
 	}
 	batch := k.state.Unsaved()
 	k.mu.Unlock()
-	if len(batch.Records) > 0 {
-		if err := d.journal.Append(batch.Records); err != nil {
-			return err
-		}
+	if err := d.journal.Append(&batch.Records); err != nil {
+		return err
 	}
 	// This must not wait for capacity: the queue may be full of the very values that are released here.
 	for _, u := range batch.Unsent {

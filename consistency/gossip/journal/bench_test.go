@@ -28,7 +28,7 @@ func BenchmarkAppend(b *testing.B) {
 				b.SetBytes(int64(n * 150))
 				b.ReportAllocs()
 				for b.Loop() {
-					if err := j.Append(records); err != nil {
+					if err := j.Append(batchOf(records)); err != nil {
 						b.Fatal(err)
 					}
 					if j.Outgrown() {
@@ -61,7 +61,7 @@ func BenchmarkReplay(b *testing.B) {
 		records[i] = bytes.Repeat([]byte("v"), 150)
 	}
 	for j.Mark() < 64<<20 {
-		if err := j.Append(records); err != nil {
+		if err := j.Append(batchOf(records)); err != nil {
 			b.Fatal(err)
 		}
 	}

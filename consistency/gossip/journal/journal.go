@@ -4,10 +4,12 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/internal/spill"
 )
 
 // typeBound is a record of the clock's bound.
@@ -37,15 +39,18 @@ func Open(o disk.Options) (*Journal, error) {
 	return j, nil
 }
 
-// Append appends records in order, as [disk.Log.Append] does. The caller may modify them after it returns.
-func (j *Journal) Append(records [][]byte) error {
-	if len(records) == 0 {
-		return nil
+// Append appends a batch of the records of [AppendRecord], as [disk.Log.Append] does: after a crash the journal has all
+// of them or none.
+func (j *Journal) Append(records *spill.Buffer) (err error) {
+	switch {
+	case records.Spilled():
+		err = j.AppendPieces(disk.TypeBatch, records.Read())
+	case len(records.Tail) > 0:
+		err = j.Log.Append(disk.TypeBatch, func(b []byte, end uint64) ([]byte, uint64) {
+			b = append(b, records.Tail...)
+			return b, end + uint64(len(b))
+		})
 	}
-	err := j.Log.Append(disk.TypeBatch, func(b []byte, end uint64) ([]byte, uint64) {
-		b = appendBatch(b, records)
-		return b, end + uint64(len(b))
-	})
 	if err != nil {
 		return fmt.Errorf("append to the journal: %w", err)
 	}
@@ -96,11 +101,12 @@ func (j *Journal) Replay(fn func(record []byte) error) error {
 	return j.Log.Replay(&reading{from: j.Saved(), begun: true, each: fn})
 }
 
-// appendBatch appends the payload of a batch.
-func appendBatch(b []byte, records [][]byte) []byte {
-	for _, r := range records {
-		b = binary.AppendUvarint(b, uint64(len(r)))
-		b = append(b, r...)
-	}
-	return b
+// AppendRecord appends a record to a batch: its length, and then the bytes that fill appends.
+func AppendRecord(batch []byte, fill func([]byte) []byte) []byte {
+	const guess = 2 // bytes of the length; with another number, the record is moved
+	var length [binary.MaxVarintLen64]byte
+	at := len(batch)
+	batch = fill(append(batch, length[:guess]...))
+	n := binary.PutUvarint(length[:], uint64(len(batch)-at-guess))
+	return slices.Replace(batch, at, at+guess, length[:n]...)
 }

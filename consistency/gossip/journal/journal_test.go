@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/disk/disktest"
+	"github.com/attunekv/attune/internal/spill"
 )
 
 func TestMain(m *testing.M) {
@@ -68,7 +69,19 @@ func put(j *Journal, records ...string) error {
 	for _, r := range records {
 		b = append(b, []byte(r))
 	}
-	return j.Append(b)
+	if len(b) != 2 {
+		return j.Append(batchOf(b))
+	}
+	// Batches of two are written in pieces, so that all tests of crashes cover that way, too.
+	var file spill.File
+	file.SetLimit(1 << 30)
+	batch := batchOf(b[:1])
+	defer batch.Free()
+	if !batch.Spill(&file) {
+		return errors.New("no temporary file")
+	}
+	batch.Tail = appendBatch(nil, b[1:])
+	return j.Append(batch)
 }
 
 // save is a Checkpoint of now.
@@ -221,4 +234,13 @@ func TestReplayEndsWithItsCallersError(t *testing.T) {
 	if !errors.Is(err, broken) || n != 2 {
 		t.Error(n, err)
 	}
+}
+
+func batchOf(records [][]byte) *spill.Buffer { return &spill.Buffer{Tail: appendBatch(nil, records)} }
+
+func appendBatch(batch []byte, records [][]byte) []byte {
+	for _, r := range records {
+		batch = AppendRecord(batch, func(b []byte) []byte { return append(b, r...) })
+	}
+	return batch
 }

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -45,7 +46,7 @@ func TestAsideKeepsRecordsInFewBytes(t *testing.T) {
 	}
 }
 
-func TestAsideKeepsLargeValuesApartAndInOrder(t *testing.T) {
+func TestAsideKeepsLargeValuesApart(t *testing.T) {
 	r := emptyReplica(t)
 	key := attune.Key{Text: []byte("key"), Hash: r.Hash([]byte("key"))}
 	var a aside
@@ -56,10 +57,11 @@ func TestAsideKeepsLargeValuesApartAndInOrder(t *testing.T) {
 		added = append(added, attune.Change{Key: key, Item: item, Prior: attune.AnyVersion})
 		a.add(&added[i])
 	}
-	if got := slices.Collect(a.changes(r, 0, replica.Segments)); !reflect.DeepEqual(got, added) {
-		t.Error("the records come back changed, or in another order")
+	byVersion := func(a, b attune.Change) int { return cmp.Compare(a.Item.Version, b.Item.Version) }
+	if got := slices.SortedFunc(a.changes(r, 0, replica.Segments), byVersion); !reflect.DeepEqual(got, added) {
+		t.Error("the records come back changed")
 	}
-	for _, chunk := range a.segments[key.Hash[0]>>56].chunks {
+	for _, chunk := range a.segments[key.Hash[0]>>56].large {
 		if len(chunk) > kvadapter.Large+35 {
 			t.Errorf("a large value shares a chunk of %d bytes", len(chunk))
 		}

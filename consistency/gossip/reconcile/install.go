@@ -52,6 +52,7 @@ func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool
 			p.applied++
 		}
 	}
+	p.aside.fit(r.state.Aside, r.state.Replica.Spill())
 	return true
 }
 
@@ -131,7 +132,7 @@ func (r *Reconciler) obsoleteEvictions() (cs []attune.Change) {
 // succeed ends the pull.
 func (r *Reconciler) succeed(now time.Duration) {
 	p := r.pull
-	r.pull = nil
+	r.DropPull()
 	r.stats.Took = now - p.began
 	r.stats.Done++
 	r.stats.Differing = uint64(p.differing)

@@ -199,7 +199,15 @@ func (r *Reconciler) Bytes() int {
 	if r.pull == nil {
 		return 0
 	}
-	return r.pull.aside.bytes
+	return r.pull.aside.bytes - r.pull.aside.spilled
+}
+
+// DropPull forgets the current pull, if there is one, and frees its records.
+func (r *Reconciler) DropPull() {
+	if r.pull != nil {
+		r.pull.aside.free()
+		r.pull = nil
+	}
 }
 
 // nextRandom returns a pseudo-random number. The sequence depends only on the member's id, so simulations repeat.
@@ -315,6 +323,7 @@ func (r *Reconciler) plan(p *peers.Peer, now time.Duration) {
 func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration) {
 	clear(r.unequal)
 	r.source = 0
+	r.DropPull()
 	r.pull = &pull{
 		from: from.ID, name: from.Name, session: r.nextRandom(), began: now, done: done,
 		apart: r.state.Causal && r.state.Synced,
@@ -405,7 +414,7 @@ func (r *Reconciler) tickPull(now time.Duration) {
 
 func (r *Reconciler) fail(err error, now time.Duration) {
 	p := r.pull
-	r.pull = nil
+	r.DropPull()
 	r.stats.Failed++
 	r.notBefore = now + jitter + r.randomUpTo(time.Second)
 	r.state.Log.Info("reconciliation with a peer failed", zap.String("peer", p.name), zap.Error(err))

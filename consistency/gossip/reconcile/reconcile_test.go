@@ -446,3 +446,30 @@ func TestOnlyALagWithoutProgressIsReconciled(t *testing.T) {
 		}
 	}
 }
+
+// The records of a long causal pull wait in the temporary file, and still take effect together. A pull that fails frees
+// them.
+func TestSimPullSpillsWhatDoesNotFit(t *testing.T) {
+	const n, asideBytes = 40_000, 100 << 10
+	s := newPair(t, true)
+	stock(n, s.source)
+	here := s.puller.state.Replica
+	s.puller.state.Aside = asideBytes
+	s.intercept = func(byte, []byte) bool { return here.Spill().Used() > 0 }
+	var failed error
+	s.sync(func(err error) { failed = err })
+	s.run(time.Minute)
+	if failed != errPeerSilent || here.Spill().Used() != 0 {
+		t.Fatalf("the pull has ended with %v, and left %d bytes", failed, here.Spill().Used())
+	}
+	s.intercept = func(byte, []byte) bool {
+		if here.Len() > 0 || s.puller.Bytes() > asideBytes+spillEvery {
+			t.Fatalf("%d items have taken effect, and %d bytes wait in memory", here.Len(), s.puller.Bytes())
+		}
+		return false
+	}
+	s.mustSync()
+	if used := here.Spill().Used(); used != 0 {
+		t.Errorf("%d bytes are left", used)
+	}
+}

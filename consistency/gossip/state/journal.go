@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/journal"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -28,21 +29,17 @@ const headFormat = 1
 
 var errFormat = errors.New("the data directory was not written by this version of attune")
 
-// backlog holds the data that waits for the journal. The updates from position Ring.keep on also wait, but stay in
-// the ring.
+// spillBacklog is the size in bytes from which the records of one installed transfer wait in the temporary file.
+const spillBacklog = 1 << 20
+
+// backlog holds the data that waits for the journal.
 type backlog struct {
-	extra  []extra
-	unsent []Unsent
+	records spill.Buffer // see journal.AppendRecord
+	next    uint64       // the updates from this ring position on are not in records yet
+	unsent  []Unsent
 
-	batch   Batch // reused by Unsaved, like scratch and ends
+	batch   Batch // reused by Unsaved, like scratch
 	scratch budget.Scratch
-	ends    []int
-}
-
-// extra is a journal record other than an update. It is written before the update at ring position pos.
-type extra struct {
-	pos    uint64
-	record []byte
 }
 
 // Unsent identifies a change whose value is not sent to the backend until the change is in the journal.
@@ -53,10 +50,9 @@ type Unsent struct {
 
 // Batch is one write to the journal.
 type Batch struct {
-	Records [][]byte
+	Records spill.Buffer
 	Unsent  []Unsent // to be released to the backend afterwards
 
-	buf   []byte            // backs Records
 	next  uint64            // the ring position after the last update of the batch
 	added int64             // Ring.added at that position
 	seqs  []wire.Dependency // the vector entries that digests may report once the batch is saved
@@ -97,8 +93,34 @@ func (s *State) DiskBehind() bool {
 // queueRecord queues a journal record, which is written after the updates that are now in the ring.
 func (s *State) queueRecord(kind byte, fill func([]byte) []byte) {
 	if s.Durable() {
-		s.backlog.extra = append(s.backlog.extra, extra{s.Ring.Next(), fill([]byte{kind})})
+		records := &s.backlog.records
+		records.Tail = journal.AppendRecord(s.appendUpdates(records.Tail), func(b []byte) []byte { return fill(append(b, kind)) })
 		s.Wake()
+	}
+}
+
+// appendUpdates appends the records of the updates that were added to the ring since its last call.
+func (s *State) appendUpdates(records []byte) []byte {
+	for l := s.backlog; l.next < s.Ring.Next(); l.next++ {
+		records = journal.AppendRecord(records, func(b []byte) []byte {
+			return wire.AppendUpdate(append(b, recordUpdate), wire.Update{}, s.Ring.At(l.next))
+		})
+	}
+	return records
+}
+
+// fitBacklog moves the queued records to the temporary file, if they are many.
+func (s *State) fitBacklog() {
+	if s.Durable() && len(s.backlog.records.Tail) >= spillBacklog {
+		s.backlog.records.Spill(s.Replica.Spill())
+	}
+}
+
+// DropUnsaved frees the records that wait for the journal, once that is closed.
+func (s *State) DropUnsaved() {
+	if s.Durable() {
+		s.backlog.records.Free()
+		s.backlog.batch.Records.Free()
 	}
 }
 
@@ -117,39 +139,25 @@ func (s *State) queueEntry(c *attune.Change) {
 func (s *State) Unsaved() *Batch {
 	l := s.backlog
 	b := &l.batch
-	*b = Batch{Records: b.Records[:0], Unsent: l.unsent, next: s.Ring.Next(), added: s.Ring.added, seqs: b.seqs[:0]}
-	buf, ends, more := l.scratch.Take(), l.ends[:0], l.extra
-	for pos := s.Ring.keep; ; pos++ {
-		for ; len(more) > 0 && more[0].pos <= pos; more = more[1:] {
-			buf = append(buf, more[0].record...)
-			ends = append(ends, len(buf))
-		}
-		if pos == b.next {
-			break
-		}
-		buf = wire.AppendUpdate(append(buf, recordUpdate), wire.Update{}, s.Ring.At(pos))
-		ends = append(ends, len(buf))
+	*b = Batch{Records: l.records, Unsent: l.unsent, next: s.Ring.Next(), added: s.Ring.added, seqs: b.seqs[:0]}
+	if b.Records.Tail == nil {
+		b.Records.Tail = l.scratch.Take()
 	}
-	from := 0
-	for _, end := range ends {
-		b.Records = append(b.Records, buf[from:end])
-		from = end
-	}
+	b.Records.Tail = s.appendUpdates(b.Records.Tail)
 	for _, p := range s.vector {
 		if p.reported != p.seq {
 			b.seqs = append(b.seqs, wire.Dependency{Origin: p.origin, Seq: p.seq})
 		}
 	}
-	b.buf, l.ends, l.extra, l.unsent = buf, ends, nil, nil
+	l.records, l.unsent = spill.Buffer{}, nil
 	return b
 }
 
 // MarkSaved allows the updates of b to be sent and acknowledged. b.Records must not be used afterwards.
 func (s *State) MarkSaved(b *Batch) {
 	s.Ring.keep, s.Ring.saved = b.next, b.added
-	clear(b.Records)
-	s.backlog.scratch.Return(b.buf)
-	b.buf = nil
+	s.backlog.scratch.Return(b.Records.Tail)
+	b.Records.Free()
 	for _, d := range b.seqs {
 		s.report(s.progressOf(d.Origin), d.Seq)
 	}
@@ -196,7 +204,7 @@ func (s *State) Load(ctx context.Context, j *journal.Journal) error {
 	}
 	s.Rescan()
 	s.Ring.keep, s.Ring.saved = s.Ring.Next(), s.Ring.added
-	s.backlog = new(backlog)
+	s.backlog = &backlog{next: s.Ring.Next()}
 	return nil
 }
 

@@ -135,8 +135,7 @@ func (s *State) Publish(c *attune.Change, now time.Duration) (applied bool, err 
 	}
 	s.updateSketch(c.Key.Hash, was, is)
 	s.build.BeginBare()
-	s.build.Change(c)
-	s.appendOwn(now)
+	s.appendOwn(s.build.ChangeHead(c), now)
 	if s.holdsBytes {
 		s.deferBackendWrite(c)
 	}
@@ -148,11 +147,11 @@ func (s *State) PublishFlush(v attune.Version, now time.Duration) {
 	s.RaiseFloor(v)
 	s.build.BeginBare()
 	s.build.Mark(codec.KindFlush, v, 0)
-	s.appendOwn(now)
+	s.appendOwn(nil, now)
 }
 
-// appendOwn appends the record in s.build to the ring, as the next update of this origin.
-func (s *State) appendOwn(now time.Duration) {
+// appendOwn appends the record in s.build and its value to the ring, as the next update of this origin.
+func (s *State) appendOwn(value []byte, now time.Duration) {
 	var buf [8]wire.Dependency
 	deps := buf[:0]
 	if s.Causal {
@@ -164,8 +163,7 @@ func (s *State) appendOwn(now time.Duration) {
 			}
 		}
 	}
-	data := wire.AppendData(s.data[:0], deps, s.build.Raw())
-	s.build.Release()
+	data := wire.AppendData(s.data[:0], deps, s.build.Raw(), value)
 	s.advance(s.own, s.own.seq+1, now)
 	s.Ring.add(wire.Update{Origin: s.ID, Seq: s.own.seq, Data: data})
 	s.ownBytes += int64(cost(len(data)))

@@ -173,10 +173,8 @@ func load(t *testing.T, dir string, causal bool) *journaled {
 
 func (s *journaled) persist() {
 	b := s.Unsaved()
-	if len(b.Records) > 0 {
-		if err := s.j.Append(b.Records); err != nil {
-			s.t.Fatal(err)
-		}
+	if err := s.j.Append(&b.Records); err != nil {
+		s.t.Fatal(err)
 	}
 	s.MarkSaved(b)
 }
@@ -317,5 +315,27 @@ func TestSketchFitsItsShare(t *testing.T) {
 	deferred := reflect.ValueOf(s.sketch).Elem().FieldByName("deferred")
 	if bytes := deferred.Len() * int(deferred.Type().Elem().Size()); bytes != share/4 {
 		t.Errorf("they take %d bytes, want %d", bytes, share/4)
+	}
+}
+
+func TestALargeTransferReachesTheJournalThroughTheTemporaryFile(t *testing.T) {
+	const n = 5000
+	s, value := load(t, t.TempDir(), true), make([]byte, 1000)
+	var changes []attune.Change
+	for i := range n {
+		c := attune.Change{Key: s.key(fmt.Sprint(i)), Item: attune.Item{Value: value, Size: len(value)}, Prior: attune.AnyVersion}
+		c.Stamp(hlc.VersionAt(wall) + 90)
+		changes = append(changes, c)
+	}
+	s.Receive(frameOf(madeBy(77, 1, "before", "x")))
+	s.Install(&Transfer{Vector: []wire.Dependency{{Origin: 77, Seq: 90}}}, slices.Values(changes), nil, 0)
+	s.Receive(frameOf(madeBy(77, 91, "after", "x")))
+	if waiting := len(s.backlog.records.Tail); waiting > spillBacklog {
+		t.Errorf("%d bytes wait in memory", waiting)
+	}
+	s.persist()
+	next := s.crashed()
+	if next.Seq(77) != 91 || next.Replica.Len() != n+2 || next.j.Mark() != s.j.Mark() || s.Replica.Spill().Used() != 0 {
+		t.Errorf("at %d with %d items; %d bytes are left in the file", next.Seq(77), next.Replica.Len(), s.Replica.Spill().Used())
 	}
 }

@@ -121,6 +121,7 @@ func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []
 	for c = range changes {
 		if applied[0] {
 			s.queueEntry(&c)
+			s.fitBacklog()
 			s.afterApply(&c)
 			n++
 		}

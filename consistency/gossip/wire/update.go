@@ -55,11 +55,17 @@ func AppendUpdate(b []byte, prev, u Update) []byte {
 	return append(b, u.Data...)
 }
 
-// AppendData appends the Data of an update.
-func AppendData(b []byte, deps []Dependency, record []byte) []byte {
-	b = AppendDeps(b, deps)
-	b = binary.AppendUvarint(b, uint64(len(record)))
-	return append(b, record...)
+// AppendData appends the Data of an update, whose record may be in parts.
+func AppendData(b []byte, deps []Dependency, record ...[]byte) []byte {
+	size := 0
+	for _, part := range record {
+		size += len(part)
+	}
+	b = binary.AppendUvarint(AppendDeps(b, deps), uint64(size))
+	for _, part := range record {
+		b = append(b, part...)
+	}
+	return b
 }
 
 // Update reads the update that follows prev into u, and reports whether it is valid. Its dependencies are appended to

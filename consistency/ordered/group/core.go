@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/spill"
 )
 
 const (
@@ -58,6 +59,7 @@ type Config struct {
 	Durable   bool          // states are written to disk
 	Syncs     bool          // the log is written with fsync
 	LogMemory *budget.Claim // the memory budget for entries that are kept for followers
+	Spill     *spill.File   // takes the entries beyond that budget that are kept for a state transfer
 	DiskFull  func() error  // returns an error if the disk is full
 
 	Network   relay.Network

@@ -15,7 +15,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-// snapshotTimeout is how long a snapshot may be announced and not fetched.
+// snapshotTimeout is how long a snapshot may be announced and not fetched. Once it is fetched, the follower has that
+// time again to install it, and as long as the fetch took.
 const snapshotTimeout = 5 * time.Second
 
 // offer is the snapshot of the index that followers may fetch. At most one is open at a time. The goroutines of
@@ -31,10 +32,16 @@ type offer struct {
 	taken  bool // a stream is sending the snapshot, and will close it
 }
 
-// announcement is a message that names a snapshot, and when it was sent first.
+// announcement is a message that names a snapshot.
 type announcement struct {
-	m  *pb.Message
-	at time.Duration
+	m            *pb.Message
+	at, deadline time.Duration // when it was sent first, and when it times out
+}
+
+// names reports whether a announces the snapshot with the given number.
+func (a announcement) names(number uint64) bool {
+	data := a.m.GetSnapshot().GetData()
+	return len(data) >= 8 && binary.LittleEndian.Uint64(data) == number
 }
 
 // open offers a snapshot, and returns its number.
@@ -50,7 +57,7 @@ func (o *offer) announced(m *pb.Message, now time.Duration) {
 	if o.announcements == nil {
 		o.announcements = make(map[uint64]announcement)
 	}
-	o.announcements[m.GetTo()] = announcement{m, now}
+	o.announcements[m.GetTo()] = announcement{m, now, now + snapshotTimeout}
 }
 
 // pinned returns the index after which the log is kept for a follower that is about to install the snapshot, and
@@ -89,19 +96,26 @@ func (o *offer) closeIf(condition func() bool) {
 
 // failed closes the snapshot that a follower could not fetch, unless another one is fetching it.
 func (o *offer) failed(follower uint64) {
-	data := o.announcements[follower].m.GetSnapshot().GetData()
-	o.closeIf(func() bool { return !o.taken && len(data) >= 8 && binary.LittleEndian.Uint64(data) == o.number })
+	o.closeIf(func() bool { return !o.taken && o.announcements[follower].names(o.number) })
 }
 
-// expire closes a snapshot that no follower fetches.
-func (o *offer) expire(now time.Duration) {
+// tick closes a snapshot that no follower fetches, and gives one that is being fetched more time.
+func (o *offer) tick(now time.Duration) {
 	o.closeIf(func() bool { return !o.taken && now-o.made > snapshotTimeout })
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for id, a := range o.announcements {
+		if o.taken && a.names(o.number) {
+			a.deadline = now + snapshotTimeout + (now - a.at)
+			o.announcements[id] = a
+		}
+	}
 }
 
 // unanswered drops the announcements that have timed out, and returns their followers.
 func (o *offer) unanswered(now time.Duration) (followers []uint64) {
 	for _, id := range slices.Sorted(maps.Keys(o.announcements)) {
-		if now-o.announcements[id].at > snapshotTimeout {
+		if now > o.announcements[id].deadline {
 			delete(o.announcements, id)
 			followers = append(followers, id)
 		}

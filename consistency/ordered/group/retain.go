@@ -15,7 +15,7 @@ import (
 // leader keeps even more entries for a follower that responds but lags, as long as other groups leave memory free.
 // When no memory is free, the leader makes writes wait for that follower, because a state transfer costs more. But a
 // slow minority must not set the pace, so the wait is bounded. After that, the leader drops the entries that the
-// follower needs.
+// follower needs. Only for a state transfer does it keep more, in a temporary file.
 
 const (
 	// maxPatience is how long writes wait for a follower at a time. It is well below the usual op-timeout.
@@ -54,23 +54,33 @@ func (c *Core) trimLog() {
 		// Trim to an eighth below the limit, so that the next turns have nothing to do.
 		c.dropThrough(max(store.IndexFor(briefly-briefly/8), min(store.IndexFor(share-share/8), r.old)))
 	}
-	memory.Hold(store.Bytes())
+	memory.Hold(store.Resident())
 }
 
 // dropThrough drops the entries up to and including index. It keeps those that a follower needs, as long as memory or
 // patience allows.
 func (c *Core) dropThrough(index uint64) {
 	r, store, memory := &c.retention, c.cfg.Store, c.cfg.LogMemory
+	needed, installing := c.neededAfter()
 	pinned, offered := c.offer.pinned()
-	surplus, needed := min(index, c.st.Applied, pinned), c.neededAfter()
+	transfers := offered || installing
+	if store.Bytes() > c.cfg.Spill.Limit() { // the follower is too slow, and will need another snapshot
+		pinned, transfers, r.grace = math.MaxUint64, false, 0
+	}
+	surplus := min(index, c.st.Applied, pinned)
 	store.Compact(min(surplus, needed))
-	if offered {
+	if transfers {
 		r.grace = 2 * store.Bytes()
 	}
 	crowded := needed < surplus && store.Bytes() > max(memory.Most(), r.grace)
 	r.waits = crowded && r.patience > 0
 	if crowded && !r.waits {
 		store.Compact(surplus)
+	}
+	for r.grace > 0 && store.Resident() > memory.Most() {
+		if !store.Spill(c.cfg.Spill, min(index, c.st.Applied)) {
+			break
+		}
 	}
 }
 
@@ -89,18 +99,24 @@ func (r *retention) passTime(now time.Duration, applied uint64) {
 }
 
 // neededAfter returns the index after which the log must be kept for the followers that respond, and that can still
-// continue from the log.
-func (c *Core) neededAfter() uint64 {
-	needed := uint64(math.MaxUint64)
+// continue from the log. installing reports that one of them has yet to install its snapshot. It is silent while it does
+// that, and may be while it applies the entries that follow.
+func (c *Core) neededAfter() (needed uint64, installing bool) {
+	needed = math.MaxUint64
 	if !c.isLeader() {
-		return needed
+		return needed, false
 	}
 	first, _ := c.cfg.Store.FirstIndex() // it never fails
+	maxSilent := relay.UnheardTicks
+	if c.retention.grace > 0 {
+		maxSilent = 2 * electionTicks
+	}
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		has := max(pr.Match, pr.PendingSnapshot)
-		if id != c.cfg.ID && has+1 >= first && c.router.Silent(id) <= relay.UnheardTicks {
-			needed = min(needed, has)
+		has, installs := max(pr.Match, pr.PendingSnapshot), pr.State == tracker.StateSnapshot
+		responds := installs || c.router.Silent(id) <= maxSilent
+		if id != c.cfg.ID && has+1 >= first && responds {
+			needed, installing = min(needed, has), installing || installs
 		}
 	})
-	return needed
+	return needed, installing
 }

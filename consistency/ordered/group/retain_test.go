@@ -1,6 +1,7 @@
 package group_test
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"time"
@@ -55,6 +56,66 @@ func TestSimLaggingFollower(t *testing.T) {
 		}
 		if left := leader.store.Bytes(); left > simLogBudget {
 			t.Errorf("after %v: %d bytes of log are left", c.lagsFor, left)
+		}
+	}
+}
+
+// slowWriter calls before ahead of its first write.
+type slowWriter struct {
+	bytes.Buffer
+	before func()
+}
+
+func (w *slowWriter) Write(p []byte) (int, error) {
+	if w.Len() == 0 {
+		w.before()
+	}
+	return w.Buffer.Write(p)
+}
+
+// A large index takes seconds to fetch, and the follower is silent for more seconds while it installs it. The leader
+// keeps all writes of that time, and no more of them in memory than its budget allows. It gives up only if they
+// exceed the temporary file, too.
+func TestSimSlowStateTransferNeedsOneSnapshot(t *testing.T) {
+	for fileLimit, want := range map[int64]int{1 << 30: 1, 10 * simLogBudget: 2} {
+		s := newSim(t, 1, broken{})
+		leader, n := s.roles(t)
+		leader.spill.SetLimit(fileLimit)
+		var fetches []*group.IndexFetch
+		n.observe = func(rd *group.Ready) {
+			if rd.Index != nil {
+				fetches = append(fetches, rd.Index)
+			}
+			if len(fetches) == 1 {
+				rd.Index = nil
+			}
+		}
+		n.crash(true)
+		n.boot(false)
+		s.run(s.now + time.Second)
+		if len(fetches) != 1 {
+			t.Fatalf("%d snapshots were announced", len(fetches))
+		}
+		var resident int64
+		leader.observe = func(*group.Ready) { resident = max(resident, leader.store.Resident()) }
+		write := func() {
+			for end := s.now + group.SnapshotTimeout + time.Second; s.now < end; s.run(s.now + 100*time.Millisecond) {
+				leader.submit(group.Write, time.Second, leader.op(attune.Set, "k", strings.Repeat("v", 2000)))
+			}
+		}
+		stream := &slowWriter{before: write}
+		s.must(leader.core.WriteIndex(fetches[0].Request, stream))
+		n.paused = true
+		write()
+		n.paused = false
+		index, err := n.rep.Prepare(stream)
+		n.post(func() { n.core.IndexFetched(fetches[0], index, err) })
+		s.run(s.now + 2*group.SnapshotTimeout)
+		if len(fetches) != want || !s.equal() || leader.spill.Used() != 0 {
+			t.Errorf("%d snapshots, want %d; %d bytes are left in the file\n%s", len(fetches), want, leader.spill.Used(), s.describe())
+		}
+		if resident > map[int]int64{1: 4 * simLogBudget, 2: fileLimit + simLogBudget}[want] {
+			t.Errorf("with a file of %d bytes, the log had %d in memory", fileLimit, resident)
 		}
 	}
 }

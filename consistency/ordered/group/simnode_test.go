@@ -26,6 +26,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/ordered/rounds"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -42,6 +43,7 @@ type simNode struct {
 	m      *machine.Machine
 	rep    *replica.Replica
 	store  *raftlog.Log
+	spill  spill.File
 	disk   *simState
 	table  *rounds.Table
 	member *rounds.Member
@@ -99,6 +101,8 @@ func (n *simNode) boot(found bool) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	store := n.store
+	s.t.Cleanup(func() { store.Close() })
 	n.disk = nil
 	n.open()
 	if found {
@@ -143,11 +147,12 @@ func (n *simNode) start(complete bool) {
 	n.life++
 	n.tasks, n.frames, n.requests, n.turning = nil, nil, nil, false
 	n.calls, n.queued = make(map[*attune.Call]func(error)), make(map[uint64]int)
+	n.spill.SetLimit(1 << 30)
 	var err error
 	n.core, err = group.New(group.Config{
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
 		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
-		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: logMemory(), Window: 16 << 20, DiskFull: func() error { return n.diskFull },
+		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: logMemory(), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
 		Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())

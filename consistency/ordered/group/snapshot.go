@@ -153,7 +153,7 @@ func (c *Core) ValuesReceived(index uint64) {
 // tendSnapshots writes the state to disk when the log there is long, and times out announced snapshots.
 func (c *Core) tendSnapshots() {
 	if _, offered := c.offer.pinned(); offered {
-		c.offer.expire(c.now)
+		c.offer.tick(c.now)
 		return
 	}
 	if c.isLeader() {

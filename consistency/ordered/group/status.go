@@ -72,7 +72,7 @@ func (c *Core) Status() *Status {
 	b := c.raft.BasicStatus()
 	st := &Status{
 		Leader: c.nameOf(c.soft.Lead), Term: b.GetTerm(), Commit: b.GetCommit(), Applied: c.st.Applied, Last: c.lastIndex(),
-		LogBytes: c.cfg.Store.Bytes(), Voters: len(c.conf.GetVoters()), Formed: c.st.Formed, Serving: c.serving(),
+		LogBytes: c.cfg.Store.Resident(), Voters: len(c.conf.GetVoters()), Formed: c.st.Formed, Serving: c.serving(),
 		Pending: c.open.pending, Counts: c.counts,
 	}
 	st.Refused = c.cfg.Machine.Refused

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // Log is the log of one member of one Raft group. One goroutine uses it, except where a method says
@@ -21,6 +22,7 @@ type Log struct {
 	conf          *pb.ConfState
 	snapshot      func() (*pb.Snapshot, error)
 	commitUnsaved bool // the commit index on disk is older than hard.commit
+	scratch       budget.Scratch
 }
 
 var _ raft.Storage = (*Log)(nil)
@@ -159,5 +161,12 @@ func decodeMeta(index uint64, head []byte) (*pb.SnapshotMetadata, error) {
 // Close is [disk.Log.Close].
 func (l *Log) Close() error {
 	err := l.SaveCommit()
+	l.Compact(l.memory.spilledThrough())
 	return errors.Join(err, l.Log.Close())
+}
+
+// Forget is [disk.Log.Forget].
+func (l *Log) Forget() error {
+	l.Compact(l.memory.spilledThrough())
+	return l.Log.Forget()
 }

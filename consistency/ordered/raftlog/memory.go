@@ -16,8 +16,8 @@ const entryOverhead = 150
 
 // slot is one entry.
 type slot struct {
-	entry *pb.Entry
-	end   uint64 // bytes of all entries through this one, since the last reset
+	entry *pb.Entry // nil if it is spilled
+	end   uint64    // bytes of all entries through this one, since the last reset
 }
 
 type block [blockLen]slot
@@ -36,10 +36,12 @@ type memory struct {
 
 	blocks []*block
 	start  uint64 // index of the first slot of blocks[0]; at most base+1
+	runs   []run  // the spilled entries, oldest first
 }
 
 // reset empties the log, which then continues after the entry with the given index and term.
 func (m *memory) reset(index, term uint64) {
+	m.freeRuns(m.last)
 	*m = memory{base: index, baseTerm: term, last: index, start: index + 1}
 }
 
@@ -69,6 +71,8 @@ func (m *memory) term(i uint64) uint64 {
 		return m.baseTerm
 	case m.newestFrom != 0 && i >= m.newestFrom:
 		return m.newestTerm
+	case i <= m.spilledThrough():
+		return m.runOf(i).term
 	}
 	return m.at(i).entry.GetTerm()
 }
@@ -109,6 +113,7 @@ func (m *memory) truncate(index uint64) {
 // compact drops the entries up to and including index to, which must be in memory.
 func (m *memory) compact(to uint64) {
 	m.baseTerm, m.baseEnd = m.term(to), m.end(to)
+	m.freeRuns(to)
 	for m.base < to {
 		m.base++
 		*m.at(m.base) = slot{}
@@ -153,7 +158,8 @@ func (l *Log) InitialState() (*pb.HardState, *pb.ConfState, error) {
 }
 
 // Entries returns the entries in [lo, hi), limited to maxSize bytes, but at least one. It returns [raft.ErrCompacted]
-// if some were compacted, and [raft.ErrUnavailable] if some are not in the log yet.
+// if some were compacted, and [raft.ErrUnavailable] if some are not in the log yet. Of spilled entries it
+// may return fewer than would fit.
 func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	m := &l.memory
 	if lo <= m.base {
@@ -164,6 +170,9 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	}
 	before := m.end(lo - 1)
 	n := 1 + sort.Search(int(hi-lo-1), func(i int) bool { return m.end(lo+1+uint64(i))-before > maxSize })
+	if lo <= m.spilledThrough() {
+		return m.readSpilled(lo, n)
+	}
 	ents := make([]*pb.Entry, n)
 	for i := range ents {
 		ents[i] = m.at(lo + uint64(i)).entry
@@ -206,7 +215,7 @@ func (l *Log) OnSnapshot(snapshot func() (*pb.Snapshot, error)) { l.snapshot = s
 // members are part of a state, from which a restart continues.
 func (l *Log) SetConfState(cs *pb.ConfState) { l.conf = cs }
 
-// Bytes is the memory that the entries take.
+// Bytes is the memory that the entries take, or would take if none were spilled.
 func (l *Log) Bytes() int64 { return int64(l.memory.bytesAfter(l.memory.base)) }
 
 // IndexFor returns the index to pass to [Log.Compact] so that at most budget bytes remain, as Bytes

@@ -28,6 +28,9 @@ sidecar:
 # The size of a volume for each controller, such as 10Gi, and its class. Empty: no volumes. Fixed.
 storage: ""
 storageClass: ""
+# Without storage: give each pod an emptyDir for the data of transfers that does not fit its memory.
+# kubectl drain then needs --delete-emptydir-data.
+temporaryVolume: false
 
 # Further settings of attune, such as max-item-size: 4MiB. Pods are replaced only for those that
 # cannot be reloaded.

@@ -84,6 +84,7 @@ spec:
                     memory: {type: string, pattern: *size}
                 storage: {type: string, pattern: "^([1-9][0-9]*[MGT]i)?$", default: "", x-kubernetes-validations: *fixed, description: The size of each volume; empty for none.}
                 storageClass: {type: string, default: "", x-kubernetes-validations: *fixed}
+                temporaryVolume: {type: boolean, description: "Without storage, give each pod an emptyDir for the data of transfers that does not fit its memory."}
                 settings: {type: object, x-kubernetes-preserve-unknown-fields: true, description: Further settings of attune.}
                 drainSeconds: {type: integer, minimum: 1, maximum: 3600, description: How long a stopping controller serves its open connections.}
                 allowDataLoss: {type: boolean, description: "Accept changes that evict items, or restart a pod with their only copy."}

@@ -164,11 +164,14 @@ spec:
             - {name: {{ $name }}, mountPath: /etc/attune/{{ $name }}}
             {{- end }}
             {{- end }}
-            {{- if $v.storage }}
+            {{- if or $v.storage $v.temporaryVolume }}
             - {name: data, mountPath: /data}
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ quote .Release.Name }}}}
+        {{- if and $v.temporaryVolume (not $v.storage) }}
+        - {name: data, emptyDir: {}}
+        {{- end }}
         {{- range $name, $secret := $secrets }}
         {{- if $secret }}
         - {name: {{ $name }}, secret: {secretName: {{ quote $secret }}, defaultMode: 0440}}

@@ -87,9 +87,9 @@ directory() { # under $1; sets dir
 	dirs+=("$dir")
 }
 
-# await COMMAND...: until it succeeds, a minute at most.
+# await COMMAND...: until it succeeds, for PATIENCE seconds or a minute at most.
 await() {
-	local end=$((SECONDS + 60))
+	local end=$((SECONDS + ${PATIENCE:-60}))
 	until "$@" >/dev/null 2>&1; do
 		if [ $SECONDS -ge $end ]; then
 			echo "$(basename "$0"): gave up waiting for: $*" >&2

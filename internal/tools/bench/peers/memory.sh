@@ -6,10 +6,11 @@
 #   SYSTEMS=causal:1 LOADS="pause join" MEMORY=32 memory.sh
 #   BACKEND=pebble LOADS="sets large" memory.sh
 #
-# Except for large and deletes, the load is sets of VALUE bytes, for many more keys than fit:
+# Except for large, slow and deletes, the load is sets of VALUE bytes, for many more keys than fit:
 #
 #   sets       nothing else happens
 #   large      300 connections set values of 1 MB
+#   slow       43 connections to one controller ask for 32 values of 1 MB, and read slowly
 #   deletes    new keys are set and deleted
 #   pause      a controller is stopped for half of the time
 #   join       a fourth controller joins
@@ -20,12 +21,13 @@
 set -euo pipefail
 
 SYSTEMS=${SYSTEMS:-$(echo {linearizable,causal}:{1,16})} # level:shards
-LOADS=${LOADS:-sets large deletes pause join snapshot}
+LOADS=${LOADS:-sets large slow deletes pause join snapshot}
 BACKEND=${BACKEND:-embedded} # or memcached, valkey or pebble
 MEMORY=${MEMORY:-256}        # memory-limit, in MiB
 CACHE=${CACHE:-64}           # hot-cache and pebble's cache, in MiB
 VALUE=${VALUE:-1000}         # bytes
 SECS=${SECS:-8}              # of the load, once the cache is full
+PATIENCE=${PATIENCE:-300}    # seconds until a controller has caught up
 # shellcheck source-path=SCRIPTDIR
 source "$(dirname "$0")/common.sh" "$@"
 needs curl python3
@@ -88,6 +90,33 @@ print("%d | %d" % (2 * keys / (time.time() - start), failed))
 END
 }
 
+slow() {
+	python3 - "$SECS" "${targets[0]}" >"$bin/result" <<'END'
+import socket, sys, time
+conns = [socket.create_connection(tuple(sys.argv[2].split(":"))) for _ in range(43)]
+keys = [b"slow%d" % k for k in range(32)]
+failed = 0
+for key in keys:
+    conns[0].sendall(b"set %s 0 0 1000000\r\n%s\r\n" % (key, b"x" * 1000000))
+    failed += b"STORED" not in conns[0].recv(1000)
+time.sleep(1)
+for i, c in enumerate(conns):
+    c.sendall(b"get %s\r\n" % b" ".join(keys[i % 32:] + keys[:i % 32]))
+    c.setblocking(False)
+start, received = time.time(), 0
+while time.time() < start + int(sys.argv[1]):
+    time.sleep(0.1)
+    for c in conns:
+        try:
+            data = c.recv(65536)
+        except BlockingIOError:
+            continue
+        received += len(data)
+        failed += not data or b"ERROR" in data
+print("%d | %d" % (received / 1e6 / (time.time() - start), failed))
+END
+}
+
 # beside COMMAND...: runs it a second after the sets have begun, and waits for both.
 beside() {
 	sets &
@@ -112,16 +141,19 @@ peak() { # PID...; prints the highest resident memory that one of them has had, 
 measure() { # level:shards LOAD
 	local shards=${1#*:} conns=20 keys=100000000
 	[ "$2" != reshard ] || keys=$((MEMORY * 400000 / (VALUE + 100)))
+	[ "$2" != reshard ] || [ "$BACKEND" = embedded ] || keys=$((MEMORY * 400000 / 70))
 	directory "${TMPDIR:-/tmp}"
 	data=$dir
 	backends
 	local flags=(--consistency "${1%:*}" --shards "$shards" --memory-limit "${MEMORY}MiB" --hot-cache "${CACHE}MiB")
 	controllers "${flags[@]}"
 	targets=("${ours[@]}")
+	[ "$BACKEND" = embedded ] || loads sets --duration 10m --ops $((MEMORY * 20000)) --value-size 10 # fills the index
 	loads sets --duration 10m --ops "$fill"
 	case $2 in
 	sets) loads sets ;;
 	large) conns=100 && loads sets --conns 300 --pipeline 1 --value-size 1000000 ;;
+	slow) conns=43 && slow ;;
 	deletes) deletes ;;
 	pause) targets=("${ours[@]:0:2}") && beside pause && await curl -fs "http://${our_admin[2]}/readyz" ;;
 	join) beside join_controller "${flags[@]}" ;;

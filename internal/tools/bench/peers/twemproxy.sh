@@ -18,6 +18,7 @@ LOADS=${LOADS:-zipf uniform miss}
 PIPELINES=${PIPELINES:-1 16}
 ROUNDS=${ROUNDS:-5}
 DURATION=${DURATION:-3s} # of a round
+MEMBERS=${MEMBERS:-3}    # with 1, neither side replicates
 CONNS=${CONNS:-64}
 KEYS=${KEYS:-20000}
 HOT=${HOT:-64MiB}        # hot-cache of each of our controllers
@@ -29,7 +30,7 @@ needs nutcracker memcached curl python3
 memcacheds() { # sets stores and store_pids
 	local i
 	stores=() store_pids=()
-	for i in 1 2 3; do
+	for i in $(seq "$MEMBERS"); do
 		freeport
 		memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 1024 -t 1 >/dev/null 2>&1 &
 		servers+=($!) store_pids+=($!) stores+=("127.0.0.1:$free")
@@ -42,7 +43,7 @@ twemproxies() { # sets theirs and their_pids
 	local i
 	memcacheds
 	theirs=() their_pids=("${store_pids[@]}")
-	for i in 1 2 3; do
+	for i in $(seq "$MEMBERS"); do
 		freeport
 		printf 'bench:\n  listen: 127.0.0.1:%s\n  hash: fnv1a_64\n  distribution: ketama\n  servers:\n' "$free" >"$dir/t$i.yml"
 		printf '   - %s:1\n' "${stores[@]}" >>"$dir/t$i.yml"
@@ -57,7 +58,7 @@ twemproxies() { # sets theirs and their_pids
 attune() { # level hot-cache; sets ours and our_pids
 	local i
 	memcacheds
-	for i in 0 1 2; do own[i]="--backend memcached://${stores[i]}"; done
+	for i in "${!stores[@]}"; do own[i]="--backend memcached://${stores[i]}"; done
 	controllers --consistency "$1" --hot-cache "$2"
 	our_pids+=("${store_pids[@]}")
 }

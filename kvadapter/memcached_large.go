@@ -1,0 +1,163 @@
+package kvadapter
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"sync"
+
+	"github.com/attunekv/attune/internal/budget"
+)
+
+// gomemcache reads each value into new memory, which it clears first, and needs stamp and value of a write in one
+// slice. For values of Large or more that costs up to a tenth of the CPU time, so they have connections of their own.
+
+// largeConn is a connection for large values. Its buffer is small, so that values bypass it.
+type largeConn struct {
+	*memcachedConn
+	in      *bufio.Reader
+	request []byte
+}
+
+// largeConns holds the idle largeConns of a server. memcachedServer.busy bounds their number.
+type largeConns struct {
+	mu   sync.Mutex
+	idle []*largeConn
+}
+
+// take returns the connection that was used last, or nil.
+func (p *largeConns) take() *largeConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if len(p.idle) == 0 {
+		return nil
+	}
+	c := p.idle[len(p.idle)-1]
+	p.idle = p.idle[:len(p.idle)-1]
+	return c
+}
+
+func (p *largeConns) put(c *largeConn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, c)
+}
+
+func (p *largeConns) closeIdle() {
+	for c := p.take(); c != nil; c = p.take() {
+		_ = c.Close() // nothing is left to send
+	}
+}
+
+// callLarge is call for an exchange on a largeConn. After an error the connection is closed.
+func (s *memcachedServer) callLarge(ctx context.Context, exchange func(*largeConn) error) error {
+	return s.call(ctx, func() error {
+		c := s.large.take()
+		if c == nil {
+			nc, err := s.dialWithin(s.dialLarge)
+			if err != nil {
+				return err
+			}
+			c = &largeConn{memcachedConn: nc, in: bufio.NewReaderSize(nc, 1<<10)}
+		}
+		err := exchange(c)
+		if err != nil || c.in.Buffered() > 0 {
+			_ = c.Close() // the rest would be mistaken for the next response
+			return err
+		}
+		s.large.put(c)
+		return nil
+	})
+}
+
+// putLarge stores a record.
+func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
+	s.puts.Add(1)
+	set := &memcachedWrite{command: memcachedSet}
+	err := s.callLarge(ctx, func(c *largeConn) error {
+		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w.Key.Text, w.Record)
+		if _, err := c.writeParts(c.request, w.Record.Value, []byte(lineEnd)); err != nil {
+			return err
+		}
+		_, err := s.readOutcomes(c.in, []*memcachedWrite{set})
+		return err
+	})
+	if set.err != nil {
+		return set.err
+	}
+	return err
+}
+
+// largeBatch is the number of gets that are sent together. With the longest keys they fit into pipeTLSBuffer.
+const largeBatch = 24
+
+// getLarge is getMulti for keys of which some have large values.
+func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
+	s.gets.Add(int64(len(idx)))
+	batch := func(c *largeConn) error {
+		part := idx[:min(len(idx), largeBatch)]
+		c.request = c.request[:0]
+		for _, i := range part { // a command for each key, so that each has a response
+			c.request = append(append(append(c.request, "gets "...), names[i]...), lineEnd...)
+		}
+		if _, err := c.Write(c.request); err != nil {
+			return err
+		}
+		for _, i := range part {
+			item, err := readValue(c.in, names[i])
+			if err != nil {
+				return err
+			}
+			recs[i], errs[i] = Record{}, ErrNotFound
+			if item != nil {
+				recs[i], errs[i] = s.record(item)
+			}
+			idx = idx[1:]
+		}
+		return nil
+	}
+	var failed error
+	for len(idx) > 0 && failed == nil {
+		failed = s.callLarge(ctx, batch)
+	}
+	for _, i := range idx {
+		recs[i], errs[i] = Record{}, failed
+	}
+}
+
+// maxItemBytes is above the size of every record.
+const maxItemBytes = 129 << 20
+
+// readValue reads the response to a get of one key. It returns nil for a miss.
+func readValue(in *bufio.Reader, name string) ([]byte, error) {
+	const end, trailer = "END" + lineEnd, lineEnd + "END" + lineEnd
+	line, err := in.ReadSlice('\n')
+	if err != nil || string(line) == end {
+		return nil, err
+	}
+	size, ok := parseValueLine(line, name)
+	if !ok {
+		return nil, fmt.Errorf("it answered %.80q", bytes.TrimRight(line, lineEnd))
+	}
+	buf := budget.Uncleared(size + len(trailer))
+	if _, err := io.ReadFull(in, buf); err != nil {
+		return nil, err
+	}
+	if string(buf[size:]) != trailer {
+		return nil, fmt.Errorf("it answered %q after a value", buf[size:])
+	}
+	return buf[:size], nil
+}
+
+// parseValueLine returns the size in a line "VALUE name flags size cas".
+func parseValueLine(line []byte, name string) (size int, ok bool) {
+	words := bytes.Split(bytes.TrimRight(line, lineEnd), []byte{' '})
+	if len(words) < 4 || string(words[0]) != "VALUE" || string(words[1]) != name {
+		return 0, false
+	}
+	size, err := strconv.Atoi(string(words[3]))
+	return size, err == nil && size >= 0 && size <= maxItemBytes
+}
