@@ -52,7 +52,7 @@ type Save struct {
 	views [segments]view
 	// changed has the items that have changed and whose bytes could not be copied then: they are in
 	// an external backend, or missing. Each map is guarded by the lock of its segment.
-	changed [segments]map[attune.KeyHash]attune.Item
+	changed [segments]changedItems
 
 	unread atomic.Int64 // items that were neither emitted nor skipped
 	held   atomic.Int64 // bytes of changed and copies
@@ -144,7 +144,7 @@ func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
 	s := sv.replica.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	it, ok = sv.changed[key.Hash[0]>>56][key.Hash]
+	it, ok = sv.changed[key.Hash[0]>>56].get(key.Hash)
 	v, dead := &sv.views[key.Hash[0]>>56], false
 	if e, i := v.of.find(key.Hash); e != nil && v.pending(i) && !e.bare() {
 		it, ok, dead = v.of.full(e), true, sv.dead(e)
@@ -316,11 +316,7 @@ func (sv *Save) preserve(s *segment, e *entry) {
 	case sv.held.Load() > sv.limit:
 		sv.fail(ErrSaveBehind)
 	case !sv.load(s, e, &c) || !sv.addCopy(c):
-		i := e.hash[0] >> 56
-		if sv.changed[i] == nil {
-			sv.changed[i] = make(map[attune.KeyHash]attune.Item)
-		}
-		sv.changed[i][e.hash] = s.full(e)
+		sv.changed[e.hash[0]>>56].put(e.hash, s.full(e))
 		sv.held.Add(itemCost)
 	}
 }
@@ -334,7 +330,7 @@ func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
 	for _, w := range writes {
 		s := r.segment(w.Key.Hash)
 		s.mu.Lock()
-		if it, ok := sv.changed[w.Key.Hash[0]>>56][w.Key.Hash]; ok && (w.Delete || w.Record.Stamp.Version != it.Stored) {
+		if it, ok := sv.changed[w.Key.Hash[0]>>56].get(w.Key.Hash); ok && (w.Delete || w.Record.Stamp.Version != it.Stored) {
 			keys, sizes = append(keys, w.Key), append(sizes, it.Size)
 		}
 		s.mu.Unlock()
@@ -345,7 +341,7 @@ func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
 			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
 		}
 		s.mu.Lock()
-		it, ok := sv.changed[key.Hash[0]>>56][key.Hash]
+		it, ok := sv.changed[key.Hash[0]>>56].get(key.Hash)
 		it.Value = notNil(found.Record.Value)
 		if ok && found.Err == nil && r.matchesItem(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
 			sv.takeLocked(key.Hash)
