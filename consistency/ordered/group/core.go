@@ -283,9 +283,13 @@ func (c *Core) drive() {
 		if !c.raft.HasReady() {
 			return
 		}
-		for c.raft.HasReady() {
-			c.advance()
-		}
+		c.advanceAll()
+	}
+}
+
+func (c *Core) advanceAll() {
+	for c.raft.HasReady() {
+		c.advance()
 	}
 }
 
@@ -350,12 +354,13 @@ func (c *Core) advance() {
 }
 
 // takeLongToApply reports whether applying entries costs much more than sending the frames of a turn in two parts.
-func takeLongToApply(entries []*pb.Entry) bool {
-	bytes := 0
+func takeLongToApply(entries []*pb.Entry) bool { return dataBytes(entries) >= bulkBytes }
+
+func dataBytes(entries []*pb.Entry) (bytes int) {
 	for _, e := range entries {
 		bytes += len(e.GetData())
 	}
-	return bytes >= bulkBytes
+	return bytes
 }
 
 // mustLog ends the process after a failed write or fsync, because the content of the disk is then unknown.

@@ -114,12 +114,18 @@ func (c *Core) receiveRaft(f relay.Frame) {
 // leader busy for seconds.
 //
 // A member whose backend is overloaded drops appends, which the leader sends again. It still
-// responds, and votes.
+// responds, and votes. Small changes take several times their size in the backend's queue, so that is checked again
+// after each maxAppend bytes.
 func (c *Core) stepRaft() {
 	all := c.in.messages
 	overloaded := len(all) > 0 && c.cfg.Queue.Full()
+	unapplied := 0
 	for i := range all {
 		m := &all[i].Message
+		if unapplied >= maxAppend && !c.cfg.Machine.Replica.Immediate() {
+			c.advanceAll()
+			unapplied, overloaded = 0, c.cfg.Queue.Full()
+		}
 		if t := m.GetType(); overloaded && (t == pb.MsgApp || t == pb.MsgSnap) {
 			continue
 		}
@@ -147,6 +153,7 @@ func (c *Core) stepRaft() {
 			c.reads.quickest, c.reads.racing = m.GetFrom(), false
 		}
 		c.noteAck(m)
+		unapplied += dataBytes(m.GetEntries())
 		// An error means that the sender is not a member, or not yet: ignore the message.
 		_ = c.raft.Step(m)
 	}

@@ -2,6 +2,7 @@ package group_test
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -117,5 +118,32 @@ func TestSimSlowStateTransferNeedsOneSnapshot(t *testing.T) {
 		if resident > map[int]int64{1: 4 * simLogBudget, 2: fileLimit + simLogBudget}[want] {
 			t.Errorf("with a file of %d bytes, the log had %d in memory", fileLimit, resident)
 		}
+	}
+}
+
+// A follower that finds megabytes of appends at once stops soon after they have overloaded its backend.
+func TestSimFollowerChecksItsBackendWithinATurn(t *testing.T) {
+	const writes, size = 16, 500_000
+	s := newSim(t, 1, broken{})
+	leader, n := s.roles(t)
+	n.crash(true)
+	n.fullAt = 2
+	n.boot(false)
+	s.run(s.now + 5*time.Second)
+	leader.logMemory.SetLimit(1 << 30)
+	n.paused = true
+	for i := range writes {
+		leader.submit(group.Write, time.Second, leader.op(attune.Set, fmt.Sprint(i), strings.Repeat("v", size)))
+		s.run(s.now + 5*time.Millisecond)
+	}
+	n.paused = false
+	n.turn()
+	if applied := n.rep.Len(); applied < n.fullAt || applied > writes/3 {
+		t.Errorf("%d of %d writes are applied", applied, writes)
+	}
+	n.fullAt = 2 * writes
+	s.run(s.now + 2*group.SnapshotTimeout)
+	if n.rep.Digest() != leader.rep.Digest() {
+		t.Errorf("the follower has not caught up\n%s", s.describe())
 	}
 }

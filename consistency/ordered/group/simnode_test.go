@@ -39,14 +39,15 @@ type simNode struct {
 	durable bool
 	life    int // counts restarts
 
-	core   *group.Core // nil while down
-	m      *machine.Machine
-	rep    *replica.Replica
-	store  *raftlog.Log
-	spill  spill.File
-	disk   *simState
-	table  *rounds.Table
-	member *rounds.Member
+	core      *group.Core // nil while down
+	m         *machine.Machine
+	rep       *replica.Replica
+	store     *raftlog.Log
+	logMemory *budget.Account
+	spill     spill.File
+	disk      *simState
+	table     *rounds.Table
+	member    *rounds.Member
 
 	skew     time.Duration // of the wall clock
 	lag      time.Duration // of the monotonic clock
@@ -54,6 +55,7 @@ type simNode struct {
 	paused   bool
 	choked   bool  // backpressure: local writes wait for its backend
 	full     bool  // its backend rejects writes
+	fullAt   int   // if not 0, its backend is external, and overloaded from that many items on
 	starved  bool  // it receives no values from peers
 	diskFull error // of its disk
 	noPrefix error // why prefixes cannot be flushed
@@ -72,13 +74,6 @@ type simNode struct {
 
 // simLogBudget is so small that members often need snapshots.
 const simLogBudget = 8 << 10
-
-// logMemory returns a claim whose share is simLogBudget.
-func logMemory() *budget.Claim {
-	account := new(budget.Account)
-	account.SetLimit(3 * simLogBudget)
-	return account.Claim(1)
-}
 
 // simState is a state file.
 type simState struct {
@@ -132,7 +127,13 @@ func (s *sim) must(err error) {
 func (n *simNode) open() {
 	backend, err := kvadapter.Open("embedded")
 	n.s.must(err)
+	if n.fullAt > 0 {
+		backend = struct{ kvadapter.Backend }{backend}
+	}
 	n.rep = replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1})
+	if n.fullAt > 0 {
+		n.s.t.Cleanup(n.rep.Queue().Close)
+	}
 	n.m = machine.New(n.rep, n.log())
 }
 
@@ -147,12 +148,14 @@ func (n *simNode) start(complete bool) {
 	n.life++
 	n.tasks, n.frames, n.requests, n.turning = nil, nil, nil, false
 	n.calls, n.queued = make(map[*attune.Call]func(error)), make(map[uint64]int)
+	n.logMemory = new(budget.Account)
+	n.logMemory.SetLimit(3 * simLogBudget) // of which a third is the share
 	n.spill.SetLimit(1 << 30)
 	var err error
 	n.core, err = group.New(group.Config{
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
 		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
-		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: logMemory(), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
+		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: n.logMemory.Claim(1), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
 		Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())
@@ -364,7 +367,7 @@ func (n *simNode) wall() int64 {
 
 // Behind and Full implement [group.Backpressure].
 func (n *simNode) Behind() bool { return n.choked }
-func (n *simNode) Full() bool   { return n.full }
+func (n *simNode) Full() bool   { return n.full || (n.fullAt > 0 && n.rep.Len() >= n.fullAt) }
 
 var errSim = errors.New("lost in the simulation")
 
