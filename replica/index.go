@@ -143,6 +143,15 @@ func (x *index) HasItem(h attune.KeyHash) bool {
 	return e != nil && !e.bare()
 }
 
+// IsRule reports whether the entry of a key is the rule of a flushed prefix.
+func (x *index) IsRule(h attune.KeyHash) bool {
+	s := x.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(h)
+	return e != nil && e.rule()
+}
+
 // Each calls fn for every entry of one of the [Segments] parts of the index, tombstones included,
 // under that part's lock: fn must not call the replica. Flushed entries are skipped.
 func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {

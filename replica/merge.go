@@ -82,14 +82,23 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 // MergeAll merges changes of other replicas atomically: no reader sees some of them and not
 // others. out is called with each change and the results of its Merge, and must not retain c. Both cs and out run under
 // all locks: they must call no method of r but Hash.
-func (r *Replica) MergeAll(cs iter.Seq[attune.Change], out func(c *attune.Change, was, is Mark, applied bool, err error)) {
+//
+// An eviction of a version up to horizon leaves no tombstone, as the other replicas have collected theirs. A replica that
+// has missed the eviction of all its items would otherwise need its memory twice.
+func (r *Replica) MergeAll(cs iter.Seq[attune.Change], horizon attune.Version, out func(c *attune.Change, was, is Mark, applied bool, err error)) {
 	defer r.compactAll()
 	now := r.now()
 	r.lockAll()
 	defer r.unlockAll()
 	var c attune.Change // one variable, as it escapes to the heap
 	for c = range cs {
-		was, is, applied, err := r.merge(r.segment(c.Key.Hash), &c, false, now)
+		s := r.segment(c.Key.Hash)
+		was, is, applied, err := r.merge(s, &c, false, now)
+		if applied && is.Evicted() && is.Version() <= horizon {
+			_, i := s.find(c.Key.Hash)
+			r.remove(s, i)
+			is = 0
+		}
 		out(&c, was, is, applied, err)
 	}
 }

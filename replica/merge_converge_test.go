@@ -69,7 +69,7 @@ func TestMergingConverges(t *testing.T) {
 			}
 			rest := mine[one:]
 			var applied []attune.Change
-			r.MergeAll(slices.Values(rest), func(c *attune.Change, _, _ Mark, ok bool, _ error) {
+			r.MergeAll(slices.Values(rest), 0, func(c *attune.Change, _, _ Mark, ok bool, _ error) {
 				if ok {
 					applied = append(applied, *c)
 				}
@@ -139,7 +139,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 		return cs
 	}
-	r.MergeAll(slices.Values(step(1)), func(*attune.Change, Mark, Mark, bool, error) {})
+	r.MergeAll(slices.Values(step(1)), 0, func(*attune.Change, Mark, Mark, bool, error) {})
 	done := make(chan struct{})
 	var wait sync.WaitGroup
 	for range readers {
@@ -169,7 +169,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 	})
 	for n := range rounds {
-		r.MergeAll(slices.Values(step(n+2)), func(c *attune.Change, was, is Mark, applied bool, err error) {
+		r.MergeAll(slices.Values(step(n+2)), 0, func(c *attune.Change, was, is Mark, applied bool, err error) {
 			if was != Mark(n+1) || is != Mark(n+2) || !applied || err != nil {
 				t.Errorf("key %s: %d, %d, %v, %v", c.Key.Text, was, is, applied, err)
 			}
@@ -219,7 +219,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 			for i := range cs[:1000] {
 				mustMerge(t, peer, cs[i])
 			}
-			peer.MergeAll(slices.Values(cs[1000:]), func(_ *attune.Change, was, is Mark, applied bool, err error) {
+			peer.MergeAll(slices.Values(cs[1000:]), 0, func(_ *attune.Change, was, is Mark, applied bool, err error) {
 				if was != 0 || is == 0 || !applied || err != nil {
 					t.Error(was, is, applied, err)
 				}

@@ -187,7 +187,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 			var applied []int
 			next := 0
-			r.MergeAll(slices.Values(cs), func(c *attune.Change, was, is Mark, ok bool, err error) {
+			r.MergeAll(slices.Values(cs), 0, func(c *attune.Change, was, is Mark, ok bool, err error) {
 				i := next
 				wantWas, wantIs, want := g.merge(keys[i], &cs[i], false)
 				if c.Key.Hash != cs[i].Key.Hash || was != wantWas || is != wantIs || ok != want || err != nil {

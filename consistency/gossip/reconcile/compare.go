@@ -165,6 +165,9 @@ func (r *Reconciler) localItems(at part) []sketch.Item {
 		if m, ok := aside[it.Key]; ok {
 			delete(aside, it.Key)
 			if m.Newer(replica.Mark(it.Mark)) {
+				if m.Evicted() && m.Version() <= r.pull.Horizon { // it will leave no tombstone
+					return
+				}
 				it.Mark = uint64(m)
 			}
 		}

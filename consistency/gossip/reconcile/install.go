@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -52,7 +53,6 @@ func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool
 			p.applied++
 		}
 	}
-	p.aside.fit(r.state.Aside, r.state.Replica.Spill())
 	return true
 }
 
@@ -95,36 +95,49 @@ func (r *Reconciler) install(now time.Duration) bool {
 	p := r.pull
 	if !p.apart {
 		r.state.RaiseFloor(p.Floor)
-		for _, c := range r.obsoleteEvictions() {
-			r.state.Merge(&c, now)
-		}
+		r.state.MergeAll(slices.Values(p.obsoleteRules), p.Horizon)
 		p.moved = r.state.Adopt(&p.Transfer, now) || p.moved
 		return true
 	}
 	between, ok := r.state.Between(&p.Transfer)
 	if ok {
-		for _, c := range r.obsoleteEvictions() {
-			p.aside.add(&c)
-		}
 		applied, moved := r.state.Install(&p.Transfer, p.aside.changes(r.state.Replica, 0, replica.Segments), between, now)
 		p.applied, p.moved = p.applied+applied, p.moved || moved
 	}
 	return ok
 }
 
-// obsoleteEvictions returns evictions of the obsolete items that are unchanged.
-func (r *Reconciler) obsoleteEvictions() (cs []attune.Change) {
-	for _, it := range r.pull.obsolete {
+// evictObsolete evicts the obsolete items that a response has shown, or keeps these evictions aside. horizon is that of
+// the source.
+func (r *Reconciler) evictObsolete(horizon attune.Version) {
+	p := r.pull
+	for some := range slices.Chunk(p.obsolete, wantKeys) {
+		var items []attune.Change
+		for _, c := range r.evictionsOf(some) {
+			p.evicted++
+			switch {
+			case p.apart:
+				p.aside.add(&c)
+			case r.state.Replica.IsRule(c.Key.Hash):
+				p.obsoleteRules = append(p.obsoleteRules, c)
+			default:
+				items = append(items, c)
+			}
+		}
+		r.state.MergeAll(slices.Values(items), horizon)
+	}
+	p.obsolete = p.obsolete[:0]
+}
+
+// evictionsOf returns evictions of those items that are unchanged.
+func (r *Reconciler) evictionsOf(items []sketch.Item) (cs []attune.Change) {
+	for _, it := range items {
 		r.buf = r.state.Replica.Fetch(it.Key, r.buf, func(h replica.Held) {
 			if uint64(h.Mark) == it.Mark && !h.Item.Deleted {
 				v := h.Item.Version
 				cs = append(cs, attune.Change{Key: attune.Key{Hash: h.Key.Hash}, Item: attune.Item{Deleted: true, Version: v}, Prior: v})
 			}
 		})
-	}
-	if len(cs) > 0 {
-		r.stats.Obsolete += uint64(len(cs))
-		r.state.Log.Warn("dropped items that peers deleted, or never received, while this controller was absent longer than tombstone-max-age", zap.Int("items", len(cs)))
 	}
 	return cs
 }
@@ -137,6 +150,10 @@ func (r *Reconciler) succeed(now time.Duration) {
 	r.stats.Done++
 	r.stats.Differing = uint64(p.differing)
 	r.stats.Repaired += uint64(p.applied)
+	r.stats.Obsolete += uint64(p.evicted)
+	if p.evicted > 0 {
+		r.state.Log.Warn("dropped items that peers deleted, evicted or never received while this controller was absent, and of which they keep no tombstones", zap.Int("items", p.evicted))
+	}
 	r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff)
 	if p.moved || p.applied > 0 {
 		r.backoff = 0

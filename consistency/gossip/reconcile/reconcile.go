@@ -36,6 +36,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
@@ -168,10 +169,12 @@ type pull struct {
 
 	// Records received.
 	aside    aside
-	obsolete []sketch.Item // items that only this member has, at or below the source's horizon
+	obsolete []sketch.Item // items that only this member has, at or below the source's horizon; of one response
+	// obsoleteRules are evictions that wait for the end of the round, or flushed items would return for a moment.
+	obsoleteRules []attune.Change
 
-	differing, applied int
-	moved              bool
+	differing, applied, evicted int
+	moved                       bool
 }
 
 // difference is how the items of a peer differ from those here, and since when.
@@ -340,7 +343,7 @@ func (r *Reconciler) nextRound(now time.Duration) {
 		return
 	}
 	p.cells, p.parts, p.next, p.waiting, p.finished = firstCells, 0, 0, 0, false
-	p.again, p.wants, p.obsolete = nil, nil, nil
+	p.again, p.wants, p.obsoleteRules = nil, nil, nil
 	r.askNext(now)
 }
 
@@ -474,6 +477,8 @@ func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
 		r.fail(errPeerFrame, now)
 		return
 	}
+	r.evictObsolete(a.horizon)
+	p.aside.fit(r.state.Aside, r.state.Replica.Spill())
 	p.paused = p.done != nil && r.rate.Take(len(body)) > peers.DigestEvery
 	if !p.paused {
 		r.askNext(now)

@@ -473,3 +473,33 @@ func TestSimPullSpillsWhatDoesNotFit(t *testing.T) {
 		t.Errorf("%d bytes are left", used)
 	}
 }
+
+// A full cache evicts old items, whose tombstones any pass drops. A member that has missed that must neither list all of
+// these items, nor keep tombstones for them.
+func TestSimPullDropsObsoleteItemsWithoutTombstones(t *testing.T) {
+	const n = 30_000
+	for _, causal := range []bool{false, true} {
+		s := newPair(t, causal)
+		source, here := s.source.state, s.puller.state.Replica
+		stock(n, s.puller)
+		rule, _ := here.PrefixRule([]byte("stock"))
+		rule.Stamp(s.puller.state.Clock.Stamp(s.now, 0))
+		s.puller.state.Merge(&rule, s.now)
+		s.run(time.Second)
+		source.SetHorizon(source.Clock.Stamp(s.now, 0))
+		for i := range n {
+			s.source.set(fmt.Sprint("new", i), []byte("v"))
+		}
+		s.intercept = func(byte, []byte) bool {
+			tookEffect := here.Prefixes() == 0 || (causal && here.Len() != n)
+			if listed := len(s.puller.pull.obsolete); listed > 0 || here.Tombstones() > 1 || tookEffect {
+				t.Fatalf("causal %t: %d items are listed, beside %+v", causal, listed, here.Stats())
+			}
+			return false
+		}
+		s.mustSync()
+		if dropped := s.puller.Stats().Obsolete; here.Len() != n || here.Tombstones() != 0 || dropped != n+1 {
+			t.Errorf("causal %t: %d items were dropped, and %+v is left", causal, dropped, here.Stats())
+		}
+	}
+}

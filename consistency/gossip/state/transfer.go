@@ -108,9 +108,15 @@ func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []
 	// Flush first: it invalidates older versions of any origin, and no local write can
 	// intervene.
 	s.RaiseFloor(floor)
-	changes := s.withUpdates(entries, between)
+	n = s.MergeAll(s.withUpdates(entries, between), t.Horizon)
+	return n, s.adopt(t, between, now)
+}
+
+// MergeAll is [replica.Replica.MergeAll] for entries of a reconciliation. It iterates over them twice, and returns how
+// many were newer.
+func (s *State) MergeAll(changes iter.Seq[attune.Change], horizon attune.Version) (n int) {
 	var applied []bool
-	s.Replica.MergeAll(changes, func(c *attune.Change, was, is replica.Mark, ok bool, _ error) {
+	s.Replica.MergeAll(changes, horizon, func(c *attune.Change, was, is replica.Mark, ok bool, _ error) {
 		applied = append(applied, ok)
 		if ok {
 			s.updateSketch(c.Key.Hash, was, is)
@@ -127,7 +133,7 @@ func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []
 		}
 		applied = applied[1:]
 	}
-	return n, s.adopt(t, between, now)
+	return n
 }
 
 // withUpdates yields the entries, and then the changes of the updates.
