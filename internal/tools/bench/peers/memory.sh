@@ -133,6 +133,26 @@ pause() {
 	kill -CONT "${our_pids[2]}"
 }
 
+# caught_up I: waits until that controller has new writes of the first two, in all shards. At causal and eventual it is
+# ready long before it has reconciled.
+caught_up() {
+	await python3 -c '
+import socket, sys, time
+*writers, reader = (socket.create_connection(tuple(a.split(":")), 5).makefile("rwb") for a in sys.argv[1:])
+def ask(c, command):
+    c.write(command)
+    c.flush()
+    return c.readline()
+keys = [b"%d-%d" % (time.time_ns(), k) for k in range(100)]
+for i, key in enumerate(keys):
+    ask(writers[i % 2], b"ms %s 0\r\n\r\n" % key)
+time.sleep(0.5)
+answers = [[ask(c, b"mg %s\r\n" % key) for key in keys] for c in (writers[0], reader)]
+sys.exit(answers[0] != answers[1] or b"HD\r\n" not in answers[1])
+' "${ours[@]:0:2}" "${ours[$1]}"
+	await curl -fs "http://${our_admin[$1]}/readyz"
+}
+
 peak() { # PID...; prints the highest resident memory that one of them has had, in MiB
 	local pid
 	for pid in "$@"; do awk '/^VmHWM/ { print int($2 / 1024) }' "/proc/$pid/status"; done | sort -n | tail -1
@@ -155,8 +175,8 @@ measure() { # level:shards LOAD
 	large) conns=100 && loads sets --conns 300 --pipeline 1 --value-size 1000000 ;;
 	slow) conns=43 && slow ;;
 	deletes) deletes ;;
-	pause) targets=("${ours[@]:0:2}") && beside pause && await curl -fs "http://${our_admin[2]}/readyz" ;;
-	join) beside join_controller "${flags[@]}" ;;
+	pause) targets=("${ours[@]:0:2}") && beside pause && caught_up 2 ;;
+	join) beside join_controller "${flags[@]}" && caught_up 3 ;;
 	snapshot) beside "$ATTUNE" snapshot save "$data/snapshot" --admin "${our_admin[0]}" ;;
 	reshard) beside "$ATTUNE" shards 16 --admin "${our_admin[0]}" ;;
 	*) echo "unknown load: $2" >&2 && exit 2 ;;
