@@ -131,6 +131,7 @@ func TestSimFollowerChecksItsBackendWithinATurn(t *testing.T) {
 	n.boot(false)
 	s.run(s.now + 5*time.Second)
 	leader.logMemory.SetLimit(1 << 30)
+	s.perByte, leader.busy = time.Nanosecond, make(map[uint64]time.Duration) // appends then arrive in order
 	n.paused = true
 	for i := range writes {
 		leader.submit(group.Write, time.Second, leader.op(attune.Set, fmt.Sprint(i), strings.Repeat("v", size)))
