@@ -21,6 +21,9 @@ type origin struct {
 
 const originSize = int64(unsafe.Sizeof(origin{}))
 
+// OriginBytes is the further memory of an item that was touched, or whose cas differs from its version.
+const OriginBytes = originSize
+
 // originOf returns the stored version, the cas and the flags of an entry. A tombstone has only flags.
 func (s *segment) originOf(e *entry) origin {
 	switch {

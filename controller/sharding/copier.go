@@ -59,6 +59,12 @@ type copier struct {
 	newest attune.Version // the newest version that the target has given a copy; guarded by mu
 }
 
+// copiesBytes estimates the memory of the copies of all items of r. A copy is larger, as it keeps the cas of its item.
+func copiesBytes(r *replica.Replica) int64 { return r.Usage() + replica.OriginBytes*int64(r.Len()) }
+
+// copierBytes estimates the memory of a copier of r: see keyTexts.
+func copierBytes(r *replica.Replica) int64 { return r.KeyBytes() + 15*int64(r.Len()) }
+
 // newCopier returns a copier from old to the shards of to, for the keys that selects accepts. It begins to track the
 // changes of old at once.
 func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {

@@ -4,7 +4,6 @@ import (
 	"iter"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/replica"
 )
 
 // keyTexts is a set of keys that finds the text of a key by its hash. A copier has all keys of a shard in one. It takes
@@ -14,9 +13,6 @@ type keyTexts struct {
 	// The parts grow separately, so that no call of add takes long, or needs the memory of the set twice.
 	parts [256]keyTable
 }
-
-// keyTextsBytes estimates the memory of a set of all keys of r.
-func keyTextsBytes(r *replica.Replica) int64 { return r.KeyBytes() + 15*int64(r.Len()) }
 
 // keyTable is a hash table with linear probing. It stores no hashes, as they follow from the texts.
 type keyTable struct {

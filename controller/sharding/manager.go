@@ -63,6 +63,7 @@ type Manager struct {
 	mu         sync.Mutex            // guards the next group
 	version    attune.Version        // the version of the map item that was read last
 	conf       *config.Config        // the settings last applied to the replicas
+	hotCache   int64                 // the result of hotCacheOf that the replicas have
 	replicas   map[int]*localReplica // by number of the shard
 	changed    bool                  // replicas has changed since the last reconcile
 	cleaned    map[int]bool          // shards that are not local, and whose directories were cleaned up
@@ -201,8 +202,10 @@ func (mgr *Manager) reconcile() {
 			next.Local[i+1] = rep.sh
 		}
 	}
-	if conf := mgr.env.InUse(); mgr.changed || conf != mgr.conf || next.Map != was.Map || !slices.Equal(next.Local, was.Local) {
-		mgr.changed, mgr.conf = false, conf
+	conf := mgr.env.InUse()
+	newSettings := conf != mgr.conf || mgr.hotCacheOf(conf) != mgr.hotCache
+	if mgr.changed || newSettings || next.Map != was.Map || !slices.Equal(next.Local, was.Local) {
+		mgr.changed, mgr.conf, mgr.hotCache = false, conf, mgr.hotCacheOf(conf)
 		mgr.divideDisks(next.Map)
 		mgr.tune(next.Map)
 		mgr.router.Publish(&next)

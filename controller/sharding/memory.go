@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
@@ -143,6 +144,14 @@ func (mgr *Manager) memoryOf(m *placement.Map, space *placement.Space) int64 {
 	return mgr.conf.MemoryLimit / 100 * int64(spaces.Table().Share(&space.Keyspace))
 }
 
+// hotCacheOf returns the bytes of the hot caches of all replicas. During a resharding the old shard has that memory.
+func (mgr *Manager) hotCacheOf(c *config.Config) int64 {
+	if !mgr.live.Load() {
+		return 0
+	}
+	return c.HotCache
+}
+
 // tune applies the settings to the replicas. mgr.mu is held.
 func (mgr *Manager) tune(m *placement.Map) {
 	for number, rep := range mgr.replicas {
@@ -152,7 +161,7 @@ func (mgr *Manager) tune(m *placement.Map) {
 		}
 		rep.share = mgr.memoryOf(m, space) / int64(m.MostHeld(number))
 		rep.sh.Tune(mgr.conf, &space.Keyspace)
-		rep.sh.Replica.ResizeHot(mgr.conf.HotCache / int64(len(mgr.replicas)))
+		rep.sh.Replica.ResizeHot(mgr.hotCache / int64(len(mgr.replicas)))
 	}
 }
 

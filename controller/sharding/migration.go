@@ -231,15 +231,13 @@ func (m *migration) open(ctx context.Context) error {
 // checkMemory returns an error unless a second copy of the keyspace fits within the memory limit. A new keyspace always
 // passes, because it has its own share of the memory from the beginning.
 func (m *migration) checkMemory() error {
-	var need, texts int64
+	var need int64
 	for sh := range m.manager.table().Serving() {
 		need += sh.Replica.Usage()
 		if m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
-			need += sh.Replica.Usage()
-			texts += keyTextsBytes(sh.Replica)
+			need += copiesBytes(sh.Replica) + copierBytes(sh.Replica)
 		}
 	}
-	need += max(texts-m.manager.env.Budget.Copies(), 0)
 	if limit := m.manager.env.InUse().MemoryLimit; limit > 0 && need > limit && m.from.Prefix == m.shardMap.Migration.Prefix {
 		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // What a resharding or a migration does to items when nothing fails.
@@ -85,6 +86,37 @@ func TestSimReshardingRefusesAndFlushes(t *testing.T) {
 		w.must(w.reshard(m, 2, 1))
 		w.awaitShards()
 		w.must(errors.Join(flushed, w.have(old, ""), w.have([]string{"after"}, "a")))
+	})
+}
+
+// The keys that a copier keeps, and the caches of the new stores, must fit beside the copies. The hot cache exists once.
+func TestSimReshardingCountsKeysAndCaches(t *testing.T) {
+	const n = 4000 // whose keys take 1 MiB
+	limit := func(bytes int64) func(*controller.Config) {
+		return func(c *controller.Config) {
+			c.Backend = "pebble://" + c.DataDir + "/pebble"
+			c.MemoryLimit = kvadapter.PebbleMemory(c.Backend) + bytes
+		}
+	}
+	simulate(t, shape{level: linearizable, controllers: 1, durable: true, tune: limit(5 << 19)}, func(w *world) {
+		m, all := w.n(1), keys(strings.Repeat("k", 240), n)
+		w.crowd(1, 1, w.machines, all, 1)
+		if err := w.reshard(m, 2, 1); err == nil || !strings.Contains(err.Error(), "raise memory-limit") {
+			w.t.Fatalf("without room for the keys: %v", err)
+		}
+		w.tune = limit(4 << 20)
+		w.restart(m)
+		w.awaitHealthy()
+		w.onStep.Store(new(func(*machine, config.Change, int) { time.Sleep(100 * time.Millisecond) })) // the copies are stored
+		w.must(w.reshard(m, 2, 1))
+		w.awaitShards()
+		time.Sleep(time.Second)
+		before := w.stat(m, "hot_bytes")
+		w.crowd(1, 1, w.machines, all[:10], 1)
+		time.Sleep(time.Second)
+		if after := w.stat(m, "hot_bytes"); before > 10*n || after <= before { // awaitShards writes some keys, too
+			w.t.Errorf("the new shards have cached %d bytes of copies, and %d after further writes", before, after)
+		}
 	})
 }
 

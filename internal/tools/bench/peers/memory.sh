@@ -160,8 +160,8 @@ peak() { # PID...; prints the highest resident memory that one of them has had, 
 
 measure() { # level:shards LOAD
 	local shards=${1#*:} conns=20 keys=100000000
-	[ "$2" != reshard ] || keys=$((MEMORY * 400000 / (VALUE + 100)))
-	[ "$2" != reshard ] || [ "$BACKEND" = embedded ] || keys=$((MEMORY * 400000 / 70))
+	[ "$2" != reshard ] || keys=$((MEMORY * 400000 / (VALUE + 110)))
+	[ "$2" != reshard ] || [ "$BACKEND" = embedded ] || keys=$((MEMORY * 400000 / 110))
 	directory "${TMPDIR:-/tmp}"
 	data=$dir
 	backends
