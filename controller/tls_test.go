@@ -338,3 +338,19 @@ func TestCertificateIsExchanged(t *testing.T) {
 	p.dial(t, n, nil).ask("mn\r\n", "MN\r\n")
 	dial(t, start(t, testConfig())).ask("refresh_certs\r\n", "Error TLS not enabled\r\n")
 }
+
+func TestIdleTLSConnectionsKeepNoResponse(t *testing.T) {
+	const clients, size = 40, 1 << 20
+	p := newPKI(t)
+	n, value := start(t, p.config()), pattern(size, 1)
+	plain(t, n).set("big", value)
+	before := heapInUse()
+	for range clients {
+		if got := p.dial(t, n, nil).get("big"); string(got) != string(value) {
+			t.Fatalf("got %d other bytes", len(got))
+		}
+	}
+	if grown := heapInUse() - before; grown > clients*size/2 {
+		t.Errorf("%d idle clients hold %d MiB of heap", clients, grown>>20)
+	}
+}

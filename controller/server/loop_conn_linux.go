@@ -128,7 +128,7 @@ func (l *loop) pump(lc *loopConn) bool {
 		if size := lc.s.out.size; size > 0 {
 			lc.unsent = lc.s.out.take()
 			if lc.tls != nil {
-				l.encrypt(lc)
+				l.encrypt(lc, size)
 			}
 			if !l.gather(lc) && !l.send(lc) {
 				return false
@@ -223,6 +223,7 @@ func (l *loop) send(lc *loopConn) bool {
 func (lc *loopConn) dropSent(n int) {
 	for len(lc.unsent) > 0 && n >= len(lc.unsent[0]) {
 		n -= len(lc.unsent[0])
+		lc.unsent[0] = nil // or an idle TLS connection would keep its last ciphertext
 		lc.unsent = lc.unsent[1:]
 	}
 	if n > 0 {

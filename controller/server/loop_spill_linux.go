@@ -46,6 +46,7 @@ func (lc *loopConn) spillUnsent(file *spill.File) bool {
 		}
 		lc.spilled = append(lc.spilled, chunk)
 	}
+	clear(lc.unsent)
 	lc.unsent = [][]byte{first}
 	return true
 }

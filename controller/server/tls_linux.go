@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/rawio"
 )
 
@@ -81,10 +82,14 @@ func (lc *loopConn) readPlaintext() (got int) {
 	return got
 }
 
-// encrypt encrypts the responses in lc.unsent.
-func (l *loop) encrypt(lc *loopConn) {
+// encrypt encrypts the responses in lc.unsent, which have size bytes.
+func (l *loop) encrypt(lc *loopConn, size int) {
 	at := lc.tls.at
-	at.out = append(l.cipherOut[:0], at.out...) // at.out may hold the response to a TLS key update
+	out := l.cipherOut
+	if size > keepBuffer { // growing it record by record would leave several times as much garbage
+		out = budget.Uncleared(size + size/32)
+	}
+	at.out = append(out[:0], at.out...) // at.out may hold the response to a TLS key update
 	for _, seg := range lc.unsent {
 		if len(seg) > 0 {
 			_, _ = lc.tls.Write(seg) // into memory; the next read reports a TLS failure
@@ -93,16 +98,17 @@ func (l *loop) encrypt(lc *loopConn) {
 	lc.s.out.release()
 	lc.tls.reply[0] = at.out
 	lc.unsent = lc.tls.reply[:]
-	l.cipherOut, at.out = at.out[:0], nil
-	if cap(l.cipherOut) > keepBuffer {
-		l.cipherOut = nil
+	if cap(at.out) <= keepBuffer {
+		l.cipherOut = at.out[:0]
 	}
+	at.out = nil
 }
 
-// keepCipherOut copies the ciphertext that the socket has not accepted out of the loop's buffer.
+// keepCipherOut copies the ciphertext that the socket has not accepted out of the loop's buffer. A longer rest
+// than keepBuffer is not in that buffer.
 func (lc *loopConn) keepCipherOut() {
-	if lc.tls != nil && len(lc.unsent) > 0 {
-		lc.unsent = [][]byte{bytes.Clone(lc.unsent[0])}
+	if lc.tls != nil && len(lc.unsent) > 0 && len(lc.unsent[0]) <= keepBuffer {
+		lc.unsent[0] = bytes.Clone(lc.unsent[0])
 	}
 }
 
