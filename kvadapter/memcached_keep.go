@@ -25,7 +25,7 @@ func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	clock := s.clock.Load()
 	if clock == 0 && s.clock.CompareAndSwap(0, clockUnknown) {
 		s.limit.wanted.Store(true)
-		s.queryLimit()
+		s.tasks.run(&s.limit.asking, s.queryLimit)
 	}
 	if clock <= 0 {
 		return 0

@@ -39,43 +39,48 @@ func (l *memcachedLimit) fits(size int) bool {
 	return int64(size) <= maxSize || (maxSize == 0 && size <= memcachedItemSize)
 }
 
-// queryLimit starts a background query of the server's item size limit and time, unless a query is running.
-func (s *memcachedServer) queryLimit() {
+// queryLimit asks for the server's item size limit and time.
+func (s *memcachedServer) queryLimit(ctx context.Context) {
 	l := &s.limit
-	s.tasks.run(&l.asking, func(ctx context.Context) {
-		maxSize := int64(memcachedItemSize) // if not reported, as by a proxy
-		err := s.ask(ctx, "stats settings", s.timeout, func(line []byte) (bool, error) {
-			if digits, ok := bytes.CutPrefix(line, []byte("STAT item_size_max ")); ok {
-				n, err := strconv.ParseInt(string(digits), 10, 64)
-				if err != nil || n <= 0 {
-					return false, s.badResponse(line)
-				}
-				maxSize = n
+	maxSize := int64(memcachedItemSize) // if not reported, as by a proxy
+	err := s.ask(ctx, "stats settings", s.timeout, func(line []byte) (bool, error) {
+		if digits, ok := bytes.CutPrefix(line, []byte("STAT item_size_max ")); ok {
+			n, err := strconv.ParseInt(string(digits), 10, 64)
+			if err != nil || n <= 0 {
+				return false, s.badResponse(line)
 			}
-			return bytes.HasPrefix(line, []byte("STAT ")), nil
-		})
-		switch {
-		case err == nil:
-			l.maxSize.Store(maxSize)
-		case errors.Is(err, errNoAnswer):
-			// A limit that is known stays: the server may only be stopping.
-			l.maxSize.CompareAndSwap(0, maxSize)
-		default:
-			l.retry.Store(int64(time.Since(s.created) + limitPause))
+			maxSize = n
 		}
-		_, _ = s.items(ctx) // also reads the time; a proxy may omit it
+		return bytes.HasPrefix(line, []byte("STAT ")), nil
 	})
+	switch {
+	case err == nil:
+		l.maxSize.Store(maxSize)
+	case errors.Is(err, errNoAnswer):
+		// A limit that is known stays: the server may only be stopping.
+		l.maxSize.CompareAndSwap(0, maxSize)
+	default:
+		l.retry.Store(int64(time.Since(s.created) + limitPause))
+	}
+	_, _ = s.items(ctx) // also reads the time; a proxy may omit it
 }
 
 // wantLimit queries an unknown limit unless the server is down, and enables later queries.
 func (s *memcachedServer) wantLimit() {
-	if s.limit.maxSize.Load() != 0 || s.down.Load() != nil {
+	if !s.limitIsDue() {
 		return
 	}
-	if time.Since(s.created) >= time.Duration(s.limit.retry.Load()) {
-		s.limit.wanted.Store(true)
-		s.queryLimit()
-	}
+	s.limit.wanted.Store(true)
+	s.tasks.run(&s.limit.asking, func(ctx context.Context) {
+		if s.limitIsDue() { // another query may have ended since the first check
+			s.queryLimit(ctx)
+		}
+	})
+}
+
+func (s *memcachedServer) limitIsDue() bool {
+	unknown := s.limit.maxSize.Load() == 0 && s.down.Load() == nil
+	return unknown && time.Since(s.created) >= time.Duration(s.limit.retry.Load())
 }
 
 // Takes implements Expirer.

@@ -376,7 +376,7 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 		return nil, err
 	}
 	if s.limit.wanted.Load() {
-		s.queryLimit()
+		s.tasks.run(&s.limit.asking, s.queryLimit)
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = nc.SetDeadline(deadline) // cannot fail on an open connection
