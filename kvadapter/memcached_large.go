@@ -83,6 +83,9 @@ func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) e
 			return err
 		}
 		_, err := s.readOutcomes(c.in, []*memcachedWrite{set})
+		if err != nil && set.err != nil {
+			return set.err // the server has refused it, so it is not sent again
+		}
 		return err
 	})
 	if set.err != nil {

@@ -64,3 +64,18 @@ func TestMemcachedThatForbidsListing(t *testing.T) {
 	_, err := listed(t, openMemcached(t, attunetest.StartMemcached(t, "-X").Addr, "?timeout=2m"))
 	mustFail(t, err, kvadapter.ErrUnavailable, "without -X")
 }
+
+func TestLargeWriteThatAProxyRefusesIsSentOnce(t *testing.T) {
+	t.Parallel()
+	l := listen(t)
+	serveEach(t, l, func(nc net.Conn) {
+		io.WriteString(nc, "SERVER_ERROR Connection refused\r\n")
+		io.Copy(io.Discard, nc)
+	})
+	b := openMemcached(t, l.Addr().String(), "?timeout=10s")
+	err := b.Put(t.Context(), mkey("k"), mrec(1, string(make([]byte, kvadapter.Large))))
+	mustFail(t, err, kvadapter.ErrUnavailable, "Connection refused")
+	if dials := mstat(t, b, "server_0_dials"); dials != 1 {
+		t.Errorf("it was sent on %d connections", dials)
+	}
+}
