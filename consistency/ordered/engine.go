@@ -96,7 +96,8 @@ type Engine struct {
 	sharer     *sharer // nil without Options.Rounds
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
-	stopCopy   func() // see startCopy; only the loop uses it
+	stopCopy   func()                           // see startCopy; only the loop uses it
+	fetched    atomic.Pointer[replica.Prepared] // an index that the core has not received yet
 
 	ready  chan struct{} // closed by the loop when the level is first served
 	status atomic.Pointer[Status]
@@ -320,6 +321,9 @@ func (e *Engine) stop() {
 // release waits for the goroutines that stop has ended, and closes the engine's resources.
 func (e *Engine) release() error {
 	e.tasks.Wait()
+	if index := e.fetched.Swap(nil); index != nil {
+		index.Close()
+	}
 	e.logMemory.Hold(0)
 	e.replica.Queue().Close()
 	end := e.store.Close

@@ -67,7 +67,8 @@ func (e *Engine) fetchIndex(f *group.IndexFetch) {
 		index, err = e.replica.Prepare(r)
 		r.Close()
 	}
-	e.loop.post(func(c *group.Core) { c.IndexFetched(f, index, err) })
+	e.fetched.Store(index)
+	e.loop.post(func(c *group.Core) { c.IndexFetched(f, e.fetched.Swap(nil), err) })
 }
 
 // stream requests a stream from a member. If that member is unreachable, another member relays the stream.
