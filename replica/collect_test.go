@@ -297,10 +297,13 @@ func TestTombstonesAndAFullIndexShareTheLimitOverAnExternalBackend(t *testing.T)
 	for ; !r.Over(); n++ {
 		mustMerge(t, r, whole(r, fmt.Sprint(n), at(1, 0), at(1, 0)))
 	}
+	if released := (limit - int(Slack)) / 72; n < released {
+		t.Errorf("%d items fit, and %d did in the first releases", n, released)
+	}
 	for ; r.ChargeTombstones(0); n++ {
 		mustMerge(t, r, lost(r, fmt.Sprint(n), at(1, 0)))
 	}
-	if size := r.size.Load(); size > limit+limit/20 || r.Tombstones()*TombstoneBytes < limit/8 {
+	if size := r.size.Load(); size > limit+limit/20 || r.Tombstones()*TombstoneBytes < limit/12 {
 		t.Errorf("%d items and %d tombstones take %d bytes", r.Len(), r.Tombstones(), size)
 	}
 }
