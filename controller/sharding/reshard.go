@@ -203,7 +203,7 @@ func (r *resharder) check(a *attempt) error {
 		return errFlushPending
 	}
 	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
-	newShards := copiesBytes(old.Replica)*int64(held)/int64(a.Shards) + int64(held)*replica.Slack + kvadapter.PebbleMemory(c.Backend)
+	newShards := copiesBytes(old.Replica)*int64(held)/int64(a.Shards) + int64(held)*replica.Slack
 	need := old.Replica.Usage() + copierBytes(old.Replica) + newShards
 	if c.MemoryLimit > 0 && need > c.MemoryLimit {
 		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)

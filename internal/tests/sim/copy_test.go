@@ -12,7 +12,6 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // What a resharding or a migration does to items when nothing fails.
@@ -89,22 +88,22 @@ func TestSimReshardingRefusesAndFlushes(t *testing.T) {
 	})
 }
 
-// The keys that a copier keeps, and the caches of the new stores, must fit beside the copies. The hot cache exists once.
+// The keys that a copier keeps must fit beside the copies. The hot cache exists once.
 func TestSimReshardingCountsKeysAndCaches(t *testing.T) {
-	const n = 4000 // whose keys take 1 MiB
+	const n = 20_000 // whose keys take 5 MiB
 	limit := func(bytes int64) func(*controller.Config) {
 		return func(c *controller.Config) {
 			c.Backend = "pebble://" + c.DataDir + "/pebble"
-			c.MemoryLimit = kvadapter.PebbleMemory(c.Backend) + bytes
+			c.MemoryLimit = bytes
 		}
 	}
-	simulate(t, shape{level: linearizable, controllers: 1, durable: true, tune: limit(5 << 19)}, func(w *world) {
+	simulate(t, shape{level: linearizable, controllers: 1, durable: true, tune: limit(8 << 20)}, func(w *world) {
 		m, all := w.n(1), keys(strings.Repeat("k", 240), n)
 		w.crowd(1, 1, w.machines, all, 1)
 		if err := w.reshard(m, 2, 1); err == nil || !strings.Contains(err.Error(), "raise memory-limit") {
 			w.t.Fatalf("without room for the keys: %v", err)
 		}
-		w.tune = limit(4 << 20)
+		w.tune = limit(16 << 20)
 		w.restart(m)
 		w.awaitHealthy()
 		w.onStep.Store(new(func(*machine, config.Change, int) { time.Sleep(100 * time.Millisecond) })) // the copies are stored
