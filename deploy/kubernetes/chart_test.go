@@ -117,13 +117,17 @@ func TestLint(t *testing.T) {
 
 func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 	defaults, all := decode(t, read(t, "chart/values.yaml")), decode(t, read(t, "testdata/all.yaml"))
-	with, err := kubernetes.Render("shop", "cache", all)
-	check(t, err)
 	for name, field := range specSchema(t)["properties"].(values) {
 		if d, ok := field.(values)["default"]; defaults[name] == nil || (ok && d != defaults[name]) {
 			t.Errorf("%s is %v in the chart, and %v in the resource", name, defaults[name], d)
 		}
-		rest := maps.Clone(all)
+		given := all
+		if name == "temporaryVolume" { // it applies only without storage
+			given = values{name: true}
+		}
+		with, err := kubernetes.Render("shop", "cache", given)
+		check(t, err)
+		rest := maps.Clone(given)
 		delete(rest, name)
 		without, err := kubernetes.Render("shop", "cache", rest)
 		check(t, err)
