@@ -166,7 +166,7 @@ func (o *verifyOptions) encrypt(dir string) error {
 	if err != nil {
 		return err
 	}
-	o.local.Access = login
+	o.local.Access, o.local.Login = login, url.UserPassword(login.User, login.Password)
 	o.local.Args = []string{
 		"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca, "--auth-file", authFile,
 		"--peer-tls", "require", "--gossip-key-file", filepath.Join(dir, "gossip.key"), "--admin-tls", "accept",
@@ -175,7 +175,7 @@ func (o *verifyOptions) encrypt(dir string) error {
 		o.local.Store = "memcacheds://{memcached}?ca=" + url.QueryEscape(ca)
 		o.local.Memcached = []string{"-Z", "-o", "ssl_chain_cert=" + cert + ",ssl_key=" + key}
 	}
-	return os.WriteFile(authFile, []byte(line), 0o600)
+	return os.WriteFile(authFile, []byte("http\n"+line), 0o600)
 }
 
 // run tests a cluster and writes the report.

@@ -1,10 +1,12 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
@@ -71,4 +73,37 @@ func TestSimForwardedReadsStayInTheZone(t *testing.T) {
 		w.kill(w.n(3))
 		w.awaitValues(keys("hot", 1), w.do(w.n(1), history.Op{Kind: history.Get, Key: "hot0"}).Value)
 	})
+}
+
+// With write-acks = 1, a forwarded write is acknowledged when one holder has it, and is lost with that holder, although
+// the controller of its client lives. With 2 it survives.
+func TestSimForwardedWriteAndKilledHolder(t *testing.T) {
+	for acks, want := range map[int]history.Status{1: history.Miss, 2: history.Hit} {
+		t.Run(fmt.Sprint("acks=", acks), func(t *testing.T) {
+			s := shape{controllers: 3, replicas: 2, keyspaces: `"" shards=1`, tune: func(c *controller.Config) { c.WriteAcks = acks }}
+			everyLevel(t, []consistency.Level{causal, eventual}, s, func(w *world) {
+				holders := w.holders(w.firstShard())
+				at := w.bystander(holders...)
+				w.say(at, "set first 0 0 1\r\nv\r\n", "STORED\r\n")
+				time.Sleep(history.ReplicationDelay)
+				if acks == 1 {
+					w.breakLink(holders[0], holders[1])
+				}
+				w.say(at, "set last 0 0 1\r\nv\r\n", "STORED\r\n")
+				get := history.Op{Kind: history.Get, Key: "last"}
+				victim := holders[slices.IndexFunc(holders, func(m *machine) bool { return w.do(m, get).Status == history.Hit })]
+				w.resetConnections(victim) // or its kernel would still deliver the write
+				w.kill(victim)
+				w.heal()
+				w.start(victim)
+				w.awaitHealthy()
+				w.must(w.have([]string{"first"}, "v"))
+				for _, m := range w.machines {
+					if out := w.do(m, get); out.Status != want {
+						w.t.Errorf("%v has %v, want %v", m, out, want)
+					}
+				}
+			})
+		})
+	}
 }

@@ -189,6 +189,9 @@ type Loss struct {
 	At   int64 // by the clock of the history
 	// Kept: its acknowledged writes are safe, on its disk or on other controllers.
 	Kept bool
+	// Executes reports whether the controller may have executed the commands for a key that clients sent to another
+	// one, because only the former had the key's shard. It is nil if every controller has all keys.
+	Executes func(at, key string) bool
 }
 
 // MayLose reports whether the data that an event wrote or read may be lost with a killed
@@ -196,12 +199,20 @@ type Loss struct {
 // not acknowledged yet. See [Rules].
 func MayLose(losses []Loss, e Event) bool {
 	return slices.ContainsFunc(losses, func(l Loss) bool {
-		justBefore := e.Return <= l.At && e.Return > l.At-int64(ReplicationDelay)
-		return e.Node == l.Node && justBefore && losable(l, &e)
+		if !l.affects(&e) {
+			return false
+		}
+		if e.Node == l.Node {
+			return e.Return <= l.At
+		}
+		// The response to a forwarded command may still have been on its way.
+		return l.Executes != nil && l.Executes(e.Node, e.Op.Key)
 	})
 }
 
-// losable reports whether a Loss can affect a command of its time: any, or only a read if acknowledged writes are kept.
-func losable(l Loss, e *Event) bool {
-	return !l.Kept || e.Op.Kind == Get
+// affects reports whether a command ran so shortly before l that its data may not have been replicated. If
+// acknowledged writes are kept, that concerns only reads.
+func (l Loss) affects(e *Event) bool {
+	justBefore := e.Call <= l.At && e.Return > l.At-int64(ReplicationDelay)
+	return justBefore && (!l.Kept || e.Op.Kind == Get)
 }

@@ -81,9 +81,7 @@ func (r *ReadRules) fresh(o ReadOptions) bool {
 // mayLose reports whether the version of e may be lost with a killed controller: with any of them,
 // as commands are forwarded.
 func (r *ReadRules) mayLose(e *Event) bool {
-	return Leaderless(r.Level) && slices.ContainsFunc(r.Losses, func(l Loss) bool {
-		return e.Call <= l.At && e.Return > l.At-int64(ReplicationDelay) && losable(l, e)
-	})
+	return Leaderless(r.Level) && slices.ContainsFunc(r.Losses, func(l Loss) bool { return l.affects(e) })
 }
 
 // ReadsAsAsked returns an error for a read that returns less than its options demand:

@@ -132,3 +132,33 @@ func TestSettled(t *testing.T) {
 		t.Error("a removed item reappeared in a later survey undetected")
 	}
 }
+
+// A kill excuses only what the killed controller itself may have executed in its last moments.
+func TestMayLose(t *testing.T) {
+	const killed = 10 * int64(ReplicationDelay)
+	executes := func(at, key string) bool { return at == "proxy" && key == "its" }
+	for _, c := range []struct {
+		node, key string
+		kind      Kind
+		call, ret int64
+		kept      bool
+		want      bool
+	}{
+		{"victim", "any", Set, killed - 2, killed - 1, false, true},
+		{"victim", "any", Set, killed - 2, killed - 1, true, false},
+		{"victim", "any", Set, killed + 1, killed + 2, false, false},
+		{"proxy", "its", Set, killed - 1, killed + 1, false, true},
+		{"proxy", "its", Set, killed - 1, killed + 1, true, false},
+		{"proxy", "its", Get, killed - 1, killed + 1, true, true},
+		{"proxy", "its", Set, killed + 1, killed + 2, false, false},
+		{"proxy", "its", Set, 1, killed - int64(ReplicationDelay), false, false},
+		{"proxy", "other", Set, killed - 2, killed - 1, false, false},
+		{"holder", "its", Set, killed - 2, killed - 1, false, false},
+	} {
+		loss := Loss{Node: "victim", At: killed, Kept: c.kept, Executes: executes}
+		e := Event{Node: c.node, Op: Op{Kind: c.kind, Key: c.key}, Call: c.call, Return: c.ret}
+		if got := MayLose([]Loss{loss}, e); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
+	}
+}

@@ -52,6 +52,8 @@ type LocalOptions struct {
 	TLS    *tls.Config // for the network between them, if their peer ports use TLS
 	// Access connects clients, which then use TLS; nil: plain TCP without login.
 	Access history.Dialer
+	// Login is the user of Access, for keys over HTTP; nil without Access.
+	Login *url.Userinfo
 	// Memcached are the arguments of the controllers' own memcacheds.
 	Memcached []string
 }
@@ -59,9 +61,9 @@ type LocalOptions struct {
 // Local is a cluster of processes on this machine, started for a test.
 type Local struct {
 	*testbed.Cluster
-	o      LocalOptions
-	kinds  []kind
-	losses []history.Loss
+	o     LocalOptions
+	kinds []kind
+	kills []kill
 }
 
 // kind is a kind of fault. It begins the fault, waits and ends it.
@@ -296,19 +298,14 @@ func (l *Local) incomplete(filled map[string]bool) error {
 // kill kills a controller and starts it again.
 func (b *injector) kill(ctx context.Context) error {
 	b.begin("kill %s", b.one.Name)
-	err := b.one.Kill()
-	b.losses = append(b.losses, history.Loss{Node: b.one.Name, At: b.now()})
+	placement, err := b.Placement()
+	if err != nil {
+		return err
+	}
+	err = b.one.Kill()
+	b.kills = append(b.kills, kill{b.one.Name, b.now(), placement})
 	wait(ctx, b.lasts)
 	return errors.Join(err, b.one.Start())
-}
-
-// lossesAt returns what the kills so far mean for a keyspace at a level.
-func (l *Local) lossesAt(level string) []history.Loss {
-	losses := slices.Clone(l.losses)
-	for i := range losses {
-		losses[i].Kept = l.o.Durable || !history.Leaderless(level)
-	}
-	return losses
 }
 
 // restart stops a controller gracefully and starts it again.

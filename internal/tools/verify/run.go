@@ -428,18 +428,21 @@ func (r *run) judge(lossy bool, faults []Fault) {
 	for _, j := range r.jobs {
 		judging.Go(func() {
 			level := j.space.Level
-			var losses []history.Loss
+			lost := new(losses)
 			if r.Local != nil {
-				losses = r.Local.lossesAt(level)
+				lost = r.Local.lossesAt(level)
 			}
-			rules := history.Rules{Lossy: lossy, MayLose: func(e history.Event) bool { return history.MayLose(losses, e) }}
+			rules := history.Rules{Lossy: lossy, MayLose: lost.mayLose}
 			trial := history.Trial{
 				Level: level, Sharded: j.space.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
 				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(level, faults)}, StableMembers: r.StableMembers && len(faults) == 0,
 				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name, Patience: time.Minute,
-				Deadline: deadline, Overdue: overdue(level, faults, deadline), Losses: losses,
+				Deadline: deadline, Overdue: overdue(level, faults, deadline), Losses: lost.all,
 			}
 			j.findings = trial.Judge()
+			if lost.err != nil {
+				j.findings = append(j.findings, history.Finding{Check: "lost writes", Err: lost.err})
+			}
 			if j.final == nil && j.rec.Workload.Name != history.Expiring.Name {
 				err := fmt.Errorf("%w: not all controllers respond at the end", history.ErrUndecided)
 				j.findings = append(j.findings, history.Finding{Check: "final survey", Err: err})
