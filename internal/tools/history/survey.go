@@ -237,14 +237,12 @@ func Settled(h History, s Survey, r Rules) error {
 		out, _ := s.final(e.Op.Key)
 		return fmt.Errorf("%s\nall controllers had, at %.3f ms: %s: %v\n%v", what, float64(s.End)/1e6, e.Op.Key, out, e)
 	}
+	pending := func(e *Event) bool { return e.Return >= s.Begin }
+	flushed := slices.ContainsFunc(h, func(e Event) bool { return e.Op.Kind == Flush && e.removes() && pending(&e) })
 	for _, key := range s.keys() {
 		out, _ := s.final(key)
 		newest := out.Version // as of s
-		pending := func(e *Event) bool { return e.Return >= s.Begin }
-		removal := slices.ContainsFunc(h, func(e Event) bool {
-			ofKey := e.Op.Kind == Flush || e.Op.Key == key
-			return e.removes() && ofKey && pending(&e)
-		})
+		removal := flushed || slices.ContainsFunc(o.of[key], func(i int) bool { return h[i].removes() && pending(&h[i]) })
 		for _, i := range o.of[key] {
 			if e := &h[i]; !pending(e) {
 				newest = max(newest, o.version[i])
