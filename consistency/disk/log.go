@@ -68,6 +68,12 @@ type Contents interface {
 	Complete() error
 }
 
+// Streamer is Contents whose records may be too long for memory.
+type Streamer interface {
+	// Stream is called in place of Record for a payload above [LongRecord], after its checksum was verified.
+	Stream(typ byte, payload *io.SectionReader) (end uint64, err error)
+}
+
 // OpenLog opens the directory o.Dir, and passes its contents to c. An incomplete directory is set
 // aside, and the data that c received is invalid: see [Log.Identity]. head returns the engine's
 // header for a new segment; it may be nil. Without a directory, and with [None], the log is in

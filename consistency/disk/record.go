@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"math"
 )
 
 // Types of records.
@@ -23,8 +24,11 @@ const (
 const (
 	// HeadLen is the length of a record's head.
 	HeadLen = 13
-	// MaxRecord limits a record, in bytes: far above the largest value or Raft batch.
-	MaxRecord = 1 << 30
+	// MaxRecord limits a record, in bytes: about as much as its head can express. A causal controller writes a whole
+	// reconciliation as one record.
+	MaxRecord = min(math.MaxUint32, math.MaxInt) &^ 0xffff
+	// LongRecord is the size in bytes above which a record is not read into memory for a [Streamer].
+	LongRecord = 4 << 20
 	// readAhead is the size of the buffer for reading files, in bytes.
 	readAhead = 256 << 10
 )
@@ -90,6 +94,8 @@ type records struct {
 	head  [HeadLen]byte
 	buf   []byte
 	bad   *badRecord
+	// skipsLong makes next return nil for a payload above LongRecord, which it has verified.
+	skipsLong bool
 }
 
 func newRecords(r io.ReaderAt, size int64, seed uint32, limit int) *records {
@@ -119,18 +125,30 @@ func (r *records) next() (typ byte, payload []byte, err error) {
 	if n > left-HeadLen {
 		return 0, nil, r.stop(true)
 	}
+	payload, sum, err := r.readPayload(n)
+	if err != nil {
+		return 0, nil, noEOF(err)
+	}
+	if sum != le.Uint32(r.head[4:]) {
+		return 0, nil, r.stop(false)
+	}
+	r.at += HeadLen + n
+	return r.head[8], payload, nil
+}
+
+// readPayload reads n bytes, and returns them and their checksum.
+func (r *records) readPayload(n int64) (payload []byte, sum uint32, err error) {
+	if r.skipsLong && n > LongRecord {
+		hash := crc32.New(castagnoli)
+		_, err = io.CopyN(hash, r.r, n)
+		return nil, hash.Sum32(), err
+	}
 	if int64(cap(r.buf)) < n {
 		r.buf = make([]byte, n)
 	}
 	r.buf = r.buf[:n]
-	if _, err := io.ReadFull(r.r, r.buf); err != nil {
-		return 0, nil, noEOF(err)
-	}
-	if crc32.Checksum(r.buf, castagnoli) != le.Uint32(r.head[4:]) {
-		return 0, nil, r.stop(false)
-	}
-	r.at += HeadLen + n
-	return r.head[8], r.buf, nil
+	_, err = io.ReadFull(r.r, r.buf)
+	return r.buf, crc32.Checksum(r.buf, castagnoli), err
 }
 
 // stop ends the reading at a bad record, because the offset of the next record is unknown.

@@ -107,3 +107,16 @@ func FuzzIdentity(f *testing.F) {
 		}
 	})
 }
+
+func TestLongRecordIsVerifiedWithoutBeingKept(t *testing.T) {
+	record := make([]byte, HeadLen+LongRecord+1)
+	seal(record, TypeBatch, 7, 0)
+	for _, want := range []error{nil, ErrBad} {
+		r := newRecords(bytes.NewReader(record), int64(len(record)), 7, MaxRecord)
+		r.skipsLong = true
+		if _, payload, err := r.next(); payload != nil || !errors.Is(err, want) {
+			t.Errorf("%d bytes and %v, want none and %v", len(payload), err, want)
+		}
+		record[len(record)-1]++
+	}
+}

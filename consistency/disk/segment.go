@@ -126,6 +126,8 @@ func (f *files) readSegment(in *Manifest, n uint64, newest bool, c Contents) (si
 		return 0, 0, err
 	}
 	r := newRecords(file, info.Size(), seedOf(in.Nonce, 'l', n), MaxRecord)
+	streamer, streams := c.(Streamer)
+	r.skipsLong = streams
 	for {
 		at := r.at
 		typ, payload, err := r.next()
@@ -143,6 +145,8 @@ func (f *files) readSegment(in *Manifest, n uint64, newest bool, c Contents) (si
 		case err != nil:
 		case (at == 0) != (typ == TypeHead):
 			err = ErrBad
+		case at > 0 && payload == nil:
+			end, err = streamer.Stream(typ, io.NewSectionReader(file, at+HeadLen, r.at-at-HeadLen))
 		case at > 0:
 			end, err = c.Record(typ, payload)
 		case len(payload) < 16 || le.Uint64(payload) != in.Nonce || le.Uint64(payload[8:]) != n:

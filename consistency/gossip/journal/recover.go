@@ -1,6 +1,9 @@
 package journal
 
 import (
+	"bufio"
+	"io"
+
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/internal/wire"
 )
@@ -34,12 +37,30 @@ func (r *reading) Segment(start uint64, head []byte) (uint64, error) {
 	return start, nil
 }
 
-func (r *reading) Record(typ byte, payload []byte) (uint64, error) {
+// advance moves past a record with a payload of size bytes, and reports whether the state lacks it.
+func (r *reading) advance(size int64) (needed bool) {
 	at := r.at
-	r.at += disk.HeadLen + uint64(len(payload))
+	r.at += disk.HeadLen + uint64(size)
 	r.met = r.met || at == r.from
+	return at >= r.from
+}
+
+var _ disk.Streamer = (*reading)(nil)
+
+func (r *reading) Stream(typ byte, payload *io.SectionReader) (uint64, error) {
+	if typ != disk.TypeBatch {
+		return 0, disk.ErrBad
+	}
+	if !r.advance(payload.Size()) {
+		return r.at, nil
+	}
+	return r.at, eachStreamed(payload, r.each)
+}
+
+func (r *reading) Record(typ byte, payload []byte) (uint64, error) {
+	needed := r.advance(int64(len(payload)))
 	switch {
-	case typ == disk.TypeBatch && at >= r.from:
+	case typ == disk.TypeBatch && needed:
 		return r.at, eachRecord(payload, r.each)
 	case typ == disk.TypeBatch:
 		return r.at, nil
@@ -83,4 +104,30 @@ func eachRecord(b []byte, fn func(record []byte) error) error {
 		}
 	}
 	return nil
+}
+
+// eachStreamed is eachRecord for a batch in a file. It also returns I/O errors.
+func eachStreamed(batch *io.SectionReader, fn func(record []byte) error) error {
+	records := bufio.NewScanner(batch)
+	records.Buffer(make([]byte, bufio.MaxScanTokenSize), int(batch.Size())+1)
+	records.Split(splitRecord)
+	for records.Scan() {
+		if err := fn(records.Bytes()); err != nil {
+			return err
+		}
+	}
+	return records.Err()
+}
+
+// splitRecord is the [bufio.SplitFunc] for a batch.
+func splitRecord(data []byte, atEOF bool) (advance int, record []byte, err error) {
+	r := wire.Reader{Rest: data}
+	record = r.Sized()
+	switch {
+	case !r.Bad:
+		return len(data) - len(r.Rest), record, nil
+	case atEOF && len(data) > 0:
+		return 0, nil, disk.ErrBad
+	}
+	return 0, nil, nil
 }

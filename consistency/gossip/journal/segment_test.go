@@ -3,6 +3,12 @@ package journal
 import (
 	"bytes"
 	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/attunekv/attune/consistency/disk"
@@ -18,7 +24,14 @@ func FuzzBatch(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var records [][]byte
 		keep := func(r []byte) error { records = append(records, bytes.Clone(r)); return nil }
-		if err := eachRecord(b, keep); err != nil {
+		streamErr := eachStreamed(io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), keep)
+		streamed := records
+		records = nil
+		err := eachRecord(b, keep)
+		if err != streamErr || !slices.EqualFunc(records, streamed, bytes.Equal) {
+			t.Fatalf("in memory %x and %v, from a file %x and %v", records, err, streamed, streamErr)
+		}
+		if err != nil {
 			if !errors.Is(err, disk.ErrBad) {
 				t.Fatal(err)
 			}
@@ -63,4 +76,52 @@ func FuzzSegment(f *testing.F) {
 			t.Error(err)
 		}
 	})
+}
+
+// A reconciliation of many keys is one batch. It is replayed in little memory, and not at all if its end is missing.
+func TestBulkLongBatchIsStreamed(t *testing.T) {
+	records := [][]byte{make([]byte, 200_000)}
+	for i := range 1_000_000 {
+		records = append(records, fmt.Appendf(nil, "%035d", i))
+	}
+	for _, torn := range []bool{false, true} {
+		dir := disktest.NewDir(t)
+		j := started(t, dir, disk.OS)
+		if err := errors.Join(j.Append(batchOf(records[:1])), j.Append(batchOf(records[1:]))); err != nil {
+			t.Fatal(err)
+		}
+		kill(t, j)
+		want := records
+		if torn {
+			want = records[:1]
+			shortenLongFiles(t, dir)
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		j = openAt(t, dir, disk.OS)
+		err := j.Replay(func(record []byte) error {
+			if len(want) == 0 || !bytes.Equal(record, want[0]) {
+				return fmt.Errorf("unexpected record %.50q", record)
+			}
+			want = want[1:]
+			return nil
+		})
+		runtime.ReadMemStats(&after)
+		if allocated := after.TotalAlloc - before.TotalAlloc; err != nil || len(want) > 0 || allocated > disk.LongRecord {
+			t.Errorf("torn %t: %d records are missing, %d bytes were allocated: %v", torn, len(want), allocated, err)
+		}
+		kill(t, j)
+	}
+}
+
+func shortenLongFiles(t *testing.T, dir string) {
+	err := filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		if err != nil || info.Size() < disk.LongRecord {
+			return err
+		}
+		return os.Truncate(path, info.Size()-1)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }
