@@ -188,18 +188,3 @@ func FuzzMemcachedValue(f *testing.F) {
 		}
 	})
 }
-
-func TestListedNamesAreForgottenExceptInACluster(t *testing.T) {
-	const n = 10 * recentNames
-	for _, all := range []bool{false, true} {
-		seen := seenNames{all: all}
-		for i := range n {
-			if !seen.add(fmt.Sprint(i)) || seen.add(fmt.Sprint(max(i-valkeyPage, 0))) {
-				t.Fatalf("name %d counts as seen, or that of a page before does not", i)
-			}
-		}
-		if kept := len(seen.newer) + len(seen.older); (all && kept != n) || (!all && kept > 2*recentNames) {
-			t.Errorf("all %t: %d names are kept", all, kept)
-		}
-	}
-}

@@ -14,6 +14,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/spill"
 )
 
 // valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
@@ -40,6 +41,7 @@ var (
 type valkeySite struct {
 	serverState
 	options valkeyOptions
+	spill   *spill.File                   // may be nil
 	tls     func(host string) *tls.Config // nil: plain text
 	census  valkeyCensus
 
@@ -72,7 +74,7 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 	if old != nil && old.options == o {
 		return nil
 	}
-	s := &valkeySite{options: o}
+	s := &valkeySite{options: o, spill: v.open.spill}
 	if o.tls {
 		files, err := v.open.tlsFiles(o.files)
 		if err != nil {

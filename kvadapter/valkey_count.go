@@ -101,7 +101,7 @@ func (s *valkeySite) countForeign(ctx context.Context) (foreign int64, err error
 	if err != nil {
 		return 0, err
 	}
-	own := func(name string) bool { return strings.HasPrefix(name, s.options.prefix) }
+	own := func(_ int, name string) bool { return strings.HasPrefix(name, s.options.prefix) }
 	_, err = s.listOnce(ctx, l, "", own, func(_ valkey.Client, names []string) (bool, error) {
 		foreign += int64(len(names))
 		return true, nil

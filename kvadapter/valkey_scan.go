@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/valkey-io/valkey-go"
-	"github.com/zeebo/xxh3"
 )
 
 // valkeyPage is about how many keys one SCAN returns.
@@ -79,59 +78,53 @@ type pageFunc func(c valkey.Client, names []string) (more bool, err error)
 // list calls fn with the names of the records that wanted selects, or of all if it is nil, a page at a time, until fn
 // returns false.
 //
-// A server that shrinks its table returns some names again: those of the bucket at the cursor, which has absorbed the
-// buckets that were listed last (dictScan in its dict.c). So it is enough to remember the latest names.
-//
 // A Cluster may move a key from a primary that is still to be listed to one that was already listed. So if slots
-// moved, all primaries are listed once more. For that, all selected names are remembered.
+// moved, all primaries are listed once more.
 func (s *valkeySite) list(ctx context.Context, wanted func(key []byte) bool, fn pageFunc) error {
 	before, err := s.layout(ctx)
 	if err != nil {
 		return err
 	}
-	seen := seenNames{all: before.client.Mode() == valkey.ClientModeCluster}
-	skip := func(name string) bool {
-		unwanted := wanted != nil && !wanted([]byte(name[len(s.options.prefix):]))
-		return unwanted || !seen.add(name)
+	pass := func(l *valkeyLayout, isNew func(primary int, name string) bool) (more bool, err error) {
+		return s.listOnce(ctx, l, s.options.prefix, func(primary int, name string) bool {
+			unwanted := wanted != nil && !wanted([]byte(name[len(s.options.prefix):]))
+			return unwanted || !isNew(primary, name)
+		}, fn)
 	}
-	more, err := s.listOnce(ctx, before, s.options.prefix, skip, fn)
-	if !more || err != nil || before.client.Mode() != valkey.ClientModeCluster {
+	if before.client.Mode() != valkey.ClientModeCluster {
+		var seen seenNames
+		_, err := pass(before, func(_ int, name string) bool { return seen.add(name) })
+		return err
+	}
+	first := firstPass{file: s.spill}
+	defer first.hashes.Free()
+	more, err := pass(before, func(primary int, name string) bool {
+		get := before.client.B().Get().Key(name).Build() // the library tells only the slot of a command
+		return first.add(primary, get.Slot(), name)
+	})
+	if !more || err != nil {
 		return err
 	}
 	after, err := s.layout(ctx)
 	if err != nil {
 		return err
 	}
-	if !before.moving && slices.Equal(before.slots, after.slots) {
+	if !first.postponed && !before.moving && slices.Equal(before.slots, after.slots) {
 		return nil
 	}
-	_, err = s.listOnce(ctx, after, s.options.prefix, skip, fn)
+	second, err := first.next()
+	if err != nil {
+		return err
+	}
+	_, err = pass(after, func(_ int, name string) bool { return second.add(name) })
 	return err
 }
 
-// seenNames remembers the hashes of at least the last recentNames names.
-type seenNames struct {
-	all          bool // none are forgotten
-	newer, older map[uint64]struct{}
-}
-
-const recentNames = 3 * valkeyPage
-
-// add reports whether name is new.
-func (s *seenNames) add(name string) bool {
-	if s.newer == nil || (len(s.newer) == recentNames && !s.all) {
-		s.newer, s.older = make(map[uint64]struct{}), s.newer
-	}
-	h := xxh3.HashString(name)
-	_, inNewer := s.newer[h]
-	_, inOlder := s.older[h]
-	s.newer[h] = struct{}{}
-	return !inNewer && !inOlder
-}
-
-// listOnce passes fn the names with a prefix on all primaries, except those for which skip returns true.
-func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, prefix string, skip func(name string) bool, fn pageFunc) (more bool, err error) {
-	for _, node := range l.primaries {
+// listOnce passes fn the names with a prefix on all primaries, except those for which skip returns true. skip
+// gets the position of the primary in l.
+func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, prefix string, skip func(primary int, name string) bool, fn pageFunc) (more bool, err error) {
+	for i, node := range l.primaries {
+		skipped := func(name string) bool { return skip(i, name) }
 		for cursor := uint64(0); ; {
 			scan := node.client.B().Scan().Cursor(cursor).Match(globEscape(prefix) + "*").Count(valkeyPage).Build()
 			results, err := s.ask(ctx, node.client, scan)
@@ -142,7 +135,7 @@ func (s *valkeySite) listOnce(ctx context.Context, l *valkeyLayout, prefix strin
 			if err != nil {
 				return false, s.explain(ctx, err)
 			}
-			if more, err := fn(l.client, slices.DeleteFunc(page.Elements, skip)); !more || err != nil {
+			if more, err := fn(l.client, slices.DeleteFunc(page.Elements, skipped)); !more || err != nil {
 				return false, err
 			}
 			cursor = page.Cursor
