@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/spill"
@@ -19,6 +20,7 @@ type options struct {
 	tlsFiles    func(tlsfiles.Names) (*tlsfiles.Files, error)
 	shard, held int // see Shards.Part
 	compactions *compactionSlots
+	cache       *pebble.Cache
 	spill       *spill.File
 }
 
@@ -72,6 +74,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 		}
+		p.sharedCache = o.cache
 		if o.shard != 0 {
 			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleStoreDir), int64(o.held)
 			p.compactions = o.compactions

@@ -27,7 +27,7 @@ const (
 	// be flushed.
 	pebbleMemTable  = 16 << 20
 	pebbleMemTables = 4
-	// pebbleMinMemory is the minimum size of a shard's cache, and of its memtable, in bytes.
+	// pebbleMinMemory is the minimum size of the cache, and of a shard's memtable, in bytes.
 	pebbleMinMemory = 1 << 20
 	// pebbleMaxOpenFiles is how many files a store keeps open at most. Pebble does not go below 64.
 	pebbleMaxOpenFiles = 1000
@@ -55,11 +55,12 @@ const (
 // The Pebble key of a record is the hash of its key, so Delete and Load need no text. Full disks and damaged files
 // are handled in pebble_events.go.
 type pebbleStore struct {
-	dir  string
-	fs   vfs.FS
-	lock *pebble.Lock // nil if Pebble made the directory
-	db   *pebble.DB
-	log  *zap.Logger
+	dir         string
+	fs          vfs.FS
+	lock        *pebble.Lock // nil if Pebble made the directory
+	db          *pebble.DB
+	log         *zap.Logger
+	sharedCache *pebble.Cache // may be nil
 
 	// Below the reserve the controller rejects the writes of clients. diskSpace allows a quarter less, so that
 	// the values which were acknowledged by then are stored.
@@ -164,7 +165,7 @@ func setAside(o pebbleOptions) (to string, err error) {
 // damaged store.
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	s := &pebbleStore{
-		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve,
+		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve, sharedCache: o.sharedCache,
 		diskSpace: diskspace.New(func(error) {}, diskspace.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
 		closing:   make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
@@ -173,7 +174,8 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		FS:                 &s.blocks,
 		FormatMajorVersion: pebbleFiles,
 		DisableWAL:         true,
-		CacheSize:          max(o.cache/max(o.shares, 1), pebbleMinMemory),
+		Cache:              o.sharedCache,
+		CacheSize:          o.cacheSize(),
 		MaxOpenFiles:       min(PebbleOpenFiles(limits.OpenFiles())/int(max(o.shares, 1)), pebbleMaxOpenFiles),
 		// A missing or truncated file loses only its own records, like any damaged file.
 		DisableConsistencyCheck: true,

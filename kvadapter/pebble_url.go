@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/userinput"
 )
@@ -32,7 +34,11 @@ type pebbleURL struct {
 	size           int64            // limit for all files, in bytes; 0 is no limit
 	shares         int64            // number of stores that share memory and size; 0 means 1
 	compactions    *compactionSlots // of those stores; nil for a single one
+	sharedCache    *pebble.Cache    // nil gives the store a cache of its own
 }
+
+// cacheSize returns the bytes of the cache of all stores.
+func (u pebbleURL) cacheSize() int64 { return max(u.cache, pebbleMinMemory) }
 
 // PebbleDir returns the directory that a backend's URL names, and how many bytes are to be left free on its disk.
 // Engines should reject writes below that reserve; Put fails below three quarters of it. dir is "" if spec is not a

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/attunekv/attune"
 )
 
@@ -33,12 +35,15 @@ type Shards struct {
 	servers servers // nil in memory and on disk
 
 	compactions compactionSlots
+	cache       *pebble.Cache // of all stores on disk: in a resharding, that of Whole exists beside the others
 }
 
 // OpenShards is [Open] for a controller that may hold several shards.
 func OpenShards(spec string, opts ...Option) (*Shards, error) {
 	s := &Shards{spec: spec, opts: opts}
-	if dir, _ := PebbleDir(spec); dir != "" {
+	if u, ok := asPebble(spec); ok {
+		s.cache = pebble.NewCache(u.cacheSize())
+		s.opts = append(slices.Clone(opts), func(o *options) { o.cache = s.cache })
 		return s, nil
 	}
 	b, err := Open(spec, opts...)
@@ -71,7 +76,7 @@ func (s *Shards) Whole() (b Backend, closer func() error, err error) {
 }
 
 // Part returns the backend of a shard, which the caller closes. Shards are numbered from 1. held is the approximate
-// number of shards on the controller; the memory of caches is divided by it. share returns the fraction of the
+// number of shards on the controller; the memory of memtables is divided by it. share returns the fraction of the
 // controller's items that this shard has, because servers can count only the records of all shards together.
 func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
 	if s.servers != nil {
@@ -115,8 +120,12 @@ func (s *Shards) Sweep(ctx context.Context, hash func([]byte) attune.KeyHash, wa
 	return errors.Join(err, failed)
 }
 
-// Close closes the connections to the servers. Call it after all shards are closed.
+// Close releases what the shards share. Call it after all shards are closed.
 func (s *Shards) Close() error {
+	if s.cache != nil {
+		s.cache.Unref()
+		s.cache = nil
+	}
 	if s.servers == nil {
 		return nil
 	}

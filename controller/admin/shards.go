@@ -19,25 +19,7 @@ func ReplicaStats(shards []Shard) (sum replica.Stats) {
 }
 
 // backendStats lists the figures of all backends, added up by name.
-func backendStats(shards []Shard) (all []kvadapter.Stat) {
-	for _, b := range backends(shards) {
-		st, ok := b.(kvadapter.Statter)
-		if !ok {
-			continue
-		}
-	next:
-		for _, s := range st.Stats() {
-			for i := range all {
-				if all[i].Name == s.Name {
-					all[i].Value += s.Value
-					continue next
-				}
-			}
-			all = append(all, s)
-		}
-	}
-	return all
-}
+func backendStats(shards []Shard) []kvadapter.Stat { return kvadapter.SumStats(backends(shards)) }
 
 // backendServers lists the servers of all backends.
 func backendServers(shards []Shard) (all []kvadapter.Server) {

@@ -1,0 +1,34 @@
+package kvadapter
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// SumStats adds up the statistics of backends by name. A cache that several of them share counts once.
+func SumStats(backends []Backend) (sums []Stat) {
+	counted := make(map[*pebble.Cache]bool)
+	for _, b := range backends {
+		statter, ok := b.(Statter)
+		if !ok {
+			continue
+		}
+		stats := statter.Stats() // none, if the backend was just closed
+		if store, ok := b.(*pebbleStore); ok && store.sharedCache != nil && len(stats) > 0 {
+			if counted[store.sharedCache] {
+				stats = slices.DeleteFunc(stats, func(s Stat) bool { return strings.HasPrefix(s.Name, "cache_") })
+			}
+			counted[store.sharedCache] = true
+		}
+		for _, s := range stats {
+			if i := slices.IndexFunc(sums, func(sum Stat) bool { return sum.Name == s.Name }); i >= 0 {
+				sums[i].Value += s.Value
+			} else {
+				sums = append(sums, s)
+			}
+		}
+	}
+	return sums
+}
