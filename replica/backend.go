@@ -20,7 +20,7 @@ import (
 func (r *Replica) Queue() *writebehind.Queue { return r.queue }
 
 // Spill returns the temporary file of the controller.
-func (r *Replica) Spill() *spill.File { return r.spill }
+func (r *Replica) Spill() *spill.File { return &r.budget.Spill }
 
 // Immediate reports whether the backend is in this process: then AwaitStored never
 // waits, and Get never fails because a server is unavailable.

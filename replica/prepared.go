@@ -48,12 +48,7 @@ func (r *Replica) prepared() *Prepared {
 	in := &Prepared{replica: r}
 	in.own.init(r.seed, r.gen, r.tombs)
 	unshare := func(s *segment, e *entry) { in.keep(new(s.flatten(e))) }
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.mu.Lock()
-		s.openEmpty(&in.shared[i], unshare)
-		s.mu.Unlock()
-	}
+	r.openEmptyViews(&in.shared, unshare)
 	return in
 }
 
@@ -133,7 +128,7 @@ func (in *Prepared) makeRoom(number int) {
 // spill moves the entries of a segment of own to the temporary file.
 func (in *Prepared) spill(number int) {
 	s, own := &in.replica.segs[number], &in.own.segs[number]
-	if !in.replica.spill.Usable() {
+	if !in.replica.Spill().Usable() {
 		return
 	}
 	s.mu.Lock()
@@ -144,7 +139,7 @@ func (in *Prepared) spill(number int) {
 		flat.encode((*[entryLen]byte)(in.encoded[i*entryLen:]))
 	}
 	s.mu.Unlock()
-	chunk := in.replica.spill.Put(in.encoded)
+	chunk := in.replica.Spill().Put(in.encoded)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if chunk == nil || own.n != n { // a change of the replica may have added an entry

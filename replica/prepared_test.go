@@ -152,7 +152,7 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		}
 		r.Resize(r.Usage(), 0)
 		if !hasFile {
-			r.spill.Dir = "/missing"
+			r.Spill().Dir = "/missing"
 		}
 		mustPrepare(t, r, bytes.NewReader(snapshot(t, peer))).Close()
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
@@ -170,8 +170,8 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		r.Swap(in)
 		audit(t, r)
 		mustHaveRange(t, r, n*3/4, n)
-		if r.Digest() != peer.Digest() || r.Prefixes() != 20 || r.spill.Used() != 0 {
-			t.Errorf("file %t: the replicas differ, or %d bytes are left in the file", hasFile, r.spill.Used())
+		if r.Digest() != peer.Digest() || r.Prefixes() != 20 || r.Spill().Used() != 0 {
+			t.Errorf("file %t: the replicas differ, or %d bytes are left in the file", hasFile, r.Spill().Used())
 		}
 	}
 }

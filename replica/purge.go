@@ -90,8 +90,10 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 	horizon := r.Collected() // read first: all changes up to it have arrived by the time of recheck
 	p.recheck()
 	if newest := attune.Version(r.rules.newest.Load()); p.clean < newest {
-		var listed []uint64
-		listed, err = p.removeItems(ctx)
+		listed := new([segments]view) // a bit for each entry
+		r.openEmptyViews(listed, nil)
+		defer r.closeViews(listed)
+		err = p.removeItems(ctx, listed)
 		if err == nil {
 			p.clean = max(p.clean, p.verify(ctx, listed, newest))
 			p.recheck()
@@ -113,11 +115,9 @@ func (p *Purge) recheck() {
 	p.clean, p.due = min(p.clean, intact), min(p.due, intact)
 }
 
-// removeItems removes the flushed items that the backend lists, and returns a word of the hash of
-// each other key, ascending.
-func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
+// removeItems removes the flushed items that the backend lists, and marks the entries of the other keys in listed.
+func (p *Purge) removeItems(ctx context.Context, listed *[segments]view) (err error) {
 	r := p.Replica
-	listed = make([]uint64, 0, r.Len())
 	var batch []attune.Change
 	visit := func(text []byte) bool {
 		h := r.Hash(text)
@@ -127,8 +127,8 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 			c := removal(e.hash, e.version)
 			c.Key.Text = bytes.Clone(text)
 			batch = append(batch, c)
-		} else {
-			listed = append(listed, h[1])
+		} else if e, at := s.find(h); e != nil {
+			listed[h[0]>>56].mark(at)
 		}
 		s.mu.Unlock()
 		if len(batch) == purgeBatch {
@@ -148,25 +148,24 @@ func (p *Purge) removeItems(ctx context.Context) (listed []uint64, err error) {
 			r.rules.unlisted.add(key)
 		}
 	}
-	slices.Sort(listed)
 	if err == nil {
 		err = context.Cause(ctx)
 	}
-	return listed, err
+	return err
 }
 
 // verify returns the version, at most newest, up to which all items in the index are among listed.
-func (p *Purge) verify(ctx context.Context, listed []uint64, newest attune.Version) attune.Version {
+func (p *Purge) verify(ctx context.Context, listed *[segments]view, newest attune.Version) attune.Version {
 	r := p.Replica
 	evict := !r.Durable() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
 	clean, now := newest, entryTime(p.Now())
 	for round := new(pass); round.segment < segments; {
 		var lost []attune.Change
-		r.walk(round, walkChunk, func(s *segment, e *entry, _ uint32) {
+		r.walk(round, walkChunk, func(s *segment, e *entry, at uint32) {
 			if e.bare() || s.storedOf(e) > newest || e.version <= r.Floor() || e.expired(now) {
 				return
 			}
-			if _, ok := slices.BinarySearch(listed, e.hash[1]); !ok {
+			if !listed[e.hash[0]>>56].pending(at) {
 				lost = append(lost, removal(e.hash, e.version))
 			}
 		})

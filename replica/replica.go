@@ -10,7 +10,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
-	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -82,7 +81,7 @@ type Replica struct {
 	queue   *writebehind.Queue  // stays empty if the backend is in this process
 	held    atomic.Bool         // see HoldBytes
 	hot     atomic.Pointer[hot] // nil if there is no hot cache
-	spill   *spill.File
+	budget  *budget.Budget
 	renewer renewer
 	cleaner cleaner
 	// awaited holds the keys whose values are not in a [kvadapter.Memory], though the index names them: a touch may
@@ -122,7 +121,7 @@ type Replica struct {
 // Open returns an empty Replica over o.Backend. It starts nothing.
 func Open(o Options) *Replica {
 	o.Budget = budget.OrDefault(o.Budget)
-	r := &Replica{backend: o.Backend, spill: &o.Budget.Spill, taps: o.Taps}
+	r := &Replica{backend: o.Backend, budget: o.Budget, taps: o.Taps}
 	r.expirer, _ = o.Backend.(kvadapter.Expirer)
 	r.syncer, _ = o.Backend.(kvadapter.Syncer)
 	r.clock.init(o.Start)

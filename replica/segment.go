@@ -32,7 +32,9 @@ type page [pageLen]entry
 // list, a random position is always an entry, and pages that are not needed any
 // more are released.
 type segment struct {
-	mu      sync.Mutex // guards everything below; no blocking call is made under it
+	// mu guards everything below. No blocking call is made under it, except that Swap and MergeAll may read the
+	// temporary file.
+	mu      sync.Mutex
 	table   table
 	pages   []*page
 	n       uint32
@@ -41,7 +43,7 @@ type segment struct {
 
 	ghosts ghosts // nil until the replica is nearly full
 
-	// views holds the views of an open IndexSnapshot, Save or Prepared.
+	// views holds the views of an open IndexSnapshot, Save, Prepared or Purge.
 	views []*view
 
 	counters

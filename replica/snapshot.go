@@ -11,36 +11,13 @@ import (
 // IndexSnapshot is a snapshot of the index, to be written out while it changes. An entry that is
 // about to change, and was not written out yet, is copied first.
 type IndexSnapshot struct {
-	replica *Replica
-	floor   attune.Version
-	views   [segments]view
-	copies  [segments]entryStack // guarded by the lock of the segment
-	taken   atomic.Bool          // WriteTo was called
-	closed  atomic.Bool
-}
-
-// entryStack grows by pages: growing a single slice would copy megabytes while a client waits.
-type entryStack struct {
-	pages []*[pageLen]flatEntry
-	n     int
-}
-
-func (st *entryStack) push(s *segment, e *entry) {
-	if st.n == len(st.pages)*pageLen {
-		st.pages = append(st.pages, new([pageLen]flatEntry))
-	}
-	st.pages[st.n/pageLen][st.n%pageLen] = s.flatten(e)
-	st.n++
-}
-
-// pop returns nil if the stack is empty, and then releases its memory.
-func (st *entryStack) pop() *flatEntry {
-	if st.n == 0 {
-		st.pages = nil
-		return nil
-	}
-	st.n--
-	return &st.pages[st.n/pageLen][st.n%pageLen]
+	replica  *Replica
+	floor    attune.Version
+	views    [segments]view
+	copies   [segments]entryCopies // guarded by the lock of the segment
+	taken    atomic.Bool           // WriteTo was called
+	closed   atomic.Bool
+	spilling atomic.Bool // spill is running
 }
 
 // IndexSnapshot takes a snapshot: every Apply and Flush that returned is in the IndexSnapshot, none
@@ -54,15 +31,16 @@ func (r *Replica) IndexSnapshot() (*IndexSnapshot, error) {
 	r.lockAll()
 	defer r.unlockAll()
 	c.floor = r.Floor()
+	preserve := c.preserve
 	for i := range r.segs {
-		r.segs[i].open(&c.views[i], c.copies[i].push)
+		r.segs[i].open(&c.views[i], preserve)
 	}
 	return c, nil
 }
 
 // WriteTo writes the index as [Replica.Install] reads it, once, from any goroutine, while the
 // replica is used. It implements [io.WriterTo]. Of the local state it includes the access time, so
-// that a new replica knows what to evict first. Errors: [ErrSnapshotDone], w's.
+// that a new replica knows what to evict first. Errors: [ErrSnapshotDone], w's, those of the temporary file.
 func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 	if c.taken.Swap(true) {
 		return 0, ErrSnapshotDone
@@ -77,6 +55,9 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 	for i := range c.views {
 		for {
 			n, err := c.block(i, b[:cap(b)])
+			if n == 0 && err == nil {
+				n, err = c.spilledBlock(i, b[:cap(b)])
+			}
 			if err != nil {
 				return out.n, err
 			}
@@ -95,7 +76,7 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 }
 
 // block encodes the next entries of segment i into b as one block of the snapshot format, count included. It
-// returns the number of entries: 0 if there are no more.
+// returns the number of entries: 0 if there are no more in memory.
 func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
 	s, v := &c.replica.segs[i], &c.views[i]
 	s.mu.Lock()
@@ -110,7 +91,7 @@ func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
 			v.take(at)
 			flat := v.of.flatten(e)
 			flat.encode(to)
-		} else if copied := c.copies[i].pop(); copied != nil {
+		} else if copied := c.copies[i].pop(&c.replica.budget.Index); copied != nil {
 			copied.encode(to)
 		} else {
 			break
@@ -130,8 +111,10 @@ func (c *IndexSnapshot) Close() {
 		s := &c.replica.segs[i]
 		s.mu.Lock()
 		s.close(&c.views[i])
-		c.copies[i] = entryStack{}
+		left := c.copies[i]
+		c.copies[i] = entryCopies{}
 		s.mu.Unlock()
+		left.free(&c.replica.budget.Index)
 	}
 	c.replica.snapshotOpen.Store(false)
 }

@@ -9,8 +9,9 @@ import (
 // until it is taken, which happens once: by the reader of the view, or by preserve before the entry
 // changes. The segment's lock guards the view.
 type view struct {
-	of       *segment               // holds the pending entries
-	preserve func(*segment, *entry) // copies what the reader needs of an entry
+	of *segment // holds the pending entries
+	// preserve copies what the reader needs of an entry. If it is nil, an entry stays pending until it is removed.
+	preserve func(*segment, *entry)
 
 	n     uint32   // no position from n on is pending
 	taken []uint64 // a bit per position; nil until the first one is set
@@ -37,10 +38,31 @@ func (v *view) include(i uint32) bool {
 	return i < v.n
 }
 
+// mark is like include, also for positions that were added after openEmpty.
+func (v *view) mark(i uint32) {
+	for ; v.n <= i; v.n++ {
+		if int(v.n/64) == len(v.taken) {
+			v.taken = append(v.taken, 0)
+		}
+		v.take(v.n)
+	}
+	v.include(i)
+}
+
 // close ends a view: nothing is pending any more.
 func (s *segment) close(v *view) {
 	s.views = slices.DeleteFunc(s.views, func(open *view) bool { return open == v })
 	*v = view{of: s}
+}
+
+// openEmptyViews opens a view of each segment with openEmpty.
+func (x *index) openEmptyViews(views *[segments]view, preserve func(*segment, *entry)) {
+	for i := range views {
+		s := &x.segs[i]
+		s.mu.Lock()
+		s.openEmpty(&views[i], preserve)
+		s.mu.Unlock()
+	}
 }
 
 // closeViews closes a view of each segment.
@@ -81,7 +103,7 @@ func (v *view) next() (*entry, uint32) {
 // beforeChange is called before the entry at position i changes a replicated field or loses its bytes.
 func (s *segment) beforeChange(i uint32) {
 	for _, v := range s.views {
-		if v.pending(i) {
+		if v.preserve != nil && v.pending(i) {
 			v.take(i)
 			v.preserve(s, s.at(i))
 		}
@@ -93,6 +115,9 @@ func (s *segment) beforeRemove(i uint32) {
 	s.beforeChange(i)
 	last := s.n - 1
 	for _, v := range s.views {
+		if v.pending(i) {
+			v.take(i)
+		}
 		if v.pending(last) {
 			v.include(i)
 		}

@@ -59,3 +59,32 @@ func TestViewYieldsEachEntryOnce(t *testing.T) {
 		}
 	}
 }
+
+// A mark stays with its entry while entries are changed, added and removed, and passes to no other.
+func TestMarksFollowTheirEntries(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	s := &segment{table: newTable(0)}
+	var v view
+	s.openEmpty(&v, nil)
+	marked := make(map[attune.KeyHash]bool)
+	for step := range 20_000 {
+		h := attune.KeyHash{1, random.Uint64N(300) * 0x9e3779b97f4a7c15}
+		switch e, at := s.find(h); {
+		case e == nil:
+			s.insert(h)
+		case random.IntN(3) == 0:
+			s.remove(at)
+			delete(marked, h)
+		case random.IntN(2) == 0:
+			v.mark(at)
+			marked[h] = true
+		default:
+			s.beforeChange(at)
+		}
+		for i := range s.n {
+			if v.pending(i) != marked[s.at(i).hash] {
+				t.Fatalf("step %d: position %d has the wrong mark", step, i)
+			}
+		}
+	}
+}

@@ -28,6 +28,8 @@ type Budget struct {
 	Calls Account
 	// Backend counts the write-behind queues.
 	Backend Account
+	// Index counts the entries that have changed while an index is sent to a peer, or written to disk.
+	Index Account
 	// Top counts the samples and sketches of attune top.
 	Top Account
 	// Windows counts the part of Log that the gossip engine expects to need for unacknowledged writes. While Windows is
@@ -80,6 +82,7 @@ func (b *Budget) Resize(memoryLimit int64) {
 	b.Inbox.SetLimit(writes / 2)
 	b.Calls.SetLimit(unit / 2)
 	b.Backend.SetLimit(unit / 2)
+	b.Index.SetLimit(unit / 8)
 	b.Top.SetLimit(unit / 2)
 	b.Spill.SetLimit(4 * min(max(limit, 256<<20), 1<<40))
 }
@@ -100,6 +103,7 @@ func (b *Budget) Each(fn func(name string, a *Account)) {
 	fn("inbox", &b.Inbox)
 	fn("calls", &b.Calls)
 	fn("backend", &b.Backend)
+	fn("index", &b.Index)
 	fn("top", &b.Top)
 }
 

@@ -7,7 +7,7 @@ func TestLimitsFollowTheMemoryLimit(t *testing.T) {
 	b := New(0)
 	for limit, unit := range map[int64]int64{0: 64 << 20, 256 << 20: 28 << 20, 1 << 30: 64 << 20, 1 << 40: 256 << 20} {
 		b.Resize(limit)
-		eighths := map[string]int64{"commands": 1, "uploads": 2, "replies": 4, "log": 6, "peers": 4, "inbox": 4, "calls": 4, "backend": 4, "top": 4}
+		eighths := map[string]int64{"commands": 1, "uploads": 2, "replies": 4, "log": 6, "peers": 4, "inbox": 4, "calls": 4, "backend": 4, "index": 1, "top": 4}
 		b.Each(func(name string, a *Account) {
 			if want := unit / 8 * eighths[name]; a.Limit() != want {
 				t.Errorf("memory-limit %d: %s has %d bytes, want %d", limit, name, a.Limit(), want)

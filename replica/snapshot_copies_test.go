@@ -1,0 +1,62 @@
+package replica
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"testing"
+	"testing/synctest"
+
+	"github.com/attunekv/attune"
+)
+
+// The whole index changes before a snapshot is read. The copies wait in the temporary file if there is one, and the
+// snapshot has the earlier state in any case, also if it is read while they are being moved.
+func TestCopiesOfASnapshotAreBounded(t *testing.T) {
+	const n = 120_000
+	for _, how := range []string{"read", "read at once", "closed", "no file"} {
+		synctest.Test(t, func(t *testing.T) {
+			r := Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
+			setAll := func(from int) {
+				for i := range n {
+					mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(from+i), ""))
+				}
+			}
+			setAll(1)
+			want, account := r.Digest(), &r.budget.Index
+			account.SetLimit(1 << 20)
+			if how == "no file" {
+				r.Spill().Dir = "/missing"
+			}
+			c, err := r.IndexSnapshot()
+			if err != nil {
+				t.Fatal(err)
+			}
+			setAll(1 + n)
+			if how != "read at once" {
+				synctest.Wait()
+				if bounded := account.Used() <= segments*(leastSpilledPages+1)*flatPageBytes; bounded == (how == "no file") {
+					t.Errorf("%s: %d bytes are in memory", how, account.Used())
+				}
+			}
+			if how != "closed" && digestOf(t, c) != want {
+				t.Errorf("%s: the snapshot differs from the index of its time", how)
+			}
+			c.Close()
+			synctest.Wait()
+			if account.Used() != 0 || r.Spill().Used() != 0 {
+				t.Errorf("%s: %d bytes are left in memory, and %d in the file", how, account.Used(), r.Spill().Used())
+			}
+		})
+	}
+}
+
+func digestOf(t *testing.T, snapshot io.WriterTo) uint64 {
+	var stream bytes.Buffer
+	if _, err := snapshot.WriteTo(&stream); err != nil {
+		t.Fatal(err)
+	}
+	peer := Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
+	mustInstall(t, peer, stream.Bytes())
+	return peer.Digest()
+}
