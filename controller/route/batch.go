@@ -216,6 +216,9 @@ func (b *Batch) Collect(next int) Round {
 		round.Disconnect = round.Disconnect || sub.disconnect
 		if sub.local != nil {
 			sub.at = b.router.positionIn(sub.local, sub.exec.Call.Session)
+			// The results may wait for a slow client, and must not keep a shard in memory that moves away.
+			sub.local = nil
+			sub.exec.ForgetShard()
 		}
 		b.positions.set(sub.number, sub.at)
 	}

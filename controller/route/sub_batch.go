@@ -30,7 +30,7 @@ type subBatch struct {
 	rules      []readrule.Rule // parallel to ops
 	allowance  allowance
 
-	local   *shard.Shard // the replica that executes it; nil if it is forwarded
+	local   *shard.Shard // the replica that executes it; nil if it is forwarded, and after Collect
 	exec    shard.Executor
 	scratch shard.Scratch
 	waits   waitsFor

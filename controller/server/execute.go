@@ -19,7 +19,9 @@ func (s *session) run() want {
 		return wantInput
 	}
 	s.exec.Scratch = &s.work.Scratch
-	s.exec.Now = s.current().Engine.Now() // the clock may have advanced during an asynchronous barrier
+	if !s.answersEarlierWrites() {
+		s.exec.Now = s.current().Engine.Now() // the clock may have advanced during an asynchronous barrier
+	}
 	if s.probe.On() {
 		s.probe.Begin(s.currentOp())
 	}
@@ -60,6 +62,12 @@ func (s *session) run() want {
 	}
 	s.endBatch()
 	return wantInput
+}
+
+// answersEarlierWrites reports whether the next responses are for writes to a shard that the session has forgotten. They keep
+// the time of that shard. Later commands get their time when they are placed.
+func (s *session) answersEarlierWrites() bool {
+	return s.unanswered > 0 && s.only == nil && s.gate.Table().Sharded()
 }
 
 // severalOpsLeft reports whether the rest of the batch may have more than one op. A get of one key is two requests.

@@ -226,6 +226,7 @@ func (s *session) step(now time.Time) want {
 		s.pass.Exit()
 	case w != wantAnswer:
 		s.pass.Exit()
+		s.forgetShard()
 		// A client that does not read must not keep others waiting.
 		s.lapsed = s.lapsed || s.tickets.writes.cost > 0
 		s.leaveAdmission()

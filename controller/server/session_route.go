@@ -182,7 +182,7 @@ func (s *session) awaitBatch() bool {
 func (s *session) unplace() {
 	if s.only != nil {
 		s.gate.Router().EndLocal(&s.positions, s.only, s.exec.Call.Session)
-		s.pass.CountLocal(s, s.next)
+		s.pass.CountLocal(s, s.next+s.unanswered)
 		s.only = nil
 	}
 	if s.routedBatch != nil {
@@ -192,4 +192,14 @@ func (s *session) unplace() {
 		s.repayResults()
 	}
 	s.placed = 0
+}
+
+// forgetShard is called before the session waits for its client, which may take for ever. A shard that moves away
+// meanwhile must not stay in memory for it. The remaining commands are routed again in any case.
+func (s *session) forgetShard() {
+	s.exec.ForgetShard()
+	if s.only != nil {
+		s.exec.DropFetched()
+		s.unplace()
+	}
 }

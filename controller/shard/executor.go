@@ -139,6 +139,9 @@ func (x *Executor) DropFetched() {
 	}
 }
 
+// ForgetShard drops the reference to the shard of the last op. No request may be in progress.
+func (x *Executor) ForgetShard() { x.shard = nil }
+
 // Release drops all references to Scratch, so that the caller may recycle it.
 func (x *Executor) Release() {
 	x.Scratch, x.shard = nil, nil
