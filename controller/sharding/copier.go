@@ -36,6 +36,13 @@ const (
 	eventCost = 256
 )
 
+// copyCounts are the totals of the copiers of one resharding or migration.
+type copyCounts struct {
+	copied   atomic.Int64
+	skipped  atomic.Int64 // keys that are not selected
+	keyBytes atomic.Int64 // the memory of the keys that they keep
+}
+
 // copier copies keys of a replica into other shards, by writes like those of clients.
 type copier struct {
 	router  *route.Router
@@ -45,8 +52,7 @@ type copier struct {
 	old     *shard.Shard
 	to      *placement.Space
 	selects func(key []byte) bool
-	copied  *atomic.Int64
-	skipped *atomic.Int64  // counts the keys that are not selected
+	counts  *copyCounts
 	changes *changeTracker // the creator of the copier closes it
 	// inUse is set if clients already use the target shards. Then a flush is executed there too,
 	// unordered with respect to the copies.
@@ -59,19 +65,13 @@ type copier struct {
 	newest attune.Version // the newest version that the target has given a copy; guarded by mu
 }
 
-// copiesBytes estimates the memory of the copies of all items of r. A copy is larger, as it keeps the cas of its item.
-func copiesBytes(r *replica.Replica) int64 { return r.Usage() + replica.OriginBytes*int64(r.Len()) }
-
-// copierBytes estimates the memory of a copier of r: see keyTexts.
-func copierBytes(r *replica.Replica) int64 { return r.KeyBytes() + 15*int64(r.Len()) }
-
 // newCopier returns a copier from old to the shards of to, for the keys that selects accepts. It begins to track the
 // changes of old at once.
-func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, copied *atomic.Int64) *copier {
+func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, counts *copyCounts) *copier {
 	events := int(mgr.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
 	return &copier{
-		router: mgr.router, rate: &mgr.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, copied: copied, skipped: new(atomic.Int64),
-		changes: watchChanges(old.Replica, events, selects), texts: &keyTexts{hash: old.Replica.Hash}, hold: holdTimeout(mgr.env),
+		router: mgr.router, rate: &mgr.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, counts: counts,
+		changes: watchChanges(old.Replica, events, selects, &counts.keyBytes), texts: &keyTexts{hash: old.Replica.Hash}, hold: holdTimeout(mgr.env),
 	}
 }
 
@@ -100,6 +100,7 @@ func (c *copier) copyAll() error {
 // copyChanges copies the keys that have changed since its last call, or since the copier was created.
 func (c *copier) copyChanges() error {
 	changed := c.changes.drain()
+	defer changed.release()
 	if changed.lost {
 		return errors.New("this controller could not follow the writes: retry at a quieter time")
 	}
@@ -109,7 +110,7 @@ func (c *copier) copyChanges() error {
 		}
 		for text := range c.texts.all() {
 			if changed.flushes(string(text)) {
-				changed.keys.add(text)
+				changed.add(text)
 			}
 		}
 	}
@@ -119,7 +120,7 @@ func (c *copier) copyChanges() error {
 		}
 		// A key without a known text was never copied, which is correct if it no longer exists.
 		if text := c.texts.find(hash); text != nil {
-			changed.keys.add(text)
+			changed.add(text)
 		} else if c.old.Replica.Peek(attune.Key{Hash: hash}, false).Size > 0 {
 			return errors.New("the replica of this controller was being repaired: retry")
 		}
@@ -159,10 +160,10 @@ func (c *copier) pass(rate *consistency.Limiter, list func(each func(key []byte)
 	}
 	err := list(func(text []byte) bool {
 		if !c.selects(text) || shard.IsReserved(text) {
-			c.skipped.Add(1)
+			c.counts.skipped.Add(1)
 			return ctx.Err() == nil
 		}
-		c.texts.add(text)
+		c.counts.keyBytes.Add(c.texts.add(text))
 		keys = append(keys, c.old.Key(string(text)))
 		if len(keys) == copyKeys {
 			send()
@@ -190,7 +191,7 @@ func (c *copier) copy(ctx context.Context, rate *consistency.Limiter, keys []att
 		if err := c.write(ctx, ops); err != nil {
 			return err
 		}
-		c.copied.Add(int64(len(ops)))
+		c.counts.copied.Add(int64(len(ops)))
 		// Small items exhaust the CPU long before they reach the rate, so leave at least half of the time to clients.
 		if rate != nil && !env.Sleep(ctx, max(rate.Take(size), time.Since(began))) {
 			return context.Cause(ctx)
@@ -244,84 +245,4 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 		op.Mode |= attune.Lease
 	}
 	return op, nil
-}
-
-// changeTracker tracks which keys of a replica change.
-type changeTracker struct {
-	watch     *replica.Watch
-	requests  chan struct{}  // closed by close
-	responses chan changeSet // closed when run returns
-}
-
-// changeSet holds the changes since the last call of drain.
-type changeSet struct {
-	keys    *keyTexts
-	hashes  map[attune.KeyHash]bool // of the keys whose events had no text
-	flushed map[string]bool         // the flushed prefixes
-	lost    bool                    // events were dropped, so the changes are incomplete
-}
-
-func noChanges(r *replica.Replica) changeSet {
-	return changeSet{keys: &keyTexts{hash: r.Hash}, hashes: make(map[attune.KeyHash]bool), flushed: make(map[string]bool)}
-}
-
-// flushes reports whether key has one of the flushed prefixes.
-func (c *changeSet) flushes(key string) bool {
-	for n := range len(key) + 1 {
-		if c.flushed[key[:n]] {
-			return true
-		}
-	}
-	return false
-}
-
-// watchChanges begins to track the keys of r that selects accepts. capacity is the number of events that can be queued.
-func watchChanges(r *replica.Replica, capacity int, selects func([]byte) bool) *changeTracker {
-	c := &changeTracker{replica.NewWatch("", capacity, r), make(chan struct{}), make(chan changeSet)}
-	go c.run(r, selects)
-	return c
-}
-
-func (c *changeTracker) run(r *replica.Replica, selects func([]byte) bool) {
-	defer close(c.responses)
-	all := noChanges(r)
-	note := func(ev replica.Event) {
-		all.lost = all.lost || ev.Lost > 0
-		switch text := []byte(ev.Key); {
-		case ev.Verb == replica.VerbFlush:
-			all.flushed[ev.Key] = true
-		case len(text) == 0:
-			all.hashes[ev.Hash] = true
-		case selects(text):
-			all.keys.add(text)
-		}
-	}
-	for {
-		select {
-		case ev := <-c.watch.Events():
-			note(ev)
-		case _, open := <-c.requests:
-			if !open {
-				return
-			}
-			for range len(c.watch.Events()) {
-				note(<-c.watch.Events())
-			}
-			all.lost = all.lost || c.watch.Lost() > 0
-			c.responses <- all
-			all = noChanges(r)
-		}
-	}
-}
-
-// drain returns all changes that took effect between the previous call and this one.
-func (c *changeTracker) drain() changeSet {
-	c.requests <- struct{}{}
-	return <-c.responses
-}
-
-func (c *changeTracker) close() {
-	c.watch.Close()
-	close(c.requests)
-	<-c.responses
 }

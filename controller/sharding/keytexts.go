@@ -6,8 +6,11 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// keyTexts is a set of keys that finds the text of a key by its hash. A copier has all keys of a shard in one. It takes
-// about 15 bytes for each besides the text, where a map would take more memory than a small item.
+// keyOverhead is about how many bytes a key takes in a keyTexts besides its text.
+const keyOverhead = 15
+
+// keyTexts is a set of keys that finds the text of a key by its hash. A copier has all keys of a shard in one. A map would
+// take more memory for a key than a small item does.
 type keyTexts struct {
 	hash func(text []byte) attune.KeyHash
 	// The parts grow separately, so that no call of add takes long, or needs the memory of the set twice.
@@ -38,19 +41,22 @@ func (k *keyTexts) slotOf(t *keyTable, h attune.KeyHash) *uint32 {
 	}
 }
 
-// add adds a copy of a key of 1 to 255 bytes.
-func (k *keyTexts) add(text []byte) {
+// add adds a copy of a key of 1 to 255 bytes. It returns about how many bytes the set has grown.
+func (k *keyTexts) add(text []byte) int64 {
 	h := k.hash(text)
 	t := k.tableOf(h)
 	if 2*t.keys >= len(t.slots) {
 		k.grow(t)
 	}
-	if slot := k.slotOf(t, h); *slot == 0 {
-		t.texts = append(t.texts, byte(len(text)))
-		*slot = uint32(len(t.texts))
-		t.texts = append(t.texts, text...)
-		t.keys++
+	slot := k.slotOf(t, h)
+	if *slot != 0 {
+		return 0
 	}
+	t.texts = append(t.texts, byte(len(text)))
+	*slot = uint32(len(t.texts))
+	t.texts = append(t.texts, text...)
+	t.keys++
+	return int64(len(text)) + keyOverhead
 }
 
 func (k *keyTexts) grow(t *keyTable) {

@@ -287,7 +287,9 @@ func (mgr *Manager) close() error {
 	mgr.router.Close()
 	mgr.mu.Lock()
 	held := mgr.replicas
-	mgr.replicas = nil
+	// The handlers of calls keep a manager whose resharding has failed. It must not keep the copies.
+	mgr.replicas, mgr.pools = nil, nil
+	mgr.publishShards()
 	none := *mgr.table()
 	none.Local = make([]*shard.Shard, len(none.Local))
 	mgr.router.Publish(&none)

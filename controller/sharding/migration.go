@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -48,11 +47,10 @@ type migration struct {
 	ctx      context.Context // ends only while mu is held: see stop
 	cancel   context.CancelFunc
 	late     bool           // this process started after the migration began
-	timeouts sync.WaitGroup // the timers of holdLocked
+	watchers sync.WaitGroup // watchMemory, and the timers of holdLocked
 	ended    chan struct{}  // closed when run has returned
 	copiers  []*copier
-	copied   atomic.Int64
-	skipped  atomic.Int64 // counts the keys that stay in the source shards
+	counts   copyCounts
 
 	mu   sync.Mutex // guards the rest, and the changes of the gate
 	done int        // the number of completed steps
@@ -115,8 +113,8 @@ func (m *migration) report() (r migrationReport) {
 	if m.err != nil {
 		r.Error = m.err.Error()
 	}
-	r.ID, r.Done, r.Copied = m.shardMap.Migration.ID, m.done, m.copied.Load()
-	r.Skipped = m.skipped.Load()
+	r.ID, r.Done, r.Copied = m.shardMap.Migration.ID, m.done, m.counts.copied.Load()
+	r.Skipped = m.counts.skipped.Load()
 	return r
 }
 
@@ -132,7 +130,7 @@ func (m *migration) locked(fn func()) {
 // run executes the steps once the previous migration, which may be nil, has ended.
 func (m *migration) run(previous *migration) {
 	defer close(m.ended)
-	defer m.timeouts.Wait()
+	defer m.watchers.Wait()
 	if previous != nil {
 		<-previous.ended
 	}
@@ -193,6 +191,7 @@ func (m *migration) execute(step int) error {
 	case migrateOpen:
 		return m.open(ctx)
 	case migrateCopy:
+		m.watchers.Go(m.watchMemory)
 		return m.copy()
 	case migrateHold:
 		m.locked(func() { m.holdLocked(nil) }) // the gate does not know the keys of commands in progress
@@ -206,6 +205,9 @@ func (m *migration) execute(step int) error {
 	}
 	return cmp.Or(m.manager.sync(ctx, m.to), m.check())
 }
+
+// adds reports whether the keys go to a new keyspace.
+func (m *migration) adds() bool { return m.from.Prefix != m.shardMap.Migration.Prefix }
 
 // merges reports whether the keys go to shards that clients use already.
 func (m *migration) merges() bool { return m.shardMap.Spaces.OfShard(m.to.First) != nil }
@@ -231,17 +233,31 @@ func (m *migration) open(ctx context.Context) error {
 // checkMemory returns an error unless a second copy of the keyspace fits within the memory limit. A new keyspace always
 // passes, because it has its own share of the memory from the beginning.
 func (m *migration) checkMemory() error {
-	var need int64
-	for sh := range m.manager.table().Serving() {
-		need += sh.Replica.Usage()
-		if m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
-			need += copiesBytes(sh.Replica) + copierBytes(sh.Replica)
+	if m.adds() {
+		return nil
+	}
+	return checkRoom(m.manager.env, func() int64 {
+		need := m.manager.usage()
+		for sh := range m.manager.table().Serving() {
+			if m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
+				need += copiesBytes(sh.Replica) + copierBytes(sh.Replica)
+			}
 		}
+		return need
+	})
+}
+
+// watchMemory fails the migration if it outgrows the memory limit.
+func (m *migration) watchMemory() {
+	var margin int64
+	if m.adds() { // that must work in a full cache
+		margin = m.manager.env.Budget.Copies()
 	}
-	if limit := m.manager.env.InUse().MemoryLimit; limit > 0 && need > limit && m.from.Prefix == m.shardMap.Migration.Prefix {
-		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
+	var err error
+	for err == nil && env.Sleep(m.ctx, copyMemoryEvery) {
+		err = m.manager.checkGrowth(m.counts.keyBytes.Load() - margin)
 	}
-	return nil
+	m.locked(func() { m.err = cmp.Or(m.err, err) })
 }
 
 // check returns an error if the target would differ from the source.
@@ -267,8 +283,7 @@ func (m *migration) copy() error {
 		if sh == nil {
 			return fmt.Errorf("shard %d is not served", number)
 		}
-		c := newCopier(m.ctx, m.manager, sh, m.to, m.shardMap.Migrates, &m.copied)
-		c.skipped = &m.skipped
+		c := newCopier(m.ctx, m.manager, sh, m.to, m.shardMap.Migrates, &m.counts)
 		c.inUse, m.copiers = m.merges(), append(m.copiers, c)
 		if err := c.copyAll(); err != nil { // copying one shard at a time leaves CPU time to clients
 			return err
@@ -291,7 +306,7 @@ func (m *migration) each(fn func(*copier) error) error {
 // these keys. m.mu is held.
 func (m *migration) holdLocked(only *placement.Map) {
 	m.manager.gate.Set(route.GateHolding, only)
-	m.timeouts.Go(func() {
+	m.watchers.Go(func() {
 		timeout := holdTimeout(m.manager.env)
 		env.Sleep(m.ctx, timeout)
 		m.locked(func() {

@@ -107,6 +107,7 @@ type resharder struct {
 type participation struct {
 	*attempt
 	manager *Manager
+	counts  *copyCounts               // all 0 except on the coordinator
 	held    atomic.Pointer[time.Time] // since when commands are held; nil: they are not
 	ctx     context.Context           // ends when the attempt cannot be committed any more
 	abort   context.CancelCauseFunc
@@ -204,9 +205,8 @@ func (r *resharder) check(a *attempt) error {
 	}
 	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
 	newShards := copiesBytes(old.Replica)*int64(held)/int64(a.Shards) + int64(held)*replica.Slack
-	need := old.Replica.Usage() + copierBytes(old.Replica) + newShards
-	if c.MemoryLimit > 0 && need > c.MemoryLimit {
-		return fmt.Errorf("its items and their copies need %d MiB until the change is complete: raise memory-limit for that time", need>>20+1)
+	if err := checkRoom(r.env, func() int64 { return old.Replica.Usage() + copierBytes(old.Replica) + newShards }); err != nil {
+		return err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -262,7 +262,7 @@ func (r *resharder) open(a *attempt, held bool) error {
 	if err != nil {
 		return errors.Join(err, r.storage.removeUnfinished())
 	}
-	p := &participation{attempt: a, manager: mgr}
+	p := &participation{attempt: a, manager: mgr, counts: new(copyCounts)}
 	p.ctx, p.abort = context.WithCancelCause(r.env.Ctx)
 	if held {
 		p.held.Store(new(time.Time))
@@ -270,6 +270,7 @@ func (r *resharder) open(a *attempt, held bool) error {
 	r.busy = true
 	r.current.Store(p)
 	r.running.Go(func() { r.watchPeers(p) })
+	r.running.Go(func() { r.watchMemory(p) })
 	r.running.Go(func() { r.finish(p) })
 	r.env.Log.Info("resharding: clients use the one shard until its copy is complete", zap.Int("shards", a.Shards))
 	return nil
@@ -339,6 +340,20 @@ func (r *resharder) watchPeers(p *participation) {
 		} else if late {
 			p.propose(aborted)
 		}
+	}
+}
+
+// watchMemory aborts the attempt if it outgrows the memory limit. Once commands are held, the items grow no further, and
+// this controller must not decide alone.
+func (r *resharder) watchMemory(p *participation) {
+	old := r.shards.root()
+	for env.Sleep(p.ctx, copyMemoryEvery) && p.held.Load() == nil {
+		err := p.manager.checkGrowth(old.Replica.Usage() + p.counts.keyBytes.Load())
+		r.mu.Lock()
+		if err != nil && p.held.Load() == nil {
+			p.abort(err)
+		}
+		r.mu.Unlock()
 	}
 }
 

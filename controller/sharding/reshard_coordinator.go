@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/keyspace"
@@ -22,7 +21,7 @@ import (
 // progress is the coordinator's progress in an attempt.
 type progress struct {
 	items  int64
-	copied atomic.Int64
+	counts *copyCounts
 	ended  chan struct{}
 	err    error // set before ended is closed
 }
@@ -57,11 +56,11 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		p.abort(err)
 		return err
 	}
-	c := &progress{items: int64(old.Replica.Len()), ended: make(chan struct{})}
+	c := &progress{items: int64(old.Replica.Len()), counts: p.counts, ended: make(chan struct{})}
 	r.progress.Store(c)
 	r.running.Go(func() {
 		defer close(c.ended)
-		if err := r.coordinate(p, old, &c.copied); err != nil {
+		if err := r.coordinate(p, old); err != nil {
 			p.abort(err)
 		}
 		for !p.manager.live.Load() && env.Sleep(p.ctx, outcomeEvery) {
@@ -97,7 +96,7 @@ func (r *resharder) status() *admin.Resharding {
 	if p == nil {
 		return nil
 	}
-	st := &admin.Resharding{Items: p.items, Copied: p.copied.Load()}
+	st := &admin.Resharding{Items: p.items, Copied: p.counts.copied.Load()}
 	select {
 	case <-p.ended:
 		st.Ended = true
@@ -111,7 +110,7 @@ func (r *resharder) status() *admin.Resharding {
 
 // coordinate copies the items to the new shards, and proposes the commit. If it returns an error, it has not proposed
 // the commit.
-func (r *resharder) coordinate(p *participation, old *shard.Shard, copied *atomic.Int64) error {
+func (r *resharder) coordinate(p *participation, old *shard.Shard) error {
 	step := func(name string) func() error {
 		return func() error {
 			_, err := r.callStep(p.ctx, p.Members, name, p.attempt)
@@ -119,7 +118,7 @@ func (r *resharder) coordinate(p *participation, old *shard.Shard, copied *atomi
 		}
 	}
 	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
-	c := newCopier(p.ctx, &p.manager.common, old, to, func([]byte) bool { return true }, copied)
+	c := newCopier(p.ctx, &p.manager.common, old, to, func([]byte) bool { return true }, p.counts)
 	defer c.changes.close()
 	// A write that one controller has received may be executed by another, so all controllers hold commands before any
 	// of them syncs.

@@ -242,7 +242,7 @@ func (w *world) start(machines ...*machine) {
 		m.starts++
 		cfg := w.config(m)
 		cfg.Log = w.journal.logger(m, &p.killed)
-		hooks := config.Hooks{Net: p.host, AfterStep: func(change config.Change, step int) {
+		hooks := config.Hooks{Net: p.host, Wrap: cfg.Hooks.Wrap, AfterStep: func(change config.Change, step int) {
 			if fn := w.onStep.Load(); fn != nil && !p.killed.Load() {
 				(*fn)(m, change, step)
 			}

@@ -16,6 +16,8 @@
 #   join       a fourth controller joins
 #   snapshot   a snapshot is saved
 #   reshard    one shard becomes 16; not by default. The cache is two fifths full, as it must hold its items twice
+#   outgrow    the same while new keys fill the cache, so that the resharding is given up; not by default
+#   keyspace   a keyspace is added; needs shards, not by default
 #
 # ATTUNE is the program to bench, built from this tree unless given.
 set -euo pipefail
@@ -127,6 +129,14 @@ beside() {
 	loader=
 }
 
+outgrow() {
+	"$ATTUNE" shards 16 --admin "${our_admin[0]}" >"$bin/event" 2>&1 &
+	local resharding=$!
+	sleep 1
+	loads sets
+	wait "$resharding" || tail -1 "$bin/event" >&2
+}
+
 pause() {
 	kill -STOP "${our_pids[2]}"
 	sleep $((SECS / 2))
@@ -160,8 +170,10 @@ peak() { # PID...; prints the highest resident memory that one of them has had, 
 
 measure() { # level:shards LOAD
 	local shards=${1#*:} conns=20 keys=100000000
-	[ "$2" != reshard ] || keys=$((MEMORY * 400000 / (VALUE + 110)))
-	[ "$2" != reshard ] || [ "$BACKEND" = embedded ] || keys=$((MEMORY * 400000 / 110))
+	if [[ $2 == reshard || $2 == outgrow ]]; then
+		keys=$((MEMORY * 400000 / (VALUE + 110)))
+		[ "$BACKEND" = embedded ] || keys=$((MEMORY * 400000 / 110))
+	fi
 	directory "${TMPDIR:-/tmp}"
 	data=$dir
 	backends
@@ -179,6 +191,8 @@ measure() { # level:shards LOAD
 	join) beside join_controller "${flags[@]}" && caught_up 3 ;;
 	snapshot) beside "$ATTUNE" snapshot save "$data/snapshot" --admin "${our_admin[0]}" ;;
 	reshard) beside "$ATTUNE" shards 16 --admin "${our_admin[0]}" ;;
+	keyspace) beside "$ATTUNE" keyspace set new: level=eventual --admin "${our_admin[0]}" ;;
+	outgrow) keys=100000000 && outgrow ;;
 	*) echo "unknown load: $2" >&2 && exit 2 ;;
 	esac
 	sleep 2 # peers are still catching up
