@@ -40,6 +40,7 @@ type localReplica struct {
 	joins      bool             // the replica began empty, and joins an existing group
 	lost       bool             // its files are lost, so the map must give it a new incarnation
 	served     bool             // the replica has been ready at least once
+	routed     bool             // the shard has had keys of clients, and was not only the target of a migration
 	listed     bool             // the map lists the replica, at least as outgoing
 	reassigned bool             // the map has given the replica to another controller
 	closing    bool             // retire has begun, and closes the replica once its successor has caught up
@@ -89,6 +90,7 @@ func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 	case rep == nil:
 	case rep.sh != nil:
 		rep.listed, rep.reassigned = slices.Contains(all, rep.assignment), !slices.Contains(sh.Assignments, rep.assignment)
+		rep.routed = rep.routed || m.Spaces.OfShard(number) != nil
 		if m.Space(number) == nil {
 			rep.port.Retire()
 		}

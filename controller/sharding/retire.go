@@ -35,7 +35,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 		rep.withdrawn = true
 		mgr.mu.Unlock()
 	}
-	if !env.Sleep(mgr.ctx, retireAfter) {
+	if !env.Sleep(mgr.ctx, mgr.gracePeriod(rep)) {
 		return
 	}
 	if complete {
@@ -55,6 +55,17 @@ func (mgr *Manager) retire(rep *localReplica) {
 	mgr.past.Add(rep.sh.Replica.Stats().Counters())
 	mgr.changed, mgr.cleaned[rep.number] = true, complete
 	mgr.sweeper.done.Store(false)
+}
+
+// gracePeriod returns how long a replica stays open for requests in flight. No client has used the target of a migration
+// that has failed, and its memory may be needed at once.
+func (mgr *Manager) gracePeriod(rep *localReplica) time.Duration {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
+	if !rep.routed {
+		return 0
+	}
+	return retireAfter
 }
 
 // handedOver reports whether the successors of a reassigned replica serve. At causal and eventual they must
