@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -220,35 +221,59 @@ func (sv *Save) emitCopies(fn itemFunc) error {
 
 // scanBackend emits the items that an external backend lists, as the index has no key texts.
 func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
-	r := sv.replica
-	var buf []byte
+	var keys []attune.Key
+	var items []attune.Item
 	var failed error
-	err := sv.scanner.Scan(ctx, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
+	err := sv.listKeys(ctx, func(text []byte) bool {
+		key := attune.Key{Text: text, Hash: sv.replica.Hash(text)}
+		if it, ok := sv.Lacks(key); ok {
+			key.Text = bytes.Clone(text)
+			keys, items = append(keys, key), append(items, it)
+		}
 		failed = sv.emitCopies(fn)
-		if failed != nil {
-			return false
+		if failed == nil && len(keys) == recordBatch {
+			failed = sv.emitFetched(ctx, keys, items, fn)
+			keys, items = keys[:0], items[:0]
 		}
-		key := attune.Key{Text: text, Hash: r.Hash(text)}
-		it, ok := sv.Lacks(key)
-		if !ok || stamp != r.stamp(&it) {
-			return true
-		}
-		rec, err := r.backend.Get(ctx, key, buf)
-		if errors.Is(err, kvadapter.ErrNotFound) || (err == nil && !r.matchesItem(&it, &rec)) {
-			return true // the item was copied, and then overwritten
-		}
-		failed = err
-		if failed != nil {
-			return false
-		}
-		if len(rec.Value) < kvadapter.Large {
-			buf = rec.Value[:0]
-		}
-		it.Value = notNil(rec.Value)
-		failed = sv.Emit(key, it, fn)
 		return failed == nil
 	})
+	if failed == nil {
+		failed = sv.emitFetched(ctx, keys, items, fn)
+	}
 	return cmp.Or(failed, err)
+}
+
+// listKeys lists the keys of the backend, without reading their records if it can.
+func (sv *Save) listKeys(ctx context.Context, each func(text []byte) bool) error {
+	if lister, ok := sv.scanner.(kvadapter.Lister); ok {
+		return lister.Keys(ctx, each)
+	}
+	return sv.scanner.Scan(ctx, func(text []byte, _ kvadapter.Stamp, _ int) bool { return each(text) })
+}
+
+// emitFetched fetches the bytes of items, many in a round trip, and emits them.
+func (sv *Save) emitFetched(ctx context.Context, keys []attune.Key, items []attune.Item, fn itemFunc) error {
+	sizes := make([]int, len(items))
+	for i := range items {
+		sizes[i] = items[i].Size
+	}
+	for i, found := range sv.replica.queue.Fetch(ctx, keys, sizes) {
+		it := items[i]
+		switch {
+		case errors.Is(found.Err, kvadapter.ErrNotFound):
+		case found.Err != nil:
+			return found.Err
+		case sv.replica.matchesItem(&it, &found.Record): // else it was copied and overwritten, or is missing
+			it.Value = notNil(found.Record.Value)
+			if err := sv.Emit(keys[i], it, fn); err != nil {
+				return err
+			}
+		}
+		if err := sv.emitCopies(fn); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // scanIndex emits the pending items whose bytes are in this process, and skips expired and flushed

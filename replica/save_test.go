@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -411,4 +412,73 @@ func TestSaveCountsEachItemOnce(t *testing.T) {
 			t.Errorf("%d saved, %d missing, %v; want 9 and 1", n, sv.Missing(), err)
 		}
 	})
+}
+
+// roundTrips is a backend that counts its reads.
+type roundTrips struct {
+	listing
+	reads *int
+}
+
+func (b roundTrips) Get(ctx context.Context, key attune.Key, buf []byte) (kvadapter.Record, error) {
+	*b.reads++
+	return b.listing.Get(ctx, key, buf)
+}
+
+func (b roundTrips) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, errs []error) {
+	*b.reads++
+	for i, key := range keys {
+		recs[i], errs[i] = b.listing.Get(ctx, key, nil)
+	}
+}
+
+func (b roundTrips) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
+	for i := range writes {
+		errs[i] = writes[i].To(ctx, b.listing)
+	}
+}
+
+func (roundTrips) Server(attune.Key) int { return 0 }
+
+// A round trip for each item would be slower than the writes of a busy cache.
+func TestSaveFetchesManyItemsAtATime(t *testing.T) {
+	backend := roundTrips{listing{&remote{store: newStore()}}, new(int)}
+	r := Open(Options{Backend: backend, Gen: 7})
+	defer r.Queue().Close()
+	for i := range recordBatch + 10 {
+		do(t, r, *put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v"))
+	}
+	sv, err := r.Save(0, 1<<20)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sv.Close()
+	err = sv.Each(t.Context(), func([]byte, attune.Item) error { return nil })
+	if err != nil || sv.Missing() != 0 || *backend.reads != 2 {
+		t.Errorf("%d round trips, %d items are missing: %v", *backend.reads, sv.Missing(), err)
+	}
+}
+
+// Changed items count little until their bytes are fetched, just before the backend overwrites them.
+func TestSaveBoundsTheValuesThatItFetches(t *testing.T) {
+	const size, limit = 100_000, 300_000
+	r := Open(Options{Backend: listing{&remote{store: newStore()}}, Gen: 7})
+	defer r.Queue().Close()
+	var writes []kvadapter.Write
+	for i := range 20 {
+		writes = append(writes, kvadapter.Write{Key: keyOf(r, fmt.Sprint(i)), Delete: true})
+		do(t, r, *put(writes[i].Key, attune.Version(i+1), strings.Repeat("v", size)))
+	}
+	sv, err := r.Save(0, limit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sv.Close()
+	for i := range writes {
+		touch(t, r, writes[i].Key, attune.Version(100+i))
+	}
+	sv.beforeWrites(t.Context(), writes)
+	if held := sv.held.Load(); held > limit+2*size || !errors.Is(sv.err, ErrSaveBehind) {
+		t.Errorf("%d bytes were copied: %v", held, sv.err)
+	}
 }

@@ -61,7 +61,7 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep))
 	e.Budget.Spill.Dir = cfg.StateDir()
 	e.Budget.Spill.Failed = func(err error) {
-		e.Log.Warn("data stays in memory beyond the budget, as no temporary file takes it: it needs space in data-dir or, without that, in TMPDIR", zap.Error(err))
+		e.Log.Warn("data stays in memory and may exceed the budget, as no temporary file takes it: it needs space in data-dir or, without that, in TMPDIR", zap.Error(err))
 	}
 	e.Certificates = NewCertificates(&e.Config, e.Log)
 	e.Tracing = Tracing{cfg: &e.Config, log: e.Log}
