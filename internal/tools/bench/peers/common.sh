@@ -119,6 +119,27 @@ controllers() {
 	for i in "${our_admin[@]}"; do await curl -fs "http://$i/readyz"; done
 }
 
+# own_backends DIRECTORY: starts a BACKEND for each of four controllers, and sets own.
+own_backends() {
+	local i
+	own=()
+	for i in 0 1 2 3; do
+		freeport
+		case ${BACKEND:-} in
+		memcached)
+			memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 2048 -I 2m -t 1 >/dev/null 2>&1 &
+			servers+=($!) own[i]="--backend memcached://127.0.0.1:$free"
+			;;
+		valkey)
+			"$(type -P valkey-server redis-server | head -1)" --bind 127.0.0.1 --port "$free" --save '' --maxmemory 2g \
+				--maxmemory-policy allkeys-lru >/dev/null 2>&1 &
+			servers+=($!) own[i]="--backend valkey://127.0.0.1:$free"
+			;;
+		pebble) own[i]="--backend pebble://$1/n$i/pebble?cache=${CACHE:-64}MiB --data-dir $1/n$i" ;;
+		esac
+	done
+}
+
 # join_controller FLAG...: adds a controller to that cluster, and waits until it is ready.
 join_controller() {
 	controller_ports

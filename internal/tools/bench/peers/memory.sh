@@ -38,28 +38,13 @@ directory "${TMPDIR:-/tmp}"
 bin=$dir logs=$dir
 build "$bin"
 
-# backends starts a backend for each of four controllers. It sets own, caches in MiB, and fill, the number of sets that
-# fill the cache. An external backend gets enough to fill the caches, as the limit bounds only the index there.
-backends() {
-	local i
-	own=() caches=$CACHE fill=$((CACHE * 3 * 1024 * 1024 / (VALUE + 200)))
-	for i in 0 1 2 3; do
-		freeport
-		case $BACKEND in
-		embedded) caches=0 fill=$((MEMORY * 1300000 / (VALUE + 80))) ;;
-		memcached)
-			memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 2048 -I 2m -t 1 >/dev/null 2>&1 &
-			servers+=($!) own[i]="--backend memcached://127.0.0.1:$free"
-			;;
-		valkey)
-			"$(type -P valkey-server redis-server | head -1)" --bind 127.0.0.1 --port "$free" --save '' --maxmemory 2g \
-				--maxmemory-policy allkeys-lru >/dev/null 2>&1 &
-			servers+=($!) own[i]="--backend valkey://127.0.0.1:$free"
-			;;
-		pebble) own[i]="--backend pebble://$data/n$i/pebble?cache=${CACHE}MiB --data-dir $data/n$i" caches=$((2 * CACHE)) ;;
-		esac
-	done
-}
+# caches is in MiB, and fill is the number of sets that fill the cache. An external backend gets enough to fill the caches,
+# as the limit bounds only the index there.
+caches=$CACHE fill=$((CACHE * 3 * 1024 * 1024 / (VALUE + 200)))
+case $BACKEND in
+embedded) caches=0 fill=$((MEMORY * 1300000 / (VALUE + 80))) ;;
+pebble) caches=$((2 * CACHE)) ;;
+esac
 
 sets() { # FLAG...
 	"$ATTUNE" bench --server "$(commas "${targets[@]}")" --ratio 0:1 --keys "$keys" --value-size "$VALUE" --prefill=false --warmup 0s \
@@ -176,7 +161,7 @@ measure() { # level:shards LOAD
 	fi
 	directory "${TMPDIR:-/tmp}"
 	data=$dir
-	backends
+	own_backends "$data"
 	local flags=(--consistency "${1%:*}" --shards "$shards" --memory-limit "${MEMORY}MiB" --hot-cache "${CACHE}MiB")
 	controllers "${flags[@]}"
 	targets=("${ours[@]}")

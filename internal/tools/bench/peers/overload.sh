@@ -13,6 +13,7 @@ CONNS=${CONNS:-60 600 6000}
 PIPELINE=${PIPELINE:-32}
 VALUE=${VALUE:-1000} # bytes
 KEYS=${KEYS:-1000000} # of attune: far more than fit
+BACKEND=${BACKEND:-embedded} # or memcached, valkey or pebble
 MEMORY=${MEMORY:-256MiB}
 DURATION=${DURATION:-8s}
 # shellcheck source-path=SCRIPTDIR
@@ -24,10 +25,10 @@ directory "${TMPDIR:-/tmp}"
 bin=$dir logs=$dir
 build "$bin"
 
-# peak prints the highest resident memory that one of the servers has had, in MiB.
+# peak PID...: prints the highest resident memory that one of them has had, in MiB.
 peak() {
 	local pid
-	for pid in "${servers[@]}"; do awk '/^VmHWM/ { print int($2 / 1024) }' "/proc/$pid/status"; done | sort -n | tail -1
+	for pid in "$@"; do awk '/^VmHWM/ { print int($2 / 1024) }' "/proc/$pid/status"; done | sort -n | tail -1
 }
 
 # role_changes prints how often the controllers have seen a change of a Raft role or leader.
@@ -44,6 +45,8 @@ sets() { # FLAG...
 
 load_attune() { # level:shards
 	local conns before
+	directory "${TMPDIR:-/tmp}"
+	own_backends "$dir"
 	controllers --consistency "${1%:*}" --shards "${1#*:}" --memory-limit "$MEMORY"
 	sets --conns 60 --pipeline 32 --warmup 0s --duration 1m --ops $((KEYS / 2)) # a full cache is slower
 	for conns in $CONNS; do
@@ -57,7 +60,7 @@ failed = total["errors"] + total["unanswered"]
 print("| %s | %s | %d | %.1f | %d | %s | %s |" % (*sys.argv[1:3], total["ops_per_second"], total["set"]["p99_us"] / 1000, failed, *sys.argv[3:]))
 if failed:
     print(total.get("first_error"), file=sys.stderr)
-' "$1" "$conns" $(($(role_changes) - before)) "$(peak)" <"$bin/out"
+' "$1" "$conns" $(($(role_changes) - before)) "$(peak "${our_pids[@]}")" <"$bin/out"
 	done
 }
 
@@ -69,7 +72,7 @@ load_etcd() {
 		# It loads with gets, too, and ends at the first error.
 		loads "$bin/peers" --system etcd --servers "${addresses[etcd]}" --conns "$conns" --pipeline "$PIPELINE" --value "$VALUE" \
 			--timeout 30s --duration "$DURATION" >"$bin/out" 2>"$bin/err" || cat "$bin/err" >&2
-		awk -v conns="$conns" -v peak="$(peak)" '
+		awk -v conns="$conns" -v peak="$(peak "${servers[@]}")" '
 			/ops\/s:/ && !rate { rate = $1 }
 			$1 == "put" && $2 ~ /^[0-9]+$/ { printf "| etcd | %s | %d | %.1f | 0 | | %s |\n", conns, rate, $6 / 1000, peak }' "$bin/out"
 	done
