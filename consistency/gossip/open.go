@@ -357,6 +357,8 @@ func (e *Engine) tickLoop() {
 			e.core.Tick()
 			e.owners.Tick()
 			e.cluster.SetReady(e.core.Unfit() == nil)
+		case <-e.replica.Queue().Relieved():
+			e.core.BackendRelieved()
 		case <-e.changed:
 			e.core.SetMembers(e.memberList(), nil)
 			e.owners.Refresh()

@@ -72,6 +72,9 @@ type pressure struct {
 	lost     atomic.Int64    // records that were dropped
 	failing  atomic.Int64    // servers that store nothing
 
+	seenSlow atomic.Bool   // Slow has returned true since the last signal on relieved
+	relieved chan struct{} // capacity 1
+
 	log      *zap.Logger
 	refusal  atomic.Pointer[refusal] // the latest rejection
 	loggedAt atomic.Int64            // when a rejection was last logged, unix nanoseconds
@@ -122,6 +125,29 @@ func (p *pressure) Overfull() bool { return p.exceeds(p.waiting.Load(), rejectAt
 // controllers should then write less; they learn of it with a delay. A backend that rejects records may do so for
 // days, and is not slow.
 func (p *pressure) Slow() bool {
+	if !p.isSlow() {
+		return false
+	}
+	p.seenSlow.Store(true)
+	return p.isSlow() // a batch that has ended in between has not signalled
+}
+
+// Relieved returns a channel that is signalled when the backend has stored so much that Slow is no longer true. Slow may
+// also end without a signal, as when the queues of other shards shrink.
+func (p *pressure) Relieved() <-chan struct{} { return p.relieved }
+
+// noteProgress is called after each batch.
+func (p *pressure) noteProgress() {
+	if p.seenSlow.Load() && !p.isSlow() {
+		p.seenSlow.Store(false)
+		select {
+		case p.relieved <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func (p *pressure) isSlow() bool {
 	return (p.exceeds(p.waiting.Load(), slowAt) || p.Behind()) && p.recentRejection() == nil
 }
 

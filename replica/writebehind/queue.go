@@ -114,7 +114,7 @@ func New(o Options) *Queue {
 	q.account = &budget.OrDefault(o.Budget).Backend
 	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)
-	q.ceiling = noCeiling
+	q.ceiling, q.relieved = noCeiling, make(chan struct{}, 1)
 	if disk := kvadapter.BoundOf(o.Backend); disk != nil {
 		q.deletions = &serverQueue{wakeup: make(chan struct{}, 1)}
 		// The engine's log must retain the changes that wait in this queue, and has little disk space.

@@ -186,6 +186,7 @@ func (q *Queue) send(l *serverQueue, all []*entry, again bool) (stored int, why 
 				why = errs[i]
 			}
 		}
+		q.noteProgress()
 	}
 	return stored, why
 }

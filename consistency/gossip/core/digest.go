@@ -93,6 +93,16 @@ func (k *Core) noteBackpressure(now time.Duration) {
 	k.signalWindow()
 }
 
+// BackendRelieved is called when the backend is no longer slow. It lets the writers of all members continue at once: a
+// few large values fill the queue, and the backend has stored them long before the next tick.
+func (k *Core) BackendRelieved() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	now := k.clock.Mono()
+	k.broadcastDigest(now)
+	k.noteBackpressure(now)
+}
+
 // Backpressure reports whether all writes should wait for a moment, because the backend of a neighbour is overloaded,
 // or tombstones overflow. It takes no mutex.
 func (k *Core) Backpressure() bool { return k.backpressure.Load() }

@@ -291,3 +291,18 @@ func TestSimQueueOfAFullDiskIsBounded(t *testing.T) {
 		}
 	})
 }
+
+// One large value makes a backend count as slow. That must end when the value is stored, and not with the next tick.
+func TestSimWritersContinueWhenBackendsHaveCaughtUp(t *testing.T) {
+	tune := func(c *controller.Config) {
+		c.Backend, c.MemoryLimit, c.MaxItemSize = "pebble://"+c.DataDir+"/pebble", 32<<20, 4<<20
+	}
+	simulate(t, shape{level: causal, controllers: 2, durable: true, tune: tune}, func(w *world) {
+		const values, tick = 8, 50 * time.Millisecond
+		began := time.Now()
+		stored := w.pour(w.n(1), keys("large", values), strings.Repeat("v", 3<<20), 1, 0)
+		if took := time.Since(began); stored != values || took > values*tick/4 {
+			w.t.Errorf("%d of %d values were stored in %v", stored, values, took)
+		}
+	})
+}
