@@ -116,8 +116,8 @@ func serve(s settings, read func() (settings, error)) error {
 
 	s.limitHeap()
 
-	if s.Threads > 0 {
-		runtime.GOMAXPROCS(s.Threads)
+	if procs := s.MaxProcs(runtime.GOMAXPROCS(0)); procs > 0 {
+		runtime.GOMAXPROCS(procs)
 	}
 	if why := controller.LeftMessage(&s.Config); why != "" {
 		return exitAfterLeave(s, why, signals)

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"io/fs"
 	"path/filepath"
@@ -218,6 +219,19 @@ func Default() Config {
 		LogSample:       LogSample{First: 50, Every: 500},
 		Log:             zap.NewNop(),
 	}
+}
+
+// MaxProcs returns how many threads may run at a time, or 0 to keep the runtime's choice, which is available.
+//
+// Pebble gets at least two. On a single thread, each step of a command or a heartbeat would wait for whole time slices of
+// its flushes and compactions, and writes would time out under load.
+func (c *Config) MaxProcs(available int) int {
+	for _, spec := range c.Backends() {
+		if dir, _ := kvadapter.PebbleDir(spec); dir != "" && cmp.Or(c.Threads, available) == 1 {
+			return 2
+		}
+	}
+	return c.Threads
 }
 
 // EventLoops returns the number of event loops.
