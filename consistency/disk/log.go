@@ -230,7 +230,7 @@ func (l *Log) Append(typ byte, record func(b []byte, end uint64) ([]byte, uint64
 	return l.appendLocked(len(rec)-HeadLen, end, func() error { return l.active.append(typ, rec) })
 }
 
-// AppendPieces is Append for a payload that does not fit in memory, with a write for each piece. It reads the pieces
+// AppendPieces is Append for a payload that is too long to be copied, with a write for each piece. It reads the pieces
 // twice. The end of the log advances by the bytes of the record.
 func (l *Log) AppendPieces(typ byte, pieces iter.Seq2[[]byte, error]) error {
 	if l.files == nil {

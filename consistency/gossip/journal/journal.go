@@ -15,6 +15,9 @@ import (
 // typeBound is a record of the clock's bound.
 const typeBound = disk.TypeOwn
 
+// maxCopied is the size in bytes up to which a batch is copied behind its head, to save a system call.
+const maxCopied = 256 << 10
+
 var le = binary.LittleEndian
 
 // Journal is the data directory of one controller. Its methods may be called from any goroutine, but a method that
@@ -43,7 +46,7 @@ func Open(o disk.Options) (*Journal, error) {
 // of them or none.
 func (j *Journal) Append(records *spill.Buffer) (err error) {
 	switch {
-	case records.Spilled():
+	case records.Spilled() || len(records.Tail) > maxCopied:
 		err = j.AppendPieces(disk.TypeBatch, records.Read())
 	case len(records.Tail) > 0:
 		err = j.Log.Append(disk.TypeBatch, func(b []byte, end uint64) ([]byte, uint64) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/disk"
@@ -143,7 +144,8 @@ func (s *State) Unsaved() *Batch {
 	if b.Records.Tail == nil {
 		b.Records.Tail = l.scratch.Take()
 	}
-	b.Records.Tail = s.appendUpdates(b.Records.Tail)
+	// Growing by steps would leave several times the size of a long batch as garbage.
+	b.Records.Tail = s.appendUpdates(slices.Grow(b.Records.Tail, int(s.Ring.added-s.Ring.saved)))
 	for _, p := range s.vector {
 		if p.reported != p.seq {
 			b.seqs = append(b.seqs, wire.Dependency{Origin: p.origin, Seq: p.seq})

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/attunekv/attune/internal/wire"
 
@@ -74,6 +75,11 @@ func appendBatch(b []byte, h hard, ents []*pb.Entry) []byte {
 		first = ents[0].GetIndex()
 	}
 	b = le.AppendUint64(b, first)
+	size := 0
+	for _, e := range ents {
+		size += 2*binary.MaxVarintLen64 + 1 + len(e.GetData())
+	}
+	b = slices.Grow(b, size) // growing by steps would leave several times the size of a long batch as garbage
 	for _, e := range ents {
 		b = binary.AppendUvarint(b, e.GetTerm())
 		b = append(b, byte(e.GetType()))

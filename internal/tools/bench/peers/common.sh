@@ -135,6 +135,7 @@ own_backends() {
 				--maxmemory-policy allkeys-lru >/dev/null 2>&1 &
 			servers+=($!) own[i]="--backend valkey://127.0.0.1:$free"
 			;;
+		durable) own[i]="--data-dir $1/n$i" ;;
 		pebble) own[i]="--backend pebble://$1/n$i/pebble?cache=${CACHE:-64}MiB --data-dir $1/n$i" ;;
 		esac
 	done

@@ -24,7 +24,7 @@ set -euo pipefail
 
 SYSTEMS=${SYSTEMS:-$(echo {linearizable,causal}:{1,16})} # level:shards
 LOADS=${LOADS:-sets large slow deletes pause join snapshot}
-BACKEND=${BACKEND:-embedded} # or memcached, valkey or pebble
+BACKEND=${BACKEND:-embedded} # or durable (the same with data-dir), memcached, valkey or pebble
 MEMORY=${MEMORY:-256}        # memory-limit, in MiB
 CACHE=${CACHE:-64}           # hot-cache and pebble's cache, in MiB
 VALUE=${VALUE:-1000}         # bytes
@@ -42,9 +42,11 @@ build "$bin"
 # as the limit bounds only the index there.
 caches=$CACHE fill=$((CACHE * 3 * 1024 * 1024 / (VALUE + 200)))
 case $BACKEND in
-embedded) caches=0 fill=$((MEMORY * 1300000 / (VALUE + 80))) ;;
+embedded | durable) caches=0 fill=$((MEMORY * 1300000 / (VALUE + 80))) ;;
 pebble) caches=$((2 * CACHE)) ;;
 esac
+
+external() { [[ $BACKEND != embedded && $BACKEND != durable ]]; }
 
 sets() { # FLAG...
 	"$ATTUNE" bench --server "$(commas "${targets[@]}")" --ratio 0:1 --keys "$keys" --value-size "$VALUE" --prefill=false --warmup 0s \
@@ -157,7 +159,7 @@ measure() { # level:shards LOAD
 	local shards=${1#*:} conns=20 keys=100000000
 	if [[ $2 == reshard || $2 == outgrow ]]; then
 		keys=$((MEMORY * 400000 / (VALUE + 110)))
-		[ "$BACKEND" = embedded ] || keys=$((MEMORY * 400000 / 110))
+		! external || keys=$((MEMORY * 400000 / 110))
 	fi
 	directory "${TMPDIR:-/tmp}"
 	data=$dir
@@ -165,7 +167,7 @@ measure() { # level:shards LOAD
 	local flags=(--consistency "${1%:*}" --shards "$shards" --memory-limit "${MEMORY}MiB" --hot-cache "${CACHE}MiB")
 	controllers "${flags[@]}"
 	targets=("${ours[@]}")
-	[ "$BACKEND" = embedded ] || loads sets --duration 10m --ops $((MEMORY * 20000)) --value-size 10 # fills the index
+	! external || loads sets --duration 10m --ops $((MEMORY * 20000)) --value-size 10 # fills the index
 	loads sets --duration 10m --ops "$fill"
 	case $2 in
 	sets) loads sets ;;
