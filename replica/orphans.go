@@ -63,8 +63,10 @@ type cleaner struct {
 	lastSize int64        // bytes of keys and values at the last call of shrink
 
 	// For an Expirer.
+	turns    SweepTurns
 	orphaned chan struct{} // capacity 1: triggers a sweep
 	flushed  chan struct{} // capacity 1: triggers a sweep without the pause
+	filled   chan struct{} // capacity 1: full was set
 	orphans  atomic.Int64  // records left behind since the last sweep
 	full     atomic.Bool   // the backend has run out of space since the last sweep
 	purged   atomic.Uint64 // version of the newest removed rule; unnamed records up to it are orphans
@@ -72,7 +74,7 @@ type cleaner struct {
 
 func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehind.Queue, saving func() bool) {
 	c.backend, c.index, c.clock, c.queue, c.saving = b, x, clock, q, saving
-	c.orphaned, c.flushed = make(chan struct{}, 1), make(chan struct{}, 1)
+	c.orphaned, c.flushed, c.filled = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	if _, durable := b.(kvadapter.Syncer); durable {
 		c.dropped = &droppedKeys{added: make(chan struct{}, 1)}
 		c.missed.Store(true) // an earlier run may have left orphans
@@ -114,6 +116,7 @@ func (c *cleaner) count(until uint64) {
 // backendFull notes that the backend has rejected a record for lack of space.
 func (c *cleaner) backendFull() {
 	c.full.Store(true)
+	wake(c.filled)
 	wake(c.orphaned)
 }
 
@@ -168,9 +171,11 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		if wait := time.Until(next); wait > 0 {
 			orphaned, paused = nil, time.After(wait)
 		}
+		hasTurn := false
 		select {
 		case <-c.flushed:
 		case <-orphaned:
+			hasTurn = c.awaitTurn(ctx)
 		case <-paused:
 			continue
 		case <-ctx.Done():
@@ -178,6 +183,9 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		}
 		began := time.Now()
 		n, err := c.sweepExpirer(ctx)
+		if hasTurn {
+			c.turns.endAfter(cleanupShare * time.Since(began))
+		}
 		switch {
 		case errors.Is(err, ErrSaving):
 			wake(c.flushed)
@@ -190,6 +198,31 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		}
 		next = time.Now().Add(max(pause, cleanupShare*time.Since(began)))
 	}
+}
+
+// SweepTurns lets the replicas of a controller sweep one after the other, with the pause after each sweep. Each of them
+// lists all keys of the same servers, and they all have many orphans at about the same time.
+type SweepTurns chan struct{}
+
+// NewSweepTurns returns turns of which none is taken.
+func NewSweepTurns() SweepTurns { return make(SweepTurns, 1) }
+
+func (t SweepTurns) endAfter(pause time.Duration) { time.AfterFunc(pause, func() { <-t }) }
+
+// awaitTurn returns when a sweep may begin, and reports whether it has taken the turn. A sweep after a flush, or of a full
+// backend, needs none.
+func (c *cleaner) awaitTurn(ctx context.Context) bool {
+	if c.turns == nil {
+		return false
+	}
+	select {
+	case c.turns <- struct{}{}:
+		return true
+	case <-c.flushed:
+	case <-c.filled:
+	case <-ctx.Done():
+	}
+	return false
 }
 
 // sweepExpirer deletes the orphaned records of an Expirer; n is their number. Items of other programs stay. Records

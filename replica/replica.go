@@ -71,6 +71,8 @@ type Options struct {
 	Start time.Time
 	// Taps receive evictions. Replicas may share them.
 	Taps []*Tap
+	// SweepTurns is shared by the replicas of a controller. It may be nil.
+	SweepTurns SweepTurns
 }
 
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
@@ -138,6 +140,7 @@ func Open(o Options) *Replica {
 	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
+	r.cleaner.turns = o.SweepTurns
 	return r
 }
 

@@ -27,11 +27,12 @@ type Storage struct {
 	Backends   map[string]*kvadapter.Shards // by name; "" is the default backend
 	RepairRate consistency.Limiter          // limits background transfers of all shards together
 	rounds     consistency.Rounds
+	sweepTurns replica.SweepTurns
 	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
 }
 
 // NewStorage returns a storage whose backends are not open yet.
-func NewStorage(e *env.Env) *Storage { return &Storage{env: e} }
+func NewStorage(e *env.Env) *Storage { return &Storage{env: e, sweepTurns: replica.NewSweepTurns()} }
 
 // OpenBackends opens the backends of all keyspaces.
 func (st *Storage) OpenBackends(context.Context) error {
@@ -113,7 +114,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 	o := consistency.Options{
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
 			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.Backend, c.MemoryLimit, c.HotCache, sh.Shares
-			o.Eviction, o.Budget = c.Eviction, st.env.Budget
+			o.Eviction, o.Budget, o.SweepTurns = c.Eviction, st.env.Budget, st.sweepTurns
 			o.Taps = []*replica.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
 			sh.Replica = replica.Open(o)
 			return sh.Replica, nil
