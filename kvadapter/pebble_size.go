@@ -2,6 +2,9 @@ package kvadapter
 
 import "strings"
 
+// PebbleMemTableBytes is the most memory that the memtables of one store take, or those of up to 16 shards.
+const PebbleMemTableBytes = pebbleMemTables * pebbleMemTable
+
 // PebbleMemory returns the bytes that a backend takes for its cache and memtables, which Pebble counts against the
 // cache. It returns 0 if spec is not a valid pebble URL.
 func PebbleMemory(spec string) int64 {
@@ -9,7 +12,7 @@ func PebbleMemory(spec string) int64 {
 	if !ok {
 		return 0
 	}
-	return max(o.cache, pebbleMemTables*pebbleMemTable)
+	return max(o.cache, PebbleMemTableBytes)
 }
 
 // PebbleSize returns the option size of a backend's URL in bytes, or 0 if it has none.

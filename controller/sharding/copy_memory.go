@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -49,4 +51,19 @@ func (mgr *common) checkGrowth(other int64) error {
 		return fmt.Errorf("the items and their copies have outgrown %d MiB: raise memory-limit until the change is complete", limit>>20)
 	}
 	return nil
+}
+
+// hotCacheOf returns the bytes of the hot cache of the only shard. During a resharding over pebble, the memtables of the
+// new shards take that memory.
+func (r *resharder) hotCacheOf(c *config.Config) int64 {
+	if r.current.Load() == nil || kvadapter.PebbleMemory(c.Backend) == 0 {
+		return c.HotCache
+	}
+	return max(c.HotCache-kvadapter.PebbleMemTableBytes, 0)
+}
+
+// setCurrent begins the participation in an attempt, or ends it if p is nil. r.mu is held.
+func (r *resharder) setCurrent(p *participation) {
+	r.current.Store(p)
+	r.shards.root().Replica.ResizeHot(r.hotCacheOf(r.env.InUse()))
 }

@@ -268,7 +268,7 @@ func (r *resharder) open(a *attempt, held bool) error {
 		p.held.Store(new(time.Time))
 	}
 	r.busy = true
-	r.current.Store(p)
+	r.setCurrent(p)
 	r.running.Go(func() { r.watchPeers(p) })
 	r.running.Go(func() { r.watchMemory(p) })
 	r.running.Go(func() { r.finish(p) })
@@ -425,7 +425,7 @@ func (r *resharder) cutOver(p *participation) {
 func (r *resharder) discard(p *participation) {
 	r.mu.Lock()
 	r.shards.gate.Set(route.GateOpen, nil)
-	r.current.Store(nil)
+	r.setCurrent(nil)
 	r.mu.Unlock()
 	r.env.Log.Warn("resharding failed: the cluster keeps its one shard", zap.Error(context.Cause(p.ctx)))
 	if copying := r.progress.Load(); copying != nil {

@@ -106,7 +106,13 @@ func TestSimReshardingCountsKeysAndCaches(t *testing.T) {
 		w.tune = limit(16 << 20)
 		w.restart(m)
 		w.awaitHealthy()
-		w.onStep.Store(new(func(*machine, config.Change, int) { time.Sleep(100 * time.Millisecond) })) // the copies are stored
+		w.crowd(1, 1, w.machines, all[:10], 1)
+		w.onStep.Store(new(func(*machine, config.Change, int) {
+			time.Sleep(100 * time.Millisecond) // the copies are stored
+			if hot := w.stat(m, "hot_bytes"); hot != 0 {
+				w.t.Errorf("the old shard has %d bytes in its hot cache, beside the memtables of the new shards", hot)
+			}
+		}))
 		w.must(w.reshard(m, 2, 1))
 		w.awaitShards()
 		time.Sleep(time.Second)
