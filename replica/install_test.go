@@ -315,8 +315,11 @@ func TestAwaitStoredEndsAfterAnOlderIndex(t *testing.T) {
 	c := put(key, 20, "staged")
 	_, _ = r.Apply(c)
 	mustInstall(t, r, snapshot(t, peer))
-	restored := make(chan error)
-	go func() { restored <- r.Restore(ctx, key, attune.Item{Stored: 10, Value: []byte("older")}) }()
+	// This is Restore without its wait. It must meet the queued write: after that it would be a write of its own.
+	restored := make(chan error, 1)
+	if kept, err := r.restore(&content{key, 10, len("older"), []byte("older")}, func(err error) { restored <- err }); !kept || err != nil {
+		t.Fatal(kept, err)
+	}
 	if rec := <-b.begin; rec.Stamp.Version != 20 {
 		t.Error("the queued record went back to", rec.Stamp)
 	}
