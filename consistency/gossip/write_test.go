@@ -316,8 +316,8 @@ func TestBulkMemoryLimitHolds(t *testing.T) {
 		for i := range 3 * limit / (size + 400) {
 			text := fmt.Sprint(size, " ", i)
 			n.wantStatus(n.set(text, value), attune.Stored)
-			if st := n.replica.Stats(); i%500 == 0 && st.UsedBytes > int64(limit) {
-				t.Fatalf("%d bytes used of %d", st.UsedBytes, limit)
+			if usage := n.replica.Usage(); usage > int64(limit) {
+				t.Fatalf("%d bytes used of %d", usage, limit)
 			}
 			if i%100 == 0 {
 				n.want(text, value)
