@@ -223,13 +223,16 @@ func Default() Config {
 
 // MaxProcs returns how many threads may run at a time, or 0 to keep the runtime's choice, which is available.
 //
-// Pebble gets at least two. On a single thread, each step of a command or a heartbeat would wait for whole time slices of
-// its flushes and compactions, and writes would time out under load.
+// A controller with files gets at least two. On a single thread, each step of a command or a heartbeat would wait for whole
+// time slices while a state is written or Pebble compacts, and writes would time out under load.
 func (c *Config) MaxProcs(available int) int {
+	hasFiles := c.DataDir != ""
 	for _, spec := range c.Backends() {
-		if dir, _ := kvadapter.PebbleDir(spec); dir != "" && cmp.Or(c.Threads, available) == 1 {
-			return 2
-		}
+		dir, _ := kvadapter.PebbleDir(spec)
+		hasFiles = hasFiles || dir != ""
+	}
+	if hasFiles && cmp.Or(c.Threads, available) == 1 {
+		return 2
 	}
 	return c.Threads
 }
