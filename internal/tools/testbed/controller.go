@@ -104,7 +104,8 @@ func (n *Controller) Stop() (took time.Duration, err error) {
 	select {
 	case <-n.exited:
 		if code := n.cmd.ProcessState.ExitCode(); code != 0 {
-			err = fmt.Errorf("%s was stopped, and exited with %v", n.Name, n.cmd.ProcessState)
+			last, _ := n.LogTail(15) // after a restart, the end of the log would not show the reason
+			err = fmt.Errorf("%s was stopped, and exited with %v; its last lines:\n%s", n.Name, n.cmd.ProcessState, last)
 		}
 	case <-time.After(Patience):
 		err = errors.Join(fmt.Errorf("%s was stopped, and is still running after %v", n.Name, Patience), n.Kill())
