@@ -10,7 +10,7 @@ import (
 // those of this tree. It is built from the history of the repository; without that the test is skipped.
 func Released(t testing.TB) string {
 	t.Helper()
-	return buildRelease(t, &released, "b7e24e6")
+	return buildRelease(t, &released, "5a419e6")
 }
 
 // ReleasedWithoutShards is Released for the release that has neither shards nor flush_prefix.
