@@ -93,6 +93,9 @@ type Write struct {
 	// supports Keep and Renew.
 	Keep  time.Duration
 	Renew bool
+	// Move marks the Put of a record that was found at a former server of its key, and not at the current one: see
+	// [Managed.Pin]. The former server keeps the record until the current one has it.
+	Move bool
 }
 
 // To executes w on b.

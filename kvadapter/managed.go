@@ -1,0 +1,59 @@
+package kvadapter
+
+import (
+	"context"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+// Managed is a backend on cache servers whose memory the replica manages: the replica evicts before the servers
+// have to, and checks that they keep its records. The memcached and Valkey backends are Managed.
+type Managed interface {
+	Expirer
+	// Measure asks the servers for their statistics, unless that was last done within maxAge. A server that does not
+	// respond keeps its earlier figures, so the Measurement is valid after an error, too. A proxy without statistics
+	// is no error. Errors: ErrUnavailable, the cause of ctx.
+	Measure(ctx context.Context, maxAge time.Duration) (Measurement, error)
+	// Measured returns the result of the last Measure, with the current Resets and Moving. It does not block.
+	Measured() Measurement
+	// Cost returns the Cost of records by the settings that the last Measure has found, or else by the defaults of
+	// the servers' software.
+	Cost() Cost
+	// Probe sets errs[i] to nil if the server to which the key belongs now has the record that wanted[i] describes,
+	// and to ErrNotFound if it has none, or another. Where the servers allow it, no value is read, and no record counts
+	// as used. Other errors: ErrUnavailable, the cause of ctx.
+	Probe(ctx context.Context, wanted []Expected, errs []error)
+	// Pin keeps the current list of servers, and all later ones, in use until release is called. After a
+	// [Fleet.Reconfigure], reads, renewals, deletions and listings then also reach the former server of a key, and a
+	// write removes the record there. The caller pins the new list, moves its records by writing them again with
+	// [Write.Move], and releases the former list.
+	Pin() (release func())
+}
+
+// Cost returns the bytes of a server's memory that a record takes, by the lengths of its key and value. It is a pure
+// function, and fast enough to be called several times for each write.
+type Cost func(key, value int) int64
+
+// Expected describes a record without its value.
+type Expected struct {
+	Key   attune.Key
+	Stamp Stamp
+	Size  int // of the value, in bytes
+}
+
+// Measurement describes all servers of a backend together, whichever shards use them.
+type Measurement struct {
+	// Capacity is the total [Cost] of the records that the servers hold without evicting, if no other program uses
+	// them. It is 0 if they have no limit, or have not reported one.
+	Capacity int64
+	// Memory is the part of Capacity that is not on the disks of memcached's extstore.
+	Memory int64
+	// Evictions counts the items that the servers have evicted, those of other programs included. It never falls.
+	Evictions int64
+	// Resets counts the events after which any record may be missing: restarts, failovers, flushes, and changes of the
+	// list of servers. It never falls.
+	Resets int64
+	// Moving is set while a former list of servers is pinned.
+	Moving bool
+}
