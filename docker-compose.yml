@@ -55,6 +55,7 @@ x-attune: &attune
 
 x-cluster: &cluster
   ATTUNE_CONSISTENCY: ${CONSISTENCY:-linearizable}
+  ATTUNE_MEMORY_LIMIT: 1GiB
   # Every address of the container; the others are told its private one.
   ATTUNE_PEER: 0.0.0.0:7400
   ATTUNE_GOSSIP: 0.0.0.0:7946
