@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -216,13 +215,10 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		}
 		alone.signal(t, syscall.SIGTERM)
 		alone.wait(t)
-		if err := errors.Join(os.Symlink(attune, filepath.Join(s.dir, "attune-new")), os.Mkdir(filepath.Join(s.dir, "bin"), 0o755)); err != nil {
-			t.Fatal(err)
-		}
 		s.replace = []string{
 			"127.0.0.1:11211", m.Addr,
 			"/var/lib/attune/corrupt-20260102T030405.000000Z", damaged,
-			"/backup/", s.dir + "/", "/etc/attune/", s.dir + "/", "/usr/local/bin/", s.dir + "/bin/",
+			"/backup/", s.dir + "/", "/etc/attune/", s.dir + "/",
 			"attune fault ", "ATTUNE_ADMIN=" + cluster[0].admin + " attune fault ",
 		}
 		for _, block := range operators {
