@@ -188,7 +188,7 @@ etcd() {
 build() { # into $1
 	[ -z "${ATTUNE:-}" ] || return 0
 	ATTUNE=$1/attune
-	(cd "$here/../../.." && CGO_ENABLED=0 go build -o "$ATTUNE" ./cmd/attune)
+	(cd "$here/../../../.." && CGO_ENABLED=0 go build -o "$ATTUNE" ./cmd/attune)
 }
 
 # row CELL...: a row of a table, which begins with these, of a report of attune bench as
