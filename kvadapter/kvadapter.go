@@ -77,7 +77,8 @@ type Batcher interface {
 	// GetMulti sets recs[i] and errs[i] to what Get would return for keys[i]. large is a hint that a value of Large or more
 	// is expected.
 	GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error)
-	// WriteMulti executes writes of different keys: errs[i] is what Put or Delete would return.
+	// WriteMulti executes writes of different keys: errs[i] is what Put or Delete would return. Each server
+	// executes its deletions before its puts.
 	WriteMulti(ctx context.Context, writes []Write, errs []error)
 	// Server returns the number of the key's server, from 0.
 	Server(key attune.Key) int

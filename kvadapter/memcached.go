@@ -52,6 +52,8 @@ type memcached struct {
 	fleet    atomic.Pointer[memcachedFleet]
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
 	spill    *spill.File // may be nil
+	dial     dialFunc    // may be nil
+	meter    meter
 
 	mu    sync.Mutex // held while fleet is replaced; guards watch
 	watch func(addr string, why error)
@@ -64,7 +66,7 @@ type memcachedFleet struct {
 }
 
 var (
-	_ Expirer = (*memcached)(nil)
+	_ Managed = (*memcached)(nil)
 	_ Statter = (*memcached)(nil)
 	_ Fleet   = (*memcached)(nil)
 )
@@ -89,7 +91,8 @@ const (
 // counting the connection for small writes. Names are resolved when a connection is made, not before: a server may
 // start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
-	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill}
+	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill, dial: o.dial}
+	m.meter.open(defaultSlabs.cost())
 	if err := m.Reconfigure(spec); err != nil {
 		return nil, err
 	}
@@ -113,6 +116,10 @@ func (m *memcached) Reconfigure(spec string) error {
 		s.watchWith(m.watch)
 	}
 	m.fleet.Store(fleet)
+	m.meter.outdated.Store(true)
+	if old.slots != nil && !slices.Equal(old.slots, fleet.slots) {
+		m.meter.resets.Add(1)
+	}
 	for _, s := range old.servers {
 		if !slices.Contains(fleet.servers, s) {
 			s.close()
@@ -162,6 +169,7 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 				s = old.servers[i]
 			} else {
 				s = newMemcachedServer(addr, options, access)
+				s.names.dial, s.gauge.meter = m.dial, &m.meter
 			}
 			known[addr] = s
 			fleet.servers = append(fleet.servers, s)

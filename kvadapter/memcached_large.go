@@ -102,11 +102,7 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 	s.gets.Add(int64(len(idx)))
 	batch := func(c *largeConn) error {
 		part := idx[:min(len(idx), largeBatch)]
-		c.request = c.request[:0]
-		for _, i := range part { // a command for each key, so that each has a response
-			c.request = append(append(append(c.request, "gets "...), names[i]...), lineEnd...)
-		}
-		if _, err := c.Write(c.request); err != nil {
+		if err := c.sendGets(names, part); err != nil {
 			return err
 		}
 		for _, i := range part {
@@ -129,6 +125,16 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 	for _, i := range idx {
 		recs[i], errs[i] = Record{}, failed
 	}
+}
+
+// sendGets asks for names[i] for each i of batch. Each key has its own command, so that each has a response.
+func (c *largeConn) sendGets(names []string, batch []int) error {
+	c.request = c.request[:0]
+	for _, i := range batch {
+		c.request = append(append(append(c.request, "gets "...), names[i]...), lineEnd...)
+	}
+	_, err := c.Write(c.request)
+	return err
 }
 
 // maxItemBytes is above the size of every record.

@@ -1,10 +1,7 @@
 package kvadapter
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -15,14 +12,15 @@ const (
 	// memcachedItemSize is the largest item of a memcached that was started without -I.
 	memcachedItemSize = 1 << 20
 	// memcachedItemHead is the maximum overhead of an item besides key and record, in bytes: the header, a cas, the
-	// terminators of key and value, and 16 bytes of text in releases before 1.5.
+	// terminators of key and value, and 16 bytes for the flags, which releases before 1.5 keep as text.
 	memcachedItemHead = 48 + 8 + 3 + 16
 	// limitPause is the pause after a query of the limit that failed.
 	limitPause = time.Second
 )
 
-// memcachedLimit is a server's item size limit. Once wanted is set, the limit is queried in the background at every
-// new connection: the server may have been replaced, or restarted with another -I.
+// memcachedLimit is a server's item size limit, which each measurement updates. If it is needed before the first one,
+// wanted is set. It is then queried in the background at every new connection: the server may have been replaced, or
+// restarted with another -I.
 type memcachedLimit struct {
 	maxSize atomic.Int64 // the largest item in bytes, overhead included; 0: unknown
 	wanted  atomic.Bool
@@ -39,30 +37,11 @@ func (l *memcachedLimit) fits(size int) bool {
 	return int64(size) <= maxSize || (maxSize == 0 && size <= memcachedItemSize)
 }
 
-// queryLimit asks for the server's item size limit and time.
+// queryLimit learns the server's item size limit and time for a caller that does not use Measure.
 func (s *memcachedServer) queryLimit(ctx context.Context) {
-	l := &s.limit
-	maxSize := int64(memcachedItemSize) // if not reported, as by a proxy
-	err := s.ask(ctx, "stats settings", s.timeout, func(line []byte) (bool, error) {
-		if digits, ok := bytes.CutPrefix(line, []byte("STAT item_size_max ")); ok {
-			n, err := strconv.ParseInt(string(digits), 10, 64)
-			if err != nil || n <= 0 {
-				return false, s.badResponse(line)
-			}
-			maxSize = n
-		}
-		return bytes.HasPrefix(line, []byte("STAT ")), nil
-	})
-	switch {
-	case err == nil:
-		l.maxSize.Store(maxSize)
-	case errors.Is(err, errNoAnswer):
-		// A limit that is known stays: the server may only be stopping.
-		l.maxSize.CompareAndSwap(0, maxSize)
-	default:
-		l.retry.Store(int64(time.Since(s.created) + limitPause))
+	if s.measure(ctx) != nil {
+		s.limit.retry.Store(int64(time.Since(s.created) + limitPause))
 	}
-	_, _ = s.items(ctx) // also reads the time; a proxy may omit it
 }
 
 // wantLimit queries an unknown limit unless the server is down, and enables later queries.

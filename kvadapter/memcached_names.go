@@ -21,6 +21,7 @@ var errMoved = errors.New("the server's name has another address")
 // addresses stay valid.
 type memcachedNames struct {
 	resolver *net.Resolver // nil: the system's
+	dial     dialFunc      // see Dial; if set, no name is looked up
 	next     atomic.Int64  // next lookup, unix nanoseconds
 	looking  atomic.Bool
 	addrs    atomic.Pointer[[]netip.Addr] // sorted; nil before the first answer
@@ -35,7 +36,7 @@ func (s *memcachedServer) lookUp(now time.Time) {
 		return
 	}
 	host, _, err := net.SplitHostPort(s.addr)
-	if err != nil { // a Unix socket
+	if err != nil || n.dial != nil { // a Unix socket, or another network
 		return
 	}
 	if _, err := netip.ParseAddr(host); err == nil {

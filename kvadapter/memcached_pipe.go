@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -101,21 +102,30 @@ func (w *Write) isNoop() bool { return w.Delete && w.Key.Text == nil }
 func (w *Write) large() bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= Large }
 
 // writeMulti executes writes[i] for each i in idx; all of their keys belong to this server. Large records are sent
-// on separate connections.
+// on separate connections. Deletions are executed first, because they make the room for the records.
 func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []Write, errs []error) {
-	var large sync.WaitGroup
 	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
-		switch w := &writes[i]; {
-		case w.isNoop():
+		if w := &writes[i]; w.isNoop() {
 			errs[i] = nil
-		case w.large():
-			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w) })
-		default:
+		} else if w.Delete {
 			commands, of = append(commands, s.command(names[i], w)), append(of, i)
 		}
 	}
-	s.pipe.do(ctx, commands)
+	sent := 0
+	if slices.ContainsFunc(idx, func(i int) bool { return writes[i].large() }) {
+		s.pipe.do(ctx, commands)
+		sent = len(commands)
+	}
+	var large sync.WaitGroup
+	for _, i := range idx {
+		if w := &writes[i]; w.large() {
+			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w) })
+		} else if !w.Delete {
+			commands, of = append(commands, s.command(names[i], w)), append(of, i)
+		}
+	}
+	s.pipe.do(ctx, commands[sent:])
 	for n, w := range commands {
 		errs[of[n]], w.err = w.err, nil
 		memcachedWrites.Put(w)
@@ -149,7 +159,8 @@ func appendSet(dst []byte, name string, exptime int32, text []byte, rec Record) 
 // appendSetHead appends a set as far as the value of its record.
 func appendSetHead(dst []byte, name string, exptime int32, text []byte, rec Record) []byte {
 	dst = append(append(dst, "set "...), name...)
-	dst = strconv.AppendInt(append(dst, " 0 "...), int64(exptime), 10)
+	dst = strconv.AppendUint(append(dst, ' '), uint64(rec.Stamp.digest()), 10)
+	dst = strconv.AppendInt(append(dst, ' '), int64(exptime), 10)
 	dst = strconv.AppendInt(append(dst, ' '), int64(memcachedOverhead(text)+len(rec.Value)), 10)
 	return appendMemcachedRecord(append(dst, '\r', '\n'), text, Record{Stamp: rec.Stamp})
 }

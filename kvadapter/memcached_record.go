@@ -56,6 +56,14 @@ func appendStamp(dst []byte, format uint16, stamp Stamp) []byte {
 	return binary.LittleEndian.AppendUint64(dst, uint64(stamp.Version))
 }
 
+// digest returns the client flags of a record's item, by which a probe recognizes the record without reading it. They
+// are never 0, as those of earlier releases are. The multipliers are odd, with well mixed bits, so that close stamps
+// have different digests.
+func (s Stamp) digest() uint32 {
+	mixed := uint64(s.Version)*0x9e3779b97f4a7c15 + uint64(s.Gen)*0xbf58476d1ce4e5b9
+	return max(uint32(mixed>>32), 1)
+}
+
 // parseMemcachedRecord returns the record in raw, and reports whether raw is a record. The results share the memory
 // of raw. The Value of a record is never nil. text is nil if the record is stored under the key's text itself.
 func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
@@ -89,6 +97,12 @@ func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
 // memcachedHashed is the first byte of the stored key if the key's text cannot be used as a memcached key.
 const memcachedHashed = 0xff
 
+// memcachedKeySize is the length of the longest stored key, and memcachedHashedSize that of a hashed one.
+const (
+	memcachedKeySize    = 250
+	memcachedHashedSize = 33
+)
+
 // memcachedKey returns the key that a record is stored under: the text itself if the text protocol allows it, else
 // memcachedHashed and the hash in hex. A text that starts with memcachedHashed is hashed too, so the two never
 // collide.
@@ -104,7 +118,7 @@ func memcachedKey(key attune.Key) string {
 
 // verbatim reports whether text can be used unchanged as the stored key.
 func verbatim(text []byte) bool {
-	if len(text) == 0 || len(text) > 250 || text[0] == memcachedHashed {
+	if len(text) == 0 || len(text) > memcachedKeySize || text[0] == memcachedHashed {
 		return false
 	}
 	for _, b := range text {

@@ -24,6 +24,7 @@ type memcachedServer struct {
 	client  *memcache.Client // for reads
 	large   largeConns       // for writes of Large or more, and reads that expect that size
 	pipe    memcachedPipe    // for the other records, and deletions
+	side    sideConn         // for statistics, and probes of records
 	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
 	// sessions would dial a thousand connections, and close all but max_idle of them a moment
 	// later, again and again.
@@ -31,11 +32,13 @@ type memcachedServer struct {
 
 	slots connectionSlots
 	names memcachedNames
+	gauge memcachedGauge
 
 	reclaiming atomic.Bool
 	limit      memcachedLimit
 	created    time.Time
 	clock      atomic.Int64 // the server's unix time in seconds at created; 0: not queried yet
+	noMeta     atomic.Int64 // mg is not sent before this time, in nanoseconds since created
 	retired    atomic.Bool  // set by close: connections are not kept after use
 	started    atomic.Int64 // when the server started, in its own unix seconds; 0: unknown
 
@@ -53,6 +56,8 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 		created: time.Now(),
 		timeout: timeout,
 		busy:    make(chan struct{}, maxIdle),
+		side:    sideConn{turn: make(chan struct{}, 1)},
+		gauge:   memcachedGauge{turn: make(chan struct{}, 1)},
 	}
 	s.client = memcache.NewFromSelector(&memcachedAddr{addr})
 	s.client.Timeout = timeout
@@ -110,6 +115,7 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 			s.dropIdle()
 			continue
 		case errors.Is(err, errTooManyConns):
+			s.side.closeIfIdle()
 			if s.slots.open.Load() == 0 {
 				s.pipe.closeIfIdle()
 			}
@@ -199,6 +205,7 @@ func (s *memcachedServer) acquire(ctx context.Context) error {
 func (s *memcachedServer) dropIdle() {
 	_ = s.client.Close()
 	s.large.closeIdle()
+	s.side.closeIfIdle()
 }
 
 // getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. After a batch has failed, the remaining
@@ -357,6 +364,9 @@ func (s *memcachedServer) dialSocket(ctx context.Context) (net.Conn, error) {
 	s.dials.Add(1)
 	dialer := net.Dialer{Resolver: s.names.resolver}
 	addr := memcachedAddr{s.addr}
+	if s.names.dial != nil {
+		return s.names.dial(ctx, addr.Network(), s.addr)
+	}
 	nc, err := dialer.DialContext(ctx, addr.Network(), s.addr)
 	var unknown *net.DNSError
 	if last := s.names.last.Load(); last != nil && errors.As(err, &unknown) {
@@ -378,8 +388,13 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 	if s.limit.wanted.Load() {
 		s.tasks.run(&s.limit.asking, s.queryLimit)
 	}
+	return s.timed(ctx, nc), nil
+}
+
+// timed gives the requests on a new connection their timeout. The first one has the deadline of ctx.
+func (s *memcachedServer) timed(ctx context.Context, nc net.Conn) *memcachedConn {
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = nc.SetDeadline(deadline) // cannot fail on an open connection
 	}
-	return &memcachedConn{Conn: rawio.Conn(nc), server: s, timeout: s.timeout}, nil
+	return &memcachedConn{Conn: rawio.Conn(nc), server: s, timeout: s.timeout}
 }

@@ -1,7 +1,9 @@
 package kvadapter
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"path/filepath"
 	"strings"
 
@@ -22,6 +24,15 @@ type options struct {
 	compactions *compactionSlots
 	cache       *pebble.Cache
 	spill       *spill.File
+	dial        dialFunc
+}
+
+type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// Dial makes the memcached backend open its connections with dial, as for a simulated network. The backend then looks
+// up no names. The connections must have deadlines and buffers: a batch is written before its responses are read.
+func Dial(dial func(ctx context.Context, network, addr string) (net.Conn, error)) Option {
+	return func(o *options) { o.dial = dial }
 }
 
 // Log sets the backend's logger. By default nothing is logged.

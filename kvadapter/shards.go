@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -19,7 +20,7 @@ import (
 // servers is the interface that the memcached and Valkey backends both implement.
 type servers interface {
 	Fleet
-	Expirer
+	Managed
 	// siftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
 	// matters when all shards list the same servers at once.
 	siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
@@ -159,7 +160,7 @@ type part struct {
 	share  func() float64
 }
 
-var _ Expirer = (*part)(nil)
+var _ Managed = (*part)(nil)
 
 // name returns the key under which the servers store a key of this shard.
 func (p *part) name(key attune.Key) attune.Key {
@@ -226,3 +227,24 @@ func (p *part) Restarts() int64 { return p.all.Restarts() }
 func (p *part) Server(key attune.Key) int { return p.all.Server(p.name(key)) }
 
 func (p *part) Takes(key attune.Key, size int) error { return p.all.Takes(p.name(key), size) }
+
+func (p *part) Measure(ctx context.Context, maxAge time.Duration) (Measurement, error) {
+	return p.all.Measure(ctx, maxAge)
+}
+
+func (p *part) Measured() Measurement { return p.all.Measured() }
+
+func (p *part) Cost() Cost {
+	cost, prefix := p.all.Cost(), len(p.prefix)
+	return func(key, value int) int64 { return cost(prefix+key, value) }
+}
+
+func (p *part) Probe(ctx context.Context, wanted []Expected, errs []error) {
+	named := slices.Clone(wanted)
+	for i := range named {
+		named[i].Key = p.name(named[i].Key)
+	}
+	p.all.Probe(ctx, named, errs)
+}
+
+func (p *part) Pin() (release func()) { return p.all.Pin() }

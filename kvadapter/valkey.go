@@ -24,15 +24,16 @@ import (
 // connection broke: a Put or Delete made twice is the same as made once. A write that timed out may still be
 // executed later; its stamp is old then, so the record counts as missing.
 type valkeyStore struct {
-	open *options
-	site atomic.Pointer[valkeySite]
+	open  *options
+	site  atomic.Pointer[valkeySite]
+	meter meter
 
 	mu    sync.Mutex // held while site is replaced; guards watch
 	watch func(addr string, why error)
 }
 
 var (
-	_ Expirer = (*valkeyStore)(nil)
+	_ Managed = (*valkeyStore)(nil)
 	_ Statter = (*valkeyStore)(nil)
 	_ Fleet   = (*valkeyStore)(nil)
 )
@@ -44,6 +45,7 @@ type valkeySite struct {
 	spill   *spill.File                   // may be nil
 	tls     func(host string) *tls.Config // nil: plain text
 	census  valkeyCensus
+	gauge   *valkeyGauge
 
 	dialing sync.Mutex // held while a client is made
 	tried   time.Time  // when the last attempt ended
@@ -56,6 +58,7 @@ type valkeySite struct {
 
 func newValkey(spec string, o *options) (Backend, error) {
 	v := &valkeyStore{open: o}
+	v.meter.open(nil)
 	if err := v.Reconfigure(spec); err != nil {
 		return nil, err
 	}
@@ -74,7 +77,7 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 	if old != nil && old.options == o {
 		return nil
 	}
-	s := &valkeySite{options: o, spill: v.open.spill}
+	s := &valkeySite{options: o, spill: v.open.spill, gauge: &valkeyGauge{meter: &v.meter}}
 	if o.tls {
 		files, err := v.open.tlsFiles(o.files)
 		if err != nil {
@@ -85,7 +88,9 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 	s.open(o.name, s.ping)
 	s.watchWith(v.watch)
 	v.site.Store(s)
+	v.meter.outdated.Store(true)
 	if old != nil {
+		v.meter.resets.Add(1)
 		old.close()
 	}
 	return nil
@@ -195,7 +200,12 @@ func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []err
 	size, sent := 0, make([]int, 0, len(writes))
 	for i := range writes {
 		errs[i] = nil
-		if !writes[i].isNoop() {
+		if writes[i].Delete && !writes[i].isNoop() { // deletions make the room for the records
+			sent = append(sent, i)
+		}
+	}
+	for i := range writes {
+		if !writes[i].Delete {
 			size += len(writes[i].Record.Value)
 			sent = append(sent, i)
 		}

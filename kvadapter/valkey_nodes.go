@@ -90,18 +90,17 @@ func (s *valkeySite) writable(ctx context.Context, client valkey.Client) (nodes 
 		if err != nil {
 			return nil, err
 		}
-		info := make(map[string]string)
-		for line := range strings.Lines(text) {
-			name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-			info[name] = value
-		}
-		// A replica in a Cluster redirects writes, whatever its setting is.
-		writableReplica := info["slave_read_only"] == "0" && client.Mode() != valkey.ClientModeCluster
-		if info["role"] != "slave" || writableReplica {
+		if info := parseInfo(text); takesWrites(client, info) {
 			nodes = append(nodes, valkeyNode{c, info["run_id"]})
 		}
 	}
 	return nodes, nil
+}
+
+// takesWrites reports whether the client's server with that INFO accepts writes. A replica in a Cluster redirects
+// them, whatever its setting is.
+func takesWrites(client valkey.Client, info figures) bool {
+	return info["role"] != "slave" || (info["slave_read_only"] == "0" && client.Mode() != valkey.ClientModeCluster)
 }
 
 // valkeyLayout is where the records are at one time.

@@ -1,8 +1,8 @@
 package kvadapter
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -23,7 +23,7 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 	return s.list(ctx, wanted, func(c valkey.Client, names []string) (bool, error) {
 		commands := make(valkey.Commands, 0, 2*len(names))
 		for _, name := range names {
-			commands = append(commands, c.B().Getrange().Key(name).Start(0).End(memcachedStampSize-1).Build(), c.B().Strlen().Key(name).Build())
+			commands = appendDescribe(commands, c.B(), name)
 		}
 		if len(names) == 0 {
 			return true, nil
@@ -33,18 +33,12 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 			return false, err
 		}
 		for i, name := range names {
-			head, err := results[2*i].AsBytes()
-			size, failed := results[2*i+1].AsInt64()
-			if isWrongType(err) {
+			stamp, size, err := s.described(ctx, results[2*i:])
+			if errors.Is(err, ErrNotFound) {
 				continue
 			}
-			err = cmp.Or(err, failed)
-			if err != nil {
-				return false, s.explain(ctx, err)
-			}
-			text, rec, ok := parseMemcachedRecord(head)
-			if ok && text == nil && !fn([]byte(name[len(s.options.prefix):]), rec.Stamp, int(size)-memcachedStampSize) {
-				return false, nil
+			if err != nil || !fn([]byte(name[len(s.options.prefix):]), stamp, size) {
+				return false, err
 			}
 		}
 		return true, nil

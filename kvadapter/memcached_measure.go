@@ -1,0 +1,218 @@
+package kvadapter
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// memcachedGauge holds the measurements of one server.
+type memcachedGauge struct {
+	meter *meter                           // of the backend; it receives evictions and resets
+	last  atomic.Pointer[memcachedReading] // nil until the server has reported statistics
+
+	turn  chan struct{} // capacity 1: held during a measurement, so that readings are compared in order
+	pause time.Time     // a proxy is not asked before this time; guarded by turn
+}
+
+// memcachedReading is the result of one measurement of a server. It is immutable.
+type memcachedReading struct {
+	stats figures
+	slabs slabSettings
+	// classes is the highest number of slab classes that were in use. The current number would make the capacity flap.
+	classes int64
+}
+
+// Measure implements Managed.
+func (m *memcached) Measure(ctx context.Context, maxAge time.Duration) (Measurement, error) {
+	err := m.meter.refresh(ctx, maxAge, func(ctx context.Context) (room, error) { return m.fleet.Load().measure(ctx) })
+	return m.Measured(), err
+}
+
+// Measured implements Managed.
+func (m *memcached) Measured() Measurement { return m.meter.measurement(false) }
+
+// Cost implements Managed.
+func (m *memcached) Cost() Cost { return m.meter.room.Load().cost }
+
+// Pin implements Managed.
+func (m *memcached) Pin() (release func()) { return func() {} }
+
+// measure asks all servers concurrently.
+func (f *memcachedFleet) measure(ctx context.Context) (room, error) {
+	errs := make([]error, len(f.servers))
+	var wg sync.WaitGroup
+	for i, s := range f.servers {
+		wg.Go(func() { errs[i] = s.explainAside(ctx, s.measure(ctx)) })
+	}
+	wg.Wait()
+	return f.room(), cmp.Or(errs...)
+}
+
+// room returns what the servers hold by their last readings. All slots get equally many keys, so the smallest one is
+// the bound. A server without a reading is assumed to be like the others.
+func (f *memcachedFleet) room() room {
+	slots := make(map[*memcachedServer]int64)
+	for _, s := range f.slots {
+		slots[s]++
+	}
+	var settings []slabSettings
+	var capacity, memory int64 = math.MaxInt64, math.MaxInt64
+	for s, n := range slots {
+		r := s.gauge.last.Load()
+		if r == nil || r.memory() == 0 {
+			continue
+		}
+		capacity, memory = min(capacity, (r.memory()+r.disk())/n), min(memory, r.memory()/n)
+		if !slices.Contains(settings, r.slabs) {
+			settings = append(settings, r.slabs)
+		}
+	}
+	if settings == nil {
+		return room{cost: defaultSlabs.cost()}
+	}
+	n := int64(len(f.slots))
+	return room{spread(n*capacity, len(f.servers)), spread(n*memory, len(f.servers)), highestCost(settings)}
+}
+
+// classHeadroom is the free memory, in bytes, that a slab class may keep before memcached gives a page of it to
+// another class (MIN_PAGES_FOR_RECLAIM in slab_automove.c).
+const classHeadroom = 5 * slabPage / 2
+
+// memory returns the bytes of memory that records can take without evictions.
+func (r *memcachedReading) memory() int64 {
+	limit := r.stats.number("limit_maxbytes")
+	return limit - min(limit/4, limit/32+classHeadroom*max(r.classes, 2))
+}
+
+// disk returns the bytes that extstore keeps without evicting a page. Some pages are being written or must be free,
+// and the others have holes until they are compacted.
+func (r *memcachedReading) disk() int64 {
+	const spare = 3
+	pages := r.stats.number("extstore_pages_free") + r.stats.number("extstore_pages_used")
+	if pages <= spare {
+		return 0
+	}
+	return r.stats.number("extstore_limit_maxbytes") / pages * (pages - spare) * 2 / 3
+}
+
+// measure takes a reading of the server, and learns its item size limit and its time.
+func (s *memcachedServer) measure(ctx context.Context) error {
+	g := &s.gauge
+	select {
+	case g.turn <- struct{}{}:
+		defer func() { <-g.turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if time.Now().Before(g.pause) {
+		return nil
+	}
+	settings, err := s.askFigures(ctx, "stats settings")
+	if hungUp(err) {
+		// A limit that is known stays: the server may only be stopping.
+		s.limit.maxSize.CompareAndSwap(0, memcachedItemSize)
+		if s.isProxy(ctx) {
+			g.pause = time.Now().Add(proxyPause)
+			return nil
+		}
+	}
+	if err != nil {
+		return err
+	}
+	s.limit.maxSize.Store(cmp.Or(settings.number("item_size_max"), memcachedItemSize))
+	stats, err := s.askFigures(ctx, "stats")
+	if err != nil || len(stats) == 0 {
+		return err
+	}
+	if unix := stats.number("time"); unix > 0 {
+		s.setClock(unix)
+	}
+	slabs, err := s.askFigures(ctx, "stats slabs")
+	g.note(&memcachedReading{stats, parseSlabSettings(settings), min(slabs.number("active_slabs"), slabClasses)})
+	return err
+}
+
+// isProxy reports whether the server answers a get, and then closes the connection at `stats`. A server that is
+// stopping, or a forwarded port without a server, closes it at both.
+func (s *memcachedServer) isProxy(ctx context.Context) bool {
+	if s.readStamps(ctx, []string{"attune-probe"}, []int{0}, make([]Expected, 1), make([]error, 1)) != nil {
+		return false
+	}
+	_, err := s.askFigures(ctx, "stats settings")
+	return hungUp(err)
+}
+
+// note keeps a reading, and counts what has happened since the one before.
+func (g *memcachedGauge) note(r *memcachedReading) {
+	defer g.last.Store(r)
+	last := g.last.Load()
+	if last == nil {
+		return
+	}
+	r.classes = max(r.classes, last.classes)
+	before := last.stats
+	if restarted(before, r.stats) {
+		before = nil
+	}
+	if before == nil || r.stats.growth(before, "cmd_flush") > 0 {
+		g.meter.resets.Add(1)
+	}
+	g.meter.evictions.Add(r.stats.growth(before, "evictions") + r.stats.growth(before, "extstore_objects_evicted"))
+}
+
+// restarted reports whether two results of `stats` may be of different processes. In a container the pid is always the
+// same, and the start time is exact only to a second or two, so counters are compared, too. `stats reset` therefore
+// looks like a restart, which is as well: it may hide a flush.
+func restarted(before, now figures) bool {
+	start := func(f figures) int64 { return f.number("time") - f.number("uptime") }
+	fell := func(name string) bool { return now.number(name) < before.number(name) }
+	later := now["uptime"] != "" && start(now) > start(before)+1
+	return later || now["pid"] != before["pid"] ||
+		slices.ContainsFunc([]string{"uptime", "total_connections", "total_items", "bytes_read", "cmd_flush"}, fell)
+}
+
+// askFigures returns the response to a `stats` command. It is empty if the server rejects the command.
+func (s *memcachedServer) askFigures(ctx context.Context, command string) (f figures, err error) {
+	err = s.callAside(ctx, func(c *largeConn) error {
+		if _, err := io.WriteString(c, command+lineEnd); err != nil {
+			return err
+		}
+		f, err = readFigures(c.in)
+		return err
+	})
+	return f, err
+}
+
+// maxStatLines is several times the length of `stats slabs` with all classes in use.
+const maxStatLines = 1 << 12
+
+// readFigures reads the response to a `stats` command.
+func readFigures(in *bufio.Reader) (figures, error) {
+	f := make(figures)
+	for n := range maxStatLines {
+		raw, err := in.ReadSlice('\n')
+		if err != nil {
+			return nil, err
+		}
+		line := strings.TrimRight(string(raw), lineEnd)
+		switch word, stat, _ := strings.Cut(line, " "); {
+		case word == "STAT":
+			name, value, _ := strings.Cut(stat, " ")
+			f[name] = value
+		case word == "END", n == 0 && strings.HasSuffix(word, "ERROR"):
+			return f, nil
+		default:
+			return nil, fmt.Errorf("it answered %.80q", line)
+		}
+	}
+	return nil, fmt.Errorf("it answered with more than %d lines of statistics", maxStatLines)
+}

@@ -1,0 +1,168 @@
+package kvadapter
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/valkey-io/valkey-go"
+)
+
+// Measure implements Managed.
+func (v *valkeyStore) Measure(ctx context.Context, maxAge time.Duration) (Measurement, error) {
+	err := v.meter.refresh(ctx, maxAge, func(ctx context.Context) (room, error) { return v.site.Load().measure(ctx) })
+	return v.Measured(), err
+}
+
+// Measured implements Managed.
+func (v *valkeyStore) Measured() Measurement { return v.meter.measurement(false) }
+
+// Cost implements Managed.
+func (v *valkeyStore) Cost() Cost { return valkeyCost(len(v.site.Load().options.prefix)) }
+
+// Pin implements Managed.
+func (v *valkeyStore) Pin() (release func()) { return func() {} }
+
+// valkeyGauge holds the measurements of a site. The turn of its meter guards it.
+type valkeyGauge struct {
+	meter     *meter             // of the backend; it receives evictions and resets
+	primaries map[string]figures // the last INFO of each primary, by address
+}
+
+// measure asks all servers concurrently.
+func (s *valkeySite) measure(ctx context.Context) (room, error) {
+	primaries, err := s.readPrimaries(ctx)
+	if len(primaries) > 0 {
+		s.gauge.note(primaries)
+	}
+	capacity := s.gauge.capacity()
+	return room{capacity, capacity, valkeyCost(len(s.options.prefix))}, err
+}
+
+// readPrimaries returns the INFO of each primary. For one that does not respond, it is the last INFO.
+func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]figures, error) {
+	client, err := s.clientIfUp(ctx)
+	if err != nil {
+		return nil, err
+	}
+	nodes := client.Nodes()
+	addrs := slices.Sorted(maps.Keys(nodes))
+	infos, errs := make([]figures, len(addrs)), make([]error, len(addrs))
+	var wg sync.WaitGroup
+	for i, addr := range addrs {
+		wg.Go(func() { infos[i], errs[i] = s.readInfo(ctx, nodes[addr]) })
+	}
+	wg.Wait()
+	primaries := make(map[string]figures)
+	for i, addr := range addrs {
+		info := infos[i]
+		if errs[i] != nil {
+			info = s.gauge.primaries[addr]
+		}
+		if len(info) > 0 && takesWrites(client, info) {
+			primaries[addr] = info
+		}
+	}
+	return primaries, cmp.Or(errs...)
+}
+
+// clientIfUp returns the client for a request that does not count in the site's health or statistics.
+func (s *valkeySite) clientIfUp(ctx context.Context) (valkey.Client, error) {
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	if err := s.rejectIfDown(0); err != nil {
+		return nil, err
+	}
+	client, err := s.connect()
+	if err != nil {
+		return nil, s.explain(ctx, err)
+	}
+	return client, nil
+}
+
+// withTimeout bounds a request by the timeout of the URL.
+func (s *valkeySite) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, s.options.timeout, s.unavailable(fmt.Sprintf("no answer within %v", s.options.timeout)))
+}
+
+// readInfo returns the statistics of one server. They are empty if it does not know or allow INFO.
+func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, error) {
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+	results, err := s.ask(ctx, c, c.B().Info().Section("all").Build().ToRetryable())
+	if err != nil {
+		return nil, err
+	}
+	text, err := results[0].ToString()
+	if _, replied := valkey.IsValkeyErr(err); err != nil && (!replied || hasCode(err, "BUSY")) {
+		return nil, s.explain(ctx, err)
+	}
+	return parseInfo(text), nil
+}
+
+// parseInfo reads the reply to INFO. Of the statistics of a command it keeps the number of calls.
+func parseInfo(text string) figures {
+	info := make(figures)
+	for line := range strings.Lines(text) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
+		if calls, ok := strings.CutPrefix(value, "calls="); ok {
+			value, _, _ = strings.Cut(calls, ",")
+		}
+		info[name] = value
+	}
+	return info
+}
+
+// note keeps the INFO of the primaries, and counts what has happened since the last call.
+func (g *valkeyGauge) note(primaries map[string]figures) {
+	last := g.primaries
+	g.primaries = primaries
+	if last == nil {
+		return
+	}
+	for addr, info := range primaries {
+		before := last[addr]
+		if before == nil || before["run_id"] != info["run_id"] {
+			g.meter.resets.Add(1)
+			continue // a promoted server may have evicted long ago
+		}
+		called := func(command string) bool { return info.number(command) != before.number(command) }
+		if called("cmdstat_flushall") || called("cmdstat_flushdb") || called("cmdstat_swapdb") {
+			g.meter.resets.Add(1)
+		}
+		g.meter.evictions.Add(info.growth(before, "evicted_keys"))
+	}
+}
+
+// capacity returns what the primaries hold, assuming that each has equally many slots.
+func (g *valkeyGauge) capacity() int64 {
+	var limited []int64
+	for _, info := range g.primaries {
+		if info.number("maxmemory") > 0 {
+			limited = append(limited, valkeyCapacity(info))
+		}
+	}
+	if limited == nil {
+		return 0
+	}
+	return spread(slices.Min(limited)*int64(len(g.primaries)), len(g.primaries))
+}
+
+// valkeyBuffers is the memory in bytes that is left for the buffers of clients, which count towards maxmemory.
+const valkeyBuffers = 4 << 20
+
+// valkeyCapacity returns the bytes that records can take in a server with a maxmemory. It is never 0, which would
+// mean that there is no limit.
+func valkeyCapacity(info figures) int64 {
+	free := info.number("maxmemory") - info.number("used_memory_startup")
+	if info["repl_backlog_active"] == "1" {
+		free -= info.number("repl_backlog_size")
+	}
+	return max(free-min(free/4, free/32+valkeyBuffers), 1)
+}

@@ -1,0 +1,73 @@
+package kvadapter
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/valkey-io/valkey-go"
+)
+
+// valkeyProbeBatch is the number of records that one request probes. Reads of clients share the connection, and may
+// wait for one such request.
+const valkeyProbeBatch = 128
+
+// Probe implements Managed.
+func (v *valkeyStore) Probe(ctx context.Context, wanted []Expected, errs []error) {
+	s := v.site.Load()
+	for len(wanted) > 0 {
+		n := min(len(wanted), valkeyProbeBatch)
+		if err := s.probeRecords(ctx, wanted[:n], errs); err != nil {
+			for i := range wanted {
+				errs[i] = err
+			}
+			return
+		}
+		wanted, errs = wanted[n:], errs[n:]
+	}
+}
+
+// probeRecords sets errs[i] for each record of a batch, unless it returns an error.
+func (s *valkeySite) probeRecords(ctx context.Context, wanted []Expected, errs []error) error {
+	c, err := s.clientIfUp(ctx)
+	if err != nil {
+		return err
+	}
+	var words valkeyWords
+	commands := make(valkey.Commands, 0, 2*len(wanted))
+	for i := range wanted {
+		commands = appendDescribe(commands, c.B(), s.key(&words, wanted[i].Key.Text))
+	}
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+	results, err := s.ask(ctx, c, commands...)
+	if err != nil {
+		return err
+	}
+	for i, w := range wanted {
+		stamp, size, err := s.described(ctx, results[2*i:])
+		if err == nil && (stamp != w.Stamp || size != w.Size) {
+			err = ErrNotFound
+		}
+		errs[i] = err
+	}
+	return nil
+}
+
+// appendDescribe appends the two commands that read the stamp and the size of a record.
+func appendDescribe(commands valkey.Commands, b valkey.Builder, name string) valkey.Commands {
+	return append(commands, b.Getrange().Key(name).Start(0).End(memcachedStampSize-1).Build(), b.Strlen().Key(name).Build())
+}
+
+// described reads the two results of appendDescribe. It returns ErrNotFound if the key has no record.
+func (s *valkeySite) described(ctx context.Context, results []valkey.ValkeyResult) (stamp Stamp, size int, err error) {
+	head, err := results[0].AsBytes()
+	length, failed := results[1].AsInt64()
+	if err := cmp.Or(err, failed); err != nil && !isWrongType(err) {
+		return Stamp{}, 0, s.explain(ctx, err)
+	}
+	text, rec, ok := parseMemcachedRecord(head)
+	if !ok || text != nil || length < memcachedStampSize { // it may have been deleted between the commands
+		return Stamp{}, 0, ErrNotFound
+	}
+	return rec.Stamp, int(length) - memcachedStampSize, nil
+}
