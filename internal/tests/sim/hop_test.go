@@ -29,9 +29,22 @@ func (w *world) metric(m *machine, name, label string) (sum int) {
 
 func (w *world) sentBytes(m *machine) int { return w.metric(m, "attune_peer_bytes_total", "out") }
 
+// awaitReadyPeers waits until a controller lists all that run as ready. Membership gossip may deliver that seconds after
+// the cluster is healthy, and until then the controller prefers other holders.
+func (w *world) awaitReadyPeers(at *machine) {
+	w.t.Helper()
+	w.await("all peers are listed as ready", func() error {
+		if got, want := w.metric(at, "attune_members{", "ready"), len(w.running()); got != want {
+			return fmt.Errorf("%v lists %d of %d", at, got, want)
+		}
+		return nil
+	})
+}
+
 // servers reads one large value at a controller on many connections, and returns the holders that have sent it.
 func (w *world) servers(at *machine, holders []*machine) (served []*machine) {
 	const size = 100_000
+	w.awaitReadyPeers(at)
 	key := w.fill(at, "hot", 1, strings.Repeat("v", size))[0]
 	before := make(map[*machine]int)
 	for _, m := range holders {
