@@ -18,5 +18,6 @@
 // loads attune and etcd with more and more connections. memory.sh measures the peak memory of full controllers.
 // twemproxy.sh and alone.sh are independent of this command: they compare attune over
 // memcacheds with twemproxy over memcacheds, and three controllers with one, by `attune bench`
-// alone. So does hashing.sh, for shards that follow the clients' hashing. common.sh has shared functions.
+// alone. So does hashing.sh, for shards that follow the clients' hashing. full.sh has a look-aside load over
+// full memcacheds. common.sh and proxies.sh have shared functions.
 package main

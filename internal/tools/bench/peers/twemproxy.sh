@@ -25,43 +25,8 @@ HOT=${HOT:-64MiB}        # hot-cache of each of our controllers
 VALUE=${VALUE:-100}      # bytes
 # shellcheck source-path=SCRIPTDIR
 source "$(dirname "$0")/common.sh" "$@"
+source "$here/proxies.sh"
 needs nutcracker memcached curl python3
-
-memcacheds() { # sets stores and store_pids
-	local i
-	stores=() store_pids=()
-	for i in $(seq "$MEMBERS"); do
-		freeport
-		memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 1024 -t 1 >/dev/null 2>&1 &
-		servers+=($!) store_pids+=($!) stores+=("127.0.0.1:$free")
-	done
-}
-
-listens() { (exec 3<>"/dev/tcp/${1%:*}/${1#*:}"); }
-
-twemproxies() { # sets theirs and their_pids
-	local i
-	memcacheds
-	theirs=() their_pids=("${store_pids[@]}")
-	for i in $(seq "$MEMBERS"); do
-		freeport
-		printf 'bench:\n  listen: 127.0.0.1:%s\n  hash: fnv1a_64\n  distribution: ketama\n  servers:\n' "$free" >"$dir/t$i.yml"
-		printf '   - %s:1\n' "${stores[@]}" >>"$dir/t$i.yml"
-		theirs+=("127.0.0.1:$free")
-		freeport
-		nutcracker -c "$dir/t$i.yml" -s "$free" -a 127.0.0.1 -o "$dir/t$i.log" >/dev/null 2>&1 &
-		servers+=($!) their_pids+=($!)
-	done
-	for i in "${theirs[@]}"; do await listens "$i"; done
-}
-
-attune() { # level hot-cache; sets ours and our_pids
-	local i
-	memcacheds
-	for i in "${!stores[@]}"; do own[i]="--backend memcached://${stores[i]}"; done
-	controllers --consistency "$1" --hot-cache "$2"
-	our_pids+=("${store_pids[@]}")
-}
 
 # fill ADDRESS...: sets every key, not faster than three memcacheds each take all of
 # them, and reads for a while, so that what was lost all the same is repaired.
