@@ -14,8 +14,8 @@
 //	            full disks and damaged files; pebble_seal.go and pebble_salvage.go for a damaged
 //	            list of files; pebble_bound.go for the option size
 //
-// [Shards] divides a backend among the shards of a controller. server*.go and tasks.go have the code that memcached
-// and valkey share.
+// [Shards] divides a backend among the shards of a controller. lists*.go, meter.go, server*.go and tasks.go have the
+// code that memcached and valkey share.
 //
 // Package storetest is the conformance suite of all backends. A new backend is a file here, a
 // case in Open, and a test that passes that suite.
@@ -26,6 +26,16 @@
 // writebehind). The memcached backend sends stamp and value as one item to the key's server. The embedded backend
 // is called at once, with the [Handle] in the key's index entry (memory.go): it overwrites the old record if the
 // new one fits the same chunk, and else returns another handle. A get appends the value to the caller's buffer.
+//
+// # Cache servers
+//
+// A server that evicts by itself makes the index untrue, so the memcached and Valkey backends are [Managed]: they
+// report what the servers can hold (*_measure.go) and what a record takes there (*_cost.go), and the replica evicts
+// below that capacity. A restart, a flush or another program may remove records all the same. The servers' statistics
+// show when that may have happened, and probes show which records are missing (*_probe.go).
+//
+// Another list of servers gives most keys another place. The former list stays in use while it is pinned (lists.go),
+// so that reads find each record until the replica has moved it (lists_records.go).
 //
 // # The embedded backend
 //

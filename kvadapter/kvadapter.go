@@ -186,8 +186,8 @@ type Fleet interface {
 	// the backend.
 	Watch(fn func(addr string, why error))
 	// Reconfigure changes to the servers and options of another URL of the same kind. Afterwards a record is not
-	// found if its server is no longer used, or if its key now belongs to another server. After an error nothing
-	// has changed.
+	// found if its server is no longer used, or if its key now belongs to another server, unless the former list
+	// is pinned ([Managed.Pin]). After an error nothing has changed.
 	Reconfigure(spec string) error
 }
 

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
@@ -29,9 +28,9 @@ const (
 // gomemcache's own ServerList would choose (crc32 modulo the number of servers, in the order of
 // the URL), so other tools find records where they expect them.
 //
-// Each server has a gomemcache client of its own, connections for large values, and a pipelined one for small writes
-// (memcachedPipe). So an error names its server, a failure closes the connections of that server
-// only, and a hanging server holds no lock that others need.
+// Each server has a gomemcache client of its own, connections for large values, a pipelined one for small writes
+// (memcachedPipe), and one for statistics and probes (sideConn). So an error names its server, a failure closes the
+// connections of that server only, and a hanging server holds no lock that others need.
 //
 // A call takes at most the timeout, or twice the timeout if it first waits for a connection. The end of a context
 // is noticed before a request is sent, not during one: gomemcache has no contexts, and a batch has several.
@@ -47,28 +46,26 @@ const (
 // memcached limits the size of an item, key and header included, to 1 MiB unless started with -I.
 // A Put beyond that is ErrTooLarge, and memcached drops the previous record; Takes predicts it
 // (memcachedLimit). When memory is short, memcached evicts the least recently used records, for
-// which Get returns ErrNotFound.
+// which Get returns ErrNotFound. A caller avoids that by staying within the capacity that Measure reports.
 type memcached struct {
-	fleet    atomic.Pointer[memcachedFleet]
+	lists[*memcachedFleet]
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
 	spill    *spill.File // may be nil
 	dial     dialFunc    // may be nil
-	meter    meter
-
-	mu    sync.Mutex // held while fleet is replaced; guards watch
-	watch func(addr string, why error)
 }
 
 // memcachedFleet is the servers of a URL. It is immutable.
 type memcachedFleet struct {
 	slots   []*memcachedServer // by crc32 of the stored key; a server may appear several times
 	servers []*memcachedServer // each server once
+	spill   *spill.File        // may be nil
 }
 
 var (
-	_ Managed = (*memcached)(nil)
-	_ Statter = (*memcached)(nil)
-	_ Fleet   = (*memcached)(nil)
+	_ serverList = (*memcachedFleet)(nil)
+	_ Managed    = (*memcached)(nil)
+	_ Statter    = (*memcached)(nil)
+	_ Fleet      = (*memcached)(nil)
 )
 
 const (
@@ -88,8 +85,8 @@ const (
 //
 // A server listed twice gets twice the keys. timeout bounds one request, from dial to response, for each MiB that
 // it transfers; max_idle is the number of connections that are kept, and of requests in progress, per server, not
-// counting the connection for small writes. Names are resolved when a connection is made, not before: a server may
-// start later, and may move.
+// counting the connections for small writes and for statistics. Names are resolved when a connection is made, not
+// before: a server may start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
 	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill, dial: o.dial}
 	m.meter.open(defaultSlabs.cost())
@@ -102,34 +99,17 @@ func newMemcached(spec string, o *options) (Backend, error) {
 // Reconfigure implements Fleet. A server that is in both URLs, with the same options, keeps its
 // connections and counters.
 func (m *memcached) Reconfigure(spec string) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	old := m.fleet.Load()
-	if old == nil {
-		old = new(memcachedFleet)
-	}
-	fleet, err := m.newFleet(spec, old)
-	if err != nil {
-		return refusal(spec, err)
-	}
-	for _, s := range fleet.servers {
-		s.watchWith(m.watch)
-	}
-	m.fleet.Store(fleet)
-	m.meter.outdated.Store(true)
-	if old.slots != nil && !slices.Equal(old.slots, fleet.slots) {
-		m.meter.resets.Add(1)
-	}
-	for _, s := range old.servers {
-		if !slices.Contains(fleet.servers, s) {
-			s.close()
+	return m.replace(func(inUse []listMember) (*memcachedFleet, error) {
+		fleet, err := m.newFleet(spec, inUse)
+		if err != nil {
+			return nil, refusal(spec, err)
 		}
-	}
-	return nil
+		return fleet, nil
+	})
 }
 
-// newFleet returns the fleet of a URL. It reuses the servers of old whose address and options are unchanged.
-func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet, error) {
+// newFleet returns the fleet of a URL.
+func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	scheme += "://"
 	if scheme != memcachedScheme && scheme != memcachedTLSScheme {
@@ -154,7 +134,7 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 	if u.Host != "" {
 		list = u.Host + strings.TrimSuffix(u.Path, "/")
 	}
-	fleet, known := new(memcachedFleet), make(map[string]*memcachedServer)
+	fleet, known := &memcachedFleet{spill: m.spill}, make(map[string]*memcachedServer)
 	for addr := range strings.SplitSeq(list, ",") {
 		addr = strings.TrimSpace(addr)
 		if err := checkMemcachedAddr(addr); err != nil {
@@ -162,21 +142,31 @@ func (m *memcached) newFleet(spec string, old *memcachedFleet) (*memcachedFleet,
 		}
 		s := known[addr]
 		if s == nil {
-			i := slices.IndexFunc(old.servers, func(s *memcachedServer) bool {
-				return s.addr == addr && s.options == options
-			})
-			if i >= 0 {
-				s = old.servers[i]
-			} else {
-				s = newMemcachedServer(addr, options, access)
-				s.names.dial, s.gauge.meter = m.dial, &m.meter
-			}
+			s = m.server(addr, options, access, inUse)
 			known[addr] = s
 			fleet.servers = append(fleet.servers, s)
 		}
 		fleet.slots = append(fleet.slots, s)
 	}
 	return fleet, nil
+}
+
+// server returns the server in use with that address and those options, or else a new one. If only the options are
+// new, its measurements continue, so that no restart is missed.
+func (m *memcached) server(addr string, o memcachedOptions, access memcachedAccess, inUse []listMember) *memcachedServer {
+	var last *memcachedReading
+	for _, member := range inUse {
+		switch s := member.(*memcachedServer); {
+		case s.addr == addr && s.options == o:
+			return s
+		case s.addr == addr && last == nil:
+			last = s.gauge.last.Load()
+		}
+	}
+	s := newMemcachedServer(addr, o, access)
+	s.names.dial, s.gauge.meter = m.dial, &m.meter
+	s.gauge.last.Store(last)
+	return s
 }
 
 // memcachedOptions holds the settings of a URL other than its servers.
@@ -201,23 +191,27 @@ func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error)
 	return o, nil
 }
 
-// Watch implements Fleet.
-func (m *memcached) Watch(fn func(addr string, why error)) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.watch = fn
-	for _, s := range m.fleet.Load().servers {
-		s.watchWith(fn)
+// members implements serverList.
+func (f *memcachedFleet) members() (all []listMember) {
+	for _, s := range f.servers {
+		all = append(all, s)
 	}
+	return all
 }
 
-// Servers implements Fleet.
-func (m *memcached) Servers() []Server {
-	var out []Server
-	for _, s := range m.fleet.Load().servers {
-		out = append(out, s.status())
+// placement implements serverList.
+func (f *memcachedFleet) placement() string {
+	var addrs []string
+	for _, s := range f.slots {
+		addrs = append(addrs, s.addr)
 	}
-	return out
+	return strings.Join(addrs, ",")
+}
+
+// place implements serverList.
+func (f *memcachedFleet) place(key attune.Key) (name string, down bool) {
+	s := f.pick(memcachedKey(key))
+	return s.addr, s.down.Load() != nil
 }
 
 // pick returns the server of a stored key.
@@ -231,26 +225,20 @@ func (f *memcachedFleet) pick(name string) *memcachedServer {
 }
 
 // Server implements Batcher. Servers are numbered as in Stats, and are renumbered when the fleet changes.
-func (m *memcached) Server(key attune.Key) int {
-	f := m.fleet.Load()
+func (f *memcachedFleet) Server(key attune.Key) int {
 	if len(f.servers) == 1 {
 		return 0
 	}
 	return slices.Index(f.servers, f.pick(memcachedKey(key)))
 }
 
-// Get implements Backend.
-func (m *memcached) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
-	return getOne(ctx, m, key, buf)
-}
-
 // GetMulti implements Batcher, concurrently for all servers. Equal keys may share their value's memory.
-func (m *memcached) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error) {
+func (f *memcachedFleet) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error) {
 	names := make([]string, len(keys))
 	for i, key := range keys {
 		names[i] = memcachedKey(key)
 	}
-	m.fleet.Load().each(names, func(s *memcachedServer, idx []int) {
+	f.each(names, func(s *memcachedServer, idx []int) {
 		if large {
 			s.getLarge(ctx, names, idx, recs, errs)
 		} else {
@@ -278,38 +266,19 @@ func (f *memcachedFleet) each(names []string, fn func(s *memcachedServer, idx []
 	wg.Wait()
 }
 
-// Put implements Backend.
-func (m *memcached) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return writeOne(ctx, m, Write{Key: key, Record: rec})
-}
-
-// Delete implements Backend. memcached finds records only by the key's text. Without the text, the record stays
-// until it expires or is evicted, and its stamp matches no entry.
-func (m *memcached) Delete(ctx context.Context, key attune.Key) error {
-	return writeOne(ctx, m, Write{Key: key, Delete: true})
-}
-
 // WriteMulti implements Batcher, concurrently for all servers.
-func (m *memcached) WriteMulti(ctx context.Context, writes []Write, errs []error) {
+func (f *memcachedFleet) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 	names := make([]string, len(writes))
 	for i := range writes {
 		names[i] = memcachedKey(writes[i].Key)
 	}
-	m.fleet.Load().each(names, func(s *memcachedServer, idx []int) { s.writeMulti(ctx, names, idx, writes, errs) })
-}
-
-// Close implements Backend.
-func (m *memcached) Close() error {
-	for _, s := range m.fleet.Load().servers {
-		s.close()
-	}
-	return nil
+	f.each(names, func(s *memcachedServer, idx []int) { s.writeMulti(ctx, names, idx, writes, errs) })
 }
 
 // Stats implements Statter. Servers are numbered from 0 in the order of the URL.
 func (m *memcached) Stats() []Stat {
 	var out []Stat
-	for i, s := range m.fleet.Load().servers {
+	for i, s := range m.current().servers {
 		out = append(out, s.stats(i,
 			Stat{"timeouts", s.timedOut.Load()},
 			Stat{"retries", s.retries.Load()},

@@ -69,7 +69,7 @@ func (m *memcached) Takes(key attune.Key, size int) error {
 		name = len(memcachedKey(key))
 	}
 	item := memcachedItemHead + name + memcachedOverhead(key.Text) + size
-	fleet := m.fleet.Load()
+	fleet := m.current()
 	for _, s := range fleet.servers {
 		s.wantLimit()
 		if !s.limit.fits(item) {

@@ -31,22 +31,7 @@ type memcachedReading struct {
 	classes int64
 }
 
-// Measure implements Managed.
-func (m *memcached) Measure(ctx context.Context, maxAge time.Duration) (Measurement, error) {
-	err := m.meter.refresh(ctx, maxAge, func(ctx context.Context) (room, error) { return m.fleet.Load().measure(ctx) })
-	return m.Measured(), err
-}
-
-// Measured implements Managed.
-func (m *memcached) Measured() Measurement { return m.meter.measurement(false) }
-
-// Cost implements Managed.
-func (m *memcached) Cost() Cost { return m.meter.room.Load().cost }
-
-// Pin implements Managed.
-func (m *memcached) Pin() (release func()) { return func() {} }
-
-// measure asks all servers concurrently.
+// measure implements serverList. It asks all servers concurrently.
 func (f *memcachedFleet) measure(ctx context.Context) (room, error) {
 	errs := make([]error, len(f.servers))
 	var wg sync.WaitGroup
@@ -200,6 +185,9 @@ func readFigures(in *bufio.Reader) (figures, error) {
 	f := make(figures)
 	for n := range maxStatLines {
 		raw, err := in.ReadSlice('\n')
+		if hungUp(err) && (n > 0 || len(raw) > 0) {
+			return nil, errCutOff // a proxy that rejects the command sends nothing
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -10,13 +10,13 @@ import (
 	"time"
 )
 
-// Probe implements Managed, concurrently for all servers.
-func (m *memcached) Probe(ctx context.Context, wanted []Expected, errs []error) {
+// Probe implements serverList, concurrently for all servers.
+func (f *memcachedFleet) Probe(ctx context.Context, wanted []Expected, errs []error) {
 	names := make([]string, len(wanted))
 	for i := range wanted {
 		names[i] = memcachedKey(wanted[i].Key)
 	}
-	m.fleet.Load().each(names, func(s *memcachedServer, idx []int) {
+	f.each(names, func(s *memcachedServer, idx []int) {
 		for len(idx) > 0 {
 			batch := probeBatch(names, idx)
 			if err := s.explainAside(ctx, s.probeRecords(ctx, names, batch, wanted, errs)); err != nil {

@@ -17,8 +17,6 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
-
-	"github.com/attunekv/attune/internal/spill"
 )
 
 const (
@@ -36,30 +34,34 @@ const (
 	memcachedListPause = 20 * time.Millisecond
 )
 
-// Scan implements Scanner: memcached lists its keys (lru_crawler metadump), and their records are fetched in
+// scan implements serverList: memcached lists its keys (lru_crawler metadump), and their records are fetched in
 // batches for stamp and size. It needs memcached 1.6.9. Records on a server that their key does not belong to, and
 // items that are not records, are skipped. So are records under a hashed key that do not contain the key's text.
 //
 // The listing walks memcached's hash table. A listing by LRU lists would skip items that are read or written
 // meanwhile, because those lists are reordered. Before 1.6.19, memcached holds a lock while it writes a listing, so
 // all keys are read before the first record is fetched. See memcachedList for where they are kept.
-func (m *memcached) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return m.Sift(ctx, nil, fn)
-}
-
-// Keys implements Lister. It fetches records only for hashed keys, whose text is not in the
-// listing.
-func (m *memcached) Keys(ctx context.Context, fn func(key []byte) bool) error {
-	return m.siftKeys(ctx, nil, fn)
-}
-
-// siftKeys implements servers.
-func (m *memcached) siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error {
-	return m.scan(ctx, &memcachedScan{
-		wanted: wanted,
-		each:   func(key []byte, _ Stamp, _ int) bool { return fn(key) },
-		plain:  fn,
-	})
+//
+// A listing of keys alone fetches the records of hashed keys, for their text, and no others.
+func (f *memcachedFleet) scan(ctx context.Context, scan *listing) error {
+	var failed error
+	for _, s := range f.servers {
+		if scan.former && s.down.Load() != nil {
+			continue
+		}
+		more, err := f.scanServer(ctx, s, scan)
+		switch {
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil && failed != nil:
+			failed = fmt.Errorf("%w; %w", failed, err)
+		case err != nil:
+			failed = err
+		case !more:
+			return failed
+		}
+	}
+	return failed
 }
 
 // MemcachedKeys calls fn with the key of every item in the memcached server at addr, until fn returns false. It is
@@ -70,7 +72,7 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 		return err
 	}
 	defer b.Close()
-	s := b.(*memcached).fleet.Load().servers[0]
+	s := b.(*memcached).current().servers[0]
 	list := memcachedList{bound: memcachedListBound, foreign: true}
 	for more := true; more; more = list.next() {
 		if err := s.list(ctx, &list); err != nil {
@@ -90,43 +92,9 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 	return nil
 }
 
-// Sift implements Expirer.
-func (m *memcached) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return m.scan(ctx, &memcachedScan{wanted: wanted, each: fn})
-}
-
-// memcachedScan is the callbacks of a scan.
-type memcachedScan struct {
-	// wanted filters the keys; nil selects all.
-	wanted func(key []byte) bool
-	// each is called for every record. If plain is set, keys that are not hashed are passed to plain instead, and
-	// their records are not fetched. Both return whether to continue.
-	each  func(key []byte, stamp Stamp, size int) bool
-	plain func(key []byte) bool
-}
-
-func (m *memcached) scan(ctx context.Context, scan *memcachedScan) error {
-	var failed error
-	fleet := m.fleet.Load()
-	for _, s := range fleet.servers {
-		more, err := fleet.scanServer(ctx, s, scan, m.spill)
-		switch {
-		case ctx.Err() != nil:
-			return context.Cause(ctx)
-		case err != nil && failed != nil:
-			failed = fmt.Errorf("%w; %w", failed, err)
-		case err != nil:
-			failed = err
-		case !more:
-			return failed
-		}
-	}
-	return failed
-}
-
 // scanServer scans one server, and reports whether the scan should continue.
-func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *memcachedScan, file *spill.File) (bool, error) {
-	list := memcachedList{file: file, bound: memcachedListBound, wanted: scan.wanted}
+func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *listing) (bool, error) {
+	list := memcachedList{file: f.spill, bound: memcachedListBound, wanted: scan.wanted}
 	defer list.entries.Free()
 	for ranges := true; ranges; ranges = list.next() {
 		if err := s.list(ctx, &list); err != nil {
@@ -145,7 +113,7 @@ func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, sca
 }
 
 // visit passes listed keys to scan, and reports whether to continue.
-func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries []byte, scan *memcachedScan) (bool, error) {
+func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries []byte, scan *listing) (bool, error) {
 	for rest := entries; len(rest) > 0; {
 		var batch []string
 		for size := 0; len(rest) > 0 && len(batch) < memcachedBatch && size < memcachedListBytes; {
@@ -154,12 +122,12 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 			name := entry[listHead:]
 			switch {
 			case f.pick(string(name)) != s:
-			case scan.plain == nil || name[0] == memcachedHashed:
+			case !scan.keysOnly || name[0] == memcachedHashed:
 				batch = append(batch, string(name))
 				size += int(binary.LittleEndian.Uint32(entry[1:]))
 			case ctx.Err() != nil:
 				return true, context.Cause(ctx)
-			case !scan.plain(name):
+			case !scan.each(name, Stamp{}, 0):
 				return false, nil
 			}
 		}
@@ -196,7 +164,7 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 // Items implements Counter.
 func (m *memcached) Items(ctx context.Context) (int64, error) {
 	var sum int64
-	for _, s := range m.fleet.Load().servers {
+	for _, s := range m.current().servers {
 		n, err := s.items(ctx)
 		if err != nil {
 			return 0, err
@@ -250,7 +218,7 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 
 // Restarts implements Expirer.
 func (m *memcached) Restarts() (n int64) {
-	for _, s := range m.fleet.Load().servers {
+	for _, s := range m.current().servers {
 		n += s.restarts.Load()
 	}
 	return n
@@ -401,7 +369,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 	case errors.Is(err, errTooManyConns), errors.Is(err, errNoAnswer):
 		return fmt.Errorf("backend %s: %w: %w", s.addr, ErrUnavailable, err)
 	case errors.Is(err, io.EOF):
-		return s.unavailable("it closed the connection in the middle of an answer")
+		return s.unavailable(errCutOff.Error())
 	case errors.As(err, &op):
 		return s.unavailable(op.Err.Error())
 	}
@@ -413,6 +381,8 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 const memcachedLine = 64 << 10
 
 var errLongLine = fmt.Errorf("it answered with a line longer than %d bytes", memcachedLine)
+
+var errCutOff = errors.New("it closed the connection in the middle of an answer")
 
 // errNoAnswer is how a proxy such as twemproxy rejects a command that it does not know.
 var errNoAnswer = errors.New("it closed the connection without an answer")

@@ -56,9 +56,9 @@ func (m *meter) refresh(ctx context.Context, maxAge time.Duration, query func(co
 	return err
 }
 
-func (m *meter) measurement(moving bool) Measurement {
+func (m *meter) measurement() Measurement {
 	r := m.room.Load()
-	return Measurement{Capacity: r.capacity, Memory: r.memory, Evictions: m.evictions.Load(), Resets: m.resets.Load(), Moving: moving}
+	return Measurement{Capacity: r.capacity, Memory: r.memory, Evictions: m.evictions.Load(), Resets: m.resets.Load()}
 }
 
 // spread returns what n servers hold together if their shares add up to total. Hashing fills them unevenly, so

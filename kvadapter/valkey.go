@@ -24,24 +24,22 @@ import (
 // connection broke: a Put or Delete made twice is the same as made once. A write that timed out may still be
 // executed later; its stamp is old then, so the record counts as missing.
 type valkeyStore struct {
-	open  *options
-	site  atomic.Pointer[valkeySite]
-	meter meter
-
-	mu    sync.Mutex // held while site is replaced; guards watch
-	watch func(addr string, why error)
+	lists[*valkeySite]
+	open *options
 }
 
 var (
-	_ Managed = (*valkeyStore)(nil)
-	_ Statter = (*valkeyStore)(nil)
-	_ Fleet   = (*valkeyStore)(nil)
+	_ serverList = (*valkeySite)(nil)
+	_ Managed    = (*valkeyStore)(nil)
+	_ Statter    = (*valkeyStore)(nil)
+	_ Fleet      = (*valkeyStore)(nil)
 )
 
 // valkeySite is the server or servers of a URL, with one client.
 type valkeySite struct {
 	serverState
 	options valkeyOptions
+	where   string                        // the options that decide where records are
 	spill   *spill.File                   // may be nil
 	tls     func(host string) *tls.Config // nil: plain text
 	census  valkeyCensus
@@ -58,10 +56,10 @@ type valkeySite struct {
 
 func newValkey(spec string, o *options) (Backend, error) {
 	v := &valkeyStore{open: o}
-	v.meter.open(nil)
 	if err := v.Reconfigure(spec); err != nil {
 		return nil, err
 	}
+	v.meter.open(valkeyCost(len(v.current().options.prefix)))
 	return v, nil
 }
 
@@ -71,68 +69,56 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 	if err != nil {
 		return refusal(spec, err)
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	old := v.site.Load()
-	if old != nil && old.options == o {
-		return nil
+	return v.replace(func(inUse []listMember) (*valkeySite, error) { return v.site(o, inUse) })
+}
+
+// site returns the site in use with those options, or else a new one. If its records are those of a site in use, the
+// measurements continue, so that no restart is missed.
+func (v *valkeyStore) site(o valkeyOptions, inUse []listMember) (*valkeySite, error) {
+	where := fmt.Sprintf("%s/%d %q %q", o.servers, o.database, o.master, o.prefix)
+	s := &valkeySite{options: o, where: where, spill: v.open.spill, gauge: &valkeyGauge{meter: &v.meter}}
+	for _, member := range inUse {
+		switch old := member.(*valkeySite); {
+		case old.options == o:
+			return old, nil
+		case old.where == where:
+			s.gauge = old.gauge
+		}
 	}
-	s := &valkeySite{options: o, spill: v.open.spill, gauge: &valkeyGauge{meter: &v.meter}}
 	if o.tls {
 		files, err := v.open.tlsFiles(o.files)
 		if err != nil {
-			return fmt.Errorf("backend %s: %w", o.name, err)
+			return nil, fmt.Errorf("backend %s: %w", o.name, err)
 		}
 		s.tls = files.Client
 	}
 	s.open(o.name, s.ping)
-	s.watchWith(v.watch)
-	v.site.Store(s)
-	v.meter.outdated.Store(true)
-	if old != nil {
-		v.meter.resets.Add(1)
-		old.close()
-	}
-	return nil
+	return s, nil
 }
 
-// Watch implements Fleet.
-func (v *valkeyStore) Watch(fn func(addr string, why error)) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.watch = fn
-	v.site.Load().watchWith(fn)
-}
+// members implements serverList. The servers of a Cluster count as one.
+func (s *valkeySite) members() []listMember { return []listMember{s} }
 
-// Servers implements Fleet. The servers of a Cluster count as one.
-func (v *valkeyStore) Servers() []Server { return []Server{v.site.Load().status()} }
+// placement implements serverList.
+func (s *valkeySite) placement() string { return s.where }
+
+// place implements serverList.
+func (s *valkeySite) place(attune.Key) (name string, down bool) { return s.where, s.down.Load() != nil }
 
 // Server implements Batcher.
-func (v *valkeyStore) Server(attune.Key) int { return 0 }
+func (s *valkeySite) Server(attune.Key) int { return 0 }
 
 // Takes implements Expirer. The limit of Valkey is above that of any value.
 func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
 
 // Stats implements Statter.
-func (v *valkeyStore) Stats() []Stat { return v.site.Load().stats(0) }
-
-// Close implements Backend.
-func (v *valkeyStore) Close() error {
-	v.site.Load().close()
-	return nil
-}
-
-// Get implements Backend.
-func (v *valkeyStore) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
-	return getOne(ctx, v, key, buf)
-}
+func (v *valkeyStore) Stats() []Stat { return v.current().stats(0) }
 
 // GetMulti implements Batcher.
-func (v *valkeyStore) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {
+func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {
 	if len(keys) == 0 {
 		return
 	}
-	s := v.site.Load()
 	s.gets.Add(int64(len(keys)))
 	results, err := s.run(ctx, 0, func(b valkey.Builder) valkey.Commands {
 		commands := make(valkey.Commands, len(keys))
@@ -184,19 +170,8 @@ func hasCode(err error, code string) bool {
 // isReplica is why a server that rejects writes counts as down.
 const isReplica = "it is a read-only replica, not the primary"
 
-// Put implements Backend.
-func (v *valkeyStore) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return writeOne(ctx, v, Write{Key: key, Record: rec})
-}
-
-// Delete implements Backend.
-func (v *valkeyStore) Delete(ctx context.Context, key attune.Key) error {
-	return writeOne(ctx, v, Write{Key: key, Delete: true})
-}
-
 // WriteMulti implements Batcher.
-func (v *valkeyStore) WriteMulti(ctx context.Context, writes []Write, errs []error) {
-	s := v.site.Load()
+func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []error) {
 	size, sent := 0, make([]int, 0, len(writes))
 	for i := range writes {
 		errs[i] = nil

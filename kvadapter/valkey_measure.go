@@ -8,25 +8,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/valkey-io/valkey-go"
 )
-
-// Measure implements Managed.
-func (v *valkeyStore) Measure(ctx context.Context, maxAge time.Duration) (Measurement, error) {
-	err := v.meter.refresh(ctx, maxAge, func(ctx context.Context) (room, error) { return v.site.Load().measure(ctx) })
-	return v.Measured(), err
-}
-
-// Measured implements Managed.
-func (v *valkeyStore) Measured() Measurement { return v.meter.measurement(false) }
-
-// Cost implements Managed.
-func (v *valkeyStore) Cost() Cost { return valkeyCost(len(v.site.Load().options.prefix)) }
-
-// Pin implements Managed.
-func (v *valkeyStore) Pin() (release func()) { return func() {} }
 
 // valkeyGauge holds the measurements of a site. The turn of its meter guards it.
 type valkeyGauge struct {
@@ -34,7 +18,7 @@ type valkeyGauge struct {
 	primaries map[string]figures // the last INFO of each primary, by address
 }
 
-// measure asks all servers concurrently.
+// measure implements serverList. It asks all servers concurrently.
 func (s *valkeySite) measure(ctx context.Context) (room, error) {
 	primaries, err := s.readPrimaries(ctx)
 	if len(primaries) > 0 {

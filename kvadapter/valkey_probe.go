@@ -11,9 +11,8 @@ import (
 // wait for one such request.
 const valkeyProbeBatch = 128
 
-// Probe implements Managed.
-func (v *valkeyStore) Probe(ctx context.Context, wanted []Expected, errs []error) {
-	s := v.site.Load()
+// Probe implements serverList.
+func (s *valkeySite) Probe(ctx context.Context, wanted []Expected, errs []error) {
 	for len(wanted) > 0 {
 		n := min(len(wanted), valkeyProbeBatch)
 		if err := s.probeRecords(ctx, wanted[:n], errs); err != nil {

@@ -12,15 +12,20 @@ import (
 // valkeyPage is about how many keys one SCAN returns.
 const valkeyPage = 1000
 
-// Scan implements Scanner.
-func (v *valkeyStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return v.Sift(ctx, nil, fn)
+// scan implements serverList.
+func (s *valkeySite) scan(ctx context.Context, l *listing) error {
+	switch {
+	case l.former && s.down.Load() != nil:
+		return nil
+	case l.keysOnly:
+		return s.scanKeys(ctx, l)
+	}
+	return s.scanRecords(ctx, l)
 }
 
-// Sift implements Expirer. Only stamps and lengths are read, not values.
-func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
-	s := v.site.Load()
-	return s.list(ctx, wanted, func(c valkey.Client, names []string) (bool, error) {
+// scanRecords reads only stamps and lengths, not values.
+func (s *valkeySite) scanRecords(ctx context.Context, l *listing) error {
+	return s.list(ctx, l.wanted, func(c valkey.Client, names []string) (bool, error) {
 		commands := make(valkey.Commands, 0, 2*len(names))
 		for _, name := range names {
 			commands = appendDescribe(commands, c.B(), name)
@@ -37,7 +42,7 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 			if errors.Is(err, ErrNotFound) {
 				continue
 			}
-			if err != nil || !fn([]byte(name[len(s.options.prefix):]), stamp, size) {
+			if err != nil || !l.each([]byte(name[len(s.options.prefix):]), stamp, size) {
 				return false, err
 			}
 		}
@@ -45,20 +50,13 @@ func (v *valkeyStore) Sift(ctx context.Context, wanted func(key []byte) bool, fn
 	})
 }
 
-// Keys implements Lister.
-func (v *valkeyStore) Keys(ctx context.Context, fn func(key []byte) bool) error {
-	return v.siftKeys(ctx, nil, fn)
-}
-
-// siftKeys implements servers.
-func (v *valkeyStore) siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error {
-	s := v.site.Load()
-	return s.list(ctx, wanted, func(_ valkey.Client, names []string) (bool, error) {
+func (s *valkeySite) scanKeys(ctx context.Context, l *listing) error {
+	return s.list(ctx, l.wanted, func(_ valkey.Client, names []string) (bool, error) {
 		for _, name := range names {
 			if ctx.Err() != nil {
 				return false, context.Cause(ctx)
 			}
-			if !fn([]byte(name[len(s.options.prefix):])) {
+			if !l.each([]byte(name[len(s.options.prefix):]), Stamp{}, 0) {
 				return false, nil
 			}
 		}

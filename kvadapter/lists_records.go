@@ -1,0 +1,198 @@
+package kvadapter
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/attunekv/attune"
+)
+
+// Get implements Backend.
+func (l *lists[L]) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
+	return getOne(ctx, l, key, buf)
+}
+
+// Put implements Backend.
+func (l *lists[L]) Put(ctx context.Context, key attune.Key, rec Record) error {
+	return writeOne(ctx, l, Write{Key: key, Record: rec})
+}
+
+// Delete implements Backend. Servers find records only by the key's text. Without the text, the record stays until it
+// expires or is evicted, and its stamp matches no entry.
+func (l *lists[L]) Delete(ctx context.Context, key attune.Key) error {
+	return writeOne(ctx, l, Write{Key: key, Delete: true})
+}
+
+// Server implements Batcher.
+func (l *lists[L]) Server(key attune.Key) int { return l.current().Server(key) }
+
+// Probe implements Managed.
+func (l *lists[L]) Probe(ctx context.Context, wanted []Expected, errs []error) {
+	if len(wanted) > 0 {
+		l.gens.LoadOrStore(wanted[0].Stamp.Gen, nil)
+	}
+	l.current().Probe(ctx, wanted, errs)
+}
+
+// GetMulti implements Batcher. It reads again if the lists have changed meanwhile: a record may have moved to a server
+// that was not asked, or a former server may have been closed.
+func (l *lists[L]) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error) {
+	for again := true; again; {
+		s := l.state.Load()
+		if len(s.former) == 0 {
+			s.current.GetMulti(ctx, keys, large, recs, errs)
+		} else {
+			l.getMoving(ctx, s, keys, large, recs, errs)
+		}
+		now := l.state.Load()
+		again = now.epoch != s.epoch || len(now.former) != len(s.former)
+	}
+}
+
+// getMoving reads the current place of a key last. A move writes there before it deletes at the former place, so in
+// this order one of the reads finds the record.
+func (l *lists[L]) getMoving(ctx context.Context, s *listState[L], keys []attune.Key, large bool, recs []Record, errs []error) {
+	all := make([]int, len(keys))
+	for i := range keys {
+		all[i], recs[i], errs[i] = i, Record{}, ErrNotFound
+	}
+	found, failed := make([]Record, len(keys)), make([]error, len(keys))
+	read := func(list L, idx []int, former bool) {
+		list.GetMulti(ctx, pickAll(keys, idx), large, found[:len(idx)], failed[:len(idx)])
+		for n, i := range idx {
+			switch err := failed[n]; {
+			case err == nil && (errs[i] != nil || l.supersedes(found[n].Stamp, recs[i].Stamp)):
+				recs[i], errs[i] = found[n], nil
+			case errs[i] == nil, errors.Is(err, ErrNotFound), former && isDown(list, keys[i]):
+			default:
+				errs[i] = err
+			}
+		}
+	}
+	for n, idx := range s.elsewhere(keys) {
+		read(s.former[n].list, idx, true)
+	}
+	read(s.current, all, false)
+}
+
+// supersedes reports whether a read prefers the record with stamp a to that with b. A server that was added may have
+// records of an earlier cluster, whose versions say nothing, so a generation that is in use comes first.
+func (l *lists[L]) supersedes(a, b Stamp) bool {
+	_, usesA := l.gens.Load(a.Gen)
+	_, usesB := l.gens.Load(b.Gen)
+	if usesA != usesB {
+		return usesA
+	}
+	return a.Version >= b.Version
+}
+
+func isDown(list serverList, key attune.Key) bool {
+	_, down := list.place(key)
+	return down
+}
+
+// elsewhere returns, for each former list, the indexes of the keys that it keeps at a place where no later list does.
+func (s *listState[L]) elsewhere(keys []attune.Key) [][]int {
+	idx := make([][]int, len(s.former))
+	var places []string
+	for i, key := range keys {
+		place, _ := s.current.place(key)
+		places = append(places[:0], place)
+		for n, f := range slices.Backward(s.former) {
+			if place, _ := f.list.place(key); !slices.Contains(places, place) {
+				places, idx[n] = append(places, place), append(idx[n], i)
+			}
+		}
+	}
+	return idx
+}
+
+// pickAll returns all[i] for each i of idx.
+func pickAll[T any](all []T, idx []int) []T {
+	some := make([]T, len(idx))
+	for n, i := range idx {
+		some[n] = all[i]
+	}
+	return some
+}
+
+// WriteMulti implements Batcher. It writes again if the list has changed meanwhile, because the pass that moves the
+// records of the former list may be over before these arrive there.
+func (l *lists[L]) WriteMulti(ctx context.Context, writes []Write, errs []error) {
+	for again := true; again; {
+		s := l.state.Load()
+		if len(s.former) == 0 {
+			s.current.WriteMulti(ctx, writes, errs)
+		} else {
+			s.writeMoving(ctx, writes, errs)
+		}
+		again = l.state.Load().epoch != s.epoch
+	}
+}
+
+// writeMoving writes while former lists are in use. A former server may be the current one under another name, where a
+// deletion after the put would remove the new record. So deletions come first, except at the source of a move.
+func (s *listState[L]) writeMoving(ctx context.Context, writes []Write, errs []error) {
+	keys := make([]attune.Key, len(writes))
+	for i := range writes {
+		keys[i] = writes[i].Key
+	}
+	var renewed []int
+	sources := make([][]int, len(s.former))
+	for n, idx := range s.elsewhere(keys) {
+		list := s.former[n].list
+		var moves, others []int
+		for _, i := range idx {
+			if writes[i].Move {
+				moves = append(moves, i)
+			} else {
+				others = append(others, i)
+			}
+		}
+		renewed = append(renewed, writeFormer(ctx, list, writes, others)...)
+		// A server that has a record which the current one lacks is certainly another server.
+		sources[n] = probed(ctx, list, writes, probed(ctx, s.current, writes, moves, ErrNotFound), nil)
+	}
+	s.current.WriteMulti(ctx, writes, errs)
+	for _, i := range renewed {
+		if errors.Is(errs[i], ErrNotFound) {
+			errs[i] = nil
+		}
+	}
+	for n, idx := range sources {
+		writeFormer(ctx, s.former[n].list, writes, slices.DeleteFunc(idx, func(i int) bool { return errs[i] != nil }))
+	}
+}
+
+// probed returns each i of idx for which a probe for the record of writes[i] has that outcome.
+func probed(ctx context.Context, list serverList, writes []Write, idx []int, outcome error) (matching []int) {
+	wanted, errs := make([]Expected, len(idx)), make([]error, len(idx))
+	for n, i := range idx {
+		w := &writes[i]
+		wanted[n] = Expected{w.Key, w.Record.Stamp, len(w.Record.Value)}
+	}
+	list.Probe(ctx, wanted, errs)
+	for n, i := range idx {
+		if errors.Is(errs[n], outcome) {
+			matching = append(matching, i)
+		}
+	}
+	return matching
+}
+
+// writeFormer executes writes[i] on a former list for each i of idx: a renewal as it is, any other as a deletion. It
+// returns the renewals whose record is there, or may be.
+func writeFormer(ctx context.Context, list serverList, writes []Write, idx []int) (renewed []int) {
+	some, errs := pickAll(writes, idx), make([]error, len(idx))
+	for n := range some {
+		some[n].Delete = some[n].Delete || !some[n].Renew
+	}
+	list.WriteMulti(ctx, some, errs)
+	for n, i := range idx {
+		if !some[n].Delete && !errors.Is(errs[n], ErrNotFound) && !isDown(list, some[n].Key) {
+			renewed = append(renewed, i)
+		}
+	}
+	return renewed
+}
