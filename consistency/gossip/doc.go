@@ -9,6 +9,7 @@
 //	bulk.go     bulk writes wait for replication
 //	open.go     joining and leaving a cluster; the goroutines that drive the core
 //	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir
+//	size.go     how many members the cluster has, also after a restart
 //	fresh.go    barriers of stronger read levels
 //	backend.go  an external backend: backfill, cleaning up, read repair
 //	status.go   metrics and status

@@ -52,6 +52,7 @@ type members struct {
 	owners     *owner.Router
 	journal    *journal.Journal // nil without a data-dir
 	ident      disk.Identity
+	size       clusterSize // unused with shards
 	fatal      chan error
 	died       atomic.Bool // the journal has failed: local changes are no longer replicated
 	blocked    atomic.Bool // the last flush has left updates for a busy link
@@ -153,6 +154,9 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		}
 	}
 	e.returned = known
+	if known {
+		e.loadSize()
+	}
 	e.cluster.HandleStream(wire.StreamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return e.replica.Export(ctx, w)
 	})
@@ -188,6 +192,9 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, e.renew)
 		e.running.Go(e.checkpointLoop)
+	}
+	if e.journal != nil && e.o.Shard == nil {
+		e.every(time.Second, e.saveSize)
 	}
 	if e.journal != nil && e.replica.Durable() {
 		e.running.Go(e.reclaim)
@@ -360,6 +367,9 @@ func (e *Engine) tickLoop() {
 		case <-e.replica.Queue().Relieved():
 			e.core.BackendRelieved()
 		case <-e.changed:
+			if e.o.Shard == nil {
+				e.core.SetSize(e.size.count(e.cluster.Members(), e.cluster.Cluster().Hash()))
+			}
 			e.core.SetMembers(e.memberList(), nil)
 			e.owners.Refresh()
 		case <-e.ctx.Done():
@@ -448,6 +458,7 @@ func (e *Engine) closeMember() error {
 	err := e.cluster.Close()
 	e.replica.Queue().Close()
 	if e.journal != nil {
+		e.saveSize()
 		err = errors.Join(err, e.core.Persist(), e.journal.Close())
 	}
 	e.core.Close()

@@ -31,7 +31,7 @@
 // deleted.
 //
 // The coordinator aborts when a member fails or joins, so that a new one is not barred for long.
-// An absent member prevents further agreements until it is expelled. When it returns it must
+// An absent member prevents further agreements until a majority expels it. When it returns it must
 // reconcile in the same way.
 //
 // All replicas of a shard may be partitioned away, and new replicas be created in their place. The horizon of the old
@@ -39,7 +39,8 @@
 // was last confirmed.
 //
 // collect.go has what every member does, coordinate.go the coordinator, pass.go the dropping of tombstones, pressure.go
-// what changes when they are many, and frame.go the frames. A Collector has no lock.
+// what changes when they are many, minority.go which members may agree, and frame.go the frames. A Collector has no
+// lock.
 package collect
 
 import (
@@ -84,9 +85,6 @@ const (
 	// maxTombstones is how many tombstones are kept for a member that has been absent for at least minAbsent.
 	maxTombstones = 1_000_000
 	minAbsent     = 30 * time.Second
-	// minorityLag is how much older the horizon of a minority is: if both parts of a
-	// partitioned cluster expelled each other, the newer horizon wins.
-	minorityLag = time.Minute
 	// confirmedFor is how long a member counts as part of the majority after the map of shards was confirmed.
 	confirmedFor = 10 * time.Second
 )
@@ -95,6 +93,7 @@ const (
 type Collector struct {
 	Options
 	MaxAge time.Duration // how long tombstones are kept for an absent member
+	Size   int           // how many members there are at least, even if the table of peers has fewer
 	// Sharded means that a map of shards assigns the members, and may change without this member's knowledge.
 	// Confirmed is then the time, in unix milliseconds of this member's clock, up to which it knows of all members.
 	Sharded   bool
@@ -122,6 +121,7 @@ type Collector struct {
 
 	pass     pass
 	pressure pressure
+	presence presence
 
 	behind bool // peers collected tombstones without this member: it must reconcile
 	// pulling is the number of the reconciliation in progress, or 0.
@@ -214,7 +214,7 @@ func (c *Collector) Expelled(id uint64) bool { return c.expelled[id] }
 // SameHorizon reports whether p and this member have dropped the same tombstones, so that a difference between their
 // sketches means a difference in their data.
 func (c *Collector) SameHorizon(p *peers.Peer) bool {
-	return !c.pass.running && !c.behind && p.Horizon == c.state.Replica.Collected()
+	return !c.pass.running && !c.behind && !c.presence.shed && p.Horizon == c.state.Replica.Collected()
 }
 
 // collecting reports whether a pass is dropping tombstones. A member that reconciled with this one meanwhile would
@@ -251,6 +251,7 @@ func (c *Collector) Tick(now time.Duration) {
 	if now-c.checked >= checkMembersEvery {
 		c.CheckMembers(now)
 	}
+	c.shed(now)
 	c.continuePass(now)
 	if c.behind {
 		c.catchUp(now)
@@ -305,12 +306,12 @@ func (c *Collector) CheckMembers(now time.Duration) {
 			}
 		}
 	}
-	if known == c.known {
-		return
+	if known != c.known {
+		c.known, c.unsure = known, true
+		maps.DeleteFunc(c.absent, func(id uint64, _ time.Duration) bool { return c.peers.ByID[id] == nil })
+		maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
 	}
-	c.known, c.unsure = known, true
-	maps.DeleteFunc(c.absent, func(id uint64, _ time.Duration) bool { return c.peers.ByID[id] == nil })
-	maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
+	c.notePresence(now)
 }
 
 // onlyItemsDiffer reports whether p has the same updates and flushes as this member, but different items.

@@ -88,39 +88,27 @@ func (c *Collector) proposal(now time.Duration) (f frame, why string) {
 		f.expelled = append(f.expelled, id)
 		party ^= wire.Mix(id, 1)
 	}
-	n, here := len(c.peers.Order), len(c.peers.Order)-len(f.expelled)
-	majority := 2*here > n || (2*here == n && !slices.Contains(f.expelled, c.peers.Order[0]))
 	upTo := c.state.Clock.Now()
 	if c.Sharded {
-		// Former replicas count as members, too, so even the larger side of a partition may have few live members.
-		majority = upTo-c.Confirmed < confirmedFor.Milliseconds()
-		if majority {
-			upTo = min(upTo, c.Confirmed)
-		} else if !c.tooMany() {
+		if !c.presence.majority {
 			return f, "the map of shards is not confirmed by a quorum"
 		}
+		upTo = min(upTo, c.Confirmed)
 	}
 	for _, id := range f.expelled {
 		p := c.peers.ByID[id]
 		if p == nil {
 			return f, "a member is not known here"
 		}
-		away := now - c.absent[id]
-		switch {
-		case c.expelled[id]:
-		case majority && away >= c.MaxAge:
-		case c.tooMany() && away >= minAbsent:
-			// Expel the member, or tombstones would fill the memory.
-		default:
+		if !c.mayExpel(now-c.absent[id], c.expelled[id]) {
 			return f, p.Name + " is away"
 		}
 	}
-	age := 2 * c.state.MaxSkew
-	if !majority {
-		age += minorityLag
+	if why := c.waitsForUnlisted(now); why != "" {
+		return f, why
 	}
-	horizon := upTo - age.Milliseconds()
-	if majority && len(f.expelled) == 0 && c.wantsRecentHorizon(now) {
+	horizon := upTo - c.usualAge().Milliseconds()
+	if len(f.expelled) == 0 && c.unlisted() == 0 && c.wantsRecentHorizon(now) {
 		horizon = max(horizon, min(upTo, c.slowestClock()))
 	}
 	f.step, f.base, f.participants = StepPrepare, c.state.Replica.Collected(), party
@@ -131,6 +119,9 @@ func (c *Collector) proposal(now time.Duration) (f frame, why string) {
 	}
 	return f, ""
 }
+
+// usualAge is how old a horizon is without pressure.
+func (c *Collector) usualAge() time.Duration { return 2 * c.state.MaxSkew }
 
 // toAll sends f to all members that take part.
 func (c *Collector) toAll(f frame) {

@@ -22,6 +22,7 @@ const (
 // pass is a scan of the index that drops the tombstones up to a horizon, a part of it in each tick.
 type pass struct {
 	horizon attune.Version // of the current or last pass
+	upTo    attune.Version // the newest version that it drops: horizon, unless this member sheds tombstones
 	running bool
 	urgent  bool          // there was pressure during this pass
 	entries int           // the size of the index at its beginning
@@ -34,8 +35,7 @@ type pass struct {
 func (c *Collector) continuePass(now time.Duration) {
 	p := &c.pass
 	if horizon := c.state.Replica.Collected(); horizon != p.horizon {
-		entries := c.state.Replica.Len() + int(c.state.Replica.Tombstones())
-		*p = pass{horizon: horizon, running: true, entries: entries, ended: p.ended}
+		c.beginPass(horizon)
 		if c.promise != nil && c.promise.horizon <= horizon {
 			c.release()
 		}
@@ -45,6 +45,12 @@ func (c *Collector) continuePass(now time.Duration) {
 	c.DropSlice(now)
 }
 
+// beginPass begins a pass that drops the tombstones up to a version.
+func (c *Collector) beginPass(upTo attune.Version) {
+	r := c.state.Replica
+	c.pass = pass{horizon: r.Collected(), upTo: upTo, running: true, entries: r.Len() + int(r.Tombstones()), ended: c.pass.ended}
+}
+
 // DropSlice visits the next slice of the index, if a pass has work left in this tick, and reports whether it did. The
 // caller can let writes run between the calls.
 func (c *Collector) DropSlice(now time.Duration) (visited bool) {
@@ -52,7 +58,7 @@ func (c *Collector) DropSlice(now time.Duration) (visited bool) {
 	if !p.running || p.tickIsDone() {
 		return false
 	}
-	dropped, done := c.state.Collect(p.horizon, sliceEntries)
+	dropped, done := c.state.Collect(p.upTo, sliceEntries)
 	c.stats.Collected += dropped
 	p.visited += sliceEntries
 	p.dropped += dropped
@@ -73,6 +79,6 @@ func (p *pass) tickIsDone() bool {
 func (c *Collector) resweep() {
 	if c.pass.horizon != 0 && !c.pass.running {
 		c.state.Collect(0, 0) // a different horizon resets the position of the last pass
-		c.pass.running = true
+		c.pass.upTo, c.pass.running = c.pass.horizon, true
 	}
 }

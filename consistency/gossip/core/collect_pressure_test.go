@@ -104,3 +104,32 @@ func TestSimTombstonesThatOverflowExpel(t *testing.T) {
 		}
 	}
 }
+
+// The tombstones of two members of five overflow again and again, while the other three have nothing to collect.
+func TestSimMinorityShedsItsTombstones(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		const limit = 10_000
+		c := sim.Config{Seed: 5, Size: 5, Causal: causal, Delay: 2 * time.Millisecond}
+		n := newGCNet(t, c, func(o *core.Options) { o.Collect.MaxTombstones, o.RingBytes = limit, 64<<10 })
+		n.set(0, "old", "v")
+		n.mustRun(5 * time.Second)
+		n.fill(10)
+		n.eventually(20*time.Second, "the horizon passes the old item", n.forgotten)
+		n.Nodes[0].Set("recent", []byte("v")) // it may return, so only its convergence is checked
+		n.mustRun(time.Second)
+		n.Partition(func(from, to int) bool { return (from < 2) != (to < 2) })
+		n.set(4, "of the majority", "v")
+		n.set(0, "of the minority", "v")
+		n.Nodes[0].Delete("old")
+		n.Nodes[0].Delete("recent")
+		n.churn(45 * time.Second)
+		if most := n.churn(45 * time.Second); most > limit*11/10 {
+			t.Errorf("%d tombstones; %s", most, n.sum())
+		}
+		n.Partition(nil)
+		n.eventually(time.Minute, "they agree, and forget", n.forgotten)
+		n.wantShown("of the majority", "v", "v", "v", "v", "v")
+		n.wantShown("of the minority", "v", "v", "v", "v", "v")
+		n.wantShown("old", "", "", "", "", "")
+	})
+}

@@ -388,8 +388,8 @@ func TestSimNoVersionIsIssuedBelowAPromise(t *testing.T) {
 	}
 }
 
-// TestSimTooManyTombstonesExpelSooner: memory must not fill with them. Both parts of a cluster may
-// continue without the other then; the larger one's horizon wins.
+// TestSimTooManyTombstonesExpelSooner: memory must not fill with them. The larger part of a cluster
+// expels the smaller one then, which drops its tombstones without a horizon.
 func TestSimTooManyTombstonesExpelSooner(t *testing.T) {
 	n := newGCNet(t, sim.Config{Seed: 11, Size: 3}, func(o *core.Options) { o.Collect.MaxTombstones = 1000 })
 	n.set(0, "k", "old")

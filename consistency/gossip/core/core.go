@@ -173,6 +173,13 @@ func (k *Core) SetMembers(members []peers.Member, all []uint64) {
 	}
 }
 
+// SetSize sets how many members the cluster has. Those that SetMembers does not list count as absent.
+func (k *Core) SetSize(members int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.gc.Size = members
+}
+
 // ConfirmMembers records that SetMembers listed all members of the shard as of the given time ago.
 func (k *Core) ConfirmMembers(ago time.Duration) {
 	k.mu.Lock()
