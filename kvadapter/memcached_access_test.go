@@ -136,7 +136,7 @@ func TestMemcachedRefuses(t *testing.T) {
 	}
 	for spec, want := range map[string]string{
 		"memcacheds://alice:secret@" + g.addr: "password_file=FILE",
-		"memcacheds://al%zz:secret@" + g.addr: "invalid URL escape",
+		"memcacheds://al%zz:secret@" + g.addr: "write it to a file",
 		"memcacheds://alice@" + g.addr:        "want both a user",
 		"memcached://" + g.addr + "?ca=x":     "is for TLS",
 		"memcacheds://" + g.addr + "?ca=/no":  "/no",
