@@ -15,6 +15,9 @@ type Memory interface {
 // Handle names a record of a [Memory]; 0 names none.
 type Handle uint32
 
+// FirstHandle is the lowest Handle that the embedded backend uses.
+const FirstHandle Handle = 1 << slotBits
+
 // Index is the index of a replica, as a [Memory] sees it: it maps keys to handles.
 type Index interface {
 	// Hash returns the hash of a key. It takes no lock.

@@ -70,10 +70,10 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		if r.dead(e, now) {
 			s.expire(e)
 		}
-		r.countBytes(s, -e.bytes())
+		r.countBytes(s, e, -1)
 		e.meta &^= metaFetched
 	default:
-		r.countBytes(s, -e.bytes())
+		r.countBytes(s, e, -1)
 		keyLen = e.keyLen()
 		kept = e.keptUntil()
 		if s.storedOf(e) != c.Item.Stored { // the change keeps bytes that this replica has never had
@@ -83,7 +83,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 	r.set(s, e, &c.Item, keyLen)
 	r.noteWrite(s, e, footprint, now)
 	r.countExpiring(e, 1)
-	r.countBytes(s, e.bytes())
+	r.countBytes(s, e, 1)
 	if !moves {
 		if e.keptUntil() > kept {
 			r.renewer.renew(c.Key)
@@ -92,6 +92,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 	}
 	s.stored++
 	if r.memory == nil {
+		r.keepKey(e, c.Key)
 		r.put(c)
 		return true, nil
 	}
@@ -120,22 +121,21 @@ func holds(c *attune.Change, e *entry, floor attune.Version) bool {
 	}
 }
 
-// drop removes an entry, and its bytes if the backend is in this process.
+// drop removes an entry, and its bytes.
 func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	if e.rule() {
 		r.discard(s, e, i)
 		return
 	}
-	until := r.renewer.orphanExpiry(e)
 	// Only the changes of eviction and expiry lack the key's text.
 	now := r.now()
 	dead := r.dead(e, now) || r.rules.hides(s, e, c.Key.Text)
 	s.countRemoval(e, dead, c.Key.Text == nil)
 	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
-	r.remove(s, i)
-	if r.memory == nil && c.Key.Text == nil { // no deletion is queued
-		r.cleaner.orphan(c.Key.Hash, until)
+	if r.memory == nil && c.Key.Text == nil { // else the caller queues the deletion
+		r.cleaner.discard(s, e)
 	}
+	r.remove(s, i)
 }
 
 // dead reports whether e is expired or flushed, for statistics and for eviction.
@@ -148,7 +148,6 @@ func (r *Replica) dead(e *entry, now uint64) bool {
 func (r *Replica) Flush(floor attune.Version) {
 	raise(&r.floor, uint64(floor))
 	r.rules.flush(floor)
-	wake(r.cleaner.flushed)
 	r.notify(Event{Verb: VerbFlush, Version: floor})
 }
 

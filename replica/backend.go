@@ -37,16 +37,40 @@ func (r *Replica) Forgets() bool { return r.memory == nil && !r.Durable() }
 // requires a Durable replica. Errors: the backend's, the cause of ctx.
 func (r *Replica) Sync(ctx context.Context) error { return r.syncer.Sync(ctx) }
 
-// Maintain renews extended TTLs and deletes orphaned records until ctx ends, in a backend that is neither in this
-// process nor durable. For any other backend it returns at once.
+// Managed reports whether the backend is on cache servers: see [kvadapter.Managed].
+func (r *Replica) Managed() bool { return r.servers != nil }
+
+// manageServers is the part of Open for cache servers.
+func (r *Replica) manageServers(log *zap.Logger) {
+	keys, _ := kvadapter.Open("embedded") // it cannot fail, and has nothing to close
+	r.records = keys.(kvadapter.Memory).Attach(&r.index)
+	r.cost = r.servers.Cost()
+	r.bound.setShare(1)
+	r.bound.measured(r.servers.Measured())
+	r.auditor.init(r, log)
+	r.gaps.wakeup = make(chan struct{}, 1)
+}
+
+// Maintain looks after cache servers until ctx ends: it follows their size, finds lost records, deletes orphaned ones,
+// and renews extended TTLs. For any other backend it returns at once.
 func (r *Replica) Maintain(ctx context.Context) {
-	if r.expirer == nil {
+	if r.servers == nil {
 		return
 	}
-	var cleaning sync.WaitGroup
-	defer cleaning.Wait()
-	cleaning.Go(func() { r.cleaner.runExpirer(ctx) })
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { r.auditor.watch(ctx) })
+	running.Go(func() { r.auditor.run(ctx) })
+	running.Go(func() { r.cleaner.runExpirer(ctx) })
 	r.renewer.run(ctx)
+}
+
+// CaughtUp notes that the index is as new as that of a peer. Cache servers are then swept if they may have records of
+// items that were removed while this replica was away, as these take the room of the values that it is about to fetch.
+func (r *Replica) CaughtUp() {
+	if r.servers != nil && r.Len() > 0 && r.cleaner.missed.Swap(false) {
+		r.cleaner.sweepNow()
+	}
 }
 
 // Reclaim deletes orphaned records from a durable backend until ctx ends: those of expired or
@@ -97,8 +121,8 @@ func (r *Replica) AwaitStored(ctx context.Context, c *attune.Change) error {
 // Enqueues reports whether applying c queues a write for an external backend.
 func (r *Replica) Enqueues(c *attune.Change) bool { return r.memory == nil && r.goesToBackend(c) }
 
-// goesToBackend reports whether c is sent to an external backend. An eviction is not: the backend
-// evicts on its own.
+// goesToBackend reports whether c is sent to an external backend. An eviction is not: the cleaner
+// deletes its record.
 func (r *Replica) goesToBackend(c *attune.Change) bool {
 	switch {
 	case c.Key.Text == nil:
@@ -134,11 +158,20 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 		w := &writes[i]
 		s := r.segment(w.Key.Hash)
 		s.mu.Lock()
+		e, _ := s.find(w.Key.Hash)
+		removed := e == nil || e.bare()
+		if removed && r.servers != nil && !w.Delete {
+			// The item was evicted while it waited, and its room belongs to another.
+			*w = kvadapter.Write{Key: w.Key, Record: kvadapter.Record{Stamp: w.Record.Stamp}, Delete: true}
+		}
 		w.Keep = r.renewer.keepOf(s, w)
 		s.mu.Unlock()
 	}
 	if sv := r.save.Load(); sv != nil {
 		sv.beforeWrites(ctx, writes)
+	}
+	if r.cleaner.shared() {
+		r.cleaner.spareNewer(ctx, writes)
 	}
 }
 
@@ -147,14 +180,18 @@ func (r *Replica) sent(w *kvadapter.Write, last bool, err error) {
 	switch {
 	case errors.Is(err, kvadapter.ErrFull):
 		r.cleaner.backendFull()
+		r.auditor.refused.Store(true)
+		r.auditor.dropped.Store(true)
 	case err != nil && w.Delete:
-		r.cleaner.count(forever)
-	case err != nil || !last:
+		r.cleaner.count()
+	case err != nil:
+		r.auditor.dropped.Store(true)
+	case !last:
 	case w.Delete:
 		r.hot.Load().drop(w.Key.Hash)
 	default:
 		r.hot.Load().replace(w.Key.Hash, w.Record)
-		r.cleaner.stored(w.Key.Hash)
+		r.cleaner.stored(w)
 	}
 }
 

@@ -89,15 +89,13 @@ func (r *Replica) free(s *segment, e *entry, i uint32) {
 	}
 	s.expire(e)
 	r.noteRemoval(s, e, false, r.now())
-	until := r.renewer.orphanExpiry(e)
+	if r.memory == nil {
+		r.cleaner.discard(s, e)
+	}
 	r.count(s, e, -1)
 	e.makeFreed()
 	r.count(s, e, 1)
-	if r.memory != nil {
-		r.release(&e.record)
-		return
-	}
-	r.cleaner.orphan(e.hash, until)
+	r.release(&e.record)
 }
 
 // discard removes the entry at position i, and its bytes if there are any.

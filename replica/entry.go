@@ -19,7 +19,7 @@ type entry struct {
 	flagsOrOrigin uint32
 	sized         uint32           // from the highest bit: uses (3 bits), sizedOrigin, the value's size (28 bits)
 	used          uint32           // the high 32 of the 42 bits of the time of last use
-	record        kvadapter.Handle // with a backend in this process
+	record        kvadapter.Handle // with a backend in this process; over cache servers, see keys.go
 }
 
 const entrySize = int64(unsafe.Sizeof(entry{}))

@@ -67,11 +67,14 @@ func (r *Replica) ResizeHot(hotCache int64) {
 	}
 }
 
-// Over reports whether index and bytes together exceed the memory limit, or the items the capacity of the disk.
+// Over reports whether index and bytes together exceed the memory limit, or the items the capacity of the backend.
 // Tombstones count only as far as [Replica.ChargeTombstones] has charged them.
-func (r *Replica) Over() bool {
+func (r *Replica) Over() bool { return r.OverWith(0) }
+
+// OverWith is Over after changes that grow the usage by pending bytes.
+func (r *Replica) OverWith(pending int64) bool {
 	usage, limit := r.fill()
-	return limit > 0 && usage > limit
+	return limit > 0 && usage+pending > limit
 }
 
 // Excess returns by how many bytes the usage exceeds the tighter limit; it is negative below the limit. Without a
@@ -84,8 +87,11 @@ func (r *Replica) Excess() int64 {
 // Usage returns the number of bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
 	n := r.size.Load() - r.bare.Load()*entrySize
+	if r.records != nil {
+		n += r.records.Used()
+	}
 	if r.memory != nil {
-		n += r.memory.Used() + r.charged.Load()
+		n += r.charged.Load()
 	}
 	return n + r.items.Load()*r.tombstoneReserve()
 }
@@ -108,8 +114,11 @@ const (
 
 // Footprint estimates what an item counts against the tighter limit, by the lengths of its key and value.
 func (r *Replica) Footprint(key, value int) int64 {
-	if r.diskIsFuller() {
-		return kvadapter.DiskOverhead + int64(key) + int64(value)
+	if r.tighterCapacity() > 0 {
+		return r.cost(key, value)
+	}
+	if r.servers != nil {
+		return indexOverhead + r.tombstoneReserve() + keyMemory(key)
 	}
 	if r.memory == nil {
 		return indexOverhead + r.tombstoneReserve()
@@ -118,6 +127,17 @@ func (r *Replica) Footprint(key, value int) int64 {
 }
 
 func (r *Replica) footprint(e *entry) int64 { return r.Footprint(e.keyLen(), e.size()) }
+
+// FootprintOf is the Footprint of the item of a key, or 0 if it has none.
+func (r *Replica) FootprintOf(h attune.KeyHash) int64 {
+	s := r.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e, _ := s.find(h); e != nil {
+		return r.footprint(e)
+	}
+	return 0
+}
 
 // Growth estimates by how much Usage grows if c replaces old, which may be the zero Item.
 func (r *Replica) Growth(c *attune.Change, old *attune.Item) (bytes int64) {
@@ -159,10 +179,10 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 	if err := r.queue.Rejects(key); err != nil {
 		return err
 	}
-	if r.expirer == nil {
+	if r.servers == nil {
 		return nil
 	}
-	return r.expirer.Takes(key, size)
+	return r.servers.Takes(key, size)
 }
 
 // removal returns the change that removes exactly one version of a key.

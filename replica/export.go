@@ -35,15 +35,17 @@ func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 // call. Errors: [ErrNoScan], the backend's.
 func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
 	// Records that leave the queue meanwhile are found by the scan.
-	if !r.eachQueued(fn) {
+	if !r.eachQueued(false, fn) {
 		return nil
 	}
-	if r.expirer != nil {
-		return r.expirer.Keys(ctx, func(text []byte) bool {
-			return r.Peek(attune.Key{Hash: r.Hash(text)}, false).Version == 0 || fn(text)
-		})
+	each := func(text []byte, _ attune.Item) bool { return fn(text) }
+	if r.servers == nil {
+		return r.scan(ctx, each)
 	}
-	return r.scan(ctx, func(text []byte, _ attune.Item) bool { return fn(text) })
+	if r.indexKeys(ctx, func(key attune.Key) bool { return fn(key.Text) }) {
+		return r.scanServers(ctx, each)
+	}
+	return context.Cause(ctx)
 }
 
 // ExportKeys is [Replica.Export] for the given keys, so the backend need not list its keys. Keys whose bytes this
@@ -157,13 +159,13 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 	return x.out.write(text, it.Stored, it.Value)
 }
 
-// eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue. If fn returns false,
-// eachQueued stops and returns false.
-func (r *Replica) eachQueued(fn func(text []byte) bool) bool {
+// eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue, and on request for those
+// with deletions. If fn returns false, eachQueued stops and returns false.
+func (r *Replica) eachQueued(deletions bool, fn func(text []byte) bool) bool {
 	for i := range r.segs {
 		var texts [][]byte
 		r.queue.Each(uint8(i), func(e *writebehind.Entry) {
-			if !e.Delete && e.Key.Text != nil {
+			if (deletions || !e.Delete) && e.Key.Text != nil {
 				texts = append(texts, e.Key.Text) // it is never modified
 			}
 		})

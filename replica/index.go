@@ -16,7 +16,9 @@ type index struct {
 	gen    uint32
 	tombs  bool              // Options.Tombstones
 	memory kvadapter.Records // of a backend in this process; else nil
-	disk   kvadapter.Bounded // the backend, if its size is bounded; else nil
+	// records is what the handles of entries refer to: memory, the keys of cache servers (keys.go), or nil.
+	records kvadapter.Records
+	cost    kvadapter.Cost // of a backend with a capacity; else nil
 
 	floor    atomic.Uint64 // entries up to this version are flushed
 	size     atomic.Int64  // of the index, in bytes
@@ -26,7 +28,7 @@ type index struct {
 	expiring atomic.Int64  // items with an expiry
 	soonest  atomic.Uint64 // no item expires earlier, except items that a deadSearch has yet to visit
 
-	diskBytes atomic.Int64 // bytes of keys and values; counted only if disk is set
+	backendUsage atomic.Int64 // the cost of all items; counted only if cost is set
 
 	rules rules // of flushed prefixes
 
@@ -194,7 +196,7 @@ func (x *index) count(s *segment, e *entry, by int64) {
 
 // countSize is count without updating the number of entries.
 func (x *index) countSize(s *segment, e *entry, by int64) {
-	x.countBytes(s, by*e.bytes())
+	x.countBytes(s, e, by)
 	x.countExpiring(e, by)
 }
 

@@ -19,7 +19,11 @@ func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle, kvadap
 	s := x.segment(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e, _ := s.find(key); e != nil && !e.bare() {
+	e, _ := s.find(key)
+	if e == nil || e.bare() {
+		return
+	}
+	if x.memory != nil || e.hasHandle() {
 		fn(&e.record, kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)})
 	}
 }
@@ -34,17 +38,22 @@ func (x *index) store(s *segment, e *entry, key attune.Key, value []byte) error 
 	return err
 }
 
+// isHandle reports whether h names a record. Over cache servers it may be a state instead: see keys.go.
+func (x *index) isHandle(h kvadapter.Handle) bool {
+	return h >= kvadapter.FirstHandle || (h != 0 && x.memory != nil)
+}
+
 // release frees a record, if there is one.
 func (x *index) release(h *kvadapter.Handle) {
-	if *h != 0 {
-		x.memory.Free(*h)
-		*h = 0
+	if x.isHandle(*h) {
+		x.records.Free(*h)
 	}
+	*h = 0
 }
 
 // compact lets an in-process backend compact some of its memory, and reports whether more is to be done. Call it
 // after a change, without holding a lock of the index.
-func (x *index) compact() (more bool) { return x.memory != nil && x.memory.Compact() }
+func (x *index) compact() (more bool) { return x.records != nil && x.records.Compact() }
 
 // compactAll calls compact until nothing is left to do. Call it after many changes.
 func (x *index) compactAll() {
@@ -56,7 +65,7 @@ func (x *index) compactAll() {
 // current reports whether the record exists and has the size that the entry names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {
 	h := e.record
-	if h == 0 {
+	if h == 0 || x.memory == nil {
 		return nil, false
 	}
 	text, size := x.memory.Head(h)
@@ -90,7 +99,7 @@ func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	return text, x.memory.Read(e.record, text[len(text):])
 }
 
-// scanMemory implements scan for a backend in this process, by walking the index. It copies the hashes of a segment
+// scanMemory implements scan for an index that has the keys, by walking the index. It copies the hashes of a segment
 // first: removals move entries, which would otherwise be listed twice.
 func (x *index) scanMemory(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	var hashes []attune.KeyHash
@@ -106,7 +115,7 @@ func (x *index) scanMemory(ctx context.Context, fn func(key []byte, it attune.It
 			s := &x.segs[i]
 			s.mu.Lock()
 			if e, _ := s.find(h); e != nil && e.version > x.Floor() {
-				if text, current := x.textOf(e); current {
+				if text := x.keyOf(e); text != nil {
 					buf, it = append(buf[:0], text...), s.full(e)
 				}
 			}
@@ -135,7 +144,7 @@ func (x *index) Prefetch(key attune.KeyHash, step int) {
 			if e := s.at(i); step == 1 {
 				prefetch.Line(unsafe.Pointer(e))
 				prefetch.Line(unsafe.Pointer(&e.record)) // half of the entries lie in two cache lines
-			} else if e.record != 0 {
+			} else if e.record != 0 && x.memory != nil {
 				x.memory.Prefetch(e.record)
 			}
 			break

@@ -129,7 +129,6 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	case !ruled:
 	case e != nil && e.rule():
 		r.rules.drop(e.hash)
-		r.cleaner.ruleRemoved(e.version)
 	default:
 		r.rules.arrived(c)
 	}
@@ -164,7 +163,10 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		if c.Key.Text == nil {
 			keyLen = e.keyLen()
 		}
-		kept = r.renewer.orphanExpiry(e)
+		kept = e.keptUntil()
+		if had && !keeps && r.memory == nil && !r.goesToBackend(c) {
+			r.cleaner.discard(s, e)
+		}
 	}
 
 	if c.Item.Deleted {
@@ -177,8 +179,8 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		r.set(s, e, &c.Item, keyLen)
 		r.noteWrite(s, e, footprint, now)
 	}
-	if keeps && r.renewer.orphanExpiry(e) > kept {
-		r.renewer.renew(c.Key)
+	if keeps && e.keptUntil() > kept {
+		r.renewer.renew(r.withText(c.Key, e))
 	}
 	r.countSize(s, e, 1)
 	switch is := e.bare(); {
@@ -193,17 +195,18 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 	case carries:
 		s.stored++
 		if r.memory == nil {
+			r.keepKey(e, c.Key)
 			r.put(c)
 			break
 		}
 		err = r.store(s, e, c.Key, c.Item.Value)
 	case r.memory == nil:
+		if !keeps {
+			r.release(&e.record)
+		}
 		if r.goesToBackend(c) {
 			r.put(c)
 			break
-		}
-		if had && !keeps {
-			r.cleaner.orphan(c.Key.Hash, kept)
 		}
 		if !c.Item.Deleted && !keeps {
 			r.withoutValues.Add(1)

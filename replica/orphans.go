@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,17 +17,14 @@ import (
 )
 
 const (
-	// An orphaned record counts if the backend keeps it longer than orphanMinTTL. A sweep begins once their number
-	// reaches both minOrphans and 1/orphanShare of all items.
-	orphanMinTTL = uint64(10 * time.Minute / time.Millisecond)
-	minOrphans   = 10_000
-	orphanShare  = 8
-	// orphanMinAge is the minimum age for deleting a record unknown to the index: another controller
-	// with the same servers may know it already.
+	// A sweep of cache servers begins once the orphans reach both minOrphans and 1/orphanShare of all items.
+	minOrphans  = 1000
+	orphanShare = 32
+	// orphanMinAge is the minimum age for deleting a record unknown to the index from shared servers: another
+	// controller may know it already.
 	orphanMinAge = uint64(time.Minute / time.Millisecond)
 	// The pause between two sweeps is at least minCleanupPause, and doubles up to maxCleanupPause while sweeps find
-	// nothing. It is also at least cleanupShare times the duration of the last sweep. A sweep after a flush does
-	// not wait.
+	// nothing. It is also at least cleanupShare times the duration of the last sweep.
 	minCleanupPause = 10 * time.Second
 	maxCleanupPause = 10 * time.Minute
 	cleanupShare    = 10
@@ -47,71 +45,120 @@ const (
 // A durable backend would keep them for ever. It finds a record by its hash, so each record is deleted when its
 // entry is removed, and a sweep finds those that were missed.
 //
-// A [kvadapter.Expirer] keeps some orphans for long or for ever: the records of flushed and evicted items, of
-// failed deletions, and of an earlier run. Finding them requires listing all keys, so a sweep needs a trigger: a
-// flush, a full backend, or many orphans.
+// In cache servers they would take the room of other records. There, too, a record is deleted with its entry. What
+// remains are the records of failed deletions, of items whose keys the index lacks, and of an earlier run. Finding
+// them requires listing all keys, so a sweep needs a trigger: a start, a full backend, or many orphans.
 type cleaner struct {
 	backend kvadapter.Backend
 	index   *index
 	clock   *clock
 	queue   *writebehind.Queue
 	saving  func() bool // a Save is open
+	missed  atomic.Bool // an earlier run or index may have left orphans, or dropped has overflowed
 
 	// For a durable backend.
 	dropped  *droppedKeys // nil for any other backend
-	missed   atomic.Bool  // orphans may exist that are not in dropped
 	lastSize int64        // bytes of keys and values at the last call of shrink
 
-	// For an Expirer.
+	// For cache servers.
 	turns    SweepTurns
+	sharing  func() bool   // Options.Shared
+	madeRoom func()        // called after a sweep that has deleted much
 	orphaned chan struct{} // capacity 1: triggers a sweep
-	flushed  chan struct{} // capacity 1: triggers a sweep without the pause
+	urgent   chan struct{} // capacity 1: triggers a sweep without the pause
 	filled   chan struct{} // capacity 1: full was set
 	orphans  atomic.Int64  // records left behind since the last sweep
 	full     atomic.Bool   // the backend has run out of space since the last sweep
-	purged   atomic.Uint64 // version of the newest removed rule; unnamed records up to it are orphans
+	roomAt   atomic.Uint64 // until this time, orphans explain a lack of space
 }
 
 func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehind.Queue, saving func() bool) {
 	c.backend, c.index, c.clock, c.queue, c.saving = b, x, clock, q, saving
-	c.orphaned, c.flushed, c.filled = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	c.orphaned, c.urgent, c.filled = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	c.missed.Store(true)
 	if _, durable := b.(kvadapter.Syncer); durable {
 		c.dropped = &droppedKeys{added: make(chan struct{}, 1)}
-		c.missed.Store(true) // an earlier run may have left orphans
 	}
 }
 
-// orphan notes that the index no longer names a record. until is when it expires in an Expirer.
-func (c *cleaner) orphan(h attune.KeyHash, until uint64) {
-	c.count(until)
-	if c.dropped != nil && !c.dropped.add(h) {
-		c.missed.Store(true)
+// shared reports whether peers use the same cache servers.
+func (c *cleaner) shared() bool { return c.sharing != nil && c.sharing() }
+
+// discard deletes the record of e, which the index is about to stop naming. The caller holds the lock of s.
+func (c *cleaner) discard(s *segment, e *entry) {
+	if !e.lost() {
+		c.orphan(attune.Key{Text: c.index.keyOf(e), Hash: e.hash}, kvadapter.Stamp{Gen: c.index.gen, Version: s.storedOf(e)})
 	}
 }
 
-// stored notes that a durable backend has stored the record of a key. If the item was evicted while its record was
-// queued, delete has skipped the record, so it is an orphan now.
-func (c *cleaner) stored(h attune.KeyHash) {
-	if c.dropped == nil {
+// orphan has a record deleted. The caller holds the lock of its segment.
+func (c *cleaner) orphan(key attune.Key, stamp kvadapter.Stamp) {
+	switch {
+	case c.dropped != nil:
+		if !c.dropped.add(key.Hash) {
+			c.missed.Store(true)
+		}
+	case key.Text == nil || c.queue.FullOfDeletions():
+		c.count()
+	case c.queue.Version(key.Hash) == 0: // a queued record is not sent, or else stored deletes it
+		c.queue.Put(writebehind.Entry{Key: key, Version: 1, Record: kvadapter.Record{Stamp: stamp}, Delete: true}, nil)
+	}
+}
+
+// stored notes that the backend has stored a record. If the item was evicted while the record was on its way, it is an
+// orphan now.
+func (c *cleaner) stored(w *kvadapter.Write) {
+	if c.dropped == nil && c.index.records == nil { // neither a disk nor cache servers
 		return
 	}
-	s := c.index.segment(h)
+	s := c.index.segment(w.Key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.unnamed(s, h) {
-		c.orphan(h, 0)
+	if c.unnamed(s, w.Key.Hash) {
+		c.orphan(w.Key, w.Record.Stamp)
 	}
 }
 
-// count counts an orphaned record that an Expirer keeps until that time.
-func (c *cleaner) count(until uint64) {
-	if until == 0 || (until != forever && until < c.clock.reached()+orphanMinTTL) {
-		return
+// spareNewer cancels the deletions among writes that name a stamp and would remove a newer record. On shared servers,
+// that is the record of a peer whose write has not arrived here.
+func (c *cleaner) spareNewer(ctx context.Context, writes []kvadapter.Write) {
+	var deletions []*kvadapter.Write
+	var keys []attune.Key
+	for i := range writes {
+		if w := &writes[i]; w.Delete && w.Record.Stamp.Version != 0 {
+			deletions, keys = append(deletions, w), append(keys, w.Key)
+		}
 	}
+	sizes := slices.Repeat([]int{kvadapter.Large}, len(keys)) // they are unknown
+	for i, found := range c.queue.Fetch(ctx, keys, sizes) {
+		if found.Err == nil && found.Record.Stamp.Version > deletions[i].Record.Stamp.Version {
+			deletions[i].Key.Text = nil // servers ignore a deletion without the text
+		}
+	}
+}
+
+// count counts an orphaned record that is left to a sweep of cache servers.
+func (c *cleaner) count() {
 	if c.orphans.Add(1) >= max(minOrphans, c.index.items.Load()/orphanShare) {
 		wake(c.orphaned)
 	}
 }
+
+// sweepIfOrphans triggers a sweep of cache servers, however few orphans are known.
+func (c *cleaner) sweepIfOrphans() {
+	if c.orphans.Load() > 0 {
+		wake(c.orphaned)
+	}
+}
+
+// sweepNow begins a sweep of cache servers without a pause.
+func (c *cleaner) sweepNow() {
+	c.roomAt.Store(forever)
+	wake(c.urgent)
+}
+
+// makesRoom reports whether the sweep of sweepNow is running, or has just ended.
+func (c *cleaner) makesRoom() bool { return c.clock.now() < c.roomAt.Load() }
 
 // backendFull notes that the backend has rejected a record for lack of space.
 func (c *cleaner) backendFull() {
@@ -120,17 +167,8 @@ func (c *cleaner) backendFull() {
 	wake(c.orphaned)
 }
 
-// ruleRemoved notes that a rule was removed. Its items were evicted, which left their records behind.
-func (c *cleaner) ruleRemoved(rule attune.Version) {
-	raise(&c.purged, uint64(rule))
-	wake(c.orphaned)
-}
-
 // indexReplaced notes that any record may be orphaned.
-func (c *cleaner) indexReplaced() {
-	c.missed.Store(true)
-	wake(c.flushed)
-}
+func (c *cleaner) indexReplaced() { c.missed.Store(true) }
 
 // runDurable implements [Replica.Reclaim].
 func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted func(context.Context) error) {
@@ -173,7 +211,7 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		}
 		hasTurn := false
 		select {
-		case <-c.flushed:
+		case <-c.urgent:
 		case <-orphaned:
 			hasTurn = c.awaitTurn(ctx)
 		case <-paused:
@@ -188,7 +226,7 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		}
 		switch {
 		case errors.Is(err, ErrSaving):
-			wake(c.flushed)
+			wake(c.urgent)
 			sleep(ctx, time.Second)
 			continue
 		case n > 0:
@@ -196,6 +234,10 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		default:
 			pause = min(2*pause, maxCleanupPause)
 		}
+		if n > c.index.items.Load()/orphanShare {
+			c.madeRoom()
+		}
+		c.roomAt.CompareAndSwap(forever, c.clock.now()+uint64(2*pollEvery.Milliseconds()))
 		next = time.Now().Add(max(pause, cleanupShare*time.Since(began)))
 	}
 }
@@ -209,7 +251,7 @@ func NewSweepTurns() SweepTurns { return make(SweepTurns, 1) }
 
 func (t SweepTurns) endAfter(pause time.Duration) { time.AfterFunc(pause, func() { <-t }) }
 
-// awaitTurn returns when a sweep may begin, and reports whether it has taken the turn. A sweep after a flush, or of a full
+// awaitTurn returns when a sweep may begin, and reports whether it has taken the turn. An urgent sweep, or one of a full
 // backend, needs none.
 func (c *cleaner) awaitTurn(ctx context.Context) bool {
 	if c.turns == nil {
@@ -218,7 +260,7 @@ func (c *cleaner) awaitTurn(ctx context.Context) bool {
 	select {
 	case c.turns <- struct{}{}:
 		return true
-	case <-c.flushed:
+	case <-c.urgent:
 	case <-c.filled:
 	case <-ctx.Done():
 	}
@@ -242,7 +284,7 @@ func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 			old, shared = true, shared || at > began
 			return false
 		}
-		return stamp.Version <= max(c.index.Floor(), attune.Version(c.purged.Load())) || at < young
+		return !c.shared() || stamp.Version <= c.index.Floor() || at < young
 	}, c.noSave)
 	fullOfEarlierCluster := n == 0 && full && old && !shared
 	if err != nil || !fullOfEarlierCluster {

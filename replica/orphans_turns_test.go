@@ -23,7 +23,7 @@ func (b slowListing) Sift(context.Context, func([]byte) bool, func([]byte, kvada
 	return nil
 }
 
-// Shards with many orphans list their servers one after the other. A flush and a full backend do not wait for that.
+// Shards with many orphans list their servers one after the other. An urgent sweep and a full backend do not wait for that.
 func TestShardsSweepInTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -39,7 +39,7 @@ func TestShardsSweepInTurns(t *testing.T) {
 			synctest.Wait()
 		}
 		time.Sleep(2 * time.Second)
-		cleaners[3].indexReplaced()
+		cleaners[3].sweepNow()
 		time.Sleep(time.Second)
 		cleaners[4].backendFull()
 		running.Wait()

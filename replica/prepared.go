@@ -47,6 +47,7 @@ func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
 func (r *Replica) prepared() *Prepared {
 	in := &Prepared{replica: r}
 	in.own.init(r.seed, r.gen, r.tombs)
+	in.own.cost = r.cost
 	unshare := func(s *segment, e *entry) { in.keep(new(s.flatten(e))) }
 	r.openEmptyViews(&in.shared, unshare)
 	return in
@@ -199,6 +200,10 @@ func (r *Replica) Swap(in *Prepared) {
 	r.rules.replace(&in.own.rules.ruleSet, in.own.Floor())
 	r.floor.Store(in.own.floor.Load())
 	r.items.Add(in.own.items.Load())
+	r.backendUsage.Add(in.own.backendUsage.Load())
+	if r.servers != nil {
+		r.withoutValues.Add(in.own.items.Load())
+	}
 	r.bare.Add(in.own.bare.Load())
 	r.expiring.Add(in.own.expiring.Load())
 	lower(&r.soonest, in.own.soonest.Load())
@@ -244,7 +249,7 @@ func (x *index) takeEntries(s, from *segment) {
 			}
 		}
 	}
-	x.countBytes(s, from.bytes)
+	s.bytes += from.bytes
 	x.account(s)
 	*from = segment{} // the collector can free it while the next segments grow
 }

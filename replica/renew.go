@@ -28,13 +28,10 @@ const (
 	renewBatch = 512
 	renewPace  = 50 * time.Millisecond
 	renewRetry = time.Second
-	// An item that is read from the hot cache is touched in the backend once per 1<<touchPeriodShift milliseconds:
-	// about a minute.
-	touchPeriodShift = 16
 )
 
-// renewer sets the expiry of records in a [kvadapter.Expirer]: without expiry, the bytes of expired
-// items would evict those of live ones there. Records are sent with a TTL derived from the index,
+// renewer sets the expiry of records in a [kvadapter.Expirer], which frees those that no controller
+// deletes. Records are sent with a TTL derived from the index,
 // which is renewed when an item's expiry is extended without new bytes.
 type renewer struct {
 	expirer kvadapter.Expirer // nil if the backend is not an Expirer: then no record expires
@@ -110,15 +107,6 @@ func (k *renewer) renew(key attune.Key) {
 	}
 }
 
-// used occasionally touches an item in the backend that is read from the hot cache. Otherwise the backend would
-// evict it as unused. e is the entry before the read.
-func (k *renewer) used(key attune.Key, e *entry) {
-	turn := key.Hash[1] & (1<<touchPeriodShift - 1) // spreads the touches of different keys over the period
-	if (k.clock.now()+turn)>>touchPeriodShift != (e.usedAt()+turn)>>touchPeriodShift {
-		k.renew(key)
-	}
-}
-
 // run sends renewals until ctx ends.
 func (k *renewer) run(ctx context.Context) {
 	for {
@@ -190,13 +178,4 @@ func (k *renewer) outdated(n *renewal) bool {
 	defer s.mu.Unlock()
 	e := k.index.lookup(s, n.key.Hash)
 	return e != nil && !e.bare() && e.keptUntil() > n.until
-}
-
-// orphanExpiry is the time until which the backend keeps the bytes of e unless they are deleted; 0 if that does not
-// matter: the backend is not an Expirer, or e is flushed, so that a sweep finds the bytes anyway.
-func (k *renewer) orphanExpiry(e *entry) uint64 {
-	if k.expirer == nil || e.version <= k.index.Floor() {
-		return 0
-	}
-	return e.keptUntil()
 }

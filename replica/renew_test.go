@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
@@ -16,10 +17,11 @@ import (
 type expirer struct {
 	*remote
 	now      func() int64 // unix milliseconds
-	noting   sync.Mutex   // guards until and renewals
+	noting   sync.Mutex   // guards until, renewals and measured
 	until    map[attune.KeyHash]int64
 	renewals int
 	down     bool
+	measured kvadapter.Measurement
 }
 
 func newExpirer(now func() int64) *expirer {
@@ -33,6 +35,8 @@ func (k *expirer) Write(ctx context.Context, w *kvadapter.Write) error {
 	k.noting.Lock()
 	defer k.noting.Unlock()
 	switch {
+	case w.Key.Text == nil:
+		return nil
 	case w.Delete:
 		return k.Delete(ctx, w.Key)
 	case w.Renew:
@@ -67,13 +71,13 @@ func (k *expirer) Sift(ctx context.Context, wanted func([]byte) bool, fn func([]
 	})
 }
 
-var _ kvadapter.Expirer = (*expirer)(nil)
+var _ kvadapter.Managed = (*expirer)(nil)
 
 func (k *expirer) Keys(ctx context.Context, fn func([]byte) bool) error {
 	return k.Scan(ctx, func(key []byte, _ kvadapter.Stamp, _ int) bool { return fn(key) })
 }
 
-func (k *expirer) Items(context.Context) (int64, error) { return 0, ErrNoCount }
+func (k *expirer) Items(context.Context) (int64, error) { return 0, kvadapter.ErrNoStats }
 
 func (k *expirer) Takes(attune.Key, int) error { return nil }
 
@@ -81,6 +85,31 @@ func (k *expirer) Restarts() int64 { return 0 }
 
 func (k *expirer) Scan(ctx context.Context, fn func([]byte, kvadapter.Stamp, int) bool) error {
 	return k.Sift(ctx, func([]byte) bool { return true }, fn)
+}
+
+func (k *expirer) Measure(context.Context, time.Duration) (kvadapter.Measurement, error) {
+	return k.Measured(), nil
+}
+
+func (k *expirer) Measured() kvadapter.Measurement {
+	k.noting.Lock()
+	defer k.noting.Unlock()
+	return k.measured
+}
+
+func (k *expirer) Cost() kvadapter.Cost {
+	return func(key, value int) int64 { return int64(key+value) + overhead }
+}
+
+func (k *expirer) Pin() func() { return func() {} }
+
+func (k *expirer) Probe(ctx context.Context, wanted []kvadapter.Expected, errs []error) {
+	for i, w := range wanted {
+		errs[i] = nil
+		if rec, err := k.store.Get(ctx, w.Key, nil); err != nil || rec.Stamp != w.Stamp {
+			errs[i] = kvadapter.ErrNotFound
+		}
+	}
 }
 
 // openExpirer opens a replica whose time is *now, in unix milliseconds.
@@ -213,26 +242,6 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 	}
 }
 
-// TestHotItemsAreUsedInTheBackend reads an item from the hot cache for ten minutes: an LRU backend
-// must not evict it as unused.
-func TestHotItemsAreUsedInTheBackend(t *testing.T) {
-	now := int64(1_800_000_000_000)
-	k := newExpirer(func() int64 { return now })
-	r := Open(Options{Backend: k, HotCache: 1 << 20})
-	key := keyOf(r, "k")
-	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1}, Prior: attune.AnyVersion}, now, 0)
-	for range 600 {
-		r.began += 1000 // a second passes
-		if it, err := r.Get(t.Context(), key, nil, true); err != nil || string(it.Value) != "v" {
-			t.Fatalf("%q, %v", it.Value, err)
-		}
-		r.renewer.renewAll(t.Context())
-	}
-	if k.gets.Load() != 0 || k.renewals < 9 || k.renewals > 10 {
-		t.Errorf("%d reads of the backend and %d renewals in ten minutes, want none and one a minute", k.gets.Load(), k.renewals)
-	}
-}
-
 // TestExpiredItemsAreNotMissed: if the backend drops expired items that the index still names, they
 // neither count as lost nor are fetched.
 func TestExpiredItemsAreNotMissed(t *testing.T) {
@@ -248,9 +257,6 @@ func TestExpiredItemsAreNotMissed(t *testing.T) {
 		r.take(t, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, i)
 		keys = append(keys, key)
 	}
-	if n, _ := r.Expected(); n != 4000 {
-		t.Errorf("%d records expected of 4000 items that live", n)
-	}
 	now += 10_000
 	r.SetTime(now)
 	for i, key := range keys {
@@ -258,8 +264,8 @@ func TestExpiredItemsAreNotMissed(t *testing.T) {
 			k.forget(key.Hash)
 		}
 	}
-	if n, steady := r.Expected(); steady || n < 700 || n > 1000 {
-		t.Errorf("%d records expected of 1000 items that live and 3000 that expired, steady: %t", n, steady)
+	if err := r.auditor.audit(t.Context()); err != nil {
+		t.Error(err)
 	}
 	if lacking, err := r.Lacking(t.Context(), keys); len(lacking) != 0 || err != nil {
 		t.Errorf("%d items are lacking, %v", len(lacking), err)

@@ -1,11 +1,14 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
 	"time"
 	"unsafe"
+
+	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
@@ -47,7 +50,7 @@ type Options struct {
 	// Backend stores the bytes. Its owner closes it, after the replica's last use.
 	Backend kvadapter.Backend
 	// MemoryLimit is the threshold of Over, in bytes, for the index plus the memory used by a
-	// [kvadapter.Memory]; 0 is no limit.
+	// [kvadapter.Memory], or by the keys of cache servers; 0 is no limit.
 	MemoryLimit int64
 	// Eviction is the policy of Victim.
 	Eviction Eviction
@@ -73,12 +76,17 @@ type Options struct {
 	Taps []*Tap
 	// SweepTurns is shared by the replicas of a controller. It may be nil.
 	SweepTurns SweepTurns
+	// Shared reports whether peers use the same cache servers, and so the same records. If it is nil, none does.
+	Shared func() bool
+	// Log may be nil.
+	Log *zap.Logger
 }
 
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	backend kvadapter.Backend
-	expirer kvadapter.Expirer   // backend if it is an Expirer; else nil
+	servers kvadapter.Managed   // backend if it is on cache servers; else nil
+	disk    kvadapter.Bounded   // backend if it is on disk, and its size is bounded; else nil
 	syncer  kvadapter.Syncer    // backend if it is a Syncer; else nil
 	queue   *writebehind.Queue  // stays empty if the backend is in this process
 	held    atomic.Bool         // see HoldBytes
@@ -86,6 +94,9 @@ type Replica struct {
 	budget  *budget.Budget
 	renewer renewer
 	cleaner cleaner
+	bound   bound // this and the next two are for cache servers
+	auditor auditor
+	gaps    gaps
 	// awaited holds the keys whose values are not in a [kvadapter.Memory], though the index names them: a touch may
 	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
 	// not find the difference.
@@ -124,7 +135,7 @@ type Replica struct {
 func Open(o Options) *Replica {
 	o.Budget = budget.OrDefault(o.Budget)
 	r := &Replica{backend: o.Backend, budget: o.Budget, taps: o.Taps}
-	r.expirer, _ = o.Backend.(kvadapter.Expirer)
+	r.servers, _ = o.Backend.(kvadapter.Managed)
 	r.syncer, _ = o.Backend.(kvadapter.Syncer)
 	r.clock.init(o.Start)
 	r.index.init(o.Seed, o.Gen, o.Tombstones)
@@ -132,6 +143,13 @@ func Open(o Options) *Replica {
 	r.size.Add(int64(unsafe.Sizeof(*r)))
 	if m, ok := o.Backend.(kvadapter.Memory); ok {
 		r.memory = m.Attach(&r.index)
+		r.records = r.memory
+	}
+	if r.disk != nil {
+		r.cost = diskCost
+	}
+	if r.servers != nil {
+		r.manageServers(cmp.Or(o.Log, zap.NewNop()))
 	}
 	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.SetEviction(o.Eviction)
@@ -140,7 +158,7 @@ func Open(o Options) *Replica {
 	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
-	r.cleaner.turns = o.SweepTurns
+	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.reset
 	return r
 }
 
@@ -251,9 +269,6 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	case it.Value != nil:
 	case r.loadHot(&it, key.Hash):
 		s.hotHits++
-		if bump {
-			r.renewer.used(key, e)
-		}
 	case got.Stored != 0 && got.Err == nil && r.matchesItem(&it, &got.Record):
 		it.Value = notNil(got.Record.Value)
 		s.hotMisses++

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
@@ -39,20 +40,25 @@ func (r *Replica) Awaited() []attune.Key {
 // Lacking returns the keys whose bytes the index names and the backend lacks. Nothing counts as
 // read. Errors: the backend's, the cause of ctx.
 func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, err error) {
-	var named []content
-	for _, key := range keys {
-		s := r.segment(key.Hash)
-		s.mu.Lock()
-		if e := r.lookup(s, key.Hash); e != nil && !e.bare() && r.queue.Version(key.Hash) == 0 && !r.renewer.forgotten(e) {
-			named = append(named, content{key: key, stored: s.storedOf(e), size: e.size()})
-		}
-		s.mu.Unlock()
-	}
-	missing, err := r.lacking(ctx, named)
+	missing, err := r.lacking(ctx, r.expected(keys))
 	for _, rec := range missing {
 		lacking = append(lacking, rec.key)
 	}
 	return lacking, err
+}
+
+// expected returns the records that the backend should have for keys. It leaves out those that are queued.
+func (r *Replica) expected(keys []attune.Key) []content {
+	recs := make([]content, 0, len(keys))
+	for _, key := range keys {
+		s := r.segment(key.Hash)
+		s.mu.Lock()
+		if e, _ := s.find(key.Hash); e != nil && r.needsRecord(e) && r.queue.Value(key.Hash, s.storedOf(e)) == nil {
+			recs = append(recs, content{key: key, stored: s.storedOf(e), size: e.size()})
+		}
+		s.mu.Unlock()
+	}
+	return recs
 }
 
 // InBackend reports for each of keys whether the backend has the bytes of version stored[i], or need not have them,
@@ -85,22 +91,45 @@ func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []att
 // probe asks an external backend for the bytes of recs. Each result is nil if it has them,
 // [kvadapter.ErrNotFound] if not, or its error.
 func (r *Replica) probe(ctx context.Context, recs []content) []error {
+	errs := make([]error, len(recs))
+	if r.servers == nil || len(recs) == 0 {
+		for i, found := range r.fetch(ctx, recs) {
+			errs[i] = found.Err
+		}
+		return errs
+	}
+	wanted := make([]kvadapter.Expected, len(recs))
+	for i, rec := range recs {
+		wanted[i] = kvadapter.Expected{Key: rec.key, Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Size: rec.size}
+	}
+	r.servers.Probe(ctx, wanted, errs)
+	return errs
+}
+
+// fetch reads the bytes of recs from an external backend, and yields the index and the result of each. Other bytes
+// count as [kvadapter.ErrNotFound].
+func (r *Replica) fetch(ctx context.Context, recs []content) iter.Seq2[int, Got] {
 	keys, sizes := make([]attune.Key, len(recs)), make([]int, len(recs))
 	for i := range recs {
 		keys[i], sizes[i] = recs[i].key, recs[i].size
 	}
-	errs := make([]error, len(recs))
-	for i, found := range r.queue.Fetch(ctx, keys, sizes) {
-		errs[i] = found.Err
-		if found.Err == nil && !r.matchesItem(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
-			errs[i] = kvadapter.ErrNotFound
+	return func(yield func(int, Got) bool) {
+		for i, found := range r.queue.Fetch(ctx, keys, sizes) {
+			if found.Err == nil && !r.matchesItem(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
+				found.Err = kvadapter.ErrNotFound
+			}
+			if !yield(i, found) {
+				return
+			}
 		}
 	}
-	return errs
 }
 
-// lacking returns those of recs whose bytes the backend does not have, up to the first error.
+// lacking returns those of recs whose bytes the backend does not have. After an error, more may be lacking.
 func (r *Replica) lacking(ctx context.Context, recs []content) (lacking []content, err error) {
+	if r.servers != nil {
+		return r.serversLack(ctx, recs)
+	}
 	for i, err := range r.probe(ctx, recs) {
 		if errors.Is(err, kvadapter.ErrNotFound) {
 			lacking = append(lacking, recs[i])
@@ -144,15 +173,11 @@ func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kep
 		return false, nil
 	}
 	e, i := s.find(key.Hash)
-	if e.keyLen() == 0 { // until now it was known by its hash only
-		s.beforeChange(i)
-		r.count(s, e, -1)
-		e.meta |= uint64(len(key.Text)&0xff) << keyShift
-		r.count(s, e, 1)
-	}
+	r.learnKey(s, e, i, key)
 	if r.memory != nil {
 		return true, r.store(s, e, key, rec.value)
 	}
+	r.auditor.restored.Store(true)
 	record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Value: rec.value}
 	// Queue them under the entry's current version, or the bytes of a superseded version in between
 	// would count as newer.

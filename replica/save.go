@@ -219,7 +219,7 @@ func (sv *Save) emitCopies(fn itemFunc) error {
 	return err
 }
 
-// scanBackend emits the items that an external backend lists, as the index has no key texts.
+// scanBackend emits the items of an external backend.
 func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 	var keys []attune.Key
 	var items []attune.Item
@@ -245,6 +245,17 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 
 // listKeys lists the keys of the backend, without reading their records if it can.
 func (sv *Save) listKeys(ctx context.Context, each func(text []byte) bool) error {
+	if r := sv.replica; r.servers != nil && r.hasAllKeys() {
+		more := true
+		r.indexKeys(ctx, func(key attune.Key) bool {
+			more = each(key.Text)
+			return more
+		})
+		if more {
+			r.eachQueued(true, each) // these items may have left the index since the snapshot
+		}
+		return context.Cause(ctx)
+	}
 	if lister, ok := sv.scanner.(kvadapter.Lister); ok {
 		return lister.Keys(ctx, each)
 	}

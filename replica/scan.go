@@ -3,15 +3,10 @@ package replica
 import (
 	"context"
 	"errors"
-	"math"
-	"math/rand/v2"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 )
-
-// ErrNoCount is returned by BackendItems when the backend does not count.
-var ErrNoCount = errors.New("the backend cannot count its records")
 
 // ErrNoScan is returned by Scan when the backend cannot list its keys: the
 // index knows hashes only.
@@ -31,7 +26,10 @@ func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 
 // scan is like Scan, but includes the items of flushed prefixes.
 func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
-	if r.memory != nil {
+	if r.servers != nil && !r.hasAllKeys() {
+		return r.scanServers(ctx, fn)
+	}
+	if r.records != nil {
 		return r.scanMemory(ctx, fn)
 	}
 	scanner, ok := r.backend.(kvadapter.Scanner)
@@ -47,55 +45,14 @@ func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 	})
 }
 
-// expectSample is how many entries of each segment Expected looks at.
-const expectSample = 16
-
-// Expected estimates the least number of records that the backend should have. steady reports whether the backend's
-// count falls only when records are lost. Otherwise the backend also drops expired records, which the index may
-// still name.
-func (r *Replica) Expected() (n int64, steady bool) {
-	n = r.items.Load()
-	if r.expirer == nil || r.expiring.Load() == 0 {
-		return n, r.expirer == nil
-	}
-	live, all, now := 0, 0, r.reached()
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.mu.Lock()
-		for range min(expectSample, s.n) {
-			e := s.at(rand.Uint32N(s.n))
-			if e.bare() {
-				continue
-			}
-			all++
-			if !e.expired(now) && e.version > r.Floor() {
-				live++
-			}
-		}
-		s.mu.Unlock()
-	}
-	share := float64(live) / float64(max(all, 1))
-	off := 3 * math.Sqrt(share*(1-share)/float64(max(all, 1))) // three standard errors
-	return int64(max(share-off, 0) * float64(n)), false
+// scanServers implements scan by a listing of cache servers. It reads no records, so some may be stale.
+func (r *Replica) scanServers(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
+	return r.servers.Keys(ctx, func(text []byte) bool {
+		it := r.Peek(attune.Key{Hash: r.Hash(text)}, false)
+		return it.Version == 0 || fn(text, it)
+	})
 }
 
-// WithoutValues counts the items, since Open, that were merged without their values. An external
-// backend may have a record of another version for such a key, which no count of its records shows.
+// WithoutValues counts the items, since Open, that were merged without their values, or over cache servers
+// installed. An external backend may have no record for such a key, or one of another version.
 func (r *Replica) WithoutValues() int64 { return r.withoutValues.Load() }
-
-// Restarts is how often the backend is known to have come back empty.
-func (r *Replica) Restarts() int64 {
-	if k := r.expirer; k != nil {
-		return k.Restarts()
-	}
-	return 0
-}
-
-// BackendItems returns the approximate number of records in the backend, including those that the index does not
-// name. Errors: [ErrNoCount], the backend's.
-func (r *Replica) BackendItems(ctx context.Context) (int64, error) {
-	if c, ok := r.backend.(kvadapter.Counter); ok {
-		return c.Items(ctx)
-	}
-	return 0, ErrNoCount
-}

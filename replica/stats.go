@@ -51,15 +51,17 @@ func (c *counters) lost(others bool) {
 
 // Stats are metrics of a Replica. Those named in the past tense count since Open.
 type Stats struct {
-	Items      int64 // in the index, expired and flushed ones until removed
-	Tombstones int64 // entries without bytes: those kept by Options.Tombstones, and the rules of Prefixes
-	Bytes      int64 // keys and values of Items
-	IndexBytes int64 // memory the index takes
-	UsedBytes  int64 // IndexBytes without uncharged tombstones, plus an in-process backend
-	Limit      int64 // limit on UsedBytes; 0 means none
-	Queued     int64 // keys in the write-behind queue
-	HotBytes   int64 // memory the hot values take, besides UsedBytes
-	Prefixes   int64 // flushed prefixes whose rules are not removed yet
+	Items        int64 // in the index, expired and flushed ones until removed
+	Tombstones   int64 // entries without bytes: those kept by Options.Tombstones, and the rules of Prefixes
+	Bytes        int64 // keys and values of Items
+	IndexBytes   int64 // memory the index takes, with the keys that it keeps for cache servers
+	UsedBytes    int64 // IndexBytes without uncharged tombstones, plus an in-process backend
+	Limit        int64 // limit on UsedBytes; 0 means none
+	BackendBytes int64 // what the items take in a backend that has a capacity
+	Capacity     int64 // limit on BackendBytes; 0 means none
+	Queued       int64 // keys in the write-behind queue
+	HotBytes     int64 // memory the hot values take, besides UsedBytes
+	Prefixes     int64 // flushed prefixes whose rules are not removed yet
 
 	Stored           int64 // items written with new bytes
 	Evicted          int64 // live items removed, for capacity or because their bytes were lost
@@ -82,6 +84,10 @@ func (r *Replica) Stats() Stats {
 	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
 		st.Damages = m.Damages()
 	}
+	if r.servers != nil {
+		st.IndexBytes += r.records.Used()
+	}
+	st.BackendBytes, st.Capacity = r.backendUsage.Load(), r.capacity()
 	st.Prefixes = int64(r.Prefixes())
 	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
 	for i := range r.segs {
@@ -112,6 +118,8 @@ func (st *Stats) Add(o Stats) {
 	st.IndexBytes += o.IndexBytes
 	st.UsedBytes += o.UsedBytes
 	st.Limit += o.Limit
+	st.BackendBytes += o.BackendBytes
+	st.Capacity += o.Capacity
 	st.Queued += o.Queued
 	st.Stored += o.Stored
 	st.Evicted += o.Evicted
@@ -131,6 +139,6 @@ func (st *Stats) Add(o Stats) {
 // Counters returns the metrics that count since Open, without the others.
 func (st Stats) Counters() Stats {
 	st.Items, st.Tombstones, st.Bytes, st.IndexBytes, st.UsedBytes, st.Limit, st.Queued, st.HotBytes = 0, 0, 0, 0, 0, 0, 0, 0
-	st.Prefixes = 0
+	st.Prefixes, st.BackendBytes, st.Capacity = 0, 0, 0
 	return st
 }

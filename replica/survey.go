@@ -21,8 +21,8 @@ type Surveyed struct {
 }
 
 // Survey calls wants for each live item, and then take with the key of those that it wants. The key is valid during
-// the call, and neither function may use r. If the values are in this process, it reads only the index and the wanted
-// keys; otherwise the backend lists all keys. Errors: those of [Replica.Scan].
+// the call, and neither function may use r. A backend on disk lists all keys; otherwise Survey reads only the index
+// and the wanted keys. Errors: those of [Replica.Scan].
 func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take func(key []byte, it Surveyed)) error {
 	now := r.now()
 	visit := func(e *entry, key []byte) {
@@ -38,11 +38,11 @@ func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take fu
 			return
 		}
 		if key == nil {
-			key, _ = r.textOf(e)
+			key = r.keyOf(e)
 		}
 		take(key, it)
 	}
-	if r.memory != nil {
+	if r.records != nil {
 		for p := new(pass); p.segment < segments && ctx.Err() == nil; {
 			r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) { visit(e, nil) })
 		}
@@ -61,20 +61,22 @@ func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take fu
 
 // Occupancy relates the items of a replica to the limit that makes it evict. All sizes are in bytes.
 type Occupancy struct {
-	Items   int64 // the sum of [Surveyed.Memory], dead items included
-	Used    int64 // what counts against the limit
-	Fixed   int64 // the part of Used that does not grow with the items
-	Disk    int64 // the capacity of the disk if that is the tighter limit; else 0
-	Values  bool  // the limit counts the values
-	Evicted int64 // items evicted since Open
+	Items    int64 // the sum of [Surveyed.Memory], dead items included
+	Used     int64 // what counts against the limit
+	Fixed    int64 // the part of Used that does not grow with the items
+	Capacity int64 // of the backend, if that is the tighter limit; else 0
+	Disk     bool  // Capacity is that of a disk, not of cache servers
+	Values   bool  // the limit counts the values
+	Evicted  int64 // items evicted since Open
 }
 
 // Occupancy returns the current occupancy.
 func (r *Replica) Occupancy() Occupancy {
 	st := r.Stats()
 	o := Occupancy{Items: st.Bytes + st.Items*ItemOverhead, Used: st.UsedBytes, Values: r.memory != nil, Evicted: st.Evicted}
-	if r.diskIsFuller() {
-		o.Used, o.Disk, o.Values = r.diskUsage(), r.disk.Capacity(), true
+	o.Capacity = r.tighterCapacity()
+	if o.Capacity > 0 {
+		o.Used, o.Disk, o.Values = r.backendUsage.Load(), r.disk != nil, true
 		return o
 	}
 	const fixed = int64(unsafe.Sizeof(*r)) + Slack/2

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -28,9 +29,10 @@ controller becomes ready by itself as soon as it can, so route clients elsewhere
 it. The same is available as /readyz of the admin address.
 
 With --filled the status is 1 as well while the controller receives shards or values from its peers,
-while its backend is down, and while no backfill can run. It takes a controller up to 4 s to notice
-that a server of its backend has stopped or restarted. A proxy without statistics, such as
-twemproxy, is never backfilled: that is only a warning.`,
+while its backend is down, lacks values or moves them between servers, and while no backfill can
+run. The servers of the backend are checked anew for each call. If they cannot list their keys, as
+behind twemproxy, items from before a restart of all controllers stay unchecked: that is only a
+warning.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if timeout <= 0 {
@@ -79,6 +81,7 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 	var node struct {
 		Name    string
+		Pending bool `json:"fill_pending"`
 		Repairs struct {
 			From    string `json:"fill_from"`
 			Blocked string `json:"fill_blocked"`
@@ -89,7 +92,7 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 			Down   bool
 		}
 	}
-	if _, err := at.GetJSON(ctx, "/api/node", nil, &node); err != nil {
+	if _, err := at.GetJSON(ctx, "/api/node", url.Values{"check": {"1"}}, &node); err != nil {
 		return err
 	}
 	if node.Repairs.From != "" {
@@ -106,6 +109,9 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 		if s.Down {
 			return fmt.Errorf("the backend of %s is down: see what its log says of %s", node.Name, s.Server)
 		}
+	}
+	if node.Pending {
+		return fmt.Errorf("the backend of %s lacks values, or is being checked for them", node.Name)
 	}
 	var placement struct {
 		Shards []struct {

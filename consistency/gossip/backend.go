@@ -36,6 +36,10 @@ func (e *Engine) keepFilled() {
 	case <-e.ctx.Done():
 		return
 	}
+	if e.replica.Managed() {
+		e.backfiller.Refill(e.ctx, e.allPeersLive, e.removeAll)
+		return
+	}
 	if e.backfiller.Unchecked() > 0 {
 		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.Pass) // it logs failures; Run tries again if many are left
 	}

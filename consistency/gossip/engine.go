@@ -126,6 +126,8 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		}
 		e.clock = hlc.System(xxh3.HashString(o.Node), start)
 		close(e.ready)
+		refill := replica.Refill{Replica: e.replica, Remove: e.removeAll}
+		e.running.Go(func() { refill.Run(e.ctx) })
 	}
 	e.running.Go(e.sweep)
 	e.running.Go(func() { e.replica.Maintain(e.ctx) })
@@ -311,6 +313,8 @@ func (e *Engine) sweep() {
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	if !e.alone() {
 		e.trim()
+	} else if e.replica.ServersExcess() > 0 { // the servers have become smaller
+		e.evictToFit(attune.KeyHash{}, e.Now())
 	}
 	share := max(e.replica.Len()/int(sweepRound/sweepEvery), sweepMin)
 	began := time.Now()

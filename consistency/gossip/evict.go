@@ -1,6 +1,8 @@
 package gossip
 
 import (
+	"context"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
 )
@@ -61,6 +63,13 @@ func (e *Engine) trim() {
 		}
 	}
 	e.over = over
+}
+
+// removeAll applies removals that the replica proposed.
+func (e *Engine) removeAll(_ context.Context, removals []attune.Change) {
+	for i := range removals {
+		e.remove(&removals[i], e.Now())
+	}
 }
 
 // evict removes exactly version v of a key, if it is still there.

@@ -1,8 +1,6 @@
 package gossip
 
 import (
-	"context"
-
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
@@ -30,11 +28,7 @@ func (e *Engine) flushPrefix(prefix []byte) error {
 func (e *Engine) purge() {
 	p := replica.Purge{
 		Replica: e.replica, Now: e.Now,
-		Remove: func(_ context.Context, removals []attune.Change) {
-			for i := range removals {
-				e.remove(&removals[i], e.Now())
-			}
-		},
+		Remove: e.removeAll,
 		Active: func() bool { return e.Health() == nil },
 		MayEvict: func() bool {
 			if e.alone() {

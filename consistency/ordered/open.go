@@ -124,7 +124,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	exchange := usage.New(e.cluster, e.replica, e.log)
 	e.tasks.Go(func() { exchange.Run(e.ctx, e.ready, func() {}) })
 	if !e.replica.Immediate() {
-		e.tasks.Go(func() { e.backfiller.Run(e.ctx) })
+		e.tasks.Go(e.keepFilled)
 		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
 	}
 	if e.replica.Durable() {

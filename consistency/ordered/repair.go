@@ -136,9 +136,13 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 // evict removes exactly one version of a key through the log, before deadline. It returns once the removal is applied
 // here.
 func (e *Engine) evict(deadline time.Time, key attune.Key, version attune.Version) error {
+	return e.removeAll(deadline, []attune.Change{{Key: attune.Key{Hash: key.Hash}, Prior: version}})
+}
+
+// removeAll is evict for the version Prior of each removal.
+func (e *Engine) removeAll(deadline time.Time, removals []attune.Change) error {
 	call := &attune.Call{Deadline: deadline}
-	removal := attune.Change{Key: attune.Key{Hash: key.Hash}, Prior: version}
-	if err := e.await(group.Request{Call: call, Kind: group.Evict, Removals: []attune.Change{removal}}); err != nil {
+	if err := e.await(group.Request{Call: call, Kind: group.Evict, Removals: removals}); err != nil {
 		return err
 	}
 	return e.await(group.Request{Call: call, Kind: group.Seen}) // the leader has applied it; wait until this replica has

@@ -2,8 +2,8 @@ package repair
 
 import (
 	"bufio"
-	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -16,14 +16,13 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/wire"
-	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
 const (
 	// backfillBatch is how many keys are looked up in the backend at a time.
-	backfillBatch = 256
-	// backfillEvery is how often the backend's item count is polled.
+	backfillBatch = 2048
+	// backfillEvery is how often Run looks for signs of missing values.
 	backfillEvery = 2 * time.Second
 	// maxBackfillPause is the longest pause between two passes; the shortest is twice
 	// backfillEvery.
@@ -32,7 +31,7 @@ const (
 	// backfill starts: read repair covers those.
 	backfillSlack = 16
 	backfillShare = 100
-	// checkRounds is how often each peer is asked before outdated and dropped records are left to read repair.
+	// checkRounds is how often each peer is asked before outdated records are left to read repair.
 	checkRounds = 2
 )
 
@@ -47,6 +46,7 @@ type Backfiller struct {
 	log     *zap.Logger
 	// checked is [replica.Replica.WithoutValues] as it was when the last complete transfer began.
 	checked atomic.Int64
+	evicted atomic.Int64 // items that Refill has evicted
 
 	mu     sync.Mutex
 	status BackfillStatus
@@ -60,11 +60,13 @@ type BackfillStatus struct {
 	Lacking int64 // checked keys whose values the backend lacked; they are fetched
 	Fetched int64 // values fetched by all passes
 	Passes  int64 // completed passes
-	// Blocked is why no backfill can run: the backend cannot be counted, so that a loss would go
-	// unnoticed, or it lacks values and the last pass failed. It is empty otherwise, and without peers.
+	// Pending reports that cache servers lack values, or must be checked because they may.
+	Pending bool
+	// Blocked is why no backfill can run: a server does not respond, or the backend lacks values and the last pass
+	// failed. It is empty otherwise.
 	Blocked string
-	// NoStats reports that the backfill is blocked because the backend is a proxy without statistics. Waiting does
-	// not help then.
+	// NoStats reports that the backfill is blocked because the servers cannot list their keys, as behind a proxy.
+	// Waiting does not help then.
 	NoStats bool
 }
 
@@ -80,11 +82,17 @@ func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.M
 // Status returns the progress.
 func (f *Backfiller) Status() BackfillStatus {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.status
+	st := f.status
+	f.mu.Unlock()
+	complete, blocked := f.replica.Completeness()
+	st.Pending = !complete
+	if blocked != nil {
+		st.Blocked, st.NoStats = blocked.Error(), errors.Is(blocked, replica.ErrUnlisted)
+	}
+	return st
 }
 
-// Run backfills as needed until ctx ends.
+// Run backfills a backend on disk as needed, until ctx ends.
 func (f *Backfiller) Run(ctx context.Context) {
 	var seen backendState
 	var passErr error // of the last pass, while the backend lacks values
@@ -97,8 +105,8 @@ func (f *Backfiller) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		lacking := f.lacksValues(ctx, &seen)
-		if seen.damaged || seen.restarted {
+		lacking := f.lacksValues(&seen)
+		if seen.damaged {
 			next = time.Time{}
 		}
 		if !lacking {
@@ -109,23 +117,22 @@ func (f *Backfiller) Run(ctx context.Context) {
 			f.setBlocked(ctx, nil)
 			continue
 		}
-		f.setBlocked(ctx, cmp.Or(seen.countErr, passErr))
+		f.setBlocked(ctx, passErr)
 		passRuns := f.Status().From != "" // for a new replica
 		if !lacking || passRuns || time.Now().Before(next) {
 			continue
 		}
-		seen.restarted = false
 		if seen.damaged {
 			seen.damaged, seen.passesDue = false, len(peers)
 		}
 		// Use another peer for each pass, as one peer may have values that another lacks.
 		m := peers[turn%len(peers)]
 		turn++
-		began, queueLost := time.Now(), f.replica.Queue().Lost()
+		began := time.Now()
 		err := f.check(ctx, m, f.Pass)
 		switch {
 		case err == nil:
-			passErr, seen.failures, seen.queueLost = nil, 0, queueLost
+			passErr, seen.failures = nil, 0
 			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
 			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
@@ -134,14 +141,10 @@ func (f *Backfiller) Run(ctx context.Context) {
 		}
 		if seen.failures >= checkRounds*len(peers) { // the peers may be unable to list their keys
 			f.checked.Store(f.replica.WithoutValues())
-			seen.queueLost = queueLost
 		}
 		f.setBlocked(ctx, passErr)
-		if seen.failures == 1 {
-			continue // retry at once: a restarted server reports its count just before it accepts values
-		}
-		// Back off if the backend still lacks values, perhaps for lack of memory.
-		if f.lacksValues(ctx, &seen) {
+		// Back off if the backend still lacks values.
+		if f.lacksValues(&seen) {
 			pause = min(2*pause, maxBackfillPause)
 		} else {
 			pause = 2 * f.every
@@ -157,7 +160,7 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	}
 	f.mu.Lock()
 	was := f.status.Blocked != ""
-	f.status.Blocked, f.status.NoStats = "", errors.Is(why, kvadapter.ErrNoStats)
+	f.status.Blocked = ""
 	if why != nil {
 		f.status.Blocked = why.Error()
 	}
@@ -173,15 +176,10 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 // backendState is the result of the last poll.
 type backendState struct {
 	gone      int64 // reads that did not find their value in the backend
-	held      int64 // items in the backend
-	countErr  error // why the items could not be counted
-	restarts  int64 // restarts of the backend's servers
-	restarted bool  // a server has restarted since the last pass began
 	damages   int64 // times that the backend has dropped damaged data
 	damaged   bool  // the backend has dropped damaged data since the last pass began
 	passesDue int   // passes still due; after damage, one per peer
 	failures  int   // consecutive failed passes
-	queueLost int64 // values that the write-behind queue had dropped when the last complete pass began
 }
 
 // check runs transfer from the peer m. If that succeeds, all items that were indexed without values before it began
@@ -199,41 +197,14 @@ func (f *Backfiller) check(ctx context.Context, m cluster.Member, transfer Trans
 // began.
 func (f *Backfiller) Unchecked() int64 { return f.replica.WithoutValues() - f.checked.Load() }
 
-// lacksValues polls the backend, updates last, and reports whether the backend seems to lack values.
-func (f *Backfiller) lacksValues(ctx context.Context, last *backendState) bool {
+// lacksValues updates last, and reports whether the backend seems to lack values.
+func (f *Backfiller) lacksValues(last *backendState) bool {
 	st := f.replica.Stats()
 	slack := max(backfillSlack, st.Items/backfillShare)
 	last.damaged = last.damaged || st.Damages > last.damages
 	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
-	is = is || f.Unchecked() > slack || f.replica.Queue().Lost() > last.queueLost
+	is = is || f.Unchecked() > slack
 	last.gone, last.damages = st.Gone, st.Damages
-	ctx, cancel := context.WithTimeout(ctx, f.every)
-	defer cancel()
-	// Values that are queued, or are written while the backend counts, are not missing. Under load they would start
-	// one pass after another.
-	before, _ := f.replica.Expected()
-	queued := f.replica.Queue().Len()
-	held, err := f.replica.BackendItems(ctx)
-	last.countErr = nil
-	switch {
-	case errors.Is(err, replica.ErrNoCount):
-		return is
-	case err != nil:
-		last.countErr = fmt.Errorf("the items of the backend cannot be counted: %w", err)
-		return false
-	}
-	// The backend may hold many records from before this cluster, which the index does not name: so a drop in the
-	// count matters more than the count.
-	expected, steady := f.replica.Expected()
-	dropped := steady && held+slack < last.held
-	is = is || held+queued+slack < min(before, expected) || dropped
-	// The restart count falls when servers are replaced in the settings, which requires a pass, too.
-	if n := f.replica.Restarts(); n != last.restarts {
-		last.restarts, last.restarted = n, true
-		last.passesDue = max(last.passesDue, 1)
-		is = true
-	}
-	last.held = held
 	return is
 }
 
@@ -275,14 +246,18 @@ func (f *Backfiller) All(kind byte, rate *Limiter) Transfer {
 
 // Pass lists m's keys, and fetches the values that the index names and the local backend
 // lacks.
-func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error {
+func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error { return f.pass(ctx, m, nil) }
+
+// pass is Pass for the keys with the hashes wanted, or for all if it is nil.
+func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted []attune.KeyHash) error {
+	f.replica.CaughtUp()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
 	f.status.From, f.status.Looked, f.status.Lacking, f.status.Of = m.Name, 0, 0, int64(f.replica.Len())
 	f.mu.Unlock()
 	began := time.Now()
-	err := f.backfill(ctx, m.ID)
+	err := f.backfill(ctx, m.ID, wanted)
 	f.mu.Lock()
 	st := f.status
 	f.status.From = ""
@@ -297,8 +272,8 @@ func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error {
 	return err
 }
 
-func (f *Backfiller) backfill(ctx context.Context, from uint64) error {
-	return eachKeys(ctx, f.cluster, f.replica, from, func(keys []attune.Key) error {
+func (f *Backfiller) backfill(ctx context.Context, from uint64, wanted []attune.KeyHash) error {
+	return eachKeys(ctx, f.cluster, f.replica, from, wanted, func(keys []attune.Key) error {
 		lacking, err := f.replica.Lacking(ctx, keys)
 		if err != nil {
 			return err
@@ -313,9 +288,14 @@ func (f *Backfiller) backfill(ctx context.Context, from uint64) error {
 	})
 }
 
-// eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns.
-func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, fn func(keys []attune.Key) error) error {
-	stream, err := c.Stream(ctx, from, wire.StreamKeys, nil)
+// eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns. If
+// wanted has hashes, the peer may leave out other keys; a peer of release 5a419e6 does not.
+func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, wanted []attune.KeyHash, fn func(keys []attune.Key) error) error {
+	request, err := binary.Append(nil, binary.LittleEndian, wanted)
+	if err != nil {
+		return err
+	}
+	stream, err := c.Stream(ctx, from, wire.StreamKeys, request)
 	if err != nil {
 		return err
 	}
@@ -325,7 +305,7 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 	for done := false; !done; {
 		text, err := readText(in)
 		if err != nil {
-			return fmt.Errorf("keys of a peer: %w", err)
+			return errors.Join(fmt.Errorf("keys of a peer: %w", err), fn(keys))
 		}
 		done = len(text) == 0
 		if !done {
@@ -364,18 +344,22 @@ func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, r
 }
 
 // serveKeys streams the keys of this replica to a peer, for eachKeys.
-func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
+func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
+	wanted := make([]attune.KeyHash, len(request)/binary.Size(attune.KeyHash{}))
+	if n, err := binary.Decode(request, binary.LittleEndian, wanted); err != nil || n != len(request) {
+		return errRequest
+	}
 	out := bufio.NewWriter(w)
 	var buf []byte
 	var failed error
-	err := f.replica.Keys(ctx, func(text []byte) bool {
+	err := f.replica.KeysOf(ctx, wanted, func(text []byte) bool {
 		buf = appendText(buf[:0], text)
 		_, failed = out.Write(buf)
 		return failed == nil
 	})
 	err = errors.Join(err, failed)
 	if err != nil {
-		return err
+		return errors.Join(err, out.Flush()) // the keys so far are useful
 	}
 	if err := out.WriteByte(0); err != nil {
 		return err

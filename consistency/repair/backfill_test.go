@@ -47,7 +47,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 	t.Parallel()
 	all := peers(t, 2)
 	a, b := all[0], all[1]
-	keys := same(t, all, 600) // more than a batch
+	keys := same(t, all, 2100) // more than a batch
 	lost := keys[:500]
 	for _, key := range lost {
 		a.store.forget(key)
@@ -80,7 +80,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 		}
 	}
 	st := a.filler.Status()
-	if st.Fetched != int64(len(lost)) || st.Lacking != int64(len(lost))+1 || st.Passes != 1 || st.From != "" || (st.Looked != 602 && st.Looked != 603) {
+	if st.Fetched != int64(len(lost)) || st.Lacking != int64(len(lost))+1 || st.Passes != 1 || st.From != "" || (st.Looked != 2102 && st.Looked != 2103) {
 		t.Errorf("status %+v", st)
 	}
 }
@@ -119,29 +119,6 @@ func TestBackfillUsesAPeerThatCanList(t *testing.T) {
 	}
 	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); !errors.Is(err, kvadapter.ErrUnavailable) {
 		t.Errorf("with the backend here out of order: %v", err)
-	}
-}
-
-// TestAStoreThatLosesMuchIsFilledUnasked, one that counts, and again when it happens
-// again.
-func TestAStoreThatLosesMuchIsFilledUnasked(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a := all[0]
-	keys := same(t, all, 100)
-	a.runBackfill(t)
-	for range 2 {
-		for _, key := range keys {
-			a.store.forget(key)
-		}
-		attunetest.Eventually(t, "all is there again", func() bool {
-			for _, key := range keys {
-				if a.store.has(key) == 0 {
-					return false
-				}
-			}
-			return true
-		})
 	}
 }
 
@@ -261,85 +238,5 @@ func TestCheckEndsIfNoPeerCanList(t *testing.T) {
 	attunetest.Eventually(t, "the backfill is not blocked", func() bool { return a.filler.Status().Blocked == "" })
 	if n := listings.Load(); n != 2 {
 		t.Errorf("the peer was asked %d times, want 2", n)
-	}
-}
-
-// A server that has restarted is counted a moment before it takes values. So the first pass that fails is repeated
-// at the next count, without a pause.
-func TestFailedPassIsRepeatedAtOnce(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
-	for _, key := range same(t, all, 100) {
-		a.store.forget(key)
-	}
-	var counts atomic.Int64
-	a.store.before = func(_ context.Context, verb, _ string) error {
-		if verb == "items" {
-			counts.Add(1)
-		}
-		return nil
-	}
-	countsAtPass := make(chan int64, 2)
-	b.store.before = func(_ context.Context, verb, _ string) error {
-		if verb != "scan" {
-			return nil
-		}
-		select {
-		case countsAtPass <- counts.Load():
-		default:
-		}
-		return kvadapter.ErrUnavailable
-	}
-	a.runBackfill(t)
-	attunetest.Eventually(t, "two passes have failed", func() bool { return len(countsAtPass) == 2 })
-	if first, second := <-countsAtPass, <-countsAtPass; second != first+1 {
-		t.Errorf("the backend was counted %d times between the passes, want once", second-first)
-	}
-}
-
-// The queue drops a value that its backend rejects if a peer has it. However few these are, they are fetched again.
-func TestDroppedValuesAreBackfilled(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
-	var down atomic.Bool
-	down.Store(true)
-	a.store.before = func(context.Context, string, string) error {
-		if down.Load() {
-			return kvadapter.ErrUnavailable
-		}
-		return nil
-	}
-	b.put(t, "k", 1, "v")
-	a.apply(t, "k", 1, "v")
-	attunetest.Eventually(t, "the value is dropped", func() bool { return a.Queue().Lost() == 1 })
-	down.Store(false)
-
-	a.runBackfill(t)
-	attunetest.Eventually(t, "the backend has it", func() bool { return a.store.has("k") == 1 })
-}
-
-// A backend under load is always behind the index. A pass would only add to that load.
-func TestQueuedValuesStartNoBackfill(t *testing.T) {
-	t.Parallel()
-	a := peers(t, 1)[0]
-	write := func(prefix string) {
-		for i := range 100 {
-			a.apply(t, fmt.Sprint(prefix, i), 1, "v")
-		}
-	}
-	a.store.before = func(_ context.Context, call, _ string) error {
-		switch call {
-		case "put":
-			<-t.Context().Done()
-		case "items":
-			write("during the count")
-		}
-		return nil
-	}
-	write("before the count")
-	if a.filler.LacksValues(t.Context()) {
-		t.Error("queued values count as lost")
 	}
 }

@@ -20,7 +20,7 @@ func TestBlockedBackfillIsReported(t *testing.T) {
 		name, verb string
 		failing    int // the peer whose backend rejects verb
 	}{
-		{"the backend cannot be counted", "items", 0},
+		{"the backend cannot be read", "get", 0},
 		{"the peer cannot list its keys", "scan", 1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -38,6 +38,7 @@ func TestBlockedBackfillIsReported(t *testing.T) {
 			for _, key := range keys {
 				a.store.forget(key)
 			}
+			a.store.damages.Add(1)
 			a.filler.Every(10 * time.Millisecond)
 			ctx, stop := context.WithCancel(t.Context())
 			var running sync.WaitGroup

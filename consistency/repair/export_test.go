@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"context"
 	"time"
 
 	"github.com/attunekv/attune/cluster"
@@ -18,8 +17,3 @@ func (f *Fetcher) SetTimeout(d time.Duration) { f.timeout = d }
 
 // Rounds returns how often the peers were asked.
 func (f *Fetcher) Rounds() int64 { return f.asked.Load() }
-
-// LacksValues reports whether a first poll of the backend would start a pass.
-func (f *Backfiller) LacksValues(ctx context.Context) bool {
-	return f.lacksValues(ctx, new(backendState))
-}

@@ -38,7 +38,6 @@ type store struct {
 var (
 	_ kvadapter.Backend      = (*store)(nil)
 	_ kvadapter.Scanner      = (*store)(nil)
-	_ kvadapter.Counter      = (*store)(nil)
 	_ kvadapter.SelfRepairer = (*store)(nil)
 )
 
@@ -96,15 +95,6 @@ func (s *store) Scan(ctx context.Context, fn func(key []byte, stamp kvadapter.St
 		}
 	}
 	return nil
-}
-
-func (s *store) Items(ctx context.Context) (int64, error) {
-	if err := s.before(ctx, "items", ""); err != nil {
-		return 0, err
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return int64(len(s.records)), nil
 }
 
 func (s *store) Damages() int64 { return s.damages.Load() }

@@ -20,7 +20,7 @@ func (f *Fetcher) FetchMissing(ctx context.Context, save *replica.Save, fn func(
 			break
 		}
 		var fnErr error // returned by fn
-		err := eachKeys(ctx, f.cluster, f.replica, m.ID, func(keys []attune.Key) error {
+		err := eachKeys(ctx, f.cluster, f.replica, m.ID, nil, func(keys []attune.Key) error {
 			for _, key := range keys {
 				it, ok := save.Lacks(key)
 				if !ok {

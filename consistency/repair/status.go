@@ -24,7 +24,7 @@ type Status struct {
 func StatusOf(q *writebehind.Queue, f *Fetcher, fill *Backfiller) Status {
 	return Status{
 		Waiting: q.Bytes(), Behind: q.Behind() || q.Slow() || q.Overloaded(), Lost: q.Lost(),
-		Asked: f.asked.Load(), Found: f.found.Load(), Evicted: f.evicted.Load(),
+		Asked: f.asked.Load(), Found: f.found.Load(), Evicted: f.evicted.Load() + fill.evicted.Load(),
 		Fill: fill.Status(),
 	}
 }
@@ -41,6 +41,7 @@ func (st *Status) Add(o Status) {
 	if st.Fill.Blocked == "" || (st.Fill.NoStats && o.Fill.Blocked != "") { // prefer a reason that can be fixed
 		st.Fill.Blocked, st.Fill.NoStats = o.Fill.Blocked, o.Fill.NoStats
 	}
+	st.Fill.Pending = st.Fill.Pending || o.Fill.Pending
 	st.Fill.Looked += o.Fill.Looked
 	st.Fill.Of += o.Fill.Of
 	st.Fill.Lacking += o.Fill.Lacking

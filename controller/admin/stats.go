@@ -103,6 +103,9 @@ func repairStats(st consistency.RepairStatus, emit func(string, any)) {
 	emit("fill_lacking", st.Fill.Lacking)
 	emit("fill_fetched", st.Fill.Fetched)
 	emit("fill_passes", st.Fill.Passes)
+	if st.Fill.Pending {
+		emit("fill_pending", 1)
+	}
 	if st.Fill.Blocked != "" {
 		emit("fill_blocked", st.Fill.Blocked)
 	}

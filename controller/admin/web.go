@@ -1,9 +1,11 @@
 package admin
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/attunekv/attune/cluster"
@@ -17,11 +19,24 @@ import (
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("check") {
+			a.checkServers(r.Context())
+		}
 		web.Answer(w, r, encode(a.view()))
 	}))
 	mux.HandleFunc("GET /api/cluster", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, a.peers.view())
 	}))
+}
+
+// checkServers has all replicas look for losses in their cache servers now, which they otherwise do once a second.
+func (a *Server) checkServers(ctx context.Context) {
+	began := time.Now()
+	var checking sync.WaitGroup
+	for _, sh := range a.c.Shards() {
+		checking.Go(func() { sh.Replica.CheckServers(ctx, time.Since(began)) })
+	}
+	checking.Wait()
 }
 
 // encode returns v as JSON. It panics if JSON cannot represent v.
@@ -77,6 +92,11 @@ func (a *Server) view() web.View {
 	}
 	r := ReplicaStats(shards)
 	v.Items, v.MemoryUsed, v.Evicted = int64(r.Items), int64(r.UsedBytes), uint64(r.Evicted)
+	v.BackendUsed, v.BackendCapacity = r.BackendBytes, r.Capacity
+	for _, sh := range shards {
+		complete, _ := sh.Replica.Completeness()
+		v.FillPending = v.FillPending || !complete
+	}
 	v.Buffers = a.buffers(&r)
 	for _, st := range backendStats(shards) {
 		v.BackendStats = append(v.BackendStats, web.Stat{Name: st.Name, Value: st.Value})

@@ -35,7 +35,7 @@ type Storage struct {
 func NewStorage(e *env.Env) *Storage { return &Storage{env: e, sweepTurns: replica.NewSweepTurns()} }
 
 // OpenBackends opens the backends of all keyspaces.
-func (st *Storage) OpenBackends(context.Context) error {
+func (st *Storage) OpenBackends(ctx context.Context) error {
 	st.Backends = make(map[string]*kvadapter.Shards)
 	for name, spec := range st.env.Config.Backends() {
 		b, err := kvadapter.OpenShards(spec, kvadapter.Log(st.env.Log), kvadapter.Spill(&st.env.Budget.Spill), kvadapter.TLSFiles(st.env.Certificates.Files))
@@ -44,6 +44,10 @@ func (st *Storage) OpenBackends(context.Context) error {
 		}
 		st.Backends[name] = b
 		st.watchFleet(b.Fleet())
+		if servers, ok := b.Fleet().(kvadapter.Managed); ok {
+			// The first write needs their size and limits. A server that is down now is asked again every second.
+			_, _ = servers.Measure(ctx, 0)
+		}
 	}
 	st.RepairRate.SetRate(st.env.Config.RepairRate)
 	return nil
@@ -110,12 +114,16 @@ func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 
 // engineOptions returns the options for the engine of sh. Opening the engine sets sh.Replica.
 func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
-	c := st.env.InUse()
+	c, log := st.env.InUse(), st.env.Log
+	if of.Number > 0 {
+		log = log.With(zap.Int("shard", of.Number))
+	}
 	o := consistency.Options{
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
 			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.Backend, c.MemoryLimit, c.HotCache, sh.Shares
 			o.Eviction, o.Budget, o.SweepTurns = c.Eviction, st.env.Budget, st.sweepTurns
 			o.Taps = []*replica.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
+			o.Log = log
 			sh.Replica = replica.Open(o)
 			return sh.Replica, nil
 		},
@@ -128,10 +136,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
 			return st.env.Tracing.TraceFor(sh.Number, sh.Level.String(), span, ops)
 		},
-		Log: st.env.Log,
-	}
-	if of.Number > 0 {
-		o.Log = o.Log.With(zap.Int("shard", of.Number))
+		Log: log,
 	}
 	if of.AnySize {
 		o.MaxItem = 0
@@ -194,11 +199,12 @@ func (st *Storage) watchFleet(fleet kvadapter.Fleet) {
 // CheckForeignKeys warns if the servers of a backend hold items while this controller starts empty. attune does not
 // serve these items, which users who migrate from memcached may not expect.
 func (st *Storage) CheckForeignKeys(sh *Shard) {
-	if _, ok := sh.Backend.(kvadapter.Fleet); !ok || sh.Replica.Len() > 0 {
+	servers, ok := sh.Backend.(kvadapter.Managed)
+	if !ok || sh.Replica.Len() > 0 {
 		return
 	}
 	st.env.Background.Go(func() {
-		if items, err := sh.Replica.BackendItems(st.env.Ctx); err == nil && items > int64(sh.Replica.Len()) {
+		if items, err := servers.Items(st.env.Ctx); err == nil && items > int64(sh.Replica.Len()) {
 			st.env.Log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; to take them over, start the cluster on other servers with --warm-from and these; see docs/from-memcached.md",
 				zap.Int64("items", items))
 		}

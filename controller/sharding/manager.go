@@ -206,7 +206,7 @@ func (mgr *Manager) reconcile() {
 	newSettings := conf != mgr.conf || mgr.hotCacheOf(conf) != mgr.hotCache
 	if mgr.changed || newSettings || next.Map != was.Map || !slices.Equal(next.Local, was.Local) {
 		mgr.changed, mgr.conf, mgr.hotCache = false, conf, mgr.hotCacheOf(conf)
-		mgr.divideDisks(next.Map)
+		mgr.divideBackends(next.Map)
 		mgr.tune(next.Map)
 		mgr.router.Publish(&next)
 		mgr.follow(next.Map)

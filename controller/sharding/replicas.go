@@ -276,7 +276,7 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 	mgr.sweeper.await()
 	count := max(len(m.Spaces.Numbers()), space.ShardCount())
 	shares := min(count, 1+count*len(placed.Assignments)/max(len(peers.LiveMembers(mgr.c)), 1))
-	part, err := backend.Part(rep.number, shares, func() float64 { return mgr.itemShare(rep) })
+	part, err := backend.Part(rep.number, shares, func() float64 { return 1 / float64(shares) })
 	if err != nil {
 		return nil, err
 	}
@@ -301,20 +301,4 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 		}
 	}
 	return sh, nil
-}
-
-// itemShare returns the fraction of items that a replica has, among all local replicas with the same backend.
-func (mgr *Manager) itemShare(of *localReplica) float64 {
-	mgr.mu.Lock()
-	defer mgr.mu.Unlock()
-	all := 0
-	for _, rep := range mgr.replicas {
-		if rep.sh != nil && rep.backend == of.backend {
-			all += rep.sh.Replica.Len()
-		}
-	}
-	if of.sh == nil || all == 0 {
-		return 1
-	}
-	return float64(of.sh.Replica.Len()) / float64(all)
 }

@@ -133,10 +133,13 @@ func addReplica(footprint *curve.Footprint, k *Keyspace, o *replica.Occupancy) {
 	footprint.Used += o.Used
 	footprint.Fixed += o.Fixed
 	switch {
-	case o.Disk > 0:
-		footprint.Resource = curve.Disk
-		footprint.Limit += o.Disk
-		footprint.Usable += o.Disk
+	case o.Capacity > 0:
+		footprint.Resource = curve.Servers
+		if o.Disk {
+			footprint.Resource = curve.Disk
+		}
+		footprint.Limit += o.Capacity
+		footprint.Usable += o.Capacity
 	case o.Values:
 		footprint.Resource, footprint.Limit, footprint.Usable = curve.Memory, k.Limit, k.Usable
 	}

@@ -69,6 +69,7 @@ type pressure struct {
 	ceiling  int64           // upper bound of the capacity of this queue, in bytes
 	waiting  atomic.Int64    // bytes not sent yet, or rejected by a durable backend
 	rejected atomic.Int64    // bytes rejected by any other backend
+	deleting atomic.Int64    // the part of the bytes that belongs to deletions
 	lost     atomic.Int64    // records that were dropped
 	failing  atomic.Int64    // servers that store nothing
 
@@ -116,6 +117,10 @@ func (p *pressure) Overloaded() bool { return p.exceeds(p.rejected.Load(), fullA
 
 // Full is Behind for callers that cannot wait, with a higher limit.
 func (p *pressure) Full() bool { return p.exceeds(p.waiting.Load(), fullAt) }
+
+// FullOfDeletions reports whether deletions alone make the queue Full. Those that can be made later should then not
+// be queued.
+func (p *pressure) FullOfDeletions() bool { return p.exceeds(p.deleting.Load(), fullAt) }
 
 // Overfull reports whether a write that has passed [Queue.Await] must be rejected all the same. Writes that pass it
 // together may fill the queue, so the limit is higher than that of Full.

@@ -68,6 +68,7 @@ type Entry struct {
 	Delete  bool
 	// Spare marks a record that a peer has: it is dropped if the backend rejects it.
 	Spare bool
+	Move  bool // see [kvadapter.Write]
 }
 
 type shard struct {
@@ -183,11 +184,17 @@ func (q *Queue) count(e *entry, rejected bool) {
 	e.rejected = rejected
 	q.bytes(e).Add(e.cost)
 	q.account.Add(e.cost)
+	if e.Delete {
+		q.deleting.Add(e.cost)
+	}
 }
 
 func (q *Queue) uncount(e *entry) {
 	q.bytes(e).Add(-e.cost)
 	q.account.Add(-e.cost)
+	if e.Delete {
+		q.deleting.Add(-e.cost)
+	}
 }
 
 // bytes returns the counter that includes the size of e.

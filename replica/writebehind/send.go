@@ -35,11 +35,12 @@ type serverQueue struct {
 	failing atomic.Pointer[error] // why the server rejects all retried records, or nil
 	wakeup  chan struct{}         // capacity 1
 
-	mu       sync.Mutex // taken under the lock of a shard
-	fresh    []*entry
-	rejected []*entry
-	urgent   bool // an entry has a waiter, or the queues have reached sendAt
-	running  bool
+	mu        sync.Mutex // taken under the lock of a shard
+	fresh     []*entry
+	deletions int // how many entries at the front of fresh are deletions
+	rejected  []*entry
+	urgent    bool // an entry has a waiter, or the queues have reached sendAt
+	running   bool
 
 	reading
 }
@@ -70,6 +71,10 @@ func (q *Queue) schedule(e *entry) {
 	if !e.listed {
 		e.listed = true
 		l.fresh = append(l.fresh, e)
+		if e.Delete { // deletions go first, as they make the room for the records
+			l.fresh[len(l.fresh)-1], l.fresh[l.deletions] = l.fresh[l.deletions], e
+			l.deletions++
+		}
 	}
 	urgent := !l.urgent && (len(e.waiters) > 0 || q.exceeds(q.waiting.Load(), sendAt))
 	l.urgent = l.urgent || urgent
@@ -103,7 +108,7 @@ func (q *Queue) serve(l *serverQueue) {
 		waits := !l.urgent && q.batcher != nil && len(fresh) < sendThreshold && now.Before(departure)
 		due := len(fresh) > 0 && !waits
 		if due {
-			l.fresh, l.urgent = nil, false
+			l.fresh, l.deletions, l.urgent = nil, 0, false
 		}
 		l.mu.Unlock()
 		if rejected == 0 {
@@ -221,7 +226,7 @@ func (q *Queue) begin(e *entry, again bool) (w kvadapter.Write, v attune.Version
 		return w, 0, false
 	}
 	e.sending = true
-	w, v = kvadapter.Write{Key: e.Key, Record: e.Record, Delete: e.Delete}, e.Version
+	w, v = kvadapter.Write{Key: e.Key, Record: e.Record, Delete: e.Delete, Move: e.Move}, e.Version
 	s.mu.Unlock()
 	if !again || q.durable || q.o.Needs(w.Key, w.Record.Stamp, len(w.Record.Value)) {
 		return w, v, true

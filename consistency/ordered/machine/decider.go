@@ -47,7 +47,7 @@ type Decider struct {
 	number   uint64         // the number of the newest entry
 	proposed int64          // the log clock when the newest entry was proposed
 	evicting int64          // bytes of evictions proposed and not applied
-	growing  int64          // bytes that unapplied writes add; counted only with the eviction policy None
+	growing  int64          // bytes that unapplied writes add; see reserve
 	dense    bool           // the last sweep found most entries expired or flushed
 	clean    int            // index entries that sweeps have scanned since they last found a dead one
 

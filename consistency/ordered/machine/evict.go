@@ -64,8 +64,12 @@ const maxEvictions = 256
 // evictToFit decides evictions until memory use, less pending evictions, is within the limit. All replicas hold the
 // same items, so this limits their memory too.
 func (d *Decider) evictToFit() {
-	if d.replica.Over() {
-		excess := d.replica.Excess() - d.evicting
+	var pending int64
+	if d.replica.Eviction() != replica.None {
+		pending = d.growing + d.batch.grown
+	}
+	if d.replica.OverWith(pending) {
+		excess := d.replica.Excess() + pending - d.evicting
 		d.evictUntil(attune.KeyHash{}, func() bool { return d.batch.evicted >= excess })
 	}
 }
@@ -87,18 +91,19 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 			misses++
 			continue
 		}
-		it := d.replica.Peek(victim.Key, false)
 		d.add(victim, -1)
-		d.batch.evicted += d.replica.Footprint(shortKey, it.Size)
+		d.batch.evicted += d.replica.FootprintOf(victim.Key.Hash)
 		left, misses = left-1, 0
 	}
 	return true
 }
 
 // reserve reports whether there is enough memory for the change of op, and if so counts its growth as pending. Only
-// the eviction policy None rejects a change, and only after expired and flushed items are removed.
+// the eviction policy None rejects a change, and only after expired and flushed items are removed. Otherwise the
+// growth matters only over cache servers, which evict by themselves unless the room is made along with the write.
 func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
-	if d.replica.Eviction() != replica.None {
+	evicts := d.replica.Eviction() != replica.None
+	if evicts && !d.replica.Managed() {
 		return true
 	}
 	b := &d.batch
@@ -107,7 +112,7 @@ func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 		flushing := d.floor != 0 // the replica does not offer the flushed items as victims yet
 		return flushing || d.replica.HasCapacity(op, ch, &old, d.growing+b.grown-d.evicting-b.evicted)
 	}
-	if !d.evictUntil(op.Key.Hash, hasCapacity) {
+	if !evicts && !d.evictUntil(op.Key.Hash, hasCapacity) {
 		return false
 	}
 	b.grown += d.replica.Growth(ch, &old)
@@ -116,6 +121,3 @@ func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 
 // entryCost is the approximate overhead of an item, in bytes.
 const entryCost = 76
-
-// shortKey stands for the length of a victim's key, which the Decider does not know.
-const shortKey = 12

@@ -22,17 +22,20 @@ type View struct {
 	Unserved     string `json:"unserved,omitempty"`
 	ReplaceAfter int64  `json:"replace_after,omitempty"`
 
-	Items         int64    `json:"items"`
-	MemoryUsed    int64    `json:"memory_used"` // bytes
-	MemoryWarning string   `json:"memory_warning,omitempty"`
-	MemoryLimit   int64    `json:"memory_limit"` // bytes; 0 means no limit
-	Buffers       []Buffer `json:"buffers"`
-	Evicted       uint64   `json:"evicted"`
-	Backend       string   `json:"backend"`
-	BackendStats  []Stat   `json:"backend_stats"`
-	Stores        []Store  `json:"stores"` // servers of the backend
-	Repairs       *Repairs `json:"repairs,omitempty"`
-	Disks         []Disk   `json:"disks"`
+	Items           int64    `json:"items"`
+	MemoryUsed      int64    `json:"memory_used"` // bytes
+	MemoryWarning   string   `json:"memory_warning,omitempty"`
+	MemoryLimit     int64    `json:"memory_limit"`     // bytes; 0 means no limit
+	BackendUsed     int64    `json:"backend_used"`     // bytes that the items take in a backend with a capacity
+	BackendCapacity int64    `json:"backend_capacity"` // bytes at which items are evicted; 0 means no limit
+	FillPending     bool     `json:"fill_pending"`     // the servers of the backend lack values, or are being checked
+	Buffers         []Buffer `json:"buffers"`
+	Evicted         uint64   `json:"evicted"`
+	Backend         string   `json:"backend"`
+	BackendStats    []Stat   `json:"backend_stats"`
+	Stores          []Store  `json:"stores"` // servers of the backend
+	Repairs         *Repairs `json:"repairs,omitempty"`
+	Disks           []Disk   `json:"disks"`
 
 	SampledAt []int64             `json:"sampled_at"` // unix milliseconds, oldest first
 	Samples   map[string][]Figure `json:"samples"`    // see figureNames; null is None

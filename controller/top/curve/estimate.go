@@ -80,8 +80,8 @@ func estimate(s *simulation, footprints []Footprint, now int64) Estimate {
 	for _, r := range footprints {
 		c.Limit = min(c.Limit, r.Limit)
 	}
-	if footprints[0].Resource == Disk {
-		c.Resource = Disk
+	if footprints[0].Resource != "" {
+		c.Resource = footprints[0].Resource
 	}
 	switch {
 	case footprints[0].Resource == "":

@@ -7,8 +7,9 @@ type Resource string
 
 // The resources.
 const (
-	Memory Resource = "memory"
-	Disk   Resource = "disk"
+	Memory  Resource = "memory"
+	Disk    Resource = "disk"
+	Servers Resource = "backend memory" // of memcached or Valkey
 )
 
 // Footprint describes the replicas of a keyspace on one controller. Its sizes are sums over those replicas, in bytes.

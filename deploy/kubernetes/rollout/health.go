@@ -20,7 +20,7 @@ func (s *State) missingMember(except string) string {
 		switch {
 		case p.Problem != "":
 			return fmt.Sprintf("waiting for %s: %s", p.Name, p.Problem)
-		case p.View.Repairs.FillFrom != "":
+		case p.View.Repairs.FillFrom != "", p.View.FillPending && p.View.Repairs.FillBlocked == "":
 			return fmt.Sprintf("waiting for the backfill of %s", p.Name)
 		// Do not wait for an outdated pod: replacing it may be what unblocks the backfill.
 		case p.View.Repairs.FillBlocked != "" && !p.Outdated:

@@ -82,7 +82,7 @@ func observePod(ctx context.Context, a admin, revision string) Pod {
 		return p
 	}
 	var config struct{ Loaded struct{ Error string } }
-	err := a.get(ctx, "/api/node", &p.View)
+	err := a.get(ctx, "/api/node?check=1", &p.View)
 	if err == nil {
 		err = a.get(ctx, "/config", &config)
 	}

@@ -46,6 +46,7 @@ type View struct {
 	Ordered     struct{ Role string }
 	MemoryUsed  int64 `json:"memory_used"`
 	MemoryLimit int64 `json:"memory_limit"`
+	FillPending bool  `json:"fill_pending"`
 	Repairs     struct {
 		FillFrom    string `json:"fill_from"`
 		FillBlocked string `json:"fill_blocked"`

@@ -280,7 +280,7 @@ func (l *Local) incomplete(filled map[string]bool) error {
 		}
 		if from := stats["fill_from"]; from != "" && !filled[n.Name] {
 			waiting, err := strconv.Atoi(stats["store_waiting_bytes"])
-			if err != nil || from != "-" || waiting > maxQueued {
+			if err != nil || from != "-" || stats["fill_pending"] != "" || waiting > maxQueued {
 				return fmt.Errorf("the backend of %s is not filled yet: from %s, %s bytes are queued for it", n.Name, from, stats["store_waiting_bytes"])
 			}
 			if why := stats["fill_blocked"]; why != "" {
@@ -390,7 +390,7 @@ func (b *injector) clock(ctx context.Context) error {
 }
 
 // lossNoticedAfter is how long a controller may still report its backend as filled after the backend has lost
-// its items: the controller counts them every 2 s. The next fault must not begin before the backfill, or a
+// its items: the controller checks it every second. The next fault must not begin before the backfill, or a
 // controller that is cut off would miss items that still exist.
 const lossNoticedAfter = 2500 * time.Millisecond
 

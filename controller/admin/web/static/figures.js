@@ -67,13 +67,17 @@ function tile(id, title, value, detail, kind) {
   return element("div", { id: `figure-${id}` }, element("dt", {}, title), element("dd", { class: kind }, value), element("dd", { class: "note" }, detail));
 }
 
-// memoryTile shows the fullest controller, as it is the first to evict.
+// memoryTile shows the limit that is nearest to being reached, as it is the first to evict.
 function memoryTile(views) {
-  const filled = (v) => v.memory_used / (v.memory_limit || Infinity);
-  const fullest = views.reduce((a, b) => ((filled(b) - filled(a) || b.memory_used - a.memory_used) > 0 ? b : a));
+  const limits = views.flatMap((v) => [
+    { name: v.name, used: v.memory_used, limit: v.memory_limit, where: "" },
+    ...(v.backend_capacity ? [{ name: v.name, used: v.backend_used, limit: v.backend_capacity, where: " in the backend" }] : []),
+  ]);
+  const filled = (l) => l.used / (l.limit || Infinity);
+  const fullest = limits.reduce((a, b) => ((filled(b) - filled(a) || b.used - a.used) > 0 ? b : a));
   const at = views.length > 1 ? ` at ${fullest.name}` : "";
-  if (!fullest.memory_limit) return tile("memory", "Memory", bytes(fullest.memory_used), `no limit${at}`);
-  return tile("memory", "Memory", [share(filled(fullest)), bar(filled(fullest))], `of ${bytes(fullest.memory_limit)}${at}`);
+  if (!fullest.limit) return tile("memory", "Memory", bytes(fullest.used), `no limit${at}`);
+  return tile("memory", "Memory", [share(filled(fullest)), bar(filled(fullest))], `of ${bytes(fullest.limit)}${fullest.where}${at}`);
 }
 
 export function drawFigures(cluster, hops) {

@@ -89,7 +89,7 @@ function drawMemory(report) {
   const name = (k) => (k.keyspace === null ? "whole cluster" : keyspace(k.keyspace));
   update("curve", element("p", { class: "lead" }, all.length > 1 && drawn !== all[0] && [name(drawn), " – "], sentence(drawn.curve.summary)),
     drawn.curve.points.length > 0 && [
-      element("p", { class: "note" }, `Gets that miss, by ${drawn.curve.resource === "disk" ? "size on disk" : "memory limit"} of each controller; estimated for eviction = ${drawn.curve.policy}.`), curveChart(drawn.curve)]);
+      element("p", { class: "note" }, `Gets that miss, by ${drawn.curve.resource === "disk" ? "size on disk" : `${drawn.curve.resource} limit`} of each controller; estimated for eviction = ${drawn.curve.policy}.`), curveChart(drawn.curve)]);
   drawMisses(drawn.misses);
   const choice = (k) => element("button", { type: "button", class: "choice", "data-keyspace": k.keyspace ?? undefined, "aria-pressed": k === drawn }, name(k));
   const missesAt = ([factor, head]) => numbers(head, (k) => percent(k.curve.points.find((p) => p.factor === factor)?.miss_ratio));

@@ -1,0 +1,70 @@
+package ordered
+
+import (
+	"context"
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// trimEvery is how often a follower checks whether its cache servers are too small for the items.
+	trimEvery = 20 * time.Millisecond
+	// trimBatch is how many evictions it requests at a time.
+	trimBatch = 1024
+)
+
+// keepFilled runs the backfill of an external backend until the engine is closed.
+func (e *Engine) keepFilled() {
+	if !e.replica.Managed() {
+		e.backfiller.Run(e.ctx)
+		return
+	}
+	select {
+	case <-e.ready:
+	case <-e.ctx.Done():
+		return
+	}
+	e.tasks.Go(e.trim)
+	allLive := func() bool { return len(e.peers())+1 >= len(e.Status().Members) }
+	e.backfiller.Refill(e.ctx, allLive, func(_ context.Context, removals []attune.Change) {
+		_ = e.removeAll(time.Now().Add(purgeTimeout), removals) // the next round repeats what has failed
+	})
+}
+
+// trim requests evictions while this replica exceeds the capacity of its cache servers, until the engine is closed. The
+// leader evicts by its own servers, which may be larger, and a leader of release 5a419e6 leaves eviction to the servers.
+func (e *Engine) trim() {
+	tick := time.NewTicker(trimEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-e.ctx.Done():
+			return
+		}
+		for e.replica.ServersExcess() > 0 && e.Status().Role != "leader" {
+			victims := e.victims()
+			if len(victims) == 0 || e.removeAll(time.Now().Add(purgeTimeout), victims) != nil {
+				break
+			}
+		}
+	}
+}
+
+// victims selects items for this replica's part of the excess. The other members may be evicting, too.
+func (e *Engine) victims() (removals []attune.Change) {
+	selected := make(map[attune.KeyHash]bool)
+	eligible := func(h attune.KeyHash) bool { return !selected[h] }
+	excess := e.replica.ServersExcess() / int64(max(e.Status().Voters, 1))
+	for excess >= 0 && len(removals) < trimBatch {
+		victim, ok := e.replica.VictimAmong(attune.KeyHash{}, eligible)
+		if !ok || selected[victim.Key.Hash] {
+			break
+		}
+		selected[victim.Key.Hash] = true
+		removals = append(removals, victim)
+		excess -= e.replica.FootprintOf(victim.Key.Hash)
+	}
+	return removals
+}

@@ -1,0 +1,319 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+const (
+	// pollEvery is how often the servers are asked for their statistics, and for a sample of sampleRecords records.
+	// Their values are sampleBytes at most, as a proxy must send them.
+	pollEvery     = time.Second
+	sampleRecords = 32
+	sampleBytes   = 256 << 10
+	// The pause after an audit is auditShare times its duration, unless a server is reset.
+	auditShare = 10
+	// Servers count as too small if lossyAudits audits in a row find losses, even if they report no evictions. One
+	// restart behind a proxy may show in two audits.
+	lossyAudits = 3
+	// Before records are moved, evictions get moveDelay to make room, and so do queued writes to arrive.
+	moveDelay = 10 * time.Second
+)
+
+// ErrUnlisted wraps the error of servers that cannot list their keys, while the index lacks the keys of some items.
+// The records of these items are not checked. Waiting does not help.
+var ErrUnlisted = errors.New("items of an earlier run cannot be checked")
+
+// auditor finds the records that cache servers have lost. It polls the servers for signs of a loss, and then makes an
+// audit: it probes for all records. A [Refill] deals with those that are missing.
+type auditor struct {
+	r   *Replica
+	log *zap.Logger
+
+	lostBytes atomic.Int64 // the cost of the records that were stored, and found missing, in this audit
+	restored  atomic.Bool  // values were restored since the last audit began; they may have displaced others
+	dropped   atomic.Bool  // a write has failed since the last poll
+	refused   atomic.Bool  // a server has refused a write for lack of memory since the last poll
+	running   atomic.Bool  // an audit is in progress
+	wakeup    chan struct{}
+
+	mu       sync.Mutex // guards the rest
+	seen     signs      // at the last poll
+	next     reasons    // for the next audit
+	current  reasons    // for the audit in progress
+	lossy    int        // how many audits in a row have found losses
+	down     error      // why the last poll has failed
+	unlisted error      // why the last listing has failed
+}
+
+// signs are counters that grow when records may have been lost.
+type signs struct{ resets, evictions, queueLost, gone int64 }
+
+// reasons are why an audit is made.
+type reasons struct {
+	reset   bool // a server has lost everything, or has other keys now; the audit begins at once
+	missing bool // some records are missing
+	dropped bool // some records have never reached their server
+	evicted bool // a server has evicted items, though perhaps only those of others
+	routine bool // nothing is known to be missing
+}
+
+// certain reports whether the servers are known to be incomplete.
+func (why reasons) certain() bool { return why.reset || why.missing || why.dropped }
+
+func (a *auditor) init(r *Replica, log *zap.Logger) {
+	m := r.servers.Measured()
+	a.r, a.log, a.wakeup = r, log, make(chan struct{}, 1)
+	a.seen = signs{resets: m.Resets, evictions: m.Evictions}
+}
+
+// CheckServers looks for signs that cache servers have lost records, so that [Replica.Completeness] is up to date.
+// It uses statistics that are at most maxAge old. Over other backends it does nothing.
+func (r *Replica) CheckServers(ctx context.Context, maxAge time.Duration) {
+	if r.servers != nil {
+		r.auditor.poll(ctx, maxAge)
+	}
+}
+
+// watch polls until ctx ends.
+func (a *auditor) watch(ctx context.Context) {
+	for ; ctx.Err() == nil; sleep(ctx, pollEvery) {
+		a.poll(ctx, pollEvery/2)
+	}
+}
+
+func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
+	r := a.r
+	m, down := r.servers.Measure(ctx, maxAge)
+	probed, missing := a.sample(ctx)
+	if ctx.Err() != nil {
+		return
+	}
+	r.bound.measured(m)
+	if a.refused.Swap(false) {
+		a.lowerBound(r.queue.Bytes())
+	}
+	gone := r.Stats().Gone
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	// Polls may overlap, and end in any order.
+	now := signs{max(m.Resets, a.seen.resets), max(m.Evictions, a.seen.evictions), r.queue.Lost(), max(gone, a.seen.gone)}
+	evicted := now.evictions > a.seen.evictions
+	news := missing > 0 && !a.current.certain()
+	emptiedBehindProxy := news && 4*missing >= probed && a.lossy == 0 && m.Capacity == 0
+	if now.resets > a.seen.resets || emptiedBehindProxy {
+		a.next.reset = true
+	}
+	if news || (evicted && a.restored.Load()) {
+		a.next.missing = true
+	}
+	if a.dropped.Swap(false) || now.queueLost > a.seen.queueLost {
+		a.next.dropped = true
+	}
+	a.next.evicted = a.next.evicted || evicted
+	a.next.routine = a.next.routine || now.gone > a.seen.gone
+	a.seen, a.down = now, down
+	wake(a.wakeup)
+}
+
+// sample probes for some random records that the servers should have.
+func (a *auditor) sample(ctx context.Context) (probed, missing int) {
+	r := a.r
+	var keys []attune.Key
+	first, size := rand.IntN(segments), 0
+	for i := 0; i < segments && len(keys) < sampleRecords && size < sampleBytes; i++ {
+		s := &r.segs[(first+i)%segments]
+		s.mu.Lock()
+		if s.n > 0 {
+			if e := s.at(rand.Uint32N(s.n)); e.hasHandle() {
+				keys = append(keys, attune.Key{Text: bytes.Clone(r.keyOf(e)), Hash: e.hash})
+				size += e.size()
+			}
+		}
+		s.mu.Unlock()
+	}
+	recs := r.expected(keys)
+	for i, err := range r.probe(ctx, recs) {
+		if errors.Is(err, kvadapter.ErrNotFound) {
+			r.withEntry(&recs[i], func(*segment, *entry, uint32) { missing++ })
+		}
+	}
+	return len(recs), missing
+}
+
+// requestListing asks for an audit because the index lacks the keys of some items. If the servers could not list
+// their keys the last time, it returns why.
+func (a *auditor) requestListing() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.next.routine = true
+	wake(a.wakeup)
+	return a.unlisted
+}
+
+// run makes audits until ctx ends.
+func (a *auditor) run(ctx context.Context) {
+	// The records are where this list of servers, or a later one, has put them.
+	release := a.r.servers.Pin()
+	defer func() { release() }()
+	var pauseEnd time.Time
+	for {
+		select {
+		case <-a.wakeup:
+		case <-ctx.Done():
+			return
+		}
+		if !a.begin(time.Now().Before(pauseEnd)) {
+			continue
+		}
+		needless := a.r.servers.Pin()
+		err := a.prepareMove(ctx)
+		began := time.Now()
+		if err == nil {
+			err = a.audit(ctx)
+		}
+		if err == nil {
+			release, needless = needless, release
+		}
+		needless()
+		pauseEnd = time.Now().Add(max(auditShare*time.Since(began), pollEvery/2))
+		a.end(ctx, err)
+	}
+}
+
+// begin reports whether an audit is due, and takes the reasons for it.
+func (a *auditor) begin(pausing bool) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	// A server that is down fails every audit. Only what the others have evicted is worth one.
+	useful := a.next.evicted || (a.down == nil && a.next != reasons{})
+	if !a.next.reset && (pausing || !useful) {
+		return false
+	}
+	a.current, a.next = a.next, reasons{}
+	a.restored.Store(false)
+	a.lostBytes.Store(0)
+	a.running.Store(true)
+	return true
+}
+
+// end draws the conclusions from an audit.
+func (a *auditor) end(ctx context.Context, failed error) {
+	lost := a.lostBytes.Load()
+	if lost > 0 {
+		a.poll(ctx, 0) // the cause may have come during the audit
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	why, since := a.current, a.next
+	a.current = reasons{}
+	a.next.dropped = since.dropped || failed != nil
+	a.next.routine = since.routine || lost > 0
+	explained := why.reset || since.reset || why.dropped || since.dropped
+	a.lossy++
+	switch {
+	case lost == 0:
+		a.lossy = 0
+	case explained:
+		a.lossy = 1
+	case why.evicted || since.evicted || a.lossy >= lossyAudits:
+		a.lowerBound(lost)
+	}
+	a.r.gaps.audited(why.reset)
+	a.running.Store(false)
+}
+
+// lowerBound makes the replica evict, because the servers had no room for lost bytes.
+func (a *auditor) lowerBound(lost int64) {
+	r := a.r
+	if r.cleaner.makesRoom() {
+		return
+	}
+	r.cleaner.sweepIfOrphans()
+	if r.Eviction() == None { // a lower bound would only reject writes
+		a.log.Warn("the servers of the backend have no room for items that must not be evicted; give them more memory", zap.Int64("lost_bytes", lost))
+		return
+	}
+	wasLowered := r.bound.bytes.Load() != r.bound.most.Load()
+	r.bound.lower(r.backendUsage.Load(), lost)
+	if !wasLowered {
+		a.log.Info("the servers of the backend hold less than expected; evicting earlier for a while",
+			zap.Int64("lost_bytes", lost), zap.Int64("capacity_bytes", r.bound.bytes.Load()))
+	}
+}
+
+// prepareMove waits, after a change of the list of servers, until the items fit into the new servers, and no write is
+// on its way to a former one.
+func (a *auditor) prepareMove(ctx context.Context) error {
+	r := a.r
+	if !r.servers.Measured().Moving {
+		return nil
+	}
+	overfull := func() bool { return r.ServersExcess() > r.capacity()/boundMargin && r.Eviction() != None }
+	for began := time.Now(); overfull() && time.Since(began) < moveDelay && ctx.Err() == nil; {
+		sleep(ctx, pollEvery/10)
+	}
+	ctx, cancel := context.WithTimeout(ctx, moveDelay)
+	defer cancel()
+	return r.queue.Drain(ctx)
+}
+
+// audit verifies all records. It returns the first error of a probe or a move.
+func (a *auditor) audit(ctx context.Context) error {
+	v := verifier{r: a.r, ctx: ctx}
+	var unlisted error
+	if a.r.indexKeys(ctx, v.add) {
+		unlisted = a.auditByListing(ctx, &v)
+	}
+	v.flush()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.unlisted = unlisted
+	return v.failed
+}
+
+// auditByListing verifies the records whose keys the index lacks. Errors: ErrUnlisted.
+func (a *auditor) auditByListing(ctx context.Context, v *verifier) error {
+	r := a.r
+	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if e.record == recordKeyless {
+			e.record = recordUnknown
+		}
+	})
+	before := r.withoutValues.Load()
+	err := r.servers.Keys(ctx, func(text []byte) bool {
+		h := r.Hash(text)
+		s := r.segment(h)
+		s.mu.Lock()
+		e := r.lookup(s, h)
+		wanted := e != nil && e.record == recordUnknown
+		s.mu.Unlock()
+		return !wanted || v.add(attune.Key{Text: bytes.Clone(text), Hash: h})
+	})
+	v.flush()
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrUnlisted, err)
+	}
+	if v.failed != nil {
+		return nil
+	}
+	r.walkAll(func(s *segment, e *entry, _ uint32) {
+		absent := e.record == recordUnknown && r.needsRecord(e) && r.queue.Value(e.hash, s.storedOf(e)) == nil
+		if absent && r.withoutValues.Load() == before { // the listing may have passed the key of a later item
+			r.markLost(e)
+		}
+	})
+	return nil
+}

@@ -1,0 +1,89 @@
+package replica
+
+import "github.com/attunekv/attune/kvadapter"
+
+// Over a [kvadapter.Bounded] or [kvadapter.Managed] backend a replica has two limits: memory for the index, and the
+// capacity of the backend for keys and values. Eviction follows the tighter limit: the one of which the larger
+// fraction is used.
+
+// diskCost is the [kvadapter.Cost] of a Bounded backend.
+func diskCost(key, value int) int64 { return kvadapter.DiskOverhead + int64(key) + int64(value) }
+
+// countBytes adds (1) or subtracts (-1) the key and the value of e in the totals.
+func (x *index) countBytes(s *segment, e *entry, by int64) {
+	s.bytes += by * e.bytes()
+	if x.cost != nil && !e.bare() { // other backends avoid this counter, which all cores would write
+		x.backendUsage.Add(by * x.cost(e.keyLen(), e.size()))
+	}
+}
+
+// SetShare sets the fraction of the backend's capacity that this replica may use. The initial share is 1.
+func (r *Replica) SetShare(share float64) {
+	switch {
+	case r.disk != nil:
+		r.disk.SetShare(share)
+	case r.servers != nil:
+		r.bound.setShare(share)
+	}
+}
+
+// capacity returns the limit of backendUsage, in bytes; 0 means no limit.
+func (r *Replica) capacity() int64 {
+	if r.disk != nil {
+		return r.disk.Capacity()
+	}
+	capacity := r.bound.bytes.Load()
+	// The index of a release that left eviction to the servers names far more items than they hold. Evicting by the
+	// policy would remove cached items along with the others, so the first Refill removes those others first.
+	unchecked := !r.gaps.searched.Load() && r.withoutValues.Load() > 0
+	if unchecked && r.backendUsage.Load() > capacity+capacity/16 {
+		return 0
+	}
+	return capacity
+}
+
+// tighterCapacity returns the capacity of the backend if that is the tighter limit now, and 0 otherwise.
+func (r *Replica) tighterCapacity() int64 {
+	if r.cost == nil {
+		return 0
+	}
+	capacity, memory := r.capacity(), r.limit.Load()
+	if memory == 0 || float64(r.backendUsage.Load())*float64(memory) > float64(r.Usage())*float64(capacity) {
+		return capacity
+	}
+	return 0
+}
+
+// tighterLimit returns the tighter limit, in bytes; 0 means no limit.
+func (r *Replica) tighterLimit() int64 {
+	if capacity := r.tighterCapacity(); capacity > 0 {
+		return capacity
+	}
+	return r.limit.Load()
+}
+
+// fill returns the bytes that count against the tighter limit, and that limit.
+func (r *Replica) fill() (usage, limit int64) {
+	if capacity := r.tighterCapacity(); capacity > 0 {
+		return r.backendUsage.Load(), capacity
+	}
+	return r.Usage(), r.limit.Load()
+}
+
+// ServersExcess returns by how many bytes the items exceed the capacity of cache servers, if that is the tighter
+// limit. Otherwise it returns 0.
+func (r *Replica) ServersExcess() int64 {
+	capacity := r.tighterCapacity()
+	if r.servers == nil || capacity == 0 {
+		return 0
+	}
+	return max(r.backendUsage.Load()-capacity, 0)
+}
+
+// roundBytes is how many bytes are added in a round of [use], as [Replica.Footprint] counts them now.
+func (r *Replica) roundBytes() int64 {
+	if capacity := r.tighterCapacity(); capacity > 0 {
+		return capacity / roundsPerLimit
+	}
+	return r.use.round.Load()
+}

@@ -1,0 +1,156 @@
+package replica
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// Cache servers find a record by the text of its key. So the index keeps that text for as long as the servers, or
+// their queue, have the record: it can then delete, probe and list records without a listing of the servers. The
+// text is a record without a value in an embedded backend, and entry.record is its handle. An item without a text
+// has one of these states in place of a handle.
+const (
+	// recordUnknown is the state of an item that came with an index, from a peer or from the disk.
+	recordUnknown kvadapter.Handle = iota
+	// recordKeyless means that the servers have the record, and the memory limit had no room for the text.
+	recordKeyless
+	// recordLost means that the servers lack the record.
+	recordLost
+	// recordSought means that the record was lost already when the current round of a [Refill] began.
+	recordSought
+)
+
+// hasHandle reports whether e has the text of its key, and not a state.
+func (e *entry) hasHandle() bool { return e.record >= kvadapter.FirstHandle }
+
+// lost reports whether the servers are known to lack the record of e.
+func (e *entry) lost() bool { return e.record == recordLost || e.record == recordSought }
+
+// needsListing reports whether the servers may have a record of e under a key that the index lacks.
+func (e *entry) needsListing() bool { return !e.hasHandle() && !e.lost() }
+
+// keyMemory is about the memory that the text of a key takes, in bytes, by its length.
+func keyMemory(length int) int64 { return max(int64(length)+recordOverhead, 40) }
+
+// keyOf returns the text of the key of e, which is valid while the segment is locked, or nil.
+func (x *index) keyOf(e *entry) []byte {
+	if !x.isHandle(e.record) {
+		return nil
+	}
+	text, _ := x.records.Head(e.record)
+	return text
+}
+
+// withText returns key, the key of e, with its text if either has one. It is valid while the segment is locked.
+func (x *index) withText(key attune.Key, e *entry) attune.Key {
+	if key.Text == nil {
+		key.Text = x.keyOf(e)
+	}
+	return key
+}
+
+// setState replaces the text of e, if it has one, by a state.
+func (x *index) setState(e *entry, state kvadapter.Handle) {
+	x.release(&e.record)
+	e.record = state
+}
+
+// keepKey notes that the servers or their queue have the record of e.
+func (r *Replica) keepKey(e *entry, key attune.Key) {
+	if r.servers == nil || e.hasHandle() {
+		return
+	}
+	e.record = 0
+	if err := r.records.Write(&e.record, key, kvadapter.Record{}); err != nil {
+		e.record = recordKeyless
+	}
+}
+
+// learnKey is keepKey for the item at position i, which was in the index before. It evicts nothing to make room for
+// the text, so that the full index of a release without texts opens whole.
+func (r *Replica) learnKey(s *segment, e *entry, i uint32, key attune.Key) {
+	if e.keyLen() == 0 { // until now it was known by its hash only
+		s.beforeChange(i)
+		r.countBytes(s, e, -1)
+		e.meta |= uint64(len(key.Text)&0xff) << keyShift
+		r.countBytes(s, e, 1)
+	}
+	if r.servers == nil || e.hasHandle() {
+		return
+	}
+	if limit := r.limit.Load(); limit > 0 && r.Usage()+2*keyMemory(maxKey) > limit {
+		e.record = recordKeyless
+		return
+	}
+	r.keepKey(e, key)
+}
+
+// needsRecord reports whether the backend should have a record of e.
+func (r *Replica) needsRecord(e *entry) bool {
+	return !e.bare() && e.version > r.Floor() && !r.renewer.forgotten(e)
+}
+
+// indexKeys calls fn, with no lock held, for the keys that the index has, until fn returns false. fn may keep the
+// key. A key may be listed twice. unlisted reports that fn wants more keys, and that the servers may have some.
+func (r *Replica) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unlisted bool) {
+	var keys []attune.Key
+	collect := func(_ *segment, e *entry, _ uint32) {
+		switch {
+		case !r.needsRecord(e):
+		case e.hasHandle():
+			keys = append(keys, attune.Key{Text: bytes.Clone(r.keyOf(e)), Hash: e.hash})
+		case e.needsListing():
+			unlisted = true
+		}
+	}
+	for p := new(pass); p.segment < segments && ctx.Err() == nil; keys = keys[:0] {
+		r.walk(p, walkChunk, collect)
+		for _, key := range keys {
+			if !fn(key) {
+				return false
+			}
+		}
+	}
+	return unlisted
+}
+
+// hasAllKeys reports whether the index has the key of every item whose record the servers may have.
+func (r *Replica) hasAllKeys() bool {
+	all := true
+	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if e.needsListing() && r.needsRecord(e) {
+			all = false
+		}
+	})
+	return all
+}
+
+// KeysOf is [Replica.Keys] for a caller that needs only the keys with these hashes. It may list others, too.
+// Without hashes it lists all.
+func (r *Replica) KeysOf(ctx context.Context, hashes []attune.KeyHash, fn func(text []byte) bool) error {
+	if len(hashes) == 0 {
+		return r.Keys(ctx, fn)
+	}
+	var text []byte
+	for _, h := range hashes {
+		s := r.segment(h)
+		s.mu.Lock()
+		text = text[:0]
+		unlisted := false
+		if e := r.lookup(s, h); e != nil && r.needsRecord(e) {
+			text = append(text, r.keyOf(e)...)
+			unlisted = e.needsListing()
+		}
+		s.mu.Unlock()
+		if unlisted {
+			return r.Keys(ctx, fn)
+		}
+		if len(text) > 0 && !fn(text) {
+			break
+		}
+	}
+	return nil
+}

@@ -1,0 +1,194 @@
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+)
+
+const (
+	// MaxWanted is the largest number of items that a Refill asks for by their hashes.
+	MaxWanted = 4096
+	// The pause after a round that has failed doubles from pollEvery to maxRefillPause.
+	maxRefillPause = 16 * time.Second
+)
+
+// gaps is the state of the items whose records cache servers lack, or may lack.
+type gaps struct {
+	lost     atomic.Int64 // counts the items that were marked as lost
+	closed   atomic.Int64 // the result of opened when the last complete round began
+	searched atomic.Bool  // a round has got as far as it can
+	hurry    atomic.Bool  // a server was reset: the next round begins without a pause
+	wakeup   chan struct{}
+
+	mu      sync.Mutex
+	blocked error // guarded by mu: why the last round has failed
+}
+
+// opened counts the gaps since Open.
+func (r *Replica) opened() int64 { return r.gaps.lost.Load() + r.withoutValues.Load() }
+
+// audited starts a round after an audit.
+func (g *gaps) audited(reset bool) {
+	if reset {
+		g.hurry.Store(true)
+	}
+	wake(g.wakeup)
+}
+
+// Completeness reports whether cache servers have the records of all items, as far as the replica knows. If not,
+// blocked may say why that does not change; it may wrap [ErrUnlisted]. Other backends count as complete.
+func (r *Replica) Completeness() (complete bool, blocked error) {
+	if r.servers == nil {
+		return true, nil
+	}
+	a := &r.auditor
+	a.mu.Lock()
+	auditDue, down := a.next.certain() || a.current.certain(), a.down
+	a.mu.Unlock()
+	r.gaps.mu.Lock()
+	defer r.gaps.mu.Unlock()
+	blocked = cmp.Or(down, r.gaps.blocked)
+	return down == nil && !auditDue && r.gaps.closed.Load() == r.opened(), blocked
+}
+
+// Refill keeps the index true over cache servers. It has the values that the servers lack fetched from peers, and the
+// items evicted whose values no peer has. Like a [Purge], it only proposes removals to the engine.
+type Refill struct {
+	Replica *Replica
+	// Fetch asks peers for values until [Replica.Wanted] reports that none is missing. It returns nil only then, or
+	// if all peers that may have values have sent theirs. It is nil if there are no peers.
+	Fetch func(ctx context.Context) error
+	// Remove is as for a Purge.
+	Remove func(ctx context.Context, removals []attune.Change)
+}
+
+// errListingDue ends a round that must wait for an audit.
+var errListingDue = errors.New("the servers must list their keys first")
+
+// Run makes rounds while values are missing, until ctx ends. Call it once the replica has its initial index. It returns
+// at once unless the replica is [Replica.Managed].
+func (f *Refill) Run(ctx context.Context) {
+	r, g := f.Replica, &f.Replica.gaps
+	var pause time.Duration
+	var pauseEnd time.Time
+	for ; r.Managed() && ctx.Err() == nil; g.await(ctx) {
+		if g.hurry.Swap(false) {
+			pause, pauseEnd = 0, time.Time{}
+		}
+		opened, began := r.opened(), time.Now()
+		if opened == g.closed.Load() && pause == 0 {
+			g.searched.Store(true)
+			continue
+		}
+		if r.auditor.running.Load() || began.Before(pauseEnd) {
+			continue
+		}
+		err := f.round(ctx)
+		if errors.Is(err, errListingDue) || ctx.Err() != nil {
+			continue
+		}
+		g.endRound(opened, err, r.auditor.log)
+		pause = min(max(2*pause, pollEvery), maxRefillPause)
+		if err == nil {
+			pause = 0
+		}
+		pauseEnd = time.Now().Add(max(pause, min(time.Since(began), maxRefillPause)))
+	}
+}
+
+func (g *gaps) await(ctx context.Context) {
+	select {
+	case <-g.wakeup:
+	case <-time.After(pollEvery):
+	case <-ctx.Done():
+	}
+}
+
+// endRound records the result of a round. opened is the number of gaps at its beginning.
+func (g *gaps) endRound(opened int64, err error, log *zap.Logger) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case err != nil && g.blocked == nil:
+		log.Warn("the backfill is blocked: values that the backend loses are fetched only when they are read", zap.Error(err))
+	case err == nil && g.blocked != nil:
+		log.Info("the backfill is not blocked any more")
+	}
+	g.blocked = err
+	g.searched.Store(true)
+	if err == nil || errors.Is(err, ErrUnlisted) {
+		g.closed.Store(opened)
+	}
+}
+
+// round asks the peers for all missing values, and evicts the items that were lost before and still are.
+func (f *Refill) round(ctx context.Context) (failed error) {
+	r := f.Replica
+	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if e.lost() {
+			e.record = recordSought
+		}
+	})
+	if f.Fetch != nil {
+		failed = f.Fetch(ctx)
+	}
+	if failed == nil {
+		f.evictSought(ctx)
+	}
+	unknown, sought := false, false
+	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if !e.hasHandle() && r.needsRecord(e) {
+			unknown = unknown || e.record == recordUnknown
+			sought = sought || e.record == recordSought
+		}
+	})
+	var listing error
+	if unknown {
+		listing = cmp.Or(r.auditor.requestListing(), errListingDue)
+	}
+	if sought {
+		return cmp.Or(failed, errors.New("items whose values are lost could not be evicted"))
+	}
+	return listing
+}
+
+func (f *Refill) evictSought(ctx context.Context) {
+	var removals []attune.Change
+	for p := new(pass); p.segment < segments && ctx.Err() == nil; {
+		f.Replica.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
+			if e.record == recordSought {
+				removals = append(removals, removal(e.hash, e.version))
+			}
+		})
+		if len(removals) >= purgeBatch || (len(removals) > 0 && p.segment == segments) {
+			f.Remove(ctx, removals)
+			removals = nil
+		}
+	}
+}
+
+// Wanted returns the number of items whose records cache servers lack or may lack, and their hashes if there are at
+// most [MaxWanted]. It scans the whole index.
+func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
+	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if (e.record != recordUnknown && !e.lost()) || !r.needsRecord(e) {
+			return
+		}
+		n++
+		if n <= MaxWanted {
+			hashes = append(hashes, e.hash)
+		}
+	})
+	if n > MaxWanted {
+		return n, nil
+	}
+	return n, hashes
+}
