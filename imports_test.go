@@ -107,6 +107,7 @@ var allowed = map[string][]string{
 	"internal/tools/history/broken": {"internal/tools/history"},
 	"internal/tools/testbed":        {},
 	"internal/tests/simnet":         {"cluster"}, // for tests only
+	"internal/tests/simcache":       {"internal/tests/simnet"},
 	"internal/tests/sim":            {},
 	"internal/tests/sim/overlay":    {},
 	"internal/tools/verify":         {"internal/tools/history", "internal/tools/history/broken", "internal/tools/testbed"},

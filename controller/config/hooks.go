@@ -16,7 +16,7 @@ type Hooks struct {
 	SocketCalls int
 	// Wrap, if set, replaces each engine.
 	Wrap func(consistency.Engine) consistency.Engine
-	// Net, if set, replaces the network for all listeners and for the connections to peers.
+	// Net, if set, replaces the network for all listeners, and for the connections to peers and memcached servers.
 	Net cluster.Network
 	// HoldTimeout is how long a cutover may hold commands; 0 is the default.
 	HoldTimeout time.Duration

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 
@@ -37,8 +38,12 @@ func NewStorage(e *env.Env) *Storage { return &Storage{env: e, sweepTurns: repli
 // OpenBackends opens the backends of all keyspaces.
 func (st *Storage) OpenBackends(ctx context.Context) error {
 	st.Backends = make(map[string]*kvadapter.Shards)
+	options := []kvadapter.Option{kvadapter.Log(st.env.Log), kvadapter.Spill(&st.env.Budget.Spill), kvadapter.TLSFiles(st.env.Certificates.Files)}
+	if network := st.env.Config.Hooks.Net; network != nil {
+		options = append(options, kvadapter.Dial(func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }))
+	}
 	for name, spec := range st.env.Config.Backends() {
-		b, err := kvadapter.OpenShards(spec, kvadapter.Log(st.env.Log), kvadapter.Spill(&st.env.Budget.Spill), kvadapter.TLSFiles(st.env.Certificates.Files))
+		b, err := kvadapter.OpenShards(spec, options...)
 		if err != nil {
 			return err
 		}

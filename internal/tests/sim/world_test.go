@@ -22,6 +22,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
@@ -42,6 +43,8 @@ type shape struct {
 	hash            string // of client-hashing, with all controllers as the list; empty: there is none at first
 	rehashes        bool   // the operator of a random run changes client-hashing
 	durable         bool   // with data-dir
+	serversEach     int    // memcached servers of each controller; 0: the backend is embedded
+	server          simcache.Options
 	replaceAfter    time.Duration
 	tombstoneMaxAge time.Duration
 	tune            func(*controller.Config) // changes further settings; may be nil
@@ -65,6 +68,8 @@ type world struct {
 	machines []*machine
 	tasks    sync.WaitGroup
 	onStep   atomic.Pointer[func(m *machine, change config.Change, step int)]
+
+	allServers []*simcache.Server // whether a controller uses them or not
 }
 
 // machine is the place of a controller.
@@ -74,12 +79,15 @@ type machine struct {
 	dir     string // its data-dir, which is another copy after each kill
 	starts  int
 	process *process // nil while none runs
+
+	servers []*simcache.Server // its backend; they outlive its controller
 }
 
 // process is one run of a controller.
 type process struct {
 	host   *simnet.Host
-	cancel context.CancelFunc // asks it to stop
+	cancel context.CancelFunc              // asks it to stop
+	node   atomic.Pointer[controller.Node] // nil until it is open
 	killed atomic.Bool
 	exited chan struct{}
 	err    error // why it exited with a failure; set before exited is closed
@@ -159,6 +167,9 @@ func (w *world) end() {
 		w.kill(m)
 	}
 	w.client.Kill()
+	for _, s := range w.allServers {
+		s.Kill()
+	}
 	// Tickers would keep the bubble running for ever.
 	stuck := time.AfterFunc(time.Minute, func() {
 		debug.SetTraceback("all")
@@ -174,6 +185,9 @@ func (w *world) addMachine() *machine {
 	m := &machine{name: fmt.Sprint("n", number), ip: netip.AddrFrom4([4]byte{127, 9, 0, byte(number)})}
 	if w.durable {
 		m.dir = filepath.Join(w.dir, m.name)
+	}
+	for range w.serversEach {
+		m.servers = append(m.servers, w.newServer(w.server))
 	}
 	w.machines = append(w.machines, m)
 	return m
@@ -226,6 +240,9 @@ func (w *world) config(m *machine) controller.Config {
 	if w.hash != "" {
 		c.ClientHashing = w.hashing(w.hash, w.machines[:w.controllers]...)
 	}
+	if m.servers != nil {
+		c.Backend = m.backend()
+	}
 	if w.tune != nil {
 		w.tune(&c)
 	}
@@ -268,6 +285,7 @@ func (p *process) serve(ctx context.Context, hooks config.Hooks, cfg controller.
 	if err != nil {
 		return err
 	}
+	p.node.Store(node)
 	select {
 	case err = <-node.Fatal():
 	case <-node.ShutdownAsked():

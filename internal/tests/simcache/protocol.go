@@ -1,0 +1,195 @@
+package simcache
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// session is one connection.
+type session struct {
+	*process
+	server *Server
+	in     *bufio.Reader
+	out    bytes.Buffer // is sent without the mutex, because the clock of a bubble stops while a goroutine waits for one
+}
+
+// unknownToProxies are the commands at which a proxy closes the connection.
+var unknownToProxies = []string{"stats", "mg", "lru_crawler", "flush_all"}
+
+func (s *Server) serve(p *process, conn net.Conn) {
+	defer conn.Close()
+	s.mu.Lock()
+	p.connections++
+	s.mu.Unlock()
+	c := &session{process: p, server: s, in: bufio.NewReader(conn)}
+	for c.awaitBatch() {
+		for c.in.Buffered() > 0 {
+			words, value, err := c.read()
+			if err != nil || (s.options.Proxy && slices.Contains(unknownToProxies, words[0])) {
+				return
+			}
+			s.mu.Lock()
+			last := c.executeLocked(words[0], words[1:], value)
+			s.mu.Unlock()
+			c.out.WriteString(last + "\r\n")
+		}
+		if _, err := c.out.WriteTo(conn); err != nil {
+			return
+		}
+	}
+}
+
+// awaitBatch waits for a request, and then for the lag. It reports whether the session continues.
+func (c *session) awaitBatch() bool {
+	if _, err := c.in.Peek(1); err != nil {
+		return false
+	}
+	c.server.mu.Lock()
+	lag := c.server.lag
+	c.server.mu.Unlock()
+	if lag == 0 {
+		return true
+	}
+	select {
+	case <-time.After(lag):
+		return true
+	case <-c.killed:
+		return false
+	}
+}
+
+// read returns the words of a request, of which there is at least one, and the value of a storage command.
+func (c *session) read() (words []string, value []byte, err error) {
+	line, err := c.in.ReadString('\n')
+	words = strings.Split(strings.TrimRight(line, "\r\n"), " ")
+	stores := words[0] == "set" || words[0] == "add"
+	if err != nil || !stores || len(words) != 5 {
+		return words, nil, err
+	}
+	size := number(words[4])
+	value = make([]byte, size+2)
+	_, err = io.ReadFull(c.in, value)
+	return words, value[:size], err
+}
+
+// number panics at a malformed word, because only a fault of the adapter can cause one.
+func number(word string) int64 {
+	n, err := strconv.ParseInt(word, 10, 64)
+	if err != nil {
+		panic(err)
+	}
+	return n
+}
+
+// executeLocked returns the last line of the response, and writes those before it to out.
+func (c *session) executeLocked(command string, args []string, value []byte) string {
+	switch {
+	case command == "get", command == "gets":
+		return c.getLocked(args, command == "gets")
+	case command == "add" && value != nil && c.use(args[0]) != nil:
+		return "NOT_STORED"
+	case value != nil:
+		return c.setLocked(&item{key: args[0], value: value, flags: uint32(number(args[1])), expires: expiry(number(args[2]))})
+	case command == "delete" && len(args) == 1:
+		c.server.total.Deletes++
+		if c.find(args[0]) == nil {
+			return "NOT_FOUND"
+		}
+		c.remove(args[0])
+		return "DELETED"
+	case command == "touch" && len(args) == 2:
+		it := c.use(args[0])
+		if it == nil {
+			return "NOT_FOUND"
+		}
+		it.expires = expiry(number(args[1]))
+		return "TOUCHED"
+	case command == "mg" && len(args) > 0 && slices.Equal(args[1:], []string{"f", "s", "u"}):
+		c.server.total.Probes++
+		it := c.find(args[0])
+		if it == nil {
+			return "EN"
+		}
+		return fmt.Sprintf("HD f%d s%d", it.flags, len(it.value))
+	}
+	return c.administerLocked(strings.Join(append([]string{command}, args...), " "))
+}
+
+func (c *session) getLocked(keys []string, withCAS bool) string {
+	for _, key := range keys {
+		c.server.total.Gets++
+		it := c.use(key)
+		if it == nil {
+			continue
+		}
+		c.server.total.ValueBytes += int64(len(it.value))
+		fmt.Fprintf(&c.out, "VALUE %s %d %d", key, it.flags, len(it.value))
+		if withCAS {
+			c.out.WriteString(" 1") // the adapter sends no cas
+		}
+		fmt.Fprintf(&c.out, "\r\n%s\r\n", it.value)
+	}
+	return "END"
+}
+
+func (c *session) setLocked(it *item) string {
+	c.server.total.Sets++
+	if it.size() > c.server.options.MaxItem {
+		c.remove(it.key)
+		return "SERVER_ERROR object too large for cache"
+	}
+	c.server.total.Evictions += c.store(it)
+	return "STORED"
+}
+
+// administerLocked is executeLocked for the commands without a key.
+func (c *session) administerLocked(line string) string {
+	stat := func(name string, value any) { fmt.Fprintf(&c.out, "STAT %s %v\r\n", name, value) }
+	switch total := &c.server.total; line {
+	case "version":
+		return "VERSION 1.6.45"
+	case "flush_all":
+		c.flushLocked()
+		return "OK"
+	case "lru_crawler crawl all":
+		c.crawl()
+		return "OK"
+	case "lru_crawler metadump hash":
+		total.Listings++
+		for it := range c.all {
+			fmt.Fprintf(&c.out, "key=%s exp=%d size=%d\n", url.QueryEscape(it.key), cmp.Or(it.expires, -1), it.size())
+		}
+	case "stats":
+		stat("pid", 1) // as in a container, where it does not reveal a restart
+		stat("uptime", time.Now().Unix()-c.started.Unix())
+		stat("time", time.Now().Unix())
+		stat("total_connections", c.connections)
+		stat("cmd_flush", c.flushes)
+		stat("limit_maxbytes", c.limit)
+		stat("bytes", c.used)
+		stat("curr_items", len(c.items))
+		stat("total_items", total.Sets-c.before.Sets)
+		stat("evictions", total.Evictions-c.before.Evictions)
+	case "stats settings":
+		stat("maxbytes", c.limit)
+		stat("growth_factor", 1.25)
+		stat("chunk_size", 48)
+		stat("cas_enabled", "yes")
+		stat("item_size_max", c.server.options.MaxItem)
+		stat("slab_chunk_max", largestChunk)
+	case "stats slabs":
+		stat("active_slabs", len(c.classes))
+	default:
+		return "ERROR"
+	}
+	return "END"
+}
