@@ -72,11 +72,12 @@ const repairLag = 500 * time.Millisecond
 const recoverTries = 5
 
 // readRepair is recoverItem in a cluster. An eviction applies on all controllers, so it
-// evicts only if all peers respond that they lack the bytes.
+// evicts only if all peers respond that they lack the bytes, or a majority decides: see [repair.Fetcher.FetchAmong].
 func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
 	began := time.Now()
 	for tries := 0; tries < recoverTries; tries++ {
-		a, err := e.fetcher.Fetch(ctx, key, lost)
+		live, away := e.census()
+		a, err := e.fetcher.FetchAmong(ctx, key, lost, 1+len(live)+away)
 		if err != nil {
 			return attune.Item{}, err
 		}
@@ -103,9 +104,9 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 				return attune.Item{}, nil
 			}
 		case e.allPeersLive():
-			return absent(it), repair.ErrSilent // membership gossip will detect whether the silent member is alive
+			return e.miss(key, it), repair.ErrSilent // membership gossip will detect whether the silent member is alive
 		default:
-			return absent(it), nil
+			return e.miss(key, it), nil
 		}
 		lost = it
 	}
@@ -119,9 +120,15 @@ func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version
 // livePeers returns the other live members. all reports whether no further member can have the data, because every
 // absent member has left or was expelled.
 func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
+	ms, away := e.census()
+	return ms, away == 0
+}
+
+// census returns the other live members, and the number of absent ones that can have data.
+func (e *Engine) census() (live []cluster.Member, away int) {
 	members := e.cluster.Members()
-	ms = ranked(members)
-	known, expect := len(ms), 0
+	live = ranked(members)
+	known, expect := len(live), 0
 	for _, m := range members {
 		switch {
 		case m.Self:
@@ -129,11 +136,11 @@ func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
 		case m.Left:
 			known++
 		case !m.Alive && m.Cluster == e.cluster.Cluster().Hash() && !e.core.Expelled(m.ID):
-			return ms, false
+			away++
 		}
 	}
 	// A member partitioned since its start does not know all peers.
-	return ms, known >= expect
+	return live, max(away, expect-known)
 }
 
 // allPeersLive reports whether every member that can have data is alive.

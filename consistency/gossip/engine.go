@@ -104,6 +104,7 @@ type Engine struct {
 	over      bool      // over the memory limit at the last sweep
 	scratches sync.Pool // of *scratch
 	bulk      bulkQueue
+	missed    missedItems
 	closing   sync.Once
 	repairLag time.Duration // the constant repairLag, unless a test changes it
 
@@ -313,6 +314,7 @@ func (e *Engine) sweep() {
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	if !e.alone() {
 		e.trim()
+		e.forgetMissed()
 	} else if e.replica.ServersExcess() > 0 { // the servers have become smaller
 		e.evictToFit(attune.KeyHash{}, e.Now())
 	}

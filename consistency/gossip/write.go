@@ -252,7 +252,7 @@ func (e *Engine) Before() attune.Version { return e.core.Before() }
 // read gets the item on which op is decided.
 func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch) (attune.Item, error) {
 	if !op.NeedsValue() {
-		return e.replica.Peek(op.Key, bump), nil
+		return e.peek(op, bump), nil
 	}
 	keep := op.Mode.Has(attune.WantValue) // the value outlives the op, so s will not do
 	buf := s.read
@@ -274,7 +274,7 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 //
 //   - the item, with the value from a peer;
 //   - the item that has replaced it;
-//   - the zero Item, after removing exactly that version, if no member has the value;
+//   - the zero Item, after removing exactly that version, if no member has the value, or a majority lacks it;
 //   - an expired Item, without removing anything, while a member that may have the value is absent;
 //   - an expired Item and [repair.ErrSilent], if a live member did not respond.
 func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {

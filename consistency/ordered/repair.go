@@ -31,6 +31,9 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 	return context.WithDeadlineCause(e.ctx, deadline, group.ErrFetching)
 }
 
+// size returns the number of members, dead ones and those that are about to join included.
+func (e *Engine) size() int { return max(len(e.Status().Members), len(e.peers())+1) }
+
 // fetchValues fetches the values that a request's ops depend on, from the backend or a peer.
 func (e *Engine) fetchValues(f group.Fetch) {
 	var deadline time.Time
@@ -55,7 +58,7 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 	if it.Stored != w.Stored {
 		return machine.Value{} // the item has changed: it will be fetched again
 	}
-	a, err := e.fetcher.FetchPatiently(ctx, w.Key, it)
+	a, err := e.fetcher.FetchPatiently(ctx, w.Key, it, e.size())
 	v := machine.Value{Stored: w.Stored, Value: a.Value, Err: err}
 	if err == nil && a.Value == nil {
 		v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure)
@@ -68,8 +71,8 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 
 // ReadRepair fetches from a peer the exact version of an item that is in the index but not in the backend. If no
 // reachable peer has the value, the item is evicted through the log, so the miss in c.Res[0] holds on all replicas.
-// It is not evicted while a live member, or the local backend, may have the value and does not respond. The call
-// always completes asynchronously.
+// It is not evicted while a live member, or the local backend, may have the value and does not respond, unless a
+// majority decides: see [repair.Fetcher.FetchAmong]. The call always completes asynchronously.
 func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, item attune.Item) bool {
 	key.Text = append([]byte(nil), key.Text...)
 	e.tasks.Go(func() {
@@ -95,7 +98,7 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 	}
 	var caught attune.Version // the version in the index after this replica caught up
 	for range repairTries {
-		a, err := e.fetcher.FetchPatiently(ctx, key, item)
+		a, err := e.fetcher.FetchPatiently(ctx, key, item, e.size())
 		if err != nil {
 			return attune.Item{}, err
 		}
@@ -149,7 +152,7 @@ func (e *Engine) removeAll(deadline time.Time, removals []attune.Change) error {
 }
 
 // unavailable returns why a value is unavailable, or nil if it is lost. here is the error of the
-// local backend; sure means that all peers have confirmed that they lack the value.
+// local backend; sure is [repair.Answer.Sure].
 func unavailable(here error, sure bool) error {
 	switch {
 	case !errors.Is(here, replica.ErrGone):

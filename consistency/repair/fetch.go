@@ -62,6 +62,8 @@ type Fetcher struct {
 	asked, found  atomic.Int64
 	evicted       atomic.Int64
 	lastResponder atomic.Uint64 // the peer that last responded to held
+	lastSource    atomic.Uint64 // the peer that last sent a value
+	slow          slowPeers
 }
 
 // NewFetcher returns a Fetcher that serves the requests of peers at once.
@@ -82,7 +84,9 @@ func Missing(err error) (missing, gone bool) {
 // Answer is the result of [Fetcher.Fetch].
 type Answer struct {
 	Value []byte // nil: no reachable peer has it
-	Sure  bool   // a peer has the value; or all [Peers] lack it, and no other controller can have it
+	// Sure reports that a peer has the value; or all [Peers] lack it, and no other controller can have it; or a majority
+	// has decided that it is lost.
+	Sure bool
 	// Overtaken reports that a peer has another version of the key, which is newer than the version in the local
 	// index.
 	Overtaken bool
@@ -90,45 +94,55 @@ type Answer struct {
 
 // Fetch requests the bytes of exactly one version from peers, and queues them for the local backend. It retains
 // key. Errors: the cause of ctx.
-func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (a Answer, err error) {
-	f.asked.Add(1)
-	ms, all := f.peers()
-	a.Sure = all
-	for _, m := range ms {
-		answer, err := f.call(ctx, m.ID, it.Stored, key.Text, it.Size)
-		a.Sure = a.Sure && err == nil
-		if err != nil || len(answer) == 0 {
-			continue
-		}
-		if answer[0] == answerOther {
-			a.Overtaken = true
-			continue
-		}
-		if len(answer)-1 != it.Size {
-			continue // the item has expired by the peer's clock, and the peer has freed its bytes
-		}
-		f.found.Add(1)
-		it.Value = answer[1:]
-		f.replica.RestoreLater(key, it) // do not wait: the local backend may be slow
-		return Answer{Value: it.Value, Sure: true}, nil
-	}
-	return a, context.Cause(ctx)
+func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (Answer, error) {
+	return f.FetchAmong(ctx, key, it, 0)
 }
+
+// MajorityEvicts reports whether an item may be evicted as soon as a majority lacks its value: the backend is on cache
+// servers, and the policy could evict the item anyway.
+func (f *Fetcher) MajorityEvicts() bool {
+	return f.replica.Managed() && f.replica.Eviction() != replica.None
+}
+
+// FetchAmong is Fetch for a client's command. members is the size of the shard, absent members included, or 0 if no
+// majority may decide. If [Fetcher.MajorityEvicts], the answer is also sure if this member and the peers that lack the
+// value are a majority, and the other live peers are known to be slow, or their servers fail or time out twice.
+func (f *Fetcher) FetchAmong(ctx context.Context, key attune.Key, it attune.Item, members int) (Answer, error) {
+	if !f.MajorityEvicts() {
+		members = 0
+	}
+	for second := false; ; second = true {
+		r := round{f: f, key: key, item: it, needed: members / 2}
+		if err := r.run(ctx); err != nil {
+			return Answer{}, err
+		}
+		r.Sure = r.Sure || (second && r.outvoted())
+		if r.Sure || !r.outvoted() || lacksTime(ctx, time.Since(r.began)) {
+			return r.Answer, nil
+		}
+	}
+}
+
+// lacksTime reports whether ctx ends too soon to repeat a round that took some time, and to act on its result.
+func lacksTime(ctx context.Context, took time.Duration) bool {
+	deadline, bounded := ctx.Deadline()
+	return bounded && time.Until(deadline) < 2*took
+}
+
+// timedOut reports whether a call has used up its time. The peer's own deadline may come a little sooner than ours.
+func (f *Fetcher) timedOut(took time.Duration) bool { return took >= f.timeout*9/10 }
 
 // patientRounds is how often FetchPatiently asks at most.
 const patientRounds = 5
 
-// FetchPatiently is Fetch for callers that fail without a sure answer. It asks again as long as a peer times out
+// FetchPatiently is FetchAmong for callers that fail without a sure answer. It asks again as long as a peer times out
 // and ctx leaves time for another such round: the peer may only have been stalled.
-func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.Item) (a Answer, err error) {
+func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.Item, members int) (a Answer, err error) {
 	for range patientRounds {
 		began := time.Now()
-		a, err = f.Fetch(ctx, key, it)
+		a, err = f.FetchAmong(ctx, key, it, members)
 		took := time.Since(began)
-		timedOut := took >= f.timeout*9/10 // the peer's own deadline may come a little sooner
-		deadline, bounded := ctx.Deadline()
-		lacksTime := bounded && time.Until(deadline) < 2*took
-		if err != nil || a.Sure || !timedOut || lacksTime {
+		if err != nil || a.Sure || !f.timedOut(took) || lacksTime(ctx, took) {
 			break
 		}
 	}
@@ -139,7 +153,7 @@ func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.
 func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, what []byte, size int) ([]byte, error) {
 	body := binary.LittleEndian.AppendUint64(make([]byte, 0, fetchHead+len(what)), uint64(stored))
 	body = binary.LittleEndian.AppendUint64(body, f.progress.Begun())
-	ctx, cancel := context.WithTimeout(ctx, f.timeout+f.timeout*time.Duration(size)/fetchStride)
+	ctx, cancel := context.WithTimeout(ctx, scaled(f.timeout, size))
 	defer cancel()
 	return f.cluster.Call(ctx, id, wire.CallFetch, append(body, what...))
 }
@@ -151,10 +165,7 @@ func (f *Fetcher) Evicted() { f.evicted.Add(1) }
 // no peer gives an answer.
 func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.Version) (has []bool) {
 	ms, _ := f.peers()
-	// Begin with the peer that responded last.
-	if i := slices.IndexFunc(ms, func(m cluster.Member) bool { return m.ID == f.lastResponder.Load() }); i > 0 {
-		ms[0], ms[i] = ms[i], ms[0]
-	}
+	preferPeer(ms, f.lastResponder.Load())
 	for _, m := range ms {
 		var question []byte
 		var of []int

@@ -312,7 +312,7 @@ func TestAPeerThatTimesOutIsAskedAgain(t *testing.T) {
 	it := a.lost(t, "k", 5, "value")
 	a.position.Store(1) // the peer waits to catch up, and never does
 	a.fetcher.SetTimeout(20 * time.Millisecond)
-	answer, err := a.fetcher.FetchPatiently(t.Context(), a.key("k"), it)
+	answer, err := a.fetcher.FetchPatiently(t.Context(), a.key("k"), it, 0)
 	if rounds := a.fetcher.Rounds(); err != nil || answer.Sure || rounds != 5 {
 		t.Errorf("%+v, %v after %d rounds", answer, err, rounds)
 	}

@@ -26,7 +26,7 @@ func (f *Fetcher) FetchMissing(ctx context.Context, save *replica.Save, fn func(
 				if !ok {
 					continue
 				}
-				a, err := f.FetchPatiently(ctx, key, it)
+				a, err := f.FetchPatiently(ctx, key, it, 0)
 				if err != nil {
 					return err
 				}

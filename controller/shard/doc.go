@@ -15,6 +15,7 @@
 //	executor_read.go     reads, leases and read repair
 //	executor_barrier.go  the barrier that a read needs for its level and its rule; fallback reads
 //	executor_fetch.go    values from a backend outside this process, fetched ahead for a pipeline
+//	executor_repair.go   the lost values of a pipeline, repaired together
 //
 // # A write
 //

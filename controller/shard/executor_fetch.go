@@ -17,13 +17,15 @@ type readAhead struct {
 	from   int   // the index in the pipeline of the first read
 	slots  []int // slots[i] is the index in Got for command from+i, or notFetched
 	rounds int   // number of fetches made for the current read
+
+	repairs []*repair // of the values that the fetch has not found
 }
 
 const notFetched = -1
 
 // reset drops the fetched values and releases their memory.
 func (a *readAhead) reset() {
-	a.slots = a.slots[:0]
+	a.slots, a.repairs = a.slots[:0], nil
 	clear(a.Got)
 	a.Keys, a.Got, a.rounds, a.Done = a.Keys[:0], a.Got[:0], 0, nil
 }

@@ -108,8 +108,9 @@ func (x *Executor) load(op *attune.Op, index int, rule *readrule.Rule, item *att
 	default:
 		err = x.loadLocal(op, bump, item)
 	}
-	lost := err != nil && x.repairable(err)
-	if lost || (item.Expires > x.Now && x.overdue(item)) {
+	if err != nil && x.repairable(err) {
+		*item, err = x.repairLost(op, *item)
+	} else if item.Expires > x.Now && x.overdue(item) {
 		*item, err = x.readRepair(op, *item)
 	}
 	return err

@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -39,6 +40,8 @@ type Shard struct {
 	// due reports whether an item should have expired although it is live by the clock of the
 	// engine: then ReadRepair returns the current state. It is nil if that clock never stands still.
 	due func(expires int64) bool
+
+	repairsAhead *atomic.Int64 // of all shards: see maxRepairsAhead
 }
 
 // setEngine completes a shard whose engine is open. wrap may be nil: see [config.Hooks].

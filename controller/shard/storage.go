@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -30,6 +31,8 @@ type Storage struct {
 	rounds     consistency.Rounds
 	sweepTurns replica.SweepTurns
 	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
+
+	repairsAhead atomic.Int64 // see maxRepairsAhead
 }
 
 // NewStorage returns a storage whose backends are not open yet.
@@ -109,6 +112,7 @@ type PortOpener = func(id uint64, kind string) (*cluster.Port, error)
 // Open opens a shard. It gives up when ctx ends.
 func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	sh := &Shard{Number: o.Number, Shares: o.Shares, Level: o.Level, Backend: o.Backend, release: o.Release, peers: !st.env.Config.Alone()}
+	sh.repairsAhead = &st.repairsAhead
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
 	if err != nil {
 		return nil, errors.Join(err, o.Release())
