@@ -80,7 +80,7 @@ func (n adminAdapter) Settings() admin.Settings {
 	return admin.Settings{
 		TokenFile: c.AdminTokenFile, ReadTokenFile: c.AdminReadTokenFile, Backend: c.Backend,
 		MemoryLimit: c.MemoryLimit, MaxSkew: c.MaxSkew, OpTimeout: c.OpTimeout, Unprotected: n.unprotected(), All: c.Settings,
-		MemoryWarning: c.MemoryWarning(limits.Memory()),
+		MemoryWarning: c.MemoryWarning(limits.Memory()), CopiesWarning: n.storage.CopiesWarning(),
 	}
 }
 

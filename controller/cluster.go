@@ -37,6 +37,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 	}
 	n.admin.AnswerPeers(c)
 	n.top.AnswerPeers(c)
+	n.storage.Sharing.AnswerPeers(c)
 	n.env.Cluster.Store(c)
 	n.env.MonitorFatal(c.Fatal())
 	n.env.Background.Go(func() { n.discovery.maintain(n.env.Ctx, c) })

@@ -86,6 +86,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 		{"listen", n.server.TryListen},
 		{"store", n.storage.OpenBackends},
 		{"store", n.openShards},
+		{"store", n.storage.CheckServers},
 		{"shards", n.shards.Resume},
 		{"event loops", n.server.OpenLoops},
 		{"cluster", n.shards.AwaitReady},

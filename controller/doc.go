@@ -35,7 +35,8 @@
 //	admin     the HTTP API and the web page for operators
 //
 // Packages server and sharding never import each other: sharding affects commands only by publishing routing tables
-// and by closing the gate. Package enginetest is for tests only.
+// and by closing the gate. Package backendcheck, which shard uses, finds setups of servers with fewer copies than they
+// seem to have. Package enginetest is for tests only.
 //
 // # The path of a sharded set
 //

@@ -235,6 +235,9 @@ func (s *clusterState) text(out *strings.Builder) {
 	if why := stats["memory_warning"]; why != "" {
 		fmt.Fprintln(out, "TOO LITTLE MEMORY at", stats["name"]+":", why)
 	}
+	if why := stats["copies_warning"]; why != "" {
+		fmt.Fprintln(out, "FEWER COPIES THAN IT SEEMS at", stats["name"]+":", why)
+	}
 	if ports := stats["unprotected"]; ports != "" {
 		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", stats["name"], ports)
 	}

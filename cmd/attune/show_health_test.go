@@ -105,3 +105,12 @@ func TestShowABackendThatIsDown(t *testing.T) {
 	server.Start()
 	shows("as n1 sees it: ok\n")
 }
+
+func TestShowWarnsOfFewerCopies(t *testing.T) {
+	s := &clusterState{Stats: map[string]string{"name": "n1", "copies_warning": "the reason"}}
+	var out strings.Builder
+	s.text(&out)
+	if !strings.Contains(out.String(), "FEWER COPIES THAN IT SEEMS at n1: the reason\n") {
+		t.Error(out.String())
+	}
+}

@@ -164,6 +164,7 @@ type Settings struct {
 	Backend       string
 	MemoryLimit   int64
 	MemoryWarning string // why the settings cannot fit the container; empty if they can
+	CopiesWarning string // why the backend servers keep fewer copies than they seem to; usually empty
 	MaxSkew       time.Duration
 	OpTimeout     time.Duration
 	Unprotected   string // ports that accept plain text from other machines

@@ -35,6 +35,9 @@ func (a *Server) Stats(emit func(string, any)) {
 	if warning := a.c.Settings().MemoryWarning; warning != "" {
 		emit("memory_warning", warning)
 	}
+	if warning := a.c.Settings().CopiesWarning; warning != "" {
+		emit("copies_warning", warning)
+	}
 	a.clusterStats(emit)
 }
 

@@ -56,7 +56,7 @@ func (a *Server) view() web.View {
 		Now: now.UnixMilli(), Uptime: int64(now.Sub(a.started) / time.Second),
 		Listen: a.o.Listen, Connections: a.c.Counts().Connections,
 		MemoryLimit: settings.MemoryLimit, Backend: settings.Backend, Events: a.o.Events.List(), Unprotected: settings.Unprotected,
-		MemoryWarning: settings.MemoryWarning,
+		MemoryWarning: settings.MemoryWarning, CopiesWarning: settings.CopiesWarning,
 	}
 	if c := a.c.Cluster(); c != nil {
 		v.Listen = nil

@@ -8,6 +8,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"sync/atomic"
 
 	"go.uber.org/zap"
@@ -15,6 +17,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/backendcheck"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/internal/diskspace"
@@ -33,6 +36,11 @@ type Storage struct {
 	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
 
 	repairsAhead atomic.Int64 // see maxRepairsAhead
+
+	Sharing  *backendcheck.Sharing // set by OpenBackends
+	names    backendcheck.Names
+	checking atomic.Bool    // set by CheckServers; the admin API asks for warnings before Sharing is set
+	counting sync.WaitGroup // CheckForeignKeys, which would count a probe record
 }
 
 // NewStorage returns a storage whose backends are not open yet.
@@ -57,6 +65,7 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 			_, _ = servers.Measure(ctx, 0)
 		}
 	}
+	st.Sharing = backendcheck.NewSharing(st.Backends)
 	st.RepairRate.SetRate(st.env.Config.RepairRate)
 	return nil
 }
@@ -71,6 +80,7 @@ func (st *Storage) Reconfigure(next *config.Config) error {
 		if err := fleet.Reconfigure(next.Backend); err != nil {
 			return err
 		}
+		st.Sharing.ServersChanged()
 	}
 	st.RepairRate.SetRate(next.RepairRate)
 	return nil
@@ -96,6 +106,8 @@ type Options struct {
 	// Backend stores the values. Release closes Backend, and is called when the shard is closed or fails to open.
 	Backend kvadapter.Backend
 	Release func() error
+	// BackendName is the key in Storage.Backends of the backend that Backend is a part of.
+	BackendName string
 	// Dir is the data directory of the engine; empty for none.
 	Dir string
 	// AnySize lifts max-item-size.
@@ -133,6 +145,9 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 			o.Eviction, o.Budget, o.SweepTurns = c.Eviction, st.env.Budget, st.sweepTurns
 			o.Taps = []*replica.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
 			o.Log = log
+			if _, servers := sh.Backend.(kvadapter.Managed); servers && sh.peers {
+				o.Shared = st.Sharing.Possible(of.BackendName)
+			}
 			sh.Replica = replica.Open(o)
 			return sh.Replica, nil
 		},
@@ -212,10 +227,51 @@ func (st *Storage) CheckForeignKeys(sh *Shard) {
 	if !ok || sh.Replica.Len() > 0 {
 		return
 	}
+	st.counting.Add(1)
 	st.env.Background.Go(func() {
+		defer st.counting.Done()
 		if items, err := servers.Items(st.env.Ctx); err == nil && items > int64(sh.Replica.Len()) {
 			st.env.Log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; to take them over, start the cluster on other servers with --warm-from and these; see docs/from-memcached.md",
 				zap.Int64("items", items))
 		}
 	})
+}
+
+// CheckServers starts the checks of package backendcheck, if a backend has servers. The cluster must be open.
+func (st *Storage) CheckServers(context.Context) error {
+	e, servers := st.env, false
+	for _, b := range st.Backends {
+		servers = servers || b.Fleet() != nil
+	}
+	if !servers {
+		return nil
+	}
+	st.checking.Store(true)
+	e.Background.Go(func() { st.names.Run(e.Ctx, e.Log, net.DefaultResolver, st.serverNames) })
+	if c := e.Cluster.Load(); c != nil {
+		e.Background.Go(func() {
+			st.counting.Wait()
+			st.Sharing.Run(e.Ctx, e.Log, c, e.Config.Name)
+		})
+	}
+	return nil
+}
+
+func (st *Storage) serverNames() (names []string) {
+	for _, b := range st.Backends {
+		names = append(names, b.ServerNames()...)
+	}
+	return names
+}
+
+// CopiesWarning explains why the servers keep fewer copies than they seem to, or returns "".
+func (st *Storage) CopiesWarning() string {
+	if !st.checking.Load() {
+		return ""
+	}
+	all := st.names.Warnings()
+	if shared := st.Sharing.Warning(); shared != "" {
+		all = append([]string{shared}, all...)
+	}
+	return strings.Join(all, "; ")
 }

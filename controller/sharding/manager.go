@@ -117,7 +117,6 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 	mgr.publishShards()
 	peers.HandleJSON(c, wire.CallReport, mgr.serveReport)
 	peers.HandleJSON(c, wire.CallRename, mgr.planner.serveRename)
-	peers.HandleJSON(c, wire.CallProbe, mgr.serveProbe)
 	peers.HandleJSON(c, wire.CallOffers, mgr.serveOffers)
 	peers.HandleJSON(c, wire.CallSample, mgr.serveSample)
 	mgr.loops.Go(func() {

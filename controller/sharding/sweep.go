@@ -1,11 +1,7 @@
 package sharding
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,22 +9,16 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
-	"github.com/attunekv/attune/controller/peers"
-	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 )
 
 const (
-	// sweepEvery is how often the manager checks whether the backend servers need a sweep, and sweepRetry is how long
-	// it waits after a failed sweep.
+	// sweepEvery is how often the manager checks whether the backend servers need a sweep. The pause after a
+	// failed sweep doubles from that to sweepRetry.
 	sweepEvery = time.Second
 	sweepRetry = time.Minute
-	// probes is the number of records written to detect shared servers: enough to reach every server.
-	probes = 64
 )
 
 // sweeper deletes, from memcached or Valkey servers, the records of shards that have moved to other controllers. A
@@ -47,6 +37,7 @@ func (s *sweeper) await() {
 // sweep runs a sweep after the start, because shards may have moved while this controller was down, and after each
 // move. It returns when the manager closes.
 func (mgr *Manager) sweep() {
+	retry := sweepEvery
 	for pause := sweepEvery; env.Sleep(mgr.ctx, pause); {
 		pause = sweepEvery
 		shardMap := mgr.table().Map
@@ -60,7 +51,9 @@ func (mgr *Manager) sweep() {
 		if err != nil && mgr.ctx.Err() == nil {
 			mgr.env.Log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
 			mgr.sweeper.done.Store(false)
-			pause = sweepRetry
+			pause, retry = retry, min(2*retry, sweepRetry)
+		} else {
+			retry = sweepEvery
 		}
 	}
 }
@@ -99,42 +92,21 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 	})
 }
 
-// sharesServers reports whether a peer can read records that this controller writes to a backend. If so, the records of
-// a shard that has moved may still be in use. Comparing addresses would not work: 127.0.0.1 is a different server on
-// each machine, and one server can have many names.
-func (mgr *Manager) sharesServers(shardMap *placement.Map, backend string) (bool, error) {
-	ctx, cancel := context.WithTimeout(mgr.ctx, sweepRetry)
-	defer cancel()
-	nonce := rand.Uint64()
-	for i := range probes {
-		w := kvadapter.Write{Key: mgr.probeKey(nonce, i), Keep: sweepRetry}
-		if err := w.To(ctx, mgr.storage.Backends[backend].Fleet()); err != nil {
-			return false, err
-		}
-		defer mgr.storage.Backends[backend].Fleet().Delete(ctx, w.Key) // if the delete fails, the record expires
-	}
-	var others []cluster.Member
+// errUnprobed postpones a sweep.
+var errUnprobed = errors.New("it is not known yet whether peers use the same servers")
+
+// sharesServers reports whether a peer that holds shards uses servers of a backend. If so, the records of a shard that
+// has moved may still be in use. Errors: errUnprobed.
+func (mgr *Manager) sharesServers(shardMap *placement.Map, backend string) (shared bool, err error) {
 	for _, s := range shardMap.Controllers() {
-		if s.ID != mgr.id && shardMap.Held(s.Name) > 0 {
-			others = append(others, cluster.Member{Name: s.Name, ID: s.ID})
+		if s.Name == mgr.env.Config.Name || shardMap.Held(s.Name) == 0 {
+			continue
 		}
-	}
-	found, err := peers.CallAll(ctx, mgr.c, others, wire.CallProbe, mgr.serveProbe, nonce)
-	return slices.Contains(slices.Collect(maps.Values(found)), true), err
-}
-
-func (mgr *Manager) probeKey(nonce uint64, i int) attune.Key {
-	return mgr.meta.Key(fmt.Sprintf("attune-probe-%x-%d", nonce, i))
-}
-
-// serveProbe reports whether the servers of this controller have a probe record that sharesServers wrote with nonce.
-func (mgr *Manager) serveProbe(ctx context.Context, nonce uint64) (bool, error) {
-	for _, b := range mgr.storage.Backends {
-		for i := 0; b.Fleet() != nil && i < probes; i++ {
-			if _, err := b.Fleet().Get(ctx, mgr.probeKey(nonce, i), nil); !errors.Is(err, kvadapter.ErrNotFound) {
-				return true, err
-			}
+		shares, known := mgr.storage.Sharing.With(backend, s.Name)
+		if !known {
+			return false, errUnprobed
 		}
+		shared = shared || shares
 	}
-	return false, nil
+	return shared, nil
 }

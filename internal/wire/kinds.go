@@ -67,11 +67,12 @@ const (
 	CallExecute  byte = 129 // commands for shards of the receiver
 	CallReport   byte = 130 // the state of the receiver's replicas
 	CallRename   byte = 131 // makes the receiver continue as a new cluster
-	CallProbe    byte = 132 // whether the receiver uses the same backend servers
+	CallProbe    byte = 132 // what release 5a419e6 sends instead of CallShares
 	CallReshard  byte = 133 // a step of a resharding
 	CallSwitch   byte = 134 // whether a client connection may switch to the receiver's replicas
 	CallOffers   byte = 135 // how much memory the receiver offers to each shard
 	CallSample   byte = 136 // keys that clients have recently sent to the receiver
+	CallShares   byte = 137 // whether the receiver uses the same backend servers
 	CallTop      byte = 140 // the receiver's samples for attune top
 	CallAccesses byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
 )

@@ -32,6 +32,7 @@ type View struct {
 	Buffers         []Buffer `json:"buffers"`
 	Evicted         uint64   `json:"evicted"`
 	Backend         string   `json:"backend"`
+	CopiesWarning   string   `json:"copies_warning,omitempty"`
 	BackendStats    []Stat   `json:"backend_stats"`
 	Stores          []Store  `json:"stores"` // servers of the backend
 	Repairs         *Repairs `json:"repairs,omitempty"`

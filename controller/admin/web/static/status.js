@@ -194,6 +194,9 @@ function warnings({ members, answering, best, keyspaces, placement }) {
   warn({ kind: "bad", help: "disk-full" }, (v) => v.disks?.some((d) => d.free < d.reserve), (at) => `A disk is full at ${at}: writes are rejected.`);
   warn({ kind: "bad", help: "commands-fail" }, (v) => v.samples?.failed?.at(-1) > 0, (at) => `Commands fail with SERVER_ERROR at ${at}.`);
   warn({ kind: "fair" }, (v) => v.memory_warning, (at, v) => `Too little memory at ${at}: ${v.memory_warning}.`);
+  for (const { name, view } of answering.filter((n) => n.view.copies_warning)) {
+    all.push({ kind: "fair", text: `Fewer copies than it seems at ${name}: ${view.copies_warning}.` });
+  }
   const silent = members.filter((n) => !n.view && n.state.serves);
   if (silent.length > 0) all.push({ kind: "fair", text: `The figures and charts lack ${names(silent)}. ${silent[0].name}: ${silent[0].error}.` });
   if (best.ordered?.refused) all.push({ kind: "bad", text: `${best.ordered.refused} committed changes did not apply, which is a bug.`, help: "refused-changes" });
