@@ -82,3 +82,29 @@ func TestSimSharedServersKeepTheRecordsOfAPeerThatIsCutOff(t *testing.T) {
 		w.readsWithin(time.Second, w.n(2), written, history.Hit)
 	})
 }
+
+// Either way, one record of each item remains: own servers are swept, and shared ones are not.
+func TestSimSharedServersKeepShardsThatHaveMoved(t *testing.T) {
+	s := coldTrio
+	s.shards = 4
+	for name, shared := range map[string]bool{"shared": true, "own": false} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, outerLevels, s, func(w *world) {
+				if shared {
+					w.setServers(w.n(2), w.n(1).servers...)
+					w.setServers(w.n(3), w.n(1).servers...)
+				}
+				items := w.fill(w.n(1), "item", 100, "v")
+				w.must(w.setReplicas(w.n(1), 1))
+				time.Sleep(time.Minute)
+				records := 0
+				for _, server := range w.allServers {
+					records += strings.Count(strings.Join(server.Keys(), " "), "item")
+				}
+				if err := w.have(items, "v"); err != nil || records != len(items) {
+					w.t.Errorf("%d records of %d items: %v", records, len(items), err)
+				}
+			})
+		})
+	}
+}
