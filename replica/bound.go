@@ -12,8 +12,9 @@ import (
 const (
 	// A lowered bound is 1/boundMargin below what the servers have held.
 	boundMargin = 64
-	// A bound is never lowered below 1/boundFloor of the servers' memory, nor below leastBound bytes. The smallest
-	// replica sets the size of its shard, so a single flooded server would otherwise empty the cluster.
+	// The bounds of all shards together are never lowered below 1/boundFloor of the servers' memory, nor below
+	// leastBound bytes. The smallest replica sets the size of its shard, so a single flooded server would otherwise
+	// empty the cluster.
 	boundFloor = 8
 	leastBound = 1 << 20
 	// At the time t after it was lowered, a bound has grown by the factor exp((t/regrowth)²): by 1.5 % after 16 s,
@@ -60,7 +61,7 @@ func (b *bound) lower(usage, lost int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	held := max(usage-lost, usage/2)
-	floor := max(int64(b.share*float64(b.memory))/boundFloor, leastBound)
+	floor := max(int64(b.share*float64(max(b.memory/boundFloor, leastBound))), 1) // 0 would be no bound
 	b.lowered, b.loweredAt = max(held-held/boundMargin, floor), time.Now()
 	b.updateLocked()
 }
