@@ -221,6 +221,11 @@ func (a *auditor) end(ctx context.Context, failed error) {
 	a.current = reasons{}
 	a.next.dropped = since.dropped || failed != nil
 	a.next.routine = since.routine || lost > 0
+	if lost > 0 && a.r.servers.Measured().Capacity == 0 {
+		// Behind a proxy only an audit without losses tells a restart from a lack of room. An operator who waits for
+		// completeness must not restart the next server before it.
+		a.next.missing = true
+	}
 	explained := why.reset || since.reset || why.dropped || since.dropped
 	a.lossy++
 	switch {
