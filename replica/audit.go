@@ -22,6 +22,9 @@ const (
 	pollEvery     = time.Second
 	sampleRecords = 32
 	sampleBytes   = 256 << 10
+	// sampleStride spreads a sample over the segments, and is odd so that it reaches all. Behind a proxy an audit reads
+	// the records segment by segment, so the servers later evict those of neighbouring segments together.
+	sampleStride = 157
 	// The pause after an audit is auditShare times its duration, unless a server is reset.
 	auditShare = 10
 	// Servers count as too small if lossyAudits audits in a row find losses, even if they report no evictions. One
@@ -134,7 +137,7 @@ func (a *auditor) sample(ctx context.Context) (probed, missing int) {
 	var keys []attune.Key
 	first, size := rand.IntN(segments), 0
 	for i := 0; i < segments && len(keys) < sampleRecords && size < sampleBytes; i++ {
-		s := &r.segs[(first+i)%segments]
+		s := &r.segs[(first+i*sampleStride)%segments]
 		s.mu.Lock()
 		if s.n > 0 {
 			if e := s.at(rand.Uint32N(s.n)); e.hasHandle() {
