@@ -55,6 +55,9 @@ func (w *world) save(m *machine) (map[string]int64, error) {
 	for {
 		var rec snapshot.Record
 		if err := in.Next(&rec); err == io.EOF {
+			if missing := in.Summary().Missing; missing > 0 {
+				return left, fmt.Errorf("%d items are missing", missing)
+			}
 			return left, nil
 		} else if err != nil {
 			return left, err

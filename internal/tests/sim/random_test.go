@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
@@ -49,6 +51,7 @@ var milestones = []struct {
 	{"another controller relays", quickSeeds},
 	{"handing over the last copy", 1000},
 	{"kill all", 200},
+	{"fetched values that the backend lacked", quickSeeds},
 	{"locks are exclusive", 200},
 	{"aimed at a step", 200},
 }
@@ -101,6 +104,10 @@ func shapeOf(seed uint64) shape {
 	if s.gossips() && r.IntN(8) == 0 {
 		s.tombstoneMaxAge = time.Minute // the least
 	}
+	if r.IntN(5) == 0 || os.Getenv("ATTUNE_SIM_SERVERS") != "" {
+		hotCache := r.Int64N(2) << 20
+		s.serversEach, s.tune = 1+r.IntN(2), func(c *controller.Config) { c.HotCache = hotCache }
+	}
 	return s
 }
 
@@ -147,6 +154,9 @@ func play(w *world) {
 	for range episodes {
 		time.Sleep(w.between(0, time.Second))
 		s.episode()
+		if s.serversEach > 0 {
+			s.serverFault()
+		}
 	}
 	time.Sleep(time.Second)
 	s.load.rules = history.Rules{MayLose: s.mayLose, Lossy: w.journal.count("expelled a controller") > 0}
@@ -210,6 +220,35 @@ func (s *story) episode() {
 	if s.journal.count("expelled a controller") > 0 {
 		s.risks = append(s.risks, window{from: s.began - int64(history.ReplicationDelay), to: s.load.now()})
 	}
+}
+
+// serverFault makes one memcached server of a healthy cluster late or empty, and waits until all are filled. It overlaps
+// with no other fault: the server might have the last copy of a value then, and its item would rightly be evicted.
+func (s *story) serverFault() {
+	if s.gossips() {
+		s.awaitReplication()
+	}
+	s.awaitFilled()
+	m := s.any()
+	server, lasts := m.servers[s.rand.IntN(len(m.servers))], s.between(0, 4*time.Second)
+	lastCopy := s.divided && s.leastCopies < 2
+	switch choice := s.rand.IntN(3); {
+	case choice == 0 || lastCopy:
+		lag := s.between(time.Millisecond, 200*time.Millisecond)
+		s.journal.note("server %v of %v is %v late", server, m, lag)
+		server.SetLag(lag)
+		time.Sleep(lasts)
+		server.SetLag(0)
+	case choice == 1:
+		s.journal.note("flush server %v of %v", server, m)
+		server.Flush()
+	default:
+		s.journal.note("kill server %v of %v for %v", server, m, lasts)
+		server.Kill()
+		time.Sleep(lasts)
+		server.Restart()
+	}
+	s.awaitFilled()
 }
 
 // awaitReplication waits until all controllers see each other, and then for as long as replication may take.
