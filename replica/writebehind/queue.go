@@ -313,7 +313,7 @@ func (q *Queue) Wait(ctx context.Context, h attune.KeyHash, v attune.Version) er
 	s.mu.Lock()
 	e := s.entries[h]
 	switch {
-	case e == nil || e.stored >= v:
+	case e == nil || e.stored >= v || e.Version < v: // an older entry came after v had left the queue
 		s.mu.Unlock()
 		return nil
 	case e.failed >= v:
