@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -142,13 +143,27 @@ func (e *Engine) evict(deadline time.Time, key attune.Key, version attune.Versio
 	return e.removeAll(deadline, []attune.Change{{Key: attune.Key{Hash: key.Hash}, Prior: version}})
 }
 
-// removeAll is evict for the version Prior of each removal.
+// removeAll is evict for the version Prior of each removal. Each is a request of its own, as a forwarded request has
+// room for only one; the requests share frames and log entries.
 func (e *Engine) removeAll(deadline time.Time, removals []attune.Change) error {
-	call := &attune.Call{Deadline: deadline}
-	if err := e.await(group.Request{Call: call, Kind: group.Evict, Removals: removals}); err != nil {
-		return err
+	calls := make([]attune.Call, len(removals))
+	var pending sync.WaitGroup
+	pending.Add(len(calls))
+	for i := range calls {
+		calls[i] = attune.Call{Deadline: deadline, Done: pending.Done}
+		if e.submit(group.Request{Call: &calls[i], Kind: group.Evict, Removals: removals[i : i+1]}) {
+			pending.Done()
+		}
 	}
-	return e.await(group.Request{Call: call, Kind: group.Seen}) // the leader has applied it; wait until this replica has
+	pending.Wait()
+	seen := &attune.Call{Deadline: deadline}
+	for i := range calls {
+		if calls[i].Err != nil {
+			return calls[i].Err
+		}
+		seen.Session.Seen = max(seen.Session.Seen, calls[i].Session.Seen)
+	}
+	return e.await(group.Request{Call: seen, Kind: group.Seen}) // the leader has applied them; wait until this replica has
 }
 
 // unavailable returns why a value is unavailable, or nil if it is lost. here is the error of the
