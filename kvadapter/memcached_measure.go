@@ -16,8 +16,9 @@ import (
 
 // memcachedGauge holds the measurements of one server.
 type memcachedGauge struct {
-	meter *meter                           // of the backend; it receives evictions and resets
-	last  atomic.Pointer[memcachedReading] // nil until the server has reported statistics
+	meter  *meter                           // of the backend; it receives evictions and resets
+	last   atomic.Pointer[memcachedReading] // nil until the server has reported statistics
+	stored atomic.Int64                     // bytes of records since the last check of the free pages
 
 	turn  chan struct{} // capacity 1: held during a measurement, so that readings are compared in order
 	pause time.Time     // a proxy is not asked before this time; guarded by turn
@@ -29,6 +30,9 @@ type memcachedReading struct {
 	slabs slabSettings
 	// classes is the highest number of slab classes that were in use. The current number would make the capacity flap.
 	classes int64
+	used    int64 // bytes of the chunks that hold items
+	// movesPages is set if the operator lets memcached move pages. Extstore keeps a pool of free pages by itself.
+	movesPages bool
 }
 
 // measure implements serverList. It asks all servers concurrently.
@@ -49,6 +53,7 @@ func (f *memcachedFleet) room() room {
 	for _, s := range f.slots {
 		slots[s]++
 	}
+	freeChunks := true
 	var settings []slabSettings
 	var capacity, memory int64 = math.MaxInt64, math.MaxInt64
 	for s, n := range slots {
@@ -57,6 +62,7 @@ func (f *memcachedFleet) room() room {
 			continue
 		}
 		capacity, memory = min(capacity, (r.memory()+r.disk())/n), min(memory, r.memory()/n)
+		freeChunks = freeChunks && r.used <= r.memory()+slabPage
 		if !slices.Contains(settings, r.slabs) {
 			settings = append(settings, r.slabs)
 		}
@@ -65,7 +71,7 @@ func (f *memcachedFleet) room() room {
 		return room{cost: defaultSlabs.cost()}
 	}
 	n := int64(len(f.slots))
-	return room{spread(n*capacity, len(f.servers)), spread(n*memory, len(f.servers)), highestCost(settings)}
+	return room{spread(n*capacity, len(f.servers)), spread(n*memory, len(f.servers)), highestCost(settings), freeChunks}
 }
 
 // classHeadroom is the free memory, in bytes, that a slab class may keep before memcached gives a page of it to
@@ -122,8 +128,20 @@ func (s *memcachedServer) measure(ctx context.Context) error {
 		s.setClock(unix)
 	}
 	slabs, err := s.askFigures(ctx, "stats slabs")
-	g.note(&memcachedReading{stats, parseSlabSettings(settings), min(slabs.number("active_slabs"), slabClasses)})
+	used := max(usedChunks(slabs), stats.number("bytes"))
+	movesPages := settings.number("slab_automove") > 0 && stats["extstore_limit_maxbytes"] == ""
+	g.note(&memcachedReading{stats, parseSlabSettings(settings), min(slabs.number("active_slabs"), slabClasses), used, movesPages})
 	return err
+}
+
+// usedChunks returns the bytes of the chunks that hold items, by the response to `stats slabs`.
+func usedChunks(slabs figures) (bytes int64) {
+	for name := range slabs {
+		if class, ok := strings.CutSuffix(name, ":used_chunks"); ok {
+			bytes += slabs.number(name) * slabs.number(class+":chunk_size")
+		}
+	}
+	return bytes
 }
 
 // isProxy reports whether the server answers a get, and then closes the connection at `stats`. A server that is
@@ -151,7 +169,9 @@ func (g *memcachedGauge) note(r *memcachedReading) {
 	if before == nil || r.stats.growth(before, "cmd_flush") > 0 {
 		g.meter.resets.Add(1)
 	}
-	g.meter.evictions.Add(r.stats.growth(before, "evictions") + r.stats.growth(before, "extstore_objects_evicted"))
+	for _, name := range []string{"evictions", "extstore_objects_evicted", "slab_reassign_evictions_nomem"} {
+		g.meter.evictions.Add(r.stats.growth(before, name))
+	}
 }
 
 // restarted reports whether two results of `stats` may be of different processes. In a container the pid is always the

@@ -131,6 +131,13 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 		memcachedWrites.Put(w)
 	}
 	large.Wait()
+	stored := 0
+	for _, i := range idx {
+		if w := &writes[i]; errs[i] == nil && !w.Delete && !w.Renew {
+			stored += memcachedItemHead + len(names[i]) + len(w.Record.Value)
+		}
+	}
+	s.keepPagesFree(ctx, int64(stored))
 }
 
 // command encodes w as a command for the pipe. The result comes from the pool memcachedWrites.

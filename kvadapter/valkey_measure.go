@@ -25,7 +25,7 @@ func (s *valkeySite) measure(ctx context.Context) (room, error) {
 		s.gauge.note(primaries)
 	}
 	capacity := s.gauge.capacity()
-	return room{capacity, capacity, valkeyCost(len(s.options.prefix))}, err
+	return room{capacity: capacity, memory: capacity, cost: valkeyCost(len(s.options.prefix))}, err
 }
 
 // readPrimaries returns the INFO of each primary. For one that does not respond, it is the last INFO.

@@ -1,0 +1,35 @@
+package kvadapter_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// Records of a new size get the pages that deletions have freed. With a window of an hour, memcached itself moves none.
+func TestFreePagesGoToOtherSizes(t *testing.T) {
+	t.Parallel()
+	server := attunetest.StartMemcached(t, "-m", "32", "-o", "slab_automove_window=3600")
+	m := openManaged(t, "memcached://"+server.Addr)
+	capacity := m.measure().Capacity
+	old := filler{managed: m, rec: mrec(1, strings.Repeat("v", 20_000))}
+	old.fill(capacity, capacity)
+	for i, key := range old.keys {
+		if i%8 > 0 {
+			m.write(kvadapter.Write{Key: mkey(key), Delete: true})
+		}
+	}
+	young := filler{managed: m, rec: mrec(1, strings.Repeat("v", 4000)), next: old.next}
+	for range 30 {
+		young.fill(512<<10, capacity)
+		attunetest.Eventually(t, "no page is moving", func() bool {
+			return slices.Contains(tell(t, server, "stats"), "STAT slab_reassign_running 0")
+		})
+	}
+	if got := m.measure(); got.Evictions != 0 || !got.FreeChunks {
+		t.Errorf("%+v", got)
+	}
+}
