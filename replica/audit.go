@@ -239,6 +239,7 @@ func (a *auditor) end(ctx context.Context, failed error) {
 	case why.evicted || since.evicted || a.lossy >= lossyAudits:
 		a.lowerBound(lost)
 	}
+	a.r.gaps.crowded.Store(a.lossy >= lossyAudits && !a.r.cleaner.makesRoom())
 	a.r.gaps.audited(why.reset)
 	a.running.Store(false)
 }
@@ -249,7 +250,9 @@ func (a *auditor) lowerBound(lost int64) {
 	if r.cleaner.makesRoom() {
 		return
 	}
-	r.cleaner.sweepIfOrphans()
+	if !r.servers.Measured().FreeChunks {
+		r.cleaner.backendFull()
+	}
 	if r.Eviction() == None { // a lower bound would only reject writes
 		a.log.Warn("the servers of the backend have no room for items that must not be evicted; give them more memory", zap.Int64("lost_bytes", lost))
 		return

@@ -30,12 +30,13 @@ type bound struct {
 	bytes atomic.Int64 // the current bound; 0 means none
 	most  atomic.Int64 // the bound if it were not lowered
 
-	mu        sync.Mutex // guards the rest
-	share     float64
-	capacity  int64 // of all servers, as in [kvadapter.Measurement]
-	memory    int64
-	lowered   int64 // the bound at loweredAt
-	loweredAt time.Time
+	mu         sync.Mutex // guards the rest
+	share      float64
+	capacity   int64 // of all servers, as in [kvadapter.Measurement]
+	memory     int64
+	freeChunks bool
+	lowered    int64 // the bound at loweredAt
+	loweredAt  time.Time
 }
 
 func (b *bound) setShare(share float64) {
@@ -49,6 +50,7 @@ func (b *bound) setShare(share float64) {
 func (b *bound) measured(m kvadapter.Measurement) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.freeChunks = m.FreeChunks
 	// A new server makes no room in the others until records have moved to it.
 	if !m.Moving || m.Capacity < b.capacity || b.capacity == 0 {
 		b.capacity, b.memory = m.Capacity, m.Memory
@@ -62,6 +64,11 @@ func (b *bound) lower(usage, lost int64) {
 	defer b.mu.Unlock()
 	held := max(usage-lost, usage/2)
 	floor := max(int64(b.share*float64(max(b.memory/boundFloor, leastBound))), 1) // 0 would be no bound
+	if b.freeChunks {
+		// The sizes of the items have changed, and memcached has yet to move pages. Evicting items of all sizes helps
+		// little until it has, and would go on until the cache is empty.
+		floor = max(floor, min(b.most.Load()/4*3, b.bytes.Load()))
+	}
 	b.lowered, b.loweredAt = max(held-held/boundMargin, floor), time.Now()
 	b.updateLocked()
 }

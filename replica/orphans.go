@@ -144,13 +144,6 @@ func (c *cleaner) count() {
 	}
 }
 
-// sweepIfOrphans triggers a sweep of cache servers, however few orphans are known.
-func (c *cleaner) sweepIfOrphans() {
-	if c.orphans.Load() > 0 {
-		wake(c.orphaned)
-	}
-}
-
 // sweepNow begins a sweep of cache servers without a pause.
 func (c *cleaner) sweepNow() {
 	c.roomAt.Store(forever)
@@ -160,7 +153,7 @@ func (c *cleaner) sweepNow() {
 // makesRoom reports whether the sweep of sweepNow is running, or has just ended.
 func (c *cleaner) makesRoom() bool { return c.clock.now() < c.roomAt.Load() }
 
-// backendFull notes that the backend has rejected a record for lack of space.
+// backendFull notes that the backend has rejected or evicted a record for lack of space.
 func (c *cleaner) backendFull() {
 	c.full.Store(true)
 	wake(c.filled)

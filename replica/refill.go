@@ -16,6 +16,8 @@ import (
 const (
 	// MaxWanted is the largest number of items that a Refill asks for by their hashes.
 	MaxWanted = 4096
+	// Crowded servers get back only the values of items that were used within inUseFor milliseconds.
+	inUseFor = 60_000
 	// The pause after a round that has failed doubles from pollEvery to maxRefillPause.
 	maxRefillPause = 16 * time.Second
 )
@@ -24,7 +26,8 @@ const (
 type gaps struct {
 	lost     atomic.Int64 // counts the items that were marked as lost
 	closed   atomic.Int64 // the result of opened when the last complete round began
-	searched atomic.Bool  // a round has got as far as it can
+	searched atomic.Bool  // a round was complete, or several have failed
+	crowded  atomic.Bool  // the servers keep losing records: each one that is fetched displaces another
 	hurry    atomic.Bool  // a server was reset: the next round begins without a pause
 	wakeup   chan struct{}
 
@@ -100,6 +103,9 @@ func (f *Refill) Run(ctx context.Context) {
 		if err == nil {
 			pause = 0
 		}
+		if opened == g.closed.Load() || pause == maxRefillPause {
+			g.searched.Store(true)
+		}
 		pauseEnd = time.Now().Add(max(pause, min(time.Since(began), maxRefillPause)))
 	}
 }
@@ -123,7 +129,6 @@ func (g *gaps) endRound(opened int64, err error, log *zap.Logger) {
 		log.Info("the backfill is not blocked any more")
 	}
 	g.blocked = err
-	g.searched.Store(true)
 	if err == nil || errors.Is(err, ErrUnlisted) {
 		g.closed.Store(opened)
 	}
@@ -137,11 +142,15 @@ func (f *Refill) round(ctx context.Context) (failed error) {
 			e.record = recordSought
 		}
 	})
+	if r.gaps.crowded.Load() && r.Eviction() != None {
+		now := r.now()
+		f.evictSought(ctx, func(e *entry) bool { return e.uses() == 0 || e.idle(now) > inUseFor })
+	}
 	if f.Fetch != nil {
 		failed = f.Fetch(ctx)
 	}
 	if failed == nil {
-		f.evictSought(ctx)
+		f.evictSought(ctx, func(*entry) bool { return true })
 	}
 	unknown, sought := false, false
 	r.walkAll(func(_ *segment, e *entry, _ uint32) {
@@ -160,11 +169,12 @@ func (f *Refill) round(ctx context.Context) (failed error) {
 	return listing
 }
 
-func (f *Refill) evictSought(ctx context.Context) {
+// evictSought evicts the selected ones of the items that this round looks for.
+func (f *Refill) evictSought(ctx context.Context, selected func(*entry) bool) {
 	var removals []attune.Change
 	for p := new(pass); p.segment < segments && ctx.Err() == nil; {
 		f.Replica.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if e.record == recordSought {
+			if e.record == recordSought && selected(e) {
 				removals = append(removals, removal(e.hash, e.version))
 			}
 		})

@@ -1,0 +1,168 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// overServers returns a replica with n items over fake cache servers.
+func overServers(t *testing.T, o Options, n int) (*Replica, *expirer) {
+	k := newExpirer(func() int64 { return 0 })
+	o.Backend = k
+	r := Open(o)
+	t.Cleanup(r.queue.Close)
+	for i := range n {
+		mustApply(t, r, put(keyOf(r, fmt.Sprint("k", i)), attune.Version(10+i), "value"))
+	}
+	return r, k
+}
+
+// evictAll applies removals as an engine does.
+func (r *Replica) evictAll(_ context.Context, removals []attune.Change) {
+	for _, c := range removals {
+		c.Stamp(c.Prior + 1)
+		_, _ = r.Apply(&c)
+	}
+}
+
+// maintain runs the background work of r until the test ends.
+func maintain(t *testing.T, r *Replica, fetch func(context.Context) error) {
+	var running sync.WaitGroup
+	running.Go(func() { r.Maintain(t.Context()) })
+	running.Go(func() { (&Refill{Replica: r, Fetch: fetch, Remove: r.evictAll}).Run(t.Context()) })
+	t.Cleanup(running.Wait)
+}
+
+func TestEvictionDeletesTheRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, k := overServers(t, Options{}, 0)
+		stored, queued := put(keyOf(r, "stored"), 10, "value"), put(keyOf(r, "queued"), 20, "value")
+		mustApply(t, r, stored)
+		_, _ = r.Apply(queued)
+		r.evictAll(t.Context(), []attune.Change{removal(stored.Key.Hash, 10), removal(queued.Key.Hash, 20)})
+		if err := r.AwaitStored(t.Context(), stored); err != nil { // it must not wait for a later write of the key
+			t.Error(err)
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if len(k.recs) != 0 || r.backendUsage.Load() != 0 || r.records.Used() != 0 {
+			t.Errorf("left: %d records that cost %d bytes, and %d bytes of keys", len(k.recs), r.backendUsage.Load(), r.records.Used())
+		}
+	})
+}
+
+func TestEvictionSparesTheRecordOfAPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, k := overServers(t, Options{Shared: func() bool { return true }}, 2)
+		own, rewritten := keyOf(r, "k0"), keyOf(r, "k1")
+		_ = k.Put(t.Context(), rewritten, kvadapter.Record{Stamp: kvadapter.Stamp{Version: 99}})
+		r.evictAll(t.Context(), []attune.Change{removal(own.Hash, 10), removal(rewritten.Hash, 11)})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if len(k.recs) != 1 || k.recs[rewritten.Hash].Stamp.Version != 99 {
+			t.Errorf("the servers have %v", k.recs)
+		}
+	})
+}
+
+// A backend under load is always behind the index.
+func TestQueuedRecordsAreNotLost(t *testing.T) {
+	r, _ := overServers(t, Options{}, 0)
+	r.HoldBytes()
+	_, _ = r.Apply(put(keyOf(r, "k"), 10, "value"))
+	r.CheckServers(t.Context(), 0)
+	err := r.auditor.audit(t.Context())
+	if complete, _ := r.Completeness(); !complete || err != nil {
+		t.Errorf("complete: %t, %v", complete, err)
+	}
+}
+
+func TestLostItemsStayUntilAllPeersHaveAnswered(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, k := overServers(t, Options{}, 100)
+		silent, answers := errors.New("a peer is silent"), time.Now().Add(time.Minute)
+		maintain(t, r, func(ctx context.Context) error {
+			if time.Now().Before(answers) {
+				return silent
+			}
+			return r.Restore(ctx, keyOf(r, "k0"), attune.Item{Stored: 10, Value: []byte("value")})
+		})
+		for i := range 50 {
+			k.forget(keyOf(r, fmt.Sprint("k", i)).Hash)
+		}
+		time.Sleep(50 * time.Second)
+		if complete, blocked := r.Completeness(); complete || blocked != silent || r.Len() != 100 {
+			t.Errorf("while a peer is silent: complete %t, %v, %d items", complete, blocked, r.Len())
+		}
+		time.Sleep(50 * time.Second)
+		if complete, blocked := r.Completeness(); !complete || blocked != nil || r.Len() != 51 {
+			t.Errorf("afterwards: complete %t, %v, %d items", complete, blocked, r.Len())
+		}
+		mustGet(t, r, keyOf(r, "k0"), "value")
+	})
+}
+
+// The index of release 5a419e6 has no keys, and may have no room for them.
+func TestFullIndexOpensWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const items = 2000
+		old, k := overServers(t, Options{}, items)
+		r := Open(Options{Backend: k})
+		t.Cleanup(r.queue.Close)
+		mustInstall(t, r, snapshot(t, old))
+		r.Resize(r.Usage()+10_000, 0)
+		maintain(t, r, nil)
+		time.Sleep(time.Minute)
+		listed := 0
+		err := r.Scan(t.Context(), func([]byte, attune.Item) bool { listed++; return true })
+		if complete, _ := r.Completeness(); !complete || r.Over() || listed != items || err != nil {
+			t.Errorf("complete %t, over the limit %t, %d items listed, %v", complete, r.Over(), listed, err)
+		}
+	})
+}
+
+func TestBoundFollowsLosses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mib = 1 << 20
+		var b bound
+		m := kvadapter.Measurement{Capacity: 256 * mib, Memory: 256 * mib}
+		want := func(when string, mibs int64) {
+			t.Helper()
+			b.measured(m)
+			if got := b.bytes.Load() / mib; got != mibs {
+				t.Errorf("%s: %d MiB, want %d", when, got, mibs)
+			}
+		}
+		loseAll := func() {
+			for range 20 {
+				b.lower(b.bytes.Load(), b.bytes.Load())
+			}
+		}
+		b.setShare(0.5)
+		want("at first", 128)
+		b.lower(128*mib, 28*mib)
+		want("after a loss", 98)
+		time.Sleep(time.Minute)
+		want("a minute later", 122)
+		loseAll()
+		want("in a flooded server", 16)
+		time.Sleep(4 * time.Minute)
+		m.FreeChunks = true
+		want("after the flood", 128)
+		loseAll()
+		want("after a change of sizes", 96)
+		b.reset()
+		m.Capacity, m.Moving = 512*mib, true
+		want("while records move to a new server", 128)
+		m.Moving = false
+		want("after the move", 256)
+	})
+}
