@@ -251,8 +251,9 @@ func TestBackendServersAreShown(t *testing.T) {
 	if err := n.Reconfigure(next); err != nil {
 		t.Fatal(err)
 	}
+	awaitFilled(t, n)
 	m.Kill()
-	c.ask("get k\r\n", "END\r\n") // alone, what is elsewhere is lost
+	c.ask("get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n") // it has moved
 	c.set("k", []byte("new"))
 	c.ask("get k\r\n", "VALUE k 0 3\r\nnew\r\nEND\r\n")
 	shows(`attune_backend_up{server="` + other.Addr + `"} 1`)
@@ -270,10 +271,7 @@ func TestBackendListsKeys(t *testing.T) {
 	// A key that memcached cannot have as it is.
 	c.ask("delete a%b\r\nms YSBi 2 b\r\nok\r\nlru_crawler mgdump all\r\n", "DELETED\r\nHD\r\nOK\r\nmg YSBi b\r\nEN\r\n")
 	m.Kill()
-	c.send("lru_crawler mgdump all\r\n")
-	if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR backend "+m.Addr) {
-		t.Errorf("%q, want the backend's failure", got)
-	}
+	c.ask("lru_crawler mgdump all\r\n", "OK\r\nmg YSBi b\r\nEN\r\n") // the index has the keys
 }
 
 // TestBackendDownFromTheStart: a node starts without its store, and finds it

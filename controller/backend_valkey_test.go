@@ -7,15 +7,17 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/replica"
 )
 
-// TestValkeyWithoutRoom: one that evicts nothing rejects writes once it is full, and says what
-// helps; stored items are served, and a flush makes room.
+// Without eviction, writes are rejected once the server is full;
+// stored items are served, and a flush makes room.
 func TestValkeyWithoutSpace(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t, "--maxmemory", "4mb", "--maxmemory-policy", "noeviction")
 	cfg := testConfig()
 	cfg.Backend, cfg.HotCache = "valkey://"+server.Addr+patient, 0
+	cfg.Eviction = replica.None
 	c := dial(t, start(t, cfg))
 	value := strings.Repeat("x", 30_000)
 	set := func(i int) string {

@@ -24,7 +24,7 @@ func TestFreePagesGoToOtherSizes(t *testing.T) {
 	}
 	young := filler{managed: m, rec: mrec(1, strings.Repeat("v", 4000)), next: old.next}
 	for range 30 {
-		young.fill(512<<10, capacity)
+		young.fill(1, capacity) // one batch of half a page
 		attunetest.Eventually(t, "no page is moving", func() bool {
 			return slices.Contains(tell(t, server, "stats"), "STAT slab_reassign_running 0")
 		})

@@ -1,0 +1,57 @@
+package faults
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// Release 5a419e6 leaves eviction to the servers, so its index names items that no server has. The first upgraded
+// controller removes those from all indexes, and the records of the release are found to the end.
+func TestUpgradeOverFullServers(t *testing.T) {
+	beside(t)
+	released := attunetest.Released(t)
+	for _, level := range []string{linearizable, eventual} {
+		t.Run(level, func(t *testing.T) {
+			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--op-timeout", "20s", "--hot-cache", "0"}})
+			s.fleets(1, "-m", "16")
+			const keys, size = 2000, 20_000
+			value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }
+			for i := range keys {
+				if out := s.do(s.Nodes[0], set(fmt.Sprint("k", i), value(i))); out.Status != history.Stored {
+					t.Fatalf("set k%d: %.100v", i, out)
+				}
+			}
+			for _, n := range s.Nodes {
+				n.Stop()
+				n.Binary = attunetest.Binary(t)
+				n.Start()
+				attunetest.Eventually(t, n.Name+" is filled", func() bool {
+					_, err := s.attune(n, "ready", "--filled")
+					return err == nil
+				})
+				attunetest.Eventually(t, "the index of the last controller fits a server", func() bool {
+					stats, _ := s.Nodes[2].Stats("")
+					items, err := strconv.Atoi(stats["curr_items"])
+					return err == nil && items*size < 12<<20
+				})
+			}
+			hits := 0
+			for i := range keys {
+				switch out := s.do(s.Nodes[1], get(fmt.Sprint("k", i))); {
+				case out.Status == history.Hit && out.Value == value(i):
+					hits++
+				case out.Status != history.Miss:
+					t.Fatalf("get k%d: %.100v", i, out)
+				}
+			}
+			if hits*size < 6<<20 {
+				t.Errorf("%d items are left", hits)
+			}
+		})
+	}
+}
