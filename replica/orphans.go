@@ -23,6 +23,7 @@ const (
 	// orphanMinAge is the minimum age for deleting a record unknown to the index from shared servers: another
 	// controller may know it already.
 	orphanMinAge = uint64(time.Minute / time.Millisecond)
+	sharedDelay  = 3 * time.Second // see awaitUnshared
 	// The pause between two sweeps is at least minCleanupPause, and doubles up to maxCleanupPause while sweeps find
 	// nothing. It is also at least cleanupShare times the duration of the last sweep.
 	minCleanupPause = 10 * time.Second
@@ -205,6 +206,7 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		hasTurn := false
 		select {
 		case <-c.urgent:
+			c.awaitUnshared(ctx)
 		case <-orphaned:
 			hasTurn = c.awaitTurn(ctx)
 		case <-paused:
@@ -232,6 +234,14 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		}
 		c.roomAt.CompareAndSwap(forever, c.clock.now()+uint64(2*pollEvery.Milliseconds()))
 		next = time.Now().Add(max(pause, cleanupShare*time.Since(began)))
+	}
+}
+
+// awaitUnshared waits briefly while the servers count as shared, as they do after a start until the peers have been
+// asked. A sweep of shared servers spares the young orphans.
+func (c *cleaner) awaitUnshared(ctx context.Context) {
+	for began := time.Now(); c.shared() && time.Since(began) < sharedDelay && ctx.Err() == nil; {
+		sleep(ctx, sharedDelay/100)
 	}
 }
 
