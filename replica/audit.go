@@ -91,8 +91,16 @@ func (r *Replica) CheckServers(ctx context.Context, maxAge time.Duration) {
 
 // watch polls until ctx ends.
 func (a *auditor) watch(ctx context.Context) {
-	for ; ctx.Err() == nil; sleep(ctx, pollEvery) {
+	for wasBlocked := false; ctx.Err() == nil; sleep(ctx, pollEvery) {
 		a.poll(ctx, pollEvery/2)
+		_, why := a.r.Completeness()
+		switch {
+		case why != nil && !wasBlocked:
+			a.log.Warn("the backfill is blocked: values that the backend loses are fetched only when they are read", zap.Error(why))
+		case why == nil && wasBlocked:
+			a.log.Info("the backfill is not blocked any more")
+		}
+		wasBlocked = why != nil
 	}
 }
 

@@ -15,20 +15,22 @@
 //	rules     the flushed prefixes (prefix.go)
 //	index     256 segments of entries, and their totals (index.go, entry.go, origin.go, segment.go,
 //	          table.go); scans while it changes (pass.go); copy-on-write (view.go); the records of
-//	          a backend in this process (memory.go)
+//	          a backend in this process (memory.go), or the keys of cache servers (keys.go)
 //	renewer   the expiry of records on cache servers (renew.go)
 //	cleaner   deletes records that the index does not name (orphans.go), and frees their
 //	          disk space (shrink.go)
+//	bound     the capacity in cache servers (bound.go)
+//	auditor   finds the records that cache servers have lost (audit.go, verify.go)
 //
 // A [Replica] has one of each, and the [writebehind.Queue] of its backend. Its operations:
 //
 //	reading         Peek, Get, TryGet (replica.go); scan.go, inspect.go, stats.go, ages.go, survey.go
 //	writing         Apply (apply.go), Merge (merge.go); queueing the bytes (backend.go)
-//	eviction        the limit (evict.go), also shared ([Pool]); the use of items (use.go, ghosts.go),
+//	eviction        the limits (evict.go, capacity.go), also shared ([Pool]); the use of items (use.go, ghosts.go),
 //	                also on peers (reads.go); what follows from it (forecast.go); Victim (victim.go);
 //	                reporting evictions ([Tap]); the policies without a replica ([Miniature])
 //	removing        Dead (evict.go); Collect, Free (collect.go); [Purge] (purge.go)
-//	read repair     Restore, Lacking (restore.go)
+//	read repair     Restore, Lacking (restore.go); [Refill] (refill.go)
 //	state transfer  the index (snapshot.go, install.go, prepared.go); the values (export.go, import.go, stream.go);
 //	                both from a damaged state (salvage.go)
 //	snapshot        [Save]: the items of one moment, for a user's file (save.go)

@@ -21,8 +21,8 @@ const (
 	maxPurgePause = time.Minute
 )
 
-// Purge removes the items that rules have flushed, and then the rules. The index has only hashes, so a Purge lists
-// the keys of the backend: one pass serves all rules. Like eviction, it only proposes removals to the engine.
+// Purge removes the items that rules have flushed, and then the rules. The index finds items only by hash, so a
+// Purge lists all keys: one pass serves all rules. Like eviction, it only proposes removals to the engine.
 //
 // A rule may be removed once the index has no entry that it could match. An entry whose key the backend did not
 // list could have any key, so it keeps all newer rules from being removed.

@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune"
 )
 
@@ -98,7 +96,7 @@ func (f *Refill) Run(ctx context.Context) {
 		if errors.Is(err, errListingDue) || ctx.Err() != nil {
 			continue
 		}
-		g.endRound(opened, err, r.auditor.log)
+		g.endRound(opened, err)
 		pause = min(max(2*pause, pollEvery), maxRefillPause)
 		if err == nil {
 			pause = 0
@@ -119,15 +117,9 @@ func (g *gaps) await(ctx context.Context) {
 }
 
 // endRound records the result of a round. opened is the number of gaps at its beginning.
-func (g *gaps) endRound(opened int64, err error, log *zap.Logger) {
+func (g *gaps) endRound(opened int64, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch {
-	case err != nil && g.blocked == nil:
-		log.Warn("the backfill is blocked: values that the backend loses are fetched only when they are read", zap.Error(err))
-	case err == nil && g.blocked != nil:
-		log.Info("the backfill is not blocked any more")
-	}
 	g.blocked = err
 	if err == nil || errors.Is(err, ErrUnlisted) {
 		g.closed.Store(opened)

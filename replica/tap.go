@@ -8,7 +8,7 @@ import (
 
 // Victim describes an evicted item.
 type Victim struct {
-	Key     []byte        // valid during the call; nil if the values are outside this process
+	Key     []byte        // valid during the call; nil if the index lacks it, as over pebble
 	Size    int           // of the value, in bytes
 	TTL     time.Duration // remaining time to live; 0 if it had no expiry
 	Idle    time.Duration // since its last use
@@ -40,7 +40,7 @@ func (r *Replica) tapEviction(e *entry, now uint64) {
 			continue
 		}
 		v := Victim{Size: e.size(), Idle: time.Duration(e.idle(now)) * time.Millisecond, Fetched: e.meta&metaFetched != 0}
-		v.Key, _ = r.textOf(e)
+		v.Key = r.keyOf(e)
 		if e.expires() != 0 {
 			v.TTL = time.Duration(max(int64(e.expires()-r.expiryClock(now)), 1)) * time.Millisecond
 		}

@@ -150,7 +150,7 @@ func (r *Replica) notifyChange(s *segment, c *attune.Change, e *entry) {
 		ev.Verb = VerbSet
 	}
 	if ev.Key == "" && e != nil {
-		text, _ := r.textOf(e)
+		text := r.keyOf(e)
 		ev.Key = string(text)
 	}
 	r.notify(ev)
@@ -171,7 +171,7 @@ func (r *Replica) notifyRemoval(e *entry) {
 	if e.version <= r.Floor() {
 		return
 	}
-	text, _ := r.textOf(e)
+	text := r.keyOf(e)
 	ev := Event{
 		Verb: VerbEvict, Key: string(text), Hash: e.hash, Version: e.version,
 		Size: e.size(),

@@ -184,8 +184,8 @@ func TestReadyFilledOverAProxy(t *testing.T) {
 		}
 	}()
 	p := three(t, "--consistency", "eventual", "--backend", "memcached://"+proxy.Addr().String()+"?timeout=1m")[0]
-	attunetest.Eventually(t, "ready --filled succeeds with a warning", func() bool {
+	attunetest.Eventually(t, "ready --filled succeeds", func() bool {
 		_, errs, code := run(t, "", "ready", "--filled", "--timeout", "1m", "--admin", p.admin)
-		return code == 0 && strings.Contains(errs, "warning: the backend of n1 cannot be backfilled")
+		return code == 0 && errs == ""
 	})
 }

@@ -1,5 +1,5 @@
 // Package repair moves values between replicas and external backends: read repair of one
-// value (fetch.go), backfill of all that a backend lacks (backfill.go), and the missing
+// value (fetch.go), backfill of all that a backend lacks (backfill.go, refill.go), and the missing
 // values of a snapshot (missing.go). limiter.go limits the rate; status.go has the metrics.
 //
 // The index of a controller may name versions whose bytes its backend does not have: the backend may be slow,
