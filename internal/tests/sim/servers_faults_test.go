@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -176,8 +177,12 @@ func TestSimServersBehindAProxyShowTheirSizeByLosses(t *testing.T) {
 	const room = serverItems * 4 / 3
 	everyLevel(t, allLevels, proxiedTrio(), func(w *world) {
 		w.stream(w.n(1), "item", 550, 0)
-		time.Sleep(10 * time.Second)
-		for round := range 20 {
+		// A bound grows until the servers lose records again, after about 16 s. So it is judged while it is new.
+		bounded := func(m *machine) bool { return w.metric(m, "attune_backend_capacity_bytes", "") > 0 }
+		for round := 0; !slices.ContainsFunc(w.machines, bounded); round++ {
+			if round == 40 {
+				w.t.Fatal("no controller has learned a bound in 20 s")
+			}
 			w.stream(w.n(1), fmt.Sprint("more", round, "-"), 20, 0)
 			time.Sleep(500 * time.Millisecond)
 		}
