@@ -45,6 +45,7 @@ func (r *Replica) manageServers(log *zap.Logger) {
 	keys, _ := kvadapter.Open("embedded") // it cannot fail, and has nothing to close
 	r.records = keys.(kvadapter.Memory).Attach(&r.index)
 	r.cost = r.servers.Cost()
+	r.bound.exceeded = make(chan struct{}, 1)
 	r.bound.setShare(1)
 	r.bound.measured(r.servers.Measured())
 	r.auditor.init(r, log)

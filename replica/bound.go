@@ -27,8 +27,9 @@ const (
 // bound is the capacity that a replica has in cache servers: its share of what they report, or less if they have lost
 // records. They may be shared with other programs, or be behind a proxy that reports nothing.
 type bound struct {
-	bytes atomic.Int64 // the current bound; 0 means none
-	most  atomic.Int64 // the bound if it were not lowered
+	bytes    atomic.Int64  // the current bound; 0 means none
+	most     atomic.Int64  // the bound if it were not lowered
+	exceeded chan struct{} // see Replica.Overfull
 
 	mu         sync.Mutex // guards the rest
 	share      float64

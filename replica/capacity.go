@@ -27,6 +27,16 @@ func (r *Replica) SetShare(share float64) {
 	}
 }
 
+// UsedShare returns the fraction of the whole capacity of cache servers that the items take; 0 if they have none.
+func (r *Replica) UsedShare() float64 {
+	r.bound.mu.Lock()
+	defer r.bound.mu.Unlock()
+	if r.bound.capacity == 0 {
+		return 0
+	}
+	return float64(r.backendUsage.Load()) / float64(r.bound.capacity)
+}
+
 // capacity returns the limit of backendUsage, in bytes; 0 means no limit.
 func (r *Replica) capacity() int64 {
 	if r.disk != nil {
@@ -78,6 +88,17 @@ func (r *Replica) ServersExcess() int64 {
 		return 0
 	}
 	return max(r.backendUsage.Load()-capacity, 0)
+}
+
+// Overfull returns a channel that signals that writes have taken the items clearly beyond the capacity of cache
+// servers. The peer that decided them may have larger servers, so the engine must evict before the servers do.
+func (r *Replica) Overfull() <-chan struct{} { return r.bound.exceeded }
+
+// checkOverfull signals Overfull. A small excess is usual, as an eviction follows the write that needs it.
+func (r *Replica) checkOverfull() {
+	if bound := r.bound.bytes.Load(); bound > 0 && r.backendUsage.Load() > bound+bound/256 {
+		wake(r.bound.exceeded)
+	}
 }
 
 // roundBytes is how many bytes are added in a round of [use], as [Replica.Footprint] counts them now.

@@ -73,6 +73,7 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 	if growth <= 0 || r.tighterLimit() == 0 {
 		return
 	}
+	r.checkOverfull()
 	if p := r.pool.Load(); p != nil {
 		p.grow(growth)
 	}

@@ -300,6 +300,10 @@ func (e *Engine) sweep() {
 			return
 		case <-tick.C:
 			dead = e.sweepTick(dead)
+		case <-e.replica.Overfull():
+			if !e.alone() && !e.uninformed.Load() {
+				e.trimShare()
+			}
 		case <-e.flush.changed:
 		case <-alarm.C:
 		}

@@ -52,17 +52,22 @@ const minTrim = 64 << 10
 func (e *Engine) trim() {
 	over := e.replica.Over() && !e.uninformed.Load()
 	if over && e.over {
-		excess := e.replica.Excess()
-		rest := excess - max(excess/int64(max(len(e.owners.Live()), 1)), minTrim)
-		for e.replica.Over() && e.replica.Excess() > rest {
-			victim, ok := e.replica.Victim(attune.KeyHash{})
-			if !ok {
-				break
-			}
-			e.remove(&victim, 0)
-		}
+		e.trimShare()
 	}
 	e.over = over
+}
+
+// trimShare evicts this controller's share of the excess.
+func (e *Engine) trimShare() {
+	excess := e.replica.Excess()
+	rest := excess - max(excess/int64(max(len(e.owners.Live()), 1)), minTrim)
+	for e.replica.Over() && e.replica.Excess() > rest {
+		victim, ok := e.replica.Victim(attune.KeyHash{})
+		if !ok {
+			return
+		}
+		e.remove(&victim, 0)
+	}
 }
 
 // removeAll applies removals that the replica proposed.

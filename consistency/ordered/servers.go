@@ -9,7 +9,7 @@ import (
 
 const (
 	// trimEvery is how often a follower checks whether its cache servers are too small for the items.
-	trimEvery = 20 * time.Millisecond
+	trimEvery = 100 * time.Millisecond
 	// trimBatch is how many evictions it requests at a time.
 	trimBatch = 1024
 )
@@ -40,6 +40,7 @@ func (e *Engine) trim() {
 	for {
 		select {
 		case <-tick.C:
+		case <-e.replica.Overfull():
 		case <-e.ctx.Done():
 			return
 		}

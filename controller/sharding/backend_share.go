@@ -3,17 +3,56 @@ package sharding
 import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/replica"
 )
+
+// backendShare is the fraction of a backend's capacity that the settings give to a replica.
+type backendShare struct {
+	replica *replica.Replica
+	share   float64
+}
 
 // divideBackends gives each shard its share of the capacity of its backend, if that has one. All replicas of a
 // shard evict the same items, so each replica gets the share that the holder with the most replicas can afford. mgr.mu
 // is held.
 func (mgr *Manager) divideBackends(m *placement.Map) {
+	mgr.serverShares = make(map[string][]backendShare)
 	for number, rep := range mgr.replicas {
 		space := m.Space(number)
 		if rep.sh == nil || space == nil {
 			continue
 		}
-		rep.sh.Replica.SetShare(config.DiskShare(m.Spaces.Table(), &space.Keyspace) / float64(m.MostHeld(number)))
+		r := rep.sh.Replica
+		share := config.DiskShare(m.Spaces.Table(), &space.Keyspace) / float64(m.MostHeld(number))
+		if r.Managed() {
+			mgr.serverShares[space.Backend] = append(mgr.serverShares[space.Backend], backendShare{r, share})
+		} else {
+			r.SetShare(share)
+		}
+	}
+}
+
+// lendServers sets the shares of the replicas that use the same cache servers. Call it regularly.
+//
+// Replicas without eviction may borrow half of what the others have. Operators choose the memory of a keyspace with
+// memory-limit in mind, and the same share of the servers may hold far fewer items: writes would be rejected while
+// the servers are full of items that could be evicted.
+func lendServers(all []backendShare) {
+	const ahead = 1.125 // the lenders make room before it is needed
+	var lenders, borrowers, borrowed float64
+	for _, s := range all {
+		if s.replica.Eviction() == replica.None {
+			borrowers += s.share
+			borrowed += max(ahead*s.replica.UsedShare()-s.share, 0)
+		} else {
+			lenders += s.share
+		}
+	}
+	for _, s := range all {
+		if s.replica.Eviction() == replica.None {
+			s.replica.SetShare(s.share * (1 + lenders/2/borrowers))
+		} else {
+			s.replica.SetShare(s.share * (1 - min(borrowed/lenders, 0.5)))
+		}
 	}
 }

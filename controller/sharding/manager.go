@@ -60,20 +60,21 @@ type Manager struct {
 	// exiting is set when the controller relies on the replicas of its peers, and no longer hands any over.
 	exiting atomic.Bool
 
-	mu         sync.Mutex            // guards the next group
-	version    attune.Version        // the version of the map item that was read last
-	conf       *config.Config        // the settings last applied to the replicas
-	hotCache   int64                 // the result of hotCacheOf that the replicas have
-	replicas   map[int]*localReplica // by number of the shard
-	changed    bool                  // replicas has changed since the last reconcile
-	cleaned    map[int]bool          // shards that are not local, and whose directories were cleaned up
-	checked    bool                  // the settings were compared with a current map
-	refused    error                 // why the settings do not fit the map
-	migration  *migration            // the newest; nil before the first
-	refilled   int64                 // the last measure of progress in refilling; refilledAt is when it changed
-	refilledAt time.Time
-	past       replica.Stats         // counters of retired replicas
-	pools      map[int]*replica.Pool // by the first shard of the keyspace
+	mu           sync.Mutex            // guards the next group
+	version      attune.Version        // the version of the map item that was read last
+	conf         *config.Config        // the settings last applied to the replicas
+	hotCache     int64                 // the result of hotCacheOf that the replicas have
+	replicas     map[int]*localReplica // by number of the shard
+	changed      bool                  // replicas has changed since the last reconcile
+	cleaned      map[int]bool          // shards that are not local, and whose directories were cleaned up
+	checked      bool                  // the settings were compared with a current map
+	refused      error                 // why the settings do not fit the map
+	migration    *migration            // the newest; nil before the first
+	refilled     int64                 // the last measure of progress in refilling; refilledAt is when it changed
+	refilledAt   time.Time
+	past         replica.Stats             // counters of retired replicas
+	serverShares map[string][]backendShare // by the name of the backend
+	pools        map[int]*replica.Pool     // by the first shard of the keyspace
 
 	offers  peerOffers
 	sweeper sweeper
@@ -212,6 +213,9 @@ func (mgr *Manager) reconcile() {
 		mgr.publishShards()
 	}
 	mgr.divideMemory(next.Map)
+	for _, shares := range mgr.serverShares {
+		lendServers(shares)
+	}
 }
 
 // accept reports whether this controller may act on a map. Until the metadata group is current, the map comes from

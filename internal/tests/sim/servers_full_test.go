@@ -222,7 +222,7 @@ func TestSimServersSnapshotIsComplete(t *testing.T) {
 
 func TestSimServersKeyspaceWithoutEviction(t *testing.T) {
 	s := trio()
-	s.keyspaces = "sess: eviction=none memory=40%"
+	s.keyspaces = "sess: eviction=none" // the sessions need more than its share of a tenth
 	everyLayout(t, s, func(w *world) {
 		sessions := w.stream(w.n(1), "sess:", 60, 0)
 		w.stream(w.n(2), "other", 500, 0)
@@ -249,9 +249,6 @@ func TestSimServersSmallestSetsTheSize(t *testing.T) {
 	s := trio()
 	s.server.Memory *= 4
 	everyLayout(t, s, func(w *world) {
-		if w.gossips() {
-			w.t.Skip("known fault: a controller evicts 0.3 s behind the writes of its peers, so its server may have to")
-		}
 		small := w.n(3)
 		if !w.gossips() && !w.sharded() {
 			small = w.bystander(w.n(1), w.leader(w.machines...))
