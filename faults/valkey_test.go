@@ -49,10 +49,13 @@ func TestValkeyComesBack(t *testing.T) {
 		values := s.fill(s.Nodes[0], "k", 50)
 		has(values)
 		valkey("SAVE")
-		passes, fetched := s.number(n, "fill_passes"), s.number(n, "fill_fetched")
+		fetched := s.number(n, "fill_fetched")
 		restart()
 		s.reads(n, values)
-		attunetest.Eventually(t, "the restart is noticed", func() bool { return s.number(n, "fill_passes") > passes })
+		attunetest.Eventually(t, "its records are checked", func() bool {
+			_, err := s.attune(n, "ready", "--filled")
+			return err == nil
+		})
 		if more := s.number(n, "fill_fetched") - fetched; more != 0 {
 			t.Errorf("%d values were fetched for a server that lost none", more)
 		}

@@ -56,8 +56,9 @@ type auditor struct {
 	next     reasons    // for the next audit
 	current  reasons    // for the audit in progress
 	lossy    int        // how many audits in a row have found losses
-	down     error      // why the last poll has failed
-	unlisted error      // why the last listing has failed
+	losses   recurrence
+	down     error // why the last poll has failed
+	unlisted error // why the last listing has failed
 }
 
 // signs are counters that grow when records may have been lost.
@@ -232,19 +233,21 @@ func (a *auditor) end(ctx context.Context, failed error) {
 	a.current = reasons{}
 	a.next.dropped = since.dropped || failed != nil
 	a.next.routine = since.routine || lost > 0
-	if lost > 0 && a.r.servers.Measured().Capacity == 0 {
+	unmeasured := lost > 0 && a.r.servers.Measured().Capacity == 0
+	if unmeasured {
 		// Behind a proxy only an audit without losses tells a restart from a lack of room. An operator who waits for
 		// completeness must not restart the next server before it.
 		a.next.missing = true
 	}
 	explained := why.reset || since.reset || why.dropped || since.dropped
+	recurs := unmeasured && !why.dropped && a.losses.note(lost, a.r.Stats())
 	a.lossy++
 	switch {
 	case lost == 0:
 		a.lossy = 0
-	case explained:
+	case explained && !recurs:
 		a.lossy = 1
-	case why.evicted || since.evicted || a.lossy >= lossyAudits:
+	case why.evicted || since.evicted || a.lossy >= lossyAudits || recurs:
 		a.lowerBound(lost)
 	}
 	a.r.gaps.crowded.Store(a.lossy >= lossyAudits && !a.r.cleaner.makesRoom())

@@ -92,3 +92,21 @@ func (b *bound) updateLocked() {
 	}
 	b.bytes.Store(bytes)
 }
+
+// recurrence tells a lack of room from restarts behind a proxy. Full servers lose about as much as is written, again and
+// again, though they may lose nothing while no client writes.
+type recurrence struct {
+	losses int       // how many have recurred, the first included
+	at     time.Time // of the last one
+	stored int64     // Stats.Stored at that time
+}
+
+// note records a loss of that many bytes, and reports whether losses have recurred lossyAudits times.
+func (c *recurrence) note(lost int64, st Stats) bool {
+	written := (st.Stored - c.stored) * (st.BackendBytes / max(st.Items, 1))
+	if lost > 2*written || time.Since(c.at) > time.Minute {
+		c.losses = 0
+	}
+	*c = recurrence{c.losses + 1, time.Now(), st.Stored}
+	return c.losses >= lossyAudits
+}

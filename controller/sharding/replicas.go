@@ -32,7 +32,6 @@ const (
 type localReplica struct {
 	number     int
 	assignment placement.Assignment
-	backend    string // the name of its backend
 	port       *cluster.Port
 	sh         *shard.Shard     // nil until it is open
 	placed     *placement.Shard // as last passed to port and engine
@@ -233,7 +232,7 @@ func replicaIDs(assignments []placement.Assignment) (ids []uint64) {
 
 // open begins to open the replica of an assignment of this controller.
 func (mgr *Manager) open(number int, m *placement.Map, assignment placement.Assignment) {
-	rep := &localReplica{number: number, assignment: assignment, backend: m.Space(number).Backend}
+	rep := &localReplica{number: number, assignment: assignment}
 	mgr.replicas[number] = rep
 	mgr.loops.Go(func() {
 		select {

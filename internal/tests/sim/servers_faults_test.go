@@ -171,11 +171,9 @@ func proxiedTrio() shape {
 	return s
 }
 
-// With several shards this does not hold yet. The backfill of one shard displaces the records of another, so that none
-// finds losses in several audits in a row.
 func TestSimServersBehindAProxyShowTheirSizeByLosses(t *testing.T) {
 	const room = serverItems * 4 / 3
-	everyLevel(t, allLevels, proxiedTrio(), func(w *world) {
+	everyLayout(t, proxiedTrio(), func(w *world) {
 		w.stream(w.n(1), "item", 550, 0)
 		// A bound grows until the servers lose records again, after about 16 s. So it is judged while it is new.
 		bounded := func(m *machine) bool { return w.metric(m, "attune_backend_capacity_bytes", "") > 0 }
