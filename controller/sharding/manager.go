@@ -106,8 +106,9 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 	sh.Replica.Resize(0, 0) // the map is never evicted
 	c := e.Cluster.Load()
 	mgr := &Manager{
-		common: common{env: e, c: c, id: c.ID(), gate: g, storage: st},
-		meta:   sh, admission: sh.Group.Admission(),
+		sweeper: sweeper{deleting: make(chan struct{}, 1)},
+		common:  common{env: e, c: c, id: c.ID(), gate: g, storage: st},
+		meta:    sh, admission: sh.Group.Admission(),
 		replicas: make(map[int]*localReplica), cleaned: make(map[int]bool),
 		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}),
 	}

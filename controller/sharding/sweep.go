@@ -3,7 +3,6 @@ package sharding
 import (
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,14 +23,14 @@ const (
 // sweeper deletes, from memcached or Valkey servers, the records of shards that have moved to other controllers. A
 // server that does not evict would keep these records for ever.
 type sweeper struct {
-	done     atomic.Bool // no shard has moved away since the last sweep
-	deleting sync.Mutex  // held from the check that a shard is not here until its record is deleted
+	done     atomic.Bool   // no shard has moved away since the last sweep
+	deleting chan struct{} // capacity 1: held from the check that a shard is not here until its record is deleted
 }
 
 // await waits for a deletion in flight, which may concern a shard that was just added to Manager.replicas.
 func (s *sweeper) await() {
-	s.deleting.Lock()
-	defer s.deleting.Unlock()
+	s.deleting <- struct{}{}
+	<-s.deleting
 }
 
 // sweep runs a sweep after the start, because shards may have moved while this controller was down, and after each
@@ -83,8 +82,8 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 		return shard > 0 && mgr.replicas[shard] == nil && unused
 	}
 	return mgr.storage.Backends[backend].Sweep(mgr.ctx, mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
-		mgr.sweeper.deleting.Lock()
-		defer mgr.sweeper.deleting.Unlock()
+		mgr.sweeper.deleting <- struct{}{}
+		defer func() { <-mgr.sweeper.deleting }()
 		if stamp.Gen != mgr.admission.Gen || !away(shard) {
 			return nil
 		}

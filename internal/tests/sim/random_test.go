@@ -51,6 +51,7 @@ var milestones = []struct {
 	{"another controller relays", quickSeeds},
 	{"handing over the last copy", 1000},
 	{"kill all", 200},
+	{"fetched values that the backend lacked", quickSeeds},
 	{"locks are exclusive", 200},
 	{"aimed at a step", 200},
 }
@@ -103,8 +104,7 @@ func shapeOf(seed uint64) shape {
 	if s.gossips() && r.IntN(8) == 0 {
 		s.tombstoneMaxAge = time.Minute // the least
 	}
-	// The sweep of moved shards holds a mutex while a server deletes, which may stop the clock of the bubble.
-	if os.Getenv("ATTUNE_SIM_SERVERS") != "" {
+	if r.IntN(5) == 0 || os.Getenv("ATTUNE_SIM_SERVERS") != "" {
 		hotCache := r.Int64N(2) << 20
 		s.serversEach, s.tune = 1+r.IntN(2), func(c *controller.Config) { c.HotCache = hotCache }
 	}
