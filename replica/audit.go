@@ -30,7 +30,7 @@ const (
 	// Servers count as too small if lossyAudits audits in a row find losses, even if they report no evictions. One
 	// restart behind a proxy may show in two audits.
 	lossyAudits = 3
-	// Before records are moved, evictions get moveDelay to make room, and so do queued writes to arrive.
+	// Evictions get moveDelay to make room before records are moved, and queued writes get as long afterwards.
 	moveDelay = 10 * time.Second
 )
 
@@ -191,10 +191,11 @@ func (a *auditor) run(ctx context.Context) {
 			continue
 		}
 		needless := a.r.servers.Pin()
-		err := a.prepareMove(ctx)
+		a.awaitRoom(ctx)
 		began := time.Now()
+		err := a.audit(ctx)
 		if err == nil {
-			err = a.audit(ctx)
+			err = a.finishMove(ctx)
 		}
 		if err == nil {
 			release, needless = needless, release
@@ -276,20 +277,27 @@ func (a *auditor) lowerBound(lost int64) {
 	}
 }
 
-// prepareMove waits, after a change of the list of servers, until the items fit into the new servers, and no write is
-// on its way to a former one.
-func (a *auditor) prepareMove(ctx context.Context) error {
+// awaitRoom waits, after a change of the list of servers, until the items fit into the new servers.
+func (a *auditor) awaitRoom(ctx context.Context) {
 	r := a.r
-	if !r.servers.Measured().Moving {
-		return nil
+	if !r.servers.Measured().Moving || r.Eviction() == None {
+		return
 	}
-	overfull := func() bool { return r.ServersExcess() > r.capacity()/boundMargin && r.Eviction() != None }
+	overfull := func() bool { return r.ServersExcess() > r.capacity()/boundMargin }
 	for began := time.Now(); overfull() && time.Since(began) < moveDelay && ctx.Err() == nil; {
 		sleep(ctx, pollEvery/10)
 	}
+}
+
+// finishMove waits for the queued writes, whose keys the audit has skipped. They delete the records at the former
+// servers only while those are in use.
+func (a *auditor) finishMove(ctx context.Context) error {
+	if !a.r.servers.Measured().Moving {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, moveDelay)
 	defer cancel()
-	return r.queue.Drain(ctx)
+	return a.r.queue.Drain(ctx)
 }
 
 // audit verifies all records. It returns the first error of a probe or a move.

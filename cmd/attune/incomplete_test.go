@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bradfitz/gomemcache/memcache"
+
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -26,9 +28,18 @@ func TestIncompleteSnapshot(t *testing.T) {
 	if _, errs, code := run(t, "", "snapshot", "save", file, "--admin", from.admin); code != 0 {
 		t.Fatal(errs)
 	}
-	behind := dial(t, "tcp", m.Addr)
-	behind.send("delete a\r\n")
-	behind.expect("DELETED\r\n")
+	// Other bytes with the same flags and size pass a probe, so the item is not evicted in the background.
+	behind := memcache.New(m.Addr)
+	behind.Timeout = attunetest.Patience
+	defer behind.Close()
+	record, err := behind.Get("a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(record.Value)
+	if err := behind.Set(record); err != nil {
+		t.Fatal(err)
+	}
 
 	to, plain := startServe(t), attunetest.StartMemcached(t)
 	for _, c := range []struct {
