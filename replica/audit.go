@@ -112,7 +112,7 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	if ctx.Err() != nil {
 		return
 	}
-	r.bound.measured(m)
+	r.bound.of.measured(m)
 	if a.refused.Swap(false) {
 		a.lowerBound(r.queue.Bytes())
 	}
@@ -256,7 +256,7 @@ func (a *auditor) end(ctx context.Context, failed error) {
 	a.running.Store(false)
 }
 
-// lowerBound makes the replica evict, because the servers had no room for lost bytes.
+// lowerBound makes the replicas evict, because the servers had no room for lost bytes.
 func (a *auditor) lowerBound(lost int64) {
 	r := a.r
 	if r.cleaner.makesRoom() {
@@ -265,13 +265,10 @@ func (a *auditor) lowerBound(lost int64) {
 	if !r.servers.Measured().FreeChunks {
 		r.cleaner.backendFull()
 	}
-	if r.Eviction() == None { // a lower bound would only reject writes
+	if r.Eviction() == None {
 		a.log.Warn("the servers of the backend have no room for items that must not be evicted; give them more memory", zap.Int64("lost_bytes", lost))
-		return
 	}
-	wasLowered := r.bound.bytes.Load() != r.bound.most.Load()
-	r.bound.lower(r.backendUsage.Load(), lost)
-	if !wasLowered {
+	if r.bound.of.lower(lost + r.backendUsage.Load()/boundMargin) {
 		a.log.Info("the servers of the backend hold less than expected; evicting earlier for a while",
 			zap.Int64("lost_bytes", lost), zap.Int64("capacity_bytes", r.bound.bytes.Load()))
 	}

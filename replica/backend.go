@@ -46,8 +46,8 @@ func (r *Replica) manageServers(log *zap.Logger) {
 	r.records = keys.(kvadapter.Memory).Attach(&r.index)
 	r.cost = r.servers.Cost()
 	r.bound.exceeded = make(chan struct{}, 1)
-	r.bound.setShare(1)
-	r.bound.measured(r.servers.Measured())
+	r.bound.of.measured(r.servers.Measured())
+	r.SetShare(1)
 	r.auditor.init(r, log)
 	r.gaps.wakeup = make(chan struct{}, 1)
 }
@@ -58,6 +58,7 @@ func (r *Replica) Maintain(ctx context.Context) {
 	if r.servers == nil {
 		return
 	}
+	defer r.bound.of.join(r)()
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { r.auditor.watch(ctx) })

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,87 +11,152 @@ import (
 )
 
 const (
-	// A lowered bound is 1/boundMargin below what the servers have held.
+	// A lowered capacity is 1/boundMargin below what the servers have held.
 	boundMargin = 64
-	// The bounds of all shards together are never lowered below 1/boundFloor of the servers' memory, nor below
+	// The capacity is never lowered below 1/boundFloor of the servers' memory, nor below
 	// leastBound bytes. The smallest replica sets the size of its shard, so a single flooded server would otherwise
 	// empty the cluster.
 	boundFloor = 8
 	leastBound = 1 << 20
-	// At the time t after it was lowered, a bound has grown by the factor exp((t/regrowth)²): by 1.5 % after 16 s,
+	// At the time t after it was lowered, a capacity has grown by the factor exp((t/regrowth)²): by 1.5 % after 16 s,
 	// and by a quarter after a minute. So it stays near a limit that is real, and soon leaves one that has gone. It
 	// ends after regrowthEnd.
 	regrowth    = 128 * time.Second
 	regrowthEnd = 4 * regrowth
 )
 
-// bound is the capacity that a replica has in cache servers: its share of what they report, or less if they have lost
-// records. They may be shared with other programs, or be behind a proxy that reports nothing.
-type bound struct {
-	bytes    atomic.Int64  // the current bound; 0 means none
-	most     atomic.Int64  // the bound if it were not lowered
-	exceeded chan struct{} // see Replica.Overfull
-
-	mu         sync.Mutex // guards the rest
-	share      float64
-	capacity   int64 // of all servers, as in [kvadapter.Measurement]
+// Capacity is what the cache servers of a backend hold: what they report, or less if they have lost records. They may
+// be shared with other programs, or be behind a proxy that reports nothing. The replicas that use the same servers
+// share one Capacity, as the records of one displace those of another. The zero value is ready for use.
+type Capacity struct {
+	mu         sync.Mutex // guards the rest, and the share of each bound
+	members    []*Replica
+	reported   int64 // this and the next two are as in [kvadapter.Measurement]
 	memory     int64
 	freeChunks bool
-	lowered    int64 // the bound at loweredAt
+	lowered    int64 // the capacity at loweredAt
 	loweredAt  time.Time
 }
 
-func (b *bound) setShare(share float64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.share = share
-	b.updateLocked()
+// bound is a replica's part of a Capacity.
+type bound struct {
+	of       *Capacity
+	share    float64
+	bytes    atomic.Int64  // 0 means no bound
+	exceeded chan struct{} // see Replica.Overfull
 }
 
-// measured follows the size of the servers. Call it regularly, so that a lowered bound grows.
-func (b *bound) measured(m kvadapter.Measurement) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.freeChunks = m.FreeChunks
-	// A new server makes no room in the others until records have moved to it.
-	if !m.Moving || m.Capacity < b.capacity || b.capacity == 0 {
-		b.capacity, b.memory = m.Capacity, m.Memory
+// join makes the bound of r follow the capacity until leave is called.
+func (c *Capacity) join(r *Replica) (leave func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.members = append(c.members, r)
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.members = slices.DeleteFunc(c.members, func(member *Replica) bool { return member == r })
 	}
-	b.updateLocked()
 }
 
-// lower lowers the bound because the servers had no room for lost bytes out of usage. One call takes at most half.
-func (b *bound) lower(usage, lost int64) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	held := max(usage-lost, usage/2)
-	floor := max(int64(b.share*float64(max(b.memory/boundFloor, leastBound))), 1) // 0 would be no bound
-	if b.freeChunks {
+func (c *Capacity) setShare(r *Replica, share float64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.bound.share = share
+	c.updateLocked(r)
+}
+
+// fraction returns which part of the reported capacity that many bytes are; 0 if none is reported.
+func (c *Capacity) fraction(bytes int64) float64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.reported == 0 {
+		return 0
+	}
+	return float64(bytes) / float64(c.reported)
+}
+
+// measured follows the size of the servers. Call it regularly, so that a lowered capacity grows.
+func (c *Capacity) measured(m kvadapter.Measurement) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.freeChunks = m.FreeChunks
+	// A new server makes no room in the others until records have moved to it.
+	if !m.Moving || m.Capacity < c.reported || c.reported == 0 {
+		c.reported, c.memory = m.Capacity, m.Memory
+	}
+	c.updateLocked(c.members...)
+}
+
+// lower lowers the capacity because the servers had no room for lost bytes. One call takes at most half. first reports
+// that it was not lowered before.
+func (c *Capacity) lower(lost int64) (first bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	usage, inUse := c.usageLocked()
+	current := c.currentLocked()
+	floor := max(c.memory/boundFloor, leastBound)
+	if c.freeChunks {
 		// The sizes of the items have changed, and memcached has yet to move pages. Evicting items of all sizes helps
 		// little until it has, and would go on until the cache is empty.
-		floor = max(floor, min(b.most.Load()/4*3, b.bytes.Load()))
+		floor = max(floor, min(c.reported/4*3, current))
 	}
-	b.lowered, b.loweredAt = max(held-held/boundMargin, floor), time.Now()
-	b.updateLocked()
+	held := max(1-float64(lost)/float64(max(usage, 1)), 0.5)
+	c.lowered = max(int64(held*float64(lesser(inUse, current))), floor)
+	c.loweredAt = time.Now()
+	c.updateLocked(c.members...)
+	return current == c.reported
+}
+
+// usageLocked returns the bytes of the members that evict, and the capacity at which they would begin to. Members that
+// are less than half as full as the fullest do not count, as nothing uses the rest of their shares.
+func (c *Capacity) usageLocked() (usage, capacity int64) {
+	evicting := slices.DeleteFunc(slices.Clone(c.members), func(r *Replica) bool { return r.Eviction() == None })
+	fullness := func(r *Replica) float64 { return float64(r.backendUsage.Load()) / r.bound.share }
+	var fullest, shares float64
+	for _, r := range evicting {
+		fullest = max(fullest, fullness(r))
+	}
+	for _, r := range evicting {
+		if fullness(r) >= fullest/2 {
+			usage += r.backendUsage.Load()
+			shares += r.bound.share
+		}
+	}
+	if shares == 0 {
+		return 0, 0
+	}
+	return usage, int64(float64(usage) / shares)
 }
 
 // reset undoes lower, as the servers have room again.
-func (b *bound) reset() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.loweredAt = time.Time{}
-	b.updateLocked()
+func (c *Capacity) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.loweredAt = time.Time{}
+	c.updateLocked(c.members...)
 }
 
-func (b *bound) updateLocked() {
-	bytes := int64(b.share * float64(b.capacity))
-	b.most.Store(bytes)
-	if since := time.Since(b.loweredAt); since < regrowthEnd {
-		t := float64(since) / float64(regrowth)
-		grown := min(float64(b.lowered)*math.Exp(t*t), 1<<60)
-		bytes = lesser(int64(grown), bytes)
+// currentLocked returns the capacity in bytes; 0 means that none is known.
+func (c *Capacity) currentLocked() int64 {
+	since := time.Since(c.loweredAt)
+	if since >= regrowthEnd {
+		return c.reported
 	}
-	b.bytes.Store(bytes)
+	t := float64(since) / float64(regrowth)
+	grown := min(float64(c.lowered)*math.Exp(t*t), 1<<50)
+	return lesser(int64(grown), c.reported)
+}
+
+// updateLocked sets the bounds of replicas. One without eviction keeps its bound: a lower one would only reject writes.
+func (c *Capacity) updateLocked(replicas ...*Replica) {
+	current := c.currentLocked()
+	for _, r := range replicas {
+		capacity := current
+		if r.Eviction() == None {
+			capacity = c.reported
+		}
+		r.bound.bytes.Store(int64(math.Ceil(r.bound.share * float64(capacity))))
+	}
 }
 
 // recurrence tells a lack of room from restarts behind a proxy. Full servers lose about as much as is written, again and

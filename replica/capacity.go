@@ -23,18 +23,13 @@ func (r *Replica) SetShare(share float64) {
 	case r.disk != nil:
 		r.disk.SetShare(share)
 	case r.servers != nil:
-		r.bound.setShare(share)
+		r.bound.of.setShare(r, share)
 	}
 }
 
 // UsedShare returns the fraction of the whole capacity of cache servers that the items take; 0 if they have none.
 func (r *Replica) UsedShare() float64 {
-	r.bound.mu.Lock()
-	defer r.bound.mu.Unlock()
-	if r.bound.capacity == 0 {
-		return 0
-	}
-	return float64(r.backendUsage.Load()) / float64(r.bound.capacity)
+	return r.bound.of.fraction(r.backendUsage.Load())
 }
 
 // capacity returns the limit of backendUsage, in bytes; 0 means no limit.

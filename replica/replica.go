@@ -76,6 +76,8 @@ type Options struct {
 	Taps []*Tap
 	// SweepTurns is shared by the replicas of a controller. It may be nil.
 	SweepTurns SweepTurns
+	// Capacity is shared by the replicas that use the same cache servers. It may be nil.
+	Capacity *Capacity
 	// Shared reports whether peers use the same cache servers, and so the same records. If it is nil, none does.
 	Shared func() bool
 	// Log may be nil.
@@ -148,6 +150,7 @@ func Open(o Options) *Replica {
 	if r.disk != nil {
 		r.cost = diskCost
 	}
+	r.bound.of = cmp.Or(o.Capacity, new(Capacity))
 	if r.servers != nil {
 		r.manageServers(cmp.Or(o.Log, zap.NewNop()))
 	}
@@ -158,7 +161,7 @@ func Open(o Options) *Replica {
 	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
-	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.reset
+	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.of.reset
 	return r
 }
 

@@ -132,37 +132,46 @@ func TestFullIndexOpensWhole(t *testing.T) {
 func TestBoundFollowsLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const mib = 1 << 20
-		var b bound
+		var c Capacity
+		member := func(policy Eviction, share float64) *Replica {
+			r, _ := overServers(t, Options{Capacity: &c, Eviction: policy}, 0)
+			t.Cleanup(c.join(r))
+			r.SetShare(share)
+			return r
+		}
+		full, empty, lasting := member(Adaptive, 0.5), member(Adaptive, 0.25), member(None, 0.25)
+		full.backendUsage.Store(128 * mib)
 		m := kvadapter.Measurement{Capacity: 256 * mib, Memory: 256 * mib}
-		want := func(when string, mibs int64) {
+		want := func(when string, r *Replica, mibs int64) {
 			t.Helper()
-			b.measured(m)
-			if got := b.bytes.Load() / mib; got != mibs {
+			c.measured(m)
+			if got := r.capacity() / mib; got != mibs {
 				t.Errorf("%s: %d MiB, want %d", when, got, mibs)
 			}
 		}
 		loseAll := func() {
 			for range 20 {
-				b.lower(b.bytes.Load(), b.bytes.Load())
+				c.lower(128 * mib)
 			}
 		}
-		b.setShare(0.5)
-		want("at first", 128)
-		b.lower(128*mib, 28*mib)
-		want("after a loss", 98)
+		want("at first", full, 128)
+		c.lower(28 * mib)
+		want("after a loss", full, 100)
+		want("another shard", empty, 50)
+		want("a shard without eviction", lasting, 64)
 		time.Sleep(time.Minute)
-		want("a minute later", 122)
+		want("a minute later", full, 124)
 		loseAll()
-		want("in a flooded server", 16)
+		want("in a flooded server", full, 16)
 		time.Sleep(4 * time.Minute)
 		m.FreeChunks = true
-		want("after the flood", 128)
+		want("after the flood", full, 128)
 		loseAll()
-		want("after a change of sizes", 96)
-		b.reset()
+		want("after a change of sizes", full, 96)
+		c.reset()
 		m.Capacity, m.Moving = 512*mib, true
-		want("while records move to a new server", 128)
+		want("while records move to a new server", full, 128)
 		m.Moving = false
-		want("after the move", 256)
+		want("after the move", full, 256)
 	})
 }

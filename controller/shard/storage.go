@@ -32,6 +32,7 @@ type Storage struct {
 	Backends   map[string]*kvadapter.Shards // by name; "" is the default backend
 	RepairRate consistency.Limiter          // limits background transfers of all shards together
 	rounds     consistency.Rounds
+	capacities map[string]*replica.Capacity // by the name of the backend
 	sweepTurns replica.SweepTurns
 	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
 
@@ -53,12 +54,13 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 	if network := st.env.Config.Hooks.Net; network != nil {
 		options = append(options, kvadapter.Dial(func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }))
 	}
+	st.capacities = make(map[string]*replica.Capacity)
 	for name, spec := range st.env.Config.Backends() {
 		b, err := kvadapter.OpenShards(spec, options...)
 		if err != nil {
 			return err
 		}
-		st.Backends[name] = b
+		st.Backends[name], st.capacities[name] = b, new(replica.Capacity)
 		st.watchFleet(b.Fleet())
 		if servers, ok := b.Fleet().(kvadapter.Managed); ok {
 			// The first write needs their size and limits. A server that is down now is asked again every second.
@@ -148,6 +150,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 			if _, servers := sh.Backend.(kvadapter.Managed); servers && sh.peers {
 				o.Shared = st.Sharing.Possible(of.BackendName)
 			}
+			o.Capacity = st.capacities[of.BackendName]
 			sh.Replica = replica.Open(o)
 			return sh.Replica, nil
 		},

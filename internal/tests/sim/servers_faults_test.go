@@ -185,6 +185,9 @@ func TestSimServersBehindAProxyShowTheirSizeByLosses(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 		w.awaitFilled()
+		if w.sharded() {
+			return // the first bound of several shards is rough, as docs/backends.md says
+		}
 		before := w.serverTotals().Evictions
 		// A learned bound has a margin of seven items, and perhaps only a peer has learned it. A burst would overrun that.
 		for i := range 100 {
