@@ -50,9 +50,9 @@ type Measurement struct {
 	Capacity int64
 	// Memory is the part of Capacity that is not on the disks of memcached's extstore.
 	Memory int64
-	// FreeChunks is set if no memcached holds more than its part of Memory. If one evicts all the same, its free
-	// memory belongs to the slab classes of other sizes.
-	FreeChunks bool
+	// HasRoom is set if no memcached holds more than its part of Capacity. If one evicts all the same, its free memory
+	// belongs to the slab classes of other sizes, or extstore has not written to its disk fast enough.
+	HasRoom bool
 	// Evictions counts the items that the servers have evicted, those of other programs included. It never falls.
 	Evictions int64
 	// Resets counts the events after which any record may be missing: restarts, failovers, flushes, and changes of the

@@ -30,7 +30,7 @@ type memcachedReading struct {
 	slabs slabSettings
 	// classes is the highest number of slab classes that were in use. The current number would make the capacity flap.
 	classes int64
-	used    int64 // bytes of the chunks that hold items
+	used    int64 // bytes of the items, in chunks and in extstore
 	// movesPages is set if the operator lets memcached move pages. Extstore keeps a pool of free pages by itself.
 	movesPages bool
 }
@@ -53,7 +53,7 @@ func (f *memcachedFleet) room() room {
 	for _, s := range f.slots {
 		slots[s]++
 	}
-	freeChunks := true
+	hasRoom := true
 	var settings []slabSettings
 	var capacity, memory int64 = math.MaxInt64, math.MaxInt64
 	for s, n := range slots {
@@ -62,7 +62,7 @@ func (f *memcachedFleet) room() room {
 			continue
 		}
 		capacity, memory = min(capacity, (r.memory()+r.disk())/n), min(memory, r.memory()/n)
-		freeChunks = freeChunks && r.used <= r.memory()+slabPage
+		hasRoom = hasRoom && r.used <= r.memory()+r.disk()+slabPage
 		if !slices.Contains(settings, r.slabs) {
 			settings = append(settings, r.slabs)
 		}
@@ -71,7 +71,7 @@ func (f *memcachedFleet) room() room {
 		return room{cost: defaultSlabs.cost()}
 	}
 	n := int64(len(f.slots))
-	return room{spread(n*capacity, len(f.servers)), spread(n*memory, len(f.servers)), highestCost(settings), freeChunks}
+	return room{spread(n*capacity, len(f.servers)), spread(n*memory, len(f.servers)), highestCost(settings), hasRoom}
 }
 
 // classHeadroom is the free memory, in bytes, that a slab class may keep before memcached gives a page of it to
@@ -128,7 +128,7 @@ func (s *memcachedServer) measure(ctx context.Context) error {
 		s.setClock(unix)
 	}
 	slabs, err := s.askFigures(ctx, "stats slabs")
-	used := max(usedChunks(slabs), stats.number("bytes"))
+	used := max(usedChunks(slabs), stats.number("bytes")) + stats.number("extstore_bytes_used")
 	movesPages := settings.number("slab_automove") > 0 && stats["extstore_limit_maxbytes"] == ""
 	g.note(&memcachedReading{stats, parseSlabSettings(settings), min(slabs.number("active_slabs"), slabClasses), used, movesPages})
 	return err

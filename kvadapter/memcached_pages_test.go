@@ -29,7 +29,19 @@ func TestFreePagesGoToOtherSizes(t *testing.T) {
 			return slices.Contains(tell(t, server, "stats"), "STAT slab_reassign_running 0")
 		})
 	}
-	if got := m.measure(); got.Evictions != 0 || !got.FreeChunks {
+	if got := m.measure(); got.Evictions != 0 || !got.HasRoom {
+		t.Errorf("%+v", got)
+	}
+}
+
+// Extstore fills the memory before it uses the disk.
+func TestExtstoreHasRoomOnItsDisk(t *testing.T) {
+	t.Parallel()
+	f := filler{rec: mrec(1, strings.Repeat("v", 20_000))}
+	// No value is large enough for the disk, so the memory stays full.
+	f.managed = openManaged(t, memcachedURL(t, "-m", "32", "-o", "ext_item_size=100000,ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))
+	f.fill(40<<20, 1<<30)
+	if got := f.measure(); !got.HasRoom || got.Capacity < 3*got.Memory {
 		t.Errorf("%+v", got)
 	}
 }

@@ -23,7 +23,7 @@ type meter struct {
 type room struct {
 	capacity, memory int64 // as in Measurement
 	cost             Cost
-	freeChunks       bool // as in Measurement
+	hasRoom          bool // as in Measurement
 }
 
 func (m *meter) open(cost Cost) {
@@ -59,7 +59,7 @@ func (m *meter) refresh(ctx context.Context, maxAge time.Duration, query func(co
 
 func (m *meter) measurement() Measurement {
 	r := m.room.Load()
-	return Measurement{Capacity: r.capacity, Memory: r.memory, FreeChunks: r.freeChunks, Evictions: m.evictions.Load(), Resets: m.resets.Load()}
+	return Measurement{Capacity: r.capacity, Memory: r.memory, HasRoom: r.hasRoom, Evictions: m.evictions.Load(), Resets: m.resets.Load()}
 }
 
 // spread returns what n servers hold together if their shares add up to total. Hashing fills them unevenly, so

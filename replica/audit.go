@@ -262,7 +262,7 @@ func (a *auditor) lowerBound(lost int64) {
 	if r.cleaner.makesRoom() {
 		return
 	}
-	if !r.servers.Measured().FreeChunks {
+	if !r.servers.Measured().HasRoom {
 		r.cleaner.backendFull()
 	}
 	if r.Eviction() == None {

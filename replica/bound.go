@@ -29,13 +29,13 @@ const (
 // be shared with other programs, or be behind a proxy that reports nothing. The replicas that use the same servers
 // share one Capacity, as the records of one displace those of another. The zero value is ready for use.
 type Capacity struct {
-	mu         sync.Mutex // guards the rest, and the share of each bound
-	members    []*Replica
-	reported   int64 // this and the next two are as in [kvadapter.Measurement]
-	memory     int64
-	freeChunks bool
-	lowered    int64 // the capacity at loweredAt
-	loweredAt  time.Time
+	mu        sync.Mutex // guards the rest, and the share of each bound
+	members   []*Replica
+	reported  int64 // this and the next two are as in [kvadapter.Measurement]
+	memory    int64
+	hasRoom   bool
+	lowered   int64 // the capacity at loweredAt
+	loweredAt time.Time
 }
 
 // bound is a replica's part of a Capacity.
@@ -75,11 +75,32 @@ func (c *Capacity) fraction(bytes int64) float64 {
 	return float64(bytes) / float64(c.reported)
 }
 
+// unborrowed returns the bytes of the bound of r that other members use until r needs them. Shares add up to more than
+// the whole if replicas without eviction may borrow.
+func (c *Capacity) unborrowed(r *Replica) int64 {
+	if r.Eviction() != None {
+		return 0
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var all, borrowers float64
+	for _, member := range c.members {
+		all += member.bound.share
+		if member.Eviction() == None {
+			borrowers += member.bound.share
+		}
+	}
+	if all <= 1 {
+		return 0
+	}
+	return int64(float64(r.bound.bytes.Load()) * min((all-1)/borrowers, 1))
+}
+
 // measured follows the size of the servers. Call it regularly, so that a lowered capacity grows.
 func (c *Capacity) measured(m kvadapter.Measurement) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.freeChunks = m.FreeChunks
+	c.hasRoom = m.HasRoom
 	// A new server makes no room in the others until records have moved to it.
 	if !m.Moving || m.Capacity < c.reported || c.reported == 0 {
 		c.reported, c.memory = m.Capacity, m.Memory
@@ -95,8 +116,8 @@ func (c *Capacity) lower(lost int64) (first bool) {
 	usage, inUse := c.usageLocked()
 	current := c.currentLocked()
 	floor := max(c.memory/boundFloor, leastBound)
-	if c.freeChunks {
-		// The sizes of the items have changed, and memcached has yet to move pages. Evicting items of all sizes helps
+	if c.hasRoom {
+		// memcached has yet to move pages to another size, or items to its disk. Evicting helps
 		// little until it has, and would go on until the cache is empty.
 		floor = max(floor, min(c.reported/4*3, current))
 	}

@@ -155,6 +155,11 @@ func TestBoundFollowsLosses(t *testing.T) {
 			}
 		}
 		want("at first", full, 128)
+		lasting.SetShare(0.5)
+		if got := lasting.Stats().Capacity; got != 64*mib {
+			t.Errorf("a shard that may borrow reports %d bytes", got)
+		}
+		lasting.SetShare(0.25)
 		c.lower(28 * mib)
 		want("after a loss", full, 100)
 		want("another shard", empty, 50)
@@ -164,7 +169,7 @@ func TestBoundFollowsLosses(t *testing.T) {
 		loseAll()
 		want("in a flooded server", full, 16)
 		time.Sleep(4 * time.Minute)
-		m.FreeChunks = true
+		m.HasRoom = true
 		want("after the flood", full, 128)
 		loseAll()
 		want("after a change of sizes", full, 96)

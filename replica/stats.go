@@ -58,7 +58,7 @@ type Stats struct {
 	UsedBytes    int64 // IndexBytes without uncharged tombstones, plus an in-process backend
 	Limit        int64 // limit on UsedBytes; 0 means none
 	BackendBytes int64 // what the items take in a backend that has a capacity
-	Capacity     int64 // limit on BackendBytes; 0 means none
+	Capacity     int64 // limit on BackendBytes, without what may still be borrowed; 0 means none
 	Queued       int64 // keys in the write-behind queue
 	HotBytes     int64 // memory the hot values take, besides UsedBytes
 	Prefixes     int64 // flushed prefixes whose rules are not removed yet
@@ -87,7 +87,7 @@ func (r *Replica) Stats() Stats {
 	if r.servers != nil {
 		st.IndexBytes += r.records.Used()
 	}
-	st.BackendBytes, st.Capacity = r.backendUsage.Load(), r.capacity()
+	st.BackendBytes, st.Capacity = r.backendUsage.Load(), max(r.capacity()-r.bound.of.unborrowed(r), 0)
 	st.Prefixes = int64(r.Prefixes())
 	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
 	for i := range r.segs {
