@@ -97,7 +97,7 @@ func (r *Replica) Usage() int64 {
 }
 
 // tombstoneReserve returns how many bytes each item counts for the tombstones that may come. An eviction frees little
-// memory over an external backend, as it turns an entry into a tombstone. So a ninth of the limit is kept for them.
+// memory over an external backend, as it turns an entry into a tombstone. So up to a ninth of the limit is kept for them.
 // With more, a full index of the first releases, whose items count 72 bytes, would not fit after an upgrade.
 func (r *Replica) tombstoneReserve() int64 {
 	if r.tombs && r.memory == nil {

@@ -3,6 +3,7 @@ package gossip
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,7 +38,7 @@ func (e *Engine) keepFilled() {
 		return
 	}
 	if e.replica.Managed() {
-		e.backfiller.Refill(e.ctx, e.allPeersLive, e.removeAll)
+		e.backfiller.Refill(e.ctx, e.reachesAllValues, e.removeAll)
 		return
 	}
 	if e.backfiller.Unchecked() > 0 {
@@ -141,6 +142,14 @@ func (e *Engine) census() (live []cluster.Member, away int) {
 	}
 	// A member partitioned since its start does not know all peers.
 	return live, max(away, expect-known)
+}
+
+// reachesAllValues reports whether items may be evicted in the background because no live member has their values.
+// Members that have left may return with their servers, so a minority evicts nothing.
+func (e *Engine) reachesAllValues() bool {
+	live, all := e.livePeers()
+	isMajority := func(m cluster.Member) bool { return m.Self && 2*(len(live)+1) > m.Expect }
+	return all && slices.ContainsFunc(e.cluster.Members(), isMajority)
 }
 
 // allPeersLive reports whether every member that can have data is alive.

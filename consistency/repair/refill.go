@@ -12,7 +12,7 @@ import (
 )
 
 // errAbsent is why items stay in the index whose values no live peer has.
-var errAbsent = errors.New("values are missing that only a controller may have which is absent or not ready")
+var errAbsent = errors.New("a controller that may have the missing values is absent or not ready")
 
 // Refill is [Backfiller.Run] for cache servers: it runs a [replica.Refill] until ctx ends. allLive reports whether every
 // member that may have values is alive. remove evicts the items whose values none of them has.

@@ -146,6 +146,22 @@ func TestSimServersAllRestart(t *testing.T) {
 	})
 }
 
+// The last running controller must not evict what the servers of the stopped ones still have.
+func TestSimServersOfStoppedPeersKeepTheItems(t *testing.T) {
+	s := trio()
+	s.durable = true
+	everyLevel(t, allLevels, s, func(w *world) {
+		items := w.stream(w.n(1), "item", 50, 0)
+		time.Sleep(history.ReplicationDelay)
+		w.must(w.stop(w.n(2), w.n(3)))
+		w.n(1).servers[0].Restart()
+		time.Sleep(10 * time.Second)
+		w.start(w.n(2), w.n(3))
+		w.awaitFilled()
+		w.must(w.have(items, fillerValue))
+	})
+}
+
 func TestSimServersOutliveTheCluster(t *testing.T) {
 	s := trio()
 	s.durable = true
