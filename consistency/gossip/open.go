@@ -461,6 +461,9 @@ func (e *Engine) closeMember() error {
 		e.saveSize()
 		err = errors.Join(err, e.core.Persist(), e.journal.Close())
 	}
+	if e.died.Load() { // Persist does not repeat the records of the batch that failed
+		err = errors.Join(err, errors.New("the journal in the data directory has failed"))
+	}
 	e.core.Close()
 	return err
 }
