@@ -19,7 +19,7 @@ func TestUpgradeOverFullServers(t *testing.T) {
 		t.Run(level, func(t *testing.T) {
 			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--op-timeout", "20s", "--hot-cache", "0"}})
 			s.fleets(1, "-m", "16")
-			const keys, size = 2000, 20_000
+			const keys, size = 500, 64_000
 			value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }
 			for i := range keys {
 				if out := s.do(s.Nodes[0], set(fmt.Sprint("k", i), value(i))); out.Status != history.Stored {
