@@ -52,7 +52,12 @@ func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]figures, err
 			primaries[addr] = info
 		}
 	}
-	return primaries, cmp.Or(errs...)
+	err = cmp.Or(errs...)
+	isReplica := func(info figures) bool { return info["role"] == "slave" }
+	if err == nil && len(primaries) == 0 && slices.ContainsFunc(infos, isReplica) {
+		_, _, err = s.primaries(ctx) // it looks for the new primary, or else marks the server as down
+	}
+	return primaries, err
 }
 
 // clientIfUp returns the client for a request that does not count in the site's health or statistics.
@@ -75,7 +80,7 @@ func (s *valkeySite) withTimeout(ctx context.Context) (context.Context, context.
 	return context.WithTimeoutCause(ctx, s.options.timeout, s.unavailable(fmt.Sprintf("no answer within %v", s.options.timeout)))
 }
 
-// readInfo returns the statistics of one server. They are empty if it does not know or allow INFO.
+// readInfo returns the statistics of one server. They are empty if it does not know INFO.
 func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
@@ -84,7 +89,9 @@ func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, er
 		return nil, err
 	}
 	text, err := results[0].ToString()
-	if _, replied := valkey.IsValkeyErr(err); err != nil && (!replied || hasCode(err, "BUSY")) {
+	_, replied := valkey.IsValkeyErr(err)
+	unknown := replied && !hasCode(err, "BUSY") && !hasCode(err, "NOPERM")
+	if err != nil && !unknown {
 		return nil, s.explain(ctx, err)
 	}
 	return parseInfo(text), nil
