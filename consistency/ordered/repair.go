@@ -124,7 +124,7 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 			caught = it.Stored
 		} else {
 			if err := e.evict(c.Deadline, key, item.Version); err != nil {
-				return attune.Item{}, fmt.Errorf("an item whose bytes are lost could not be removed: %w", err)
+				return attune.Item{}, fmt.Errorf("%w; an item whose bytes are lost could not be removed", err)
 			}
 			e.fetcher.Evicted()
 		}

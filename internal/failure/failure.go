@@ -77,10 +77,12 @@ var (
 	Unseen         = define(Unknown, "executed, but changes that it depends on did not arrive here in time")
 	TooFewAcks     = define(Unknown, "the change took effect here, and not enough other controllers confirmed it in time; see write-acks")
 	SlowDisk       = define(Unknown, "the change took effect here, and was not written to the data directory in time: the disk is slow; see op-timeout")
+	// The error of a memcached or Valkey server has its address and the cause after this text.
+	_ = define(Unknown, "backend")
 )
 
 // Find returns the entry whose Text is the longest prefix of text. text does not include "SERVER_ERROR ". The result is
-// nil for a text that is not in the catalogue, such as an error of a backend.
+// nil for a text that is not in the catalogue, such as an error of pebble.
 func Find(text string) *Failure {
 	var found *Failure
 	for _, f := range catalogue {
