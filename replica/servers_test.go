@@ -180,3 +180,21 @@ func TestBoundFollowsLosses(t *testing.T) {
 		want("after the move", full, 256)
 	})
 }
+
+// Behind a proxy, the items of a saved index cannot be checked. They stay, and a pod that waits for its backend starts.
+func TestItemsStayIfServersCannotList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old, k := overServers(t, Options{}, 100)
+		synctest.Wait()
+		k.down = true // listings and writes fail, reads do not
+		r := Open(Options{Backend: k})
+		t.Cleanup(r.queue.Close)
+		mustInstall(t, r, snapshot(t, old))
+		maintain(t, r, nil)
+		time.Sleep(time.Minute)
+		if complete, blocked := r.Completeness(); !complete || !errors.Is(blocked, ErrUnlisted) || r.Len() != 100 {
+			t.Errorf("complete %t, %v, %d items", complete, blocked, r.Len())
+		}
+		mustGet(t, r, keyOf(r, "k0"), "value")
+	})
+}
