@@ -211,6 +211,27 @@ func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool
 	return attune.Item{}, ErrBusy
 }
 
+// GetAsOfNow is Get without a use of the item. If the key is written or removed while the backend is read, it still
+// returns the earlier item, provided that the backend has returned its bytes. The Value must not be modified.
+func (r *Replica) GetAsOfNow(ctx context.Context, key attune.Key, buf []byte) (attune.Item, error) {
+	if r.memory != nil {
+		return r.Get(ctx, key, buf, false)
+	}
+	was, final, err := r.TryGet(key, new(Got), false)
+	if final {
+		return was, err
+	}
+	got := r.queue.Load(ctx, key, Got{Stored: was.Stored, Size: was.Size}, buf)
+	if got.Err == nil && r.matchesItem(&was, &got.Record) {
+		was.Value = notNil(got.Record.Value)
+		return was, nil
+	}
+	if it, final, err := r.TryGet(key, &got, false); final {
+		return it, err
+	}
+	return r.Get(ctx, key, buf, false)
+}
+
 // Load is Get of an [Replica.Immediate] replica, for callers that read many keys and the clock once. It fills in
 // *it, which must be the zero Item. The item counts as read at the time used, unless used is zero.
 func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.Item) error {

@@ -96,6 +96,7 @@ type Engine struct {
 	sharer     *sharer // nil without Options.Rounds
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
+	fetches    atomic.Int64                     // see maxFetches
 	stopCopy   func()                           // see startCopy; only the loop uses it
 	fetched    atomic.Pointer[replica.Prepared] // an index that the core has not received yet
 

@@ -35,6 +35,10 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 // size returns the number of members, dead ones and those that are about to join included.
 func (e *Engine) size() int { return max(len(e.Status().Members), len(e.peers())+1) }
 
+// maxFetches is how many values the engines of a controller fetch for writes at a time, besides one for each request.
+// Peers reject calls beyond their memory budget.
+const maxFetches = 256
+
 // fetchValues fetches the values that a request's ops depend on, from the backend or a peer.
 func (e *Engine) fetchValues(f group.Fetch) {
 	var deadline time.Time
@@ -44,10 +48,37 @@ func (e *Engine) fetchValues(f group.Fetch) {
 	ctx, cancel := e.until(deadline)
 	defer cancel()
 	got := make(machine.Values, len(f.Wanted))
+	var wanted []machine.Wanted
 	for _, w := range f.Wanted {
-		got[w.Key.Hash] = e.fetchValue(ctx, w)
+		if _, repeated := got[w.Key.Hash]; !repeated {
+			got[w.Key.Hash] = machine.Value{}
+			wanted = append(wanted, w)
+		}
+	}
+	for i, v := range e.fetchTogether(ctx, wanted) {
+		got[wanted[i].Key.Hash] = v
 	}
 	e.loop.post(func(c *group.Core) { c.Fetched(f, got) })
+}
+
+// fetchTogether fetches values concurrently, as far as maxFetches allows.
+func (e *Engine) fetchTogether(ctx context.Context, wanted []machine.Wanted) []machine.Value {
+	values := make([]machine.Value, len(wanted))
+	var fetching sync.WaitGroup
+	for i, w := range wanted {
+		fetch := func() {
+			defer e.fetches.Add(-1)
+			values[i] = e.fetchValue(ctx, w)
+		}
+		hasRoom := e.fetches.Add(1) <= int64(maxFetches/max(e.o.Shares, 1))
+		if hasRoom && i < len(wanted)-1 {
+			fetching.Go(fetch)
+		} else {
+			fetch()
+		}
+	}
+	fetching.Wait()
+	return values
 }
 
 func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value {

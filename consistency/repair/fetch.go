@@ -276,10 +276,11 @@ func other(it attune.Item) []byte {
 	return []byte{answerOther}
 }
 
-// answer reads the requested value from the local backend.
+// answer reads the requested value from the local backend. If that is slow, the peer may evict the item meanwhile. It
+// gets the value all the same, and so learns that waiting would have paid.
 func (f *Fetcher) answer(ctx context.Context, key attune.Key, stored attune.Version) ([]byte, error) {
 	answer := append(make([]byte, 0, 4<<10), answerValue)
-	it, err := f.replica.Get(ctx, key, answer[1:], false)
+	it, err := f.replica.GetAsOfNow(ctx, key, answer[1:])
 	switch {
 	case errors.Is(err, replica.ErrGone):
 		return nil, nil

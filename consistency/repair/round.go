@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -55,18 +54,42 @@ func (r *round) run(ctx context.Context) error {
 	preferPeer(unasked, r.f.lastSource.Load())
 	r.began, r.Sure = time.Now(), all
 
-	var calls sync.WaitGroup
-	defer calls.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+	calls, cancel := context.WithCancel(context.WithoutCancel(ctx)) // each call has a timeout
 	replies := make(chan reply, len(unasked))
+	r.gather(ctx, unasked, replies, func(id uint64) { replies <- r.ask(calls, id) })
+	if r.Value == nil && ctx.Err() == nil && len(r.waiting) > 0 {
+		rest := *r
+		go rest.followUp(replies, cancel)
+		return nil
+	}
+	cancel()
+	for range r.waiting {
+		<-replies
+	}
+	if r.Value != nil {
+		return nil
+	}
+	return context.Cause(ctx)
+}
+
+// followUp receives the responses of the slow peers, for which the client does not wait. They decide whether later
+// rounds wait. It ends with the timeout of the calls, or when the cluster closes.
+func (r *round) followUp(replies <-chan reply, done func()) {
+	defer done()
+	for len(r.waiting) > 0 {
+		r.receive(<-replies)
+	}
+}
+
+// gather calls ask for the peers, each on a goroutine, and receives replies until the round or ctx ends.
+func (r *round) gather(ctx context.Context, unasked []cluster.Member, replies <-chan reply, ask func(id uint64)) {
 	var late <-chan time.Time
 	for len(unasked)+len(r.waiting) > 0 {
 		var next <-chan time.Time
 		if len(unasked) > 0 {
 			id := unasked[0].ID
 			unasked, r.waiting = unasked[1:], append(r.waiting, id)
-			calls.Go(func() { replies <- r.ask(ctx, id) })
+			go ask(id)
 			if r.stagger() == 0 {
 				continue
 			}
@@ -81,15 +104,16 @@ func (r *round) run(ctx context.Context) error {
 			r.overdue = true
 		case got := <-replies:
 			r.receive(got)
+		case <-ctx.Done():
+			return
 		}
 		if r.Value != nil {
-			return nil
+			return
 		}
 		if r.overdue && r.outvoted() && len(replies) == 0 && r.f.slow.hasAll(r.waiting) {
-			break
+			return
 		}
 	}
-	return context.Cause(ctx)
 }
 
 // stagger returns how long a peer may take before the next one is asked. Each peer that is asked sends the value, so

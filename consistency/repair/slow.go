@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// A peer counts as slow for slowFor, after slowRounds rounds in a row have waited for it in vain.
+// A peer counts as slow for slowFor, after it was late and sent no value in slowRounds rounds in a row.
 const (
 	slowRounds = 2
 	slowFor    = 5 * time.Second

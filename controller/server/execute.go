@@ -155,7 +155,7 @@ func (s *session) executeWrites() bool {
 	s.exec.BeginWrites(sh, shard.MaxWriteResults)
 	for i := s.next; i < cmp.Or(s.placed, s.n); i++ {
 		r := &s.work.batch[i]
-		if r.Kind == protocol.Reply || r.Kind == protocol.Noop {
+		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
 			continue
 		}
 		if r.Kind != protocol.Op || !s.exec.AddWrite(&r.Op) {
