@@ -175,7 +175,10 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 	case !s.Causal:
 		// Last writer wins, so the update may be applied out of order. The vector advances when the gap is filled. If
 		// the buffer of held updates is full, a peer retransmits the update.
-		s.apply(&u.Record, now)
+		if s.apply(&u.Record, now) {
+			// If a reconciliation fills the gap, the update never enters the ring, from which the journal is written.
+			s.queueEntry(&u.Record.Change)
+		}
 		s.held.add(*u, s.Aside)
 		return false
 	}

@@ -87,7 +87,7 @@ func (s *State) Sendable() uint64 { return min(s.Ring.keep, s.Ring.Next()) }
 // DiskBehind reports whether so much waits for the journal, or for a durable backend, that updates of peers are
 // dropped. Retransmission or reconciliation recovers them.
 func (s *State) DiskBehind() bool {
-	journalBehind := s.Durable() && s.Ring.added-s.Ring.saved > int64(s.Ring.Limit+s.Aside)
+	journalBehind := s.Durable() && s.Ring.added-s.Ring.saved+int64(len(s.backlog.records.Tail)) > int64(s.Ring.Limit+s.Aside)
 	return journalBehind || (s.holdsBytes && s.Replica.Queue().Overfull())
 }
 

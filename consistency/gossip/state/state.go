@@ -175,12 +175,12 @@ func (s *State) appendOwn(value []byte, now time.Duration) {
 }
 
 // apply applies a remote change. The key arrives as text, and is hashed here; an
-// eviction may carry only the hash.
-func (s *State) apply(rec *codec.Record, now time.Duration) {
+// eviction may carry only the hash. It reports whether an entry has changed.
+func (s *State) apply(rec *codec.Record, now time.Duration) bool {
 	s.Observe(rec.Version, now)
 	if rec.Kind == codec.KindFlush {
 		s.RaiseFloor(rec.Version)
-		return
+		return false
 	}
 	c := &rec.Change
 	if c.Key.Hash == (attune.KeyHash{}) {
@@ -189,11 +189,12 @@ func (s *State) apply(rec *codec.Record, now time.Duration) {
 	was, is, applied, _ := s.Replica.Merge(c, false, now) // bytes that do not fit are left to read repair
 	if !applied {
 		s.stats.Duplicates++
-		return
+		return false
 	}
 	s.stats.Applied++
 	s.updateSketch(c.Key.Hash, was, is)
 	s.afterApply(c)
+	return true
 }
 
 // afterApply is called with every remote change that was applied.
