@@ -21,6 +21,8 @@ const (
 	recordLost
 	// recordSought means that the record was lost already when the current round of a [Refill] began.
 	recordSought
+	// recordUnchecked is the only state over a backend on disk: the item was merged without its value.
+	recordUnchecked
 )
 
 // hasHandle reports whether e has the text of its key, and not a state.
@@ -60,6 +62,7 @@ func (x *index) setState(e *entry, state kvadapter.Handle) {
 
 // keepKey notes that the servers or their queue have the record of e.
 func (r *Replica) keepKey(e *entry, key attune.Key) {
+	r.noteOnDisk(e)
 	if r.servers == nil || e.hasHandle() {
 		return
 	}
@@ -78,6 +81,7 @@ func (r *Replica) learnKey(s *segment, e *entry, i uint32, key attune.Key) {
 		e.meta |= uint64(len(key.Text)&0xff) << keyShift
 		r.countBytes(s, e, 1)
 	}
+	r.noteOnDisk(e)
 	if r.servers == nil || e.hasHandle() {
 		return
 	}
@@ -142,7 +146,7 @@ func (r *Replica) KeysOf(ctx context.Context, hashes []attune.KeyHash, fn func(t
 		unlisted := false
 		if e := r.lookup(s, h); e != nil && r.needsRecord(e) {
 			text = append(text, r.keyOf(e)...)
-			unlisted = e.needsListing()
+			unlisted = r.memory == nil && e.needsListing()
 		}
 		s.mu.Unlock()
 		if unlisted {

@@ -15,18 +15,19 @@ type keySet struct {
 	keys  map[attune.KeyHash][]byte
 }
 
-// add adds a key, unless its text is nil.
-func (k *keySet) add(key attune.Key) {
+// add adds a key, unless its text is nil. It reports whether the set has the key afterwards.
+func (k *keySet) add(key attune.Key) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if key.Text == nil || len(k.keys) == k.limit || k.keys[key.Hash] != nil {
-		return
+	if has := k.keys[key.Hash] != nil; has || key.Text == nil || len(k.keys) == k.limit {
+		return has
 	}
 	if k.keys == nil {
 		k.keys = make(map[attune.KeyHash][]byte)
 	}
 	k.keys[key.Hash] = append([]byte(nil), key.Text...)
 	k.n.Store(int64(len(k.keys)))
+	return true
 }
 
 // take removes a key, and reports whether it was there.

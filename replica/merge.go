@@ -94,6 +94,9 @@ func (r *Replica) MergeAll(cs iter.Seq[attune.Change], horizon attune.Version, o
 	for c = range cs {
 		s := r.segment(c.Key.Hash)
 		was, is, applied, err := r.merge(s, &c, false, now)
+		if applied && !c.Item.Deleted && !r.carries(&c.Item) {
+			r.withoutValues.Add(1) // there may be too many to fetch them key by key
+		}
 		if applied && is.Evicted() && is.Version() <= horizon {
 			_, i := s.find(c.Key.Hash)
 			r.remove(s, i)
@@ -116,7 +119,8 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		guarded = &under
 	}
 	if !r.wins(guarded, is, e, was, guard) || (e == nil && r.superseded(c)) {
-		if was != 0 && c.Item.Value != nil && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
+		hasValue := was != 0 && c.Item.Value != nil && r.memory != nil
+		if hasValue && r.names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.take(c.Key.Hash) {
 			// A touch of this value arrived earlier and has won, but the entry still lacks the bytes.
 			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
 		}
@@ -209,12 +213,12 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 			break
 		}
 		if !c.Item.Deleted && !keeps {
-			r.withoutValues.Add(1)
+			r.noteWithoutValue(e, c.Key)
 		}
 	case !keeps:
 		r.release(&e.record)
 		if !c.Item.Deleted {
-			r.awaited.add(c.Key)
+			r.noteWithoutValue(e, c.Key)
 		}
 	}
 	return was, is, true, err

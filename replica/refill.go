@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	// MaxWanted is the largest number of items that a Refill asks for by their hashes.
-	MaxWanted = 4096
 	// Crowded servers get back only the values of items that were used within inUseFor milliseconds.
 	inUseFor = 60_000
 	// The pause after a round that has failed doubles from pollEvery to maxRefillPause.
@@ -50,14 +48,33 @@ func (r *Replica) Completeness() (complete bool, blocked error) {
 	if r.servers == nil {
 		return true, nil
 	}
-	a := &r.auditor
-	a.mu.Lock()
-	auditDue, down := a.next.certain() || a.current.certain(), a.down
-	a.mu.Unlock()
+	auditDue, down := r.auditor.outlook()
 	r.gaps.mu.Lock()
 	defer r.gaps.mu.Unlock()
 	blocked = cmp.Or(down, r.gaps.blocked)
 	return down == nil && !auditDue && r.gaps.closed.Load() == r.opened(), blocked
+}
+
+// AwaitAudit returns once the index knows what cache servers have lost in a restart or a flush. For other backends it
+// returns at once. Errors: why a server does not respond, the cause of ctx.
+func (r *Replica) AwaitAudit(ctx context.Context) error {
+	for {
+		if due, down := r.auditor.outlook(); !due || down != nil {
+			return down
+		}
+		select {
+		case <-time.After(pollEvery):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// outlook reports whether an audit will find lost records, and why a server does not respond.
+func (a *auditor) outlook() (due bool, down error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.next.certain() || a.current.certain(), a.down
 }
 
 // Refill keeps the index true over cache servers. It has the values that the servers lack fetched from peers, and the
@@ -175,22 +192,4 @@ func (f *Refill) evictSought(ctx context.Context, selected func(*entry) bool) {
 			removals = nil
 		}
 	}
-}
-
-// Wanted returns the number of items whose records cache servers lack or may lack, and their hashes if there are at
-// most [MaxWanted]. It scans the whole index.
-func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
-	r.walkAll(func(_ *segment, e *entry, _ uint32) {
-		if (e.record != recordUnknown && !e.lost()) || !r.needsRecord(e) {
-			return
-		}
-		n++
-		if n <= MaxWanted {
-			hashes = append(hashes, e.hash)
-		}
-	})
-	if n > MaxWanted {
-		return n, nil
-	}
-	return n, hashes
 }

@@ -99,7 +99,7 @@ type Replica struct {
 	bound   bound // this and the next two are for cache servers
 	auditor auditor
 	gaps    gaps
-	// awaited holds the keys whose values are not in a [kvadapter.Memory], though the index names them: a touch may
+	// awaited holds the keys whose values are not in memory or on disk, though the index names them: a touch may
 	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
 	// not find the difference.
 	awaited keySet

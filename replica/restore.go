@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
@@ -19,7 +20,7 @@ type content struct {
 	value  []byte
 }
 
-// maxAwaited bounds Replica.awaited. The values of further keys are fetched when they are read.
+// maxAwaited bounds Replica.awaited. The values of further keys are left to a backfill.
 const maxAwaited = 1 << 20
 
 // Await adds key to the keys that the next call of Awaited returns.
@@ -130,10 +131,16 @@ func (r *Replica) lacking(ctx context.Context, recs []content) (lacking []conten
 	if r.servers != nil {
 		return r.serversLack(ctx, recs)
 	}
+	if r.memory != nil {
+		return slices.DeleteFunc(slices.Clone(recs), func(rec content) bool { return r.hasRecord(rec.key.Hash) }), nil
+	}
 	for i, err := range r.probe(ctx, recs) {
-		if errors.Is(err, kvadapter.ErrNotFound) {
+		switch {
+		case err == nil:
+			r.withEntry(&recs[i], func(_ *segment, e *entry, _ uint32) { r.noteOnDisk(e) })
+		case errors.Is(err, kvadapter.ErrNotFound):
 			lacking = append(lacking, recs[i])
-		} else if err != nil {
+		default:
 			return lacking, err
 		}
 	}

@@ -52,7 +52,3 @@ func (r *Replica) scanServers(ctx context.Context, fn func(key []byte, it attune
 		return it.Version == 0 || fn(text, it)
 	})
 }
-
-// WithoutValues counts the items, since Open, that were merged without their values, or over cache servers
-// installed. An external backend may have no record for such a key, or one of another version.
-func (r *Replica) WithoutValues() int64 { return r.withoutValues.Load() }

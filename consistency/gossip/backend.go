@@ -29,8 +29,7 @@ func (e *Engine) backfill() {
 	}
 }
 
-// keepFilled runs the backfill of an external backend once the initial sync is complete. The sync brings entries
-// without their values, and may have replayed old updates over newer records, so the backend is checked first.
+// keepFilled runs the backfill once the initial sync is complete.
 func (e *Engine) keepFilled() {
 	select {
 	case <-e.ready:
@@ -40,9 +39,6 @@ func (e *Engine) keepFilled() {
 	if e.replica.Managed() {
 		e.backfiller.Refill(e.ctx, e.reachesAllValues, e.removeAll)
 		return
-	}
-	if e.backfiller.Unchecked() > 0 {
-		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.Pass) // it logs failures; Run tries again if many are left
 	}
 	e.backfiller.Run(e.ctx)
 }
@@ -178,7 +174,7 @@ const (
 	awaitWorkers = 16
 )
 
-// fetchAwaited fetches the values that this controller should have in memory but lacks: see
+// fetchAwaited fetches the values that this controller should have but lacks: see
 // [replica.Replica.Awaited]. Otherwise they would be lost with the last peer that has them.
 func (e *Engine) fetchAwaited() {
 	keys := e.replica.Awaited()

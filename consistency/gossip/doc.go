@@ -7,7 +7,8 @@
 //	engine.go   Open, Close, and the goroutine that sweeps and flushes
 //	write.go    decide and commit; evict.go: eviction; prefix.go: flushing a prefix
 //	bulk.go     bulk writes wait for replication
-//	open.go     joining and leaving a cluster; the goroutines that drive the core
+//	open.go     joining a cluster; the goroutines that drive the core
+//	leave.go    handing the data over, and leaving
 //	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir
 //	size.go     how many members the cluster has, also after a restart
 //	fresh.go    barriers of stronger read levels

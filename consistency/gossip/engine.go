@@ -266,6 +266,7 @@ func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bo
 // Close leaves the cluster, stops the goroutines that Open started, and waits for them. Calls of Write may still be
 // in progress; they finish or fail. A pending delayed flush is never executed.
 func (e *Engine) Close() error {
+	var lost error
 	e.closing.Do(func() {
 		if e.alone() {
 			e.cancel(core.ErrClosed)
@@ -273,7 +274,7 @@ func (e *Engine) Close() error {
 		}
 		e.Resign()
 		if !e.cluster.Obsolete() {
-			e.leave()
+			lost = e.leave()
 		}
 		e.cancel(core.ErrClosed)
 		e.replica.Queue().GiveUp()
@@ -281,7 +282,7 @@ func (e *Engine) Close() error {
 	e.running.Wait()
 	if !e.alone() {
 		defer e.core.ReturnMemory()
-		return e.closeMember()
+		return errors.Join(lost, e.closeMember())
 	}
 	e.replica.Queue().Close()
 	return nil

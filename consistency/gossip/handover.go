@@ -96,6 +96,7 @@ func (e *Engine) AwaitCover(ctx context.Context, controller uint64, at int64) bo
 // commands, but continues to replicate. Close calls Resign, too.
 func (e *Engine) Resign() {
 	e.resigning.Do(func() {
+		e.resigned.Store(true)
 		orderly := !e.cluster.Obsolete() && !e.died.Load()
 		if orderly {
 			e.owners.Hold(true)
@@ -144,25 +145,3 @@ func (e *Engine) SetIncomplete(incomplete bool) { e.incomplete.Store(incomplete)
 // ConfirmMembers records that the map of shards, from which the port takes its list of replicas, was current at the
 // given time. Tombstones are collected only up to that time.
 func (e *Engine) ConfirmMembers(at time.Time) { e.core.ConfirmMembers(time.Since(at)) }
-
-// dispensable reports whether the peers may continue as if this member had never existed, and collect tombstones
-// without it. They may not if this member has data on disk that no serving peer has, as that data would be dropped
-// when it returns.
-func (e *Engine) dispensable() bool {
-	if e.journal == nil || e.forGood.Load() {
-		return true
-	}
-	if e.o.Shard == nil && len(e.others()) == 0 {
-		return true
-	}
-	vector := e.core.Vector()
-	for end := time.Now().Add(holdTimeout); ; time.Sleep(owner.HandoverPoll) {
-		serving := slices.DeleteFunc(e.core.Status().Peers, func(p PeerStatus) bool { return !p.Ready })
-		if slices.ContainsFunc(serving, func(p PeerStatus) bool { return e.core.HeldBy([]uint64{p.ID}, vector) }) {
-			return true
-		}
-		if len(serving) == 0 || time.Now().After(end) {
-			return false
-		}
-	}
-}

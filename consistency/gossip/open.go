@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,12 +34,6 @@ const (
 	batchDelay = time.Millisecond
 	// If fewer than fewChanges changes were sent in about the last batchDelay, sendLoop waits less.
 	fewChanges = 4
-	// leaveTimeout is how long Close waits until a peer has all local writes; removalTimeout
-	// applies if this member leaves permanently.
-	leaveTimeout   = 2 * time.Second
-	removalTimeout = 30 * time.Second
-	// maxLeaveDelay is how much longer Close waits while a peer is catching up.
-	maxLeaveDelay = 6 * time.Second
 )
 
 // members holds the fields of an Engine that only a member of a cluster needs.
@@ -64,6 +57,10 @@ type members struct {
 	incomplete atomic.Bool // see SetIncomplete
 	uninformed atomic.Bool // this member does not know yet which of its initial items are in use
 	resigning  sync.Once
+	resigned   atomic.Bool   // Resign has begun
+	passed     atomic.Bool   // PassValues has succeeded
+	takingOver sync.Map      // the ids of the members whose wire.CallTakeOver is being served
+	saving     chan struct{} // capacity 1: held during a checkpoint
 	changed    chan struct{} // capacity 1: the membership changed
 	outgrown   chan struct{} // capacity 1: a checkpoint is due
 }
@@ -73,6 +70,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.log = e.o.Log
 	e.fatal = make(chan error, 1)
 	e.changed = make(chan struct{}, 1)
+	e.saving = make(chan struct{}, 1)
 	e.outgrown = make(chan struct{}, 1)
 	defer func() {
 		if err != nil {
@@ -171,6 +169,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		}
 		handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
+	e.cluster.HandleCall(wire.CallTakeOver, e.serveTakeOver)
 	e.cluster.HandleCall(wire.CallOwners, e.serveOwners)
 	e.cluster.HandleCall(wire.CallVector, e.serveVector)
 	e.cluster.OnDown(e.owners.Down)
@@ -184,10 +183,9 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.running.Go(e.sendLoop)
 	e.running.Go(e.initialSync)
 	e.running.Go(func() { exchange.Run(e.ctx, e.ready, func() { e.uninformed.Store(false) }) })
-	if e.replica.Immediate() {
+	e.running.Go(e.keepFilled)
+	if !e.replica.Managed() {
 		e.every(awaitEvery, e.fetchAwaited)
-	} else {
-		e.running.Go(e.keepFilled)
 	}
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, e.renew)
@@ -338,11 +336,22 @@ func (e *Engine) checkpointLoop() {
 		if !e.journal.Outgrown() {
 			continue
 		}
-		if err := e.core.Checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
+		if err := e.checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
 			e.log.Warn("the state could not be written; trying again", zap.Error(err))
 			sleep(e.ctx, time.Second)
 		}
 	}
+}
+
+// checkpoint writes the state to disk, after any checkpoint that is being written.
+func (e *Engine) checkpoint(ctx context.Context) error {
+	select {
+	case e.saving <- struct{}{}:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	defer func() { <-e.saving }()
+	return e.core.Checkpoint(ctx)
 }
 
 // every starts a goroutine that calls fn at intervals of d, until the engine closes.
@@ -405,52 +414,6 @@ func (e *Engine) Replicated(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// LeaveForGood makes Close wait up to 30 s for replication, as this member never
-// returns. It fails if no peer serves.
-func (e *Engine) LeaveForGood() error {
-	if !slices.ContainsFunc(e.core.Status().Peers, func(p PeerStatus) bool { return p.Ready }) {
-		return errors.New("no other controller serves: the data would be gone; to stop this one, send SIGTERM")
-	}
-	e.forGood.Store(true)
-	return nil
-}
-
-// leave waits until a peer has all local writes, and leaves the cluster.
-func (e *Engine) leave() {
-	timeout := leaveTimeout
-	if e.forGood.Load() {
-		timeout = removalTimeout
-	}
-	end := time.Now().Add(timeout)
-	if !e.died.Load() {
-		if left := awaitReplicated(end, e.core.Unreplicated); left > 0 {
-			e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Uint64("writes", left), zap.Duration("waited", timeout+time.Since(end)))
-		}
-	}
-	if !e.dispensable() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
-}
-
-// awaitReplicated waits until unreplicated returns 0, and returns its last result. It gives up at end,
-// or up to maxLeaveDelay later while a peer is catching up.
-func awaitReplicated(end time.Time, unreplicated func() uint64) uint64 {
-	left, moved := unreplicated(), time.Time{}
-	catchingUp := func() bool { return time.Since(moved) < leaveTimeout && time.Since(end) < maxLeaveDelay }
-	for left > 0 && (time.Since(end) < 0 || catchingUp()) {
-		time.Sleep(owner.HandoverPoll)
-		was := left
-		left = unreplicated()
-		if left < was {
-			moved = time.Now()
-		}
-	}
-	return left
 }
 
 // closeMember closes what enter opened. It is called after the goroutines have ended.

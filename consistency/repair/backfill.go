@@ -2,11 +2,13 @@ package repair
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,10 +29,8 @@ const (
 	// maxBackfillPause is the longest pause between two passes; the shortest is twice
 	// backfillEvery.
 	maxBackfillPause = 10 * time.Minute
-	// The backend may lack backfillSlack items, or one in backfillShare if that is more, before a
-	// backfill starts: read repair covers those.
+	// A backfill starts when backfillSlack reads between two polls have not found their values.
 	backfillSlack = 16
-	backfillShare = 100
 	// checkRounds is how often each peer is asked before outdated records are left to read repair.
 	checkRounds = 2
 )
@@ -44,9 +44,10 @@ type Backfiller struct {
 	rate    *Limiter
 	every   time.Duration // backfillEvery
 	log     *zap.Logger
-	// checked is [replica.Replica.WithoutValues] as it was when the last complete transfer began.
+	// checked is [replica.Replica.WithoutValues] as it was when the last complete search began.
 	checked atomic.Int64
-	evicted atomic.Int64 // items that Refill has evicted
+	evicted atomic.Int64  // items that Refill has evicted
+	served  atomic.Uint64 // see Served
 
 	mu     sync.Mutex
 	status BackfillStatus
@@ -60,7 +61,7 @@ type BackfillStatus struct {
 	Lacking int64 // checked keys whose values the backend lacked; they are fetched
 	Fetched int64 // values fetched by all passes
 	Passes  int64 // completed passes
-	// Pending reports that cache servers lack values, or must be checked because they may.
+	// Pending reports that the backend lacks values, or must be checked because it may.
 	Pending bool
 	// Blocked is why no backfill can run: a server does not respond, or the backend lacks values and the last pass
 	// failed. It is empty otherwise.
@@ -85,21 +86,23 @@ func (f *Backfiller) Status() BackfillStatus {
 	st := f.status
 	f.mu.Unlock()
 	complete, blocked := f.replica.Completeness()
-	st.Pending = !complete
+	st.Pending = !complete || (!f.replica.Managed() && f.Unchecked() > 0)
 	if blocked != nil {
 		st.Blocked, st.NoStats = blocked.Error(), errors.Is(blocked, replica.ErrUnlisted)
 	}
 	return st
 }
 
-// Run backfills a backend on disk as needed, until ctx ends.
+// Run backfills a backend in memory or on disk as needed, until ctx ends.
 func (f *Backfiller) Run(ctx context.Context) {
 	var seen backendState
 	var passErr error // of the last pass, while the backend lacks values
 	pause, next, turn := 2*f.every, time.Time{}, 0
 	tick := time.NewTicker(f.every)
 	defer tick.Stop()
+	var search gapSearch
 	for {
+		searchErr := f.searchGaps(ctx, &search)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -117,7 +120,7 @@ func (f *Backfiller) Run(ctx context.Context) {
 			f.setBlocked(ctx, nil)
 			continue
 		}
-		f.setBlocked(ctx, passErr)
+		f.setBlocked(ctx, cmp.Or(searchErr, passErr))
 		passRuns := f.Status().From != "" // for a new replica
 		if !lacking || passRuns || time.Now().Before(next) {
 			continue
@@ -129,20 +132,16 @@ func (f *Backfiller) Run(ctx context.Context) {
 		m := peers[turn%len(peers)]
 		turn++
 		began := time.Now()
-		err := f.check(ctx, m, f.Pass)
+		err := f.Pass(ctx, m)
 		switch {
 		case err == nil:
-			passErr, seen.failures = nil, 0
+			passErr = nil
 			seen.passesDue = max(seen.passesDue-1, 0)
 		case ctx.Err() == nil:
 			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
 			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
-			seen.failures++
 		}
-		if seen.failures >= checkRounds*len(peers) { // the peers may be unable to list their keys
-			f.checked.Store(f.replica.WithoutValues())
-		}
-		f.setBlocked(ctx, passErr)
+		f.setBlocked(ctx, cmp.Or(searchErr, passErr))
 		// Back off if the backend still lacks values.
 		if f.lacksValues(&seen) {
 			pause = min(2*pause, maxBackfillPause)
@@ -179,31 +178,16 @@ type backendState struct {
 	damages   int64 // times that the backend has dropped damaged data
 	damaged   bool  // the backend has dropped damaged data since the last pass began
 	passesDue int   // passes still due; after damage, one per peer
-	failures  int   // consecutive failed passes
 }
 
-// check runs transfer from the peer m. If that succeeds, all items that were indexed without values before it began
-// count as checked: see [Backfiller.Unchecked].
-func (f *Backfiller) check(ctx context.Context, m cluster.Member, transfer Transfer) error {
-	before := f.replica.WithoutValues()
-	err := transfer(ctx, m)
-	if err == nil {
-		f.checked.Store(before)
-	}
-	return err
-}
-
-// Unchecked returns how many items were added to the index without their values since the last complete transfer
-// began.
-func (f *Backfiller) Unchecked() int64 { return f.replica.WithoutValues() - f.checked.Load() }
-
-// lacksValues updates last, and reports whether the backend seems to lack values.
+// lacksValues updates last, and reports whether a backend on disk seems to have lost values.
 func (f *Backfiller) lacksValues(last *backendState) bool {
+	if f.replica.Immediate() {
+		return false
+	}
 	st := f.replica.Stats()
-	slack := max(backfillSlack, st.Items/backfillShare)
 	last.damaged = last.damaged || st.Damages > last.damages
 	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
-	is = is || f.Unchecked() > slack
 	last.gone, last.damages = st.Gone, st.Damages
 	return is
 }
@@ -216,7 +200,7 @@ type Transfer func(context.Context, cluster.Member) error
 func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer Transfer) error {
 	failed := errors.New("no peer has sent its values")
 	for _, m := range peers {
-		err := f.check(ctx, m, transfer)
+		err := transfer(ctx, m)
 		if f.replica.Durable() {
 			err = errors.Join(err, f.replica.Sync(ctx))
 		}
@@ -246,11 +230,18 @@ func (f *Backfiller) All(kind byte, rate *Limiter) Transfer {
 
 // Pass lists m's keys, and fetches the values that the index names and the local backend
 // lacks.
-func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error { return f.pass(ctx, m, nil) }
+func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error {
+	return f.pass(ctx, m, selection{all: true})
+}
 
-// pass is Pass for the keys with the hashes wanted, or for all if it is nil.
-func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted []attune.KeyHash) error {
-	f.replica.CaughtUp()
+// selection says for which keys of a peer the backend is checked.
+type selection struct {
+	all    bool             // if it is false, only for the [replica.Replica.Wanted] items
+	hashes []attune.KeyHash // of these items, if they are few
+}
+
+// pass is Pass for a selection of the keys.
+func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted selection) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
@@ -272,9 +263,11 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted []attune
 	return err
 }
 
-func (f *Backfiller) backfill(ctx context.Context, from uint64, wanted []attune.KeyHash) error {
-	return eachKeys(ctx, f.cluster, f.replica, from, wanted, func(keys []attune.Key) error {
-		lacking, err := f.replica.Lacking(ctx, keys)
+func (f *Backfiller) backfill(ctx context.Context, from uint64, wanted selection) error {
+	f.replica.CaughtUp()
+	skips := func(key attune.Key) bool { return !wanted.all && !f.replica.Wants(key.Hash) }
+	return eachKeys(ctx, f.cluster, f.replica, from, wanted.hashes, func(keys []attune.Key) error {
+		lacking, err := f.replica.Lacking(ctx, slices.DeleteFunc(keys, skips))
 		if err != nil {
 			return err
 		}
@@ -349,7 +342,7 @@ func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, request []byte, w 
 	if n, err := binary.Decode(request, binary.LittleEndian, wanted); err != nil || n != len(request) {
 		return errRequest
 	}
-	out := bufio.NewWriter(w)
+	out := bufio.NewWriter(countingWriter{w, &f.served})
 	var buf []byte
 	var failed error
 	err := f.replica.KeysOf(ctx, wanted, func(text []byte) bool {
@@ -377,7 +370,21 @@ func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, 
 		}
 		keys, request = append(keys, request[1:1+n]), request[1+n:]
 	}
-	return f.replica.ExportKeys(ctx, w, keys)
+	return f.replica.ExportKeys(ctx, countingWriter{w, &f.served}, keys)
+}
+
+// Served returns the bytes of the keys and values that the backfills of peers have requested.
+func (f *Backfiller) Served() uint64 { return f.served.Load() }
+
+// countingWriter adds the bytes that it writes to a total.
+type countingWriter struct {
+	w     io.Writer
+	total *atomic.Uint64
+}
+
+func (c countingWriter) Write(p []byte) (int, error) {
+	c.total.Add(uint64(len(p)))
+	return c.w.Write(p)
 }
 
 // appendText appends a key's text after one byte with its length, 1 to 255. A length of 0 ends a list of keys.

@@ -3,9 +3,6 @@ package repair
 import (
 	"context"
 	"errors"
-	"fmt"
-
-	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
@@ -34,20 +31,15 @@ func (f *Backfiller) fetchWanted(ctx context.Context, allLive bool) (failed erro
 		failed = errAbsent
 	}
 	for _, m := range f.peers() {
-		n, hashes := f.replica.Wanted()
-		if n == 0 {
-			return nil
+		none, err := f.fetchFrom(ctx, m)
+		if none || ctx.Err() != nil {
+			return context.Cause(ctx)
 		}
 		if !m.Ready && failed == nil { // its index may still lack items that its servers have
 			failed = errAbsent
 		}
-		err := f.pass(ctx, m, hashes)
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
 		if err != nil {
-			failed = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
-			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
+			failed = err
 		}
 	}
 	return failed

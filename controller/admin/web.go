@@ -95,6 +95,9 @@ func (a *Server) view() web.View {
 	v.BackendUsed, v.BackendCapacity = r.BackendBytes, r.Capacity
 	for _, sh := range shards {
 		complete, _ := sh.Replica.Completeness()
+		if r, ok := sh.Engine.(consistency.Repairing); ok {
+			complete = !r.Repairs().Fill.Pending
+		}
 		v.FillPending = v.FillPending || !complete
 	}
 	v.Buffers = a.buffers(&r)

@@ -32,6 +32,8 @@ const (
 	// copyTimeout is the op-timeout of copies. It is long because no client waits for a copy, and a write whose outcome
 	// is unknown ends the attempt.
 	copyTimeout = 30 * time.Second
+	// fillTimeout is how long a copy waits for a backfill of its source.
+	fillTimeout = 10 * time.Second
 	// eventCost is the approximate memory of a queued change event and its key, in bytes.
 	eventCost = 256
 )
@@ -91,10 +93,26 @@ func (c *copier) catchUp() error {
 
 // copyAll is the first pass: it copies all selected keys, at a limited rate.
 func (c *copier) copyAll() error {
-	if r, ok := c.old.Engine.(consistency.Repairing); ok && r.Repairs().Fill.From != "" {
-		return errors.New("the backend of this controller is being filled: retry later, or at another controller")
+	for end := time.Now().Add(fillTimeout); c.lacksValues(); {
+		if time.Now().After(end) || !env.Sleep(c.ctx, time.Second) {
+			return errors.New("the backend of this controller is being filled: retry later, or at another controller")
+		}
 	}
 	return c.pass(c.rate, func(each func([]byte) bool) error { return c.old.Replica.Keys(c.ctx, each) })
+}
+
+// lacksValues reports whether a backfill is yet to bring values. Their keys cannot be listed until then.
+func (c *copier) lacksValues() bool {
+	r, ok := c.old.Engine.(consistency.Repairing)
+	if !ok {
+		return false
+	}
+	fill := r.Repairs().Fill
+	if fill.From != "" || !fill.Pending {
+		return fill.From != ""
+	}
+	wanted, _ := c.old.Replica.Wanted()
+	return wanted > 0
 }
 
 // copyChanges copies the keys that have changed since its last call, or since the copier was created.

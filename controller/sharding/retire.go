@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
@@ -76,9 +77,29 @@ func (mgr *Manager) handedOver(rep *localReplica) bool {
 	if !complete || !gossips {
 		return complete
 	}
+	return mgr.heldBy(g, slices.Sorted(maps.Keys(successors)))
+}
+
+// heldBy reports whether some replicas acknowledge all changes of g within handoverRound.
+func (mgr *Manager) heldBy(g consistency.Gossiping, ids []uint64) bool {
 	ctx, cancel := context.WithTimeout(mgr.ctx, handoverRound)
 	defer cancel()
-	return g.AwaitHeldBy(ctx, slices.Collect(maps.Keys(successors))) == nil
+	return g.AwaitHeldBy(ctx, ids) == nil
+}
+
+// passedValues reports whether the successors of a replica that gossips have its last changes, and one of them all its
+// values.
+func (mgr *Manager) passedValues(rep *localReplica, g consistency.Gossiping) bool {
+	successors, complete := mgr.successors(rep.number)
+	ids := slices.Sorted(maps.Keys(successors))
+	if !complete || !mgr.heldBy(g, ids) {
+		return false
+	}
+	err := g.PassValues(mgr.ctx, ids)
+	if err != nil && env.Sleep(mgr.ctx, handoverRound) {
+		mgr.env.Log.Warn("a replica that has moved is kept until another has its values", zap.Int("shard", rep.number), zap.Error(err))
+	}
+	return err == nil
 }
 
 // leftGroup withdraws a replica that clients no longer use from its group, and reports whether the replica may be
@@ -86,7 +107,7 @@ func (mgr *Manager) handedOver(rep *localReplica) bool {
 func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	if g, ok := rep.sh.Gossiping(); ok {
 		g.Resign()
-		return mgr.handedOver(rep) // check again, for the last writes of the replica
+		return mgr.passedValues(rep, g)
 	}
 	ctx, cancel := context.WithTimeout(mgr.ctx, handoverRound)
 	defer cancel()

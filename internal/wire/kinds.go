@@ -48,10 +48,11 @@ const (
 	GossipTrace   byte = 75 // the next GossipForward has ops that are traced
 	GossipMissing byte = 76 // requests the updates in gaps
 
-	CallHello   byte = 77 // which cluster a member belongs to
-	StreamBytes byte = 77 // the values of a replica
-	CallOwners  byte = 78 // which members a replica considers owners
-	CallVector  byte = 86 // the version vector of a replica
+	CallHello    byte = 77 // which cluster a member belongs to
+	StreamBytes  byte = 77 // the values of a replica
+	CallOwners   byte = 78 // which members a replica considers owners
+	CallVector   byte = 86 // the version vector of a replica
+	CallTakeOver byte = 87 // the receiver fetches the values that it lacks from the sender, which is leaving
 )
 
 // For eviction, at all levels.

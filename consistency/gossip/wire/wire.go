@@ -28,10 +28,11 @@ const (
 	// FramesEnd follows the last kind of frame.
 	FramesEnd = FrameMissing + 1
 
-	CallHello   = peerwire.CallHello
-	CallOwners  = peerwire.CallOwners
-	CallVector  = peerwire.CallVector
-	StreamBytes = peerwire.StreamBytes
+	CallHello    = peerwire.CallHello
+	CallOwners   = peerwire.CallOwners
+	CallVector   = peerwire.CallVector
+	CallTakeOver = peerwire.CallTakeOver
+	StreamBytes  = peerwire.StreamBytes
 )
 
 // FrameBytes is the size at which a frame of updates or cells is full. The last element may exceed it.

@@ -28,7 +28,7 @@ type View struct {
 	MemoryLimit     int64    `json:"memory_limit"`     // bytes; 0 means no limit
 	BackendUsed     int64    `json:"backend_used"`     // bytes that the items take in a backend with a capacity
 	BackendCapacity int64    `json:"backend_capacity"` // bytes at which items are evicted; 0 means no limit
-	FillPending     bool     `json:"fill_pending"`     // the servers of the backend lack values, or are being checked
+	FillPending     bool     `json:"fill_pending"`     // the backend lacks values, or is being checked
 	Buffers         []Buffer `json:"buffers"`
 	Evicted         uint64   `json:"evicted"`
 	Backend         string   `json:"backend"`

@@ -107,7 +107,7 @@ func (w *world) have(keys []string, value string) error {
 		}
 		wrong := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return read[key].Status == want && read[key].Value == value })
 		if len(wrong) > 0 {
-			return fmt.Errorf("at %v, %d of %d keys are not %q: %s is %v", m, len(wrong), len(keys), value, wrong[0], read[wrong[0]])
+			return fmt.Errorf("at %v, %d of %d keys are not %.40q: %s is %.80v", m, len(wrong), len(keys), value, wrong[0], read[wrong[0]])
 		}
 	}
 	return nil

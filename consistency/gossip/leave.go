@@ -1,0 +1,200 @@
+package gossip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/gossip/owner"
+	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/wire"
+)
+
+// A copy goes only when another member has its values. The version vector does not show that, as a reconciliation may
+// carry entries without values. So a member that leaves waits until a peer has acknowledged its vector, and then has
+// that peer fetch the values that it lacks (wire.CallTakeOver).
+
+const (
+	// leavePatience is how long Close waits for a handover that makes no progress. It allows for the time that a peer
+	// takes to begin a reconciliation. removalPatience applies if this member leaves permanently.
+	leavePatience   = 4 * time.Second
+	removalPatience = 30 * time.Second
+	// longestHandover bounds a handover that makes progress. longestPause applies if this member will return with its data.
+	longestHandover = 30 * time.Minute
+	longestPause    = 8 * time.Second
+)
+
+var errNoSuccessor = errors.New("no other controller serves")
+
+// LeaveForGood makes Close hand all data over, as this member never returns. It fails if no peer serves.
+func (e *Engine) LeaveForGood() error {
+	if !slices.ContainsFunc(e.core.Status().Peers, func(p PeerStatus) bool { return p.Ready }) {
+		return errors.New("no other controller serves: the data would be gone; to stop this one, send SIGTERM")
+	}
+	e.forGood.Store(true)
+	return nil
+}
+
+// returns reports whether this member keeps its data for its next start.
+func (e *Engine) returns() bool { return e.journal != nil && !e.forGood.Load() }
+
+// leave hands the data over to a peer, and leaves the cluster. It returns an error if data may be lost although the
+// cluster goes on.
+func (e *Engine) leave() error {
+	err := e.handOver()
+	last := e.o.Shard == nil && len(e.others()) == 0
+	if err != nil && e.returns() && !last {
+		// Peers collect tombstones and evict lost items without a member that has left, but wait for an absent one.
+		return nil
+	}
+	lacksChanges := func(p PeerStatus) bool { return p.Lag > 0 }
+	others := e.core.Status().Peers
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
+	switch {
+	case err == nil || e.returns():
+	case !errors.Is(err, errNoSuccessor):
+		return fmt.Errorf("no peer has confirmed that it has all items of this controller, so some may be lost: %w", err)
+	case slices.ContainsFunc(others, lacksChanges):
+		e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Error(err))
+	}
+	return nil
+}
+
+// handOver returns when a serving peer has all changes and values of this replica, or when there is no progress.
+func (e *Engine) handOver() error {
+	if e.passed.Load() {
+		return nil
+	}
+	patience, longest := leavePatience, longestHandover
+	if e.forGood.Load() {
+		patience = removalPatience
+	} else if e.returns() {
+		longest = longestPause
+	}
+	if e.died.Load() { // its last changes are never sent
+		longest = holdTimeout
+	}
+	progress := func() [3]uint64 {
+		return [3]uint64{e.core.Unreplicated(), e.core.Status().Reconcile.Out, e.backfiller.Served()}
+	}
+	return whileProgressing(e.ctx, patience, longest, progress, e.findSuccessor)
+}
+
+// whileProgressing calls work with a context that ends after longest, or when the result of progress has not changed
+// for patience.
+func whileProgressing[T comparable](ctx context.Context, patience, longest time.Duration, progress func() T, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	result := make(chan error, 1)
+	go func() { result <- work(ctx) }()
+	last, began, moved := progress(), time.Now(), time.Now()
+	for {
+		select {
+		case err := <-result:
+			return err
+		case <-time.After(100 * time.Millisecond):
+		}
+		if now := progress(); now != last {
+			last, moved = now, time.Now()
+		}
+		if time.Since(moved) >= patience {
+			cancel(fmt.Errorf("no progress for %v", patience))
+		} else if time.Since(began) >= longest {
+			cancel(fmt.Errorf("not complete after %v", longest))
+		}
+	}
+}
+
+// findSuccessor returns when a serving peer has all changes and values of this replica. If no peer serves, it waits
+// until one that is joining has the local writes, and returns errNoSuccessor.
+func (e *Engine) findSuccessor(ctx context.Context) (failed error) {
+	vector := e.core.Vector()
+	for pause := owner.HandoverPoll; ; {
+		serving := e.servingPeers()
+		if len(serving) == 0 && (e.core.Unreplicated() == 0 || ctx.Err() != nil) {
+			return errNoSuccessor
+		}
+		if ctx.Err() != nil {
+			return errors.Join(context.Cause(ctx), failed)
+		}
+		for _, id := range serving {
+			if !e.core.HeldBy([]uint64{id}, vector) {
+				continue
+			}
+			failed = e.passValues(ctx, id, !e.returns())
+			if failed == nil {
+				return nil
+			}
+			pause = min(2*pause, 2*leavePatience) // the attempts must not pass for progress
+		}
+		sleep(ctx, pause)
+	}
+}
+
+// servingPeers returns the ids of the peers that serve and respond.
+func (e *Engine) servingPeers() (ids []uint64) {
+	for _, p := range e.core.Status().Peers {
+		if p.Ready && p.Heard < peers.Silence && e.cluster.Responds(p.ID) {
+			ids = append(ids, p.ID)
+		}
+	}
+	return ids
+}
+
+// PassValues returns when one of the members has all values of this replica, which may be deleted then. Call it after
+// Resign and AwaitHeldBy. It returns the errors of all members if none has taken the values.
+func (e *Engine) PassValues(ctx context.Context, members []uint64) (failed error) {
+	for _, id := range members {
+		err := e.passValues(ctx, id, true)
+		if err == nil {
+			e.passed.Store(true)
+			return nil
+		}
+		failed = errors.Join(failed, err)
+	}
+	return failed
+}
+
+// passValues has a member fetch the values that it lacks from this one. final means that this copy goes afterwards.
+func (e *Engine) passValues(ctx context.Context, to uint64, final bool) error {
+	_, err := e.cluster.CallWhileResponding(ctx, to, wire.CallTakeOver, []byte{wire.Flag(final)}, time.Time{})
+	if errors.Is(err, cluster.ErrNoHandler) {
+		// The member is still starting, or its release cannot tell what it lacks. Only the latter answers this call.
+		_, err = e.cluster.CallWhileResponding(ctx, to, wire.CallVector, nil, time.Time{})
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", e.nameOf(to), err)
+	}
+	return nil
+}
+
+// serveTakeOver answers wire.CallTakeOver.
+func (e *Engine) serveTakeOver(ctx context.Context, from uint64, request []byte) ([]byte, error) {
+	if _, running := e.takingOver.LoadOrStore(from, nil); running {
+		return nil, errors.New("an earlier request for the values is still running")
+	}
+	defer e.takingOver.Delete(from)
+	r := wire.NewReader(request)
+	final := r.Flag()
+	err := e.backfiller.TakeOver(ctx, from, final)
+	if err == nil && final && e.hasUnjournaledValues() {
+		err = e.checkpoint(ctx)
+	}
+	if err == nil && e.resigned.Load() { // its own handover may have ended before these values arrived
+		err = errors.New("it is leaving, too")
+	}
+	return nil, err
+}
+
+// hasUnjournaledValues reports whether a restart could lose values, as they were fetched into memory without an update.
+func (e *Engine) hasUnjournaledValues() bool {
+	st := e.Repairs()
+	return e.journal != nil && e.replica.Immediate() && st.Found+st.Fill.Fetched > 0
+}

@@ -1,0 +1,68 @@
+package replica
+
+import "github.com/attunekv/attune"
+
+// An entry can arrive without its value: from a reconciliation, or as a touch that has overtaken its set. The peer that
+// has the value then has the only copy. So the index knows these entries over every backend, by entry.record.
+
+// MaxWanted is the largest number of items that are requested from a peer by their hashes.
+const MaxWanted = 4096
+
+// noteWithoutValue notes that e, the entry of key, was merged without its value. The value is fetched by its key if
+// that is known, and else by a backfill.
+func (r *Replica) noteWithoutValue(e *entry, key attune.Key) {
+	if r.records == nil {
+		e.record = recordUnchecked
+	}
+	if r.servers != nil || !r.awaited.add(key) {
+		r.withoutValues.Add(1)
+	}
+}
+
+// noteOnDisk notes that a backend on disk, or its queue, has the record of e. For other backends it does nothing.
+func (r *Replica) noteOnDisk(e *entry) {
+	if r.records == nil {
+		e.record = 0
+	}
+}
+
+// WithoutValues counts the times, since Open, that items were indexed whose values a backfill must look for.
+func (r *Replica) WithoutValues() int64 { return r.withoutValues.Load() }
+
+// wants reports whether the backend lacks the record of e, or may lack it.
+func (r *Replica) wants(e *entry) bool {
+	switch {
+	case r.isHandle(e.record) || !r.needsRecord(e):
+		return false
+	case r.records == nil:
+		return e.record == recordUnchecked
+	}
+	return e.record != recordKeyless
+}
+
+// Wants reports whether [Replica.Wanted] counts the item of a key.
+func (r *Replica) Wants(h attune.KeyHash) bool {
+	s := r.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(h)
+	return e != nil && r.wants(e)
+}
+
+// Wanted returns the number of items whose records the backend lacks or may lack, and their hashes if there are at
+// most [MaxWanted]. Over a backend on disk it counts only items that were merged since Open. It scans the whole index.
+func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
+	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+		if !r.wants(e) {
+			return
+		}
+		n++
+		if n <= MaxWanted {
+			hashes = append(hashes, e.hash)
+		}
+	})
+	if n > MaxWanted {
+		return n, nil
+	}
+	return n, hashes
+}
