@@ -24,13 +24,14 @@ var allowed = map[string][]string{
 	"internal/trace":   {},
 	"internal/failure": {},
 	"internal/wire":    {},
+	"internal/network": {},
 
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget"},
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget"},
-	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers"}, // it does not depend on the content of its frames
+	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers", "internal/network"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
@@ -47,7 +48,7 @@ var allowed = map[string][]string{
 	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/wire", "kvadapter"},
 	"controller/peers":        {"cluster"},
 	"controller/env":          {"", "cluster", "controller/admin", "controller/admin/web", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica"},
-	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash"},
+	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network"},
 	"controller/readrule":     {"consistency"},
 	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire"},
 	"controller/admin/web":    {"cluster"},
@@ -107,7 +108,7 @@ var allowed = map[string][]string{
 	"internal/tools/history":        {},
 	"internal/tools/history/broken": {"internal/tools/history"},
 	"internal/tools/testbed":        {},
-	"internal/tests/simnet":         {"cluster"}, // for tests only
+	"internal/tests/simnet":         {"internal/network", "internal/tests/attunetest"}, // for tests only
 	"internal/tests/simcache":       {"internal/tests/simnet"},
 	"internal/tests/sim":            {},
 	"internal/tests/sim/overlay":    {},

@@ -80,7 +80,7 @@ func (c *Cluster) serve(conn *socket) {
 	if tcp := tcpOf(conn); tcp != nil {
 		tcp.SetKeepAliveConfig(keepAlive)
 	}
-	conn.SetDeadline(time.Now().Add(handshakeTimeout + c.o.slack))
+	conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	h, err := c.acceptHello(conn)
 	if err == nil && h.to != 0 {
 		conn.SetDeadline(time.Time{})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 type settled struct {
@@ -44,10 +45,9 @@ func settle(t *testing.T, all ...*Cluster) (founders []*Cluster) {
 }
 
 func TestOneControllerBootstraps(t *testing.T) {
-	t.Parallel()
 	for round := range 3 {
-		t.Run(fmt.Sprint(round), func(t *testing.T) {
-			seeds := []string{attunetest.FreeAddr(t), attunetest.FreeAddr(t), attunetest.FreeAddr(t)}
+		simnet.Run(t, fmt.Sprint(round), func(t *testing.T) {
+			seeds := []string{simnet.FreeAddr(t), simnet.FreeAddr(t), simnet.FreeAddr(t)}
 			var all []*Cluster
 			for i, name := range []string{"a", "b", "c"} {
 				o := options(name, seeds...)
@@ -127,100 +127,105 @@ func waits(t *testing.T, c *Cluster, text string) {
 }
 
 func TestFewerThanExpectedWait(t *testing.T) {
-	t.Parallel()
-	a := start(t, options("a"))
-	b := start(t, options("b", a.GossipAddr()))
-	meet(t, a, b)
-	waits(t, a, "2 of 3 controllers found each other: a, b")
+	simnet.Test(t, func(t *testing.T) {
+		a := start(t, options("a"))
+		b := start(t, options("b", a.GossipAddr()))
+		meet(t, a, b)
+		waits(t, a, "2 of 3 controllers found each other: a, b")
+	})
 }
 
 func TestBootstrapWaitsForASeed(t *testing.T) {
-	t.Parallel()
-	o := options("a", attunetest.FreeAddr(t))
-	o.Expect = 1
-	waits(t, start(t, o), "--join")
+	simnet.Test(t, func(t *testing.T) {
+		o := options("a", simnet.FreeAddr(t))
+		o.Expect = 1
+		waits(t, start(t, o), "--join")
 
-	o = options("a", attunetest.FreeAddr(t))
-	o.Expect = 2
-	a := start(t, o)
-	o = options("b", a.GossipAddr())
-	o.Expect = 2
-	b := start(t, o)
-	meet(t, a, b)
-	waits(t, a, "--join") // b found a, but is not the seed that a needs
-	waits(t, b, "for a to bootstrap")
+		o = options("a", simnet.FreeAddr(t))
+		o.Expect = 2
+		a := start(t, o)
+		o = options("b", a.GossipAddr())
+		o.Expect = 2
+		b := start(t, o)
+		meet(t, a, b)
+		waits(t, a, "--join") // b found a, but is not the seed that a needs
+		waits(t, b, "for a to bootstrap")
+	})
 }
 
 func TestPromiseIsKept(t *testing.T) {
-	t.Parallel()
-	o := options("c")
-	c := start(t, o)
-	ask := func(from uint64) string {
-		no, err := c.handlePromise(t.Context(), from, nil)
-		if err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		o := options("c")
+		c := start(t, o)
+		ask := func(from uint64) string {
+			no, err := c.handlePromise(t.Context(), from, nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return string(no)
 		}
-		return string(no)
-	}
-	if no := ask(1); no != "" {
-		t.Fatal(no)
-	}
-	if no := ask(1); no != "" {
-		t.Errorf("did not renew its promise: %s", no)
-	}
-	if no := ask(2); !strings.Contains(no, "promised") {
-		t.Errorf("gave a promise to two: %q", no)
-	}
-	if c.bootstrap.begin() {
-		t.Error("starts a bootstrap despite a promise")
-	}
-	c.bootstrap.promisedUntil = time.Now()
-	if no := ask(2); no != "" {
-		t.Errorf("no promise after the former one had ended: %s", no)
-	}
-	c.bootstrap.promisedUntil = time.Now()
-	if !c.bootstrap.begin() {
-		t.Error("does not start a bootstrap after the promise had ended")
-	}
-	if no := ask(1); !strings.Contains(no, "bootstrapping") {
-		t.Errorf("gave a promise during its own bootstrap: %q", no)
-	}
-	c.bootstrap.end()
-	c.SetCluster(testCluster)
-	if no := ask(1); !strings.Contains(no, "belongs") {
-		t.Errorf("gave a promise as a member: %q", no)
-	}
+		if no := ask(1); no != "" {
+			t.Fatal(no)
+		}
+		if no := ask(1); no != "" {
+			t.Errorf("did not renew its promise: %s", no)
+		}
+		if no := ask(2); !strings.Contains(no, "promised") {
+			t.Errorf("gave a promise to two: %q", no)
+		}
+		if c.bootstrap.begin() {
+			t.Error("starts a bootstrap despite a promise")
+		}
+		c.bootstrap.promisedUntil = time.Now()
+		if no := ask(2); no != "" {
+			t.Errorf("no promise after the former one had ended: %s", no)
+		}
+		c.bootstrap.promisedUntil = time.Now()
+		if !c.bootstrap.begin() {
+			t.Error("does not start a bootstrap after the promise had ended")
+		}
+		if no := ask(1); !strings.Contains(no, "bootstrapping") {
+			t.Errorf("gave a promise during its own bootstrap: %q", no)
+		}
+		c.bootstrap.end()
+		c.SetCluster(testCluster)
+		if no := ask(1); !strings.Contains(no, "belongs") {
+			t.Errorf("gave a promise as a member: %q", no)
+		}
+	})
 }
 
 // Without a promise from each of the others the bootstrap waits.
 func TestBootstrapNeedsAllPromises(t *testing.T) {
-	t.Parallel()
-	a := start(t, options("a"))
-	b := start(t, options("b", a.GossipAddr()))
-	c := start(t, options("c", a.GossipAddr()))
-	meet(t, a, b, c)
-	c.bootstrap.mu.Lock()
-	c.bootstrap.promisedTo, c.bootstrap.promisedUntil = 12345, time.Now().Add(time.Hour)
-	c.bootstrap.mu.Unlock()
-	waits(t, a, "asking b, c")
-	c.bootstrap.mu.Lock()
-	c.bootstrap.promisedUntil = time.Now()
-	c.bootstrap.mu.Unlock()
-	if len(settle(t, a)) != 1 {
-		t.Error("did not bootstrap")
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a := start(t, options("a"))
+		b := start(t, options("b", a.GossipAddr()))
+		c := start(t, options("c", a.GossipAddr()))
+		meet(t, a, b, c)
+		c.bootstrap.mu.Lock()
+		c.bootstrap.promisedTo, c.bootstrap.promisedUntil = 12345, time.Now().Add(time.Hour)
+		c.bootstrap.mu.Unlock()
+		waits(t, a, "asking b, c")
+		c.bootstrap.mu.Lock()
+		c.bootstrap.promisedUntil = time.Now()
+		c.bootstrap.mu.Unlock()
+		if len(settle(t, a)) != 1 {
+			t.Error("did not bootstrap")
+		}
+	})
 }
 
 func TestAwaitBootstrapEndsWithClose(t *testing.T) {
-	t.Parallel()
-	a := start(t, options("a"))
-	out := make(chan error, 1)
-	go func() {
-		_, err := a.AwaitBootstrap(within(t))
-		out <- err
-	}()
-	a.Close()
-	if err := receive(t, "AwaitBootstrap returns", out); !errors.Is(err, ErrClosed) {
-		t.Error(err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a := start(t, options("a"))
+		out := make(chan error, 1)
+		go func() {
+			_, err := a.AwaitBootstrap(within(t))
+			out <- err
+		}()
+		a.Close()
+		if err := receive(t, "AwaitBootstrap returns", out); !errors.Is(err, ErrClosed) {
+			t.Error(err)
+		}
+	})
 }

@@ -11,12 +11,12 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/zeebo/xxh3"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/network"
 )
 
 // Options configure a controller and name its seeds.
@@ -62,10 +62,7 @@ type Options struct {
 
 	Log *zap.Logger
 	// Net opens the sockets; nil means the network of the operating system.
-	Net Network
-
-	// slack is added to the timeouts of connections. Tests set it, as their machine may be busy.
-	slack time.Duration
+	Net network.Network
 }
 
 const (

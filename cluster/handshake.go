@@ -17,7 +17,7 @@ func (r *rejection) Error() string { return "rejected: " + r.reason }
 // handshake opens a connection to an address. With id 0 it asks for the peer's identity.
 func (s *identity) handshake(ctx context.Context, at endpoint, id uint64, class Class) (net.Conn, welcome, error) {
 	return s.handshakeOver(ctx, at, id, class, func() (net.Conn, error) {
-		return dialWithin(ctx, s.o.Net, at.addr, connectTimeout+s.o.slack)
+		return dialWithin(ctx, s.o.Net, at.addr, connectTimeout)
 	})
 }
 
@@ -45,12 +45,12 @@ func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, cl
 		timeout = stuckAfter
 	}
 	if tcp := tcpOf(conn); tcp != nil {
-		setUserTimeout(tcp, timeout+s.o.slack)
+		setUserTimeout(tcp, timeout)
 		if class == Log {
 			limitUnsent(tcp, congestedBytes)
 		}
 	}
-	conn.SetDeadline(time.Now().Add(handshakeTimeout + s.o.slack))
+	conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	if at.tls && s.o.TLS.Files != nil {
 		err = s.startTLS(ctx, conn)
 		if err != nil {

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"flag"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -17,10 +16,10 @@ import (
 	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 func TestMain(m *testing.M) {
-	flag.Set("test.parallel", "8") // most tests wait for gossip; the command line overrides this
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("tests ask no name server")
 	}}
@@ -41,13 +40,13 @@ func options(name string, join ...string) Options {
 		Name: name, ID: rand.Uint64() | 1, Kind: "ordered", Expect: 3,
 		Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: join,
 		Listen: "127.0.0.1:11211", Admin: "127.0.0.1:9090",
-		slack: patience,
 	}
 }
 
 // start opens a controller and closes it with the test.
 func start(t testing.TB, o Options) *Cluster {
 	t.Helper()
+	o.Net = simnet.Loopback(t)
 	c, err := Open(o)
 	if err != nil {
 		t.Fatal(err)
@@ -124,11 +123,7 @@ func said(logs *observer.ObservedLogs, text string) bool {
 // say connects to c's peer port and sends HELLO.
 func say(t testing.TB, c *Cluster, h hello) (net.Conn, byte, []byte) {
 	t.Helper()
-	conn, err := net.Dial("tcp", c.PeerAddr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
+	conn := simnet.Dial(t, c.PeerAddr())
 	conn.SetDeadline(time.Now().Add(patience))
 	if _, err := conn.Write(appendFrame([]byte{byte(h.class)}, kindHello, nil, h.append(nil))); err != nil {
 		t.Fatal(err)

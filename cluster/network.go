@@ -7,24 +7,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/internal/network"
 )
-
-// Network opens the sockets of a controller. A simulation substitutes its own for the network of the operating system.
-type Network interface {
-	// Listen accepts streams at host:port.
-	Listen(addr string) (net.Listener, error)
-	// Dial opens a stream to host:port. ctx bounds only the attempt.
-	Dial(ctx context.Context, addr string) (net.Conn, error)
-	// ListenGossip receives packets and accepts streams at one port; port 0 means any free port.
-	ListenGossip(host string, port int, logger *log.Logger) (GossipTransport, error)
-}
-
-// GossipTransport is the part of [memberlist.NetTransport] that this package uses. Its methods that dial are never
-// called.
-type GossipTransport interface {
-	memberlist.NodeAwareTransport
-	GetAutoBindPort() int
-}
 
 // systemNetwork is the network of the operating system.
 type systemNetwork struct{}
@@ -37,7 +22,7 @@ func (systemNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // ListenGossip tries several times with port 0: the kernel picks a TCP port, which may be in use for UDP.
-func (systemNetwork) ListenGossip(host string, port int, logger *log.Logger) (GossipTransport, error) {
+func (systemNetwork) ListenGossip(host string, port int, logger *log.Logger) (network.GossipTransport, error) {
 	conf := &memberlist.NetTransportConfig{BindAddrs: []string{host}, BindPort: port, Logger: logger}
 	for attempt := 1; ; attempt++ {
 		t, err := memberlist.NewNetTransport(conf)
@@ -51,7 +36,7 @@ func (systemNetwork) ListenGossip(host string, port int, logger *log.Logger) (Go
 }
 
 // dialWithin opens a stream, and gives up after timeout.
-func dialWithin(ctx context.Context, n Network, addr string, timeout time.Duration) (net.Conn, error) {
+func dialWithin(ctx context.Context, n network.Network, addr string, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return n.Dial(ctx, addr)

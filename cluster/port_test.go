@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // sharded returns two controllers that may have several shards.
@@ -42,142 +43,148 @@ func openPort(t *testing.T, c *Cluster, shard uint16, incarnations map[uint64]ui
 // Each shard has its own handlers for frames, calls and streams, which receive the sender's replica
 // id.
 func TestPortsOfShards(t *testing.T) {
-	a, b := sharded(t)
-	type got struct {
-		shard uint16
-		from  uint64
-		body  string
-	}
-	came := make(chan got, 10)
-	incarnations := map[uint64]uint16{1: 3, 2: 5}
-	for shard := range uint16(3) {
-		p := b.Port
-		if shard > 0 {
-			p = openPort(t, b, shard, incarnations)
-			defer p.Close()
+	simnet.Test(t, func(t *testing.T) {
+		a, b := sharded(t)
+		type got struct {
+			shard uint16
+			from  uint64
+			body  string
 		}
-		p.Handle(testKind, func(from uint64, body []byte) { came <- got{shard, from, string(body)} })
-		p.HandleCall(testKind, func(_ context.Context, from uint64, body []byte) ([]byte, error) {
-			came <- got{shard, from, string(body)}
-			return append(body, '!'), nil
-		})
-		p.HandleStream(testKind, func(_ context.Context, from uint64, request []byte, w io.Writer) error {
-			came <- got{shard, from, string(request)}
-			_, err := w.Write(append(request, '!'))
-			return err
-		})
-	}
-	for shard, size := range []int{3, copyBelow, 3 << 20} { // copied, and written from their own memory
-		p, from, to := a.Port, uint64(1), uint64(2)
-		if shard > 0 {
-			p, from, to = openPort(t, a, uint16(shard), incarnations), ReplicaID(1, 3), ReplicaID(2, 5)
-			defer p.Close()
+		came := make(chan got, 10)
+		incarnations := map[uint64]uint16{1: 3, 2: 5}
+		for shard := range uint16(3) {
+			p := b.Port
+			if shard > 0 {
+				p = openPort(t, b, shard, incarnations)
+				defer p.Close()
+			}
+			p.Handle(testKind, func(from uint64, body []byte) { came <- got{shard, from, string(body)} })
+			p.HandleCall(testKind, func(_ context.Context, from uint64, body []byte) ([]byte, error) {
+				came <- got{shard, from, string(body)}
+				return append(body, '!'), nil
+			})
+			p.HandleStream(testKind, func(_ context.Context, from uint64, request []byte, w io.Writer) error {
+				came <- got{shard, from, string(request)}
+				_, err := w.Write(append(request, '!'))
+				return err
+			})
 		}
-		text := strings.Repeat("x", min(size, DefaultLimit-100))
-		want := got{uint16(shard), from, text}
-		if !p.Send(to, Log, testKind, []byte(text)) {
-			t.Error("not sent")
-		} else if g := receive(t, "a frame", came); g != want {
-			t.Errorf("a frame for shard %d came to %d from %x, with %d bytes", shard, g.shard, g.from, len(g.body))
+		for shard, size := range []int{3, copyBelow, 3 << 20} { // copied, and written from their own memory
+			p, from, to := a.Port, uint64(1), uint64(2)
+			if shard > 0 {
+				p, from, to = openPort(t, a, uint16(shard), incarnations), ReplicaID(1, 3), ReplicaID(2, 5)
+				defer p.Close()
+			}
+			text := strings.Repeat("x", min(size, DefaultLimit-100))
+			want := got{uint16(shard), from, text}
+			if !p.Send(to, Log, testKind, []byte(text)) {
+				t.Error("not sent")
+			} else if g := receive(t, "a frame", came); g != want {
+				t.Errorf("a frame for shard %d came to %d from %x, with %d bytes", shard, g.shard, g.from, len(g.body))
+			}
+			if answer, err := p.Call(within(t), to, testKind, []byte(text)); err != nil || string(answer) != text+"!" {
+				t.Errorf("shard %d: %v, %d bytes", shard, err, len(answer))
+			} else if g := receive(t, "a call", came); g != want {
+				t.Errorf("a call for shard %d came to %d from %x", shard, g.shard, g.from)
+			}
+			r, err := p.Stream(within(t), to, testKind, []byte(text))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if answer, err := io.ReadAll(r); err != nil || string(answer) != text+"!" {
+				t.Errorf("shard %d: %v, %d bytes", shard, err, len(answer))
+			} else if g := receive(t, "a stream", came); g != want {
+				t.Errorf("a stream for shard %d came to %d from %x", shard, g.shard, g.from)
+			}
+			r.Close()
+			var ids []uint64
+			for _, m := range p.Members() {
+				ids = append(ids, m.ID)
+			}
+			if !slices.Equal(ids, []uint64{from, to}) {
+				t.Errorf("the members of shard %d are %x", shard, ids)
+			}
 		}
-		if answer, err := p.Call(within(t), to, testKind, []byte(text)); err != nil || string(answer) != text+"!" {
-			t.Errorf("shard %d: %v, %d bytes", shard, err, len(answer))
-		} else if g := receive(t, "a call", came); g != want {
-			t.Errorf("a call for shard %d came to %d from %x", shard, g.shard, g.from)
-		}
-		r, err := p.Stream(within(t), to, testKind, []byte(text))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if answer, err := io.ReadAll(r); err != nil || string(answer) != text+"!" {
-			t.Errorf("shard %d: %v, %d bytes", shard, err, len(answer))
-		} else if g := receive(t, "a stream", came); g != want {
-			t.Errorf("a stream for shard %d came to %d from %x", shard, g.shard, g.from)
-		}
-		r.Close()
-		var ids []uint64
-		for _, m := range p.Members() {
-			ids = append(ids, m.ID)
-		}
-		if !slices.Equal(ids, []uint64{from, to}) {
-			t.Errorf("the members of shard %d are %x", shard, ids)
-		}
-	}
+	})
 }
 
 // A removed or replaced replica receives nothing, and a call to it returns an error.
 func TestAnotherReplica(t *testing.T) {
-	a, b := sharded(t)
-	p := openPort(t, a, 1, map[uint64]uint16{1: 1, 2: 1})
-	defer p.Close()
-	ask := func(to uint64) error {
-		_, err := p.Call(within(t), to, testKind, nil)
-		return err
-	}
-	if err := ask(ReplicaID(2, 1)); !errors.Is(err, ErrNotSent) {
-		t.Error("no replica:", err)
-	}
-	q := openPort(t, b, 1, map[uint64]uint16{1: 1, 2: 2})
-	frames, calls, release := make(chan string, 9), make(chan bool, 1), make(chan bool)
-	q.Handle(testKind, func(_ uint64, body []byte) { frames <- string(body) })
-	q.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
-		calls <- true
-		<-release
-		return nil, ctx.Err()
+	simnet.Test(t, func(t *testing.T) {
+		a, b := sharded(t)
+		p := openPort(t, a, 1, map[uint64]uint16{1: 1, 2: 1})
+		defer p.Close()
+		ask := func(to uint64) error {
+			_, err := p.Call(within(t), to, testKind, nil)
+			return err
+		}
+		if err := ask(ReplicaID(2, 1)); !errors.Is(err, ErrNotSent) {
+			t.Error("no replica:", err)
+		}
+		q := openPort(t, b, 1, map[uint64]uint16{1: 1, 2: 2})
+		frames, calls, release := make(chan string, 9), make(chan bool, 1), make(chan bool)
+		q.Handle(testKind, func(_ uint64, body []byte) { frames <- string(body) })
+		q.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+			calls <- true
+			<-release
+			return nil, ctx.Err()
+		})
+		p.Send(ReplicaID(2, 1), Log, testKind, make([]byte, 2*DefaultLimit)) // it is no reason to disconnect
+		if err := ask(ReplicaID(2, 1)); !errors.Is(err, ErrNotSent) {
+			t.Error("another replica:", err)
+		}
+		p.Send(ReplicaID(2, 2), Log, testKind, []byte("second"))
+		if body := receive(t, "a frame", frames); body != "second" {
+			t.Errorf("a frame of %d bytes for a former replica", len(body))
+		}
+		if _, err := b.OpenPort(1, map[uint64]uint16{2: 3}); err == nil {
+			t.Error("two replicas of a shard on one controller")
+		}
+		// Close waits for running handlers, and starts no new ones.
+		answered, closed := make(chan error, 1), make(chan bool)
+		go func() { answered <- ask(ReplicaID(2, 2)) }()
+		receive(t, "a call", calls)
+		go func() { q.Close(); close(closed) }()
+		<-q.ctx.Done()
+		select {
+		case <-closed:
+			t.Error("closed while a handler runs")
+		default:
+		}
+		close(release)
+		receive(t, "closed", closed)
+		if err := receive(t, "the answer", answered); err == nil || errors.Is(err, ErrNotSent) {
+			t.Error("it was executed:", err)
+		}
+		if err := ask(ReplicaID(2, 2)); !errors.Is(err, ErrNotSent) {
+			t.Error("after Close:", err)
+		}
+		openPort(t, b, 1, map[uint64]uint16{2: 3}).Close()
 	})
-	p.Send(ReplicaID(2, 1), Log, testKind, make([]byte, 2*DefaultLimit)) // it is no reason to disconnect
-	if err := ask(ReplicaID(2, 1)); !errors.Is(err, ErrNotSent) {
-		t.Error("another replica:", err)
-	}
-	p.Send(ReplicaID(2, 2), Log, testKind, []byte("second"))
-	if body := receive(t, "a frame", frames); body != "second" {
-		t.Errorf("a frame of %d bytes for a former replica", len(body))
-	}
-	if _, err := b.OpenPort(1, map[uint64]uint16{2: 3}); err == nil {
-		t.Error("two replicas of a shard on one controller")
-	}
-	// Close waits for running handlers, and starts no new ones.
-	answered, closed := make(chan error, 1), make(chan bool)
-	go func() { answered <- ask(ReplicaID(2, 2)) }()
-	receive(t, "a call", calls)
-	go func() { q.Close(); close(closed) }()
-	<-q.ctx.Done()
-	select {
-	case <-closed:
-		t.Error("closed while a handler runs")
-	default:
-	}
-	close(release)
-	receive(t, "closed", closed)
-	if err := receive(t, "the answer", answered); err == nil || errors.Is(err, ErrNotSent) {
-		t.Error("it was executed:", err)
-	}
-	if err := ask(ReplicaID(2, 2)); !errors.Is(err, ErrNotSent) {
-		t.Error("after Close:", err)
-	}
-	openPort(t, b, 1, map[uint64]uint16{2: 3}).Close()
 }
 
 // The metadata group of an attempt to reshard gets no frame of an earlier one. Without a number, it is any attempt.
 func TestFramesOfAnotherAttemptAreDropped(t *testing.T) {
-	a, b := sharded(t)
-	openMetadata := func(c *Cluster, attempt uint16) *Port {
-		p, err := c.OpenMetadata(attempt)
-		if err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		a, b := sharded(t)
+		openMetadata := func(c *Cluster, attempt uint16) *Port {
+			p, err := c.OpenMetadata(attempt)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return p
 		}
-		return p
-	}
-	received := make(chan byte, 3)
-	to := openMetadata(b, 2)
-	defer to.Close()
-	to.Handle(testKind, func(_ uint64, body []byte) { received <- body[0] })
-	for _, attempt := range []uint16{1, 2, 0} {
-		from := openMetadata(a, attempt)
-		attunetest.Eventually(t, "the frame is queued", func() bool { return from.Send(2, Log, testKind, []byte{byte(attempt)}) })
-		from.Close()
-	}
-	if first, second := <-received, <-received; first != 2 || second != 0 {
-		t.Errorf("received the frames of attempts %d and %d", first, second)
-	}
+		received := make(chan byte, 3)
+		to := openMetadata(b, 2)
+		defer to.Close()
+		to.Handle(testKind, func(_ uint64, body []byte) { received <- body[0] })
+		for _, attempt := range []uint16{1, 2, 0} {
+			from := openMetadata(a, attempt)
+			attunetest.Eventually(t, "the frame is queued", func() bool { return from.Send(2, Log, testKind, []byte{byte(attempt)}) })
+			from.Close()
+		}
+		if first, second := <-received, <-received; first != 2 || second != 0 {
+			t.Errorf("received the frames of attempts %d and %d", first, second)
+		}
+	})
 }

@@ -50,7 +50,7 @@ func (s *socket) Write(b []byte) (int, error) {
 	return s.Conn.Write(b)
 }
 
-// underlyingConn returns the connection that the [Network] has opened for conn, without the wrappers around it.
+// underlyingConn returns the connection that the network has opened for conn, without the wrappers around it.
 func underlyingConn(conn net.Conn) net.Conn {
 	if s, ok := conn.(*socket); ok {
 		conn = s.Conn

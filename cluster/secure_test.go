@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"go.uber.org/zap/zapcore"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -93,8 +93,7 @@ func exchange(t testing.TB, a, b *Cluster) {
 // TestTLSBetweenAllKinds migrates a cluster from plain text to TLS: neighboring steps are
 // compatible.
 func TestTLSBetweenAllKinds(t *testing.T) {
-	t.Parallel()
-	ca := newCA(t)
+	var ca *tlsfiles.CA
 	plain := func(t testing.TB, name string, join ...string) Options { return options(name, join...) }
 	accepts := func(t testing.TB, name string, join ...string) Options { return secured(t, ca, name, false, join...) }
 	requires := func(t testing.TB, name string, join ...string) Options { return secured(t, ca, name, true, join...) }
@@ -108,8 +107,8 @@ func TestTLSBetweenAllKinds(t *testing.T) {
 		{"both and TLS", accepts, requires, true},
 		{"TLS", requires, requires, true},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, c.name, func(t *testing.T) {
+			ca = newCA(t)
 			a := start(t, c.a(t, "a"))
 			b := start(t, c.b(t, "b", a.GossipAddr()))
 			a.SetCluster(testCluster)
@@ -133,44 +132,39 @@ func TestTLSBetweenAllKinds(t *testing.T) {
 // TestStrangersAtThePeerPort has controllers that do not belong to the cluster connect. Both
 // sides log why they are rejected, while the members communicate.
 func TestStrangersAtThePeerPort(t *testing.T) {
-	t.Parallel()
-	ca, other := newCA(t), newCA(t)
-	o, logs := logged(secured(t, ca, "a", true), zapcore.WarnLevel)
-	a := start(t, o)
-	b := start(t, secured(t, ca, "b", true, a.GossipAddr()))
-	a.SetCluster(testCluster)
-	b.SetCluster(testCluster)
-	meet(t, a, b)
+	simnet.Test(t, func(t *testing.T) {
+		ca, other := newCA(t), newCA(t)
+		o, logs := logged(secured(t, ca, "a", true), zapcore.WarnLevel)
+		a := start(t, o)
+		b := start(t, secured(t, ca, "b", true, a.GossipAddr()))
+		a.SetCluster(testCluster)
+		b.SetCluster(testCluster)
+		meet(t, a, b)
 
-	held, err := net.Dial("tcp", a.PeerAddr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer held.Close()
-	held.Write([]byte{tlsfiles.Handshake, 3}) // and no more
+		held := simnet.Dial(t, a.PeerAddr())
+		held.Write([]byte{tlsfiles.Handshake, 3}) // and no more
 
-	issue := func(ca *tlsfiles.CA, host string, from, until time.Duration) func(t *testing.T) *tlsfiles.Files {
-		return func(t *testing.T) *tlsfiles.Files {
-			cert, key, err := ca.Issue("c", []string{host}, time.Now().Add(from), time.Now().Add(until))
-			return files(t, ca, cert, key, err)
+		issue := func(ca *tlsfiles.CA, host string, from, until time.Duration) func(t *testing.T) *tlsfiles.Files {
+			return func(t *testing.T) *tlsfiles.Files {
+				cert, key, err := ca.Issue("c", []string{host}, time.Now().Add(from), time.Now().Add(until))
+				return files(t, ca, cert, key, err)
+			}
 		}
-	}
-	for _, c := range []struct {
-		name       string
-		files      func(t *testing.T) *tlsfiles.Files
-		there, own string // log lines of a and of the stranger
-	}{
-		{"another CA", issue(other, "c", -time.Hour, time.Hour), "bad certificate", "its certificate is rejected: x509: certificate signed by unknown authority"},
-		{"expired", issue(ca, "c", -2*time.Hour, -time.Hour), "has expired", "expired certificate"},
-		{"not yet valid", issue(ca, "c", time.Hour, 2*time.Hour), "not yet valid", "certificate"},
-		{"another name", issue(ca, "d", -time.Hour, time.Hour), `it is for "d", not for "c"`, `it is for "d", not for "c"`},
-		{"for clients only", func(t *testing.T) *tlsfiles.Files {
-			cert, key, err := ca.IssueClient("c", time.Now().Add(time.Hour))
-			return files(t, ca, cert, key, err)
-		}, "for clients only", "for clients only"},
-		{"plain text", nil, "does not use TLS", "requires TLS"},
-	} {
-		t.Run(c.name, func(t *testing.T) {
+		for _, c := range []struct {
+			name       string
+			files      func(t *testing.T) *tlsfiles.Files
+			there, own string // log lines of a and of the stranger
+		}{
+			{"another CA", issue(other, "c", -time.Hour, time.Hour), "bad certificate", "its certificate is rejected: x509: certificate signed by unknown authority"},
+			{"expired", issue(ca, "c", -2*time.Hour, -time.Hour), "has expired", "expired certificate"},
+			{"not yet valid", issue(ca, "c", time.Hour, 2*time.Hour), "not yet valid", "certificate"},
+			{"another name", issue(ca, "d", -time.Hour, time.Hour), `it is for "d", not for "c"`, `it is for "d", not for "c"`},
+			{"for clients only", func(t *testing.T) *tlsfiles.Files {
+				cert, key, err := ca.IssueClient("c", time.Now().Add(time.Hour))
+				return files(t, ca, cert, key, err)
+			}, "for clients only", "for clients only"},
+			{"plain text", nil, "does not use TLS", "requires TLS"},
+		} {
 			logs.TakeAll()
 			a.warnings.mu.Lock()
 			clear(a.warnings.last) // or a would not log the same about one address again
@@ -187,43 +181,39 @@ func TestStrangersAtThePeerPort(t *testing.T) {
 				stranger.members.mu.Unlock()
 			}
 			stranger.Send(a.o.ID, Calls, testKind, nil)
-			attunetest.Eventually(t, "both log why", func() bool { return said(logs, c.there) && said(own, c.own) })
-		})
-	}
-	exchange(t, a, b)
+			attunetest.Eventually(t, c.name+": both log why", func() bool { return said(logs, c.there) && said(own, c.own) })
+			stranger.Close()
+		}
+		exchange(t, a, b)
+	})
 }
 
 func TestIncompleteHandshakeIsClosed(t *testing.T) {
-	t.Parallel()
-	o, logs := logged(secured(t, newCA(t), "a", true), zapcore.WarnLevel)
-	o.slack = 0
-	a := start(t, o)
-	attunetest.Eventually(t, "the timeout is logged", func() bool {
-		held, err := net.Dial("tcp", a.PeerAddr())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer held.Close()
+	simnet.Test(t, func(t *testing.T) {
+		o, logs := logged(secured(t, newCA(t), "a", true), zapcore.WarnLevel)
+		a := start(t, o)
+		held := simnet.Dial(t, a.PeerAddr())
 		held.Write([]byte{tlsfiles.Handshake, 3}) // and no more
 		held.SetReadDeadline(time.Now().Add(patience))
 		if _, err := io.ReadAll(held); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("it is not closed: %v", err)
 		}
-		return said(logs, "TLS handshake took longer")
+		if !said(logs, "TLS handshake took longer") {
+			t.Error("the timeout is not logged")
+		}
 	})
 }
 
 // TestTLSToAPlainPort enables TLS on one controller first, by mistake.
 func TestTLSToAPlainPort(t *testing.T) {
-	t.Parallel()
-	o, logs := logged(options("a"), zapcore.WarnLevel)
-	a := start(t, o)
-	conn, err := tls.Dial("tcp", a.PeerAddr(), &tls.Config{InsecureSkipVerify: true})
-	if err == nil {
-		conn.Close()
-		t.Fatal("completed a TLS handshake with a plain port")
-	}
-	attunetest.Eventually(t, "it logs that", func() bool { return said(logs, "it uses TLS, and this controller does not") })
+	simnet.Test(t, func(t *testing.T) {
+		o, logs := logged(options("a"), zapcore.WarnLevel)
+		a := start(t, o)
+		if tls.Client(simnet.Dial(t, a.PeerAddr()), &tls.Config{InsecureSkipVerify: true}).Handshake() == nil {
+			t.Fatal("completed a TLS handshake with a plain port")
+		}
+		attunetest.Eventually(t, "it logs that", func() bool { return said(logs, "it uses TLS, and this controller does not") })
+	})
 }
 
 func keysOf(t testing.TB, names ...string) GossipKeys {
@@ -245,46 +235,47 @@ func keysOf(t testing.TB, names ...string) GossipKeys {
 // TestGossipKeysChange changes three controllers from plain gossip to encrypted, and from one
 // key to another, one controller at a time. They stay alive for each other meanwhile.
 func TestGossipKeysChange(t *testing.T) {
-	t.Parallel()
-	var nodes []*Cluster
-	var seeds []string
-	for _, name := range []string{"a", "b", "c"} {
-		o := options(name, seeds...)
-		o.GossipKeys = keysOf(t, plainKey, "one")
-		c := start(t, o)
-		c.SetCluster(testCluster)
-		nodes, seeds = append(nodes, c), append(seeds, c.GossipAddr())
-	}
-	meet(t, nodes...)
-	for _, step := range [][]string{{"one", plainKey}, {"one"}, {"one", "two"}, {"two", "one"}, {"two"}} {
-		for _, c := range nodes {
-			c.SetGossipKeys(keysOf(t, step...))
-			// New metadata reaches all.
-			ready := !c.ready.Load()
-			c.SetReady(ready)
-			for _, other := range nodes {
-				attunetest.Eventually(t, fmt.Sprintf("%v: %s receives the metadata of %s", step, other.o.Name, c.o.Name), func() bool {
-					m, _ := other.Member(c.o.ID)
-					return m.Alive && m.Ready == ready
-				})
+	simnet.Test(t, func(t *testing.T) {
+		var nodes []*Cluster
+		var seeds []string
+		for _, name := range []string{"a", "b", "c"} {
+			o := options(name, seeds...)
+			o.GossipKeys = keysOf(t, plainKey, "one")
+			c := start(t, o)
+			c.SetCluster(testCluster)
+			nodes, seeds = append(nodes, c), append(seeds, c.GossipAddr())
+		}
+		meet(t, nodes...)
+		for _, step := range [][]string{{"one", plainKey}, {"one"}, {"one", "two"}, {"two", "one"}, {"two"}} {
+			for _, c := range nodes {
+				c.SetGossipKeys(keysOf(t, step...))
+				// New metadata reaches all.
+				ready := !c.ready.Load()
+				c.SetReady(ready)
+				for _, other := range nodes {
+					attunetest.Eventually(t, fmt.Sprintf("%v: %s receives the metadata of %s", step, other.o.Name, c.o.Name), func() bool {
+						m, _ := other.Member(c.o.ID)
+						return m.Alive && m.Ready == ready
+					})
+				}
 			}
 		}
-	}
-	for _, c := range nodes {
-		if all := c.discovery.keys.ring.GetKeys(); len(all) != 1 || !strings.HasPrefix(string(all[0]), "two ") {
-			t.Errorf("%s has %d keys", c.o.Name, len(all))
+		for _, c := range nodes {
+			if all := c.discovery.keys.ring.GetKeys(); len(all) != 1 || !strings.HasPrefix(string(all[0]), "two ") {
+				t.Errorf("%s has %d keys", c.o.Name, len(all))
+			}
 		}
-	}
-	o, own := logged(options("d", nodes[0].GossipAddr()), zapcore.WarnLevel)
-	o.GossipKeys = keysOf(t, "three")
-	stranger := start(t, o)
-	attunetest.Eventually(t, "a stranger logs why", func() bool {
-		found := own.FilterMessageSnippet("no controller found").All()
-		return len(found) > 0 && strings.Contains(fmt.Sprint(found[0].ContextMap()["error"]), "gossip-key-file")
+		o, own := logged(options("d", nodes[0].GossipAddr()), zapcore.WarnLevel)
+		o.GossipKeys = keysOf(t, "three")
+		stranger := start(t, o)
+		attunetest.Eventually(t, "a stranger logs why", func() bool {
+			found := own.FilterMessageSnippet("no controller found").All()
+			return len(found) > 0 && strings.Contains(fmt.Sprint(found[0].ContextMap()["error"]), "gossip-key-file")
+		})
+		if m, ok := nodes[0].Member(stranger.o.ID); ok {
+			t.Errorf("a stranger became a member: %+v", m)
+		}
 	})
-	if m, ok := nodes[0].Member(stranger.o.ID); ok {
-		t.Errorf("a stranger became a member: %+v", m)
-	}
 }
 
 func TestParseGossipKeys(t *testing.T) {

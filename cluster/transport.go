@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/internal/network"
 )
 
 // transport is memberlist's own transport, except that faults apply to it, and that its dials
 // and connections end with the cluster: a peer that does not respond must not block Close.
 type transport struct {
-	GossipTransport
-	net     Network
+	network.GossipTransport
+	net     network.Network
 	faults  *faults
 	ctx     context.Context         // ends with the cluster
 	packets chan *memberlist.Packet // filled by filter
@@ -25,9 +27,9 @@ type transport struct {
 
 var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
-func newTransport(life *lifetime, faults *faults, network Network, inner GossipTransport) *transport {
+func newTransport(life *lifetime, faults *faults, n network.Network, inner network.GossipTransport) *transport {
 	t := &transport{
-		GossipTransport: inner, net: network, faults: faults, ctx: life.ctx,
+		GossipTransport: inner, net: n, faults: faults, ctx: life.ctx,
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), down: make(chan struct{}),
 	}
 	t.closeDown = sync.OnceFunc(func() { close(t.down) })

@@ -3,8 +3,8 @@ package config
 import (
 	"time"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/network"
 )
 
 // Hooks lets tests, and the simulation of whole clusters, replace or observe parts of a controller. A real controller
@@ -17,7 +17,7 @@ type Hooks struct {
 	// Wrap, if set, replaces each engine.
 	Wrap func(consistency.Engine) consistency.Engine
 	// Net, if set, replaces the network for all listeners, and for the connections to peers and memcached servers.
-	Net cluster.Network
+	Net network.Network
 	// HoldTimeout is how long a cutover may hold commands; 0 is the default.
 	HoldTimeout time.Duration
 	// AfterStep is called after each step, counted from 0, that this controller executes as the coordinator of a

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/network"
 )
 
 // gossip is a port for memberlist.
@@ -21,8 +21,8 @@ type gossip struct {
 
 var errDial = errors.New("package cluster dials with Host.Dial")
 
-// ListenGossip receives packets and accepts streams at a port, which must not be 0.
-func (h *Host) ListenGossip(_ string, port int, _ *log.Logger) (cluster.GossipTransport, error) {
+// ListenGossip receives packets and accepts streams at a port.
+func (h *Host) ListenGossip(_ string, port int, _ *log.Logger) (network.GossipTransport, error) {
 	l, err := h.listen(uint16(port))
 	if err != nil {
 		return nil, err

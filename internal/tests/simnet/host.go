@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/network"
 )
 
 const (
@@ -18,6 +18,8 @@ const (
 	// connectAgainAfter is the interval of attempts to connect across a cut.
 	connectAgainAfter = time.Second
 	firstPort         = 32768
+	// firstFreePort is for listeners. It is above the ports that tests name.
+	firstFreePort = 20000
 )
 
 // Host is the sockets of one process. Addresses are IP literals with a port.
@@ -28,11 +30,12 @@ type Host struct {
 
 	killed    bool
 	frozen    bool
-	dialed    int // streams, which gives their ports
+	dialed    int    // streams, which gives their ports
+	assigned  uint16 // ports, to listeners that asked for any
 	listeners map[uint16]*listener
 }
 
-var _ cluster.Network = (*Host)(nil)
+var _ network.Network = (*Host)(nil)
 
 // Server starts a process at an address, in place of any earlier one.
 func (n *Net) Server(ip netip.Addr) *Host { return n.host(ip, false) }
@@ -73,7 +76,7 @@ func (h *Host) Freeze(frozen bool) {
 	h.net.wakeReadersLocked()
 }
 
-// Listen accepts streams at an address.
+// Listen accepts streams at an address. Port 0 means one that was never used.
 func (h *Host) Listen(addr string) (net.Listener, error) {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -85,6 +88,10 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 func (h *Host) listen(port uint16) (*listener, error) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
+	if port == 0 {
+		port = firstFreePort + h.assigned
+		h.assigned++
+	}
 	if h.listeners[port] != nil {
 		return nil, syscall.EADDRINUSE
 	}
@@ -106,6 +113,9 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		select {
 		case <-time.After(wait):
 		case <-ctx.Done():
+			if ctx.Err() == context.Canceled {
+				return nil, failed(context.Canceled)
+			}
 			return nil, failed(os.ErrDeadlineExceeded)
 		}
 		switch s, err := h.connect(to); {

@@ -3,6 +3,8 @@
 // A [Net] connects processes, each of which is a [Host] at an IP address. Streams behave like TCP
 // connections: they keep their order, have a window, are delayed but not damaged by a cut or by loss,
 // and break when a cut has lasted for 5 s. Packets are lost.
+//
+// [Test] is the fixture of all tests of clusters: a bubble with a Net.
 package simnet
 
 import (

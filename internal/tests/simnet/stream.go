@@ -133,8 +133,10 @@ func (s *stream) Write(b []byte) (int, error) {
 		case sent == len(b):
 			return sent, nil
 		case s.peer.closed && n.passesLocked(s.host, s.peer.host) && n.passesLocked(s.peer.host, s.host):
-			s.breakLocked() // as with TCP, this write is lost and the next one fails
-			return len(b), nil
+			s.breakLocked()
+			if s.peer.queued < window {
+				return len(b), nil // as with TCP, this write is lost and the next one fails
+			}
 		case s.peer.queued >= window:
 			s.waitLocked(s.writable, s.writeDeadline)
 		default:
@@ -178,6 +180,14 @@ func (s *stream) closeLocked() {
 	signal(s.readable)
 	signal(s.writable)
 	signal(s.peer.writable)
+}
+
+// CloseWrite sends the end of the stream. Reads go on.
+func (s *stream) CloseWrite() error {
+	s.host.net.mu.Lock()
+	defer s.host.net.mu.Unlock()
+	s.sendLocked(nil)
+	return nil
 }
 
 // SetLinger with 0 makes Close discard what is in transit, as that of [net.TCPConn] does.
