@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"testing"
@@ -13,42 +14,30 @@ import (
 // items are touched. A touch carries no value, and may arrive before it: each new controller must
 // have all values itself, as those of its peers go next.
 func TestRollingRestartWithTouches(t *testing.T) {
-	t.Parallel()
 	bothSites(t, nil, func(t *testing.T, g *sites) {
 		const keys = 300
 		for i := range keys {
 			g.list[0].must(attune.Stored, g.list[0].op(attune.Set, fmt.Sprint(i), "value"))
 		}
 		g.equal()
-		var mu sync.Mutex // held during a touch
-		at := 0           // which controller the touches go to
-		stop, done := make(chan struct{}), make(chan struct{})
-		go func() {
-			defer close(done)
-			for i := 0; ; i++ {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				mu.Lock()
-				s := g.list[at]
-				touch := s.op(attune.Touch, fmt.Sprint(i%keys), "")
-				touch.Exptime = 1000 + int64(i%7)
-				s.try(time.Second, touch)
-				mu.Unlock()
-				time.Sleep(50 * time.Microsecond)
-			}
-		}()
+		touches := 0
 		for i, s := range g.list {
-			mu.Lock()
-			at = (i + 1) % len(g.list)
-			mu.Unlock()
+			other := g.list[(i+1)%len(g.list)]
+			ctx, stop := context.WithCancel(t.Context())
+			var touching sync.WaitGroup
+			touching.Go(func() {
+				for ; ctx.Err() == nil; touches++ {
+					touch := other.op(attune.Touch, fmt.Sprint(touches%keys), "")
+					touch.Exptime = 1000 + int64(touches%7)
+					other.do(touch)
+					time.Sleep(50 * time.Microsecond)
+				}
+			})
 			g.stop(s)
 			g.start(s)
+			stop()
+			touching.Wait()
 		}
-		close(stop)
-		<-done
 		for i := range keys {
 			g.all(fmt.Sprint(i), "value")
 		}

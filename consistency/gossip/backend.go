@@ -88,7 +88,7 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 		case !missing:
 			return it, err
 		case it.Stored != lost.Stored: // it was written meanwhile
-		case a.Overtaken && time.Since(began) < e.repairLag:
+		case a.Overtaken && time.Since(began) < repairLag:
 			tries-- // the newer version is being replicated
 			if !sleep(ctx, time.Millisecond) {
 				return attune.Item{}, context.Cause(ctx)

@@ -11,7 +11,6 @@ import (
 // TestFillLosesToAllWritesSince: an item that was read elsewhere before a write began must not win
 // over that write, whichever arrives first, even if a clock is ahead.
 func TestFillLosesToAllWritesSince(t *testing.T) {
-	t.Parallel()
 	bothSites(t, func(s *site) {
 		if s.o.Node == "n1" {
 			s.skew = 3 * time.Second

@@ -7,13 +7,13 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // Items that have expired only by a clock that is ahead are served again once it is right.
 func TestClockThatWasAheadLosesNoItems(t *testing.T) {
-	t.Parallel()
-	together(map[string]int{"two": 2, "three": 3}, func(name string, size int) {
-		t.Run(name, func(t *testing.T) {
+	for name, size := range map[string]int{"two": 2, "three": 3} {
+		simnet.Run(t, name, func(t *testing.T) {
 			g := openSites(t, size, nil)
 			a, off := g.list[0], g.list[1]
 			set := a.op(attune.Set, "k", "v")
@@ -37,5 +37,5 @@ func TestClockThatWasAheadLosesNoItems(t *testing.T) {
 				t.Error(err)
 			}
 		})
-	})
+	}
 }

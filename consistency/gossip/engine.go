@@ -106,7 +106,6 @@ type Engine struct {
 	bulk      bulkQueue
 	missed    missedItems
 	closing   sync.Once
-	repairLag time.Duration // the constant repairLag, unless a test changes it
 
 	members // unused without a cluster
 }
@@ -137,7 +136,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 }
 
 func newEngine(o Options) *Engine {
-	e := &Engine{o: o, ready: make(chan struct{}), repairLag: repairLag}
+	e := &Engine{o: o, ready: make(chan struct{})}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.maxItem.Store(int64(o.MaxItem))
 	e.flush.changed = make(chan struct{}, 1)

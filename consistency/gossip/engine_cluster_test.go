@@ -15,11 +15,11 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
 func TestThreeSpread(t *testing.T) {
-	t.Parallel()
 	bothSites(t, nil, func(t *testing.T, g *sites) {
 		for i, s := range g.list {
 			s.must(attune.Stored, s.op(attune.Set, "k", strconv.Itoa(i)))
@@ -59,7 +59,6 @@ func TestThreeSpread(t *testing.T) {
 
 // TestVolatileSiteReturns: it restarts empty, with a new id, and receives the data.
 func TestVolatileSiteReturns(t *testing.T) {
-	t.Parallel()
 	bothSites(t, nil, func(t *testing.T, g *sites) {
 		a := g.list[0]
 		for i := range 500 {
@@ -95,7 +94,6 @@ func TestVolatileSiteReturns(t *testing.T) {
 // TestDurableSitesReturn: with a data-dir each keeps its id, whether it was stopped or killed,
 // alone or all together.
 func TestDurableSitesReturn(t *testing.T) {
-	t.Parallel()
 	bothSites(t, durable, func(t *testing.T, g *sites) {
 		a, b, c := g.list[0], g.list[1], g.list[2]
 		for i := range 100 {
@@ -134,40 +132,40 @@ func TestDurableSitesReturn(t *testing.T) {
 
 // TestAcksWhenClosed: waiting writes get a response when the engine closes, and so do later ones.
 func TestAcksWhenClosed(t *testing.T) {
-	t.Parallel()
-	g := openSites(t, 3, func(s *site) { s.o.WriteAcks = 3 })
-	a := g.list[0]
-	for _, s := range g.list[1:] {
-		s.kill()
-	}
-	failed := make(chan attune.Result)
-	go func() { failed <- a.try(time.Minute, a.op(attune.Set, "k", "v"))[0] }()
-	soon(t, func() error {
-		if a.Status().Waiting == 0 {
-			return errors.New("no write waits")
+	simnet.Test(t, func(t *testing.T) {
+		g := openSites(t, 3, func(s *site) { s.o.WriteAcks = 3 })
+		a := g.list[0]
+		for _, s := range g.list[1:] {
+			s.kill()
 		}
-		return nil
-	})
-	a.close()
-	for range 2 {
-		if res := <-failed; res.Status != attune.Failed {
-			t.Errorf("%+v", res)
-		}
+		failed := make(chan attune.Result)
 		go func() { failed <- a.try(time.Minute, a.op(attune.Set, "k", "v"))[0] }()
-	}
-	<-failed
+		soon(t, func() error {
+			if a.Status().Waiting == 0 {
+				return errors.New("no write waits")
+			}
+			return nil
+		})
+		a.close()
+		for range 2 {
+			if res := <-failed; res.Status != attune.Failed {
+				t.Errorf("%+v", res)
+			}
+			go func() { failed <- a.try(time.Minute, a.op(attune.Set, "k", "v"))[0] }()
+		}
+		<-failed
+	})
 }
 
 // TestSitesLoseBytes: read repair restores values that one backend has lost; those that all have
 // lost are evicted everywhere.
 func TestSitesLoseBytes(t *testing.T) {
-	t.Parallel()
-	together(map[string]func() kvadapter.Backend{
+	for name, store := range map[string]func() kvadapter.Backend{
 		"embedded": nil,
 		"remote":   func() kvadapter.Backend { r := newRemote(); r.delay = 100 * time.Microsecond; return r },
-	}, func(name string, store func() kvadapter.Backend) {
+	} {
 		t.Run(name, func(t *testing.T) {
-			bothSimulated(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
+			bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
 				lose := func(key string, list ...*site) {
 					for _, s := range list {
 						if err := s.backend.Delete(context.Background(), s.key(key)); err != nil {
@@ -196,7 +194,7 @@ func TestSitesLoseBytes(t *testing.T) {
 					}
 					stored("k", "v") // the fetched value is stored
 					lose("n", s)
-					if res := s.patiently(s.op(attune.Incr, "n", "")); res.Number != 8 {
+					if res := s.do(s.op(attune.Incr, "n", ""))[0]; res.Number != 8 {
 						t.Errorf("incr of lost bytes: %+v", res)
 					}
 					stored("n", "8")
@@ -206,7 +204,7 @@ func TestSitesLoseBytes(t *testing.T) {
 				if err := g.list[1].has("k", ""); err != nil {
 					t.Error(err)
 				}
-				if res := g.list[2].patiently(g.list[2].op(attune.Incr, "n", "")); res.Status != attune.NotFound {
+				if res := g.list[2].do(g.list[2].op(attune.Incr, "n", ""))[0]; res.Status != attune.NotFound {
 					t.Errorf("incr of bytes that no controller has: %+v", res)
 				}
 				g.all("k", "")
@@ -225,15 +223,14 @@ func TestSitesLoseBytes(t *testing.T) {
 				g.equal()
 			})
 		})
-	})
+	}
 }
 
 // Old bytes in a backend, from an image or the other side of a partition, have another stamp and
 // are not used. Read repair fetches the current ones from a peer, and stores them in that backend.
 func TestOldBytes(t *testing.T) {
-	t.Parallel()
 	store := func() kvadapter.Backend { return newRemote() }
-	bothSimulated(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
+	bothSites(t, func(s *site) { s.store = store }, func(t *testing.T, g *sites) {
 		a, b := g.list[0], g.list[1]
 		stored := func(value string) (rec kvadapter.Record) {
 			soon(t, func() (err error) {
@@ -264,9 +261,8 @@ func TestOldBytes(t *testing.T) {
 // and changes nothing; its peers continue. A clock that is an hour behind is corrected, and its
 // controller serves.
 func TestSkewedClock(t *testing.T) {
-	t.Parallel()
-	together(map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour}, func(name string, skew time.Duration) {
-		t.Run(name, func(t *testing.T) {
+	for name, skew := range map[string]time.Duration{"ahead": time.Hour, "behind": -time.Hour} {
+		simnet.Run(t, name, func(t *testing.T) {
 			g := openSites(t, 3, func(s *site) {
 				if s.o.Node == "n3" { // n1 founds
 					s.skew = skew
@@ -306,43 +302,44 @@ func TestSkewedClock(t *testing.T) {
 				s.must(attune.Stored, s.op(attune.Set, "k", "v"))
 			}
 		})
-	})
+	}
 }
 
 // TestAJournalThatFails: no further change is acknowledged or reported, and the process stops.
 func TestAJournalThatFails(t *testing.T) {
-	t.Parallel()
-	g := openSites(t, 3, durable)
-	a := g.list[0]
-	a.must(attune.Stored, a.op(attune.Set, "k", "v"))
-	g.all("k", "v")
-	// As after an error of the disk, of which there is no way to be sure here.
-	if err := a.journal.Close(); err != nil {
-		t.Fatal(err)
-	}
-	res := a.try(500*time.Millisecond, a.op(attune.Set, "k", "w"), a.op(attune.Set, "l", "w"))
-	for _, r := range res {
-		if r.Status != attune.Failed || r.Err == nil || !strings.Contains(r.Err.Error(), "data directory") {
-			t.Errorf("%+v", r)
+	simnet.Test(t, func(t *testing.T) {
+		g := openSites(t, 3, durable)
+		a := g.list[0]
+		a.must(attune.Stored, a.op(attune.Set, "k", "v"))
+		g.all("k", "v")
+		// As after an error of the disk, of which there is no way to be sure here.
+		if err := a.journal.Close(); err != nil {
+			t.Fatal(err)
 		}
-	}
-	select {
-	case err := <-a.Fatal():
-		t.Log(err)
-	case <-time.After(attunetest.Patience):
-		t.Error("it did not stop")
-	}
-	for _, s := range g.list[1:] {
-		if err := errors.Join(s.has("k", "v"), s.has("l", "")); err != nil {
+		res := a.try(500*time.Millisecond, a.op(attune.Set, "k", "w"), a.op(attune.Set, "l", "w"))
+		for _, r := range res {
+			if r.Status != attune.Failed || r.Err == nil || !strings.Contains(r.Err.Error(), "data directory") {
+				t.Errorf("%+v", r)
+			}
+		}
+		select {
+		case err := <-a.Fatal():
+			t.Log(err)
+		case <-time.After(attunetest.Patience):
+			t.Error("it did not stop")
+		}
+		for _, s := range g.list[1:] {
+			if err := errors.Join(s.has("k", "v"), s.has("l", "")); err != nil {
+				t.Error(err)
+			}
+		}
+		a.open = false
+		if err := a.Engine.Close(); err == nil {
+			t.Error("closed as if all had been written")
+		}
+		a.backend.Close()
+		if _, err := os.Stat(a.o.DataDir); err != nil {
 			t.Error(err)
 		}
-	}
-	a.open = false
-	if err := a.Engine.Close(); err == nil {
-		t.Error("closed as if all had been written")
-	}
-	a.backend.Close()
-	if _, err := os.Stat(a.o.DataDir); err != nil {
-		t.Error(err)
-	}
+	})
 }

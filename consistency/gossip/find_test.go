@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -22,10 +22,8 @@ import (
 // read-modify-write fails at its deadline, not later. Nothing is evicted, and the bytes return with
 // that backend.
 func TestLostBytesOfWhichAPeerIsNotSure(t *testing.T) {
-	t.Parallel()
 	for name, forgets := range map[string]bool{"cache": true, "memory": false} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, name, func(t *testing.T) {
 			lostBytesOfWhichAPeerIsNotSure(t, forgets)
 		})
 	}
@@ -76,20 +74,16 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 		t.Errorf("appended: %+v", res)
 	}
 	fail(nil)
-	soon(t, func() error { // the peer may be late
-		if it, err := find(time.Time{}); err != nil || string(it.Value) != "v" {
-			return fmt.Errorf("found %+v, %v when the backend was back", it, err)
-		}
-		return nil
-	})
+	if it, err := find(time.Time{}); err != nil || string(it.Value) != "v" {
+		t.Errorf("found %+v, %v when the backend was back", it, err)
+	}
 }
 
 // TestLostBytesThatWereOverwritten: the peer has replaced them with a newer version, which is in
 // transit. That is neither a miss nor an error of the local backend.
 func TestLostBytesThatWereOverwritten(t *testing.T) {
-	t.Parallel()
-	together(map[string]error{"lost": nil, "out of reach": kvadapter.ErrUnavailable}, func(how string, down error) {
-		t.Run(how, func(t *testing.T) {
+	for how, down := range map[string]error{"lost": nil, "out of reach": kvadapter.ErrUnavailable} {
+		simnet.Run(t, how, func(t *testing.T) {
 			g := openSites(t, 2, func(s *site) {
 				s.store = func() kvadapter.Backend { return newRemote() }
 			})
@@ -114,7 +108,6 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 				}
 			}
 			apply(b)
-			a.repairLag = attunetest.Patience // however late the timer is
 			time.AfterFunc(50*time.Millisecond, func() { apply(a) })
 			done := make(chan struct{})
 			c := &attune.Call{Ctx: context.Background(), Res: make([]attune.Result, 1), Done: func() { close(done) }}
@@ -125,7 +118,7 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 				t.Errorf("found %q, %v", it.Value, c.Err)
 			}
 		})
-	})
+	}
 }
 
 // missing reads a value that a site has lost: a miss, at once or not.
@@ -148,7 +141,6 @@ func (s *site) missing(keys ...string) {
 // unreachable, or unknown, as after a restart. It continues without them, and once it reaches them,
 // all values are back that were not overwritten.
 func TestPartitionedMemberEvictsNothing(t *testing.T) {
-	t.Parallel()
 	bothSites(t, func(s *site) {
 		r := newRemote()
 		s.store = func() kvadapter.Backend { return r } // outlives the process
@@ -184,7 +176,7 @@ func TestPartitionedMemberEvictsNothing(t *testing.T) {
 		open := c.o.OpenCluster
 		c.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
 			own, err := cluster.Open(cluster.Options{
-				Name: c.o.Node, ID: id, Kind: "gossip", Expect: 3, Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0",
+				Name: c.o.Node, ID: id, Kind: "gossip", Expect: 3, Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Net: simnet.Loopback(t),
 			})
 			if err != nil {
 				return nil, err
@@ -209,7 +201,6 @@ func TestPartitionedMemberEvictsNothing(t *testing.T) {
 // TestLaggingPeerIsNotSure: it is about to have the only bytes that there are, and reports that,
 // however long it takes.
 func TestLaggingPeerIsNotSure(t *testing.T) {
-	t.Parallel()
 	bothSites(t, func(s *site) { s.store = func() kvadapter.Backend { return newRemote() } }, func(t *testing.T, g *sites) {
 		a, b, c := g.list[0], g.list[1], g.list[2]
 		receives := make(chan struct{})

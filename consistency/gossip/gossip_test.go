@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"flag"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -18,11 +17,6 @@ import (
 // TestMain ignores memberlist's probes: its Shutdown does not wait for one in flight, which may
 // take another second to time out.
 func TestMain(m *testing.M) {
-	// The parallel tests are those on loopback, which mostly wait for membership gossip. The default
-	// is the number of processors; -parallel still overrides this.
-	if err := flag.Set("test.parallel", "4"); err != nil {
-		panic(err)
-	}
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 

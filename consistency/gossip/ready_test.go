@@ -3,32 +3,27 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // TestOneWinnerFromTheFirstMoment: three new controllers serve clients as soon as each is ready;
-// still a lock has one winner, and no increment is lost. That holds while they agree on the owners:
-// on a machine so busy that digests are seconds late, each may execute its clients' ops itself, as
-// in a partition.
+// still a lock has one winner, and no increment is lost.
 func TestOneWinnerFromTheFirstMoment(t *testing.T) {
-	t.Parallel()
 	for round := range 4 {
 		t.Run(fmt.Sprint(round), oneWinnerFromTheFirstMoment)
 	}
 }
 
 func oneWinnerFromTheFirstMoment(t *testing.T) {
-	t.Parallel()
 	const keys = 100
-	var apart atomic.Bool
 	agree := func(s *site) {
 		if !s.ownersAgreed() {
-			apart.Store(true)
+			s.t.Errorf("%s and its peers disagree on the owners", s.o.Node)
 		}
 	}
 	bothSites(t, func(s *site) {
@@ -50,10 +45,6 @@ func oneWinnerFromTheFirstMoment(t *testing.T) {
 			}
 		}
 	}, func(t *testing.T, g *sites) {
-		if apart.Load() {
-			t.Log("this machine is too busy: the controllers did not agree all the time")
-			return
-		}
 		winner := make(map[int]string)
 		for _, s := range g.list {
 			for _, i := range s.won {
@@ -73,20 +64,21 @@ func oneWinnerFromTheFirstMoment(t *testing.T) {
 // TestReadyWithoutAnAnswer: a controller serves even if its peers never agree on the owners, or if
 // it finds no peer.
 func TestReadyWithoutAnAnswer(t *testing.T) {
-	t.Parallel()
-	g := openSites(t, 2, durable)
-	a, b := g.list[0], g.list[1]
-	a.must(attune.Stored, a.op(attune.Set, "k", "v")) // it is not new then
-	b.cluster.HandleCall(wire.CallOwners, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
-		<-ctx.Done()
-		return nil, context.Cause(ctx)
+	simnet.Test(t, func(t *testing.T) {
+		g := openSites(t, 2, durable)
+		a, b := g.list[0], g.list[1]
+		a.must(attune.Stored, a.op(attune.Set, "k", "v")) // it is not new then
+		b.cluster.HandleCall(wire.CallOwners, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, context.Cause(ctx)
+		})
+		a.close()
+		began := time.Now()
+		g.start(a)
+		if took := time.Since(began); took < knownAfter {
+			t.Errorf("with an unresponsive peer it took %v", took)
+		}
+		g.stop(a, b)
+		g.start(a)
 	})
-	a.close()
-	began := time.Now()
-	g.start(a)
-	if took := time.Since(began); took < knownAfter {
-		t.Errorf("with an unresponsive peer it took %v", took)
-	}
-	g.stop(a, b)
-	g.start(a)
 }

@@ -5,14 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"strconv"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -22,14 +18,16 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/core"
-	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
-// site is one controller's engine, on loopback.
+// opTimeout is the default of op-timeout.
+const opTimeout = time.Second
+
+// site is one controller's engine.
 type site struct {
 	*Engine
 	t       testing.TB
@@ -52,16 +50,10 @@ type sites struct {
 
 // openSites opens n, after tune has changed their options.
 func openSites(t testing.TB, n int, tune func(s *site)) *sites {
-	return openSitesAt(t, n, func(int) (cluster.Network, string) { return nil, attunetest.FreeAddr(t) }, tune)
-}
-
-// openSitesAt is openSites with a function that returns the network of a site, and a new address on it.
-func openSitesAt(t testing.TB, n int, place func(i int) (cluster.Network, string), tune func(s *site)) *sites {
 	g := &sites{t: t}
 	var join []string
-	for i := range n {
-		_, addr := place(i)
-		join = append(join, addr)
+	for range n {
+		join = append(join, simnet.FreeAddr(t))
 	}
 	for i := range n {
 		s := &site{t: t, gossip: join[i]}
@@ -70,9 +62,8 @@ func openSitesAt(t testing.TB, n int, place func(i int) (cluster.Network, string
 			s.o.Log = zaptest.NewLogger(t, zaptest.Level(zap.InfoLevel)).Named(s.o.Node)
 		}
 		s.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
-			network, peer := place(i)
 			c, err := cluster.Open(cluster.Options{
-				Name: s.o.Node, ID: id, Kind: "gossip", Expect: n, Peer: peer, Net: network,
+				Name: s.o.Node, ID: id, Kind: "gossip", Expect: n, Peer: simnet.FreeAddr(t), Net: simnet.Loopback(t),
 				Gossip: s.gossip, Join: join, Log: s.o.Log,
 			})
 			if err == nil && s.skew != 0 {
@@ -107,8 +98,8 @@ func durable(s *site) { s.o.DataDir, s.o.Sync = s.t.TempDir(), disk.OS }
 
 // bothSites runs a test on three, at both levels.
 func bothSites(t *testing.T, tune func(s *site), test func(t *testing.T, g *sites)) {
-	together(map[string]bool{"eventual": false, "causal": true}, func(level string, causal bool) {
-		t.Run(level, func(t *testing.T) {
+	for level, causal := range map[string]bool{"eventual": false, "causal": true} {
+		simnet.Run(t, level, func(t *testing.T) {
 			test(t, openSites(t, 3, func(s *site) {
 				s.o.Causal = causal
 				if tune != nil {
@@ -116,44 +107,7 @@ func bothSites(t *testing.T, tune func(s *site), test func(t *testing.T, g *site
 				}
 			}))
 		})
-	})
-}
-
-// bothSimulated is bothSites in simulated time, for tests in which peers must respond within a limit.
-func bothSimulated(t *testing.T, tune func(s *site), test func(t *testing.T, g *sites)) {
-	for level, causal := range map[string]bool{"eventual": false, "causal": true} {
-		t.Run(level, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // past the epoch of index entries
-				network, port := simnet.New(0), new(atomic.Int32)
-				var hosts [3]*simnet.Host
-				for i := range hosts {
-					hosts[i] = network.Server(netip.AddrFrom4([4]byte{127, 9, 0, byte(i + 1)}))
-					t.Cleanup(func() {
-						hosts[i].Kill()
-						time.Sleep(time.Minute) // for the timers of memberlist
-					})
-				}
-				place := func(i int) (cluster.Network, string) {
-					return hosts[i], fmt.Sprintf("127.9.0.%d:%d", i+1, 7000+port.Add(1))
-				}
-				test(t, openSitesAt(t, len(hosts), place, func(s *site) {
-					s.o.Causal = causal
-					tune(s)
-				}))
-			})
-		})
 	}
-}
-
-// together calls fn for all at the same time: they wait, mostly, and Parallel allows
-// no more at a time than there are processors.
-func together[K comparable, V any](all map[K]V, fn func(K, V)) {
-	var wait sync.WaitGroup
-	for k, v := range all {
-		wait.Go(func() { fn(k, v) })
-	}
-	wait.Wait()
 }
 
 // start opens sites, and returns when they are ready.
@@ -260,20 +214,7 @@ func (s *site) try(d time.Duration, ops ...attune.Op) []attune.Result {
 	return c.Res
 }
 
-func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(attunetest.Patience/4, ops...) }
-
-// patiently executes an op, and again while read repair times out waiting for a peer.
-func (s *site) patiently(op attune.Op) (res attune.Result) {
-	s.t.Helper()
-	soon(s.t, func() error {
-		res = s.do(op)[0]
-		if res.Err != nil && strings.Contains(res.Err.Error(), repair.ErrSilent.Error()) {
-			return res.Err
-		}
-		return nil
-	})
-	return res
-}
+func (s *site) do(ops ...attune.Op) []attune.Result { return s.try(opTimeout, ops...) }
 
 // must executes ops, and expects this status of each.
 func (s *site) must(want attune.Status, ops ...attune.Op) {
@@ -289,12 +230,9 @@ func (s *site) must(want attune.Status, ops ...attune.Op) {
 func (s *site) get(key string) (attune.Item, error) {
 	it, err := s.replica.Get(context.Background(), s.key(key), nil, true)
 	if errors.Is(err, replica.ErrGone) {
-		ctx, cancel := context.WithTimeout(context.Background(), attunetest.Patience/4)
+		ctx, cancel := context.WithTimeout(context.Background(), opTimeout)
 		defer cancel()
-		lost := it
-		for err = repair.ErrSilent; errors.Is(err, repair.ErrSilent) && ctx.Err() == nil; { // a peer may be late
-			it, err = s.recoverItem(ctx, s.key(key), lost)
-		}
+		it, err = s.recoverItem(ctx, s.key(key), it)
 	}
 	if err == nil && !it.Live(s.Now()) {
 		it = attune.Item{}

@@ -21,11 +21,15 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
-// member is one controller's engine, on loopback.
+// opTimeout is the default of op-timeout.
+const opTimeout = time.Second
+
+// member is one controller's engine.
 type member struct {
 	*Engine
 	t       testing.TB
@@ -54,7 +58,7 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 	g := &peers{t: t}
 	var join []string
 	for range n {
-		join = append(join, attunetest.FreeAddr(t))
+		join = append(join, simnet.FreeAddr(t))
 	}
 	for i := range n {
 		m := &member{t: t, gossip: join[i]}
@@ -67,8 +71,8 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 		}
 		m.o.OpenCluster = func(id uint64) (*cluster.Port, error) {
 			c, err := cluster.Open(cluster.Options{
-				Name: m.o.Name, ID: id, Kind: "ordered", Expect: n, Peer: attunetest.FreeAddr(t),
-				Gossip: m.gossip, Join: join, Log: m.o.Log,
+				Name: m.o.Name, ID: id, Kind: "ordered", Expect: n, Peer: simnet.FreeAddr(t),
+				Gossip: m.gossip, Join: join, Log: m.o.Log, Net: simnet.Loopback(t),
 			})
 			if err == nil && m.ahead != 0 {
 				_, err = c.Inject(cluster.Fault{Kind: cluster.FaultClock, Offset: m.ahead}, cluster.MaxFault)
@@ -149,7 +153,7 @@ func (m *member) key(text string) attune.Key {
 
 // do executes ops and waits for the results.
 func (m *member) do(ops ...attune.Op) []attune.Result {
-	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4), Ops: ops, Res: make([]attune.Result, len(ops))}
+	c := &attune.Call{Deadline: time.Now().Add(opTimeout), Ops: ops, Res: make([]attune.Result, len(ops))}
 	wait(c, m.Write)
 	return c.Res
 }
@@ -170,7 +174,7 @@ func (m *member) op(verb attune.Verb, key, value string) attune.Op {
 
 // get reads after a barrier.
 func (m *member) get(key string) (attune.Item, error) {
-	c := &attune.Call{Deadline: time.Now().Add(attunetest.Patience / 4)}
+	c := &attune.Call{Deadline: time.Now().Add(opTimeout)}
 	wait(c, m.Barrier)
 	if c.Err != nil {
 		return attune.Item{}, c.Err
@@ -222,209 +226,216 @@ func eventually(t testing.TB, cond func() error) {
 }
 
 func TestThreeAnswerAsOne(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, 3, false)
-	for i, m := range g.members {
-		if res := m.do(m.op(attune.Set, "k", strconv.Itoa(i))); res[0].Status != attune.Stored {
-			t.Fatal(res[0])
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, false)
+		for i, m := range g.members {
+			if res := m.do(m.op(attune.Set, "k", strconv.Itoa(i))); res[0].Status != attune.Stored {
+				t.Fatal(res[0])
+			}
+			for _, o := range g.members {
+				o.want("k", strconv.Itoa(i))
+			}
 		}
+		m := g.members[1]
+		res := m.do(m.op(attune.Set, "n", "10"), m.op(attune.Incr, "n", ""), m.op(attune.Append, "n", "0"), m.op(attune.Incr, "n", ""),
+			m.op(attune.Add, "n", "x"), m.op(attune.Touch, "absent", ""), m.op(attune.Delete, "k", ""))
+		for i, want := range []attune.Status{attune.Stored, attune.Counted, attune.Stored, attune.Counted, attune.NotStored, attune.NotFound, attune.Deleted} {
+			if res[i].Status != want {
+				t.Errorf("op %d: %+v, want status %d", i, res[i], want)
+			}
+		}
+		if res[3].Number != 111 {
+			t.Errorf("incr gave %d", res[3].Number)
+		}
+		g.members[2].want("n", "111")
+		g.members[0].want("k", "")
+		big := strings.Repeat("v", 3<<20)
+		m.do(m.op(attune.Set, "big", big))
 		for _, o := range g.members {
-			o.want("k", strconv.Itoa(i))
+			o.want("big", big)
 		}
-	}
-	m := g.members[1]
-	res := m.do(m.op(attune.Set, "n", "10"), m.op(attune.Incr, "n", ""), m.op(attune.Append, "n", "0"), m.op(attune.Incr, "n", ""),
-		m.op(attune.Add, "n", "x"), m.op(attune.Touch, "absent", ""), m.op(attune.Delete, "k", ""))
-	for i, want := range []attune.Status{attune.Stored, attune.Counted, attune.Stored, attune.Counted, attune.NotStored, attune.NotFound, attune.Deleted} {
-		if res[i].Status != want {
-			t.Errorf("op %d: %+v, want status %d", i, res[i], want)
-		}
-	}
-	if res[3].Number != 111 {
-		t.Errorf("incr gave %d", res[3].Number)
-	}
-	g.members[2].want("n", "111")
-	g.members[0].want("k", "")
-	big := strings.Repeat("v", 3<<20)
-	m.do(m.op(attune.Set, "big", big))
-	for _, o := range g.members {
-		o.want("big", big)
-	}
-	g.equal()
+		g.equal()
+	})
 }
 
 // A new member has no list of members yet when it follows its leader and fetches a snapshot.
 func TestLogsNameControllers(t *testing.T) {
-	t.Parallel()
-	lines, logs := observer.New(zap.InfoLevel)
-	newTunedGroup(t, 3, false, func(m *member) { m.o.Log = zap.New(lines) })
-	if logs.FilterMessage("fetching a snapshot").Len() == 0 {
-		t.Error("no snapshot was fetched")
-	}
-	for _, e := range logs.All() {
-		if strings.Contains(e.Message, "not a member of a cluster yet") {
-			continue // a handshake that fails during the bootstrap: it gives the address, as it proves no name
+	simnet.Test(t, func(t *testing.T) {
+		lines, logs := observer.New(zap.InfoLevel)
+		newTunedGroup(t, 3, false, func(m *member) { m.o.Log = zap.New(lines) })
+		if logs.FilterMessage("fetching a snapshot").Len() == 0 {
+			t.Error("no snapshot was fetched")
 		}
-		fields := e.ContextMap()
-		for _, key := range []string{"leader", "from", "peer", "relay", "member"} {
-			if name, ok := fields[key]; ok && !slices.Contains([]any{"", "n1", "n2", "n3"}, name) {
-				t.Errorf("%s: %s is %v", e.Message, key, name)
+		for _, e := range logs.All() {
+			if strings.Contains(e.Message, "not a member of a cluster yet") {
+				continue // a handshake that fails during the bootstrap: it gives the address, as it proves no name
+			}
+			fields := e.ContextMap()
+			for _, key := range []string{"leader", "from", "peer", "relay", "member"} {
+				if name, ok := fields[key]; ok && !slices.Contains([]any{"", "n1", "n2", "n3"}, name) {
+					t.Errorf("%s: %s is %v", e.Message, key, name)
+				}
 			}
 		}
-	}
+	})
 }
 
 // Every increment counts once, and each has a result of its own.
 func TestIncrFromEverywhere(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, 3, false)
-	g.members[0].do(g.members[0].op(attune.Set, "n", "0"))
-	const workers, each = 30, 40
-	var seen sync.Map
-	var wg sync.WaitGroup
-	for w := range workers {
-		m := g.members[w%3]
-		wg.Go(func() {
-			for range each {
-				res := m.do(m.op(attune.Incr, "n", ""))[0]
-				if res.Status != attune.Counted {
-					t.Error(res)
-				} else if _, again := seen.LoadOrStore(res.Number, true); again {
-					t.Errorf("%d was returned twice", res.Number)
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, false)
+		g.members[0].do(g.members[0].op(attune.Set, "n", "0"))
+		const workers, each = 30, 40
+		var seen sync.Map
+		var wg sync.WaitGroup
+		for w := range workers {
+			m := g.members[w%3]
+			wg.Go(func() {
+				for range each {
+					res := m.do(m.op(attune.Incr, "n", ""))[0]
+					if res.Status != attune.Counted {
+						t.Error(res)
+					} else if _, again := seen.LoadOrStore(res.Number, true); again {
+						t.Errorf("%d was returned twice", res.Number)
+					}
 				}
-			}
-		})
-	}
-	wg.Wait()
-	g.members[1].want("n", strconv.Itoa(workers*each))
-	var proposals uint64
-	for _, m := range g.members {
-		proposals += m.Status().Proposals
-	}
-	t.Logf("%d increments took %d log entries", workers*each, proposals)
+			})
+		}
+		wg.Wait()
+		g.members[1].want("n", strconv.Itoa(workers*each))
+		var proposals uint64
+		for _, m := range g.members {
+			proposals += m.Status().Proposals
+		}
+		t.Logf("%d increments took %d log entries", workers*each, proposals)
+	})
 }
 
 // A flush is ordered among writes. A delayed one takes effect when it is due, also on items written
 // after it was requested.
 func TestFlush(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, 3, false)
-	a, b := g.members[0], g.members[1]
-	flush := attune.Op{Verb: attune.Flush}
-	a.do(a.op(attune.Set, "k", "1"), flush, a.op(attune.Set, "l", "2"), a.op(attune.Add, "k", "3"))
-	b.want("k", "3")
-	b.want("l", "2")
-	flush.Exptime = 1
-	a.do(flush, a.op(attune.Set, "m", "4"))
-	b.want("m", "4")
-	eventually(t, func() error {
-		if it, err := b.get("m"); err != nil || it.Version != 0 {
-			return fmt.Errorf("m is still there: %+v %v", it, err)
-		}
-		return nil
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, false)
+		a, b := g.members[0], g.members[1]
+		flush := attune.Op{Verb: attune.Flush}
+		a.do(a.op(attune.Set, "k", "1"), flush, a.op(attune.Set, "l", "2"), a.op(attune.Add, "k", "3"))
+		b.want("k", "3")
+		b.want("l", "2")
+		flush.Exptime = 1
+		a.do(flush, a.op(attune.Set, "m", "4"))
+		b.want("m", "4")
+		eventually(t, func() error {
+			if it, err := b.get("m"); err != nil || it.Version != 0 {
+				return fmt.Errorf("m is still there: %+v %v", it, err)
+			}
+			return nil
+		})
+		g.equal()
 	})
-	g.equal()
 }
 
 // Items expire on all replicas without further writes, and count as expired, whatever the initial
 // log clock.
 func TestExpiry(t *testing.T) {
-	t.Parallel()
-	g := newTunedGroup(t, 3, false, func(m *member) { m.ahead = time.Hour })
-	a := g.members[0]
-	op := a.op(attune.Set, "k", "v")
-	op.Exptime = 1
-	a.do(op)
-	began := time.Now()
-	for _, m := range g.members {
-		m.want("k", "v")
-	}
-	for _, m := range g.members {
-		eventually(t, func() error {
-			if it, err := m.get("k"); err != nil || it.Version != 0 {
-				return fmt.Errorf("k is still there: %v", err)
-			}
-			return nil
-		})
-	}
-	if took := time.Since(began); took < 900*time.Millisecond {
-		t.Errorf("one second took %v", took)
-	}
-	for _, m := range g.members {
-		eventually(t, func() error {
-			if st := m.replica.Stats(); st.Expired != 1 || st.Evicted != 0 {
-				return fmt.Errorf("%s: %d expired, and %d were evicted", m.o.Name, st.Expired, st.Evicted)
-			}
-			return nil
-		})
-	}
+	simnet.Test(t, func(t *testing.T) {
+		g := newTunedGroup(t, 3, false, func(m *member) { m.ahead = time.Hour })
+		a := g.members[0]
+		op := a.op(attune.Set, "k", "v")
+		op.Exptime = 1
+		a.do(op)
+		began := time.Now()
+		for _, m := range g.members {
+			m.want("k", "v")
+		}
+		for _, m := range g.members {
+			eventually(t, func() error {
+				if it, err := m.get("k"); err != nil || it.Version != 0 {
+					return fmt.Errorf("k is still there: %v", err)
+				}
+				return nil
+			})
+		}
+		if took := time.Since(began); took < 900*time.Millisecond {
+			t.Errorf("one second took %v", took)
+		}
+		for _, m := range g.members {
+			eventually(t, func() error {
+				if st := m.replica.Stats(); st.Expired != 1 || st.Evicted != 0 {
+					return fmt.Errorf("%s: %d expired, and %d were evicted", m.o.Name, st.Expired, st.Evicted)
+				}
+				return nil
+			})
+		}
+	})
 }
 
 // Under memory pressure all replicas evict the same items.
 func TestMemoryLimit(t *testing.T) {
-	t.Parallel()
-	const limit = 8 << 20
-	g := newTunedGroup(t, 3, false, func(m *member) { m.limit = limit })
-	value := strings.Repeat("v", 2000)
-	var wg sync.WaitGroup
-	for w := range 6 {
-		m := g.members[w%3]
-		wg.Go(func() {
-			for i := range 100 {
-				var ops []attune.Op
-				for j := range 20 {
-					ops = append(ops, m.op(attune.Set, fmt.Sprint("k", w, " ", i, " ", j), value))
-				}
-				for _, r := range m.do(ops...) {
-					if r.Status != attune.Stored {
-						t.Error(r)
+	simnet.Test(t, func(t *testing.T) {
+		const limit = 8 << 20
+		g := newTunedGroup(t, 3, false, func(m *member) { m.limit = limit })
+		value := strings.Repeat("v", 2000)
+		var wg sync.WaitGroup
+		for w := range 6 {
+			m := g.members[w%3]
+			wg.Go(func() {
+				for i := range 100 {
+					var ops []attune.Op
+					for j := range 20 {
+						ops = append(ops, m.op(attune.Set, fmt.Sprint("k", w, " ", i, " ", j), value))
+					}
+					for _, r := range m.do(ops...) {
+						if r.Status != attune.Stored {
+							t.Error(r)
+						}
+					}
+					if used := m.replica.Stats().UsedBytes; used > limit+limit/8 {
+						t.Errorf("%d bytes used of %d", used, limit)
 					}
 				}
-				if used := m.replica.Stats().UsedBytes; used > limit+limit/8 {
-					t.Errorf("%d bytes used of %d", used, limit)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	g.equal()
-	st := g.members[1].replica.Stats()
-	t.Logf("%d items, %d evicted, %d bytes used", st.Items, st.Evicted, st.UsedBytes)
-	if st.Evicted == 0 || st.Items < 1000 {
-		t.Error("evicted too few, or too many")
-	}
+			})
+		}
+		wg.Wait()
+		g.equal()
+		st := g.members[1].replica.Stats()
+		t.Logf("%d items, %d evicted, %d bytes used", st.Items, st.Evicted, st.UsedBytes)
+		if st.Evicted == 0 || st.Items < 1000 {
+			t.Error("evicted too few, or too many")
+		}
+	})
 }
 
 // Both ordered levels may be in one cluster: each member serves reads at its own.
 func TestLevelsInOneCluster(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, 3, false)
-	seq := g.members[2]
-	seq.close()
-	seq.o.Sequential = true
-	g.start(seq)
-	a := g.members[0]
-	for i := range 20 {
-		value := string(rune('a' + i))
-		for _, m := range []*member{a, seq} {
-			m.do(m.op(attune.Set, "k", value+m.o.Name))
-			for _, o := range g.members {
-				o.want("k", value+m.o.Name)
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, false)
+		seq := g.members[2]
+		seq.close()
+		seq.o.Sequential = true
+		g.start(seq)
+		a := g.members[0]
+		for i := range 20 {
+			value := string(rune('a' + i))
+			for _, m := range []*member{a, seq} {
+				m.do(m.op(attune.Set, "k", value+m.o.Name))
+				for _, o := range g.members {
+					o.want("k", value+m.o.Name)
+				}
 			}
 		}
-	}
-	// After the first read of a connection, its reads are local.
-	rounds := seq.rounds()
-	c := &attune.Call{Deadline: time.Now().Add(5 * time.Second)}
-	for range 10 {
-		wait(c, seq.Barrier)
-		if c.Err != nil {
-			t.Fatal(c.Err)
+		// After the first read of a connection, its reads are local.
+		rounds := seq.rounds()
+		c := &attune.Call{Deadline: time.Now().Add(5 * time.Second)}
+		for range 10 {
+			wait(c, seq.Barrier)
+			if c.Err != nil {
+				t.Fatal(c.Err)
+			}
 		}
-	}
-	if got := seq.rounds() - rounds; got != 1 {
-		t.Errorf("ten reads of a connection took %d rounds", got)
-	}
+		if got := seq.rounds() - rounds; got != 1 {
+			t.Errorf("ten reads of a connection took %d rounds", got)
+		}
+	})
 }
 
 // rounds is how many read-index rounds the member has begun.

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -19,128 +20,131 @@ import (
 // A value that one replica has lost is fetched from a peer; one that all have lost is evicted
 // everywhere.
 func TestLostBytes(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, 3, false)
-	lose := func(key string, members ...*member) {
-		for _, m := range members {
-			if err := m.backend.Delete(context.Background(), m.key(key)); err != nil {
-				t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, false)
+		lose := func(key string, members ...*member) {
+			for _, m := range members {
+				if err := m.backend.Delete(context.Background(), m.key(key)); err != nil {
+					t.Fatal(err)
+				}
 			}
 		}
-	}
-	all := g.members
-	for _, m := range all {
-		m.do(m.op(attune.Set, "k", "v"), m.op(attune.Set, "n", "7"))
-		for _, o := range all {
-			o.want("k", "v") // and so has applied both
-			o.want("n", "7")
+		all := g.members
+		for _, m := range all {
+			m.do(m.op(attune.Set, "k", "v"), m.op(attune.Set, "n", "7"))
+			for _, o := range all {
+				o.want("k", "v") // and so has applied both
+				o.want("n", "7")
+			}
+			lose("k", m)
+			m.want("k", "v")
+			if m.replica.Stats().Gone == 0 {
+				t.Fatal("nothing was lost")
+			}
+			if it, err := m.replica.Get(context.Background(), m.key("k"), nil, false); err != nil || string(it.Value) != "v" {
+				t.Errorf("fetched and not kept: %+v %v", it, err)
+			}
+			lose("n", m) // read-modify-write commands fetch the value, too
+			if res := m.do(m.op(attune.Incr, "n", "")); res[0].Number != 8 {
+				t.Errorf("incr of lost bytes: %+v", res[0])
+			}
+			for _, o := range all { // else bytes that arrive late are not lost
+				o.want("n", "8")
+			}
 		}
-		lose("k", m)
-		m.want("k", "v")
-		if m.replica.Stats().Gone == 0 {
-			t.Fatal("nothing was lost")
+		lose("k", all...)
+		lose("n", all...)
+		all[1].want("k", "")
+		if res := all[2].do(all[2].op(attune.Incr, "n", "")); res[0].Status != attune.NotFound {
+			t.Errorf("incr of a value that no replica has: %+v", res[0])
 		}
-		if it, err := m.replica.Get(context.Background(), m.key("k"), nil, false); err != nil || string(it.Value) != "v" {
-			t.Errorf("fetched and not kept: %+v %v", it, err)
+		var evicted int64
+		for _, m := range all {
+			m.want("k", "")
+			m.want("n", "")
+			evicted += m.Repairs().Evicted
 		}
-		lose("n", m) // read-modify-write commands fetch the value, too
-		if res := m.do(m.op(attune.Incr, "n", "")); res[0].Number != 8 {
-			t.Errorf("incr of lost bytes: %+v", res[0])
+		if evicted < 2 {
+			t.Errorf("%d evictions of 2 are counted", evicted)
 		}
-		for _, o := range all { // else bytes that arrive late are not lost
-			o.want("n", "8")
-		}
-	}
-	lose("k", all...)
-	lose("n", all...)
-	all[1].want("k", "")
-	if res := all[2].do(all[2].op(attune.Incr, "n", "")); res[0].Status != attune.NotFound {
-		t.Errorf("incr of a value that no replica has: %+v", res[0])
-	}
-	var evicted int64
-	for _, m := range all {
-		m.want("k", "")
-		m.want("n", "")
-		evicted += m.Repairs().Evicted
-	}
-	if evicted < 2 {
-		t.Errorf("%d evictions of 2 are counted", evicted)
-	}
-	g.equal()
+		g.equal()
+	})
 }
 
 // An item whose bytes one replica has lost is not evicted while a peer that may have them does not
 // respond, because it or its backend is slow.
 func TestLostBytesOfASilentPeer(t *testing.T) {
-	t.Parallel()
-	const callFetch = 3*cluster.MinKind + 3
-	g := newGroup(t, 3, false)
-	g.members[0].do(g.members[0].op(attune.Set, "n", "7"))
-	var leader *member
-	for _, m := range g.members {
-		m.want("n", "7")
-		if m.Status().Role == "leader" {
-			leader = m
-		}
-	}
-	if leader == nil {
-		t.Fatal("no leader")
-	}
-	if err := leader.backend.Delete(context.Background(), leader.key("n")); err != nil {
-		t.Fatal(err)
-	}
-	for _, m := range g.members {
-		m.cluster.HandleCall(callFetch, func(context.Context, uint64, []byte) ([]byte, error) {
-			return nil, errors.New("the backend is not there")
-		})
-	}
-	if it, err := leader.get("n"); !errors.Is(err, repair.ErrSilent) {
-		t.Errorf("a get of bytes that others may have: %+v, %v", it, err)
-	}
-	for _, op := range []attune.Op{leader.op(attune.Incr, "n", ""), leader.op(attune.Append, "n", "x")} {
-		for _, m := range g.members { // forwarded commands are reported as not executed, too
-			if res := m.do(op); res[0].Status != attune.Failed || !errors.Is(res[0].Err, group.ErrNoValue) {
-				t.Errorf("%v of bytes that others may have: %+v", op.Verb, res[0])
+	simnet.Test(t, func(t *testing.T) {
+		const callFetch = 3*cluster.MinKind + 3
+		g := newGroup(t, 3, false)
+		g.members[0].do(g.members[0].op(attune.Set, "n", "7"))
+		var leader *member
+		for _, m := range g.members {
+			m.want("n", "7")
+			if m.Status().Role == "leader" {
+				leader = m
 			}
 		}
-	}
-	for _, m := range g.members {
-		repair.NewFetcher(m.cluster, m.replica, func() ([]cluster.Member, bool) { return m.peers(), true }, m.machine) // it answers again
-	}
-	leader.want("n", "7")
-	if res := leader.do(leader.op(attune.Incr, "n", "")); res[0].Number != 8 {
-		t.Errorf("incr afterwards: %+v", res[0])
-	}
-	g.equal()
+		if leader == nil {
+			t.Fatal("no leader")
+		}
+		if err := leader.backend.Delete(context.Background(), leader.key("n")); err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range g.members {
+			m.cluster.HandleCall(callFetch, func(context.Context, uint64, []byte) ([]byte, error) {
+				return nil, errors.New("the backend is not there")
+			})
+		}
+		if it, err := leader.get("n"); !errors.Is(err, repair.ErrSilent) {
+			t.Errorf("a get of bytes that others may have: %+v, %v", it, err)
+		}
+		for _, op := range []attune.Op{leader.op(attune.Incr, "n", ""), leader.op(attune.Append, "n", "x")} {
+			for _, m := range g.members { // forwarded commands are reported as not executed, too
+				if res := m.do(op); res[0].Status != attune.Failed || !errors.Is(res[0].Err, group.ErrNoValue) {
+					t.Errorf("%v of bytes that others may have: %+v", op.Verb, res[0])
+				}
+			}
+		}
+		for _, m := range g.members {
+			repair.NewFetcher(m.cluster, m.replica, func() ([]cluster.Member, bool) { return m.peers(), true }, m.machine) // it answers again
+		}
+		leader.want("n", "7")
+		if res := leader.do(leader.op(attune.Incr, "n", "")); res[0].Number != 8 {
+			t.Errorf("incr afterwards: %+v", res[0])
+		}
+		g.equal()
+	})
 }
 
 // Read repair ends at the call's deadline.
 func TestReadRepairEndsAtTheDeadline(t *testing.T) {
-	t.Parallel()
-	const callFetch = 3*cluster.MinKind + 3
-	g := newGroup(t, 3, false)
-	m := g.members[1]
-	g.members[0].do(g.members[0].op(attune.Set, "n", "7"))
-	m.want("n", "7")
-	if err := m.backend.Delete(context.Background(), m.key("n")); err != nil {
-		t.Fatal(err)
-	}
-	for _, other := range g.members {
-		other.cluster.HandleCall(callFetch, func(context.Context, uint64, []byte) ([]byte, error) {
-			<-t.Context().Done() // it responds too late
-			return nil, t.Context().Err()
-		})
-	}
-	it, err := m.replica.Get(t.Context(), m.key("n"), nil, false)
-	if !errors.Is(err, replica.ErrGone) {
-		t.Fatalf("not lost: %v", err)
-	}
-	// Shorter than the timeout for one peer.
-	c := &attune.Call{Deadline: time.Now().Add(20 * time.Millisecond), Res: make([]attune.Result, 1)}
-	wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key("n"), it) })
-	if !errors.Is(c.Err, group.ErrFetching) {
-		t.Errorf("recovered %+v, %v", c.Res[0].Item, c.Err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		const callFetch = 3*cluster.MinKind + 3
+		g := newGroup(t, 3, false)
+		m := g.members[1]
+		g.members[0].do(g.members[0].op(attune.Set, "n", "7"))
+		m.want("n", "7")
+		if err := m.backend.Delete(context.Background(), m.key("n")); err != nil {
+			t.Fatal(err)
+		}
+		for _, other := range g.members {
+			other.cluster.HandleCall(callFetch, func(context.Context, uint64, []byte) ([]byte, error) {
+				<-t.Context().Done() // it responds too late
+				return nil, t.Context().Err()
+			})
+		}
+		it, err := m.replica.Get(t.Context(), m.key("n"), nil, false)
+		if !errors.Is(err, replica.ErrGone) {
+			t.Fatalf("not lost: %v", err)
+		}
+		// Shorter than the timeout for one peer.
+		c := &attune.Call{Deadline: time.Now().Add(20 * time.Millisecond), Res: make([]attune.Result, 1)}
+		wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key("n"), it) })
+		if !errors.Is(c.Err, group.ErrFetching) {
+			t.Errorf("recovered %+v, %v", c.Res[0].Item, c.Err)
+		}
+	})
 }
 
 // A new member copies the values from a peer that has all. One that is not ready may still be copying
@@ -168,29 +172,30 @@ func TestValuesAreCopiedFromCompleteReplicas(t *testing.T) {
 // A restarted member must not serve a state transfer before it has loaded its data directory: the
 // receiver would treat a partial or empty replica as complete.
 func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
-	t.Parallel()
-	g := newGroup(t, 3, true)
-	away := g.members[2]
-	id := away.ident.ID
-	away.do(away.op(attune.Set, "k", "v"))
-	away.want("k", "v")
-	away.kill()
-	open, begun, goOn := away.o.OpenReplica, make(chan struct{}), make(chan struct{})
-	away.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
-		close(begun)
-		<-goOn
-		return open(o)
-	}
-	var wait sync.WaitGroup
-	wait.Go(func() { g.start(away) })
-	defer wait.Wait()
-	defer close(goOn)
-	<-begun
-	eventually(t, func() error {
-		err := g.members[0].backfiller.All(wire.StreamData, nil)(t.Context(), cluster.Member{ID: id})
-		if _, told := errors.AsType[*cluster.RemoteError](err); !told {
-			return fmt.Errorf("got %v, want an error from the peer", err)
+	simnet.Test(t, func(t *testing.T) {
+		g := newGroup(t, 3, true)
+		away := g.members[2]
+		id := away.ident.ID
+		away.do(away.op(attune.Set, "k", "v"))
+		away.want("k", "v")
+		away.kill()
+		open, begun, goOn := away.o.OpenReplica, make(chan struct{}), make(chan struct{})
+		away.o.OpenReplica = func(o replica.Options) (*replica.Replica, error) {
+			close(begun)
+			<-goOn
+			return open(o)
 		}
-		return nil
+		var wait sync.WaitGroup
+		wait.Go(func() { g.start(away) })
+		defer wait.Wait()
+		defer close(goOn)
+		<-begun
+		eventually(t, func() error {
+			err := g.members[0].backfiller.All(wire.StreamData, nil)(t.Context(), cluster.Member{ID: id})
+			if _, told := errors.AsType[*cluster.RemoteError](err); !told {
+				return fmt.Errorf("got %v, want an error from the peer", err)
+			}
+			return nil
+		})
 	})
 }

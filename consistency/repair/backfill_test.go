@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -44,114 +45,117 @@ func (p *peer) runBackfill(t *testing.T) {
 // TestAPassFetchesWhatTheStoreLacksAndNothingElse: no values that are present, overwritten, deleted
 // or unknown to this replica.
 func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
-	keys := same(t, all, 2100) // more than a batch
-	lost := keys[:500]
-	for _, key := range lost {
-		a.store.forget(key)
-	}
-	a.put(t, "newer", 9, "nine")
-	a.store.forget("newer")
-	b.put(t, "newer", 8, "eight")
-	a.put(t, "dead", 1, "x")
-	a.applied(t, attune.Change{Key: a.key("dead"), Prior: 1, Item: attune.Item{Deleted: true}}, 2)
-	a.store.forget("dead")
-	b.put(t, "dead", 1, "x")
-	b.put(t, "unheard", 1, "x")
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 2)
+		a, b := all[0], all[1]
+		keys := same(t, all, 2100) // more than a batch
+		lost := keys[:500]
+		for _, key := range lost {
+			a.store.forget(key)
+		}
+		a.put(t, "newer", 9, "nine")
+		a.store.forget("newer")
+		b.put(t, "newer", 8, "eight")
+		a.put(t, "dead", 1, "x")
+		a.applied(t, attune.Change{Key: a.key("dead"), Prior: 1, Item: attune.Item{Deleted: true}}, 2)
+		a.store.forget("dead")
+		b.put(t, "dead", 1, "x")
+		b.put(t, "unheard", 1, "x")
 
-	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
-		t.Fatal(err)
-	}
-	for i, key := range lost {
-		if got, err := a.get(t, key); err != nil || len(got) != i {
-			t.Fatalf("%s: %d bytes, %v", key, len(got), err)
+		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
+			t.Fatal(err)
 		}
-	}
-	for _, key := range []string{"newer", "dead", "unheard"} {
-		if a.store.has(key) != 0 {
-			t.Errorf("the backend has %s now", key)
+		for i, key := range lost {
+			if got, err := a.get(t, key); err != nil || len(got) != i {
+				t.Fatalf("%s: %d bytes, %v", key, len(got), err)
+			}
 		}
-	}
-	for _, key := range keys[500:] {
-		if n := len(a.store.puts[key]); n != 1 {
-			t.Errorf("%s, which was there, was put %d times", key, n)
+		for _, key := range []string{"newer", "dead", "unheard"} {
+			if a.store.has(key) != 0 {
+				t.Errorf("the backend has %s now", key)
+			}
 		}
-	}
-	st := a.filler.Status()
-	if st.Fetched != int64(len(lost)) || st.Lacking != int64(len(lost))+1 || st.Passes != 1 || st.From != "" || (st.Looked != 2102 && st.Looked != 2103) {
-		t.Errorf("status %+v", st)
-	}
+		for _, key := range keys[500:] {
+			if n := len(a.store.puts[key]); n != 1 {
+				t.Errorf("%s, which was there, was put %d times", key, n)
+			}
+		}
+		st := a.filler.Status()
+		if st.Fetched != int64(len(lost)) || st.Lacking != int64(len(lost))+1 || st.Passes != 1 || st.From != "" || (st.Looked != 2102 && st.Looked != 2103) {
+			t.Errorf("status %+v", st)
+		}
+	})
 }
 
 // TestBackfillUsesAPeerThatCanList: a peer whose store is out of order cannot.
 func TestBackfillUsesAPeerThatCanList(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 3, 2)
-	a, b := all[0], all[1]
-	same(t, all, 3)
-	a.store.forget("k1")
-	no := func(_ context.Context, verb, _ string) error {
-		if verb == "scan" {
-			return kvadapter.ErrUnavailable
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 3, 2)
+		a, b := all[0], all[1]
+		same(t, all, 3)
+		a.store.forget("k1")
+		no := func(_ context.Context, verb, _ string) error {
+			if verb == "scan" {
+				return kvadapter.ErrUnavailable
+			}
+			return nil
 		}
-		return nil
-	}
-	b.store.before = no
-	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err == nil {
-		t.Error("no error, though no peer could list its keys")
-	}
-	b.store.before = func(context.Context, string, string) error { return nil }
-	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
-		t.Error(err)
-	}
-	if a.store.has("k1") != 2 {
-		t.Error("k1 was not fetched")
-	}
-	// Nothing is fetched while the local backend does not respond to the check for missing values.
-	a.store.forget("k1")
-	a.store.before = func(_ context.Context, verb, _ string) error {
-		if verb == "get" {
-			return kvadapter.ErrUnavailable
+		b.store.before = no
+		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err == nil {
+			t.Error("no error, though no peer could list its keys")
 		}
-		return nil
-	}
-	if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); !errors.Is(err, kvadapter.ErrUnavailable) {
-		t.Errorf("with the backend here out of order: %v", err)
-	}
+		b.store.before = func(context.Context, string, string) error { return nil }
+		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
+			t.Error(err)
+		}
+		if a.store.has("k1") != 2 {
+			t.Error("k1 was not fetched")
+		}
+		// Nothing is fetched while the local backend does not respond to the check for missing values.
+		a.store.forget("k1")
+		a.store.before = func(_ context.Context, verb, _ string) error {
+			if verb == "get" {
+				return kvadapter.ErrUnavailable
+			}
+			return nil
+		}
+		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); !errors.Is(err, kvadapter.ErrUnavailable) {
+			t.Errorf("with the backend here out of order: %v", err)
+		}
+	})
 }
 
 // TestADamagedStoreIsFilledUnasked, even if the loss is below the threshold, and from all peers: one
 // may have values that another lacks.
 func TestADamagedStoreIsFilledUnasked(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 3)
-	a, b := all[0], all[1]
-	keys := same(t, all, 100)
-	a.runBackfill(t)
-	for range 2 {
-		for i, key := range keys[:10] {
-			a.store.forget(key)
-			if i%2 == 0 {
-				b.store.forget(key)
-			}
-		}
-		a.store.damages.Add(1)
-		attunetest.Eventually(t, "all is there again", func() bool {
-			for _, key := range keys {
-				if a.store.has(key) == 0 {
-					return false
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 3)
+		a, b := all[0], all[1]
+		keys := same(t, all, 100)
+		a.runBackfill(t)
+		for range 2 {
+			for i, key := range keys[:10] {
+				a.store.forget(key)
+				if i%2 == 0 {
+					b.store.forget(key)
 				}
 			}
-			return true
-		})
-	}
-	passes := a.filler.Status().Passes
-	time.Sleep(200 * time.Millisecond)
-	if n := a.filler.Status().Passes; n > passes+2 {
-		t.Errorf("%d passes more, of a backend that lacks nothing", n-passes)
-	}
+			a.store.damages.Add(1)
+			attunetest.Eventually(t, "all is there again", func() bool {
+				for _, key := range keys {
+					if a.store.has(key) == 0 {
+						return false
+					}
+				}
+				return true
+			})
+		}
+		passes := a.filler.Status().Passes
+		time.Sleep(200 * time.Millisecond)
+		if n := a.filler.Status().Passes; n > passes+2 {
+			t.Errorf("%d passes more, of a backend that lacks nothing", n-passes)
+		}
+	})
 }
 
 // TestTransfersShareTheRate, and lose nothing.

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
 // A backfill that cannot run says why in its status, and runs when the cause is gone.
 func TestBlockedBackfillIsReported(t *testing.T) {
-	t.Parallel()
 	for _, c := range []struct {
 		name, verb string
 		failing    int // the peer whose backend rejects verb
@@ -23,8 +23,7 @@ func TestBlockedBackfillIsReported(t *testing.T) {
 		{"the backend cannot be read", "get", 0},
 		{"the peer cannot list its keys", "scan", 1},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, c.name, func(t *testing.T) {
 			all := peers(t, 2)
 			a := all[0]
 			keys := same(t, all, 100)

@@ -12,8 +12,8 @@ func (f *Backfiller) Every(d time.Duration) { f.every = d }
 // Peers returns the sources of Run.
 func (f *Backfiller) Peers() []cluster.Member { return f.peers() }
 
-// SetTimeout sets how long a peer may take.
-func (f *Fetcher) SetTimeout(d time.Duration) { f.timeout = d }
+// Timeout returns how long a peer may take.
+func (f *Fetcher) Timeout() time.Duration { return f.timeout }
 
 // Rounds returns how often the peers were asked.
 func (f *Fetcher) Rounds() int64 { return f.asked.Load() }

@@ -1,6 +1,7 @@
 package repair_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -62,7 +64,7 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		id := rand.Uint64() | 1
 		c, err := cluster.Open(cluster.Options{
 			Name: fmt.Sprint("n", i), ID: id, Kind: "test", Expect: n,
-			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seeds,
+			Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seeds, Net: simnet.Loopback(t),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -86,7 +88,6 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		if !silent {
 			t.Cleanup(p.Queue().Close)
 			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, bool) { return others(), p.all }, p)
-			p.fetcher.SetTimeout(attunetest.Patience)
 			p.filler = repair.NewBackfiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {
@@ -124,107 +125,107 @@ func (p *peer) fetch(t testing.TB, text string, it attune.Item) (value string, f
 // TestLostBytesComeFromAPeerAndAreKept: exactly the requested version, from any peer that has it, and
 // only once.
 func TestLostBytesComeFromAPeerAndAreKept(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 3)
-	a, b, c := all[0], all[1], all[2]
-	it := a.lost(t, "k", 7, "seven")
-	b.put(t, "k", 6, "six")
-	c.put(t, "k", 7, "seven")
-	if value, found, sure := a.fetch(t, "k", it); value != "seven" || !found || !sure {
-		t.Errorf("fetched %q, found %v, sure %v", value, found, sure)
-	}
-	attunetest.Eventually(t, "the fetched value is stored", func() bool { return a.store.has("k") == 7 })
-	if got, err := a.get(t, "k"); got != "seven" || err != nil {
-		t.Errorf("the fetched value is %q, %v", got, err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 3)
+		a, b, c := all[0], all[1], all[2]
+		it := a.lost(t, "k", 7, "seven")
+		b.put(t, "k", 6, "six")
+		c.put(t, "k", 7, "seven")
+		if value, found, sure := a.fetch(t, "k", it); value != "seven" || !found || !sure {
+			t.Errorf("fetched %q, found %v, sure %v", value, found, sure)
+		}
+		attunetest.Eventually(t, "the fetched value is stored", func() bool { return a.store.has("k") == 7 })
+		if got, err := a.get(t, "k"); got != "seven" || err != nil {
+			t.Errorf("the fetched value is %q, %v", got, err)
+		}
 
-	// A touch makes a version and no bytes: those of the version before it count.
-	touch := attune.Change{Key: c.key("k"), Prior: 7, Item: it}
-	touch.Item.Expires = 1 << 42
-	c.applied(t, touch, 9)
-	a.store.forget("k")
-	if value, found, _ := a.fetch(t, "k", it); value != "seven" || !found {
-		t.Errorf("a touch hid the bytes: %q, %v", value, found)
-	}
+		// A touch makes a version and no bytes: those of the version before it count.
+		touch := attune.Change{Key: c.key("k"), Prior: 7, Item: it}
+		touch.Item.Expires = 1 << 42
+		c.applied(t, touch, 9)
+		a.store.forget("k")
+		if value, found, _ := a.fetch(t, "k", it); value != "seven" || !found {
+			t.Errorf("a touch hid the bytes: %q, %v", value, found)
+		}
 
-	// If the key changes during read repair, the caller gets the fetched bytes, and they do not
-	// overwrite newer ones.
-	a.put(t, "k", 10, "ten")
-	if value, _, _ := a.fetch(t, "k", it); value != "seven" {
-		t.Errorf("fetched %q", value)
-	}
-	if got, err := a.get(t, "k"); got != "ten" || err != nil {
-		t.Errorf("old bytes replaced newer ones: %q, %v", got, err)
-	}
+		// If the key changes during read repair, the caller gets the fetched bytes, and they do not
+		// overwrite newer ones.
+		a.put(t, "k", 10, "ten")
+		if value, _, _ := a.fetch(t, "k", it); value != "seven" {
+			t.Errorf("fetched %q", value)
+		}
+		if got, err := a.get(t, "k"); got != "ten" || err != nil {
+			t.Errorf("old bytes replaced newer ones: %q, %v", got, err)
+		}
+	})
 }
 
 // TestALargeValueMayTakeItsTime: a peer that would be given up for a small one is not for
 // what takes long to be read, and sent.
 func TestALargeValueMayTakeItsTime(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
-	a.fetcher.SetTimeout(300 * time.Millisecond)
-	value := strings.Repeat("v", 8<<20)
-	large, small := a.lost(t, "large", 1, value), a.lost(t, "small", 1, "v")
-	b.put(t, "large", 1, value)
-	b.put(t, "small", 1, "v")
-	b.store.before = func(ctx context.Context, verb, _ string) error {
-		if verb == "get" {
-			select {
-			case <-time.After(400 * time.Millisecond):
-			case <-ctx.Done():
-				return context.Cause(ctx)
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 2)
+		a, b := all[0], all[1]
+		value := strings.Repeat("v", 8<<20)
+		large, small := a.lost(t, "large", 1, value), a.lost(t, "small", 1, "v")
+		b.put(t, "large", 1, value)
+		b.put(t, "small", 1, "v")
+		b.store.before = func(ctx context.Context, verb, _ string) error {
+			if verb == "get" {
+				select {
+				case <-time.After(a.fetcher.Timeout() * 4 / 3):
+				case <-ctx.Done():
+					return context.Cause(ctx)
+				}
 			}
+			return nil
 		}
-		return nil
-	}
-	attunetest.Eventually(t, "a large one arrives", func() bool { // a busy machine may take even longer
-		got, found, _ := a.fetch(t, "large", large)
-		return found && got == value
+		if got, _, _ := a.fetch(t, "large", large); got != value {
+			t.Errorf("%d bytes of a large one have arrived", len(got))
+		}
+		if _, found, sure := a.fetch(t, "small", small); found || sure {
+			t.Errorf("a small one is waited for (%v), or reported as lost (%v)", found, sure)
+		}
 	})
-	if _, found, sure := a.fetch(t, "small", small); found || sure {
-		t.Errorf("a small one is waited for (%v), or reported as lost (%v)", found, sure)
-	}
 }
 
 // TestSureIfAllPeersDeny: a peer denies a value if it never had the key, has another version, or has
 // lost the bytes.
 func TestSureIfAllPeersDeny(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 3)
-	a, b, c := all[0], all[1], all[2]
-	for key, has := range map[string]func(*peer){
-		"absent": func(*peer) {},
-		"older":  func(p *peer) { p.put(t, "older", 6, "six") },
-		"newer":  func(p *peer) { p.put(t, "newer", 8, "eight") },
-		"forgot": func(p *peer) { p.lost(t, "forgot", 7, "seven") },
-		"freed": func(p *peer) {
-			p.put(t, "freed", 7, "seven")
-			p.applied(t, attune.Change{Key: p.key("freed"), Prior: 7, Item: attune.Item{Size: 5, Stored: 7, Expires: 1000}}, 8)
-			p.Free(time.Now().UnixMilli(), 1<<20)
-			if l := p.Inspect(t.Context(), p.key("freed")); l.State != replica.Freed || l.Item.Stored != 7 {
-				t.Fatalf("not freed: %+v", l)
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 3)
+		a, b, c := all[0], all[1], all[2]
+		for key, has := range map[string]func(*peer){
+			"absent": func(*peer) {},
+			"older":  func(p *peer) { p.put(t, "older", 6, "six") },
+			"newer":  func(p *peer) { p.put(t, "newer", 8, "eight") },
+			"forgot": func(p *peer) { p.lost(t, "forgot", 7, "seven") },
+			"freed": func(p *peer) {
+				p.put(t, "freed", 7, "seven")
+				p.applied(t, attune.Change{Key: p.key("freed"), Prior: 7, Item: attune.Item{Size: 5, Stored: 7, Expires: 1000}}, 8)
+				p.Free(time.Now().UnixMilli(), 1<<20)
+				if l := p.Inspect(t.Context(), p.key("freed")); l.State != replica.Freed || l.Item.Stored != 7 {
+					t.Fatalf("not freed: %+v", l)
+				}
+			},
+			"deleted": func(p *peer) {
+				p.put(t, "deleted", 7, "seven")
+				p.applied(t, attune.Change{Key: p.key("deleted"), Prior: 7, Item: attune.Item{Deleted: true}}, 8)
+			},
+		} {
+			it := a.lost(t, key, 7, "seven")
+			has(b)
+			has(c)
+			if value, found, sure := a.fetch(t, key, it); found || !sure {
+				t.Errorf("%s: fetched %q, found %v, sure %v", key, value, found, sure)
 			}
-		},
-		"deleted": func(p *peer) {
-			p.put(t, "deleted", 7, "seven")
-			p.applied(t, attune.Change{Key: p.key("deleted"), Prior: 7, Item: attune.Item{Deleted: true}}, 8)
-		},
-	} {
-		it := a.lost(t, key, 7, "seven")
-		has(b)
-		has(c)
-		if value, found, sure := a.fetch(t, key, it); found || !sure {
-			t.Errorf("%s: fetched %q, found %v, sure %v", key, value, found, sure)
 		}
-	}
+	})
 }
 
 // TestNotSureIfAPeerDoesNotRespond: a peer that cannot respond may have the bytes, even if all others
 // deny them.
 func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
-	t.Parallel()
 	broken := func(err error) func(context.Context, string, string) error {
 		return func(context.Context, string, string) error { return err }
 	}
@@ -237,14 +238,11 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 		{"too late", nil, func(ctx context.Context, _, _ string) error { <-ctx.Done(); return context.Cause(ctx) }},
 		{"a backend that cannot be reached", nil, broken(kvadapter.ErrUnavailable)},
 	} {
-		t.Run(row.name, func(t *testing.T) {
+		simnet.Run(t, row.name, func(t *testing.T) {
 			all := peers(t, 3, row.mute...)
 			a, b, c := all[0], all[1], all[2]
 			it := a.lost(t, "k", 7, "seven")
 			b.put(t, "k", 7, "seven")
-			if row.name == "too late" {
-				a.fetcher.SetTimeout(100 * time.Millisecond)
-			}
 			if row.before != nil {
 				b.store.before = row.before
 			}
@@ -253,48 +251,37 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 			}
 			// The next peer has them, so the result is sure.
 			c.put(t, "k", 7, "seven")
-			attunetest.Eventually(t, "the next peer responds in time", func() bool {
-				value, found, sure := a.fetch(t, "k", it)
-				if found != sure || (found && value != "seven") {
-					t.Fatalf("then fetched %q, found %v, sure %v", value, found, sure)
-				}
-				return found
-			})
+			if value, found, sure := a.fetch(t, "k", it); !found || !sure || value != "seven" {
+				t.Errorf("then fetched %q, found %v, sure %v", value, found, sure)
+			}
 		})
 	}
 }
 
 // TestALaggingPeerDoesNotDeny: what it is about to have it gives when it has it.
 func TestALaggingPeerDoesNotDeny(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
 	for i, row := range []struct {
 		name       string
-		meanwhile  func(key string) // at b, before it has caught up
+		version    attune.Version // that b stores before it has caught up
 		value      string
 		sure, late bool
 	}{
-		{name: "it catches up", meanwhile: func(key string) { b.put(t, key, 7, "seven") }, value: "seven", sure: true},
-		{name: "and has it no more", meanwhile: func(key string) { b.put(t, key, 8, "eight") }, sure: true},
+		{name: "it catches up", version: 7, value: "seven", sure: true},
+		{name: "and has it no more", version: 8, sure: true},
 		{name: "it does not", late: true},
 	} {
-		t.Run(row.name, func(t *testing.T) {
+		simnet.Run(t, row.name, func(t *testing.T) {
+			all := peers(t, 2)
+			a, b := all[0], all[1]
 			key := fmt.Sprint("k", i)
 			it := a.lost(t, key, 7, "seven")
 			a.position.Store(uint64(10 + i))
 			b.put(t, key, 5, "five")
-			for len(b.asked) > 0 {
-				<-b.asked
-			}
-			if row.late {
-				a.fetcher.SetTimeout(100 * time.Millisecond)
-			}
 			var changing sync.WaitGroup
 			changing.Go(func() {
 				if !row.late {
 					<-b.asked
-					row.meanwhile(key)
+					b.put(t, key, row.version, cmp.Or(row.value, "eight"))
 					b.position.Store(uint64(10 + i))
 				}
 			})
@@ -307,46 +294,48 @@ func TestALaggingPeerDoesNotDeny(t *testing.T) {
 }
 
 func TestAPeerThatTimesOutIsAskedAgain(t *testing.T) {
-	t.Parallel()
-	a := peers(t, 2)[0]
-	it := a.lost(t, "k", 5, "value")
-	a.position.Store(1) // the peer waits to catch up, and never does
-	a.fetcher.SetTimeout(20 * time.Millisecond)
-	answer, err := a.fetcher.FetchPatiently(t.Context(), a.key("k"), it, 0)
-	if rounds := a.fetcher.Rounds(); err != nil || answer.Sure || rounds != 5 {
-		t.Errorf("%+v, %v after %d rounds", answer, err, rounds)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		a := peers(t, 2)[0]
+		it := a.lost(t, "k", 5, "value")
+		a.position.Store(1) // the peer waits to catch up, and never does
+		answer, err := a.fetcher.FetchPatiently(t.Context(), a.key("k"), it, 0)
+		if rounds := a.fetcher.Rounds(); err != nil || answer.Sure || rounds != 5 {
+			t.Errorf("%+v, %v after %d rounds", answer, err, rounds)
+		}
+	})
 }
 
 // TestFetchEndsWithItsContext, and returns the cause.
 func TestFetchEndsWithItsContext(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
-	it := a.lost(t, "k", 7, "seven")
-	why := errors.New("enough")
-	ctx, cancel := context.WithCancelCause(t.Context())
-	b.put(t, "k", 7, "seven")
-	b.store.before = func(ctx context.Context, _, _ string) error {
-		cancel(why)
-		<-ctx.Done()
-		return context.Cause(ctx)
-	}
-	if got, err := a.fetcher.Fetch(ctx, a.key("k"), it); got.Value != nil || got.Sure || !errors.Is(err, why) {
-		t.Errorf("fetched %+v, %v", got, err)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 2)
+		a, b := all[0], all[1]
+		it := a.lost(t, "k", 7, "seven")
+		why := errors.New("enough")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		b.put(t, "k", 7, "seven")
+		b.store.before = func(ctx context.Context, _, _ string) error {
+			cancel(why)
+			<-ctx.Done()
+			return context.Cause(ctx)
+		}
+		if got, err := a.fetcher.Fetch(ctx, a.key("k"), it); got.Value != nil || got.Sure || !errors.Is(err, why) {
+			t.Errorf("fetched %+v, %v", got, err)
+		}
+	})
 }
 
 // TestARequestThatCannotBeReadIsAnError, and not a no.
 func TestARequestThatCannotBeReadIsAnError(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 2)
-	a, b := all[0], all[1]
-	const kind = 3*cluster.MinKind + 3
-	for _, body := range [][]byte{nil, make([]byte, 7), make([]byte, 16)} {
-		answer, err := a.cluster.Call(within(t), b.id, kind, body)
-		if remote := (*cluster.RemoteError)(nil); !errors.As(err, &remote) {
-			t.Errorf("%d bytes: answered %q, %v", len(body), answer, err)
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 2)
+		a, b := all[0], all[1]
+		const kind = 3*cluster.MinKind + 3
+		for _, body := range [][]byte{nil, make([]byte, 7), make([]byte, 16)} {
+			answer, err := a.cluster.Call(within(t), b.id, kind, body)
+			if remote := (*cluster.RemoteError)(nil); !errors.As(err, &remote) {
+				t.Errorf("%d bytes: answered %q, %v", len(body), answer, err)
+			}
 		}
-	}
+	})
 }

@@ -10,80 +10,83 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
 // TestGivenUpIfAnotherStoreHasIt, and not before: another controller may have the value on
 // its way only, or may be behind.
 func TestGivenUpIfAnotherStoreHasIt(t *testing.T) {
-	t.Parallel()
-	all := peers(t, 3)
-	a, b, c := all[0], all[1], all[2]
-	for _, p := range all[:2] {
-		p.store.before = func(context.Context, string, string) error { return kvadapter.ErrUnavailable }
-	}
-	for _, p := range all[:2] {
-		p.position.Store(1)
-		for i := range 3 {
-			p.apply(t, fmt.Sprint("k", i), 1, "v")
+	simnet.Test(t, func(t *testing.T) {
+		all := peers(t, 3)
+		a, b, c := all[0], all[1], all[2]
+		for _, p := range all[:2] {
+			p.store.before = func(context.Context, string, string) error { return kvadapter.ErrUnavailable }
 		}
-	}
-	kept := func() int {
-		there := 0
-		for i := range 3 {
-			if _, err := a.get(t, fmt.Sprint("k", i)); err == nil {
-				there++
+		for _, p := range all[:2] {
+			p.position.Store(1)
+			for i := range 3 {
+				p.apply(t, fmt.Sprint("k", i), 1, "v")
 			}
 		}
-		return there
-	}
-	<-c.asked // that is behind
-	<-c.asked
-	if n := kept(); n != 3 {
-		t.Errorf("%d of 3 are left, and no other store has them", n)
-	}
-	c.put(t, "k0", 1, "v")
-	c.put(t, "k1", 2, "w") // the other will be here, too
-	c.lost(t, "k2", 1, "v")
-	c.position.Store(1)
-	attunetest.Eventually(t, "what another store has is given up", func() bool { return kept() == 1 })
-	if _, err := a.get(t, "k2"); err != nil {
-		t.Errorf("what no store has was given up: %v", err)
-	}
-	for _, p := range []*peer{a, b} {
-		if st := repair.StatusOf(p.Queue(), p.fetcher, p.filler); (p == a && st.Lost != 2) || st.Waiting == 0 {
-			t.Errorf("%+v", st)
+		kept := func() int {
+			there := 0
+			for i := range 3 {
+				if _, err := a.get(t, fmt.Sprint("k", i)); err == nil {
+					there++
+				}
+			}
+			return there
 		}
-	}
+		<-c.asked // that is behind
+		<-c.asked
+		if n := kept(); n != 3 {
+			t.Errorf("%d of 3 are left, and no other store has them", n)
+		}
+		c.put(t, "k0", 1, "v")
+		c.put(t, "k1", 2, "w") // the other will be here, too
+		c.lost(t, "k2", 1, "v")
+		c.position.Store(1)
+		attunetest.Eventually(t, "what another store has is given up", func() bool { return kept() == 1 })
+		if _, err := a.get(t, "k2"); err != nil {
+			t.Errorf("what no store has was given up: %v", err)
+		}
+		for _, p := range []*peer{a, b} {
+			if st := repair.StatusOf(p.Queue(), p.fetcher, p.filler); (p == a && st.Lost != 2) || st.Waiting == 0 {
+				t.Errorf("%+v", st)
+			}
+		}
+	})
 }
 
 // TestAnOlderReleaseIsAskedForOneValue: it does not know the question, and answers it as one
 // for an empty value.
 func TestAnOlderReleaseIsAskedForOneValue(t *testing.T) {
-	t.Parallel()
-	const callFetch = 3*cluster.MinKind + 3
-	all := peers(t, 2, 1)
-	a, b := all[0], all[1]
-	var has atomic.Bool
-	asked := make(chan struct{}, 100)
-	b.cluster.HandleCall(callFetch, func(_ context.Context, _ uint64, body []byte) ([]byte, error) {
-		if binary.LittleEndian.Uint64(body) == 0 {
-			return []byte{0}, nil
+	simnet.Test(t, func(t *testing.T) {
+		const callFetch = 3*cluster.MinKind + 3
+		all := peers(t, 2, 1)
+		a, b := all[0], all[1]
+		var has atomic.Bool
+		asked := make(chan struct{}, 100)
+		b.cluster.HandleCall(callFetch, func(_ context.Context, _ uint64, body []byte) ([]byte, error) {
+			if binary.LittleEndian.Uint64(body) == 0 {
+				return []byte{0}, nil
+			}
+			defer func() { asked <- struct{}{} }()
+			if !has.Load() {
+				return nil, kvadapter.ErrUnavailable
+			}
+			return []byte("\x00v"), nil
+		})
+		a.store.before = func(context.Context, string, string) error { return kvadapter.ErrUnavailable }
+		for i := range 3 {
+			a.apply(t, fmt.Sprint("k", i), 1, "v")
 		}
-		defer func() { asked <- struct{}{} }()
-		if !has.Load() {
-			return nil, kvadapter.ErrUnavailable
+		<-asked
+		if st := repair.StatusOf(a.Queue(), a.fetcher, a.filler); st.Lost != 0 {
+			t.Errorf("given up though its backend does not answer either: %+v", st)
 		}
-		return []byte("\x00v"), nil
+		has.Store(true)
+		attunetest.Eventually(t, "all are given up", func() bool { return repair.StatusOf(a.Queue(), a.fetcher, a.filler).Lost == 3 })
 	})
-	a.store.before = func(context.Context, string, string) error { return kvadapter.ErrUnavailable }
-	for i := range 3 {
-		a.apply(t, fmt.Sprint("k", i), 1, "v")
-	}
-	<-asked
-	if st := repair.StatusOf(a.Queue(), a.fetcher, a.filler); st.Lost != 0 {
-		t.Errorf("given up though its backend does not answer either: %+v", st)
-	}
-	has.Store(true)
-	attunetest.Eventually(t, "all are given up", func() bool { return repair.StatusOf(a.Queue(), a.fetcher, a.filler).Lost == 3 })
 }

@@ -2,7 +2,6 @@ package repair_test
 
 import (
 	"context"
-	"flag"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -19,7 +18,6 @@ import (
 // TestMain passes over memberlist's probes: its Shutdown does not wait for one that is
 // under way, which may take a second more for an answer that never comes.
 func TestMain(m *testing.M) {
-	_ = flag.Set("test.parallel", "8") // the tests wait for gossip and timers; the command line overrides this
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 

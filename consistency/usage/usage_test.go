@@ -38,10 +38,8 @@ type member struct {
 
 // simulate calls test in simulated time, with two members that have the same items and no memory limit.
 func simulate(t *testing.T, test func(t *testing.T, net *simnet.Net, a, b *member)) {
-	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // past the epoch of index entries
-		t.Cleanup(func() { time.Sleep(time.Minute) })                       // for the timers of memberlist
-		net := simnet.New(0)
+	simnet.Test(t, func(t *testing.T) {
+		net := simnet.Of(t)
 		a, b := newMember(t, net, 1), newMember(t, net, 2)
 		time.Sleep(stored)
 		test(t, net, a, b)
