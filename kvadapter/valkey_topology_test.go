@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/testbed"
@@ -90,6 +91,19 @@ func TestValkeyFailoverBehindOneAddress(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The client repeats a probe of a dead server until the timeout. Close does not wait for that.
+func TestValkeyClosesDuringAProbe(t *testing.T) {
+	t.Parallel()
+	server := attunetest.StartValkey(t)
+	b := openValkey(t, "valkey://"+server.Addr+"?timeout=1h")
+	say(t, server, "REPLICAOF %s", strings.Replace(attunetest.StartValkey(t).Addr, ":", " ", 1))
+	mustFail(t, b.Put(t.Context(), mkey("k"), mrec(1, "v")), kvadapter.ErrUnavailable, "read-only replica")
+	if err := server.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(300 * time.Millisecond) // for a probe to begin
 }
 
 // Sentinels may have no login, that of the servers, or their own.
