@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -51,6 +52,8 @@ type Options struct {
 	// Full returns an error if the controller's disks are full; nil if they have space, or
 	// it uses none. Deletes are executed regardless.
 	Full func() error
+	// Disk watches the writes to DataDir; it may be nil.
+	Disk *diskspace.Watch
 	// WriteAcks, MaxSkew and TombstoneMaxAge are for causal and eventual: see
 	// gossip.Options.
 	WriteAcks       int
@@ -172,7 +175,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		}
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
-			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
+			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
 			OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
@@ -184,7 +187,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		g := gossip.Options{
 			OpenReplica: o.OpenReplica, Node: o.Node, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Causal: level == Causal,
 			WriteAcks: o.WriteAcks, MaxSkew: o.MaxSkew, TombstoneMaxAge: o.TombstoneMaxAge,
-			DataDir: o.DataDir, LogSegment: o.LogSegment, Full: o.Full, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
+			DataDir: o.DataDir, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
 			Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
 		}
 		if o.DataDir != "" {

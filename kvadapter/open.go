@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -24,6 +25,7 @@ type options struct {
 	compactions *compactionSlots
 	cache       *pebble.Cache
 	spill       *spill.File
+	disk        *diskspace.Watch
 	dial        dialFunc
 }
 
@@ -40,6 +42,9 @@ func Log(l *zap.Logger) Option { return func(o *options) { o.log = l } }
 
 // Spill gives the backend a temporary file for long listings of keys.
 func Spill(f *spill.File) Option { return func(o *options) { o.spill = f } }
+
+// Disk gives a backend on disk the watch of the controller's disks.
+func Disk(w *diskspace.Watch) Option { return func(o *options) { o.disk = w } }
 
 // TLSFiles makes the backend get its TLS files from open. The caller of TLSFiles is responsible for closing them.
 // Without this option, the files are read once.
@@ -85,7 +90,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 		}
-		p.sharedCache = o.cache
+		p.sharedCache, p.disk = o.cache, o.disk
 		if o.shard != 0 {
 			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleStoreDir), int64(o.held)
 			p.compactions = o.compactions

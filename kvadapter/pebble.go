@@ -166,7 +166,7 @@ func setAside(o pebbleOptions) (to string, err error) {
 func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 	s := &pebbleStore{
 		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve, sharedCache: o.sharedCache,
-		diskSpace: diskspace.New(func(error) {}, diskspace.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
+		diskSpace: o.disk.WithReserve(diskspace.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
 		closing:   make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
 	s.blocks.FS = vfs.OnDiskFull(o.fs, s.awaitFreeSpace)

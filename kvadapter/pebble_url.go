@@ -35,6 +35,7 @@ type pebbleURL struct {
 	shares         int64            // number of stores that share memory and size; 0 means 1
 	compactions    *compactionSlots // of those stores; nil for a single one
 	sharedCache    *pebble.Cache    // nil gives the store a cache of its own
+	disk           *diskspace.Watch // may be nil
 }
 
 // cacheSize returns the bytes of the cache of all stores.

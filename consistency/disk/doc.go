@@ -15,6 +15,7 @@
 //	supersede.go the directory of a controller with several shards
 //	record.go    the format of records in all files
 //	files*.go    the lock, and all changes of the directory
+//	mutex.go     the mutex that is held during writes
 //	disktest/    crashes and damage, for the tests of this package and of the engines
 //
 // A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the engine begins

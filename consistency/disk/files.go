@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/diskspace"
 )
 
 // Sync is the durability of a log.
@@ -61,6 +63,8 @@ type Options struct {
 	BootID string
 	// SegmentBytes is the size at which a segment is rolled; 0 is 64 MiB.
 	SegmentBytes int64
+	// Disk watches the writes; it may be nil.
+	Disk *diskspace.Watch
 	// Hook is for tests: it is called before each change, and an error prevents the change.
 	Hook func(op, name string) error
 }
@@ -242,6 +246,9 @@ func (f *files) create(name string) (*os.File, error) {
 // write writes b, in one system call if possible.
 func (f *files) write(file *os.File, b []byte) error {
 	if err := f.callHook("write", file.Name()); err != nil {
+		return err
+	}
+	if err := f.Disk.SimulateWrite(); err != nil {
 		return err
 	}
 	_, err := file.Write(b)

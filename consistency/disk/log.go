@@ -7,7 +7,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune/internal/budget"
@@ -30,11 +29,11 @@ type Log struct {
 	closing    atomic.Bool   // aborts a SaveState in progress
 
 	// stateMu serializes long operations. It guards hasState, and is locked before mu.
-	stateMu  sync.Mutex
+	stateMu  Mutex
 	hasState bool // a state exists; saved is its number
 
 	// mu guards the fields below. It is held while a record is written, and so orders the records.
-	mu       sync.Mutex
+	mu       Mutex
 	manifest Manifest
 	known    bool      // the log has an identity, which is in manifest
 	shut     bool      // Close or Forget was called

@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -72,6 +73,8 @@ type Options struct {
 	Sync    disk.Sync
 	// Full returns an error if the disks are full; it may be nil.
 	Full func() error
+	// Disk watches the writes to DataDir; it may be nil.
+	Disk *diskspace.Watch
 	// Timeout is the error of an op that waited for a backend until its deadline.
 	Timeout error
 	// Trace starts a trace of forwarded ops as part of a peer's span, or returns nil. If Trace is nil, forwarded ops

@@ -211,7 +211,7 @@ func (e *Engine) openJournal() (known bool, err error) {
 		if e.o.DataDir == "" {
 			return false, nil
 		}
-		e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Log: e.log})
+		e.journal, err = journal.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Disk: e.o.Disk, Log: e.log})
 		if err != nil {
 			return false, err
 		}

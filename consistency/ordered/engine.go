@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -49,6 +50,8 @@ type Options struct {
 	Sync    disk.Sync
 	// Full returns an error if the disks are full. It may be nil.
 	Full func() error
+	// Disk watches the writes to DataDir; it may be nil.
+	Disk *diskspace.Watch
 	// OpenCluster opens the Port for a member with this Raft id.
 	OpenCluster func(id uint64) (*cluster.Port, error)
 	// Shard describes the engine's shard if the cluster has several. Otherwise it is nil.

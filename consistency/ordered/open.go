@@ -156,7 +156,7 @@ func (e *Engine) wall() int64 { return e.cluster.WallClock().UnixMilli() }
 // openStore opens the log and sets the identity; known reports that it was on disk.
 func (e *Engine) openStore() (known bool, err error) {
 	for {
-		e.store, err = raftlog.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Log: e.log})
+		e.store, err = raftlog.Open(disk.Options{Dir: e.o.DataDir, Sync: e.o.Sync, SegmentBytes: e.o.LogSegment, Disk: e.o.Disk, Log: e.log})
 		if err != nil {
 			return false, err
 		}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/network"
 )
 
@@ -18,6 +19,8 @@ type Hooks struct {
 	Wrap func(consistency.Engine) consistency.Engine
 	// Net, if set, replaces the network for all listeners, and for the connections to peers and memcached servers.
 	Net network.Network
+	// Disk, if set, makes the disks hang or fill.
+	Disk diskspace.Simulation
 	// HoldTimeout is how long a cutover may hold commands; 0 is the default.
 	HoldTimeout time.Duration
 	// AfterStep is called after each step, counted from 0, that this controller executes as the coordinator of a

@@ -45,12 +45,19 @@ type Storage struct {
 }
 
 // NewStorage returns a storage whose backends are not open yet.
-func NewStorage(e *env.Env) *Storage { return &Storage{env: e, sweepTurns: replica.NewSweepTurns()} }
+func NewStorage(e *env.Env) *Storage {
+	st := &Storage{env: e, sweepTurns: replica.NewSweepTurns()}
+	if e.Config.StateDir() != "" {
+		st.DiskSpace = &diskspace.Watch{Simulation: e.Config.Hooks.Disk}
+	}
+	return st
+}
 
 // OpenBackends opens the backends of all keyspaces.
 func (st *Storage) OpenBackends(ctx context.Context) error {
 	st.Backends = make(map[string]*kvadapter.Shards)
 	options := []kvadapter.Option{kvadapter.Log(st.env.Log), kvadapter.Spill(&st.env.Budget.Spill), kvadapter.TLSFiles(st.env.Certificates.Files)}
+	options = append(options, kvadapter.Disk(st.DiskSpace))
 	if network := st.env.Config.Hooks.Net; network != nil {
 		options = append(options, kvadapter.Dial(func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }))
 	}
@@ -172,7 +179,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		o.LogSegment = disk.LogSegment()
 	}
 	if st.DiskSpace != nil {
-		o.Full = st.DiskSpace.Err
+		o.Full, o.Disk = st.DiskSpace.Err, st.DiskSpace
 	}
 	return o
 }
@@ -199,7 +206,7 @@ func (st *Storage) MonitorDisk() error {
 			dirs = append(dirs, diskspace.Reserved{Dir: pebbleDir, Reserve: reserve})
 		}
 	}
-	st.DiskSpace = diskspace.New(func(err error) {
+	st.DiskSpace.Start(func(err error) {
 		if err != nil {
 			st.env.Log.Error("writes are rejected until there is free disk space", zap.Error(err))
 		} else {

@@ -27,6 +27,8 @@ var ErrFull = failure.DiskFull
 
 // Watch monitors some directories; a nil Watch monitors none. Its methods may be called concurrently.
 type Watch struct {
+	Simulation Simulation // nil for real disks; set before the first use
+
 	dirs    []Reserved
 	report  func(err error) // only run calls it, after New
 	full    atomic.Pointer[error]
@@ -44,10 +46,26 @@ type Reserved struct {
 // New starts to monitor existing directories. report is called when Err becomes an error, and when
 // it is nil again. The caller closes the Watch.
 func New(report func(err error), dirs ...Reserved) *Watch {
-	w := &Watch{dirs: dirs, report: report, stop: make(chan struct{})}
+	w := new(Watch)
+	w.Start(report, dirs...)
+	return w
+}
+
+// Start is New for a zero Watch, which monitors nothing until then.
+func (w *Watch) Start(report func(err error), dirs ...Reserved) {
+	w.dirs, w.report, w.stop = dirs, report, make(chan struct{})
 	w.check()
 	w.running.Go(w.run)
-	return w
+}
+
+// WithReserve returns a new Watch for the free space of one directory on the disks of w. The caller closes it.
+func (w *Watch) WithReserve(dir Reserved) *Watch {
+	other := new(Watch)
+	if w != nil {
+		other.Simulation = w.Simulation
+	}
+	other.Start(func(error) {}, dir)
+	return other
 }
 
 // Err returns an [ErrFull] with the directory that has too little space, and what to do about
@@ -75,7 +93,7 @@ func (w *Watch) Disks() (all []Disk) {
 		return nil
 	}
 	for _, d := range w.dirs {
-		if free, total, err := usage(d.Dir); err == nil {
+		if free, total, err := w.usage(d.Dir); err == nil {
 			all = append(all, Disk{Dir: d.Dir, Free: free, Total: total, Reserve: d.Reserve})
 		}
 	}
@@ -90,7 +108,7 @@ func Free(dir string) (bytes uint64, known bool) {
 
 // Close stops the checks.
 func (w *Watch) Close() {
-	if w == nil {
+	if w == nil || w.stop == nil {
 		return
 	}
 	w.once.Do(func() { close(w.stop) })
@@ -114,7 +132,7 @@ func (w *Watch) run() {
 // fail if it is full.
 func (w *Watch) check() {
 	for _, d := range w.dirs {
-		free, _, err := usage(d.Dir)
+		free, _, err := w.usage(d.Dir)
 		if err != nil || free >= d.Reserve {
 			continue
 		}

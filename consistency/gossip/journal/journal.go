@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/attunekv/attune/consistency/disk"
@@ -24,7 +23,7 @@ var le = binary.LittleEndian
 // takes a callback must not be called from within a callback.
 type Journal struct {
 	*disk.Log
-	mu    sync.Mutex   // held while a bound is written
+	mu    disk.Mutex   // held while a bound is written
 	bound atomic.Int64 // unix milliseconds, as durable as the records
 }
 

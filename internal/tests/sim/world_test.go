@@ -77,6 +77,7 @@ type machine struct {
 	name    string
 	ip      netip.Addr
 	dir     string // its data-dir, which is another copy after each kill
+	disk    disk
 	starts  int
 	process *process // nil while none runs
 
@@ -264,6 +265,7 @@ func (w *world) start(machines ...*machine) {
 				(*fn)(m, change, step)
 			}
 		}}
+		hooks.Disk = mount{&m.disk, &p.killed, ctx}
 		w.tasks.Go(func() {
 			defer close(p.exited)
 			p.err = p.serve(ctx, hooks, cfg)

@@ -1,0 +1,67 @@
+package sim
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune/internal/diskspace"
+)
+
+// disk is the condition of a machine's disk, which outlasts its controller. The zero value is healthy.
+type disk struct {
+	hangs atomic.Bool
+	free  atomic.Pointer[uint64] // nil: as much as the real disk has
+}
+
+// Amounts of free space for fillDisk.
+const (
+	belowReserve = diskspace.Reserve - 1 // the writes of clients are rejected
+	lastMiB      = 1 << 20               // pebble takes no values either
+	noSpace      = 0                     // every write to a log or a state fails
+)
+
+// hangDisk blocks the writes to the logs and states of a machine, as a frozen file system does.
+func (w *world) hangDisk(m *machine) {
+	w.journal.note("the disk of %v hangs", m)
+	m.disk.hangs.Store(true)
+}
+
+// fillDisk leaves some bytes free on the disk of a machine, whatever is written or removed.
+func (w *world) fillDisk(m *machine, free uint64) {
+	w.journal.note("the disk of %v has %d bytes left", m, free)
+	m.disk.free.Store(&free)
+}
+
+// mendDisk ends hangDisk and fillDisk.
+func (w *world) mendDisk(m *machine) {
+	w.journal.note("the disk of %v is healthy", m)
+	m.disk.hangs.Store(false)
+	m.disk.free.Store(nil)
+}
+
+// mount is a disk as one process sees it. A killed process must end, so its disk is healthy.
+type mount struct {
+	*disk
+	killed   *atomic.Bool
+	stopping context.Context
+}
+
+var _ diskspace.Simulation = mount{}
+
+func (d mount) Await() {
+	for stop := d.stopping.Done(); d.hangs.Load() && !d.killed.Load(); {
+		select {
+		case <-stop: // the clock may stand still until a killed process has ended
+			stop = nil
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+func (d mount) Free() (uint64, bool) {
+	if free := d.free.Load(); free != nil && !d.killed.Load() {
+		return *free, true
+	}
+	return 0, false
+}
