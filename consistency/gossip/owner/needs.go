@@ -1,6 +1,7 @@
 package owner
 
 import (
+	"slices"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -71,7 +72,7 @@ func (r *Router) await(w *wait, d time.Duration) bool {
 	w.ready = make(chan struct{})
 	r.mu.Lock()
 	r.waiting.Add(1) // before covered: see progress
-	r.waits[w] = struct{}{}
+	r.waits = append(r.waits, w)
 	came := r.covered(w)
 	r.mu.Unlock()
 	if !came {
@@ -90,10 +91,11 @@ func (r *Router) await(w *wait, d time.Duration) bool {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, ok := r.waits[w]; !ok {
+	i := slices.Index(r.waits, w)
+	if i < 0 {
 		return true
 	}
-	delete(r.waits, w)
+	r.waits = slices.Delete(r.waits, i, i+1)
 	r.waiting.Add(-1)
 	return came
 }
@@ -106,11 +108,12 @@ func (r *Router) progress() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for w := range r.waits {
-		if r.covered(w) {
-			delete(r.waits, w)
+	r.waits = slices.DeleteFunc(r.waits, func(w *wait) bool {
+		covered := r.covered(w)
+		if covered {
 			r.waiting.Add(-1)
 			close(w.ready)
 		}
-	}
+		return covered
+	})
 }

@@ -117,7 +117,7 @@ type Router struct {
 	queues map[uint64][]*hop      // the unsent hops for each owner, in order
 	sender forward.Sender[[]*hop] // tracks the frames in flight
 	ops    []attune.Op            // buffer of encode
-	waits  map[*wait]struct{}
+	waits  []*wait
 	// receiver detects duplicate frames.
 	receiver forward.Receiver
 	busy     map[uint64]int // frames of each member that are being executed
@@ -159,8 +159,8 @@ type hop struct {
 func New(o Options) *Router {
 	r := &Router{
 		Options: o, sender: forward.NewSender[[]*hop](o.Nonce), doubts: doubts{keys: make(map[attune.KeyHash]doubt)},
-		queues: make(map[uint64][]*hop), waits: make(map[*wait]struct{}),
-		busy: make(map[uint64]int), traced: make(map[uint64][]byte), receiver: forward.Receiver{Shares: o.Shares},
+		queues: make(map[uint64][]*hop),
+		busy:   make(map[uint64]int), traced: make(map[uint64][]byte), receiver: forward.Receiver{Shares: o.Shares},
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.work, r.abort = context.WithCancelCause(context.Background())
