@@ -114,6 +114,11 @@ func (e *Engine) Force() error {
 	})
 }
 
+// CommitChange is [group.Core.CommitChange].
+func (e *Engine) CommitChange() error {
+	return e.do(e.ctx, func(c *group.Core) error { return e.stopIfFailed(c.CommitChange()) })
+}
+
 // Rename gives the cluster of this controller another id. Peers with the old id are rejected.
 func (e *Engine) Rename(cluster [16]byte) error {
 	return e.do(e.ctx, func(*group.Core) error { return e.rename(cluster) })

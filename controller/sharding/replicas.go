@@ -149,14 +149,7 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 		rep.closing = true
 		mgr.loops.Go(func() { mgr.retire(rep) })
 	case rep.sh.Group == nil || rep.lost:
-	case mgr.survivor(rep, sh):
-		mgr.env.Log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Int("shard", rep.number),
-			zap.Uint64("id", rep.id()), zap.Uint64s("without", rep.otherVoters(rep.sh.Group.Status().Members)))
-		mgr.loops.Go(func() {
-			if err := rep.sh.Group.Force(); err != nil {
-				mgr.env.Log.Warn("a shard cannot continue alone yet; trying again", zap.Int("shard", rep.number), zap.Error(err))
-			}
-		})
+	case mgr.survive(rep, sh):
 	case rep.sh.Group.Status().Role != "leader":
 		// A replica that is stopping transfers its leadership first, and must not get it back before it has left.
 		rep.offered = time.Now().Add(-transferEvery / 2)
@@ -176,22 +169,39 @@ func (mgr *Manager) transferLeader(rep *localReplica, to string) {
 	}
 }
 
-// survivor reports whether rep may continue alone because it is the last replica of a group of two, whose other member
-// was replaced in the map. Both replicas acknowledged every write, and neither can commit anything without the other.
-// In larger groups either a quorum remains, or writes may be lost; there an operator names the survivor. A true result
-// is recorded in rep.forced, so that attempts are at least survivorAfter apart.
-func (mgr *Manager) survivor(rep *localReplica, sh *placement.Shard) bool {
+// changeCommitter is a [consistency.Group] that can end the state ChangingPair of its status.
+type changeCommitter interface{ CommitChange() error }
+
+// survive lets rep continue if it is the last replica of a group of two, whose other member was replaced in the map.
+// Both replicas acknowledged every write, and neither can commit anything without the other. In larger groups either a
+// quorum remains, or writes may be lost; there an operator names the survivor. It reports whether it has begun an
+// attempt. Attempts are at least survivorAfter apart.
+func (mgr *Manager) survive(rep *localReplica, sh *placement.Shard) bool {
 	st := rep.sh.Group.Status()
-	entitled := st.Paired || sh.Survivor == rep.assignment.Incarnation
-	if !entitled || st.Leaderless < survivorAfter || time.Since(rep.forced) < survivorAfter {
+	if st.Leaderless < survivorAfter || time.Since(rep.forced) < survivorAfter {
 		return false
 	}
-	for _, id := range rep.otherVoters(st.Members) {
-		if !replaced(sh, id) {
-			return false
-		}
+	others := rep.otherVoters(st.Members)
+	if slices.ContainsFunc(others, func(id uint64) bool { return !replaced(sh, id) }) {
+		return false
+	}
+	log, attempt := mgr.env.Log.With(zap.Int("shard", rep.number)), rep.sh.Group.Force
+	committer, commits := rep.sh.Group.(changeCommitter)
+	switch {
+	case st.Paired || sh.Survivor == rep.assignment.Incarnation:
+		log.Warn("the other replicas of a shard are lost: continuing with this one", zap.Uint64("id", rep.id()), zap.Uint64s("without", others))
+	case st.ChangingPair && commits:
+		log.Warn("the leader of a shard was lost during a change of members: completing the change")
+		attempt = committer.CommitChange
+	default:
+		return false
 	}
 	rep.forced = time.Now()
+	mgr.loops.Go(func() {
+		if err := attempt(); err != nil {
+			log.Warn("a shard cannot continue alone yet; trying again", zap.Error(err))
+		}
+	})
 	return true
 }
 

@@ -23,10 +23,15 @@ func (c *Core) MayForce() error {
 	return nil
 }
 
+// oneOfTwo reports whether this member is one of two voters, by the changes that it has applied.
+func (c *Core) oneOfTwo() bool {
+	return len(c.conf.GetVoters()) == 2 && c.conf.voter(c.cfg.ID) && !c.conf.joint()
+}
+
 // paired reports whether this member is certainly one of exactly two voters, whatever the other voter has committed.
 // Any change of the voters would have needed this member, and the local log has no unapplied change.
 func (c *Core) paired() bool {
-	if len(c.conf.GetVoters()) != 2 || !c.conf.voter(c.cfg.ID) || c.conf.joint() {
+	if !c.oneOfTwo() {
 		return false
 	}
 	if len(c.conf.GetLearners()) == 0 || c.lastIndex() == c.st.Applied {

@@ -133,6 +133,8 @@ func (c *Core) stepRaft() {
 		case pb.MsgSnap:
 			c.snapshotAnnounced(m)
 			continue
+		case pb.MsgPreVote:
+			c.notePromotion(m)
 		case pb.MsgVote:
 			c.noteRival(m)
 		case pb.MsgHeartbeat, pb.MsgHeartbeatResp:

@@ -28,6 +28,8 @@ type Status struct {
 	Leaderless time.Duration // how long no leader has been known; 0 if one is
 	// Paired means that there is no leader, and this member is certainly one of two voters.
 	Paired bool
+	// ChangingPair is Paired, except that the other voter has proposed a change of members, and may have committed it.
+	ChangingPair bool
 
 	Counts
 }
@@ -89,6 +91,7 @@ func (c *Core) Status() *Status {
 	}
 	if c.soft.Lead == raft.None {
 		st.Leaderless, st.Paired = c.now-c.since, c.paired()
+		st.ChangingPair = c.changeOfPair() != nil
 	}
 	progress := make(map[uint64]tracker.Progress)
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { progress[id] = pr })

@@ -1,0 +1,43 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// The leader of two replicas is killed while it promotes a third. The others have that change in their logs, and never
+// learn from it whether the change was committed.
+func TestSimLeaderOfTwoKilledWhileItPromotes(t *testing.T) {
+	for name, learnerAhead := range map[string]bool{"equal logs": false, "the learner is ahead": true} {
+		t.Run(name, func(t *testing.T) {
+			s := shape{controllers: 4, shards: 2, replicas: 2, keyspaces: "k: shards=1"}
+			everyLevel(t, orderedLevels, s, func(w *world) {
+				kept := w.fill(w.n(1), "k:", 20, "v")
+				p, err := w.placement(w.n(1))
+				w.must(err)
+				holders := w.holders(p.Shards[2])
+				leader, follower := holders[0], holders[1]
+				const filled = "all values received"
+				before := w.journal.count(filled)
+				w.tasks.Go(func() { _ = w.setKeyspace(w.n(1), "k:", "replicas=3") })
+				for w.journal.count(filled) == before {
+					time.Sleep(time.Millisecond)
+				}
+				w.cut(follower, leader)
+				time.Sleep(210 * time.Millisecond) // a tick of the learner, and one of the leader
+				if learnerAhead {
+					w.cut(leader, follower)
+					w.tasks.Go(func() { w.do(leader, history.Op{Kind: history.Set, Key: "k:late", Value: "v"}) })
+					time.Sleep(10 * time.Millisecond)
+				}
+				w.kill(leader)
+				w.heal()
+				time.Sleep(15 * time.Second)
+				w.fill(follower, "k:new", 1, "v")
+				w.must(w.have(kept, "v"))
+			})
+		})
+	}
+}
