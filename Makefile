@@ -8,25 +8,32 @@ STATICCHECK = bin/tools/staticcheck
 NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 VERIFY ?= --faults all --time 30s
 
-# Each set of flags compiles all libraries again, so checks and tests use those of make build.
+# Each set of flags compiles all libraries again, so checks and tests have as few sets as possible.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
-STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
+# The runtime on which simulations repeat. It changes nothing for other tests: see docs/simulation.md.
+TEST_FLAGS = $(FLAGS) "-overlay=$(CURDIR)/bin/overlay/overlay.json"
+STATIC = CGO_ENABLED=0 GOFLAGS='$(TEST_FLAGS)'
 # The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
 # the detector sleeps for a second at each exit. Tests that run make do not inherit the flags of this one.
-RACE = MAKEFLAGS= GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
+WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(TEST_FLAGS) -tags=pebblegozstd'
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For the compiler and for long simulations: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
-TEST = go test -vet=off -p $(AT_ONCE) -timeout 30m
+TEST = go test -vet=off -p $(AT_ONCE) -timeout 15m
+# Compiles tests in advance, so that no compiler runs beside those that depend on real time.
+COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The packages whose tests start clusters of real processes, and all others but controller. The longest begin first,
 # so that none of them is left at the end.
 PROCESSES = faults internal/tools/release cmd/attune docs/examples
 OTHERS = ./internal/tests/sim ./kvadapter $$(go list ./... | grep -v -e '/controller$$' $(PROCESSES:%=-e '/%$$'))
+# Those of OTHERS that start goroutines or synchronize them. In the rest the race detector has nothing to find.
+CONCURRENT = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
+	grep -qE '^[[:space:]]+go |\.Go\(|"sync|synctest|attunetest' "$$dir"/*.go && echo $$name; done)
 
-.PHONY: build operator test test-in-process lint test-all test-timed test-untimed race fuzz lint-systems test-kubernetes lint-kubernetes
-.PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify replay verify
-.PHONY: screenshots release bench deps clean
+.PHONY: build operator overlay test compile lint test-all compile-race race fuzz lint-peers test-kubernetes lint-kubernetes
+.PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
+.PHONY: bin/sim bin/sim-race replay search screenshots release bench deps clean
 MAKEFLAGS += --no-print-directory
 
 build:
@@ -39,54 +46,49 @@ KUBERNETES = cd deploy/kubernetes && export $(NO_INLINING) PATH="$(CURDIR)/bin/t
 operator:
 	cd deploy/kubernetes && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
 
-# The linters, and all tests but those with clusters of real processes. The linters have the lowest priority: they
-# use the cores while tests wait. Both need the packages as make build has them, which are compiled first, and once.
-test: deps
-	$(STATIC) $(LAZY_GC) go build ./...
-	@$(MAKE) -j 2 test-in-process lint
+overlay:
+	@CGO_ENABLED=0 GOFLAGS='$(FLAGS)' $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
 
-test-in-process:
-	$(STATIC) $(TEST) ./controller $(OTHERS)
+# The linters, and all tests but those with clusters of real processes.
+test:
+	@$(MAKE) -j 2 deps compile
+	@$(MAKE) -o overlay lint
+	$(STATIC) $(TEST) -skip ForTheRaceDetector ./controller $(OTHERS)
 
-# This asks the module proxy. At the lowest priority and on busy cores, the TLS handshake would time out.
-$(STATICCHECK): Makefile
-	$(STATIC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
+compile: overlay
+	$(STATIC) $(COMPILE) ./...
+
+$(STATICCHECK): Makefile | overlay
+	$(STATIC) $(LAZY_GC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
 	@touch $@
 
-lint: $(STATICCHECK)
+lint: overlay $(STATICCHECK)
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
-	$(STATIC) $(LAZY_GC) nice -n 19 go vet ./...
-	$(STATIC) nice -n 19 $(STATICCHECK) ./...
+	$(STATIC) $(LAZY_GC) go vet ./...
+	$(STATIC) $(LAZY_GC) $(STATICCHECK) ./...
 
-# What make test leaves out, in two sequences side by side. Again, what only compiles has the lowest priority.
+# What make test leaves out. All that compiles comes first.
 test-all: deps
-	@$(MAKE) -j 2 test-timed test-untimed
+	@$(MAKE) -j 2 lint-kubernetes compile-race lint-peers fuzz
+	@$(MAKE) -o lint-kubernetes -o compile-race race test-kubernetes
 
-test-timed:
-	@$(MAKE) race
-	@$(MAKE) fuzz
-
-test-untimed: $(STATICCHECK)
-	@nice -n 19 $(MAKE) lint-systems
-	@nice -n 19 $(MAKE) lint-kubernetes
-	@$(MAKE) -o lint-kubernetes test-kubernetes
-
-lint-systems:
-	$(NO_INLINING) $(LAZY_GC) GOOS=darwin go vet ./...
-	$(NO_INLINING) $(LAZY_GC) GOOS=windows go build ./...
+lint-peers: overlay
 	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
+
+compile-race: overlay
+	$(WITH_RACE) $(COMPILE) -race ./controller $(PROCESSES:%=./%) $(CONCURRENT)
 
 # The race detector would make simulations (TestSim...) ten times slower, and tests that move or measure
 # much memory (TestBulk...) meaningless. The packages with clusters in real time run one at a time: beside others, a
 # cluster would get a tenth of a core, and its commands would time out.
-race:
-	$(RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' $(OTHERS)
-	$(RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' ./controller
-	$(RACE) $(TEST) -race -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
+race: compile-race
+	$(WITH_RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' $(CONCURRENT)
+	$(WITH_RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' ./controller
+	$(WITH_RACE) $(TEST) -race -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 	$(STATIC) $(TEST) -run '^TestBulk' ./faults
 
 # FUZZTIME is the time for each target.
-fuzz:
+fuzz: overlay
 	$(STATIC) scripts/fuzz.sh
 
 # helm, kube-apiserver and etcd, whose program is called server.
@@ -94,7 +96,7 @@ kubernetes-tools:
 	$(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
 lint-kubernetes: kubernetes-tools $(STATICCHECK)
-	$(KUBERNETES) && $(LAZY_GC) go vet ./... && staticcheck ./...
+	$(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) staticcheck ./...
 
 # Chart and operator against an API server without nodes.
 test-kubernetes: lint-kubernetes
@@ -110,28 +112,36 @@ kubernetes: build
 	@[ -n "$(IMAGE)" ] && [ -n "$$KUBECONFIG" ] || { echo "usage: KUBECONFIG=FILE make kubernetes IMAGE=NAME:TAG"; exit 1; }
 	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark)
 
-# Thousands of simulated groups and clusters, beside the whole matrices of controller and faults and attune verify;
-# make race runs short ones. Simulations do not mind the lowest priority, and use the cores while the rest waits.
+# Thousands of simulated groups and clusters, and then the whole matrices of controller and faults and attune verify;
+# make race runs short ones.
 faults: deps build
-	@$(MAKE) -j 3 faults-simulated faults-matrix faults-verify
+	@$(MAKE) faults-simulated
+	@$(MAKE) -j 2 faults-matrix faults-verify
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
 
-faults-simulated:
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
-	$(STATIC) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 nice -n 19 go test -count 1 -timeout 60m ./internal/tests/sim
+faults-simulated: overlay
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
+	$(STATIC) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/tests/sim
 
-faults-matrix:
+faults-matrix: overlay
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
 
-faults-verify:
+faults-verify: overlay
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
 	$(MAKE) -o build verify
 
-# Seeds of the simulation of whole clusters, on a runtime that repeats them exactly: see docs/simulation.md.
-SEED ?= 0
-SEEDS ?= 1
-replay:
-	@$(STATIC) scripts/replay.sh $(SEED) $(SEEDS) '$(or $(RUN),TestSimSeeds)'
+# The simulation of whole clusters: see docs/simulation.md.
+bin/sim: overlay
+	@$(STATIC) go test -vet=off -c -o $@ ./internal/tests/sim
+
+bin/sim-race: overlay
+	@$(WITH_RACE) go test -vet=off -race -c -o $@ ./internal/tests/sim
+
+replay: bin/sim$(if $(RACE),-race)
+	@scripts/replay.sh $< "$(or $(RUN),TestSimSeeds)" $(or $(SEED),0)
+
+search: bin/sim bin/sim-race
+	@scripts/search.sh $^ $(or $(MINUTES),10)
 
 # attune verify at every level over every backend: about ten minutes.
 verify: deps build

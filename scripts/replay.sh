@@ -1,18 +1,16 @@
 #!/usr/bin/env bash
-# Runs seeds of the simulation of whole clusters on a runtime that repeats them exactly: see docs/simulation.md.
-# usage: replay.sh FIRST COUNT TEST
+# Repeats a run of the simulation of whole clusters, with all logs: see docs/simulation.md.
+# usage: replay.sh PROGRAM TEST SEED
 set -euo pipefail
-cd "$(dirname "$0")/.."
-first=$1 count=$2 test=$3
+program=$1 test=$2 seed=$3
+log=$(dirname "$program")/replay.log
 
-go run ./internal/tests/sim/overlay bin/overlay
-go test -c -overlay bin/overlay/overlay.json -o bin/replay ./internal/tests/sim
-
-export ATTUNE_SIM_REPLAY=1 ATTUNE_SIM_LOG=1 ATTUNE_SIM_SEEDS=1 GOMAXPROCS=1 GOGC=off
-for ((seed = first; seed < first + count; seed++)); do
-	if ! ATTUNE_SIM_FIRST=$seed bin/replay -test.v -test.run "$test" >bin/replay.log 2>&1; then
-		echo "seed $seed fails: see bin/replay.log"
-		exit 1
-	fi
-	echo "seed $seed passes:$(grep -o ' digest .*' bin/replay.log | tr -d '\n'); see bin/replay.log"
-done
+# shellcheck disable=SC2016
+pattern="^$(sed 's/[][().+*?|^$]/\\&/g; s,/,$/^,g' <<<"$test")\$"
+outcome=passes
+ATTUNE_SIM_LOG=1 ATTUNE_SIM_FIRST=$seed ATTUNE_SIM_SEEDS=1 "$program" -test.v -test.run "$pattern" >"$log" 2>&1 || outcome=fails
+if grep -q 'no tests to run' "$log"; then
+	outcome="does not exist"
+fi
+echo "$test with seed $seed $outcome;$(grep -aoE ' digest [0-9a-f]{16}' "$log" | tr '\n' ';') see $log"
+[ "$outcome" = passes ]

@@ -36,7 +36,7 @@ var notRun = []struct{ command, why string }{
 	{"SHARE=15 ", "needs to create control groups"},
 	{"make test", "make test-all runs this test"},
 	{"go test ./internal/tests/sim", "part of make test"},
-	{"ATTUNE_SIM_FIRST=", "part of make test, with other seeds"},
+	{"make search", "runs for minutes"},
 	{"make replay ", "compiles the Go runtime and all libraries again"},
 	{"go test -v ./docs/examples", "part of make test-all"},
 	{"go run ./docs/examples/", "run by the test in docs/examples"},

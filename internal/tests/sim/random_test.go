@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -36,7 +35,7 @@ const (
 // shows it, and the number of seeds among which it is certain to occur.
 var milestones = []struct {
 	text  string
-	seeds uint64
+	seeds int
 }{
 	{"a shard has moved to this controller", quickSeeds},
 	{"resharded: clients use the new shards", 200},
@@ -59,30 +58,41 @@ var milestones = []struct {
 func TestSimSeeds(t *testing.T) {
 	first, seeds := setting(t, "ATTUNE_SIM_FIRST", 0), setting(t, "ATTUNE_SIM_SEEDS", quickSeeds)
 	var mu sync.Mutex
-	reached := make(map[string]int) // in how many runs
-	t.Cleanup(func() {
-		for _, m := range milestones {
-			if reached[m.text] == 0 && seeds >= m.seeds {
-				t.Errorf("no run has reached %q", m.text)
-			}
-		}
-		for _, text := range slices.Sorted(maps.Keys(reached)) {
-			t.Logf("%5d runs: %s", reached[text], text)
-		}
-	})
+	var outputs []string
+	t.Cleanup(func() { requireMilestones(t, outputs) })
 	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			simulate(t, shapeOf(seed), func(w *world) {
-				play(w)
-				mu.Lock()
-				defer mu.Unlock()
-				for _, m := range milestones {
-					if w.journal.count(m.text) > 0 || strings.Contains(w.journal.story(), m.text) {
-						reached[m.text]++
-					}
-				}
-			})
+			if isolated {
+				simulate(t, shapeOf(seed), play)
+				return
+			}
+			t.Parallel()
+			output := isolate(t)
+			mu.Lock()
+			defer mu.Unlock()
+			outputs = append(outputs, output)
 		})
+	}
+}
+
+// logMilestones tells the parent process which milestones this run has reached.
+func (w *world) logMilestones() {
+	for _, m := range milestones {
+		if w.journal.count(m.text) > 0 || strings.Contains(w.journal.story(), m.text) {
+			w.t.Log("reached:", m.text)
+		}
+	}
+}
+
+// requireMilestones takes the output of each run.
+func requireMilestones(t *testing.T, outputs []string) {
+	all := strings.Join(outputs, "")
+	for _, m := range milestones {
+		if runs := strings.Count(all, "reached: "+m.text); runs > 0 {
+			t.Logf("%5d runs: %s", runs, m.text)
+		} else if len(outputs) >= m.seeds {
+			t.Errorf("no run has reached %q", m.text)
+		}
 	}
 }
 
@@ -172,6 +182,7 @@ func play(w *world) {
 	if w.journal.count("all replicas of a shard are lost") > 0 {
 		w.t.Error("a shard was founded anew, although no fault has destroyed all of its copies")
 	}
+	w.logMilestones()
 }
 
 func (s *story) mayLose(e history.Event) bool {

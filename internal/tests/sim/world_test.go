@@ -108,21 +108,20 @@ func simulate(t *testing.T, s shape, test func(w *world)) {
 
 // simulateStart is simulate with machines on which nothing runs yet.
 func simulateStart(t *testing.T, s shape, test func(w *world)) {
-	if replays {
-		cryptotest.SetGlobalRandom(t, s.seed)
-	} else {
+	if !isolated {
 		t.Parallel()
+		isolate(t)
+		return
 	}
-	dir, clock := scratchDir(t), watchClock(t)
+	cryptotest.SetGlobalRandom(t, s.seed)
 	synctest.Test(t, func(t *testing.T) {
 		// A bubble begins in 2000, before the epoch of index entries.
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
 		for range s.seed % 4096 { // in a replay all runs begin with one state of the generator
 			rand.Uint64()
 		}
-		w := &world{shape: s, t: t, net: simnet.New(s.seed), rand: rand.New(rand.NewPCG(s.seed, 1)), journal: newJournal(t), dir: dir}
+		w := &world{shape: s, t: t, net: simnet.New(s.seed), rand: rand.New(rand.NewPCG(s.seed, 1)), journal: newJournal(t), dir: isolatedDir}
 		w.client = w.net.Client(netip.MustParseAddr("127.9.1.1"))
-		w.tasks.Go(func() { clock.run(t.Context()) })
 		t.Cleanup(w.end)
 		for range s.controllers {
 			w.addMachine()

@@ -35,7 +35,7 @@ func TestModule(t *testing.T) {
 		"GIT_CONFIG_COUNT=2", "GIT_CONFIG_KEY_0=url.file://" + tree + ".insteadOf", "GIT_CONFIG_VALUE_0=https://" + module,
 		"GIT_CONFIG_KEY_1=safe.directory", "GIT_CONFIG_VALUE_1=*", "GIT_ALLOW_PROTOCOL=file",
 		"GOPROXY=file://" + filepath.ToSlash(modules) + "/cache/download", "GONOPROXY=" + module, "GOSUMDB=off",
-		"GOMODCACHE=" + filepath.Join(dir, "modules"), "GOBIN=" + dir, "GOFLAGS=-modcacherw", "GOWORK=off", "CGO_ENABLED=0",
+		"GOMODCACHE=" + filepath.Join(dir, "modules"), "GOBIN=" + dir, "GOFLAGS=-modcacherw " + os.Getenv("GOFLAGS"), "GOWORK=off", "CGO_ENABLED=0",
 	}
 	// The flags are those of the Makefile, so that compiled libraries are in the cache.
 	command(dir, environ, "go", "install", "-trimpath", "-gcflags=all=-dwarf=false", module+"/cmd/attune@"+commit)
