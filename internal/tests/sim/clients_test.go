@@ -158,11 +158,14 @@ type load struct {
 	cancel    context.CancelFunc
 	working   sync.WaitGroup
 	hops      bool
+	size      int // of the values of registers
 
 	// rules relax the checkers at causal and eventual. Their times are those of now.
 	rules history.Rules
 	// stableOwners demands exact read-modify-write at these levels, too.
 	stableOwners bool
+	// amend, unless nil, changes each trial before it is judged.
+	amend func(*history.Trial)
 
 	agreedAfter time.Duration // how long finish has waited for the controllers to agree
 }
@@ -189,6 +192,9 @@ func (l *load) start(at []*machine, pause time.Duration, workloads []history.Wor
 		r := &history.Recorder{
 			Targets: w.targets(at), Clients: len(at), Stay: !l.hops, Hop: l.hops, Workload: workload,
 			Pause: pause, Timeout: clientTimeout, Seed: w.seed<<8 + uint64(i),
+		}
+		if workload.Name == history.Registers.Name {
+			r.Size = l.size
 		}
 		r.Begin()
 		l.recorders = append(l.recorders, r)
@@ -231,6 +237,9 @@ func (l *load) finish() (all history.History) {
 		if l.hops {
 			trial.Process = history.ByClient
 		}
+		if l.amend != nil {
+			l.amend(&trial)
+		}
 		for _, f := range trial.Judge() {
 			if f.Err != nil {
 				w.t.Errorf("%s (its clock began at %s) violates %s: %.3000v", r.Workload.Name, w.journal.stamp(r.Time(0)), f.Check, f.Err)
@@ -249,11 +258,14 @@ func withoutRejected(h history.History) history.History {
 	})
 }
 
+// outOfMemory is an error of the memcache protocol itself.
+const outOfMemory = "out of memory storing object"
+
 // onlyKnownErrors checks that every error of a controller in a history is in the catalogue.
 func (w *world) onlyKnownErrors(h history.History) {
 	for _, e := range failures(h) {
 		text, failed := strings.CutPrefix(e.Out.Value, "SERVER_ERROR ")
-		if failed && failure.Find(text) == nil {
+		if failed && failure.Find(text) == nil && text != outOfMemory {
 			w.t.Errorf("an error is not in the catalogue: %v", e)
 			return
 		}

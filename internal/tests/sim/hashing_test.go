@@ -209,12 +209,12 @@ func TestSimOtherClientHashingInTheSettings(t *testing.T) {
 func TestSimSeedsWithClientHashing(t *testing.T) {
 	first, seeds := setting(t, "ATTUNE_SIM_FIRST", 0), setting(t, "ATTUNE_SIM_SEEDS", 8)
 	for seed := first; seed < first+seeds; seed++ {
-		s, r := shapeOf(seed), rand.New(rand.NewPCG(seed, 3))
-		s.rehashes = true
+		s, r := planOf(seed), rand.New(rand.NewPCG(seed, 3))
+		s.rehashes, s.shards = true, max(s.shards, 1)
 		if r.IntN(4) > 0 {
 			s.hash = anyHash(r)
 		}
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { simulate(t, s, play) })
+		t.Run(fmt.Sprint(seed), s.run)
 	}
 }
 

@@ -76,9 +76,9 @@ func replayCommand(t *testing.T) string {
 var digestLine = regexp.MustCompile(`digest [0-9a-f]{16}`)
 
 // requireRepeats runs a test twice, once with all logs as make replay does, and requires the same digest.
-func requireRepeats(t *testing.T, s shape, test func(*world)) {
+func requireRepeats(t *testing.T, test func(*testing.T)) {
 	if isolated {
-		simulate(t, s, test)
+		test(t)
 		return
 	}
 	t.Parallel()

@@ -29,6 +29,7 @@ type journal struct {
 	messages map[string]int
 	authors  map[string]*machine // of the newest message with a text
 	alone    []survivor
+	expelled []string // names, since takeExpelled
 }
 
 // survivor has the fields of the message of a replica that continues alone.
@@ -114,7 +115,31 @@ func (j *journal) Write(line []byte) (int, error) {
 	if _, fields, found := bytes.Cut(line, []byte("continuing with this one")); found {
 		j.noteSurvivor(fields)
 	}
+	if bytes.Contains(line, []byte("expelled a controller")) {
+		j.noteExpelled(line[bytes.IndexByte(line, '{'):])
+	}
 	return j.out.Write(line)
+}
+
+func (j *journal) noteExpelled(fields []byte) {
+	var peer struct{ Name string }
+	if err := json.Unmarshal(fields, &peer); err != nil {
+		j.t.Errorf("%v: %s", err, fields)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if !slices.Contains(j.expelled, peer.Name) {
+		j.expelled = append(j.expelled, peer.Name)
+	}
+}
+
+// takeExpelled returns the names of the controllers that were expelled since the last call.
+func (j *journal) takeExpelled() []string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	names := j.expelled
+	j.expelled = nil
+	return names
 }
 
 // noteSurvivor fails the test if two replicas have each continued without the other: their shard has two groups then,

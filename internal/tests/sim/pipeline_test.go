@@ -49,15 +49,17 @@ func TestSimLongPipeline(t *testing.T) {
 	const delay = 25 * time.Millisecond
 	const slowestTrip = 2 * (delay * 3 / 2)
 	value := strings.Repeat("v", 1000)
-	var sets, gets, items, separateItems string
 	all := keys("key", 1000)
-	for _, key := range all {
-		item := fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\n", key, len(value), value)
-		sets += fmt.Sprintf("set %s 0 0 100\r\n%s\r\n", key, value[:100])
-		gets += "get " + key + "\r\n"
-		items += item
-		separateItems += item + "END\r\n"
+	forAll := func(format string) string {
+		var text strings.Builder
+		for _, key := range all {
+			fmt.Fprintf(&text, format, key)
+		}
+		return text.String()
 	}
+	item := "VALUE %s 0 1000\r\n" + value + "\r\n"
+	sets, gets := forAll("set %s 0 0 100\r\n"+value[:100]+"\r\n"), forAll("get %s\r\n")
+	items, separateItems := forAll(item), forAll(item+"END\r\n")
 	stored := strings.Repeat("STORED\r\n", len(all))
 	for name, s := range map[string]shape{"one shard": {controllers: 3}, "shards": {controllers: 5, shards: 5, replicas: 3}} {
 		t.Run(name, func(t *testing.T) {

@@ -1,16 +1,14 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
-	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
@@ -53,6 +51,9 @@ var milestones = []struct {
 	{"fetched values that the backend lacked", quickSeeds},
 	{"locks are exclusive", 200},
 	{"aimed at a step", 200},
+	{"has evicted items", quickSeeds},
+	{"a full cache has refused writes", 200},
+	{"flush_all is done", quickSeeds},
 }
 
 func TestSimSeeds(t *testing.T) {
@@ -63,7 +64,7 @@ func TestSimSeeds(t *testing.T) {
 	for seed := first; seed < first+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			if isolated {
-				simulate(t, shapeOf(seed), play)
+				planOf(seed).run(t)
 				return
 			}
 			t.Parallel()
@@ -99,53 +100,36 @@ func requireMilestones(t *testing.T, outputs []string) {
 // Tests whose names begin with TestSim run without the race detector, which makes them ten times slower.
 func TestSeedsForTheRaceDetector(t *testing.T) {
 	for seed := range uint64(4) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { simulate(t, shapeOf(seed), play) })
+		t.Run(fmt.Sprint(seed), planOf(seed).run)
 	}
-}
-
-func shapeOf(seed uint64) shape {
-	r := rand.New(rand.NewPCG(seed, 2))
-	s := shape{seed: seed, level: allLevels[seed%4], durable: seed/4%2 == 1, controllers: 3 + r.IntN(3), replaceAfter: shortReplace}
-	s.shards = []int{1, 2, 4, 4}[r.IntN(4)]
-	s.replicas = []int{1, 2, 2, 3, 3, 3}[r.IntN(6)]
-	if r.IntN(5) == 0 {
-		s.replaceAfter = 0
-	}
-	if s.gossips() && r.IntN(8) == 0 {
-		s.tombstoneMaxAge = time.Minute // the least
-	}
-	if r.IntN(5) == 0 || os.Getenv("ATTUNE_SIM_SERVERS") != "" {
-		hotCache := r.Int64N(2) << 20
-		s.serversEach, s.tune = 1+r.IntN(2), func(c *controller.Config) { c.HotCache = hotCache }
-	}
-	return s
 }
 
 // story is the state of a random run.
 type story struct {
 	*world
+	plan  plan
 	load  *load
 	delay time.Duration // of the healthy network
 
 	divided     bool // it has several shards, or a resharding was begun
 	leastCopies int  // of a shard, since the cluster was last healthy
 	operating   sync.WaitGroup
+	flood       *flood // nil before it has begun
+	flooding    sync.WaitGroup
+	past        []window // the episodes
+	risks       []risk
 
 	// The episode in progress.
-	began      int64 // by the clock of the load
-	disturbed  bool  // the network is, or a controller is down
-	memoryLost bool  // a controller without data-dir has ended without a handover
-	risks      []window
+	began      int64               // by the clock of the load
+	disturbed  bool                // the network is, or a controller is down
+	memoryLost bool                // a controller has ended, and without data-dir no other may
+	crashed    bool                // a controller without data-dir has ended without a handover
+	apart      map[[2]string]int64 // since when two controllers cannot reach each other
 }
 
-// window is a time in which writes at causal and eventual may be lost by the rules of the level.
-type window struct {
-	from, to  int64
-	onlyReads bool // may have seen writes that were not on disk yet
-}
-
-func play(w *world) {
-	s := &story{world: w, delay: simnet.LocalDelay, divided: w.shards > 1 || w.hash != "", leastCopies: w.replicas}
+func (p plan) play(w *world) {
+	w.journal.note("pebble %v, hot-cache %d, policy %v, values of %d and %d bytes, capacity %d", p.pebble, p.hotCache, p.policy, p.valueSize, p.floodSize, p.capacity)
+	s := &story{world: w, plan: p, delay: simnet.LocalDelay, divided: w.shards > 1 || w.hash != "", leastCopies: w.replicas}
 	if w.rand.IntN(3) == 0 {
 		s.delay = w.between(time.Millisecond, 10*time.Millisecond)
 	}
@@ -157,20 +141,29 @@ func play(w *world) {
 		}
 	}
 	workloads = append(workloads, history.UniqueSets)
+	if w.rand.IntN(3) == 0 {
+		workloads = append(workloads, history.Expiring)
+	}
 	for i := range workloads {
 		workloads[i].Prefix = []string{"k:", "o:"}[w.rand.IntN(2)]
 	}
-	s.load = w.startLoad(w.machines, 200*time.Millisecond, workloads...)
-	for range episodes {
+	s.load = (&load{w: w, size: p.valueSize, amend: s.amend}).start(w.machines, 200*time.Millisecond, workloads)
+	flooded := w.rand.IntN(episodes)
+	for i := range episodes {
 		time.Sleep(w.between(0, time.Second))
-		s.episode()
+		s.episode(p.floodSize > 0 && i == flooded)
 		if s.serversEach > 0 {
 			s.serverFault()
 		}
 	}
-	time.Sleep(time.Second)
-	s.load.rules = history.Rules{MayLose: s.mayLose, Lossy: w.journal.count("expelled a controller") > 0}
-	s.load.finish()
+	time.Sleep((history.ExpiringTTL + 2) * time.Second)
+	seen := s.load.finish()
+	if s.flood != nil {
+		s.checkFlood()
+	}
+	if w.rand.IntN(5) == 0 {
+		s.flushAll(seen.Keys())
+	}
 	if s.load.agreedAfter > agreeWithin {
 		w.t.Errorf("the controllers of a healthy cluster agree only after %v", s.load.agreedAfter)
 	}
@@ -185,18 +178,24 @@ func play(w *world) {
 	w.logMilestones()
 }
 
-func (s *story) mayLose(e history.Event) bool {
-	return slices.ContainsFunc(s.risks, func(r window) bool {
-		return e.Return >= r.from && e.Call <= r.to && (!r.onlyReads || e.Op.Kind == history.Get)
-	})
+// flushAll requires that no item returns after flush_all, whatever happens in one more episode.
+func (s *story) flushAll(keys []string) {
+	s.flush("flush_all")
+	s.awaitReplication()
+	s.episode(false)
+	s.must(s.have(keys, ""))
 }
 
-func (s *story) episode() {
-	s.began, s.disturbed, s.memoryLost = s.load.now(), false, false
+func (s *story) episode(floods bool) {
+	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, false
+	s.apart = make(map[[2]string]int64)
 	aim := s.operate()
 	for i := range 1 + s.rand.IntN(3) {
-		s.fault(aim)
+		struck := s.fault(aim)
 		aim = nil
+		if floods && i == 0 {
+			s.beginFlood(cmp.Or(oneOf(s.rand, struck, struck, nil), s.any(), s.n(1)))
+		}
 		lasts := s.between(200*time.Millisecond, longFault)
 		if s.rand.IntN(2) == 0 {
 			lasts = s.between(100*time.Millisecond, 3*time.Second)
@@ -211,11 +210,9 @@ func (s *story) episode() {
 	}
 	s.heal()
 	s.net.SetQuality(s.delay, 0)
-	for _, m := range s.machines {
-		if m.process == nil {
-			time.Sleep(s.between(0, 500*time.Millisecond))
-			s.start(m)
-		}
+	s.startAll()
+	if floods {
+		s.endFlood()
 	}
 	s.operating.Wait()
 	s.awaitHealthy()
@@ -228,8 +225,17 @@ func (s *story) episode() {
 	if p, err := s.placement(s.n(1)); err == nil {
 		s.leastCopies = min(p.Replicas, len(s.machines))
 	}
-	if s.journal.count("expelled a controller") > 0 {
-		s.risks = append(s.risks, window{from: s.began - int64(history.ReplicationDelay), to: s.load.now()})
+	s.excuseEpisode()
+}
+
+// startAll starts the controllers that are down, in any order. Some come late, so that the first is alone for a while.
+func (s *story) startAll() {
+	longest := oneOf(s.rand, 500*time.Millisecond, 500*time.Millisecond, longFault)
+	for _, i := range s.rand.Perm(len(s.machines)) {
+		if m := s.machines[i]; m.process == nil {
+			time.Sleep(s.between(0, longest))
+			s.start(m)
+		}
 	}
 }
 
@@ -295,7 +301,7 @@ func (s *story) operate() (aim *machine) {
 		return nil
 	}
 	choice := s.rand.IntN(6)
-	if _, err := s.placement(at); err != nil && choice < 4 {
+	if _, err := s.placement(at); err != nil && choice < 4 && s.sharded() {
 		replicas := 2 + s.rand.IntN(2)
 		s.divided, s.leastCopies = true, min(s.leastCopies, replicas)
 		return s.change(config.Resharding, reshardSteps, func() { _ = s.reshard(at, 3, replicas) })
@@ -355,17 +361,21 @@ func (s *story) changeLevelOfLocks(at *machine) {
 	s.journal.note("locks are exclusive")
 }
 
-// fault begins a fault, at a controller unless that is nil. It lasts until the end of the episode.
-func (s *story) fault(m *machine) {
+// fault begins a fault, at a controller unless that is nil. It lasts until the end of the episode. It returns the controller
+// that it has struck, or nil if that does not run.
+func (s *story) fault(m *machine) *machine {
+	if down := s.except(s.running()...); len(down) > 0 && s.rand.IntN(3) == 0 {
+		s.start(oneOf(s.rand, down...)) // perhaps alone, or within a cut
+	}
 	if m == nil || m.process == nil || s.rand.IntN(3) == 0 {
 		m = s.any()
 	}
 	if m == nil {
-		return
+		return nil
 	}
 	others := s.except(m)
 	other := others[s.rand.IntN(len(others))]
-	switch s.rand.IntN(12) {
+	switch s.rand.IntN(14) {
 	case 0, 1:
 		if s.mayEnd() {
 			s.kill(m)
@@ -378,23 +388,42 @@ func (s *story) fault(m *machine) {
 			s.kill(s.running()...)
 		}
 	case 4, 5:
-		s.partition(m)
+		s.split(m)
 	case 6:
-		s.partition(m, other)
+		s.split(m, other)
 	case 7:
 		s.breakLink(m, other)
 	case 8:
 		s.cutOneWay(m)
+		s.separate(m, others...)
 	case 9:
 		s.freeze(m)
+		s.separate(m, others...)
 	case 10:
 		s.resetConnections(m)
 	case 11:
 		delay, loss := s.between(time.Millisecond, 50*time.Millisecond), s.rand.Float64()/10
 		s.journal.note("delay %v, loss %.2f", delay, loss)
 		s.net.SetQuality(delay, loss)
+	case 12, 13:
+		s.restartWithinACut(m)
 	}
 	s.disturbed = true
+	if m.process == nil {
+		s.separate(m, others...)
+		return nil
+	}
+	return m
+}
+
+func (s *story) restartWithinACut(m *machine) {
+	s.split(m)
+	time.Sleep(s.between(0, longFault/2))
+	if s.mayEnd() {
+		s.kill(m)
+		s.start(m)
+	}
+	time.Sleep(s.between(0, longFault))
 }
 
 func (s *story) cutOneWay(m *machine) {
@@ -412,14 +441,13 @@ func (s *story) cutOneWay(m *machine) {
 func (s *story) mayEnd() bool {
 	now := s.load.now()
 	if s.durable {
-		s.risks = append(s.risks, window{from: now - int64(history.ReplicationDelay), to: now, onlyReads: true})
+		s.risks = append(s.risks, risk{window: window{now - int64(history.ReplicationDelay), now}, onlyReads: true})
 		return true
 	}
 	if s.memoryLost || (s.divided && s.leastCopies < 2) {
 		return false
 	}
-	s.memoryLost = true
-	s.risks = append(s.risks, window{from: s.began - int64(history.ReplicationDelay), to: now + int64(patience)})
+	s.memoryLost, s.crashed = true, true
 	return true
 }
 

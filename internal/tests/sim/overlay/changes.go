@@ -76,4 +76,8 @@ var changes = []change{
 	after("synctest.go", "waitReasonSynctestRun, traceBlockSynctest, 0)\n", "if replays { replayCollect(gp) }\n"),
 	{"mgc.go", "if poolcleanup != nil {", "if poolcleanup != nil && !replayIdleGC {"},
 	after("mgcscavenge.go", "func (s *scavengerState) wake() {\n", "if replays { return }\n"),
+
+	// A run is short, and would spend a fifth of its time on page faults, and on waking the monitor of the scheduler.
+	before("mem_linux.go", "\t// Disable huge pages if the GODEBUG for it is set.\n", "if replays { sysHugePageOS(v, n) }\n"),
+	before("proc.go", "\t\tusleep(delay)\n", "if replays { delay = 100_000 }\n"),
 }

@@ -1,0 +1,113 @@
+package sim
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// This file has what the faults of a seed may cost by the rules of the level. The checkers object to any other loss.
+
+// window is a period, by the clock of the load.
+type window struct{ from, to int64 }
+
+func (w window) overlaps(from, to int64) bool { return to >= w.from && from <= w.to }
+
+// risk is a window in which writes at causal and eventual may be lost.
+type risk struct {
+	window
+	node      string // only commands that were sent to this controller; empty: all
+	onlyReads bool   // may have seen writes that were not on disk yet
+	dropped   bool   // a running controller drops the items, so that its clients can see them vanish
+}
+
+func (r risk) covers(e history.Event) bool {
+	here := r.node == "" || r.node == e.Node
+	return here && r.overlaps(e.Call, e.Return) && (!r.onlyReads || e.Op.Kind == history.Get)
+}
+
+func (s *story) mayLose(e history.Event) bool {
+	return s.gossips() && slices.ContainsFunc(s.risks, func(r risk) bool { return r.covers(e) })
+}
+
+// inEpisode reports whether a period has met a fault, or a change by the operator.
+func (s *story) inEpisode(from, to int64) bool {
+	return slices.ContainsFunc(s.past, func(w window) bool { return w.overlaps(from, to) })
+}
+
+// split is world.partition, and notes from when on the two sides execute no commands for each other.
+func (s *story) split(side ...*machine) {
+	s.partition(side...)
+	for _, a := range side {
+		s.separate(a, s.except(side...)...)
+	}
+}
+
+func (s *story) separate(a *machine, others ...*machine) {
+	for _, b := range others {
+		if _, already := s.apart[[2]string{a.name, b.name}]; !already {
+			s.apart[[2]string{a.name, b.name}], s.apart[[2]string{b.name, a.name}] = s.load.now(), s.load.now()
+		}
+	}
+}
+
+// excuseEpisode notes what the episode that has just ended may have lost. An expulsion costs the writes that the expelled
+// controller has executed: those of its clients, and those that peers have forwarded while they could reach it.
+func (s *story) excuseEpisode() {
+	episode := window{s.began - int64(history.ReplicationDelay), s.load.now()}
+	s.past = append(s.past, episode)
+	if s.crashed {
+		s.risks = append(s.risks, risk{window: episode})
+	}
+	for _, expelled := range s.journal.takeExpelled() {
+		for _, m := range s.machines {
+			r := risk{window: episode, node: m.name, dropped: true}
+			if since, apart := s.apart[[2]string{m.name, expelled}]; apart {
+				r.to = since
+			}
+			s.risks = append(s.risks, r)
+		}
+	}
+}
+
+// amend adds to a trial what its clients cannot know.
+func (s *story) amend(t *history.Trial) {
+	t.Rules = history.Rules{MayLose: s.mayLose, Lossy: s.plan.evicts()}
+	t.Expiry = history.ExpiryRules{Slack: history.ReplicationDelay, Excused: func(from, to int64) bool { return s.plan.evicts() || s.inEpisode(from, to) }}
+	switch {
+	case t.Workload.Name == history.Expiring.Name:
+	case s.gossips():
+		t.History = s.withDrops(t.History)
+	case s.plan.evicts():
+		withoutAbsence(t)
+	}
+}
+
+// withDrops adds a delete of unknown outcome for each item that an expelled controller may drop.
+func (s *story) withDrops(h history.History) history.History {
+	for i, e := range h {
+		if e.Op.Kind != history.Get && slices.ContainsFunc(s.risks, func(r risk) bool { return r.dropped && r.covers(e) }) {
+			drop := history.Op{Kind: history.Delete, Key: e.Op.Key}
+			h = append(h, history.Event{Client: 2<<20 + i, Session: 2<<20 + i, Node: e.Node, Op: drop, Call: e.Call, Return: history.Forever})
+		}
+	}
+	return h
+}
+
+// withoutAbsence removes all that says that a key had no item, which an eviction can explain. What remains must be
+// correct for a cache that does not evict.
+func withoutAbsence(t *history.Trial) {
+	t.History = slices.DeleteFunc(t.History, func(e history.Event) bool {
+		needsItem := e.Out.Status == history.NotStored && e.Op.Kind != history.Add
+		return e.Out.Status == history.Miss || e.Out.Status == history.NotFound || needsItem
+	})
+	for i, e := range t.History {
+		if e.Op.Kind == history.Add && e.Out.Status != history.NotStored {
+			t.History[i].Op.Kind = history.Set
+		}
+	}
+	for _, read := range t.Final.Nodes {
+		maps.DeleteFunc(read, func(_ string, out history.Outcome) bool { return out.Status == history.Miss })
+	}
+}

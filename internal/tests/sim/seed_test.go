@@ -1,0 +1,98 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/replica"
+)
+
+// plan is what a seed chooses before its cluster starts.
+type plan struct {
+	shape
+	pebble      bool
+	hotCache    int64
+	memoryLimit int64
+	policy      replica.Eviction
+	valueSize   int // of registers, in bytes
+	floodSize   int // of the values of a flood; 0: there is no flood
+	capacity    int // how many bytes of a flood fill a controller; 0: the flood fills none
+}
+
+func planOf(seed uint64) plan {
+	r := rand.New(rand.NewPCG(seed, 2))
+	p := plan{shape: shape{seed: seed, level: allLevels[seed%4], durable: seed/4%2 == 1, controllers: 3 + r.IntN(3), replaceAfter: shortReplace}}
+	p.shards = oneOf(r, 0, 0, 1, 1, 2, 2, 4, 4)
+	p.replicas = oneOf(r, 1, 2, 2, 3, 3, 3)
+	if r.IntN(5) == 0 {
+		p.replaceAfter = 0
+	}
+	if p.gossips() && r.IntN(8) == 0 {
+		p.tombstoneMaxAge = time.Minute // the least
+	}
+	p.serversEach = oneOf(r, 0, 0, 0, 0, 0, 1, 2)
+	p.pebble = p.durable && p.serversEach == 0 && r.IntN(2) == 0
+	p.hotCache = oneOf[int64](r, 0, 1<<20)
+	p.memoryLimit = 48 << 20
+	p.policy = oneOf(r, replica.Adaptive, replica.LRU, replica.None)
+	p.valueSize = oneOf(r, 0, 0, 0, 300, 3000, 40_000)
+	p.floodSize = oneOf(r, 0, 0, 4000, 20_000, 50_000, 200_000)
+	if p.floodSize > 0 && r.IntN(2) == 0 {
+		p.chooseLimit(r)
+	}
+	return p
+}
+
+func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
+
+// chooseLimit makes the cache so small that a flood fills it.
+func (p *plan) chooseLimit(r *rand.Rand) {
+	switch {
+	case p.pebble && p.controllers > 3: // its least size takes too long to fill
+	case p.pebble:
+		p.capacity = 39 << 20
+	case p.shards > 1 && r.IntN(2) == 0:
+		p.keyspaces, p.capacity = floodPrefix+" shards=2 memory=10%", 5<<20
+		p.server.Memory = 64 << 20 / int64(max(p.serversEach, 1))
+	case p.serversEach > 0:
+		p.server.Memory, p.capacity = 8<<20/int64(p.serversEach), 6<<20
+	default:
+		p.memoryLimit, p.capacity = 8<<20, 8<<20
+	}
+}
+
+// evicts reports whether a flood may displace the items of the other clients.
+func (p plan) evicts() bool { return p.capacity > 0 && p.policy != replica.None && p.keyspaces == "" }
+
+func (p plan) configure(c *controller.Config) {
+	c.MemoryLimit, c.HotCache, c.Eviction = p.memoryLimit, p.hotCache, p.policy
+	if p.pebble {
+		c.Backend = "pebble://" + c.DataDir + "/pebble"
+	}
+	if p.pebble && p.capacity > 0 {
+		c.Backend += "?size=64MiB"
+	}
+}
+
+func (p plan) run(t *testing.T) {
+	p.tune = p.configure
+	simulate(t, p.shape, p.play)
+}
+
+// A run has the same digest twice: for each engine and backend, the first seed with shards, a flood and data-dir.
+func TestSimRunsRepeat(t *testing.T) {
+	seen := make(map[string]bool)
+	for seed := uint64(0); len(seen) < 6; seed++ {
+		p := planOf(seed)
+		kind := fmt.Sprintf("gossip=%v,pebble=%v,servers=%v", p.gossips(), p.pebble, p.serversEach > 0)
+		rich := p.shards > 1 && p.floodSize > 0 && p.durable
+		cheap := p.controllers == 3 && p.capacity == 0
+		if rich && cheap && !seen[kind] {
+			seen[kind] = true
+			t.Run(kind, func(t *testing.T) { requireRepeats(t, p.run) })
+		}
+	}
+}
