@@ -90,7 +90,8 @@ func (n *Net) Reset(a, b netip.Addr) {
 	}
 }
 
-// Digest is a hash of all that was sent so far, and when. Two runs with the same digest were the same.
+// Digest is a hash of all that was sent so far, and when; of what clients receive, only when.
+// Two runs with the same digest were the same.
 func (n *Net) Digest() uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -141,7 +141,11 @@ func (s *stream) Write(b []byte) (int, error) {
 			s.waitLocked(s.writable, s.writeDeadline)
 		default:
 			data := bytes.Clone(b[sent:min(len(b), sent+window)])
-			n.recordLocked(data)
+			if s.peer.host.client {
+				n.recordLocked(nil) // statistics name the real process, and its use of the processor
+			} else {
+				n.recordLocked(data)
+			}
 			s.sendLocked(data)
 			sent += len(data)
 		}
