@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -235,33 +237,32 @@ func TestMemcachedHungDelaysNoOther(t *testing.T) {
 
 // Calls to a server that hangs all end, and only the first ones wait for the timeout.
 func TestMemcachedHung(t *testing.T) {
-	t.Parallel()
-	hung, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=200ms&max_idle=16")
-	eventuallyPut(t, b, "k", mrec(1, "v"))
-	hung.Pause()
-	before := mstat(t, b, "server_0_timeouts")
-	for _, err := range callHung(t, b, "k", "k")() {
-		mustFail(t, err, kvadapter.ErrUnavailable, addr)
-	}
-	// One per connection, and those that begin before the third has failed.
-	timeouts := mstat(t, b, "server_0_timeouts")
-	if n := timeouts - before; n > 16+1+3 {
-		t.Errorf("%d calls waited for the timeout", n)
-	}
-	for range 100 {
-		_, err := b.Get(t.Context(), mkey("k"), nil)
-		mustFail(t, err, kvadapter.ErrUnavailable, addr, "200ms")
-	}
-	if mstat(t, b, "server_0_timeouts") != timeouts || mstat(t, b, "server_0_down") != 1 {
-		t.Errorf("it does not count as down: %v", b.(kvadapter.Statter).Stats())
-	}
-	hung.Resume()
-	awaitUp(t, b, 0)
-	attunetest.Eventually(t, "it stores again", func() bool { // a put that timed out may still arrive
-		eventuallyPut(t, b, "k", mrec(3, "v"))
-		rec, err := b.Get(t.Context(), mkey("k"), nil)
-		return err == nil && rec.Stamp.Version == 3
+	simnet.Test(t, func(t *testing.T) {
+		hung := simcache.StartFor(t)
+		addr := hung.String()
+		b := openMemcached(t, addr, "?timeout=200ms&max_idle=16")
+		mustPut(t, b, "k", mrec(1, "v"))
+		hung.SetLag(time.Hour)
+		before := mstat(t, b, "server_0_timeouts")
+		for _, err := range callHung(t, b, "k", "k")() {
+			mustFail(t, err, kvadapter.ErrUnavailable, addr)
+		}
+		// One per connection, and those that begin before the third has failed.
+		timeouts := mstat(t, b, "server_0_timeouts")
+		if n := timeouts - before; n > 16+1+3 {
+			t.Errorf("%d calls waited for the timeout", n)
+		}
+		for range 100 {
+			_, err := b.Get(t.Context(), mkey("k"), nil)
+			mustFail(t, err, kvadapter.ErrUnavailable, addr, "200ms")
+		}
+		if mstat(t, b, "server_0_timeouts") != timeouts || mstat(t, b, "server_0_down") != 1 {
+			t.Errorf("it does not count as down: %v", b.(kvadapter.Statter).Stats())
+		}
+		hung.SetLag(0)
+		awaitUp(t, b, 0)
+		mustPut(t, b, "k", mrec(3, "v"))
+		mustGet(t, b, "k", mrec(3, "v"))
 	})
 }
 

@@ -12,11 +12,13 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// crowd takes all connections of a server but for free ones, until the test ends.
-func crowd(t *testing.T, addr string, free int) {
+// crowd takes all connections of a server but for free ones, until the test ends. It returns the line with which
+// the server rejects one more.
+func crowd(t *testing.T, addr string, free int) (rejection string) {
 	t.Helper()
 	var held []net.Conn
 	for {
@@ -29,6 +31,7 @@ func crowd(t *testing.T, addr string, free int) {
 		line, _ := bufio.NewReader(nc).ReadString('\n')
 		if !strings.HasPrefix(line, "VERSION") {
 			nc.Close()
+			rejection = line
 			break
 		}
 		held = append(held, nc)
@@ -40,6 +43,7 @@ func crowd(t *testing.T, addr string, free int) {
 			t.Cleanup(func() { nc.Close() })
 		}
 	}
+	return rejection
 }
 
 // TestMemcachedNearItsConnectionLimit has callers that want far more connections than a
@@ -90,27 +94,24 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 // TestMemcachedWithoutAnyConnection keeps a server at its connection limit: the error reports that,
 // and the server does not count as down.
 func TestMemcachedWithoutAnyConnection(t *testing.T) {
-	t.Parallel()
-	server := attunetest.StartMemcached(t, "-c", "40")
-	crowd(t, server.Addr, 0)
-	var b kvadapter.Backend
-	// On a busy machine a call may time out before the server rejects it. Then all begins again.
-	attunetest.Eventually(t, "the server rejects 15 calls in a row", func() bool {
-		b = openMemcached(t, server.Addr, "?timeout=50ms")
+	rejection := crowd(t, attunetest.StartMemcached(t, "-c", "40").Addr, 0)
+	simnet.Test(t, func(t *testing.T) {
+		l := simnet.Listen(t)
+		serveEach(t, l, func(nc net.Conn) {
+			io.WriteString(nc, rejection)
+			io.Copy(io.Discard, nc)
+		})
+		b := openMemcached(t, l.Addr().String(), "")
 		for range 5 {
 			_, get := b.Get(t.Context(), mkey("k"), nil)
 			_, items := b.(kvadapter.Counter).Items(t.Context())
 			for _, err := range []error{get, items, b.Put(t.Context(), mkey("k"), mrec(1, "v"))} {
-				if strings.Contains(fmt.Sprint(err), "within 50ms") {
-					return false
-				}
 				mustFail(t, err, kvadapter.ErrUnavailable, "too many connections", "-c")
 			}
 		}
-		return true
+		if n := mstat(t, b, "server_0_down"); n != 0 {
+			t.Error("it counts as down")
+		}
+		mustFail(t, b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
 	})
-	if n := mstat(t, b, "server_0_down"); n != 0 {
-		t.Error("it counts as down")
-	}
-	mustFail(t, b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
@@ -23,7 +24,11 @@ import (
 // openMemcached opens the backend of servers. It is closed with the test.
 func openMemcached(t testing.TB, servers, query string) kvadapter.Backend {
 	t.Helper()
-	b, err := kvadapter.Open("memcached://" + servers + query)
+	var options []kvadapter.Option
+	if simnet.Loopback(t) != nil {
+		options = append(options, kvadapter.Dial(simnet.Dialer(t)))
+	}
+	b, err := kvadapter.Open("memcached://"+servers+query, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
