@@ -1,7 +1,7 @@
 package main
 
 import (
-	"fmt"
+	"io"
 	"net"
 	"os/exec"
 	"slices"
@@ -128,20 +128,28 @@ func TestBeside(t *testing.T) {
 	}
 }
 
-// completions returns the completions of the last word. If some are expected and there are none, it
-// tries again: on a busy machine a controller may miss completeTimeout.
-func completions(t *testing.T, expected bool, words ...string) (all []string) {
+// completions returns the completions of the last word. If a controller is to answer, they are made in this process,
+// where completeTimeout is long enough for a busy machine.
+func completions(t *testing.T, answers bool, words ...string) []string {
 	t.Helper()
-	attunetest.Eventually(t, fmt.Sprintf("%q has completions", words), func() bool {
-		out, _, code := run(t, "", append([]string{cobra.ShellCompNoDescRequestCmd}, words...)...)
-		all = strings.Fields(out)
-		if code != 0 || len(all) == 0 {
-			t.Fatalf("%q: exit %d, %s", words, code, out)
+	args := append([]string{cobra.ShellCompNoDescRequestCmd}, words...)
+	var out strings.Builder
+	if answers {
+		root := newRootCommand()
+		root.SetArgs(args)
+		root.SetOut(&out)
+		root.SetErr(io.Discard)
+		if err := root.ExecuteContext(t.Context()); err != nil {
+			t.Fatalf("%q: %v", words, err)
 		}
-		all = all[:len(all)-1] // the last one is a directive for the shell
-		return len(all) > 0 || !expected
-	})
-	return all
+	} else if text, _, code := run(t, "", args...); code == 0 {
+		out.WriteString(text)
+	}
+	all := strings.Fields(out.String())
+	if len(all) == 0 {
+		t.Fatalf("%q has failed", words)
+	}
+	return all[:len(all)-1] // the last one is a directive for the shell
 }
 
 func TestCompletion(t *testing.T) {
@@ -171,7 +179,7 @@ func TestCompletion(t *testing.T) {
 		"ge": "get gets",
 	} {
 		words := strings.Split(strings.NewReplacer("{a}", cluster[0].admin, "{s}", cluster[0].addr).Replace(line), " ")
-		got := completions(t, want != "", words...)
+		got := completions(t, strings.Contains(line, "{"), words...)
 		if !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%s: %q, want %q", line, got, want)
 		}

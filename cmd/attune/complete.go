@@ -16,8 +16,8 @@ import (
 	"github.com/attunekv/attune/internal/tools/verify"
 )
 
-// completeTimeout limits the query for the members in a completion.
-const completeTimeout = 300 * time.Millisecond
+// completeTimeout limits the query for the members in a completion. Only tests change it.
+var completeTimeout = 300 * time.Millisecond
 
 // complete registers the possible values of flags and arguments for shell completion (attune completion).
 func complete(root *cobra.Command) {

@@ -58,6 +58,7 @@ func TestMain(m *testing.M) {
 			return 1
 		}
 		attunetest.SetParallel(3)
+		completeTimeout = patience
 		return m.Run()
 	}())
 }
