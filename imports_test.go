@@ -50,8 +50,8 @@ var allowed = map[string][]string{
 	"controller/env":          {"", "cluster", "controller/admin", "controller/admin/web", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica"},
 	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace"},
 	"controller/readrule":     {"consistency"},
-	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire"},
-	"controller/admin/web":    {"cluster"},
+	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network"},
+	"controller/admin/web":    {"cluster", "internal/network"},
 	"controller/enginetest":   {"", "consistency", "controller/config", "internal/tests/attunetest"}, // for tests only
 
 	"consistency/codec":         {"", "internal/budget", "internal/wire"},

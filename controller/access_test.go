@@ -10,12 +10,13 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // Those who cannot win a lease still see its state, by memcache and by HTTP.
 func TestReadersSeeLeases(t *testing.T) {
 	t.Parallel()
-	cfg := gatewayConfig()
+	cfg := gatewayConfig(t)
 	cfg.AuthFile = authFile(t, "http", "all:x", "reader:x read-only")
 	n := start(t, cfg)
 	all, reader, h := dial(t, n), dial(t, n), dialKeys(t, n)
@@ -38,7 +39,7 @@ func TestReadersSeeLeases(t *testing.T) {
 func TestLimitedUsersDoNotOperate(t *testing.T) {
 	t.Parallel()
 	const denied = "CLIENT_ERROR permission denied\r\n"
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.AuthFile = authFile(t, "all:x", "reader:x read-only", "shop:x prefix=shop:")
 	n := start(t, cfg)
 	all := dial(t, n)
@@ -57,21 +58,22 @@ func TestLimitedUsersDoNotOperate(t *testing.T) {
 }
 
 func TestReadOnlyKeyspaceBindsRealms(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Eventual)
-	cfg.AuthFile = authFile(t, "ann@corp:x", "bob:x", "cid:x")
-	cfg.Keyspaces = tableOf(t, "r: read-only=ann,bob@corp")
-	n := start(t, cfg)
-	for user, want := range map[string]string{"ann": "permission denied", "ann@corp": "permission denied", "bob": "permission denied", "cid": "NF"} {
-		c := dial(t, n)
-		c.ask(login(user, "x"), "STORED\r\n")
-		c.answers("md r:k", want)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Eventual)
+		cfg.AuthFile = authFile(t, "ann@corp:x", "bob:x", "cid:x")
+		cfg.Keyspaces = tableOf(t, "r: read-only=ann,bob@corp")
+		n := start(t, cfg)
+		for user, want := range map[string]string{"ann": "permission denied", "ann@corp": "permission denied", "bob": "permission denied", "cid": "NF"} {
+			c := dial(t, n)
+			c.ask(login(user, "x"), "STORED\r\n")
+			c.answers("md r:k", want)
+		}
+	})
 }
 
 func TestIfMatchOnWrites(t *testing.T) {
 	t.Parallel()
-	h := dialKeys(t, start(t, gatewayConfig()))
+	h := dialKeys(t, start(t, gatewayConfig(t)))
 	for _, method := range []string{"PUT", "DELETE"} {
 		for list, status := range map[string]int{
 			`"1", "V"`: 200, `"V","18446744073709551615", "abc"`: 200, `W/"1", , "V"`: 200, `V`: 200,
@@ -93,7 +95,7 @@ func TestAuditLogIsComplete(t *testing.T) {
 	t.Parallel()
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)
 	core, logs := observer.New(level)
-	cfg := gatewayConfig()
+	cfg := gatewayConfig(t)
 	cfg.Log, cfg.LogLevel, cfg.LogSample = zap.New(core), &level, config.LogSample{First: 1}
 	cfg.AuthFile, cfg.AdminTokenFile = authFile(t, "all:x", "reader:x read-only"), authFile(t, "token")
 	n := start(t, cfg)
@@ -146,7 +148,7 @@ func TestAdminWithoutTokenWarns(t *testing.T) {
 	t.Parallel()
 	for token, want := range map[string]int{"": 1, authFile(t, "token"): 0} {
 		core, logs := observer.New(zap.WarnLevel)
-		cfg := gatewayConfig()
+		cfg := gatewayConfig(t)
 		cfg.Log, cfg.AuthFile, cfg.AdminTokenFile = zap.New(core), authFile(t, "a:x"), token
 		start(t, cfg)
 		if got := logs.FilterMessageSnippet("set admin-token-file").Len(); got != want {

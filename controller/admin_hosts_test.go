@@ -7,7 +7,7 @@ import (
 
 func TestAdminHosts(t *testing.T) {
 	t.Parallel()
-	cfg := gatewayConfig()
+	cfg := gatewayConfig(t)
 	cfg.AdminHosts = []string{"cache.example.com"}
 	h := dialKeys(t, start(t, cfg))
 	for host, want := range map[string]int{"cache.example.com:9090": 404, "site.example.com": 403} {

@@ -14,7 +14,7 @@ import (
 func TestReadsFetchedAheadKeepTheirKeys(t *testing.T) {
 	t.Parallel()
 	m := attunetest.StartMemcached(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Backend = "memcached://" + m.Addr + patient
 	c := dial(t, start(t, cfg))
 	var ask, want strings.Builder

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -62,34 +63,35 @@ func mixedPipeline(seed uint64) (commands, replies string) {
 
 // Parts that stop early leave each command executed once, in the order of its key.
 func TestPartsThatStopEarly(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 6, 1 })
-	dial(t, nodes[0]).fillKeys(100) // all shards serve
-	budget := &nodes[0].env.Budget.Replies
-	run := func(seed uint64, others int64) {
-		t.Helper()
-		commands, replies := mixedPipeline(seed)
-		c := dial(t, nodes[0])
-		sent := make(chan struct{})
-		go func() {
-			defer close(sent)
-			io.WriteString(c, commands) // the read reports an error
-		}()
-		c.want(replies)
-		<-sent
-		attunetest.Eventually(t, "the memory is repaid", func() bool { return budget.Used() == others })
-	}
-	run(1, 0)
-	all := nodes[0].env.Budget.Replies.Limit()
-	budget.Add(all)
-	run(2, all)
-	budget.Add(-all)
-	var rejected atomic.Int64
-	rejectBounds(nodes[1], &rejected)
-	run(3, 0)
-	if rejected.Load() == 0 {
-		t.Error("no request was bounded")
-	}
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 6, 1 })
+		dial(t, nodes[0]).fillKeys(100) // all shards serve
+		budget := &nodes[0].env.Budget.Replies
+		run := func(seed uint64, others int64) {
+			t.Helper()
+			commands, replies := mixedPipeline(seed)
+			c := dial(t, nodes[0])
+			sent := make(chan struct{})
+			go func() {
+				defer close(sent)
+				io.WriteString(c, commands) // the read reports an error
+			}()
+			c.want(replies)
+			<-sent
+			attunetest.Eventually(t, "the memory is repaid", func() bool { return budget.Used() == others })
+		}
+		run(1, 0)
+		all := nodes[0].env.Budget.Replies.Limit()
+		budget.Add(all)
+		run(2, all)
+		budget.Add(-all)
+		var rejected atomic.Int64
+		rejectBounds(nodes[1], &rejected)
+		run(3, 0)
+		if rejected.Load() == 0 {
+			t.Error("no request was bounded")
+		}
+	})
 }
 
 // Beyond the budget, a client that does not read holds much less than a value.

@@ -13,11 +13,13 @@ import (
 
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // startBefore is a node before a memcached.
 func startBefore(t *testing.T, m *attunetest.Memcached) *Node {
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Backend = "memcached://" + m.Addr + patient
 	cfg.HotCache = 0 // it would answer for the server
 	return start(t, cfg)
@@ -96,73 +98,59 @@ func TestBackendKilledAndRestarted(t *testing.T) {
 }
 
 func TestBackendFrozen(t *testing.T) {
-	t.Parallel()
-	frozen, fine := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
-	cfg := testConfig()
-	cfg.Backend = "memcached://" + frozen.Addr + "," + fine.Addr + "?timeout=200ms"
-	cfg.OpTimeout, cfg.HotCache = 500*time.Millisecond, 0
-	n := start(t, cfg)
-	// On a busy machine a server that works may miss these timeouts, too: so commands are repeated.
-	set := func(c *client, key, value string) {
-		c.comesTo(fmt.Sprintf("ms %s %d\r\n%s", key, len(value), value), "HD")
-	}
-	get := func(c *client, key string) string {
-		if c.comesTo("mg "+key+" v", `(EN|VA \d+)`) == "EN" {
-			return ""
+	simnet.Test(t, func(t *testing.T) {
+		frozen, fine := simcache.StartFor(t), simcache.StartFor(t)
+		cfg := testConfig(t)
+		cfg.Backend = "memcached://" + frozen.String() + "," + fine.String()
+		cfg.HotCache = 0
+		n := start(t, cfg)
+		c, other := dial(t, n), dial(t, n)
+		var onFrozen, onFine []string
+		direct := dialAddr(t, fine.String())
+		for i := range 20 {
+			key := fmt.Sprint("key", i)
+			c.set(key, []byte("old"))
+			if direct.get(key) != nil {
+				onFine = append(onFine, key)
+			} else {
+				onFrozen = append(onFrozen, key)
+			}
 		}
-		return c.line()
-	}
-	c, other := dial(t, n), dial(t, n)
-	var onFrozen, onFine []string
-	direct := behind(t, fine)
-	for i := range 20 {
-		key := fmt.Sprint("key", i)
-		set(c, key, "old")
-		if direct.get(key) != nil {
-			onFine = append(onFine, key)
-		} else {
-			onFrozen = append(onFrozen, key)
+		if len(onFine) < 3 || len(onFrozen) < 3 {
+			t.Fatalf("keys are dealt unevenly: %v, %v", onFrozen, onFine)
 		}
-	}
-	if len(onFine) < 3 || len(onFrozen) < 3 {
-		t.Fatalf("keys are dealt unevenly: %v, %v", onFrozen, onFine)
-	}
 
-	frozen.Pause()
-	thawed := false
-	defer func() {
-		if !thawed {
-			frozen.Resume()
+		const freeze = 10 * time.Second
+		frozen.SetLag(freeze)
+		c.send("set " + onFrozen[0] + " 0 0 3\r\nnew\r\n") // waits; the others do not
+		other.works()
+		for _, key := range onFine {
+			if got := string(other.get(key)); got != "old" {
+				t.Errorf("%s on the other server: %q", key, got)
+			}
 		}
-	}()
-	c.send("set " + onFrozen[0] + " 0 0 3\r\nnew\r\n") // waits; the others do not
-	other.works()
-	for _, key := range onFine {
-		if got := get(other, key); got != "old" {
-			t.Errorf("%s on the other server: %q", key, got)
+		other.set(onFine[0], []byte("new"))
+		if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR ") {
+			t.Errorf("set on the frozen server: %q", got)
 		}
-	}
-	set(other, onFine[0], "new")
-	if got := c.line(); !strings.HasPrefix(got, "SERVER_ERROR ") {
-		t.Errorf("set on the frozen server: %q", got)
-	}
-	for _, key := range onFrozen[1:] { // also once it counts as hung
-		c.fails("get " + key + "\r\n")
-	}
-	c.fails("get " + onFine[0] + " " + onFrozen[1] + "\r\n")
-	other.works()
+		for _, key := range onFrozen[1:] { // also once it counts as hung
+			c.fails("get " + key + "\r\n")
+		}
+		c.fails("get " + onFine[0] + " " + onFrozen[1] + "\r\n")
+		other.works()
 
-	frozen.Resume()
-	thawed = true
-	set(c, onFrozen[1], "again")
-	// The set that timed out was refused; now that the server works off its
-	// queue, whatever it did there, the value from before must not come back.
-	if got := get(c, onFrozen[0]); got == "old" {
-		t.Error("the old value was read after a failed set")
-	}
-	if got := get(c, onFrozen[1]); got != "again" {
-		t.Errorf("after the thaw: %q", got)
-	}
+		frozen.SetLag(0)
+		time.Sleep(freeze)
+		c.set(onFrozen[1], []byte("again"))
+		// The set that timed out was refused; now that the server works off its
+		// queue, whatever it did there, the value from before must not come back.
+		if got := string(c.get(onFrozen[0])); got == "old" {
+			t.Error("the old value was read after a failed set")
+		}
+		if got := string(c.get(onFrozen[1])); got != "again" {
+			t.Errorf("after the thaw: %q", got)
+		}
+	})
 }
 
 func TestBackendForgetsAndLies(t *testing.T) {
@@ -206,7 +194,7 @@ func TestBackendServersAreShown(t *testing.T) {
 	t.Parallel()
 	m, other := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
 	core, logs := observer.New(zap.InfoLevel)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Backend = "memcached://" + m.Addr + patient
 	cfg.Admin, cfg.Log, cfg.HotCache = "127.0.0.1:0", zap.New(core), 0
 	n := start(t, cfg)
@@ -257,7 +245,7 @@ func TestBackendServersAreShown(t *testing.T) {
 	c.set("k", []byte("new"))
 	c.ask("get k\r\n", "VALUE k 0 3\r\nnew\r\nEND\r\n")
 	shows(`attune_backend_up{server="` + other.Addr + `"} 1`)
-	if err := start(t, testConfig()).Reconfigure(cfg); err == nil {
+	if err := start(t, testConfig(t)).Reconfigure(cfg); err == nil {
 		t.Error("a backend in the process was exchanged")
 	}
 }
@@ -326,7 +314,7 @@ func TestForeignItemsAreMentioned(t *testing.T) {
 	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	core, logs := observer.New(zap.WarnLevel)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Backend, cfg.Log = "memcached://"+m.Addr+patient, zap.New(core)
 	mentioned := func() int { return logs.FilterMessageSnippet("already hold items").Len() }
 	n := start(t, cfg)

@@ -15,7 +15,7 @@ import (
 func TestValkeyWithoutSpace(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t, "--maxmemory", "4mb", "--maxmemory-policy", "noeviction")
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Backend, cfg.HotCache = "valkey://"+server.Addr+patient, 0
 	cfg.Eviction = replica.None
 	c := dial(t, start(t, cfg))

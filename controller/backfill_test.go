@@ -5,37 +5,32 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bradfitz/gomemcache/memcache"
-
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // A controller that restarts gets its index without values. Its memcached has as many items as before, but old
 // versions of those that were overwritten meanwhile. They must be replaced before a client reads them: else each
 // restart would cost a copy.
 func TestRestartReplacesOutdatedRecords(t *testing.T) {
-	t.Parallel()
 	const items = 10 // too few for the other reasons of a backfill
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			var last Config
-			var server *attunetest.Memcached
+			var server *simcache.Server
 			nodes := startThree(t, level, func(_ int, cfg *Config) {
-				server = attunetest.StartMemcached(t)
-				cfg.Backend, cfg.MemoryLimit = "memcached://"+server.Addr+patient, 16<<20
+				server = simcache.StartFor(t)
+				cfg.Backend, cfg.MemoryLimit = "memcached://"+server.String(), 16<<20
 				last = *cfg
 			})
-			direct := memcache.New(server.Addr)
-			direct.Timeout = patience
-			defer direct.Close()
+			direct := dialAddr(t, server.String())
 			awaitRecords := func(value string) {
 				t.Helper()
 				for i := range items {
 					attunetest.Eventually(t, fmt.Sprintf("the memcached of n3 has the %s value of k%d", value, i), func() bool {
-						record, err := direct.Get(fmt.Sprint("k", i))
-						return err == nil && strings.Contains(string(record.Value), value)
+						return strings.Contains(string(direct.get(fmt.Sprint("k", i))), value)
 					})
 				}
 			}

@@ -40,10 +40,10 @@ func run(t *testing.T, program string, args ...string) string {
 // onEachBackend runs a test against a node with the embedded store and one in
 // front of a real memcached.
 func onEachBackend(t *testing.T, test func(t *testing.T, addr string)) {
-	t.Run("embedded", func(t *testing.T) { test(t, startNode(t, nil)) })
+	t.Run("embedded", func(t *testing.T) { test(t, startNode(t, nil).addr) })
 	t.Run("memcached", func(t *testing.T) {
-		backend := startMemcached(t)
-		test(t, startNode(t, func(c *controller.Config) { c.Backend = "memcached://" + backend + "?timeout=1m" }))
+		backend := startMemcached(t).addr
+		test(t, startNode(t, func(c *controller.Config) { c.Backend = "memcached://" + backend + "?timeout=1m" }).addr)
 	})
 }
 
@@ -177,7 +177,7 @@ func TestMemcapable(t *testing.T) {
 func TestLibmemcachedTools(t *testing.T) {
 	t.Parallel()
 	need(t, "memccp", "libmemcached-tools")
-	addr := startNode(t, nil)
+	addr := startNode(t, nil).addr
 	servers := "--servers=" + addr
 	file := filepath.Join(t.TempDir(), "file")
 	content := "first line\nsecond line\n"
@@ -240,8 +240,8 @@ func TestMemcachedTool(t *testing.T) {
 	if _, err := os.Stat(tool); err != nil {
 		t.Skip("no memcached-tool: install the package memcached")
 	}
-	addr := startNode(t, nil)
-	if _, err := talk(addr, [][]byte{[]byte("set a 0 0 1\r\nx\r\nset b 0 100 1\r\ny\r\n")}, 0); err != nil {
+	addr := startNode(t, nil).addr
+	if _, err := talk(endpoint{t, addr}, [][]byte{[]byte("set a 0 0 1\r\nx\r\nset b 0 100 1\r\ny\r\n")}, 0); err != nil {
 		t.Fatal(err)
 	}
 	for mode, want := range map[string][]string{

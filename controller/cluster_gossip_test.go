@@ -10,16 +10,15 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // gossipLevels are those whose controllers respond without a quorum.
 var gossipLevels = []consistency.Level{consistency.Causal, consistency.Eventual}
 
 func TestGossipClusterIsShown(t *testing.T) {
-	t.Parallel()
 	for _, level := range gossipLevels {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MaxSkew = time.Minute }) // tombstones stay for two minutes
 			c := dial(t, nodes[0])
 			c.ask("set a 0 0 1\r\nv\r\nset b 0 0 1\r\nv\r\ndelete a\r\n", "STORED\r\nSTORED\r\nDELETED\r\n")
@@ -126,26 +125,27 @@ func TestGossipClusterIsShown(t *testing.T) {
 
 // Clusters of two levels that find each other stay two.
 func TestLevelsAreNotMixed(t *testing.T) {
-	t.Parallel()
-	one := clusterConfig(t, consistency.Eventual)
-	n := start(t, one)
-	for _, level := range []consistency.Level{consistency.Causal, consistency.Sequential} {
-		cfg := clusterConfig(t, level)
-		cfg.Name, cfg.Join, cfg.Admin = "n2", one.Join, "127.0.0.1:0"
-		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-		other, err := Open(ctx, cfg)
-		cancel()
-		if err == nil {
-			other.Close(t.Context())
-			t.Fatalf("a %v controller entered an eventual cluster", level)
+	simnet.Test(t, func(t *testing.T) {
+		one := clusterConfig(t, consistency.Eventual)
+		n := start(t, one)
+		for _, level := range []consistency.Level{consistency.Causal, consistency.Sequential} {
+			cfg := clusterConfig(t, level)
+			cfg.Name, cfg.Join, cfg.Admin = "n2", one.Join, "127.0.0.1:0"
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			other, err := Open(ctx, cfg)
+			cancel()
+			if err == nil {
+				other.Close(t.Context())
+				t.Fatalf("a %v controller entered an eventual cluster", level)
+			}
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%v: %v", level, err)
+			}
 		}
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v: %v", level, err)
+		c := dial(t, n)
+		if stats := c.stats("attune"); stats["peers"] != "0" || stats["health"] != "ok" {
+			t.Errorf("%v", stats)
 		}
-	}
-	c := dial(t, n)
-	if stats := c.stats("attune"); stats["peers"] != "0" || stats["health"] != "ok" {
-		t.Errorf("%v", stats)
-	}
-	c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
+		c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
+	})
 }

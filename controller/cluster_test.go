@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // startThree opens a cluster of three.
@@ -21,14 +22,14 @@ func startThree(t *testing.T, level consistency.Level, change ...func(i int, cfg
 	t.Helper()
 	var join []string
 	for range 3 {
-		join = append(join, attunetest.FreeAddr(t))
+		join = append(join, simnet.FreeAddr(t))
 	}
 	nodes, log := make([]*Node, 3), logIfFailed(t)
 	var wait sync.WaitGroup
 	for i := range nodes {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Name = "n" + strconv.Itoa(i+1)
-		cfg.Level, cfg.Join, cfg.Gossip, cfg.Peer, cfg.Expect = level, join, join[i], attunetest.FreeAddr(t), 3
+		cfg.Level, cfg.Join, cfg.Gossip, cfg.Peer, cfg.Expect = level, join, join[i], simnet.FreeAddr(t), 3
 		cfg.Admin, cfg.Log = "127.0.0.1:0", log
 		for _, fn := range change {
 			fn(i, &cfg)
@@ -79,11 +80,9 @@ func closeAll(nodes ...*Node) {
 // A stopped controller counts as left, at every level, and raises no alert. A voter with a data
 // directory counts as failed instead: quorums need it.
 func TestStoppedControllerHasLeft(t *testing.T) {
-	t.Parallel()
 	for _, level := range levels(consistency.Linearizable, consistency.Eventual) {
 		for _, kept := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%v, its data kept %v", level, kept), func(t *testing.T) {
-				t.Parallel()
+			simnet.Run(t, fmt.Sprintf("%v, its data kept %v", level, kept), func(t *testing.T) {
 				nodes := startThree(t, level, func(_ int, cfg *Config) {
 					if kept {
 						cfg.DataDir = t.TempDir()
@@ -127,10 +126,8 @@ func TestStoppedControllerHasLeft(t *testing.T) {
 // Every verb, in every dialect that has it, said to one controller and looked at
 // from another.
 func TestVerbsAcrossTheCluster(t *testing.T) {
-	t.Parallel()
 	for _, level := range allLevels {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
 			for i := range nodes {
 				// A connection that begins after an answer sees what was answered, at
@@ -188,60 +185,61 @@ func TestVerbsAcrossTheCluster(t *testing.T) {
 }
 
 func TestClusterIsShown(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable)
-	c := dial(t, nodes[0])
-	c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
-	stats := make(map[string]string)
-	attunetest.Eventually(t, "all three are ready, one leads", func() bool {
-		c.send("stats attune\r\n")
-		clear(stats)
-		for {
-			line := c.line()
-			if line == "END" {
-				break
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable)
+		c := dial(t, nodes[0])
+		c.ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")
+		stats := make(map[string]string)
+		attunetest.Eventually(t, "all three are ready, one leads", func() bool {
+			c.send("stats attune\r\n")
+			clear(stats)
+			for {
+				line := c.line()
+				if line == "END" {
+					break
+				}
+				fields := strings.SplitN(line, " ", 3)
+				stats[fields[1]] = fields[2]
 			}
-			fields := strings.SplitN(line, " ", 3)
-			stats[fields[1]] = fields[2]
+			leaders := 0
+			for i := range nodes {
+				m := strings.Fields(stats[fmt.Sprint("member_n", i+1)])
+				if len(m) != 5 || m[0] != "ready" {
+					return false
+				}
+				if m[1] == "leader" {
+					leaders++
+				}
+			}
+			return leaders == 1 && stats["voters"] == "3"
+		})
+		if stats["level"] != "linearizable" || stats["health"] != "ok" || stats["refused_changes"] != "0" || stats["leader"] == "-" {
+			t.Errorf("%v", stats)
 		}
-		leaders := 0
-		for i := range nodes {
-			m := strings.Fields(stats[fmt.Sprint("member_n", i+1)])
-			if len(m) != 5 || m[0] != "ready" {
-				return false
+		leading := 0
+		for _, n := range nodes {
+			m := metrics(t, n)
+			if m["attune_raft_role"].GetMetric()[0].GetLabel()[0].GetValue() == "leader" {
+				leading++
+				if got := len(m["attune_raft_member_lag"].GetMetric()); got != 3 {
+					t.Errorf("the leader tells the lag of %d members", got)
+				}
 			}
-			if m[1] == "leader" {
-				leaders++
+			if got := sample(t, m, "attune_raft_voters").GetGauge().GetValue(); got != 3 {
+				t.Errorf("%v voters", got)
+			}
+			if got := sample(t, m, "attune_member_up", "n2").GetGauge().GetValue(); got != 1 {
+				t.Errorf("n2 up: %v", got)
+			}
+			if code, _ := httpGet(t, n, "/readyz"); code != 200 {
+				t.Errorf("/readyz: %d", code)
+			}
+			if code, body := httpDo(t, n, "POST", "/recover", ""); code != 400 || !strings.Contains(body, "force-new-cluster=yes") {
+				t.Errorf("/recover: %d %s", code, body)
 			}
 		}
-		return leaders == 1 && stats["voters"] == "3"
+		if leading != 1 {
+			t.Errorf("%d say that they lead", leading)
+		}
 	})
-	if stats["level"] != "linearizable" || stats["health"] != "ok" || stats["refused_changes"] != "0" || stats["leader"] == "-" {
-		t.Errorf("%v", stats)
-	}
-	leading := 0
-	for _, n := range nodes {
-		m := metrics(t, n)
-		if m["attune_raft_role"].GetMetric()[0].GetLabel()[0].GetValue() == "leader" {
-			leading++
-			if got := len(m["attune_raft_member_lag"].GetMetric()); got != 3 {
-				t.Errorf("the leader tells the lag of %d members", got)
-			}
-		}
-		if got := sample(t, m, "attune_raft_voters").GetGauge().GetValue(); got != 3 {
-			t.Errorf("%v voters", got)
-		}
-		if got := sample(t, m, "attune_member_up", "n2").GetGauge().GetValue(); got != 1 {
-			t.Errorf("n2 up: %v", got)
-		}
-		if code, _ := httpGet(t, n, "/readyz"); code != 200 {
-			t.Errorf("/readyz: %d", code)
-		}
-		if code, body := httpDo(t, n, "POST", "/recover", ""); code != 400 || !strings.Contains(body, "force-new-cluster=yes") {
-			t.Errorf("/recover: %d %s", code, body)
-		}
-	}
-	if leading != 1 {
-		t.Errorf("%d say that they lead", leading)
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // exported is the metrics of /metrics: of each its labels, and their values.
@@ -251,45 +252,46 @@ func readDashboard(t *testing.T) map[string]string {
 
 // What dashboard and alerts name is exported, at some level.
 func TestDeployNamesWhatIsExported(t *testing.T) {
-	t.Parallel()
-	all := make(exported)
-	dir := t.TempDir()
-	certificates, users := newPKI(t).names, authFile(t, "a:b")
-	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
-		nodes := startThree(t, level, func(i int, cfg *Config) {
-			cfg.DataDir = fmt.Sprintf("%s/%v%d", dir, level, i)
-			cfg.TLS, cfg.AuthFile = certificates, users
-			cfg.Backend = "memcached://" + attunetest.FreeAddr(t) // that it is down is exported too
-		})
-		attunetest.Eventually(t, "all know all", func() bool {
-			all.scrape(t, nodes[0])
-			all.scrape(t, nodes[1])
-			all.scrape(t, nodes[2])
-			return len(all["attune_member_up"]["member"]) == 3 && (level < consistency.Causal || len(all["attune_gossip_lag"]["member"]) == 3) &&
-				len(all["attune_raft_member_lag"]["member"]) == 3
-		})
-		closeAll(nodes...)
-	}
-	sharded := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards = 2 })
-	all.scrape(t, sharded[0])
-	exprs := readDashboard(t)
-	for _, r := range readRules(t) {
-		exprs[r.Alert] = r.Expr
-	}
-	for _, name := range slices.Sorted(maps.Keys(exprs)) {
-		for _, wrong := range all.check(exprs[name]) {
-			t.Errorf("%s: %s\n%s", name, wrong, exprs[name])
+	simnet.Test(t, func(t *testing.T) {
+		all := make(exported)
+		dir := t.TempDir()
+		certificates, users := newPKI(t).names, authFile(t, "a:b")
+		for _, level := range levels(consistency.Linearizable, consistency.Causal) {
+			nodes := startThree(t, level, func(i int, cfg *Config) {
+				cfg.DataDir = fmt.Sprintf("%s/%v%d", dir, level, i)
+				cfg.TLS, cfg.AuthFile = certificates, users
+				cfg.Backend = "memcached://" + simnet.FreeAddr(t) // that it is down is exported too
+			})
+			attunetest.Eventually(t, "all know all", func() bool {
+				all.scrape(t, nodes[0])
+				all.scrape(t, nodes[1])
+				all.scrape(t, nodes[2])
+				return len(all["attune_member_up"]["member"]) == 3 && (level < consistency.Causal || len(all["attune_gossip_lag"]["member"]) == 3) &&
+					len(all["attune_raft_member_lag"]["member"]) == 3
+			})
+			closeAll(nodes...)
 		}
-	}
-	// The check itself can fail.
-	for expr, want := range map[string]string{
-		"attune_ready{}": "", "attune_redy": "no metric", `attune_ready{level="x"}`: "no label level",
-		`attune_store_values_total{what="lost"}`: "never exported", "sum by (server) (attune_ready)": "no label server", "1": "names no metric",
-	} {
-		if wrong := strings.Join(all.check(expr), ", "); (wrong == "") != (want == "") || !strings.Contains(wrong, want) {
-			t.Errorf("%s: %q, want %q", expr, wrong, want)
+		sharded := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards = 2 })
+		all.scrape(t, sharded[0])
+		exprs := readDashboard(t)
+		for _, r := range readRules(t) {
+			exprs[r.Alert] = r.Expr
 		}
-	}
+		for _, name := range slices.Sorted(maps.Keys(exprs)) {
+			for _, wrong := range all.check(exprs[name]) {
+				t.Errorf("%s: %s\n%s", name, wrong, exprs[name])
+			}
+		}
+		// The check itself can fail.
+		for expr, want := range map[string]string{
+			"attune_ready{}": "", "attune_redy": "no metric", `attune_ready{level="x"}`: "no label level",
+			`attune_store_values_total{what="lost"}`: "never exported", "sum by (server) (attune_ready)": "no label server", "1": "names no metric",
+		} {
+			if wrong := strings.Join(all.check(expr), ", "); (wrong == "") != (want == "") || !strings.Contains(wrong, want) {
+				t.Errorf("%s: %q, want %q", expr, wrong, want)
+			}
+		}
+	})
 }
 
 // Each alert says how bad it is, what it is, and where to read on.

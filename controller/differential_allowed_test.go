@@ -405,13 +405,11 @@ func explain(p pair, s script, memcached, attune []byte) (why string, as reading
 			return cmp.Or(r.name, name), r
 		}
 	}
-	for _, pause := range []time.Duration{2 * time.Millisecond, 20 * time.Millisecond} {
-		for _, r := range readings {
-			memcached, singly, err := p.both(r.script, pause)
-			if err == nil && bytes.Equal(singly, r.attune) && fixed(p, r.script, memcached, singly) != "" {
-				r.memcached = memcached
-				return cmp.Or(r.name, "pipeline"), r
-			}
+	for _, r := range readings {
+		memcached, singly, err := p.both(r.script, time.Millisecond)
+		if err == nil && bytes.Equal(singly, r.attune) && fixed(p, r.script, memcached, singly) != "" {
+			r.memcached = memcached
+			return cmp.Or(r.name, "pipeline"), r
 		}
 	}
 	return "", reading{}

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 var record = flag.Bool("record", false, "record what the memcached named in ATTUNE_TEST_MEMCACHED answers, for TestLikeRecordedMemcached")
@@ -102,34 +104,30 @@ func TestLikeRecordedMemcached(t *testing.T) {
 				recordScripts(t, file, kind.n, kind.make)
 				return
 			}
-			t.Parallel()
-			all := readRecorded(t, file)
-			if len(all) == 0 {
-				t.Fatal("nothing was recorded")
-			}
-			addr := startNode(t, nil)
-			for _, r := range all {
-				s := kind.make(r.seed)
-				if r.cut != nil {
-					s = s.before(*r.cut)
-				}
-				var got []byte
-				for try := 0; ; try++ {
-					var err error
-					got, err = replies(addr, s, 0)
-					if err != nil {
-						t.Fatal(err)
-					}
-					if fixed(pair{}, s, r.replies, got) != "" {
-						break
-					}
-					if try == 2 { // else a second has ended in the midst of it, perhaps
-						t.Errorf("script %d: %.3000q\n%s", r.seed, s, firstDifference(r.replies, got))
-						break
-					}
-				}
-			}
+			simnet.Test(t, func(t *testing.T) { replayScripts(t, file, kind.make) })
+			replayScripts(t, file, kind.make) // on the event loop
 		})
+	}
+}
+
+func replayScripts(t *testing.T, file string, make func(seed uint64) script) {
+	all := readRecorded(t, file)
+	if len(all) == 0 {
+		t.Fatal("nothing was recorded")
+	}
+	server := startNode(t, nil)
+	for _, r := range all {
+		s := make(r.seed)
+		if r.cut != nil {
+			s = s.before(*r.cut)
+		}
+		got, err := replies(server, s, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if fixed(pair{}, s, r.replies, got) == "" {
+			t.Errorf("script %d: %.3000q\n%s", r.seed, s, firstDifference(r.replies, got))
+		}
 	}
 }
 

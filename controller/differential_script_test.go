@@ -258,7 +258,7 @@ func (w *writer) metaFlag(verb string) string {
 	case "N", "T":
 		f += w.pick("0", "100", "5000", "-1", "50")
 	case "R":
-		f += w.pick("0", "50", "75", "150", "6000", "-1")
+		f += w.pick("0", "25", "75", "150", "6000", "-1") // no TTL is near, so the end of a second changes nothing
 	case "F":
 		f += w.clientFlags()
 	case "D", "J":

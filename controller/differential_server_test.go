@@ -14,17 +14,22 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
+
+// endpoint is a server on the network of a test.
+type endpoint struct {
+	t    testing.TB
+	addr string
+}
 
 // startNode serves an attune of default settings, but for what change says, on
 // a free loopback port until the test ends.
-func startNode(t testing.TB, change func(*controller.Config)) (addr string) {
+func startNode(t testing.TB, change func(*controller.Config)) endpoint {
 	t.Helper()
-	cfg := config.Default()
-	cfg.Listen, cfg.Admin = []string{"127.0.0.1:0"}, ""
-	cfg.MemoryLimit, cfg.OpTimeout = 64<<20, attunetest.Patience
+	cfg := controller.ConfigFor(t)
+	cfg.MemoryLimit = 64 << 20
 	if change != nil {
 		change(&cfg)
 	}
@@ -39,21 +44,21 @@ func startNode(t testing.TB, change func(*controller.Config)) (addr string) {
 			t.Errorf("close: %v", err)
 		}
 	})
-	return n.Addrs()[0]
+	return endpoint{t, n.Addrs()[0]}
 }
 
 // startMemcached serves a real memcached on a free loopback port until the test
 // ends.
-func startMemcached(t testing.TB) (addr string) {
+func startMemcached(t testing.TB) endpoint {
 	t.Helper()
-	return attunetest.StartMemcached(t, "-t", "1", "-m", "64").Addr
+	return endpoint{t, attunetest.StartMemcached(t, "-t", "1", "-m", "64").Addr}
 }
 
 // isOld reports whether a memcached is older than the release whose protocol
 // attune speaks. One built from a checkout does not know its number and is new.
-func isOld(t testing.TB, addr string) bool {
+func isOld(t testing.TB, server endpoint) bool {
 	t.Helper()
-	reply, err := talk(addr, [][]byte{[]byte("version\r\n")}, 0)
+	reply, err := talk(server, [][]byte{[]byte("version\r\n")}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,18 +73,17 @@ func isOld(t testing.TB, addr string) bool {
 // talk sends pieces over a connection of its own, says that no more will come,
 // and returns all replies up to the server's close. With a pause between the
 // pieces the server gets them one by one, else as one stream.
-func talk(addr string, pieces [][]byte, pause time.Duration) ([]byte, error) {
-	conn, err := net.Dial("tcp", addr)
+func talk(server endpoint, pieces [][]byte, pause time.Duration) ([]byte, error) {
+	c, err := simnet.Dialer(server.t)(context.Background(), "tcp", server.addr)
 	if err != nil {
 		return nil, err
 	}
-	c := conn.(*net.TCPConn)
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(attunetest.Patience + pause*time.Duration(len(pieces))))
 	sent := make(chan struct{})
 	go func() {
 		defer close(sent)
-		defer c.CloseWrite()
+		defer c.(interface{ CloseWrite() error }).CloseWrite()
 		if pause == 0 {
 			c.Write(bytes.Join(pieces, nil)) // it may have closed: the replies tell
 			return
@@ -87,6 +91,8 @@ func talk(addr string, pieces [][]byte, pause time.Duration) ([]byte, error) {
 		for i, piece := range pieces {
 			if i > 0 {
 				time.Sleep(pause)
+				// A server with one thread has read the last piece when it has served a later connection.
+				talk(server, [][]byte{[]byte("mn\r\n")}, 0)
 			}
 			if _, err := c.Write(piece); err != nil {
 				return
@@ -98,15 +104,15 @@ func talk(addr string, pieces [][]byte, pause time.Duration) ([]byte, error) {
 	<-sent
 	var timeout net.Error
 	if errors.As(err, &timeout) && timeout.Timeout() {
-		return reply.Bytes(), fmt.Errorf("%s does not close after half-close; replied %q", addr, clip(reply.Bytes()))
+		return reply.Bytes(), fmt.Errorf("%s does not close after half-close; replied %q", server.addr, clip(reply.Bytes()))
 	}
 	return reply.Bytes(), nil // a reset is a close with commands unread
 }
 
 // casOf is the unique a key has at a server, and one that none has if there is
 // no item.
-func casOf(addr, key string) (uint64, error) {
-	reply, err := talk(addr, [][]byte{[]byte("gets " + key + "\r\n")}, 0)
+func casOf(server endpoint, key string) (uint64, error) {
+	reply, err := talk(server, [][]byte{[]byte("gets " + key + "\r\n")}, 0)
 	if err != nil {
 		return 0, err
 	}
@@ -122,7 +128,7 @@ func casOf(addr, key string) (uint64, error) {
 func casMark(k byte) string { return "@CAS#" + string(k) + "#@" }
 
 // resolve puts the uniques that keys have at a server in place of their marks.
-func resolve(addr string, batch [][]byte) ([][]byte, error) {
+func resolve(server endpoint, batch [][]byte) ([][]byte, error) {
 	known := map[byte]uint64{}
 	out := make([][]byte, len(batch))
 	for i, piece := range batch {
@@ -133,7 +139,7 @@ func resolve(addr string, batch [][]byte) ([][]byte, error) {
 			}
 			k := piece[at+5]
 			if _, ok := known[k]; !ok {
-				v, err := casOf(addr, string(k))
+				v, err := casOf(server, string(k))
 				if err != nil {
 					return nil, err
 				}

@@ -14,7 +14,7 @@ import (
 
 // pair is a memcached and an attune that are told the same.
 type pair struct {
-	memcached, attune string
+	memcached, attune endpoint
 	old               bool
 }
 
@@ -33,23 +33,23 @@ func startPair(t testing.TB, later bool) pair {
 
 // replies runs a script at a server, whose keys it removes first, and returns
 // what the client sees, and at the end the state of the keys, in canonical form.
-func replies(addr string, s script, pause time.Duration) ([]byte, error) {
+func replies(server endpoint, s script, pause time.Duration) ([]byte, error) {
 	var forget, probe [][]byte
 	for _, k := range append([]string{"noreply", "bin", strings.Repeat("k", 250), "\xff\x01\t\x80"}, scriptKeys...) {
 		forget = append(forget, []byte("delete "+k+" noreply\r\n"))
 		probe = append(probe, []byte("mg "+k+" k h f t c s v\r\n"))
 	}
-	if _, err := talk(addr, append(forget, []byte("mn\r\n")), 0); err != nil {
+	if _, err := talk(server, append(forget, []byte("mn\r\n")), 0); err != nil {
 		return nil, err
 	}
 	var c canon
 	var out []byte
 	for i, batch := range append(s[:len(s):len(s)], probe) {
-		batch, err := resolve(addr, batch)
+		batch, err := resolve(server, batch)
 		if err != nil {
 			return nil, err
 		}
-		reply, err := talk(addr, batch, pause)
+		reply, err := talk(server, batch, pause)
 		if err != nil {
 			return nil, err
 		}
@@ -127,8 +127,7 @@ func TestLikeMemcached(t *testing.T) {
 			}
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				p := startPair(t, later)
-				if broken && p.old {
+				if broken && isOld(t, startMemcached(t)) {
 					t.Skip("a memcached before 1.6.45 takes broken commands otherwise in too many ways to list")
 				}
 				first := firstSeed(t)
@@ -136,48 +135,23 @@ func TestLikeMemcached(t *testing.T) {
 				if later {                              // the replies are known by then, only when they come is not
 					n = seeds(t, controller.Seeds(5, 10))
 				}
-				var chance int
-				allowed := map[string]int{}
-				failures := 0
 				for seed := first; seed < first+uint64(n); seed++ {
 					s := newScript(seed, dialect)
 					if broken {
 						s = brokenScript(seed, dialect)
 					}
-					why, err := p.compare(s)
-					if err != nil {
-						t.Fatalf("ATTUNE_TEST_SEED=%d: %v\n%q", seed, err, clip(bytes.Join(s[len(s)-1], nil)))
-					}
-					if why == unlike {
-						// Once more on servers of its own: an earlier difference, or a
-						// second that just ended, is not this script's.
-						p2 := startPair(t, later)
-						why, err = p2.compare(s)
+					t.Run(fmt.Sprint(seed), func(t *testing.T) {
+						p := startPair(t, later) // a script leaves counters and delayed flushes behind
+						why, err := p.compare(s)
 						if err != nil {
-							t.Fatal(err)
+							t.Fatalf("ATTUNE_TEST_SEED=%d: %v\n%q", seed, err, clip(bytes.Join(s[len(s)-1], nil)))
 						}
-						if why != unlike {
-							chance++
-							continue
+						if why == unlike {
+							s = shrink(p, s)
+							memcached, attune, _ := p.both(s, 0)
+							t.Errorf("ATTUNE_TEST_SEED=%d\n%.3000q\n%s", seed, s, firstDifference(memcached, attune))
 						}
-						s = shrink(p2, s)
-						memcached, attune, _ := p2.both(s, 0)
-						if bytes.Equal(memcached, attune) {
-							chance++ // a second that ended, again
-							continue
-						}
-						t.Errorf("ATTUNE_TEST_SEED=%d\n%.3000q\n%s", seed, s, firstDifference(memcached, attune))
-						failures++
-						if failures == 5 {
-							t.FailNow()
-						}
-					}
-					allowed[why]++
-				}
-				delete(allowed, alike)
-				t.Logf("%d scripts from seed %d: %d differed by chance, allowed differences %v", n, first, chance, allowed)
-				if chance > n/20+2 {
-					t.Errorf("%d of %d scripts differed, but not alone", chance, n)
+					})
 				}
 			})
 		}

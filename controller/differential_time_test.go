@@ -2,10 +2,13 @@ package controller_test
 
 import (
 	"bytes"
-	"context"
 	"fmt"
+	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // The same bytes mean the same, whatever packets they come in.
@@ -23,7 +26,7 @@ func TestSplitAnywhere(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			addr := startNode(t, nil)
+			server := startNode(t, nil)
 			ask := func(pieces ...string) []byte {
 				t.Helper()
 				var batch [][]byte
@@ -34,7 +37,7 @@ func TestSplitAnywhere(t *testing.T) {
 				if len(pieces) > 1 {
 					pause = 500 * time.Microsecond
 				}
-				reply, err := replies(addr, script{batch}, pause)
+				reply, err := replies(server, script{batch}, pause)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -59,23 +62,28 @@ func TestSplitAnywhere(t *testing.T) {
 
 const eightZeros = "\x00\x00\x00\x00\x00\x00\x00\x00"
 
-// What happens when time passes, in real time. Steps are taken well away from
-// the ends of seconds, which is when memcached's clock ticks.
+// What happens when time passes is compared in simulated time with the recorded replies of memcached. To record them:
+//
+//	go test ./controller -run TimeLikeMemcached -record
 func TestTimeLikeMemcached(t *testing.T) {
-	t.Parallel()
-	// If a step is late, or a clock ticks in the middle of one, the servers may differ by chance.
-	differences := timeDifferences(t)
-	for try := 1; try < 3 && len(differences) > 0; try++ {
-		t.Log("once more, after: ", differences)
-		differences = timeDifferences(t)
+	file := filepath.Join(recorded, "time.txt")
+	if *record {
+		r := recordedScript{replies: repliesOverTime(t, startMemcached(t))}
+		attunetest.WriteFile(t, file, r.append(nil))
 	}
-	for _, d := range differences {
-		t.Error(d)
+	want := readRecorded(t, file)[0].replies
+	for _, phase := range []time.Duration{0, 300 * time.Millisecond, 700 * time.Millisecond} {
+		simnet.Run(t, fmt.Sprint(phase, " into a second"), func(t *testing.T) {
+			time.Sleep(phase)
+			if got := repliesOverTime(t, startNode(t, nil)); !bytes.Equal(got, want) {
+				t.Error(firstDifference(want, got))
+			}
+		})
 	}
 }
 
-func timeDifferences(t *testing.T) (differences []string) {
-	p := startPair(t, false)
+// repliesOverTime takes its steps well away from the times at which items expire, as memcached counts whole seconds.
+func repliesOverTime(t *testing.T, server endpoint) (all []byte) {
 	type told struct {
 		at      time.Duration
 		command string
@@ -91,21 +99,12 @@ func timeDifferences(t *testing.T) (differences []string) {
 	}
 	began := time.Now()
 	for _, s := range steps {
-		ctx, cancel := context.WithDeadline(t.Context(), began.Add(s.at*time.Millisecond))
-		<-ctx.Done()
-		cancel()
-		batch := [][]byte{[]byte(s.command)}
-		memcached, err := talk(p.memcached, batch, 0)
+		time.Sleep(time.Until(began.Add(s.at * time.Millisecond)))
+		reply, err := talk(server, [][]byte{[]byte(s.command)}, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		attune, err := talk(p.attune, batch, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(memcached, attune) {
-			differences = append(differences, fmt.Sprintf("after %d ms, %q: %s", s.at, s.command, firstDifference(memcached, attune)))
-		}
+		all = fmt.Appendf(all, "--- after %d ms\n%s", s.at, reply)
 	}
-	return differences
+	return all
 }

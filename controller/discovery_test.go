@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -48,13 +49,11 @@ func (c *client) discover() (version int64, servers []string) {
 // TestClientsFindTheControllers that are ready, and a larger version when these are
 // others. It is the same at all of them: clients ask now here and now there.
 func TestClientsFindTheControllers(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			var addrs []string
 			for range 3 {
-				addrs = append(addrs, attunetest.FreeAddr(t))
+				addrs = append(addrs, simnet.FreeAddr(t))
 			}
 			nodes := startThree(t, level, func(i int, cfg *Config) {
 				_, port, _ := net.SplitHostPort(addrs[i])
@@ -116,61 +115,65 @@ func TestDiscoveryByTLS(t *testing.T) {
 			t.Errorf("alone, without: %q, want %s", servers, n.Addrs()[1])
 		}
 	}
-	nodes := startThree(t, consistency.Eventual, func(i int, cfg *Config) {
-		cfg.Listen, cfg.TLS = []string{"tls:0.0.0.0:0", "127.0.0.1:0"}, p.names
-		if i == 1 { // the order does not matter
-			cfg.Listen = []string{"127.0.0.1:0", "tls:0.0.0.0:0"}
+}
+
+func TestDiscoveryOfAClusterByTLS(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		p := newPKI(t)
+		conf := p.client(tlsfiles.Names{})
+		conf.ServerName = "127.0.0.1"
+		nodes := startThree(t, consistency.Eventual, func(i int, cfg *Config) {
+			cfg.Listen, cfg.TLS = []string{"tls:0.0.0.0:0", "127.0.0.1:0"}, p.names
+			if i == 1 { // the order does not matter
+				cfg.Listen = []string{"127.0.0.1:0", "tls:0.0.0.0:0"}
+			}
+			if i == 2 {
+				cfg.Listen = cfg.Listen[:1]
+			}
+			for j, a := range cfg.Listen { // others are told the port of the setting
+				cfg.Listen[j] = strings.TrimSuffix(a, "0") + portOf(t)
+			}
+		})
+		stats := dialAddr(t, nodes[0].env.Config.Listen[1]).stats("attune")
+		if got, want := stats["listen_also_n2"], strings.Replace(nodes[1].env.Config.Listen[1], "0.0.0.0", "127.0.0.1", 1); got != want {
+			t.Errorf("stats attune has %q as the other address of n2, want %s", got, want)
 		}
-		if i == 2 {
-			cfg.Listen = cfg.Listen[:1]
-		}
-		for j, a := range cfg.Listen { // others are told the port of the setting
-			cfg.Listen[j] = strings.TrimSuffix(a, "0") + portOf(t)
-		}
-	})
-	stats := dialAddr(t, nodes[0].env.Config.Listen[1]).stats("attune")
-	if got, want := stats["listen_also_n2"], strings.Replace(nodes[1].env.Config.Listen[1], "0.0.0.0", "127.0.0.1", 1); got != want {
-		t.Errorf("stats attune has %q as the other address of n2, want %s", got, want)
-	}
-	for _, secure := range []bool{true, false} {
-		var want []string
-		for _, n := range nodes {
-			for _, a := range n.env.Config.Listen {
-				if a, its := config.SplitTLS(a); its == secure {
-					want = append(want, strings.Replace(a, "0.0.0.0", "127.0.0.1", 1))
+		for _, secure := range []bool{true, false} {
+			var want []string
+			for _, n := range nodes {
+				for _, a := range n.env.Config.Listen {
+					if a, its := config.SplitTLS(a); its == secure {
+						want = append(want, strings.Replace(a, "0.0.0.0", "127.0.0.1", 1))
+					}
 				}
 			}
-		}
-		ask := func(addr string) *client {
-			if !secure {
-				return dialAddr(t, addr)
+			ask := func(addr string) *client {
+				if !secure {
+					return dialAddr(t, addr)
+				}
+				c := tls.Client(simnet.Dial(t, addr), conf)
+				return &client{Conn: c, r: bufio.NewReader(c), t: t}
 			}
-			c, err := tls.Dial("tcp", addr, p.client(tlsfiles.Names{}))
-			if err != nil {
-				t.Fatal(err)
+			for _, addr := range want {
+				c := ask(addr)
+				attunetest.Eventually(t, fmt.Sprint("all with TLS: ", secure), func() bool {
+					_, servers := c.discover()
+					return strings.Join(servers, " ") == strings.Join(want, " ")
+				})
 			}
-			t.Cleanup(func() { c.Close() })
-			return &client{Conn: c, r: bufio.NewReader(c), t: t}
 		}
-		for _, addr := range want {
-			c := ask(addr)
-			attunetest.Eventually(t, fmt.Sprint("all with TLS: ", secure), func() bool {
-				_, servers := c.discover()
-				return strings.Join(servers, " ") == strings.Join(want, " ")
-			})
-		}
-	}
+	})
 }
 
 func portOf(t *testing.T) string {
-	_, port, _ := net.SplitHostPort(attunetest.FreeAddr(t))
+	_, port, _ := net.SplitHostPort(simnet.FreeAddr(t))
 	return port
 }
 
 // TestDiscoveryInBinary: Amazon's clients that speak binary have an opcode for it.
 func TestDiscoveryInBinary(t *testing.T) {
 	t.Parallel()
-	n := start(t, testConfig())
+	n := start(t, testConfig(t))
 	c := dial(t, n)
 	host, port, _ := net.SplitHostPort(n.Addrs()[0])
 	list := fmt.Sprintf("%d\n%s|%s|%s\n", n.env.Started.Unix(), host, host, port)
@@ -184,7 +187,7 @@ func TestDiscoveryInBinary(t *testing.T) {
 func TestDiscoveryOfOne(t *testing.T) {
 	t.Parallel()
 	for _, goroutines := range []bool{false, true} {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Hooks.Goroutines = goroutines
 		cfg.Listen = []string{"unix:" + filepath.Join(t.TempDir(), "s"), "0.0.0.0:0"}
 		n := start(t, cfg)
@@ -206,18 +209,19 @@ func TestDiscoveryOfOne(t *testing.T) {
 
 // TestDiscoveryWithoutReadyControllers returns the last list: there is no better one.
 func TestDiscoveryWithoutReadyControllers(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Listen = []string{attunetest.FreeAddr(t)}
-	n := start(t, cfg)
-	version, servers := dial(t, n).discover()
-	if strings.Join(servers, " ") != cfg.Listen[0] {
-		t.Fatal(servers)
-	}
-	for range 100 { // the engine, which knows better, sees to it at times
-		n.env.Cluster.Load().SetReady(false)
-		if v, s := n.servers("", false); v != version || len(s) != 1 {
-			t.Fatalf("version %d, then %d: %v", version, v, s)
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Listen = []string{simnet.FreeAddr(t)}
+		n := start(t, cfg)
+		version, servers := dial(t, n).discover()
+		if strings.Join(servers, " ") != cfg.Listen[0] {
+			t.Fatal(servers)
 		}
-	}
+		for range 100 { // the engine, which knows better, sees to it at times
+			n.env.Cluster.Load().SetReady(false)
+			if v, s := n.servers("", false); v != version || len(s) != 1 {
+				t.Fatalf("version %d, then %d: %v", version, v, s)
+			}
+		}
+	})
 }

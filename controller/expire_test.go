@@ -8,15 +8,14 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // No controller and no command returns an expired item, even where expiry follows the clock of an
 // idle log.
 func TestExpiryWithoutWrites(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Sequential} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level)
 			clients := []*client{dial(t, nodes[0]), dial(t, nodes[1]), dial(t, nodes[2])}
 			for _, c := range clients {
@@ -59,11 +58,12 @@ func TestExpiryWithoutWrites(t *testing.T) {
 
 // Flushed items give their memory back without further writes.
 func TestFlushedItemsAreFreedWhileIdle(t *testing.T) {
-	t.Parallel()
-	c := dial(t, start(t, clusterConfig(t, consistency.Linearizable)))
-	for i := range 200 {
-		c.set(fmt.Sprint("k", i), []byte("v"))
-	}
-	c.ask("flush_all\r\n", "OK\r\n")
-	attunetest.Eventually(t, "no item is left", func() bool { return c.stats("")["curr_items"] == "0" })
+	simnet.Test(t, func(t *testing.T) {
+		c := dial(t, start(t, clusterConfig(t, consistency.Linearizable)))
+		for i := range 200 {
+			c.set(fmt.Sprint("k", i), []byte("v"))
+		}
+		c.ask("flush_all\r\n", "OK\r\n")
+		attunetest.Eventually(t, "no item is left", func() bool { return c.stats("")["curr_items"] == "0" })
+	})
 }

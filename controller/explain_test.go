@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -40,10 +41,8 @@ func everywhere(t *testing.T, n *Node, key string, state replica.State) (x *admi
 }
 
 func TestExplain(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.MaxSkew = time.Minute })
 			c := dial(t, nodes[0])
 			began := time.Now()
@@ -108,22 +107,22 @@ func TestExplain(t *testing.T) {
 
 // A get without a quorum is rejected, and the peers that do not respond are named.
 func TestExplainWithoutQuorum(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
-		cfg.OpTimeout = 500 * time.Millisecond
-		cfg.DataDir = t.TempDir() // else a stopped controller is removed from the voters
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
+			cfg.DataDir = t.TempDir() // else a stopped controller is removed from the voters
+		})
+		closeAll(nodes[1:]...)
+		attunetest.Eventually(t, "the quorum is lost", func() bool { return nodes[0].Ready() != nil })
+		x := explain(t, nodes[0], "k")
+		if x.Get != "refused" || !strings.Contains(x.Why, "quorum") {
+			t.Errorf("%+v", x)
+		}
 	})
-	closeAll(nodes[1:]...)
-	attunetest.Eventually(t, "the quorum is lost", func() bool { return nodes[0].Ready() != nil })
-	x := explain(t, nodes[0], "k")
-	if x.Get != "refused" || !strings.Contains(x.Why, "quorum") {
-		t.Errorf("%+v", x)
-	}
 }
 
 func TestExplainOfOneAlone(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	cfg.Level = consistency.Eventual
 	n := start(t, cfg)
@@ -136,7 +135,7 @@ func TestExplainOfOneAlone(t *testing.T) {
 func TestExplainBytesThatAreLost(t *testing.T) {
 	t.Parallel()
 	m := attunetest.StartMemcached(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin, cfg.Backend, cfg.HotCache = "127.0.0.1:0", "memcached://"+m.Addr+patient, 0
 	n := start(t, cfg)
 	dial(t, n).ask("set k 0 0 1\r\nv\r\n", "STORED\r\n")

@@ -12,7 +12,7 @@ import (
 // memcached: it is up, and no figure is told twice, which would fail the scrape.
 func TestMemcachedExporter(t *testing.T) {
 	t.Parallel()
-	n := start(t, testConfig())
+	n := start(t, testConfig(t))
 	c := dial(t, n)
 	scrape := func() map[string]float64 {
 		t.Helper()

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
@@ -21,6 +20,7 @@ import (
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // keysClient is a client of the HTTP gateway. It may be used on any goroutine.
@@ -31,7 +31,7 @@ type keysClient struct {
 }
 
 func dialKeys(t *testing.T, n *Node) *keysClient {
-	return &keysClient{t, "http://" + n.AdminAddr() + "/keys/", &http.Transport{DisableKeepAlives: true, ExpectContinueTimeout: patience}}
+	return &keysClient{t, "http://" + n.AdminAddr() + "/keys/", &http.Transport{DialContext: simnet.Dialer(t), DisableKeepAlives: true, ExpectContinueTimeout: patience}}
 }
 
 type keysResponse struct {
@@ -81,8 +81,8 @@ func (c *keysClient) has(target, value string) {
 	}
 }
 
-func gatewayConfig() Config {
-	cfg := testConfig()
+func gatewayConfig(t testing.TB) Config {
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	return cfg
 }
@@ -146,7 +146,7 @@ func TestGatewayHasTheItemsOfMemcacheClients(t *testing.T) {
 
 func TestGatewayJSON(t *testing.T) {
 	t.Parallel()
-	n := start(t, gatewayConfig())
+	n := start(t, gatewayConfig(t))
 	h := dialKeys(t, n)
 	for field, value := range map[string]string{`"value":"é\n"`: "é\n", `"value":""`: "", `"value_base64":"/wA="`: "\xff\x00"} {
 		version := h.want(200, "PUT", "k?format=json&flags=3", "{"+field+"}").Get("ETag")
@@ -160,7 +160,7 @@ func TestGatewayJSON(t *testing.T) {
 
 func TestGatewayRequestsAreCounted(t *testing.T) {
 	t.Parallel()
-	n := start(t, gatewayConfig())
+	n := start(t, gatewayConfig(t))
 	h := dialKeys(t, n)
 	for _, method := range []string{"GET", "PUT", "GET", "HEAD", "DELETE"} {
 		h.do(method, "k", "")
@@ -175,35 +175,36 @@ func TestGatewayRequestsAreCounted(t *testing.T) {
 
 // Clients of all controllers increment a number by If-Match. One controller does not hold its shard.
 func TestGatewayLosesNoUpdate(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
-		cfg.Admin, cfg.Shards, cfg.Replicas, cfg.OpTimeout = "127.0.0.1:0", 4, 2, patience
-	})
-	first := dialKeys(t, nodes[0])
-	first.want(200, "PUT", "n", "0")
-	var explained admin.Explanation
-	operator := keysClient{t, "http://" + nodes[0].AdminAddr(), first.transport}
-	if err := json.Unmarshal([]byte(operator.want(200, "GET", "/explain?key=n", "").body), &explained); err != nil {
-		t.Fatal(err)
-	}
-	var clients sync.WaitGroup
-	for _, n := range nodes {
-		clients.Go(func() {
-			h := dialKeys(t, n)
-			for done := 0; done < 20 && !t.Failed(); {
-				read := h.want(200, "GET", "n", "")
-				number, _ := strconv.Atoi(read.body)
-				r := h.do("PUT", "n", strconv.Itoa(number+1), "If-Match: "+read.Get("ETag"))
-				if (r.status != 200 && r.status != 412) || r.Get("Attune-Controller") != n.env.Config.Name || r.Get("Attune-Shard") != strconv.Itoa(explained.Shard) {
-					t.Errorf("at %s, shard %d: %v", n.env.Config.Name, explained.Shard, r)
-				} else if r.status == 200 {
-					done++
-				}
-			}
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+			cfg.Shards, cfg.Replicas = 4, 2
 		})
-	}
-	clients.Wait()
-	first.has("n", "60")
+		first := dialKeys(t, nodes[0])
+		first.want(200, "PUT", "n", "0")
+		var explained admin.Explanation
+		operator := keysClient{t, "http://" + nodes[0].AdminAddr(), first.transport}
+		if err := json.Unmarshal([]byte(operator.want(200, "GET", "/explain?key=n", "").body), &explained); err != nil {
+			t.Fatal(err)
+		}
+		var clients sync.WaitGroup
+		for _, n := range nodes {
+			clients.Go(func() {
+				h := dialKeys(t, n)
+				for done := 0; done < 20 && !t.Failed(); {
+					read := h.want(200, "GET", "n", "")
+					number, _ := strconv.Atoi(read.body)
+					r := h.do("PUT", "n", strconv.Itoa(number+1), "If-Match: "+read.Get("ETag"))
+					if (r.status != 200 && r.status != 412) || r.Get("Attune-Controller") != n.env.Config.Name || r.Get("Attune-Shard") != strconv.Itoa(explained.Shard) {
+						t.Errorf("at %s, shard %d: %v", n.env.Config.Name, explained.Shard, r)
+					} else if r.status == 200 {
+						done++
+					}
+				}
+			})
+		}
+		clients.Wait()
+		first.has("n", "60")
+	})
 }
 
 func TestGatewayAccess(t *testing.T) {
@@ -220,7 +221,7 @@ func TestGatewayAccess(t *testing.T) {
 		{"ann:pw http", false, "---+-"}, {"ann:pw http", true, "-+-+-"},
 	} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
-			cfg := gatewayConfig()
+			cfg := gatewayConfig(t)
 			if c.users != "" {
 				cfg.AuthFile = authFile(t, strings.Fields(c.users)...)
 			}
@@ -243,7 +244,7 @@ func TestGatewayAccess(t *testing.T) {
 
 func TestGatewayUsersHaveTheirRights(t *testing.T) {
 	t.Parallel()
-	cfg := gatewayConfig()
+	cfg := gatewayConfig(t)
 	names, trusting := issued(t)
 	cfg.TLS, cfg.AdminTLS.Mode = names, config.TLSMutual
 	readOnly := hashed(t, "reports", "b", " read-only")
@@ -268,7 +269,7 @@ func TestGatewayUsersHaveTheirRights(t *testing.T) {
 
 func TestDrainFinishesGatewayRequests(t *testing.T) {
 	t.Parallel()
-	cfg := gatewayConfig()
+	cfg := gatewayConfig(t)
 	cfg.DrainTimeout, cfg.OpTimeout = patience, patience
 	engine := enginetest.Hold(&cfg)
 	n := start(t, cfg)
@@ -284,30 +285,30 @@ func TestDrainFinishesGatewayRequests(t *testing.T) {
 }
 
 func TestGatewayKeepsTheRulesOfKeyspaces(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
-		cfg.Admin, cfg.OpTimeout = "127.0.0.1:0", time.Second
-		cfg.Keyspaces = tableOf(t, "small level=eventual max-item-size=1KiB max-ttl=1h, fixed read-only=*, stale fallback=stale")
-	})
-	h := dialKeys(t, nodes[2])
-	for _, key := range []string{"small", "stale", "any"} {
-		attunetest.Eventually(t, key+" is stored", func() bool {
-			return h.do("PUT", key, "v").status == 200 && h.do("GET", key+"?read=linearizable", "").status == 200
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) {
+			cfg.Keyspaces = tableOf(t, "small level=eventual max-item-size=1KiB max-ttl=1h, fixed read-only=*, stale fallback=stale")
 		})
-	}
-	h.want(403, "PUT", "fixed", "v")
-	h.want(413, "PUT", "small", strings.Repeat("x", 1025))
-	r := h.want(200, "GET", "small", "")
-	if r.Get("Attune-TTL") == "0" {
-		t.Errorf("max-ttl does not apply: %v", r)
-	}
-	inject(t, nodes[2], cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
-	for _, target := range []string{"any", "small?read=linearizable", "small?max-staleness=1ms", "small?after=9000000000000000000"} {
-		h.want(503, "GET", target, "")
-	}
-	h.has("any?read=eventual", "v")
-	h.has("small?after="+strings.Trim(r.Get("ETag"), `"`), "v")
-	if r := h.want(200, "GET", "stale", ""); r.Get("Attune-Stale") != "true" {
-		t.Errorf("not marked: %v", r)
-	}
+		h := dialKeys(t, nodes[2])
+		for _, key := range []string{"small", "stale", "any"} {
+			attunetest.Eventually(t, key+" is stored", func() bool {
+				return h.do("PUT", key, "v").status == 200 && h.do("GET", key+"?read=linearizable", "").status == 200
+			})
+		}
+		h.want(403, "PUT", "fixed", "v")
+		h.want(413, "PUT", "small", strings.Repeat("x", 1025))
+		r := h.want(200, "GET", "small", "")
+		if r.Get("Attune-TTL") == "0" {
+			t.Errorf("max-ttl does not apply: %v", r)
+		}
+		inject(t, nodes[2], cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1", "n2"}})
+		for _, target := range []string{"any", "small?read=linearizable", "small?max-staleness=1ms", "small?after=9000000000000000000"} {
+			h.want(503, "GET", target, "")
+		}
+		h.has("any?read=eventual", "v")
+		h.has("small?after="+strings.Trim(r.Get("ETag"), `"`), "v")
+		if r := h.want(200, "GET", "stale", ""); r.Get("Attune-Stale") != "true" {
+			t.Errorf("not marked: %v", r)
+		}
+	})
 }

@@ -35,7 +35,7 @@ func exchange(t *testing.T, n *Node, request string) (status int, body string) {
 // site whose name was moved to this address reads nothing.
 func TestAdminRefusesOtherSites(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)
 	const form = "Content-Type: application/x-www-form-urlencoded\r\nContent-Length: 21\r\n\r\nforce-new-cluster=yes"
@@ -69,7 +69,7 @@ func TestAdminRefusesOtherSites(t *testing.T) {
 // names none is.
 func TestAdminRequestsForAnother(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin, cfg.Name = "127.0.0.1:0", "n1"
 	n := start(t, cfg)
 	for _, line := range []string{
@@ -95,7 +95,7 @@ func TestAdminToken(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin, cfg.AdminTokenFile, cfg.Pprof = "127.0.0.1:0", file, true
 	for _, bad := range []string{"", " \n", "two words\n", "gr\u00fc\u00df\n"} {
 		write(bad)

@@ -5,18 +5,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // At every level: what is read often asks no server, and what changed is not
 // served from there.
 func TestHotReadsAskNoServer(t *testing.T) {
-	t.Parallel()
 	for _, level := range allLevels {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			cfg := clusterConfig(t, level)
-			cfg.Backend = "memcached://" + attunetest.StartMemcached(t).Addr + patient
+			cfg.Backend = "memcached://" + simcache.StartFor(t).String()
 			c := dial(t, start(t, cfg))
 			stats := func() map[string]string {
 				c.send("stats attune\r\n")

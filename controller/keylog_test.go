@@ -97,7 +97,7 @@ func TestWatchAndStatsDetailAnswerAsMemcached(t *testing.T) {
 
 func TestWatchShowsEvictions(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.MemoryLimit = 8 << 20
 	n := start(t, cfg)
 	c, watcher := dial(t, n), dial(t, n)
@@ -113,7 +113,7 @@ func TestWatchShowsEvictions(t *testing.T) {
 func TestWatchersAreLimitedAndEnd(t *testing.T) {
 	t.Parallel()
 	for _, goroutines := range []bool{false, true} {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Hooks.Goroutines = goroutines
 		n := start(t, cfg)
 		var watchers []*client
@@ -136,7 +136,7 @@ func TestWatchersAreLimitedAndEnd(t *testing.T) {
 
 func TestUsersWatchOnlyTheirPrefixes(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.AuthFile, cfg.PrefixDelimiter = authFile(t, "all:x", hashed(t, "shop", "x", " prefix=shop/ prefix=cart/1")), "/"
 	n := start(t, cfg)
 	all, shop := dial(t, n), dial(t, n)
@@ -158,7 +158,7 @@ func TestUsersWatchOnlyTheirPrefixes(t *testing.T) {
 func TestWatchCanBeDisabled(t *testing.T) {
 	t.Parallel()
 	for _, disable := range []func(*Config){func(c *Config) { c.DisableWatch = true }, func(c *Config) { c.DisableDumping = true }} {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		disable(&cfg)
 		dial(t, start(t, cfg)).ask("watch fetchers\r\n", "CLIENT_ERROR watch commands not allowed\r\n")
 	}

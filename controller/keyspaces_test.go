@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 func tableOf(t testing.TB, text string) keyspace.Table {
@@ -122,186 +123,188 @@ func TestMigrationKeepsItems(t *testing.T) {
 // `attune shards 1` prepares a cluster for keyspaces. Items survive both changes, and watches follow the
 // keys to their new shard, whether it is local or on a peer.
 func TestOneShardThenKeyspace(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable)
-	dial(t, nodes[0]).ask("ms a:kept 1 F7 E42\r\n1\r\nms b 1\r\n2\r\n", "HD\r\nHD\r\n")
-	if code, body := post(t, nodes[0], "/keyspaces", url.Values{"action": {"set"}, "prefix": {"a:"}}); code != 409 || !strings.Contains(body, "attune shards 1") {
-		t.Fatalf("before resharding: %d %s", code, body)
-	}
-	if why := reshard(t, nodes[0], 1, 3); why != "" {
-		t.Fatal(why)
-	}
-	var watches []func() admin.WatchEvent
-	for _, n := range nodes {
-		awaitJSON(t, n, "/keyspaces", `{"all": [{"prefix": "", "shards": 1}]}`)
-		watches = append(watches, watch(t, n, ""))
-	}
-	change(t, nodes[1], "a:", "level=eventual", "replicas=1")
-	for i, n := range nodes {
-		attunetest.Eventually(t, n.env.Config.Name+" has cut over", func() bool { return n.gate.Table().Map.Migration == nil && n.gate.State() == route.GateOpen })
-		c := dial(t, n)
-		c.ask("mg a:kept v f c\r\nmg b v\r\n", "VA 1 f7 c42\r\n1\r\nVA 1\r\n2\r\n")
-		var lost, followed bool
-		// Writes are missed until the watch has subscribed to the new shard. The marker stays in
-		// shard 1, so it always arrives.
-		attunetest.Eventually(t, n.env.Config.Name+" reports a gap, and writes to the new shard", func() bool {
-			c.set("a:new", []byte("1"))
-			c.set(n.env.Config.Name+"-marker", []byte("1"))
-			for ev := watches[i](); ev.Key != n.env.Config.Name+"-marker"; ev = watches[i]() {
-				lost, followed = lost || ev.Verb == "", followed || (ev.Key == "a:new" && ev.Shard > 1)
-			}
-			return lost && followed
-		})
-	}
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable)
+		dial(t, nodes[0]).ask("ms a:kept 1 F7 E42\r\n1\r\nms b 1\r\n2\r\n", "HD\r\nHD\r\n")
+		if code, body := post(t, nodes[0], "/keyspaces", url.Values{"action": {"set"}, "prefix": {"a:"}}); code != 409 || !strings.Contains(body, "attune shards 1") {
+			t.Fatalf("before resharding: %d %s", code, body)
+		}
+		if why := reshard(t, nodes[0], 1, 3); why != "" {
+			t.Fatal(why)
+		}
+		var watches []func() admin.WatchEvent
+		for _, n := range nodes {
+			awaitJSON(t, n, "/keyspaces", `{"all": [{"prefix": "", "shards": 1}]}`)
+			watches = append(watches, watch(t, n, ""))
+		}
+		change(t, nodes[1], "a:", "level=eventual", "replicas=1")
+		for i, n := range nodes {
+			attunetest.Eventually(t, n.env.Config.Name+" has cut over", func() bool { return n.gate.Table().Map.Migration == nil && n.gate.State() == route.GateOpen })
+			c := dial(t, n)
+			c.ask("mg a:kept v f c\r\nmg b v\r\n", "VA 1 f7 c42\r\n1\r\nVA 1\r\n2\r\n")
+			var lost, followed bool
+			// Writes are missed until the watch has subscribed to the new shard. The marker stays in
+			// shard 1, so it always arrives.
+			attunetest.Eventually(t, n.env.Config.Name+" reports a gap, and writes to the new shard", func() bool {
+				c.set("a:new", []byte("1"))
+				c.set(n.env.Config.Name+"-marker", []byte("1"))
+				for ev := watches[i](); ev.Key != n.env.Config.Name+"-marker"; ev = watches[i]() {
+					lost, followed = lost || ev.Verb == "", followed || (ev.Key == "a:new" && ev.Shard > 1)
+				}
+				return lost && followed
+			})
+		}
+	})
 }
 
 // A migration fails, and loses no item, if the copies exceed memory-limit or the share of their keyspace.
 func TestMigrationNeedsMemory(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.MemoryLimit, cfg.Keyspaces = 16<<20, tableOf(t, "other memory=10%")
-	n := start(t, cfg)
-	const items = 20
-	value := pattern(500_000, 1)
-	c := dial(t, n)
-	for i := range items {
-		c.set(fmt.Sprint("k", i), value)
-	}
-	intact := func() {
-		t.Helper()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.MemoryLimit, cfg.Keyspaces = 16<<20, tableOf(t, "other memory=10%")
+		n := start(t, cfg)
+		const items = 20
+		value := pattern(500_000, 1)
 		c := dial(t, n)
 		for i := range items {
-			if string(c.get(fmt.Sprint("k", i))) != string(value) {
-				t.Fatalf("k%d is lost", i)
+			c.set(fmt.Sprint("k", i), value)
+		}
+		intact := func() {
+			t.Helper()
+			c := dial(t, n)
+			for i := range items {
+				if string(c.get(fmt.Sprint("k", i))) != string(value) {
+					t.Fatalf("k%d is lost", i)
+				}
 			}
 		}
-	}
-	fails := func(want, prefix, option string) {
-		t.Helper()
-		attunetest.Eventually(t, "the error has "+want, func() bool { // a busy machine has other errors
-			why := tryChange(t, n, prefix, option)
-			if why == "" {
-				t.Fatalf("%q %s: migrated without enough memory", prefix, option)
+		fails := func(want, prefix, option string) {
+			t.Helper()
+			if why := tryChange(t, n, prefix, option); !strings.Contains(why, want) {
+				t.Fatalf("%q %s: the error is %q, want %q", prefix, option, why, want)
 			}
-			return strings.Contains(why, want)
-		})
+			intact()
+		}
+		fails("raise memory-limit", "", "level=sequential")
+		fails("raise its share", "k", "memory=10%")
+		cfg.MemoryLimit *= 2
+		if err := n.Reconfigure(cfg); err != nil {
+			t.Fatal(err)
+		}
+		change(t, n, "", "level=sequential")
 		intact()
-	}
-	fails("raise memory-limit", "", "level=sequential")
-	fails("raise its share", "k", "memory=10%")
-	cfg.MemoryLimit *= 2
-	if err := n.Reconfigure(cfg); err != nil {
-		t.Fatal(err)
-	}
-	change(t, n, "", "level=sequential")
-	intact()
+	})
 }
 
 func TestAnotherTableIsRefused(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Keyspaces = tableOf(t, "a ttl=1s")
-	n := start(t, cfg)
-	change(t, n, "a", "ttl=2s")
-	for i, c := range []struct{ table, want string }{
-		{"a ttl=3s", "this controller has [a level=linearizable shards=1 ttl=3s], the cluster [a level=linearizable shards=1 ttl=2s]"},
-		{"a ttl=1s", ""}, // what the cluster had
-		{"", ""},
-	} {
-		other := clusterConfig(t, consistency.Linearizable)
-		other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
-		if c.want == "" {
-			if ttl := start(t, other).gate.Table().Map.Spaces[0].TTL; ttl != 2*time.Second {
-				t.Errorf("%q: ttl %v", c.table, ttl)
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Keyspaces = tableOf(t, "a ttl=1s")
+		n := start(t, cfg)
+		change(t, n, "a", "ttl=2s")
+		for i, c := range []struct{ table, want string }{
+			{"a ttl=3s", "this controller has [a level=linearizable shards=1 ttl=3s], the cluster [a level=linearizable shards=1 ttl=2s]"},
+			{"a ttl=1s", ""}, // what the cluster had
+			{"", ""},
+		} {
+			other := clusterConfig(t, consistency.Linearizable)
+			other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
+			if c.want == "" {
+				if ttl := start(t, other).gate.Table().Map.Spaces[0].TTL; ttl != 2*time.Second {
+					t.Errorf("%q: ttl %v", c.table, ttl)
+				}
+			} else if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Fatalf("%q: %v", c.table, err)
 			}
-		} else if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), c.want) {
-			t.Fatalf("%q: %v", c.table, err)
 		}
-	}
+	})
 }
 
 func TestLimitsOfKeyspaces(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Eventual)
-	cfg.MemoryLimit, cfg.AuthFile = 64<<20, authFile(t, "ann:a", "bob:b")
-	cfg.Keyspaces = tableOf(t, "t: ttl=1000s max-ttl=2000s, s: max-item-size=4, r: read-only=ann, m: memory=10%")
-	n := start(t, cfg)
-	ann, c := dial(t, n), dial(t, n)
-	ann.ask(login("ann", "a"), "STORED\r\n")
-	c.ask(login("bob", "b"), "STORED\r\n")
-	for _, step := range []struct {
-		command string
-		ttl     int
-	}{
-		{"mg t:k N0", 1000}, {"ms t:k 1 T500\r\n1", 500}, {"ms t:k 1\r\n1", 1000}, {"touch t:k 9999", 2000}, {"md t:k x", 1000},
-		{fmt.Sprint("touch t:k ", time.Now().Unix()+9999), 2000}, {"mg t:k", 2000}, {"append t:k 0 0 1\r\n1", 2000},
-	} {
-		c.send(step.command + "\r\nmg t:k t\r\n")
-		c.line()
-		var ttl int
-		fmt.Sscanf(c.line(), "HD t%d", &ttl)
-		if ttl > step.ttl || ttl < step.ttl-200 {
-			t.Errorf("after %q: %d s, want %d", step.command, ttl, step.ttl)
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Eventual)
+		cfg.MemoryLimit, cfg.AuthFile = 64<<20, authFile(t, "ann:a", "bob:b")
+		cfg.Keyspaces = tableOf(t, "t: ttl=1000s max-ttl=2000s, s: max-item-size=4, r: read-only=ann, m: memory=10%")
+		n := start(t, cfg)
+		ann, c := dial(t, n), dial(t, n)
+		ann.ask(login("ann", "a"), "STORED\r\n")
+		c.ask(login("bob", "b"), "STORED\r\n")
+		for _, step := range []struct {
+			command string
+			ttl     int
+		}{
+			{"mg t:k N0", 1000}, {"ms t:k 1 T500\r\n1", 500}, {"ms t:k 1\r\n1", 1000}, {"touch t:k 9999", 2000}, {"md t:k x", 1000},
+			{fmt.Sprint("touch t:k ", time.Now().Unix()+9999), 2000}, {"mg t:k", 2000}, {"append t:k 0 0 1\r\n1", 2000},
+		} {
+			c.send(step.command + "\r\nmg t:k t\r\n")
+			c.line()
+			var ttl int
+			fmt.Sscanf(c.line(), "HD t%d", &ttl)
+			if ttl > step.ttl || ttl < step.ttl-200 {
+				t.Errorf("after %q: %d s, want %d", step.command, ttl, step.ttl)
+			}
 		}
-	}
-	c.ask("set s:k 0 0 4\r\n1234\r\nappend s:k 0 0 1\r\n5\r\n", "STORED\r\nNOT_STORED\r\n")
-	c.ask("set s:k 0 0 5\r\n12345\r\nmg s:k\r\n", "SERVER_ERROR object too large for cache\r\nEN\r\n")
+		c.ask("set s:k 0 0 4\r\n1234\r\nappend s:k 0 0 1\r\n5\r\n", "STORED\r\nNOT_STORED\r\n")
+		c.ask("set s:k 0 0 5\r\n12345\r\nmg s:k\r\n", "SERVER_ERROR object too large for cache\r\nEN\r\n")
 
-	c.set("r:k", []byte("1"))
-	for _, command := range []string{"delete r:k", "gat 1 r:k", "mg r:new N1", "flush_all", "flush_prefix r"} {
-		ann.answers(command, "permission denied")
-	}
-	ann.ask("mg r:k\r\nflush_prefix s:\r\nms other 1\r\n1\r\n", "HD\r\nOK\r\nHD\r\n")
+		c.set("r:k", []byte("1"))
+		for _, command := range []string{"delete r:k", "gat 1 r:k", "mg r:new N1", "flush_all", "flush_prefix r"} {
+			ann.answers(command, "permission denied")
+		}
+		ann.ask("mg r:k\r\nflush_prefix s:\r\nms other 1\r\n1\r\n", "HD\r\nOK\r\nHD\r\n")
 
-	for i := range 100 {
-		c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
-	}
-	attunetest.Eventually(t, "m: keeps to its share", func() bool {
-		return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Usage() <= cfg.MemoryLimit/10
+		for i := range 100 {
+			c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
+		}
+		attunetest.Eventually(t, "m: keeps to its share", func() bool {
+			return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Usage() <= cfg.MemoryLimit/10
+		})
+		c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
 	})
-	c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
 }
 
 func TestKeyspacesByAdminAndInBinary(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Admin, cfg.Keyspaces = "127.0.0.1:0", tableOf(t, "ab max-item-size=4")
-	n := start(t, cfg)
-	c := dial(t, n)
-	for _, key := range []string{"a", "ab", "b"} {
-		c.set(key, []byte("1"))
-	}
-	dial(t, n).ask(packet(0x0e, "ab", "12345"), answer(0x0e, 0x03, "Too large."))
-	for prefix, want := range map[string]int{"a": 200, "": 400, "b\r\nflush_all": 400} {
-		if code, body := post(t, n, "/flush", url.Values{"prefix": {prefix}}); code != want {
-			t.Errorf("%q: %d %s", prefix, code, body)
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Admin, cfg.Keyspaces = "127.0.0.1:0", tableOf(t, "ab max-item-size=4")
+		n := start(t, cfg)
+		c := dial(t, n)
+		for _, key := range []string{"a", "ab", "b"} {
+			c.set(key, []byte("1"))
 		}
-	}
-	c.ask("mg a\r\nmg ab\r\nmg b\r\n", "EN\r\nEN\r\nHD\r\n")
+		dial(t, n).ask(packet(0x0e, "ab", "12345"), answer(0x0e, 0x03, "Too large."))
+		for prefix, want := range map[string]int{"a": 200, "": 400, "b\r\nflush_all": 400} {
+			if code, body := post(t, n, "/flush", url.Values{"prefix": {prefix}}); code != want {
+				t.Errorf("%q: %d %s", prefix, code, body)
+			}
+		}
+		c.ask("mg a\r\nmg ab\r\nmg b\r\n", "EN\r\nEN\r\nHD\r\n")
+	})
 }
 
 // No replica of the new shards issues a lower cas than the old ones did, even if their clock was ahead by
 // more than max-skew.
 func TestMigrationFromAClockAhead(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Keyspaces = tableOf(t, "a:") })
-	set := func(n *Node, key string) uint64 {
-		cas, _ := strconv.ParseUint(dial(t, n).comesTo("ms "+key+" 1 c\r\n1", `HD c\d+`)[4:], 10, 64)
-		return cas
-	}
-	key := attune.Key{Text: []byte("a:ahead")}
-	ahead := set(nodes[0], "a:ahead") + uint64(time.Hour.Milliseconds())<<22
-	attunetest.Eventually(t, "the versions are an hour ahead", func() bool {
-		sh := nodes[0].gate.Table().Route(&key)
-		_, err := sh.Do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: ahead})
-		return err == nil
-	})
-	change(t, nodes[0], "a:", "level=causal")
-	for _, n := range nodes {
-		if cas := set(n, "a:"+n.env.Config.Name); cas <= ahead {
-			t.Errorf("%s issues cas %d after %d", n.env.Config.Name, cas, ahead)
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Keyspaces = tableOf(t, "a:") })
+		set := func(n *Node, key string) uint64 {
+			cas, _ := strconv.ParseUint(dial(t, n).answers("ms "+key+" 1 c\r\n1", "HD c")[4:], 10, 64)
+			return cas
 		}
-	}
+		key := attune.Key{Text: []byte("a:ahead")}
+		ahead := set(nodes[0], "a:ahead") + uint64(time.Hour.Milliseconds())<<22
+		attunetest.Eventually(t, "the versions are an hour ahead", func() bool {
+			sh := nodes[0].gate.Table().Route(&key)
+			_, err := sh.Do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: ahead})
+			return err == nil
+		})
+		change(t, nodes[0], "a:", "level=causal")
+		for _, n := range nodes {
+			if cas := set(n, "a:"+n.env.Config.Name); cas <= ahead {
+				t.Errorf("%s issues cas %d after %d", n.env.Config.Name, cas, ahead)
+			}
+		}
+	})
 }
 
 // stepCopy is the step of a migration after which the items are copied, and commands are not held yet.

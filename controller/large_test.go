@@ -103,7 +103,7 @@ func TestBulkHugeValueIsNotBufferedTwice(t *testing.T) {
 	const size = 20 << 20
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.MaxItemSize = 32 << 20
 			cfg.Hooks.Goroutines = goroutines
 			c := dial(t, start(t, cfg))

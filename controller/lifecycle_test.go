@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"errors"
@@ -123,7 +122,7 @@ func TestOpenFailsWhole(t *testing.T) {
 		"peer":    func(c *Config) { c.Expect, c.Gossip, c.Peer = 2, "127.0.0.1:0", taken.Addr().String() },
 		"gossip":  func(c *Config) { c.Expect, c.Gossip, c.Peer = 2, taken.Addr().String(), "127.0.0.1:0" },
 	} {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		spoil(&cfg)
 		n, err := Open(context.Background(), cfg)
 		if err == nil {
@@ -158,7 +157,7 @@ func TestOpenWithoutDescriptors(t *testing.T) {
 		if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &low); err != nil {
 			t.Fatal(err)
 		}
-		n, err := Open(context.Background(), testConfig())
+		n, err := Open(context.Background(), testConfig(t))
 		syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
 		t.Logf("%d to spare: %v", spare, err)
 		if err == nil {
@@ -325,9 +324,9 @@ func TestCloseAtOnce(t *testing.T) {
 
 func TestShutdownCommand(t *testing.T) {
 	t.Parallel()
-	n := start(t, testConfig())
+	n := start(t, testConfig(t))
 	dial(t, n).ask("shutdown\r\nmn\r\n", "SERVER_ERROR: shutdown not enabled\r\nMN\r\n")
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.EnableShutdown = true
 	n = start(t, cfg)
 	c := dial(t, n)
@@ -361,7 +360,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	}
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.Hooks.Goroutines = goroutines
 			n := start(t, cfg)
 			dial(t, n).set("k", pattern(8<<10, 1))
@@ -442,13 +441,7 @@ func httpDo(t testing.TB, n *Node, method, path, body string) (int, string) {
 
 func dialAdmin(t testing.TB, n *Node) *client {
 	t.Helper()
-	c, err := net.Dial("tcp", n.AdminAddr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	c.SetDeadline(time.Now().Add(patience))
-	return &client{Conn: c, r: bufio.NewReader(c), t: t}
+	return dialAddr(t, n.AdminAddr())
 }
 
 // TestBytesOnDiskBringTheirStateAlong: a controller over files has a directory for
@@ -475,7 +468,7 @@ func TestBytesOnDiskBringTheirStateAlong(t *testing.T) {
 
 func TestHealthIsReadiness(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	enginetest.Hold(&cfg).Unhealthy = errors.New("too few of us")
 	n := start(t, cfg)
@@ -488,7 +481,7 @@ func TestHealthIsReadiness(t *testing.T) {
 // With drain-idle, a connection is served until its client closes it.
 func TestDrainServesOpenConnections(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.DrainIdle, cfg.DrainTimeout = time.Hour, time.Hour
 	n, err := Open(t.Context(), cfg)
 	if err != nil {

@@ -5,7 +5,7 @@ import "testing"
 func TestUsersFlushOnlyTheirPrefixes(t *testing.T) {
 	t.Parallel()
 	const denied = "CLIENT_ERROR permission denied\r\n"
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.AuthFile = authFile(t, hashed(t, "shop", "a", " prefix=shop:"), hashed(t, "reports", "b", " read-only"))
 	n := start(t, cfg)
 	shop, reports := dial(t, n), dial(t, n)

@@ -46,10 +46,10 @@ func login(user, password string) string {
 // that of a node that test starts from cfg, dialed as its clients would.
 func eachConnection(t *testing.T, test func(t *testing.T, cfg Config, dial func(n *Node) *client)) {
 	t.Run("loop", func(t *testing.T) {
-		test(t, testConfig(), func(n *Node) *client { return dial(t, n) })
+		test(t, testConfig(t), func(n *Node) *client { return dial(t, n) })
 	})
 	t.Run("goroutine", func(t *testing.T) {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Hooks.Goroutines = true
 		test(t, cfg, func(n *Node) *client { return dial(t, n) })
 	})
@@ -92,7 +92,7 @@ func TestTextLogin(t *testing.T) {
 	})
 	t.Run("memcached", func(t *testing.T) {
 		m := attunetest.StartMemcached(t, "-Y", authFile(t, "foo:bar", "b:c", ""))
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.AuthFile = authFile(t, "foo:bar", "b:c", "")
 		n := start(t, cfg)
 		for _, lines := range [][]string{
@@ -206,7 +206,7 @@ func TestMemjsMessages(t *testing.T) {
 func TestWhatUsersMayDo(t *testing.T) {
 	t.Parallel()
 	const denied = "CLIENT_ERROR permission denied\r\n"
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.EnableShutdown = true
 	cfg.AuthFile = authFile(t, "all:x", hashed(t, "reader", "x", " read-only"), hashed(t, "shop", "x", " prefix=shop: prefix=cart:"))
 	n := start(t, cfg)
@@ -239,7 +239,7 @@ func TestWhatUsersMayDo(t *testing.T) {
 
 func TestStartWithoutUsers(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.AuthFile = filepath.Join(t.TempDir(), "missing")
 	if n, err := Open(t.Context(), cfg); n != nil || !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("it started with %v", err)
@@ -248,7 +248,7 @@ func TestStartWithoutUsers(t *testing.T) {
 
 func TestUsersChange(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.AuthFile = authFile(t, "a:x", "b:x")
 	n := start(t, cfg)
 	a, b, none := dial(t, n), dial(t, n), dial(t, n)
@@ -303,7 +303,7 @@ func TestLoginsAreIntroduced(t *testing.T) {
 // A client gets that delay, too.
 func TestFailedLoginDelaysItsClient(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.AuthFile = authFile(t, "a:x")
 	c, begin := dial(t, start(t, cfg)), time.Now()
 	c.ask(login("a", "wrong"), "CLIENT_ERROR authentication failure\r\n")
@@ -315,7 +315,7 @@ func TestFailedLoginDelaysItsClient(t *testing.T) {
 
 func TestConnectionsPerAddress(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.MaxConnsPerAddress = 2
 	n := start(t, cfg)
 	a, b := dial(t, n), dial(t, n)

@@ -13,7 +13,7 @@ import (
 func TestLogSample(t *testing.T) {
 	t.Parallel()
 	core, logs := observer.New(zap.InfoLevel)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Log, cfg.Admin = zap.New(core), "127.0.0.1:0"
 	cfg.LogSample = config.LogSample{First: 5, Every: 10}
 	n := start(t, cfg)

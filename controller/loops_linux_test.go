@@ -13,7 +13,7 @@ import (
 // A loop that waits for its clients itself still lets the garbage collector and new connections in.
 func TestLoopWithOneThread(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	n := start(t, testConfig())
+	n := start(t, testConfig(t))
 	c := dial(t, n)
 	c.set("n", []byte("0"))
 	time.Sleep(150 * time.Millisecond)
@@ -32,7 +32,7 @@ func TestSocketCallsOneByOne(t *testing.T) {
 	t.Parallel()
 	for calls, together := range map[int]float64{0: 1, 1 << 30: 0} {
 		core, logs := observer.New(zap.WarnLevel)
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Log, cfg.Threads, cfg.Hooks.SocketCalls, cfg.Admin = zap.New(core), 2, calls, "127.0.0.1:0"
 		n := start(t, cfg)
 		var clients []*client

@@ -20,6 +20,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // Tests run in parallel, unless they measure or change something of the whole process: descriptors,
@@ -64,25 +65,30 @@ const stuck = 30 * time.Second
 const patient = "?timeout=1m"
 
 // oneShot is an HTTP client that keeps no connection.
-var oneShot = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+func oneShot(t testing.TB) *http.Client {
+	return &http.Client{Transport: &http.Transport{DialContext: simnet.Dialer(t), DisableKeepAlives: true}, Timeout: patience}
+}
 
-// testConfig is a node on ports of its own, without admin. A test that needs a timeout sets it.
-func testConfig() Config {
+// testConfig is a node on ports of its own, without admin. In simulated time it has the timeouts of production.
+// In real time they only end a test that hangs.
+func testConfig(t testing.TB) Config {
 	cfg := config.Default()
 	cfg.Listen = []string{"127.0.0.1:0"}
-	cfg.Admin = ""
-	cfg.OpTimeout, cfg.DrainTimeout, cfg.Hooks.HoldTimeout = patience, stuck, patience
+	cfg.Admin, cfg.Hooks.Net = "", simnet.Loopback(t)
+	if cfg.Hooks.Net == nil {
+		cfg.OpTimeout, cfg.DrainTimeout, cfg.Hooks.HoldTimeout = patience, stuck, patience
+	}
 	return cfg
 }
 
 // openAgain is Open for a node whose addresses may have been those of a node that is closed.
 func openAgain(t testing.TB, cfg Config) (*Node, error) {
 	t.Helper()
-	if len(cfg.Join) > 0 {
+	if cfg.Hooks.Net == nil && len(cfg.Join) > 0 {
 		attunetest.AwaitFree(t, cfg.Peer)
 		attunetest.AwaitFree(t, cfg.Gossip)
 	}
-	if cfg.Admin != "" {
+	if cfg.Hooks.Net == nil && cfg.Admin != "" {
 		attunetest.AwaitFree(t, cfg.Admin)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -110,9 +116,9 @@ func start(t testing.TB, cfg Config) *Node {
 // clusters, and before a memcached if there is one. The short run has each of
 // these, the long run more of their combinations.
 func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
-	alone := func(*testing.T) Config { return testConfig() }
+	alone := func(t *testing.T) Config { return testConfig(t) }
 	later := func(t *testing.T) Config {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Hooks.Wrap = enginetest.AnswerLater(t)
 		return cfg
 	}
@@ -124,7 +130,7 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 		}
 	}
 	memcached := func(t *testing.T) Config {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Backend = "memcached://" + attunetest.StartMemcached(t, "-I", "32m", "-m", "256").Addr + patient
 		return cfg
 	}
@@ -155,9 +161,9 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 
 // clusterConfig is that of a cluster of one.
 func clusterConfig(t testing.TB, level consistency.Level) Config {
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Level = level
-	cfg.Peer, cfg.Gossip = attunetest.FreeAddr(t), attunetest.FreeAddr(t)
+	cfg.Peer, cfg.Gossip = simnet.FreeAddr(t), simnet.FreeAddr(t)
 	cfg.Join = []string{cfg.Gossip} // else one at the level eventual is alone
 	return cfg
 }
@@ -171,8 +177,13 @@ type client struct {
 
 func dial(t testing.TB, n *Node) *client {
 	t.Helper()
-	network, address := config.SplitAddr(n.Addrs()[0])
-	c, err := net.Dial(network, address)
+	return dialAddr(t, n.Addrs()[0])
+}
+
+func dialAddr(t testing.TB, addr string) *client {
+	t.Helper()
+	kind, address := config.SplitAddr(addr)
+	c, err := simnet.Dialer(t)(context.Background(), kind, address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -319,7 +330,7 @@ func behind(t testing.TB, m *attunetest.Memcached) *client {
 func eachHeld(t *testing.T, test func(t *testing.T, cfg Config, open func(cfg Config) (*Node, *enginetest.Held))) {
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.Hooks.Goroutines = goroutines
 			test(t, cfg, func(cfg Config) (*Node, *enginetest.Held) {
 				engine := enginetest.Hold(&cfg)

@@ -20,7 +20,7 @@ func TestBulkMemoryLimitHolds(t *testing.T) {
 	if attunetest.RaceDetector { // a quarter of it is enough to look for races
 		limit, written = limit/4, written/4
 	}
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.MemoryLimit = int64(limit)
 	n := start(t, cfg)
 	c := dial(t, n)

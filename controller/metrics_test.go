@@ -10,17 +10,16 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // Metrics are served from the first moment on, so that attune_ready tells of a controller
 // that does not find its cluster.
 func TestMetricsWhileLookingForTheCluster(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			cfg := clusterConfig(t, level)
-			cfg.Name, cfg.Expect, cfg.Admin = "n1", 2, attunetest.FreeAddr(t)
+			cfg.Name, cfg.Expect, cfg.Admin = "n1", 2, simnet.FreeAddr(t)
 			ctx, cancel := context.WithCancelCause(t.Context())
 			opened := make(chan error)
 			go func() {
@@ -28,7 +27,7 @@ func TestMetricsWhileLookingForTheCluster(t *testing.T) {
 				opened <- err
 			}()
 			attunetest.Eventually(t, "it says that it is not ready", func() bool {
-				resp, err := oneShot.Get("http://" + cfg.Admin + "/metrics")
+				resp, err := oneShot(t).Get("http://" + cfg.Admin + "/metrics")
 				if err != nil {
 					return false // not there yet
 				}

@@ -11,16 +11,15 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // TestAnOlderCopyOfADataDirectory is put back while the others go on: it lacks what its
 // controller has acknowledged. The controller notices, and rejoins as a new member that has
 // everything, and whose own writes reach the others.
 func TestAnOlderCopyOfADataDirectory(t *testing.T) {
-	t.Parallel()
 	for _, level := range levels(consistency.Sequential, consistency.Causal) {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			var back Config
 			nodes := startThree(t, level, func(i int, cfg *Config) {
 				cfg.DataDir = filepath.Join(t.TempDir(), "data")

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // matchesJSON reports whether got has all fields and array elements of want. In want, -1 matches any
@@ -60,49 +61,50 @@ func awaitJSON(t *testing.T, n *Node, path, pattern string) {
 // a renamed field would silently be zero. TestLeaveForGood covers /leave, and TestStaysAway in
 // cmd/attune the response of a controller that has left.
 func TestOperatorContract(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Name, cfg.Zone, cfg.Admin, cfg.MemoryLimit = "n1", "z", "127.0.0.1:0", 64_000_000
-	n := start(t, cfg)
-	dial(t, n).set("k", []byte("v"))
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Name, cfg.Zone, cfg.Admin, cfg.MemoryLimit = "n1", "z", "127.0.0.1:0", 64_000_000
+		n := start(t, cfg)
+		dial(t, n).set("k", []byte("v"))
 
-	const node = `{"health": "", "cluster": "*", "memory_used": -1, "memory_limit": 64000000,
+		const node = `{"health": "", "cluster": "*", "memory_used": -1, "memory_limit": 64000000,
 		"members": [{"name": "n1", "state": "ready", "role": "leader"}], "ordered": {"role": "leader"},
 		"samples": {"reads": [], "read_p99": [], "hits": [], "evicted": []}}`
-	awaitJSON(t, n, "/api/node", node)
-	n.Reloaded(errors.New("invalid file"))
-	awaitJSON(t, n, "/config", `{"loaded": {"error": "invalid file"}}`)
-	for _, path := range []string{"/shards", "/shards/progress"} {
-		if resp, body := get(t, n, path); resp.StatusCode != 404 {
-			t.Errorf("%s before resharding: %d %s", path, resp.StatusCode, body)
+		awaitJSON(t, n, "/api/node", node)
+		n.Reloaded(errors.New("invalid file"))
+		awaitJSON(t, n, "/config", `{"loaded": {"error": "invalid file"}}`)
+		for _, path := range []string{"/shards", "/shards/progress"} {
+			if resp, body := get(t, n, path); resp.StatusCode != 404 {
+				t.Errorf("%s before resharding: %d %s", path, resp.StatusCode, body)
+			}
 		}
-	}
 
-	if code, body := post(t, n, "/shards", url.Values{"shards": {"2"}, "replicas": {"1"}}); code != 200 {
-		t.Fatalf("resharding: %d %s", code, body)
-	}
-	awaitJSON(t, n, "/shards/progress", `{"items": -1, "copied": -1, "ended": true}`)
-	if why := n.shards.Resharding().Error; why != "" {
-		t.Fatal(why)
-	}
-	awaitJSON(t, n, "/api/node", node)
-	awaitJSON(t, n, "/shards", `{"replicas": 1,
+		if code, body := post(t, n, "/shards", url.Values{"shards": {"2"}, "replicas": {"1"}}); code != 200 {
+			t.Fatalf("resharding: %d %s", code, body)
+		}
+		awaitJSON(t, n, "/shards/progress", `{"items": -1, "copied": -1, "ended": true}`)
+		if why := n.shards.Resharding().Error; why != "" {
+			t.Fatal(why)
+		}
+		awaitJSON(t, n, "/api/node", node)
+		awaitJSON(t, n, "/shards", `{"replicas": 1,
 		"shards": [{"shard": 1, "keyspace": "", "bytes": -1, "replicas": [{"controller": "n1", "state": "serving"}]}, {"shard": 2}],
 		"controllers": [{"controller": "n1", "zone": "z", "replicas": 2}],
 		"keyspaces": {"all": [{"prefix": "", "shards": 2, "replicas": 1, "memory": 100}],
 			"last_change": {"id": 0, "copied": 0, "ended": true}}}`)
 
-	// A healthy cluster with the embedded backend omits these fields.
-	for text, v := range map[string]any{
-		`{"repairs": {"fill_from": "n2"}}`:               new(web.View),
-		`{"repairs": {"fill_blocked": "e"}}`:             new(web.View),
-		`{"error": "e"}`:                                 new(admin.Resharding),
-		`{"keyspaces": {"last_change": {"error": "e"}}}`: new(admin.Placement),
-	} {
-		d := json.NewDecoder(strings.NewReader(text))
-		d.DisallowUnknownFields()
-		if err := d.Decode(v); err != nil {
-			t.Errorf("%T: %v", v, err)
+		// A healthy cluster with the embedded backend omits these fields.
+		for text, v := range map[string]any{
+			`{"repairs": {"fill_from": "n2"}}`:               new(web.View),
+			`{"repairs": {"fill_blocked": "e"}}`:             new(web.View),
+			`{"error": "e"}`:                                 new(admin.Resharding),
+			`{"keyspaces": {"last_change": {"error": "e"}}}`: new(admin.Placement),
+		} {
+			d := json.NewDecoder(strings.NewReader(text))
+			d.DisallowUnknownFields()
+			if err := d.Decode(v); err != nil {
+				t.Errorf("%T: %v", v, err)
+			}
 		}
-	}
+	})
 }

@@ -41,7 +41,7 @@ func TestLatencyCountsTheWait(t *testing.T) {
 	t.Parallel()
 	const wait = 60 * time.Millisecond
 	for _, goroutines := range []bool{false, true} {
-		cfg := testConfig()
+		cfg := testConfig(t)
 		cfg.Hooks.Goroutines = goroutines
 		cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine { return &enginetest.Later{Engine: e, Delay: wait} }
 		cfg.Admin = "127.0.0.1:0"

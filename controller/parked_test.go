@@ -41,7 +41,7 @@ func TestRepliesStayAlignedWhenRequestsFail(t *testing.T) {
 	t.Parallel()
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.Hooks.Goroutines = goroutines
 			cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
 				l := &enginetest.Later{Engine: e, Fails: 30}

@@ -74,7 +74,7 @@ func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
 
 func TestAPrefixIsNotFlushedDuringAMove(t *testing.T) {
 	t.Parallel()
-	m, cfg := attunetest.StartMemcached(t), testConfig()
+	m, cfg := attunetest.StartMemcached(t), testConfig(t)
 	cfg.WarmFrom = "memcached://" + m.Addr + patient
 	old, c := behind(t, m), dial(t, start(t, cfg))
 	old.set("b", []byte("1"))

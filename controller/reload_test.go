@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // Settings change under load, at every level and with either driver, and no command
 // is lost: the race detector sees what else is wrong.
 func TestReconfigureUnderLoad(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		for _, goroutines := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%v goroutines %v", level, goroutines), func(t *testing.T) {
+			simnet.Run(t, fmt.Sprintf("%v goroutines %v", level, goroutines), func(t *testing.T) {
 				cfg := clusterConfig(t, level)
 				cfg.Hooks.Goroutines, cfg.Admin = goroutines, "127.0.0.1:0"
 				n := start(t, cfg)
@@ -66,7 +66,7 @@ func TestReconfigureUnderLoad(t *testing.T) {
 // What makes no sense with what cannot change is refused whole.
 func TestReconfigureRefuses(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	n := start(t, cfg)
 	for _, change := range []func(*Config){
 		func(c *Config) { c.WriteAcks, c.Expect = 2, 3 }, // it is alone until a restart

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -51,30 +52,26 @@ func FuzzExecute(f *testing.F) {
 
 // A write that the network delivers after its client was told that the outcome is unknown is not executed.
 func TestLateRequestIsNotExecuted(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 3, 1 })
-	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.gate.Table().Route(&attune.Key{Text: []byte("k")}) != nil })
-	receiver, sender := nodes[holder], nodes[(holder+1)%3]
-	c := dial(t, sender)
-	c.set("k", []byte("first"))
-	delayed := make(chan []byte, 1)
-	receiver.env.Cluster.Load().HandleCall(wire.CallExecute, func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
-		delayed <- request
-		<-receiver.env.Ctx.Done()
-		return nil, failure.Timeout
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 3, 1 })
+		holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.gate.Table().Route(&attune.Key{Text: []byte("k")}) != nil })
+		receiver, sender := nodes[holder], nodes[(holder+1)%3]
+		c := dial(t, sender)
+		c.set("k", []byte("first"))
+		delayed := make(chan []byte, 1)
+		receiver.env.Cluster.Load().HandleCall(wire.CallExecute, func(_ context.Context, _ uint64, request []byte) ([]byte, error) {
+			delayed <- request
+			<-receiver.env.Ctx.Done()
+			return nil, failure.Timeout
+		})
+		c.ask("set k 0 0 4\r\nlate\r\n", "SERVER_ERROR "+failure.Timeout.Error()+"\r\n")
+		direct := dial(t, nodes[holder])
+		direct.set("k", []byte("newer"))
+		if _, err := receiver.gate.Router().ServeExecute(t.Context(), 0, <-delayed); err != nil {
+			t.Fatal(err)
+		}
+		if got := direct.get("k"); string(got) != "newer" {
+			t.Errorf("got %q", got)
+		}
 	})
-	cfg := sender.env.Config
-	cfg.OpTimeout = 2 * time.Second
-	if err := sender.Reconfigure(cfg); err != nil {
-		t.Fatal(err)
-	}
-	c.ask("set k 0 0 4\r\nlate\r\n", "SERVER_ERROR "+failure.Timeout.Error()+"\r\n")
-	direct := dial(t, nodes[holder])
-	direct.set("k", []byte("newer"))
-	if _, err := receiver.gate.Router().ServeExecute(t.Context(), 0, <-delayed); err != nil {
-		t.Fatal(err)
-	}
-	if got := direct.get("k"); string(got) != "newer" {
-		t.Errorf("got %q", got)
-	}
 }

@@ -1,10 +1,8 @@
 package controller
 
 import (
-	"net/netip"
 	"runtime"
 	"testing"
-	"testing/synctest"
 	"time"
 	"weak"
 
@@ -23,21 +21,11 @@ func reshard(t *testing.T, n *Node, shards, replicas int) string {
 	return n.shards.Resharding().Error
 }
 
-// The memory of the former shard is freed. In simulated time, a busy machine cannot make the attempt fail.
+// The memory of the former shard is freed.
 func TestReshardFreesTheOldShard(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Causal} {
-		synctest.Test(t, func(t *testing.T) {
-			time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC))) // past the epoch of index entries
-			host := simnet.New(0).Server(netip.MustParseAddr("127.9.0.1"))
-			t.Cleanup(func() {
-				host.Kill()
-				time.Sleep(time.Minute) // for the timers of memberlist
-			})
-			cfg := testConfig()
-			cfg.Level, cfg.Hooks.Net = level, host
-			cfg.Listen, cfg.Peer, cfg.Gossip = []string{"127.9.0.1:8000"}, "127.9.0.1:7400", "127.9.0.1:7946"
-			cfg.Join = []string{cfg.Gossip}
-			n := start(t, cfg)
+		simnet.Run(t, level.String(), func(t *testing.T) {
+			n := start(t, clusterConfig(t, level))
 			old := weak.Make(n.gate.Table().Root.Replica)
 			if why := reshard(t, n, 4, 1); why != "" {
 				t.Fatal(why)

@@ -66,7 +66,7 @@ func TestAdminTLS(t *testing.T) {
 	} {
 		t.Run(c.mode, func(t *testing.T) {
 			core, logs := observer.New(zap.InfoLevel)
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.Admin, cfg.TLS, cfg.AdminTLS.Mode, cfg.Log = "127.0.0.1:0", names, c.mode, zap.New(core)
 			n := start(t, cfg)
 			held, err := net.Dial("tcp", n.AdminAddr())
@@ -101,7 +101,7 @@ func TestAdminTLS(t *testing.T) {
 
 // TestUnprotected is what the log, the page and attune show say of ports.
 func TestUnprotected(t *testing.T) {
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Listen, cfg.Admin, cfg.Peer, cfg.Gossip = []string{"127.0.0.1:1", "unix:/x", "tls:0.0.0.0:2", ":3"}, "0.0.0.0:4", "10.0.0.1:5", "localhost:6"
 	cfg.Join = []string{"10.0.0.2:6"}
 	if got := cfg.Unprotected(false); got != "listen :3, peer 10.0.0.1:5, admin 0.0.0.0:4" {

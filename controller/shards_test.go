@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -21,6 +20,8 @@ import (
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -28,10 +29,8 @@ import (
 // TestAnyControllerTakesAnyKey: three controllers hold two replicas of each of eight shards, and a
 // client notices nothing of it.
 func TestAnyControllerTakesAnyKey(t *testing.T) {
-	t.Parallel()
 	for _, level := range levels(consistency.Linearizable, consistency.Eventual) {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 8, 2 })
 			var clients []*client
 			for _, n := range nodes {
@@ -107,90 +106,93 @@ func (e strict) Write(c *attune.Call) bool {
 
 // TestFlushFailsIfAShardDoes, and the others are flushed.
 func TestFlushFailsIfAShardDoes(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Shards = 4
-	var engines atomic.Int32
-	var fails atomic.Bool
-	cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
-		if engines.Add(1) == 3 {
-			return strict{e, &fails}
-		}
-		return e
-	}
-	c := dial(t, start(t, cfg))
-	for i := range 100 {
-		c.ask(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i), "STORED\r\n")
-	}
-	left := func() (n int) {
-		for i := range 100 {
-			if c.get(fmt.Sprint("k", i)) != nil {
-				n++
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Shards = 4
+		var engines atomic.Int32
+		var fails atomic.Bool
+		cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine {
+			if engines.Add(1) == 3 {
+				return strict{e, &fails}
 			}
+			return e
 		}
-		return n
-	}
-	fails.Store(true)
-	c.ask("flush_all\r\nmn\r\n", "SERVER_ERROR not today\r\nMN\r\n")
-	if n := left(); n == 0 || n > 50 {
-		t.Errorf("%d of 100 items are left, of one shard of four", n)
-	}
-	fails.Store(false)
-	c.ask("flush_all\r\n", "OK\r\n")
-	if n := left(); n != 0 {
-		t.Errorf("%d items are left", n)
-	}
+		c := dial(t, start(t, cfg))
+		for i := range 100 {
+			c.ask(fmt.Sprintf("set k%d 0 0 1\r\n1\r\n", i), "STORED\r\n")
+		}
+		left := func() (n int) {
+			for i := range 100 {
+				if c.get(fmt.Sprint("k", i)) != nil {
+					n++
+				}
+			}
+			return n
+		}
+		fails.Store(true)
+		c.ask("flush_all\r\nmn\r\n", "SERVER_ERROR not today\r\nMN\r\n")
+		if n := left(); n == 0 || n > 50 {
+			t.Errorf("%d of 100 items are left, of one shard of four", n)
+		}
+		fails.Store(false)
+		c.ask("flush_all\r\n", "OK\r\n")
+		if n := left(); n != 0 {
+			t.Errorf("%d items are left", n)
+		}
+	})
 }
 
 // TestTags: keys with the same text in braces are in one shard.
 func TestTags(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Shards = 64
-	n := start(t, cfg)
-	used := make(map[int]int)
-	number := func(text string) int {
-		return n.gate.Table().Number(&attune.Key{Text: []byte(text)})
-	}
-	for i := range 64_000 {
-		used[number(fmt.Sprint("key", i))]++
-		if a, b := number(fmt.Sprintf("{%d}.a", i)), number(fmt.Sprintf("b{%d}", i)); a != b {
-			t.Fatalf("tag %d is in shards %d and %d", i, a, b)
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Shards = 64
+		n := start(t, cfg)
+		used := make(map[int]int)
+		number := func(text string) int {
+			return n.gate.Table().Number(&attune.Key{Text: []byte(text)})
 		}
-	}
-	for i := range 64 {
-		if got := used[i+1]; got < 800 || got > 1200 {
-			t.Errorf("%d keys of 64000 are in shard %d", got, i+1)
+		for i := range 64_000 {
+			used[number(fmt.Sprint("key", i))]++
+			if a, b := number(fmt.Sprintf("{%d}.a", i)), number(fmt.Sprintf("b{%d}", i)); a != b {
+				t.Fatalf("tag %d is in shards %d and %d", i, a, b)
+			}
 		}
-	}
+		for i := range 64 {
+			if got := used[i+1]; got < 800 || got > 1200 {
+				t.Errorf("%d keys of 64000 are in shard %d", got, i+1)
+			}
+		}
+	})
 }
 
 // TestTheNumberOfShardsStays: with another one, the items on disk would not be found.
 func TestTheNumberOfShardsStays(t *testing.T) {
-	t.Parallel()
-	for _, c := range []struct {
-		was, is int
-		want    string
-	}{{1, 4, "one shard"}, {4, 1, ""}, {4, 8, "4 shards"}, {4, 4, ""}, {1, 1, ""}} {
-		cfg := clusterConfig(t, consistency.Linearizable)
-		cfg.Shards, cfg.DataDir = c.was, t.TempDir()
-		n := start(t, cfg)
-		dial(t, n).ask("set k 0 0 1\r\n1\r\n", "STORED\r\n")
-		if err := n.Close(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		cfg.Shards = c.is
-		n, err := openAgain(t, cfg)
-		if err == nil {
-			if got := dial(t, n).get("k"); string(got) != "1" {
-				t.Errorf("%d shards: %q", c.is, got)
+	simnet.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			was, is int
+			want    string
+		}{{1, 4, "one shard"}, {4, 1, ""}, {4, 8, "4 shards"}, {4, 4, ""}, {1, 1, ""}} {
+			cfg := clusterConfig(t, consistency.Linearizable)
+			cfg.Shards, cfg.DataDir = c.was, t.TempDir()
+			n := start(t, cfg)
+			dial(t, n).ask("set k 0 0 1\r\n1\r\n", "STORED\r\n")
+			if err := n.Close(t.Context()); err != nil {
+				t.Fatal(err)
 			}
-			n.Close(t.Context())
+			cfg.Shards = c.is
+			n, err := openAgain(t, cfg)
+			if err == nil {
+				if got := dial(t, n).get("k"); string(got) != "1" {
+					t.Errorf("%d shards: %q", c.is, got)
+				}
+				n.Close(t.Context())
+			}
+			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
+				t.Errorf("from %d shards to %d: %v", c.was, c.is, err)
+			}
 		}
-		if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
-			t.Errorf("from %d shards to %d: %v", c.was, c.is, err)
-		}
-	}
+	})
 }
 
 // setReplicas returns when each shard has so many replicas, and no others.
@@ -229,27 +231,22 @@ func (c *client) wantKeys(n int) {
 // Shards leave a controller and return to it under another id. Its own memcached loses their records
 // meanwhile; one that others use, too, keeps them.
 func TestShardsOverMemcached(t *testing.T) {
-	t.Parallel()
 	const keys = 60
 	for level, servers := range map[consistency.Level]int{consistency.Linearizable: 3, consistency.Eventual: 1} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			var all []*attunetest.Memcached
+		simnet.Run(t, level.String(), func(t *testing.T) {
+			var all []*simcache.Server
 			for range servers {
-				all = append(all, attunetest.StartMemcached(t))
+				all = append(all, simcache.StartFor(t))
 			}
 			nodes := startThree(t, level, func(i int, cfg *Config) {
-				cfg.Shards, cfg.HotCache, cfg.Backend = 3, 0, "memcached://"+all[i%servers].Addr+patient
+				cfg.Shards, cfg.HotCache, cfg.Backend = 3, 0, "memcached://"+all[i%servers].String()
 			})
 			records := func(want int) {
 				t.Helper()
 				attunetest.Eventually(t, fmt.Sprint(want, " records"), func() bool {
 					sum := 0
 					for _, m := range all {
-						c := behind(t, m)
-						n, _ := strconv.Atoi(c.stats("")["curr_items"])
-						sum += n
-						c.Close()
+						sum += m.Stats().Items
 					}
 					return sum == want
 				})
@@ -258,10 +255,8 @@ func TestShardsOverMemcached(t *testing.T) {
 			records(servers * keys)
 			setReplicas(t, nodes[0], 2)
 			attunetest.Eventually(t, "a controller has looked whether it shares its servers", func() bool {
-				return slices.ContainsFunc(all, func(m *attunetest.Memcached) bool {
-					c := behind(t, m)
-					defer c.Close()
-					return c.stats("")["delete_hits"] != "0" // it deletes its probes afterwards
+				return slices.ContainsFunc(all, func(m *simcache.Server) bool {
+					return m.Stats().Deletes > 0 // it deletes its probes afterwards
 				})
 			})
 			records(min(servers, 2) * keys)
@@ -302,60 +297,61 @@ func TestReplicaLosesItsFiles(t *testing.T) {
 
 // A pipeline of 32 commands over all shards is one request to each other controller.
 func TestPipelineIsOneRequestPerController(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 12, 1 })
-	dial(t, nodes[0]).fillKeys(100) // all shards serve
-	var requests atomic.Int64
-	for _, n := range nodes[1:] {
-		n.env.Cluster.Load().HandleCall(wire.CallExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
-			requests.Add(1)
-			return n.gate.Router().ServeExecute(ctx, from, body)
-		})
-	}
-	var commands strings.Builder
-	for i := range shard.BatchSize / 2 {
-		fmt.Fprintf(&commands, "ms p%d 1\r\nx\r\nmg k%d\r\n", i, i)
-	}
-	dial(t, nodes[0]).ask(commands.String(), strings.Repeat("HD\r\n", shard.BatchSize))
-	if n := requests.Load(); n != 2 {
-		t.Errorf("%d requests", n)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards, cfg.Replicas = 12, 1 })
+		dial(t, nodes[0]).fillKeys(100) // all shards serve
+		var requests atomic.Int64
+		for _, n := range nodes[1:] {
+			n.env.Cluster.Load().HandleCall(wire.CallExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
+				requests.Add(1)
+				return n.gate.Router().ServeExecute(ctx, from, body)
+			})
+		}
+		var commands strings.Builder
+		for i := range shard.BatchSize / 2 {
+			fmt.Fprintf(&commands, "ms p%d 1\r\nx\r\nmg k%d\r\n", i, i)
+		}
+		dial(t, nodes[0]).ask(commands.String(), strings.Repeat("HD\r\n", shard.BatchSize))
+		if n := requests.Load(); n != 2 {
+			t.Errorf("%d requests", n)
+		}
+	})
 }
 
 // The only replica of a shard over memcached goes when its successor has the values, not just the index.
 func TestValuesMoveWithTheirShard(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
-		cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+attunetest.StartMemcached(t).Addr+patient
-	})
-	holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.gate.Table().Route(&attune.Key{Text: []byte("{one}")}) != nil })
-	c := dial(t, nodes[holder])
-	for i := range 10 {
-		c.set(fmt.Sprint("{one}", i), pattern(100, i))
-	}
-	for range 20 { // recent writes are replicated with their values anyway
-		c.set("{one}", make([]byte, 500_000))
-	}
-	adminAdapter{Node: nodes[holder]}.Leave()
-	attunetest.Eventually(t, "it has left", nodes[holder].Left)
-	c = dial(t, nodes[(holder+1)%3])
-	for i := range 10 {
-		if got := c.get(fmt.Sprint("{one}", i)); !bytes.Equal(got, pattern(100, i)) {
-			t.Errorf("key %d: %q", i, got)
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
+			cfg.Shards, cfg.Replicas, cfg.Backend = 3, 1, "memcached://"+simcache.StartFor(t).String()
+		})
+		holder := slices.IndexFunc(nodes, func(n *Node) bool { return n.gate.Table().Route(&attune.Key{Text: []byte("{one}")}) != nil })
+		c := dial(t, nodes[holder])
+		for i := range 10 {
+			c.set(fmt.Sprint("{one}", i), pattern(100, i))
 		}
-	}
+		for range 20 { // recent writes are replicated with their values anyway
+			c.set("{one}", make([]byte, 500_000))
+		}
+		adminAdapter{Node: nodes[holder]}.Leave()
+		attunetest.Eventually(t, "it has left", nodes[holder].Left)
+		c = dial(t, nodes[(holder+1)%3])
+		for i := range 10 {
+			if got := c.get(fmt.Sprint("{one}", i)); !bytes.Equal(got, pattern(100, i)) {
+				t.Errorf("key %d: %q", i, got)
+			}
+		}
+	})
 }
 
 // A controller that has lost its memory is ready when it has its shards again, so that the next one may
 // be restarted.
 func TestReadyWhenRefilled(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards = 6 })
-	nodes[2].Close(t.Context())
-	const startTimeout = 10 * time.Second // after that it is ready anyway
-	began := time.Now()
-	table := start(t, nodes[2].env.Config).gate.Table()
-	if len(slices.Collect(table.Serving())) < table.Map.Held("n3") && time.Since(began) < startTimeout {
-		t.Error("it is ready without its shards")
-	}
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards = 6 })
+		nodes[2].Close(t.Context())
+		table := start(t, nodes[2].env.Config).gate.Table()
+		if len(slices.Collect(table.Serving())) < table.Map.Held("n3") {
+			t.Error("it is ready without its shards")
+		}
+	})
 }

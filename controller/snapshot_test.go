@@ -15,6 +15,8 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/snapshot"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // askSnapshot begins a save, of which nothing is read yet.
@@ -65,10 +67,8 @@ func saved(t testing.TB, n *Node) (map[string]snapshot.Record, *snapshot.Reader)
 
 // What one controller was told, another one saves, at every level.
 func TestSnapshotHasEverything(t *testing.T) {
-	t.Parallel()
 	for _, level := range levels(consistency.Sequential, consistency.Eventual) {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
 			large := pattern(300_000, 1)
 			c := dial(t, nodes[0])
@@ -115,11 +115,9 @@ func TestSnapshotHasEverything(t *testing.T) {
 // behind the last one written have the number before; and what was acknowledged before the save
 // began is in it, whichever controller saves.
 func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
-	t.Parallel()
 	const keys = 60
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level)
 			c := dial(t, nodes[0])
 			for i := range keys {
@@ -181,7 +179,7 @@ func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
 // one for ever.
 func TestSnapshotsInEachOthersWay(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	cfg.MaxItemSize = 32 << 20
 	n := start(t, cfg)
@@ -216,7 +214,7 @@ func TestSnapshotsInEachOthersWay(t *testing.T) {
 // A node that closes says so in what it is sending.
 func TestSnapshotOfANodeThatCloses(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	cfg.MaxItemSize = 32 << 20
 	n := start(t, cfg)
@@ -290,21 +288,19 @@ func TestSnapshotOfStores(t *testing.T) {
 
 // What the store here has lost and others have is saved, too.
 func TestSnapshotHasWhatOthersHave(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			stores := [3]*attunetest.Memcached{}
+		simnet.Run(t, level.String(), func(t *testing.T) {
+			stores := [3]*simcache.Server{}
 			nodes := startThree(t, level, func(i int, cfg *Config) {
-				stores[i] = attunetest.StartMemcached(t)
-				cfg.Backend, cfg.HotCache, cfg.WriteAcks = "memcached://"+stores[i].Addr+patient, 0, consistency.AllAcks
+				stores[i] = simcache.StartFor(t)
+				cfg.Backend, cfg.HotCache, cfg.WriteAcks = "memcached://"+stores[i].String(), 0, consistency.AllAcks
 			})
 			c := dial(t, nodes[0])
 			for i := range 50 {
 				c.set(fmt.Sprint("k", i), pattern(i, i))
 			}
 			for i, m := range stores { // k9 is nowhere
-				direct, queue := behind(t, m), nodes[i].gate.Table().Root.Replica.Queue()
+				direct, queue := dialAddr(t, m.String()), nodes[i].gate.Table().Root.Replica.Queue()
 				// A controller keeps a value in its queue until it has read the response of memcached.
 				attunetest.Eventually(t, "only memcached has the values", func() bool {
 					return direct.stats("")["curr_items"] == "50" && queue.Bytes() == 0

@@ -106,7 +106,7 @@ func TestStatsCountWhatHappened(t *testing.T) {
 
 func TestStatsSections(t *testing.T) {
 	t.Parallel()
-	n := start(t, testConfig())
+	n := start(t, testConfig(t))
 	c := dial(t, n)
 	if st := c.stats("items"); len(st) != 0 {
 		t.Errorf("items of an empty store: %v", st)
@@ -204,7 +204,7 @@ func TestDumpWhileOthersWork(t *testing.T) {
 	const items = 8000
 	for _, goroutines := range []bool{false, true} {
 		t.Run(fmt.Sprint("goroutines=", goroutines), func(t *testing.T) {
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.Hooks.Goroutines = goroutines
 			n := start(t, cfg)
 			c, other := dial(t, n), dial(t, n)
@@ -254,7 +254,7 @@ func TestDumpWhileOthersWork(t *testing.T) {
 // TestMgdumpCanBeRun as it stands, whatever the keys.
 func TestMgdumpCanBeRun(t *testing.T) {
 	t.Parallel()
-	c := dial(t, start(t, testConfig()))
+	c := dial(t, start(t, testConfig(t)))
 	c.ask("set %odd+key 0 0 1\r\n1\r\nset \xff\t 0 0 1\r\n1\r\nms YSBiCg== 1 b\r\n1\r\n", "STORED\r\nSTORED\r\nHD\r\n")
 	c.ask("lru_crawler mgdump 1,2\r\n", "OK\r\n")
 	var ask strings.Builder
@@ -355,7 +355,7 @@ func TestMetrics(t *testing.T) {
 
 func TestAdmin(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	level := zap.NewAtomicLevelAt(zap.InfoLevel)
 	cfg.LogLevel = &level

@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -68,7 +67,7 @@ func (p *pki) issue(name string, from, until time.Time) tlsfiles.Names {
 
 // config is that of a node whose first address speaks TLS, and whose second one is plain.
 func (p *pki) config() Config {
-	cfg := testConfig()
+	cfg := testConfig(p.t)
 	cfg.Listen = []string{"tls:127.0.0.1:0", "127.0.0.1:0"}
 	cfg.TLS = p.names
 	return cfg
@@ -107,17 +106,6 @@ func (p *pki) dial(t testing.TB, n *Node, conf *tls.Config) *client {
 func plain(t testing.TB, n *Node) *client {
 	t.Helper()
 	return dialAddr(t, n.Addrs()[1])
-}
-
-func dialAddr(t testing.TB, addr string) *client {
-	t.Helper()
-	c, err := net.Dial("tcp", addr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	c.SetDeadline(time.Now().Add(patience))
-	return &client{Conn: c, r: bufio.NewReader(c), t: t}
 }
 
 // TestTLS has clients of every kind of connection, engine and backend do what they do without.
@@ -336,7 +324,7 @@ func TestCertificateIsExchanged(t *testing.T) {
 	p.write("server.key", nil)
 	old.ask("refresh_certs\r\n", "Error loading the TLS files: see the log of this controller\r\n")
 	p.dial(t, n, nil).ask("mn\r\n", "MN\r\n")
-	dial(t, start(t, testConfig())).ask("refresh_certs\r\n", "Error TLS not enabled\r\n")
+	dial(t, start(t, testConfig(t))).ask("refresh_certs\r\n", "Error TLS not enabled\r\n")
 }
 
 func TestIdleTLSConnectionsKeepNoResponse(t *testing.T) {

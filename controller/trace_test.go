@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 func trace(t *testing.T, n *Node, command, reply string) (steps string) {
@@ -65,58 +66,60 @@ func roles(t *testing.T, nodes []*Node) (leader, follower *Node) {
 }
 
 func TestTraceWhereALeaderDecides(t *testing.T) {
-	t.Parallel()
-	leader, follower := roles(t, startThree(t, consistency.Linearizable))
-	steps := trace(t, leader, "set k 0 0 1\r\nv\r\n", "STORED\r\n")
-	wantSteps(t, steps, "taken from the queue", "decided by the leader", "written to the log: entry", "in the log of n", "committed", "applied here", "answered")
-	steps = trace(t, follower, "incr k 1\r\n", "CLIENT_ERROR cannot increment or decrement non-numeric value\r\n")
-	wantSteps(t, steps, "sent to "+leader.env.Config.Name+", the leader", "answered by "+leader.env.Config.Name, "answered")
-	wantSteps(t, steps, "a read here sees it")
-	steps = trace(t, follower, "get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
-	wantSteps(t, steps, "taken from the queue", "asked "+leader.env.Config.Name, "confirmed by a quorum", "applied up to the read index", "answered")
-	if code, body := httpDo(t, leader, "POST", "/trace", "set k 0 0 9\r\nv\r\n"); code != 400 || !strings.Contains(body, "not whole") {
-		t.Errorf("half a command: %d %s", code, body)
-	}
-	if code, _ := httpGet(t, leader, "/trace"); code != 405 {
-		t.Errorf("GET: %d", code)
-	}
-	if code, _ := httpDo(t, leader, "POST", "/trace", strings.Repeat("x", server.InputSize+1)); code != 413 {
-		t.Errorf("too long: %d", code)
-	}
-	if code, _ := httpDo(t, leader, "POST", "/trace", "quit\r\n"); code != 400 {
-		t.Errorf("quit: %d", code)
-	}
+	simnet.Test(t, func(t *testing.T) {
+		leader, follower := roles(t, startThree(t, consistency.Linearizable))
+		steps := trace(t, leader, "set k 0 0 1\r\nv\r\n", "STORED\r\n")
+		wantSteps(t, steps, "taken from the queue", "decided by the leader", "written to the log: entry", "in the log of n", "committed", "applied here", "answered")
+		steps = trace(t, follower, "incr k 1\r\n", "CLIENT_ERROR cannot increment or decrement non-numeric value\r\n")
+		wantSteps(t, steps, "sent to "+leader.env.Config.Name+", the leader", "answered by "+leader.env.Config.Name, "answered")
+		wantSteps(t, steps, "a read here sees it")
+		steps = trace(t, follower, "get k\r\n", "VALUE k 0 1\r\nv\r\nEND\r\n")
+		wantSteps(t, steps, "taken from the queue", "asked "+leader.env.Config.Name, "confirmed by a quorum", "applied up to the read index", "answered")
+		if code, body := httpDo(t, leader, "POST", "/trace", "set k 0 0 9\r\nv\r\n"); code != 400 || !strings.Contains(body, "not whole") {
+			t.Errorf("half a command: %d %s", code, body)
+		}
+		if code, _ := httpGet(t, leader, "/trace"); code != 405 {
+			t.Errorf("GET: %d", code)
+		}
+		if code, _ := httpDo(t, leader, "POST", "/trace", strings.Repeat("x", server.InputSize+1)); code != 413 {
+			t.Errorf("too long: %d", code)
+		}
+		if code, _ := httpDo(t, leader, "POST", "/trace", "quit\r\n"); code != 400 {
+			t.Errorf("quit: %d", code)
+		}
+	})
 }
 
 func TestTraceWhereEachDecides(t *testing.T) {
-	t.Parallel()
-	nodes := startThree(t, consistency.Causal, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
-	var steps string
-	attunetest.Eventually(t, "a write waits for its peers, which may be faster", func() bool {
-		steps = trace(t, nodes[0], "set k 0 0 1\r\n1\r\n", "STORED\r\n")
-		return strings.Contains(steps, "acknowledged")
-	})
-	wantSteps(t, steps, "decided and applied here", " has it", "answered")
-	away := nodes[0]
-	attunetest.Eventually(t, "all have it, and agree on its owner", func() bool {
-		owner := explain(t, nodes[0], "k").Home
-		for _, n := range nodes {
-			if explain(t, n, "k").Home != owner || explain(t, n, "k").Get != "hit" {
-				return false
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Causal, func(_ int, cfg *Config) { cfg.WriteAcks = consistency.AllAcks })
+		var steps string
+		attunetest.Eventually(t, "a write waits for its peers, which may be faster", func() bool {
+			steps = trace(t, nodes[0], "set k 0 0 1\r\n1\r\n", "STORED\r\n")
+			return strings.Contains(steps, "acknowledged")
+		})
+		wantSteps(t, steps, "decided and applied here", " has it", "answered")
+		away := nodes[0]
+		attunetest.Eventually(t, "all have it, and agree on its owner", func() bool {
+			owner := explain(t, nodes[0], "k").Home
+			for _, n := range nodes {
+				if explain(t, n, "k").Home != owner || explain(t, n, "k").Get != "hit" {
+					return false
+				}
+				if n.env.Config.Name != owner {
+					away = n
+				}
 			}
-			if n.env.Config.Name != owner {
-				away = n
-			}
-		}
-		return true
+			return true
+		})
+		owner := explain(t, away, "k").Home
+		wantSteps(t, trace(t, away, "incr k 1\r\n", "2\r\n"), "sent to the owner of its key, "+owner, "answered by "+owner, "that the answer depends on", "answered")
 	})
-	owner := explain(t, away, "k").Home
-	wantSteps(t, trace(t, away, "incr k 1\r\n", "2\r\n"), "sent to the owner of its key, "+owner, "answered by "+owner, "that the answer depends on", "answered")
 }
 
 func TestTraceOfOneAlone(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	cfg.Level = consistency.Eventual
 	n := start(t, cfg)
@@ -126,7 +129,7 @@ func TestTraceOfOneAlone(t *testing.T) {
 
 // Whatever is posted, a trace ends, with an answer or a reason, and the next one works.
 func FuzzTrace(f *testing.F) {
-	cfg := testConfig()
+	cfg := testConfig(f)
 	cfg.Level = consistency.Eventual
 	n := start(f, cfg)
 	for _, seed := range []string{
@@ -150,7 +153,7 @@ func FuzzTrace(f *testing.F) {
 
 func TestTracedReplyIsBounded(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)
 	dial(t, n).set("big", pattern(cfg.MaxItemSize, 1))

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // otelSpan is a span as a collector reads it.
@@ -57,7 +58,7 @@ type otelCollector struct {
 
 func newOtelCollector(t *testing.T) *otelCollector {
 	c := new(otelCollector)
-	c.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	collect := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		var in struct {
 			ResourceSpans []struct {
@@ -84,7 +85,9 @@ func newOtelCollector(t *testing.T) *otelCollector {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		io.WriteString(w, "{}")
-	}))
+	})
+	c.Server = &httptest.Server{Listener: simnet.Listen(t), Config: &http.Server{Handler: collect}}
+	c.Start()
 	t.Cleanup(func() {
 		c.Close()
 		for _, b := range c.bad {
@@ -192,99 +195,101 @@ func exporting(c *otelCollector, sample float64) func(int, *Config) {
 
 // A set through a follower is one trace of both controllers.
 func TestTraceThroughAFollower(t *testing.T) {
-	t.Parallel()
-	c := newOtelCollector(t)
-	nodes := startThree(t, consistency.Linearizable, exporting(c, 1))
-	leader, follower := roles(t, nodes)
-	cl := dial(t, follower)
-	cl.set("secret", []byte("v"))
-	if string(cl.get("secret")) != "v" {
-		t.Error("not there")
-	}
-	there, here := leader.env.Config.Name, follower.env.Config.Name
-
-	root, all := c.root(t, here, "set", 2)
-	nested(t, all)
-	if root.Kind != 2 || root.Status.Code != 0 || attrOf(root.Attributes, "attune.level") != "linearizable" || attrOf(root.Attributes, "attune.verb") != "set" ||
-		attrOf(root.Attributes, "attune.shard") != "0" || len(attrOf(root.Attributes, "attune.key_hash")) != 16 {
-		t.Errorf("%+v", *root)
-	}
-	find(t, all, here, "queue", root.SpanID)
-	forward := find(t, all, here, "forward", root.SpanID)
-	remote := find(t, all, there, "forwarded set", forward.SpanID)
-	for _, phase := range []string{"decide", "log", "commit", "apply"} {
-		find(t, all, there, phase, remote.SpanID)
-	}
-	if attrOf(remote.Attributes, "attune.key_hash") != attrOf(root.Attributes, "attune.key_hash") || forward.Kind != 3 {
-		t.Errorf("%+v under %+v", *remote, *forward)
-	}
-	root, all = c.root(t, here, "get", 1)
-	nested(t, all)
-	for _, phase := range []string{"queue", "read index"} {
-		find(t, all, here, phase, root.SpanID)
-	}
-
-	// At the leader itself, a pipeline that is decided together is one trace.
-	cl = dial(t, leader)
-	cl.ask("set a 0 0 1\r\n1\r\nincr a 1\r\nget none\r\n", "STORED\r\n2\r\nEND\r\n")
-	root, all = c.root(t, there, "set", 1)
-	nested(t, all)
-	find(t, all, there, "commit", root.SpanID)
-	if n := attrOf(root.Attributes, "attune.ops"); n != "2" {
-		t.Errorf("%s ops, want 2", n)
-	}
-	if len(root.Events) == 0 || root.Events[len(root.Events)-1].Name != "answered" {
-		t.Errorf("%+v", root.Events)
-	}
-	for _, n := range nodes {
-		if got := n.env.Tracing.Counts.Dropped.Load(); got != 0 {
-			t.Errorf("%s dropped %d", n.env.Config.Name, got)
+	simnet.Test(t, func(t *testing.T) {
+		c := newOtelCollector(t)
+		nodes := startThree(t, consistency.Linearizable, exporting(c, 1))
+		leader, follower := roles(t, nodes)
+		cl := dial(t, follower)
+		cl.set("secret", []byte("v"))
+		if string(cl.get("secret")) != "v" {
+			t.Error("not there")
 		}
-	}
+		there, here := leader.env.Config.Name, follower.env.Config.Name
+
+		root, all := c.root(t, here, "set", 2)
+		nested(t, all)
+		if root.Kind != 2 || root.Status.Code != 0 || attrOf(root.Attributes, "attune.level") != "linearizable" || attrOf(root.Attributes, "attune.verb") != "set" ||
+			attrOf(root.Attributes, "attune.shard") != "0" || len(attrOf(root.Attributes, "attune.key_hash")) != 16 {
+			t.Errorf("%+v", *root)
+		}
+		find(t, all, here, "queue", root.SpanID)
+		forward := find(t, all, here, "forward", root.SpanID)
+		remote := find(t, all, there, "forwarded set", forward.SpanID)
+		for _, phase := range []string{"decide", "log", "commit", "apply"} {
+			find(t, all, there, phase, remote.SpanID)
+		}
+		if attrOf(remote.Attributes, "attune.key_hash") != attrOf(root.Attributes, "attune.key_hash") || forward.Kind != 3 {
+			t.Errorf("%+v under %+v", *remote, *forward)
+		}
+		root, all = c.root(t, here, "get", 1)
+		nested(t, all)
+		for _, phase := range []string{"queue", "read index"} {
+			find(t, all, here, phase, root.SpanID)
+		}
+
+		// At the leader itself, a pipeline that is decided together is one trace.
+		cl = dial(t, leader)
+		cl.ask("set a 0 0 1\r\n1\r\nincr a 1\r\nget none\r\n", "STORED\r\n2\r\nEND\r\n")
+		root, all = c.root(t, there, "set", 1)
+		nested(t, all)
+		find(t, all, there, "commit", root.SpanID)
+		if n := attrOf(root.Attributes, "attune.ops"); n != "2" {
+			t.Errorf("%s ops, want 2", n)
+		}
+		if len(root.Events) == 0 || root.Events[len(root.Events)-1].Name != "answered" {
+			t.Errorf("%+v", root.Events)
+		}
+		for _, n := range nodes {
+			if got := n.env.Tracing.Counts.Dropped.Load(); got != 0 {
+				t.Errorf("%s dropped %d", n.env.Config.Name, got)
+			}
+		}
+	})
 }
 
 // An incr elsewhere than at its key's owner, and a set, which is executed where it arrives.
 func TestTraceThroughAnOwner(t *testing.T) {
-	t.Parallel()
-	c := newOtelCollector(t)
-	nodes := startThree(t, consistency.Eventual, exporting(c, 1), func(_ int, cfg *Config) { cfg.WriteAcks = 2 })
-	cl := dial(t, nodes[0])
-	cl.set("secret", []byte("1"))
-	root, all := c.root(t, nodes[0].env.Config.Name, "set", 1)
-	nested(t, all)
-	for _, phase := range []string{"decide", "acks"} {
-		find(t, all, root.node, phase, root.SpanID)
-	}
-	var away *Node
-	owner := ""
-	attunetest.Eventually(t, "all have it, and agree on its owner", func() bool {
-		owner = explain(t, nodes[0], "secret").Home
-		for _, n := range nodes {
-			if e := explain(t, n, "secret"); e.Home != owner || e.Get != "hit" {
-				return false
-			}
-			if n.env.Config.Name != owner {
-				away = n
-			}
+	simnet.Test(t, func(t *testing.T) {
+		c := newOtelCollector(t)
+		nodes := startThree(t, consistency.Eventual, exporting(c, 1), func(_ int, cfg *Config) { cfg.WriteAcks = 2 })
+		cl := dial(t, nodes[0])
+		cl.set("secret", []byte("1"))
+		root, all := c.root(t, nodes[0].env.Config.Name, "set", 1)
+		nested(t, all)
+		for _, phase := range []string{"decide", "acks"} {
+			find(t, all, root.node, phase, root.SpanID)
 		}
-		return true
+		var away *Node
+		owner := ""
+		attunetest.Eventually(t, "all have it, and agree on its owner", func() bool {
+			owner = explain(t, nodes[0], "secret").Home
+			for _, n := range nodes {
+				if e := explain(t, n, "secret"); e.Home != owner || e.Get != "hit" {
+					return false
+				}
+				if n.env.Config.Name != owner {
+					away = n
+				}
+			}
+			return true
+		})
+		dial(t, away).ask("incr secret 1\r\n", "2\r\n")
+		root, all = c.root(t, away.env.Config.Name, "incr", 2)
+		nested(t, all)
+		forward := find(t, all, root.node, "forward", root.SpanID)
+		find(t, all, root.node, "arrival", root.SpanID)
+		remote := find(t, all, owner, "forwarded incr", forward.SpanID)
+		for _, phase := range []string{"arrival", "decide", "acks"} {
+			find(t, all, owner, phase, remote.SpanID)
+		}
 	})
-	dial(t, away).ask("incr secret 1\r\n", "2\r\n")
-	root, all = c.root(t, away.env.Config.Name, "incr", 2)
-	nested(t, all)
-	forward := find(t, all, root.node, "forward", root.SpanID)
-	find(t, all, root.node, "arrival", root.SpanID)
-	remote := find(t, all, owner, "forwarded incr", forward.SpanID)
-	for _, phase := range []string{"arrival", "decide", "acks"} {
-		find(t, all, owner, phase, remote.SpanID)
-	}
 }
 
 // The command of an operator is exported, too, though no other is.
 func TestTraceOfAnOperatorIsExported(t *testing.T) {
 	t.Parallel()
 	c := newOtelCollector(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin, cfg.TraceEndpoint, cfg.TraceSample = "127.0.0.1:0", c.URL, 0
 	n := start(t, cfg)
 	dial(t, n).set("k", []byte("v"))
@@ -303,7 +308,7 @@ func TestTraceOfAnOperatorIsExported(t *testing.T) {
 // TestHotPathDoesNotAllocate, memory; on and off again while it serves.
 func TestTracesOffAndOn(t *testing.T) {
 	c := newOtelCollector(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	n := start(t, cfg)
 	cl := dial(t, n)
 	cl.set("k", []byte("v"))
@@ -346,7 +351,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 	defer close(hung)
 	for name, endpoint := range map[string]string{"refused": "http://" + attunetest.FreeAddr(t), "hung": slow.URL} {
 		t.Run(name, func(t *testing.T) {
-			cfg := testConfig()
+			cfg := testConfig(t)
 			cfg.Admin, cfg.TraceEndpoint, cfg.TraceSample = "127.0.0.1:0", endpoint, 1
 			n := start(t, cfg)
 			cl := dial(t, n)
@@ -382,7 +387,7 @@ func TestTracesWithoutACollector(t *testing.T) {
 func TestSampleIsAFraction(t *testing.T) {
 	t.Parallel()
 	c := newOtelCollector(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.TraceEndpoint, cfg.TraceSample = c.URL, 0.1
 	cfg.Hooks.Wrap = func(e consistency.Engine) consistency.Engine { return &enginetest.Prompt{Engine: e} }
 	node := start(t, cfg)
@@ -407,7 +412,7 @@ func TestTraceOfAStore(t *testing.T) {
 	t.Parallel()
 	m := attunetest.StartMemcached(t)
 	c := newOtelCollector(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Backend, cfg.HotCache, cfg.TraceEndpoint, cfg.TraceSample = "memcached://"+m.Addr+patient, 0, c.URL, 1
 	cl := dial(t, start(t, cfg))
 	cl.set("secret", []byte("v"))
@@ -419,46 +424,47 @@ func TestTraceOfAStore(t *testing.T) {
 
 // The leader exports nothing: what is left is the follower's part, and whole.
 func TestTraceOfOneThatAloneExports(t *testing.T) {
-	t.Parallel()
-	c := newOtelCollector(t)
-	var first string
-	nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
-		cfg.TraceSample = 1
-		if i == 0 {
-			cfg.TraceEndpoint, first = c.URL, cfg.Name
+	simnet.Test(t, func(t *testing.T) {
+		c := newOtelCollector(t)
+		var first string
+		nodes := startThree(t, consistency.Linearizable, func(i int, cfg *Config) {
+			cfg.TraceSample = 1
+			if i == 0 {
+				cfg.TraceEndpoint, first = c.URL, cfg.Name
+			}
+		})
+		var here *Node
+		for _, n := range nodes {
+			if n.env.Config.Name == first {
+				here = n
+			}
+		}
+		if g, _ := here.group(); g.Status().Role == "leader" {
+			if code, body := httpDo(t, here, "POST", "/leader/transfer", ""); code != 200 {
+				t.Fatal(code, body)
+			}
+		}
+		attunetest.Eventually(t, "another leads", func() bool {
+			g, _ := here.group()
+			return g.Status().Leader != "" && g.Status().Leader != first
+		})
+		dial(t, here).set("k", []byte("v"))
+		root, all := c.root(t, first, "set", 1)
+		nested(t, all)
+		find(t, all, first, "forward", root.SpanID)
+		for _, s := range all {
+			if s.node != first {
+				t.Errorf("%s tells of %s", s.node, s.Name)
+			}
 		}
 	})
-	var here *Node
-	for _, n := range nodes {
-		if n.env.Config.Name == first {
-			here = n
-		}
-	}
-	if g, _ := here.group(); g.Status().Role == "leader" {
-		if code, body := httpDo(t, here, "POST", "/leader/transfer", ""); code != 200 {
-			t.Fatal(code, body)
-		}
-	}
-	attunetest.Eventually(t, "another leads", func() bool {
-		g, _ := here.group()
-		return g.Status().Leader != "" && g.Status().Leader != first
-	})
-	dial(t, here).set("k", []byte("v"))
-	root, all := c.root(t, first, "set", 1)
-	nested(t, all)
-	find(t, all, first, "forward", root.SpanID)
-	for _, s := range all {
-		if s.node != first {
-			t.Errorf("%s tells of %s", s.node, s.Name)
-		}
-	}
 }
 
 // A connection that is closed while it waits leaves a trace that says so.
 func TestTraceOfAClosedConnection(t *testing.T) {
 	t.Parallel()
 	c := newOtelCollector(t)
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.TraceEndpoint, cfg.TraceSample, cfg.DrainTimeout = c.URL, 1, 100*time.Millisecond
 	engine := enginetest.Hold(&cfg)
 	n := start(t, cfg)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // watch opens an event stream that has begun, and returns what reads the next
@@ -47,10 +48,8 @@ func watch(t *testing.T, n *Node, prefix string) (next func() (ev admin.WatchEve
 
 // What is written through one controller is seen on another.
 func TestWatch(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Causal} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level)
 			var leader string
 			if g, ok := nodes[0].group(); ok {
@@ -89,7 +88,7 @@ func TestWatch(t *testing.T) {
 // A watcher that does not read blocks no client, and is notified of dropped events.
 func TestWatcherThatDoesNotRead(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)
 	slow := dialAdmin(t, n)

@@ -14,12 +14,13 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // get asks the admin address of a node, and returns the whole answer.
 func get(t *testing.T, n *Node, path string) (*http.Response, string) {
 	t.Helper()
-	resp, err := oneShot.Get("http://" + n.AdminAddr() + path)
+	resp, err := oneShot(t).Get("http://" + n.AdminAddr() + path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +34,7 @@ func get(t *testing.T, n *Node, path string) (*http.Response, string) {
 
 func TestNodeView(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"
 	n := start(t, cfg)
 	dial(t, n).set("k", []byte("v"))
@@ -57,38 +58,37 @@ func TestNodeView(t *testing.T) {
 
 // One that still looks for its cluster has a page, too.
 func TestNodeViewBeforeItServes(t *testing.T) {
-	t.Parallel()
-	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Expect, cfg.Admin = 3, attunetest.FreeAddr(t)
-	ended := make(chan struct{})
-	ctx, cancel := context.WithCancel(context.Background())
-	go func() {
-		defer close(ended)
-		if n, err := Open(ctx, cfg); err == nil {
-			t.Error("it serves alone")
-			closeAll(n)
-		}
-	}()
-	attunetest.Eventually(t, "it shows what it waits for", func() bool {
-		resp, err := oneShot.Get("http://" + cfg.Admin + "/api/cluster")
-		if err != nil {
-			return false
-		}
-		defer resp.Body.Close()
-		var all admin.ClusterView
-		return json.NewDecoder(resp.Body).Decode(&all) == nil && len(all.Nodes) == 1 && all.Nodes[0].View != nil &&
-			strings.Contains(all.Nodes[0].View.Health, "other controllers") && len(all.Nodes[0].View.Members) == 1
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Linearizable)
+		cfg.Expect, cfg.Admin = 3, simnet.FreeAddr(t)
+		ended := make(chan struct{})
+		ctx, cancel := context.WithCancel(context.Background())
+		go func() {
+			defer close(ended)
+			if n, err := Open(ctx, cfg); err == nil {
+				t.Error("it serves alone")
+				closeAll(n)
+			}
+		}()
+		attunetest.Eventually(t, "it shows what it waits for", func() bool {
+			resp, err := oneShot(t).Get("http://" + cfg.Admin + "/api/cluster")
+			if err != nil {
+				return false
+			}
+			defer resp.Body.Close()
+			var all admin.ClusterView
+			return json.NewDecoder(resp.Body).Decode(&all) == nil && len(all.Nodes) == 1 && all.Nodes[0].View != nil &&
+				strings.Contains(all.Nodes[0].View.Health, "other controllers") && len(all.Nodes[0].View.Members) == 1
+		})
+		cancel()
+		<-ended
 	})
-	cancel()
-	<-ended
 }
 
 func TestClusterView(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
-			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Admin = attunetest.FreeAddr(t) })
+		simnet.Run(t, level.String(), func(t *testing.T) {
+			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Admin = simnet.FreeAddr(t) })
 			ask := func() (all admin.ClusterView) {
 				_, body := get(t, nodes[0], "/api/cluster")
 				if err := json.Unmarshal([]byte(body), &all); err != nil {

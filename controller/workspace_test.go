@@ -64,7 +64,7 @@ func TestCrowdedConnections(t *testing.T) {
 
 func TestBudgetFollowsAReload(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig()
+	cfg := testConfig(t)
 	n := start(t, cfg)
 	cfg.MemoryLimit = 256 << 20
 	if err := n.Reconfigure(cfg); err != nil {

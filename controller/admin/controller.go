@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/network"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -41,6 +42,8 @@ type Options struct {
 	PeerTLS func(name, host string) (*tls.Config, error)
 	// RequireTLS forbids requests to peers in plain text.
 	RequireTLS bool
+	// Net carries the plain-text requests to peers; nil means the network of the operating system.
+	Net network.Network
 	// ReplaceAfter is how long a controller may be absent before its replicas are rebuilt on peers.
 	ReplaceAfter time.Duration
 	// MaxConns bounds the connections to the admin address; 0 is no limit.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"testing"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -83,7 +83,7 @@ func start(t testing.TB, level consistency.Level) (*Server, *fake) {
 		OpenCluster: func(id uint64, kind string) (*cluster.Port, error) {
 			var err error
 			f.cluster, err = cluster.Open(cluster.Options{
-				Name: "n1", ID: id, Kind: kind, Expect: 1, Peer: attunetest.FreeAddr(t), Gossip: attunetest.FreeAddr(t), Log: zap.NewNop(),
+				Name: "n1", ID: id, Kind: kind, Expect: 1, Peer: simnet.FreeAddr(t), Gossip: simnet.FreeAddr(t), Net: simnet.Loopback(t), Log: zap.NewNop(),
 			})
 			if err != nil {
 				return nil, err
@@ -101,7 +101,7 @@ func start(t testing.TB, level consistency.Level) (*Server, *fake) {
 	ctx, f.stop = context.WithCancelCause(context.Background())
 	a := New(ctx, Options{
 		Name: "n1", Level: level, Address: "127.0.0.1:0", Alone: alone, Log: zap.NewNop(), Events: new(web.Events),
-		MaxTrace: 100, Internal: func([]byte) bool { return false },
+		Net: simnet.Loopback(t), MaxTrace: 100, Internal: func([]byte) bool { return false },
 	}, f)
 	t.Cleanup(func() {
 		f.stop(errors.New("the test has ended"))
@@ -115,10 +115,7 @@ func start(t testing.TB, level consistency.Level) (*Server, *fake) {
 // serve has a listen, and returns its URL.
 func serve(t testing.TB, a *Server) string {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	ln := simnet.Listen(t)
 	a.Serve(ln)
 	return "http://" + ln.Addr().String()
 }
@@ -126,7 +123,7 @@ func serve(t testing.TB, a *Server) string {
 // get requests a URL, and returns the whole response.
 func get(t testing.TB, url string) (*http.Response, string) {
 	t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: attunetest.Patience}
+	client := http.Client{Transport: &http.Transport{DialContext: simnet.Dialer(t), DisableKeepAlives: true}, Timeout: attunetest.Patience}
 	resp, err := client.Get(url)
 	if err != nil {
 		t.Fatal(err)

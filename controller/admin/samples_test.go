@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -82,7 +83,7 @@ func TestFiguresAreOfTheTimeBetween(t *testing.T) {
 // A sample is taken of a cluster at either kind of level, and of a controller alone.
 func TestSampleOfEachLevel(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			a, f := start(t, level)
 			f.counts = Counts{Hits: 7, Reads: Latencies{3: 7}}
 			a.samples.before = a.count(time.Now())

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // Before there is an engine, the routes that need one report what the start waits for.
@@ -28,7 +29,7 @@ func TestRoutesWithoutAnEngine(t *testing.T) {
 
 func TestRoutes(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Sequential, consistency.Eventual} {
-		t.Run(level.String(), func(t *testing.T) {
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			a, f := start(t, level)
 			f.settings.All = []Setting{{Name: "op-timeout", Value: "1s", From: "default"}}
 			url := serve(t, a)
@@ -39,7 +40,7 @@ func TestRoutes(t *testing.T) {
 					t.Errorf("%s: %s %q, want %q", path, resp.Status, body, want)
 				}
 			}
-			client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+			client := http.Client{Transport: &http.Transport{DialContext: simnet.Dialer(t), DisableKeepAlives: true}}
 			post := func(path, body string) (int, string) {
 				resp, err := client.Post(url+path, "application/x-www-form-urlencoded", strings.NewReader(body))
 				if err != nil {

@@ -41,7 +41,7 @@ type peerViews struct {
 }
 
 func newPeerViews(a *Server) *peerViews {
-	p := &peerViews{a: a, peers: web.NewPeers(web.PeerOptions{TLS: a.o.PeerTLS, RequireTLS: a.o.RequireTLS, Token: a.readToken})}
+	p := &peerViews{a: a, peers: web.NewPeers(web.PeerOptions{TLS: a.o.PeerTLS, RequireTLS: a.o.RequireTLS, Net: a.o.Net, Token: a.readToken})}
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
 	p.remember.Go(func() {

@@ -14,6 +14,8 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -27,8 +29,8 @@ func (h hosts) LookupNetIP(_ context.Context, _, host string) (addrs []netip.Add
 	return addrs, nil
 }
 
-func open(t *testing.T, spec string) *kvadapter.Shards {
-	b, err := kvadapter.OpenShards(spec)
+func open(t *testing.T, spec string, options ...kvadapter.Option) *kvadapter.Shards {
+	b, err := kvadapter.OpenShards(spec, options...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,31 +87,34 @@ func TestValkeyIsSharedWithTheSamePrefixAndDatabase(t *testing.T) {
 }
 
 func TestAPeerMayShareUntilItDeniesThat(t *testing.T) {
-	var members []*cluster.Cluster
-	var sharings []*Sharing
-	var seeds []string
-	for i, name := range []string{"a", "b"} {
-		c, err := cluster.Open(cluster.Options{Name: name, ID: uint64(i + 1), Kind: "test", Expect: 2, Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seeds})
-		if err != nil {
-			t.Fatal(err)
+	simnet.Test(t, func(t *testing.T) {
+		var members []*cluster.Cluster
+		var sharings []*Sharing
+		var seeds []string
+		for i, name := range []string{"a", "b"} {
+			c, err := cluster.Open(cluster.Options{Name: name, ID: uint64(i + 1), Kind: "test", Expect: 2, Peer: "127.0.0.1:0", Gossip: "127.0.0.1:0", Join: seeds, Net: simnet.Loopback(t)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			c.SetCluster([16]byte{1})
+			members, seeds = append(members, c), []string{c.GossipAddr()}
+			backend := open(t, "memcached://"+simcache.StartFor(t).String(), kvadapter.Dial(simnet.Dialer(t)))
+			sharings = append(sharings, NewSharing(map[string]*kvadapter.Shards{"": backend}))
 		}
-		defer c.Close()
-		c.SetCluster([16]byte{1})
-		members, seeds = append(members, c), []string{c.GossipAddr()}
-		sharings = append(sharings, NewSharing(map[string]*kvadapter.Shards{"": open(t, "memcached://"+attunetest.StartMemcached(t).Addr)}))
-	}
-	attunetest.Eventually(t, "b is a member", func() bool {
-		m, _ := members[0].Member(2)
-		return m.Alive && m.Cluster != 0
+		attunetest.Eventually(t, "b is a member", func() bool {
+			m, _ := members[0].Member(2)
+			return m.Alive && m.Cluster != 0
+		})
+		a := sharings[0]
+		possible := func() bool {
+			a.check(t.Context(), members[0], "a", a.backends[""])
+			return a.Possible("")()
+		}
+		if !possible() || a.Warning() != "" { // b has no handler, as in an older release
+			t.Errorf("a peer that cannot answer is ruled out, or is named: %q", a.Warning())
+		}
+		sharings[1].AnswerPeers(members[1])
+		attunetest.Eventually(t, "b is ruled out", func() bool { return !possible() })
 	})
-	a := sharings[0]
-	possible := func() bool {
-		a.check(t.Context(), members[0], "a", a.backends[""])
-		return a.Possible("")()
-	}
-	if !possible() || a.Warning() != "" { // b has no handler, as in an older release
-		t.Errorf("a peer that cannot answer is ruled out, or is named: %q", a.Warning())
-	}
-	sharings[1].AnswerPeers(members[1])
-	attunetest.Eventually(t, "b is ruled out", func() bool { return !possible() })
 }

@@ -17,7 +17,8 @@ type Hooks struct {
 	SocketCalls int
 	// Wrap, if set, replaces each engine.
 	Wrap func(consistency.Engine) consistency.Engine
-	// Net, if set, replaces the network for all listeners, and for the connections to peers and memcached servers.
+	// Net, if set, replaces the network for all listeners, and for the connections to peers, the memcached servers
+	// of the backend, and the collector of traces.
 	Net network.Network
 	// Disk, if set, makes the disks hang or fill.
 	Disk diskspace.Simulation
@@ -36,6 +37,14 @@ const (
 	Resharding Change = "resharding"
 	Migration  Change = "migration"
 )
+
+// Dialer returns the function that connects on Net, or nil if there is none.
+func (h *Hooks) Dialer() network.DialFunc {
+	if h.Net == nil {
+		return nil
+	}
+	return network.Dialer(h.Net)
+}
 
 // Stepped calls AfterStep, if there is one.
 func (h *Hooks) Stepped(change Change, step int) {

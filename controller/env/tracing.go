@@ -62,6 +62,7 @@ func (tr *Tracing) close() {
 func (tr *Tracing) newExporter(url string) *otlp.Exporter {
 	return otlp.New(otlp.Options{
 		Endpoint: url,
+		Dial:     tr.cfg.Hooks.Dialer(),
 		About: []attune.Attr{
 			{Key: "service.name", Value: "attune"},
 			{Key: "service.instance.id", Value: tr.cfg.Name},

@@ -58,8 +58,8 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 	st.Backends = make(map[string]*kvadapter.Shards)
 	options := []kvadapter.Option{kvadapter.Log(st.env.Log), kvadapter.Spill(&st.env.Budget.Spill), kvadapter.TLSFiles(st.env.Certificates.Files)}
 	options = append(options, kvadapter.Disk(st.DiskSpace))
-	if network := st.env.Config.Hooks.Net; network != nil {
-		options = append(options, kvadapter.Dial(func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }))
+	if dial := st.env.Config.Hooks.Dialer(); dial != nil {
+		options = append(options, kvadapter.Dial(dial))
 	}
 	st.capacities = make(map[string]*replica.Capacity)
 	for name, spec := range st.env.Config.Backends() {

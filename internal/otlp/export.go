@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"sync/atomic"
@@ -46,6 +47,8 @@ type Options struct {
 	// Told is called with the error when sending fails for the first time after a success, and
 	// with nil when it works again.
 	Told func(error)
+	// Dial, if not nil, opens the connections to the collector.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
 // Exporter sends traces to a collector.
@@ -62,9 +65,13 @@ type Exporter struct {
 
 // New starts an Exporter.
 func New(o Options) *Exporter {
+	transport := http.DefaultTransport.(*http.Transport).Clone()
+	if o.Dial != nil {
+		transport.DialContext = o.Dial
+	}
 	x := &Exporter{
 		o: o, queue: make(chan *attune.Trace, queueLen), stop: make(chan struct{}), done: make(chan struct{}),
-		client: &http.Client{Transport: http.DefaultTransport.(*http.Transport).Clone()},
+		client: &http.Client{Transport: transport},
 	}
 	x.ctx, x.cancel = context.WithCancel(context.Background())
 	go x.run()

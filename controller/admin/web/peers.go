@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/network"
 )
 
 const (
@@ -39,6 +40,8 @@ type PeerOptions struct {
 	TLS func(name, host string) (*tls.Config, error)
 	// RequireTLS forbids plain-text requests to peers.
 	RequireTLS bool
+	// Net carries the plain-text requests to peers; nil means the network of the operating system.
+	Net network.Network
 	// Token returns the token for reading; empty if none is needed.
 	Token func() (string, error)
 }
@@ -56,7 +59,7 @@ func NewPeers(o PeerOptions) *Peers {
 	p := &Peers{o: o}
 	p.http = http.Client{
 		// No proxies and no redirects: requests go to these addresses only.
-		Transport:     &http.Transport{DialContext: (&net.Dialer{}).DialContext, DialTLSContext: p.dialTLS, IdleConnTimeout: time.Minute},
+		Transport:     &http.Transport{DialContext: network.Dialer(o.Net), DialTLSContext: p.dialTLS, IdleConnTimeout: time.Minute},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	return p

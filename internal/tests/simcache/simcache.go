@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/simnet"
@@ -75,6 +77,16 @@ func Start(n *simnet.Net, ip netip.Addr, o Options) *Server {
 	}
 	s := &Server{net: n, addr: netip.AddrPortFrom(ip, 11211), options: o}
 	s.Restart()
+	return s
+}
+
+// started counts the calls of StartFor, which gives each server an address.
+var started atomic.Uint32
+
+// StartFor starts a server with the default options in a [simnet.Test], and kills it at the end.
+func StartFor(t testing.TB) *Server {
+	s := Start(simnet.Of(t), netip.AddrFrom4([4]byte{127, 9, 2, byte(started.Add(1))}), Options{})
+	t.Cleanup(s.Kill)
 	return s
 }
 

@@ -4,7 +4,7 @@
 // connections: they keep their order, have a window, are delayed but not damaged by a cut or by loss,
 // and break when a cut has lasted for 5 s. Packets are lost.
 //
-// [Test] is the fixture of all tests of clusters: a bubble with a Net.
+// [Test] is the fixture on which packages test their clusters: a bubble with a Net.
 package simnet
 
 import (
