@@ -27,6 +27,9 @@ func (r *Replica) SetShare(share float64) {
 	}
 }
 
+// BackendBytes returns [Stats.BackendBytes], without a lock.
+func (r *Replica) BackendBytes() int64 { return r.backendUsage.Load() }
+
 // UsedShare returns the fraction of the whole capacity of cache servers that the items take; 0 if they have none.
 func (r *Replica) UsedShare() float64 {
 	return r.bound.of.fraction(r.backendUsage.Load())

@@ -20,10 +20,11 @@ func (r *Replica) Collected() attune.Version { return attune.Version(r.collected
 func (r *Replica) Tombstones() int64 { return r.bare.Load() }
 
 // ChargeTombstones makes all but free tombstones count against the memory limit until its next call, so that
-// items are evicted for them. They take at most half of the limit; the result reports whether that is enough. Over an
-// external backend nothing is charged, and they may take only the memory that the items leave.
+// items are evicted for them. They take at most half of the limit, or in a [Pool] of an equal share of it. The result
+// reports whether that is enough. Over an external backend nothing is charged, and they may take only
+// the memory that the items leave.
 func (r *Replica) ChargeTombstones(free int64) (fit bool) {
-	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.most.Load() // in a pool, limit fluctuates
+	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.equalShare.Load()
 	room := limit / 2
 	if r.memory == nil {
 		room = min(room, r.items.Load()*r.tombstoneReserve()+max(r.full.Load()-r.Usage(), 0))

@@ -24,8 +24,9 @@ type entry struct {
 
 const entrySize = int64(unsafe.Sizeof(entry{}))
 
-// TombstoneBytes is the memory of a tombstone. The limit counts it only after [Replica.ChargeTombstones].
-const TombstoneBytes = entrySize
+// TombstoneBytes is the memory of a tombstone, with its share of the hash table. The limit counts it only after
+// [Replica.ChargeTombstones].
+const TombstoneBytes = indexOverhead
 
 // The times in an entry are milliseconds since 2020-01-01 UTC in 42 bits, which end in 2159. An expiry of 0 means
 // never.

@@ -42,6 +42,7 @@ func (r *Replica) Eviction() Eviction { return Eviction(r.eviction.Load()) }
 // Resize changes Options.MemoryLimit and HotCache. If the usage exceeds the new limit, the engine evicts as usual;
 // the hot cache shrinks at once. Calls must not overlap.
 func (r *Replica) Resize(memoryLimit, hotCache int64) {
+	r.equalShare.Store(memoryLimit)
 	r.setLimit(memoryLimit, memoryLimit, memoryLimit)
 	r.ResizeHot(hotCache)
 }
@@ -86,7 +87,7 @@ func (r *Replica) Excess() int64 {
 
 // Usage returns the number of bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
-	n := r.size.Load() - r.bare.Load()*entrySize
+	n := max(r.size.Load()-r.bare.Load()*TombstoneBytes, entrySize) // in a full table, tombstones take less
 	if r.records != nil {
 		n += r.records.Used()
 	}

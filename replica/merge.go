@@ -208,7 +208,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		if !keeps {
 			r.release(&e.record)
 		}
-		if r.goesToBackend(c) {
+		if had && r.goesToBackend(c) { // the delete of an absent key has no record to remove
 			r.put(c)
 			break
 		}

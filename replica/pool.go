@@ -108,6 +108,7 @@ func (p *Pool) divideLocked() {
 	if limit == 0 || len(p.claims) == 0 {
 		for i := range p.claims {
 			p.claims[i].Replica.offer.Store(0)
+			p.claims[i].Replica.equalShare.Store(0)
 			p.claims[i].Replica.setLimit(0, 0, 0)
 		}
 		return
@@ -133,6 +134,7 @@ func (p *Pool) divideLocked() {
 			c.offer = min(c.offer, lesser(c.usage, r.offer.Load()))
 		}
 		r.offer.Store(c.offer)
+		r.equalShare.Store(lesser(share, c.Fixed))
 		r.setLimit(lesser(lesser(c.offer, c.Granted), c.Fixed), lesser(level, c.Fixed), max(share, c.usage))
 	}
 }

@@ -103,6 +103,8 @@ type Replica struct {
 	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
 	// not find the difference.
 	awaited keySet
+	// equalShare is the memory limit in bytes, or that of the pool divided by the number of its members.
+	equalShare atomic.Int64
 	// withoutValues is the result of WithoutValues.
 	withoutValues atomic.Int64
 

@@ -156,7 +156,8 @@ func (r *Replica) Restore(ctx context.Context, key attune.Key, it attune.Item) e
 	if !kept || r.memory != nil {
 		return err
 	}
-	return cmp.Or(one.wait(ctx, func(outcome error) { err = outcome }), err)
+	interrupted := one.wait(ctx, func(outcome error) { err = outcome })
+	return cmp.Or(interrupted, err)
 }
 
 // RestoreLater is Restore that does not wait for a backend outside this process.

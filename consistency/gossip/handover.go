@@ -138,9 +138,10 @@ func (e *Engine) awaitHeld(ctx context.Context, members []uint64, vector []wire.
 // Orphaned reports whether this replica began to serve without the data of a peer, as none responded.
 func (e *Engine) Orphaned() bool { return e.orphaned.Load() }
 
-// SetIncomplete sets whether an absent member may have older items that this replica lacks. Then a
-// delete leaves a tombstone even if it finds no item, or the item would return with that member.
-func (e *Engine) SetIncomplete(incomplete bool) { e.incomplete.Store(incomplete) }
+// SetIncomplete does nothing.
+//
+// Deprecated: every delete leaves a tombstone, even if it finds no item.
+func (e *Engine) SetIncomplete(bool) {}
 
 // ConfirmMembers records that the map of shards, from which the port takes its list of replicas, was current at the
 // given time. Tombstones are collected only up to that time.

@@ -54,7 +54,6 @@ type members struct {
 	// returned: this member restarted with its identity and data.
 	returned   bool
 	orphaned   atomic.Bool // see Orphaned
-	incomplete atomic.Bool // see SetIncomplete
 	uninformed atomic.Bool // this member does not know yet which of its initial items are in use
 	resigning  sync.Once
 	resigned   atomic.Bool   // Resign has begun

@@ -187,9 +187,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 		var c attune.Change
 		*res = attune.Result{}
 		op.DecideInto(&cur, at.unix, built, &c, res)
-		deletesNothing := op.Verb == attune.Delete && res.Status == attune.NotFound
-		bury := deletesNothing && !e.alone() && e.needsTombstone(op)
-		if bury {
+		if core.DeletesAbsent(op, res) && !e.alone() {
 			c = attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}}
 			if !cur.Deleted {
 				c.Prior = cur.Version
@@ -387,10 +385,4 @@ func failedWrite(err error) attune.Result {
 	default:
 		return attune.Result{Status: attune.Failed, Err: err}
 	}
-}
-
-// needsTombstone reports whether a delete that finds no item must leave a tombstone: either the op asks for one, or a
-// write of the key may not have arrived here yet.
-func (e *Engine) needsTombstone(op *attune.Op) bool {
-	return op.Mode.Has(attune.Vivify) || e.incomplete.Load() || e.owners.After(op.Key.Hash) != 0
 }

@@ -248,7 +248,7 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	}
 	now := c.old.Engine.Now()
 	if err != nil || !it.Live(now) {
-		// Vivify leaves a tombstone even in a replica that an earlier copy has not reached yet.
+		// With Vivify, release 5a419e6 also leaves a tombstone in a replica that an earlier copy has not reached yet.
 		return attune.Op{Verb: attune.Delete, Mode: attune.Copy | attune.Vivify, Key: key}, err
 	}
 	op := attune.Op{Verb: attune.Set, Mode: attune.Copy | attune.ChooseCAS, Key: key, Value: it.Value, Flags: it.Flags, CAS: it.CAS}

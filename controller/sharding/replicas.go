@@ -130,9 +130,6 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 		rep.served = true
 	default:
 	}
-	if g, ok := rep.sh.Gossiping(); ok {
-		g.SetIncomplete(sh.Refounded() || (g.Orphaned() && len(sh.Outgoing) > 0))
-	}
 	select {
 	case err := <-rep.sh.Fatal:
 		if rep.sh.Gossips() {

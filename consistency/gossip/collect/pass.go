@@ -15,6 +15,8 @@ const (
 	// urgentTicks is how many ticks a pass takes at most under pressure. All members make it at the same time, so a
 	// quicker one would take the CPU from replication for too long.
 	urgentTicks = 8
+	// urgentEntries is how many entries such a pass visits in a tick at least. That takes some milliseconds.
+	urgentEntries = 16 * sliceEntries
 	// resweepEvery is the minimum interval between the extra passes that a difference between members triggers.
 	resweepEvery = 10 * time.Second
 )
@@ -70,7 +72,7 @@ func (c *Collector) DropSlice(now time.Duration) (visited bool) {
 
 func (p *pass) tickIsDone() bool {
 	if p.urgent {
-		return p.visited > p.entries/urgentTicks
+		return p.visited > max(p.entries/urgentTicks, urgentEntries)
 	}
 	return p.visited > p.entries/passTicks || p.dropped >= passDrops
 }

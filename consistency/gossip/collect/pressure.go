@@ -17,7 +17,7 @@ import (
 
 const (
 	// urgentSpeedup is how many times more often than usual an agreement is tried under pressure.
-	urgentSpeedup = 25
+	urgentSpeedup = 50
 	// keepAgeFor is how long [Collector.KeepAge] lasts.
 	keepAgeFor = time.Minute
 	// refusedIntervals is for how many intervals no recent horizon is proposed after one was refused. It exceeds 1, or

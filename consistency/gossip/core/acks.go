@@ -176,7 +176,7 @@ func (w *ack) fail(err error) {
 // refuse fails every result that reports a change.
 func refuse(c *attune.Call, err error) {
 	for i := range c.Res {
-		if res := &c.Res[i]; res.Status.Changed() {
+		if res := &c.Res[i]; Wrote(&c.Ops[i], res) {
 			*res = attune.Result{Status: attune.Failed, Err: err}
 		}
 	}

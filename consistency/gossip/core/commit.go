@@ -34,6 +34,21 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 	return applied, err
 }
 
+// DeletesAbsent reports whether op has found no item, and leaves a tombstone all the same: an earlier set may not have
+// arrived yet. So does an invalidation, as no entry could mark that set as stale. A delete with a condition does not,
+// unless it asks for it.
+func DeletesAbsent(op *attune.Op, res *attune.Result) bool {
+	if op.Verb != attune.Delete || res.Status != attune.NotFound {
+		return false
+	}
+	return !op.Mode.Has(attune.IfCAS) || op.Mode.Has(attune.Vivify)
+}
+
+// Wrote reports whether an op with this result has made a change, or may have.
+func Wrote(op *attune.Op, res *attune.Result) bool {
+	return res.Status.Changed() || DeletesAbsent(op, res)
+}
+
 // Evict removes exactly version v of a key, or the current version if v is AnyVersion. The tombstone gets no version
 // of its own, so it never wins over a write, and concurrent evictions converge. key may include its text, by which
 // members recognize a flushed item.

@@ -12,8 +12,7 @@ import (
 
 // An op that failed with an unknown outcome may have been executed by the key's owner,
 // and during a partition its change may arrive arbitrarily late. The client's next
-// command must still win: a write gets a newer version, and a delete leaves a tombstone
-// even if the key is absent here.
+// command must still win: it gets a newer version.
 
 const (
 	// maxDoubts bounds the keys that are remembered.

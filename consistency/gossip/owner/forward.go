@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/spread"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
@@ -147,7 +148,8 @@ func (r *Router) onAnswer(from uint64, body []byte) {
 			for _, i := range p.ops {
 				op := attune.Op{}
 				if !p.done {
-					op.Key.Hash = p.routed.call.Ops[i].Key.Hash
+					sent := &p.routed.call.Ops[i]
+					op.Verb, op.Mode, op.Key.Hash = sent.Verb, sent.Mode, sent.Key.Hash
 				} else {
 					w.Marks[len(w.ops)] = 0
 				}
@@ -174,7 +176,11 @@ func (r *Router) onAnswer(from uint64, body []byte) {
 // not find it here. At the eventual level a failed condition may be reported before the change that made it fail
 // arrives.
 func (r *Router) deliverWhenVisible(from uint64, w *wait, where []wire.Dependency, until time.Time, done []*hop, res []attune.Result) {
-	if !r.Causal && !slices.ContainsFunc(res, func(res attune.Result) bool { return res.Status.Changed() }) {
+	wrote := false
+	for i := range w.ops {
+		wrote = wrote || core.Wrote(&w.ops[i], &res[i])
+	}
+	if !r.Causal && !wrote {
 		if soon := time.Now().Add(conditionWait); until.IsZero() || soon.Before(until) {
 			until = soon
 		}
@@ -204,7 +210,7 @@ func (r *Router) deliverWhenVisible(from uint64, w *wait, where []wire.Dependenc
 	for _, p := range done {
 		seen := !r.Causal
 		for j := at; seen && j < at+len(p.ops); j++ {
-			seen = !res[j].Status.Changed() || Passed(r.Replica, w.ops[j].Key.Hash, w.Marks[j])
+			seen = !core.Wrote(&w.ops[j], &res[j]) || Passed(r.Replica, w.ops[j].Key.Hash, w.Marks[j])
 		}
 		if !seen && !p.done {
 			r.failInDoubt(p, ErrUnseen)

@@ -17,6 +17,9 @@ import (
 // clientTimeout is longer than a controller may take to respond: twice op-timeout, and a cutover.
 const clientTimeout = 6 * time.Second
 
+// versionSkew is how far versions may be ahead of the time: after a command of unknown outcome, by its op-timeout.
+const versionSkew = 1500 * time.Millisecond
+
 func (w *world) target(m *machine) history.Target {
 	return history.Target{Name: m.name, Addr: m.addr(clientPort), Dialer: w.client}
 }
@@ -231,9 +234,10 @@ func (l *load) finish() (all history.History) {
 		// The search would not find the first value of a counter, and finds nothing in unique sets.
 		unsearched := r.Workload.Name == history.UniqueSets.Name || r.Workload.Name == history.Increments("").Name
 		trial := history.Trial{
-			Level: w.level.String(), Sharded: w.sharded(), Workload: r.Workload, History: w.withBuried(withoutRejected(h)), Final: &final,
+			Level: w.level.String(), Sharded: w.sharded(), Workload: r.Workload, History: withoutRejected(h), Final: &final,
 			Rules: l.rules, StableMembers: l.stableOwners, Unsearched: unsearched,
 		}
+		trial.Rules.Skew = cmp.Or(trial.Rules.Skew, versionSkew)
 		if l.hops {
 			trial.Process = history.ByClient
 		}
@@ -270,22 +274,6 @@ func (w *world) onlyKnownErrors(h history.History) {
 			return
 		}
 	}
-}
-
-// withBuried adds a delete of unknown outcome for each that found nothing, if a replica has begun without the
-// items of an unreachable one: such a replica leaves a tombstone in any case.
-func (w *world) withBuried(h history.History) history.History {
-	if w.journal.count("no replica of a shard responds")+w.journal.count("continuing with local data") == 0 || !w.sharded() {
-		return h
-	}
-	for i, e := range h {
-		if e.Op.Kind == history.Delete && e.Out.Status == history.NotFound {
-			e.Client, e.Session = 1<<20+i, 1<<20+i
-			e.Out, e.Return = history.Outcome{}, history.Forever
-			h = append(h, e)
-		}
-	}
-	return h
 }
 
 // noGap checks that a history has no longer time than most without a completed write.

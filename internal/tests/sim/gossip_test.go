@@ -226,9 +226,9 @@ func TestSimDeleteAfterAnUnknownOutcome(t *testing.T) {
 			w.t.Fatalf("the delete is %v, and the read %v", deleted, read)
 		}
 		w.must(history.Causal(h, history.Rules{}))
-		certain := slices.DeleteFunc(h, func(e history.Event) bool { return e.Out.Status == history.Unknown })
-		if history.Causal(certain, history.Rules{}) == nil {
-			w.t.Error("the checker accepts the miss even without an unknown outcome")
+		undeleted := slices.DeleteFunc(h, func(e history.Event) bool { return e.Op.Kind == history.Delete })
+		if history.Causal(undeleted, history.Rules{}) == nil {
+			w.t.Error("the checker accepts the miss even without the delete")
 		}
 	})
 }

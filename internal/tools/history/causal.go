@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 )
 
 // Rules relax the checks for replicas that execute commands independently. The zero Rules are
@@ -22,6 +23,9 @@ type Rules struct {
 	// controllers, because its controller was killed before it could replicate it. For
 	// Converged; nil means never.
 	MayLose func(e Event) bool
+	// Skew is how far the time of a version may be from that of other controllers. A delete wins over all writes that
+	// were acknowledged that much earlier, on any controller. For Converged; 0 skips this check.
+	Skew time.Duration
 }
 
 // Causal returns an error unless h is causally consistent and convergent: every command returns
@@ -401,7 +405,7 @@ func (w *graph) check(i int) error {
 		if e.Op.Kind == CAS && p.killer >= 0 && e.Op.Compare <= p.below {
 			return w.violation("a cas compares with a version whose removal it depends on", p.killer, i)
 		}
-	case e.removes(), w.buries(e):
+	case e.removes(), e.deletes():
 		w.logs[key].removals = append(w.logs[key].removals, i)
 	}
 	if e.absent() {
@@ -411,13 +415,8 @@ func (w *graph) check(i int) error {
 	return nil
 }
 
-// buries reports whether e is a delete that found nothing, but may have left a tombstone: it must win
-// over an earlier write of unknown outcome, and so wins over concurrent ones, too.
-func (w *graph) buries(e *Event) bool {
-	return e.Op.Kind == Delete && e.Out.Status == NotFound && slices.ContainsFunc(w.of[e.Op.Key], func(i int) bool {
-		return w.h[i].Out.Status == Unknown && w.h[i].Call < e.Return
-	})
-}
+// deletes reports whether e is an acknowledged delete. It is a write even if it has found no item.
+func (e *Event) deletes() bool { return e.Op.Kind == Delete && e.Out.Status != Unknown }
 
 // absent reports whether the response means that there was no item.
 func (e *Event) absent() bool {

@@ -10,7 +10,7 @@ import (
 )
 
 // gossiping are workloads for stores whose replicas execute commands independently.
-var gossiping = []history.Workload{history.Registers, history.Removals, history.Chained, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed, history.Flushes}
+var gossiping = []history.Workload{history.Registers, history.Removals, history.Invalidations, history.Chained, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed, history.Flushes}
 
 // A correct store passes all checks, with every workload; an eventually consistent one passes
 // those of its level.
@@ -22,7 +22,7 @@ func TestSimRightGossipPasses(t *testing.T) {
 				checks := map[string]error{
 					"eventual":         history.Eventual(h, history.Rules{}),
 					"eventual, shared": history.Eventual(h, history.Rules{Shared: true}),
-					"converged":        history.Converged(h, s, history.Rules{}),
+					"converged":        byConverged(h, s, nil),
 					"settled":          history.Settled(h.With(everywhereOf(s)), s, history.Rules{}),
 				}
 				if f == broken.Causal {
@@ -62,6 +62,7 @@ func TestSimBrokenGossipIsFound(t *testing.T) {
 		{broken.ItemByItem, history.Chained, "causal", byCausal},
 		{broken.ItemByItem, history.Chained, "chains", byChains},
 		{broken.NoTombs, history.Removals, "converged", byConverged},
+		{broken.IdleDelete, history.Invalidations, "converged", byConverged},
 		{broken.Dropping, history.Registers, "converged", byConverged},
 		{broken.Dropping, history.Removals, "converged", byConverged},
 		{broken.Amnesiac, history.Registers, "converged", byConverged},
@@ -96,7 +97,7 @@ func byEventual(h history.History, _ history.Survey, _ *broken.Gossip) error {
 }
 func byChains(h history.History, _ history.Survey, _ *broken.Gossip) error { return history.Chains(h) }
 func byConverged(h history.History, s history.Survey, _ *broken.Gossip) error {
-	return history.Converged(h, s, history.Rules{})
+	return history.Converged(h, s, history.Rules{Skew: 200}) // in steps of the history
 }
 
 // A deleted value returns although its absence was observed on all replicas: an old update

@@ -130,7 +130,7 @@ func (h History) until(now int64) History {
 // Converged checks s, which was taken without writes, partitions and stopped controllers. It
 // returns an error unless the controllers agree; their values were written; each version is not
 // older than any acknowledged or read version of the key, and newer than those that
-// acknowledged deletes, flushes and misses have removed; and each missing item can have been
+// acknowledged deletes, flushes and misses have removed (see also [Rules.Skew]); and each missing item can have been
 // removed by the last command.
 //
 // The part of h before s is also checked as by [Eventual]. If the version of an acknowledged
@@ -183,6 +183,9 @@ func (w *graph) checkFinal(key string, s Survey) error {
 		if e.puts() {
 			last[w.session[i]] = i
 		}
+		if out.Status == Hit && e.deletes() && w.writtenBefore(key, out.Version, e.Call) {
+			return lost("an acknowledged delete is lost", i)
+		}
 		unknownVersion := e.absent() || (e.writes() && w.version[i] == 0)
 		if out.Status != Hit || !unknownVersion {
 			continue
@@ -213,6 +216,12 @@ func (w *graph) checkFinal(key string, s Survey) error {
 		return lost("an item is lost, and no command can have removed it", newest)
 	}
 	return nil
+}
+
+// writtenBefore reports whether a version of a key was written or read more than [Rules.Skew] before a time.
+func (w *graph) writtenBefore(key string, version uint64, at int64) bool {
+	shows := func(i int) bool { return w.version[i] == version && w.h[i].Return < at-int64(w.rules.Skew) }
+	return w.rules.Skew > 0 && version != 0 && slices.ContainsFunc(w.of[key], shows)
 }
 
 // Settled returns an error if a command that was called after s shows an older state. s must

@@ -94,6 +94,13 @@ var (
 		}
 		return Op{Kind: Get, Key: key}
 	}}
+	// Invalidations set and delete so many keys that a command is often the last one of its key, and so shows at the end.
+	Invalidations = Workload{Name: "invalidate", Keys: 256, Turn: 3, next: func(g *Gen, key string) Op {
+		if g.rand.IntN(2) == 0 {
+			return Op{Kind: Delete, Key: key}
+		}
+		return g.write(Set, key)
+	}}
 	// Chained are sets whose values refer to the last version that their writer has read or
 	// written, and reads that follow these references. See Chains.
 	Chained = Workload{Name: "chain", Keys: 8, Turn: 200, next: func(g *Gen, key string) Op {

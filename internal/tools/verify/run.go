@@ -432,7 +432,7 @@ func (r *run) judge(lossy bool, faults []Fault) {
 			if r.Local != nil {
 				lost = r.Local.lossesAt(level)
 			}
-			rules := history.Rules{Lossy: lossy, MayLose: lost.mayLose}
+			rules := history.Rules{Lossy: lossy, MayLose: lost.mayLose, Skew: r.skew(faults, deadline)}
 			trial := history.Trial{
 				Level: level, Sharded: j.space.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
 				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(level, faults)}, StableMembers: r.StableMembers && len(faults) == 0,
@@ -450,6 +450,15 @@ func (r *run) judge(lossy bool, faults []Fault) {
 		})
 	}
 	judging.Wait()
+}
+
+// skew returns [history.Rules.Skew], if the clocks are known to agree. After a command of unknown outcome, versions may
+// be ahead by its deadline.
+func (r *run) skew(faults []Fault, deadline time.Duration) time.Duration {
+	if r.Local == nil || slices.ContainsFunc(faults, func(f Fault) bool { return f.Kind == "clock" }) {
+		return 0
+	}
+	return deadline
 }
 
 // excused returns a function that reports whether items may expire too early or too late in a period, because

@@ -23,6 +23,7 @@ const (
 	Wandering                      // reads are served by any replica
 	CarelessCAS                    // cas does not compare
 	Twofold                        // some increments are executed twice
+	IdleDelete                     // a delete that finds no item does nothing
 )
 
 // entry is the entry of a replica for a key.
@@ -232,10 +233,13 @@ func (c *Gossip) Do(at int, op history.Op) history.Outcome {
 	case history.Set:
 		return history.Outcome{Status: history.Stored, Version: c.write(at, op.Key, op.Value, false)}
 	case history.Delete:
-		if _, live := c.nodes[at].item(op.Key); !live {
+		_, live := c.nodes[at].item(op.Key)
+		if live || c.Fault != IdleDelete {
+			c.write(at, op.Key, "", true)
+		}
+		if !live {
 			return history.Outcome{Status: history.NotFound}
 		}
-		c.write(at, op.Key, "", true)
 		return history.Outcome{Status: history.Deleted}
 	case history.Flush:
 		c.write(at, "", "", true)
