@@ -32,6 +32,7 @@ func (n *Node) shardStats(r *protocol.Request, send func([]byte) error) error {
 	emit("shards_single", copies.Single)
 	emit("shards_filling", copies.Filling)
 	emit("shards_waiting", copies.Waiting)
+	emit("shards_no_room", copies.NoRoom)
 	emit("replicas", copies.Wanted)
 	emit("replace_after", n.env.Config.ReplaceAfter)
 	return send(r.AppendStatEnd(reply))

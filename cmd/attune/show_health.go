@@ -130,6 +130,8 @@ func (s *clusterState) diagnoseShards(failed []string) {
 		d.Next = append(d.Next, "No copies are made while the map of shards has no quorum: start the failed controllers.")
 	case live < replicas:
 		d.Next = append(d.Next, fmt.Sprintf("%d copies need as many controllers, and %d %s up: start or add one.", replicas, live, plural(live, "is", "are")))
+	case s.number("shards_no_room") > 0:
+		d.Next = append(d.Next, "No controller has room for the missing copies, as eviction is none: start or add a controller, delete items, or raise memory-limit or the size of the backend.")
 	case s.number("shards_waiting") > 0:
 		d.Next = append(d.Next, fmt.Sprintf("The copies of a controller that is absent for %s (replace-after) are made anew on the others.", s.Stats["replace_after"]))
 	default:

@@ -29,6 +29,7 @@ func TestDiagnosis(t *testing.T) {
 		{"fill_blocked=denied", "", "degraded", []string{"cannot be backfilled", "denied"}},
 		{sharded + "shards_short=0", "ready/leader ready/voter ready/voter", "ok", nil},
 		{sharded + "shards_short=14 shards_waiting=14", "ready/leader ready/voter ready/voter failed/voter", "degraded", []string{"n4 has failed; 14 of 18 shards lack a copy", "All keys are served", "10m0s"}},
+		{sharded + "shards_short=14 shards_waiting=14 shards_no_room=14", "ready/leader ready/voter ready/voter failed/voter", "degraded", []string{"lack a copy", "No controller has room"}},
 		{sharded + "shards_short=9", "ready/leader ready/voter ready/voter", "degraded", []string{"a new controller begins"}},
 		{sharded + "shards_short=18", "ready/leader ready/voter failed/voter", "degraded", []string{"3 copies need as many controllers, and 2 are up"}},
 		{sharded + "shards_short=1 shards_single=1 shards_filling=1", "ready/leader", "degraded", []string{"1 shard has only one copy", "1 shard is being copied"}},

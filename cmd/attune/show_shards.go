@@ -25,6 +25,7 @@ type placement struct {
 		Keyspace, Leader string
 		Server, Home     string
 		Items, Bytes     int64
+		NoRoom           bool `json:"no_room"`
 		Replicas         []struct {
 			Controller, State string
 			Bytes             int64
@@ -123,6 +124,9 @@ func (d placement) print(out io.Writer) error {
 				text += " (" + r.State + ")"
 			}
 			copies = append(copies, text)
+		}
+		if sh.NoRoom {
+			copies = append(copies, "no controller has room for another")
 		}
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), withoutControls(orDefault(sh.Leader, "-")), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
 	}

@@ -2,7 +2,8 @@
 // from the current one and the state of the controllers. It changes as little as its constraints require, as each
 // replica that moves is copied over the network.
 //
-// The constraints are, in order of priority: no shard has two replicas on one controller; each shard has the wanted
+// The constraints are, in order of priority: no shard has two replicas on one controller; no replica is made where it
+// does not fit; each shard has the wanted
 // number of replicas, or one per controller if there are fewer controllers; the first replica of a shard is on its
 // home, if it has one; the replicas of a shard are in as many zones as possible; the numbers of replicas on any two
 // controllers differ by at most one.
@@ -85,6 +86,9 @@ type Controller struct {
 	Stopping bool
 	// AcceptsReplicas means that it may get more replicas.
 	AcceptsReplicas bool
+	// HasRoom reports whether a replica of a shard, a number from 1, fits beside those that a map gives it. If it is
+	// nil, all fit.
+	HasRoom func(m *Map, shard int) bool
 	// Durable means that its replicas are on disk.
 	Durable bool
 	// Servers are the entries in the server list of client-hashing that refer to this controller.
@@ -208,12 +212,6 @@ func (sh *Shard) forget(which func(Assignment) bool) {
 	if !slices.ContainsFunc(sh.Outgoing, func(a Assignment) bool { return a.Incarnation == sh.Source }) {
 		sh.Source = 0
 	}
-}
-
-// Refounded reports whether the shard was bootstrapped again while an earlier replica, which is still listed, was
-// unreachable.
-func (sh *Shard) Refounded() bool {
-	return len(sh.InitialMembers) > 0 && slices.ContainsFunc(sh.Outgoing, func(s Assignment) bool { return s.Incarnation < sh.InitialMembers[0].Incarnation })
 }
 
 // Moving reports whether any shard has an outgoing replica, which may still run.

@@ -211,7 +211,8 @@ func (p *planner) restore() {
 				case !p.survives(i, n):
 				case to != nil:
 					p.put(sh, n, to)
-				case settled && len(sh.Assignments) > p.maxReplicas(i):
+				case pair && !leaving && p.lacksRoom(sh), // the other replica may not continue while this one is listed
+					settled && len(sh.Assignments) > p.maxReplicas(i):
 					p.drop(sh, n)
 					n--
 				}
@@ -340,7 +341,7 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 	home := max(slices.IndexFunc(p.cs, func(c Controller) bool { return c.Name == sh.Home }), 0)
 	for i := range p.cs {
 		c := &p.cs[(home+i)%len(p.cs)]
-		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= maxFilling || sh.has(c) {
+		if !among(c) || c.Replace || c.Stopping || p.filling[c.Name] >= maxFilling || !p.mayTake(c, sh) {
 			continue
 		}
 		if best == nil || better(c, best) {
@@ -348,6 +349,24 @@ func (p *planner) bestOf(sh *Shard, n int, among func(*Controller) bool) (best *
 		}
 	}
 	return best
+}
+
+// mayTake reports whether c has no replica of sh, and has room for one.
+func (p *planner) mayTake(c *Controller, sh *Shard) bool { return !sh.has(c) && !p.tooFull(c, sh) }
+
+// tooFull reports whether c has no room for a replica of sh. A shard that is not in the map yet is empty.
+func (p *planner) tooFull(c *Controller, sh *Shard) bool {
+	for i := range p.m.Shards {
+		if &p.m.Shards[i] == sh {
+			return c.HasRoom != nil && !c.HasRoom(p.m, i+1)
+		}
+	}
+	return false
+}
+
+// lacksRoom reports whether a controller could take a replica of sh, if it had room.
+func (p *planner) lacksRoom(sh *Shard) bool {
+	return slices.ContainsFunc(p.cs, func(c Controller) bool { return c.AcceptsReplicas && !sh.has(&c) && p.tooFull(&c, sh) })
 }
 
 // has reports whether c has an assignment of sh, current or outgoing. A controller runs only one replica of a shard at
@@ -475,7 +494,7 @@ func (p *planner) unevenFirst(from, to string) (numbers []int) {
 	return numbers
 }
 
-// fits reports whether assignment n of sh may move to c: c holds no other replica of the shard, and the shard stays in
+// fits reports whether assignment n of sh may move to c: c may take a replica of the shard, and the shard stays in
 // at least as many zones as before.
 func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
 	zones := func(of func(i int, s Assignment) string) int {
@@ -491,7 +510,7 @@ func (p *planner) fits(sh *Shard, n int, c *Controller) bool {
 		}
 		return ""
 	}
-	return !sh.has(c) &&
+	return p.mayTake(c, sh) &&
 		zones(func(i int, s Assignment) string {
 			if i == n {
 				return c.Zone

@@ -8,6 +8,7 @@ type Copies struct {
 	Single      int // shards counted in Short that have only one copy
 	Filling     int // shards counted in Short for which another copy is being filled
 	Waiting     int // shards counted in Short that have a copy on an unreachable controller
+	NoRoom      int // shards counted in Short whose missing copy fits on no controller
 	Wanted      int // the largest number of copies that any shard should have
 }
 
@@ -39,6 +40,9 @@ func (p *Placement) Copies(controllers int) Copies {
 		}
 		if states[Filling] > 0 {
 			c.Filling++
+		}
+		if sh.NoRoom {
+			c.NoRoom++
 		}
 		if states[Unreachable] > 0 {
 			c.Waiting++

@@ -39,6 +39,8 @@ type ShardPlacement struct {
 	Items    int64     `json:"items"`
 	Bytes    int64     `json:"bytes"`
 	Replicas []Replica `json:"replicas"`
+	// NoRoom is set if the shard needs another replica, which fits on no controller, as its keyspace does not evict.
+	NoRoom bool `json:"no_room,omitempty"`
 	// With client-hashing, Server is the address to which clients send the keys of the shard, and Home is the
 	// controller at that address, if any.
 	Server string `json:"server,omitempty"`

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -87,8 +86,11 @@ func (o *eventWriter) next(ctx context.Context, events <-chan watchMessage) erro
 	}
 	select {
 	case w := <-events:
-		if err := o.lost(w.Lost); err != nil || w.Event == nil {
-			return cmp.Or(err, o.write(":\n\n"))
+		if err := o.lost(w.Lost); err != nil {
+			return err
+		}
+		if w.Event == nil {
+			return o.write(":\n\n")
 		}
 		return o.event("", w.Event)
 	case <-ctx.Done():

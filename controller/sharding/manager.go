@@ -34,7 +34,9 @@ const (
 	// startTimeout is how long a starting controller waits for all of its shards; after that, half of them suffice.
 	startTimeout = 10 * time.Second
 	// confirmEvery is how often the manager has a quorum confirm that its map is the newest.
-	confirmEvery = 2 * time.Second
+	// urgentConfirmEvery applies while there are many tombstones.
+	confirmEvery       = 2 * time.Second
+	urgentConfirmEvery = 50 * time.Millisecond
 	// mapKey is the key of the shard map in the metadata group.
 	mapKey = shard.Reserved + "shards"
 )
@@ -158,18 +160,39 @@ func (mgr *Manager) goLive() {
 // confirm periodically has a quorum confirm the map. It then passes the time of that check to the replicas that gossip:
 // their list of members was complete at that time.
 func (mgr *Manager) confirm() {
-	for {
-		asked := time.Now()
-		err := shard.AwaitBarrier(mgr.ctx, confirmEvery, mgr.meta.Engine.Latest)
-		if !env.Sleep(mgr.ctx, confirmEvery) { // meanwhile reconcile applies the confirmed map to the replicas
+	var asked time.Time
+	var applied attune.Version // of the newest map that the replicas are known to have
+	for env.Sleep(mgr.ctx, urgentConfirmEvery) {
+		if time.Since(asked) < confirmEvery && !mgr.hasManyTombstones() {
+			continue
+		}
+		asked = time.Now()
+		if shard.AwaitBarrier(mgr.ctx, confirmEvery, mgr.meta.Engine.Latest) != nil {
+			continue
+		}
+		confirmed := mgr.meta.Replica.Peek(mgr.meta.Key(mapKey), false).Version
+		if confirmed != applied && !env.Sleep(mgr.ctx, confirmEvery) { // meanwhile reconcile applies it to the replicas
 			return
 		}
+		applied = confirmed
 		for sh := range mgr.table().Serving() {
-			if g, ok := sh.Gossiping(); ok && err == nil {
+			if g, ok := sh.Gossiping(); ok {
 				g.ConfirmMembers(asked)
 			}
 		}
 	}
+}
+
+// hasManyTombstones reports whether those of a replica fill a quarter of its buffer. They are collected only up to the
+// last confirmation of the map.
+func (mgr *Manager) hasManyTombstones() bool {
+	for sh := range mgr.table().Serving() {
+		buffer := mgr.env.Budget.Tombstones() / int64(max(sh.Shares, 1))
+		if sh.Replica.Tombstones()*replica.TombstoneBytes >= buffer/4 {
+			return true
+		}
+	}
+	return false
 }
 
 // Ready returns a channel that is closed when this controller first serves the replicas that the map assigns to it.
@@ -256,6 +279,7 @@ func (mgr *Manager) follow(shardMap *placement.Map) {
 	}
 	if next != nil {
 		m := newMigration(&mgr.common, shardMap)
+		m.newestMap = mgr.planner.newestMap
 		mgr.migration = m
 		mgr.loops.Go(func() { m.run(previous) })
 	}

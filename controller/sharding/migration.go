@@ -38,9 +38,13 @@ const (
 // stepEvery is how often the map and the reports are polled while commands are held.
 const stepEvery = 2 * time.Millisecond
 
+// removeCopiesEvery is the pause between attempts to remove the copies of a failed migration, and their timeout.
+const removeCopiesEvery = 5 * time.Second
+
 // migration is this controller's part in a [placement.Migration].
 type migration struct {
-	manager *common
+	manager   *common
+	newestMap func(context.Context) (*placement.Map, error) // as a quorum confirms it
 
 	shardMap *placement.Map // the map in which the migration was first seen
 	from, to *placement.Space
@@ -134,6 +138,9 @@ func (m *migration) run(previous *migration) {
 	if previous != nil {
 		<-previous.ended
 	}
+	if m.merges() {
+		defer m.removeCopies()
+	}
 	if m.late {
 		return
 	}
@@ -161,6 +168,43 @@ func (m *migration) run(previous *migration) {
 		}
 	}
 	m.copiers = nil
+}
+
+// removeCopies waits for the end of a migration into shards that clients use. If it has failed, these shards keep
+// copies that no client reaches, so it flushes them. Every controller does, as the one that copied may be gone. The next
+// migration waits meanwhile, so that the flush cannot hit its copies.
+func (m *migration) removeCopies() {
+	<-m.ctx.Done()
+	if !m.late && m.report().Done < migrateCopy {
+		return // no controller has begun to copy
+	}
+	for mgr := m.manager; ; {
+		err := m.flushTarget()
+		if err == nil || mgr.ctx.Err() != nil {
+			return
+		}
+		mgr.env.Log.Warn("the copies of a keyspace that was not removed still take memory", zap.Error(err))
+		if mgr.table().Map.Migration != nil || !env.Sleep(mgr.ctx, removeCopiesEvery) {
+			return
+		}
+	}
+}
+
+// flushTarget flushes the prefix in the target shards, unless the newest map has its keys there.
+func (m *migration) flushTarget() error {
+	mgr := m.manager
+	strayIn := func(shardMap *placement.Map) bool {
+		return shardMap.Spaces.OfShard(m.to.First) != nil && shardMap.Spaces.Of(m.flush().Key.Text).First != m.to.First
+	}
+	if !strayIn(mgr.table().Map) || !env.Sleep(mgr.ctx, decideEvery) { // copies may be in transit
+		return nil
+	}
+	newest, err := m.newestMap(mgr.ctx) // this controller may have been absent during later changes
+	if err != nil || !strayIn(newest) {
+		return err
+	}
+	_, err = mgr.router.ExecuteAll(mgr.ctx, m.to, []attune.Op{m.flush()}, removeCopiesEvery)
+	return err
 }
 
 // flush returns the op that flushes the prefix of the migration.
@@ -201,7 +245,10 @@ func (m *migration) execute(step int) error {
 	case migrateSyncSource:
 		return cmp.Or(m.manager.sync(ctx, m.from), m.check())
 	case migrateCopyRest:
-		return cmp.Or(m.each((*copier).copyChanges), m.each((*copier).raiseVersions))
+		if err := m.each((*copier).copyChanges); err != nil {
+			return err
+		}
+		return m.each((*copier).raiseVersions)
 	}
 	return cmp.Or(m.manager.sync(ctx, m.to), m.check())
 }
@@ -215,10 +262,16 @@ func (m *migration) merges() bool { return m.shardMap.Spaces.OfShard(m.to.First)
 // open executes the step migrateOpen.
 func (m *migration) open(ctx context.Context) error {
 	mgr, next := m.manager, m.shardMap.Migration
-	err := cmp.Or(mgr.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas), m.checkMemory(), m.manager.storage.layout.update(func(saved *savedLayout) {
+	if err := mgr.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas); err != nil {
+		return err
+	}
+	if err := m.checkMemory(); err != nil {
+		return err
+	}
+	err := mgr.storage.layout.update(func(saved *savedLayout) {
 		saved.bind(mgr.id)
 		saved.Migration = next.ID
-	}))
+	})
 	for err == nil && !mgr.servesAll() {
 		if !env.Sleep(ctx, reconcileEvery/2) {
 			return context.Cause(ctx)

@@ -98,6 +98,18 @@ func (pl *planner) readMap() (m *placement.Map, it attune.Item, err error) {
 	return m, it, err
 }
 
+// newestMap returns the map after all changes that have completed on any controller.
+func (pl *planner) newestMap(ctx context.Context) (*placement.Map, error) {
+	if err := pl.meta.Sync(ctx); err != nil {
+		return nil, err
+	}
+	m, _, err := pl.readMap()
+	if m == nil {
+		return nil, cmp.Or(err, errNoMap)
+	}
+	return m, nil
+}
+
 // reportTimeout is how long a controller may take to report.
 const reportTimeout = time.Second
 
@@ -234,6 +246,7 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 			Replace:         leaving || (!answers && since > patience),
 			Unreachable:     !answers && since > min(unreachableAfter, patience),
 			AcceptsReplicas: answers && !leaving && !r.Stopping && established,
+			HasRoom:         func(next *placement.Map, shard int) bool { return hasRoom(id, next, shard, reports) },
 		})
 	}
 	for _, of := range pl.c.Members() {

@@ -21,6 +21,7 @@ type report struct {
 	Replicas  map[int]replicaReport `json:"holds"`              // by shard
 	Epoch     uint64                `json:"epoch"`              // the epoch of the map in use
 	Migration migrationReport       `json:"migration,omitzero"`
+	Limits    map[int]size          `json:"limits,omitempty"` // of the keyspaces without eviction, by their first shards
 
 	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // its release supports client-hashing
 	Listen             []string `json:"listen,omitempty"`               // host:port or path of each client address
@@ -32,12 +33,13 @@ type report struct {
 
 // replicaReport describes a replica.
 type replicaReport struct {
-	Incarnation uint16          `json:"life"`
-	State       placement.State `json:"state"`
-	Leaves      bool            `json:"leaves,omitempty"` // the replica is outgoing
-	Items       int64           `json:"items"`
-	Bytes       int64           `json:"bytes"`
-	Fallback    bool            `json:"fallback,omitempty"` // it is partitioned from its peers, and serves reads by the fallback
+	Incarnation  uint16          `json:"life"`
+	State        placement.State `json:"state"`
+	Leaves       bool            `json:"leaves,omitempty"` // the replica is outgoing
+	Items        int64           `json:"items"`
+	Bytes        int64           `json:"bytes"`
+	BackendBytes int64           `json:"backend_bytes,omitempty"`
+	Fallback     bool            `json:"fallback,omitempty"` // it is partitioned from its peers, and serves reads by the fallback
 	// The rest is set at the ordered levels only. Log is the term and the index of the newest entry.
 	Leads      bool          `json:"leads,omitempty"`
 	Leaderless time.Duration `json:"leaderless,omitempty"`
@@ -65,6 +67,7 @@ func (r report) stateIn(m *placement.Map, shard int, s placement.Assignment) pla
 // describe returns the report of an open replica, with the state Filling or Stalled. The caller sets the other states.
 func describe(sh *shard.Shard) replicaReport {
 	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
+	h.BackendBytes = sh.Replica.BackendBytes()
 	if sh.Group != nil {
 		st := sh.Group.Status()
 		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}
@@ -88,6 +91,7 @@ func (mgr *Manager) report() report {
 	r.Commands, r.Forwarded = mgr.gate.Arrivals.Counts()
 	if shardMap := mgr.table().Map; shardMap != nil {
 		r.Epoch, r.Migration = shardMap.Epoch, mgr.migration.report()
+		r.Limits = mgr.limitsWithoutEviction(shardMap)
 	}
 	for number, h := range mgr.replicas {
 		var held replicaReport
@@ -142,6 +146,7 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 			continue
 		}
 		sh := admin.ShardPlacement{Shard: i + 1, Keyspace: space.Prefix, Home: shardMap.Shards[i].Home}
+		sh.NoRoom = lacksRoom(shardMap, i+1, reports)
 		if server, ok := shardMap.Server(i + 1); ok {
 			sh.Server = server.Addr
 		}

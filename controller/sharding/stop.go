@@ -51,7 +51,7 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 		if now := [2]int64{int64(len(last)), copied}; now != progress {
 			progress, progressed = now, time.Now()
 		}
-		why := mgr.cannotMove(reports)
+		why := mgr.cannotMove(last, reports)
 		if time.Since(progressed) > handoverPatience {
 			why = fmt.Errorf("no progress for %v", handoverPatience)
 		}
@@ -99,13 +99,16 @@ func (mgr *Manager) allStop(reports map[uint64]report) bool {
 	})
 }
 
-// cannotMove returns why no replica can move to a peer, or nil.
-func (mgr *Manager) cannotMove(reports map[uint64]report) error {
+// cannotMove returns why the replica of none of some shards can move to a peer, or nil.
+func (mgr *Manager) cannotMove(shards []int, reports map[uint64]report) error {
 	if !slices.ContainsFunc(peers.LiveMembers(mgr.c), func(m cluster.Member) bool { return !m.Self && !reports[m.ID].Stopping }) {
 		return errors.New("no controller that stays can be reached")
 	}
 	if mgr.meta.Group.Status().Leaderless > noQuorumAfter {
 		return errors.New("the map of shards has no quorum")
+	}
+	if !slices.ContainsFunc(shards, func(number int) bool { return !lacksRoom(mgr.table().Map, number, reports) }) {
+		return errors.New("no controller has room for them, and eviction is none")
 	}
 	return nil
 }

@@ -1,0 +1,102 @@
+package sharding
+
+import (
+	"slices"
+
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/replica"
+)
+
+// A keyspace without eviction cannot make room for another replica: its controller would outgrow the memory limit, or
+// its backend. So such a replica is made only where it fits.
+
+// roomTolerance is the part of a limit by which replicas may exceed it. Full ones do so a little, and must still fit
+// on a controller that replaces theirs.
+const roomTolerance = 32
+
+// size is an amount of data, or a limit on it, in bytes. A limit of 0 means none.
+type size struct {
+	Memory  int64 `json:"memory,omitempty"`
+	Backend int64 `json:"backend,omitempty"`
+}
+
+func (s size) within(limit size) bool {
+	fits := func(n, most int64) bool { return most == 0 || n <= most+most/roomTolerance }
+	return fits(s.Memory, limit.Memory) && fits(s.Backend, limit.Backend)
+}
+
+// limitsWithoutEviction returns the limits of the keyspaces that never evict, by their first shards. The capacity of a
+// backend is known only if the keyspace has a replica here. mgr.mu is held.
+func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]size {
+	limits := make(map[int]size)
+	for i := range m.Spaces {
+		space := &m.Spaces[i]
+		if mgr.conf.EvictionOf(&space.Keyspace) != replica.None {
+			continue
+		}
+		limit := size{Memory: mgr.memoryOf(m, space)}
+		for _, number := range space.Numbers() {
+			if rep := mgr.replicas[number]; rep != nil && rep.served && rep.sh.Remote {
+				limit.Backend = rep.sh.Replica.Stats().Capacity * int64(m.MostHeld(number))
+				break
+			}
+		}
+		limits[space.First] = limit
+	}
+	return limits
+}
+
+// sizeOf returns the size of the largest complete replica of a shard. It is zero if none has items.
+func sizeOf(number int, reports map[uint64]report) (s size) {
+	for _, r := range reports {
+		if h := r.Replicas[number]; h.Items > 0 && h.State > placement.Filling {
+			s = size{max(s.Memory, h.Bytes), max(s.Backend, h.BackendBytes)}
+		}
+	}
+	return s
+}
+
+// hasRoom reports whether a replica of a shard fits on a controller, beside those that m gives it.
+func hasRoom(controller uint64, m *placement.Map, shard int, reports map[uint64]report) bool {
+	space := m.Space(shard)
+	limit, limited := reports[controller].Limits[space.First]
+	if !limited || sizeOf(shard, reports) == (size{}) {
+		return true
+	}
+	var total size
+	for _, number := range space.Numbers() {
+		if number == shard || holds(controller, &m.Shards[number-1]) {
+			s := sizeOf(number, reports)
+			total = size{total.Memory + s.Memory, total.Backend + s.Backend}
+		}
+	}
+	return total.within(limit)
+}
+
+func holds(controller uint64, sh *placement.Shard) bool {
+	return slices.ContainsFunc(sh.All(), func(s placement.Assignment) bool { return s.ID == controller })
+}
+
+// lacksRoom reports whether a shard needs another replica, and fits on none of the controllers that could take it.
+func lacksRoom(m *placement.Map, shard int, reports map[uint64]report) bool {
+	if m.Space(shard) == nil {
+		return false
+	}
+	sh, staying := &m.Shards[shard-1], 0
+	for _, s := range sh.Assignments {
+		if r, answers := reports[s.ID]; answers && !r.Stopping && !slices.Contains(m.Leaving, s.Name) {
+			staying++
+		}
+	}
+	candidates := 0
+	for id, r := range reports {
+		if holds(id, sh) || r.Stopping {
+			continue
+		}
+		if hasRoom(id, m, shard, reports) {
+			return false
+		}
+		candidates++
+	}
+	return staying < m.Wanted(shard) && candidates > 0
+}
