@@ -196,6 +196,9 @@ func (c *Cluster) SetReady(ready bool) {
 // Members returns all known controllers, sorted by name, including this one and dead ones.
 func (c *Cluster) Members() []Member { return c.members.all() }
 
+// NextChange returns a channel that is closed at the next change of the members.
+func (c *Cluster) NextChange() <-chan struct{} { return c.members.nextChange() }
+
 // Member returns the controller with an id, dead or alive.
 func (c *Cluster) Member(id uint64) (Member, bool) { return c.members.find(id) }
 

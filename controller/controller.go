@@ -109,6 +109,9 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 		}
 	}
 	n.env.Background.Go(func() { shard.MeasureAges(n.env, n.shards.Serving) })
+	if c := n.env.Cluster.Load(); c != nil {
+		n.env.Background.Go(func() { n.reportFailedPeers(c) })
+	}
 	n.env.Opened.Store(true)
 	n.env.Log.Info("serving",
 		zap.Stringer("level", n.shards.Level()),

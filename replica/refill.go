@@ -189,6 +189,7 @@ func (f *Refill) evictSought(ctx context.Context, selected func(*entry) bool) {
 		})
 		if len(removals) >= purgeBatch || (len(removals) > 0 && p.segment == segments) {
 			f.Remove(ctx, removals)
+			f.Replica.ReportLoss()
 			removals = nil
 		}
 	}

@@ -107,6 +107,8 @@ type Replica struct {
 	equalShare atomic.Int64
 	// withoutValues is the result of WithoutValues.
 	withoutValues atomic.Int64
+	lossReported  atomic.Int64 // the unix minute of the last line of ReportLoss
+	log           *zap.Logger
 
 	watchers  watchers
 	taps      []*Tap
@@ -153,8 +155,9 @@ func Open(o Options) *Replica {
 		r.cost = diskCost
 	}
 	r.bound.of = cmp.Or(o.Capacity, new(Capacity))
+	r.log = cmp.Or(o.Log, zap.NewNop())
 	if r.servers != nil {
-		r.manageServers(cmp.Or(o.Log, zap.NewNop()))
+		r.manageServers(r.log)
 	}
 	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.SetEviction(o.Eviction)

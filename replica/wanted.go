@@ -1,6 +1,11 @@
 package replica
 
-import "github.com/attunekv/attune"
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/loss"
+)
 
 // An entry can arrive without its value: from a reconciliation, or as a touch that has overtaken its set. The peer that
 // has the value then has the only copy. So the index knows these entries over every backend, by entry.record.
@@ -65,4 +70,11 @@ func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
 		return n, nil
 	}
 	return n, hashes
+}
+
+// ReportLoss logs that the engine evicts an item because its value is lost, at most once a minute.
+func (r *Replica) ReportLoss() {
+	if minute := time.Now().Unix() / 60; r.lossReported.Swap(minute) != minute {
+		r.log.Warn("items are evicted, as no backend has their values", loss.Backend.Field())
+	}
 }

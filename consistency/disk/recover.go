@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/loss"
 )
 
 // Unproven is the error for a directory that cannot be verified as complete.
@@ -177,7 +179,7 @@ func (f *files) quarantine(err error) error {
 	if err != nil {
 		return err
 	}
-	f.Log.Error("data directory is incomplete or damaged: its files were set aside, and are never removed; this controller rejoins as a new member. See attune snapshot salvage",
+	f.Log.Error("data directory is incomplete or damaged: its files were set aside, and are never removed; this controller rejoins as a new member. See attune snapshot salvage", loss.Disk.Field(),
 		zap.String("dir", f.Dir), zap.String("why", lost.Reason), zap.String("moved to", to))
 	return nil
 }

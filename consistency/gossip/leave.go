@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/owner"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/loss"
 )
 
 // A copy goes only when another member has its values. The version vector does not show that, as a reconciliation may
@@ -60,9 +61,10 @@ func (e *Engine) leave() error {
 	switch {
 	case err == nil || e.returns():
 	case !errors.Is(err, errNoSuccessor):
+		e.log.Error("the handover has failed", loss.Unreplicated.Field(), zap.Error(err))
 		return fmt.Errorf("no peer has confirmed that it has all items of this controller, so some may be lost: %w", err)
 	case slices.ContainsFunc(others, lacksChanges):
-		e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", zap.Error(err))
+		e.log.Warn("stopping before a peer has acknowledged all writes of this controller: some may be lost", loss.Unreplicated.Field(), zap.Error(err))
 	}
 	return nil
 }

@@ -279,6 +279,7 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 	if !e.alone() {
 		return e.readRepair(ctx, key, lost)
 	}
+	e.replica.ReportLoss()
 	for {
 		e.evict(key.Hash, lost.Version, e.Now())
 		it, err := e.replica.Get(ctx, key, nil, false)

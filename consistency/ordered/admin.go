@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/internal/loss"
 )
 
 // transferPoll is the polling interval of Transfer.
@@ -99,7 +100,7 @@ func (e *Engine) force(c *group.Core) error {
 	if err := e.stopIfFailed(c.Force()); err != nil {
 		return err
 	}
-	e.log.Warn("FORCED a new cluster: writes that only lost members had are gone, and the old members are refused from now on",
+	e.log.Warn("FORCED a new cluster: writes that only lost members had are gone, and the old members are refused from now on", loss.Recover.Field(),
 		zap.String("cluster", fmt.Sprintf("%x", id[:4])), zap.Uint64("applied", e.machine.State.Applied))
 	return nil
 }

@@ -159,7 +159,10 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 }
 
 // Evicted counts an item that the engine evicts everywhere, as no backend has its value.
-func (f *Fetcher) Evicted() { f.evicted.Add(1) }
+func (f *Fetcher) Evicted() {
+	f.evicted.Add(1)
+	f.replica.ReportLoss()
+}
 
 // held reports for each keys[i] whether the backend of another controller has version stored[i]. It returns nil if
 // no peer gives an answer.

@@ -45,7 +45,7 @@ var (
 
 	cutsDesc      = prometheus.NewDesc("attune_gossip_cuts_total", "Rounds of tombstone collection.", nil, nil)
 	forgottenDesc = prometheus.NewDesc("attune_gossip_forgotten_total", "Tombstones collected.", nil, nil)
-	expelledDesc  = prometheus.NewDesc("attune_gossip_expelled_total", "Members expelled after tombstone-max-age.", nil, nil)
+	expelledDesc  = prometheus.NewDesc("attune_gossip_expelled_total", "Absent members for which tombstones are no longer kept.", nil, nil)
 	homeDesc      = prometheus.NewDesc("attune_gossip_forwarded_total", "Read-modify-write commands that the owner of their key executes: sent there, executed here for peers, rejected for peers, or sent without an answer.", []string{"what"}, nil)
 	stageDesc     = prometheus.NewDesc("attune_store_waiting_bytes", "Values queued for an external backend.", nil, nil)
 	behindDesc    = prometheus.NewDesc("attune_store_behind", "1 while so many values are queued for an external backend that writes are slowed down.", nil, nil)

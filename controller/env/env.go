@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -49,6 +50,7 @@ type Env struct {
 	reconfiguring sync.Mutex // held while conf is replaced
 	fatal         chan error // capacity 1
 	logSample     logSample
+	losses        loss.Counter
 }
 
 // New returns the environment of a controller with a valid configuration. abortOpen is called if the controller
@@ -58,7 +60,7 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.conf.Store(&e.Config)
 	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
 	e.logSample.set(cfg.LogSample)
-	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep))
+	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep), zap.WrapCore(e.losses.Wrap))
 	e.Budget.Spill.Dir = cfg.StateDir()
 	e.Budget.Spill.Failed = func(err error) {
 		e.Log.Warn("data stays in memory and may exceed the budget, as no temporary file takes it: it needs space in data-dir or, without that, in TMPDIR", zap.Error(err))

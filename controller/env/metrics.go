@@ -6,12 +6,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/loss"
 )
 
 var (
 	tlsDaysDesc = prometheus.NewDesc("attune_tls_expiry_days", "Days until the certificates of a file expire; negative once they have.", []string{"file"}, nil)
 	tlsOKDesc   = prometheus.NewDesc("attune_tls_files_ok", "1 if the newest TLS files are in use and their certificate is valid now.", []string{"certificate", "ca"}, nil)
 	tracesDesc  = prometheus.NewDesc("attune_traces_total", "Traces for the collector at trace-endpoint, sent or dropped.", []string{"result"}, nil)
+	lossDesc    = prometheus.NewDesc("attune_data_loss_events_total", "Events in which acknowledged writes may have been lost, by cause.", []string{"cause"}, nil)
 	logDropDesc = prometheus.NewDesc("attune_log_dropped_total", "Log lines suppressed by log-sample.", nil, nil)
 )
 
@@ -20,6 +22,7 @@ func (e *Env) Collect(s *admin.Scrape) {
 	s.Count(tracesDesc, float64(e.Tracing.Counts.Sent.Load()), "sent")
 	s.Count(tracesDesc, float64(e.Tracing.Counts.Dropped.Load()), "dropped")
 	s.Count(logDropDesc, float64(e.logSample.dropped.Load()))
+	e.losses.Each(func(cause loss.Cause, reports uint64) { s.Count(lossDesc, float64(reports), string(cause)) })
 	e.Certificates.collect(s)
 }
 

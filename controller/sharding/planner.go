@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -211,10 +212,10 @@ func (pl *planner) logChanges(m, next *placement.Map) {
 		was, is := &m.Shards[i], &next.Shards[i]
 		switch refounded := !slices.Equal(was.InitialMembers, is.InitialMembers); {
 		case refounded && len(is.Outgoing) > 0:
-			pl.env.Log.Error("no replica of a shard responds: it begins anew, empty, and gets their items if they return", zap.Int("shard", i+1))
+			pl.env.Log.Error("no replica of a shard responds: it begins anew, empty, and gets their items if they return", loss.Replicas.Field(), zap.Int("shard", i+1))
 			continue
 		case refounded:
-			pl.env.Log.Error("all replicas of a shard are lost: it begins anew, empty", zap.Int("shard", i+1))
+			pl.env.Log.Error("all replicas of a shard are lost: it begins anew, empty", loss.Replicas.Field(), zap.Int("shard", i+1))
 			continue
 		}
 		for _, s := range is.Assignments {

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -110,7 +111,7 @@ func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) 
 		if err == nil && r.Survivor == pl.id {
 			err = pl.meta.Group.Force()
 		}
-		pl.env.Log.Warn("FORCED a new cluster: controllers of the old one are rejected from now on", zap.Error(err))
+		pl.env.Log.Warn("FORCED a new cluster: controllers of the old one are rejected from now on", loss.Recover.Field(), zap.Error(err))
 	})
 	return struct{}{}, nil
 }

@@ -561,16 +561,7 @@ func (c *Collector) adopt(now time.Duration) {
 			c.covered[o] = seq
 		}
 	}
-	was := c.expelled
-	c.expelled = make(map[uint64]bool)
-	for _, id := range v.expelled {
-		c.expelled[id] = true
-		if p := c.peers.ByID[id]; p != nil && !was[id] {
-			c.stats.Expulsions++
-			c.state.Log.Warn("expelled a controller that was absent longer than tombstone-max-age: if it returns, it drops older items that its peers do not have",
-				zap.String("name", p.Name), zap.Uint64("id", id), zap.Time("horizon", time.UnixMilli(hlc.Millis(v.horizon))))
-		}
-	}
+	c.noteExpelled(v, now)
 	c.stats.Runs++
 	c.stats.LastRun, c.stats.Waits = now, ""
 	if c.Faults.NoHorizon {

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/internal/loss"
 )
 
 // A horizon makes absent members drop the older items that only they have. So a minority agrees on none, however old:
@@ -83,7 +84,7 @@ func (c *Collector) shed(now time.Duration) {
 		return
 	}
 	if !p.shed {
-		c.state.Log.Warn("too many tombstones and no majority: dropping them without an agreement, so deleted items may return from absent controllers",
+		c.state.Log.Warn("too many tombstones and no majority: dropping them without an agreement, so deleted items may return from absent controllers", loss.Tombstones.Field(),
 			zap.Int64("tombstones", c.state.Replica.Tombstones()))
 	}
 	// Equal version vectors no longer mean equal items, so the next agreement must gather.

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/loss"
 )
 
 const (
@@ -160,7 +161,7 @@ func (s *Spreader) sourceOf(wanted *span, turn int, now time.Duration) *peers.Pe
 // unreachable, it retransmits them all.
 func (s *Spreader) giveUp(origin uint64) {
 	n := s.state.DropHeld(origin, math.MaxUint64)
-	s.state.Log.Warn("dropped updates whose dependencies no reachable controller has: if their origin is gone, they are lost", zap.Int("updates", n))
+	s.state.Log.Warn("dropped updates whose dependencies no reachable controller has: if their origin is gone, they are lost", loss.Unreplicated.Field(), zap.Int("updates", n))
 }
 
 // Step receives a MISSING frame of a peer, a request for updates, and sends those in the ring, in the

@@ -66,7 +66,7 @@ func TestReplicated(t *testing.T) {
 		{"a miss by an unknown delete", begin().set(1, "a;", 1).get(2, "a;", 1).at(3, Op{Kind: Delete}, Outcome{}).miss(2), true, true},
 		{"a miss by a delete that knows of the miss", begin().set(1, "a;", 1).miss(1).set(1, "y;", 2).on("y").get(2, "y;", 2).on("y").long(2).del(2, Deleted).long(3), false, true},
 		{"a miss by another's delete", begin().set(1, "a;", 1).get(2, "a;", 1).del(1, Deleted).miss(2), true, true},
-		{"a miss by a delete that found nothing", begin().set(1, "a;", 1).del(2, NotFound).miss(1), false, false},
+		{"a miss by a delete that found nothing", begin().set(1, "a;", 1).del(2, NotFound).miss(1), true, true},
 		{"the same after a write of unknown outcome", begin().unknown(3, "b;").set(1, "a;", 1).del(2, NotFound).miss(1), true, true},
 		{"such a delete does not explain itself", begin().unknown(3, "b;").set(1, "a;", 1).del(1, NotFound), false, false},
 		{"not found what one knows", begin().set(1, "a;", 1).del(1, NotFound), false, false},

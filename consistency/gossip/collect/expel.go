@@ -1,0 +1,37 @@
+package collect
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/internal/loss"
+)
+
+// noteExpelled records and logs the members that a completed agreement has left out.
+func (c *Collector) noteExpelled(v *promise, now time.Duration) {
+	was := c.expelled
+	c.expelled = make(map[uint64]bool)
+	for _, id := range v.expelled {
+		c.expelled[id] = true
+		if p := c.peers.ByID[id]; p != nil && !was[id] {
+			c.reportExpulsion(v, now-c.absent[id], "a controller", zap.String("name", p.Name), zap.Uint64("id", id))
+		}
+	}
+	if since := c.presence.lastComplete; c.unlisted() > 0 && c.stats.LastRun <= since {
+		c.reportExpulsion(v, now-since, "each controller that was not seen since the start", zap.Int("controllers", c.unlisted()))
+	}
+}
+
+func (c *Collector) reportExpulsion(v *promise, absent time.Duration, whom string, fields ...zap.Field) {
+	why := "a peer has too many tombstones, or has missed it for longer"
+	if absent >= c.MaxAge {
+		why = "it was absent longer than tombstone-max-age"
+	} else if c.tooMany() {
+		why = "its absence has left too many tombstones"
+	}
+	c.stats.Expulsions++
+	c.state.Log.With(fields...).Warn("expelled "+whom+", as "+why+": if it returns, it drops older items that its peers do not have",
+		zap.Time("horizon", time.UnixMilli(hlc.Millis(v.horizon))), loss.Expelled.Field())
+}

@@ -1,0 +1,34 @@
+package loss
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+)
+
+func TestReportsCountEvenIfTheLogDropsThem(t *testing.T) {
+	var c Counter
+	log := zap.NewNop().WithOptions(zap.WrapCore(c.Wrap)).With(zap.Int("shard", 1))
+	log.Warn("counted", Disk.Field())
+	log.Error("counted", Disk.Field())
+	log.Warn("not counted", zap.String("name", "disk"))
+	c.Each(func(cause Cause, reports uint64) {
+		if want := map[Cause]uint64{Disk: 2}[cause]; reports != want {
+			t.Errorf("%s: %d reports, want %d", cause, reports, want)
+		}
+	})
+}
+
+func TestEachCauseIsDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../docs/failures.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, cause := range causes {
+		if !strings.Contains(string(page), "\n| `"+string(cause)+"` |") {
+			t.Errorf("failures.md has no row for %s", cause)
+		}
+	}
+}
