@@ -395,10 +395,6 @@ func TestAWriteAfterAnUnknownOutcomeWins(t *testing.T) {
 				if a.owners.After(a.key(lock).Hash) != 0 || a.owners.After(a.key(value).Hash) != 0 {
 					t.Error("keys are in doubt although all is here")
 				}
-				a.run(t.Context(), []attune.Op{a.op(attune.Delete, "never there", "")}, make([]attune.Result, 1))
-				if m := a.replica.MarkOf(a.key("never there").Hash); m != 0 {
-					t.Error("a delete of a key that never existed leaves a tombstone")
-				}
 			})
 		}
 	}

@@ -190,7 +190,7 @@ func addTombstones(c *Collector, total int64) {
 
 // Under pressure a pass takes a few ticks, however large the index is. Otherwise it leaves the CPU to clients.
 func TestPaceOfAPass(t *testing.T) {
-	const tombstones = 20 * passDrops
+	const tombstones = urgentTicks * urgentEntries
 	for share, want := range map[int64]struct{ least, most int }{
 		tombstones:     {urgentTicks - 1, urgentTicks},
 		4 * tombstones: {tombstones / passDrops, passTicks},
