@@ -134,7 +134,7 @@ func (e *Engine) findSuccessor(ctx context.Context) (failed error) {
 			if failed == nil {
 				return nil
 			}
-			pause = min(2*pause, 2*leavePatience) // the attempts must not pass for progress
+			pause *= 2 // without a bound, so that repeated attempts do not count as progress for ever
 		}
 		sleep(ctx, pause)
 	}

@@ -11,9 +11,9 @@ import (
 // At causal and eventual, a copy goes only when others have its values.
 
 // everyBackend runs a test at causal and eventual over each kind of backend. The memory limit is small, and with it
-// the log for peers.
+// the log for peers. A backfill takes seconds.
 func everyBackend(t *testing.T, s shape, test func(w *world)) {
-	small := func(c *controller.Config) { c.MemoryLimit, c.HotCache = 32<<20, 0 }
+	small := func(c *controller.Config) { c.MemoryLimit, c.HotCache, c.RepairRate = 32<<20, 0, 4<<20 }
 	s.tune = small
 	overServers, overPebble := s, s
 	overServers.serversEach, overServers.server.Memory = 1, 64<<20
