@@ -12,8 +12,8 @@
 //
 // The rows of the causal and eventual levels, whose controllers need no leader, are
 // in the files that begin with replicas. There, besides, all controllers must agree
-// within 5 s after the last write, and on the right thing; none may stop answering
-// because of others; and what a killed controller without a disk acknowledged within
+// after the last write, and on the right thing;
+// and what a killed controller without a disk acknowledged within
 // its last second may be lost.
 //
 // Faults that need only kills, cuts and delays are tested in simulated time instead: see internal/tests/sim. Its
@@ -27,10 +27,9 @@
 // clusters in trouble, with Chromium, and take its pictures (make screenshots).
 //
 // go test runs the short matrix: several rows at a time, and without those whose fault and
-// level others have, too, at a few hundred commands a second. It has no limits of time, as the
-// machine may be busy. With ATTUNE_FAULTS=long in the environment all rows run, one after the
-// other, for longer, at more levels, and with limits: how long nothing is answered, and until
-// all agree. So does
+// level others have, too, at a few hundred commands a second. With ATTUNE_FAULTS=long in the
+// environment all rows run, one after the other, for longer, and at more levels. Neither limits how
+// long a fault may hold clients up, as the machine may be busy: the simulation does. The long matrix is part of
 //
 //	make faults
 //

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
@@ -30,6 +31,7 @@ func TestClientsFailOver(t *testing.T) {
 		}
 	}
 	s.Nodes[2].Kill()
+	killed := time.Now()
 	for _, p := range programs {
 		if p != nil {
 			p.in.Close() // it begins to read
@@ -41,15 +43,13 @@ func TestClientsFailOver(t *testing.T) {
 				t.Skip("this client is not installed")
 			}
 			failed, all := p.rounds(t), 0
-			t.Log("keys that could not be read, round by round:", failed)
 			for _, n := range failed {
 				all += n
 			}
-			// If the rounds take long, clients time out, and in some round try the killed controller again.
-			if len(failed) != 40 || (failed[38] > 0 && failed[39] > 0) {
-				t.Errorf("%d errors in %d rounds", all, len(failed))
-			} else if all > 10 || failed[39] > 0 {
-				slow(t, "%d errors in %d rounds, %d in the last", all, len(failed), failed[39])
+			// The shortest dead_timeout of the scripts is 5 s, after which a client tries the killed controller again.
+			tries := 1 + int(time.Since(killed)/(5*time.Second))
+			if len(failed) != 40 || all > 10*tries || min(failed[38], failed[39]) > 0 {
+				t.Errorf("keys that could not be read, round by round: %v", failed)
 			}
 		})
 	}

@@ -22,11 +22,8 @@ func verified(t *testing.T, args ...string) (report verify.Report) {
 	file := filepath.Join(t.TempDir(), "report.json")
 	out, err := exec.CommandContext(t.Context(), attunetest.Binary(t), append([]string{"verify", "--json", file}, args...)...).CombinedOutput()
 	raw, _ := os.ReadFile(file)
-	if json.Unmarshal(raw, &report) != nil || report.Verdict == verify.Violated || report.Total.Answered == 0 {
+	if json.Unmarshal(raw, &report) != nil || report.Verdict != verify.Held {
 		t.Fatalf("%v\n%s", err, out)
-	}
-	if report.Verdict != verify.Held {
-		slow(t, "%s", out)
 	}
 	t.Log(report.Summary())
 	return report
@@ -36,7 +33,7 @@ func verified(t *testing.T, args ...string) (report verify.Report) {
 // make test runs it without the race detector, under which its 52 workloads need the whole machine.
 func TestBulkKeyspacesKeepTheirLevels(t *testing.T) {
 	beside(t)
-	for _, cluster := range [][]string{{"--local=3"}, {"--local=3", "--durable"}, {"--local=5"}}[:pick(1, 3)] {
+	for _, cluster := range [][]string{{"--local=3", "--durable"}, {"--local=3"}, {"--local=5"}}[:pick(1, 3)] {
 		report := verified(t, append(cluster, "--time", pick("6s", "20s"), "--conns", pick("26", "48"), "--level", sequential,
 			"--keyspace", "lock: level=linearizable", "--keyspace", "feed: level=causal", "--keyspace", "thumb: level=eventual shards=2")...)
 		if want := "sequential, thumb: eventual, feed: causal, lock: linearizable"; report.Level != want || len(report.Workloads) != 4*len(verify.Workloads()) || len(report.Faults) == 0 {

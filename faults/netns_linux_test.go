@@ -178,7 +178,6 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 			Host: func(i int) (string, []string) { return w.addr(i), w.enter(i) },
 		},
 		workload: history.Mixed,
-		outage:   outage,
 		pause:    20 * time.Millisecond,
 		faults: func(s *stage) {
 			leader := s.WaitLeader()
@@ -243,21 +242,14 @@ func TestApartLongerThanGossipRemembers(t *testing.T) {
 				}
 			}
 			both(w.cut)
-			// The recorded clients cannot measure this: one that waits for an unreachable owner changes to
+			// The recorded clients cannot show this: one that waits for an unreachable owner changes to
 			// another controller.
-			longest := time.Duration(0)
 			for end := time.Now().Add(45 * time.Second); time.Now().Before(end); pause(s.t, 100*time.Millisecond) {
 				for _, n := range s.Nodes {
-					began := time.Now()
 					if out := ask(n, set("alone-"+n.Name, "alone.1;")); out.Status != history.Stored {
 						s.t.Errorf("%s does not write: %v", n.Name, out)
 					}
-					longest = max(longest, time.Since(began))
 				}
-			}
-			s.t.Logf("a set took %v at most", longest.Round(time.Millisecond))
-			if longest > busy {
-				slow(s.t, "that is more than %v", busy)
 			}
 			for _, n := range s.Nodes {
 				op := history.Op{Kind: history.Add, Key: "apart-" + n.Name, Value: n.Name + ".1;"}
@@ -266,7 +258,6 @@ func TestApartLongerThanGossipRemembers(t *testing.T) {
 				}
 			}
 			both(w.heal)
-			began := time.Now()
 			for _, n := range s.Nodes {
 				for _, other := range s.Nodes {
 					attunetest.Eventually(s.t, n.Name+" hears of "+other.Name, func() bool {
@@ -274,7 +265,6 @@ func TestApartLongerThanGossipRemembers(t *testing.T) {
 					})
 				}
 			}
-			s.t.Logf("after %v they have found each other", time.Since(began).Round(time.Millisecond))
 		},
 	})
 }

@@ -42,7 +42,7 @@ func TestBadNetwork(t *testing.T) {
 					s.Net.All(s.Names(), attunetest.Rule{
 						Drop: 0.3, Duplicate: 0.2, Reorder: 0.2, Delay: pick(20*time.Millisecond, 200*time.Millisecond), Jitter: 50 * time.Millisecond,
 					})
-					pause(s.t, pick(4*time.Second, 10*time.Second))
+					s.lastFor(100)
 					var lost uint64
 					for _, a := range s.Names() {
 						for _, b := range s.Names(a) {

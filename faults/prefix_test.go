@@ -77,8 +77,8 @@ func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
 }
 
 func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
-	beside(t)
 	released := attunetest.ReleasedWithoutShards(t)
+	beside(t)
 	for _, level := range []string{"linearizable", "eventual"} {
 		t.Run(level, func(t *testing.T) {
 			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})

@@ -35,7 +35,7 @@ func (s *stage) surveyOf(nodes []*attunetest.Controller, keys []string) (sv hist
 	for _, n := range nodes {
 		targets = append(targets, target(n))
 	}
-	sv, err := s.settle(targets, keys, attunetest.Patience)
+	sv, err := s.settle(targets, keys)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -69,7 +69,7 @@ func TestOneHotCounterOfReplicas(t *testing.T) {
 			rules:          history.Rules{Shared: true},
 			faults: func(s *stage) {
 				begin, from := s.rec.Answered(), s.rec.Now()
-				pause(s.t, pick(time.Second, 10*time.Second))
+				s.lastFor(10_000)
 				seconds := float64(s.rec.Now()-from) / 1e9
 				t.Logf("%.0f increments a second, with the clients on this machine", float64(s.rec.Answered()-begin)/seconds)
 			},

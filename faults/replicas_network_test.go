@@ -28,7 +28,7 @@ func TestBadNetworkOfReplicas(t *testing.T) {
 						s.Net.All(s.Names(), attunetest.Rule{
 							Drop: 0.3, Duplicate: 0.2, Reorder: 0.2, Delay: pick(20*time.Millisecond, 200*time.Millisecond), Jitter: 50 * time.Millisecond,
 						})
-						pause(s.t, pick(3*time.Second, 10*time.Second))
+						s.lastFor(pick[int64](1000, 2000))
 					},
 				})
 			})

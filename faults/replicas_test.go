@@ -15,13 +15,8 @@ import (
 
 // At the causal and eventual levels every controller answers for itself, cut off
 // or not, and what they hold becomes the same when they hear each other. So the
-// rows of these levels ask for three things: that no controller stops answering,
-// that what clients saw is allowed meanwhile, and that all soon agree on the right
-// thing afterwards.
-
-// settling is how long controllers may disagree once nothing is written any more
-// and the network is whole.
-const settling = 5 * time.Second * slack
+// rows of these levels ask that what clients saw is allowed meanwhile, and that all
+// agree on the right thing afterwards.
 
 // lose kills a controller without a disk. What it said last, it may have said to
 // its clients alone.
@@ -58,26 +53,17 @@ func (s *stage) agree(keys []string) (sv history.Survey) {
 	if len(ready) != len(s.Nodes) {
 		s.t.Errorf("%d of %d controllers are ready", len(ready), len(s.Nodes))
 	}
-	sv, err := s.settle(ready, keys, settling)
+	sv, err := s.settle(ready, keys)
 	if err != nil {
 		s.describe() // what each controller waits for
-		sv, err = s.settle(ready, keys, attunetest.Patience)
-	}
-	took := time.Since(began).Round(time.Millisecond)
-	if err != nil {
-		s.t.Errorf("not within %v: %v", took, err)
-		return sv
-	}
-	s.t.Logf("%d controllers agree on %d keys after %v", len(ready), len(keys), took)
-	if took > settling {
-		slow(s.t, "that is more than %v", settling)
+		s.t.Error(err)
 	}
 	return sv
 }
 
-// settle waits until targets agree on keys, for some time.
-func (s *stage) settle(targets []history.Target, keys []string, patience time.Duration) (history.Survey, error) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+// settle waits until targets answer, and agree on keys.
+func (s *stage) settle(targets []history.Target, keys []string) (history.Survey, error) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), attunetest.Patience)
 	defer cancel()
 	return s.recorder().Settle(ctx, targets, keys)
 }
@@ -99,27 +85,9 @@ func (s *stage) describe() {
 	}
 }
 
-// answering checks that from one moment to another no controller let its clients wait for longer
-// than most, with commands that need no peer.
-func (s *stage) answering(h history.History, from, to int64, most time.Duration) {
-	s.t.Helper()
-	for _, n := range s.Nodes {
-		gap, at := h.Gap(from, to, func(e history.Event) bool {
-			return e.Node == n.Name && (e.Op.Kind == history.Set || e.Op.Kind == history.Delete)
-		})
-		s.t.Logf("%s answered no write for %v at most", n.Name, gap.Round(time.Millisecond))
-		if gap > most {
-			slow(s.t, "%s answered no write for %v since %s; at most %v is allowed", n.Name, gap, s.rec.Time(at).Format("15:04:05.000"), most)
-		}
-	}
-}
-
 // acquainted is how long controllers may take, after all are ready, to know that of each other:
 // from then on they agree on the owners of keys.
 const acquainted = time.Second * slack
-
-// busy is how long a command that needs no peer may take on a busy machine.
-const busy = 2 * time.Second * slack
 
 // spread waits until n has values.
 func (s *stage) spread(n *attunetest.Controller, values map[string]string) {

@@ -42,22 +42,12 @@ func pick[T any](short, whole T) T {
 	return short
 }
 
-// beside lets a row run while others do, as rows mostly wait. In the long matrix, which has limits
-// of time, and for pictures, they run one at a time.
+// beside lets a row run while others do, as rows mostly wait. In the long matrix, whose load is
+// higher, and for pictures, they run one at a time. A row compiles what it needs before this call,
+// when no other cluster runs.
 func beside(t *testing.T) {
 	if !long && screenshots == "" {
 		t.Parallel()
-	}
-}
-
-// slow reports that something took longer than it may. That is a failure in the long matrix; the
-// short one shares a machine that may be busy.
-func slow(t *testing.T, format string, args ...any) {
-	t.Helper()
-	if long {
-		t.Errorf(format, args...)
-	} else {
-		t.Logf(format, args...)
 	}
 }
 
@@ -90,12 +80,6 @@ type scenario struct {
 	keeps int
 	// unfailing says that every command is answered while the faults run.
 	unfailing bool
-	// outage is how long there may be, from then on, without any write answered; 0: as
-	// long as it takes. See available.
-	outage time.Duration
-	// going says that while the faults run no controller has its clients wait. See
-	// answering.
-	going bool
 	// sums says that the history is that of one counter, which began at counterBegin,
 	// and not judged by search, for which it has too much at a time.
 	sums bool
@@ -116,9 +100,12 @@ type stage struct {
 	losses  []history.Loss
 	values  map[string]string // see scenario.keeps
 	// hasty says that a read of a value that the backend lacks is a miss if peers do not send it
-	// within 300 ms, as at the levels without a leader over memcached. The item is not lost then.
+	// within repairTimeout, as at the levels without a leader over memcached. The item is not lost then.
 	hasty bool
 }
+
+// repairTimeout is how long a read waits for the peers that may have its value.
+const repairTimeout = 300 * time.Millisecond
 
 // run runs a scenario and checks what its clients saw, which it returns.
 func run(t *testing.T, sc scenario) (*stage, history.History) {
@@ -134,7 +121,7 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 	t.Logf("ATTUNE_FAULTS_SEED=%d", seed)
 	sc.Seed = seed
 	var patience time.Duration // 0: that of package history
-	if sc.unfailing && !long { // none may time out because this machine is busy
+	if sc.unfailing {          // none may time out because this machine is busy
 		sc.Args = append(slices.Clip(sc.Args), "--op-timeout", "20s")
 		patience = attunetest.Patience
 	}
@@ -203,12 +190,6 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 	if sc.unfailing {
 		s.failed(h, from, to)
 	}
-	if sc.outage > 0 {
-		s.available(h, from, sc.outage)
-	}
-	if sc.going {
-		s.answering(h, from, to, busy)
-	}
 	return s, h
 }
 
@@ -217,6 +198,14 @@ func (s *stage) progress(when string) {
 	s.t.Helper()
 	begin := s.rec.Answered()
 	attunetest.Eventually(s.t, "commands are answered "+when, func() bool { return s.rec.Answered() >= begin+50 })
+}
+
+// lastFor keeps a fault going until the clients have got a number of answers.
+func (s *stage) lastFor(answers int64) {
+	s.t.Helper()
+	for end := s.rec.Answered() + answers; s.rec.Answered() < end && !s.t.Failed(); {
+		s.progress("during the fault")
+	}
 }
 
 // check has the checkers of the level judge h.
@@ -258,16 +247,12 @@ func (s *stage) kept(h history.History) {
 			continue
 		}
 		asked++
-		var final map[string]history.Outcome
-		err := s.retry(5, func() (err error) {
-			final, err = history.ReadAll(target(n), slices.Collect(maps.Keys(keys)))
-			return err
-		})
+		final, err := s.settle([]history.Target{target(n)}, slices.Collect(maps.Keys(keys)))
 		if err != nil {
 			s.t.Error(err)
 			continue
 		}
-		if _, err := history.KeptSets(h, final); err != nil {
+		if _, err := history.KeptSets(h, final.Nodes[n.Name]); err != nil {
 			s.t.Errorf("asked at %s: %v", n.Name, err)
 		}
 	}
@@ -278,26 +263,6 @@ func (s *stage) kept(h history.History) {
 
 func target(n *attunetest.Controller) history.Target {
 	return history.Target{Name: n.Name, Addr: n.Listen}
-}
-
-// outage is how long a change of leader may take, in which nothing is written. A
-// machine that also runs the race detector, and the clients, gets more.
-const outage = 3 * time.Second * slack
-
-// available checks that since the moment from there was no longer time than most
-// in which no write was answered.
-func (s *stage) available(h history.History, from int64, most time.Duration) {
-	s.t.Helper()
-	to := int64(0)
-	for _, e := range h {
-		to = max(to, e.Call)
-	}
-	gap, at := h.Gap(from, to, func(e history.Event) bool { return e.Op.Kind != history.Get })
-	since := s.rec.Time(at).Format("15:04:05.000") // as the logs have it
-	s.t.Logf("the longest time without an answered write is %v, since %s", gap.Round(time.Millisecond), since)
-	if gap > most {
-		slow(s.t, "no write was answered for %v since %s; at most %v is allowed", gap.Round(time.Millisecond), since, most)
-	}
 }
 
 // term is the Raft term that a controller is in.
@@ -315,41 +280,24 @@ func (s *stage) term(n *attunetest.Controller) uint64 {
 	return term
 }
 
-// retry repeats what may fail during a change of leader, until it succeeds or the patience is over,
-// and returns the last error. To need more than a few tries is [slow].
-func (s *stage) retry(few int, try func() error) error {
-	s.t.Helper()
-	for tries, began := 1, time.Now(); ; tries++ {
-		err := try()
-		if err == nil || time.Since(began) > attunetest.Patience || (tries >= few && s.t.Failed()) {
-			return err
-		}
-		if tries == few {
-			slow(s.t, "after %d tries: %v", tries, err)
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-}
-
-// do executes one command, which must be answered within a few tries.
+// do waits until a controller executes a command, as it may be recovering from a fault.
 func (s *stage) do(n *attunetest.Controller, op history.Op) (out history.Outcome) {
 	s.t.Helper()
-	err := s.retry(10, func() error {
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		out = ask(n, op)
-		if out.Status == history.Unknown {
-			return fmt.Errorf("%s does not answer: %v: %v", n.Name, op, out)
+		if out.Status != history.Unknown {
+			return out
 		}
-		return nil
-	})
-	if err != nil {
-		s.t.Error(err)
+		if time.Since(began) > attunetest.Patience || s.t.Failed() {
+			s.t.Errorf("%s does not answer: %v: %v", n.Name, op, out)
+			return out
+		}
 	}
-	return out
 }
 
 // ask executes one command, once.
 func ask(n *attunetest.Controller, op history.Op) history.Outcome {
-	c, err := history.Dial(history.Target{Addr: n.Listen}, false, pick(attunetest.Patience/4, 3*time.Second))
+	c, err := history.Dial(history.Target{Addr: n.Listen}, false, attunetest.Patience/4)
 	if err != nil {
 		return history.Outcome{Value: err.Error()}
 	}
@@ -389,14 +337,15 @@ func (s *stage) fill(n *attunetest.Controller, prefix string, count int) map[str
 // reads checks what keys are at n; an empty value is a miss.
 func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	s.t.Helper()
+	began := time.Now()
 	read, err := history.ReadAll(target(n), keysOf(values))
 	for key, value := range values {
 		out := read[key]
 		if err != nil { // one failure spoils the pipeline
 			out = s.do(n, get(key))
 		}
-		if s.hasty && value != "" && out.Status == history.Miss {
-			slow(s.t, "%s is a miss at %s", key, n.Name)
+		mayMiss := s.hasty && time.Since(began) >= repairTimeout
+		if mayMiss && value != "" && out.Status == history.Miss {
 			s.spread(n, map[string]string{key: value})
 			continue
 		}

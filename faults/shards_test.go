@@ -82,7 +82,7 @@ func TestReshardUnderLoad(t *testing.T) {
 			t.Run(level+"/"+backend, func(t *testing.T) {
 				s, _ := run(t, scenario{
 					ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: backend == "memcached", Pebble: backend == "pebble", Valkey: backend == "valkey"},
-					workload:       tagged(history.Mixed), keeps: 100, unfailing: true, outage: time.Second * slack,
+					workload:       tagged(history.Mixed), keeps: 100, unfailing: true,
 					faults: func(s *stage) { s.reshard(s.Nodes[1], 4, 2) },
 				})
 				s.replicated(s.Nodes[0], 2)
@@ -106,8 +106,8 @@ func (s *stage) reshard(n *attunetest.Controller, shards, replicas int) {
 // A cluster of a release without shards is upgraded and resharded. That release then neither opens its data
 // directories nor joins it.
 func TestShardsRejectTheRelease(t *testing.T) {
-	beside(t)
 	released := attunetest.ReleasedWithoutShards(t)
+	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
 		values := s.fill(s.Nodes[0], "old", 50)

@@ -31,7 +31,7 @@ func (s *stage) failed(h history.History, from, to int64) {
 	s.t.Helper()
 	n := 0
 	for _, e := range h {
-		if e.Out.Status == history.Unknown && e.Call >= from && e.Return != history.Forever && e.Return <= to {
+		if e.Out.Status == history.Unknown && e.Call >= from && e.Call <= to {
 			n++
 			if n <= 5 {
 				s.t.Errorf("at %s: %v failed: %v", s.rec.Time(e.Call).Format("15:04:05.000"), e, e.Out.Value)
@@ -59,8 +59,7 @@ func TestStoresReplacedOneAfterTheOther(t *testing.T) {
 				}
 				for _, n := range s.Nodes {
 					n.Memcached.Kill()
-					s.progress("with a memcached dead")
-					time.Sleep(pick(500*time.Millisecond, 3*time.Second))
+					s.lastFor(pick[int64](250, 5000))
 					n.Memcached.Start()
 					s.holds(n.Memcached, s.values)
 				}
@@ -70,8 +69,7 @@ func TestStoresReplacedOneAfterTheOther(t *testing.T) {
 }
 
 // TestStoreHangs: a memcached that takes connections and says nothing. Its
-// controller answers, from its peers, and neither it nor the cluster slows down to
-// the pace of timeouts.
+// controller answers from its peers.
 func TestStoreHangs(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
@@ -83,9 +81,7 @@ func TestStoreHangs(t *testing.T) {
 			faults: func(s *stage) {
 				for _, n := range s.Nodes[:pick(1, 3)] {
 					n.Memcached.Pause()
-					began := time.Now()
 					s.reads(n, s.values)
-					s.t.Logf("%d reads over a store that hangs took %v", len(s.values), time.Since(began))
 					time.Sleep(pick(time.Second, 4*time.Second))
 					n.Memcached.Resume()
 					s.progress("after it went on")

@@ -13,8 +13,8 @@ import (
 // Release 5a419e6 leaves eviction to the servers, so its index names items that no server has. The first upgraded
 // controller removes those from all indexes, and the records of the release are found to the end.
 func TestUpgradeOverFullServers(t *testing.T) {
-	beside(t)
 	released := attunetest.Released(t)
+	beside(t)
 	for _, level := range []string{linearizable, eventual} {
 		t.Run(level, func(t *testing.T) {
 			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--op-timeout", "20s", "--hot-cache", "0"}})

@@ -12,8 +12,8 @@ import (
 // other, while clients work. Between two of them both releases are in one cluster, and
 // each decides and forwards what the other asks.
 func TestUpgrade(t *testing.T) {
-	beside(t)
 	released := attunetest.Released(t)
+	beside(t)
 	for _, level := range []string{linearizable, eventual, causal, sequential}[:pick(2, 4)] {
 		t.Run(level, func(t *testing.T) {
 			total := uint64(counterBegin)
@@ -62,8 +62,8 @@ func TestUpgrade(t *testing.T) {
 // The same with shards and a keyspace, so that commands are forwarded between the releases. While both run,
 // the number of replicas changes, whichever of them decides where shards move.
 func TestUpgradeWithShards(t *testing.T) {
-	beside(t)
 	released := attunetest.Released(t)
+	beside(t)
 	for _, level := range []string{eventual, linearizable, causal, sequential}[:pick(2, 4)] {
 		t.Run(level, func(t *testing.T) {
 			args := sharded(4, 2, "--op-timeout", "20s", "--keyspaces", "before level=linearizable")

@@ -78,17 +78,6 @@ func fine(t *testing.T, c *attunetest.Cluster, name string, args ...string) {
 	}
 }
 
-// mostly runs a program that sees nothing strange while no controller comes or goes.
-// One that a busy machine does not run for 2.5 s went, as the others see it: so it is
-// run again then.
-func mostly(t *testing.T, c *attunetest.Cluster, name string, args ...string) {
-	t.Helper()
-	attunetest.Eventually(t, name+" sees nothing strange", func() bool {
-		_, ok := run(t, c, name, args...)
-		return ok
-	})
-}
-
 // strange runs a program, again and again, until it sees what the level allows.
 func strange(t *testing.T, c *attunetest.Cluster, name string, args ...string) {
 	t.Helper()
@@ -126,14 +115,21 @@ func start(t *testing.T, level string) *attunetest.Cluster {
 	return c
 }
 
-// calm is what all levels promise while nothing fails; see says how surely.
-func calm(t *testing.T, c *attunetest.Cluster, see func(t *testing.T, c *attunetest.Cluster, name string, args ...string)) {
+// ownSession is what all levels promise.
+func ownSession(t *testing.T, c *attunetest.Cluster) {
 	t.Helper()
 	out, _ := run(t, c, "session", session...)
 	knows(t, out, "the same connection")
-	see(t, c, "lock", lock...)
-	see(t, c, "counter", counter...)
-	see(t, c, "counter", append(counter, "-how", "cas")...)
+}
+
+// exact is what the levels with a leader promise. The others do only while no controller pauses, which a busy machine
+// cannot ensure: see TestSimOwnersAreExactWithoutFaults.
+func exact(t *testing.T, c *attunetest.Cluster) {
+	t.Helper()
+	ownSession(t, c)
+	fine(t, c, "lock", lock...)
+	fine(t, c, "counter", counter...)
+	fine(t, c, "counter", append(counter, "-how", "cas")...)
 }
 
 // knows looks for a line of session that has no session missed and none too long.
@@ -156,7 +152,7 @@ func slow(c *attunetest.Cluster) {
 func TestLinearizable(t *testing.T) {
 	t.Parallel()
 	c := start(t, "linearizable")
-	calm(t, c, fine)
+	exact(t, c)
 	fine(t, c, "session", session...)
 	fine(t, c, "feed", feed...)
 
@@ -174,7 +170,7 @@ func TestLinearizable(t *testing.T) {
 func TestSequential(t *testing.T) {
 	t.Parallel()
 	c := start(t, "sequential")
-	calm(t, c, fine)
+	exact(t, c)
 	fine(t, c, "feed", feed...)
 	out, _ := run(t, c, "session", session...)
 	knows(t, out, "another controller, new connection")
@@ -183,7 +179,7 @@ func TestSequential(t *testing.T) {
 func TestCausal(t *testing.T) {
 	t.Parallel()
 	c := start(t, "causal")
-	calm(t, c, mostly)
+	ownSession(t, c)
 	slow(c)
 	fine(t, c, "feed", feed...)
 	if out, ok := run(t, c, "session", "-users", "3"); ok {
@@ -194,7 +190,7 @@ func TestCausal(t *testing.T) {
 func TestEventual(t *testing.T) {
 	t.Parallel()
 	c := start(t, "eventual")
-	calm(t, c, mostly)
+	ownSession(t, c)
 	slow(c)
 	strange(t, c, "feed", feed...)
 	c.Net.HealAll()
