@@ -27,6 +27,7 @@ type clusterSize struct {
 	former  int             // the size before the restart; 0 if unknown
 	left    map[string]bool // the names of members that have left, which membership gossip forgets after a day
 	current atomic.Int64    // what sizeFile should contain
+	counted atomic.Int64    // the last result of count
 	saved   int64           // the content of sizeFile
 	failing bool            // the last write of sizeFile has failed
 }
@@ -54,8 +55,14 @@ func (s *clusterSize) count(all []cluster.Member, hash uint64) int {
 	}
 	// The file leaves expect out, or lowering that setting would have no effect.
 	s.current.Store(int64(max(listed, s.former-len(s.left))))
-	return max(listed, expected-len(s.left))
+	size := max(listed, expected-len(s.left))
+	s.counted.Store(int64(size))
+	return size
 }
+
+// ClusterSize returns how many members a cluster with one shard has, including those that this controller has not seen
+// since its start.
+func (e *Engine) ClusterSize() int { return int(e.size.counted.Load()) }
 
 // loadSize reads the size that the cluster had before the restart.
 func (e *Engine) loadSize() {

@@ -45,6 +45,11 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	if err := r.checkAll(ctx, a); err != nil {
 		return err
 	}
+	// Controllers that are left out would drop all of their items when they meet the new cluster.
+	if g, ok := old.Gossiping(); ok && len(a.Members) < g.ClusterSize() {
+		return fmt.Errorf("only %d of %d controllers are known: all must run; if the cluster has become smaller, restart this one with a lower expect, and without the file cluster-size of its data-dir",
+			len(a.Members), g.ClusterSize())
+	}
 	_, err := r.callStep(ctx, a.Members, stepOpen, a)
 	r.mu.Lock()
 	defer r.mu.Unlock()

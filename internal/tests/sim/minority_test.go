@@ -173,3 +173,22 @@ func TestSimUnseenMemberIsExpelled(t *testing.T) {
 		})
 	}
 }
+
+// A controller that has restarted within a cut knows no peers. It must not divide the cluster without them.
+func TestSimMinorityDoesNotReshard(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 1, durable: true}, func(w *world) {
+		w.partition(w.n(3))
+		w.kill(w.n(3))
+		w.start(w.n(3))
+		kept := w.fill(w.n(1), "kept", 20, "v")
+		w.await("all are ready", w.allReady)
+		if err := w.reshard(w.n(3), 2, 2); err == nil || !strings.Contains(err.Error(), "only 1 of 3") {
+			w.t.Fatalf("got %v", err)
+		}
+		w.heal()
+		w.keptAfterReunion(kept)
+		w.must(w.reshard(w.n(3), 2, 2))
+		w.awaitShards()
+		w.must(w.have(kept, "v"))
+	})
+}
