@@ -210,6 +210,11 @@ func (s *story) episode(floods bool) {
 	}
 	s.heal()
 	s.net.SetQuality(s.delay, 0)
+	for _, m := range s.machines {
+		if m.disk.hangs.Load() || m.disk.free.Load() != nil {
+			s.mendDisk(m)
+		}
+	}
 	s.startAll()
 	if floods {
 		s.endFlood()
@@ -375,15 +380,19 @@ func (s *story) fault(m *machine) *machine {
 	}
 	others := s.except(m)
 	other := others[s.rand.IntN(len(others))]
-	switch s.rand.IntN(14) {
+	kinds := 14
+	if s.durable {
+		kinds += 2
+	}
+	switch s.rand.IntN(kinds) {
 	case 0, 1:
-		if s.mayEnd() {
+		if s.mayEnd(m) {
 			s.kill(m)
 		}
 	case 2:
 		s.stopInOrder(m)
 	case 3:
-		if s.durable && s.mayEnd() {
+		if s.durable && s.mayEnd(m) {
 			s.journal.note("kill all")
 			s.kill(s.running()...)
 		}
@@ -407,6 +416,10 @@ func (s *story) fault(m *machine) *machine {
 		s.net.SetQuality(delay, loss)
 	case 12, 13:
 		s.restartWithinACut(m)
+	case 14:
+		s.hangDisk(m)
+	case 15:
+		s.fillDisk(m, oneOf[uint64](s.rand, belowReserve, lastMiB))
 	}
 	s.disturbed = true
 	if m.process == nil {
@@ -419,7 +432,7 @@ func (s *story) fault(m *machine) *machine {
 func (s *story) restartWithinACut(m *machine) {
 	s.split(m)
 	time.Sleep(s.between(0, longFault/2))
-	if s.mayEnd() {
+	if s.mayEnd(m) {
 		s.kill(m)
 		s.start(m)
 	}
@@ -438,23 +451,34 @@ func (s *story) cutOneWay(m *machine) {
 
 // mayEnd reports whether a controller may end without a handover, and notes what that may cost. The
 // story never destroys the last copy of an item, or a quorum: then any loss would be correct.
-func (s *story) mayEnd() bool {
+func (s *story) mayEnd(m *machine) bool {
 	now := s.load.now()
 	if s.durable {
 		s.risks = append(s.risks, risk{window: window{now - int64(history.ReplicationDelay), now}, onlyReads: true})
 		return true
 	}
-	if s.memoryLost || (s.divided && s.leastCopies < 2) {
+	if s.memoryLost || s.mayHaveLastCopy(m) {
 		return false
 	}
 	s.memoryLost, s.crashed = true, true
 	return true
 }
 
+// mayHaveLastCopy also counts one of two replicas whose peer has been cut off, as the map may have given that up.
+func (s *story) mayHaveLastCopy(m *machine) bool {
+	copies := s.leastCopies
+	for pair, since := range s.apart {
+		if !slices.Contains(pair[:], m.name) && s.load.now()-since > int64(shortReplace/2) {
+			copies = s.leastCopies - 1
+		}
+	}
+	return s.divided && copies < 2
+}
+
 // stopInOrder sends SIGTERM. In a healthy cluster that must lose nothing, with any number of replicas.
 func (s *story) stopInOrder(m *machine) {
 	healthy := !s.disturbed
-	if !healthy && !s.mayEnd() {
+	if m.disk.hangs.Load() || (!healthy && !s.mayEnd(m)) { // no process ends while it waits for its disk
 		return
 	}
 	s.memoryLost = true

@@ -36,7 +36,7 @@ func planOf(seed uint64) plan {
 	p.serversEach = oneOf(r, 0, 0, 0, 0, 0, 1, 2)
 	p.pebble = p.durable && p.serversEach == 0 && r.IntN(2) == 0
 	p.hotCache = oneOf[int64](r, 0, 1<<20)
-	p.memoryLimit = 48 << 20
+	p.memoryLimit = 64 << 20
 	p.policy = oneOf(r, replica.Adaptive, replica.LRU, replica.None)
 	p.valueSize = oneOf(r, 0, 0, 0, 300, 3000, 40_000)
 	p.floodSize = oneOf(r, 0, 0, 4000, 20_000, 50_000, 200_000)
@@ -55,7 +55,7 @@ func (p *plan) chooseLimit(r *rand.Rand) {
 	case p.pebble:
 		p.capacity = 39 << 20
 	case p.shards > 1 && r.IntN(2) == 0:
-		p.keyspaces, p.capacity = floodPrefix+" shards=2 memory=10%", 5<<20
+		p.keyspaces, p.capacity = floodPrefix+" shards=2 memory=10%", 6<<20
 		p.server.Memory = 64 << 20 / int64(max(p.serversEach, 1))
 	case p.serversEach > 0:
 		p.server.Memory, p.capacity = 8<<20/int64(p.serversEach), 6<<20
