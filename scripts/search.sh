@@ -17,8 +17,9 @@ batch() {
 		rm "$log"
 	else
 		echo "$log:"
-		grep -aE '_test\.go:[0-9]+: |panic: |DATA RACE' "$log" | grep -avE 'isolate_test|: (reached:|digest|\{)| runs: ' | sed 's/^ */    /' | cut -c 1-200 || true
-		grep -ao 'make replay .*' "$log" # without one the program itself has failed, which ends the search
+		grep -aE '_test\.go:[0-9]+: |panic: |DATA RACE|to repeat it: ' "$log" | grep -avE ': (exit status|reached:|digest|\{)| runs: ' |
+			sed 's/^ */    /' | cut -c 1-200
+		grep -aq 'make replay ' "$log" # otherwise the program itself has failed, which ends the search
 		failed=$((failed + $(grep -ac 'make replay ' "$log")))
 	fi
 	next=$((next + seeds))
