@@ -211,6 +211,9 @@ func TestSimSeedsWithClientHashing(t *testing.T) {
 	for seed := first; seed < first+seeds; seed++ {
 		s, r := planOf(seed), rand.New(rand.NewPCG(seed, 3))
 		s.rehashes, s.shards = true, max(s.shards, 1)
+		if s.pebble {
+			s.capacity = 0 // its least size allows only four shards
+		}
 		if r.IntN(4) > 0 {
 			s.hash = anyHash(r)
 		}
