@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/attunekv/attune/internal/tools/history"
 )
@@ -52,6 +54,12 @@ func (s *story) separate(a *machine, others ...*machine) {
 	}
 }
 
+// apartSince reports whether two controllers could not reach each other at the end of the faults, and since when.
+func (s *story) apartSince(a, b string) (since int64, apart bool) {
+	since = cmp.Or(s.apart[[2]string{a, b}], s.down[a], s.down[b])
+	return since, since != 0 && a != b
+}
+
 // excuseEpisode notes what the episode that has just ended may have lost. An expulsion costs the writes that the expelled
 // controller has executed: those of its clients, and those that peers have forwarded while they could reach it.
 func (s *story) excuseEpisode() {
@@ -60,10 +68,10 @@ func (s *story) excuseEpisode() {
 	if s.crashed {
 		s.risks = append(s.risks, risk{window: episode})
 	}
-	for _, expelled := range s.journal.takeExpelled() {
+	for _, expelled := range s.expelled() {
 		for _, m := range s.machines {
 			r := risk{window: episode, node: m.name, dropped: true}
-			if since, apart := s.apart[[2]string{m.name, expelled}]; apart {
+			if since, apart := s.apartSince(m.name, expelled); apart {
 				r.to = since
 			}
 			s.risks = append(s.risks, r)
@@ -71,10 +79,29 @@ func (s *story) excuseEpisode() {
 	}
 }
 
+// expelled returns the names of the controllers that were expelled in this episode.
+func (s *story) expelled() (names []string) {
+	expulsions := s.journal.takeExpulsions()
+	for _, m := range s.machines {
+		if slices.ContainsFunc(expulsions, func(e expulsion) bool {
+			_, apart := s.apartSince(e.Node, m.name)
+			return e.Name == m.name || (e.Name == "" && apart)
+		}) {
+			names = append(names, m.name)
+		}
+	}
+	return names
+}
+
 // amend adds to a trial what its clients cannot know.
 func (s *story) amend(t *history.Trial) {
-	t.Rules = history.Rules{MayLose: s.mayLose, Lossy: s.plan.evicts()}
+	t.Rules.MayLose, t.Rules.Lossy = s.mayLose, s.plan.evicts()
 	t.Expiry = history.ExpiryRules{Slack: history.ReplicationDelay, Excused: func(from, to int64) bool { return s.plan.evicts() || s.inEpisode(from, to) }}
+	for i, e := range t.History {
+		if e.Op.Kind == history.Set && strings.HasSuffix(e.Out.Value, outOfMemory) { // as in memcached, it removes the stale value
+			t.History[i].Op = history.Op{Kind: history.Delete, Key: e.Op.Key}
+		}
+	}
 	switch {
 	case t.Workload.Name == history.Expiring.Name:
 	case s.gossips():

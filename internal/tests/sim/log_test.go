@@ -24,12 +24,12 @@ type journal struct {
 	began time.Time
 	out   io.Writer
 
-	mu       sync.Mutex
-	notes    []string
-	messages map[string]int
-	authors  map[string]*machine // of the newest message with a text
-	alone    []survivor
-	expelled []string // names, since takeExpelled
+	mu         sync.Mutex
+	notes      []string
+	messages   map[string]int
+	authors    map[string]*machine // of the newest message with a text
+	alone      []survivor
+	expulsions []expulsion
 }
 
 // survivor has the fields of the message of a replica that continues alone.
@@ -115,31 +115,32 @@ func (j *journal) Write(line []byte) (int, error) {
 	if _, fields, found := bytes.Cut(line, []byte("continuing with this one")); found {
 		j.noteSurvivor(fields)
 	}
-	if bytes.Contains(line, []byte("expelled a controller")) {
-		j.noteExpelled(line[bytes.IndexByte(line, '{'):])
+	if bytes.Contains(line, []byte("\texpelled ")) {
+		j.noteExpulsion(line[bytes.IndexByte(line, '{'):])
 	}
 	return j.out.Write(line)
 }
 
-func (j *journal) noteExpelled(fields []byte) {
-	var peer struct{ Name string }
-	if err := json.Unmarshal(fields, &peer); err != nil {
+// expulsion has the fields of the message of an expulsion. An empty Name means those that Node has not seen since its start.
+type expulsion struct{ Node, Name string }
+
+func (j *journal) noteExpulsion(fields []byte) {
+	var e expulsion
+	if err := json.Unmarshal(fields, &e); err != nil {
 		j.t.Errorf("%v: %s", err, fields)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if !slices.Contains(j.expelled, peer.Name) {
-		j.expelled = append(j.expelled, peer.Name)
-	}
+	j.expulsions = append(j.expulsions, e)
 }
 
-// takeExpelled returns the names of the controllers that were expelled since the last call.
-func (j *journal) takeExpelled() []string {
+// takeExpulsions returns those since the last call.
+func (j *journal) takeExpulsions() []expulsion {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	names := j.expelled
-	j.expelled = nil
-	return names
+	taken := j.expulsions
+	j.expulsions = nil
+	return taken
 }
 
 // noteSurvivor fails the test if two replicas have each continued without the other: their shard has two groups then,

@@ -124,7 +124,8 @@ type story struct {
 	disturbed  bool                // the network is, or a controller is down
 	memoryLost bool                // a controller has ended, and without data-dir no other may
 	crashed    bool                // a controller without data-dir has ended without a handover
-	apart      map[[2]string]int64 // since when two controllers cannot reach each other
+	apart      map[[2]string]int64 // since when two controllers are cut off from each other
+	down       map[string]int64    // since when a controller does not run
 }
 
 func (p plan) play(w *world) {
@@ -141,6 +142,9 @@ func (p plan) play(w *world) {
 		}
 	}
 	workloads = append(workloads, history.UniqueSets)
+	if w.gossips() {
+		workloads = append(workloads, history.Invalidations)
+	}
 	if w.rand.IntN(3) == 0 {
 		workloads = append(workloads, history.Expiring)
 	}
@@ -188,7 +192,7 @@ func (s *story) flushAll(keys []string) {
 
 func (s *story) episode(floods bool) {
 	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, false
-	s.apart = make(map[[2]string]int64)
+	s.apart, s.down = make(map[[2]string]int64), make(map[string]int64)
 	aim := s.operate()
 	for i := range 1 + s.rand.IntN(3) {
 		struck := s.fault(aim)
@@ -370,7 +374,9 @@ func (s *story) changeLevelOfLocks(at *machine) {
 // that it has struck, or nil if that does not run.
 func (s *story) fault(m *machine) *machine {
 	if down := s.except(s.running()...); len(down) > 0 && s.rand.IntN(3) == 0 {
-		s.start(oneOf(s.rand, down...)) // perhaps alone, or within a cut
+		back := oneOf(s.rand, down...)
+		delete(s.down, back.name)
+		s.start(back) // perhaps alone, or within a cut
 	}
 	if m == nil || m.process == nil || s.rand.IntN(3) == 0 {
 		m = s.any()
@@ -422,8 +428,10 @@ func (s *story) fault(m *machine) *machine {
 		s.fillDisk(m, oneOf[uint64](s.rand, belowReserve, lastMiB))
 	}
 	s.disturbed = true
+	for _, down := range s.except(s.running()...) {
+		s.down[down.name] = cmp.Or(s.down[down.name], s.load.now())
+	}
 	if m.process == nil {
-		s.separate(m, others...)
 		return nil
 	}
 	return m
