@@ -98,6 +98,8 @@ type Collector struct {
 	// Confirmed is then the time, in unix milliseconds of this member's clock, up to which it knows of all members.
 	Sharded   bool
 	Confirmed int64
+	// Isolated means that this member has cut itself off. That time does not count as an absence of its peers.
+	Isolated bool
 
 	state  *state.State
 	peers  *peers.Table
@@ -301,7 +303,7 @@ func (c *Collector) CheckMembers(now time.Duration) {
 				c.state.Log.Info("an expelled controller is back: items whose tombstones were collected meanwhile are dropped", zap.String("name", p.Name))
 			}
 		default:
-			if _, ok := c.absent[id]; !ok {
+			if _, ok := c.absent[id]; !ok || c.Isolated {
 				c.absent[id] = now
 			}
 		}
@@ -407,12 +409,7 @@ func (c *Collector) Step(from uint64, body []byte) {
 	switch f.step {
 	case StepRequest:
 		c.requested = true
-		for _, id := range f.expelled {
-			// These members were expelled by agreements before this member joined.
-			if p := c.peers.ByID[id]; p != nil && !p.Alive {
-				c.expelled[id] = true
-			}
-		}
+		c.learnExpelled(f.expelled, now)
 	case StepPrepare:
 		c.send(from, c.prepare(from, &f, now))
 	case StepCover:
@@ -445,6 +442,7 @@ func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
 	c.CheckMembers(now)
 	v := c.promise
 	if v == nil || v.coordinator != from || v.horizon != f.horizon {
+		f.expelled = c.leftOut(f.expelled, now)
 		if why := c.refuses(from, f, now); why != refuseNothing {
 			return frame{step: StepRefuse, horizon: f.horizon, why: why}
 		}
@@ -562,6 +560,7 @@ func (c *Collector) adopt(now time.Duration) {
 		}
 	}
 	c.noteExpelled(v, now)
+	c.presence.lastAgreed = now
 	c.stats.Runs++
 	c.stats.LastRun, c.stats.Waits = now, ""
 	if c.Faults.NoHorizon {

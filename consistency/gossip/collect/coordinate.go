@@ -77,6 +77,9 @@ func (c *Collector) coordinator() uint64 {
 
 // proposal returns a horizon to agree on, or why none is possible.
 func (c *Collector) proposal(now time.Duration) (f frame, why string) {
+	if c.Isolated {
+		return f, "the disk takes no writes"
+	}
 	party := c.known
 	for _, id := range c.peers.Order {
 		if p := c.peers.ByID[id]; id == c.state.ID || (p != nil && p.Alive) {

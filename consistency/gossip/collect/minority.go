@@ -2,6 +2,7 @@ package collect
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -21,6 +22,7 @@ type presence struct {
 	majority     bool          // the live members may agree on a horizon
 	lastMajority time.Duration // when they last could
 	lastComplete time.Duration // when all members were last alive
+	lastAgreed   time.Duration // when it last knew of an agreement that left out all unlisted members
 	shed         bool          // this member has shed tombstones since lastMajority
 }
 
@@ -30,7 +32,8 @@ func (c *Collector) unlisted() int { return max(c.Size-len(c.peers.Order), 0) }
 // notePresence updates c.presence from c.absent.
 func (c *Collector) notePresence(now time.Duration) {
 	p := &c.presence
-	if len(c.absent) == 0 && c.unlisted() == 0 {
+	complete := len(c.absent) == 0 && c.unlisted() == 0
+	if complete || c.Isolated {
 		p.lastComplete = now
 	}
 	p.majority = c.inMajority(now)
@@ -68,10 +71,44 @@ func (c *Collector) mayExpel(away time.Duration, already bool) bool {
 // waitsForUnlisted returns why members that the table of peers lacks prevent an agreement, or "" if they do not.
 func (c *Collector) waitsForUnlisted(now time.Duration) (why string) {
 	since := c.presence.lastComplete
-	if c.unlisted() == 0 || c.mayExpel(now-since, c.stats.LastRun > since) {
+	if c.unlisted() == 0 || c.mayExpel(now-since, c.presence.lastAgreed > since) {
 		return ""
 	}
 	return fmt.Sprintf("only %d of %d controllers are known; if the cluster stays smaller, lower expect", len(c.peers.Order), c.Size)
+}
+
+// learnExpelled receives the members that agreements have expelled before this member joined or restarted.
+func (c *Collector) learnExpelled(ids []uint64, now time.Duration) {
+	unknown := 0
+	for _, id := range ids {
+		if !c.lists(id) {
+			unknown++
+		} else if c.gone(id) {
+			c.expelled[id] = true
+		}
+	}
+	if unknown > 0 && unknown >= c.unlisted() {
+		c.presence.lastAgreed = now
+	}
+}
+
+func (c *Collector) lists(id uint64) bool { return id == c.state.ID || c.peers.ByID[id] != nil }
+
+// leftOut translates the members that a coordinator expels into those that this member lists. Without shards the lists
+// may differ for a day, as a controller that restarts learns nothing of the dead ones. This member itself judges those
+// that the coordinator does not name. The two must still agree on who takes part.
+func (c *Collector) leftOut(named []uint64, now time.Duration) []uint64 {
+	if c.Sharded {
+		return named
+	}
+	ids := slices.DeleteFunc(slices.Clone(named), func(id uint64) bool { return !c.lists(id) })
+	for id, since := range c.absent {
+		if c.mayExpel(now-since, c.expelled[id]) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
 }
 
 // shed begins a pass that drops tombstones beyond the horizon, if this member is in a minority and has too many.
