@@ -79,11 +79,13 @@ func (f Fault) String() string {
 }
 
 func (f *Fault) affects(name string) bool {
-	return f.Kind == FaultPause || slices.Contains(f.Peers, name)
+	return f.Kind == FaultPause || f.Kind == isolation || slices.Contains(f.Peers, name)
 }
 
 // partitions reports whether f drops all messages that it affects.
-func (f *Fault) partitions() bool { return f.Kind == FaultPartition || f.Kind == FaultPause }
+func (f *Fault) partitions() bool {
+	return f.Kind == FaultPartition || f.Kind == FaultPause || f.Kind == isolation
+}
 
 // loses reports whether the next message that f affects is dropped.
 func (f *Fault) loses() bool {
@@ -109,7 +111,7 @@ func (c *Cluster) Faults() []Fault {
 	if c == nil {
 		return nil
 	}
-	return c.faults.list()
+	return c.faults.injected()
 }
 
 // ClearFaults ends all faults.
@@ -158,6 +160,15 @@ func (fs *faults) list() []Fault {
 		return *all
 	}
 	return nil
+}
+
+// setLocked replaces the active faults.
+func (fs *faults) setLocked(all []Fault) {
+	if len(all) > 0 {
+		fs.active.Store(&all)
+	} else {
+		fs.active.Store(nil)
+	}
 }
 
 // check validates a requested fault.
@@ -222,12 +233,7 @@ func (fs *faults) endLocked(f Fault) {
 	}
 	cancel()
 	delete(fs.ends, f.ID)
-	left := slices.DeleteFunc(slices.Clone(fs.list()), func(one Fault) bool { return one.ID == f.ID })
-	if len(left) > 0 {
-		fs.active.Store(&left)
-	} else {
-		fs.active.Store(nil)
-	}
+	fs.setLocked(slices.DeleteFunc(slices.Clone(fs.list()), func(one Fault) bool { return one.ID == f.ID }))
 	if f.Silent {
 		for _, name := range f.Peers {
 			fs.abort(fs.members.idOf(name)) // calls without a deadline would wait for ever

@@ -38,6 +38,7 @@ type Member struct {
 	Left     bool // it left on purpose: see [Cluster.Leave]
 	Self     bool
 	Ready    bool // it announces that it serves clients
+	DiskFull bool // it announces that it rejects writes
 	Servers  Servers
 	Release  string // version of its program; empty if it announces none
 
@@ -190,7 +191,7 @@ func (m *meta) member(name string, alive, self bool) Member {
 	return Member{
 		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), ListenAlso: Reachable(m.also, m.peer), Admin: Reachable(m.admin, m.peer), AdminTLS: m.adminTLS, Cluster: m.cluster,
 		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers, Release: m.release,
-		tunnels: m.tunnels,
+		DiskFull: m.diskFull, tunnels: m.tunnels,
 	}
 }
 

@@ -26,6 +26,7 @@ const (
 	metaAdopts   // the release can change from one shard to several
 	metaPrefixes // the release has flush_prefix
 	metaTunnels  // the release relays and accepts tunnels
+	metaDiskFull // it rejects writes
 )
 
 // meta is the metadata that a controller announces by gossip.
@@ -41,7 +42,7 @@ type meta struct {
 	expect                    uint16
 	ready, tls, adminTLS      bool
 	adopts, tunnels           bool
-	noPrefixes                bool
+	noPrefixes, diskFull      bool
 	kind, peer, listen, admin string
 	also                      string
 	servers                   Servers
@@ -56,7 +57,7 @@ const serversSize = 16
 
 func (m *meta) append(b []byte) []byte {
 	var flags byte
-	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaAdopts: m.adopts, metaPrefixes: !m.noPrefixes, metaTunnels: m.tunnels} {
+	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaAdopts: m.adopts, metaPrefixes: !m.noPrefixes, metaTunnels: m.tunnels, metaDiskFull: m.diskFull} {
 		if set {
 			flags |= bit
 		}
@@ -110,7 +111,8 @@ func parseMeta(b []byte) (meta, error) {
 	flags := c.U8()
 	m := meta{
 		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0, adopts: flags&metaAdopts != 0,
-		noPrefixes: flags&metaPrefixes == 0, tunnels: flags&metaTunnels != 0, id: c.U64(), cluster: c.U64(), expect: c.U16(),
+		noPrefixes: flags&metaPrefixes == 0, tunnels: flags&metaTunnels != 0, diskFull: flags&metaDiskFull != 0,
+		id: c.U64(), cluster: c.U64(), expect: c.U16(),
 	}
 	m.kind, m.peer, m.listen, m.admin = readText(&c), readText(&c), readText(&c), readText(&c)
 	if flags&metaAlso != 0 {

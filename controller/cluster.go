@@ -41,6 +41,9 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 	n.env.Cluster.Store(c)
 	n.env.MonitorFatal(c.Fatal())
 	n.env.Background.Go(func() { n.discovery.maintain(n.env.Ctx, c) })
+	if n.storage.DiskSpace != nil {
+		n.env.Background.Go(func() { n.followDisks(c) })
+	}
 	return c, nil
 }
 

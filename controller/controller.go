@@ -41,6 +41,8 @@ type Node struct {
 	stopOnce sync.Once
 	closing  sync.Once
 	left     atomic.Bool // an operator removed this node from its cluster
+
+	unwritable atomic.Pointer[error] // why a disk keeps this node from being ready; nil if none does
 }
 
 // newNode connects the parts of a node, but opens none of them.
@@ -134,6 +136,9 @@ func (n *Node) openOldFleet(ctx context.Context) (err error) {
 func (n *Node) Ready() error {
 	if n.env.Draining.Load() || n.server.Lingering() {
 		return errors.New("draining")
+	}
+	if why := n.unwritable.Load(); why != nil {
+		return *why
 	}
 	if !n.env.Opened.Load() {
 		return n.openingError()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/server"
@@ -68,8 +69,11 @@ func (n *Node) stats(r server.Inspection) {
 		if ports := n.unprotected(); ports != "" {
 			emit("unprotected", ports)
 		}
-		if err := n.storage.DiskSpace.Err(); err != nil {
+		if err := cmp.Or(n.storage.DiskSpace.Stalled(), n.storage.DiskSpace.Err()); err != nil {
 			emit("writes_refused", err)
+		}
+		if c := n.env.Cluster.Load(); c != nil && c.Standing() == cluster.Isolated {
+			emit("isolated", "yes")
 		}
 		n.admin.Stats(emit)
 	default:

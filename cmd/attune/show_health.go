@@ -45,6 +45,12 @@ func (s *clusterState) noteServed(text string) {
 // diagnose sets Status and Degraded.
 func (s *clusterState) diagnose() {
 	d, failed := &s.Degraded, s.inState("failed")
+	if name := s.Stats["name"]; s.Stats["isolated"] != "" { // to that controller, all peers seem to have failed
+		s.Status = s.Stats["health"]
+		d.Problems = append(d.Problems, name+" has disconnected from its peers, as its disk takes no writes")
+		d.Next = append(d.Next, "It returns by itself when the disk does. Ask another controller about the cluster.")
+		return
+	}
 	if len(failed) > 0 {
 		d.Problems = append(d.Problems, subject(failed, "has", "have")+" failed")
 	}

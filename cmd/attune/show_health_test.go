@@ -25,6 +25,7 @@ func TestDiagnosis(t *testing.T) {
 		{"voters=5", "ready/leader ready/voter failed/voter ready/voter ready/voter", "degraded", []string{"1 more may fail"}},
 		{"voters=3 health=why", "alive/voter failed/voter failed/voter", "why", []string{"n2, n3 have failed", "no quorum"}},
 		{"origin=1", "ready/self failed/unknown", "degraded", []string{"Writes that only a failed controller had"}},
+		{"isolated=yes health=hangs", "", "hangs", []string{"n1 has disconnected"}},
 		{"writes_refused=full", "", "degraded", []string{"n1 rejects writes"}},
 		{"fill_blocked=denied", "", "degraded", []string{"cannot be backfilled", "denied"}},
 		{sharded + "shards_short=0", "ready/leader ready/voter ready/voter", "ok", nil},

@@ -63,7 +63,7 @@ type Options struct {
 	BootID string
 	// SegmentBytes is the size at which a segment is rolled; 0 is 64 MiB.
 	SegmentBytes int64
-	// Disk watches the writes; it may be nil.
+	// Disk watches the writes; it may be nil. With it, an append waits for space instead of failing.
 	Disk *diskspace.Watch
 	// Hook is for tests: it is called before each change, and an error prevents the change.
 	Hook func(op, name string) error
@@ -245,14 +245,19 @@ func (f *files) create(name string) (*os.File, error) {
 
 // write writes b, in one system call if possible.
 func (f *files) write(file *os.File, b []byte) error {
+	_, err := f.writeSome(file, b)
+	return err
+}
+
+// writeSome is write, and returns how many bytes the file has taken.
+func (f *files) writeSome(file *os.File, b []byte) (int, error) {
 	if err := f.callHook("write", file.Name()); err != nil {
-		return err
+		return 0, err
 	}
 	if err := f.Disk.SimulateWrite(); err != nil {
-		return err
+		return 0, err
 	}
-	_, err := file.Write(b)
-	return err
+	return file.Write(b)
 }
 
 // syncIfRequired syncs a file if Sync is Always.

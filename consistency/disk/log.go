@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/diskspace"
 )
 
 // Log is the data directory of an engine: its identity, a state, and the records appended since.
@@ -256,6 +257,7 @@ func (l *Log) appendLocked(size int, end uint64, write func() error) error {
 	if size > MaxRecord {
 		return fmt.Errorf("a record of %d bytes: at most %d", size, MaxRecord)
 	}
+	defer l.Disk.Begin(l.Dir, diskspace.Awaited).End()
 	if l.active.size >= l.SegmentBytes {
 		if err := l.roll(); err != nil {
 			return l.fail(fmt.Errorf("begin another segment: %w", err))
@@ -272,7 +274,14 @@ func (l *Log) appendLocked(size int, end uint64, write func() error) error {
 // roll begins the next segment.
 func (l *Log) roll() error {
 	was := l.active
-	next, err := l.newSegment(l.manifest.Nonce, l.format.next(was.number, was.size), l.engineHead())
+	number := l.format.next(was.number, was.size)
+	next, err := l.newSegment(l.manifest.Nonce, number, l.engineHead())
+	for l.Disk.AwaitSpace(err) {
+		err = l.remove(segmentName(number))
+		if err == nil {
+			next, err = l.newSegment(l.manifest.Nonce, number, l.engineHead())
+		}
+	}
 	if err != nil {
 		return err
 	}

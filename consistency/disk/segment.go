@@ -71,7 +71,7 @@ func (a *active) truncate() error {
 // the payload.
 func (a *active) append(typ byte, rec []byte) error {
 	seal(rec, typ, a.seed, a.size)
-	if err := a.files.write(a.file, rec); err != nil {
+	if err := a.write(rec); err != nil {
 		return err
 	}
 	return a.endRecord(len(rec))
@@ -82,18 +82,30 @@ func (a *active) append(typ byte, rec []byte) error {
 func (a *active) appendPieces(h recordHead, pieces iter.Seq2[[]byte, error]) error {
 	var head [HeadLen]byte
 	h.put(head[:], a.seed, a.size)
-	if err := a.files.write(a.file, head[:]); err != nil {
+	if err := a.write(head[:]); err != nil {
 		return err
 	}
 	for piece, err := range pieces {
 		if err == nil {
-			err = a.files.write(a.file, piece)
+			err = a.write(piece)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	return a.endRecord(HeadLen + h.size)
+}
+
+// write writes b, and waits for space if it must: unlike a failed sync, a short write leaves the file in a known state.
+// The head of a segment does not wait, so that a log cannot begin on a full disk.
+func (a *active) write(b []byte) error {
+	for {
+		n, err := a.files.writeSome(a.file, b)
+		if a.size == 0 || !a.files.Disk.AwaitSpace(err) {
+			return err
+		}
+		b = b[n:]
+	}
 }
 
 func (a *active) endRecord(size int) error {

@@ -10,6 +10,7 @@
 //	open.go     joining a cluster; the goroutines that drive the core
 //	leave.go    handing the data over, and leaving
 //	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir
+//	bound.go    the bound of the clock in the journal
 //	size.go     how many members the cluster has, also after a restart
 //	fresh.go    barriers of stronger read levels
 //	backend.go  an external backend: backfill, cleaning up, read repair

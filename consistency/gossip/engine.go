@@ -100,7 +100,7 @@ type Engine struct {
 	cancel context.CancelCauseFunc
 
 	flush struct {
-		sync.Mutex               // guards at; held while a flush takes effect
+		disk.Mutex               // guards at; held while a flush takes effect
 		at         int64         // unix milliseconds of the pending flush, 0 if none
 		changed    chan struct{} // wakes the sweeper, which waits for that time
 	}
@@ -365,7 +365,7 @@ func (e *Engine) remove(c *attune.Change, now int64) {
 
 // flushAll invalidates every item written before exptime, at once if that is not in the
 // future. It replaces a pending flush.
-func (e *Engine) flushAll(exptime int64) {
+func (e *Engine) flushAll(exptime int64) error {
 	now := e.Now()
 	at := attune.Deadline(exptime, now)
 	e.flush.Lock()
@@ -373,10 +373,9 @@ func (e *Engine) flushAll(exptime int64) {
 	if at > now {
 		e.flush.at = at
 		wake(e.flush.changed)
-		return
+		return nil
 	}
-	e.flush.at = 0
-	e.flushNowLocked(now)
+	return e.flushNowLocked(now)
 }
 
 // FlushPending reports whether a client of this controller has sent a delayed flush_all that is not due yet.
@@ -398,31 +397,21 @@ func (e *Engine) flushDue() time.Duration {
 	if wait := e.flush.at - now; wait > 0 {
 		return time.Duration(wait) * time.Millisecond
 	}
-	e.flush.at = 0
-	e.flushNowLocked(now)
+	if e.flushNowLocked(now) != nil {
+		return sweepEvery // it stays pending
+	}
 	return 0
 }
 
-// flushNowLocked invalidates all earlier writes.
-func (e *Engine) flushNowLocked(now int64) {
-	if !e.alone() {
-		if err := e.withinBound(e.core.FlushAll); err != nil {
-			e.die(err)
-		}
-		return
-	}
-	e.replica.FlushNow(func() attune.Version { return e.clock.Next(now, 0) })
-}
-
-// withinBound calls commit. If the clock has passed the journal's bound, it renews the bound and calls commit again.
-func (e *Engine) withinBound(commit func() error) error {
-	if err := commit(); err != core.ErrBound {
+// flushNowLocked invalidates all earlier writes, and ends a pending flush. After an error nothing has changed.
+func (e *Engine) flushNowLocked(now int64) error {
+	if e.alone() {
+		e.replica.FlushNow(func() attune.Version { return e.clock.Next(now, 0) })
+	} else if err := e.withinBound(e.core.FlushAll); err != nil {
 		return err
 	}
-	if err := e.core.Renew(); err != nil {
-		return err
-	}
-	return commit()
+	e.flush.at = 0
+	return nil
 }
 
 func wake(ch chan struct{}) {

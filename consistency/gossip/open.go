@@ -44,6 +44,7 @@ type members struct {
 	backfiller *repair.Backfiller
 	owners     *owner.Router
 	journal    *journal.Journal // nil without a data-dir
+	renewal    renewal
 	ident      disk.Identity
 	size       clusterSize // unused with shards
 	fatal      chan error
@@ -130,7 +131,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
 		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil,
-		Budget: budget.OrDefault(e.o.Budget), Shares: e.o.Shares, Busy: e.linkIsBusy,
+		Budget: budget.OrDefault(e.o.Budget), Shares: e.o.Shares, Busy: e.linkIsBusy, DiskFull: e.o.Full,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
 	if e.o.Shard != nil { // without shards there is no limit, as no client is served until the transfer ends
@@ -187,7 +188,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		e.every(awaitEvery, e.fetchAwaited)
 	}
 	if e.journal != nil {
-		e.every(core.BoundLeft/4, e.renew)
+		e.every(core.BoundLeft/4, func() { e.renew() })
 		e.running.Go(e.checkpointLoop)
 	}
 	if e.journal != nil && e.o.Shard == nil {
@@ -305,16 +306,6 @@ func (e *Engine) die(err error) {
 // Fatal returns a channel that receives an error when this controller must stop. It is never closed.
 func (e *Engine) Fatal() <-chan error { return e.fatal }
 
-// renew keeps the journal's bound ahead of the clock.
-func (e *Engine) renew() {
-	if e.died.Load() {
-		return
-	}
-	if err := e.core.Renew(); err != nil {
-		e.die(err)
-	}
-}
-
 // noteOutgrown wakes checkpointLoop if a checkpoint is due. The loop's own timer is not enough, as one second of
 // writes may far exceed the free space of a small disk.
 func (e *Engine) noteOutgrown() {
@@ -369,6 +360,7 @@ func (e *Engine) tickLoop() {
 	for {
 		select {
 		case <-tick.C:
+			e.core.SetIsolated(e.cluster.Cluster().Standing() == cluster.Isolated)
 			e.core.Tick()
 			e.owners.Tick()
 			e.cluster.SetReady(e.core.Unfit() == nil)

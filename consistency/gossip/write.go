@@ -30,6 +30,10 @@ type scratch struct {
 // it is. A Value of [kvadapter.Large] bytes or more that takes effect is handed over: the caller
 // must never modify it again.
 func (e *Engine) Write(c *attune.Call) bool {
+	if err := e.o.Disk.Stalled(); err != nil {
+		failAll(c, err)
+		return true
+	}
 	if e.mustQueue(c.Ops) {
 		e.queueBulk(c)
 		return false
@@ -106,9 +110,13 @@ func (e *Engine) executeFlush(op *attune.Op) attune.Result {
 		// A clock that is ahead would invalidate later writes, too.
 		return attune.Result{Status: attune.Failed, Err: core.ErrSkewed}
 	}
-	if !op.FlushesPrefix() {
-		e.flushAll(op.Exptime)
-	} else if err := e.flushPrefix(op.Key.Text); err != nil {
+	var err error
+	if op.FlushesPrefix() {
+		err = e.flushPrefix(op.Key.Text)
+	} else {
+		err = e.flushAll(op.Exptime)
+	}
+	if err != nil {
 		return attune.Result{Status: attune.Failed, Err: err}
 	}
 	return attune.Result{Status: attune.Flushed}
@@ -339,13 +347,10 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 			err = e.admit(op, c, now)
 		}
 		if err == nil {
-			applied, err = e.core.Commit(c, e.owners.After(h))
-		}
-		if err == core.ErrBound {
-			err = e.core.Renew()
-			if err == nil {
+			err = e.withinBound(func() (err error) {
 				applied, err = e.core.Commit(c, e.owners.After(h))
-			}
+				return err
+			})
 		}
 	}
 	if !applied && err != nil {

@@ -13,6 +13,7 @@
 //
 //	engine.go    Write, Barrier, Health, Close
 //	loop.go      the goroutine that owns the Core, and its inbox
+//	deputy.go    deadlines while that goroutine waits for the disk
 //	shared.go    the engine in the shared rounds
 //	open.go      Open: which cluster, which member; bootstrap, joining, restarting
 //	transfer.go  state transfer: index and values from a peer; states on disk

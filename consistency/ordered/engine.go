@@ -158,13 +158,17 @@ func (e *Engine) submit(r group.Request) bool {
 	if !r.Call.Deadline.IsZero() {
 		r.Deadline = max(r.Call.Deadline.Sub(e.start), 1)
 	}
-	if e.loop.submit(r) {
-		return false
+	err := e.diskRefusal(r.Kind)
+	if err == nil {
+		if e.loop.submit(r) {
+			return false
+		}
+		err = group.ErrClosed
 	}
 	for i := range r.Call.Ops {
-		r.Call.Res[i] = attune.Result{Status: attune.Failed, Err: group.ErrClosed}
+		r.Call.Res[i] = attune.Result{Status: attune.Failed, Err: err}
 	}
-	r.Call.Err = group.ErrClosed
+	r.Call.Err = err
 	return true
 }
 

@@ -126,6 +126,15 @@ func (l *loop) take(in *input) {
 	l.awake = false
 }
 
+// takeRequests removes and returns the queued requests.
+func (l *loop) takeRequests() []group.Request {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	requests := l.in.requests
+	l.in.requests = nil
+	return requests
+}
+
 // refuseInput makes the loop accept no more input. It drops the queued frames and tasks, and returns the requests.
 func (l *loop) refuseInput() []group.Request {
 	l.mu.Lock()

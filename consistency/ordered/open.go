@@ -137,11 +137,11 @@ func (e *Engine) open(ctx context.Context) (err error) {
 // config connects a core to the parts of the engine.
 func (e *Engine) config(complete bool) group.Config {
 	window := e.o.Budget.Peers.Limit() / 2 // the rest of a peer's send queue is left for other shards
-	return group.Config{
+	cfg := group.Config{
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
-		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, DiskFull: e.o.Full,
+		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always,
 		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: window, Shares: e.o.Shares,
 		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
@@ -149,6 +149,17 @@ func (e *Engine) config(complete bool) group.Config {
 			return m.Name
 		},
 	}
+	if cfg.Durable {
+		cfg.Writing = (&deputy{act: e.whileWriting}).setWriting
+	}
+	if !e.cluster.IsMetadata() { // the map of shards fits into the reserve of a disk, and all controllers depend on it
+		cfg.DiskFull = e.o.Full
+		cfg.PeerFull = func(id uint64) bool {
+			m, _ := e.cluster.Member(id)
+			return m.DiskFull
+		}
+	}
+	return cfg
 }
 
 func (e *Engine) wall() int64 { return e.cluster.WallClock().UnixMilli() }

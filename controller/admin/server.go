@@ -83,8 +83,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
-		// With a full disk the controller stays ready: it still serves reads and deletes, and most commands of a cache
-		// are reads.
+		// With a full disk the controller stays ready if too few peers can take its clients.
 		if err := a.c.DiskSpace().Err(); err != nil {
 			fmt.Fprintf(w, "ready, but writes are refused: %v\n", err)
 			return

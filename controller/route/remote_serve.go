@@ -3,9 +3,12 @@ package route
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/wire"
 )
@@ -70,7 +73,7 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 // accept adds one shard of a request to a batch, if this controller may execute it.
 func (rt *Router) accept(ctx context.Context, table *Table, batch *Batch, q *shardRequest, deadline time.Time) shardResponse {
 	sh := table.Here(q.number)
-	if sh == nil || table.migrated(sh, q.ops) || warmfrom.Pending(rt.env, table.Root) {
+	if sh == nil || table.migrated(sh, q.ops) || warmfrom.Pending(rt.env, table.Root) || rt.leavesToPeer(table, q) {
 		return shardResponse{refusal: statusNotLocal}
 	}
 	if previous := q.session.Seen; sh.Gossips() && previous != 0 && !rt.catchUp(ctx, sh, previous, math.MaxInt64) {
@@ -82,6 +85,19 @@ func (rt *Router) accept(ctx context.Context, table *Table, batch *Batch, q *sha
 	}
 	sub.local, sub.exec.Deadline, sub.allowance = sh, deadline, q.allowance
 	return shardResponse{sub: sub}
+}
+
+// leavesToPeer reports whether a request has writes for which this disk is too full, and another holder can execute them.
+func (rt *Router) leavesToPeer(table *Table, q *shardRequest) bool {
+	if table.Here(q.number).Disk.Err() == nil {
+		return false
+	}
+	writes := func(op attune.Op) bool { return !shard.OnlyReads(&op) }
+	takesWrites := func(id uint64) bool {
+		m, _ := rt.c.Member(id)
+		return m.Ready && !m.DiskFull && !m.Self
+	}
+	return slices.ContainsFunc(q.ops, writes) && slices.ContainsFunc(table.holders[q.number-1], takesWrites)
 }
 
 // responseSize estimates the bytes of a response.

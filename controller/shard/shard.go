@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -27,7 +28,8 @@ type Shard struct {
 	Leaver  consistency.Leaver // the engine, if it has peers; else nil
 	Replica *replica.Replica
 	Backend kvadapter.Backend
-	release func() error // closes Backend
+	Disk    *diskspace.Watch // of the controller; may be nil
+	release func() error     // closes Backend
 	// Remote is set if the backend is outside this process: the session waits while values that are
 	// not in memory are fetched.
 	Remote bool

@@ -34,7 +34,7 @@ type Storage struct {
 	rounds     consistency.Rounds
 	capacities map[string]*replica.Capacity // by the name of the backend
 	sweepTurns replica.SweepTurns
-	DiskSpace  *diskspace.Watch // monitors free disk space; nil if no disk is written to
+	DiskSpace  *diskspace.Watch // judges whether the disks can be written; nil if no disk is written to
 
 	repairsAhead atomic.Int64 // see maxRepairsAhead
 
@@ -133,7 +133,7 @@ type PortOpener = func(id uint64, kind string) (*cluster.Port, error)
 // Open opens a shard. It gives up when ctx ends.
 func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	sh := &Shard{Number: o.Number, Shares: o.Shares, Level: o.Level, Backend: o.Backend, release: o.Release, peers: !st.env.Config.Alone()}
-	sh.repairsAhead = &st.repairsAhead
+	sh.Disk, sh.repairsAhead = st.DiskSpace, &st.repairsAhead
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
 	if err != nil {
 		return nil, errors.Join(err, o.Release())
@@ -184,7 +184,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 	return o
 }
 
-// MonitorDisk creates the data directory, if one is configured, and starts to watch the free space of the disks that
+// MonitorDisk creates the data directory, if one is configured, and starts to watch the disks that
 // this controller writes to.
 func (st *Storage) MonitorDisk() error {
 	dir := st.env.Config.StateDir()
@@ -213,6 +213,7 @@ func (st *Storage) MonitorDisk() error {
 			st.env.Log.Info("the disk has free space again; writes are accepted")
 		}
 	}, dirs...)
+	st.DiskSpace.DetectStalls()
 	return nil
 }
 

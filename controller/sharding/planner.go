@@ -241,12 +241,13 @@ func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uin
 		since := time.Since(seen[id].since)
 		leaving := m != nil && slices.Contains(m.Leaving, name)
 		member, _ := pl.c.Member(id)
+		hasSpace := m == nil || !member.DiskFull
 		established := m == nil || m.Held(name) > 0 || since > min(newAfter, patience)
 		cs = append(cs, placement.Controller{
 			Name: name, ID: id, Zone: r.Zone, Durable: r.Durable, Alive: answers, Stopping: r.Stopping, Exited: member.Left && !answers,
 			Replace:         leaving || (!answers && since > patience),
 			Unreachable:     !answers && since > min(unreachableAfter, patience),
-			AcceptsReplicas: answers && !leaving && !r.Stopping && established,
+			AcceptsReplicas: answers && !leaving && !r.Stopping && established && hasSpace,
 			HasRoom:         func(next *placement.Map, shard int) bool { return hasRoom(id, next, shard, reports) },
 		})
 	}

@@ -1,6 +1,6 @@
-// Package diskspace monitors the free space on the file systems of directories, so that writes can
-// be rejected in time, instead of failing halfway: a log or a database cannot recover from a
-// full disk.
+// Package diskspace judges whether the disks of a controller can be written. A disk is full if it has less free space than
+// a reserve, so that writes can be rejected in time, instead of failing halfway. It is stalled while a write to it is
+// overdue, because it hangs or has no space at all.
 package diskspace
 
 import (
@@ -30,8 +30,10 @@ type Watch struct {
 	Simulation Simulation // nil for real disks; set before the first use
 
 	dirs    []Reserved
-	report  func(err error) // only run calls it, after New
+	report  func(err error) // only check calls it
 	full    atomic.Pointer[error]
+	stalled atomic.Pointer[error]
+	writes  writes
 	stop    chan struct{}
 	once    sync.Once
 	running sync.WaitGroup
@@ -55,7 +57,7 @@ func New(report func(err error), dirs ...Reserved) *Watch {
 func (w *Watch) Start(report func(err error), dirs ...Reserved) {
 	w.dirs, w.report, w.stop = dirs, report, make(chan struct{})
 	w.check()
-	w.running.Go(w.run)
+	w.every(w.check)
 }
 
 // WithReserve returns a new Watch for the free space of one directory on the disks of w. The caller closes it.
@@ -115,17 +117,20 @@ func (w *Watch) Close() {
 	w.running.Wait()
 }
 
-func (w *Watch) run() {
-	tick := time.NewTicker(checkInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			w.check()
-		case <-w.stop:
-			return
+// every starts a goroutine that calls fn at each checkInterval, until Close.
+func (w *Watch) every(fn func()) {
+	w.running.Go(func() {
+		tick := time.NewTicker(checkInterval)
+		defer tick.Stop()
+		for {
+			select {
+			case <-tick.C:
+				fn()
+			case <-w.stop:
+				return
+			}
 		}
-	}
+	})
 }
 
 // check checks all directories once. A file system that does not report its space counts as having enough: a write will

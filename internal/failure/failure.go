@@ -57,6 +57,7 @@ var (
 	FetchTimeout   = define(NotExecuted, "timed out while the value was fetched from the store or another controller; see op-timeout")
 	ReadTimeout    = define(NotExecuted, "timed out; the item could not be read")
 	DiskFull       = define(NotExecuted, "disk is full")
+	DiskHangs      = define(NotExecuted, "not ready: the disk hangs")
 
 	LeaderDiskFull = define(Refused, "a disk is full: see the log of the controller that leads")
 	Busy           = define(Refused, "busy: too many writes are waiting, try again")

@@ -69,6 +69,7 @@ type Options struct {
 	Budget    *budget.Budget       // limits the memory of retained updates and tombstones; may be nil
 	Shares    int                  // how many cores share Budget; 0 counts as 1
 	Busy      func(to uint64) bool // see [spread.Spreader.Busy]
+	DiskFull  func() error         // returns an error if the disk is full; may be nil
 	Rate      *repair.Limiter      // limits the rate of the initial sync; nil means no limit
 	Sharded   bool                 // see Coverage and ConfirmMembers
 	Collect   collect.Options
@@ -131,7 +132,7 @@ func New(o Options) *Core {
 		spread: spread.New(st, table, o.Network),
 		rec:    reconcile.New(st, table, o.Network, o.Rate),
 		acks:   acks{state: st, peers: table},
-		away:   absence{state: st, peers: table, net: o.Network},
+		away:   absence{state: st, peers: table, net: o.Network, diskFull: o.DiskFull},
 	}
 	k.spread.Busy = o.Busy
 	if o.Budget != nil {
@@ -178,6 +179,13 @@ func (k *Core) SetSize(members int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.gc.Size = members
+}
+
+// SetIsolated sets [collect.Collector.Isolated].
+func (k *Core) SetIsolated(isolated bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.gc.Isolated = isolated
 }
 
 // ConfirmMembers records that SetMembers listed all members of the shard as of the given time ago.

@@ -38,10 +38,11 @@ func (k *Core) Absent() bool { return k.away.absent() }
 func (k *Core) ServesForwarded() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if now := k.clock.Mono(); k.away.isolated(now) {
+	now := k.clock.Mono()
+	if k.away.isolated(now) {
 		k.away.beginCatchUp(now) // the partition has ended, and the peer's frame arrived before any digest
 	}
-	return k.serves()
+	return k.serves() && !k.away.lacksSpace(now)
 }
 
 // Bars reports whether tombstone collection requires that a member's ops and results be dropped.

@@ -38,7 +38,7 @@ type Backpressure interface {
 	Full() bool
 }
 
-// Config holds the settings and dependencies of a Core. Only DiskFull and Trace may be nil.
+// Config holds the settings and dependencies of a Core. Only DiskFull, PeerFull, Writing and Trace may be nil.
 type Config struct {
 	ID     uint64
 	Name   string
@@ -61,6 +61,10 @@ type Config struct {
 	LogMemory *budget.Claim // the memory budget for entries that are kept for followers
 	Spill     *spill.File   // takes the entries beyond that budget that are kept for a state transfer
 	DiskFull  func() error  // returns an error if the disk is full
+	// PeerFull reports whether a peer announces that its disk is full.
+	PeerFull func(id uint64) bool
+	// Writing is called before and after each write of the log: see [Core.WhileWriting].
+	Writing func(bool)
 
 	Network   relay.Network
 	Window    int64                  // bytes of entries that may be in flight to one follower
@@ -219,6 +223,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.resendOverdue()
 	if c.leads() {
 		c.manage()
+		c.yieldIfFull()
 	}
 	c.retryMembership()
 	c.tendSnapshots()
@@ -322,12 +327,12 @@ func (c *Core) advance() {
 		c.install(snap)
 	}
 	if len(rd.Entries) > 0 || !raft.IsEmptyHardState(rd.HardState) {
-		mustLog(c.cfg.Store.Save(rd.HardState, rd.Entries))
+		c.writeLog(func() error { return c.cfg.Store.Save(rd.HardState, rd.Entries) })
 		c.recordPositions(rd.Entries)
 		c.noteLogged()
 	}
 	if changesMembers {
-		mustLog(c.cfg.Store.SaveCommit())
+		c.writeLog(c.cfg.Store.SaveCommit)
 	}
 	for _, m := range rd.Messages {
 		if !early || !isLeaderMessage(m) {

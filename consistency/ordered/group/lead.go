@@ -112,6 +112,8 @@ func (c *Core) successor(to string) (uint64, error) {
 		return 0, fmt.Errorf("there is no member %q: see attune show", to)
 	case found == 0:
 		return 0, fmt.Errorf("%s cannot lead: it does not answer, or is not a voter yet", to)
+	case found != c.cfg.ID && !c.hasSpace(found):
+		return 0, fmt.Errorf("%s cannot lead: its disk is full", to)
 	}
 	return found, nil
 }
@@ -124,12 +126,16 @@ func (c *Core) active(id uint64, pr tracker.Progress) bool {
 }
 
 // bestSuccessor returns the other voter with the longest log, or 0 if no voter responds.
-func (c *Core) bestSuccessor() (best uint64) {
+func (c *Core) bestSuccessor() uint64 {
+	return c.bestSuccessorAmong(func(uint64) bool { return true })
+}
+
+func (c *Core) bestSuccessorAmong(eligible func(id uint64) bool) (best uint64) {
 	var match uint64
 	c.raft.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
 		otherVoter := id != c.cfg.ID && typ == raft.ProgressTypePeer && c.conf.voter(id)
 		available := otherVoter && c.active(id, pr) && !c.members.leaves[id]
-		if available && pr.Match >= match {
+		if available && eligible(id) && pr.Match >= match {
 			best, match = id, pr.Match
 		}
 	})

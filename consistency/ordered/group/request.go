@@ -172,9 +172,9 @@ func (c *Core) refusal(r *request) error {
 		return nil
 	}
 	// This check runs on the controller that received r, and on the leader. Entries that a peer decided cannot be
-	// rejected: this controller must write them or exit.
-	if c.cfg.DiskFull != nil {
-		if err := c.cfg.DiskFull(); err != nil && slices.ContainsFunc(r.ops, needsSpace) {
+	// rejected: this controller must write them. A peer's request waits for a leader that has space, if there can be one.
+	if err := c.diskFull(); err != nil && slices.ContainsFunc(r.ops, needsSpace) {
+		if r.Call != nil || !c.yieldIfFull() {
 			return fmt.Errorf("%w: %w", ErrFull, err)
 		}
 	}
@@ -272,6 +272,7 @@ func (c *Core) expire() {
 				kept = append(kept, r)
 			}
 			c.reads.add(r)
+			failed = true // its round may never come
 		case r.begun && r.Call == nil: // a peer's request is answered when its entry is applied
 		case r.begun:
 			c.fail(r, ErrTimeout)

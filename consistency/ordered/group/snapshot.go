@@ -121,10 +121,10 @@ func (c *Core) install(snap *pb.Snapshot) {
 	if c.snaps.prepared == nil || c.snaps.announced != meta.GetIndex() {
 		panic("group: a snapshot that was not fetched")
 	}
+	c.writeLog(func() error { return c.cfg.Store.Install(meta.GetIndex(), meta.GetTerm(), meta.GetConfState()) })
 	if err := c.cfg.Machine.Restore(meta.GetIndex(), meta.GetTerm(), snap.GetData()[8:]); err != nil {
 		panic(fmt.Sprintf("snapshot at %d: %v", meta.GetIndex(), err))
 	}
-	mustLog(c.cfg.Store.Install(c.st.Applied, c.st.Term, meta.GetConfState()))
 	rep.Swap(c.snaps.prepared)
 	c.conf = config{meta.GetConfState()}
 	c.self.removed = c.self.removed && !c.conf.member(c.cfg.ID) // it may have been admitted again

@@ -1,0 +1,57 @@
+package cluster
+
+import "slices"
+
+// Standing is how far a controller takes part in its cluster, given the condition of its disks. Each value includes
+// the limits of those before it.
+type Standing uint32
+
+const (
+	// Writable is the usual standing.
+	Writable Standing = iota
+	// ReadOnly announces [Member.DiskFull].
+	ReadOnly
+	// Unready announces that the controller serves no clients, whatever SetReady says.
+	Unready
+	// Isolated drops all messages to and from peers. These then treat the controller as dead, in every release.
+	Isolated
+)
+
+// Standing returns the last argument of SetStanding.
+func (s *identity) Standing() Standing { return Standing(s.standing.Load()) }
+
+// SetStanding changes the standing. One goroutine calls it.
+func (c *Cluster) SetStanding(s Standing) {
+	if Standing(c.standing.Swap(uint32(s))) == s {
+		return
+	}
+	c.faults.setIsolated(s == Isolated)
+	if s == Isolated {
+		c.conns.closeIf(func(connPeer) bool { return true }) // peers notice that at once, as after a kill
+	}
+	signal(c.metaChanged)
+	c.members.changed()
+}
+
+// isolation is the Kind of the partition that implements Isolated. It is the first of the active faults. Operators
+// neither see nor clear it.
+const isolation = "isolation"
+
+func (fs *faults) setIsolated(isolated bool) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	all := fs.injected()
+	if isolated {
+		all = slices.Concat([]Fault{{Kind: isolation}}, all)
+	}
+	fs.setLocked(all)
+}
+
+// injected is list without the isolation.
+func (fs *faults) injected() []Fault {
+	all := fs.list()
+	if len(all) > 0 && all[0].Kind == isolation {
+		return all[1:]
+	}
+	return all
+}
