@@ -57,8 +57,8 @@ func (w *world) respondsInTime(m *machine, period time.Duration) {
 		for _, kind := range []history.Kind{history.Get, history.Set, history.Add, history.Delete} {
 			w.tasks.Go(func() {
 				began := time.Now()
-				out := w.do(m, history.Op{Kind: kind, Key: fmt.Sprint("timed", kind, i), Value: "v"})
-				if took := time.Since(began); took > most {
+				out := w.do(m, history.Op{Kind: kind, Key: fmt.Sprint("timed-", kind, "-", i), Value: "v"})
+				if took := time.Since(began); took > most || out.Status == history.Broken {
 					w.t.Errorf("%v %d at %v: %v after %v", kind, i, m, out, took)
 				}
 			})
