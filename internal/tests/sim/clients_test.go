@@ -229,7 +229,11 @@ func (l *load) finish() (all history.History) {
 		w.await("the controllers agree on "+r.Workload.Name, func() (err error) {
 			l.agreedAfter = max(l.agreedAfter, time.Since(began))
 			final, err = r.Survey(w.targets(w.running()), h.Keys())
-			return cmp.Or(err, final.Agree())
+			err = cmp.Or(err, final.Agree())
+			if err != nil {
+				fmt.Fprintln(w.journal.out, w.journal.stamp(time.Now()), err)
+			}
+			return err
 		})
 		// The search would not find the first value of a counter, and finds nothing in unique sets.
 		unsearched := r.Workload.Name == history.UniqueSets.Name || r.Workload.Name == history.Increments("").Name
