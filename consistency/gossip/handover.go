@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune/consistency/gossip/owner"
@@ -53,20 +54,35 @@ func (e *Engine) eachResponding(fn func(id uint64)) {
 }
 
 // learnFromPeers waits until this replica has the changes of the peers that respond, or until the deadline of ctx. It
-// also adopts the coverage of each peer whose changes it has: see [core.Core.Coverage].
-func (e *Engine) learnFromPeers(ctx context.Context) {
+// also adopts the coverage of each peer whose changes it has: see [core.Core.Coverage]. It reports whether a peer has
+// changes that have not arrived.
+func (e *Engine) learnFromPeers(ctx context.Context) (behind bool) {
+	var lacks atomic.Bool
 	deadline, _ := ctx.Deadline()
 	e.eachResponding(func(id uint64) {
 		answer, err := e.cluster.Call(ctx, id, wire.CallVector, thorough)
 		r := wire.NewReader(answer)
 		vector := r.Needs().Deps
-		if err != nil || r.Bad || !e.owners.AwaitUpdates(vector, max(time.Until(deadline), 1)) {
+		if err != nil || r.Bad {
+			return
+		}
+		if !e.owners.AwaitUpdates(vector, max(time.Until(deadline), 1)) {
+			lacks.Store(true)
 			return
 		}
 		if times := r.Deps(nil); !r.Bad {
 			e.core.AdoptCoverage(times)
 		}
 	})
+	return lacks.Load()
+}
+
+// LacksChanges reports whether a peer that responds has changes that do not arrive here within half a second, as is usual
+// between a partition and the reconciliation.
+func (e *Engine) LacksChanges(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, vectorTimeout)
+	defer cancel()
+	return e.learnFromPeers(ctx)
 }
 
 // serveVector answers wire.CallVector.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune/cluster"
@@ -19,24 +20,32 @@ import (
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Has("check") {
-			a.checkServers(r.Context())
-		}
-		web.Answer(w, r, encode(a.view()))
+		behind := r.URL.Query().Has("check") && a.checkReplicas(r.Context())
+		v := a.view()
+		v.FillPending = v.FillPending || behind
+		web.Answer(w, r, encode(v))
 	}))
 	mux.HandleFunc("GET /api/cluster", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, a.peers.view())
 	}))
 }
 
-// checkServers has all replicas look for losses in their cache servers now, which they otherwise do once a second.
-func (a *Server) checkServers(ctx context.Context) {
+// checkReplicas has all replicas look for losses in their cache servers now, which they otherwise do once a second. It
+// reports whether one lacks writes of a peer, whose backend may then have the only copy of their values.
+func (a *Server) checkReplicas(ctx context.Context) (behind bool) {
 	began := time.Now()
+	var lacks atomic.Bool
 	var checking sync.WaitGroup
 	for _, sh := range a.c.Shards() {
-		checking.Go(func() { sh.Replica.CheckServers(ctx, time.Since(began)) })
+		checking.Go(func() {
+			if g, ok := sh.Engine.(consistency.Gossiping); ok && g.LacksChanges(ctx) {
+				lacks.Store(true)
+			}
+			sh.Replica.CheckServers(ctx, time.Since(began))
+		})
 	}
 	checking.Wait()
+	return lacks.Load()
 }
 
 // encode returns v as JSON. It panics if JSON cannot represent v.

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // statusError is a response of the admin API other than 200.
@@ -271,4 +272,20 @@ func (w *world) stat(m *machine, name string) int {
 	n, err := strconv.Atoi(w.stats(m)[name])
 	w.must(err)
 	return n
+}
+
+// awaitReplication waits until all controllers see each other, and then for as long as replication may take.
+func (w *world) awaitReplication() {
+	w.await("all controllers see each other", func() error {
+		for _, m := range w.machines {
+			stats := w.stats(m)
+			for _, other := range w.machines {
+				if line := stats["member_"+other.name]; !strings.HasPrefix(line, "ready ") {
+					return fmt.Errorf("%v sees %v as %q", m, other, line)
+				}
+			}
+		}
+		return nil
+	})
+	time.Sleep(history.ReplicationDelay)
 }

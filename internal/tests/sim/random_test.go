@@ -228,8 +228,8 @@ func (s *story) episode(floods bool) {
 	if s.rehashes {
 		s.awaitHomes()
 	}
-	if s.gossips() && !s.durable {
-		s.awaitReplication() // else a kill in the next episode may take writes of this one along
+	if s.gossips() && (!s.durable || s.tombstoneMaxAge != 0) {
+		s.awaitReplication() // else a kill or an expulsion in the next episode may take writes of this one along
 	}
 	if p, err := s.placement(s.n(1)); err == nil {
 		s.leastCopies = min(p.Replicas, len(s.machines))
@@ -275,22 +275,6 @@ func (s *story) serverFault() {
 		server.Restart()
 	}
 	s.awaitFilled()
-}
-
-// awaitReplication waits until all controllers see each other, and then for as long as replication may take.
-func (s *story) awaitReplication() {
-	s.await("all controllers see each other", func() error {
-		for _, m := range s.machines {
-			stats := s.stats(m)
-			for _, other := range s.machines {
-				if line := stats["member_"+other.name]; !strings.HasPrefix(line, "ready ") {
-					return fmt.Errorf("%v sees %v as %q", m, other, line)
-				}
-			}
-		}
-		return nil
-	})
-	time.Sleep(history.ReplicationDelay)
 }
 
 // any returns a running controller, or nil.

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -314,5 +315,23 @@ func TestSimServersOfASingleController(t *testing.T) {
 		w.n(1).servers[0].Restart()
 		w.awaitFilled()
 		w.must(w.allHold(0))
+	})
+}
+
+// After a partition only the server of n2 has some values, and its peers do not even know the items yet.
+func TestSimServersAreNotFilledBeforeTheReconciliation(t *testing.T) {
+	s := trio()
+	s.durable = true
+	everyLevel(t, gossipLevels, s, func(w *world) {
+		w.partition(w.n(2))
+		time.Sleep(6 * time.Second) // until the connections have broken
+		kept := w.fill(w.n(2), "apart", 20, "v")
+		w.pour(w.n(2), slices.Repeat([]string{"large"}, 300), strings.Repeat("v", 100_000), 1, time.Millisecond)
+		w.heal()
+		w.awaitReplication()
+		w.awaitFilled()
+		w.n(2).servers[0].Restart()
+		time.Sleep(settling)
+		w.must(w.have(kept, "v"))
 	})
 }
