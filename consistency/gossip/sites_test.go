@@ -88,8 +88,8 @@ func openSites(t testing.TB, n int, tune func(s *site)) *sites {
 		}
 		g.list = append(g.list, s)
 	}
-	g.start(g.list...)
 	t.Cleanup(func() { g.stop(g.list...) })
+	g.start(g.list...)
 	return g
 }
 

@@ -95,7 +95,6 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 		tune(m)
 		g.members = append(g.members, m)
 	}
-	g.start(g.members...)
 	t.Cleanup(func() {
 		var wait sync.WaitGroup
 		for _, m := range g.members {
@@ -105,6 +104,7 @@ func newTunedGroup(t testing.TB, n int, durable bool, tune func(m *member)) *pee
 		}
 		wait.Wait()
 	})
+	g.start(g.members...)
 	return g
 }
 
