@@ -37,6 +37,11 @@ func TestRollingRestartWithTouches(t *testing.T) {
 			g.start(s)
 			stop()
 			touching.Wait()
+			for key := range keys { // without read repair, which would hide a missing value
+				if _, err := s.replica.Get(t.Context(), s.key(fmt.Sprint(key)), nil, false); err != nil {
+					t.Errorf("%s lacks the value of %d: %v", s.o.Node, key, err)
+				}
+			}
 		}
 		for i := range keys {
 			g.all(fmt.Sprint(i), "value")
