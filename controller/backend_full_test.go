@@ -222,7 +222,7 @@ func TestFullServers(t *testing.T) {
 }
 
 // The sessions are read at n1 only, so the servers of its peers never see that they are in use.
-func TestFullServersKeepSessionsInUse(t *testing.T) {
+func TestBulkFullServersKeepSessionsInUse(t *testing.T) {
 	eachTrio(t, "", []string{"allkeys-lru,causal,1"}, func(t *testing.T, tr *trio) {
 		sessions := tr.write("session", 30, 0)
 		for round := range 20 {
@@ -246,7 +246,7 @@ func TestFullServersKeepSessionsInUse(t *testing.T) {
 	})
 }
 
-func TestFullServersKeepAKeyspaceWithoutEviction(t *testing.T) {
+func TestBulkFullServersKeepAKeyspaceWithoutEviction(t *testing.T) {
 	eachTrio(t, "sess: eviction=none", []string{"allkeys-lru,sequential,1"}, func(t *testing.T, tr *trio) {
 		sessions := tr.write("sess:", 100, 0) // more than its share of a tenth
 		tr.write("other", 1000, 0)
@@ -255,7 +255,7 @@ func TestFullServersKeepAKeyspaceWithoutEviction(t *testing.T) {
 }
 
 // The items that have not expired would always fit.
-func TestFullServersLoseExpiredItemsFirst(t *testing.T) {
+func TestBulkFullServersLoseExpiredItemsFirst(t *testing.T) {
 	eachTrio(t, "", []string{"noeviction,linearizable,1"}, func(t *testing.T, tr *trio) {
 		lasting := tr.write("lasting", 200, 0)
 		for round := range 3 {
