@@ -91,8 +91,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	}
 	e.machine = machine.New(e.replica, e.log)
 	e.replica.Queue().Log(e.log)
-	// Read repair does not wait for an absent member, because an eviction needs a quorum.
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, func() ([]cluster.Member, bool) { return e.peers(), true }, e.machine)
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.repairPeers, e.machine)
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/repair"
@@ -34,6 +36,21 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 
 // size returns the number of members, dead ones and those that are about to join included.
 func (e *Engine) size() int { return max(len(e.Status().Members), len(e.peers())+1) }
+
+// repairPeers is [repair.Peers]. Read repair does not wait for an absent member, but it must have asked a quorum and the
+// leader: after a partition an eviction can be committed by members that membership gossip still lists as dead.
+func (e *Engine) repairPeers() (peers []cluster.Member, enough bool) {
+	peers, st, voters := e.peers(), e.Status(), 0
+	leaderAsked := st.Leader == ""
+	for _, m := range st.Members {
+		asked := m.ID == e.ident.ID || slices.ContainsFunc(peers, func(p cluster.Member) bool { return p.ID == m.ID })
+		if asked && m.Voter {
+			voters++
+			leaderAsked = leaderAsked || m.Name == st.Leader
+		}
+	}
+	return peers, leaderAsked && voters > st.Voters/2
+}
 
 // maxFetches is how many values the engines of a controller fetch for writes at a time, besides one for each request.
 // Peers reject calls beyond their memory budget.

@@ -156,3 +156,23 @@ func TestSimRepairWhileCutOff(t *testing.T) {
 		}
 	})
 }
+
+// After a partition the log reaches a controller sooner than the news that its peers are alive. It must not have the items
+// evicted for which it has asked no peer.
+func TestSimRepairEvictsNothingUnasked(t *testing.T) {
+	everyLevel(t, orderedLevels, trio(), func(w *world) {
+		kept, apart := w.fill(w.n(1), "kept", 20, "v"), w.bystander(w.leader(w.machines...))
+		w.partition(apart)
+		time.Sleep(15 * time.Second)
+		apart.servers[0].Flush()
+		for i, key := range kept {
+			if i == len(kept)/4 {
+				w.heal()
+			}
+			w.tasks.Go(func() { w.do(apart, history.Op{Kind: history.Get, Key: key}) })
+			time.Sleep(100 * time.Millisecond)
+		}
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
+	})
+}
