@@ -159,7 +159,7 @@ func (r *Reconciler) succeed(now time.Duration) {
 		r.state.Log.Warn("dropped items that peers deleted, evicted or never received while this controller was absent, and of which they keep no tombstones", zap.Int("items", p.evicted))
 	}
 	r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff)
-	if p.moved || p.applied > 0 {
+	if p.moved || p.applied > 0 || p.evicted > 0 {
 		r.backoff = 0
 		r.state.Log.Info("reconciled with a peer", zap.String("peer", p.name), zap.Int("differing", p.differing),
 			zap.Int("records", p.applied), zap.Duration("in", r.stats.Took))

@@ -503,3 +503,16 @@ func TestSimPullDropsObsoleteItemsWithoutTombstones(t *testing.T) {
 		}
 	}
 }
+
+// A pull that only drops items has made progress, and the next peer may lack further ones.
+func TestPullThatDropsItemsEndsTheBackoff(t *testing.T) {
+	s := newPair(t, false)
+	stock(1, s.puller)
+	s.run(time.Second)
+	s.source.state.SetHorizon(s.source.state.Clock.Stamp(s.now, 0))
+	s.puller.backoff = maxPullBackoff
+	s.mustSync()
+	if dropped := s.puller.Stats().Obsolete; dropped != 1 || s.puller.backoff != 0 {
+		t.Errorf("%d items were dropped, and the next pull waits for %v", dropped, s.puller.backoff)
+	}
+}
