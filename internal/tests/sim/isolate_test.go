@@ -34,8 +34,16 @@ func isolate(t *testing.T, environ ...string) string {
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
 	ctx, cancel := context.WithTimeout(t.Context(), hangsAfter)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, os.Args[0], "-test.v", "-test.run", pattern)
-	cmd.Env = append(os.Environ(), "GODEBUG=replay=1", "GOTRACEBACK=all", "ATTUNE_SIM_DIR="+scratchDir(t))
+	program, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(ctx, program, "-test.v", "-test.run", pattern)
+	dir := scratchDir(t)
+	if runtime.GOOS == "linux" { // errors name files and go to peers, so the digest needs a path that does not vary
+		cmd.Dir, dir = dir, "/proc/self/cwd"
+	}
+	cmd.Env = append(os.Environ(), "GODEBUG=replay=1", "GOTRACEBACK=all", "ATTUNE_SIM_DIR="+dir)
 	cmd.Env = append(cmd.Env, environ...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // which prints all stacks
 	cmd.WaitDelay = time.Minute
