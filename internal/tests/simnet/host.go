@@ -64,7 +64,7 @@ func (h *Host) Kill() {
 			}
 		}
 	}
-	h.net.wakeReadersLocked()
+	h.net.wakeStreamsLocked()
 }
 
 // Freeze stops or resumes all traffic of the process, that of clients too. Its streams stay open and
@@ -73,7 +73,7 @@ func (h *Host) Freeze(frozen bool) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	h.frozen = frozen
-	h.net.wakeReadersLocked()
+	h.net.wakeStreamsLocked()
 }
 
 // Listen accepts streams at an address. Port 0 means one that was never used.

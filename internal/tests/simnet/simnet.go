@@ -75,7 +75,7 @@ func (n *Net) Heal() {
 		breaks.Stop()
 	}
 	clear(n.cuts)
-	n.wakeReadersLocked()
+	n.wakeStreamsLocked()
 }
 
 // Reset breaks the streams between two addresses. Both ends notice at once, and what is in transit is lost.
@@ -105,10 +105,12 @@ func (n *Net) recordLocked(sent []byte) {
 	n.digest.Write(sent)
 }
 
-func (n *Net) wakeReadersLocked() {
+func (n *Net) wakeStreamsLocked() {
 	for _, s := range n.streams {
 		signal(s.readable)
+		signal(s.writable) // its peer may have died behind a cut
 		signal(s.peer.readable)
+		signal(s.peer.writable)
 	}
 }
 

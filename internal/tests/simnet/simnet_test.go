@@ -141,3 +141,15 @@ func TestWriterWaitsForAFullWindow(t *testing.T) {
 		}
 	})
 }
+
+func TestBlockedWriterNoticesAKillAfterTheCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, 1)
+		p.Cut(nearIP, farIP)
+		time.AfterFunc(time.Second, p.farHost.Kill)
+		time.AfterFunc(2*time.Second, p.Heal)
+		if _, err := p.near.Write(make([]byte, 3*window)); err == nil {
+			t.Error("the write succeeds")
+		}
+	})
+}
