@@ -11,7 +11,7 @@ import (
 // disk is the condition of a machine's disk, which outlasts its controller. The zero value is healthy.
 type disk struct {
 	hangs atomic.Bool
-	free  atomic.Pointer[uint64] // nil: as much as the real disk has
+	free  atomic.Pointer[uint64] // nil: plenty
 }
 
 // Amounts of free space for fillDisk.
@@ -63,5 +63,5 @@ func (d mount) Free() (uint64, bool) {
 	if free := d.free.Load(); free != nil && !d.killed.Load() {
 		return *free, true
 	}
-	return 0, false
+	return 16 << 30, true // the real figure would differ from run to run
 }
