@@ -195,8 +195,9 @@ func (e *Engine) serveTakeOver(ctx context.Context, from uint64, request []byte)
 	return nil, err
 }
 
-// hasUnjournaledValues reports whether a restart could lose values, as they were fetched into memory without an update.
+// hasUnjournaledValues reports whether a restart could lose values, as they were fetched without an update. Those in
+// memory would be gone, and those on disk overwritten by the replay of older updates.
 func (e *Engine) hasUnjournaledValues() bool {
 	st := e.Repairs()
-	return e.journal != nil && e.replica.Immediate() && st.Found+st.Fill.Fetched > 0
+	return e.journal != nil && st.Found+st.Fill.Fetched > 0
 }
