@@ -12,9 +12,8 @@
 //
 // The rows of the causal and eventual levels, whose controllers need no leader, are
 // in the files that begin with replicas. There, besides, all controllers must agree
-// after the last write, and on the right thing;
-// and what a killed controller without a disk acknowledged within
-// its last second may be lost.
+// after the last write, and on the right thing; and what a killed controller without a disk
+// acknowledged within its last second may be lost.
 //
 // Faults that need only kills, cuts and delays are tested in simulated time instead: see internal/tests/sim. Its
 // streams never duplicate or reorder a frame, so the rows for such networks are here.

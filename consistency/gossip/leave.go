@@ -60,7 +60,7 @@ func (e *Engine) leave() error {
 	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
 	switch {
 	case err == nil || e.returns():
-	case !errors.Is(err, errNoSuccessor):
+	case e.forGood.Load() || !errors.Is(err, errNoSuccessor):
 		e.log.Error("the handover has failed", loss.Unreplicated.Field(), zap.Error(err))
 		return fmt.Errorf("no peer has confirmed that it has all items of this controller, so some may be lost: %w", err)
 	case slices.ContainsFunc(others, lacksChanges):

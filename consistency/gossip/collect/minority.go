@@ -95,8 +95,8 @@ func (c *Collector) learnExpelled(ids []uint64, now time.Duration) {
 func (c *Collector) lists(id uint64) bool { return id == c.state.ID || c.peers.ByID[id] != nil }
 
 // leftOut translates the members that a coordinator expels into those that this member lists. Without shards the lists
-// may differ for a day, as a controller that restarts learns nothing of the dead ones. This member itself judges those
-// that the coordinator does not name. The two must still agree on who takes part.
+// may differ for a day, as a controller that restarts does not list failed members. This member itself judges those
+// that the coordinator does not name. The two must still agree on the participants.
 func (c *Collector) leftOut(named []uint64, now time.Duration) []uint64 {
 	if c.Sharded {
 		return named
