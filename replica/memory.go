@@ -99,20 +99,21 @@ func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	return text, x.memory.Read(e.record, text[len(text):])
 }
 
-// scanMemory implements scan for an index that has the keys, by walking the index. It copies the hashes of a segment
-// first: removals move entries, which would otherwise be listed twice.
+// scanMemory implements scan for an index that has the keys, by walking the index.
 func (x *index) scanMemory(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	var hashes []attune.KeyHash
 	var buf []byte
-	for i := range x.segs {
+	cursor := x.Cursor(0, segments)
+	defer cursor.Close()
+	for !cursor.Done() {
 		hashes = hashes[:0]
-		x.Each(i, func(h attune.KeyHash, _ Mark) { hashes = append(hashes, h) })
+		cursor.Marks(walkChunk, func(h attune.KeyHash, _ Mark) { hashes = append(hashes, h) })
 		for _, h := range hashes {
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
 			var it attune.Item
-			s := &x.segs[i]
+			s := x.segment(h)
 			s.mu.Lock()
 			if e, _ := s.find(h); e != nil && e.version > x.Floor() {
 				if text := x.keyOf(e); text != nil {

@@ -73,12 +73,12 @@ const (
 	gcResendAfter = 500 * time.Millisecond
 	// gcTimeout is how long the coordinator waits without progress, and promiseFor how long a
 	// member keeps its promise without a frame from the coordinator.
-	gcTimeout   = 5 * time.Second
-	promiseFor  = 10 * time.Second
-	silentFor   = 3 * time.Second
-	pullAgain   = 500 * time.Millisecond
-	pullTimeout = time.Minute // a reconciliation that takes longer has failed
-	commits     = 3           // how often the commit is sent
+	gcTimeout     = 5 * time.Second
+	promiseFor    = 10 * time.Second
+	silentFor     = 3 * time.Second
+	pullAgain     = 500 * time.Millisecond
+	gatherTimeout = time.Minute // replaces gcTimeout while members reconcile
+	commits       = 3           // how often the commit is sent
 	// warnEvery is how often the log reports why tombstones are not collected.
 	warnEvery = 10 * time.Minute
 
@@ -125,11 +125,9 @@ type Collector struct {
 	pressure pressure
 	presence presence
 
-	behind bool // peers collected tombstones without this member: it must reconcile
-	// pulling is the number of the reconciliation in progress, or 0.
-	pulling uint64
-	// nextPull is the earliest time of the next reconciliation. While one is in progress, that is when it times out.
-	nextPull time.Duration
+	behind   bool          // peers collected tombstones without this member: it must reconcile
+	pulling  bool          // a reconciliation is in progress
+	nextPull time.Duration // the earliest time of the next one
 
 	warned time.Duration
 	stats  Stats
@@ -154,6 +152,8 @@ type Options struct {
 type Syncer interface {
 	// Sync calls done when this member has all of p's data, or with an error.
 	Sync(p *peers.Peer, done func(error))
+	// Progress returns a number that grows while a reconciliation from or to this member advances.
+	Progress() uint64
 }
 
 // Stats are metrics.
@@ -381,17 +381,13 @@ func (c *Collector) catchUp(now time.Duration) {
 // pull reconciles with p, then calls done. It does nothing if a reconciliation is in progress
 // or has just ended.
 func (c *Collector) pull(p *peers.Peer, now time.Duration, done func(error)) {
-	if now < c.nextPull {
+	if c.pulling || now < c.nextPull {
 		return
 	}
 	c.stats.Pulls++
-	n := c.stats.Pulls // identifies this pull, as an earlier one that timed out may still finish
-	c.pulling, c.nextPull = n, now+pullTimeout
+	c.pulling = true
 	c.syncer.Sync(p, func(err error) {
-		if c.pulling != n {
-			return
-		}
-		c.pulling, c.nextPull = 0, c.state.Clock.Mono()
+		c.pulling, c.nextPull = false, c.state.Clock.Mono()
 		if err != nil {
 			c.nextPull += pullAgain
 		}

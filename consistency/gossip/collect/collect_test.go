@@ -35,6 +35,7 @@ type nowhere struct{}
 func (nowhere) Send(uint64, cluster.Class, byte, []byte) bool               { return true }
 func (nowhere) SendJoined(uint64, cluster.Class, byte, []byte, []byte) bool { return true }
 func (nowhere) Congested(uint64) bool                                       { return false }
+func (nowhere) Progress() uint64                                            { return 0 }
 func (nowhere) Sync(*peers.Peer, func(error))                               {}
 
 // newCollector is that of member 1 of three.
@@ -247,5 +248,33 @@ func TestTombstonesBeyondTheirShareCountAgainstTheLimit(t *testing.T) {
 		if charged := r.Usage() - before; charged != min(excess, limit/2) || c.tooMany() != (excess > limit/2) {
 			t.Errorf("%d tombstones: %d bytes are charged; too many: %v", tombstones, charged, c.tooMany())
 		}
+	}
+}
+
+// longSync is a Syncer whose reconciliation never ends.
+type longSync struct{ calls, progress uint64 }
+
+func (s *longSync) Sync(*peers.Peer, func(error)) { s.calls++ }
+func (s *longSync) Progress() uint64              { return s.progress }
+
+func TestAgreementLastsWhileItsReconciliationAdvances(t *testing.T) {
+	c, syncer, now := newCollector(t), new(longSync), time.Minute
+	c.syncer, c.requested = syncer, true
+	c.begin(now)
+	for _, id := range []uint64{2, 3} {
+		c.answered(id, &frame{step: StepFixed, horizon: c.Promised(), unsure: true, floor: 1}, now)
+	}
+	for ; now < 10*gatherTimeout; now += time.Second {
+		syncer.progress++
+		c.Tick(now)
+	}
+	if c.Stats().Aborted != 0 || syncer.calls != 1 {
+		t.Fatalf("with progress: %+v", c.Stats())
+	}
+	for end := now + gatherTimeout; now <= end; now += time.Second {
+		c.Tick(now)
+	}
+	if c.Stats().Aborted != 1 {
+		t.Errorf("without progress: %+v", c.Stats())
 	}
 }

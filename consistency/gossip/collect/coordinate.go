@@ -21,6 +21,7 @@ type agreement struct {
 	gathers     bool             // the members must reconcile with this one
 	todo        []uint64         // members that this one must still reconcile with
 	moved       time.Duration    // when the agreement last made progress
+	transferred uint64           // the last result of Syncer.Progress
 	sentAt      time.Duration    // when the last frame was sent
 	commitsSent int              // how often the commit was sent
 }
@@ -260,7 +261,10 @@ func (c *Collector) drive(now time.Duration) {
 	r := c.run
 	timeout := gcTimeout
 	if r.gathers {
-		timeout = pullTimeout
+		timeout = gatherTimeout
+		if n := c.syncer.Progress(); n != r.transferred {
+			r.transferred, r.moved = n, now
+		}
 	}
 	switch {
 	case r.step == StepCommit:

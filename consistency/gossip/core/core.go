@@ -102,6 +102,9 @@ type Core struct {
 
 	backpressure atomic.Bool // see Backpressure
 
+	// reconciling is taken before mu, for a whole frame of a pull. Two such frames could undo each other's scans for ever.
+	reconciling sync.Mutex
+
 	mu      sync.Mutex // guards the rest
 	state   *state.State
 	peers   *peers.Table
@@ -114,6 +117,7 @@ type Core struct {
 	disk    storage
 	covered *coverage
 
+	syncedFrom    uint64        // the source of the last attempt at the initial sync
 	digested      time.Duration // when the last digest went out
 	reportedFlags byte          // the flags of that digest
 	leaving       bool          // digests report it as not ready: see Leave
@@ -199,11 +203,21 @@ func (k *Core) ConfirmMembers(ago time.Duration) {
 // modified; for updates, see [state.State.Receive]. Frames of unknown kinds, or from controllers that are no
 // members, are dropped.
 func (k *Core) Step(from uint64, kind byte, body []byte) {
+	if reconcile.Handles(kind) {
+		k.reconciling.Lock()
+		defer k.reconciling.Unlock()
+	}
+	for !k.step(from, kind, body) {
+	}
+}
+
+// step is Step for one hold of the mutex, and reports whether that was enough.
+func (k *Core) step(from uint64, kind byte, body []byte) (done bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.peers.ByID[from]
 	if p == nil || k.gc.Drops(from, kind) {
-		return
+		return true
 	}
 	switch kind {
 	case wire.FrameUpdates:
@@ -216,10 +230,11 @@ func (k *Core) Step(from uint64, kind byte, body []byte) {
 	case wire.FrameMissing:
 		k.spread.Step(from, body)
 	case wire.FrameCells, wire.FrameCellsOf, wire.FrameWant, wire.FrameRecords:
-		k.rec.Step(from, kind, body)
+		return k.rec.Step(from, kind, body)
 	case wire.FrameGC:
 		k.gc.Step(from, body)
 	}
+	return true
 }
 
 // Tick does the periodic work. It is called about every [peers.DigestEvery].

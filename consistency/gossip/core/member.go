@@ -2,19 +2,24 @@ package core
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/attunekv/attune/consistency/gossip/peers"
 )
 
 // BeginSync starts the initial sync from a serving neighbour, and reports false if there is none. done
-// is called at its end, under the mutex.
+// is called at its end, under the mutex. Neighbours take turns, as one may count as alive and yet not respond.
 func (k *Core) BeginSync(done func(error)) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for _, id := range k.peers.Order {
+	next, _ := slices.BinarySearch(k.peers.Order, k.syncedFrom+1)
+	for _, id := range slices.Concat(k.peers.Order[next:], k.peers.Order[:next]) {
 		if p := k.peers.ByID[id]; p != nil && p.Reporting() && p.Ready {
-			k.rec.Sync(p, done)
+			k.rec.Sync(p, func(err error) {
+				k.syncedFrom = id
+				done(err)
+			})
 			return true
 		}
 	}

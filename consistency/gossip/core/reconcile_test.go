@@ -311,3 +311,17 @@ func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 		checkSketches(t, s)
 	})
 }
+
+func TestInitialSyncLeavesASilentSource(t *testing.T) {
+	for silent := range 2 {
+		s := stocked(sim.Config{Seed: 1, Size: 3}, 100)
+		s.Run(time.Second)
+		s.Intercept = func(n *sim.Node, _ uint64, kind byte, _ []byte) bool {
+			return n.Slot == silent && kind == wire.FrameCells
+		}
+		s.Restart(2)
+		if !s.Until(20*time.Second, 50*time.Millisecond, s.Nodes[2].Synced) {
+			t.Errorf("no initial sync while node %d answers no pull", silent)
+		}
+	}
+}

@@ -39,8 +39,8 @@ func TestAsideKeepsRecordsInFewBytes(t *testing.T) {
 			c.Key.Text = text
 		}
 		var a aside
-		a.add(&c)
-		if got := slices.Collect(a.changes(r, 0, replica.Segments)); !reflect.DeepEqual(got, []attune.Change{c}) || a.bytes > 35 {
+		a.add(&c, 1)
+		if got := slices.Collect(a.all(r)); !reflect.DeepEqual(got, []attune.Change{c}) || a.bytes > 35 {
 			t.Errorf("%+v comes back as %+v, and takes %d bytes", c, got, a.bytes)
 		}
 	}
@@ -55,13 +55,13 @@ func TestAsideKeepsLargeValuesApart(t *testing.T) {
 		v := attune.Version(1<<59 + i)
 		item := attune.Item{Version: v, Stored: v, CAS: uint64(v), Size: size, Value: make([]byte, size)}
 		added = append(added, attune.Change{Key: key, Item: item, Prior: attune.AnyVersion})
-		a.add(&added[i])
+		a.add(&added[i], 1)
 	}
 	byVersion := func(a, b attune.Change) int { return cmp.Compare(a.Item.Version, b.Item.Version) }
-	if got := slices.SortedFunc(a.changes(r, 0, replica.Segments), byVersion); !reflect.DeepEqual(got, added) {
+	if got := slices.SortedFunc(a.all(r), byVersion); !reflect.DeepEqual(got, added) {
 		t.Error("the records come back changed")
 	}
-	for _, chunk := range a.segments[key.Hash[0]>>56].large {
+	for _, chunk := range a.parts[0].large {
 		if len(chunk) > kvadapter.Large+35 {
 			t.Errorf("a large value shares a chunk of %d bytes", len(chunk))
 		}

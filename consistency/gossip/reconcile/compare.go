@@ -9,44 +9,25 @@ import (
 )
 
 // onCells processes a CELLSOF response: the requested cells or lists. It reports false if they are malformed.
-func (r *Reconciler) onCells(rd *wire.Reader, horizon attune.Version) (ok bool) {
-	p, q := r.pull, r.pull.asked
-	if q.parts == 0 {
-		part, ok := readPart(rd)
-		if !ok || !rd.End() || len(part.cells) == 0 || len(part.cells) > max(q.cells, 1) {
-			return false
-		}
-		r.compareWhole(&part, horizon)
-		return true
-	}
-	var again []redo
-	cells, i := 0, q.first
-	for ; len(rd.Rest) > 0 && i < q.first+q.count; i++ {
-		part, ok := readPart(rd)
-		if !ok {
-			return false
-		}
-		at := partAt(i, q.parts)
-		found, done := r.comparePart(at, &part, horizon)
-		if !done {
-			again = append(again, redo{i, min(4*len(part.cells), maxCells)})
-			continue
-		}
-		// Assume that the next parts differ about as much as this one.
-		cells = max(cells, cellsFor(found))
-	}
-	if !rd.End() || i == q.first {
+func (r *Reconciler) onCells(q *request, rd *wire.Reader, horizon attune.Version) (ok bool) {
+	p := r.pull
+	theirs, ok := readPart(rd)
+	if !ok || !rd.End() {
 		return false
 	}
-	if q.first < p.next { // this was a repeated request for a part
-		p.again = p.again[1:]
-	} else {
-		p.next = i
+	if q.parts == 0 {
+		if len(theirs.cells) == 0 || len(theirs.cells) > max(q.cells, 1) {
+			return false
+		}
+		r.compareWhole(&theirs, horizon)
+		return true
 	}
-	if p.cells != 0 && cells != 0 {
-		p.cells = cells
+	found, done := r.comparePart(q.first, &theirs, horizon)
+	if !done {
+		p.again = append(p.again, redo{q.first, min(4*len(theirs.cells), maxCells)})
+	} else if p.cells != 0 {
+		p.cells = cellsFor(found) // the next parts probably differ about as much
 	}
-	p.again = append(p.again, again...)
 	return true
 }
 
@@ -54,13 +35,20 @@ func (r *Reconciler) onCells(rd *wire.Reader, horizon attune.Version) (ok bool) 
 // the index in parts.
 func (r *Reconciler) compareWhole(t *partOf, horizon attune.Version) {
 	p, n := r.pull, len(t.cells)
+	own := r.state.Cell().Count
+	if p.parts == 0 {
+		p.parts = partsOf(max(own, t.items))
+	}
+	if p.aside.count > maxScan { // wholeCells would take too long
+		p.whole = false
+		return
+	}
 	d := sketch.NewDecoder(r.secret, n)
 	if done, _ := d.Add(r.wholeCells(n), t.cells); done {
 		r.compare(d.Theirs(), d.Ours(), horizon)
-		p.next = 1
+		p.whole, p.next = false, p.parts
 		return
 	}
-	own := r.state.Cell().Count
 	least := max(own-t.items, t.items-own) // a lower bound of the number of keys that differ
 	if n == p.cells && n < state.SketchCells && least < state.SketchCells*2/3 {
 		for p.cells = 4 * n; int64(p.cells) < 2*least; {
@@ -69,7 +57,7 @@ func (r *Reconciler) compareWhole(t *partOf, horizon attune.Version) {
 		p.cells = min(p.cells, state.SketchCells)
 		return
 	}
-	p.parts = partsOf(max(own, t.items))
+	p.whole = false
 	p.cells = cellsFor(int(max(least, state.SketchCells)) / p.parts)
 	if own == 0 {
 		p.cells = 0 // everything is missing
@@ -87,8 +75,8 @@ func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 		return cells
 	}
 	over := sketch.New(r.secret, 0, n)
-	for segment := range replica.Segments {
-		for hash, is := range r.marksAside(part{first: segment, end: segment + 1}) {
+	for i := range p.aside.parts {
+		for hash, is := range r.marksAside(i) {
 			was := r.state.Replica.MarkOf(hash)
 			if !is.Newer(was) {
 				continue
@@ -112,8 +100,8 @@ func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 
 // comparePart compares a part of the index with the source's part. It returns the size of the difference, and whether
 // the difference could be decoded.
-func (r *Reconciler) comparePart(at part, t *partOf, horizon attune.Version) (found int, done bool) {
-	own := r.localItems(at)
+func (r *Reconciler) comparePart(i int, t *partOf, horizon attune.Version) (found int, done bool) {
+	own := r.localItems(i)
 	if t.cells != nil {
 		d := sketch.NewDecoder(r.secret, len(t.cells))
 		if done, _ := d.Add(r.cellsOf(own, len(t.cells)), t.cells); !done {
@@ -126,7 +114,8 @@ func (r *Reconciler) comparePart(at part, t *partOf, horizon attune.Version) (fo
 	for _, it := range own {
 		only[it] = struct{}{}
 	}
-	var theirs, ours []sketch.Item
+	var ours []sketch.Item
+	theirs := t.list[:0]
 	for _, it := range t.list {
 		if _, both := only[it]; both {
 			delete(only, it)
@@ -144,35 +133,39 @@ func (r *Reconciler) comparePart(at part, t *partOf, horizon attune.Version) (fo
 }
 
 // marksAside returns the newest mark of each key of a part that has a record aside, unless a flush has removed it.
-func (r *Reconciler) marksAside(at part) map[attune.KeyHash]replica.Mark {
+func (r *Reconciler) marksAside(i int) map[attune.KeyHash]replica.Mark {
 	marks, floor := make(map[attune.KeyHash]replica.Mark), r.state.Replica.Floor()
-	for c := range r.pull.aside.changes(r.state.Replica, at.first, at.end) {
+	for c := range r.pull.aside.changes(r.state.Replica, i) {
 		m := state.MarkOf(&c)
-		if at.has(state.SketchKey(c.Key.Hash)) && m.Version() > floor && m.Newer(marks[c.Key.Hash]) {
+		if m.Version() > floor && m.Newer(marks[c.Key.Hash]) {
 			marks[c.Key.Hash] = m
 		}
 	}
 	return marks
 }
 
-// localItems lists the local entries of a part, as if the records kept aside were applied.
-func (r *Reconciler) localItems(at part) []sketch.Item {
+// localItems lists the local entries of a part, as if the records kept aside were applied. Its span must be listed.
+func (r *Reconciler) localItems(i int) []sketch.Item {
+	listed := r.pull.local.items[partAt(i, r.pull.parts).sub]
+	if r.pull.aside.parts[i] == nil {
+		return listed
+	}
 	items, aside := r.items[:0], make(map[uint64]replica.Mark)
-	for hash, m := range r.marksAside(at) {
+	for hash, m := range r.marksAside(i) {
 		aside[state.SketchKey(hash)] = m
 	}
-	r.walk(at, func(it sketch.Item) {
+	for _, it := range listed {
 		if m, ok := aside[it.Key]; ok {
 			delete(aside, it.Key)
 			if m.Newer(replica.Mark(it.Mark)) {
 				if m.Evicted() && m.Version() <= r.pull.Horizon { // it will leave no tombstone
-					return
+					continue
 				}
 				it.Mark = uint64(m)
 			}
 		}
 		items = append(items, it)
-	})
+	}
 	for key, m := range aside {
 		items = append(items, sketch.Item{Key: key, Mark: uint64(m)})
 	}

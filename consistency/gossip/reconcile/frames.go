@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/bits"
+	"slices"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
@@ -38,6 +39,11 @@ const (
 	hasVector
 	answerFlags = 1<<iota - 1
 )
+
+// Handles reports whether frames of a kind belong to a pull.
+func Handles(kind byte) bool {
+	return kind == wire.FrameCells || kind == wire.FrameCellsOf || kind == wire.FrameWant || kind == wire.FrameRecords
+}
 
 // maxParts limits the parts of an index.
 const maxParts = 1 << 24
@@ -134,6 +140,7 @@ type partOf struct {
 func appendList(b []byte, items []sketch.Item) []byte {
 	b = binary.AppendUvarint(b, uint64(len(items)))
 	b = binary.AppendUvarint(b, uint64(len(items))*16<<1|1)
+	b = slices.Grow(b, len(items)*itemBytes)
 	for _, it := range items {
 		b = binary.LittleEndian.AppendUint64(b, it.Key)
 		b = binary.LittleEndian.AppendUint64(b, it.Mark)

@@ -16,12 +16,12 @@ import (
 )
 
 // onRecords processes a RECORDS response. It reports false if the response is malformed.
-func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool) {
+func (r *Reconciler) onRecords(q *request, rd *wire.Reader, horizon attune.Version) (ok bool) {
 	p := r.pull
-	var received []attune.Change
-	n := 0
+	received := p.received[:0]
+	n, size := 0, len(rd.Rest)
 	for ; len(rd.Rest) > 0; n++ {
-		if n == len(p.asked.keys) {
+		if n == len(q.keys) {
 			return false
 		}
 		count := rd.U8()
@@ -33,14 +33,19 @@ func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool
 			received = append(received, c)
 		}
 		if count == 0 {
-			r.missing(p.asked.keys[n], horizon)
+			r.missing(q.keys[n], horizon)
 		}
 	}
-	if !rd.End() || (n == 0 && len(p.asked.keys) > 0) {
+	if !rd.End() || (n == 0 && len(q.keys) > 0) {
 		return false
 	}
-	p.wants = p.wants[n:]
-	p.vectorUnknown = r.state.Causal && p.asked.flags&withVector == 0
+	p.received = received
+	defer clear(received) // they point into the frame
+	p.wants = append(p.wants, q.keys[n:]...)
+	if n > 0 {
+		p.fitting = min(n*recordsBytes/size+1, wantKeys)
+	}
+	p.vectorUnknown = r.state.Causal && q.flags&withVector == 0
 	now := r.state.Clock.Mono()
 	for i := range received {
 		c := &received[i]
@@ -49,7 +54,7 @@ func (r *Reconciler) onRecords(rd *wire.Reader, horizon attune.Version) (ok bool
 		}
 		r.state.Observe(c.Item.Version, now)
 		if p.apart && !r.evictsItem(c) {
-			p.aside.add(c)
+			p.aside.add(c, p.parts)
 		} else if r.state.Merge(c, now) {
 			p.applied++
 		}
@@ -83,11 +88,19 @@ func (r *Reconciler) conclude(now time.Duration) {
 		r.succeed(now)
 		return
 	}
-	if p.waiting == 0 {
-		p.waiting = now
+	if lacking := r.lacking(p.Need); p.waiting == 0 || lacking < p.lacking {
+		p.waiting, p.lacking = now, lacking
 	} else if now-p.waiting > roundAfter {
 		r.nextRound(now)
 	}
+}
+
+// lacking returns how many updates of a vector have not taken effect here.
+func (r *Reconciler) lacking(vector []wire.Dependency) (n uint64) {
+	for _, d := range vector {
+		n += d.Seq - min(r.state.Seq(d.Origin), d.Seq)
+	}
+	return n
 }
 
 // install ends a round. Records that were kept aside are applied atomically, with the updates up to
@@ -102,7 +115,7 @@ func (r *Reconciler) install(now time.Duration) bool {
 	}
 	between, ok := r.state.Between(&p.Transfer)
 	if ok {
-		applied, moved := r.state.Install(&p.Transfer, p.aside.changes(r.state.Replica, 0, replica.Segments), between, now)
+		applied, moved := r.state.Install(&p.Transfer, p.aside.all(r.state.Replica), between, now)
 		p.applied, p.moved = p.applied+applied, p.moved || moved
 	}
 	return ok
@@ -118,7 +131,7 @@ func (r *Reconciler) evictObsolete(horizon attune.Version) {
 			p.evicted++
 			switch {
 			case p.apart:
-				p.aside.add(&c)
+				p.aside.add(&c, p.parts)
 			case r.state.Replica.IsRule(c.Key.Hash):
 				p.obsoleteRules = append(p.obsoleteRules, c)
 			default:

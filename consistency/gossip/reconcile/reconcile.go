@@ -3,7 +3,7 @@
 // A member reconciles if it lacks updates that are no longer in any ring, or if its sketch differs from a peer's. It
 // requests the difference from one peer, the source, and then the records that it lacks. This is called a pull.
 // Records that only this member has are left to the source's own reconciliation. Each response is self-contained, so
-// the source keeps no state, and lost frames are requested again:
+// several requests can be open, and lost frames are requested again:
 //
 //	CELLS, CELLSOF    the first 32, 128, 512, 1024 cells of the sketch, until they
 //	                  decode; else part by part of the index, as cells or as lists
@@ -21,6 +21,8 @@
 // missing, another round fetches the difference to the records kept aside, which is smaller, and so on.
 //
 //	reconcile.go  when to reconcile, and with which peer; the next request
+//	window.go     the requests that are open
+//	part.go       the parts of an index, and their entries
 //	serve.go      the source
 //	compare.go    from cells and lists to the records to fetch
 //	install.go    records, and the end of a reconciliation
@@ -46,14 +48,14 @@ import (
 
 const (
 	firstCells = 32
-	// wantKeys is how many records are asked for at once.
+	// wantKeys limits the records that are asked for at once.
 	wantKeys = 2048
-	// requestTimeout is the timeout of a request, maxAttempts the limit of attempts.
+	// requestTimeout is how long the source may be silent before requests are repeated, maxAttempts the limit of attempts.
 	requestTimeout = time.Second
 	maxAttempts    = 12
 	// maxRounds is how often the difference is computed before the pull fails.
 	maxRounds = 10
-	// roundAfter is how long to wait for intermediate updates.
+	// roundAfter is how long to wait for the next of the intermediate updates.
 	roundAfter = time.Second
 
 	// LagFor is how long an origin's entry must stay behind a peer's, without progress, before this member
@@ -105,11 +107,13 @@ type Reconciler struct {
 	notBefore time.Duration // no pull is planned earlier
 	backoff   time.Duration
 
-	serving map[uint64]time.Duration // the pulls that this member serves: time of the last request, by session
+	serving map[uint64]*served // by session
 
-	stats Stats
-	items []sketch.Item
-	buf   []byte
+	stats    Stats
+	progress uint64 // see Progress
+	scanned  int    // index entries, for tests
+	items    []sketch.Item
+	buf      []byte
 }
 
 // Collector is what a Reconciler must know of tombstone collection.
@@ -147,27 +151,29 @@ type pull struct {
 	done    func(error) // called at the end; may be nil
 	apart   bool        // records are kept aside and installed atomically
 
-	// The last request, repeated until there is a response.
-	asked    request
-	waits    bool
-	paused   bool // the rate limit delays the next request
-	askedAt  time.Duration
-	tries    int
+	parts   int // how many parts the index has; 0 until the first response
+	fitting int // how many records are asked for at once: about those that fit into a response
+
+	window   window
+	paused   bool // see mustPause
 	round    int
-	waiting  time.Duration // start of the wait for intermediate updates; 0: none
+	waiting  time.Duration // when the wait for intermediate updates began, or last made progress; 0: none
+	lacking  uint64        // how many updates were not applied at that time
 	finished bool          // the records of this round are installed
 
 	// Progress of the round.
 	cells         int
-	parts         int    // how many parts the index is divided into; 0 if undivided
-	next          int    // the next part to compare
-	again         []redo // parts of which more cells are needed
-	wants         []uint64
-	vectorUnknown bool // the source's vector at its last response is unknown
+	whole         bool     // the cells of the whole index are being compared
+	next          int      // the next part to request
+	again         []redo   // parts of which more cells are needed
+	wants         []uint64 // keys to request
+	vectorUnknown bool     // the source's vector at its last response is unknown
+	local         listing
 
 	state.Transfer // as reported by the source
 
 	// Records received.
+	received []attune.Change // buffer of onRecords
 	aside    aside
 	obsolete []sketch.Item // items that only this member has, at or below the source's horizon; of one response
 	// obsoleteRules are evictions that wait for the end of the round, or flushed items would return for a moment.
@@ -190,12 +196,15 @@ type redo struct{ part, cells int }
 func New(st *state.State, table *peers.Table, net wire.Network, rate *repair.Limiter) *Reconciler {
 	return &Reconciler{
 		state: st, peers: table, net: net, rate: rate, secret: st.Secret(), random: st.ID,
-		lags: make(map[uint64]lag), unequal: make(map[uint64]difference), serving: make(map[uint64]time.Duration),
+		lags: make(map[uint64]lag), unequal: make(map[uint64]difference), serving: make(map[uint64]*served),
 	}
 }
 
 // Stats returns the metrics.
 func (r *Reconciler) Stats() Stats { return r.stats }
+
+// Progress returns a number that grows while parts or records are transferred, from or to this member.
+func (r *Reconciler) Progress() uint64 { return r.progress }
 
 // Bytes returns the memory of the records that wait for the end of a pull.
 func (r *Reconciler) Bytes() int {
@@ -209,6 +218,7 @@ func (r *Reconciler) Bytes() int {
 func (r *Reconciler) DropPull() {
 	if r.pull != nil {
 		r.pull.aside.free()
+		r.pull.local.forget()
 		r.pull = nil
 	}
 }
@@ -262,6 +272,7 @@ func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
 
 // Tick starts, continues or ends a pull. It is called about every [peers.DigestEvery].
 func (r *Reconciler) Tick(now time.Duration) {
+	r.forgetIdle(now)
 	if r.pull != nil {
 		r.tickPull(now)
 		return
@@ -329,7 +340,7 @@ func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration
 	r.DropPull()
 	r.pull = &pull{
 		from: from.ID, name: from.Name, session: r.nextRandom(), began: now, done: done,
-		apart: r.state.Causal && r.state.Synced,
+		apart: r.state.Causal && r.state.Synced, fitting: wantKeys,
 	}
 	r.nextRound(now)
 }
@@ -342,55 +353,87 @@ func (r *Reconciler) nextRound(now time.Duration) {
 		r.fail(errPeerAhead, now)
 		return
 	}
-	p.cells, p.parts, p.next, p.waiting, p.finished = firstCells, 0, 0, 0, false
+	p.cells, p.whole, p.next, p.waiting, p.finished = firstCells, true, 0, 0, false
+	p.local.forget()
 	p.again, p.wants, p.obsoleteRules = nil, nil, nil
 	r.askNext(now)
 }
 
-// askNext sends the next request.
+// askNext fills the window with requests, or concludes the round if none is left.
 func (r *Reconciler) askNext(now time.Duration) {
 	p := r.pull
-	q := request{kind: wire.FrameWant}
+	for p.window.hasRoom() {
+		q, ok := r.nextRequest()
+		if !ok {
+			break
+		}
+		q.session = p.session
+		p.window.add(&q, now)
+		r.send(p.from, q.kind, q.append(nil))
+	}
+	if len(p.window.open) == 0 {
+		r.conclude(now)
+	}
+}
+
+// nextRequest takes the next request of the round. ok is false if there is none, or if it depends on an open one.
+func (r *Reconciler) nextRequest() (q request, ok bool) {
+	p := r.pull
+	idle := len(p.window.open) == 0
 	switch {
+	case p.whole:
+		return request{kind: wire.FrameCells, cells: p.cells, flags: withVector}, idle
 	case len(p.wants) > 0:
-		q.keys = p.wants[:min(len(p.wants), wantKeys)]
-		if p.aside.bytes > r.state.Aside { // the remaining values are left to read repair
-			q.flags |= withoutBytes
-		}
-		if r.state.Causal && p.compared() && len(q.keys) == len(p.wants) {
-			q.flags |= withVector // it may be the last
-		}
+		return r.nextWant()
 	case len(p.again) > 0:
 		q = request{kind: wire.FrameCells, parts: p.parts, first: p.again[0].part, count: 1, cells: max(p.again[0].cells, p.cells)}
-	case p.parts == 0 && p.next == 0:
-		q = request{kind: wire.FrameCells, cells: p.cells, flags: withVector}
-	case !p.compared():
-		q = request{kind: wire.FrameCells, parts: p.parts, first: p.next, count: p.parts - p.next, cells: p.cells}
-		if p.next == 0 {
-			q.flags |= withVector
-		}
-	case p.vectorUnknown:
-		q.flags |= withVector
+		p.again = p.again[1:]
+	case p.next < p.parts:
+		q = request{kind: wire.FrameCells, parts: p.parts, first: p.next, count: 1, cells: p.cells}
+		p.next++
 	default:
-		r.conclude(now)
-		return
+		return request{kind: wire.FrameWant, flags: withVector}, idle && p.vectorUnknown
 	}
-	q.session, q.number = p.session, p.asked.number+1
-	p.asked, p.waits, p.tries = q, true, 0
-	r.ask(now)
+	return q, true
 }
 
-// compared reports whether the whole difference was found.
-func (p *pull) compared() bool {
-	return len(p.again) == 0 && p.next == max(p.parts, 1)
-}
-
-// ask sends the current request, for the first time or again.
-func (r *Reconciler) ask(now time.Duration) {
+// nextWant is nextRequest for records.
+func (r *Reconciler) nextWant() (q request, ok bool) {
 	p := r.pull
-	p.tries++
-	p.askedAt = now
-	r.send(p.from, p.asked.kind, p.asked.append(nil))
+	q.kind = wire.FrameWant
+	switch room := r.state.Aside - p.aside.bytes; {
+	case room < 0: // the remaining values are left to read repair
+		q.flags |= withoutBytes
+	case p.apart && room < len(p.window.open)*p.window.largest:
+		return q, false
+	}
+	q.keys = p.wants[:min(len(p.wants), p.fitting)]
+	p.wants = p.wants[len(q.keys):]
+	mayBeLast := len(p.wants)+len(p.again)+len(p.window.open) == 0 && p.next == p.parts
+	if r.state.Causal && mayBeLast {
+		q.flags |= withVector
+	}
+	return q, true
+}
+
+// mustPause counts bytes that were received, and reports whether further requests must wait: for the rate limit, or
+// because values pile up before the journal.
+func (r *Reconciler) mustPause(bytes int) bool {
+	tooFast := r.pull.done != nil && r.rate.Take(bytes) > peers.DigestEvery
+	return tooFast || (r.state.Replica.Immediate() && r.state.DiskBehind())
+}
+
+// askAgain repeats the open requests.
+func (r *Reconciler) askAgain(now time.Duration) {
+	w := &r.pull.window
+	w.since, w.extra = now, 0
+	w.retries++
+	for _, q := range w.open {
+		r.send(r.pull.from, q.kind, q.append(nil))
+		if w.retries > 1 {
+			break // a source that is merely paused would answer all copies
+		}
+	}
 }
 
 // tickPull retries, resumes or ends the current pull.
@@ -401,17 +444,17 @@ func (r *Reconciler) tickPull(now time.Duration) {
 	case source == nil || !source.Alive:
 		r.fail(errPeerGone, now)
 	case p.paused:
-		p.paused = r.rate.Take(0) > peers.DigestEvery
+		p.paused = r.mustPause(0)
 		if !p.paused {
 			r.askNext(now)
 		}
-	case !p.waits:
+	case len(p.window.open) == 0:
 		r.conclude(now)
-	case now-p.askedAt < requestTimeout:
-	case p.tries >= maxAttempts:
+	case now-p.window.since < requestTimeout:
+	case p.window.retries+1 >= maxAttempts:
 		r.fail(errPeerSilent, now)
 	default:
-		r.ask(now)
+		r.askAgain(now)
 	}
 }
 
@@ -426,62 +469,89 @@ func (r *Reconciler) fail(err error, now time.Duration) {
 	}
 }
 
-// Step receives a request or response of a peer.
-func (r *Reconciler) Step(from uint64, kind byte, body []byte) {
-	now := r.state.Clock.Mono()
-	r.stats.In += uint64(len(body))
+// Step receives a request or response of a peer. If that needs a long scan, Step makes a part of it, and returns false.
+// The caller then lets other work run, and calls it again with the same frame.
+func (r *Reconciler) Step(from uint64, kind byte, body []byte) (done bool) {
+	handle := r.receive
 	if kind == wire.FrameCells || kind == wire.FrameWant {
-		r.serve(from, kind, body, now)
-		return
+		handle = r.serve
 	}
+	done = handle(from, kind, body, r.state.Clock.Mono())
+	if done {
+		r.stats.In += uint64(len(body))
+	}
+	return done
+}
+
+// receive is Step for a response.
+func (r *Reconciler) receive(from uint64, kind byte, body []byte, now time.Duration) (done bool) {
 	rd := wire.NewReader(body)
 	a, ok := parseAnswer(&rd)
 	p := r.pull
-	if p == nil || !p.waits || from != p.from {
-		return
+	if p == nil || from != p.from || a.session != p.session {
+		return true
 	}
-	sameRequest := a.session == p.session && a.number == p.asked.number
-	expectedKind := (kind == wire.FrameRecords) == (p.asked.kind == wire.FrameWant)
-	if !sameRequest || !expectedKind {
-		return // a late or duplicate response
+	i := p.window.find(kind, a.number)
+	if i < 0 {
+		return true // a duplicate
 	}
-	p.waits = false
+	if !ok {
+		r.fail(errPeerFrame, now)
+		return true
+	}
+	q := p.window.open[i].request
+	if q.parts > 0 && !r.list(&p.local, partAt(q.first, q.parts).span) {
+		return false
+	}
+	// The rings of all shards together are half as large as the queue of a connection.
+	p.window.close(i, len(body), r.state.Ring.Limit/2, now)
+	if err := r.onAnswer(&q, &a, &rd); err != nil {
+		r.fail(err, now)
+		return true
+	}
+	p.paused = r.mustPause(len(body))
+	if !p.paused {
+		r.askNext(now)
+	}
+	return true
+}
+
+// onAnswer processes the response to q, whose head is a, and whose body is in rd. An error ends the pull.
+func (r *Reconciler) onAnswer(q *request, a *answer, rd *wire.Reader) error {
+	p := r.pull
 	switch {
-	case !ok:
-		r.fail(errPeerFrame, now)
-		return
-	case r.Collector.Bars(from):
-		r.fail(errBarred, now)
-		return
+	case r.Collector.Bars(p.from):
+		return errBarred
 	case a.flags&isBusy != 0:
-		r.fail(errPeerBusy, now)
-		return
-	case a.flags&hasVector == 0 && p.asked.flags&withVector != 0:
-		r.fail(errPeerFrame, now)
-		return
+		return errPeerBusy
+	case a.flags&hasVector == 0 && q.flags&withVector != 0:
+		return errPeerFrame
 	}
 	p.Floor = max(p.Floor, a.floor)
 	if a.flags&hasVector != 0 {
 		p.Need, p.vectorUnknown = a.vector, false
-		if kind == wire.FrameCellsOf {
+		if q.kind == wire.FrameCells {
 			p.Vector, p.Horizon = a.vector, a.horizon
 			r.dropCovered(p.Vector)
 		}
 	}
-	if kind == wire.FrameCellsOf {
-		ok = r.onCells(&rd, a.horizon)
-	} else {
-		ok = r.onRecords(&rd, a.horizon)
+	process := r.onCells
+	if q.kind == wire.FrameWant {
+		process = r.onRecords
 	}
-	if !ok {
-		r.fail(errPeerFrame, now)
-		return
+	if !process(q, rd, a.horizon) {
+		return errPeerFrame
 	}
+	r.noteProgress(q)
 	r.evictObsolete(a.horizon)
 	p.aside.fit(r.state.Aside, r.state.Replica.Spill())
-	p.paused = p.done != nil && r.rate.Take(len(body)) > peers.DigestEvery
-	if !p.paused {
-		r.askNext(now)
+	return nil
+}
+
+// noteProgress is called for each request that was answered, here or by a peer.
+func (r *Reconciler) noteProgress(q *request) {
+	if q.parts > 0 || len(q.keys) > 0 {
+		r.progress++
 	}
 }
 

@@ -44,6 +44,7 @@ type pair struct {
 	source, puller *member
 	inFlight       []func()
 	compared       int // bytes sent to find differences
+	longestScan    int // the most entries that one Step has scanned
 	// intercept sees a frame before it arrives: true drops it. It may be nil.
 	intercept func(kind byte, body []byte) bool
 }
@@ -89,7 +90,11 @@ func (m *member) Send(_ uint64, _ cluster.Class, kind byte, body []byte) bool {
 	}
 	s.inFlight = append(s.inFlight, func() {
 		if s.intercept == nil || !s.intercept(kind, body) {
-			m.other.Step(m.state.ID, kind, body)
+			for done := false; !done; {
+				before := m.other.scanned
+				done = m.other.Step(m.state.ID, kind, body)
+				s.longestScan = max(s.longestScan, m.other.scanned-before)
+			}
 		}
 	})
 	return true
@@ -254,7 +259,7 @@ func TestSimPullFails(t *testing.T) {
 	})
 	try(errPeerBusy, func(s *pair) {
 		for i := range uint64(servedAtOnce) {
-			s.source.serving[i] = time.Hour
+			s.source.serving[i] = &served{last: time.Hour}
 		}
 	})
 	try(errPeerBusy, says(func(q *request) []byte { return head(q, isBusy).append(nil) }))
@@ -311,7 +316,7 @@ func TestSimPullTakesAnotherRound(t *testing.T) {
 			later += len(body)
 		}
 		if kind == wire.FrameWant && p.round == 1 {
-			s.source.set(fmt.Sprint("between", p.asked.number), []byte("new"))
+			s.source.set(fmt.Sprint("between", p.window.number), []byte("new"))
 		}
 		return false
 	}
@@ -351,12 +356,14 @@ func FuzzReconcileFrames(f *testing.F) {
 		s := newPair(t, false)
 		s.sync(func(error) {})
 		p := s.puller.pull
-		p.session, p.asked.number = 7, 1
+		p.session = 7
+		asked := &p.window.open[0]
 		if kind%4 == 3 {
-			p.asked.kind, p.asked.keys, p.next = wire.FrameWant, []uint64{key}, 1
-			p.wants = p.asked.keys
+			asked.kind, asked.keys = wire.FrameWant, []uint64{key}
+			p.whole, p.parts, p.next = false, 1, 1
 		} else if len(body)%2 == 0 {
-			p.asked.parts, p.parts, p.asked.count = 8, 8, 8
+			asked.parts, asked.count = 8, 1
+			p.whole, p.parts, p.next = false, 8, 1
 		}
 		s.puller.Step(sourceID, wire.FrameCells+kind%4, body)
 		s.run(time.Second)
