@@ -17,7 +17,50 @@ import (
 // as a [Purge] needs their keys; Export therefore reads by hash. Memory does not grow with the number of items; no
 // lock is held while w writes. Errors: [ErrNoScan], the backend's, w's.
 func (r *Replica) Export(ctx context.Context, w io.Writer) error {
+	if r.memory != nil {
+		return r.exportMemory(ctx, w)
+	}
 	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Keys(ctx, each) })
+}
+
+// exportMemory is Export for a backend in this process. It needs no lookups.
+func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
+	var recs []content
+	memory := make([]byte, 0, stepBytes+kvadapter.Large+walkChunk*maxKey) // backs recs
+	copyRecords := func(s *segment, entries []*entry) {
+		for _, e := range entries {
+			if e.record != 0 {
+				r.memory.Prefetch(e.record)
+			}
+		}
+		free := memory
+		for _, e := range entries {
+			text, value := r.copyOut(e, &free)
+			if text == nil || e.version <= r.Floor() {
+				continue
+			}
+			recs = append(recs, content{key: attune.Key{Text: text}, stored: s.storedOf(e), value: value})
+			used := len(text)
+			if len(value) < kvadapter.Large {
+				used += len(value)
+			}
+			free = free[used:used]
+		}
+	}
+	out, cursor := newRecordWriter(w), r.Cursor(0, segments)
+	defer cursor.Close()
+	for ; !cursor.Done(); recs = recs[:0] {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		cursor.step(copyRecords)
+		for i := range recs {
+			if err := out.write(recs[i].key.Text, recs[i].stored, recs[i].value); err != nil {
+				return err
+			}
+		}
+	}
+	return out.end()
 }
 
 // WriteState writes the state for a restart, for [Replica.ReadState]: the index as of the IndexSnapshot, followed,
