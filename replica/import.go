@@ -33,6 +33,10 @@ func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error)
 	return in.n, err
 }
 
+// Received counts the entries, keys and records that Prepare, Lacking and Import were given. It shows the progress of a
+// state transfer while Usage does not change.
+func (r *Replica) Received() int64 { return r.received.Load() }
+
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.
 func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {
@@ -77,6 +81,7 @@ func (in *importer) record() (more bool, err error) {
 	if text == nil {
 		return false, err
 	}
+	in.r.received.Add(1)
 	if err := in.take(text, stored, size); err != nil {
 		return false, err
 	}

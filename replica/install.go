@@ -187,6 +187,7 @@ func (in *Prepared) readBlock(src *sumReader, b []byte) (n uint32, err error) {
 	if err := src.read(b[:n*entryLen]); err != nil {
 		return 0, err
 	}
+	in.replica.received.Add(int64(n))
 	now := in.replica.now()
 	for i := range n {
 		var flat flatEntry

@@ -220,6 +220,10 @@ func (in *Prepared) removeUnshared(number int) {
 	s, shared := &in.replica.segs[number], &in.shared[number]
 	defer s.close(shared)
 	for i := s.n; i > 0; { // downwards, as the last entry takes the place of a removed one
+		if shared.allPendingBelow(i) {
+			i -= 64
+			continue
+		}
 		i--
 		if shared.pending(i) {
 			continue

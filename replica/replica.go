@@ -119,6 +119,7 @@ type Replica struct {
 	pool      atomic.Pointer[Pool] // nil if the replica does not share its limit
 	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
 
+	received     atomic.Int64         // see Received
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open Save, or nil
 

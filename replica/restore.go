@@ -41,6 +41,7 @@ func (r *Replica) Awaited() []attune.Key {
 // Lacking returns the keys whose bytes the index names and the backend lacks. Nothing counts as
 // read. Errors: the backend's, the cause of ctx.
 func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, err error) {
+	r.received.Add(int64(len(keys)))
 	missing, err := r.lacking(ctx, r.expected(keys))
 	for _, rec := range missing {
 		lacking = append(lacking, rec.key)

@@ -79,6 +79,12 @@ func (v *view) pending(i uint32) bool {
 	return i < v.n && (v.taken == nil || v.taken[i/64]&(1<<(i%64)) == 0)
 }
 
+// allPendingBelow reports whether i is a multiple of 64, and the 64 positions below it are pending. v was opened
+// by openEmpty.
+func (v *view) allPendingBelow(i uint32) bool {
+	return i%64 == 0 && i <= v.n && v.taken[i/64-1] == 0
+}
+
 // take takes the pending entry at position i.
 func (v *view) take(i uint32) {
 	if v.taken == nil {

@@ -25,7 +25,10 @@ const (
 	// takes to begin a reconciliation. removalPatience applies if this member leaves permanently.
 	leavePatience   = 4 * time.Second
 	removalPatience = 30 * time.Second
-	// longestHandover bounds a handover that makes progress. longestPause applies if this member will return with its data.
+	// patiencePerGiB is added for the scan and the checkpoint of the peer, whose progress cannot be seen here.
+	patiencePerGiB = 10 * time.Second
+	// longestHandover bounds a handover that makes progress, for each GiB begun. longestPause applies if this member will
+	// return with its data.
 	longestHandover = 30 * time.Minute
 	longestPause    = 8 * time.Second
 )
@@ -74,12 +77,14 @@ func (e *Engine) handOver() error {
 	if e.passed.Load() {
 		return nil
 	}
-	patience, longest := leavePatience, longestHandover
+	gibibytes := time.Duration(max(e.replica.Usage(), e.replica.Stats().Bytes) >> 30)
+	patience, longest := leavePatience, longestHandover*(gibibytes+1)
 	if e.forGood.Load() {
 		patience = removalPatience
 	} else if e.returns() {
 		longest = longestPause
 	}
+	patience += gibibytes * patiencePerGiB
 	if e.died.Load() { // its last changes are never sent
 		longest = holdTimeout
 	}

@@ -150,7 +150,7 @@ func (mgr *Manager) refilling(shardMap *placement.Map) error {
 		if rep.served && !rep.reassigned {
 			lacks--
 		} else if rep.sh != nil {
-			progress += rep.sh.Replica.Usage()
+			progress += rep.sh.Replica.Usage() + rep.sh.Replica.Received()
 		}
 	}
 	progress += int64(lacks)

@@ -38,6 +38,7 @@ type replicaReport struct {
 	Leaves       bool            `json:"leaves,omitempty"` // the replica is outgoing
 	Items        int64           `json:"items"`
 	Bytes        int64           `json:"bytes"`
+	Received     int64           `json:"received,omitempty"` // see [replica.Replica.Received]
 	BackendBytes int64           `json:"backend_bytes,omitempty"`
 	Fallback     bool            `json:"fallback,omitempty"` // it is partitioned from its peers, and serves reads by the fallback
 	// The rest is set at the ordered levels only. Log is the term and the index of the newest entry.
@@ -67,6 +68,7 @@ func (r report) stateIn(m *placement.Map, shard int, s placement.Assignment) pla
 // describe returns the report of an open replica, with the state Filling or Stalled. The caller sets the other states.
 func describe(sh *shard.Shard) replicaReport {
 	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
+	h.Received = sh.Replica.Received()
 	h.BackendBytes = sh.Replica.BackendBytes()
 	if sh.Group != nil {
 		st := sh.Group.Status()

@@ -68,8 +68,8 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 	}
 }
 
-// lastCopies returns the local shards that are served by no controller that keeps running. copied is how many bytes of
-// these shards such controllers have received so far.
+// lastCopies returns the local shards that are served by no controller that keeps running. copied changes while such
+// controllers receive these shards.
 func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied int64) {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
@@ -78,15 +78,15 @@ func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied 
 		if rep := mgr.replicas[number]; !rep.served || rep.lost || !rep.listed || shardMap.Spaces.OfShard(number) == nil {
 			continue
 		}
-		served, bytes := false, int64(0)
+		served, progress := false, int64(0)
 		for _, s := range shardMap.Shards[number-1].Assignments {
 			if r := reports[s.ID]; !r.Stopping && !r.of(number, s).Leaves {
 				served = served || r.of(number, s).State == placement.Serving
-				bytes += r.of(number, s).Bytes
+				progress += r.of(number, s).Bytes + r.of(number, s).Received
 			}
 		}
 		if !served {
-			shards, copied = append(shards, number), copied+bytes
+			shards, copied = append(shards, number), copied+progress
 		}
 	}
 	return shards, copied

@@ -125,6 +125,7 @@ func (c *Core) install(snap *pb.Snapshot) {
 	if err := c.cfg.Machine.Restore(meta.GetIndex(), meta.GetTerm(), snap.GetData()[8:]); err != nil {
 		panic(fmt.Sprintf("snapshot at %d: %v", meta.GetIndex(), err))
 	}
+	c.serves.Store(false) // reads must wait in their barrier, and not on an event loop for the locks of Swap
 	rep.Swap(c.snaps.prepared)
 	c.conf = config{meta.GetConfState()}
 	c.self.removed = c.self.removed && !c.conf.member(c.cfg.ID) // it may have been admitted again
