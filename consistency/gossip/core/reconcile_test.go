@@ -325,3 +325,32 @@ func TestInitialSyncLeavesASilentSource(t *testing.T) {
 		}
 	}
 }
+
+// A joining member does not ask for the updates that its transfer replaces: each request sorts all held updates here,
+// and scans a whole ring there.
+func TestJoinMissesNoUpdatesThatItsTransferReplaces(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		s := sim.New(sim.Config{Seed: 1, Size: 2, Causal: causal, Boot: ringsOf(64 << 10)})
+		s.Run(time.Second)
+		s.Crash(1)
+		for i := range 5000 {
+			s.Nodes[0].Set(fmt.Sprint("old", i), []byte("v"))
+		}
+		s.Intercept = func(_ *sim.Node, _ uint64, kind byte, _ []byte) bool { return kind == wire.FrameWant }
+		s.Restart(1)
+		s.Run(3 * time.Second)
+		joiner, before := s.Nodes[1], sentOf(s, wire.FrameMissing)
+		const during = 100
+		for i := range during {
+			s.Nodes[0].Set(fmt.Sprint("new", i), []byte("v"))
+			s.Run(20 * time.Millisecond)
+		}
+		if held, asked := joiner.Core.State().Stats().Held, sentOf(s, wire.FrameMissing)-before; held != during || asked != 0 {
+			t.Errorf("%d updates are held, want %d; %d bytes of requests", held, during, asked)
+		}
+		s.Intercept = nil
+		if !s.Until(5*time.Second, 50*time.Millisecond, s.Agreed) {
+			t.Error("they do not agree")
+		}
+	})
+}

@@ -26,7 +26,7 @@ func (r *Reconciler) onCells(q *request, rd *wire.Reader, horizon attune.Version
 	if !done {
 		p.again = append(p.again, redo{q.first, min(4*len(theirs.cells), maxCells)})
 	} else if p.cells != 0 {
-		p.cells = cellsFor(found) // the next parts probably differ about as much
+		p.cells = max(cellsFor(found), p.cells*3/4) // the next parts probably differ about as much
 	}
 	return true
 }
@@ -58,6 +58,7 @@ func (r *Reconciler) compareWhole(t *partOf, horizon attune.Version) {
 		return
 	}
 	p.whole = false
+	p.window.extra = 0 // the first part shows how many cells the others need
 	p.cells = cellsFor(int(max(least, state.SketchCells)) / p.parts)
 	if own == 0 {
 		p.cells = 0 // everything is missing

@@ -67,6 +67,7 @@ func (q *request) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, q.number)
 	b = append(b, q.flags)
 	if q.kind == wire.FrameWant {
+		b = slices.Grow(b, 8*len(q.keys))
 		for _, key := range q.keys {
 			b = binary.LittleEndian.AppendUint64(b, key)
 		}

@@ -219,6 +219,7 @@ func (r *Reconciler) DropPull() {
 	if r.pull != nil {
 		r.pull.aside.free()
 		r.pull.local.forget()
+		r.state.ExpectNothing()
 		r.pull = nil
 	}
 }
@@ -532,7 +533,7 @@ func (r *Reconciler) onAnswer(q *request, a *answer, rd *wire.Reader) error {
 		p.Need, p.vectorUnknown = a.vector, false
 		if q.kind == wire.FrameCells {
 			p.Vector, p.Horizon = a.vector, a.horizon
-			r.dropCovered(p.Vector)
+			r.expect(p.Vector)
 		}
 	}
 	process := r.onCells
@@ -555,13 +556,14 @@ func (r *Reconciler) noteProgress(q *request) {
 	}
 }
 
-// dropCovered drops the held updates that v covers if their buffer is half full, to free memory for later updates.
-// The pull transfers their effects.
-func (r *Reconciler) dropCovered(v []wire.Dependency) {
-	if !r.pull.apart || r.state.Stats().HeldBytes < r.state.Aside/2 {
-		return
-	}
+// expect leaves updates up to v to the pull: those of origins that make no progress, or all if their buffer is half
+// full. The others probably take effect long before the pull ends.
+func (r *Reconciler) expect(v []wire.Dependency) {
+	crowded := r.pull.apart && r.state.Stats().HeldBytes >= r.state.Aside/2
 	for _, d := range v {
-		r.state.DropHeld(d.Origin, d.Seq)
+		stalled := r.state.Clock.Mono()-r.state.Moved(d.Origin) >= farLagFor
+		if crowded || stalled || !r.state.Synced {
+			r.state.Expect(d)
+		}
 	}
 }

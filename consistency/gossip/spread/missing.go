@@ -59,8 +59,8 @@ func (s *Spreader) gap(origin uint64) *gap {
 // missing returns the gaps before an origin's held updates. It returns none if the origin's next update is held, and
 // only waits for an update of another origin.
 func (s *Spreader) missing(origin uint64) (spans []span) {
-	next := s.state.Seq(origin) + 1
-	if s.state.Holds(origin, next) {
+	next, some := s.state.Gaps(origin)
+	if !some || s.state.Holds(origin, s.state.Seq(origin)+1) {
 		return nil
 	}
 	for _, seq := range slices.Sorted(s.state.Held(origin)) {

@@ -179,15 +179,38 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 			// If a reconciliation fills the gap, the update never enters the ring, from which the journal is written.
 			s.queueEntry(&u.Record.Change)
 		}
-		s.held.add(*u, s.Aside)
+		s.hold(u, p)
 		return false
 	}
-	if s.held.add(*u, s.Aside) {
+	if s.hold(u, p) {
 		s.stats.HeldBack++
 	} else {
 		s.stats.Overflowed++
 	}
 	return false
+}
+
+// hold holds u back, unless a transfer will replace it. It reports false if there is no room.
+func (s *State) hold(u *heldUpdate, p *progress) bool {
+	if u.Seq <= p.expected {
+		return true
+	}
+	if !s.held.add(*u, s.Aside) {
+		return false
+	}
+	p.lastHeld = max(p.lastHeld, u.Seq)
+	return true
+}
+
+// Gaps returns the seq of the first update of an origin that is neither applied nor left to a transfer. some is false
+// if no update is missing between that one and the held ones.
+func (s *State) Gaps(origin uint64) (next uint64, some bool) {
+	p := s.vector[origin]
+	if p == nil {
+		return 1, false
+	}
+	covered := max(p.seq, p.expected)
+	return covered + 1, covered+uint64(len(s.held.origin[origin])) != p.lastHeld
 }
 
 // accept applies u, the next update of its origin, advances the vector, and adds u to the ring.

@@ -17,6 +17,20 @@ type Transfer struct {
 	Need           []wire.Dependency // the source's vector when it read the last entry; causal only
 }
 
+// Expect says that a transfer will bring the effects of the updates up to d. Until ExpectNothing they are neither held
+// back nor missed, which leaves the buffer to the updates that follow them.
+func (s *State) Expect(d wire.Dependency) {
+	s.progressOf(d.Origin).expected = d.Seq
+	s.DropHeld(d.Origin, d.Seq)
+}
+
+// ExpectNothing is called when a transfer has ended.
+func (s *State) ExpectNothing() {
+	for _, p := range s.vector {
+		p.expected = 0
+	}
+}
+
 // MarkOf is the mark of the entry that results from c.
 func MarkOf(c *attune.Change) replica.Mark {
 	return replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Prior == c.Item.Version)

@@ -14,6 +14,8 @@ type progress struct {
 	origin   uint64
 	seq      uint64        // all updates up to this one are applied
 	reported uint64        // the seq sent in digests; with a journal, all updates up to it are saved
+	expected uint64        // see Expect
+	lastHeld uint64        // the highest seq that was held back
 	moved    time.Duration // when seq last grew
 	dirty    bool          // reported grew since the last digest
 	fresh    bool          // seq grew since the last local update
