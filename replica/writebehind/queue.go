@@ -29,6 +29,7 @@ type Queue struct {
 
 	shards  [256]shard // by the highest byte of the hash
 	servers sync.Map   // server number (int) to *serverQueue
+	disk    diskReads
 
 	pressure
 	peerCheck PeerCheck   // nil: there are no other controllers
@@ -377,5 +378,6 @@ func (q *Queue) GiveUp() { q.cancel(errClosed) }
 func (q *Queue) Close() {
 	q.GiveUp()
 	q.running.Wait()
+	q.disk.pool.Close()
 	q.closing.Do(func() { q.account.Add(-q.Bytes()) })
 }

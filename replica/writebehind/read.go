@@ -80,10 +80,21 @@ type wanted struct {
 	i  int
 }
 
+// finish counts the value as fetched, and ends the Read after its last one.
+func (w wanted) finish() {
+	if w.of.left.Add(-1) == 0 {
+		w.of.Done()
+	}
+}
+
 // Get asks the backend for values. It does not wait.
 func (q *Queue) Get(r *Read) {
 	n := len(r.Keys)
 	r.left.Store(int32(n))
+	if q.batcher == nil {
+		q.getFromDisk(r)
+		return
+	}
 	for i := range n { // r must not be used once its last key is added
 		l := q.serverQueue(r.Keys[i])
 		l.readers.Lock()
@@ -115,9 +126,7 @@ func (q *Queue) read(l *serverQueue) {
 		q.fetch(t)
 		for i, w := range t.all {
 			t.all[i], t.keys[i], t.got[i] = wanted{}, attune.Key{}, nil
-			if w.of.left.Add(-1) == 0 {
-				w.of.Done()
-			}
+			w.finish()
 		}
 	}
 	readBatches.Put(t)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -164,4 +165,27 @@ func TestFetchIsBoundedByBytes(t *testing.T) {
 			t.Errorf("%d results", results)
 		}
 	})
+}
+
+func TestDiskIsReadInParallel(t *testing.T) {
+	const latency, rounds = 5 * time.Millisecond, 3
+	for size, parallel := range map[int]int{8000: maxDiskReaders, readBytes: maxReadsInFlight, 2 * maxDiskBytes: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newStore()
+			b.before = func(context.Context, string, string) error {
+				time.Sleep(latency)
+				return nil
+			}
+			q := open(b)
+			defer q.Close()
+			began := time.Now()
+			_, done := request(q, size, time.Time{}, slices.Repeat([]string{"key"}, rounds*parallel)...)
+			late, lateDone := request(q, size, began.Add(latency), "late")
+			<-done
+			<-lateDone
+			if took := time.Since(began); took != rounds*latency || !errors.Is(late.Got[0].Err, errLate) {
+				t.Errorf("%d values of %d bytes took %v; the read behind them: %v", rounds*parallel, size, took, late.Got[0].Err)
+			}
+		})
+	}
 }
