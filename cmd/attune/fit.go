@@ -9,7 +9,7 @@ import (
 
 // fitted returns s, adapted to the limits of this process.
 func fitted(s settings) settings {
-	s.fitMemory(limits.Memory())
+	s.fitMemory(limits.ReadMemory())
 	s.fitConns(limits.OpenFiles())
 	return s
 }

@@ -8,15 +8,30 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 )
 
 // unlimited is the smallest value that means no limit: cgroup v1 writes the largest multiple of a page.
 const unlimited = 1 << 60
 
-// Memory returns the memory limit of the container or service in bytes, as of the first call; 0 if there is
-// none.
-var Memory = sync.OnceValue(func() int64 { return memory(os.DirFS("/")) })
+// lastMemory is the last result of ReadMemory; nil before the first.
+var lastMemory atomic.Pointer[int64]
+
+// ReadMemory returns the memory limit of the container or service in bytes; 0 if there is none. The limit can change
+// while the process runs.
+func ReadMemory() int64 {
+	bytes := memory(os.DirFS("/"))
+	lastMemory.Store(&bytes)
+	return bytes
+}
+
+// Memory returns the last result of [ReadMemory], which it calls only if there is none.
+func Memory() int64 {
+	if last := lastMemory.Load(); last != nil {
+		return *last
+	}
+	return ReadMemory()
+}
 
 // memory returns the smallest limit of the process's cgroup and its ancestors. A limit above the visible
 // part of the hierarchy is found only with cgroup v1.

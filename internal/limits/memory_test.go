@@ -56,3 +56,10 @@ func FuzzMemory(f *testing.F) {
 		}
 	})
 }
+
+func TestReadMemoryReplacesTheFormerLimit(t *testing.T) {
+	lastMemory.Store(new(int64(1)))
+	if before, now, after := Memory(), ReadMemory(), Memory(); before != 1 || now == 1 || after != now {
+		t.Errorf("the limit was %d, is read as %d, and is then %d", before, now, after)
+	}
+}
