@@ -172,6 +172,12 @@ func (c *Claim) Briefly() int64 {
 // Most returns the largest number of bytes that c may hold now.
 func (c *Claim) Most() int64 { return max(c.Share(), c.held+c.account.Free()) }
 
+// Utmost is like Most for data that should be in the temporary file, but cannot be written there. With such data, all
+// claims together may hold four times the limit.
+func (c *Claim) Utmost() int64 {
+	return max(c.Share(), c.held+c.account.Free()+3*c.account.Limit())
+}
+
 // Hold records the bytes that c holds now. The user of c calls Hold(0) when it is done.
 func (c *Claim) Hold(bytes int64) {
 	if bytes != c.held {

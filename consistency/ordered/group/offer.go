@@ -80,7 +80,7 @@ func (o *offer) writeTo(number uint64, w io.Writer) error {
 	if !mine {
 		return errors.New("that snapshot no longer exists")
 	}
-	defer o.closeIf(func() bool { return true })
+	defer o.closeIf(func() bool { return o.number == number })
 	_, err := snap.WriteTo(w)
 	return err
 }
@@ -93,6 +93,9 @@ func (o *offer) closeIf(condition func() bool) {
 		o.snap = nil
 	}
 }
+
+// withdraw closes the snapshot, also if a follower is fetching it. That fetch then fails.
+func (o *offer) withdraw() { o.closeIf(func() bool { return true }) }
 
 // failed closes the snapshot that a follower could not fetch, unless another one is fetching it.
 func (o *offer) failed(follower uint64) {

@@ -15,7 +15,8 @@ import (
 // leader keeps even more entries for a follower that responds but lags, as long as other groups leave memory free.
 // When no memory is free, the leader makes writes wait for that follower, because a state transfer costs more. But a
 // slow minority must not set the pace, so the wait is bounded. After that, the leader drops the entries that the
-// follower needs. Only for a state transfer does it keep more, in a temporary file.
+// follower needs. Only for a state transfer does it keep more, in a temporary file. If that takes nothing, it
+// soon gives the transfer up.
 
 const (
 	// maxPatience is how long writes wait for a follower at a time. It is well below the usual op-timeout.
@@ -64,7 +65,8 @@ func (c *Core) dropThrough(index uint64) {
 	needed, installing := c.neededAfter()
 	pinned, offered := c.offer.pinned()
 	transfers := offered || installing
-	if store.Bytes() > c.cfg.Spill.Limit() { // the follower is too slow, and will need another snapshot
+	if c.outgrewTransfer() { // the follower is too slow, and will need another snapshot
+		c.offer.withdraw()
 		pinned, transfers, r.grace = math.MaxUint64, false, 0
 	}
 	surplus := min(index, c.st.Applied, pinned)
@@ -82,6 +84,13 @@ func (c *Core) dropThrough(index uint64) {
 			break
 		}
 	}
+}
+
+// outgrewTransfer reports whether the log is larger than it may become for a state transfer.
+func (c *Core) outgrewTransfer() bool {
+	store, file := c.cfg.Store, c.cfg.Spill
+	noRoom := store.Resident() > c.cfg.LogMemory.Utmost() && !file.Usable()
+	return noRoom || store.Bytes() > file.Limit()
 }
 
 // passTime spends or earns patience for the time since the last turn, and lets entries age.

@@ -3,6 +3,8 @@ package group_test
 import (
 	"bytes"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,12 +78,21 @@ func (w *slowWriter) Write(p []byte) (int, error) {
 
 // A large index takes seconds to fetch, and the follower is silent for more seconds while it installs it. The leader
 // keeps all writes of that time, and no more of them in memory than its budget allows. It gives up only if they
-// exceed the temporary file, too.
+// exceed the temporary file, too, or if there is none.
 func TestSimSlowStateTransferNeedsOneSnapshot(t *testing.T) {
-	for fileLimit, want := range map[int64]int{1 << 30: 1, 10 * simLogBudget: 2} {
+	for _, c := range []struct {
+		dir                 string
+		fileLimit, resident int64
+		snapshots           int
+	}{
+		{"", 1 << 30, 4 * simLogBudget, 1},
+		{"", 10 * simLogBudget, 11 * simLogBudget, 2},
+		{filepath.Join(t.TempDir(), "missing"), 1 << 30, 13 * simLogBudget, 2},
+	} {
 		s := newSim(t, 1, broken{})
 		leader, n := s.roles(t)
-		leader.spill.SetLimit(fileLimit)
+		leader.spill.SetLimit(c.fileLimit)
+		leader.spill.Dir = c.dir
 		var fetches []*group.IndexFetch
 		n.observe = func(rd *group.Ready) {
 			if rd.Index != nil {
@@ -105,18 +116,22 @@ func TestSimSlowStateTransferNeedsOneSnapshot(t *testing.T) {
 			}
 		}
 		stream := &slowWriter{before: write}
-		s.must(leader.core.WriteIndex(fetches[0].Request, stream))
+		if err := leader.core.WriteIndex(fetches[0].Request, stream); c.snapshots == 1 {
+			s.must(err)
+		}
 		n.paused = true
 		write()
 		n.paused = false
 		index, err := n.rep.Prepare(stream)
 		n.post(func() { n.core.IndexFetched(fetches[0], index, err) })
 		s.run(s.now + 2*group.SnapshotTimeout)
-		if len(fetches) != want || !s.equal() || leader.spill.Used() != 0 {
-			t.Errorf("%d snapshots, want %d; %d bytes are left in the file\n%s", len(fetches), want, leader.spill.Used(), s.describe())
+		// A follower may ask again for a snapshot that was withdrawn, as the leader has repeated its announcement.
+		fetches = slices.CompactFunc(fetches, func(a, b *group.IndexFetch) bool { return bytes.Equal(a.Request, b.Request) })
+		if len(fetches) != c.snapshots || !s.equal() || leader.spill.Used() != 0 {
+			t.Errorf("%d snapshots, want %d; %d bytes are left in the file\n%s", len(fetches), c.snapshots, leader.spill.Used(), s.describe())
 		}
-		if resident > map[int]int64{1: 4 * simLogBudget, 2: fileLimit + simLogBudget}[want] {
-			t.Errorf("with a file of %d bytes, the log had %d in memory", fileLimit, resident)
+		if resident > c.resident {
+			t.Errorf("with a file of %d bytes, the log had %d in memory", c.fileLimit, resident)
 		}
 	}
 }
