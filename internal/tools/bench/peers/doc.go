@@ -19,5 +19,5 @@
 // twemproxy.sh and alone.sh are independent of this command: they compare attune over
 // memcacheds with twemproxy over memcacheds, and three controllers with one, by `attune bench`
 // alone. So does hashing.sh, for shards that follow the clients' hashing. full.sh has a look-aside load over
-// full memcacheds. common.sh and proxies.sh have shared functions.
+// full memcacheds, and size.py caches of millions of items. common.sh and proxies.sh have shared functions.
 package main
