@@ -20,8 +20,7 @@ var (
 
 // Attach implements Memory.
 func (e *embedded) Attach(index Index) Records {
-	a := &arena{index: index, larges: make(map[Handle][]byte)}
-	a.pool.init()
+	a := newArena(index, new(totals), 0, sharedLeaves)
 	e.arena.Store(a)
 	return a
 }
@@ -40,7 +39,7 @@ func (e *embedded) withHandle(ctx context.Context, key attune.Key, fn func(*aren
 func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Record, err error) {
 	err = e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
 		if *h != 0 {
-			rec = Record{named, a.Read(*h, buf)}
+			rec = Record{named, a.arenaOf(key.Hash, *h).Read(*h, buf)}
 		}
 		return nil
 	})
@@ -54,7 +53,7 @@ func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Rec
 func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
 	return e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
 		if rec.Stamp != named {
-			a.forget(h)
+			a.arenaOf(key.Hash, *h).forget(h)
 			return nil
 		}
 		return a.Write(h, key, rec)
@@ -64,7 +63,7 @@ func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
 // Delete implements Backend. It needs only the key's hash.
 func (e *embedded) Delete(ctx context.Context, key attune.Key) error {
 	return e.withHandle(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
-		a.forget(h)
+		a.arenaOf(key.Hash, *h).forget(h)
 		return nil
 	})
 }
@@ -81,7 +80,7 @@ func (a *arena) forget(h *Handle) {
 func (e *embedded) Stats() []Stat {
 	a := e.arena.Load()
 	if a == nil {
-		a = new(arena)
+		a = &arena{pool: pool{totals: new(totals)}}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

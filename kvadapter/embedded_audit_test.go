@@ -175,3 +175,10 @@ func (s *Indexed) audit() error {
 	}
 	return nil
 }
+
+// ShrinkSharedArena leaves the shared arena of an embedded backend one leaf of pages, and returns that arena.
+func ShrinkSharedArena(b Backend) Records {
+	a := b.(*embedded).arena.Load()
+	a.end = 1
+	return a
+}

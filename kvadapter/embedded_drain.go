@@ -28,6 +28,9 @@ type resident struct {
 
 // Compact implements Records.
 func (a *arena) Compact() (more bool) {
+	if overflow := a.nextOverflow(); overflow != nil && overflow.Compact() {
+		return true
+	}
 	if a.slack() <= 0 || !a.drain.mu.TryLock() {
 		return false
 	}
@@ -121,9 +124,10 @@ func (a *arena) empty(c uint8, n uint32) bool {
 
 // move moves a chunk of the record *h, unless the chunk was freed after claim listed it.
 func (a *arena) move(c uint8, chunk Handle, h *Handle) {
-	switch *h {
-	case 0:
-	case chunk:
+	inOtherArena := (*h >= FirstOverflowHandle) != (chunk >= FirstOverflowHandle)
+	switch {
+	case *h == 0 || inOtherArena:
+	case *h == chunk:
 		_, size, _ := fields(a.chunk(chunk))
 		*h = a.relocate(c, chunk)
 		if size == Large {

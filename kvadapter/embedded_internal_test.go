@@ -381,6 +381,9 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 	}
 	first := s.first
 	s.first = topLeaves
+	for b := range uint64(256) {
+		s.overflowOf(attune.KeyHash{b << 56}).first = topLeaves
+	}
 	if err := put(2000, 100); !errors.Is(err, ErrFull) {
 		t.Errorf("a chunk more: %v, want ErrFull", err)
 	}

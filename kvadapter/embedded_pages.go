@@ -95,10 +95,17 @@ type pool struct {
 	mu    sync.Mutex
 	spare []*[pageSize]byte // guarded by mu: buffers of freed pages, kept for reuse
 	first int               // guarded by mu: no leaf below this index has a free page number
+	end   int               // its page numbers are those of the leaves below this index
 
-	pages atomic.Int64 // buffers held, spare ones included
-	taken atomic.Int64 // bytes allocated, with overhead; see embedded.Stats
-	used  atomic.Int64 // the part of taken that live records use
+	*totals
+}
+
+// totals are the counters that the pools of a backend share.
+type totals struct {
+	records atomic.Int64
+	pages   atomic.Int64 // buffers held, spare ones included
+	taken   atomic.Int64 // bytes allocated, with overhead; see embedded.Stats
+	used    atomic.Int64 // the part of taken that live records use
 	// surplus counts the spare pages, and those that draining could free: the whole pages in the free chunks of each class.
 	surplus atomic.Int64
 }
@@ -294,7 +301,7 @@ func (p *pool) newPage(c uint8) uint32 {
 // takeNumberLocked finds a page number not in use, the lowest leaf first, so
 // that higher leaves can become empty.
 func (p *pool) takeNumberLocked() uint32 {
-	for ; p.first < topLeaves; p.first++ {
+	for ; p.first < p.end; p.first++ {
 		lf := p.top[p.first].Load()
 		if lf == nil {
 			lf = new(leaf)

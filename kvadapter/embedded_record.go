@@ -35,9 +35,18 @@ const (
 type arena struct {
 	index Index
 	pool
-	larges  map[Handle][]byte // guarded by pool.mu
-	records atomic.Int64
-	drain   drainer
+	larges map[Handle][]byte // guarded by pool.mu
+	drain  drainer
+
+	overflow atomic.Pointer[overflowArenas] // nil until this arena was full
+	turn     atomic.Uint32                  // of nextOverflow
+}
+
+// newArena returns an arena with the page numbers of the leaves first to end-1.
+func newArena(index Index, t *totals, first, end int) *arena {
+	a := &arena{index: index, pool: pool{totals: t, first: first, end: end}, larges: make(map[Handle][]byte)}
+	a.pool.init()
+	return a
 }
 
 // fields splits the chunk of a record. size is the length of the value, capped at Large.
@@ -119,30 +128,40 @@ func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
 		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, maxKey)
 	}
 	sp := a.shape(n, len(rec.Value))
-	if *h == 0 || !a.fits(*h, key.Text, sp) {
+	old := a.arenaOf(key.Hash, *h)
+	if *h == 0 || !old.fits(*h, key.Text, sp) {
 		fresh := a.allocRecord(sp, key)
 		if fresh == 0 {
-			return fmt.Errorf("%w: all %d GiB it can address are in use", ErrFull, pageSize<<(32-slotBits)>>30)
+			fresh = a.overflowOf(key.Hash).allocRecord(sp, key)
+		}
+		if fresh == 0 {
+			return fmt.Errorf("%w: all memory that it can address is in use", ErrFull)
 		}
 		if *h != 0 {
-			a.Free(*h)
+			old.Free(*h)
 		}
 		*h = fresh
 	}
-	b := a.chunk(*h)[offName+n:]
-	binary.LittleEndian.PutUint16(b, uint16(min(len(rec.Value), Large)))
+	a.arenaOf(key.Hash, *h).setValue(*h, sp, rec.Value)
+	return nil
+}
+
+// setValue writes a value into a record of the right shape.
+func (a *arena) setValue(h Handle, sp shape, value []byte) {
+	b := a.chunk(h)
+	b = b[offName+int(b[offKind]):]
+	binary.LittleEndian.PutUint16(b, uint16(min(len(value), Large)))
 	switch body := b[2:]; {
 	case sp.large:
-		a.swapLarge(*h, rec.Value)
+		a.swapLarge(h, value)
 	case sp.parts == 0:
-		copy(body, rec.Value)
+		copy(body, value)
 	default:
-		for at := copy(body[linkLen:], rec.Value); at < len(rec.Value); {
+		for at := copy(body[linkLen:], value); at < len(value); {
 			body = a.chunk(linked(body))[offLink:]
-			at += copy(body[linkLen:], rec.Value[at:])
+			at += copy(body[linkLen:], value[at:])
 		}
 	}
-	return nil
 }
 
 // fits reports whether a record has this key and shape.

@@ -77,7 +77,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		keyLen = e.keyLen()
 		kept = e.keptUntil()
 		if s.storedOf(e) != c.Item.Stored { // the change keeps bytes that this replica has never had
-			r.release(&e.record)
+			r.release(e)
 		}
 	}
 	r.set(s, e, &c.Item, keyLen)

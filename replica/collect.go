@@ -96,7 +96,7 @@ func (r *Replica) free(s *segment, e *entry, i uint32) {
 	r.count(s, e, -1)
 	e.makeFreed()
 	r.count(s, e, 1)
-	r.release(&e.record)
+	r.release(e)
 }
 
 // discard removes the entry at position i, and its bytes if there are any.

@@ -30,7 +30,7 @@ func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
 	copyRecords := func(s *segment, entries []*entry) {
 		for _, e := range entries {
 			if e.record != 0 {
-				r.memory.Prefetch(e.record)
+				r.recordsOf(e).Prefetch(e.record)
 			}
 		}
 		free := memory

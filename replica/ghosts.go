@@ -29,6 +29,9 @@ func (g ghosts) slot(h attune.KeyHash) (slot *uint16, tag uint16) {
 }
 
 func (g ghosts) put(h attune.KeyHash, uses int) {
+	if len(g) == 0 {
+		return
+	}
 	slot, tag := g.slot(h)
 	*slot = tag | uint16(uses)
 }

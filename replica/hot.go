@@ -16,6 +16,8 @@ const (
 	hotOverhead = 240
 	// One value may take at most 1/hotShare of the cache.
 	hotShare = 64
+	// hotShrinkStep is how many bytes a resize evicts at a time. The cache holds a lock meanwhile, which writes need.
+	hotShrinkStep = 1 << 20
 )
 
 // hot caches frequently read values of an external backend. The index names the current version, and bytes with
@@ -75,6 +77,9 @@ func weightOf(_ attune.KeyHash, rec kvadapter.Record) uint32 {
 func (h *hot) resize(bytes int64) {
 	h.most.Store(bytes / hotShare)
 	h.evicted.full.Store(false)
+	for size := h.size() - hotShrinkStep; size > bytes; size -= hotShrinkStep {
+		h.cache.SetMaximum(uint64(size))
+	}
 	h.cache.SetMaximum(uint64(bytes))
 }
 

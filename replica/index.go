@@ -172,10 +172,10 @@ func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
 // remove removes the entry at position i, and only then frees its record, which an open Save may have to copy.
 func (x *index) remove(s *segment, i uint32) {
 	e := s.at(i)
-	h := e.record
+	removed := *e
 	x.count(s, e, -1)
 	s.remove(i)
-	x.release(&h)
+	x.release(&removed)
 	x.account(s)
 }
 

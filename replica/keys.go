@@ -42,7 +42,7 @@ func (x *index) keyOf(e *entry) []byte {
 	if !x.isHandle(e.record) {
 		return nil
 	}
-	text, _ := x.records.Head(e.record)
+	text, _ := x.recordsOf(e).Head(e.record)
 	return text
 }
 
@@ -56,7 +56,7 @@ func (x *index) withText(key attune.Key, e *entry) attune.Key {
 
 // setState replaces the text of e, if it has one, by a state.
 func (x *index) setState(e *entry, state kvadapter.Handle) {
-	x.release(&e.record)
+	x.release(e)
 	e.record = state
 }
 

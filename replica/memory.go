@@ -30,10 +30,9 @@ func (x *index) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle, kvadap
 
 // store stores the value that e names. After an error e has no record.
 func (x *index) store(s *segment, e *entry, key attune.Key, value []byte) error {
-	h := &e.record
-	err := x.memory.Write(h, key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)}, Value: value})
+	err := x.memory.Write(&e.record, key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: x.gen, Version: s.storedOf(e)}, Value: value})
 	if err != nil {
-		x.release(h)
+		x.release(e)
 	}
 	return err
 }
@@ -43,12 +42,22 @@ func (x *index) isHandle(h kvadapter.Handle) bool {
 	return h >= kvadapter.FirstHandle || (h != 0 && x.memory != nil)
 }
 
-// release frees a record, if there is one.
-func (x *index) release(h *kvadapter.Handle) {
-	if x.isHandle(*h) {
-		x.records.Free(*h)
+// recordsOf returns the records that the handle of e refers to.
+func (x *index) recordsOf(e *entry) kvadapter.Records {
+	if e.record >= kvadapter.FirstOverflowHandle {
+		if large, ok := x.records.(kvadapter.Overflowing); ok {
+			return large.Overflow(e.hash)
+		}
 	}
-	*h = 0
+	return x.records
+}
+
+// release frees the record of e, if there is one.
+func (x *index) release(e *entry) {
+	if x.isHandle(e.record) {
+		x.recordsOf(e).Free(e.record)
+	}
+	e.record = 0
 }
 
 // compact lets an in-process backend compact some of its memory, and reports whether more is to be done. Call it
@@ -64,11 +73,10 @@ func (x *index) compactAll() {
 // textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no record.
 // current reports whether the record exists and has the size that the entry names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {
-	h := e.record
-	if h == 0 || x.memory == nil {
+	if e.record == 0 || x.memory == nil {
 		return nil, false
 	}
-	text, size := x.memory.Head(h)
+	text, size := x.recordsOf(e).Head(e.record)
 	return text, size == e.size()
 }
 
@@ -96,7 +104,7 @@ func (x *index) copyOut(e *entry, buf *[]byte) (text, value []byte) {
 	}
 	*buf = slices.Grow((*buf)[:0], n)
 	text = append(*buf, text...)
-	return text, x.memory.Read(e.record, text[len(text):])
+	return text, x.recordsOf(e).Read(e.record, text[len(text):])
 }
 
 // scanMemory implements scan for an index that has the keys, by walking the index.
@@ -146,7 +154,7 @@ func (x *index) Prefetch(key attune.KeyHash, step int) {
 				prefetch.Line(unsafe.Pointer(e))
 				prefetch.Line(unsafe.Pointer(&e.record)) // half of the entries lie in two cache lines
 			} else if e.record != 0 && x.memory != nil {
-				x.memory.Prefetch(e.record)
+				x.recordsOf(e).Prefetch(e.record)
 			}
 			break
 		}

@@ -206,7 +206,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 		err = r.store(s, e, c.Key, c.Item.Value)
 	case r.memory == nil:
 		if !keeps {
-			r.release(&e.record)
+			r.release(e)
 		}
 		if had && r.goesToBackend(c) { // the delete of an absent key has no record to remove
 			r.put(c)
@@ -216,7 +216,7 @@ func (r *Replica) merge(s *segment, c *attune.Change, guard bool, now uint64) (w
 			r.noteWithoutValue(e, c.Key)
 		}
 	case !keeps:
-		r.release(&e.record)
+		r.release(e)
 		if !c.Item.Deleted {
 			r.noteWithoutValue(e, c.Key)
 		}
@@ -280,7 +280,7 @@ func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	floor := r.Floor()
-	for i := range s.table.candidates(key) {
+	for i := range s.candidates(key) {
 		e := s.at(i)
 		m := e.mark(floor)
 		if m == 0 || key64(e.hash) != key {

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"slices"
 	"unsafe"
 
 	"github.com/attunekv/attune"
@@ -28,7 +27,7 @@ const OriginBytes = originSize
 func (s *segment) originOf(e *entry) origin {
 	switch {
 	case e.hasOrigin():
-		return s.origins[e.flagsOrOrigin]
+		return *s.origins.at(e.flagsOrOrigin)
 	case e.isTombstone():
 		return origin{flags: e.flagsOrOrigin}
 	}
@@ -38,7 +37,7 @@ func (s *segment) originOf(e *entry) origin {
 // storedOf returns the version that wrote the bytes of e, which must not be a tombstone.
 func (s *segment) storedOf(e *entry) attune.Version {
 	if e.hasOrigin() {
-		return s.origins[e.flagsOrOrigin].stored
+		return s.origins.at(e.flagsOrOrigin).stored
 	}
 	return e.version
 }
@@ -50,16 +49,13 @@ func (s *segment) setOrigin(e *entry, o origin) {
 		s.dropOrigin(e)
 		e.flagsOrOrigin = o.flags
 	case e.hasOrigin():
-		o.owner = s.origins[e.flagsOrOrigin].owner
-		s.origins[e.flagsOrOrigin] = o
+		o.owner = s.origins.at(e.flagsOrOrigin).owner
+		*s.origins.at(e.flagsOrOrigin) = o
 	default:
 		_, o.owner = s.find(e.hash)
 		e.sized |= sizedOrigin
-		e.flagsOrOrigin = uint32(len(s.origins))
-		if len(s.origins) == cap(s.origins) {
-			s.origins = resized(s.origins)
-		}
-		s.origins = append(s.origins, o)
+		e.flagsOrOrigin = uint32(s.origins.len())
+		s.origins.push(o)
 	}
 }
 
@@ -71,24 +67,12 @@ func (s *segment) dropOrigin(e *entry) {
 }
 
 func (s *segment) removeOrigin(e *entry) {
-	at, last := e.flagsOrOrigin, len(s.origins)-1
-	moved := s.origins[last]
-	s.origins[at] = moved
+	at := e.flagsOrOrigin
+	moved := *s.origins.at(uint32(s.origins.len() - 1))
+	*s.origins.at(at) = moved
 	s.at(moved.owner).flagsOrOrigin = at
 	e.sized &^= sizedOrigin
-	s.origins = s.origins[:last]
-	if cap(s.origins) > 2*last+spareOrigins {
-		s.origins = resized(s.origins)
-	}
-}
-
-// spareOrigins keeps a short list from being replaced as it grows and shrinks.
-const spareOrigins = 4
-
-// resized returns a copy of a list, with capacity for a quarter more.
-func resized(origins []origin) []origin {
-	n := len(origins)
-	return append(slices.Grow([]origin(nil), n+n/4+1), origins...)
+	s.origins.dropLast()
 }
 
 // item returns the item of a live entry. If its bytes were freed it gets the earliest possible
@@ -113,7 +97,7 @@ func (s *segment) fill(e *entry, it *attune.Item) {
 	it.Size, it.Flags = e.size(), e.flagsOrOrigin
 	it.Version, it.Stored, it.CAS = e.version, e.version, uint64(e.version)
 	if e.hasOrigin() {
-		o := &s.origins[e.flagsOrOrigin]
+		o := s.origins.at(e.flagsOrOrigin)
 		it.Stored, it.CAS, it.Flags = o.stored, o.cas, o.flags
 	}
 	it.Stale, it.Leased, it.Fetched = e.meta&metaStale != 0, e.meta&metaLeased != 0, e.meta&metaFetched != 0

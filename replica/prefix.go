@@ -297,7 +297,7 @@ func (r *Replica) setRule(s *segment, c *attune.Change) {
 	} else {
 		s.beforeChange(i)
 		r.count(s, e, -1)
-		r.release(&e.record)
+		r.release(e)
 	}
 	s.set(e, &c.Item, 0)
 	e.makeRule()

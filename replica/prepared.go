@@ -180,7 +180,7 @@ func (in *Prepared) freeSuperseded(number int) {
 		superseded := !in.shared[number].pending(i) && e.version < in.newest
 		if superseded && e.record != 0 && in.heir(s, e) == nil {
 			s.beforeChange(i)
-			r.release(&e.record)
+			r.release(e)
 		}
 	}
 }
@@ -242,6 +242,7 @@ func (in *Prepared) removeUnshared(number int) {
 func (x *index) takeEntries(s, from *segment) {
 	if s.n == 0 {
 		s.table, s.pages, s.few, s.origins, s.n = from.table, from.pages, from.few, from.origins, from.n
+		s.rehashing = from.rehashing
 	} else {
 		for i := range from.n {
 			moved := from.at(i)

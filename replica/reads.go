@@ -79,9 +79,10 @@ func (x *index) withItem(key uint64, fn func(e *entry)) {
 	s := &x.segs[key>>56]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := range s.table.candidates(key) {
+	for i := range s.candidates(key) {
 		if e := s.at(i); key64(e.hash) == key && !e.bare() {
 			fn(e)
+			return
 		}
 	}
 }

@@ -262,7 +262,7 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 		s.lost(false)
 		return ErrGone
 	}
-	value := r.memory.Read(h, buf)
+	value := r.recordsOf(e).Read(h, buf)
 	if len(value) != it.Size {
 		s.lost(true)
 		return ErrGone

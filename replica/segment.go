@@ -11,6 +11,9 @@ import (
 // Segments is the number of segments of the index. Each has its own lock.
 const Segments = 256
 
+// MaxMemoryLimit is the largest memory limit, in bytes, whose entries the tables of an index can hold.
+const MaxMemoryLimit int64 = 2 << 40
+
 // Slack is the approximate maximum of memory that an index uses beyond its entries, in bytes.
 const Slack int64 = segments * (pageSize + pageSize/4)
 
@@ -34,14 +37,16 @@ type page [pageLen]entry
 type segment struct {
 	// mu guards everything below. No blocking call is made under it, except that Swap and MergeAll may read the
 	// temporary file.
-	mu      sync.Mutex
-	table   table
-	pages   []*page
-	n       uint32
-	origins []origin
-	few     []entry // stands in for the first page, as long as there is none; its length is even
+	mu        sync.Mutex
+	table     table
+	rehashing *rehashing // nil if table has all entries
+	pages     []*page
+	n         uint32
+	origins   origins
+	few       []entry // stands in for the first page, as long as there is none; its length is even
 
-	ghosts ghosts // nil until the replica is nearly full
+	ghosts      ghosts // nil until the replica is nearly full
+	wantsGhosts bool   // an item was removed under pressure since the last new one
 
 	// views holds the views of an open IndexSnapshot, Save, Prepared or Purge.
 	views []*view
@@ -78,12 +83,12 @@ func prefetchPair(e *entry) {
 // memory is the size of the segment in bytes.
 func (s *segment) memory() int64 {
 	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(len(s.few))*entrySize
-	return entries + int64(cap(s.origins))*originSize + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
+	return entries + s.origins.memory() + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
 }
 
 // find returns the hash's entry and position, or nil.
 func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
-	for i := range s.table.candidates(h[1]) {
+	for i := range s.candidates(h[1]) {
 		if e := s.at(i); e.hash == h {
 			return e, i
 		}
@@ -109,7 +114,7 @@ func (s *segment) insert(h attune.KeyHash) *entry {
 	if int(s.n) == len(s.pages)*pageLen+len(s.few) {
 		s.grow()
 	}
-	if s.table.full(s.n) {
+	if s.rehashing != nil || s.table.full(s.n) {
 		s.rehash()
 	}
 	s.table.add(h[1], s.n)
@@ -123,18 +128,22 @@ func (s *segment) insert(h attune.KeyHash) *entry {
 func (s *segment) remove(i uint32) {
 	s.beforeRemove(i)
 	s.dropOrigin(s.at(i))
-	s.table.remove(i, s.hashAt)
 	last := s.n - 1
+	if s.rehashing != nil { // only the new table can change
+		s.table.add(s.hashAt(i), i)
+		s.table.add(s.hashAt(last), last)
+	}
+	s.table.remove(i, s.hashAt)
 	if i != last {
 		s.table.move(s.hashAt(last), last, i)
 		moved := s.at(i)
 		*moved = *s.at(last)
 		if moved.hasOrigin() {
-			s.origins[moved.flagsOrOrigin].owner = i
+			s.origins.at(moved.flagsOrOrigin).owner = i
 		}
 	}
 	s.n--
-	if s.table.sparse(s.n) {
+	if s.rehashing != nil || s.table.sparse(s.n) {
 		s.rehash()
 	}
 	if s.ghosts.oversized(int(s.n)) {
@@ -148,13 +157,3 @@ func (s *segment) remove(i uint32) {
 }
 
 func (s *segment) hashAt(i uint32) uint64 { return s.at(i).hash[1] }
-
-// rehash replaces the table by one of the right size. The pause is short, as it reads a 256th of the
-// index, in the order of its memory: about 1.5 ms with 10 million items.
-func (s *segment) rehash() {
-	s.table = newTable(s.n)
-	for i := range s.n {
-		s.prefetch(i + pageLen)
-		s.table.add(s.hashAt(i), i)
-	}
-}

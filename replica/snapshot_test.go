@@ -74,8 +74,8 @@ func audit(t rapid.TB, r *Replica) {
 				t.Errorf("segment %d: entry %d is not found", i, j)
 			}
 		}
-		if origins != len(s.origins) {
-			t.Errorf("segment %d: %d entries have an origin, of %d", i, origins, len(s.origins))
+		if origins != s.origins.len() {
+			t.Errorf("segment %d: %d entries have an origin, of %d", i, origins, s.origins.len())
 		}
 		if bytes != s.counters.bytes {
 			t.Errorf("segment %d: %d bytes, want %d", i, s.counters.bytes, bytes)

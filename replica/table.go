@@ -18,6 +18,7 @@ type table []uint32
 
 const (
 	minSlots      = 8
+	maxSlots      = slotContent // with all segments, enough for 2.4 TiB of entries
 	distanceShift = 28
 	farthest      = 1<<(32-distanceShift) - 1
 	slotContent   = 1<<distanceShift - 1
@@ -25,12 +26,16 @@ const (
 
 // newTable returns a table that n entries fill about half.
 func newTable(n uint32) table {
-	t := slices.Grow(table(nil), max(minSlots, int(n)*7/4))
-	return t[:cap(t)]
+	size := min(max(minSlots, int(n)*7/4), maxSlots)
+	t := slices.Grow(table(nil), size)
+	if n < staggerFrom/2 { // rounding up would give larger tables equal sizes again
+		size = cap(t)
+	}
+	return t[:size]
 }
 
 // full and sparse report whether the table is to be replaced when it has n entries.
-func (t table) full(n uint32) bool   { return int(n)*4 >= len(t)*3 }
+func (t table) full(n uint32) bool   { return int(n)*4 >= len(t)*3 && len(t) < maxSlots }
 func (t table) sparse(n uint32) bool { return int(n)*3 < len(t) && len(t) > minSlots }
 
 // home is the slot where probing begins.
@@ -73,9 +78,13 @@ func (t table) candidates(hash uint64) iter.Seq[uint32] {
 	}
 }
 
+// add adds a position, unless the table has it.
 func (t table) add(hash uint64, position uint32) {
 	slot, distance := t.home(hash), 0
 	for ; t[slot] != 0; slot = t.after(slot) {
+		if t[slot]&t.positions() == position+1 {
+			return
+		}
 		distance++
 	}
 	t.set(slot, t.tag(hash)|(position+1), distance)

@@ -66,6 +66,7 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 	if before == 0 {
 		e.setUses(s.ghosts.take(e.hash))
 		e.use(now)
+		r.sizeGhosts(s)
 	} else {
 		r.use.note(e, now)
 	}
@@ -95,8 +96,17 @@ func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
 		r.tapEviction(e, now)
 	}
 	if u.underPressure() && r.Eviction() == Adaptive {
-		s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
+		s.wantsGhosts = true
 		s.ghosts.put(e.hash, e.uses())
+	}
+}
+
+// sizeGhosts gives a segment the ghosts that removals have asked for. A write does that, not a removal: the memory of
+// the ghosts causes evictions, which would allocate the ghosts of all other segments in the same command.
+func (r *Replica) sizeGhosts(s *segment) {
+	if s.wantsGhosts {
+		s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
+		s.wantsGhosts = false
 		r.account(s)
 	}
 }

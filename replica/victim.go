@@ -18,6 +18,8 @@ const (
 	batch = 8
 	// sampleReach is how many segments are sampled at most, where tombstones outnumber items.
 	sampleReach = 64
+	// sparseReach is how many entries are then searched at most.
+	sparseReach = 64 << 10
 	// fewEntries is the size up to which an index with hardly any items is searched whole.
 	fewEntries = 32 * segments
 
@@ -62,10 +64,14 @@ type deadSearch struct {
 	floor   attune.Version // the floor when the last search began
 	resume  uint64         // no search for expired items begins earlier
 	found   []candidate
+	// wasted is how many entries were searched in vain, as of the time wastedAt. It falls at deadPace, and shortens the
+	// reach. Otherwise each command of a pipeline would search deadReach entries.
+	wasted   int
+	wastedAt uint64
 }
 
 // Victim proposes the removal of one item: an expired or flushed one if there is any, else one that
-// the policy selects; but not spare, for which space is being freed. ok is false when there is none.
+// the policy selects; but not spare, for which space is being freed. ok is false when it finds none.
 // The change names the version it saw, so an item that was written meanwhile stays.
 //
 // With tombstones it is an eviction as in [Replica.Merge], not to be stamped. The bytes of expired and flushed
@@ -166,15 +172,18 @@ func (r *Replica) searchDead(now uint64, satisfied func() bool) {
 			return
 		}
 		d.running, d.floor, d.segment, d.pos = true, r.Floor(), 0, 0
+		d.wasted = 0
 		d.resume = now + uint64(r.items.Load()+r.bare.Load())/deadPace
 		r.soonest.Store(maxTime)
 	}
+	freed := 0
 	visit := func(s *segment, e *entry, i uint32) {
 		switch {
 		case e.bare():
 			return
 		case r.freeable(e):
 			r.free(s, e, i)
+			freed++
 			return
 		case r.dead(e, now) && !e.claims(at):
 			d.found = append(d.found, candidateOf(e, 0))
@@ -183,10 +192,20 @@ func (r *Replica) searchDead(now uint64, satisfied func() bool) {
 			lower(&r.soonest, e.expires()) // also for a candidate, which the engine may not remove
 		}
 	}
-	for left := deadReach; left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
-		left -= r.walk(&d.pass, walkChunk, visit)
+	for left := d.reach(now); left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
+		n := r.walk(&d.pass, walkChunk, visit)
+		left -= n
+		d.wasted = min(d.wasted+n, deadReach)
 		d.running = d.segment < segments
 	}
+	d.wasted = max(d.wasted-(freed+len(d.found))*walkChunk, 0)
+}
+
+// reach returns how many entries may be searched now.
+func (d *deadSearch) reach(now uint64) int {
+	elapsed := int(min(now-d.wastedAt, deadReach))
+	d.wasted, d.wastedAt = max(d.wasted-elapsed*deadPace, 0), now
+	return max(deadReach-d.wasted, walkChunk)
 }
 
 // selection collects the items of least worth among those that it is offered.
@@ -203,7 +222,7 @@ type selection struct {
 	meanSize float32
 }
 
-// selectLive fills victims.live, which is empty. It stays empty only if there is no live item but spare.
+// selectLive fills victims.live, which is empty. It stays empty only if sparseReach entries have no live item but spare.
 func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
 	v, items := &r.victims, r.items.Load()
 	usage, _ := r.fill()
@@ -221,8 +240,8 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 	}
 	// If live items are sparse, resume the last search, so that finding all of them costs one round.
 	searches := func() bool { return few || sel.offered == 0 }
-	for passed := 0; searches() && passed <= segments && r.items.Load() > 0; {
-		r.walk(&v.sparse, walkChunk, sel.offer)
+	for passed, left := 0, sparseReach; searches() && passed <= segments && left > 0 && r.items.Load() > 0; {
+		left -= r.walk(&v.sparse, walkChunk, sel.offer)
 		if v.sparse.pos == 0 {
 			v.sparse.segment %= segments
 			passed++
