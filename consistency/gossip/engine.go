@@ -31,6 +31,9 @@ const (
 	// a time.
 	sweepMin   = 64
 	sweepBatch = 1024
+	// sweepMost is how many entries all shards together scan per tick while few are dead. A pass over a larger index
+	// takes longer than sweepRound, and costs an idle controller no more CPU.
+	sweepMost = 16 << 10
 	// sweepMax bounds the time per tick during mass expiry.
 	sweepMax = sweepEvery / 5
 )
@@ -319,13 +322,11 @@ func (e *Engine) sweep() {
 // sweepTick scans this tick's share of the index, and continues while more than a tenth
 // is expired or flushed and time allows. buf is reused by the next tick.
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
+	e.trim()
 	if !e.alone() {
-		e.trim()
 		e.forgetMissed()
-	} else if e.replica.ServersExcess() > 0 { // the servers have become smaller
-		e.evictToFit(attune.KeyHash{}, e.Now())
 	}
-	share := max(e.replica.Len()/int(sweepRound/sweepEvery), sweepMin)
+	share := max(min(e.replica.Len()/int(sweepRound/sweepEvery), sweepMost/max(e.o.Shares, 1)), sweepMin)
 	began := time.Now()
 	for share > 0 && time.Since(began) < sweepMax {
 		n := min(share, sweepBatch)

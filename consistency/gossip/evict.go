@@ -2,6 +2,8 @@ package gossip
 
 import (
 	"context"
+	"runtime"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
@@ -17,35 +19,59 @@ func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
 		old := e.replica.Peek(c.Key, false)
 		return e.replica.HasCapacity(op, c, &old, 0)
 	}
+	rest := e.excessToLeave(c)
 	for !fits() {
 		victim, ok := e.replica.Victim(c.Key.Hash)
 		if !ok {
 			return fits() // the search may have freed items itself
 		}
 		e.remove(&victim, now)
+		if rest > 0 && e.replica.Excess() <= rest {
+			break
+		}
 	}
 	return true
 }
 
-// evictToFit evicts items until the replica is within its limit. It spares keep, the item that was just written, and
-// reports false if only that item is left and is too large.
-func (e *Engine) evictToFit(keep attune.KeyHash, now int64) bool {
-	for e.replica.Over() {
+// smallExcess is the excess, in bytes, that is evicted at once by whoever finds it.
+const smallExcess = 64 << 10
+
+// excessToLeave returns how many bytes of the excess the write of c leaves to trim. If the excess is large, as after
+// the limit was lowered, a write frees twice its own size, which is an estimate.
+func (e *Engine) excessToLeave(c *attune.Change) int64 {
+	rest := e.replica.Excess() - 2*e.replica.Footprint(len(c.Key.Text), c.Item.Size)
+	if rest <= smallExcess {
+		return 0
+	}
+	return rest
+}
+
+// evictFor evicts other items for the one that c has just written. It reports false if only that item is left and is
+// too large.
+func (e *Engine) evictFor(c *attune.Change, now int64) bool {
+	if !e.replica.Over() || e.evictDownTo(e.excessToLeave(c), c.Key.Hash, now) {
+		return true
+	}
+	// If other items are left, a concurrent eviction has made room for a moment. In a pool the limit may be low
+	// only until other replicas have evicted.
+	return e.replica.Len() > 1 || e.replica.Fits(int(e.replica.Usage())) || e.replica.Eviction() == replica.None
+}
+
+// evictDownTo evicts items other than keep until the excess is at most rest bytes. The excess may grow meanwhile, so it
+// stops after as many victims as would suffice at the beginning. It reports false if it has found no victim.
+func (e *Engine) evictDownTo(rest int64, keep attune.KeyHash, now int64) bool {
+	left := (e.replica.Excess() - rest + smallExcess) / replica.TombstoneBytes // no item is smaller
+	for ; left > 0 && e.replica.OverWith(-rest); left-- {
 		victim, ok := e.replica.Victim(keep)
 		if !ok {
-			// If other items are left, a concurrent eviction has made room for a moment. In a pool the limit may be low
-			// only until other replicas have evicted.
-			return e.replica.Len() > 1 || e.replica.Fits(int(e.replica.Usage())) || e.replica.Eviction() == replica.None
+			return false
 		}
 		e.remove(&victim, now)
 	}
 	return true
 }
 
-// minTrim is the minimum number of bytes that trim frees in one tick, if the excess is that large.
-const minTrim = 64 << 10
-
-// trim evicts items after writes of other controllers. The controller that executed a write usually evicts at once,
+// trim evicts the excess that writes have left. The controller that executed a write usually evicts at once,
 // so trim handles only an excess that is still there a tick later. All controllers may trim at the same time and
 // select different items, so each evicts only its share, and checks again in the next tick. A new member leaves
 // trimming to its peers until it knows which items are in use.
@@ -57,16 +83,26 @@ func (e *Engine) trim() {
 	e.over = over
 }
 
-// trimShare evicts this controller's share of the excess.
+// trimSteps is how many steps of smallExcess bytes trimShare takes even if peers are behind.
+const trimSteps = 16
+
+// trimShare evicts this controller's share of the excess, in steps between which commands are served. It ends early
+// after sweepEvery, and if peers do not keep up with the evictions.
 func (e *Engine) trimShare() {
-	excess := e.replica.Excess()
-	rest := excess - max(excess/int64(max(len(e.owners.Live()), 1)), minTrim)
-	for e.replica.Over() && e.replica.Excess() > rest {
-		victim, ok := e.replica.Victim(attune.KeyHash{})
-		if !ok {
+	members := 1
+	if !e.alone() {
+		members = max(len(e.owners.Live()), 1)
+	}
+	excess, began := e.replica.Excess(), time.Now()
+	rest := max(excess-max(excess/int64(members), smallExcess), 0)
+	for step := 0; e.replica.OverWith(-rest) && time.Since(began) < sweepEvery; step++ {
+		if step >= trimSteps && !e.alone() && e.core.WindowFull() != nil {
 			return
 		}
-		e.remove(&victim, 0)
+		if !e.evictDownTo(max(e.replica.Excess()-smallExcess, rest), attune.KeyHash{}, e.Now()) {
+			return
+		}
+		runtime.Gosched()
 	}
 }
 

@@ -1,32 +1,38 @@
 package gossip
 
 import (
+	"fmt"
 	"testing"
-
-	"github.com/attunekv/attune/cluster"
+	"testing/synctest"
+	"time"
 )
 
-// Membership gossip forgets a member after a day, whether it has left or failed. Only leaving makes the cluster smaller.
-func TestOnlyLeavingShrinksTheCluster(t *testing.T) {
-	const hash = 7
-	listed := func(name string) cluster.Member { return cluster.Member{Name: name, Cluster: hash} }
-	left := func(name string) cluster.Member { return cluster.Member{Name: name, Cluster: hash, Left: true} }
-	var size clusterSize
-	for _, step := range []struct {
-		what  string
-		peers []cluster.Member
-		want  int
-	}{
-		{"it starts alone", nil, 3},
-		{"one has left", []cluster.Member{left("n2")}, 2},
-		{"that one is back", []cluster.Member{listed("n2")}, 3},
-		{"it has left again", []cluster.Member{left("n2"), listed("n3")}, 2},
-		{"it is forgotten", []cluster.Member{listed("n3")}, 2},
-		{"another takes its place", []cluster.Member{listed("n3"), listed("n4")}, 3},
-		{"both have failed, and are forgotten", nil, 3},
-	} {
-		if got := size.count(append(step.peers, cluster.Member{Self: true, Expect: 3}), hash); got != step.want {
-			t.Errorf("%s: %d members, want %d", step.what, got, step.want)
+// The first evictions need memory for the ghosts, and a lower limit leaves a large excess. No set pays for either.
+func TestBulkSetEvictsOnlyForItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, most = 32 << 20, 2000
+		n := open(t, embedded(t), limit)
+		set := func(i int) {
+			before := n.replica.Len()
+			n.set(fmt.Sprint(i), "0123456789")
+			if evicted := before + 1 - n.replica.Len(); evicted > most {
+				t.Fatalf("set %d has evicted %d items", i, evicted)
+			}
 		}
-	}
+		for i := range limit / 90 {
+			set(i)
+		}
+		n.replica.Resize(limit/4*3, 0)
+		usage := n.replica.Usage()
+		for i := range 10_000 {
+			set(-1 - i)
+		}
+		if grown := n.replica.Usage() - usage; grown > 0 {
+			t.Errorf("over its limit, the replica has grown by %d bytes", grown)
+		}
+		time.Sleep(3 * sweepEvery)
+		if excess := n.replica.Excess(); excess > 0 || excess < -smallExcess {
+			t.Errorf("without further writes, the excess has become %d bytes", excess)
+		}
+	})
 }

@@ -371,8 +371,8 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		*res = failedWrite(err)
 		return true
 	case !stores:
-		e.evictToFit(h, now) // the entry of a touched item takes more memory
-	case !e.evictToFit(h, now):
+		e.evictFor(c, now) // the entry of a touched item takes more memory
+	case !e.evictFor(c, now):
 		e.evict(h, c.Item.Version, now)
 		*res = attune.Result{Status: attune.OutOfMemory}
 		return true

@@ -64,6 +64,7 @@ func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 	}
 	c := &attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}
 	applied, _ := k.state.Publish(c, k.clock.Mono())
+	k.signalWindow()
 	return applied
 }
 

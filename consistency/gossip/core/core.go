@@ -242,6 +242,17 @@ func (k *Core) Tick() {
 	k.tick()
 	for k.dropTombstones() {
 	}
+	for slice := 0; slice < rescanSlices && k.continueRescan(); slice++ {
+	}
+}
+
+// rescanSlices is how many slices of the index a tick adds to an incomplete sketch.
+const rescanSlices = 128
+
+func (k *Core) continueRescan() (more bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.state.ContinueRescan()
 }
 
 // dropTombstones continues a collection for a moment, and reports whether there may be more to do in this tick.

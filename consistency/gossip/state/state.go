@@ -61,6 +61,7 @@ type State struct {
 	ownBytes   int64     // see WrittenBytes
 	hash       uint64    // of the vector, as sent in digests
 	sketch     *sketch.Live
+	unsketched *replica.Marks // the entries that the sketch still lacks; nil if it is complete
 	newest     attune.Version // the newest version that was received or loaded
 	held       held
 	backlog    *backlog // nil without a journal
@@ -232,7 +233,8 @@ func (s *State) RaiseFloor(v attune.Version) {
 	if v > s.Replica.Floor() {
 		s.Replica.Flush(v)
 		s.queueVersion(recordFloor, v)
-		s.Rescan()
+		s.beginRescan()
+		s.ContinueRescan()
 	}
 }
 
@@ -249,33 +251,4 @@ func (s *State) Collect(horizon attune.Version, entries int) (dropped uint64, do
 		dropped++
 	})
 	return dropped, done
-}
-
-// Cell returns the first cell of the sketch. Members whose first cells are equal have equal entries.
-func (s *State) Cell() sketch.Cell { return s.sketch.Total() }
-
-// Cells returns all SketchCells cells of the sketch. They are valid until the next change.
-func (s *State) Cells() []sketch.Cell { return s.sketch.Cells() }
-
-// Secret returns the secret of the sketch. It is derived from the seed of the key hash, so it is equally secret, and
-// the same on all members.
-func (s *State) Secret() sketch.Secret { return sketch.Secret(s.Replica.Hash([]byte("sketch"))[0]) }
-
-// SketchKey returns the 64 bits of a key hash by which the index finds the entry.
-func SketchKey(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
-
-// updateSketch records in the sketch that the mark of an index entry has changed; 0 means no entry.
-func (s *State) updateSketch(h attune.KeyHash, was, is replica.Mark) {
-	s.sketch.Replace(SketchKey(h), uint64(was), uint64(is))
-}
-
-// Rescan rebuilds the sketch and finds the newest version. It is called after the index was changed directly.
-func (s *State) Rescan() {
-	s.sketch = sketch.NewLive(s.Secret(), SketchCells)
-	for i := range replica.Segments {
-		s.Replica.Each(i, func(h attune.KeyHash, m replica.Mark) {
-			s.updateSketch(h, 0, m)
-			s.newest = max(s.newest, m.Version())
-		})
-	}
 }

@@ -1,0 +1,51 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller"
+)
+
+// The index is too large for its sketch to be rebuilt at once. The writes after the flush reach n3 before the flush does.
+func TestSimFlushOfALargeIndexKeepsLaterWrites(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+		flushed := keys("flushed", 20_000)
+		w.pour(w.n(1), flushed, "v", 500, time.Millisecond)
+		time.Sleep(settling)
+		w.partition(w.n(3))
+		w.say(w.n(1), "flush_all\r\n", "OK\r\n")
+		time.Sleep(10 * time.Millisecond)
+		later := w.fill(w.n(3), "later", 100, "v")
+		w.heal()
+		w.awaitValues(later, "v")
+		w.awaitValues(flushed[:100], "")
+		time.Sleep(settling)
+		const pulls = "attune_gossip_reconciles_total"
+		before := w.total(pulls, "")
+		time.Sleep(30 * time.Second)
+		if n := w.total(pulls, "") - before; n > 0 {
+			w.t.Errorf("the sketches of equal replicas differ: %d reconciliations", n)
+		}
+	})
+}
+
+// No client writes, and the tombstones of the evictions must not make the cache evict much more.
+func TestSimLoweredLimitIsReachedWithoutWrites(t *testing.T) {
+	large := func(c *controller.Config) { c.MemoryLimit = 16 << 20 }
+	everyLevel(t, []consistency.Level{linearizable, eventual}, shape{controllers: 3, tune: large}, func(w *world) {
+		w.pour(w.n(1), keys("item", 36_000), fillerValue[:400], 500, 10*time.Millisecond)
+		time.Sleep(settling)
+		before := w.figure(w.n(1), "curr_items")
+		for _, m := range w.machines {
+			cfg := w.config(m)
+			cfg.MemoryLimit /= 2
+			w.must(m.process.node.Load().Reconfigure(cfg))
+		}
+		time.Sleep(settling)
+		for _, m := range w.machines {
+			w.near("the part of the items that is left", float64(w.figure(m, "curr_items"))/float64(before), 0.47, 0.06)
+		}
+	})
+}
