@@ -7,7 +7,7 @@ and the memory limit is 200 bytes for each item. Three controllers with 20 milli
 
   fill       sets all items
   restart    kills a replica, starts it empty, and waits until it is ready
-  reconcile  lets a paused replica miss more writes to 2,000 keys than its peers keep, and waits until it has them
+  reconcile  lets a paused replica miss writes to 2,000 keys, which its peers no longer keep, and waits until it has them
   turn over  sets half as many new keys, which evict
   lower      lowers the limit by a quarter, and waits until a fifth of the items is gone; memcached drops none
   flush      flushes all items; the light client goes on for five seconds
@@ -230,10 +230,15 @@ def reconcile(system: Memcached, _items: int) -> None:
     if system.members < 3:
         return
     member, keys, filler, last = system.follower(), 2000, b"f" * 8000, b"l" * 100
+
+    def flood() -> None:
+        for _ in range(50 + (system.mib << 20) // 8 // (PIPELINE * len(filler))):
+            system.load(keys, PIPELINE, filler)
+
     system.processes[member].send_signal(signal.SIGSTOP)
-    for _ in range(3 + (system.mib << 20) // 8 // (keys * len(filler))):
-        system.load(0, keys, filler)
+    flood()  # fills the queues for the member
     system.load(0, keys, last)
+    flood()  # displaces those writes from the logs
     get = b"get " + b" ".join(b"%010d" % key for key in range(keys)) + b"\r\n"
     with phase(system):
         system.processes[member].send_signal(signal.SIGCONT)
