@@ -93,7 +93,7 @@ func TestFreeDropsTheFlushed(t *testing.T) {
 	r.Flush(at(10, 2900))
 	n := 0
 	for i := range Segments {
-		r.Each(i, func(attune.KeyHash, Mark) { n++ })
+		r.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, Mark) { n++ })
 	}
 	if met := r.Free(since2020(1), 1<<20); met != 2901*2/3 || n != 3000-2901*2/3 {
 		t.Errorf("met %d, %d entries before", met, n)

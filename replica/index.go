@@ -154,21 +154,6 @@ func (x *index) IsRule(h attune.KeyHash) bool {
 	return e != nil && e.rule()
 }
 
-// Each calls fn for every entry of one of the [Segments] parts of the index, tombstones included,
-// under that part's lock: fn must not call the replica. Flushed entries are skipped.
-func (x *index) Each(segment int, fn func(h attune.KeyHash, m Mark)) {
-	s := &x.segs[segment]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	floor := x.Floor()
-	for i := range s.n {
-		e := s.at(i)
-		if m := e.mark(floor); m != 0 {
-			fn(e.hash, m)
-		}
-	}
-}
-
 // remove removes the entry at position i, and only then frees its record, which an open Save may have to copy.
 func (x *index) remove(s *segment, i uint32) {
 	e := s.at(i)

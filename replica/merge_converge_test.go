@@ -198,7 +198,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 			}
 			var keys []uint64
 			for i := range Segments {
-				r.Each(i, func(h attune.KeyHash, m Mark) { keys = append(keys, key64(h)) })
+				r.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, m Mark) { keys = append(keys, key64(h)) })
 			}
 			if len(keys) != 2000 {
 				t.Fatalf("%d entries", len(keys))
@@ -352,7 +352,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 			r.SetCollected(now - at(1, 0))
 			r.Collect(now-at(1, 0), 1000, func(attune.KeyHash, Mark) {})
 			for i := range Segments {
-				r.Each(i, func(attune.KeyHash, Mark) {})
+				r.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, Mark) {})
 			}
 			time.Sleep(time.Millisecond)
 		}

@@ -346,7 +346,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	}
 	entries := 0
 	for i := range Segments {
-		r.Each(i, func(h attune.KeyHash, m Mark) {
+		r.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, m Mark) {
 			entries++
 			if m != r.segs[i].marked(h) {
 				t.Fatalf("%x: %x", h, m)

@@ -171,17 +171,16 @@ func (in *Prepared) unspill(number int) {
 func (in *Prepared) freeSuperseded(number int) {
 	r := in.replica
 	defer r.compactAll()
-	s := &r.segs[number]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i := range s.n {
-		e := s.at(i)
+	free := func(s *segment, e *entry, i uint32) {
 		// An entry may also differ because the replica has overtaken the snapshot meanwhile.
 		superseded := !in.shared[number].pending(i) && e.version < in.newest
 		if superseded && e.record != 0 && in.heir(s, e) == nil {
 			s.beforeChange(i)
 			r.release(e)
 		}
+	}
+	for p := (&pass{segment: uint32(number)}); int(p.segment) == number; {
+		r.walk(p, walkChunk, free)
 	}
 }
 

@@ -473,6 +473,9 @@ func (r *Reconciler) fail(err error, now time.Duration) {
 // Step receives a request or response of a peer. If that needs a long scan, Step makes a part of it, and returns false.
 // The caller then lets other work run, and calls it again with the same frame.
 func (r *Reconciler) Step(from uint64, kind byte, body []byte) (done bool) {
+	if r.state.ContinueRescan() { // an incomplete sketch would hide items
+		return false
+	}
 	handle := r.receive
 	if kind == wire.FrameCells || kind == wire.FrameWant {
 		handle = r.serve

@@ -347,7 +347,7 @@ func FuzzReconcileFrames(f *testing.F) {
 	f.Add(byte(1), appendList(a, nil))
 	var key uint64
 	for i := range replica.Segments {
-		s.source.state.Replica.Each(i, func(h attune.KeyHash, _ replica.Mark) { key = state.SketchKey(h) })
+		s.source.state.Replica.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, _ replica.Mark) { key = state.SketchKey(h) })
 	}
 	record := append(a, 1)
 	s.source.state.Replica.Fetch(key, nil, func(h replica.Held) { record = wire.AppendEntry(record, &h, false) })
@@ -521,5 +521,22 @@ func TestPullThatDropsItemsEndsTheBackoff(t *testing.T) {
 	s.mustSync()
 	if dropped := s.puller.Stats().Obsolete; dropped != 1 || s.puller.backoff != 0 {
 		t.Errorf("%d items were dropped, and the next pull waits for %v", dropped, s.puller.backoff)
+	}
+}
+
+// The sketch of the source has only a part of its items when the request arrives.
+func TestPullRightAfterAFlushGetsAllItems(t *testing.T) {
+	s := newPair(t, false)
+	for i := range 4 * state.RescanSlice {
+		s.source.set(fmt.Sprint("flushed", i), []byte("v"))
+	}
+	floor := s.source.state.Clock.Stamp(s.now, 0)
+	for i := range 20 {
+		s.source.set(fmt.Sprint("later", i), []byte("v"))
+	}
+	s.source.state.RaiseFloor(floor)
+	s.mustSync()
+	if n := s.puller.state.Replica.Len(); n != 20 {
+		t.Errorf("%d items have arrived, want 20", n)
 	}
 }
