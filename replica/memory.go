@@ -145,7 +145,9 @@ const PrefetchSteps = 3
 // runs a step for many keys before it runs the next.
 func (x *index) Prefetch(key attune.KeyHash, step int) {
 	s := x.segment(key)
-	s.mu.Lock()
+	if !s.mu.TryLock() { // an install may hold the lock for long
+		return
+	}
 	if step == 0 {
 		prefetch.Line(unsafe.Pointer(&s.table[s.table.home(key[1])]))
 	} else {

@@ -225,8 +225,15 @@ func (e *Engine) waitsForBackend(ops []attune.Op) bool {
 	return false
 }
 
-// Barrier completes at once, as any replica may serve any read.
+// Barrier completes at once, as any replica may serve any read, except during a large install.
 func (e *Engine) Barrier(c *attune.Call) bool {
+	if ended := e.installing(); ended != nil {
+		go func() { // a read may begin during Close, which ends it at once
+			c.Err = e.awaitInstall(c, ended)
+			c.Done()
+		}()
+		return false
+	}
 	c.Err = nil
 	return true
 }

@@ -1,10 +1,17 @@
 package gossip
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // The first evictions need memory for the ghosts, and a lower limit leaves a large excess. No set pays for either.
@@ -33,6 +40,38 @@ func TestBulkSetEvictsOnlyForItself(t *testing.T) {
 		time.Sleep(3 * sweepEvery)
 		if excess := n.replica.Excess(); excess > 0 || excess < -smallExcess {
 			t.Errorf("without further writes, the excess has become %d bytes", excess)
+		}
+	})
+}
+
+// Commands do not go for the locks of a large install. They wait for its end, or fail at their deadline.
+func TestBulkCommandsWaitForALargeInstall(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		g := openSites(t, 2, func(s *site) { s.o.Causal, s.o.Budget, s.o.Shares = true, budget.New(8<<20), 16 })
+		source, late := g.list[0], g.list[1]
+		if _, err := late.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1"}}, 20*time.Second); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		for i := range 20_000 {
+			source.must(attune.Stored, source.op(attune.Set, fmt.Sprint(i), "v"))
+		}
+		for end := time.Now().Add(time.Minute); late.installing() == nil; time.Sleep(100 * time.Microsecond) {
+			if time.Now().After(end) {
+				t.Fatal("no install was announced")
+			}
+		}
+		if res := late.try(time.Nanosecond, late.op(attune.Set, "k", "v")); !errors.Is(res[0].Err, failure.CatchingUp) {
+			t.Errorf("a set without time: %+v", res[0])
+		}
+		seen := make(chan int, 1)
+		read := &attune.Call{Ctx: t.Context(), Done: func() { seen <- late.replica.Len() }}
+		if late.Barrier(read) {
+			t.Fatal("a read has not waited")
+		}
+		late.must(attune.Stored, late.op(attune.Set, "k", "v"))
+		if items := <-seen; items < 20_000 || read.Err != nil {
+			t.Errorf("the read went on with %d items: %v", items, read.Err)
 		}
 	})
 }

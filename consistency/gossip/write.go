@@ -34,6 +34,10 @@ func (e *Engine) Write(c *attune.Call) bool {
 		failAll(c, err)
 		return true
 	}
+	if ended := e.installing(); ended != nil {
+		e.running.Go(func() { e.writeAfterInstall(c, ended) })
+		return false
+	}
 	if e.mustQueue(c.Ops) {
 		e.queueBulk(c)
 		return false

@@ -143,3 +143,6 @@ func (k *Core) Announce(id uint64) (replicated bool) {
 	k.digestTo(p)
 	return !p.Ready || p.Has(k.id) >= k.state.Written()
 }
+
+// Installing is [reconcile.Reconciler.Installing]. It takes no mutex.
+func (k *Core) Installing() <-chan struct{} { return k.rec.Installing() }

@@ -114,11 +114,35 @@ func (r *Reconciler) install(now time.Duration) bool {
 		return true
 	}
 	between, ok := r.state.Between(&p.Transfer)
+	if ok && p.aside.count > largeInstall && r.Installing() == nil {
+		r.installing.Store(new(make(chan struct{})))
+		p.waiting = now
+		return false // until the next tick, so that the commands in progress can end
+	}
+	defer r.endInstall()
 	if ok {
 		applied, moved := r.state.Install(&p.Transfer, p.aside.all(r.state.Replica), between, now)
 		p.applied, p.moved = p.applied+applied, p.moved || moved
 	}
 	return ok
+}
+
+// largeInstall is the number of records above which an install is announced.
+const largeInstall = 16 << 10
+
+// Installing returns nil, unless a large install is about to begin or in progress. It then returns a channel that is
+// closed at its end. It may be called concurrently with other methods.
+func (r *Reconciler) Installing() <-chan struct{} {
+	if ended := r.installing.Load(); ended != nil {
+		return *ended
+	}
+	return nil
+}
+
+func (r *Reconciler) endInstall() {
+	if ended := r.installing.Swap(nil); ended != nil {
+		close(*ended)
+	}
 }
 
 // evictObsolete evicts the obsolete items that a response has shown, or keeps these evictions aside. horizon is that of

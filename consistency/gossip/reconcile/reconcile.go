@@ -34,6 +34,7 @@ package reconcile
 
 import (
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -96,7 +97,8 @@ type Reconciler struct {
 	random uint64
 	rate   *repair.Limiter // limits the rate of a Sync; nil means no limit
 
-	pull *pull // nil if none is under way
+	pull       *pull                         // nil if none is under way
+	installing atomic.Pointer[chan struct{}] // see Installing
 
 	// When to pull.
 	turn      int                   // index in peers.Near of the next peer to compare with
@@ -220,6 +222,7 @@ func (r *Reconciler) DropPull() {
 		r.pull.aside.free()
 		r.pull.local.forget()
 		r.state.ExpectNothing()
+		r.endInstall()
 		r.pull = nil
 	}
 }
