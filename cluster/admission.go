@@ -51,6 +51,7 @@ func parseAdmission(b []byte) (a Admission, err error) {
 // [Cluster.AwaitBootstrap].
 func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admission, founded bool, err error) {
 	c := p.cluster
+	defer c.bootstrap.refusal.Store(nil)
 	var logged time.Time
 	for {
 		founded, err = c.AwaitBootstrap(ctx)
@@ -67,6 +68,7 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 		if err == nil {
 			return a, founded, nil
 		}
+		c.bootstrap.refusal.Store(new("not admitted to the cluster yet: " + err.Error()))
 		if time.Since(logged) > enterLogEvery {
 			logged = time.Now()
 			c.log.Warn("not admitted to the cluster yet; if too many of its members are lost for good, see attune recover", zap.Error(err))

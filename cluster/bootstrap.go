@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -26,6 +27,8 @@ const (
 
 // bootstrap is the state of this controller in the bootstrap of a cluster.
 type bootstrap struct {
+	refusal atomic.Pointer[string] // why the last request of a running Enter has failed
+
 	mu            sync.Mutex
 	running       bool      // this controller is collecting promises, or has received all of them
 	promisedTo    uint64    // the founder that this controller has promised to support
@@ -112,8 +115,14 @@ func (c *Cluster) bootstrapState() bootstrapState {
 	return o
 }
 
-// BootstrapStatus describes what AwaitBootstrap waits for. It returns "" if there is nothing to wait for.
-func (c *Cluster) BootstrapStatus() string { return c.bootstrapState().waiting }
+// BootstrapStatus describes what AwaitBootstrap or [Port.Enter] waits for. It returns "" if there is nothing to wait for.
+func (c *Cluster) BootstrapStatus() string {
+	state := c.bootstrapState()
+	if refusal := c.bootstrap.refusal.Load(); refusal != nil && state.member != "" {
+		return *refusal
+	}
+	return state.waiting
+}
 
 // AwaitBootstrap waits until this controller can join or bootstrap a cluster. If founder is false, a live member
 // belongs to a cluster, and the caller requests admission from it. If founder is true, there is no such member, and the

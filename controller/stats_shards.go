@@ -35,5 +35,8 @@ func (n *Node) shardStats(r *protocol.Request, send func([]byte) error) error {
 	emit("shards_no_room", copies.NoRoom)
 	emit("replicas", copies.Wanted)
 	emit("replace_after", n.env.Config.ReplaceAfter)
+	if advice := n.shards.Advice(n.env.Ctx); advice != "" {
+		emit("advice", advice)
+	}
 	return send(r.AppendStatEnd(reply))
 }

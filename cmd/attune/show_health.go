@@ -59,6 +59,9 @@ func (s *clusterState) diagnose() {
 		d.Next = append(d.Next, "A controller is ready once it has caught up; attune ready --admin ADDRESS tells what it waits for.")
 	}
 	switch {
+	case s.Stats["advice"] != "":
+		d.Problems = append(d.Problems, "a quorum is lost")
+		d.Next = []string{s.Stats["advice"]} // waiting does not help
 	case s.Stats["shards_short"] != "":
 		s.diagnoseShards(failed)
 	case len(failed) > 0 && s.number("shards") <= 1:

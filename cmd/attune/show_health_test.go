@@ -35,6 +35,7 @@ func TestDiagnosis(t *testing.T) {
 		{sharded + "shards_short=18", "ready/leader ready/voter failed/voter", "degraded", []string{"3 copies need as many controllers, and 2 are up"}},
 		{sharded + "shards_short=1 shards_single=1 shards_filling=1", "ready/leader", "degraded", []string{"1 shard has only one copy", "1 shard is being copied"}},
 		{sharded + "shards_short=0 shards_unavailable=2", "ready/leader", "degraded", []string{"2 of 18 shards are not served", "SERVER_ERROR"}},
+		{sharded + "shards_short=3 leader=- advice=recover", "ready/voter", "degraded", []string{"a quorum is lost", "next:    recover"}},
 		{sharded + "shards_short=3 leader=-", "ready/voter", "degraded", []string{"map of shards has no quorum"}},
 	} {
 		s := &clusterState{Stats: map[string]string{"name": "n1"}}

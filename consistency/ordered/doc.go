@@ -19,6 +19,7 @@
 //	transfer.go  state transfer: index and values from a peer; states on disk
 //	repair.go    read repair: a value from a peer, of exactly one version
 //	admin.go     what operators ask for: leader transfer, leaving, a new cluster
+//	forgotten.go a quorum that restarts have cost, and the advice for it
 //	salvage.go   the intact parts of a damaged directory
 //
 // A member that restarts without a data directory is a new member, as a Raft id belongs to one

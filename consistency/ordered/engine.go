@@ -105,6 +105,7 @@ type Engine struct {
 
 	ready  chan struct{} // closed by the loop when the level is first served
 	status atomic.Pointer[Status]
+	advice atomic.Pointer[string] // see Advice
 	fatal  chan error
 	// forGood makes Close remove this member from the group, as it does without a data-dir.
 	forGood atomic.Bool
@@ -271,7 +272,7 @@ func (e *Engine) Health() error {
 	case st.Role == "learner" && st.Voters < group.MaxVoters:
 		return errors.New("waiting to become a voter")
 	case st.Leader == "":
-		return group.ErrNoQuorum
+		return e.withAdvice(group.ErrNoQuorum)
 	}
 	return e.replica.Queue().Stuck()
 }

@@ -140,7 +140,7 @@ func (e *Engine) config(complete bool) group.Config {
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
-		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always,
+		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, SavesCommit: e.cluster.IsMetadata(),
 		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: window, Shares: e.o.Shares,
 		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
@@ -282,6 +282,7 @@ func (e *Engine) join() {
 			_, _ = e.cluster.Ask(e.ctx, wire.CallJoin, e.joinRequest()) // retried by the loop
 			_ = e.do(e.ctx, e.resumeBootstrap)                          // an error stops the controller
 		}
+		e.updateAdvice()
 		select {
 		case <-time.After(joinEvery):
 		case <-e.ctx.Done():
@@ -339,5 +340,5 @@ func (e *Engine) admit(ctx context.Context, from uint64, body []byte) ([]byte, e
 	case leader != 0:
 		return e.cluster.Call(ctx, leader, wire.CallJoin, body) // the joining controller may not reach the leader
 	}
-	return nil, errors.New("not the leader")
+	return nil, e.withAdvice(errors.New("not the leader"))
 }

@@ -74,6 +74,9 @@ func (mgr adminAdapter) Unserved() error {
 		return errNoMap
 	}
 	_, err := mgr.unserved(shardMap)
+	if advice := mgr.advice(); err == nil && advice != "" {
+		return errors.New(advice)
+	}
 	return err
 }
 

@@ -83,6 +83,9 @@ func (mgr *Manager) unserved(shardMap *placement.Map) (bad int, err error) {
 	if bad == 0 {
 		return 0, nil
 	}
+	if advice := mgr.advice(); advice != "" {
+		why = errors.New(advice)
+	}
 	return bad, fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
 }
 

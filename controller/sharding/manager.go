@@ -155,6 +155,7 @@ func (mgr *Manager) goLive() {
 	mgr.env.MonitorFatal(mgr.meta.Fatal)
 	mgr.loops.Go(mgr.sweep)
 	mgr.loops.Go(mgr.confirm)
+	mgr.loops.Go(mgr.planner.heal)
 }
 
 // confirm periodically has a quorum confirm the map. It then passes the time of that check to the replicas that gossip:

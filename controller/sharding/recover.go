@@ -6,12 +6,14 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
@@ -53,8 +55,8 @@ func (pl *planner) recover(ctx context.Context) (string, error) {
 // survivorOf returns the id of the controller that has the most complete replica of a group, or 0 if no replica has the
 // data. replicas is by controller id. lost is false if the group may have a quorum.
 func survivorOf(replicas map[uint64]replicaReport) (id uint64, lost bool) {
-	for of, h := range replicas {
-		best := replicas[id]
+	for _, of := range slices.Sorted(maps.Keys(replicas)) { // all controllers must choose the same one
+		h, best := replicas[of], replicas[id]
 		switch {
 		case h.State == placement.Absent, h.State == placement.Lost:
 		case h.Leaderless < noQuorumAfter:
@@ -75,33 +77,48 @@ type renaming struct {
 // recoverMeta gives the metadata group a quorum, if it has none. The live controllers become a new cluster, because the
 // lost controllers would form a quorum of the old cluster if they returned.
 func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
-	members := peers.LiveMembers(pl.c)
+	members, survivor, err := pl.metaSurvivor(ctx)
+	if err != nil || survivor == 0 {
+		return nil, err
+	}
+	if err := pl.continueWith(ctx, members, survivor); err != nil {
+		return nil, err
+	}
+	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
+}
+
+// metaSurvivor returns the live members, and the one with the most complete metadata group. survivor is 0 if that
+// group may have a quorum.
+func (pl *planner) metaSurvivor(ctx context.Context) (members []cluster.Member, survivor uint64, err error) {
+	members = peers.LiveMembers(pl.c)
 	reports, err := peers.CallAll(ctx, pl.c, members, wire.CallReport, pl.ownReport, struct{}{})
 	if err != nil {
-		return nil, fmt.Errorf("not executed: a live controller does not respond: %w", err)
+		return nil, 0, fmt.Errorf("not executed: a live controller does not respond: %w", err)
 	}
 	replicas := make(map[uint64]replicaReport)
 	for id, r := range reports {
 		replicas[id] = r.Meta
 	}
 	survivor, lost := survivorOf(replicas)
-	if !lost {
-		return nil, nil
+	if lost && survivor == 0 {
+		return nil, 0, errors.New("no live controller has the map of shards: restart all without their data")
 	}
-	if survivor == 0 {
-		return nil, errors.New("no live controller has the map of shards: restart all without their data")
-	}
+	return members, survivor, nil
+}
+
+// continueWith makes members a new cluster, which has the metadata group of survivor.
+func (pl *planner) continueWith(ctx context.Context, members []cluster.Member, survivor uint64) error {
 	request := renaming{Survivor: survivor}
 	rand.Read(request.Cluster[:]) // it never fails
 	if _, err := peers.CallAll(ctx, pl.c, members, wire.CallRename, pl.serveRename, request); err != nil {
-		return nil, err
+		return err
 	}
 	for pl.meta.Sync(ctx) != nil || len(pl.reports(ctx, peers.LiveMembers(pl.c))) < len(members) {
 		if !env.Sleep(ctx, decideEvery) {
-			return nil, errors.New("the live controllers have not formed the new cluster yet: see attune show, and repeat this command")
+			return errors.New("the live controllers have not formed the new cluster yet: see attune show, and repeat this command")
 		}
 	}
-	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
+	return nil
 }
 
 // serveRename handles wire.CallRename.

@@ -22,6 +22,7 @@ type report struct {
 	Epoch     uint64                `json:"epoch"`              // the epoch of the map in use
 	Migration migrationReport       `json:"migration,omitzero"`
 	Limits    map[int]size          `json:"limits,omitempty"` // of the keyspaces without eviction, by their first shards
+	Advice    string                `json:"advice,omitempty"` // see Manager.advice
 
 	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // its release supports client-hashing
 	Listen             []string `json:"listen,omitempty"`               // host:port or path of each client address
@@ -88,6 +89,7 @@ func (mgr *Manager) report() report {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	r := report{Zone: mgr.env.Config.Zone, Durable: mgr.env.Config.StateDir() != "", Meta: describe(mgr.meta), Replicas: make(map[int]replicaReport)}
+	r.Advice = mgr.advice()
 	r.Stopping, r.Exiting = mgr.stopping.Load(), mgr.exiting.Load()
 	r.KnowsClientHashing, r.Listen = true, clientAddrs(mgr.env.Config.Listen, mgr.c.PeerAddr())
 	r.Commands, r.Forwarded = mgr.gate.Arrivals.Counts()

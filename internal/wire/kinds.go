@@ -24,6 +24,7 @@ const (
 	StreamData  byte = 34 // all values
 	StreamRelay byte = 35 // a StreamIndex or StreamData that is relayed from a third member
 	CallApplied byte = 36 // the position up to which a member has applied the log
+	CallLogEnd  byte = 37 // the term and the index of the newest entry of a member
 )
 
 // For read repair and backfill, at all levels. The number 48 is retired.

@@ -49,6 +49,8 @@ type Config struct {
 	// Rejoins means that the group also removes members that are merely absent. A removed member then requests
 	// admission again, instead of stopping.
 	Rejoins bool
+	// SavesCommit writes the commit index before entries are applied, so that a restart applies them without a quorum.
+	SavesCommit bool
 
 	Machine  *machine.Machine
 	Complete bool // the Machine has a state with all values: it was bootstrapped here, or read from disk
@@ -331,7 +333,7 @@ func (c *Core) advance() {
 		c.recordPositions(rd.Entries)
 		c.noteLogged()
 	}
-	if changesMembers {
+	if changesMembers || (c.cfg.SavesCommit && len(rd.CommittedEntries) > 0) {
 		c.writeLog(c.cfg.Store.SaveCommit)
 	}
 	for _, m := range rd.Messages {

@@ -59,11 +59,23 @@ func (st *Status) Add(o Status) {
 	st.Refused += o.Refused
 }
 
+// HasQuorumWithout reports whether the members other than lost can elect a leader.
+func (st *Status) HasQuorumWithout(lost []uint64) bool {
+	majorityOf := func(votes func(MemberStatus) bool) bool {
+		voters := slices.DeleteFunc(slices.Clone(st.Members), func(m MemberStatus) bool { return !votes(m) })
+		left := slices.DeleteFunc(voters, func(m MemberStatus) bool { return slices.Contains(lost, m.ID) })
+		return len(voters) == 0 || 2*len(left) > len(voters)
+	}
+	return majorityOf(func(m MemberStatus) bool { return m.Voter }) && majorityOf(func(m MemberStatus) bool { return m.WasVoter })
+}
+
 // MemberStatus describes a group member.
 type MemberStatus struct {
 	Name  string
 	ID    uint64
 	Voter bool
+	// WasVoter means that a joint change is in progress, and that the member was a voter before it.
+	WasVoter bool
 	// Known only on the leader.
 	Match  uint64
 	Active bool
@@ -96,7 +108,7 @@ func (c *Core) Status() *Status {
 	progress := make(map[uint64]tracker.Progress)
 	c.raft.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) { progress[id] = pr })
 	for id, name := range c.st.Members {
-		m := MemberStatus{Name: name, ID: id, Voter: c.conf.voter(id)}
+		m := MemberStatus{Name: name, ID: id, Voter: c.conf.voter(id), WasVoter: slices.Contains(c.conf.GetVotersOutgoing(), id)}
 		if pr, ok := progress[id]; ok {
 			m.Match, m.Active = pr.Match, c.active(id, pr)
 		}

@@ -1,0 +1,118 @@
+//go:build linux
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/tests/attunetest"
+)
+
+// fleetJourney is three machines with the first config.ini of from-memcached.md.
+type fleetJourney struct {
+	*stage
+	t       *testing.T
+	hashing *clienthash.Hashing
+	running [3]*exec.Cmd
+}
+
+func (f *fleetJourney) addr(machine, port int) string { return fmt.Sprint(f.net, machine+1, ":", port) }
+
+// serve starts a command of the page. As the machines are one, it adds what tells them apart.
+func (f *fleetJourney) serve(machine int, command string) {
+	cmd := exec.Command(attune, append(strings.Fields(command), "--name", fmt.Sprint("cache", machine+1),
+		"--listen", f.addr(machine, 11211), "--admin", f.addr(machine, 9090), "--peer", f.addr(machine, 7400), "--gossip", f.addr(machine, 7946),
+		"--op-timeout", opTimeout, "--replace-after", "5s")...) // the last one shortens the minute of step 2
+	cmd.Dir, cmd.Stderr = f.dir, f.t.Output()
+	if err := cmd.Start(); err != nil {
+		f.t.Fatal(err)
+	}
+	f.running[machine] = cmd
+	f.t.Cleanup(func() { f.end(machine, syscall.SIGKILL) })
+}
+
+func (f *fleetJourney) end(machine int, sig os.Signal) {
+	_ = f.running[machine].Process.Signal(sig) // it may have ended
+	_ = f.running[machine].Wait()
+}
+
+// eachKey waits until a machine is ready, and calls do with keys that clients send there.
+func (f *fleetJourney) eachKey(machine int, do func(c *memcache.Client, key string) error) {
+	f.t.Helper()
+	attunetest.Eventually(f.t, "the controller is ready", func() bool {
+		_, _, code := run(f.t, "", "ready", "--admin", f.addr(machine, 9090))
+		return code == 0
+	})
+	c := memcache.New(f.addr(machine, 11211))
+	c.Timeout = patience
+	defer c.Close()
+	for i := range 100 {
+		key := fmt.Sprint("k", i)
+		if f.hashing.Pick([]byte(key)) != machine {
+			continue
+		}
+		if err := do(c, key); err != nil {
+			f.t.Fatalf("%s on machine %d: %v", key, machine+1, err)
+		}
+	}
+}
+
+func TestFleetIsReplacedAndComesBack(t *testing.T) {
+	t.Parallel()
+	f := &fleetJourney{stage: newStage(t), t: t}
+	text, err := os.ReadFile("../../docs/from-memcached.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page := strings.ReplaceAll(string(text), "10.0.0.", f.net)
+	config := regexp.MustCompile("(?s)```ini\n(.*?)```").FindStringSubmatch(page)[1]
+	attunetest.WriteFile(t, filepath.Join(f.dir, "config.ini"), []byte(config))
+	f.hashing, err = clienthash.Parse(regexp.MustCompile(`memcached://\S+`).FindString(config))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, steps, _ := strings.Cut(page, "### One server at a time")
+	commands := regexp.MustCompile("`attune (.*?)`").FindAllStringSubmatch(steps, 3)
+	first, usual, show := commands[0][1], commands[1][1], commands[2][1]
+	isOK := func() bool {
+		out, _, _ := run(t, "", append(strings.Fields(show), "--json")...)
+		return regexp.MustCompile(`"status": ?"ok"`).MatchString(out)
+	}
+	set := func(c *memcache.Client, key string) error { return c.Set(&memcache.Item{Key: key, Value: []byte("v")}) }
+	get := func(c *memcache.Client, key string) error {
+		_, err := c.Get(key)
+		return err
+	}
+
+	for machine, command := range []string{first, usual, usual} {
+		f.serve(machine, command)
+		f.eachKey(machine, set)
+		f.eachKey(0, get)
+	}
+	attunetest.Eventually(t, "show says ok", isOK)
+	f.end(0, syscall.SIGTERM)
+	f.serve(0, usual)
+	for machine := range f.running {
+		f.eachKey(machine, get)
+	}
+	attunetest.Eventually(t, "show says ok after the restart", isOK)
+
+	f.end(1, syscall.SIGKILL)
+	f.end(2, syscall.SIGKILL)
+	f.serve(1, usual)
+	f.serve(2, usual)
+	f.eachKey(1, set)
+	f.eachKey(2, set)
+	f.eachKey(0, get)
+	attunetest.Eventually(t, "show says ok after the crashes", isOK)
+}

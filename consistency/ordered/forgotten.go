@@ -1,0 +1,103 @@
+package ordered
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// A group whose voters are down may regain its quorum. One whose voters run again without their data never does. This
+// file tells the two apart, and says what to do about the second.
+
+// Forgotten returns the names of the members that have restarted without their data, if the others are too few to
+// elect a leader. Otherwise it returns nil.
+func (e *Engine) Forgotten() (names []string) {
+	st := e.Status()
+	if st.Leaderless == 0 || !st.Formed {
+		return nil
+	}
+	var ids []uint64
+	controllers := e.cluster.Cluster().Members()
+	for _, was := range st.Members {
+		replaces := func(m cluster.Member) bool {
+			same := cluster.ReplicaID(m.ID, cluster.IncarnationOf(was.ID)) == was.ID
+			return m.Name == was.Name && m.Alive && !same
+		}
+		if slices.ContainsFunc(controllers, replaces) {
+			ids, names = append(ids, was.ID), append(names, was.Name)
+		}
+	}
+	if st.HasQuorumWithout(ids) {
+		return nil
+	}
+	return slices.Compact(names)
+}
+
+// updateAdvice sets e.advice. It may wait for peers.
+func (e *Engine) updateAdvice() {
+	names := e.Forgotten()
+	planned := e.o.Shard != nil && !e.cluster.IsMetadata() && e.Status().Paired // the map of shards lets it continue
+	if names == nil || planned {
+		e.advice.Store(nil)
+		return
+	}
+	advice := fmt.Sprintf("too many controllers have restarted without their data (%s): run attune recover --force-new-cluster on %s, which gives up the writes that only they had",
+		strings.Join(names, ", "), e.recoverer())
+	if e.cluster.IsMetadata() {
+		advice += "; if all keyspaces are causal or eventual, it suffices that all controllers run"
+	}
+	e.advice.Store(&advice)
+}
+
+// Advice returns what an operator must do if restarts have cost the quorum, or else "".
+func (e *Engine) Advice() string {
+	if advice := e.advice.Load(); advice != nil {
+		return *advice
+	}
+	return ""
+}
+
+// withAdvice adds the advice to err, if there is any.
+func (e *Engine) withAdvice(err error) error {
+	if advice := e.Advice(); advice != "" {
+		return fmt.Errorf("%w; %s", err, advice)
+	}
+	return err
+}
+
+// recoverer returns the name of the controller that should execute attune recover. Without shards, that is the one with
+// the longest log. With shards, the command finds that one itself.
+func (e *Engine) recoverer() string {
+	if e.o.Shard != nil || e.cluster.IsMetadata() {
+		return e.o.Name
+	}
+	name, longest := e.o.Name, string(e.logEnd())
+	for _, m := range e.peers() {
+		ctx, cancel := context.WithTimeout(e.ctx, time.Second)
+		end, err := e.cluster.Call(ctx, m.ID, wire.CallLogEnd, nil)
+		cancel()
+		switch {
+		case err != nil:
+			return `the controller with the longest log (see "Quorum lost" in docs/failures.md)`
+		case string(end) > longest, string(end) == longest && m.Name < name:
+			name, longest = m.Name, string(end)
+		}
+	}
+	return name
+}
+
+// logEnd returns the term and the index of the newest entry, encoded so that longer logs sort later. It is empty if
+// this replica is incomplete.
+func (e *Engine) logEnd() []byte {
+	st := e.Status()
+	if !st.Serving {
+		return nil
+	}
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, st.LastTerm), st.Last)
+}
