@@ -88,9 +88,16 @@ func (s *segment) memory() int64 {
 
 // find returns the hash's entry and position, or nil.
 func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
-	for i := range s.candidates(h[1]) {
+	for i := range s.table.candidates(h[1]) { // unlike s.candidates, this is inlined
 		if e := s.at(i); e.hash == h {
 			return e, i
+		}
+	}
+	if s.rehashing != nil {
+		for i := range s.candidates(h[1]) {
+			if e := s.at(i); e.hash == h {
+				return e, i
+			}
 		}
 	}
 	return nil, 0

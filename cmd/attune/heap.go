@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
+	"time"
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/limits"
@@ -27,6 +28,7 @@ var heap struct {
 	mu           sync.Mutex
 	wanted, most int64        // the limit that the settings ask for, and the highest that the container allows
 	clients      func() int64 // returns the number of client connections; nil until the controller is open
+	nextStep     *time.Timer  // continues to lower the limit; may be nil
 }
 
 // clientMemory is the memory that the sizing formula allows for each client connection, in bytes.
@@ -71,7 +73,15 @@ func adjustHeapLimit() {
 	if heap.clients != nil {
 		use.clients = heap.clients()
 	}
-	debug.SetMemoryLimit(use.limit(heap.wanted, heap.most))
+	target := use.limit(heap.wanted, heap.most)
+	next := use.towards(target, min(debug.SetMemoryLimit(-1), heap.most))
+	debug.SetMemoryLimit(next)
+	if heap.nextStep != nil {
+		heap.nextStep.Stop()
+	}
+	if next > target {
+		heap.nextStep = time.AfterFunc(releaseEvery, adjustHeapLimit)
+	}
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(use.growthPercent())
 	}
@@ -82,6 +92,7 @@ type heapUse struct {
 	live     int64
 	scanned  int64 // scannable bytes of live objects, stacks and variables: the work of a collection
 	overhead int64 // memory that counts against the limit, other than objects and free memory
+	resident int64 // all memory that counts against the limit, at present
 	clients  int64 // the number of client connections
 }
 
@@ -92,7 +103,8 @@ func readHeapUse() heapUse {
 	}
 	metrics.Read(samples)
 	bytes := func(i int) int64 { return int64(min(samples[i].Value.Uint64(), math.MaxInt64)) }
-	return heapUse{live: bytes(0), scanned: bytes(1), overhead: bytes(2) - bytes(3) - bytes(4) - bytes(5)}
+	resident := bytes(2) - bytes(5)
+	return heapUse{live: bytes(0), scanned: bytes(1), overhead: resident - bytes(3) - bytes(4), resident: resident}
 }
 
 // limit returns the memory limit to set. That is wanted and the allowance of the clients, or more if that leaves too
@@ -103,6 +115,18 @@ func (u heapUse) limit(wanted, most int64) int64 {
 	garbage := u.live/32 + u.scanned/4 + 7<<20
 	allowed := wanted + min(u.clients*clientMemory, most-wanted) // wanted may be the largest int64
 	return min(max(allowed, u.live+u.overhead+garbage), most)
+}
+
+// The next allocation returns all free memory above the limit to the system, and may stop the process meanwhile. So the
+// limit falls by at most releaseStep bytes below the resident memory, every releaseEvery.
+const (
+	releaseStep  = 4 << 20
+	releaseEvery = 50 * time.Millisecond
+)
+
+// towards returns the next memory limit on the way from current to target.
+func (u heapUse) towards(target, current int64) int64 {
+	return max(target, min(current, u.resident-releaseStep))
 }
 
 // growthPercent returns by how much the heap may grow until the next collection, as GOGC does.

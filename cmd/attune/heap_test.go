@@ -51,3 +51,17 @@ func TestGarbageFollowsTheCostOfACollection(t *testing.T) {
 		}
 	}
 }
+
+func TestHeapLimitFallsInSteps(t *testing.T) {
+	const gib = 1 << 30
+	for _, c := range []struct{ resident, target, current, want int64 }{
+		{4 * gib, 3 * gib, 5 * gib, 4*gib - releaseStep},
+		{2 * gib, 3 * gib, 5 * gib, 3 * gib},
+		{4 * gib, 6 * gib, 5 * gib, 6 * gib},
+		{4 * gib, 3 * gib, 3 * gib, 3 * gib},
+	} {
+		if got := (heapUse{resident: c.resident}).towards(c.target, c.current); got != c.want {
+			t.Errorf("%+v: a limit of %d", c, got)
+		}
+	}
+}
