@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -21,12 +22,11 @@ var largeValue = incompressible(200_000)
 
 // More is written than the size.
 func TestBulkPebbleWithASizeEvicts(t *testing.T) {
-	t.Parallel()
 	for name, c := range map[string]struct {
 		level  consistency.Level
 		shards int
 	}{"one shard": {consistency.Linearizable, 1}, "shards": {consistency.Eventual, 2}} {
-		t.Run(name, func(t *testing.T) {
+		simnet.Run(t, name, func(t *testing.T) {
 			var dirs [3]string
 			nodes := startThree(t, c.level, func(i int, cfg *Config) {
 				dirs[i] = t.TempDir()

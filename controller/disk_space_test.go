@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // filesSize is the bytes of all files under a directory.
@@ -48,7 +49,6 @@ func storeOnDisk(t *testing.T, cfg Config, value []byte) {
 }
 
 func TestPebbleReturnsSpaceWithoutWrites(t *testing.T) {
-	t.Parallel()
 	const items = 16
 	value := incompressible(500_000)
 	for name, remove := range map[string]func(c *client){
@@ -65,8 +65,7 @@ func TestPebbleReturnsSpaceWithoutWrites(t *testing.T) {
 		},
 	} {
 		for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
-			t.Run(name+"/"+level.String(), func(t *testing.T) {
-				t.Parallel()
+			simnet.Run(t, name+"/"+level.String(), func(t *testing.T) {
 				cfg, dir := clusterConfig(t, level), t.TempDir()
 				cfg.Backend = "pebble://" + dir
 				storeOnDisk(t, cfg, value)
@@ -79,11 +78,9 @@ func TestPebbleReturnsSpaceWithoutWrites(t *testing.T) {
 
 // The log repeats more values than the queue of the backend holds, some of them deleted since.
 func TestStartOnAFullDisk(t *testing.T) {
-	t.Parallel()
 	value := incompressible(500_000)
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			cfg, dir := clusterConfig(t, level), t.TempDir()
 			cfg.Backend = "pebble://" + dir
 			n := start(t, cfg)
@@ -94,6 +91,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 			for i := 70; i < 110; i++ {
 				c.ask(fmt.Sprintf("delete k%d\r\n", i), "DELETED\r\n")
 			}
+			c.Close()
 			if err := n.Abandon(); err != nil {
 				t.Fatal(err)
 			}

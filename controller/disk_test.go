@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // full is the backend of a controller whose disk has no room, whatever it has.
@@ -17,10 +18,8 @@ func full(dir string) string { return "pebble://" + dir + "?reserve=1PiB" }
 // With a full disk a controller rejects writes, stays ready for reads, and shows that in every
 // status. The free space that the backend reserves counts, too.
 func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			cfg, dir := clusterConfig(t, level), t.TempDir()
 			cfg.Backend, cfg.Admin = full(dir), "127.0.0.1:0"
 			n := start(t, cfg)
@@ -51,12 +50,10 @@ func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
 // TestAFollowerThatCannotFollowIsNotReady: its store takes nothing, and no more can be
 // kept on the way there. The others go on.
 func TestAFollowerThatCannotFollowIsNotReady(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Sequential} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(i int, cfg *Config) {
-				cfg.Admin = attunetest.FreeAddr(t)
+				cfg.Admin = simnet.FreeAddr(t)
 				if i == 2 {
 					cfg.Backend = full(t.TempDir())
 				} else if long {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -17,11 +18,9 @@ import (
 // the damaged files, from which later writes can be saved. Of a damaged state it serves the intact
 // parts.
 func TestAControllerAloneKeepsUndamagedItems(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		for _, backend := range []string{"embedded", "pebble"} {
-			t.Run(fmt.Sprint(level, " ", backend), func(t *testing.T) {
-				t.Parallel()
+			simnet.Run(t, fmt.Sprint(level, " ", backend), func(t *testing.T) {
 				cfg := clusterConfig(t, level)
 				cfg.DataDir = filepath.Join(t.TempDir(), "state")
 				if backend == "pebble" {

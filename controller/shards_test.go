@@ -275,10 +275,8 @@ func TestShardsOverMemcached(t *testing.T) {
 
 // A replica without its files does not vote under its old id, and is copied anew.
 func TestReplicaLosesItsFiles(t *testing.T) {
-	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
-		t.Run(level.String(), func(t *testing.T) {
-			t.Parallel()
+		simnet.Run(t, level.String(), func(t *testing.T) {
 			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Shards, cfg.Backend = 2, "pebble://"+t.TempDir() })
 			dial(t, nodes[0]).fillKeys(40)
 			files := filepath.Join(nodes[2].env.Config.StateDir(), kvadapter.ShardDir(1))

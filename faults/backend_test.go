@@ -69,7 +69,7 @@ func allBackends(t *testing.T, lose func(m *attunetest.Memcached)) {
 				for key, value := range values {
 					var first history.Outcome
 					for i, n := range s.Nodes {
-						out := s.do(n, get(key))
+						out := s.recovered(n, get(key))
 						if i == 0 {
 							first = out
 						}

@@ -122,7 +122,7 @@ func TestBulkPebbleHasWhatTheLogForgot(t *testing.T) {
 			s := start(t, attunetest.ClusterOptions{Level: level, Nodes: 1, Pebble: true})
 			n := s.Nodes[0]
 			values := s.fill(n, "old", 300)
-			if out := s.do(n, history.Op{Kind: history.Delete, Key: "old-7"}); out.Status != history.Deleted {
+			if out := ask(n, history.Op{Kind: history.Delete, Key: "old-7"}); out.Status != history.Deleted {
 				t.Fatal(out)
 			}
 			delete(values, "old-7")
@@ -171,7 +171,7 @@ func TestDiskWithoutSpace(t *testing.T) {
 				return strings.HasPrefix(answer, "SERVER_ERROR") && strings.Contains(answer, "disk is full")
 			})
 			s.reads(n, values)
-			if out := s.do(n, history.Op{Kind: history.Delete, Key: "kept-3"}); out.Status != history.Deleted {
+			if out := ask(n, history.Op{Kind: history.Delete, Key: "kept-3"}); out.Status != history.Deleted {
 				t.Errorf("delete, which makes room: %v", out)
 			}
 			delete(values, "kept-3")
@@ -238,7 +238,7 @@ func TestBulkDamagedFiles(t *testing.T) {
 			}
 			missing := 0
 			for key, value := range values {
-				switch out := s.do(n, get(key)); {
+				switch out := s.recovered(n, get(key)); {
 				case out.Status == history.Miss:
 					missing++
 				case out.Value != value:

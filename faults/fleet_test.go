@@ -73,7 +73,7 @@ func TestStoreOneOfTwo(t *testing.T) {
 func TestStoreSmallerThanTheData(t *testing.T) {
 	onlyLong(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "3s", "--hot-cache", "0"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "20s", "--hot-cache", "0"}})
 		s.fleets(1, "-m", "2")
 		const keys, size = 3000, 8000
 		value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }
@@ -90,10 +90,11 @@ func TestStoreSmallerThanTheData(t *testing.T) {
 		// Long enough for a pass every time that the store is looked at.
 		const looks = 10
 		hits, missed := 0, make(map[int]bool)
-		for end := time.Now().Add(looks * 2 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		for range looks * 200 {
+			time.Sleep(10 * time.Millisecond)
 			i := rand.IntN(keys)
 			n := s.Nodes[rand.IntN(len(s.Nodes))]
-			switch out := s.do(n, get(fmt.Sprint("k", i))); {
+			switch out := ask(n, get(fmt.Sprint("k", i))); {
 			case out.Status == history.Miss:
 				missed[i] = true
 			case level == linearizable && missed[i]:

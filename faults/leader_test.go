@@ -70,7 +70,7 @@ func counting(t *testing.T, sc scenario, key string) *stage {
 	t.Helper()
 	sc.sums = true
 	sc.prepare = func(s *stage) {
-		s.do(s.Nodes[0], set(key, fmt.Sprint(counterBegin)))
+		s.recovered(s.Nodes[0], set(key, fmt.Sprint(counterBegin)))
 		for _, n := range s.Nodes {
 			attunetest.Eventually(t, n.Name+" has the counter", func() bool { return ask(n, get(key)).Status == history.Hit })
 		}

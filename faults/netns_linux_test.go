@@ -204,7 +204,7 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 				return
 			}
 			for _, n := range minority {
-				if out := s.do(n, get("parted")); out.Value != "parted.1;" {
+				if out := s.recovered(n, get("parted")); out.Value != "parted.1;" {
 					s.t.Errorf("%s is back, and has %v", n.Name, out)
 				}
 			}
@@ -253,7 +253,7 @@ func TestApartLongerThanGossipRemembers(t *testing.T) {
 			}
 			for _, n := range s.Nodes {
 				op := history.Op{Kind: history.Add, Key: "apart-" + n.Name, Value: n.Name + ".1;"}
-				if out := s.do(n, op); out.Status != history.Stored {
+				if out := ask(n, op); out.Status != history.Stored {
 					s.t.Errorf("%s decides alone: %v", n.Name, out)
 				}
 			}

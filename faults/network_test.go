@@ -15,7 +15,7 @@ func parted(s *stage, minority, majority []*attunetest.Controller) {
 	if s.WaitLeader(majority...) == nil {
 		return
 	}
-	out := s.do(majority[0], set("parted", "parted.1;"))
+	out := s.recovered(majority[0], set("parted", "parted.1;"))
 	if out.Status != history.Stored {
 		s.t.Errorf("the majority does not write: %v", out)
 	}

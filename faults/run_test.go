@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -280,19 +281,19 @@ func (s *stage) term(n *attunetest.Controller) uint64 {
 	return term
 }
 
-// do waits until a controller executes a command, as it may be recovering from a fault.
-func (s *stage) do(n *attunetest.Controller, op history.Op) (out history.Outcome) {
+// recovered waits until a controller has recovered from a fault, and returns its first result for op, a get or a set.
+// Until then it may only respond with SERVER_ERROR. The simulation asserts how long that takes.
+func (s *stage) recovered(n *attunetest.Controller, op history.Op) (out history.Outcome) {
 	s.t.Helper()
-	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+	attunetest.Eventually(s.t, n.Name+" has recovered", func() bool {
 		out = ask(n, op)
-		if out.Status != history.Unknown {
-			return out
-		}
-		if time.Since(began) > attunetest.Patience || s.t.Failed() {
-			s.t.Errorf("%s does not answer: %v: %v", n.Name, op, out)
-			return out
-		}
-	}
+		return !serverError(out) || s.t.Failed()
+	})
+	return out
+}
+
+func serverError(out history.Outcome) bool {
+	return out.Status == history.Unknown && strings.HasPrefix(out.Value, "SERVER_ERROR")
 }
 
 // ask executes one command, once.
@@ -323,8 +324,8 @@ func (s *stage) fill(n *attunetest.Controller, prefix string, count int) map[str
 	for i := range count {
 		key, value := fmt.Sprintf("%s-%d", prefix, i), fmt.Sprintf("%s.%d;", prefix, i)
 		out := c.Do(set(key, value), 0)
-		if out.Status == history.Unknown {
-			out = s.do(n, set(key, value))
+		if serverError(out) {
+			out = s.recovered(n, set(key, value))
 		}
 		if out.Status != history.Stored {
 			s.t.Fatalf("set %s: %v", key, out)
@@ -342,7 +343,7 @@ func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	for key, value := range values {
 		out := read[key]
 		if err != nil { // one failure spoils the pipeline
-			out = s.do(n, get(key))
+			out = s.recovered(n, get(key))
 		}
 		mayMiss := s.hasty && time.Since(began) >= repairTimeout
 		if mayMiss && value != "" && out.Status == history.Miss {

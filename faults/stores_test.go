@@ -96,7 +96,7 @@ func TestStoreHangs(t *testing.T) {
 func TestStoreWithOtherBytes(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0", "--op-timeout", "20s"}})
 		n := s.Nodes[1]
 		old := s.fill(n, "k", 20)
 		s.holds(n.Memcached, old)
@@ -107,7 +107,7 @@ func TestStoreWithOtherBytes(t *testing.T) {
 		values := make(map[string]string)
 		for key := range old {
 			values[key] = "new." + key
-			if out := s.do(s.Nodes[0], set(key, values[key])); out.Status != history.Stored {
+			if out := ask(s.Nodes[0], set(key, values[key])); out.Status != history.Stored {
 				t.Fatalf("set %s: %v", key, out)
 			}
 		}

@@ -22,7 +22,7 @@ func TestUpgradeOverFullServers(t *testing.T) {
 			const keys, size = 500, 64_000
 			value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }
 			for i := range keys {
-				if out := s.do(s.Nodes[0], set(fmt.Sprint("k", i), value(i))); out.Status != history.Stored {
+				if out := ask(s.Nodes[0], set(fmt.Sprint("k", i), value(i))); out.Status != history.Stored {
 					t.Fatalf("set k%d: %.100v", i, out)
 				}
 			}
@@ -42,7 +42,7 @@ func TestUpgradeOverFullServers(t *testing.T) {
 			}
 			hits := 0
 			for i := range keys {
-				switch out := s.do(s.Nodes[1], get(fmt.Sprint("k", i))); {
+				switch out := ask(s.Nodes[1], get(fmt.Sprint("k", i))); {
 				case out.Status == history.Hit && out.Value == value(i):
 					hits++
 				case out.Status != history.Miss:

@@ -23,7 +23,7 @@ func TestUpgrade(t *testing.T) {
 				for range 5 {
 					for _, n := range s.Nodes {
 						total++
-						out := s.do(n, history.Op{Kind: history.Incr, Key: "count", Delta: 1})
+						out := ask(n, history.Op{Kind: history.Incr, Key: "count", Delta: 1})
 						if out.Status != history.Counted || out.Number != total {
 							t.Fatalf("incr at %s: %v; want %d", n.Name, out, total)
 						}
@@ -36,7 +36,7 @@ func TestUpgrade(t *testing.T) {
 				keeps:          50,
 				prepare: func(s *stage) {
 					value := map[string]string{"count": fmt.Sprint(counterBegin)}
-					s.do(s.Nodes[0], set("count", value["count"]))
+					ask(s.Nodes[0], set("count", value["count"]))
 					for _, n := range s.Nodes {
 						s.spread(n, value)
 					}

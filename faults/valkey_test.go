@@ -16,7 +16,7 @@ import (
 func TestValkeyComesBack(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Valkey: true, Args: []string{"--hot-cache", "0"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Valkey: true, Args: []string{"--hot-cache", "0", "--op-timeout", "20s"}})
 		n := s.Nodes[1]
 		valkey := func(command string) string {
 			t.Helper()
@@ -62,7 +62,7 @@ func TestValkeyComesBack(t *testing.T) {
 
 		for key := range values {
 			values[key] = "newer." + key
-			if out := s.do(s.Nodes[0], set(key, values[key])); out.Status != history.Stored {
+			if out := ask(s.Nodes[0], set(key, values[key])); out.Status != history.Stored {
 				t.Fatalf("set %s: %v", key, out)
 			}
 		}

@@ -1,7 +1,6 @@
 package kvadapter_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -14,7 +13,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 func TestMain(m *testing.M) {
@@ -48,29 +46,4 @@ func leaks() (err error) {
 		}
 	}
 	return err
-}
-
-// eventuallyPut and eventuallyGet are for a backend whose timeout a busy machine may exceed.
-func eventuallyPut(t *testing.T, b kvadapter.Backend, key string, rec kvadapter.Record) {
-	t.Helper()
-	attunetest.Eventually(t, "the put succeeds", func() bool {
-		err := b.Put(t.Context(), mkey(key), rec)
-		if err != nil && !errors.Is(err, kvadapter.ErrUnavailable) {
-			t.Fatal(err)
-		}
-		return err == nil
-	})
-}
-
-func eventuallyGet(t *testing.T, b kvadapter.Backend, key string, want kvadapter.Record) {
-	t.Helper()
-	var got kvadapter.Record
-	var err error
-	attunetest.Eventually(t, "the server responds", func() bool {
-		got, err = b.Get(t.Context(), mkey(key), nil)
-		return !errors.Is(err, kvadapter.ErrUnavailable)
-	})
-	if err != nil || got.Stamp != want.Stamp || !bytes.Equal(got.Value, want.Value) {
-		t.Fatalf("get %q: got %v %.40q, %v; want %v %.40q", key, got.Stamp, got.Value, err, want.Stamp, want.Value)
-	}
 }

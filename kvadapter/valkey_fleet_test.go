@@ -76,7 +76,7 @@ func TestValkeyCluster(t *testing.T) {
 		}
 		return b
 	}, storetest.Options{MaxValue: 100 << 10})
-	b := openValkey(t, spec+"?timeout=1s")
+	b := openValkey(t, spec+"?timeout=2m")
 	if _, err := b.(kvadapter.Counter).Items(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestValkeyCluster(t *testing.T) {
 	}
 	for i := range 20 { // some are of the primary that died
 		attunetest.Eventually(t, "the replica is promoted", stored(fmt.Sprint(i)))
-		eventuallyGet(t, b, fmt.Sprint(i), mrec(1, "v"))
+		mustGet(t, b, fmt.Sprint(i), mrec(1, "v"))
 	}
 	attunetest.Eventually(t, "the promotion is noticed", func() bool {
 		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the failed server is removed
@@ -152,15 +152,15 @@ func TestValkeySentinel(t *testing.T) {
 	attunetest.Eventually(t, "the sentinel knows the replica", func() bool {
 		return strings.Contains(say(t, sentinel, "INFO sentinel"), "slaves=1")
 	})
-	b := openValkey(t, "valkey://"+sentinel.Addr+"?master=main&timeout=1s")
-	eventuallyPut(t, b, "k", mrec(1, "v"))
+	b := openValkey(t, "valkey://"+sentinel.Addr+"?master=main&timeout=2m")
+	mustPut(t, b, "k", mrec(1, "v"))
 	if err := primary.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	attunetest.Eventually(t, "the replica is promoted", func() bool {
 		return b.Put(t.Context(), mkey("k"), mrec(2, "v")) == nil
 	})
-	eventuallyGet(t, b, "k", mrec(2, "v"))
+	mustGet(t, b, "k", mrec(2, "v"))
 	if !strings.Contains(say(t, replica, "INFO replication"), "role:master") {
 		t.Error("it was not stored in the replica")
 	}

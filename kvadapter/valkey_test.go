@@ -131,10 +131,19 @@ func TestValkeyWithoutSpace(t *testing.T) {
 func TestValkeyComesBack(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t)
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=200ms")
+	// Only timeouts find a server that is down. So a backend with a short one watches, and a patient one checks the records.
+	b, quick := openValkey(t, "valkey://"+server.Addr+"?timeout=2m"), openValkey(t, "valkey://"+server.Addr+"?timeout=200ms")
+	used := func() bool {
+		err := quick.Put(t.Context(), mkey("other"), mrec(1, "v"))
+		if err != nil {
+			mustFail(t, err, kvadapter.ErrUnavailable)
+		}
+		return err == nil
+	}
+	attunetest.Eventually(t, "the backend is connected", used)
 	changes := make(chan error, 100)
-	b.(kvadapter.Fleet).Watch(func(_ string, why error) { changes <- why })
-	eventuallyPut(t, b, "k", mrec(1, "old"))
+	quick.(kvadapter.Fleet).Watch(func(_ string, why error) { changes <- why })
+	mustPut(t, b, "k", mrec(1, "old"))
 	items := func() int64 {
 		n, err := b.(kvadapter.Counter).Items(t.Context())
 		if err != nil {
@@ -146,11 +155,11 @@ func TestValkeyComesBack(t *testing.T) {
 	if reply, err := server.Do("SAVE"); err != nil || reply != "+OK" {
 		t.Fatal(reply, err)
 	}
-	eventuallyPut(t, b, "k", mrec(2, "new"))
+	mustPut(t, b, "k", mrec(2, "new"))
 	down := func() {
 		t.Helper()
 		for {
-			_, err := b.Get(t.Context(), mkey("k"), nil)
+			_, err := quick.Get(t.Context(), mkey("k"), nil)
 			select {
 			case why := <-changes:
 				if !errors.Is(why, kvadapter.ErrUnavailable) {
@@ -169,6 +178,7 @@ func TestValkeyComesBack(t *testing.T) {
 		if why := <-changes; why != nil {
 			t.Fatalf("up: %v", why)
 		}
+		attunetest.Eventually(t, "the server is used again", used)
 	}
 	if err := server.Kill(); err != nil {
 		t.Fatal(err)
@@ -178,7 +188,7 @@ func TestValkeyComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	up()
-	eventuallyGet(t, b, "k", mrec(1, "old")) // its stamp shows that it is stale
+	mustGet(t, b, "k", mrec(1, "old")) // its stamp shows that it is stale
 	items()
 	if b.(kvadapter.Expirer).Restarts() != 1 {
 		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Expirer).Restarts())
@@ -191,7 +201,7 @@ func TestValkeyComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	up()
-	eventuallyPut(t, b, "k", mrec(3, "newest"))
+	mustPut(t, b, "k", mrec(3, "newest"))
 }
 
 // A server that takes its time is used as it is: no call fails, and it does not count as down.

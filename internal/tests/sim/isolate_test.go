@@ -2,14 +2,18 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"regexp"
 	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
@@ -29,11 +33,11 @@ var (
 // still while a goroutine waits for a mutex, so a run hangs if another one sleeps with that mutex held.
 const hangsAfter = 5 * time.Minute
 
-// isolate runs the test t in a new process, takes over its result, and returns its output.
-func isolate(t *testing.T, environ ...string) string {
+var errHung = fmt.Errorf("the run has not ended within %v; look for sync.Mutex.Lock in the stacks", hangsAfter)
+
+// processOf returns the process that runs the test t by itself. When ctx ends, it prints all stacks and exits.
+func processOf(ctx context.Context, t *testing.T, environ ...string) *exec.Cmd {
 	pattern := "^" + strings.ReplaceAll(regexp.QuoteMeta(t.Name()), "/", "$/^") + "$"
-	ctx, cancel := context.WithTimeout(t.Context(), hangsAfter)
-	defer cancel()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -45,16 +49,35 @@ func isolate(t *testing.T, environ ...string) string {
 	}
 	cmd.Env = append(os.Environ(), "GODEBUG=replay=1", "GOTRACEBACK=all", "ATTUNE_SIM_DIR="+dir)
 	cmd.Env = append(cmd.Env, environ...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) } // which prints all stacks
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 	cmd.WaitDelay = time.Minute
-	raw, err := cmd.CombinedOutput()
-	output := string(raw)
+	return cmd
+}
+
+// runAlone runs processOf with its output in out. An error has the command that repeats the run.
+func runAlone(ctx context.Context, t *testing.T, out io.Writer, environ ...string) error {
+	cmd := processOf(ctx, t, environ...)
+	cmd.Stdout, cmd.Stderr = out, out
+	err := cmd.Run()
 	if ctx.Err() != nil {
-		err = fmt.Errorf("the run has not ended within %v; look for sync.Mutex.Lock in the stacks", hangsAfter)
+		err = errHung
 	}
+	if err != nil {
+		return fmt.Errorf("%w\nto repeat it: %s", err, replayCommand(t))
+	}
+	return nil
+}
+
+// isolate runs the test t in a new process, takes over its result, and returns its output.
+func isolate(t *testing.T, environ ...string) string {
+	ctx, cancel := context.WithTimeout(t.Context(), hangsAfter)
+	defer cancel()
+	var out strings.Builder
+	err := runAlone(ctx, t, &out, environ...)
+	output := out.String()
 	switch {
 	case err != nil:
-		t.Errorf("%v\n%s\nto repeat it: %s", err, output, replayCommand(t))
+		t.Errorf("%s\n%v", output, err)
 	case strings.Contains(output, "--- SKIP: "+t.Name()+" "):
 		t.Skip(output)
 	case !strings.Contains(output, "--- PASS: "+t.Name()+" "):
@@ -91,10 +114,63 @@ func requireRepeats(t *testing.T, test func(*testing.T)) {
 	}
 	t.Parallel()
 	first := digestLine.FindString(isolate(t))
+	if first == "" && strings.Contains(os.Getenv("GOFLAGS"), "-overlay=") {
+		t.Fatal("the run has no digest, although the tests have an overlay; make overlay says if it does not apply to this Go")
+	}
 	if first == "" {
 		t.Skip("runs repeat only on the runtime of make test")
 	}
 	if again := digestLine.FindString(isolate(t, "ATTUNE_SIM_LOG=1")); again != first {
 		t.Errorf("one run has the %s, and the next the %s", first, again)
+	}
+}
+
+// trigger is an output that calls fire once it has a word.
+type trigger struct {
+	word string
+	fire func()
+	text string
+}
+
+func (w *trigger) Write(p []byte) (int, error) {
+	w.text += string(p)
+	if strings.Contains(w.text, w.word) {
+		w.fire()
+	}
+	return len(p), nil
+}
+
+// The time of the run is over as soon as it hangs.
+func TestSimHungRunEndsWithItsStacks(t *testing.T) {
+	const word = "the clock stands still"
+	hangs := func(stacks string) bool {
+		return strings.Contains(stacks, "[sync.Mutex.Lock") && strings.Contains(stacks, "[sleep")
+	}
+	if isolated {
+		defer time.AfterFunc(time.Hour, func() {}).Stop() // or the runtime would report the deadlock itself
+		go func() {
+			for stacks := make([]byte, 1<<20); !hangs(string(stacks[:runtime.Stack(stacks, true)])); {
+				time.Sleep(time.Millisecond)
+			}
+			fmt.Println(word)
+		}()
+		synctest.Test(t, func(*testing.T) {
+			var mu sync.Mutex
+			mu.Lock()
+			go mu.Lock()
+			time.Sleep(time.Second)
+			mu.Unlock()
+		})
+		return
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), hangsAfter)
+	defer cancel()
+	out := &trigger{word: word, fire: cancel}
+	err := runAlone(ctx, t, out)
+	if !errors.Is(err, errHung) || !strings.Contains(err.Error(), `make replay RUN="`+t.Name()) {
+		t.Errorf("the run has ended with %v", err)
+	}
+	if !hangs(out.text) {
+		t.Errorf("the stacks of the waiter and the holder are missing:\n%s", out.text)
 	}
 }
