@@ -21,7 +21,7 @@ func hashingFleet(t *testing.T, controllers, zones, shards int) (*fleet, keyspac
 		servers = append(servers, clienthash.Server{Addr: fmt.Sprint("n", i, ":11211"), Weight: 1})
 		f.cs[i].Servers = servers[i:]
 	}
-	h, err := clienthash.New(servers, "ketama", "")
+	h, err := clienthash.New(servers, "ketama", "", "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -126,12 +126,13 @@ func (f *fitting) reorder(h *clienthash.Hashing, l serverList) (ordered serverLi
 
 // best returns the hashing with the most hits, and the number of its hits. In a tie, the hashing in use wins.
 func (f *fitting) best() (best *clienthash.Hashing, most int) {
-	prefix := ""
+	var prefix, tag string
 	if f.used != nil {
-		best, most, prefix = f.used, f.hits(f.used, f.lists[0].controllers), f.used.Prefix
+		best, most = f.used, f.hits(f.used, f.lists[0].controllers)
+		prefix, tag = f.used.Prefix, f.used.Tag
 	}
 	try := func(l serverList, hash string) *clienthash.Hashing {
-		h, err := clienthash.New(l.servers, hash, prefix)
+		h, err := clienthash.New(l.servers, hash, prefix, tag)
 		if err != nil || len(l.servers) == 0 {
 			return nil // clients with this hash function cannot use this list
 		}
@@ -172,7 +173,7 @@ func (f *fitting) result(hasTag func(key []byte) bool) *admin.Fit {
 		fit.Summary = fmt.Sprintf("The clients hash in a way that the cluster does not follow, which explains %s. To follow it: attune shards --client-hashing '%s'", evidence, best)
 	}
 	fit.Hashing = best.String()
-	if tagged := len(slices.DeleteFunc(keys, func(key []byte) bool { return !hasTag(key) })); tagged > 0 {
+	if tagged := len(slices.DeleteFunc(keys, func(key []byte) bool { return !hasTag(key) })); tagged > 0 && best.Tag != "{}" {
 		fit.Summary = fmt.Sprintf("%d keys of the sample are placed by their text in braces, and so may take a hop: see hash-tags. %s", tagged, fit.Summary)
 	}
 	return fit

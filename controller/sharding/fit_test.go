@@ -20,7 +20,7 @@ func TestFit(t *testing.T) {
 		return result.Hashing, result.Summary
 	}
 	for _, hash := range []string{"modula", "ketama", "ketama_weighted", "gomemcache", "dalli", "pymemcache", "spymemcached", "twemproxy", "jump"} {
-		h, _ := clienthash.New(list.servers, hash, "")
+		h, _ := clienthash.New(list.servers, hash, "", "")
 		if got, summary := fit(200, func(key []byte) string { return list.controllers[h.Pick(key)] }); got != h.String() {
 			t.Errorf("clients have %v: %s", h, summary)
 		}

@@ -54,9 +54,7 @@ func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keysp
 		}
 		reports := pl.reports(ctx, peers.LiveMembers(pl.c))
 		cs, unfit := pl.participants(m, reports)
-		if t.HasClientHashing() {
-			unfit = cmp.Or(lacksClientHashing(cs, reports), unfit)
-		}
+		unfit = cmp.Or(lacksClientHashing(t, cs, reports), unfit)
 		pl.matcher.setServers(ctx, slices.Concat(t, m.Spaces.Table()), cs, reports)
 		id = m.Epoch + 1
 		next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
@@ -68,11 +66,11 @@ func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keysp
 	return id, err
 }
 
-// lacksClientHashing returns an error if the release of a controller cannot read a map with client-hashing.
-func lacksClientHashing(cs []placement.Controller, reports map[uint64]report) error {
+// lacksClientHashing returns an error if the release of a controller cannot read the client-hashing of t.
+func lacksClientHashing(t keyspace.Table, cs []placement.Controller, reports map[uint64]report) error {
 	for _, c := range cs {
-		if r, answers := reports[c.ID]; answers && !r.KnowsClientHashing {
-			return fmt.Errorf("%s: its release lacks client-hashing: upgrade it first", c.Name)
+		if r, answers := reports[c.ID]; answers && r.lacks(t) != "" {
+			return fmt.Errorf("%s: its release lacks %s: upgrade it first", c.Name, r.lacks(t))
 		}
 	}
 	return nil

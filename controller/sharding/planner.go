@@ -143,9 +143,13 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 		return err
 	}
 	reports := pl.reports(pl.ctx, peers.LiveMembers(pl.c))
-	beginsWithHashing := m == nil && pl.firstTable(f).HasClientHashing()
-	if beginsWithHashing || (m != nil && m.HasClientHashing()) {
-		pl.dropOlder(reports)
+	switch {
+	case m == nil:
+		pl.dropOlder(reports, pl.firstTable(f))
+	case m.Migration == nil:
+		pl.dropOlder(reports, m.Spaces.Table())
+	default:
+		pl.dropOlder(reports, slices.Concat(m.Spaces.Table(), m.Migration.Spaces.Table()))
 	}
 	cs := pl.controllers(seen, m, reports)
 	if m == nil {
@@ -174,18 +178,18 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 	return nil
 }
 
-// dropOlder removes the reports of controllers whose release cannot read a map with client-hashing, so that they count as
+// dropOlder removes the reports of controllers whose release cannot read the client-hashing of t, so that they count as
 // absent.
-func (pl *planner) dropOlder(reports map[uint64]report) {
+func (pl *planner) dropOlder(reports map[uint64]report, t keyspace.Table) {
 	for id, r := range reports {
-		if r.KnowsClientHashing {
+		if r.lacks(t) == "" {
 			continue
 		}
 		delete(reports, id)
 		if !pl.warned.Has(id) {
 			pl.warned.Add(id)
 			member, _ := pl.c.Member(id)
-			pl.env.Log.Warn("the release of a controller lacks client-hashing, so it cannot serve: upgrade or stop it", zap.String("peer", member.Name))
+			pl.env.Log.Warn("the release of a controller lacks "+r.lacks(t)+", so it cannot serve: upgrade or stop it", zap.String("peer", member.Name))
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/peers"
@@ -25,6 +26,7 @@ type report struct {
 	Advice    string                `json:"advice,omitempty"` // see Manager.advice
 
 	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // its release supports client-hashing
+	KnowsHashTag       bool     `json:"knows_hash_tag,omitempty"`       // and its option hash_tag
 	Listen             []string `json:"listen,omitempty"`               // host:port or path of each client address
 	// Commands counts the commands of the controller's clients since its start. Forwarded counts the commands among
 	// them that it has sent to a peer.
@@ -91,6 +93,7 @@ func (mgr *Manager) report() report {
 	r := report{Zone: mgr.env.Config.Zone, Durable: mgr.env.Config.StateDir() != "", Meta: describe(mgr.meta), Replicas: make(map[int]replicaReport)}
 	r.Advice = mgr.advice()
 	r.Stopping, r.Exiting = mgr.stopping.Load(), mgr.exiting.Load()
+	r.KnowsHashTag = true
 	r.KnowsClientHashing, r.Listen = true, clientAddrs(mgr.env.Config.Listen, mgr.c.PeerAddr())
 	r.Commands, r.Forwarded = mgr.gate.Arrivals.Counts()
 	if shardMap := mgr.table().Map; shardMap != nil {
@@ -189,4 +192,16 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 	}
 	d.Keyspaces = describeKeyspaces(shardMap, reports)
 	return d, nil
+}
+
+// lacks returns the option of t that the release of the controller cannot read, or "".
+func (r report) lacks(t keyspace.Table) string {
+	hasTag := func(k keyspace.Keyspace) bool { return k.ClientHashing != nil && k.ClientHashing.Tag != "" }
+	switch {
+	case !r.KnowsClientHashing && t.HasClientHashing():
+		return "client-hashing"
+	case !r.KnowsHashTag && slices.ContainsFunc(t, hasTag):
+		return "hash_tag"
+	}
+	return ""
 }

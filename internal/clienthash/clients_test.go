@@ -183,6 +183,8 @@ func TestBulkLikeTwemproxy(t *testing.T) {
 		{"twemproxy", "", named},
 		{"twemproxy_modula", "distribution: modula", named},
 		{"twemproxy:murmur", "hash: murmur", named[5:6]},
+		{"twemproxy&hash_tag=::", `hash_tag: "::"`, named[5:6]},
+		{"twemproxy&hash_tag=1a", `hash_tag: "1a"`, named[5:6]}, // the keys have these in any order, or next to each other
 		{"twemproxy:md5", "hash: md5", named[5:6]},
 		{"twemproxy:default", "hash: one_at_a_time", named[5:6]},
 		{"twemproxy:fnv1_32", "hash: fnv1_32", named[5:6]},

@@ -3,7 +3,7 @@
 //
 // A [Hashing] is a list of servers with the name of an algorithm, written as a URL:
 //
-//	memcached://[name=]host:port[:weight][,...]?hash=ketama[:md5][&prefix=app:]
+//	memcached://[name=]host:port[:weight][,...]?hash=ketama[:md5][&prefix=app:][&hash_tag={}]
 //
 // [Hashing.Pick] maps keys to servers. The tests compare each algorithm with the client that it imitates.
 //
@@ -60,6 +60,8 @@ type Hashing struct {
 	Servers []Server
 	Hash    string // the algorithm, optionally with a colon and a hash function
 	Prefix  string // what the client library puts before a key, and does not hash
+	// Tag is twemproxy's hash_tag: two bytes, or none. Of a key with text between them, only that text is hashed.
+	Tag string
 
 	built sync.Once
 	pick  picker // set by the first call of Pick
@@ -67,12 +69,14 @@ type Hashing struct {
 
 // New returns a Hashing, or an error if hash is unknown or does not support the servers. hash may be empty if there is
 // only one server.
-func New(servers []Server, hash, prefix string) (*Hashing, error) {
+func New(servers []Server, hash, prefix, tag string) (*Hashing, error) {
 	switch {
 	case hash == "" && len(servers) > 1:
 		return nil, fmt.Errorf("add ?hash= and how the clients of these servers choose one of them: %s", algorithmNames())
 	case len(prefix) > maxText:
 		return nil, fmt.Errorf("prefix: want at most %d bytes", maxText)
+	case tag != "" && len(tag) != 2:
+		return nil, errors.New("hash_tag: want two characters without quotes, such as {}")
 	case hash == "":
 		hash = algorithms[0].name
 	}
@@ -85,12 +89,12 @@ func New(servers []Server, hash, prefix string) (*Hashing, error) {
 			return nil, fmt.Errorf("hash=%s: server %s: %w", hash, s, err)
 		}
 	}
-	return &Hashing{Servers: servers, Hash: hash, Prefix: prefix}, nil
+	return &Hashing{Servers: servers, Hash: hash, Prefix: prefix, Tag: tag}, nil
 }
 
 // Parse reads the URL of a Hashing.
 func Parse(text string) (*Hashing, error) {
-	servers, options, err := ParseURL(text, "hash", "prefix")
+	servers, options, err := ParseURL(text, "hash", "prefix", "hash_tag")
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +104,7 @@ func Parse(text string) (*Hashing, error) {
 	if i := slices.IndexFunc(servers, func(s Server) bool { return !isWord(s.Addr) }); i >= 0 {
 		return nil, fmt.Errorf("server %q: want no blanks, quotes and control characters", servers[i].Addr)
 	}
-	return New(servers, options["hash"], options["prefix"])
+	return New(servers, options["hash"], options["prefix"], options["hash_tag"])
 }
 
 // ParseURL reads the servers and the options of a URL. It is an error if an option is not among the known ones. Errors
@@ -192,6 +196,9 @@ func (h *Hashing) String() string {
 	if h.Prefix != "" {
 		text += "&prefix=" + strings.ReplaceAll(url.QueryEscape(h.Prefix), "%3A", ":")
 	}
+	if h.Tag != "" {
+		text += "&hash_tag=" + strings.ReplaceAll(url.QueryEscape(h.Tag), "%7B%7D", "{}")
+	}
 	return text
 }
 
@@ -202,7 +209,7 @@ func (h *Hashing) MarshalText() ([]byte, error) { return []byte(h.String()), nil
 func (h *Hashing) UnmarshalText(text []byte) error {
 	parsed, err := Parse(string(text))
 	if err == nil {
-		*h = Hashing{Servers: parsed.Servers, Hash: parsed.Hash, Prefix: parsed.Prefix}
+		*h = Hashing{Servers: parsed.Servers, Hash: parsed.Hash, Prefix: parsed.Prefix, Tag: parsed.Tag}
 	}
 	return err
 }

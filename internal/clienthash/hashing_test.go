@@ -25,6 +25,7 @@ var refused = map[string]string{
 	"memcached://a:1:0":           "want a weight",
 	"memcached://a:1,b:1":         "add ?hash=",
 	"memcached://a:1?timeout=1s":  "unknown or repeated option timeout",
+	"memcached://a:1?hash_tag={":  "two characters",
 	"memcached://a:1?hash=any":    "want modula",
 	"memcached://a:1?hash=jump:x": "only one hash function",
 
@@ -51,6 +52,8 @@ var canonical = map[string]string{
 	" memcached://a:1, [::1]:2:1/?prefix=app%3A&hash=dalli ": "memcached://a:1,[::1]:2?hash=dalli&prefix=app:",
 	"memcached://one=a:1:05,two=/run/b?hash=twemproxy:md5":   "memcached://one=a:1:5,two=/run/b?hash=twemproxy:md5",
 	"memcached://a/10.0.0.1:1=a:1?hash=spymemcached_ketama":  "memcached://a/10.0.0.1:1=a:1?hash=spymemcached_ketama",
+	"memcached://a:1?hash_tag={}":                            "memcached://a:1?hash=modula&hash_tag={}",
+	"memcached://a:1?hash_tag=$$":                            "memcached://a:1?hash=modula&hash_tag=%24%24",
 	"memcached://a:1?prefix=a+b,":                            "memcached://a:1?hash=modula&prefix=a+b%2C",
 }
 

@@ -1,6 +1,7 @@
 package clienthash
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha1"
 	"encoding/binary"
@@ -119,7 +120,20 @@ func (h *Hashing) Pick(key []byte) int {
 		a, hash, _ := lookUp(h.Hash) // New has checked it
 		h.pick = a.build(h.Servers, hash)
 	})
-	return h.pick(key)
+	return h.pick(h.tagged(key))
+}
+
+// tagged returns the text between the first opening byte of Tag and the next closing one, or else the whole key.
+func (h *Hashing) tagged(key []byte) []byte {
+	if h.Tag == "" {
+		return key
+	}
+	begin := bytes.IndexByte(key, h.Tag[0]) + 1
+	length := bytes.IndexByte(key[begin:], h.Tag[1])
+	if begin == 0 || length < 1 {
+		return key
+	}
+	return key[begin : begin+length]
 }
 
 // label returns the name of a server, or else its address without the brackets of IPv6.

@@ -37,7 +37,7 @@ const anyHash = "any"
 
 // Open parses the URL of a fleet, which extends the URL of a [clienthash.Hashing]:
 //
-//	memcached://host:port[,host:port...]?hash=modula[:md5][,gomemcache][&prefix=app:][&timeout=200ms]
+//	memcached://host:port[,host:port...]?hash=modula[:md5][,gomemcache][&prefix=app:][&hash_tag={}][&timeout=200ms]
 //
 // If clients of several kinds use the servers, hash lists all of them. With hash=any, all servers are asked for each
 // key. Open does not connect. The caller closes the Fleet.
@@ -54,7 +54,7 @@ func Open(spec string) (*Fleet, error) {
 }
 
 func parse(spec string) (*Fleet, error) {
-	servers, options, err := clienthash.ParseURL(spec, "hash", "prefix", "timeout")
+	servers, options, err := clienthash.ParseURL(spec, "hash", "prefix", "hash_tag", "timeout")
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func parse(spec string) (*Fleet, error) {
 		_ = b.Close()
 	}
 	f := new(Fleet)
-	f.hashings, err = hashingsOf(servers, options["hash"], options["prefix"])
+	f.hashings, err = hashingsOf(servers, options["hash"], options["prefix"], options["hash_tag"])
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func parse(spec string) (*Fleet, error) {
 }
 
 // hashingsOf returns a Hashing for each entry of the option hash, or nil for hash=any.
-func hashingsOf(servers []clienthash.Server, hashes, prefix string) (all []*clienthash.Hashing, err error) {
+func hashingsOf(servers []clienthash.Server, hashes, prefix, tag string) (all []*clienthash.Hashing, err error) {
 	if hashes == anyHash {
 		return nil, nil
 	}
@@ -89,7 +89,7 @@ func hashingsOf(servers []clienthash.Server, hashes, prefix string) (all []*clie
 		if hash == anyHash {
 			return nil, fmt.Errorf("hash=%s: any stands alone, as it asks all servers", hashes)
 		}
-		h, err := clienthash.New(servers, hash, prefix)
+		h, err := clienthash.New(servers, hash, prefix, tag)
 		if err != nil {
 			return nil, err
 		}

@@ -36,3 +36,18 @@ func TestOpenRefusesWhatMakesNoSense(t *testing.T) {
 		}
 	}
 }
+
+func TestKeysWithOneHashTagAreOnOneServer(t *testing.T) {
+	f, err := Open("memcached://a:1,b:1,c:1,d:1?hash=twemproxy:md5&hash_tag={}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for i := range 100 {
+		f.Pick(fmt.Append(nil, i), func(s *Server) {
+			if key := fmt.Appendf(nil, "user:{%d}:name", i); !f.Has(s, key) {
+				t.Errorf("%s is not on %s", key, s.Addr)
+			}
+		})
+	}
+}
