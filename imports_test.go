@@ -90,7 +90,7 @@ var allowed = map[string][]string{
 	"client/internal/memtest":       {},
 	"client/admin":                  {"internal/userinput", "internal/tlsfiles"},
 	"client/shell":                  {"client", "client/admin", "internal/userinput"},
-	"internal/tools/bench":          {"internal/rawio", "internal/clienthash"},
+	"internal/tools/bench":          {"internal/rawio", "internal/clienthash", "internal/userinput"},
 	"internal/userinput":            {},
 	"internal/prefetch":             {},
 	"internal/snapshot":             {},

@@ -296,6 +296,9 @@ func (sh *shell) run(words []word) error {
 	if cmd.requestsHelp(words[1:], valid) {
 		return sh.describe(cmd)
 	}
+	if len(in.args) > cmd.max && strings.Contains(cmd.args, " VALUE") {
+		return usageError(fmt.Sprintf(`usage: %s %s: put a value with blanks in quotes, as in "two words"`, cmd.name, cmd.args))
+	}
 	if !valid {
 		return usageError(fmt.Sprintf("usage: %s: %s", strings.TrimSpace(cmd.name+" "+cmd.args), cmd.short))
 	}

@@ -167,6 +167,7 @@ func TestCommandsAndExitCodes(t *testing.T) {
 		{"", ExitUsage, "", `no command ""`},
 		{"get", ExitUsage, "", "usage: get KEY..."},
 		{"set|k", ExitUsage, "", "usage: set KEY VALUE"},
+		{"set|name|Ada|Lovelace", ExitUsage, "", "a value with blanks in quotes"},
 		{"set|k|v|w", ExitUsage, "", "usage: set"},
 		{"set|k|v|--ttl", ExitUsage, "", "--ttl requires a number"},
 		{"set|k|v|--ttl|soon", ExitUsage, "", "seconds"},

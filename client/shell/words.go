@@ -33,10 +33,10 @@ var (
 	// openingQuote matches a word up to its opening quote, which may follow the @ of a file or
 	// the name of an option.
 	openingQuote = regexp.MustCompile(`^(@|--[a-z-]+=)?['"]`)
-	// windowsPath matches the beginning of a path with single backslashes: C:\temp or .\new.
-	windowsPath = regexp.MustCompile(`^@?([A-Za-z]:|\.\.?)\\([^\\x]|x[0-9A-Fa-f]?[^0-9A-Fa-f]|$)`)
+	// windowsPath matches the beginning of a path with single backslashes: C:\temp, .\new or \\server\new.
+	windowsPath = regexp.MustCompile(`^@?([A-Za-z]:|\.\.?|\\\\[\w.$?-]+|%\w+%)\\([^\\x]|x[0-9A-Fa-f]?[^0-9A-Fa-f]|$)`)
 	// escapedPath matches a path of which the first backslash would be decoded without an error.
-	escapedPath = regexp.MustCompile(`^[A-Z]:\\[nrt][a-z]`)
+	escapedPath = regexp.MustCompile(`^([A-Z]:|\\\\[\w.-]{2,})\\[nrt][a-z]`)
 	// domainUser matches a Windows account whose name begins like an escape: CORP\tom.
 	domainUser = regexp.MustCompile(`^[A-Z][A-Z0-9-]+(\\[nrt])[a-z][^\\]*$`)
 )

@@ -29,6 +29,8 @@ func TestSplit(t *testing.T) {
 		`C:\temp\new @d:\ .\t C:\xampp\t`:    {bare(`C:\temp\new`), bare(`@d:\`), bare(`.\t`), bare(`C:\xampp\t`)},
 		`App\Models\tag \\host\share \d+\`:   {bare(`App\Models\tag`), bare(`\\host\share`), bare(`\d+\`)},
 		`C:\\temp k:\x41 a\n {\"a\":1}`:      {after(2, `C:\temp`), after(2, "k:A"), after(1, "a\n"), after(1, `{"a":1}`)},
+		`\\server\new\table %TEMP%\new`:      {bare(`\\server\new\table`), bare(`%TEMP%\new`)},
+		`\\\\server\\new`:                    {quoted(`\\server\new`)},
 		`hello\nworld a\tb`:                  {after(5, "hello\nworld"), after(1, "a\tb")},
 		"ключ\tзначение":                     {bare("ключ"), bare("значение")},
 	} {
@@ -39,7 +41,7 @@ func TestSplit(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		`"a`: "quote", `'a"`: "quote", `"a\`: "backslash", `"\x1"`: "hexadecimal", `"\xg1"`: "hexadecimal", `"\é"`: `\é`,
-		`"a":"b"`: "closing quote", `'it''s'`: "closing quote", `"C:\temp"`: "Windows path",
+		`"a":"b"`: "closing quote", `'it''s'`: "closing quote", `"C:\temp"`: "Windows path", `"\\server\new"`: "Windows path",
 	} {
 		if got, err := split(line); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("split(%q) = %v, %v; want an error about %s", line, got, err, want)

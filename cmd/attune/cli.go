@@ -183,6 +183,9 @@ func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, ar
 		}
 		root.SetArgs(args)
 		root.SetOut(out)
+		if args[0] == "top" { // its live view would go on reading the keys that are meant for the shell
+			root.SetIn(strings.NewReader(""))
+		}
 		root.SetErr(errs)
 		err := root.ExecuteContext(ctx)
 		switch _, printed := errors.AsType[exitCode](err); {

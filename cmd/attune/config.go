@@ -369,7 +369,7 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 		if _, isSetting := s.from[key]; !isSetting {
 			return s, err
 		}
-		return s, fmt.Errorf("%s: %s", s.source(key), rest)
+		return s, fmt.Errorf("%s: %s", s.source(key), hideLogins(rest))
 	}
 	return s, nil
 }
@@ -417,7 +417,7 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 			err = st.set(&s, value)
 		}
 		if err != nil {
-			return s, fmt.Errorf("%s: %w", s.source(st.key), err)
+			return s, fmt.Errorf("%s: %s", s.source(st.key), hideLogins(err.Error()))
 		}
 	}
 	for _, key := range clientKeys {

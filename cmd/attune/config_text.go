@@ -181,3 +181,9 @@ func withoutPassword(text string) string {
 	}
 	return text
 }
+
+// urlLogin matches the user and the password of a URL, also of one without a scheme.
+var urlLogin = regexp.MustCompile(`[^\s"/:]*:[^\s"/]+@`)
+
+// hideLogins removes the passwords from a message that repeats an invalid value.
+func hideLogins(message string) string { return urlLogin.ReplaceAllString(message, "...@") }

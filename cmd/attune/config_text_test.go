@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -155,4 +156,15 @@ func FuzzCutComment(f *testing.F) {
 			t.Errorf("%q is cut into %q and %q", text, value, comment)
 		}
 	})
+}
+
+// A URL may be mistyped, or be in the line of another setting.
+func TestNoErrorRepeatsAPassword(t *testing.T) {
+	for _, st := range allSettings {
+		for _, url := range []string{"htp://u:secret@h", "http:/u:secret@h", "u:secret@h:4318", "http://u:secret@h:x", "http://u:secret%@h"} {
+			if _, err := resolve(t, []string{"--expect=3", "--" + st.key + "=" + url}); st.value != "false" && strings.Contains(fmt.Sprint(err), "secret") {
+				t.Error(err)
+			}
+		}
+	}
 }

@@ -3,6 +3,7 @@ package keyspace
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"strings"
 )
 
@@ -11,6 +12,14 @@ import (
 
 // quotes are the quotation marks that [Named] does not remove.
 const quotes = "'`‘’‚“”„«»"
+
+// pattern matches what stands for the variable part of a key in other notations.
+var pattern = regexp.MustCompile(strings.Join([]string{
+	`%[sdv]?($|[^0-9A-Za-z])`,              // SQL and printf, but not the %3A of a URL
+	`\.[+?]|\\[dwS.]|\[\^|\[\w-\w|[\])]\+`, // regular expressions
+	`.\{[A-Za-z_]*\}|<\w+>$|:<\w+>|:\$\w`,  // templates; braces at the beginning or around a number are a hash tag
+	`:\?+$|\.\.\.$|…$`,
+}, "|"))
 
 // PrefixMistake returns why a prefix, as it was written, would match none of the intended keys, or
 // nil. A prefix in double quotes is taken as it is, unless it has a wildcard.
@@ -27,6 +36,8 @@ func PrefixMistake(written string) error {
 		advice = "write the prefix without quotation marks"
 	case strings.HasPrefix(written, "^"):
 		advice = "a prefix is no regular expression: leave out the ^"
+	case pattern.MatchString(written):
+		advice = "a prefix has no patterns or placeholders: write how the keys begin, such as lock: for lock:1 and lock:2"
 	case isList(written):
 		advice = "a keyspace has one prefix: write each with its own options, and a comma and a blank before the next"
 	case hasOption(written):

@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -40,7 +41,7 @@ func TestMistakesNameTheCause(t *testing.T) {
 
 func TestUnusualTablesAreNoMistakes(t *testing.T) {
 	for _, text := range []string{
-		"", `"" ttl=1h, "a,b" ttl=1m, "'", {user}:, /api?v=2, a|b, it's:`,
+		"", `"" ttl=1h, "a,b" ttl=1m, "'", {user}:, /api?v=2, a|b, it's:, "lock:{id}", user:{42}:, a%3Ab, a%d0%b0, v1., a[1]`,
 		`a: read-only=ann,bob, b:, c: read-only=ann, img level=eventual, d: read-only=*, e, f: read-only=ann, "bob"`,
 	} {
 		if err := TableMistake(text, annOrBob); err != nil {
@@ -61,5 +62,26 @@ func TestTTLInSecondsAndDays(t *testing.T) {
 		if k, err := Parse("a " + option); err == nil {
 			t.Errorf("%s is read as %v", option, k)
 		}
+	}
+}
+
+func TestPatternsAreMistakes(t *testing.T) {
+	for _, rest := range strings.Fields(`% %s %d:owner .+ \d+ [0-9]+ {id} {} ${id} #{id} {id}:owner <id> $id ? ...`) {
+		if err := PrefixMistake("lock:" + rest); err == nil || !strings.Contains(err.Error(), "no patterns") {
+			t.Errorf("lock:%s: %v", rest, err)
+		}
+	}
+}
+
+func TestLimitCountsTheDefaultKeyspace(t *testing.T) {
+	var table Table
+	for i := range MaxKeyspaces {
+		if err := table.Complete("eventual", 1).Check(); err != nil {
+			t.Fatal(err)
+		}
+		table = table.With(Keyspace{Prefix: fmt.Sprint(i), Memory: 1})
+	}
+	if err := table.Complete("eventual", 1).Check(); err == nil || !strings.Contains(err.Error(), `at most 63 keyspaces besides ""`) {
+		t.Error(err)
 	}
 }

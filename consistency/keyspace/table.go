@@ -127,7 +127,7 @@ func (t Table) Check() error {
 	}
 	switch left := t.Share(&Keyspace{}); {
 	case len(t) > MaxKeyspaces:
-		return fmt.Errorf("want at most %d keyspaces", MaxKeyspaces)
+		return fmt.Errorf(`want at most %d keyspaces besides "", which has all other keys`, MaxKeyspaces-1)
 	case shards > MaxShards:
 		return fmt.Errorf("want at most %d shards in all keyspaces together, have %d", MaxShards, shards)
 	case left < 1:

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -199,7 +200,7 @@ func TraceURL(endpoint string) (string, error) {
 	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 	switch {
 	case !isHTTP || u.Host == "":
-		return "", fmt.Errorf("%w, have %q", errTraceURL, endpoint)
+		return "", fmt.Errorf("%w, have %q", errTraceURL, kvadapter.WithoutPassword(endpoint))
 	case u.User != nil:
 		return "", fmt.Errorf("%w, without a password, which would be readable at /config: use a collector on this machine that forwards traces with one", errTraceURL)
 	}

@@ -12,9 +12,9 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// utf8Reader returns a reader of r as UTF-8 without a byte-order mark. Input is decoded from UTF-16 if it has the
+// UTF8Reader returns a reader of r as UTF-8 without a byte-order mark. Input is decoded from UTF-16 if it has the
 // byte-order mark of UTF-16, as written by PowerShell, or a 0 in its first two bytes.
-func utf8Reader(r io.Reader) *bufio.Reader {
+func UTF8Reader(r io.Reader) *bufio.Reader {
 	br := bufio.NewReader(r)
 	order := unicode.LittleEndian
 	switch head, _ := br.Peek(2); {
@@ -40,7 +40,7 @@ func utf8Reader(r io.Reader) *bufio.Reader {
 // before it.
 func Lines(r io.Reader) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		br := utf8Reader(r)
+		br := UTF8Reader(r)
 		for first := true; ; first = false {
 			line, err := br.ReadString('\n')
 			end := err == io.EOF
@@ -65,7 +65,7 @@ func Lines(r io.Reader) iter.Seq2[string, error] {
 
 // Text returns a text as UTF-8, with line ends of \n.
 func Text(raw []byte) string {
-	all, _ := io.ReadAll(utf8Reader(bytes.NewReader(raw))) // reading memory does not fail
+	all, _ := io.ReadAll(UTF8Reader(bytes.NewReader(raw))) // reading memory does not fail
 	text := strings.ReplaceAll(string(all), "\r\n", "\n")
 	if !strings.Contains(text, "\n") {
 		text = strings.ReplaceAll(text, "\r", "\n")
