@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Builds attune, unless this version of it is installed, and starts a cluster of
 # controllers on this machine. It returns when they serve; ./stop.sh stops them. If
-# some of them run already, it starts those that are missing.
+# the cluster runs already, it starts the controllers and servers that have ended.
 #
 #   ./startup.sh                        three controllers, linearizable, on ports 8000-8002
 #   CONSISTENCY=sequential ./startup.sh another level: linearizable, sequential, causal,
-#                                       or eventual
+#                                       or eventual; also --consistency LEVEL or -cons LEVEL
 #   NODES=5 ./startup.sh                another number of controllers
 #   SHARDS=16 REPLICAS=2 NODES=6 ./startup.sh  the keys in 16 parts, each on two of them
 #   BACKEND=memcached ./startup.sh      values in memcached, on 127.0.0.1:11201 and up:
@@ -22,13 +22,60 @@
 #                                       the others count up (127.0.0.1, 8000, 7400,
 #                                       7946, 9090)
 #
-# Everything else is in config.ini, or in ATTUNE_ variables.
+# Everything else is in config.ini, or in ATTUNE_ variables. Its consistency, expect and
+# addresses apply unless a variable above is given.
 set -euo pipefail
 cd "$(dirname "$0")"
 run=run
 mkdir -p $run
 
 say() { echo "startup.sh: $*" >&2; }
+
+# refuse WHY: ends the script before it has started anything.
+refuse() {
+	say "$*"
+	exit 1
+}
+
+while [ $# -gt 0 ]; do
+	case $1 in
+	-h | -help | --help | help)
+		sed -n '1d; /^#/!q; s/^# \{0,1\}//p' "$(basename "$0")"
+		exit
+		;;
+	-cons | --consistency)
+		[ -n "${2-}" ] || refuse "$1 needs a level: linearizable, sequential, causal or eventual"
+		CONSISTENCY=$2
+		shift
+		;;
+	-cons=?* | --consistency=?*) CONSISTENCY=${1#*=} ;;
+	*) refuse "unknown argument $1: write settings into config.ini, and variables in front, as in BACKEND=memcached ./startup.sh; see ./startup.sh --help" ;;
+	esac
+	shift
+done
+
+# setting KEY: prints its value from the environment or config.ini, without comment and quotes.
+setting() {
+	local variable
+	variable=ATTUNE_$(tr a-z- A-Z_ <<<"$1")
+	(
+		export LC_ALL=C
+		if [ -n "${!variable-}" ]; then echo "$1=${!variable}"; else tr -d '\000' <config.ini | tr '\r' '\n'; fi |
+			sed -nE "s/^[^#;a-z-]*$1[[:space:]]*=//p" | sed -E 's,[[:space:]](#|;|// ).*,,' | tr -d " \t\"'\`\200-\377"
+	)
+}
+
+# first_address KEY PORT DEFAULT-PORT: prints where the first controller listens.
+first_address() {
+	local at
+	at=$(setting "$1")
+	[[ ${at:=127.0.0.1:$3} =~ ^([A-Za-z0-9.-]*):([1-9][0-9]*)$ ]] ||
+		refuse "$1 = $at: want one host:port, from which the ports count up; bin/attune serve --config config.ini takes any address"
+	echo "${HOST:-${BASH_REMATCH[1]:-0.0.0.0}}:${2:-${BASH_REMATCH[2]}}"
+}
+
+# plus HOST:PORT N: prints the address whose port is higher by N.
+plus() { echo "${1%:*}:$((${1##*:} + $2))"; }
 
 before="" # the controllers that run already
 started="" # what this start has added
@@ -152,6 +199,7 @@ find_attune() {
 
 memcached_of_docker() {
 	[ "$servers" = 3 ] || return 1 # docker-compose.yml has three
+	! running memcached-11201 && ! running memcached-11202 && ! running memcached-11203 || return 1
 	docker info >/dev/null 2>&1 || return 1
 	local compose=docker-compose
 	if docker compose version >/dev/null 2>&1; then
@@ -162,7 +210,7 @@ memcached_of_docker() {
 	local names=(memcached1 memcached2 memcached3)
 	export PUBLISH=127.0.0.1 # where the controllers look for them
 	# Containers that are there already are not ours to stop.
-	[ -n "$($compose ps -q "${names[@]}" 2>/dev/null)" ] || echo "$compose" >$run/compose
+	[ -n "$($compose ps -q "${names[@]}" 2>/dev/null)$before" ] || echo "$compose" >$run/compose
 	if ! $compose up -d "${names[@]}" >$run/compose.log 2>&1; then
 		say "docker-compose could not start memcached, see $run/compose.log; trying local binaries"
 		[ -n "$before" ] || ./stop.sh >/dev/null
@@ -217,45 +265,66 @@ ready() {
 	fail "$1 is not ready after 30 s: ${answer##*$'\n'}; see $run/$1.log"
 }
 
-CONSISTENCY=${CONSISTENCY:-${ATTUNE_CONSISTENCY:-linearizable}}
-NODES=${NODES:-3}
-if ! [[ $NODES =~ ^[1-9][0-9]?$ ]]; then
-	say "NODES is how many controllers to start, 1 to 99, not $NODES"
-	exit 1
+# variables: prints those that are given.
+variables() {
+	local name
+	for name in CONSISTENCY NODES SHARDS REPLICAS BACKEND DATA TLS HOST PORT PEER GOSSIP ADMIN; do
+		[ -z "${!name-}" ] || echo "$name=${!name}"
+	done
+}
+
+# Without variables, a cluster that runs keeps those of its start.
+for pidfile in "$run"/n*.pid; do
+	if [ -z "$(variables)" ] && [ -f $run/variables ] && running "$(basename "$pidfile" .pid)"; then
+		while IFS= read -r line; do [ -z "$line" ] || declare "$line"; done <$run/variables
+	fi
+done
+given=$(variables)
+
+CONSISTENCY=${CONSISTENCY:-$(setting consistency)}
+CONSISTENCY=$(tr A-Z a-z <<<"${CONSISTENCY:-linearizable}")
+NODES=${NODES:-$(setting expect)}
+[[ ${NODES:=3} =~ ^[1-9][0-9]?$ ]] || refuse "NODES is how many controllers to start, 1 to 99, not $NODES"
+listen=$(first_address listen "${PORT-}" 8000)
+admin=$(first_address admin "${ADMIN-}" 9090)
+peer=$(first_address peer "${PEER-}" 7400)
+gossip=$(first_address gossip "${GOSSIP-}" 7946)
+for key in name join; do
+	[[ $(setting $key) =~ ^(n1)?$ ]] ||
+		refuse "$key is set, but this script chooses it for each controller: comment it out, or start one with bin/attune serve --config config.ini"
+done
+backend=${BACKEND:-$(setting backend)}
+if [ "$NODES" != 1 ]; then
+	[[ $backend != pebble:* ]] || refuse "controllers cannot share the directory of backend: use BACKEND=pebble DATA=data ./startup.sh"
+	[ -z "$(setting data-dir)" ] || [ -n "${DATA-}" ] || refuse "controllers cannot share a data-dir: use DATA=$(setting data-dir) ./startup.sh"
 fi
 # At these levels one controller needs no cluster, but to keep data.
 alone=no
 case $CONSISTENCY$NODES in causal1 | eventual1) [ -n "${DATA-}" ] || alone=yes ;; esac
-HOST=${HOST:-127.0.0.1} PORT=${PORT:-8000} PEER=${PEER:-7400} GOSSIP=${GOSSIP:-7946} ADMIN=${ADMIN:-9090}
 servers=$NODES
 case ${BACKEND-} in
 "" | embedded | valkey) ;;
 memcached) if [ "$NODES" = 1 ]; then servers=3; fi ;;
 pebble)
-	if [ -z "${DATA-}" ]; then
-		say "BACKEND=pebble keeps values in files: say where, as in DATA=data"
-		exit 1
-	fi
+	[ -n "${DATA-}" ] || refuse "BACKEND=pebble keeps values in files: say where, as in DATA=data"
 	mkdir -p "$DATA"
 	DATA=$(cd "$DATA" && pwd) # a URL has the whole path
 	;;
-*)
-	say "BACKEND is embedded, memcached, valkey or pebble, not $BACKEND"
-	exit 1
-	;;
+*) refuse "BACKEND is embedded, memcached, valkey or pebble, not $BACKEND" ;;
 esac
 seeds=""
-for i in $(seq 0 $((NODES - 1))); do seeds+=${seeds:+,}$HOST:$((GOSSIP + i)); done
+for i in $(seq 0 $((NODES - 1))); do seeds+=${seeds:+,}$(plus "$gossip" "$i"); done
 
 # command_of NUMBER: sets command to what starts that controller.
 command_of() {
 	local i=$(($1 - 1)) name=n$1
-	command=(bin/attune serve --config config.ini --name "$name" --listen "$HOST:$((PORT + i))" --admin "$HOST:$((ADMIN + i))" --consistency "$CONSISTENCY")
+	command=(bin/attune serve --config config.ini --name "$name" --listen "$(plus "$listen" "$i")" --admin "$(plus "$admin" "$i")" --consistency "$CONSISTENCY")
 	if [ $alone = no ]; then
-		command+=(--peer "$HOST:$((PEER + i))" --gossip "$HOST:$((GOSSIP + i))" --join "$seeds" --expect "$NODES")
+		command+=(--peer "$(plus "$peer" "$i")" --gossip "$(plus "$gossip" "$i")" --join "$seeds" --expect "$NODES")
 		[ -z "${DATA-}" ] || [ "${BACKEND-}" = pebble ] || command+=(--data-dir "$DATA/$name")
 	fi
-	[ -z "${SHARDS-}" ] || command+=(--shards "$SHARDS" --replicas "${REPLICAS:-3}")
+	[ -z "${SHARDS-}" ] || command+=(--shards "$SHARDS")
+	[ -z "${REPLICAS-}" ] || command+=(--replicas "$REPLICAS")
 	if [ -n "${TLS-}" ]; then
 		command+=(--tls-cert "$run/certs/$name.crt" --tls-key "$run/certs/$name.key" --tls-ca "$run/certs/ca.crt"
 			--peer-tls require --gossip-key-file "$run/certs/gossip.key" --admin-tls accept)
@@ -274,6 +343,28 @@ command_of() {
 	esac
 }
 
+# servers_run: all servers that this script starts accept connections.
+servers_run() {
+	local i base
+	case ${BACKEND-} in memcached) base=11200 ;; valkey) base=6400 ;; *) return 0 ;; esac
+	for i in $(seq "$servers"); do (exec 3<>/dev/tcp/127.0.0.1/$((base + i))) 2>/dev/null || return 1; done
+}
+
+# values: prints where they are.
+values() {
+	case $(tr A-Z a-z <<<"$backend") in
+	"" | embedded) echo "Values are in the memory of the controllers; with BACKEND=memcached ./startup.sh they are in memcached." ;;
+	memcached) echo "Values are in memcached, on 127.0.0.1:11201-$((11200 + servers))." ;;
+	valkey) echo "Values are in Valkey or Redis, on 127.0.0.1:6401 and up." ;;
+	pebble) echo "Values are in files below $DATA." ;;
+	pebble:*) echo "Values are in files, at $backend." ;;
+	*)
+		echo "Values are in the servers of the setting backend, which this script does not start: ${backend%%\?*}."
+		[ "$NODES" = 1 ] || echo "All controllers share them, so there is one copy; BACKEND=memcached ./startup.sh gives each its own."
+		;;
+	esac
+}
+
 # Controllers that run already stay, if they are of the cluster that is to be started.
 for pidfile in "$run"/n*.pid; do
 	name=$(basename "$pidfile" .pid)
@@ -285,11 +376,12 @@ for pidfile in "$run"/n*.pid; do
 	fi
 	before+=" $name"
 done
-if [ "$(wc -w <<<"$before")" -eq "$NODES" ]; then
-	say "the cluster runs already:$before; ./stop.sh stops it"
-	exit 1
+if [ "$(wc -w <<<"$before")" -eq "$NODES" ] && servers_run; then
+	values
+	refuse "the cluster runs already:$before; ./stop.sh stops it"
 fi
-[ -z "$before" ] || echo "running already:$before; starting the others"
+[ -z "$before" ] || echo "running already:$before; starting what is missing"
+echo "$given" >$run/variables
 find_attune
 
 if [ "${BACKEND-}" = memcached ]; then
@@ -309,29 +401,30 @@ for i in $(seq "$NODES"); do
 		start "n$i" "${command[@]}"
 	fi
 done
-for i in $(seq 0 $((NODES - 1))); do ready n$((i + 1)) "$HOST" $((ADMIN + i)); done
+for i in $(seq 0 $((NODES - 1))); do ready n$((i + 1)) "${admin%:*}" $((${admin##*:} + i)); done
 
 # All are ready, but the first controller's member list lags by a moment.
 for _ in $(seq 50); do
-	shown=$(bin/attune show --server "$HOST:$PORT")
+	shown=$(bin/attune show --server "$listen")
 	if [ "$NODES" = 1 ] || [ "$(grep -c "   ready   " <<<"$shown")" = "$NODES" ]; then break; fi
 	sleep 0.1
 done
 
-cli="bin/attune cli -s $HOST:$PORT"
+cli="bin/attune cli -s $listen"
 hint() { printf '  %-54s %s\n' "$@"; }
 echo "$shown"
 echo
-echo "Any memcache client may use any of them. Logs are in $run/."
+values
+echo "Any memcache client may use any controller. Logs are in $run/."
 echo
 hint "$cli" "a shell"
 hint "$cli set greeting hello" "one command"
 if [ "$NODES" = 1 ]; then
 	hint "$cli get greeting" "and another"
 else
-	hint "bin/attune cli -s $HOST:$((PORT + NODES - 1)) get greeting" "and another, of another controller"
+	hint "bin/attune cli -s $(plus "$listen" $((NODES - 1))) get greeting" "and another, of another controller"
 fi
-hint "bin/attune show -s $HOST:$PORT" "the cluster"
-hint "http://$HOST:$ADMIN/" "a page of it, for a browser"
-hint "curl http://$HOST:$ADMIN/metrics" "figures"
+hint "bin/attune show -s $listen" "the cluster"
+hint "http://$admin/" "a page of it, for a browser"
+hint "curl http://$admin/metrics" "figures"
 hint "./stop.sh" "stops it"

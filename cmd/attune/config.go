@@ -534,13 +534,13 @@ func envNames(environ []string) (map[string]bool, error) {
 
 // settingLines records which settings a file has.
 type settingLines struct {
-	set       map[string]int  // the line number of each setting, from 1
-	mentioned map[string]bool // these settings, and those that are commented out, as in # name = n1
+	set       map[string]int   // the line number of each setting, from 1
+	mentioned map[string][]int // these lines, and those that are commented out, as in # name = n1
 }
 
 // parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings.
 func parse(file, text string) (lines settingLines, values map[string]any, err error) {
-	lines = settingLines{set: make(map[string]int), mentioned: make(map[string]bool)}
+	lines = settingLines{set: make(map[string]int), mentioned: make(map[string][]int)}
 	values = make(map[string]any)
 	valid := slices.Clone(clientKeys)
 	for _, st := range allSettings {
@@ -555,7 +555,7 @@ func parse(file, text string) (lines settingLines, values map[string]any, err er
 			key, _, found := strings.Cut(strings.TrimLeft(line, "#; \t"), "=")
 			key = strings.TrimSpace(key)
 			if found && slices.Contains(valid, key) {
-				lines.mentioned[key] = true
+				lines.mentioned[key] = append(lines.mentioned[key], i+1)
 			}
 			continue
 		}
@@ -578,7 +578,8 @@ func parse(file, text string) (lines settingLines, values map[string]any, err er
 		if first := lines.set[key]; first > 0 {
 			return settingLines{}, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)
 		}
-		lines.set[key], lines.mentioned[key], values[key] = i+1, true, value
+		lines.set[key], values[key] = i+1, value
+		lines.mentioned[key] = append(lines.mentioned[key], i+1)
 	}
 	return lines, values, nil
 }

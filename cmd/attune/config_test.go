@@ -81,8 +81,11 @@ func TestShippedConfigHoldsEverySettingDocumentedAtItsDefault(t *testing.T) {
 			comment = false
 		case strings.HasPrefix(line, "# "):
 			comment = true
+		case slices.Contains(clientKeys, strings.Trim(line, "# =")):
+		case line[0] != '#':
+			t.Errorf("%q is set, so a line that is added for it would be an error", line)
 		default:
-			key, value, found := strings.Cut(line, " =")
+			key, value, found := strings.Cut(line[1:], " =")
 			value = strings.TrimSpace(value)
 			if !found {
 				t.Errorf("%q is not written key = value", line)

@@ -191,3 +191,13 @@ func TestShow(t *testing.T) {
 		}
 	}
 }
+
+// markedBlock returns the code below the comment mark in a page of the repository.
+func markedBlock(t *testing.T, page, mark string) string {
+	t.Helper()
+	block := regexp.MustCompile("(?s)<!-- " + mark + " -->\n```\\w+\n(.*?)```").FindStringSubmatch(textOf(t, "../../"+page))
+	if block == nil {
+		t.Fatalf("%s has no block %q", page, mark)
+	}
+	return block[1]
+}

@@ -128,7 +128,7 @@ func (d keyspaces) print(out io.Writer) error {
 	if !d.Last.Ended && d.Last.Copied > 0 {
 		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, d.Last.done())
 	}
-	fmt.Fprintf(w, "\nVersion %d. Add this line to config.ini; it applies if the cluster bootstraps again:\nkeyspaces = %s\n", d.Version, d.Setting)
+	fmt.Fprintf(w, "\nVersion %d. Set this in config.ini, in place of any such line; it applies if the cluster bootstraps again:\nkeyspaces = %s\n", d.Version, d.Setting)
 	return w.Flush()
 }
 

@@ -19,13 +19,7 @@ import (
 var version = "dev"
 
 func main() {
-	root := newRootCommand()
-	args := legacyArgs(os.Args[1:])
-	if strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") == "memcached" {
-		args = append([]string{"memcached"}, args...)
-	}
-	root.SetArgs(args)
-	err := suggestCommand(root, root.Execute())
+	err := execute(os.Args[0], os.Args[1:])
 	var code exitCode
 	switch {
 	case err == nil:
@@ -41,6 +35,20 @@ func main() {
 		fmt.Fprintln(os.Stderr, "attune:", err)
 		os.Exit(2)
 	}
+}
+
+// execute runs a command line.
+func execute(program string, args []string) error {
+	if strings.TrimSuffix(filepath.Base(program), ".exe") == "memcached" {
+		args = append([]string{"memcached"}, args...)
+	}
+	args, err := legacyArgs(args)
+	if err != nil {
+		return err
+	}
+	root := newRootCommand()
+	root.SetArgs(args)
+	return suggestCommand(root, root.Execute())
 }
 
 // exitCode is returned by a command that has already printed its error.

@@ -358,38 +358,3 @@ func joinAsMemcached(run map[string]string, listen string) {
 		}
 	}
 }
-
-// legacyArgs translates a command line of attune's predecessor in Python: -cons LEVEL -kvh HOST
-// -kvp PORT -p PORT, and -cli -i HOST -p PORT.
-func legacyArgs(args []string) []string {
-	given := make(map[string]string)
-	for i := 0; i < len(args); i++ {
-		switch args[i] {
-		case "-cli":
-			given[args[i]] = "yes"
-		case "-cons", "-kvh", "-kvp", "-i", "-p":
-			i++
-			if i == len(args) {
-				return args
-			}
-			given[args[i-1]] = args[i]
-		default:
-			return args
-		}
-	}
-	host, port := cmp.Or(given["-i"], "127.0.0.1"), cmp.Or(given["-p"], "8000")
-	switch {
-	case given["-cli"] != "":
-		return []string{"cli", "--server", net.JoinHostPort(host, port)}
-	case given["-cons"] == "" && given["-kvh"] == "" && given["-kvp"] == "":
-		return args
-	}
-	out := []string{"serve", "--listen", net.JoinHostPort("0.0.0.0", port)}
-	if level := given["-cons"]; level != "" {
-		out = append(out, "--consistency", level)
-	}
-	if given["-kvh"] != "" || given["-kvp"] != "" {
-		out = append(out, "--backend", "memcached://"+net.JoinHostPort(cmp.Or(given["-kvh"], "127.0.0.1"), cmp.Or(given["-kvp"], "11211")))
-	}
-	return out
-}

@@ -130,10 +130,28 @@ func TestFormerCommandLines(t *testing.T) {
 		"-cons linearizability -kvh 10.0.0.9 -kvp 11211 -p 8001": "serve --listen 0.0.0.0:8001 --consistency linearizability --backend memcached://10.0.0.9:11211",
 		"-cli -i 10.0.0.1 -p 8001":                               "cli --server 10.0.0.1:8001",
 		"-cons eventual":                                         "serve --listen 0.0.0.0:8000 --consistency eventual",
-		"serve --name n2":                                        "serve --name n2", "-p": "-p", "": "", "-p 8001": "-p 8001",
+		"serve --name n2":                                        "serve --name n2", "-p": "-p", "": "", "--config f show": "--config f show",
+		"--kvhost=h --kvtype memcache": "serve --listen 0.0.0.0:8000 --backend memcached://h:11211",
 	} {
-		if got := legacyArgs(strings.Fields(line)); !slices.Equal(got, strings.Fields(want)) {
+		if got, err := legacyArgs(strings.Fields(line)); err != nil || !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%s: %q, want %s", line, got, want)
+		}
+	}
+}
+
+func TestFormerCommandLinesGetAdvice(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"-pr 6 -kvh localhost -kvp 11201 --kvtype memcache -cons linearizability -p 8001": "serve --listen 0.0.0.0:8001 --consistency linearizability --backend memcached://localhost:11201",
+
+		"-l -c " + shippedConfig: "serve --config " + shippedConfig,
+		"-p 8001":                "serve --listen 0.0.0.0:8001",
+	} {
+		if _, errs, code := run(t, "", strings.Fields(line)...); code != 2 || !strings.Contains(errs, "\n  attune "+want+"\n") {
+			t.Errorf("%s: exit %d: %s", line, code, errs)
+		}
+		if _, errs, code := run(t, "", strings.Fields(want+" --check")...); code != 0 {
+			t.Errorf("%s: %s", want, errs)
 		}
 	}
 }

@@ -56,13 +56,13 @@ func (s *settings) missing(next *settings, whole bool) error {
 	last, kept, tail := 0, 0, ""
 	for _, st := range allSettings {
 		line := s.lines.set[st.key]
-		switch {
-		case line == 0:
-		case !next.lines.mentioned[st.key]:
+		before, now := s.lines.mentioned[st.key], next.lines.mentioned[st.key]
+		switch { // a default that was commented out all along does not stand for a line that was added below it
+		case line > 0 && next.lines.set[st.key] == 0 && len(now) < len(before):
 			gone = append(gone, st.key)
 			last = max(last, line)
-		default:
-			kept = max(kept, line)
+		case len(now) > 0 && len(before) > 0:
+			kept = max(kept, line, before[0])
 		}
 		if at := next.lines.set[st.key]; at > 0 && at >= next.lines.set[tail] {
 			tail = st.key

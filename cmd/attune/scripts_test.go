@@ -488,7 +488,16 @@ func TestStartupWithMemcached(t *testing.T) {
 	}
 	dir, ports := clone(t), freePorts(t, 3)
 	environ := append(ports.environ(), "BACKEND=memcached")
-	started(t, dir, environ...)
+	// The fake docker fails, so the servers are local ones.
+	attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte(markedBlock(t, "README.md", "over memcached")))
+	t.Cleanup(func() { script(t, dir, "stop.sh") })
+	if out, code := script(t, dir, "readme.sh", ports.environ()...); code != 0 || !strings.Contains(out, "sequential, as n1") || !strings.Contains(out, "Values are in memcached") {
+		t.Fatalf("the steps of the README: exit %d:\n%s", code, out)
+	}
+	script(t, dir, "stop.sh memcached-11202")
+	if out := started(t, dir); closed(servers[1]) {
+		t.Fatalf("a plain startup.sh has not started the server again:\n%s", out)
+	}
 
 	c := dial(t, "tcp", ports.listen(0))
 	c.send("set k 0 0 5\r\nhello\r\nget k\r\n")
@@ -534,4 +543,38 @@ func TestStartupWithMemcached(t *testing.T) {
 		t.Error("a start that failed left memcached servers behind")
 	}
 	ports.closed(t)
+}
+
+func TestStartupHonoursConfigAndArguments(t *testing.T) {
+	t.Parallel()
+	dir, ports := clone(t), freePorts(t, 2)
+	t.Cleanup(func() { script(t, dir, "stop.sh") })
+	edits := fmt.Sprintf("\ufeffconsistency = \"Causal\" # for now\r\n listen=%s\r\nexpect = 2\npeer = %s\ngossip = %s\nadmin = %s\n",
+		ports.listen(0), ports.addr(2), ports.addr(4), ports.addr(6))
+	attunetest.WriteFile(t, filepath.Join(dir, "config.ini"), []byte(edits+textOf(t, shippedConfig)))
+	for line, level := range map[string]string{"startup.sh": "causal", "startup.sh -cons eventual": "eventual"} {
+		out, code := script(t, dir, line)
+		if code != 0 || !strings.Contains(out, level+", as n1") || !strings.Contains(out, "Values are in the memory") || closed(ports.listen(1)) {
+			t.Errorf("%s: exit %d:\n%s", line, code, out)
+		}
+		script(t, dir, "stop.sh")
+	}
+	for _, c := range []struct {
+		args, config, want string
+		code               int
+	}{
+		{"--help", "", "BACKEND=memcached ./startup.sh", 0},
+		{"-cons", "", "needs a level", 1},
+		{"NODES=5", "", "variables in front", 1},
+		{"", "listen = unix:/run/attune.sock", "want one host:port", 1},
+		{"", "name = cache", "comment it out", 1},
+		{"", "data-dir = data", "DATA=data ./startup.sh", 1},
+		{"", "backend = pebble://" + dir, "BACKEND=pebble", 1},
+	} {
+		attunetest.WriteFile(t, filepath.Join(dir, "config.ini"), []byte(c.config))
+		if out, code := script(t, dir, "startup.sh "+c.args, ports.environ()...); code != c.code || !strings.Contains(out, c.want) {
+			t.Errorf("%+v: exit %d:\n%s", c, code, out)
+		}
+		ports.closed(t)
+	}
 }

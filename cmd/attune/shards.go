@@ -89,6 +89,9 @@ func changeShards(cmd *cobra.Command, at *admin.Client, form url.Values) error {
 		}
 		done = fmt.Sprintf(divided, now.All[len(now.All)-1].Shards, wanted) // client-hashing rounds the number up
 	}
+	if form.Has("replicas") {
+		done += fmt.Sprintf("\nSet replicas = %s in config.ini, for the next bootstrap.", form.Get("replicas"))
+	}
 	_, err := fmt.Fprintln(cmd.OutOrStdout(), done)
 	return err
 }

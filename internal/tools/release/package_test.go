@@ -204,7 +204,7 @@ func install(t *testing.T, deb, files string) {
 	want("attune get greeting -s 127.0.0.1:8002", "hello")
 
 	// An upgrade keeps changed settings, by dpkg's default, and does not stop the controller.
-	run("sed -i 's/^max-conns = .*/max-conns = 77/' /etc/attune/config.ini; echo '\n' | dpkg -i /new.deb")
+	run("sed -i 's/^#max-conns = .*/max-conns = 77/' /etc/attune/config.ini; echo '\n' | dpkg -i /new.deb")
 	want("sed -n '/^max-conns = /p' /etc/attune/config.ini", "max-conns = 77")
 	want("sed -n '$p' /etc/attune/config.ini.dpkg-dist", "# of the next release")
 	want("attune get greeting", "hello")
