@@ -21,7 +21,7 @@ COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certifica
 USER 65532:65532
 EXPOSE 8000 9090 7400 7946 7946/udp
 # A container that exits is mostly started again, and would undo attune leave.
-ENV ATTUNE_LISTEN=0.0.0.0:8000 ATTUNE_ADMIN=0.0.0.0:9090 ATTUNE_AFTER_LEAVE=wait TMPDIR=/data
+ENV ATTUNE_LISTEN=0.0.0.0:8000 ATTUNE_ADMIN=0.0.0.0:9090 ATTUNE_AFTER_LEAVE=wait TMPDIR=/data PATH=/usr/local/bin:/usr/bin:/bin:/
 # Unhealthy says that clients should not come: no quorum, say. Nothing gets better
 # by a restart then, so do not let an orchestrator restart it for that.
 HEALTHCHECK --interval=3s --timeout=2s --retries=3 CMD ["/attune", "ready"]

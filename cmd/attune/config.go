@@ -30,7 +30,7 @@ type settings struct {
 	logFormat      string            // auto, console or json
 	waitAfterLeave bool              // the setting after-leave is "wait"
 	values         map[string]string // the text of every setting
-	from           map[string]string // the source of every setting: a flag, a variable, a file line, or "default"
+	from           map[string]string // the source of every setting: a flag, a variable, a file line, a setting that implies it, or "default"
 	file           string            // configuration file; empty if there is none
 	raw            []byte            // content of file
 	lines          settingLines      // where file has each setting
@@ -100,6 +100,8 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.AdminTokenFile = v; return nil }},
 	{"admin-read-token-file", "", "file with the bearer token required for all other admin requests except /healthz and /readyz; browsers send it as a password",
 		func(s *settings, v string) error { s.AdminReadTokenFile = v; return nil }},
+	{"tls-dir", "", "directory with the files of attune certs: the default of tls-cert, tls-key, tls-ca and gossip-key-file; peer-tls and admin-tls then default to require",
+		func(*settings, string) error { return nil }}, // see implyByTLSDir
 	{"tls-cert", "", "file with the TLS certificate of this controller, and intermediate ones, in PEM format; read again when it changes",
 		func(s *settings, v string) error { s.TLS.Cert = v; return nil }},
 	{"tls-key", "", "file with the key of tls-cert; empty: it is in the same file",
@@ -135,7 +137,7 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.Gossip = v; return nil }},
 	{"gossip-key-file", "", "file with the keys that encrypt gossip, in base64, one a line: the first encrypts, all decrypt; read again when it changes",
 		func(s *settings, v string) error { s.GossipKeyFile = v; return nil }},
-	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one",
+	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one. All machines without ports: this one's is the default of name and of the hosts to listen on, and their number that of expect",
 		func(s *settings, v string) error { s.Join = list(v); return nil }},
 	{"expect", "1", "number of controllers required to bootstrap a new cluster",
 		func(s *settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return numberError(err) }},
@@ -371,7 +373,7 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 		}
 		return s, fmt.Errorf("%s: %s", s.source(key), hideLogins(rest))
 	}
-	return s, nil
+	return s, s.checkWarmFrom(thisMachine())
 }
 
 // readSettings resolves every setting. A flag overrides the environment, which overrides the file, which
@@ -420,6 +422,10 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 			return s, fmt.Errorf("%s: %s", s.source(st.key), hideLogins(err.Error()))
 		}
 	}
+	if err := s.implyByJoin(thisMachine()); err != nil {
+		return s, err
+	}
+	s.implyByTLSDir()
 	for _, key := range clientKeys {
 		s.from[key] = origin(key, fs, env, file, s.lines)
 		s.client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true)
@@ -482,6 +488,8 @@ func (s *settings) source(key string) string {
 	switch from := s.from[key]; {
 	case from == "default":
 		return "--" + key + " (default)"
+	case from == "join" || from == "tls-dir":
+		return key + " (by " + from + ")"
 	case s.file != "" && strings.HasPrefix(from, s.file+":"):
 		return from + ": " + key
 	default:

@@ -27,7 +27,7 @@ func useConfig(cmd *cobra.Command) error {
 	if f.Lookup("password-file") == nil || f.Changed("local") {
 		return nil // the command is not a client, or starts its own controllers
 	}
-	file := f.Lookup("config").Value.String()
+	file := clientConfig(f)
 	addressGiven := f.Changed("server") || f.Changed("admin")
 	// The variable ATTUNE_CONFIG alone must not send a password or a token to another server.
 	if file == "" || (addressGiven && !f.Changed("config")) {
@@ -60,6 +60,23 @@ func useConfig(cmd *cobra.Command) error {
 		_ = f.Lookup("admin").Value.Set(s.adminAddress()) // any text is valid
 	}
 	return f.Lookup("server").Value.Set(server.address)
+}
+
+// packageConfig is the configuration file of the service that a package installs.
+var packageConfig = "/etc/attune/config.ini"
+
+// clientConfig returns the configuration file of a client command, or "". Unless something names a file or another
+// server, that is the file of the package, if this user can read it.
+func clientConfig(f *pflag.FlagSet) string {
+	named := f.Lookup("config")
+	otherServer := f.Changed("vs") || os.Getenv(envName("admin")) != ""
+	if named.Changed || named.Value.String() != "" || otherServer {
+		return named.Value.String()
+	}
+	if _, err := os.ReadFile(packageConfig); err != nil {
+		return ""
+	}
+	return packageConfig
 }
 
 // usesAdmin reports whether a command connects to the admin address first, rather than as a memcache client.

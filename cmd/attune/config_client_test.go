@@ -2,6 +2,7 @@ package main
 
 import (
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -110,5 +111,20 @@ func TestCheck(t *testing.T) {
 	}
 	if left, _ := os.ReadDir(dir); len(left) > 0 {
 		t.Errorf("it has created %v", left)
+	}
+}
+
+func TestBareCommandsUseTheFileOfThePackage(t *testing.T) {
+	defer func(usual string) { packageConfig = usual }(packageConfig)
+	packageConfig = file(t, "listen = 127.0.0.1:1\nclient-user = ops\n")
+	for line, uses := range map[string]bool{"show": true, "show -s 127.0.0.1:2": false, "show --config=": false, "bench --vs 127.0.0.1:2": false} {
+		cmd, args, _ := newRootCommand().Find(strings.Fields(line))
+		if err := errors.Join(cmd.ParseFlags(args), useConfig(cmd)); err != nil {
+			t.Fatal(err)
+		}
+		server, user := cmd.Flag("server").Value.String(), cmd.Flag("user").Value.String()
+		if strings.Contains(server, "127.0.0.1:1") != uses || (user == "ops") != uses {
+			t.Errorf("%s goes to %s as %q", line, server, user)
+		}
 	}
 }

@@ -125,7 +125,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 		"write-acks": "all", "max-skew": "1s", "tombstone-max-age": "1h",
 		"admin-hosts": "a.example, b.example", "admin-token-file": file(t, "s3cret\n"), "admin-read-token-file": file(t, "read\n"),
 		"auth-file": "users", "tls-auth-clients": "yes", "max-conns-per-address": "7", "gossip-key-file": "keys",
-		"tls-cert": "a.crt", "tls-key": "a.key", "tls-ca": "ca.crt", "admin-tls": "require", "peer-tls": "accept",
+		"tls-dir": "certs", "tls-cert": "a.crt", "tls-key": "a.key", "tls-ca": "ca.crt", "admin-tls": "require", "peer-tls": "accept",
 		"disable-tls-resumption": "true", "listen-tls-cert": "a.crt", "listen-tls-key": "a.key", "listen-tls-ca": "ca.crt",
 		"admin-tls-cert": "a.crt", "admin-tls-key": "a.key", "admin-tls-ca": "ca.crt",
 		"peer-tls-cert": "a.crt", "peer-tls-key": "a.key", "peer-tls-ca": "ca.crt",

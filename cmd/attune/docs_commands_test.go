@@ -268,7 +268,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	t.Run("security", func(t *testing.T) {
 		t.Parallel()
 		s := newStage(t)
-		s.replace = []string{"n1:9090", s.net + "1:9090", "n1:11212", s.net + "1:11212", "/etc/attune/", s.dir + "/"}
+		s.replace = []string{"n1:9090", s.net + "1:9090", "n1:11212", s.net + "1:11212", "/etc/attune/certs", s.dir + "/installed", "/etc/attune/", s.dir + "/", " -g attune", ""}
 		for _, block := range own["security.md"] {
 			s.run(t, block)
 			if strings.Contains(block, "attune certs ") {

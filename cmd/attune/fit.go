@@ -11,6 +11,7 @@ import (
 func fitted(s settings) settings {
 	s.fitMemory(limits.ReadMemory())
 	s.fitConns(limits.OpenFiles())
+	s.checkMachineMemory(limits.MachineMemory())
 	return s
 }
 
@@ -56,4 +57,12 @@ func (s *settings) fitConns(descriptors int) {
 	s.warn("max-conns", "using %d instead of %d, as the limit of open files is %d; raise it with ulimit -n or LimitNOFILE", most, s.MaxConns, descriptors)
 	s.MaxConns = most
 	s.values["max-conns"] = strconv.Itoa(most)
+}
+
+// checkMachineMemory warns if a full cache cannot fit a machine with so many bytes; 0 means unknown.
+func (s *settings) checkMachineMemory(bytes int64) {
+	if fits := s.MemoryThatFits(bytes); bytes > 0 && s.MemoryLimit > fits {
+		s.warn("memory-limit", "%s is too much for this machine, which has %s: the controller may be killed when it fills up; at most %s fit",
+			s.values["memory-limit"], mebibytes(bytes), mebibytes(max(fits, 0)))
+	}
 }

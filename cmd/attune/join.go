@@ -189,6 +189,10 @@ func (n *newController) setting(s config.Setting) string {
 
 // name returns an unused name.
 func (n *newController) name() string {
+	if isIP(n.like) { // controllers are named after their machines
+		n.elsewhere = true
+		return "HOST"
+	}
 	stem := strings.TrimRight(n.like, "0123456789")
 	for i := 1; ; i++ {
 		name := stem + strconv.Itoa(i)

@@ -152,14 +152,20 @@ func TestBadValuesAreRefused(t *testing.T) {
 	}
 }
 
-// A setting that the chart does not know replaces the pods, which is slow but correct.
+// A setting replaces the pods if and only if it cannot be reloaded.
 func TestSettingsThatNeedARestartReplacePods(t *testing.T) {
 	before, err := kubernetes.Render("shop", "cache", nil)
 	check(t, err)
 	reloaded, last := 0, len(before)-1
 	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|[^|]*\\| (yes)? \\|").FindAllStringSubmatch(read(t, "../../docs/settings.md"), -1) {
 		after, err := kubernetes.Render("shop", "cache", values{"settings": values{row[1]: 1}})
-		if err != nil || !reflect.DeepEqual(before[last], after[last]) {
+		if err != nil { // the chart manages it
+			continue
+		}
+		if !reflect.DeepEqual(before[last], after[last]) {
+			if row[2] == "yes" {
+				t.Errorf("%s can be reloaded, but changes the %s", row[1], after[last].GetKind())
+			}
 			continue
 		}
 		reloaded++

@@ -150,6 +150,13 @@ func (r *release) shared(targets []string) error {
 	changes := fmt.Sprintf("attune (%s) unstable; urgency=medium\n\n  * https://github.com/attunekv/attune/releases/tag/%s\n\n -- %s  %s\n",
 		r.version, r.tag, maintainer, r.made.Format(time.RFC1123Z))
 	files := map[string][]byte{"COPYRIGHT": append(header, notices...), "config.ini": config, "package/changelog.gz": compress([]byte(changes))}
+	manual, _ := filepath.Glob("docs/*.md") // the pattern is valid
+	for _, page := range append(manual, "README.md") {
+		files[filepath.ToSlash(page)], err = os.ReadFile(page)
+		if err != nil {
+			return err
+		}
+	}
 	units, err := units()
 	if err != nil {
 		return err

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -56,6 +57,12 @@ func TestRelease(t *testing.T) {
 	attunetest.Output(t, exec.Command("dpkg-deb", "-R", deb[0], files))
 
 	t.Run("checked", func(t *testing.T) {
+		settings, _ := os.ReadFile(filepath.Join(files, "etc/attune/config.ini"))
+		for _, page := range regexp.MustCompile(`docs/[\w-]+\.md`).FindAllString(string(settings), -1) {
+			if _, err := os.Stat(filepath.Join(files, "usr/share/doc/attune", page)); err != nil {
+				t.Error("config.ini cites a page that is missing: ", err)
+			}
+		}
 		if _, err := exec.LookPath("lintian"); err == nil {
 			if out, err := exec.Command("lintian", "--allow-root", "--fail-on", "error,warning", deb[0]).CombinedOutput(); err != nil {
 				t.Errorf("lintian: %v\n%s", err, out)
@@ -105,12 +112,23 @@ func equalFolders(t *testing.T, a, b string) {
 	}
 }
 
+// blockOf returns the first block of code that follows a text in a page.
+func blockOf(t *testing.T, page, after string) string {
+	t.Helper()
+	raw, err := os.ReadFile(filepath.Join(root, page))
+	block := regexp.MustCompile("(?s)" + regexp.QuoteMeta(after) + ".*?```\\w+\n(.*?)```").FindSubmatch(raw)
+	if block == nil {
+		t.Fatalf("%s has no block after %q: %v", page, after, err)
+	}
+	return string(block[1])
+}
+
 // install tests the life cycle of a package. files is its content.
 func install(t *testing.T, deb, files string) {
 	attunetest.NeedDocker(t)
 	dir := t.TempDir()
 	programs := make(map[string]string)
-	for _, p := range []string{"dpkg", "dpkg-deb", "dpkg-query", "dpkg-split", "tar", "diff", "rm", "install", "cat", "ls", "stat", "sed", "sleep", "getent", "useradd", "userdel", "ldconfig", "start-stop-daemon", "systemctl"} {
+	for _, p := range []string{"dpkg", "dpkg-deb", "dpkg-query", "dpkg-split", "tar", "diff", "rm", "install", "cat", "ls", "stat", "sed", "sleep", "getent", "useradd", "userdel", "ldconfig", "start-stop-daemon", "systemctl", "openssl", "setpriv"} {
 		programs["/usr/bin/"+p] = p
 	}
 	programs["/bin/sh"], programs["/lib/systemd/systemd"] = "sh", "/lib/systemd/systemd"
@@ -187,17 +205,19 @@ func install(t *testing.T, deb, files string) {
 	want(`systemctl start attune; until attune ready 2>/dev/null; do sleep 0.1; done; attune set greeting hello
 		systemctl restart attune; until attune ready 2>/dev/null; do sleep 0.1; done; systemctl stop attune; systemctl is-active attune || :`, "ready\nSTORED\nready\ninactive")
 
-	// The cluster of the page.
-	page, err := os.ReadFile(filepath.Join(root, "README.md"))
-	if err != nil {
-		t.Fatal(err)
+	// The file for all machines, of which this is the only one. Root makes the secrets, and the service reads them.
+	alone := strings.NewReplacer("10.0.0.1,10.0.0.2,10.0.0.3", "127.0.0.7", "10.0.0.1", "127.0.0.7", "until attune ready;", "until attune ready || [ $((i+=1)) = 120 ];")
+	step := func(mark string) string { return alone.Replace(blockOf(t, "docs/install.md", "<!-- "+mark+" -->")) }
+	run("cat /etc/attune/config.ini >/shipped; cat >>/etc/attune/config.ini <<END\n" + step("the file of all machines") + "END")
+	if shown := run(step("the secrets") + step("on each machine")); !strings.Contains(shown, "tls:127.0.0.7:8000") {
+		t.Errorf("attune show prints\n%s", shown)
 	}
-	_, block, _ := strings.Cut(string(page), "<!-- three controllers by package -->\n```sh\n")
-	block, _, _ = strings.Cut(block, "```")
-	_, block, ok := strings.Cut(block, "\n") // the package is installed
-	if !ok {
-		t.Fatal("README.md does not show how to start three controllers of a package")
-	}
+	run("attune certs n1\n" + blockOf(t, "docs/security.md", "here on n1:") + blockOf(t, "docs/security.md", "Tokens control access:"))
+	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/token")
+	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /etc/attune/token /var/lib/attune/*")
+
+	// The cluster of the README.
+	_, block, _ := strings.Cut(blockOf(t, "README.md", "<!-- three controllers by package -->"), "\n") // the package is installed
 	run(block)
 	want("attune set greeting hello", "STORED")
 	run("systemctl restart attune@n2; until attune ready --admin 127.0.0.1:9092; do sleep 0.1; done")

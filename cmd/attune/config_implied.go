@@ -1,0 +1,91 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file has the defaults that follow from join and tls-dir, with which all machines can have the same settings.
+
+// imply sets those of values that are still at their default, and records the setting by as their source.
+func (s *settings) imply(by string, values map[string]string) {
+	for _, st := range allSettings {
+		if value, implied := values[st.key]; implied && s.from[st.key] == "default" {
+			s.values[st.key], s.from[st.key] = value, by
+			_ = st.set(s, value) // implied values are valid
+		}
+	}
+}
+
+// listedMachines returns the hosts of join, each once, or nil unless all are written without a port.
+func (s *settings) listedMachines() (hosts []string) {
+	for _, seed := range s.Join {
+		host := strings.Trim(seed, "[]")
+		if !isIP(host) && strings.ContainsAny(host, ":/;| \t\n") {
+			return nil
+		}
+		if !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+func isIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
+}
+
+// implyByJoin gives the controller the name and the addresses of its machine, if join lists machines.
+func (s *settings) implyByJoin(m machine) error {
+	hosts := s.listedMachines()
+	if hosts == nil {
+		return nil
+	}
+	own := []string{s.Name}
+	if s.from["name"] == "default" || !slices.Contains(hosts, s.Name) {
+		own = slices.DeleteFunc(slices.Clone(hosts), func(host string) bool { return !m.is(host) })
+	}
+	if len(own) != 1 {
+		return fmt.Errorf("%s: want this machine once among hosts without ports, have it %d times: list each machine by an address of its own, or write host:port and set name, peer, gossip and expect",
+			s.source("join"), len(own))
+	}
+	host := own[0]
+	if !isIP(host) && host != "localhost" && slices.ContainsFunc(m.resolve(host), netip.Addr.IsLoopback) {
+		// Listening on all addresses instead could open the ports to a public network.
+		return fmt.Errorf("%s: %s is a loopback address on this machine, which peers cannot reach: list IP addresses, or correct /etc/hosts", s.source("join"), host)
+	}
+	listen := net.JoinHostPort(host, "8000")
+	if s.values["tls-dir"] != "" {
+		listen = "tls:" + listen
+	}
+	s.imply("join", map[string]string{
+		"name": host, "expect": strconv.Itoa(len(hosts)), "listen": listen,
+		"admin": net.JoinHostPort(host, "9090"), "peer": net.JoinHostPort(host, "7400"), "gossip": net.JoinHostPort(host, "7946"),
+	})
+	_, port, _ := net.SplitHostPort(s.Gossip) // Validate reports an invalid one
+	s.Join = nil
+	for _, host := range hosts {
+		s.Join = append(s.Join, net.JoinHostPort(host, port))
+	}
+	return nil
+}
+
+// implyByTLSDir encrypts the ports for peers and operators with the files of attune certs, if tls-dir is set.
+func (s *settings) implyByTLSDir() {
+	dir := s.values["tls-dir"]
+	if dir == "" {
+		return
+	}
+	if s.TLS.Cert == "" { // another certificate may have its key in the same file
+		s.imply("tls-dir", map[string]string{"tls-cert": filepath.Join(dir, s.Name+".crt"), "tls-key": filepath.Join(dir, s.Name+".key")})
+	}
+	s.imply("tls-dir", map[string]string{
+		"tls-ca": filepath.Join(dir, "ca.crt"), "gossip-key-file": filepath.Join(dir, "gossip.key"), "peer-tls": "require", "admin-tls": "require",
+	})
+}

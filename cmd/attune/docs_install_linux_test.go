@@ -1,0 +1,68 @@
+package main
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
+)
+
+// The machines of docs/install.md are loopback addresses here. This machine has all of them, so each controller is
+// given its name. TestRelease runs the same blocks as a service, with the user of the package.
+func TestOneFileForAllMachines(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("openssl"); err != nil {
+		t.Skip(err)
+	}
+	const page = "docs/install.md"
+	s, text := newStage(t), markedBlock(t, page, "the file of all machines")
+	if lines := strings.Count(text, "\n"); lines > 10 {
+		t.Errorf("the file has %d lines", lines)
+	}
+	s.run(t, markedBlock(t, page, "the secrets"))
+	var machines [][]string // their environments
+	start := func(host string) {
+		path := file(t, strings.NewReplacer("10.0.0.", s.net, "/etc/attune", s.dir, "/var/lib/attune", t.TempDir()).Replace(text))
+		environ := []string{"ATTUNE_CONFIG=" + path, "ATTUNE_NAME=" + s.net + host}
+		cmd := exec.CommandContext(t.Context(), attune, "serve", "--op-timeout", opTimeout)
+		cmd.Env, cmd.Stderr = environ, t.Output()
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { cmd.Wait() })
+		machines = append(machines, environ)
+	}
+	want := func(machine int, line, want string) {
+		t.Helper()
+		attunetest.Eventually(t, "the controller is ready", func() bool {
+			_, _, code := runWith(t, machines[machine], "", "ready")
+			return code == 0
+		})
+		if out, errs, _ := runWith(t, machines[machine], "", strings.Fields(line)...); !strings.Contains(out, want) {
+			t.Errorf("%s: %s%s", line, out, errs)
+		}
+	}
+	for i := range 3 {
+		start(fmt.Sprint(i + 1))
+	}
+	want(0, "set greeting hello", "STORED")
+	want(1, "show", "tls:"+s.net+"2:8000")
+	want(2, "explain greeting", s.net+"1")
+
+	s.run(t, "attune certs 10.0.0.4\n")
+	text = strings.Replace(text, "10.0.0.3", "10.0.0.3,10.0.0.4", 1)
+	start("4")
+	want(3, "get greeting", "hello")
+}
+
+func TestMemoryLimitAboveTheMachineGetsAWarning(t *testing.T) {
+	t.Parallel()
+	for limit, warns := range map[string]bool{"640000GiB": true, "64MiB": false} {
+		_, errs, code := run(t, "", "serve", "--check", "--memory-limit", limit)
+		if code != 0 || strings.Contains(errs, "too much for this machine") != warns {
+			t.Errorf("%s: exit %d: %s", limit, code, errs)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+// machineB is the host b. Its hosts file has a loopback address for the name debian.
+var machineB = machine{
+	addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("fd00::2")},
+	resolve: func(host string) (ips []netip.Addr) {
+		names := map[string]string{"a": "10.0.0.1", "n1": "10.0.0.1", "b": "10.0.0.2", "all": "10.0.0.1,10.0.0.2", "debian": "127.0.1.1"}
+		for _, text := range list(names[host] + "," + host) {
+			if ip, err := netip.ParseAddr(text); err == nil {
+				ips = append(ips, ip)
+			}
+		}
+		return ips
+	},
+}
+
+func TestJoinImpliesNameAndAddresses(t *testing.T) {
+	for _, c := range []struct{ join, flags, want string }{
+		{"n1,b,unknown,b", "", "b [b:8000] b:7400 3 [n1:7946 b:7946 unknown:7946] <nil>"},
+		{"fd00::1,[fd00::2]", "", "fd00::2 [[fd00::2]:8000] [fd00::2]:7400 2 [[fd00::1]:7946 [fd00::2]:7946] <nil>"},
+		{"a,b", "--name x --listen :11211 --gossip :7 --expect 5", "x [:11211] b:7400 5 [a:7 b:7] <nil>"},
+		{"a:7946,b:7946", "", "n1 [127.0.0.1:8000] 127.0.0.1:7400 1 [a:7946 b:7946] <nil>"},
+		{"a", "", "have it 0 times"},
+		{"all", "", "have it 0 times"},
+		{"b,10.0.0.2", "", "have it 2 times"},
+		{"a,debian", "", "correct /etc/hosts"},
+	} {
+		s := settingsOf(t, c.flags)
+		s.Join = list(c.join)
+		err := s.implyByJoin(machineB)
+		if got := fmt.Sprintln(s.Name, s.Listen, s.Peer, s.Expect, s.Join, err); !strings.Contains(got, c.want) {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
+func TestWarmFromItselfIsRefused(t *testing.T) {
+	for _, c := range []struct {
+		listen, old string
+		itself      bool
+	}{
+		{"10.0.0.2:1", "b:1", true}, {"tls:b:1?read=eventual", "x=10.0.0.2:1", true}, {":1", "b:1", true},
+		{"0.0.0.0:1", "127.0.0.1:1", true}, {"unix:/run/a", "/run/a", true},
+		{":1", "b:2", false}, {"b:1", "127.0.0.1:1", false}, {"b:1", "b:1=b:2", false}, {"unix:/run/a", "/run/b", false},
+	} {
+		s := settingsOf(t, "")
+		s.Listen, s.WarmFrom = []string{c.listen}, "memcached://a:1,"+c.old+"?hash=ketama"
+		if err := s.checkWarmFrom(machineB); (err != nil) != c.itself {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+	if _, errs, code := run(t, "", "serve", "--check", "--warm-from", "memcached://localhost:8000"); code != 2 || !strings.Contains(errs, "would ask itself") {
+		t.Errorf("--check: exit %d: %s", code, errs)
+	}
+}
