@@ -97,7 +97,9 @@ func TestStartOnAFullDisk(t *testing.T) {
 			}
 
 			cfg.Backend = full(dir)
-			c = dial(t, start(t, cfg))
+			n = start(t, cfg)
+			attunetest.Eventually(t, "the backend has all values still", func() bool { return n.replicaStats().Queued == 0 })
+			c = dial(t, n)
 			if !bytes.Equal(c.get("k1"), value) {
 				t.Error("k1 is lost")
 			}

@@ -103,10 +103,11 @@ type Engine struct {
 	stopCopy   func()                           // see startCopy; only the loop uses it
 	fetched    atomic.Pointer[replica.Prepared] // an index that the core has not received yet
 
-	ready  chan struct{} // closed by the loop when the level is first served
-	status atomic.Pointer[Status]
-	advice atomic.Pointer[string] // see Advice
-	fatal  chan error
+	replayed chan struct{} // closed by the loop after the replay of the log
+	ready    chan struct{} // closed by the loop when the level is first served
+	status   atomic.Pointer[Status]
+	advice   atomic.Pointer[string] // see Advice
+	fatal    chan error
 	// forGood makes Close remove this member from the group, as it does without a data-dir.
 	forGood atomic.Bool
 	gone    bool           // peers have confirmed the removal; set by Close
@@ -203,9 +204,19 @@ func (e *Engine) do(ctx context.Context, fn func(*group.Core) error) error {
 	return errors.Join(failed, err)
 }
 
+// closeOnce closes a channel that only the caller closes, unless it has done so.
+func closeOnce(c chan struct{}) {
+	select {
+	case <-c:
+	default:
+		close(c)
+	}
+}
+
 // afterTurn starts the slow work of a turn, and publishes the status.
 func (e *Engine) afterTurn(rd *group.Ready) {
 	if rd.Ticked {
+		closeOnce(e.replayed)
 		st := e.core.Status()
 		if s := e.sharer; s != nil {
 			st.Rounds, st.Completed = st.Rounds+s.rounds.Load(), st.Completed+s.completed.Load()
@@ -214,11 +225,7 @@ func (e *Engine) afterTurn(rd *group.Ready) {
 		healthy := e.Health() == nil
 		e.cluster.SetReady(healthy)
 		if healthy {
-			select {
-			case <-e.ready:
-			default:
-				close(e.ready)
-			}
+			closeOnce(e.ready)
 		}
 	}
 	for _, f := range rd.Fetches {

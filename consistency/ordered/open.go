@@ -34,7 +34,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.Budget = budget.OrDefault(o.Budget)
 	e := &Engine{
 		o: o, log: o.Log, loop: newLoop(&o.Budget.Inbox), logMemory: o.Budget.Log.Claim(o.Shares),
-		ready: make(chan struct{}), fatal: make(chan error, 1),
+		replayed: make(chan struct{}), ready: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	if err := e.open(ctx); err != nil {
@@ -127,10 +127,23 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
 	}
 	if e.replica.Durable() {
-		// Reclaim need not wait for anything, as the index reflects only entries that are in the log on this disk.
-		e.tasks.Go(func() { e.replica.Reclaim(e.ctx, e.log, func(context.Context) error { return nil }) })
+		e.tasks.Go(func() { e.replica.Reclaim(e.ctx, e.log, e.mayReclaim) })
 	}
 	return nil
+}
+
+// mayReclaim returns when records that the index does not name may be deleted. The index reflects only entries that are
+// in the log on this disk. But during the replay it lacks the later ones, whose records a full disk would not take again.
+func (e *Engine) mayReclaim(ctx context.Context) error {
+	if e.replica.BoundedDisk() { // the replay may wait for the room that deletions make
+		return nil
+	}
+	select {
+	case <-e.replayed:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // config connects a core to the parts of the engine.
