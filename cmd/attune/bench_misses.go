@@ -30,9 +30,9 @@ gets keys by a zipf law, and sets each one that is missed. Keys are hashed over 
 cluster, and begin with "bench:". Start with empty servers that are too small for the load.
 
 --trace plays a CSV file instead, as fast as the servers respond and without its TTLs. It is one of
-Twitter's, or has a header with the columns size or obj_size, and key, object, obj_id or lbn, as those
-of libCacheSim and Meta have. Each line is a get, unless the column op has its command; with lbn, op
-is ignored. op_count repeats a line. Commas, semicolons or tabs separate the columns.`,
+Twitter's, or has a header with the columns size or obj_size, and key, object, obj_id or lbn, as
+libCacheSim's and Meta's have. Each line is a get, unless the column op has its command; with lbn,
+op is ignored. op_count repeats a line. Commas, semicolons or tabs separate the columns.`,
 		Example: `  attune bench misses --vs 127.0.0.1:11211 --value-size 100-1000 --skip 1000000
   zstd -dc cluster52.sort.zst | attune bench misses --vs 127.0.0.1:11211 --trace -`,
 		Args:         cobra.NoArgs,

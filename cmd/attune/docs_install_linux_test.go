@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -59,7 +60,7 @@ func TestOneFileForAllMachines(t *testing.T) {
 
 func TestMemoryLimitAboveTheMachineGetsAWarning(t *testing.T) {
 	t.Parallel()
-	for limit, warns := range map[string]bool{"640000GiB": true, "64MiB": false} {
+	for limit, warns := range map[string]bool{"2048GiB": limits.MachineMemory() <= 2048<<30, "64MiB": false} {
 		_, errs, code := run(t, "", "serve", "--check", "--memory-limit", limit)
 		if code != 0 || strings.Contains(errs, "too much for this machine") != warns {
 			t.Errorf("%s: exit %d: %s", limit, code, errs)

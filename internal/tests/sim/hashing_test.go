@@ -191,6 +191,14 @@ func TestSimClientHashingKeepsTags(t *testing.T) {
 	})
 }
 
+func TestSimClientHashingWithAHashTag(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 3, replicas: 1, hash: "twemproxy:md5&hash_tag=::"}, func(w *world) {
+		for user := range 4 {
+			w.noHops(w.hashing(w.hash, w.machines...), fmt.Sprintf("user:%d:", user))
+		}
+	})
+}
+
 // The setting applies at bootstrap. A controller that starts with another one, or none, uses that of the cluster.
 func TestSimOtherClientHashingInTheSettings(t *testing.T) {
 	simulate(t, shape{level: eventual, controllers: 3, replicas: 2, keyspaces: "k: level=sequential", hash: "jump"}, func(w *world) {
