@@ -238,19 +238,18 @@ func TestSnapshotOfANodeThatCloses(t *testing.T) {
 
 // Of a store that lists its keys, what it has is saved, and what it has lost counted.
 func TestSnapshotOfStores(t *testing.T) {
-	t.Parallel()
 	for name, open := range map[string]func(t *testing.T) (spec string, lose func(t *testing.T)){
 		"memcached": func(t *testing.T) (string, func(t *testing.T)) {
-			m := attunetest.StartMemcached(t)
-			return "memcached://" + m.Addr + patient, func(t *testing.T) {
-				behind(t, m).ask("delete k7\r\ndelete k8\r\n", "DELETED\r\nDELETED\r\n")
+			m := simcache.StartFor(t)
+			return "memcached://" + m.String(), func(t *testing.T) {
+				dialAddr(t, m.String()).ask("delete k7\r\ndelete k8\r\n", "DELETED\r\nDELETED\r\n")
 			}
 		},
 		"pebble": func(t *testing.T) (string, func(t *testing.T)) {
 			return "pebble://" + t.TempDir(), nil
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		simnet.Run(t, name, func(t *testing.T) {
 			cfg := clusterConfig(t, consistency.Eventual)
 			cfg.Admin, cfg.HotCache = "127.0.0.1:0", 0
 			spec, lose := open(t)

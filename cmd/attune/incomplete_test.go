@@ -28,18 +28,7 @@ func TestIncompleteSnapshot(t *testing.T) {
 	if _, errs, code := run(t, "", "snapshot", "save", file, "--admin", from.admin); code != 0 {
 		t.Fatal(errs)
 	}
-	// Other bytes with the same flags and size pass a probe, so the item is not evicted in the background.
-	behind := memcache.New(m.Addr)
-	behind.Timeout = attunetest.Patience
-	defer behind.Close()
-	record, err := behind.Get("a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	clear(record.Value)
-	if err := behind.Set(record); err != nil {
-		t.Fatal(err)
-	}
+	loseValue(t, m, "a")
 
 	to, plain := startServe(t), attunetest.StartMemcached(t)
 	for _, c := range []struct {
@@ -57,6 +46,23 @@ func TestIncompleteSnapshot(t *testing.T) {
 		if out, errs, code := run(t, "", c.args...); code != c.code || !strings.Contains(out+errs, c.says) {
 			t.Errorf("%q: exit %d, want %d and %q:\n%s%s", c.args, code, c.code, c.says, out, errs)
 		}
+	}
+}
+
+// loseValue overwrites the record of a key. Other bytes with the same flags and size pass a probe, so the item is not
+// evicted in the background, as it would be after a delete.
+func loseValue(t *testing.T, m *attunetest.Memcached, key string) {
+	t.Helper()
+	behind := memcache.New(m.Addr)
+	behind.Timeout = attunetest.Patience
+	defer behind.Close()
+	record, err := behind.Get(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	clear(record.Value)
+	if err := behind.Set(record); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -172,9 +172,7 @@ func TestSaveOfAStoreThatLostSome(t *testing.T) {
 	w := dial(t, "tcp", from.addr)
 	w.send("set a 0 0 1\r\n1\r\nset b 0 0 1\r\n2\r\n")
 	w.expect("STORED\r\nSTORED\r\n")
-	behind := dial(t, "tcp", m.Addr)
-	behind.send("delete a\r\n")
-	behind.expect("DELETED\r\n")
+	loseValue(t, m, "a")
 	for _, file := range []string{"-", filepath.Join(t.TempDir(), "a.snap")} {
 		if _, errs, code := run(t, "", "snapshot", "save", file, "--admin", from.admin); code != 1 || !strings.HasPrefix(errs, "1 items are missing") {
 			t.Errorf("save to %s: %d %q", file, code, errs)
