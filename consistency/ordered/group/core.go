@@ -113,6 +113,7 @@ type Core struct {
 	soft         raft.SoftState
 	term, commit uint64
 	since        time.Duration // when this member last lost its leader, or started
+	ledAt        time.Duration // when the last heartbeat or append arrived
 	notedTerm    uint64        // the newest term whose leader the Machine knows
 	// campaignAt is when to campaign because the leader disconnected, or the votes are split; 0 means never.
 	campaignAt time.Duration

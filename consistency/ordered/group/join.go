@@ -161,7 +161,7 @@ func (c *Core) retryMembership() {
 			c.raft.TransferLeader(best)
 		}
 	case leader == raft.None || leader == c.cfg.ID:
-	case c.cfg.Rejoins && !c.conf.voter(c.cfg.ID) && c.router.Silent(leader) > 2*idleTicks:
+	case c.cfg.Rejoins && !c.conf.voter(c.cfg.ID) && c.now-c.ledAt > lostAfter:
 		_ = c.raft.ForgetLeader() // a learner has no election timeout, and would hide that the quorum is lost
 	case c.self.forGood && !c.self.removed:
 		c.router.Send(leader, cluster.Control, wire.FrameLeave, nil)

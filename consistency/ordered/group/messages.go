@@ -122,6 +122,9 @@ func (c *Core) stepRaft() {
 	unapplied := 0
 	for i := range all {
 		m := &all[i].Message
+		if isLeaderMessage(m) {
+			c.ledAt = c.now
+		}
 		if unapplied >= maxAppend && !c.cfg.Machine.Replica.Immediate() {
 			c.advanceAll()
 			unapplied, overloaded = 0, c.cfg.Queue.Full()

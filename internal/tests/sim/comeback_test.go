@@ -42,6 +42,19 @@ func TestSimFleetComesBackByItself(t *testing.T) {
 	}
 }
 
+// Learners must notice that their leader has stepped down, although it still responds.
+func TestSimFleetComesBackWithItsLeaderAndLearners(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 8, shards: 2}, func(w *world) {
+		isNoFollower := func(m *machine) bool { return w.stats(m)["role"] != "follower" }
+		followers := slices.DeleteFunc(w.running(), isNoFollower)
+		if len(followers) != 6 {
+			w.t.Fatalf("the followers are %v", followers)
+		}
+		w.crashAndStart(15*time.Second, followers...)
+		w.awaitHealthy()
+	})
+}
+
 // A controller that is cut off may have a newer map, and must be able to return.
 func TestSimFleetWaitsForAllControllers(t *testing.T) {
 	simulate(t, shape{level: eventual, controllers: 4, shards: 4}, func(w *world) {
