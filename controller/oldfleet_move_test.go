@@ -70,8 +70,12 @@ $m = new Memcached();
 foreach (explode(",", $argv[1]) as $s) { [$host, $port] = explode(":", $s); $m->addServer($host, (int)$port); }
 for ($i = 0; $i < (int)$argv[2]; $i++) if (!$m->set("php:$i", "0 php $i", $i % 2 * 1000)) exit(1);`, "--"},
 	} {
+		if exec.Command(client[0], append(client[1:], servers, "0")...).Run() != nil {
+			t.Logf("%s fills nothing: install pylibmc and php-memcached", client[0])
+			continue
+		}
 		if out, err := exec.Command(client[0], append(client[1:], servers, n)...).CombinedOutput(); err != nil {
-			t.Logf("%s fills nothing (install pylibmc, php-memcached): %v\n%s", client[0], err, out)
+			t.Fatalf("%s: %v\n%s", client[0], err, out)
 		}
 	}
 	for _, m := range o.list {
