@@ -185,6 +185,7 @@ func TestMigrationNeedsMemory(t *testing.T) {
 			}
 			intact()
 		}
+		change(t, n, "", "eviction=none")
 		fails("raise memory-limit", "", "level=sequential")
 		fails("raise its share", "k", "memory=10%")
 		cfg.MemoryLimit *= 2

@@ -78,6 +78,10 @@ func (r *Replica) fill() (usage, limit int64) {
 	return r.Usage(), r.limit.Load()
 }
 
+// PercentFull returns how much of the tighter limit is in use, or of the limit of the replica's [Pool] if that is
+// more: from 0 to 100. It is 0 without a limit.
+func (r *Replica) PercentFull() int64 { return min(r.percentFull(), 100) }
+
 // ServersExcess returns by how many bytes the items exceed the capacity of cache servers, if that is the tighter
 // limit. Otherwise it returns 0.
 func (r *Replica) ServersExcess() int64 {

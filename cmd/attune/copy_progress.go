@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"time"
 )
 
@@ -10,6 +11,13 @@ type copyProgress struct {
 	Items   int64 // items in the source shards; 0 if the controller does not report the number
 	Copied  int64 // items copied so far; an item that changes is copied again
 	Skipped int64 // items that stay in the source shards
+}
+
+// reportEvictions prints how many items a change has cost, if any.
+func reportEvictions(out io.Writer, items int64) {
+	if items > 0 {
+		fmt.Fprintf(out, "Items evicted to make room: %d.\n", items)
+	}
 }
 
 // total estimates how many items are to be copied. The exact number is unknown, because only a pass over all

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"strings"
 	"text/tabwriter"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/consistency/keyspace"
 )
 
 // keyspaces is the response to /keyspaces.
@@ -24,6 +26,8 @@ type keyspaces struct {
 	All     []struct {
 		Prefix, Level, Backend   string
 		Shards, Replicas, Memory int
+		Holders                  int
+		Full                     *int // percent; nil from a release that does not report it
 		Items, Bytes             int64
 		Failing, Fallback        bool
 		ClientHashing            string `json:"client_hashing"`
@@ -32,7 +36,8 @@ type keyspaces struct {
 		ID            uint64
 		Prefix, Error string
 		copyProgress
-		Ended bool
+		Evicted int64
+		Ended   bool
 	} `json:"last_change"`
 }
 
@@ -53,7 +58,10 @@ read-only, client-hashing, max-staleness, when-behind and fallback; an empty val
 For a new keyspace, and for another level, backend, client-hashing or number of shards, the items
 are copied, at repair-rate. Then their commands wait for a moment, and go to the new shards. All
 controllers must run; if one fails meanwhile, nothing changes. Every two seconds the command prints
-how many items are copied, an estimate of their total, the rate, and the time left.`,
+how many items are copied, an estimate of their total, the rate, and the time left.
+
+A full cache evicts its coldest items to make room for the copies, and the command prints how many.
+In a cluster without a map of shards, it runs attune shards 1 first.`,
 		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
 		Args:    cobra.MinimumNArgs(1),
 	}), keyspaceAction(&cobra.Command{
@@ -74,7 +82,15 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		first := min(len(args), 1)
 		var begun struct{ Change uint64 }
-		err := post(cmd.Context(), &at, "/keyspaces", url.Values{"action": {cmd.Name()}, "prefix": args[:first], "option": args[first:]}, &begun)
+		var before keyspaces
+		var err error
+		if cmd.Name() == "set" {
+			before, err = keyspacesForSet(cmd, &at, args[0], args[1:])
+		}
+		if err != nil {
+			return err
+		}
+		err = post(cmd.Context(), &at, "/keyspaces", url.Values{"action": {cmd.Name()}, "prefix": args[:first], "option": args[first:]}, &begun)
 		if err != nil || begun.Change == 0 {
 			return err
 		}
@@ -82,10 +98,61 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		now.explainShares(cmd.ErrOrStderr(), before)
 		return now.print(cmd.OutOrStdout())
 	}
 	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
 	return cmd
+}
+
+// getKeyspaces returns the keyspaces of a cluster. divided is false if it has no map of shards, and so none.
+func getKeyspaces(ctx context.Context, at *admin.Client) (all keyspaces, divided bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	defer cancel()
+	_, err = at.GetJSON(ctx, "/keyspaces", nil, &all)
+	if refused, ok := errors.AsType[*admin.Refused](err); ok && refused.Status == http.StatusNotFound {
+		return all, false, nil
+	}
+	return all, true, err
+}
+
+// keyspacesForSet returns the keyspaces before one is set, and prepares the cluster for them if necessary. That cannot be
+// undone, so it is not done for a mistyped command.
+func keyspacesForSet(cmd *cobra.Command, at *admin.Client, prefix string, options []string) (keyspaces, error) {
+	all, divided, err := getKeyspaces(cmd.Context(), at)
+	if divided {
+		return all, err
+	}
+	k, err := keyspace.Named(prefix)
+	if err == nil {
+		err = k.Apply(options...)
+	}
+	if err := cmp.Or(err, keyspace.PrefixMistake(prefix), keyspace.Table{k}.Check()); err != nil {
+		return all, err
+	}
+	return prepareKeyspaces(cmd, at)
+}
+
+// explainShares prints the effects of changed shares of memory that the table does not show.
+func (d keyspaces) explainShares(out io.Writer, before keyspaces) {
+	share, used := make(map[string]int), make(map[string]int) // in percent of memory-limit
+	for _, k := range before.All {
+		share[k.Prefix] = k.Memory
+		if k.Full != nil {
+			used[k.Prefix] = k.Memory * *k.Full / 100
+		}
+	}
+	for _, k := range d.All {
+		if len(before.All) == 0 || k.Memory == share[k.Prefix] {
+			continue
+		}
+		if used[k.Prefix] > k.Memory && d.Last.Evicted == 0 {
+			fmt.Fprintf(out, "Keyspace %q used %d%% of the memory, and has %d%% now: it evicts the rest, or rejects writes if it does not evict.\n", k.Prefix, used[k.Prefix], k.Memory)
+		}
+		if all := d.All[len(d.All)-1].Holders; k.Holders < all {
+			fmt.Fprintf(out, "Keyspace %q has its %d%% on %d of %d controllers. The option shards=%[4]d spreads it over all.\n", k.Prefix, k.Memory, k.Holders, all)
+		}
+	}
 }
 
 // awaitKeyspaces prints the progress of a change about every two seconds, and returns its outcome.
@@ -102,8 +169,10 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 			return now, fmt.Errorf("outcome unknown, see attune keyspace: %w", cmp.Or(err, errors.New("superseded by a later change")))
 		case last.ID < change:
 		case last.Error != "":
+			reportEvictions(progress, last.Evicted)
 			return now, fmt.Errorf("nothing has changed: %s", last.Error)
 		case last.Ended:
+			reportEvictions(progress, last.Evicted)
 			return now, nil
 		default:
 			meter.observe(last.copyProgress, time.Now())
@@ -116,14 +185,18 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 
 func (d keyspaces) print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
-	fmt.Fprintln(w, "PREFIX\tLEVEL\tBACKEND\tSHARDS\tREPLICAS\tMEMORY\tITEMS\tSIZE")
+	fmt.Fprintln(w, "PREFIX\tLEVEL\tBACKEND\tSHARDS\tREPLICAS\tMEMORY\tITEMS\tSIZE\tFULL")
 	for _, k := range d.All {
 		if k.Fallback {
 			k.Level += " (no quorum: reads fall back)"
 		} else if k.Failing {
 			k.Level += " (failing)"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)))
+		full := "-"
+		if k.Full != nil {
+			full = fmt.Sprint(*k.Full, "%")
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)), full)
 	}
 	if !d.Last.Ended && d.Last.Copied > 0 {
 		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, d.Last.done())

@@ -25,7 +25,8 @@ func newShardsCommand() *cobra.Command {
 		Short: "Divide a running cluster into shards, or change the number of replicas",
 		Long: `Shards divides the keys of a cluster into NUMBER parts, while clients work. All
 items are copied, at repair-rate; then commands wait for a moment, and go to the new shards. Until
-then the cluster has each item twice, so memory-limit and backends need room for that. If a
+then the cluster has each item twice. A full cache first evicts its coldest items, about half of
+them, and the command prints how many; with eviction = none it is refused instead. If a
 controller fails meanwhile, the cluster stays as it is, and the command can be repeated.
 Every two seconds it prints how many items are copied, the rate, and the time left.
 
@@ -34,8 +35,8 @@ is no way back from it to a release without shards. NUMBER is for the keyspace "
 
 Without NUMBER, --replicas changes on how many controllers each shard is.
 
---client-hashing places keys on the controllers to which clients send them, in a cluster that has
-shards. It copies all items as well, one keyspace after the other.`,
+--client-hashing places keys on the controllers to which clients send them. It copies all items as
+well, one keyspace after the other.`,
 		Example: `  attune shards 16 --replicas 3
   attune shards --replicas 2
   attune shards --client-hashing 'memcached://a:11211,b:11211,c:11211?hash=ketama'`,
@@ -107,10 +108,11 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 		}
 		text = h.String()
 	}
-	var now keyspaces
-	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
-	defer cancel()
-	if _, err := at.GetJSON(ctx, "/keyspaces", nil, &now); err != nil {
+	now, divided, err := getKeyspaces(cmd.Context(), at)
+	if err == nil && !divided && text != "" {
+		now, err = prepareKeyspaces(cmd, at)
+	}
+	if err != nil {
 		return err
 	}
 	for _, k := range now.All {
@@ -131,8 +133,20 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 	if text == "" {
 		done = "The shards do not follow the clients' hashing."
 	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\nSet this in config.ini; it applies if the cluster bootstraps again:\nclient-hashing = %s\n", done, text)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\nSet this in config.ini; it applies if the cluster bootstraps again:\nclient-hashing = %s\n", done, text)
 	return err
+}
+
+// prepareKeyspaces does what attune shards 1 does, and returns the keyspaces afterwards.
+func prepareKeyspaces(cmd *cobra.Command, at *admin.Client) (keyspaces, error) {
+	fmt.Fprintln(cmd.ErrOrStderr(), "The cluster has no map of shards yet: running attune shards 1 first.")
+	if err := post(cmd.Context(), at, "/shards", url.Values{"shards": {"1"}}, new(struct{})); err != nil {
+		return keyspaces{}, err
+	}
+	if err := awaitResharding(cmd.Context(), at, cmd.ErrOrStderr()); err != nil {
+		return keyspaces{}, err
+	}
+	return awaitKeyspaces(cmd.Context(), at, 0, cmd.ErrOrStderr())
 }
 
 // awaitResharding prints the progress about every two seconds, and returns the outcome.
@@ -142,13 +156,15 @@ func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) 
 		time.Sleep(100 * time.Millisecond)
 		var st struct {
 			copyProgress
-			Ended bool
-			Error string
+			Evicted int64
+			Ended   bool
+			Error   string
 		}
 		once, cancel := context.WithTimeout(ctx, adminTimeout)
 		_, err := at.GetJSON(once, "/shards/progress", nil, &st)
 		cancel()
 		meter.observe(st.copyProgress, time.Now())
+		reportEvictions(progress, st.Evicted) // it is 0 until the end
 		switch {
 		case err != nil:
 			return fmt.Errorf("outcome unknown, see attune show shards: %w", err)

@@ -37,3 +37,20 @@ func TestClientHashingCommands(t *testing.T) {
 	want(0, "do not follow", "shards", "--client-hashing", "")
 	want(0, `(?s)k1 +linearizable +- +1 +3 +10% +11 .*"" +eventual +- +3 +3 +90% +9 `, "keyspace")
 }
+
+// A command that needs a map of shards makes one, unless it is mistyped. In a full cache it reports the evictions.
+func TestCommandsPrepareAFullCache(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{"keyspace set img: memory=20%", "shards --client-hashing memcached://127.0.0.1:1?hash=ketama"} {
+		p := startServe(t, "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--op-timeout", opTimeout,
+			"--consistency", "linearizable", "--data-dir", t.TempDir(), "--memory-limit", "16MiB")
+		run(t, "", "bench", "--server", p.addr, "--keys", "1000", "--value-size", "10000", "--conns", "1", "--ops", "1", "--warmup", "0")
+		if _, errs, code := run(t, "", strings.Fields(command+"x --admin "+p.admin)...); code == 0 || strings.Contains(errs, "shards 1") {
+			t.Errorf("%sx: exit %d: %s", command, code, errs)
+		}
+		_, errs, code := run(t, "", strings.Fields(command+" --admin "+p.admin)...)
+		if code != 0 || !strings.Contains(errs, "shards 1 first") || !strings.Contains(errs, "Items evicted to make room") {
+			t.Errorf("%s: exit %d: %s", command, code, errs)
+		}
+	}
+}

@@ -30,6 +30,10 @@ type Keyspace struct {
 	Bytes    int64  `json:"bytes"`
 	Failing  bool   `json:"failing"`  // a shard has no replica that serves its level
 	Fallback bool   `json:"fallback"` // a replica has no quorum, and serves reads all the same
+	// Full is the percentage of its memory, or of its share of a backend, that is in use where that is highest.
+	Full int64 `json:"full"`
+	// Holders is the number of controllers that have a replica of one of its shards.
+	Holders int `json:"holders"`
 	// ClientHashing is the URL of the option client-hashing, if it is set.
 	ClientHashing string `json:"client_hashing,omitempty"`
 }
@@ -41,6 +45,7 @@ type KeyspaceChange struct {
 	Copied  int64  `json:"copied"`           // an item that changes is copied again
 	Items   int64  `json:"items"`            // the items of the source keyspace, while keys are copied
 	Skipped int64  `json:"skipped"`          // the items among them that were found to stay in the source
+	Evicted int64  `json:"evicted"`          // the items that the keyspaces concerned have evicted meanwhile
 	Ended   bool   `json:"ended"`            // the change has ended, and all responding controllers know that
 	Error   string `json:"error,omitempty"`  // why the table stays as it was
 }

@@ -81,10 +81,12 @@ type ControllerLoad struct {
 
 // Resharding is the progress of a change from one shard to several.
 type Resharding struct {
-	Items  int64  `json:"items"`  // the number of items when the resharding began
+	Items  int64  `json:"items"`  // the number of items when the copy began
 	Copied int64  `json:"copied"` // an item that changes is copied again
 	Ended  bool   `json:"ended"`
 	Error  string `json:"error,omitempty"` // why the cluster keeps its one shard
+	// Evicted is the number of items that were evicted meanwhile. It is set with Ended.
+	Evicted int64 `json:"evicted"`
 }
 
 // serveShards answers GET /shards, with fit=1 for a [Fit].

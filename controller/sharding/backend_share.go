@@ -9,12 +9,12 @@ import (
 // backendShare is the fraction of a backend's capacity that the settings give to a replica.
 type backendShare struct {
 	replica *replica.Replica
+	space   *placement.Space
 	share   float64
 }
 
 // divideBackends gives each shard its share of the capacity of its backend, if that has one. All replicas of a
-// shard evict the same items, so each replica gets the share that the holder with the most replicas can afford. mgr.mu
-// is held.
+// shard evict the same items, so each replica gets the share that all holders can afford. mgr.mu is held.
 func (mgr *Manager) divideBackends(m *placement.Map) {
 	mgr.serverShares = make(map[string][]backendShare)
 	for number, rep := range mgr.replicas {
@@ -23,21 +23,44 @@ func (mgr *Manager) divideBackends(m *placement.Map) {
 			continue
 		}
 		r := rep.sh.Replica
-		share := config.DiskShare(m.Spaces.Table(), &space.Keyspace) / float64(m.MostHeld(number))
+		share := shareOfShard(mgr.conf, m, number)
 		if r.Managed() {
-			mgr.serverShares[space.Backend] = append(mgr.serverShares[space.Backend], backendShare{r, share})
+			mgr.serverShares[space.Backend] = append(mgr.serverShares[space.Backend], backendShare{r, space, share})
 		} else {
 			r.SetShare(share)
 		}
 	}
 }
 
-// lendServers sets the shares of the replicas that use the same cache servers. Call it regularly.
+// shareOfShard returns the fraction of their backend that all holders of a shard have for it.
+func shareOfShard(c *config.Config, m *placement.Map, number int) float64 {
+	space, table := m.Space(number), m.Spaces.Table()
+	if next := nextSpaces(m); len(next) > len(table) { // a new keyspace needs its share for the copies
+		table = next.Table()
+	}
+	own, least := config.DiskShare(table, &space.Keyspace), 1.0
+	if !takesSpare(c, space) || len(table) == 1 {
+		return own / float64(m.MostHeld(number))
+	}
+	for _, holder := range m.Shards[number-1].Assignments {
+		share := own
+		for _, absent := range absentFrom(holder.Name, m) {
+			if absent.Backend == space.Backend {
+				share += own * float64(table.Share(&absent.Keyspace)) / float64(table.Share(&space.Keyspace))
+			}
+		}
+		least = min(least, share/float64(m.HeldOf(space, holder.Name)))
+	}
+	return least
+}
+
+// lendServers sets the shares of the replicas that use the same cache servers, within the bounds of m, which may be
+// nil. Call it regularly.
 //
 // Replicas without eviction may borrow half of what the others have. Operators choose the memory of a keyspace with
 // memory-limit in mind, and the same share of the servers may hold far fewer items: writes would be rejected while
 // the servers are full of items that could be evicted.
-func lendServers(all []backendShare) {
+func lendServers(all []backendShare, m *migration) {
 	const ahead = 1.125 // the lenders make room before it is needed
 	var lenders, borrowers, borrowed float64
 	for _, s := range all {
@@ -52,7 +75,7 @@ func lendServers(all []backendShare) {
 		if s.replica.Eviction() == replica.None {
 			s.replica.SetShare(s.share * (1 + lenders/2/borrowers))
 		} else {
-			s.replica.SetShare(s.share * (1 - min(borrowed/lenders, 0.5)))
+			s.replica.SetShare(bounded(s.share*(1-min(borrowed/lenders, 0.5)), m.limitsOf(s.space).share))
 		}
 	}
 }

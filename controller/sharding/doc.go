@@ -34,6 +34,7 @@
 //	migration.go  the steps of a change of a keyspace
 //	reshard*.go   the two-phase commit from one shard to several
 //	copier.go     copies the items, for migrations and reshardings
+//	*_memory.go   makes room for the copies
 //
 // # A replica moves
 //

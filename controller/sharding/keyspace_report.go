@@ -38,9 +38,11 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 		d.Last.Ended = d.Last.Ended && (r.Epoch == 0 || r.Epoch >= m.Epoch)
 		if r.Migration.ID == d.Last.ID {
 			d.Last.Copied += r.Migration.Copied
+			d.Last.Evicted += r.Migration.Evicted
 			d.Last.Skipped += r.Migration.Skipped
 		}
 	}
+	controllers := m.Controllers()
 	for _, s := range m.Spaces {
 		k := admin.Keyspace{Prefix: s.Prefix, Level: s.Level, Backend: s.Backend, Shards: s.ShardCount(), Replicas: m.Wanted(s.First), Memory: table.Share(&s.Keyspace)}
 		k.ClientHashing = s.ClientHashing.String()
@@ -50,9 +52,15 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 			for _, r := range reports {
 				h := r.Replicas[number]
 				items, bytes, k.Fallback = max(items, h.Items), max(bytes, h.Bytes), k.Fallback || h.Fallback
+				k.Full = max(k.Full, h.Full)
 				served = served || h.State == placement.Serving
 			}
 			k.Items, k.Bytes, k.Failing = k.Items+items, k.Bytes+bytes, k.Failing || !served
+		}
+		for _, c := range controllers {
+			if m.HeldOf(&s, c.Name) > 0 {
+				k.Holders++
+			}
 		}
 		d.All = append(d.All, k)
 		if m.Migration != nil && m.Spaces.Of([]byte(m.Migration.Prefix)).Prefix == s.Prefix {

@@ -239,7 +239,7 @@ func (mgr *Manager) reconcile() {
 	}
 	mgr.divideMemory(next.Map)
 	for _, shares := range mgr.serverShares {
-		lendServers(shares)
+		lendServers(shares, mgr.migration)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -59,7 +60,7 @@ func (mgr *Manager) requestOffers() {
 	held := (*mgr.published.Load())[1:] // read first, so that the map of the routing table lists all these shards
 	routes, wanted := mgr.table(), make(map[uint64]bool)
 	for _, sh := range held {
-		if space := routes.Map.Space(sh.Number); space != nil && space.ShardCount() > 1 {
+		if space := routes.Map.Space(sh.Number); space != nil && offersDiffer(routes.Map, space) {
 			for _, id := range routes.Holders(sh.Number) {
 				wanted[id] = id != mgr.id
 			}
@@ -83,6 +84,12 @@ func (mgr *Manager) requestOffers() {
 		last.asking = true
 		mgr.loops.Go(func() { mgr.requestOffer(id, last) })
 	}
+}
+
+// offersDiffer reports whether holders with equal settings may offer different memory to a shard of a keyspace.
+func offersDiffer(m *placement.Map, space *placement.Space) bool {
+	mayTakeSpare := space.Prefix == "" && len(m.Spaces) > 1
+	return space.ShardCount() > 1 || mayTakeSpare || m.Migration != nil
 }
 
 // requestOffer requests the offers of one peer, and records the result in last.
@@ -135,13 +142,71 @@ func (p *peerOffers) member(rep *localReplica, assignments []placement.Assignmen
 	return m
 }
 
-// memoryOf returns the bytes of the memory limit that a keyspace gets.
-func (mgr *Manager) memoryOf(m *placement.Map, space *placement.Space) int64 {
-	spaces := m.Spaces
-	if m.Migration != nil { // the keyspace "" gives up the share of a new keyspace, or gets that of a removed one
-		spaces = m.Migration.Spaces
+// bounded returns the lesser of a limit and a bound, which may be 0 for none.
+func bounded[T int64 | float64](limit, bound T) T { return min(limit, cmp.Or(bound, limit)) }
+
+// nextSpaces returns the keyspaces by which memory is divided. From the beginning of a migration, the keyspace "" gives up
+// the share of a new keyspace, or gets that of a removed one.
+func nextSpaces(m *placement.Map) placement.Spaces {
+	if m.Migration != nil {
+		return m.Migration.Spaces
 	}
-	return mgr.conf.MemoryLimit / 100 * int64(spaces.Table().Share(&space.Keyspace))
+	return m.Spaces
+}
+
+// takesSpare reports whether a keyspace gets, on each controller, the shares of the keyspaces that have no replica there.
+// One without eviction could not give them back.
+func takesSpare(c *config.Config, space *placement.Space) bool {
+	return space.Prefix == "" && c.EvictionOf(&space.Keyspace) != replica.None
+}
+
+// absentFrom returns the keyspaces besides "" of which a controller has no replica, nor gets one by the migration.
+func absentFrom(controller string, m *placement.Map) placement.Spaces {
+	held := map[string]bool{"": true}
+	for _, s := range slices.Concat(m.Spaces, nextSpaces(m)) {
+		for _, sh := range m.Shards[s.First-1:][:s.ShardCount()] {
+			if slices.ContainsFunc(sh.All(), func(a placement.Assignment) bool { return a.Name == controller }) {
+				held[s.Prefix] = true
+				break
+			}
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(nextSpaces(m)), func(s placement.Space) bool { return held[s.Prefix] })
+}
+
+// leastMemoryOf returns the bytes of the memory limit that a keyspace gets on any controller.
+func leastMemoryOf(c *config.Config, m *placement.Map, space *placement.Space) int64 {
+	return c.MemoryLimit / 100 * int64(nextSpaces(m).Table().Share(&space.Keyspace))
+}
+
+// memoryOf returns the bytes of the memory limit that a keyspace gets on this controller.
+func memoryOf(c *config.Config, m *placement.Map, space *placement.Space) int64 {
+	bytes := leastMemoryOf(c, m, space)
+	if takesSpare(c, space) {
+		for _, absent := range absentFrom(c.Name, m) {
+			bytes += leastMemoryOf(c, m, &absent)
+		}
+	}
+	return bytes
+}
+
+// poolLimit is memoryOf within the bounds of a migration. mgr.mu is held.
+func (mgr *Manager) poolLimit(m *placement.Map, space *placement.Space, members map[*placement.Space][]replica.Member) int64 {
+	limit := bounded(memoryOf(mgr.conf, m, space), mgr.migration.limitsOf(space).memory)
+	if space.Prefix != "" || limit == 0 {
+		return limit
+	}
+	for other, all := range members {
+		if m.Migration == nil || nextSpaces(m).Table().Find(other.Prefix) != nil {
+			continue
+		}
+		var used int64 // of the share of a keyspace that is being removed
+		for _, member := range all {
+			used += member.Replica.Usage()
+		}
+		limit -= min(used, leastMemoryOf(mgr.conf, m, other))
+	}
+	return limit
 }
 
 // hotCacheOf returns the bytes of the hot caches of all replicas. During a resharding the old shard has that memory.
@@ -159,7 +224,7 @@ func (mgr *Manager) tune(m *placement.Map) {
 		if rep.sh == nil || space == nil {
 			continue
 		}
-		rep.share = mgr.memoryOf(m, space) / int64(m.MostHeld(number))
+		rep.share = leastMemoryOf(mgr.conf, m, space) / int64(m.MostHeld(number))
 		rep.sh.Tune(mgr.conf, &space.Keyspace)
 		rep.sh.Replica.ResizeHot(mgr.hotCache / int64(len(mgr.replicas)))
 	}
@@ -184,7 +249,7 @@ func (mgr *Manager) divideMemory(m *placement.Map) {
 			pool = new(replica.Pool)
 		}
 		pool.Set(replica.PoolOptions{
-			Limit: mgr.memoryOf(m, space), MaxItem: int64(mgr.conf.MaxItemOf(&space.Keyspace)), Eviction: mgr.conf.EvictionOf(&space.Keyspace),
+			Limit: mgr.poolLimit(m, space, members), MaxItem: int64(mgr.conf.MaxItemOf(&space.Keyspace)), Eviction: mgr.conf.EvictionOf(&space.Keyspace),
 		}, all)
 		pools[space.First] = pool
 	}

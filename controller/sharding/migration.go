@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -25,7 +26,7 @@ import (
 // Until then the old shards have all data, so any failure only aborts the migration. The map is the
 // only state, so a new leader resumes it. The comment on each step is the condition that holds after it.
 const (
-	migrateOpen       = iota // the target serves, and has none of the keys
+	migrateOpen       = iota // the target serves, has none of the keys, and has room for them
 	migrateSyncEmpty         // no replica of the target has any of the keys
 	migrateCopy              // the first holder of each source shard has copied it, and follows its changes
 	migrateHold              // no command for the keys is in progress, on any controller
@@ -51,14 +52,18 @@ type migration struct {
 	ctx      context.Context // ends only while mu is held: see stop
 	cancel   context.CancelFunc
 	late     bool           // this process started after the migration began
-	watchers sync.WaitGroup // watchMemory, and the timers of holdLocked
+	watchers sync.WaitGroup // that of makeRoom, and the timers of holdLocked
 	ended    chan struct{}  // closed when run has returned
 	copiers  []*copier
 	counts   copyCounts
+	limits   atomic.Pointer[sourceLimits] // nil until the source has to make room
 
-	mu   sync.Mutex // guards the rest, and the changes of the gate
-	done int        // the number of completed steps
-	err  error
+	evictedBefore int64 // the result of evictions at the beginning
+
+	mu      sync.Mutex // guards the rest, and the changes of the gate
+	done    int        // the number of completed steps
+	evicted int64      // items, up to the last step
+	err     error
 }
 
 // migrationReport is a controller's progress in a migration.
@@ -67,6 +72,7 @@ type migrationReport struct {
 	Done    int    `json:"done"` // the number of completed steps
 	Copied  int64  `json:"copied"`
 	Skipped int64  `json:"skipped,omitempty"`
+	Evicted int64  `json:"evicted,omitempty"`
 	Error   string `json:"error,omitempty"`
 }
 
@@ -79,6 +85,7 @@ func newMigration(mgr *common, shardMap *placement.Map) *migration {
 		from: shardMap.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{}),
 	}
 	m.ctx, m.cancel = context.WithCancel(mgr.ctx)
+	m.evictedBefore = m.evictions()
 	last, _ := mgr.storage.layout.migration(mgr.id)
 	m.late = last >= next.ID || !slices.Contains(next.Members, mgr.id)
 	if m.late { // the migration may be committed without this process
@@ -118,7 +125,7 @@ func (m *migration) report() (r migrationReport) {
 		r.Error = m.err.Error()
 	}
 	r.ID, r.Done, r.Copied = m.shardMap.Migration.ID, m.done, m.counts.copied.Load()
-	r.Skipped = m.counts.skipped.Load()
+	r.Skipped, r.Evicted = m.counts.skipped.Load(), m.evicted
 	return r
 }
 
@@ -153,6 +160,7 @@ func (m *migration) run(previous *migration) {
 		if err == nil {
 			m.manager.env.Config.Hooks.Stepped(config.Migration, step)
 		}
+		m.countEvictions()
 		m.locked(func() { m.done, m.err = step+1, cmp.Or(m.err, err) })
 	}
 	for _, c := range m.copiers {
@@ -233,9 +241,11 @@ func (m *migration) execute(step int) error {
 	defer cancel()
 	switch step {
 	case migrateOpen:
-		return m.open(ctx)
+		if err := m.open(ctx); err != nil {
+			return err
+		}
+		return m.makeRoom()
 	case migrateCopy:
-		m.watchers.Go(m.watchMemory)
 		return m.copy()
 	case migrateHold:
 		m.locked(func() { m.holdLocked(nil) }) // the gate does not know the keys of commands in progress
@@ -259,13 +269,10 @@ func (m *migration) adds() bool { return m.from.Prefix != m.shardMap.Migration.P
 // merges reports whether the keys go to shards that clients use already.
 func (m *migration) merges() bool { return m.shardMap.Spaces.OfShard(m.to.First) != nil }
 
-// open executes the step migrateOpen.
+// open returns when the target serves, and has none of the keys.
 func (m *migration) open(ctx context.Context) error {
 	mgr, next := m.manager, m.shardMap.Migration
 	if err := mgr.env.InUse().CheckKeyspaces(next.Spaces.Table(), m.shardMap.Replicas); err != nil {
-		return err
-	}
-	if err := m.checkMemory(); err != nil {
 		return err
 	}
 	err := mgr.storage.layout.update(func(saved *savedLayout) {
@@ -283,44 +290,15 @@ func (m *migration) open(ctx context.Context) error {
 	return err
 }
 
-// checkMemory returns an error unless a second copy of the keyspace fits within the memory limit. A new keyspace always
-// passes, because it has its own share of the memory from the beginning.
-func (m *migration) checkMemory() error {
-	if m.adds() {
-		return nil
-	}
-	return checkRoom(m.manager.env, func() int64 {
-		need := m.manager.usage()
-		for sh := range m.manager.table().Serving() {
-			if m.shardMap.Migration.Spaces.OfShard(sh.Number) == nil {
-				need += copiesBytes(sh.Replica) + copierBytes(sh.Replica)
-			}
-		}
-		return need
-	})
-}
-
-// watchMemory fails the migration if it outgrows the memory limit.
-func (m *migration) watchMemory() {
-	var margin int64
-	if m.adds() { // that must work in a full cache
-		margin = m.manager.env.Budget.Copies()
-	}
-	var err error
-	for err == nil && env.Sleep(m.ctx, copyMemoryEvery) {
-		err = m.manager.checkGrowth(m.counts.keyBytes.Load() - margin)
-	}
-	m.locked(func() { m.err = cmp.Or(m.err, err) })
-}
-
 // check returns an error if the target would differ from the source.
 func (m *migration) check() error {
+	mayEvict := m.evicts() && m.from.Backend == m.to.Backend // another backend may be far too small
 	for sh := range m.manager.table().Serving() {
 		switch s := m.shardMap.Space(sh.Number); {
 		case s == m.from && sh.Leaver.FlushPending():
 			return errFlushPending
-		case s == m.to && sh.Replica.Stats().Evicted > 0: // never true for a merge, whose target shards map to another Space
-			return errors.New("the items do not fit into the memory of the keyspace: raise its share, or memory-limit")
+		case s == m.to && !mayEvict && sh.Replica.Stats().Evicted > 0: // never true for a merge, whose target shards map to another Space
+			return errors.New("the items do not fit into the memory of the keyspace: raise its share, its shards, or memory-limit")
 		}
 	}
 	return nil

@@ -43,6 +43,7 @@ type replicaReport struct {
 	Bytes        int64           `json:"bytes"`
 	Received     int64           `json:"received,omitempty"` // see [replica.Replica.Received]
 	BackendBytes int64           `json:"backend_bytes,omitempty"`
+	Full         int64           `json:"full,omitempty"`     // see [admin.Keyspace]
 	Fallback     bool            `json:"fallback,omitempty"` // it is partitioned from its peers, and serves reads by the fallback
 	// The rest is set at the ordered levels only. Log is the term and the index of the newest entry.
 	Leads      bool          `json:"leads,omitempty"`
@@ -72,7 +73,7 @@ func (r report) stateIn(m *placement.Map, shard int, s placement.Assignment) pla
 func describe(sh *shard.Shard) replicaReport {
 	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
 	h.Received = sh.Replica.Received()
-	h.BackendBytes = sh.Replica.BackendBytes()
+	h.BackendBytes, h.Full = sh.Replica.BackendBytes(), sh.Replica.PercentFull()
 	if sh.Group != nil {
 		st := sh.Group.Status()
 		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
@@ -22,7 +23,6 @@ import (
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
 )
 
 // A running cluster changes from one shard to several by a copy and a two-phase commit:
@@ -78,11 +78,15 @@ type reshardRequest struct {
 // reshardStatus is the response of wire.CallReshard.
 type reshardStatus struct {
 	Attempt uint64 `json:"Attempt"`          // the ID of the attempt that the controller takes part in; 0 for none
-	Ready   bool   `json:"Ready"`            // its new shards are ready
+	Ready   bool   `json:"Ready"`            // its new shards are ready, and have room
 	Sharded bool   `json:"Sharded"`          // in its view, the cluster is sharded
 	NoTags  bool   `json:"NoTags,omitempty"` // its setting NoHashTags, in response to stepCheck
 	// Last is the number of the last attempt that the controller has opened. It is set in response to stepCheck.
 	Last uint16 `json:"Last,omitempty"`
+	// Evicting is set while its new shards serve, and the old one makes room for the copies.
+	Evicting bool `json:"Evicting,omitempty"`
+	// Evicted counts the evictions of the new shards whose first holder it is, in response to stepSyncShards.
+	Evicted int64 `json:"Evicted,omitempty"`
 }
 
 // resharder runs this controller's side of resharding.
@@ -111,6 +115,9 @@ type participation struct {
 	held    atomic.Pointer[time.Time] // since when commands are held; nil: they are not
 	ctx     context.Context           // ends when the attempt cannot be committed any more
 	abort   context.CancelCauseFunc
+
+	limits  atomic.Pointer[sourceLimits] // of the old shard; nil until it has to make room
+	hasRoom atomic.Bool                  // the old shard has made room for the copies
 }
 
 // serve handles calls of peers, and stops the controller if its cluster has resharded without it.
@@ -150,7 +157,8 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 	case q.Step == stepStatus:
 		st.Sharded = r.c.Sharded()
 		if p != nil {
-			st.Attempt, st.Ready = p.ID, p.manager.servesAll()
+			serves, hasRoom := p.manager.servesAll(), p.hasRoom.Load()
+			st.Attempt, st.Ready, st.Evicting = p.ID, serves && hasRoom, serves && !hasRoom
 		}
 	case q.Attempt == nil:
 		err = errors.New("malformed request")
@@ -171,6 +179,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 		}
 	case q.Step == stepSyncShards:
 		err = p.manager.sync(ctx, p.manager.table().Map.Spaces.Of(nil))
+		st.Evicted = p.manager.firstReplicas(func(*placement.Space) bool { return true }).evicted()
 	default:
 		err = fmt.Errorf("unknown step %q: run the same release on all controllers", q.Step)
 	}
@@ -203,9 +212,7 @@ func (r *resharder) check(a *attempt) error {
 	if old.Leaver.FlushPending() {
 		return errFlushPending
 	}
-	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
-	newShards := copiesBytes(old.Replica)*int64(held)/int64(a.Shards) + int64(held)*replica.Slack
-	if err := checkRoom(r.env, func() int64 { return old.Replica.Usage() + copierBytes(old.Replica) + newShards }); err != nil {
+	if err := r.roomFor(a, old.Replica).check(); err != nil {
 		return err
 	}
 	r.mu.Lock()
@@ -270,7 +277,8 @@ func (r *resharder) open(a *attempt, held bool) error {
 	r.busy = true
 	r.setCurrent(p)
 	r.running.Go(func() { r.watchPeers(p) })
-	r.running.Go(func() { r.watchMemory(p) })
+	old := r.shards.root().Replica
+	r.running.Go(func() { r.watchMemory(p, old) })
 	r.running.Go(func() { r.finish(p) })
 	r.env.Log.Info("resharding: clients use the one shard until its copy is complete", zap.Int("shards", a.Shards))
 	return nil
@@ -340,20 +348,6 @@ func (r *resharder) watchPeers(p *participation) {
 		} else if late {
 			p.propose(aborted)
 		}
-	}
-}
-
-// watchMemory aborts the attempt if it outgrows the memory limit. Once commands are held, the items grow no further, and
-// this controller must not decide alone.
-func (r *resharder) watchMemory(p *participation) {
-	old := r.shards.root()
-	for env.Sleep(p.ctx, copyMemoryEvery) && p.held.Load() == nil {
-		err := p.manager.checkGrowth(old.Replica.Usage() + p.counts.keyBytes.Load())
-		r.mu.Lock()
-		if err != nil && p.held.Load() == nil {
-			p.abort(err)
-		}
-		r.mu.Unlock()
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/keyspace"
@@ -20,10 +22,10 @@ import (
 
 // progress is the coordinator's progress in an attempt.
 type progress struct {
-	items  int64
-	counts *copyCounts
-	ended  chan struct{}
-	err    error // set before ended is closed
+	items, evicted atomic.Int64 // see [admin.Resharding]
+	counts         *copyCounts
+	ended          chan struct{}
+	err            error // set before ended is closed
 }
 
 // start begins an attempt with this controller as coordinator. It returns when all controllers take
@@ -61,13 +63,16 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		p.abort(err)
 		return err
 	}
-	c := &progress{items: int64(old.Replica.Len()), counts: p.counts, ended: make(chan struct{})}
+	c := &progress{counts: p.counts, ended: make(chan struct{})}
+	c.items.Store(int64(old.Replica.Len()))
 	r.progress.Store(c)
 	r.running.Go(func() {
 		defer close(c.ended)
-		if err := r.coordinate(p, old); err != nil {
+		before := old.Replica.Stats().Evicted
+		if err := r.coordinate(p, old, c); err != nil {
 			p.abort(err)
 		}
+		c.evicted.Add(old.Replica.Stats().Evicted - before)
 		for !p.manager.live.Load() && env.Sleep(p.ctx, outcomeEvery) {
 		}
 		c.err = context.Cause(p.ctx)
@@ -101,10 +106,10 @@ func (r *resharder) status() *admin.Resharding {
 	if p == nil {
 		return nil
 	}
-	st := &admin.Resharding{Items: p.items, Copied: p.counts.copied.Load()}
+	st := &admin.Resharding{Items: p.items.Load(), Copied: p.counts.copied.Load()}
 	select {
 	case <-p.ended:
-		st.Ended = true
+		st.Ended, st.Evicted = true, p.evicted.Load()
 		if p.err != nil {
 			st.Error = p.err.Error()
 		}
@@ -115,40 +120,50 @@ func (r *resharder) status() *admin.Resharding {
 
 // coordinate copies the items to the new shards, and proposes the commit. If it returns an error, it has not proposed
 // the commit.
-func (r *resharder) coordinate(p *participation, old *shard.Shard) error {
+func (r *resharder) coordinate(p *participation, old *shard.Shard, progress *progress) error {
 	step := func(name string) func() error {
 		return func() error {
-			_, err := r.callStep(p.ctx, p.Members, name, p.attempt)
+			all, err := r.callStep(p.ctx, p.Members, name, p.attempt)
+			for _, st := range all {
+				progress.evicted.Add(st.Evicted)
+			}
 			return err
 		}
 	}
+	if err := r.awaitShards(p); err != nil { // before the copier, which would track all evictions
+		return err
+	}
+	progress.items.Store(int64(old.Replica.Len()))
+	r.env.Config.Hooks.Stepped(config.Resharding, 0)
 	to := &placement.Space{Keyspace: keyspace.Keyspace{Shards: p.Shards}, First: 1}
 	c := newCopier(p.ctx, &p.manager.common, old, to, func([]byte) bool { return true }, p.counts)
 	defer c.changes.close()
 	// A write that one controller has received may be executed by another, so all controllers hold commands before any
 	// of them syncs.
 	for i, next := range []func() error{
-		func() error { return r.awaitShards(p) }, c.copyAll, c.catchUp,
-		step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),
+		c.copyAll, c.catchUp, step(stepHold), step(stepSyncOld), c.copyChanges, c.raiseVersions, step(stepSyncShards),
 	} {
 		if err := next(); err != nil {
 			return err
 		}
-		r.env.Config.Hooks.Stepped(config.Resharding, i)
+		r.env.Config.Hooks.Stepped(config.Resharding, i+1)
 	}
 	p.propose(committed)
 	return nil
 }
 
-// awaitShards returns when the new shards are served on all controllers.
+// awaitShards returns when the new shards are served on all controllers, and have room for the copies.
 func (r *resharder) awaitShards(p *participation) error {
-	ctx, cancel := context.WithTimeoutCause(p.ctx, copyTimeout, errors.New("the new shards did not start: see the logs"))
-	defer cancel()
-	for env.Sleep(ctx, reconcileEvery) {
-		all, _ := r.callStep(ctx, p.Members, stepStatus, nil)
-		if !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }) {
+	for since := time.Now(); env.Sleep(p.ctx, reconcileEvery); {
+		all, _ := r.callStep(p.ctx, p.Members, stepStatus, nil)
+		switch {
+		case !slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return !all[m.ID].Ready }):
 			return nil
+		case slices.ContainsFunc(p.Members, func(m cluster.Member) bool { return all[m.ID].Evicting }):
+			since = time.Now() // that controller gives up if it makes no progress
+		case time.Since(since) > copyTimeout:
+			return errors.New("the new shards did not start: see the logs")
 		}
 	}
-	return context.Cause(ctx)
+	return context.Cause(p.ctx)
 }

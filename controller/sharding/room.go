@@ -34,7 +34,7 @@ func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]size {
 		if mgr.conf.EvictionOf(&space.Keyspace) != replica.None {
 			continue
 		}
-		limit := size{Memory: mgr.memoryOf(m, space)}
+		limit := size{Memory: memoryOf(mgr.conf, m, space)}
 		for _, number := range space.Numbers() {
 			if rep := mgr.replicas[number]; rep != nil && rep.served && rep.sh.Remote {
 				limit.Backend = rep.sh.Replica.Stats().Capacity * int64(m.MostHeld(number))

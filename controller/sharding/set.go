@@ -113,7 +113,7 @@ func (set *Set) Reconfigure(c *config.Config) {
 	sh := set.root()               // load first: if there is still no manager afterwards, sh is not the metadata group
 	if set.manager.Load() == nil { // a manager notices the change itself
 		sh.Tune(c, new(keyspace.Keyspace))
-		sh.Replica.Resize(c.MemoryLimit, set.resharder.hotCacheOf(c))
+		set.resharder.resize(c)
 	}
 }
 

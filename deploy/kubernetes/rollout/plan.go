@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Goal is the desired state of a cluster. A number that is 0 keeps its current value.
@@ -109,6 +110,8 @@ func Next(s *State, g Goal) Step {
 	// safe.
 	reshardsFirst := outdated < 0 || onlyCopy || g.Memory < s.Pods[outdated].View.MemoryLimit
 	switch {
+	case g.reshards(s) && reshardsFirst && !g.AllowDataLoss && s.copiesEvict(g):
+		return Step{Phase: Refused, Message: "items would be evicted to make room for their copies in the new shards: raise memory first, or set allowDataLoss"}
 	case g.reshards(s) && reshardsFirst:
 		message := fmt.Sprintf("changing to %d shards with %d replicas", g.Shards, g.Replicas)
 		last := s.Pods[0].Division
@@ -202,6 +205,30 @@ func Refusal(s *State, g Goal) string {
 		return fmt.Sprintf("items would be evicted: a controller would need %d MiB and have %d MiB; raise memory first, or set allowDataLoss", need>>20+1, memory>>20)
 	}
 	return ""
+}
+
+// copiesEvict estimates whether a controller lacks the room for both its items and their copies in the shards of g, which
+// is complete. Its margins are larger than those of the controllers.
+func (s *State) copiesEvict(g Goal) bool {
+	if g.Shards == s.Shards() {
+		return false
+	}
+	const perItem, perShard = 128, 1 << 20 // bytes besides the copies themselves
+	held := func(shards, replicas int) int { return min((shards*replicas+len(s.Pods)-1)/len(s.Pods), shards) }
+	part, shards := 1.0, held(g.Shards, g.Replicas)
+	if s.Layout.divided() { // the number of replicas changes afterwards
+		part, shards = float64(held(s.Shards(), s.Copies()))/float64(s.Shards()), held(g.Shards, s.Copies())
+	}
+	factor := 1 + float64(shards)/float64(g.Shards)/part
+	exceeds := func(used, extra, limit int64) bool {
+		return limit > 0 && int64(factor*float64(used))+extra > limit-limit/10
+	}
+	return slices.ContainsFunc(s.Pods, func(p Pod) bool {
+		v := &p.View
+		extra := v.Items*perItem + min(int64(shards)*perShard, v.MemoryLimit/4)
+		onServers := !strings.HasPrefix(v.Backend, "pebble:") // files may exceed their size meanwhile
+		return exceeds(v.MemoryUsed, extra, v.MemoryLimit) || (onServers && exceeds(v.BackendUsed, 0, v.BackendCapacity))
+	})
 }
 
 // Need estimates the memory-limit that today's items would require at g. Layout must not be nil.

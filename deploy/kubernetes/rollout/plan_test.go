@@ -55,6 +55,8 @@ func TestNext(t *testing.T) {
 	withdrawn := func(s *State) { s.Pods[4].Withdrawn = true }
 	sidecar := func(s *State) { s.Volumes, s.Sidecar = true, true }
 	blocked := func(s *State) { s.Pods[2].View.Repairs.FillBlocked = "NOPERM" }
+	full := func(s *State) { s.Pods[1].View.MemoryUsed = 60 << 20 }
+	fullServers := func(s *State) { s.Pods[1].View.BackendUsed, s.Pods[1].View.BackendCapacity = 60, 100 }
 	roll := Goal{Replace: true}
 	for name, c := range map[string]struct {
 		s      *State
@@ -102,6 +104,9 @@ func TestNext(t *testing.T) {
 		"a crashed holder stays":  {healthy(4, 2, 3).down(3, false, "left", "outside").with(filling), Goal{Controllers: 3}, Wait, "c-3"},
 
 		"divide":                 {plain(3), Goal{Shards: 6, Replicas: 3}, Reshard, "6 shards"},
+		"divide a full cache":    {plain(3).with(full), Goal{Shards: 6, Replicas: 3}, Wait, "allowDataLoss"},
+		"divide full servers":    {healthy(4, 6, 3).with(fullServers), Goal{Shards: 12}, Wait, "allowDataLoss"},
+		"divide, and evict":      {plain(3).with(full), Goal{Shards: 6, Replicas: 3, AllowDataLoss: true}, Reshard, "6 shards"},
 		"more memory first":      {plain(3).outdated(), Goal{Shards: 6, Replicas: 3, Memory: 1 << 30, Replace: true}, Evict, "c-1"},
 		"dividing":               {plain(3).with(func(s *State) { s.Pods[0].Division = &Division{Items: 9} }), Goal{Controllers: 5}, Wait, "0 of 9"},
 		"divide again":           {healthy(4, 6, 3), Goal{Shards: 12}, Reshard, "12 shards"},

@@ -40,14 +40,18 @@ type Pod struct {
 
 // View is the response to /api/node.
 type View struct {
-	Health      string
-	Cluster     string
-	Members     []Member
-	Ordered     struct{ Role string }
-	MemoryUsed  int64 `json:"memory_used"`
-	MemoryLimit int64 `json:"memory_limit"`
-	FillPending bool  `json:"fill_pending"`
-	Repairs     struct {
+	Health          string
+	Cluster         string
+	Members         []Member
+	Ordered         struct{ Role string }
+	MemoryUsed      int64 `json:"memory_used"`
+	MemoryLimit     int64 `json:"memory_limit"`
+	Items           int64
+	BackendUsed     int64 `json:"backend_used"`
+	BackendCapacity int64 `json:"backend_capacity"`
+	Backend         string
+	FillPending     bool `json:"fill_pending"`
+	Repairs         struct {
 		FillFrom    string `json:"fill_from"`
 		FillBlocked string `json:"fill_blocked"`
 	}

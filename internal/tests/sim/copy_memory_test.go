@@ -71,13 +71,15 @@ func (w *world) idleClients() (all []*pipeline) {
 	return all
 }
 
-// A resharding and a migration are given up if clients fill the memory that the copies need. Shards that are discarded,
+// Without eviction, a change is given up if clients fill the memory that the copies need. Shards that are discarded,
 // replaced or moved free their memory, also while their former clients stay connected.
 func TestSimCopiesStayWithinTheMemoryLimit(t *testing.T) {
 	for _, level := range []consistency.Level{linearizable, causal} {
 		t.Run(level.String(), func(t *testing.T) {
 			var census replicaCensus
-			tune := func(c *controller.Config) { c.MemoryLimit, c.Hooks.Wrap = 32<<20, census.note }
+			tune := func(c *controller.Config) {
+				c.MemoryLimit, c.Eviction, c.Hooks.Wrap = 32<<20, replica.None, census.note
+			}
 			simulate(t, shape{level: level, controllers: 3, tune: tune}, func(w *world) {
 				kept := w.fill(w.n(1), "kept", 400, "v")
 				var idle []*pipeline

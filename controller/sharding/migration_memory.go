@@ -1,0 +1,115 @@
+package sharding
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/replica"
+)
+
+// evicts reports whether items may be evicted so that the copies fit. They are not for a keyspace that is new, or whose
+// values move into the memory: it may be far too small, by mistake.
+func (m *migration) evicts() bool {
+	intoMemory := m.external(m.from) && !m.external(m.to)
+	return !m.adds() && !intoMemory && m.manager.env.InUse().EvictionOf(&m.from.Keyspace) != replica.None
+}
+
+func (m *migration) external(s *placement.Space) bool {
+	b := m.manager.storage.Backends[s.Backend]
+	return b != nil && b.External()
+}
+
+// newRoom returns the copyRoom of the migration. All local replicas must be served. A new keyspace has its own share of
+// the limits from the beginning, so its room has no source.
+func (m *migration) newRoom() *copyRoom {
+	mgr, conf := m.manager, m.manager.env.InUse()
+	room := &copyRoom{env: mgr.env, counts: &m.counts, limits: &m.limits, evicts: m.evicts()}
+	room.sameBackend = m.from.Backend == m.to.Backend && !m.merges() // the target of a merge stays within its share
+	for sh := range mgr.table().Serving() {
+		switch s := m.shardMap.Space(sh.Number); {
+		case s == m.from && !m.adds():
+			room.source = append(room.source, sh.Replica)
+		case s == m.to: // never true for a merge, whose target shards map to another Space
+			room.target = append(room.target, sh.Replica)
+		default:
+			room.others = append(room.others, sh.Replica)
+			if s != nil && s.Backend == m.from.Backend {
+				room.neighbours = append(room.neighbours, sh.Replica)
+			}
+		}
+	}
+	held, mostTargets := float64(max(len(room.source), 1)), 0
+	targetSize := float64(m.from.ShardCount()) / float64(m.to.ShardCount()) // in shards of the source
+	for _, c := range m.shardMap.Controllers() {
+		sources, targets := m.shardMap.HeldOf(m.from, c.Name), m.shardMap.HeldOf(m.to, c.Name)
+		room.loads = append(room.loads, copyLoad{float64(sources) / held, float64(targets) * targetSize / held})
+		mostTargets = max(mostTargets, targets)
+	}
+	room.shards = len(room.target)
+	room.ownMemory = memoryOf(conf, m.shardMap, m.from)
+	room.targetMemory = replica.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
+	room.measure(!m.external(m.from) && m.external(m.to))
+	return room
+}
+
+// makeRoom returns when the copies have room on this controller, or why they have none. From then on it fails the
+// migration if that outgrows the limits.
+func (m *migration) makeRoom() error {
+	room := m.newRoom()
+	excess, margin := room.adjust, room.margin()
+	if m.adds() {
+		excess = func() int64 { return room.others.sum(pendingEvictions) }
+		margin = m.manager.env.Budget.Copies()
+	}
+	if err := room.check(); err != nil {
+		return err
+	}
+	if err := awaitEvictions(m.ctx, excess); err != nil {
+		return err
+	}
+	m.watchers.Go(func() {
+		var err error
+		for err == nil && env.Sleep(m.ctx, copyMemoryEvery) {
+			if !m.merges() { // there the copies would count as the items of others
+				room.adjust()
+			}
+			err = room.checkGrowth(margin)
+		}
+		m.locked(func() { m.err = cmp.Or(m.err, err) })
+	})
+	return nil
+}
+
+// pendingEvictions returns the bytes that r has yet to evict after its limit was lowered.
+func pendingEvictions(r *replica.Replica) int64 {
+	if !r.Over() || r.Eviction() == replica.None {
+		return 0
+	}
+	return max(r.Excess()-max(r.Usage(), r.BackendBytes())/roomTolerance, 0)
+}
+
+// limitsOf returns the bounds of a keyspace if it is the source of m, and m is in progress. m may be nil.
+func (m *migration) limitsOf(s *placement.Space) sourceLimits {
+	if m == nil || m.ctx.Err() != nil || s.First != m.from.First {
+		return sourceLimits{}
+	}
+	return *cmp.Or(m.limits.Load(), new(sourceLimits))
+}
+
+// evictions returns how many items the keyspaces that the migration affects have ever evicted. Only the first holder
+// of a shard counts it, so the results of all controllers add up.
+func (m *migration) evictions() int64 {
+	affected := []int{m.from.First, m.to.First}
+	if m.adds() {
+		affected = append(affected, m.shardMap.Spaces.Of(nil).First)
+	}
+	return m.manager.firstReplicas(func(s *placement.Space) bool { return slices.Contains(affected, s.First) }).evicted()
+}
+
+// countEvictions updates the number of evictions since the migration began.
+func (m *migration) countEvictions() {
+	evicted := m.evictions() - m.evictedBefore
+	m.locked(func() { m.evicted = max(m.evicted, evicted) })
+}
