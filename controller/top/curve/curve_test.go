@@ -99,6 +99,30 @@ func TestSummaryReadsTheCurve(t *testing.T) {
 	}
 }
 
+// A scan gains nothing from more memory, and a loop over three times the limit gains everything. They look the same
+// until the loop repeats.
+func TestNoVerdictWhileTheLargestCacheFills(t *testing.T) {
+	const held, size = 500, 1000
+	for loop, want := range map[int]string{3 * held: " the memory: ", math.MaxInt: "more memory would not help"} {
+		m, now := NewSimulator([]string{""}, 4<<20), start
+		for i := range 20 * held {
+			now = now.Add(200 * time.Millisecond)
+			miss := Access{Kind: Miss, Hash: uint64(i%loop+1) * 0x9e3779b97f4a7c15, Time: now.UnixMicro()}
+			store := Access{Kind: Store, Hash: miss.Hash, Bytes: size, Time: miss.Time}
+			m.Add("n1", batchOf(footprintOf(held*size), now, miss, store), now)
+			if i == held/2 || i == 2*held {
+				e := m.Estimates(now)[0]
+				if whole := Combine([]Estimate{e, None(noGets)}, held*size); e.Curve.Summary != tooEarly || whole.Curve.Summary != tooEarly {
+					t.Errorf("after %d keys: %s; of all keyspaces: %s", i, e.Curve.Summary, whole.Curve.Summary)
+				}
+			}
+		}
+		if have := m.Estimates(now)[0].Curve.Summary; !strings.Contains(have, want) {
+			t.Errorf("%s, want %s", have, want)
+		}
+	}
+}
+
 func TestSummaryTellsWhyThereIsNoCurve(t *testing.T) {
 	for want, change := range map[string]func(*Footprint){
 		noHolder:   func(r *Footprint) { r.Held = 0 },

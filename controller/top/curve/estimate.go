@@ -52,6 +52,9 @@ const (
 	tooManyKeyspaces = "no curve: too many other keyspaces have one"
 )
 
+// tooEarly is the summary of a curve that shows no gain yet, but may later.
+const tooEarly = "too early to tell: gets miss keys that are new, and a larger cache would still be filling"
+
 // minKeys is how many keys a sample needs, unless it includes all keys.
 const minKeys = 64
 
@@ -98,6 +101,9 @@ func estimate(s *simulation, footprints []Footprint, now int64) Estimate {
 		c.Summary = warming
 	default:
 		c.draw(total.missRatios())
+		if total.stillFilling() {
+			c.withholdVerdict()
+		}
 	}
 	return e
 }
@@ -107,6 +113,20 @@ func estimate(s *simulation, footprints []Footprint, now int64) Estimate {
 func (s *simulation) warming() bool {
 	used, limit := s.caches[present].Fill()
 	return used < limit/2 && slices.ContainsFunc(s.footprints, func(r Footprint) bool { return r.Evicting })
+}
+
+// stillFilling reports whether the first misses of keys that the largest cache went on to keep are enough to matter. They
+// are misses at every size, and it is not known yet whether these keys are read again.
+func (p *period) stillFilling() bool {
+	first := min(p.filled, p.causes[neverStored], p.misses)
+	return matters(p.misses/p.gets, (p.misses-first)/p.gets)
+}
+
+// withholdVerdict replaces the summary of a drawn curve, unless that shows a gain already.
+func (c *Curve) withholdVerdict() {
+	if !matters(c.Points[present].MissRatio, c.Points[len(factors)-1].MissRatio) {
+		c.Summary = tooEarly
+	}
 }
 
 // shares returns the causes of the real misses.
@@ -196,7 +216,7 @@ func Combine(keyspaces []Estimate, limit int64) Estimate {
 	e := None(noGets)
 	var total period
 	var mostGets float64
-	drawn := false
+	drawn, early := false, false
 	for _, k := range keyspaces {
 		misses := k.GetRate * k.MissRatio
 		total.gets += k.GetRate
@@ -209,6 +229,7 @@ func Combine(keyspaces []Estimate, limit int64) Estimate {
 		}
 		hasCurve := k.GetRate > 0 && k.Curve.Resource == Memory && len(k.Curve.Points) == len(factors)
 		drawn = drawn || hasCurve
+		early = early || (misses > 0 && slices.Contains([]string{tooEarly, warming, tooFewKeys}, k.Curve.Summary))
 		for i := range factors {
 			if hasCurve {
 				total.simulated[i] += k.GetRate * k.Curve.Points[i].MissRatio
@@ -223,6 +244,9 @@ func Combine(keyspaces []Estimate, limit int64) Estimate {
 	if drawn {
 		e.Curve.Resource, e.Curve.Limit = Memory, limit
 		e.Curve.draw(total.missRatios())
+		if early {
+			e.Curve.withholdVerdict()
+		}
 	}
 	return e
 }

@@ -22,6 +22,8 @@ type period struct {
 	// causes counts the misses of the real cache by cause.
 	simulated [len(factors)]float64
 	causes    [numCauses]float64
+	// filled counts the new keys that were stored while the largest cache had room, scaled up likewise.
+	filled float64
 }
 
 // current returns the period to count in. It starts a new period if the newest one has ended.
@@ -62,6 +64,7 @@ func (ps *periods) total(now int64) (sum period) {
 		sum.began = p.began
 		sum.gets += p.gets
 		sum.misses += p.misses
+		sum.filled += p.filled
 		for i := range p.simulated {
 			sum.simulated[i] += p.simulated[i]
 		}

@@ -117,9 +117,17 @@ func (s *simulation) replay(a *Access, now int64, count bool) {
 	case a.Kind == Delete && known:
 		s.delete(number, now)
 	}
+	if count && a.Kind == Store && !known && s.largestHasRoom() {
+		s.periods.current(now).filled += 1 / s.threshold.share()
+	}
 	if count && (a.Kind == Hit || a.Kind == Miss) {
 		s.periods.current(now).count(&o, 1/s.threshold.share())
 	}
+}
+
+func (s *simulation) largestHasRoom() bool {
+	used, limit := s.caches[len(factors)-1].Fill()
+	return used < limit-limit/16
 }
 
 // outcome is the result of a get.
