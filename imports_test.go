@@ -24,6 +24,7 @@ var allowed = map[string][]string{
 	"internal/trace":   {},
 	"internal/failure": {},
 	"internal/wire":    {},
+	"internal/health":  {},
 	"internal/loss":    {},
 	"internal/network": {},
 
@@ -36,7 +37,7 @@ var allowed = map[string][]string{
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/diskspace"},
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
-	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "controller/keylog", "controller/peers", "controller/top", "internal/loss"},
+	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "controller/keylog", "controller/peers", "controller/top", "internal/loss", "internal/health", "internal/wire"},
 	"controller/server":       {"", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill"},
 	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash", "internal/loss"},
 	"controller/warmfrom":     {"", "controller/admin", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace"},
@@ -51,7 +52,7 @@ var allowed = map[string][]string{
 	"controller/env":          {"", "cluster", "controller/admin", "controller/admin/web", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica", "internal/loss"},
 	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace"},
 	"controller/readrule":     {"consistency"},
-	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network"},
+	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health"},
 	"controller/admin/web":    {"cluster", "internal/network"},
 	"controller/enginetest":   {"", "consistency", "controller/config", "internal/tests/attunetest"}, // for tests only
 
@@ -117,7 +118,7 @@ var allowed = map[string][]string{
 	"internal/tests/attunetest":     {"internal/tools/testbed"}, // for tests only
 	"internal/tools/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

@@ -43,7 +43,7 @@ func (n *Node) newAdmin() *admin.Server {
 		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults, ReplaceAfter: c.ReplaceAfter,
 		Log: n.env.Log, LogLevel: c.LogLevel, Events: &n.env.Events, Budget: n.env.Budget,
 		RequireTLS: !c.AdminTLS.Plain(), MaxConns: config.AdminConns(limits.OpenFiles()), MaxTrace: server.InputSize, Internal: shard.IsReserved,
-		Top: n.top, Net: c.Hooks.Net,
+		Top: n.top, Verdict: n.verdict, FullKeyspaces: func() []string { return n.shards.FullKeyspaces() }, Net: c.Hooks.Net,
 	}
 	if c.AdminTLS.Files.Or(c.TLS).CA != "" {
 		o.PeerTLS = func(name, host string) (*tls.Config, error) {

@@ -9,7 +9,9 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // openCluster opens the peer port for a cluster of the given kind. id identifies this controller in the cluster.
@@ -36,6 +38,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	n.admin.AnswerPeers(c)
+	peers.HandleJSON(c, wire.CallTroubles, n.ownTroubles)
 	n.top.AnswerPeers(c)
 	n.storage.Sharing.AnswerPeers(c)
 	n.env.Cluster.Store(c)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"sort"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -44,7 +45,10 @@ func (n *Node) stats(r server.Inspection) {
 		r.Stream(func(line func([]byte) error) error { return n.sizeStats(r.Request, line) })
 		return
 	case "shards":
-		r.Stream(func(send func([]byte) error) error { return n.shardStats(r.Request, send) })
+		r.Stream(func(send func([]byte) error) error { return sendStats(r.Request, send, n.shardStats) })
+		return
+	case "troubles":
+		r.Stream(func(send func([]byte) error) error { return sendStats(r.Request, send, n.troubleStats) })
 		return
 	case "reset":
 		f := n.figures()
@@ -56,31 +60,39 @@ func (n *Node) stats(r server.Inspection) {
 		n.detailStats(r)
 		return
 	case "attune":
-		if n.old != nil {
-			n.old.Stats(emit)
-		}
-		emit("level", n.shards.Level())
-		emit("shards", n.shards.Count())
-		n.shards.KeyspaceStats(emit)
-		emit("name", n.env.Config.Name)
-		emit("attune_version", n.env.Config.Version)
-		emit("uptime", int64(time.Since(n.env.Started)/time.Second))
-		emit("admin", cmp.Or(n.adminAddr, "-"))
-		if ports := n.unprotected(); ports != "" {
-			emit("unprotected", ports)
-		}
-		if err := cmp.Or(n.storage.DiskSpace.Stalled(), n.storage.DiskSpace.Err()); err != nil {
-			emit("writes_refused", err)
-		}
-		if c := n.env.Cluster.Load(); c != nil && c.Standing() == cluster.Isolated {
-			emit("isolated", "yes")
-		}
-		n.admin.Stats(emit)
+		n.attuneStats(emit)
 	default:
 		r.RespondText("ERROR")
 		return
 	}
 	r.Respond(r.AppendStatEnd)
+}
+
+// attuneStats emits `stats attune`.
+func (n *Node) attuneStats(emit func(string, any)) {
+	if n.old != nil {
+		n.old.Stats(emit)
+	}
+	emit("level", n.shards.Level())
+	emit("shards", n.shards.Count())
+	n.shards.KeyspaceStats(emit)
+	emit("name", n.env.Config.Name)
+	emit("attune_version", n.env.Config.Version)
+	emit("uptime", int64(time.Since(n.env.Started)/time.Second))
+	emit("admin", cmp.Or(n.adminAddr, "-"))
+	if ports := n.unprotected(); ports != "" {
+		emit("unprotected", ports)
+	}
+	if err := cmp.Or(n.storage.DiskSpace.Stalled(), n.storage.DiskSpace.Err()); err != nil {
+		emit("writes_refused", err)
+	}
+	if c := n.env.Cluster.Load(); c != nil && c.Standing() == cluster.Isolated {
+		emit("isolated", "yes")
+	}
+	if full := n.shards.FullKeyspaces(); len(full) > 0 {
+		emit("full_keyspaces", strings.Join(full, " "))
+	}
+	n.admin.Stats(emit)
 }
 
 // figures are the counters of `stats`, which `stats reset` resets.

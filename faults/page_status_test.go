@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/internal/health"
 )
 
 // scene is a cluster as n1 would describe it, in states that a real one passes too quickly, or needs many processes for.
@@ -134,7 +135,7 @@ func (v *viewer) play(s *scene) {
 func TestPageOfScenes(t *testing.T) {
 	beside(t)
 	v := newViewer(t)
-	for _, check := range []func(*viewer){checkStatus, checkRepairTime, checkFigures, checkShardGrid, checkHops, checkEvents} {
+	for _, check := range []func(*viewer){checkStatus, checkFullKeyspace, checkRepairTime, checkFigures, checkShardGrid, checkHops, checkEvents} {
 		check(v)
 	}
 	v.clean() // also: a page without the token has not requested /top, which the server lacks
@@ -184,6 +185,19 @@ func checkStatus(v *viewer) {
 		v.play(s)
 		v.says("#status", c.want...)
 	}
+}
+
+func checkFullKeyspace(v *viewer) {
+	s := newScene(1)
+	s.addKeyspace("session:", 1, 1)
+	s.addKeyspace("", 1, 1)
+	s.Nodes[0].View.MemoryUsed /= 10
+	s.Shards.Keyspaces.All[0].Full = 99
+	s.Verdict = health.Verdict{Status: "degraded", Degraded: health.Diagnosis{Problems: []string{"keyspace session: is full"}}}
+	v.play(s)
+	v.says("#status[data-kind=fair]", "Degraded: keyspace session: is full.")
+	v.says("#figure-memory", "99 %", "session:")
+	v.says("#shards", "99 % full")
 }
 
 // The time that copying still takes is extrapolated from its progress.

@@ -202,7 +202,7 @@ func (m *importer) watchEvictions(ctx context.Context) func() int64 {
 	c := client.New(m.servers...)
 	defer c.Close()
 	c.Access = m.access
-	s := &clusterState{Stats: make(map[string]string)}
+	s := new(clusterState)
 	if err := s.query(ctx, c, "attune"); err == nil && s.Stats["routed_commands"] != "" {
 		for _, member := range s.Members {
 			if len(member.Fields) > 2 && member.Fields[0] == "ready" {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/health"
 )
 
 // newReadyCommand returns `attune ready`, for health checks without curl.
@@ -26,7 +27,8 @@ func newReadyCommand() *cobra.Command {
 		Long: `Ready checks whether a controller serves its consistency level. The exit status is 0 if it does, and
 1 if not, with the reason: it is starting or draining, has no quorum, or does not answer. A
 controller becomes ready by itself as soon as it can, so route clients elsewhere and do not restart
-it. The same is available as /readyz of the admin address.
+it. The same is available as /readyz of the admin address. If the controller serves while attune
+show would call the cluster degraded, the status is 0, and a warning names the problems.
 
 With --filled the status is 1 as well while the controller receives shards or values from its peers,
 while its backend is down, lacks values or moves them between servers, and while no backfill can
@@ -52,6 +54,7 @@ warning.`,
 				return exitCode(1)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), answer)
+			warnIfDegraded(ctx, &at, cmd.ErrOrStderr())
 			return err
 		},
 	}
@@ -74,6 +77,20 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 	defer body.Close()
 	answer, err := io.ReadAll(io.LimitReader(body, 1<<10))
 	return strings.TrimSpace(string(answer)), err
+}
+
+// verdictTimeout is longer than a controller waits for its peers, and shorter than the timeout of a health check.
+const verdictTimeout = 1300 * time.Millisecond
+
+// warnIfDegraded prints the problems of the cluster. It prints nothing if the controller does not name them, for lack
+// of a token or because its release is earlier: the controller is ready all the same.
+func warnIfDegraded(ctx context.Context, at *admin.Client, warnings io.Writer) {
+	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)
+	defer cancel()
+	var v health.Verdict
+	if _, err := at.GetJSON(ctx, "/api/health", nil, &v); err == nil && len(v.Degraded.Problems) > 0 {
+		fmt.Fprintf(warnings, "attune: warning: the cluster is degraded: %s; see attune show\n", withoutControls(strings.Join(v.Degraded.Problems, "; ")))
+	}
 }
 
 // filled returns an error while a serving controller is still receiving data from its peers, or while its

@@ -19,6 +19,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/health"
 )
 
 // newShowCommand returns `attune show`.
@@ -34,8 +35,9 @@ func newShowCommand() *cobra.Command {
 attune" and the metrics have the same figures.
 
 The first line ends in ok, in the reason why that controller does not serve, or in degraded: a
-member has failed or is not ready, a shard lacks a copy, or the controller's backend or disk is in
-trouble. Then the next lines tell what that means for the data, and what happens next.
+member has failed or is not ready, a shard lacks a copy, the backend or disk of any controller is in
+trouble, a keyspace without eviction is full, or commands fail. Then the next lines tell
+what that means for the data, and what happens next.
 
 STATE of a member is ready (serves its level), alive (runs but does not serve), failed, or left
 (shut down in order; quorums do not count it). A stopped member with a data-dir stays a voter
@@ -88,26 +90,8 @@ queries at the controllers' addresses for clients.`,
 
 // clusterState is the state of a cluster as reported by a controller.
 type clusterState struct {
-	Status   string            `json:"status"` // ok, degraded, or why the controller does not serve
-	Degraded diagnosis         `json:"degraded,omitzero"`
-	Stats    map[string]string `json:"stats"`
-	Members  []member          `json:"members,omitempty"`
-	Servers  []storeServer     `json:"servers,omitempty"` // servers of the controller's backend
-	Faults   []string          `json:"faults,omitempty"`  // faults injected at the controller
-	Traffic  []traffic         `json:"traffic,omitempty"` // with --watch
-}
-
-// member is a controller as in "stats attune". Fields has the columns of the table.
-type member struct {
-	Name    string   `json:"name"`
-	Fields  []string `json:"fields"` // state, role or copy, clients, admin, lag, and at some levels ahead and clock
-	Version string   `json:"version,omitempty"`
-}
-
-// storeServer is a server of a backend. Fields has its state, its failed calls, and its mean latency in microseconds.
-type storeServer struct {
-	Addr   string   `json:"addr"`
-	Fields []string `json:"fields"`
+	health.State
+	Traffic []traffic `json:"traffic,omitempty"` // with --watch
 }
 
 // show prints the cluster once or, if every is not 0, at that interval until ctx ends.
@@ -143,23 +127,25 @@ func ignoreInterrupt(ctx context.Context, every time.Duration, err error) error 
 	return err
 }
 
-// queryStats requests "stats attune" and "stats shards".
+// queryStats requests the statistics of a cluster, and judges it.
 func queryStats(ctx context.Context, c *client.Client) (*clusterState, error) {
-	s := &clusterState{Stats: make(map[string]string)}
+	s := new(clusterState)
 	if err := s.query(ctx, c, "attune"); err != nil {
 		return nil, err
 	}
 	if s.Stats["level"] == "" {
 		return nil, fmt.Errorf("%s is not an attune controller", c.Controller())
 	}
-	if err := s.query(ctx, c, "shards"); err != nil {
-		return nil, err
+	for _, section := range []string{"shards", "troubles"} {
+		if err := s.query(ctx, c, section); err != nil {
+			return nil, err
+		}
 	}
 	for i := range s.Members {
 		m := &s.Members[i]
 		m.Version = s.Stats["version_"+m.Name]
 	}
-	s.diagnose()
+	s.Diagnose()
 	return s, nil
 }
 
@@ -171,15 +157,7 @@ func (s *clusterState) query(ctx context.Context, c *client.Client, section stri
 			return false
 		}
 		name, value, _ := strings.Cut(stat, " ")
-		if m, is := strings.CutPrefix(name, "member_"); is {
-			s.Members = append(s.Members, member{Name: m, Fields: strings.Fields(value)})
-		} else if addr, is := strings.CutPrefix(name, "fleet_"); is {
-			s.Servers = append(s.Servers, storeServer{addr, strings.Fields(value)})
-		} else if strings.HasPrefix(name, "fault_") {
-			s.Faults = append(s.Faults, value)
-		} else {
-			s.Stats[name] = value
-		}
+		s.Add(name, value)
 		return true
 	})
 	if _, answered := client.ErrorLine(err); answered {
@@ -215,7 +193,7 @@ func (s *clusterState) print(out io.Writer, asJSON, again bool) error {
 func (s *clusterState) text(out *strings.Builder) {
 	stats := s.Stats
 	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], s.Status)
-	s.Degraded.text(out)
+	s.Degraded.Text(out)
 	if stats["keyspace_1"] != "" {
 		fmt.Fprintln(out, "Keys with some prefixes have their own level: see attune keyspace.")
 	}
@@ -306,6 +284,9 @@ func (s *clusterState) tables(out *strings.Builder) {
 	}
 	if line := memoryLine(s.Stats); line != "" {
 		fmt.Fprint(out, "\n", line)
+	}
+	if s.Stats["keyspace_1"] != "" && s.Stats["keyspaces_percent_full"] != "" {
+		fmt.Fprintln(out, "keyspaces, percent full:", s.Stats["keyspaces_percent_full"])
 	}
 }
 

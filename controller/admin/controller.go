@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/network"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -54,6 +55,10 @@ type Options struct {
 	Internal func(key []byte) bool
 	// Top responds to /top; nil: it is not served.
 	Top http.Handler
+	// Verdict judges the whole cluster, and FullKeyspaces names the keyspaces that reject writes here for lack of room.
+	// Both may be nil.
+	Verdict       func() health.Verdict
+	FullKeyspaces func() []string
 }
 
 // Controller is what this package needs of the controller that it shows and operates.

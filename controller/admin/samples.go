@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -21,7 +23,8 @@ const (
 
 // samples holds the states and statistics that this controller has observed, for the web page.
 type samples struct {
-	ring web.Samples
+	ring           web.Samples
+	recentlyFailed atomic.Uint64 // the commands that failed in the time of the newest sample
 
 	mu     sync.Mutex  // guards what follows
 	stores []web.Store // the backend servers in the newest sample
@@ -31,6 +34,7 @@ type samples struct {
 	// The rest is used only by the goroutine that takes samples.
 	before counted
 	failed time.Time                    // when commands were last seen to have failed
+	full   map[string]time.Time         // when each keyspace was last seen full, within quietPeriod
 	seen   map[string]kvadapter.Latency // the latencies at the last sample, by backend server
 }
 
@@ -212,6 +216,8 @@ func (a *Server) takeSample(now time.Time) {
 		}
 		s.failed = now
 	}
+	s.recentlyFailed.Store(counted.Failed - s.before.Failed)
+	a.logFullKeyspaces(now)
 	s.before = counted
 	setLag(&f, a.c.Shards())
 	s.ring.Add(now, f)
@@ -219,6 +225,21 @@ func (a *Server) takeSample(now time.Time) {
 	s.mu.Lock()
 	s.stores = stores
 	s.mu.Unlock()
+}
+
+// logFullKeyspaces logs the keyspaces that have become full.
+func (a *Server) logFullKeyspaces(now time.Time) {
+	if a.o.FullKeyspaces == nil {
+		return
+	}
+	full := a.samples.full
+	maps.DeleteFunc(full, func(_ string, seen time.Time) bool { return now.Sub(seen) > quietPeriod })
+	for _, name := range a.o.FullKeyspaces() {
+		if full[name].IsZero() {
+			a.o.Log.Warn("a keyspace without eviction is full, and rejects writes: delete items, or give it more memory", zap.String("keyspace", name))
+		}
+		full[name] = now
+	}
 }
 
 // setLag sets the figures of replication: the largest lag in any shard that has keys of clients, and the number of

@@ -46,6 +46,7 @@ type Server struct {
 func New(ctx context.Context, o Options, c Controller) *Server {
 	o.Budget = budget.OrDefault(o.Budget)
 	a := &Server{o: o, c: c, ctx: ctx, started: time.Now()}
+	a.samples.full = make(map[string]time.Time)
 	a.Reloaded(nil)
 	return a
 }

@@ -38,6 +38,9 @@ func (a *Server) Stats(emit func(string, any)) {
 	if warning := a.c.Settings().CopiesWarning; warning != "" {
 		emit("copies_warning", warning)
 	}
+	if failed := a.samples.recentlyFailed.Load(); failed > 0 {
+		emit("recently_failed", failed)
+	}
 	a.clusterStats(emit)
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // handleWeb serves the web page, and its data as JSON. /api/node is the status of this controller, and /api/cluster is
-// the status of all controllers that this one can reach.
+// the status of all controllers that this one can reach. /api/health is only the verdict of the latter.
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
@@ -28,6 +28,11 @@ func (a *Server) handleWeb(mux *http.ServeMux) {
 	mux.HandleFunc("GET /api/cluster", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
 		web.Answer(w, r, a.peers.view())
 	}))
+	if a.o.Verdict != nil {
+		mux.HandleFunc("GET /api/health", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
+			web.Answer(w, r, encode(a.o.Verdict()))
+		}))
+	}
 }
 
 // checkReplicas has all replicas look for losses in their cache servers now, which they otherwise do once a second. It

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/internal/health"
 )
 
 const (
@@ -20,9 +21,10 @@ const (
 
 // ClusterView is the response to /api/cluster.
 type ClusterView struct {
-	Asked  string         `json:"asked"` // the controller that served the request
-	Nodes  []web.PeerView `json:"nodes"`
-	Shards *Placement     `json:"shards,omitempty"` // if there are several
+	Asked   string         `json:"asked"` // the controller that served the request
+	Nodes   []web.PeerView `json:"nodes"`
+	Shards  *Placement     `json:"shards,omitempty"` // if there are several
+	Verdict health.Verdict `json:"verdict"`
 	// KeysNeedToken tells the page to ask its user for the admin token before it requests keys.
 	KeysNeedToken bool `json:"keys_need_token,omitempty"`
 }
@@ -96,6 +98,9 @@ func (p *peerViews) view() []byte {
 	var asking sync.WaitGroup
 	if s := p.a.c.Sharding(); s != nil {
 		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // a missing map shows up in the health
+	}
+	if verdict := p.a.o.Verdict; verdict != nil {
+		asking.Go(func() { all.Verdict = verdict() })
 	}
 	all.Nodes = p.peers.Views(ctx, members, &own)
 	asking.Wait()

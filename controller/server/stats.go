@@ -51,7 +51,8 @@ func (st Stats) Since(earlier Stats) Stats {
 // Counts returns the statistics that the web page shows.
 func (srv *Server) Counts() admin.Counts {
 	c := admin.Counts{
-		Hits: srv.stripes.total(GetHits), Misses: srv.stripes.total(GetMisses), Failed: srv.stripes.total(BackendErrors),
+		Hits: srv.stripes.total(GetHits), Misses: srv.stripes.total(GetMisses),
+		Failed:      srv.stripes.total(BackendErrors) + srv.stripes.total(StoreNoMemory),
 		Connections: srv.counts.open.Load(),
 	}
 	for i := range numClasses {

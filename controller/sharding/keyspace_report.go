@@ -2,9 +2,11 @@ package sharding
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/replica"
 )
 
 // KeyspaceStats emits the keyspaces' part of `stats attune`.
@@ -25,6 +27,24 @@ func (set *Set) KeyspaceStats(emit func(string, any)) {
 	if reads := set.env.FallbackReads.Load(); reads > 0 {
 		emit("fallback_reads", reads)
 	}
+}
+
+// fullPercent is from when a keyspace counts as full. It stays below its limit by up to the size of an item.
+const fullPercent = 99
+
+// FullKeyspaces returns the names of the keyspaces without eviction that have a full replica on this controller.
+func (set *Set) FullKeyspaces() (names []string) {
+	table := set.gate.Table()
+	for sh := range table.Serving() {
+		space := new(placement.Space)
+		if table.Map != nil {
+			space = table.Map.Spaces.OfShard(sh.Number)
+		}
+		if space != nil && sh.Replica.Eviction() == replica.None && sh.Replica.PercentFull() >= fullPercent {
+			names = append(names, space.Name())
+		}
+	}
+	return slices.Compact(names)
 }
 
 // describeKeyspaces describes the keyspaces of m and their last change for operators. reports are by controller id.

@@ -75,6 +75,7 @@ const (
 	CallOffers   byte = 135 // how much memory the receiver offers to each shard
 	CallSample   byte = 136 // keys that clients have recently sent to the receiver
 	CallShares   byte = 137 // whether the receiver uses the same backend servers
+	CallTroubles byte = 139 // the problems that only the receiver can see
 	CallTop      byte = 140 // the receiver's samples for attune top
 	CallAccesses byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
 )

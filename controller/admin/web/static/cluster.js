@@ -77,7 +77,7 @@ export function interpret(response) {
     n.shards = shards.filter((s) => s.replicas.some((r) => r.controller === n.name));
     n.holds = shards.length > 0 ? weight(n.shards) / weight(shards) : 1; // its share of all items
   }
-  return { own, best, nodes, members, answering, placement, shards, keyspaces, needsToken: response.keys_need_token };
+  return { own, best, nodes, members, answering, placement, shards, keyspaces, verdict: response.verdict, needsToken: response.keys_need_token };
 }
 
 // stored returns the items and bytes of the cluster, each counted once.

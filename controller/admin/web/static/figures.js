@@ -68,13 +68,17 @@ function tile(id, title, value, detail, kind) {
 }
 
 // memoryTile shows the limit that is nearest to being reached, as it is the first to evict.
-function memoryTile(views) {
+function memoryTile(views, keyspaces) {
   const limits = views.flatMap((v) => [
     { name: v.name, used: v.memory_used, limit: v.memory_limit, where: "" },
     ...(v.backend_capacity ? [{ name: v.name, used: v.backend_used, limit: v.backend_capacity, where: " in the backend" }] : []),
   ]);
   const filled = (l) => l.used / (l.limit || Infinity);
   const fullest = limits.reduce((a, b) => ((filled(b) - filled(a) || b.used - a.used) > 0 ? b : a));
+  const space = keyspaces.length > 1 && keyspaces.reduce((a, b) => (b.full > a.full ? b : a));
+  if (space && space.full / 100 > filled(fullest)) {
+    return tile("memory", "Memory", [share(space.full / 100), bar(space.full / 100)], `of the share of "${space.prefix}"`);
+  }
   const at = views.length > 1 ? ` at ${fullest.name}` : "";
   if (!fullest.limit) return tile("memory", "Memory", bytes(fullest.used), `no limit${at}`);
   return tile("memory", "Memory", [share(filled(fullest)), bar(filled(fullest))], `of ${bytes(fullest.limit)}${fullest.where}${at}`);
@@ -90,7 +94,7 @@ export function drawFigures(cluster, hops) {
     tile("commands", "Commands/s", count(commands), commands > 0 && `${share(now("reads") / commands)} are reads`),
     tile("hits", "Hit rate", percent(now("hits")), `${count(now("misses"))} misses/s`),
     tile("latency", "Read p99", latency(now("read_p99")), `writes ${latency(now("write_p99"))}`),
-    memoryTile(views),
+    memoryTile(views, cluster.keyspaces),
     tile("items", "Items", count(data.items), bytes(data.bytes)),
     tile("evicted", "Evictions", count(now("evicted")), "per second"),
     tile("failed", "Failed", count(now("failed")), "per second", now("failed") > 0 ? "bad" : undefined),

@@ -38,6 +38,7 @@ function grid(space, { shards, keyspaces }) {
   // Of many keyspaces, those with one shard share rows, and have their settings in the details of the shard.
   const wide = own.length > 1 || keyspaces.length <= 6;
   const notes = wide ? [settingsInWords(space), sizeInWords(space)] : [bytes(space.bytes)];
+  if (space.full > 0) notes.push(`${share(space.full / 100)} full`);
   return element("div", { class: wide ? "keyspace wide" : "keyspace", "data-id": space.prefix },
     element("div", {}, element("h3", {}, keyspaces.length > 1 ? keyspace(space.prefix) : "All keys"), notes.map((text) => element("p", { class: "note" }, text))),
     element("div", { class: "grid" }, own.map((s) => cell(s, largest))));

@@ -185,8 +185,9 @@ function withBackends({ answering }) {
 }
 
 // warnings lists what else needs attention.
-function warnings({ members, answering, best, keyspaces, placement }) {
+function warnings({ members, answering, best, keyspaces, placement, verdict }) {
   const all = [];
+  if (verdict?.status === "degraded") all.push({ kind: "fair", text: `Degraded: ${verdict.degraded.problems.join("; ")}.` });
   const warn = ({ kind, help }, test, text) => {
     const nodes = answering.filter((n) => test(n.view));
     if (nodes.length > 0) all.push({ kind, text: text(names(nodes), nodes[0].view), help });

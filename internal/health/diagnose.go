@@ -1,6 +1,7 @@
-package main
+package health
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -9,21 +10,21 @@ import (
 // settleSeconds is how long a controller may take after its start to learn that its peers are ready.
 const settleSeconds = 10
 
-// diagnosis describes the problems of a cluster. The queried controller may still be serving.
-type diagnosis struct {
+// Diagnosis describes the problems of a cluster. The queried controller may still be serving.
+type Diagnosis struct {
 	Problems []string `json:"problems,omitempty"`
 	Data     []string `json:"data,omitempty"` // consequences for the data
 	Next     []string `json:"next,omitempty"` // what happens next, or what the operator must do
 }
 
 // number returns a statistic as an integer, or 0 if the controller has not reported it.
-func (s *clusterState) number(name string) int {
+func (s *State) number(name string) int {
 	n, _ := strconv.Atoi(s.Stats[name])
 	return n
 }
 
-// inState returns the names of the members in a state.
-func (s *clusterState) inState(state string) (names []string) {
+// InState returns the names of the members in a state.
+func (s *State) InState(state string) (names []string) {
 	for _, m := range s.Members {
 		if len(m.Fields) > 0 && m.Fields[0] == state {
 			names = append(names, m.Name)
@@ -32,19 +33,19 @@ func (s *clusterState) inState(state string) (names []string) {
 	return names
 }
 
-func (s *clusterState) serves() bool { return orDefault(s.Stats["health"], "ok") == "ok" }
+func (s *State) serves() bool { return cmp.Or(s.Stats["health"], "ok") == "ok" }
 
 // noteServed adds text, which states that keys are served, to the diagnosis. It does so only if the queried
 // controller serves, because no other controller can confirm that.
-func (s *clusterState) noteServed(text string) {
+func (s *State) noteServed(text string) {
 	if s.serves() {
 		s.Degraded.Data = append(s.Degraded.Data, text)
 	}
 }
 
-// diagnose sets Status and Degraded.
-func (s *clusterState) diagnose() {
-	d, failed := &s.Degraded, s.inState("failed")
+// Diagnose sets Status and Degraded.
+func (s *State) Diagnose() {
+	d, failed := &s.Degraded, s.InState("failed")
 	if name := s.Stats["name"]; s.Stats["isolated"] != "" { // to that controller, all peers seem to have failed
 		s.Status = s.Stats["health"]
 		d.Problems = append(d.Problems, name+" has disconnected from its peers, as its disk takes no writes")
@@ -54,7 +55,7 @@ func (s *clusterState) diagnose() {
 	if len(failed) > 0 {
 		d.Problems = append(d.Problems, subject(failed, "has", "have")+" failed")
 	}
-	if unready := s.inState("alive"); len(unready) > 0 && s.serves() && s.number("uptime") >= settleSeconds {
+	if unready := s.InState("alive"); len(unready) > 0 && s.serves() && s.number("uptime") >= settleSeconds {
 		d.Problems = append(d.Problems, subject(unready, "is", "are")+" not ready")
 		d.Next = append(d.Next, "A controller is ready once it has caught up; attune ready --admin ADDRESS tells what it waits for.")
 	}
@@ -67,7 +68,7 @@ func (s *clusterState) diagnose() {
 	case len(failed) > 0 && s.number("shards") <= 1:
 		s.diagnoseReplicas(failed)
 	}
-	s.diagnoseStorage()
+	s.diagnoseTroubles()
 
 	switch {
 	case !s.serves():
@@ -80,7 +81,7 @@ func (s *clusterState) diagnose() {
 }
 
 // diagnoseReplicas explains failed controllers in a cluster in which every controller has all keys.
-func (s *clusterState) diagnoseReplicas(failed []string) {
+func (s *State) diagnoseReplicas(failed []string) {
 	d := &s.Degraded
 	d.Next = append(d.Next, fmt.Sprintf("Start %s again, or a replacement under the same name; a controller catches up by itself.", strings.Join(failed, ", ")))
 	if s.Stats["origin"] != "" {
@@ -107,7 +108,7 @@ func (s *clusterState) diagnoseReplicas(failed []string) {
 }
 
 // diagnoseShards explains the figures of "stats shards".
-func (s *clusterState) diagnoseShards(failed []string) {
+func (s *State) diagnoseShards(failed []string) {
 	d := &s.Degraded
 	all, unavailable, short := s.number("shards"), s.number("shards_unavailable"), s.number("shards_short")
 	if unavailable > 0 {
@@ -133,7 +134,7 @@ func (s *clusterState) diagnoseShards(failed []string) {
 	if filling > 0 {
 		d.Next = append(d.Next, fmt.Sprintf("%d %s being copied: see attune show shards.", filling, plural(filling, "shard is", "shards are")))
 	}
-	switch live, replicas := len(s.inState("ready"))+len(s.inState("alive")), s.number("replicas"); {
+	switch live, replicas := len(s.InState("ready"))+len(s.InState("alive")), s.number("replicas"); {
 	case filling == short:
 	case s.Stats["leader"] == "-":
 		d.Next = append(d.Next, "No copies are made while the map of shards has no quorum: start the failed controllers.")
@@ -148,31 +149,8 @@ func (s *clusterState) diagnoseShards(failed []string) {
 	}
 }
 
-// diagnoseStorage explains the trouble of the queried controller's backend and disk.
-func (s *clusterState) diagnoseStorage() {
-	d, name := &s.Degraded, s.Stats["name"]
-	var down []string
-	for _, server := range s.Servers {
-		if len(server.Fields) > 0 && server.Fields[0] == "down" {
-			down = append(down, server.Addr)
-		}
-	}
-	if len(down) > 0 {
-		d.Problems = append(d.Problems, "backend "+subject(down, "is", "are")+" down")
-		d.Data = append(d.Data, "Values on a backend server that is down can be read only if a peer has them.")
-		d.Next = append(d.Next, name+" uses the server again as soon as it answers.")
-	} else if why := s.Stats["fill_blocked"]; why != "" {
-		d.Problems = append(d.Problems, "the backend of "+name+" cannot be backfilled")
-		d.Data = append(d.Data, "Values that this backend loses come back only when they are read.")
-		d.Next = append(d.Next, "Remove the cause: "+why)
-	}
-	if s.Stats["writes_refused"] != "" { // the reason has a line of its own
-		d.Problems = append(d.Problems, name+" rejects writes")
-	}
-}
-
-// text writes the diagnosis below the status.
-func (d *diagnosis) text(out *strings.Builder) {
+// Text writes the diagnosis below the status.
+func (d *Diagnosis) Text(out *strings.Builder) {
 	if len(d.Problems) > 0 {
 		fmt.Fprintf(out, "  problem: %s\n", strings.Join(d.Problems, "; "))
 	}

@@ -1,0 +1,98 @@
+package health
+
+import (
+	"slices"
+	"strings"
+)
+
+// Trouble is a problem that only the controller which has it can see.
+type Trouble struct {
+	Controller string `json:"controller"`
+	Kind       string `json:"kind"`
+	Detail     string `json:"detail"`
+}
+
+// The kinds of troubles, and their details.
+const (
+	backendDown   = "backend_down"   // the address of the server
+	fillBlocked   = "fill_blocked"   // the reason
+	writesRefused = "writes_refused" // the reason
+	full          = "full"           // the name of a keyspace without eviction
+	commandsFail  = "commands_fail"  // their number in the last seconds
+)
+
+// String formats t as the value of a statistic.
+func (t Trouble) String() string {
+	return strings.Join(strings.Fields(t.Controller+" "+t.Kind+" "+t.Detail), " ")
+}
+
+func parseTrouble(text string) (t Trouble) {
+	t.Controller, text, _ = strings.Cut(text, " ")
+	t.Kind, t.Detail, _ = strings.Cut(text, " ")
+	return t
+}
+
+// OwnTroubles returns the troubles of the queried controller, which follow from its "stats attune".
+func (s *State) OwnTroubles() (all []Trouble) {
+	add := func(kind, detail string) {
+		if detail != "" {
+			all = append(all, Trouble{s.Stats["name"], kind, detail})
+		}
+	}
+	for _, server := range s.Servers {
+		if len(server.Fields) > 0 && server.Fields[0] == "down" {
+			add(backendDown, server.Addr)
+		}
+	}
+	if len(all) == 0 { // otherwise that is the reason
+		add(fillBlocked, s.Stats["fill_blocked"])
+	}
+	add(writesRefused, s.Stats["writes_refused"])
+	for name := range strings.FieldsSeq(s.Stats["full_keyspaces"]) {
+		add(full, name)
+	}
+	add(commandsFail, s.Stats["recently_failed"])
+	return all
+}
+
+// troubled returns the controllers and the details of the troubles of a kind, sorted and each once.
+func (s *State) troubled(kind string) (controllers, details []string) {
+	for _, t := range slices.Concat(s.OwnTroubles(), s.Troubles) { // earlier releases have no "stats troubles"
+		if t.Kind == kind {
+			controllers, details = append(controllers, t.Controller), append(details, t.Detail)
+		}
+	}
+	slices.Sort(controllers)
+	slices.Sort(details)
+	return slices.Compact(controllers), slices.Compact(details)
+}
+
+// diagnoseTroubles explains the troubles of all controllers.
+func (s *State) diagnoseTroubles() {
+	d := &s.Degraded
+	if at, servers := s.troubled(backendDown); len(at) > 0 {
+		d.Problems = append(d.Problems, "backend "+subject(servers, "is", "are")+" down")
+		d.Data = append(d.Data, "Values on a backend server that is down can be read only if a peer has them.")
+		d.Next = append(d.Next, subject(at, "uses", "use")+" a server again as soon as it answers.")
+	}
+	if at, reasons := s.troubled(fillBlocked); len(at) > 0 {
+		for _, name := range at {
+			d.Problems = append(d.Problems, "the backend of "+name+" cannot be backfilled")
+		}
+		d.Data = append(d.Data, "Values that such a backend loses come back only when they are read.")
+		d.Next = append(d.Next, "Remove the cause: "+reasons[0])
+	}
+	if at, reasons := s.troubled(writesRefused); len(at) > 0 {
+		d.Problems = append(d.Problems, subject(at, "rejects", "reject")+" writes")
+		d.Next = append(d.Next, "Remove the cause: "+reasons[0])
+	}
+	if at, names := s.troubled(full); len(at) > 0 {
+		d.Problems = append(d.Problems, plural(len(names), "keyspace ", "keyspaces ")+subject(names, "is", "are")+" full")
+		d.Data = append(d.Data, "With eviction none, writes that need more room end in SERVER_ERROR.")
+		d.Next = append(d.Next, "Delete items, or raise memory-limit, the memory of the keyspace, or the size of its backend.")
+	}
+	if at, _ := s.troubled(commandsFail); len(at) > 0 && len(d.Problems) == 0 { // otherwise the cause is known
+		d.Problems = append(d.Problems, "commands fail with SERVER_ERROR at "+strings.Join(at, ", "))
+		d.Next = append(d.Next, "The errors that clients get have the reason: see docs/failures.md.")
+	}
+}
