@@ -40,6 +40,7 @@ type Pool struct {
 // PoolOptions configure a [Pool].
 type PoolOptions struct {
 	Limit    int64 // bytes; 0 means no limit
+	Most     int64 // bounds the usage of all members further, in bytes, unless it is 0
 	MaxItem  int64 // bytes
 	Eviction Eviction
 }
@@ -113,7 +114,7 @@ func (p *Pool) divideLocked() {
 		}
 		return
 	}
-	limit = usable(limit, len(p.claims), p.excessUnused())
+	limit = lesser(usable(limit, len(p.claims), p.excessUnused()), p.options.Most)
 	free := limit
 	for i := range p.claims {
 		c := &p.claims[i]

@@ -162,11 +162,16 @@ func (c *copyRoom) goal() (goal size) {
 }
 
 // stepTowards returns the next limit on the way to a goal, and by how much used exceeds that goal and its tolerance.
-func stepTowards(goal, used int64) (limit, excess int64) {
+func (c *copyRoom) stepTowards(goal, used int64) (limit, excess int64) {
 	if goal == 0 {
 		return 0, 0
 	}
-	return max(goal, used-used/shrinkStep), max(used-goal-goal/roomTolerance, 0)
+	step := used / shrinkStep
+	// Tombstones beyond their buffer would displace further items, so their collection gets time.
+	if c.source.sum((*replica.Replica).Tombstones)*replica.TombstoneBytes > c.env.Budget.Tombstones()/4 {
+		step /= 8
+	}
+	return max(goal, used-step), max(used-goal-goal/roomTolerance, 0)
 }
 
 // adjust sets the next limits, and returns the bytes that the source has yet to evict.
@@ -175,8 +180,8 @@ func (c *copyRoom) adjust() int64 {
 		return 0
 	}
 	goal := c.goal()
-	memory, memoryExcess := stepTowards(goal.Memory, c.source.memory())
-	backend, backendExcess := stepTowards(goal.Backend, c.source.backend())
+	memory, memoryExcess := c.stepTowards(goal.Memory, c.source.memory())
+	backend, backendExcess := c.stepTowards(goal.Backend, c.source.backend())
 	next := sourceLimits{memory: memory}
 	if capacity := c.serversCapacity(); capacity > 0 {
 		next.share = float64(backend) / float64(capacity) / float64(len(c.source))

@@ -190,9 +190,9 @@ func memoryOf(c *config.Config, m *placement.Map, space *placement.Space) int64 
 	return bytes
 }
 
-// poolLimit is memoryOf within the bounds of a migration. mgr.mu is held.
+// poolLimit is memoryOf, without what a keyspace that is being removed still takes of it. mgr.mu is held.
 func (mgr *Manager) poolLimit(m *placement.Map, space *placement.Space, members map[*placement.Space][]replica.Member) int64 {
-	limit := bounded(memoryOf(mgr.conf, m, space), mgr.migration.limitsOf(space).memory)
+	limit := memoryOf(mgr.conf, m, space)
 	if space.Prefix != "" || limit == 0 {
 		return limit
 	}
@@ -200,7 +200,7 @@ func (mgr *Manager) poolLimit(m *placement.Map, space *placement.Space, members 
 		if m.Migration == nil || nextSpaces(m).Table().Find(other.Prefix) != nil {
 			continue
 		}
-		var used int64 // of the share of a keyspace that is being removed
+		var used int64
 		for _, member := range all {
 			used += member.Replica.Usage()
 		}
@@ -249,7 +249,8 @@ func (mgr *Manager) divideMemory(m *placement.Map) {
 			pool = new(replica.Pool)
 		}
 		pool.Set(replica.PoolOptions{
-			Limit: mgr.poolLimit(m, space, members), MaxItem: int64(mgr.conf.MaxItemOf(&space.Keyspace)), Eviction: mgr.conf.EvictionOf(&space.Keyspace),
+			Limit: mgr.poolLimit(m, space, members), Most: mgr.migration.limitsOf(space).memory,
+			MaxItem: int64(mgr.conf.MaxItemOf(&space.Keyspace)), Eviction: mgr.conf.EvictionOf(&space.Keyspace),
 		}, all)
 		pools[space.First] = pool
 	}
