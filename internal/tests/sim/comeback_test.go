@@ -44,7 +44,7 @@ func TestSimFleetComesBackByItself(t *testing.T) {
 
 // Learners must notice that their leader has stepped down, although it still responds.
 func TestSimFleetComesBackWithItsLeaderAndLearners(t *testing.T) {
-	simulate(t, shape{level: eventual, controllers: 8, shards: 2}, func(w *world) {
+	simulate(t, shape{level: eventual, controllers: 9, shards: 2}, func(w *world) {
 		isNoFollower := func(m *machine) bool { return w.stats(m)["role"] != "follower" }
 		followers := slices.DeleteFunc(w.running(), isNoFollower)
 		if len(followers) != 6 {
