@@ -578,3 +578,31 @@ func TestStartupHonoursConfigAndArguments(t *testing.T) {
 		ports.closed(t)
 	}
 }
+
+// It is not parallel, as TestStartupWithMemcached has the same ports.
+func TestStartupWithContainers(t *testing.T) {
+	attunetest.NeedDocker(t)
+	for _, s := range []string{"127.0.0.1:11201", "127.0.0.1:11202", "127.0.0.1:11203"} {
+		if !closed(s) {
+			t.Skip("another process listens on " + s)
+		}
+	}
+	dir, ports, tools := clone(t), freePorts(t, 3), fakeTools(t)
+	fakes := filepath.SplitList(strings.TrimPrefix(tools, "PATH="))[0]
+	if err := os.Remove(filepath.Join(fakes, "docker")); err != nil {
+		t.Fatal(err)
+	}
+	environ := []string{tools, "MEMCACHED_IMAGE=" + attunetest.MemcachedImage(t), fmt.Sprint("COMPOSE_PROJECT_NAME=startup-", os.Getpid())}
+	compose := strings.Join(attunetest.Compose(t), " ")
+	steps := func(text, want string, more ...string) {
+		t.Helper()
+		attunetest.WriteFile(t, filepath.Join(dir, "steps.sh"), []byte(strings.ReplaceAll(text, "docker compose", compose)))
+		if out, code := script(t, dir, "steps.sh", slices.Concat(environ, more)...); code != 0 || !strings.Contains(out, want) {
+			t.Fatalf("%s: exit %d, want %q:\n%s", text, code, want, out)
+		}
+	}
+	defer steps("./stop.sh; docker compose down -t 1", "")
+	steps(markedBlock(t, "README.md", "over memcached"), "three containers", ports.environ()...)
+	steps("docker compose kill memcached2; ./startup.sh", "three containers")
+	steps("bin/attune set k v -s "+ports.listen(1)+" && bin/attune cli -s 127.0.0.1:11202 version", "STORED")
+}
