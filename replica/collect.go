@@ -38,7 +38,6 @@ func (r *Replica) ChargeTombstones(free int64) (fit bool) {
 // c begins a new pass. fn is called for every dropped entry, and must not call r. Flushed entries already count as
 // absent, and are dropped without a call.
 func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was Mark)) (done bool) {
-	defer r.compactAll()
 	p := &r.collect
 	p.Lock()
 	defer p.Unlock()
@@ -57,6 +56,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 				fn(h, m)
 			}
 		})
+		r.compact() // the caller holds a lock, so what others have freed is left to Free
 	}
 	return p.segment == segments
 }

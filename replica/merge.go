@@ -86,7 +86,7 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 // An eviction of a version up to horizon leaves no tombstone, as the other replicas have collected theirs. A replica that
 // has missed the eviction of all its items would otherwise need its memory twice.
 func (r *Replica) MergeAll(cs iter.Seq[attune.Change], horizon attune.Version, out func(c *attune.Change, was, is Mark, applied bool, err error)) {
-	defer r.compactAll()
+	defer r.compact() // the caller holds a lock, so the rest is left to Free
 	now := r.now()
 	r.lockAll()
 	defer r.unlockAll()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 func usedSlots(t table) (n int) {
@@ -128,4 +129,27 @@ func TestEvictionsShareOneSearchForExpiredItems(t *testing.T) {
 			t.Errorf("%d entries were searched", searched)
 		}
 	})
+}
+
+// Evictions after a flush free records all over the pages. Collect runs under the engine's mutex, and must not
+// compact them all.
+func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
+	const items = 8 * deadReach
+	backend, err := kvadapter.Open("embedded")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := gossiping(backend)
+	for i := range items {
+		mustMerge(t, r, *put(keyOf(r, fmt.Sprint(i)), at(1, i), "v"))
+	}
+	r.Flush(at(2, 0))
+	r.Victim(attune.KeyHash{})
+	if freed := items - r.Len(); freed == 0 || freed > 2*deadReach {
+		t.Errorf("one eviction has freed %d items", freed)
+	}
+	r.Collect(at(2, 0), 1, func(attune.KeyHash, Mark) {})
+	if !r.compact() {
+		t.Error("nothing is left to compact")
+	}
 }

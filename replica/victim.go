@@ -222,7 +222,7 @@ type selection struct {
 	meanSize float32
 }
 
-// selectLive fills victims.live, which is empty. It stays empty only if sparseReach entries have no live item but spare.
+// selectLive fills victims.live, which is empty. It stays empty if a bounded search finds no live item but spare.
 func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
 	v, items := &r.victims, r.items.Load()
 	usage, _ := r.fill()
@@ -239,7 +239,8 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 		sel.sample(&r.segs[v.next])
 	}
 	// If live items are sparse, resume the last search, so that finding all of them costs one round.
-	searches := func() bool { return few || sel.offered == 0 }
+	// After a flush it frees items instead, and one call must not free them all.
+	searches := func() bool { return few || (sel.offered == 0 && r.items.Load() > items-walkChunk) }
 	for passed, left := 0, sparseReach; searches() && passed <= segments && left > 0 && r.items.Load() > 0; {
 		left -= r.walk(&v.sparse, walkChunk, sel.offer)
 		if v.sparse.pos == 0 {
