@@ -3,7 +3,8 @@ package replica
 import "github.com/attunekv/attune"
 
 // Marks lists the entries of the index as they were at one moment, tombstones included and flushed entries left out,
-// while the index changes. Its methods must not be called concurrently.
+// while the index changes. Unlike a [Cursor], it keeps the former marks of changed entries. Its methods must
+// not be called concurrently.
 type Marks struct {
 	index   *index
 	segment int // the next one to list

@@ -10,8 +10,15 @@ import (
 func (d *Decider) Evict(key attune.Key, version attune.Version) {
 	// With the text, the lookup would not find a flushed item.
 	if it, _ := d.current(attune.Key{Hash: key.Hash}, false); it.Version == version && !it.Deleted {
-		d.add(attune.Change{Key: key, Item: attune.Item{Deleted: true}, Prior: version}, -1)
+		d.remove(attune.Change{Key: key, Item: attune.Item{Deleted: true}, Prior: version})
 	}
+}
+
+// remove adds the removal of an item to the batch, and counts the room that it makes. Otherwise live items would be
+// evicted for that room, too.
+func (d *Decider) remove(ch attune.Change) {
+	d.add(ch, -1)
+	d.batch.evicted += d.replica.FootprintOf(ch.Key.Hash)
 }
 
 // A sweep scans 1/sweepShare of the index, but at least sweepMin and at most sweepMax entries. At ten sweeps a
@@ -45,7 +52,7 @@ func (d *Decider) Sweep() {
 	}
 	for _, ch := range dead {
 		if d.untouched(ch.Key.Hash) {
-			d.add(ch, -1)
+			d.remove(ch)
 		}
 	}
 }
@@ -91,8 +98,7 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 			misses++
 			continue
 		}
-		d.add(victim, -1)
-		d.batch.evicted += d.replica.FootprintOf(victim.Key.Hash)
+		d.remove(victim)
 		left, misses = left-1, 0
 	}
 	return true

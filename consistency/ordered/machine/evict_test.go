@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/attunekv/attune"
@@ -78,5 +79,29 @@ func TestBulkEvictionBoundsTheIndexAlone(t *testing.T) {
 	}
 	if used := l.replica.Usage(); used > limit+limit/8 {
 		t.Errorf("the index takes %d bytes, with a limit of %d", used, limit)
+	}
+}
+
+// The sweep takes all dead items in the batch in which the replica is full. Only live ones are left as victims.
+func TestSweptItemsMakeRoom(t *testing.T) {
+	const each = 20
+	l := newLeader(t)
+	for i := range 2 * each {
+		if i == each {
+			l.decide(true, attune.Op{Verb: attune.Flush})
+		}
+		l.decide(true, l.op(attune.Set, string(rune('A'+i)), "v"))
+	}
+	l.apply()
+	l.replica.Resize(l.replica.Usage()-1, 0)
+	l.Begin(testTime)
+	l.Sweep()
+	l.Propose(true, func(entries []*Entry) bool {
+		l.log = slices.Clone(entries)
+		return true
+	})
+	l.apply()
+	if n := l.replica.Len(); n != each {
+		t.Errorf("%d items are left, want the %d live ones", n, each)
 	}
 }
