@@ -18,12 +18,12 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-// fleetJourney is three machines with the first config.ini of from-memcached.md.
+// fleetJourney is three machines, and room for a fourth, with the first config.ini of from-memcached.md.
 type fleetJourney struct {
 	*stage
 	t       *testing.T
 	hashing *clienthash.Hashing
-	running [3]*exec.Cmd
+	running [4]*exec.Cmd
 }
 
 func (f *fleetJourney) addr(machine, port int) string { return fmt.Sprint(f.net, machine+1, ":", port) }
@@ -67,20 +67,67 @@ func (f *fleetJourney) eachKey(machine int, do func(c *memcache.Client, key stri
 	}
 }
 
+// page returns a page of the manual, with the addresses of these machines.
+func (f *fleetJourney) page(name string) string {
+	text, err := os.ReadFile("../../docs/" + name)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return strings.ReplaceAll(string(text), "10.0.0.", f.net)
+}
+
+func newFleetJourney(t *testing.T) *fleetJourney {
+	f := &fleetJourney{stage: newStage(t), t: t}
+	config := regexp.MustCompile("(?s)```ini\n(.*?)```").FindStringSubmatch(f.page("from-memcached.md"))[1]
+	attunetest.WriteFile(t, filepath.Join(f.dir, "config.ini"), []byte(config))
+	hashing, err := clienthash.Parse(regexp.MustCompile(`memcached://\S+`).FindString(config))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.hashing = hashing
+	return f
+}
+
+// The simulation checks which items stay, and that all memory is used afterwards.
+func TestFullFleetGrowsAndGetsAKeyspace(t *testing.T) {
+	t.Parallel()
+	f := newFleetJourney(t)
+	const serve = "serve --config config.ini --memory-limit 32MiB"
+	operate := func(command, want string) {
+		t.Helper()
+		out, errs, code := run(t, "", append(strings.Fields(command), "--server", f.addr(0, 11211))...)
+		if code != 0 || !regexp.MustCompile(want).MatchString(out+errs) {
+			t.Fatalf("%s: exit %d, want %s:\n%s%s", command, code, want, out, errs)
+		}
+	}
+	fill := func(machines int) {
+		for machine := range machines {
+			f.eachKey(machine, func(c *memcache.Client, key string) error {
+				return c.Set(&memcache.Item{Key: key, Value: make([]byte, 600<<10)})
+			})
+		}
+		attunetest.Eventually(t, "all controllers are listed as ready", func() bool {
+			out, _, _ := run(t, "", "show", "--server", f.addr(0, 11211))
+			return strings.Contains(out, "sees it: ok") && strings.Count(out, "   ready   ") == machines
+		})
+	}
+	for machine := range 3 {
+		f.serve(machine, serve)
+	}
+	fill(3)
+	f.serve(3, serve)
+	fill(4)
+	grow := regexp.MustCompile(`attune (shards --client-hashing) '(.+)(\?.+)'`).FindStringSubmatch(f.page("sharding.md"))
+	operate(grow[1]+" "+grow[2]+","+f.addr(3, 11211)+grow[3], "Items evicted to make room: [1-9]")
+	fill(4)
+	operate(regexp.MustCompile(`keyspace set img: .+`).FindString(f.page("keyspaces.md")), "Items evicted to make room: [1-9]")
+	operate("show", `keyspaces, percent full: img: \d+, "" \d\d`)
+}
+
 func TestFleetIsReplacedAndComesBack(t *testing.T) {
 	t.Parallel()
-	f := &fleetJourney{stage: newStage(t), t: t}
-	text, err := os.ReadFile("../../docs/from-memcached.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page := strings.ReplaceAll(string(text), "10.0.0.", f.net)
-	config := regexp.MustCompile("(?s)```ini\n(.*?)```").FindStringSubmatch(page)[1]
-	attunetest.WriteFile(t, filepath.Join(f.dir, "config.ini"), []byte(config))
-	f.hashing, err = clienthash.Parse(regexp.MustCompile(`memcached://\S+`).FindString(config))
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := newFleetJourney(t)
+	page := f.page("from-memcached.md")
 	_, steps, _ := strings.Cut(page, "### One server at a time")
 	commands := regexp.MustCompile("`attune (.*?)`").FindAllStringSubmatch(steps, 3)
 	first, usual, show := commands[0][1], commands[1][1], commands[2][1]
@@ -102,7 +149,7 @@ func TestFleetIsReplacedAndComesBack(t *testing.T) {
 	attunetest.Eventually(t, "show says ok", isOK)
 	f.end(0, syscall.SIGTERM)
 	f.serve(0, usual)
-	for machine := range f.running {
+	for machine := range 3 {
 		f.eachKey(machine, get)
 	}
 	attunetest.Eventually(t, "show says ok after the restart", isOK)

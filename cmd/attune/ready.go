@@ -54,7 +54,7 @@ warning.`,
 				return exitCode(1)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), answer)
-			warnIfDegraded(ctx, &at, cmd.ErrOrStderr())
+			printVerdict(ctx, &at, cmd.ErrOrStderr())
 			return err
 		},
 	}
@@ -82,14 +82,20 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 // verdictTimeout is longer than a controller waits for its peers, and shorter than the timeout of a health check.
 const verdictTimeout = 1300 * time.Millisecond
 
-// warnIfDegraded prints the problems of the cluster. It prints nothing if the controller does not name them, for lack
-// of a token or because its release is earlier: the controller is ready all the same.
-func warnIfDegraded(ctx context.Context, at *admin.Client, warnings io.Writer) {
+// printVerdict prints the problems of the cluster, and how full its keyspaces are. It prints nothing for lack
+// of a token or if the release is earlier: the controller is ready all the same.
+func printVerdict(ctx context.Context, at *admin.Client, warnings io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)
 	defer cancel()
 	var v health.Verdict
-	if _, err := at.GetJSON(ctx, "/api/health", nil, &v); err == nil && len(v.Degraded.Problems) > 0 {
+	if _, err := at.GetJSON(ctx, "/api/health", nil, &v); err != nil {
+		return
+	}
+	if len(v.Degraded.Problems) > 0 {
 		fmt.Fprintf(warnings, "attune: warning: the cluster is degraded: %s; see attune show\n", withoutControls(strings.Join(v.Degraded.Problems, "; ")))
+	}
+	if v.Fullness != "" {
+		fmt.Fprintln(warnings, withoutControls(v.Fullness))
 	}
 }
 

@@ -285,8 +285,8 @@ func (s *clusterState) tables(out *strings.Builder) {
 	if line := memoryLine(s.Stats); line != "" {
 		fmt.Fprint(out, "\n", line)
 	}
-	if s.Stats["keyspace_1"] != "" && s.Stats["keyspaces_percent_full"] != "" {
-		fmt.Fprintln(out, "keyspaces, percent full:", s.Stats["keyspaces_percent_full"])
+	if s.Fullness != "" {
+		fmt.Fprintln(out, s.Fullness)
 	}
 }
 

@@ -75,7 +75,7 @@ func TestShowAndReadyReportAFullKeyspace(t *testing.T) {
 	run(t, "", "bench", "--server", p.addr, "--keys", "1000", "--value-size", "4000", "--conns", "1", "--ops", "1", "--warmup", "0")
 	for command, want := range map[string]string{
 		"show":  `(?s)problem: keyspace bench: is full.*keyspaces, percent full: bench: (99|100), "" \d\n`,
-		"ready": "^ready\nattune: warning: the cluster is degraded: keyspace bench: is full",
+		"ready": "^ready\nattune: warning: the cluster is degraded: keyspace bench: is full.*\nkeyspaces, percent full: bench: (99|100)",
 	} {
 		if out, errs, code := run(t, "", command, "-s", p.addr); code != 0 || !regexp.MustCompile(want).MatchString(out+errs) {
 			t.Errorf("%s: exit %d, want %s:\n%s%s", command, code, want, out, errs)

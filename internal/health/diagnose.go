@@ -45,6 +45,9 @@ func (s *State) noteServed(text string) {
 
 // Diagnose sets Status and Degraded.
 func (s *State) Diagnose() {
+	if percents := s.Stats["keyspaces_percent_full"]; s.Stats["keyspace_1"] != "" && percents != "" {
+		s.Fullness = "keyspaces, percent full: " + percents
+	}
 	d, failed := &s.Degraded, s.InState("failed")
 	if name := s.Stats["name"]; s.Stats["isolated"] != "" { // to that controller, all peers seem to have failed
 		s.Status = s.Stats["health"]

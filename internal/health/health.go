@@ -9,6 +9,8 @@ import "strings"
 type Verdict struct {
 	Status   string    `json:"status"` // ok, degraded, or why the controller does not serve
 	Degraded Diagnosis `json:"degraded,omitzero"`
+	// Fullness is a line that says how full each keyspace is. It is empty if there is only one.
+	Fullness string `json:"fullness,omitempty"`
 }
 
 // State is a cluster as a controller reports it. The zero value has no statistics yet.
