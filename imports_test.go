@@ -38,22 +38,24 @@ var allowed = map[string][]string{
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
 	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "controller/keylog", "controller/peers", "controller/top", "internal/loss", "internal/health", "internal/wire"},
-	"controller/server":       {"", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill"},
-	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash", "internal/loss"},
-	"controller/warmfrom":     {"", "controller/admin", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace"},
+	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys"},
+	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash", "internal/loss", "controller/telemetry"},
+	"controller/warmfrom":     {"", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace", "controller/telemetry"},
 	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers"},
-	"controller/shard":        {"", "controller/backendcheck", "cluster", "consistency", "consistency/keyspace", "controller/admin", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind"},
+	"controller/shard":        {"", "controller/backendcheck", "cluster", "consistency", "consistency/keyspace", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind"},
 	"controller/keylog":       {"", "internal/budget", "protocol", "replica"},
-	"controller/top":          {"", "cluster", "controller/admin", "controller/peers", "controller/top/curve", "controller/top/sketch", "internal/budget", "internal/wire", "replica"},
+	"controller/top":          {"", "cluster", "controller/peers", "controller/top/curve", "controller/top/sketch", "internal/budget", "internal/wire", "replica", "controller/telemetry"},
 	"controller/top/curve":    {"internal/wire", "replica"},
 	"controller/top/sketch":   {},
 	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/wire", "kvadapter"},
 	"controller/peers":        {"cluster"},
-	"controller/env":          {"", "cluster", "controller/admin", "controller/admin/web", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica", "internal/loss"},
-	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace"},
+	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica", "internal/loss", "controller/telemetry"},
+	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput"},
 	"controller/readrule":     {"consistency"},
-	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health"},
-	"controller/admin/web":    {"cluster", "internal/network"},
+	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry"},
+	"controller/admin/web":    {"cluster", "internal/network", "controller/telemetry"},
+	"controller/telemetry":    {"kvadapter"},
+	"controller/httpkeys":     {},
 	"controller/enginetest":   {"", "consistency", "controller/config", "internal/tests/attunetest"}, // for tests only
 
 	"consistency/codec":         {"", "internal/budget", "internal/wire"},
@@ -194,6 +196,20 @@ func refuse(pkg, name string) string {
 		return "this package has no dependencies"
 	}
 	return ""
+}
+
+// The table must not lead from the data path to the admin API, not even through other packages.
+func TestDataPathDoesNotImportAdmin(t *testing.T) {
+	reached := []string{"controller/server", "controller/shard", "controller/route"}
+	for i := 0; i < len(reached); i++ {
+		for _, next := range allowed[reached[i]] {
+			if strings.HasPrefix(next+"/", "controller/admin/") {
+				t.Errorf("%s is on the data path, and may import %s", reached[i], next)
+			} else if !slices.Contains(reached, next) {
+				reached = append(reached, next)
+			}
+		}
+	}
 }
 
 func TestRefuse(t *testing.T) {

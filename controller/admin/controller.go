@@ -178,28 +178,3 @@ type Settings struct {
 	Unprotected   string // ports that accept plain text from other machines
 	All           []Setting
 }
-
-// Setting is one setting of the controller, as /config shows it.
-type Setting struct {
-	Name  string `json:"name"`
-	Value string `json:"value"` // the value in use
-	// From is where Value was found: a flag, an environment variable, a line of the file, or
-	// default.
-	From string `json:"from"`
-	// Reloads is set if the setting can change while the controller runs.
-	Reloads bool `json:"reloads"`
-	// Waiting is a newer value that takes effect after a restart.
-	Waiting string `json:"waiting,omitempty"`
-}
-
-// Counts are counters of client commands since the start.
-type Counts struct {
-	Hits, Misses  uint64 // keys read
-	Failed        uint64 // SERVER_ERROR
-	Reads, Writes Latencies
-	Connections   int64 // currently open
-}
-
-// Latencies is a histogram. Bucket i counts latencies up to 2^i microseconds, and the last bucket counts all longer
-// latencies.
-type Latencies [kvadapter.LatencyBuckets]uint64

@@ -3,7 +3,7 @@
 //
 // It sees the controller only as a [Controller].
 //
-//	controller.go       the interface to the controller
+//	controller.go       the interface to the controller; aliases.go: types that the data path shares
 //	server.go           routes; start and shutdown
 //	guard.go, audit.go  which requests are allowed, and the log of changes
 //	gateway*.go         /keys/, for applications; openapi.go: its description

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,33 +10,6 @@ import (
 
 	"github.com/attunekv/attune"
 )
-
-// Keys is the additional interface of a [Controller] that serves keys over HTTP. Its methods are
-// called only once the controller is serving.
-type Keys interface {
-	// Operator returns the Executor of a client without restrictions. remote is the client's address.
-	Operator(remote string) Executor
-	// Login returns the Executor of a user. It returns [ErrLogin] if the login is rejected, and another error if the
-	// password could not be checked.
-	Login(ctx context.Context, remote, user, password string) (Executor, error)
-	// Anonymous reports whether memcache clients need not log in.
-	Anonymous() bool
-	// MaxValue is the size of the largest value, in bytes.
-	MaxValue() int
-}
-
-// ErrLogin is returned by [Keys.Login] if the password is wrong, or users may not use HTTP.
-var ErrLogin = errors.New("login failed: wrong user or password, or auth-file lacks the line http")
-
-// Executor executes a command as if it were the only command on a new connection, and returns the reply.
-type Executor func(Command) (reply []byte, err error)
-
-// Command is a command of the meta protocol. Its key may have any bytes.
-type Command struct {
-	Verb       string // mg, ms or md
-	Key, Value []byte
-	Flags      string
-}
 
 const (
 	keysPath = "/keys/"

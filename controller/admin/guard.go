@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"go.uber.org/zap"
-
-	"github.com/attunekv/attune/internal/userinput"
 )
 
 // A client may be a browser, and any web site that is open in the browser can make it send requests here. If the site
@@ -105,16 +103,4 @@ func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 		}
 		next.ServeHTTP(w, r)
 	}
-}
-
-// ReadToken reads an admin token: one word of ASCII.
-func ReadToken(file string) (string, error) {
-	token, err := userinput.Word(file)
-	if err != nil {
-		return "", err
-	}
-	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return "", fmt.Errorf("%s must hold one word of ASCII, such as openssl rand -hex 32 makes", file)
-	}
-	return token, nil
 }

@@ -1,10 +1,9 @@
 package admin
 
 import (
-	"fmt"
-	"strings"
-
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/attunekv/attune/controller/telemetry"
 )
 
 var (
@@ -33,64 +32,6 @@ var (
 	infoDesc     = prometheus.NewDesc("attune_info", "Always 1; the labels describe the controller.", []string{"name", "version", "level"}, nil)
 )
 
-// Scrape receives the metrics of one scrape. Labels contain names of peers, directories and servers, which may be
-// invalid UTF-8 or duplicates. Prometheus would then reject all metrics, so Scrape replaces invalid bytes and drops
-// duplicates.
-type Scrape struct {
-	out  chan<- prometheus.Metric
-	seen map[string]bool
-}
-
-// add adds the metric with these labels, unless the scrape already has it.
-func (s *Scrape) add(d *prometheus.Desc, labels []string, metric func(labels []string) prometheus.Metric) {
-	valid := make([]string, len(labels))
-	for i, l := range labels {
-		valid[i] = strings.ToValidUTF8(l, "\uFFFD")
-	}
-	if key := fmt.Sprintf("%p%q", d, valid); !s.seen[key] {
-		s.seen[key] = true
-		s.out <- metric(valid)
-	}
-}
-
-// Count adds a counter.
-func (s *Scrape) Count(d *prometheus.Desc, v float64, labels ...string) {
-	s.add(d, labels, func(labels []string) prometheus.Metric {
-		return prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, labels...)
-	})
-}
-
-// Gauge adds a gauge.
-func (s *Scrape) Gauge(d *prometheus.Desc, v float64, labels ...string) {
-	s.add(d, labels, func(labels []string) prometheus.Metric {
-		return prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
-	})
-}
-
-// Flag adds a gauge that is 1 if v is true, or else 0.
-func (s *Scrape) Flag(d *prometheus.Desc, v bool, labels ...string) {
-	if v {
-		s.Gauge(d, 1, labels...)
-	} else {
-		s.Gauge(d, 0, labels...)
-	}
-}
-
-// Histogram adds a histogram of latencies; sum is in seconds.
-func (s *Scrape) Histogram(d *prometheus.Desc, perBucket *Latencies, sum float64, label string) {
-	buckets := make(map[float64]uint64, len(perBucket)-1)
-	var total uint64
-	for b, count := range perBucket {
-		total += count
-		if b < len(perBucket)-1 {
-			buckets[float64(uint64(1)<<b)/1e6] = total
-		}
-	}
-	s.add(d, []string{label}, func(labels []string) prometheus.Metric {
-		return prometheus.MustNewConstHistogram(d, total, sum, buckets, labels...)
-	})
-}
-
 // collector reports the current values of the counters to Prometheus at each scrape.
 type collector struct{ a *Server }
 
@@ -100,7 +41,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector. Until there is an engine, it collects only the metrics that need none.
 func (c collector) Collect(out chan<- prometheus.Metric) {
-	a, s := c.a, &Scrape{out, make(map[string]bool)}
+	a, s := c.a, telemetry.NewScrape(out)
 	a.c.Collect(s)
 	s.Flag(readyDesc, a.c.Ready() == nil)
 	last := a.reloaded.Load()

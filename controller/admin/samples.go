@@ -75,9 +75,9 @@ func (a *Server) count(now time.Time) counted {
 	return c
 }
 
-// since returns the difference between l and the earlier histogram before, and the total count of that difference. A
+// latenciesSince returns the difference between l and the earlier histogram before, and its total count. A
 // bucket that is lower than in before was reset, because the backend server was replaced.
-func (l Latencies) since(before Latencies) (diff Latencies, n uint64) {
+func latenciesSince(l, before Latencies) (diff Latencies, n uint64) {
 	for b := range l {
 		diff[b] = l[b]
 		if l[b] >= before[b] {
@@ -90,7 +90,7 @@ func (l Latencies) since(before Latencies) (diff Latencies, n uint64) {
 
 // quantile returns the q-quantile in milliseconds, interpolated within its bucket. It returns web.None if the histogram
 // is empty.
-func (l Latencies) quantile(q float64) web.Figure {
+func quantile(l Latencies, q float64) web.Figure {
 	var n uint64
 	for _, count := range l {
 		n += count
@@ -120,8 +120,8 @@ func (l Latencies) quantile(q float64) web.Figure {
 func figuresOf(before, now *counted) (f web.Sample) {
 	seconds := max(now.at.Sub(before.at).Seconds(), 1e-3)
 	hits, misses := float64(now.Hits-before.Hits), float64(now.Misses-before.Misses)
-	reads, nr := now.Reads.since(before.Reads)
-	writes, nw := now.Writes.since(before.Writes)
+	reads, nr := latenciesSince(now.Reads, before.Reads)
+	writes, nw := latenciesSince(now.Writes, before.Writes)
 	f[web.Reads], f[web.Writes] = web.Figure(float64(nr)/seconds), web.Figure(float64(nw)/seconds)
 	f[web.Failed] = web.Figure(float64(now.Failed-before.Failed) / seconds)
 	f[web.Hits] = web.None
@@ -132,8 +132,8 @@ func figuresOf(before, now *counted) (f web.Sample) {
 	f[web.Misses] = web.Figure(misses / seconds)
 	f[web.Evicted] = web.Figure(float64(now.evicted-before.evicted) / seconds)
 	f[web.Memory], f[web.Connections] = web.Figure(now.memory), web.Figure(now.Connections)
-	f[web.ReadP50], f[web.ReadP99], f[web.ReadP999] = reads.quantile(.5), reads.quantile(.99), reads.quantile(.999)
-	f[web.WriteP50], f[web.WriteP99], f[web.WriteP999] = writes.quantile(.5), writes.quantile(.99), writes.quantile(.999)
+	f[web.ReadP50], f[web.ReadP99], f[web.ReadP999] = quantile(reads, .5), quantile(reads, .99), quantile(reads, .999)
+	f[web.WriteP50], f[web.WriteP99], f[web.WriteP999] = quantile(writes, .5), quantile(writes, .99), quantile(writes, .999)
 	f[web.Behind], f[web.Ahead], f[web.Differing] = web.None, web.None, web.None
 	return f
 }
@@ -286,9 +286,9 @@ func setLag(f *web.Sample, shards []Shard) {
 func (a *Server) sampleStores() (all []web.Store) {
 	seen := make(map[string]kvadapter.Latency)
 	for _, server := range backendServers(a.c.Shards()) {
-		since, _ := Latencies(server.Latency.Buckets).since(a.samples.seen[server.Addr].Buckets)
+		since, _ := latenciesSince(server.Latency.Buckets, a.samples.seen[server.Addr].Buckets)
 		seen[server.Addr] = server.Latency
-		all = append(all, web.Store{Server: server.Addr, P50: since.quantile(.5), P99: since.quantile(.99)})
+		all = append(all, web.Store{Server: server.Addr, P50: quantile(since, .5), P99: quantile(since, .99)})
 	}
 	a.samples.seen = seen
 	return all

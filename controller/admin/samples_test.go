@@ -31,17 +31,17 @@ func TestQuantiles(t *testing.T) {
 		for _, q := range []float64{.01, .5, .9, .99, 1} {
 			rank := max(int(q*float64(len(all))+.999999), 1)
 			exact := float64(all[rank-1])
-			if got := 1000 * float64(l.quantile(q)); got < exact/2.01 || got > exact*2.01 {
+			if got := 1000 * float64(quantile(l, q)); got < exact/2.01 || got > exact*2.01 {
 				t.Fatalf("seed %d: the %v quantile of %d is %v us, the histogram has %v", seed, q, len(all), exact, got)
 			}
 		}
 	}
-	if got := (Latencies{}).quantile(.5); got != web.None {
+	if got := quantile(Latencies{}, .5); got != web.None {
 		t.Errorf("nothing was counted, and half of it took %v", got)
 	}
 	var l Latencies
 	l[kvadapter.LatencyBuckets-1] = 1 // beyond the range of the histogram
-	if got := l.quantile(.99); got != web.Figure(1<<(kvadapter.LatencyBuckets-2))/1000 {
+	if got := quantile(l, .99); got != web.Figure(1<<(kvadapter.LatencyBuckets-2))/1000 {
 		t.Errorf("beyond the last bucket: %v ms", got)
 	}
 }
@@ -75,7 +75,7 @@ func TestFiguresAreOfTheTimeBetween(t *testing.T) {
 		t.Errorf("%v reads per second while nothing was asked", f[web.Reads])
 	}
 	// A server of the backend that was replaced counts from zero.
-	if since, n := (Latencies{1: 2}).since(Latencies{1: 9}); n != 2 || since[1] != 2 {
+	if since, n := latenciesSince(Latencies{1: 2}, Latencies{1: 9}); n != 2 || since[1] != 2 {
 		t.Errorf("%v", since)
 	}
 }

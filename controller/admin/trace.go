@@ -65,9 +65,6 @@ func (a *Server) serveTrace(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, out)
 }
 
-// LevelAttr is the attribute of a trace that names the consistency level of its first key.
-const LevelAttr = "attune.level"
-
 // levelOf returns the level that a trace names, or else the level of the controller.
 func (a *Server) levelOf(t *attune.Trace) string {
 	for _, attr := range t.About {

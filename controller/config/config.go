@@ -12,7 +12,6 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/clienthash"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
@@ -27,8 +26,18 @@ const MemcachedVersion = "1.6.45"
 // MaxMaxItemSize is the largest value of Config.MaxItemSize.
 const MaxMaxItemSize = 128 << 20
 
-// Setting is the name and the value of a setting, as /config shows it.
-type Setting = admin.Setting
+// Setting is one setting of the controller, as /config shows it.
+type Setting struct {
+	Name  string `json:"name"`
+	Value string `json:"value"` // the value in use
+	// From is where Value was found: a flag, an environment variable, a line of the file, or
+	// default.
+	From string `json:"from"`
+	// Reloads is set if the setting can change while the controller runs.
+	Reloads bool `json:"reloads"`
+	// Waiting is a newer value that takes effect after a restart.
+	Waiting string `json:"waiting,omitempty"`
+}
 
 // Config is the configuration of a controller. The zero value of a field is its default only if the field's comment
 // says so.

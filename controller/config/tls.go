@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -51,7 +50,7 @@ func (c *Config) validateTLS() error {
 	if c.AdminTokenFile == "" {
 		return invalid("admin-read-token-file", "needs admin-token-file as well, or a client that may not read could change everything")
 	}
-	if _, err := admin.ReadToken(c.AdminReadTokenFile); err != nil {
+	if _, err := ReadToken(c.AdminReadTokenFile); err != nil {
 		return invalid("admin-read-token-file", "%v", err)
 	}
 	return nil

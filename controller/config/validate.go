@@ -11,7 +11,6 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/kvadapter"
@@ -53,7 +52,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	if c.AdminTokenFile != "" {
-		if _, err := admin.ReadToken(c.AdminTokenFile); err != nil {
+		if _, err := ReadToken(c.AdminTokenFile); err != nil {
 			return invalid("admin-token-file", "%v", err)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/replica"
@@ -37,7 +37,7 @@ type Env struct {
 
 	Certificates *Certificates
 	Tracing      Tracing
-	Events       web.Events // recent lines of Log, for the web page
+	Events       telemetry.Events // recent lines of Log, for the web page
 
 	// FallbackReads counts the keys that were read by a fallback, and ExpiredReads the reads that found an expired
 	// item.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/loss"
 )
 
@@ -18,7 +18,7 @@ var (
 )
 
 // Collect collects the metrics of certificates, traces and the log.
-func (e *Env) Collect(s *admin.Scrape) {
+func (e *Env) Collect(s *telemetry.Scrape) {
 	s.Count(tracesDesc, float64(e.Tracing.Counts.Sent.Load()), "sent")
 	s.Count(tracesDesc, float64(e.Tracing.Counts.Dropped.Load()), "dropped")
 	s.Count(logDropDesc, float64(e.logSample.dropped.Load()))
@@ -27,7 +27,7 @@ func (e *Env) Collect(s *admin.Scrape) {
 }
 
 // collect collects how long certificates remain valid, and whether the newest files are in use.
-func (c *Certificates) collect(s *admin.Scrape) {
+func (c *Certificates) collect(s *telemetry.Scrape) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for names, f := range c.open {

@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/otlp"
 )
 
@@ -102,7 +102,7 @@ func (tr *Tracing) Exporter() func(*attune.Trace) {
 // NewTrace begins a trace of commands at a consistency level. keep, which may be nil, receives the finished trace.
 func (tr *Tracing) NewTrace(name, level string, keep func(*attune.Trace)) *attune.Trace {
 	t := attune.NewTrace(name, keep)
-	t.About = append(t.About, attune.Attr{Key: admin.LevelAttr, Value: level})
+	t.About = append(t.About, attune.Attr{Key: telemetry.LevelAttr, Value: level})
 	return t
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
@@ -94,7 +94,7 @@ func classOf(op *attune.Op) class {
 type counters struct {
 	n       [numCounters]atomic.Uint64
 	latency [numClasses]struct {
-		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // with the bucket bounds of admin.Latencies
+		buckets [kvadapter.LatencyBuckets]atomic.Uint64 // with the bucket bounds of telemetry.Latencies
 		sum     atomic.Uint64                           // nanoseconds
 	}
 	// The padding keeps neighbouring stripes off each other's cache lines.
@@ -109,7 +109,7 @@ const numStripes = 8
 func (all *stripes) at(stripe int) *counters { return &all[stripe%numStripes] }
 
 // latency adds up one class's histogram over the stripes.
-func (all *stripes) latency(c class) (buckets admin.Latencies, sum time.Duration) {
+func (all *stripes) latency(c class) (buckets telemetry.Latencies, sum time.Duration) {
 	for i := range all {
 		h := &all[i].latency[c]
 		for b := range buckets {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/httpkeys"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
@@ -18,20 +18,20 @@ import (
 type gateway struct{ *Server }
 
 // Keys returns the server as the HTTP gateway uses it.
-func (srv *Server) Keys() admin.Keys { return gateway{srv} }
+func (srv *Server) Keys() httpkeys.Keys { return gateway{srv} }
 
 func (srv gateway) MaxValue() int { return srv.env.InUse().MaxItemSize }
 
 func (srv gateway) Anonymous() bool { return srv.logins.users == nil || srv.logins.users.Anonymous() }
 
-func (srv gateway) Operator(remote string) admin.Executor {
-	return func(c admin.Command) ([]byte, error) { return srv.executeHTTP(c, remote, users.Operator) }
+func (srv gateway) Operator(remote string) httpkeys.Executor {
+	return func(c httpkeys.Command) ([]byte, error) { return srv.executeHTTP(c, remote, users.Operator) }
 }
 
-func (srv gateway) Login(ctx context.Context, remote, name, password string) (admin.Executor, error) {
+func (srv gateway) Login(ctx context.Context, remote, name, password string) (httpkeys.Executor, error) {
 	l := &srv.logins
 	if l.users == nil || !l.users.HTTP() {
-		return nil, admin.ErrLogin
+		return nil, httpkeys.ErrLogin
 	}
 	user, sure := l.quick(remote, []byte(name), []byte(password))
 	if !sure {
@@ -42,13 +42,13 @@ func (srv gateway) Login(ctx context.Context, remote, name, password string) (ad
 		}
 	}
 	if user == nil {
-		return nil, admin.ErrLogin
+		return nil, httpkeys.ErrLogin
 	}
-	return func(c admin.Command) ([]byte, error) { return srv.executeHTTP(c, remote, user) }, nil
+	return func(c httpkeys.Command) ([]byte, error) { return srv.executeHTTP(c, remote, user) }, nil
 }
 
 // executeHTTP executes a command of the HTTP gateway in a session of its own, and returns the reply.
-func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User) ([]byte, error) {
+func (srv *Server) executeHTTP(c httpkeys.Command, remote string, user *users.User) ([]byte, error) {
 	if !srv.delayDrain() {
 		return nil, failure.Draining
 	}
@@ -61,7 +61,7 @@ func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User)
 	s.setUser(user)
 	s.configure()
 	if s.closing { // the user was deleted while the value was received
-		return nil, admin.ErrLogin
+		return nil, httpkeys.ErrLogin
 	}
 	if err := s.submit(c); err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (srv *Server) executeHTTP(c admin.Command, remote string, user *users.User)
 
 // submit puts a new session into the state it would have after parsing the command line of c and receiving its data
 // block. The key bypasses the parser, as base64 would limit it to 186 bytes.
-func (s *session) submit(c admin.Command) error {
+func (s *session) submit(c httpkeys.Command) error {
 	line := fmt.Appendf(s.space()[:0], "%s key", c.Verb)
 	if c.Verb == "ms" {
 		line = fmt.Appendf(line, " %d", len(c.Value))

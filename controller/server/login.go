@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
@@ -38,7 +38,7 @@ func (l *logins) open(file string, log *zap.Logger, changed func()) (err error) 
 	if file == "" {
 		return nil
 	}
-	l.audit = admin.Audit(log)
+	l.audit = telemetry.Audit(log)
 	l.hashing = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 	warn := func() {
 		for _, warning := range l.users.Warnings() {
@@ -71,7 +71,7 @@ func (l *logins) close() {
 }
 
 // collect collects the metrics of logins.
-func (l *logins) collect(s *admin.Scrape) {
+func (l *logins) collect(s *telemetry.Scrape) {
 	if l.users != nil {
 		s.Count(loginsDesc, float64(l.ok.Load()), "accepted")
 		s.Count(loginsDesc, float64(l.wrong.Load()), "rejected")
@@ -235,7 +235,7 @@ func (s *session) audit(message string, fields ...zap.Field) {
 	if s.user != nil && s.user != users.Operator {
 		who = append(who, zap.String("user", s.user.Name))
 	}
-	admin.Audit(s.env.Log).Info(message, append(who, fields...)...)
+	telemetry.Audit(s.env.Log).Info(message, append(who, fields...)...)
 }
 
 // mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:

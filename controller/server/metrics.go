@@ -3,7 +3,7 @@ package server
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/telemetry"
 )
 
 // series maps each counter to its metric and label values.
@@ -63,7 +63,7 @@ const (
 )
 
 // Collect collects the metrics of commands, connections and logins.
-func (srv *Server) Collect(s *admin.Scrape) {
+func (srv *Server) Collect(s *telemetry.Scrape) {
 	counted := srv.Stats().Counters
 	for i, of := range series {
 		s.Count(of.desc, float64(counted[i]), of.labels...)

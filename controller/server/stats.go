@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/telemetry"
 )
 
 // Stats are the statistics of a server. Event counts are totals since the server started.
@@ -49,8 +49,8 @@ func (st Stats) Since(earlier Stats) Stats {
 }
 
 // Counts returns the statistics that the web page shows.
-func (srv *Server) Counts() admin.Counts {
-	c := admin.Counts{
+func (srv *Server) Counts() telemetry.Counts {
+	c := telemetry.Counts{
 		Hits: srv.stripes.total(GetHits), Misses: srv.stripes.total(GetMisses),
 		Failed:      srv.stripes.total(BackendErrors) + srv.stripes.total(StoreNoMemory),
 		Connections: srv.counts.open.Load(),

@@ -9,7 +9,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
@@ -77,14 +76,6 @@ func (sh *Shard) Gossiping() (consistency.Gossiping, bool) {
 
 // Close closes the engine and the backend.
 func (sh *Shard) Close() error { return errors.Join(sh.Engine.Close(), sh.release()) }
-
-// AdminView returns the shard in the form that package admin uses. It returns nil if sh is nil.
-func (sh *Shard) AdminView() *admin.Shard {
-	if sh == nil {
-		return nil
-	}
-	return &admin.Shard{Number: sh.Number, Engine: sh.Engine, Replica: sh.Replica, Backend: sh.Backend}
-}
 
 // Key returns a key with its hash.
 func (sh *Shard) Key(text string) attune.Key {

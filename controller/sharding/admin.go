@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/shard"
 )
 
 // This file implements the operations on shards that package admin uses.
@@ -20,7 +21,7 @@ import (
 // and the total number of shards.
 func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	table := set.gate.Table()
-	sh = table.Route(key).AdminView()
+	sh = adminView(table.Route(key))
 	if set.manager.Load() == nil {
 		return sh, 1, 1
 	}
@@ -61,6 +62,14 @@ func (set *Set) Resharding() *admin.Resharding { return set.resharder.status() }
 // there was such a resharding.
 func (set *Set) AbandonResharding() bool { return set.resharder.abandon() }
 
+// adminView returns the shard in the form that package admin uses. It returns nil if sh is nil.
+func adminView(sh *shard.Shard) *admin.Shard {
+	if sh == nil {
+		return nil
+	}
+	return &admin.Shard{Number: sh.Number, Engine: sh.Engine, Replica: sh.Replica, Backend: sh.Backend}
+}
+
 // adminAdapter implements [admin.Sharding] for a Manager.
 type adminAdapter struct{ *Manager }
 
@@ -89,7 +98,7 @@ func (mgr adminAdapter) Keyspace(key []byte) *keyspace.Keyspace {
 	return nil
 }
 
-func (mgr adminAdapter) Local(shard int) *admin.Shard { return mgr.table().Here(shard).AdminView() }
+func (mgr adminAdapter) Local(shard int) *admin.Shard { return adminView(mgr.table().Here(shard)) }
 
 func (mgr adminAdapter) Holders(shard int) []uint64 { return mgr.router.Holders(shard) }
 

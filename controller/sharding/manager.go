@@ -292,7 +292,7 @@ func (mgr *Manager) pace(usual time.Duration) time.Duration {
 
 // publishShards publishes the local shards to the admin API.
 func (mgr *Manager) publishShards() {
-	all := []admin.Shard{*mgr.meta.AdminView()}
+	all := []admin.Shard{*adminView(mgr.meta)}
 	all[0].Common = &admin.Common{Past: mgr.past}
 	for _, name := range slices.Sorted(maps.Keys(mgr.storage.Backends)) {
 		d, b := all[0].Common, mgr.storage.Backends[name]
@@ -303,7 +303,7 @@ func (mgr *Manager) publishShards() {
 	}
 	for _, number := range slices.Sorted(maps.Keys(mgr.replicas)) {
 		if rep := mgr.replicas[number]; rep.sh != nil {
-			all = append(all, *rep.sh.AdminView())
+			all = append(all, *adminView(rep.sh))
 		}
 	}
 	mgr.published.Store(&all)

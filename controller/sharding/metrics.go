@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/telemetry"
 )
 
 var (
@@ -21,7 +22,7 @@ var (
 )
 
 // collect collects the metrics of the shards.
-func (mgr *Manager) collect(s *admin.Scrape) {
+func (mgr *Manager) collect(s *telemetry.Scrape) {
 	led, states := 0, map[string]int{admin.Serving: 0, admin.Filling: 0, admin.Leaving: 0, admin.Failing: 0}
 	for _, h := range mgr.report().Replicas {
 		states[h.state()]++
@@ -72,7 +73,7 @@ var (
 )
 
 // Collect collects the metrics of keyspaces and shards.
-func (set *Set) Collect(s *admin.Scrape) {
+func (set *Set) Collect(s *telemetry.Scrape) {
 	set.collectKeyspaces(s)
 	if mgr := set.manager.Load(); mgr != nil {
 		mgr.collect(s)
@@ -80,7 +81,7 @@ func (set *Set) Collect(s *admin.Scrape) {
 }
 
 // collectKeyspaces collects the metrics of the keyspaces. Without a map, one keyspace has all keys.
-func (set *Set) collectKeyspaces(s *admin.Scrape) {
+func (set *Set) collectKeyspaces(s *telemetry.Scrape) {
 	s.Count(fallbacksDesc, float64(set.env.FallbackReads.Load()))
 	spaces := placement.Spaces{{Keyspace: keyspace.Keyspace{Level: set.env.Config.Level.String(), Shards: 1}}}
 	shardMap := set.shardMap()

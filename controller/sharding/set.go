@@ -235,5 +235,5 @@ func (set *Set) List() []admin.Shard {
 	if root == nil {
 		return nil
 	}
-	return []admin.Shard{*root.AdminView()}
+	return []admin.Shard{*adminView(root)}
 }

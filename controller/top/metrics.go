@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/telemetry"
 )
 
 var (
@@ -14,7 +14,7 @@ var (
 )
 
 // Collect collects the metrics of the keyspaces, unless sampling is off.
-func (m *Monitor) Collect(scrape *admin.Scrape) {
+func (m *Monitor) Collect(scrape *telemetry.Scrape) {
 	s := m.sampler.Load()
 	if s == nil {
 		return

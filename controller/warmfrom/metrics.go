@@ -3,7 +3,7 @@ package warmfrom
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/telemetry"
 )
 
 var (
@@ -15,7 +15,7 @@ var (
 )
 
 // Collect collects the metrics of the old fleet.
-func (o *Fleet) Collect(s *admin.Scrape) {
+func (o *Fleet) Collect(s *telemetry.Scrape) {
 	s.Count(oldReadsDesc, float64(o.found.Load()), "found")
 	s.Count(oldReadsDesc, float64(o.missed.Load()), "missing")
 	s.Count(oldReadsDesc, float64(o.failed.Load()), "failed")

@@ -1,4 +1,4 @@
-package admin
+package telemetry
 
 import (
 	"testing"
@@ -8,7 +8,10 @@ import (
 
 func TestScrapeHasNothingTwice(t *testing.T) {
 	out := make(chan prometheus.Metric, 10)
-	s := &Scrape{out, make(map[string]bool)}
+	s := NewScrape(out)
+	aliveDesc := prometheus.NewDesc("alive", "", []string{"peer"}, nil)
+	peerBytesDesc := prometheus.NewDesc("bytes", "", []string{"peer", "class"}, nil)
+	serverDesc := prometheus.NewDesc("duration", "", []string{"server"}, nil)
 	s.Gauge(aliveDesc, 1, "n1")
 	s.Gauge(aliveDesc, 0, "n1")
 	s.Gauge(aliveDesc, 1, "n\xff")
