@@ -50,7 +50,7 @@ var allowed = map[string][]string{
 	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/wire", "kvadapter"},
 	"controller/peers":        {"cluster"},
 	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica", "internal/loss", "controller/telemetry"},
-	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput"},
+	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit"},
 	"controller/readrule":     {"consistency"},
 	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry"},
 	"controller/admin/web":    {"cluster", "internal/network", "controller/telemetry"},
@@ -104,6 +104,7 @@ var allowed = map[string][]string{
 	"internal/diskspace":            {"internal/failure"},
 	"internal/spill":                {"internal/diskspace"},
 	"internal/budget":               {"internal/spill"},
+	"internal/heaplimit":            {},
 	"internal/limits":               {},
 	"internal/workers":              {},
 	"internal/clienthash":           {},
@@ -120,7 +121,7 @@ var allowed = map[string][]string{
 	"internal/tests/attunetest":     {"internal/tools/testbed"}, // for tests only
 	"internal/tools/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

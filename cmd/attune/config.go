@@ -20,6 +20,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/heaplimit"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
@@ -41,6 +42,8 @@ type settings struct {
 	listening func(addrs []string)
 	// stopSignals stop the controller as SIGTERM does.
 	stopSignals []os.Signal
+	// heap applies the memory limit to the garbage collector; nil until the controller starts.
+	heap *heaplimit.Governor
 }
 
 // setting is one setting. Its key is a flag, a line of config.ini and, in upper case with

@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/limits"
 )
 
 // reloadable are the settings that can change at run time. All others require a restart: they
@@ -117,7 +118,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 	if merged.logLevel != inUse.logLevel { // otherwise the level set by /loglevel stays
 		merged.LogLevel.SetLevel(merged.logLevel)
 	}
-	merged.limitHeap()
+	merged.heap.SetBounds(merged.HeapBounds(limits.Memory()))
 	for _, warning := range next.warnings {
 		if !slices.Contains(inUse.warnings, warning) {
 			node.Log().Warn(warning)

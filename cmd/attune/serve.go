@@ -17,6 +17,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/heaplimit"
+	"github.com/attunekv/attune/internal/limits"
 )
 
 func newServeCommand() *cobra.Command {
@@ -114,7 +116,8 @@ func serve(s settings, read func() (settings, error)) error {
 	s.Version = release()
 	s.Settings = s.shown(&s)
 
-	s.limitHeap()
+	s.heap = heaplimit.Start(s.HeapBounds(limits.Memory()))
+	defer s.heap.Stop()
 
 	if procs := s.MaxProcs(runtime.GOMAXPROCS(0)); procs > 0 {
 		runtime.GOMAXPROCS(procs)
@@ -126,7 +129,7 @@ func serve(s settings, read func() (settings, error)) error {
 	if node == nil {
 		return err
 	}
-	countClients(node)
+	s.heap.CountClients(node.Clients)
 	if s.listening != nil {
 		s.listening(node.Addrs())
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"strings"
 
+	"github.com/attunekv/attune/internal/heaplimit"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -78,6 +79,12 @@ func (c *Config) HeapLimit(container int64) int64 {
 		limit = min(limit, max(container-container/20-codeMemory, container/2))
 	}
 	return limit
+}
+
+// HeapBounds returns HeapLimit, and how far it may be exceeded in a container of that many bytes; 0 means no container.
+func (c *Config) HeapBounds(container int64) heaplimit.Bounds {
+	var unlimited Config
+	return heaplimit.Bounds{Wanted: c.HeapLimit(container), Most: unlimited.HeapLimit(container)}
 }
 
 // AdminConns returns the limit on connections to the admin address, given the file descriptor limit of the process.
