@@ -121,7 +121,7 @@ var allowed = map[string][]string{
 	"internal/tests/attunetest":     {"internal/tools/testbed"}, // for tests only
 	"internal/tools/release":        {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit"},
+	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

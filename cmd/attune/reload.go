@@ -1,13 +1,9 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"go.uber.org/zap"
 
@@ -148,100 +144,4 @@ func (s *settings) shown(next *settings) (all []config.Setting) {
 		all = append(all, one)
 	}
 	return all
-}
-
-// checkEvery is the interval at which the settings file is checked.
-const checkEvery = time.Second
-
-// fileWatcher polls a file instead of requesting notifications from the kernel. Polling detects every kind of
-// change: an editor that renames a new file into place, Kubernetes replacing the symbolic link to the
-// directory, a write on a network file system, and an edit that keeps size and modification time. A check takes
-// a few microseconds.
-type fileWatcher struct {
-	path string
-	was  fileState // the last reported content
-	last fileState // the content at the last check
-}
-
-// fileState is the state of a file at one check. raw is nil if the file cannot be read.
-type fileState struct {
-	raw  []byte
-	info os.FileInfo // identifies the file
-}
-
-// edit is a change of a file.
-type edit struct {
-	raw []byte
-	// replaced is true if the path names a different file than before. Such a file was written elsewhere and
-	// moved into place when complete, rather than written in place.
-	replaced bool
-}
-
-// sameContent reports whether two contents of a file are equal. nil, which stands for an unreadable file,
-// differs from the content of an empty file.
-func sameContent(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
-
-// readFileState reads the file at path. It returns the zero value if the file cannot be read.
-func readFileState(path string) (now fileState) {
-	f, err := os.Open(path)
-	if err != nil {
-		return fileState{}
-	}
-	defer f.Close()
-	now.info, err = f.Stat()
-	if err != nil {
-		return fileState{}
-	}
-	now.raw, err = io.ReadAll(f)
-	if err != nil {
-		return fileState{}
-	}
-	return now
-}
-
-// watch starts to watch path, whose current content is raw.
-func watch(path string, raw []byte) *fileWatcher {
-	w := &fileWatcher{path: path, was: readFileState(path)}
-	w.was.raw = raw
-	return w
-}
-
-// check returns a change of the file once two consecutive checks have found the same content. Otherwise a
-// half-written file could be used, as a file is usually valid without its last lines. A missing file must also
-// be seen twice, as some programs remove the file for a moment when they replace it.
-func (w *fileWatcher) check() (change edit, ok bool) {
-	now := readFileState(w.path)
-	settled := sameContent(now.raw, w.last.raw)
-	w.last = now
-	if !settled || sameContent(now.raw, w.was.raw) {
-		return change, false
-	}
-	change = edit{now.raw, now.info != nil && w.was.info != nil && !os.SameFile(now.info, w.was.info)}
-	w.was.raw = now.raw
-	if now.info != nil {
-		w.was.info = now.info
-	}
-	return change, true
-}
-
-// run sends changes to edits until stop is closed.
-func (w *fileWatcher) run(edits chan<- edit, stop <-chan struct{}) {
-	ticker := time.NewTicker(checkEvery)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-stop:
-			return
-		}
-		change, ok := w.check()
-		if !ok {
-			continue
-		}
-		select {
-		case edits <- change:
-		case <-stop:
-			return
-		}
-	}
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"sync"
 	"syscall"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/filewatch"
 	"github.com/attunekv/attune/internal/heaplimit"
 	"github.com/attunekv/attune/internal/limits"
 )
@@ -94,13 +94,11 @@ func serve(s settings, read func() (settings, error)) error {
 	hangups := make(chan os.Signal, 1) // one pending SIGHUP is enough
 	signal.Notify(hangups, syscall.SIGHUP)
 
-	edits, stop := make(chan edit), make(chan struct{})
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer close(stop)
+	var edits <-chan filewatch.Edit
 	if s.file != "" {
-		w := watch(s.file, s.raw)
-		watching.Go(func() { w.run(edits, stop) })
+		var stop func()
+		edits, stop = filewatch.Edits(s.file, s.raw)
+		defer stop()
 	}
 
 	level := zap.NewAtomicLevelAt(s.logLevel)
@@ -142,8 +140,8 @@ func serve(s settings, read func() (settings, error)) error {
 			s, stopping = reload(node, s, true, read), false
 		case change := <-edits:
 			stopping = false
-			if !sameContent(change.raw, s.raw) { // else SIGHUP has already reloaded it
-				s = reload(node, s, change.replaced, read)
+			if !change.Has(s.raw) { // else SIGHUP has already reloaded it
+				s = reload(node, s, change.Replaced, read)
 			}
 		case sig := <-signals:
 			signalled = time.Now()

@@ -22,7 +22,7 @@ func TestChanges(t *testing.T) {
 	write(b, "1")
 	var used string
 	mismatch := errors.New("mismatch")
-	f := &Files{paths: []string{a, b}, load: func(raw [][]byte) error {
+	f := &Files{poller: poller{paths: []string{a, b}}, load: func(raw [][]byte) error {
 		if !bytes.Equal(raw[0], raw[1]) {
 			return mismatch
 		}
