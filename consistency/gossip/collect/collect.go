@@ -111,6 +111,8 @@ type Collector struct {
 	absent  map[uint64]time.Duration // when this member first saw each absent member as absent
 	// expelled members are absent, and tombstones are not kept for them.
 	expelled map[uint64]bool
+	// matched members have once reported the same updates as this member had.
+	matched map[uint64]bool
 	// covered is, for each origin that does not take part in agreements, how many of its updates all members have.
 	covered map[uint64]uint64
 	unsure  bool // the membership changed since this member last knew that all have its changes
@@ -190,7 +192,8 @@ func New(st *state.State, table *peers.Table, net wire.Network, syncer Syncer, o
 	o.Every, o.MaxTombstones = cmp.Or(o.Every, gcEvery), cmp.Or(o.MaxTombstones, maxTombstones)
 	return &Collector{
 		Options: o, state: st, peers: table, net: net, syncer: syncer,
-		absent: make(map[uint64]time.Duration), expelled: make(map[uint64]bool), covered: make(map[uint64]uint64),
+		absent: make(map[uint64]time.Duration), expelled: make(map[uint64]bool), matched: make(map[uint64]bool),
+		covered: make(map[uint64]uint64),
 	}
 }
 
@@ -312,6 +315,7 @@ func (c *Collector) CheckMembers(now time.Duration) {
 		c.known, c.unsure = known, true
 		maps.DeleteFunc(c.absent, func(id uint64, _ time.Duration) bool { return c.peers.ByID[id] == nil })
 		maps.DeleteFunc(c.expelled, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
+		maps.DeleteFunc(c.matched, func(id uint64, _ bool) bool { return c.peers.ByID[id] == nil })
 	}
 	c.notePresence(now)
 }
@@ -332,6 +336,9 @@ func (c *Collector) allHaveSameItems() bool {
 
 // OnDigest is called after each digest of p.
 func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
+	if c.mayLackAllOf(p.ID) && p.ReportedHash == c.state.Hash() {
+		c.matched[p.ID] = true
+	}
 	if c.expelled[p.ID] {
 		c.unsure = true
 	} else if c.unsure && c.allHaveSameItems() {

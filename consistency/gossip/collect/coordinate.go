@@ -107,6 +107,9 @@ func (c *Collector) proposal(now time.Duration) (f frame, why string) {
 		if !c.mayExpel(now-c.absent[id], c.expelled[id]) {
 			return f, p.Name + " is away"
 		}
+		if c.mayLackAllOf(id) && c.canWait() {
+			return f, p.Name + " is away, and may have the only copy of older items"
+		}
 	}
 	if why := c.waitsForUnlisted(now); why != "" {
 		return f, why

@@ -192,3 +192,74 @@ func TestSimMinorityDoesNotReshard(t *testing.T) {
 		w.must(w.have(kept, "v"))
 	})
 }
+
+// The only replica of a shard is absent for longer than tombstone-max-age, and another one serves without its items.
+func TestSimOnlyCopyOutlastsTombstones(t *testing.T) {
+	s := shape{controllers: 3, shards: 3, replicas: 1, replaceAfter: shortReplace, tombstoneMaxAge: time.Minute}
+	outlast := func(w *world, before func()) {
+		kept, doomed := w.fill(w.n(1), "kept", w.forEveryShard(), "v"), w.fill(w.n(1), "doomed", w.forEveryShard(), "v")
+		before()
+		w.loseOnlyCopy(w.n(3))
+		w.doAll(w.n(1), history.Delete, doomed, "")
+		time.Sleep(collecting)
+		w.heal()
+		w.keptAfterReunion(kept)
+		w.must(w.have(doomed, ""))
+	}
+	t.Run("begun anew", func(t *testing.T) {
+		bothStorages(t, gossipLevels, s, func(w *world) {
+			outlast(w, func() { // the old replica gets a horizon of its own
+				w.bury(w.n(1), "early", w.forEveryShard())
+				w.awaitCollected()
+			})
+		})
+	})
+	t.Run("in a copy", func(t *testing.T) {
+		s := s
+		s.durable = true
+		everyLevel(t, gossipLevels, s, func(w *world) {
+			outlast(w, func() {
+				w.must(w.setReplicas(w.n(1), 2))
+				for w.journal.count("copying a shard") == 0 {
+					time.Sleep(time.Millisecond)
+				}
+			})
+			if w.journal.count("continuing with local data") == 0 {
+				w.t.Error("no copy was interrupted")
+			}
+		})
+	})
+}
+
+// Tombstones stay within their memory even at the cost of an only copy, and no deleted item returns.
+func TestSimOnlyCopyYieldsToTooManyTombstones(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 8 << 20 }
+	simulate(t, shape{level: eventual, controllers: 3, shards: 3, replicas: 1, replaceAfter: shortReplace, tune: small}, func(w *world) {
+		doomed := w.fill(w.n(1), "doomed", w.forEveryShard(), "v")
+		w.loseOnlyCopy(w.n(3))
+		w.doAll(w.n(1), history.Delete, doomed, "")
+		time.Sleep(30 * time.Second)
+		for batch := 0; w.journal.count("its absence has left too many tombstones") == 0; batch++ {
+			if batch == 1000 {
+				w.t.Fatal("n3 is not expelled")
+			}
+			w.bury(w.n(1), fmt.Sprint(batch, "-"), 500)
+			time.Sleep(10 * time.Millisecond)
+		}
+		w.heal()
+		w.awaitHealthy()
+		w.must(w.have(doomed, ""))
+	})
+}
+
+// loseOnlyCopy cuts a controller off, and waits until its peers serve all shards without it.
+func (w *world) loseOnlyCopy(m *machine) {
+	w.partition(m)
+	w.await("all shards are served", func() error {
+		all := keys("probe", w.forEveryShard())
+		if stored := having(history.Stored, w.doAll(w.bystander(m), history.Set, all, "v")); len(stored) < len(all) {
+			return fmt.Errorf("%d of %d items are stored", len(stored), len(all))
+		}
+		return nil
+	})
+}
