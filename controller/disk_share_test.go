@@ -58,6 +58,27 @@ func TestBulkPebbleWithASizeEvicts(t *testing.T) {
 	}
 }
 
+// Nothing is deleted during the replay of the log, which must end even if the records exceed the size.
+func TestBulkPebbleReplaysBeyondItsSize(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		cfg, dir := clusterConfig(t, consistency.Linearizable), t.TempDir()
+		cfg.Backend = "pebble://" + dir
+		n := start(t, cfg)
+		c := dial(t, n)
+		for i := range 290 {
+			c.set(fmt.Sprint("k", i), largeValue)
+		}
+		c.Close()
+		if err := n.Abandon(); err != nil {
+			t.Fatal(err)
+		}
+		cfg.Backend = sized(dir)
+		c = dial(t, start(t, cfg))
+		attunetest.Eventually(t, "the tables shrink", func() bool { return filesSize(dir+"/bytes") < 50<<20 })
+		c.set("new", largeValue)
+	})
+}
+
 func TestBulkPebbleWithASizeAndNoEviction(t *testing.T) {
 	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)

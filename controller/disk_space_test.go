@@ -79,9 +79,13 @@ func TestPebbleReturnsSpaceWithoutWrites(t *testing.T) {
 // The log repeats more values than the queue of the backend holds, some of them deleted since.
 func TestStartOnAFullDisk(t *testing.T) {
 	value := incompressible(500_000)
-	for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
-		simnet.Run(t, level.String(), func(t *testing.T) {
-			cfg, dir := clusterConfig(t, level), t.TempDir()
+	for _, row := range []struct {
+		level consistency.Level
+		size  string
+	}{{consistency.Eventual, ""}, {consistency.Linearizable, ""}, {consistency.Linearizable, "&size=4GiB"}} {
+		simnet.Run(t, row.level.String()+row.size, func(t *testing.T) {
+			cfg, dir := clusterConfig(t, row.level), t.TempDir()
+			cfg.MemoryLimit = 32 << 20 // with a short queue, the replay pauses often
 			cfg.Backend = "pebble://" + dir
 			n := start(t, cfg)
 			c := dial(t, n)
@@ -96,7 +100,7 @@ func TestStartOnAFullDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			cfg.Backend = full(dir)
+			cfg.Backend = full(dir) + row.size
 			n = start(t, cfg)
 			attunetest.Eventually(t, "the backend has all values still", func() bool { return n.replicaStats().Queued == 0 })
 			c = dial(t, n)

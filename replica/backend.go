@@ -29,9 +29,6 @@ func (r *Replica) Immediate() bool { return r.memory != nil }
 // Durable reports whether the bytes outlive this process.
 func (r *Replica) Durable() bool { return r.syncer != nil }
 
-// BoundedDisk reports whether the backend is [kvadapter.Bounded], so that its writes may wait for deletions.
-func (r *Replica) BoundedDisk() bool { return r.disk != nil }
-
 // Forgets reports whether the backend may lose bytes in normal operation: it is an external cache.
 // In other backends missing bytes are damaged, or still in transit.
 func (r *Replica) Forgets() bool { return r.memory == nil && !r.Durable() }

@@ -134,10 +134,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 
 // mayReclaim returns when records that the index does not name may be deleted. The index reflects only entries that are
 // in the log on this disk. But during the replay it lacks the later ones, whose records a full disk would not take again.
+// The replay does not depend on deletions: a backend with a size exceeds it if compactions free nothing.
 func (e *Engine) mayReclaim(ctx context.Context) error {
-	if e.replica.BoundedDisk() { // the replay may wait for the room that deletions make
-		return nil
-	}
 	select {
 	case <-e.replayed:
 		return nil
