@@ -305,7 +305,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		t.Parallel()
 		s := newStage(t)
 		s.dir = clone(t)
-		s.env = append(s.env, fakeTools(t), "HOST="+s.net+"1", "ATTUNE_ADMIN="+s.net+"1:9090")
+		s.env = append(s.env, fakeTools(t), "HOST="+s.net+"1", "ATTUNE_OP_TIMEOUT="+opTimeout)
 		for _, block := range fromSource {
 			s.run(t, block)
 			script(t, s.dir, "stop.sh")

@@ -157,7 +157,10 @@ const syncTimeout = 30 * time.Second
 // Sync makes replicas converge: once it has returned on all replicas, each has every write that was acknowledged
 // before, and issues newer versions. At linearizable and sequential, this holds for the local replica as soon as Sync
 // returns.
-func (sh *Shard) Sync(ctx context.Context) error {
+func (sh *Shard) Sync(ctx context.Context) error { return sh.SyncWithin(ctx, internalTimeout) }
+
+// SyncWithin is Sync with the time for which it waits for a quorum, at linearizable and sequential.
+func (sh *Shard) SyncWithin(ctx context.Context, timeout time.Duration) error {
 	if g, ok := sh.Gossiping(); ok {
 		if err := AwaitBarrier(ctx, syncTimeout, g.Sync); err != nil {
 			return err
@@ -166,8 +169,11 @@ func (sh *Shard) Sync(ctx context.Context) error {
 		return g.Replicated(ctx)
 	}
 	// A barrier at the sequential level does not wait for a quorum; a write without effect does.
-	_, err := sh.Do(ctx, attune.Op{Verb: attune.Delete, Key: sh.Key(Reserved + "sync")})
-	return err
+	res, err := sh.Write(ctx, timeout, attune.Op{Verb: attune.Delete, Key: sh.Key(Reserved + "sync")})
+	if err != nil {
+		return err
+	}
+	return res[0].Err
 }
 
 // SetReads sets how stale reads may be, and whether they fall back when there is no quorum.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -62,7 +63,7 @@ func (mgr *common) sync(ctx context.Context, s *placement.Space) error {
 	var syncing sync.WaitGroup
 	for i, sh := range mgr.table().Local[s.First:][:s.ShardCount()] {
 		if sh != nil {
-			syncing.Go(func() { errs[i] = sh.Sync(ctx) })
+			syncing.Go(func() { errs[i] = sh.SyncWithin(ctx, holdTimeout(mgr.env)) })
 		}
 	}
 	syncing.Wait()
@@ -72,5 +73,13 @@ func (mgr *common) sync(ctx context.Context, s *placement.Space) error {
 	return errors.Join(errs...)
 }
 
-// holdTimeout returns how long a cutover holds commands before it is aborted.
-func holdTimeout(e *env.Env) time.Duration { return cmp.Or(e.Config.Hooks.HoldTimeout, 3*time.Second) }
+// holdTimeout returns how long a cutover holds commands before it is aborted. A cutover waits for the commands in
+// progress and makes writes of its own, so it gets at least the time of one command.
+func holdTimeout(e *env.Env) time.Duration {
+	return cmp.Or(e.Config.Hooks.HoldTimeout, max(3*time.Second, e.InUse().OpTimeout))
+}
+
+// heldTooLong returns the error of a cutover that has exceeded its holdTimeout.
+func heldTooLong(timeout time.Duration) error {
+	return fmt.Errorf("the last step took longer than %v: retry at a quieter time, or raise op-timeout above that on all controllers", timeout)
+}

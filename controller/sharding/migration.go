@@ -341,7 +341,7 @@ func (m *migration) holdLocked(only *placement.Map) {
 		timeout := holdTimeout(m.manager.env)
 		env.Sleep(m.ctx, timeout)
 		m.locked(func() {
-			m.err = cmp.Or(m.err, fmt.Errorf("the last step took longer than %v", timeout))
+			m.err = cmp.Or(m.err, heldTooLong(timeout))
 			m.manager.gate.Set(route.GateRejecting, m.shardMap)
 		})
 	})

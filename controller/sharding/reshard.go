@@ -173,7 +173,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 		err = r.hold(ctx, p)
 	case q.Step == stepSyncOld:
 		old := r.shards.root()
-		err = old.Sync(ctx)
+		err = old.SyncWithin(ctx, holdTimeout(r.env))
 		if err == nil && old.Leaver.FlushPending() {
 			err = errFlushPending
 		}
@@ -289,7 +289,8 @@ func (r *resharder) hold(ctx context.Context, p *participation) error {
 	if err := r.closeGate(p); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, holdTimeout(r.env))
+	timeout := holdTimeout(r.env)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, heldTooLong(timeout))
 	defer cancel()
 	return r.shards.gate.AwaitEmpty(ctx)
 }
@@ -309,10 +310,11 @@ func (r *resharder) closeGate(p *participation) error {
 	return nil
 }
 
-// propose adds an outcome to the metadata group, unless the group already has an outcome.
-func (p *participation) propose(outcome string) {
+// propose adds an outcome to the metadata group, unless the group already has an outcome. finish reads the one that wins.
+func (p *participation) propose(outcome string) error {
 	d := p.manager.meta
-	_, _ = d.Do(p.ctx, attune.Op{Verb: attune.Add, Key: d.Key(outcomeKey), Value: []byte(outcome)}) // finish reads the winning outcome
+	_, err := d.Do(p.ctx, attune.Op{Verb: attune.Add, Key: d.Key(outcomeKey), Value: []byte(outcome)})
+	return err
 }
 
 // watchPeers aborts the attempt when it cannot succeed any more.
@@ -346,7 +348,7 @@ func (r *resharder) watchPeers(p *participation) {
 		if late && r.undecidable(p, all) {
 			p.abort(errors.New("a majority of the controllers has restarted without its data"))
 		} else if late {
-			p.propose(aborted)
+			_ = p.propose(aborted) // repeated by the loop
 		}
 	}
 }
@@ -390,7 +392,7 @@ func (r *resharder) finish(p *participation) {
 		case committed:
 			r.c.SetSharded()
 		case aborted:
-			p.abort(fmt.Errorf("the last step took longer than %v", holdTimeout(r.env)))
+			p.abort(heldTooLong(holdTimeout(r.env)))
 		}
 	}
 	switch {

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 )
 
@@ -148,7 +149,10 @@ func (r *resharder) coordinate(p *participation, old *shard.Shard, progress *pro
 		}
 		r.env.Config.Hooks.Stepped(config.Resharding, i+1)
 	}
-	p.propose(committed)
+	// A proposal may be lost with the leader of the metadata group. To repeat it is safe, as the first outcome wins.
+	holds := func() bool { return r.shards.gate.State() == route.GateHolding }
+	for p.propose(committed) != nil && env.Sleep(p.ctx, peersEvery) && holds() {
+	}
 	return nil
 }
 

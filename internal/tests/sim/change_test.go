@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
 )
@@ -227,4 +228,51 @@ func TestSimMigrationCopiesADeleteToAnotherReplica(t *testing.T) {
 			w.must(w.have(deleted, ""))
 		})
 	}
+}
+
+// On slow machines a cutover takes more than 3 s. It fails with advice, and succeeds if that is followed.
+func TestSimSlowCutover(t *testing.T) {
+	for _, opTimeout := range []time.Duration{time.Second, 20 * time.Second} {
+		patient := opTimeout > time.Second
+		s := shape{controllers: 3, shards: 1, tune: func(c *controller.Config) { c.OpTimeout = opTimeout }}
+		slowly := func(w *world, change func() error) {
+			kept := w.fill(w.n(1), "k:kept", 20, "v")
+			w.onStep.Store(new(func(*machine, config.Change, int) { time.Sleep(1500 * time.Millisecond) }))
+			if err := change(); patient {
+				w.must(err)
+			} else if err == nil || !strings.Contains(err.Error(), "raise op-timeout") {
+				w.t.Errorf("the change ends with %v", err)
+			}
+			w.awaitHealthy()
+			w.must(w.have(kept, "v"))
+		}
+		t.Run(fmt.Sprint("resharding,", opTimeout), func(t *testing.T) {
+			everyLevel(t, outerLevels, s, func(w *world) {
+				slowly(w, func() error {
+					w.must(w.reshard(w.n(1), 2, 2))
+					return w.awaitResharding(w.n(1))
+				})
+			})
+		})
+		s.shards = 2
+		t.Run(fmt.Sprint("migration,", opTimeout), func(t *testing.T) {
+			everyLevel(t, outerLevels, s, func(w *world) {
+				slowly(w, func() error { return w.setKeyspace(w.n(1), "k:", "shards=2") })
+			})
+		})
+	}
+}
+
+// The proposal of the commit is lost, as in an election on a busy machine.
+func TestSimReshardingRepeatsItsCommit(t *testing.T) {
+	patient := func(c *controller.Config) { c.OpTimeout = 20 * time.Second }
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 1, tune: patient}, func(w *world) {
+		last := w.atStep(config.Resharding, reshardSteps-1)
+		w.must(w.reshard(w.n(2), 2, 2))
+		w.partition(<-last)
+		time.Sleep(6 * time.Second)
+		w.heal()
+		w.must(w.awaitResharding(w.n(2)))
+		w.awaitHealthy()
+	})
 }
