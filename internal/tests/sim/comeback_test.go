@@ -42,12 +42,19 @@ func TestSimFleetComesBackByItself(t *testing.T) {
 	}
 }
 
-// Learners must notice that their leader has stepped down, although it still responds.
+// Learners must notice that their leader has stepped down, although its frames still arrive: after an election it
+// relays between them and its predecessor.
 func TestSimFleetComesBackWithItsLeaderAndLearners(t *testing.T) {
 	simulate(t, shape{level: eventual, controllers: 9, shards: 2}, func(w *world) {
+		predecessor := w.leader(w.machines...)
+		w.freeze(predecessor)
+		w.leader(w.except(predecessor)...)
+		w.heal()
+		w.awaitHealthy()
+		time.Sleep(2 * time.Second)
 		isNoFollower := func(m *machine) bool { return w.stats(m)["role"] != "follower" }
-		followers := slices.DeleteFunc(w.running(), isNoFollower)
-		if len(followers) != 6 {
+		followers := slices.DeleteFunc(w.except(predecessor), isNoFollower)
+		if len(followers) != 5 {
 			w.t.Fatalf("the followers are %v", followers)
 		}
 		w.crashAndStart(15*time.Second, followers...)
