@@ -59,7 +59,7 @@ var allowed = map[string][]string{
 	"controller/enginetest":   {"", "consistency", "controller/config", "internal/tests/attunetest"}, // for tests only
 
 	"consistency/codec":         {"", "internal/budget", "internal/wire"},
-	"consistency/forward":       {""},
+	"consistency/forward":       {"", "internal/budget"},
 	"consistency/usage":         {"cluster", "replica", "internal/wire"},
 	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure", "internal/wire"},
 	"consistency/keyspace":      {"internal/userinput", "internal/clienthash"},
@@ -79,7 +79,7 @@ var allowed = map[string][]string{
 	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget"},
 	"consistency/gossip/hlc":       {""},
 	"consistency/gossip/journal":   {"consistency/disk", "internal/wire", "internal/spill"},
-	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure"},
+	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure", "internal/budget"},
 	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
 	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica", "internal/spill", "internal/loss"},
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},

@@ -45,9 +45,11 @@ type Options struct {
 	DataDir, Sync string
 	// LogSegment is the size of a file of the log in bytes; 0 is 64 MiB.
 	LogSegment int64
-	// Budget bounds the memory for log entries or changes that peers may still need; nil selects a default. Shares
-	// is the number of engines that share it; 0 means 1.
+	// Budget bounds the memory for log entries or changes that peers may still need; nil selects a default.
 	Budget *budget.Budget
+	// Shares has no effect.
+	//
+	// Deprecated: Budget counts the shards that share it.
 	Shares int
 	// Full returns an error if the controller's disks are full; nil if they have space, or
 	// it uses none. Deletes are executed regardless.
@@ -175,7 +177,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		}
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
-			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
+			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget,
 			OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
@@ -187,7 +189,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		g := gossip.Options{
 			OpenReplica: o.OpenReplica, Node: o.Node, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Causal: level == Causal,
 			WriteAcks: o.WriteAcks, MaxSkew: o.MaxSkew, TombstoneMaxAge: o.TombstoneMaxAge,
-			DataDir: o.DataDir, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget, Shares: o.Shares,
+			DataDir: o.DataDir, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget,
 			Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
 		}
 		if o.DataDir != "" {

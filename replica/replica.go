@@ -66,10 +66,8 @@ type Options struct {
 	// Tombstones keeps a tombstone for each removed item until Collect drops it. Changes are then
 	// made by Merge and MergeAll, which require it, and never by Apply.
 	Tombstones bool
-	// Budget bounds the write-behind queue, and has the temporary file; nil selects a default. Shares is the number of
-	// replicas that share it; 0 means 1.
+	// Budget bounds the write-behind queue, and has the temporary file; nil selects a default.
 	Budget *budget.Budget
-	Shares int
 	// Start is the origin of the times passed to Merge and ApplyAt; zero means now.
 	Start time.Time
 	// Taps receive evictions. Replicas may share them.
@@ -164,7 +162,7 @@ func Open(o Options) *Replica {
 	r.SetEviction(o.Eviction)
 	r.Resize(o.MemoryLimit, o.HotCache)
 	r.awaited.limit = maxAwaited
-	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Shares: o.Shares, Sending: r.sending, Sent: r.sent, Needs: r.needs})
+	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: r.sending, Sent: r.sent, Needs: r.needs})
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
 	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.of.reset

@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/forward"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 // A request frame, byte by byte: controllers of different releases exchange them.
@@ -249,7 +250,10 @@ func TestAnswersWithoutSpace(t *testing.T) {
 func TestShardsDivideTheKeptAnswers(t *testing.T) {
 	for shares, wantKept := range map[int]bool{1: true, 4: false} {
 		c := newControllers(1)
-		c.Shares = shares
+		c.Budget = budget.New(0)
+		for range shares {
+			c.Budget.AddShard()
+		}
 		c.receive(c.request("lost"))
 		for range 100 {
 			c.outcomes(2, c.receive(c.request(string(make([]byte, 4<<10)))))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 )
 
 const (
@@ -29,8 +30,8 @@ const (
 // bytes per sending process and never drops them: it cannot know that a process has ended, and
 // without the entry it would execute a duplicate, or report an executed request as not executed.
 type Receiver struct {
-	// Shares is the number of shards of the controller, each of which has a Receiver; 0 counts as 1.
-	Shares int
+	// Budget has the number of shards, which divide the memory for sent answers; it may be nil.
+	Budget *budget.Budget
 
 	numbers map[process]*numbers
 	// late holds the answers that could not be sent yet, and sent holds the newest answers that were sent.
@@ -156,7 +157,7 @@ func (r *Receiver) Answered(to uint64, frame []byte, wasSent bool, now time.Dura
 		}
 		r.sent = append(r.sent, a)
 		r.sentSize += cap(frame) + frameCost
-		n, limit := 0, max(sentBytes/max(r.Shares, 1), leastSentBytes)
+		n, limit := 0, max(sentBytes/r.Budget.Shards(), leastSentBytes)
 		for ; r.sentSize > limit && n < len(r.sent)-1; n++ {
 			r.sentSize -= cap(r.sent[n].frame) + frameCost
 			r.sent[n].frame = nil

@@ -55,10 +55,8 @@ type Options struct {
 	Shard *cluster.Replica
 	// LogSegment is [disk.Options.SegmentBytes].
 	LogSegment int64
-	// Budget is the controller's memory budget; nil selects a default. Shares is how many engines share it; 0 counts
-	// as 1.
+	// Budget is the controller's memory budget; nil selects a default.
 	Budget *budget.Budget
-	Shares int
 	// Causal applies a change only after its dependencies.
 	Causal bool
 	// WriteAcks is how many members, this one included, must have a change before
@@ -333,7 +331,7 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	if !e.alone() {
 		e.forgetMissed()
 	}
-	share := max(min(e.replica.Len()/int(sweepRound/sweepEvery), sweepMost/max(e.o.Shares, 1)), sweepMin)
+	share := max(min(e.replica.Len()/int(sweepRound/sweepEvery), sweepMost/e.o.Budget.Shards()), sweepMin)
 	began := time.Now()
 	for share > 0 && time.Since(began) < sweepMax {
 		n := min(share, sweepBatch)

@@ -131,7 +131,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
 		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil,
-		Budget: budget.OrDefault(e.o.Budget), Shares: e.o.Shares, Busy: e.linkIsBusy, DiskFull: e.o.Full,
+		Budget: budget.OrDefault(e.o.Budget), Busy: e.linkIsBusy, DiskFull: e.o.Full,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
 	if e.o.Shard != nil { // without shards there is no limit, as no client is served until the transfer ends
@@ -159,7 +159,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		return e.replica.Export(ctx, w)
 	})
 	e.owners = owner.New(owner.Options{
-		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(), Shares: e.o.Shares,
+		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(), Budget: e.o.Budget,
 		Execute: e.execute, AwaitCapacity: e.await, Disconnect: e.cluster.Abort, Silence: e.cluster.Silence, Trace: e.o.Trace,
 	})
 	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {

@@ -47,7 +47,12 @@ func TestBulkSetEvictsOnlyForItself(t *testing.T) {
 // Commands do not go for the locks of a large install. They wait for its end, or fail at their deadline.
 func TestBulkCommandsWaitForALargeInstall(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
-		g := openSites(t, 2, func(s *site) { s.o.Causal, s.o.Budget, s.o.Shares = true, budget.New(8<<20), 16 })
+		g := openSites(t, 2, func(s *site) {
+			s.o.Causal, s.o.Budget = true, budget.New(8<<20)
+			for range 16 {
+				s.o.Budget.AddShard()
+			}
+		})
 		source, late := g.list[0], g.list[1]
 		if _, err := late.cluster.Cluster().Inject(cluster.Fault{Kind: cluster.FaultPartition, Peers: []string{"n1"}}, 20*time.Second); err != nil {
 			t.Fatal(err)

@@ -58,10 +58,8 @@ type Options struct {
 	Shard *cluster.Replica
 	// LogSegment is [disk.Options.SegmentBytes].
 	LogSegment int64
-	// Budget is the controller's memory budget; nil selects a default. Shares is how many engines share it; 0 means
-	// 1.
+	// Budget is the controller's memory budget; nil selects a default.
 	Budget *budget.Budget
-	Shares int
 	// Rounds are the read-index rounds that the controller's shards share. It is used only with a Shard, and may be
 	// nil.
 	Rounds *Rounds

@@ -10,9 +10,11 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// A frame of at most smallFrame bytes, such as a heartbeat or a vote, does not wait behind values: it is queued until
-// its group alone has twice the limit of the inbox.
+// A frame of at most smallFrame bytes, such as a heartbeat or a vote, does not wait behind values.
 const smallFrame = 1 << 10
+
+// smallReserve is how many bytes of small frames may wait for a turn of a group although the inbox is full.
+const smallReserve = 1 << 20
 
 // loop runs a core in turns on one goroutine, and queues the core's input from all other goroutines.
 type loop struct {
@@ -36,6 +38,7 @@ type input struct {
 	frames   []relay.Frame
 	requests []group.Request
 	bytes    int // total size of frames
+	small    int // the part of bytes that is in small frames
 }
 
 func newLoop(inbox *budget.Account) *loop {
@@ -80,6 +83,9 @@ func (l *loop) frame(f relay.Frame) {
 	l.inbox.Add(int64(len(f.Body)))
 	l.bytes += len(f.Body)
 	l.in.bytes += len(f.Body)
+	if len(f.Body) <= smallFrame {
+		l.in.small += len(f.Body)
+	}
 	l.in.frames = append(l.in.frames, f)
 	l.wakeAndUnlock()
 }
@@ -87,10 +93,10 @@ func (l *loop) frame(f relay.Frame) {
 // hasRoom reports whether a frame of that size may be queued. One frame always may, so a group that is stuck does not
 // stop the others. The caller holds mu.
 func (l *loop) hasRoom(size int) bool {
-	if size <= smallFrame {
-		return int64(l.bytes) < 2*l.inbox.Limit()
+	if size <= smallFrame && l.in.small < smallReserve {
+		return true
 	}
-	return l.bytes <= smallFrame || l.inbox.Free() > 0
+	return l.bytes <= smallFrame || !l.inbox.Exceeds(int64(l.bytes), l.inbox.Limit())
 }
 
 // release returns the memory of processed frames to the budget.

@@ -11,11 +11,15 @@ import (
 func TestGroupsShareOneInbox(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const groups, size, limit = 8, 100 << 10, 1 << 20
-		var inbox budget.Account
+		b := budget.New(0)
+		for range groups {
+			b.AddShard()
+		}
+		inbox := &b.Inbox
 		inbox.SetLimit(limit)
 		var loops []*loop
 		for range groups {
-			l := newLoop(&inbox)
+			l := newLoop(inbox)
 			loops = append(loops, l)
 			go func() {
 				for range 100 {

@@ -33,7 +33,7 @@ const joinEvery = 300 * time.Millisecond
 func Open(ctx context.Context, o Options) (*Engine, error) {
 	o.Budget = budget.OrDefault(o.Budget)
 	e := &Engine{
-		o: o, log: o.Log, loop: newLoop(&o.Budget.Inbox), logMemory: o.Budget.Log.Claim(o.Shares),
+		o: o, log: o.Log, loop: newLoop(&o.Budget.Inbox), logMemory: o.Budget.Log.Claim(),
 		replayed: make(chan struct{}), ready: make(chan struct{}), fatal: make(chan error, 1),
 	}
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
@@ -152,7 +152,7 @@ func (e *Engine) config(complete bool) group.Config {
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, SavesCommit: e.cluster.IsMetadata(),
-		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: window, Shares: e.o.Shares,
+		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: window, Budget: e.o.Budget,
 		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
 			m, _ := e.cluster.Member(id)

@@ -87,7 +87,7 @@ func (e *Engine) fetchTogether(ctx context.Context, wanted []machine.Wanted) []m
 			defer e.fetches.Add(-1)
 			values[i] = e.fetchValue(ctx, w)
 		}
-		hasRoom := e.fetches.Add(1) <= int64(maxFetches/max(e.o.Shares, 1))
+		hasRoom := e.fetches.Add(1) <= int64(maxFetches/e.o.Budget.Shards())
 		if hasRoom && i < len(wanted)-1 {
 			fetching.Go(fetch)
 		} else {

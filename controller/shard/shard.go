@@ -18,7 +18,6 @@ import (
 // Shard is an engine and its replica.
 type Shard struct {
 	Number  int // from 1 if there are several; 0 is the only shard, or the metadata group
-	Shares  int // approximate number of shards that share this controller's buffers
 	Level   consistency.Level
 	fresh   freshness
 	Engine  consistency.Engine
@@ -28,7 +27,7 @@ type Shard struct {
 	Replica *replica.Replica
 	Backend kvadapter.Backend
 	Disk    *diskspace.Watch // of the controller; may be nil
-	release func() error     // closes Backend
+	release func() error     // closes Backend, and returns the shard's share of the budget
 	// Remote is set if the backend is outside this process: the session waits while values that are
 	// not in memory are fetched.
 	Remote bool

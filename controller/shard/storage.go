@@ -109,8 +109,6 @@ func (st *Storage) Close() error {
 type Options struct {
 	// Number is the number of the shard, from 1. It is 0 if there is only one shard, and for the metadata group.
 	Number int
-	// Shares is the approximate number of shards that share this controller's buffers.
-	Shares int
 	Level  consistency.Level
 	// Backend stores the values. Release closes Backend, and is called when the shard is closed or fails to open.
 	Backend kvadapter.Backend
@@ -132,11 +130,16 @@ type PortOpener = func(id uint64, kind string) (*cluster.Port, error)
 
 // Open opens a shard. It gives up when ctx ends.
 func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
-	sh := &Shard{Number: o.Number, Shares: o.Shares, Level: o.Level, Backend: o.Backend, release: o.Release, peers: !st.env.Config.Alone()}
+	leaveBudget := st.env.Budget.AddShard()
+	release := func() error {
+		leaveBudget()
+		return o.Release()
+	}
+	sh := &Shard{Number: o.Number, Level: o.Level, Backend: o.Backend, release: release, peers: !st.env.Config.Alone()}
 	sh.Disk, sh.repairsAhead = st.DiskSpace, &st.repairsAhead
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
 	if err != nil {
-		return nil, errors.Join(err, o.Release())
+		return nil, errors.Join(err, release())
 	}
 	sh.setEngine(engine, st.env.Config.Hooks.Wrap)
 	return sh, nil
@@ -150,7 +153,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 	}
 	o := consistency.Options{
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
-			o.Backend, o.MemoryLimit, o.HotCache, o.Shares = sh.Backend, c.MemoryLimit, c.HotCache, sh.Shares
+			o.Backend, o.MemoryLimit, o.HotCache = sh.Backend, c.MemoryLimit, c.HotCache
 			o.Eviction, o.Budget, o.SweepTurns = c.Eviction, st.env.Budget, st.sweepTurns
 			o.Taps = []*replica.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
 			o.Log = log
@@ -163,7 +166,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		},
 		Alone: c.Alone(), Node: c.Name, Expect: c.Expect,
 		Shard: of.As, OpenCluster: of.OpenCluster,
-		DataDir: of.Dir, Sync: c.Sync, Budget: st.env.Budget, Shares: sh.Shares,
+		DataDir: of.Dir, Sync: c.Sync, Budget: st.env.Budget,
 		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 		RepairRate: &st.RepairRate,
 		Rounds:     &st.rounds,

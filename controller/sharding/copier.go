@@ -70,7 +70,10 @@ type copier struct {
 // newCopier returns a copier from old to the shards of to, for the keys that selects accepts. It begins to track the
 // changes of old at once.
 func newCopier(ctx context.Context, mgr *common, old *shard.Shard, to *placement.Space, selects func([]byte) bool, counts *copyCounts) *copier {
-	events := int(mgr.env.Budget.Copies()) / eventCost / min(max(old.Shares, 1), 16)
+	events := int(mgr.env.Budget.Copies()) / eventCost
+	if old.Number > 0 { // other shards may be copied at the same time
+		events /= min(mgr.env.Budget.Shards(), 16)
+	}
 	return &copier{
 		router: mgr.router, rate: &mgr.storage.RepairRate, ctx: ctx, old: old, to: to, selects: selects, counts: counts,
 		changes: watchChanges(old.Replica, events, selects, &counts.keyBytes), texts: &keyTexts{hash: old.Replica.Hash}, hold: holdTimeout(mgr.env),

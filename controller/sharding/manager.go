@@ -99,7 +99,7 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 		// The map needs a quorum at every level: with two divergent maps, two controllers would write a shard.
 		Level:   consistency.Sequential,
 		AnySize: true, // the map may be larger than items of clients
-		Shares:  max(f.Shards, 4), Backend: backend, Release: backend.Close, Dir: st.layout.shardDir(0),
+		Backend: backend, Release: backend.Close, Dir: st.layout.shardDir(0),
 		As: as, OpenCluster: openCluster,
 	})
 	if err != nil {
@@ -188,7 +188,7 @@ func (mgr *Manager) confirm() {
 // last confirmation of the map.
 func (mgr *Manager) hasManyTombstones() bool {
 	for sh := range mgr.table().Serving() {
-		buffer := mgr.env.Budget.Tombstones() / int64(max(sh.Shares, 1))
+		buffer := mgr.env.Budget.TombstonesOfShard()
 		if sh.Replica.Tombstones()*replica.TombstoneBytes >= buffer/4 {
 			return true
 		}

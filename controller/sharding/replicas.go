@@ -291,7 +291,7 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 		return rep.port, err
 	}
 	sh, err := mgr.storage.Open(mgr.ctx, shard.Options{
-		Number: rep.number, Shares: shares, Level: config.LevelOf(space), Backend: part, Release: part.Close, BackendName: space.Backend,
+		Number: rep.number, Level: config.LevelOf(space), Backend: part, Release: part.Close, BackendName: space.Backend,
 		Dir: mgr.storage.layout.shardDir(rep.number), As: as, OpenCluster: openPort,
 	})
 	if err != nil {

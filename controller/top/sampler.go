@@ -81,7 +81,7 @@ func prefixesOf(all []*space) []string {
 }
 
 func newSampler(o *Options) *sampler {
-	s := &sampler{o: o, recorder: curve.NewRecorder(), surveyor: newSurveyor(o), memory: o.Account.Claim(1)}
+	s := &sampler{o: o, recorder: curve.NewRecorder(), surveyor: newSurveyor(o), memory: o.Account.Claim()}
 	s.spaces.Store(new([]*space))
 	s.measure(time.Now())
 	s.window = newWindow(o.Evictions, func(key []byte) float64 { return float64(spaceOf(*s.spaces.Load(), key).copies.Load()) })

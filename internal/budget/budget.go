@@ -43,13 +43,16 @@ type Budget struct {
 	// Spill takes the data of transfers and listings that does not fit in memory.
 	Spill spill.File
 
-	unit atomic.Int64
+	unit   atomic.Int64
+	shards atomic.Int32 // see AddShard
 }
 
 // New returns the budget for a memory limit in bytes. A limit of 0, which means none, counts as 1 GiB.
 func New(memoryLimit int64) *Budget {
 	b := new(Budget)
 	b.Uploads.sharedWith = &b.Overshoot
+	b.Each(func(_ string, a *Account) { a.budget = b })
+	b.Windows.budget = b
 	b.Resize(memoryLimit)
 	return b
 }
@@ -111,7 +114,8 @@ func (b *Budget) Each(fn func(name string, a *Account)) {
 type Account struct {
 	used, limit atomic.Int64
 	sharedWith  *Account // Take counts its bytes against the limit, too; may be nil
-	_           [40]byte // the next account is on another cache line
+	budget      *Budget  // has the number of shards; nil for an account on its own
+	_           [32]byte // the next account is on another cache line
 }
 
 // Limit returns the limit in bytes.
@@ -144,44 +148,5 @@ func (a *Account) Take(bytes int64) bool {
 		if a.used.CompareAndSwap(used, used+bytes) {
 			return true
 		}
-	}
-}
-
-// Claim is one shard's part of an account. A third of the account is divided equally among the shards, and each shard
-// may keep its share filled indefinitely. The rest goes to whichever shard needs it at the moment. A Claim must not be
-// used concurrently.
-type Claim struct {
-	account *Account
-	shares  int64
-	held    int64
-}
-
-// Claim returns a new claim on a. shares is the approximate number of claims on a; 0 counts as 1.
-func (a *Account) Claim(shares int) *Claim { return &Claim{account: a, shares: int64(max(shares, 1))} }
-
-// Share returns the bytes that c may hold indefinitely.
-func (c *Claim) Share() int64 { return c.account.Limit() / 3 / c.shares }
-
-// Briefly returns the bytes that c may hold for some seconds, for data that it may not need. Such bytes fill at most
-// half of the account.
-func (c *Claim) Briefly() int64 {
-	limit := c.account.Limit()
-	return max(c.Share(), min(c.held+c.account.Free()-limit/2, limit/3))
-}
-
-// Most returns the largest number of bytes that c may hold now.
-func (c *Claim) Most() int64 { return max(c.Share(), c.held+c.account.Free()) }
-
-// Utmost is like Most for data that should be in the temporary file, but cannot be written there. With such data, all
-// claims together may hold four times the limit.
-func (c *Claim) Utmost() int64 {
-	return max(c.Share(), c.held+c.account.Free()+3*c.account.Limit())
-}
-
-// Hold records the bytes that c holds now. The user of c calls Hold(0) when it is done.
-func (c *Claim) Hold(bytes int64) {
-	if bytes != c.held {
-		c.account.Add(bytes - c.held)
-		c.held = bytes
 	}
 }

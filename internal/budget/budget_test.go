@@ -29,9 +29,12 @@ func TestSmallLimitsLeaveLessForWrites(t *testing.T) {
 }
 
 func TestClaimsShareWhatIsFree(t *testing.T) {
-	var a Account
+	b := New(0)
+	b.AddShard()
+	b.AddShard()
+	a := &b.Log
 	a.SetLimit(600)
-	first, second := a.Claim(2), a.Claim(2)
+	first, second := a.Claim(), a.Claim()
 	second.Hold(second.Share())
 	if first.Briefly() != 200 {
 		t.Errorf("a claim may hold %d bytes briefly", first.Briefly())
@@ -43,6 +46,41 @@ func TestClaimsShareWhatIsFree(t *testing.T) {
 	first.Hold(0)
 	if second.Most() != 600 || !a.Take(500) {
 		t.Errorf("the remaining claim may hold %d", second.Most())
+	}
+}
+
+func TestSharesFollowTheOpenShards(t *testing.T) {
+	b := New(0)
+	b.AddShard()
+	claim := b.Log.Claim()
+	alone := claim.Share()
+	remove := b.AddShard()
+	if claim.Share() != alone/2 || b.TombstonesOfShard() != b.Tombstones()/2 {
+		t.Errorf("one of two shards has %d bytes of log and %d of tombstones", claim.Share(), b.TombstonesOfShard())
+	}
+	remove()
+	if claim.Share() != alone {
+		t.Errorf("the remaining shard has %d bytes, want %d", claim.Share(), alone)
+	}
+}
+
+// Each shard takes all that it may. In the second round, the first one returns what it has borrowed.
+func TestShardsStayWithinTheLimit(t *testing.T) {
+	for _, shards := range []int{1, 2, 16, 1024} {
+		b := New(256 << 20)
+		var claims []*Claim
+		for range shards {
+			b.AddShard()
+			claims = append(claims, b.Log.Claim())
+		}
+		for round, most := range []int64{b.Log.Limit() * 4 / 3, b.Log.Limit()} {
+			for _, c := range claims {
+				c.Hold(c.Most())
+			}
+			if used := b.Log.Used(); used > most {
+				t.Errorf("%d shards hold %d bytes after round %d, want at most %d", shards, used, round+1, most)
+			}
+		}
 	}
 }
 

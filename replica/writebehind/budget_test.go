@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// However many queues there are, they reach each level with at most twice the bytes of a single queue: one of them has
+// However many queues there are, they reach each level with at most 4/3 of the bytes of a single queue: one of them has
 // taken everything, and then each of the others takes its share.
 func TestQueuesShareTheBudget(t *testing.T) {
 	const shares, size = 64, 10 << 10
@@ -29,18 +29,21 @@ func TestQueuesShareTheBudget(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b := budget.New(256 << 20)
 			want := int64(level.budgets * float64(b.Backend.Limit()))
+			for range shares {
+				b.AddShard()
+			}
 			var queues []*Queue
 			for range shares {
-				q := New(Options{Budget: b, Shares: shares})
+				q := New(Options{Budget: b})
 				q.SetPeerCheck(func(context.Context, []attune.Key, []attune.Version) []bool { return nil })
 				queues = append(queues, q)
 				for i := 0; !level.reached(q); i++ {
 					q.Hold(set(fmt.Sprint("k", i), 1, value))
 				}
-				if used := b.Backend.Used(); used < want-entry || used > 2*want+shares*entry {
+				if used := b.Backend.Used(); used < want-entry || used > want*4/3+shares*entry {
 					t.Fatalf("%d queues have %d bytes, at a level of %d", len(queues), used, want)
 				}
-				if q.Bytes() < want/shares-entry {
+				if q.Bytes() < want/3/shares-entry {
 					t.Fatalf("queue %d has %d bytes, less than its share of %d", len(queues), q.Bytes(), want)
 				}
 			}

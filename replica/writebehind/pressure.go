@@ -65,7 +65,6 @@ var (
 // pressure is the backpressure state of a Queue.
 type pressure struct {
 	account  *budget.Account // counts the bytes of all queues
-	shares   int64           // number of queues that share account
 	ceiling  int64           // upper bound of the capacity of this queue, in bytes
 	waiting  atomic.Int64    // bytes not sent yet, or rejected by a durable backend
 	rejected atomic.Int64    // bytes rejected by any other backend
@@ -108,8 +107,7 @@ func (p *pressure) Behind() bool {
 // not need it. Once all queues together are above the level, each has only its share.
 func (p *pressure) exceeds(bytes int64, l level) bool {
 	limit := l.of(max(p.account.Limit(), leastCapacity))
-	aboveShare := bytes > limit/p.shares && p.account.Used() > limit
-	return aboveShare || bytes > l.of(p.ceiling)
+	return p.account.Exceeds(bytes, limit) || bytes > l.of(p.ceiling)
 }
 
 // Overloaded reports whether the backend has rejected so many bytes that writes fail.

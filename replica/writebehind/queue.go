@@ -44,10 +44,8 @@ type Queue struct {
 // Options of a Queue. The functions are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
-	// Budget sets the limits of backpressure; nil selects a default. Shares is the number of queues that share it;
-	// 0 means 1.
+	// Budget sets the limits of backpressure; nil selects a default.
 	Budget *budget.Budget
-	Shares int
 	// Sending is called before a batch is sent. It sets how long each record is needed, and may read the records
 	// that the batch will replace.
 	Sending func(ctx context.Context, writes []kvadapter.Write)
@@ -112,7 +110,7 @@ const (
 // New returns a Queue, which must be closed. It starts nothing before the first Put.
 func New(o Options) *Queue {
 	q := &Queue{o: o}
-	q.log, q.shares = zap.NewNop(), int64(max(o.Shares, 1))
+	q.log = zap.NewNop()
 	q.account = &budget.OrDefault(o.Budget).Backend
 	q.batcher, _ = o.Backend.(kvadapter.Batcher)
 	_, q.durable = o.Backend.(kvadapter.Syncer)

@@ -44,7 +44,7 @@ func (q *Queue) getFromDisk(r *Read) {
 // addReaderLocked starts a reader if reads wait, and the limits allow it.
 func (q *Queue) addReaderLocked() {
 	d := &q.disk
-	allowed := d.readers < max(maxDiskReaders/int(q.shares), maxReadsInFlight) && d.bytes < maxDiskBytes
+	allowed := d.readers < max(maxDiskReaders/q.o.Budget.Shards(), maxReadsInFlight) && d.bytes < maxDiskBytes
 	if allowed && len(d.wanted) > 0 && !d.starting {
 		d.readers++
 		d.starting = true

@@ -67,7 +67,6 @@ type Options struct {
 	Synced    bool                 // this member bootstraps the cluster, and needs no initial sync
 	RingBytes int                  // the ring's limit if Budget is nil; 0 means state.RingBytes
 	Budget    *budget.Budget       // limits the memory of retained updates and tombstones; may be nil
-	Shares    int                  // how many cores share Budget; 0 counts as 1
 	Busy      func(to uint64) bool // see [spread.Spreader.Busy]
 	DiskFull  func() error         // returns an error if the disk is full; may be nil
 	Rate      *repair.Limiter      // limits the rate of the initial sync; nil means no limit
@@ -94,7 +93,6 @@ type Core struct {
 	clock     *hlc.Clock
 	net       wire.Network
 	budget    *budget.Budget // may be nil
-	shares    int64          // how many cores share budget
 	memory    *budget.Claim  // claim on Budget.Log; nil without a budget
 	windows   *budget.Claim  // claim on Budget.Windows
 	overshoot *budget.Claim  // claim on Budget.Overshoot
@@ -132,7 +130,7 @@ func New(o Options) *Core {
 	st.Synced, st.Ring.Limit = o.Synced, cmp.Or(o.RingBytes, st.Ring.Limit)
 	k := &Core{
 		id: o.ID, replica: o.Replica, clock: o.Clock, net: o.Network, log: o.Log, state: st, peers: table,
-		budget: o.Budget, shares: int64(max(o.Shares, 1)),
+		budget: o.Budget,
 		spread: spread.New(st, table, o.Network),
 		rec:    reconcile.New(st, table, o.Network, o.Rate),
 		acks:   acks{state: st, peers: table},
@@ -140,8 +138,8 @@ func New(o Options) *Core {
 	}
 	k.spread.Busy = o.Busy
 	if o.Budget != nil {
-		k.memory, k.windows = o.Budget.Log.Claim(o.Shares), o.Budget.Windows.Claim(o.Shares)
-		k.overshoot = o.Budget.Overshoot.Claim(o.Shares)
+		k.memory, k.windows = o.Budget.Log.Claim(), o.Budget.Windows.Claim()
+		k.overshoot = o.Budget.Overshoot.Claim()
 	}
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
@@ -282,7 +280,7 @@ func (k *Core) tick() {
 	k.acks.expire(time.Now())
 	k.rec.Tick(now)
 	if k.budget != nil {
-		k.gc.Share = max(k.budget.Tombstones()/k.shares/replica.TombstoneBytes, 1) // a reload may have changed it
+		k.gc.Share = max(k.tombstoneBuffer()/replica.TombstoneBytes, 1) // it follows reloads, and the number of shards
 	}
 	k.gc.Tick(now)
 	k.fitMemory()
@@ -329,6 +327,15 @@ func (k *Core) fitMemory() {
 	k.overshoot.Hold(k.overshootBytes(now))
 	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()), int(k.roomForLarge()))
 	k.memory.Hold(int64(k.state.Bytes() + k.rec.Bytes()))
+}
+
+// tombstoneBuffer returns the bytes that tombstones may take besides the memory limit. A cluster's only shard keeps the
+// whole buffer while it is resharded: it has all deletes and evictions until the new shards serve.
+func (k *Core) tombstoneBuffer() int64 {
+	if k.gc.Sharded {
+		return k.budget.TombstonesOfShard()
+	}
+	return k.budget.Tombstones()
 }
 
 // ReturnMemory releases the claims on the budget. It is called after the last use of k.

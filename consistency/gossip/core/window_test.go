@@ -14,9 +14,12 @@ const windowValue = 16 << 10
 
 // shardOf returns the three members of one of so many shards. Only the first has the budget b.
 func shardOf(b *budget.Budget, shards int) *sim.Net {
+	for b.Shards() < shards {
+		b.AddShard()
+	}
 	withBudget := func(n *sim.Node, o *core.Options) {
 		if n.Slot == 0 {
-			o.Budget, o.Shares = b, shards
+			o.Budget = b
 		}
 	}
 	s := sim.New(sim.Config{Seed: 1, Size: 3, Boot: withBudget})

@@ -38,6 +38,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 )
 
@@ -80,8 +81,8 @@ type Options struct {
 	Network       wire.Network
 	// Nonce is a number that no other process of this member was given.
 	Nonce uint64
-	// Shares is how many shards share the memory of the controller; 0 counts as 1.
-	Shares int
+	// Budget has the number of shards, which divide the memory for sent answers; it may be nil.
+	Budget *budget.Budget
 	// Execute decides and applies c.Ops[from:to] here.
 	Execute func(c *attune.Call, from, to int)
 	// AwaitCapacity waits until the backend has capacity for a Call that another member sent. It reports false if the
@@ -160,7 +161,7 @@ func New(o Options) *Router {
 	r := &Router{
 		Options: o, sender: forward.NewSender[[]*hop](o.Nonce), doubts: doubts{keys: make(map[attune.KeyHash]doubt)},
 		queues: make(map[uint64][]*hop),
-		busy:   make(map[uint64]int), traced: make(map[uint64][]byte), receiver: forward.Receiver{Shares: o.Shares},
+		busy:   make(map[uint64]int), traced: make(map[uint64][]byte), receiver: forward.Receiver{Budget: o.Budget},
 	}
 	r.ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.work, r.abort = context.WithCancelCause(context.Background())

@@ -45,7 +45,6 @@ type Config struct {
 	Expect int // number of members that completes the bootstrap
 	// Sharded means that the controller has further groups, which share connections and ticks.
 	Sharded bool
-	Shares  int // how many groups share the memory of the controller; 0 counts as 1
 	// Rejoins means that the group also removes members that are merely absent. A removed member then requests
 	// admission again, instead of stopping.
 	Rejoins bool
@@ -58,11 +57,12 @@ type Config struct {
 	Queue    Backpressure
 
 	Store     *raftlog.Log
-	Durable   bool          // states are written to disk
-	Syncs     bool          // the log is written with fsync
-	LogMemory *budget.Claim // the memory budget for entries that are kept for followers
-	Spill     *spill.File   // takes the entries beyond that budget that are kept for a state transfer
-	DiskFull  func() error  // returns an error if the disk is full
+	Durable   bool           // states are written to disk
+	Syncs     bool           // the log is written with fsync
+	Budget    *budget.Budget // has the number of shards; may be nil
+	LogMemory *budget.Claim  // the memory budget for entries that are kept for followers
+	Spill     *spill.File    // takes the entries beyond that budget that are kept for a state transfer
+	DiskFull  func() error   // returns an error if the disk is full
 	// PeerFull reports whether a peer announces that its disk is full.
 	PeerFull func(id uint64) bool
 	// Writing is called before and after each write of the log: see [Core.WhileWriting].
@@ -161,7 +161,7 @@ func New(cfg Config, now time.Duration) (*Core, error) {
 	c := &Core{
 		cfg: cfg, st: &cfg.Machine.State, now: now, since: now, decider: machine.NewDecider(cfg.Machine, cfg.Rules),
 		in: newInbox(), sender: forward.NewSender[*request](cfg.Random()), members: newMembership(nil),
-		receiver: forward.Receiver{Shares: cfg.Shares},
+		receiver: forward.Receiver{Budget: cfg.Budget},
 	}
 	// A response to a previous process of this member must not match a request of this one.
 	c.reads.counter = cfg.Random()

@@ -155,7 +155,7 @@ func (n *simNode) start(complete bool) {
 	n.core, err = group.New(group.Config{
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
 		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
-		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: n.logMemory.Claim(1), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
+		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: n.logMemory.Claim(), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
 		Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())
