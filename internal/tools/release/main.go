@@ -178,7 +178,8 @@ func (r *release) shared(targets []string) error {
 		files["completions/"+file] = []byte(script)
 	}
 	pages := filepath.Join(r.stage, "pages")
-	if _, err := output(nil, self, "man", pages); err != nil {
+	dated := []string{"SOURCE_DATE_EPOCH=" + strconv.FormatInt(r.made.Unix(), 10)}
+	if _, err := output(dated, self, "man", pages); err != nil {
 		return err
 	}
 	list, err := os.ReadDir(pages)
