@@ -56,7 +56,7 @@ type callHandler struct {
 // is closed, and fn must return soon after. fn may keep the body, and must not use its result
 // after it returned. An error becomes the caller's [RemoteError].
 //
-// Calls are rejected with [ErrNotSent] while the running calls of their kind have used up the memory budget. So the
+// Calls are rejected with [ErrNotSent] while the running calls of their kind have used up their part of the budget. So the
 // commands of clients cannot crowd out the calls that keep the cluster together.
 func (p *Port) HandleCall(kind byte, fn func(ctx context.Context, from uint64, body []byte) ([]byte, error), options ...HandleOption) {
 	checkKind(kind)
@@ -167,11 +167,11 @@ type requests struct {
 	received map[uint64]*window // ids of the calls of each peer
 }
 
-// admit reports whether a request of n bytes fits within the memory limit of its kind, and if so counts it. The only
+// admit reports whether a request of n bytes fits its kind's part of the account, and if so counts it. The only
 // request of a kind always fits. If admit returns true, the caller calls done afterwards.
 func (rs *requests) admit(kind byte, n int) bool {
 	cost := int64(callCost + n)
-	if all := rs.bytes[kind].Add(cost); all > cost && all > rs.account.Limit() {
+	if held := rs.bytes[kind].Add(cost) - cost; !rs.account.Admits(held, cost) {
 		rs.bytes[kind].Add(-cost)
 		return false
 	}

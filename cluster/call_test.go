@@ -190,7 +190,7 @@ func TestTooManyCallsAreRejected(t *testing.T) {
 			return nil, nil
 		})
 		const maxCalls, over = 100, 10
-		b.o.Budget.Calls.SetLimit(maxCalls * callCost)
+		b.o.Budget.Calls.SetLimit(maxCalls * callCost * 3 / 2)
 		b.HandleCall(testKind+1, func(context.Context, uint64, []byte) ([]byte, error) { return nil, nil })
 		out := make(chan error, maxCalls+over)
 		for range maxCalls + over {
@@ -282,7 +282,7 @@ func TestHalfWrittenCallIsLost(t *testing.T) {
 		}
 		first, second := make(chan error, 1), make(chan error, 1)
 		go func() {
-			_, err := a.Call(within(t), id, testKind, make([]byte, 30<<20))
+			_, err := a.Call(within(t), id, testKind, make([]byte, a.o.Budget.PeerWindow()))
 			first <- err
 		}()
 		conn, err := l.Accept() // reads nothing but HELLO

@@ -107,11 +107,10 @@ type link struct {
 // hasCapacityLocked reports whether n more bytes may be queued or being written. A single frame is always
 // accepted, even if it is larger than the limit.
 func (l *link) hasCapacityLocked(n int) bool {
-	limit := controlQueue
-	if l.class != Control {
-		limit = int(l.links.account().Limit())
+	if l.class == Control {
+		return l.bytes == 0 || l.bytes+n <= controlQueue
 	}
-	return l.bytes == 0 || l.bytes+n <= limit
+	return l.links.account().Admits(int64(l.bytes), int64(n))
 }
 
 // send queues a frame. If it returns false, the frame will certainly not be sent.

@@ -205,7 +205,7 @@ func TestSlowLogDelaysNoControl(t *testing.T) {
 				time.Sleep(10 * time.Millisecond) // lets the kernel take some of it
 			}
 		}
-		if sent < 30 {
+		if int64(sent+1)<<20 < a.o.Budget.Peers.Limit()/3*2 {
 			t.Errorf("the queue was full after %d MiB", sent)
 		}
 		if s := a.Stats().Class[Log]; s.Dropped == 0 || s.Queued > a.o.Budget.Peers.Limit() {

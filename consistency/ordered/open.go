@@ -146,13 +146,12 @@ func (e *Engine) mayReclaim(ctx context.Context) error {
 
 // config connects a core to the parts of the engine.
 func (e *Engine) config(complete bool) group.Config {
-	window := e.o.Budget.Peers.Limit() / 2 // the rest of a peer's send queue is left for other shards
 	cfg := group.Config{
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, SavesCommit: e.cluster.IsMetadata(),
-		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: window, Budget: e.o.Budget,
+		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: e.o.Budget.PeerWindow(), Budget: e.o.Budget,
 		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
 			m, _ := e.cluster.Member(id)

@@ -10,7 +10,7 @@ import (
 
 var (
 	bufferDesc      = prometheus.NewDesc("attune_buffer_bytes", "Memory besides items and caches, by purpose.", []string{"part"}, nil)
-	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory: for peers that of each connection, for calls that of each kind.", []string{"part"}, nil)
+	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory.", []string{"part"}, nil)
 	spillDesc       = prometheus.NewDesc("attune_spill_bytes", "Data in the temporary file, which does not fit that memory.", nil, nil)
 )
 

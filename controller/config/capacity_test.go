@@ -3,7 +3,22 @@ package config
 import (
 	"math"
 	"testing"
+
+	"github.com/attunekv/attune/internal/budget"
 )
+
+// The limit of an account applies to all its users together, so the number of shards and peers does not matter.
+func TestBudgetFitsTheMargin(t *testing.T) {
+	c := Default()
+	for c.MemoryLimit = 8 << 20; c.MemoryLimit <= 1<<40; c.MemoryLimit += max(1<<20, c.MemoryLimit>>10) {
+		b := budget.New(c.MemoryLimit)
+		sum := b.Tombstones()
+		b.Each(func(_ string, a *budget.Account) { sum += a.Limit() })
+		if margin := c.leastMemory() - c.MemoryLimit - c.caches(); sum > margin {
+			t.Fatalf("memory-limit %d MiB: the limits add up to %d KiB, and the margin is %d", c.MemoryLimit>>20, sum>>10, margin>>10)
+		}
+	}
+}
 
 func TestHeapLimitHasSpaceForCaches(t *testing.T) {
 	for backend, caches := range map[string]int64{

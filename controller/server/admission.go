@@ -46,7 +46,7 @@ func (w *window) init(e *env.Env) {
 func (w *window) resize(t *ticket, trips int, at time.Time) {
 	now, timeout := w.clock(at), w.timeout()
 	took := (now - t.since) / time.Duration(trips)
-	most := w.env.Budget.Peers.Limit() / 2
+	most := w.env.Budget.PeerWindow()
 	slow, quick := took > timeout*2/5, w.bytes.Limit() != most && w.whenFull(took) < timeout/4
 	if !slow && !quick {
 		return

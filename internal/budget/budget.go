@@ -10,7 +10,8 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 )
 
-// Budget has the accounts of one controller. No workload fills all of them at once.
+// Budget has the accounts of one controller. Their limits and [Budget.Tombstones] together fit the margin of the sizing
+// formula: see docs/design/memory.md.
 type Budget struct {
 	// Commands counts the buffers of connections that wait for an engine.
 	Commands Account
@@ -20,11 +21,11 @@ type Budget struct {
 	Replies Account
 	// Log counts the Raft logs and the gossip rings in memory. Each of its users has a [Claim].
 	Log Account
-	// Peers counts the frames that wait to be sent. Its limit applies to each connection to a peer.
+	// Peers counts the frames that wait to be sent. The connections to peers divide it by [Account.Admits].
 	Peers Account
 	// Inbox counts the frames of peers that the Raft groups have received and not processed.
 	Inbox Account
-	// Calls counts the requests of peers that are being executed. Its limit applies to each kind of call.
+	// Calls counts the requests of peers that are being executed. The kinds of calls divide it by [Account.Admits].
 	Calls Account
 	// Backend counts the write-behind queues.
 	Backend Account
@@ -65,10 +66,17 @@ func OrDefault(b *Budget) *Budget {
 	return b
 }
 
+// These sizes, in bytes, do not depend on the memory limit.
+const (
+	basePeers    = 7 << 20 // for frames besides the windows of two peers
+	baseTop      = 6 << 20 // the sketches have a fixed size
+	leastBackend = 8 << 20 // more than a batch
+)
+
 // Resize applies another memory limit. Accounts that exceed their new limits are full until they have shrunk.
 func (b *Budget) Resize(memoryLimit int64) {
-	// A process may use 15 % more than its memory limit. The unit grows by about a third of that margin; the rest is
-	// left for garbage that has not been collected yet.
+	// A process may use 15 % more than its memory limit. That is 3.2 times the growth of the unit, so the limits may
+	// add up to 3.2 units and a constant.
 	const base, most = 16 << 20, 256 << 20
 	limit := cmp.Or(memoryLimit, 1<<30)
 	unit := min(base+limit/64*3, most)
@@ -78,17 +86,20 @@ func (b *Budget) Resize(memoryLimit int64) {
 	b.unit.Store(unit)
 	b.Commands.SetLimit(unit / 8) // commands in progress take several times as much again, in frames and sub-batches
 	b.Uploads.SetLimit(writes / 4)
-	b.Replies.SetLimit(unit / 2)
+	b.Replies.SetLimit(unit / 4)
 	b.Log.SetLimit(writes / 4 * 3)
 	b.Windows.SetLimit(b.Log.Limit() / 4)
-	b.Peers.SetLimit(writes / 2)
-	b.Inbox.SetLimit(writes / 2)
-	b.Calls.SetLimit(unit / 2)
-	b.Backend.SetLimit(unit / 2)
-	b.Index.SetLimit(unit / 8)
-	b.Top.SetLimit(unit / 2)
+	b.Peers.SetLimit(basePeers + writes/2)
+	b.Inbox.SetLimit(unit / 8)
+	b.Calls.SetLimit(unit / 8 * 3)
+	b.Backend.SetLimit(max(unit/8*3, leastBackend))
+	b.Index.SetLimit(unit / 16)
+	b.Top.SetLimit(baseTop + unit/8)
 	b.Spill.SetLimit(4 * min(max(limit, 256<<20), 1<<40))
 }
+
+// PeerWindow returns how many bytes of writes may be on their way to one peer.
+func (b *Budget) PeerWindow() int64 { return (b.Peers.Limit() - basePeers) / 2 }
 
 // Copies returns how many bytes a snapshot or a move may keep of the items that change while it runs.
 func (b *Budget) Copies() int64 { return b.unit.Load() }
@@ -129,6 +140,16 @@ func (a *Account) Used() int64 { return a.used.Load() }
 
 // Free returns the bytes that are left. The result is negative if the limit is exceeded.
 func (a *Account) Free() int64 { return a.Limit() - a.Used() }
+
+// alwaysAdmitted is the number of bytes below which a holder may add one more piece of any size.
+const alwaysAdmitted = 128 << 10
+
+// Admits reports whether one of an unknown number of holders, which has held bytes of the account, may add more.
+// It may have two thirds of what the others leave, so one that is stuck leaves room for them. A holder with
+// almost nothing is always admitted, or one very large value would stop all others, and could itself never be sent.
+func (a *Account) Admits(held, more int64) bool {
+	return held < alwaysAdmitted || held+more <= (held+a.Free())/3*2
+}
 
 // Add counts bytes regardless of the limit. A negative number releases bytes.
 func (a *Account) Add(bytes int64) { a.used.Add(bytes) }

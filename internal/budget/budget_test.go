@@ -2,29 +2,48 @@ package budget
 
 import "testing"
 
-// The limits are those of docs/operations.md.
+// The limits are those of docs/design/memory.md.
 func TestLimitsFollowTheMemoryLimit(t *testing.T) {
+	mebibytes := map[string][4]float64{
+		"commands":   {2.375, 3.5, 8, 32},
+		"uploads":    {3.25, 7, 16, 64},
+		"replies":    {4.75, 7, 16, 64},
+		"log":        {9.75, 21, 48, 192},
+		"peers":      {13.5, 21, 39, 135},
+		"inbox":      {2.375, 3.5, 8, 32},
+		"calls":      {7.125, 10.5, 24, 96},
+		"backend":    {8, 10.5, 24, 96},
+		"index":      {1.1875, 1.75, 4, 16},
+		"top":        {8.375, 9.5, 14, 38},
+		"tombstones": {4.75, 7, 16, 64},
+		"copies":     {19, 28, 64, 256},
+		"window":     {3.25, 7, 16, 64},
+	}
 	b := New(0)
-	for limit, unit := range map[int64]int64{0: 64 << 20, 256 << 20: 28 << 20, 1 << 30: 64 << 20, 1 << 40: 256 << 20} {
+	for limit, column := range map[int64]int{64 << 20: 0, 256 << 20: 1, 1 << 30: 2, 0: 2, 1 << 40: 3} {
 		b.Resize(limit)
-		eighths := map[string]int64{"commands": 1, "uploads": 2, "replies": 4, "log": 6, "peers": 4, "inbox": 4, "calls": 4, "backend": 4, "index": 1, "top": 4}
-		b.Each(func(name string, a *Account) {
-			if want := unit / 8 * eighths[name]; a.Limit() != want {
-				t.Errorf("memory-limit %d: %s has %d bytes, want %d", limit, name, a.Limit(), want)
+		got := map[string]int64{"tombstones": b.Tombstones(), "copies": b.Copies(), "window": b.PeerWindow()}
+		b.Each(func(name string, a *Account) { got[name] = a.Limit() })
+		for name, bytes := range got {
+			if want := int64(mebibytes[name][column] * (1 << 20)); bytes != want {
+				t.Errorf("memory-limit %d: %s has %d bytes, want %d", limit, name, bytes, want)
 			}
-		})
-		if b.Copies() != unit || b.Tombstones() != unit/4 {
-			t.Errorf("memory-limit %d: copies have %d bytes and tombstones %d, with a unit of %d", limit, b.Copies(), b.Tombstones(), unit)
 		}
 	}
 }
 
-func TestSmallLimitsLeaveLessForWrites(t *testing.T) {
-	const unit, writes = 19 << 20, 13 << 20
-	b := New(64 << 20)
-	got := [...]int64{b.Uploads.Limit(), b.Log.Limit(), b.Peers.Limit(), b.Inbox.Limit(), b.Replies.Limit()}
-	if want := [...]int64{writes / 4, writes / 4 * 3, writes / 2, writes / 2, unit / 2}; got != want {
-		t.Errorf("the limits are %d, want %d", got, want)
+// One connection after another fills its queue, and is stuck.
+func TestHoldersStayWithinTheLimit(t *testing.T) {
+	const frame = 16 << 10
+	a := &New(256 << 20).Peers
+	for before := range int64(100) {
+		free, held := a.Free(), int64(0)
+		for ; a.Admits(held, frame); held += frame {
+			a.Add(frame)
+		}
+		if held < max(free/2, alwaysAdmitted) || a.Used() > a.Limit()+before*alwaysAdmitted {
+			t.Fatalf("holder %d has %d of %d free bytes, and all have %d", before+1, held, free, a.Used())
+		}
 	}
 }
 

@@ -30,8 +30,6 @@ const (
 func (l level) of(capacity int64) int64 { return capacity / 8 * int64(l) }
 
 const (
-	// leastCapacity keeps the capacity of all queues together above the size of a batch.
-	leastCapacity = 8 << 20
 	// noCeiling is the ceiling of a backend whose size has no bound.
 	noCeiling = 1 << 50
 	// leastCeiling is the lower bound, in bytes, of the queue capacity for a small [kvadapter.Bounded] backend.
@@ -106,7 +104,7 @@ func (p *pressure) Behind() bool {
 // exceeds reports whether bytes of this queue are above a level. A queue may take the whole budget while the others do
 // not need it. Once all queues together are above the level, each has only its share.
 func (p *pressure) exceeds(bytes int64, l level) bool {
-	limit := l.of(max(p.account.Limit(), leastCapacity))
+	limit := l.of(p.account.Limit())
 	return p.account.Exceeds(bytes, limit) || bytes > l.of(p.ceiling)
 }
 

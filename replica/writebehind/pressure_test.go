@@ -109,7 +109,7 @@ func TestWritesAreRejectedWhenTooMuchIsKept(t *testing.T) {
 			time.Sleep(time.Second)
 			synctest.Wait()
 		}
-		if n < 30 {
+		if int64(n)<<20 < q.account.Limit() {
 			t.Errorf("rejected after %d MiB", n)
 		}
 		if err := q.Rejects(keyOf("k1")); !errors.Is(err, ErrRejected) || !errors.Is(err, kvadapter.ErrFull) {

@@ -26,7 +26,7 @@ func (w *world) watchBuffers(machines ...*machine) (finish func()) {
 		"commands": limits.Commands.Limit() + 1<<20,
 		"uploads":  limits.Uploads.Limit(),
 		"log":      limits.Log.Limit() + 4<<20,
-		"peers":    limits.Peers.Limit() * int64(len(w.machines)-1),
+		"peers":    limits.Peers.Limit(),
 	}
 	peaks := make(map[string]int64)
 	stop, done := make(chan struct{}), make(chan struct{})
