@@ -45,15 +45,8 @@ type Reserved struct {
 	Reserve uint64
 }
 
-// New starts to monitor existing directories. report is called when Err becomes an error, and when
-// it is nil again. The caller closes the Watch.
-func New(report func(err error), dirs ...Reserved) *Watch {
-	w := new(Watch)
-	w.Start(report, dirs...)
-	return w
-}
-
-// Start is New for a zero Watch, which monitors nothing until then.
+// Start makes a zero Watch monitor existing directories. report is called when Err becomes an error, and when it is nil
+// again. The caller closes the Watch.
 func (w *Watch) Start(report func(err error), dirs ...Reserved) {
 	w.dirs, w.report, w.stop = dirs, report, make(chan struct{})
 	w.check()

@@ -18,13 +18,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestSpaceIsReported(t *testing.T) {
 	dir := t.TempDir()
-	enough := diskspace.New(func(error) {}, diskspace.Reserved{Dir: dir, Reserve: 1})
+	enough := new(diskspace.Watch)
+	enough.Start(func(error) {}, diskspace.Reserved{Dir: dir, Reserve: 1})
 	defer enough.Close()
 	if err := enough.Err(); err != nil {
 		t.Errorf("with a byte to reserve: %v", err)
 	}
 	other := t.TempDir()
-	full := diskspace.New(func(error) {}, diskspace.Reserved{Dir: dir, Reserve: 1}, diskspace.Reserved{Dir: other, Reserve: 1 << 60})
+	full := new(diskspace.Watch)
+	full.Start(func(error) {}, diskspace.Reserved{Dir: dir, Reserve: 1}, diskspace.Reserved{Dir: other, Reserve: 1 << 60})
 	defer full.Close()
 	if err := full.Err(); !errors.Is(err, diskspace.ErrFull) || !strings.Contains(err.Error(), other) {
 		t.Errorf("with an exbibyte to reserve: %v, want ErrFull and %s", err, other)
@@ -39,7 +41,8 @@ func TestSpaceIsReported(t *testing.T) {
 func TestSpaceComesBack(t *testing.T) {
 	dir := attunetest.SmallDisk(t, 16<<20)
 	var reported atomic.Int64
-	w := diskspace.New(func(error) { reported.Add(1) }, diskspace.Reserved{Dir: dir, Reserve: 8 << 20})
+	w := new(diskspace.Watch)
+	w.Start(func(error) { reported.Add(1) }, diskspace.Reserved{Dir: dir, Reserve: 8 << 20})
 	defer w.Close()
 	if err := w.Err(); err != nil {
 		t.Fatal(err)

@@ -14,7 +14,8 @@ import (
 func TestAnOverdueWriteStallsTheDisk(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		w := diskspace.New(func(error) {}, diskspace.Reserved{Dir: dir})
+		w := new(diskspace.Watch)
+		w.Start(func(error) {}, diskspace.Reserved{Dir: dir})
 		defer w.Close()
 		w.DetectStalls()
 		expect := func(after time.Duration, want error) {

@@ -25,7 +25,8 @@ func setting(t *testing.T, name string, fallback uint64) uint64 {
 // but it takes real time.
 func scratchDir(t *testing.T) string {
 	const memory = "/dev/shm"
-	free := diskspace.New(func(error) {}, diskspace.Reserved{Dir: memory, Reserve: 1 << 30})
+	free := new(diskspace.Watch)
+	free.Start(func(error) {}, diskspace.Reserved{Dir: memory, Reserve: 1 << 30})
 	defer free.Close()
 	if free.Err() != nil {
 		return t.TempDir()
