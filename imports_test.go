@@ -20,13 +20,14 @@ const module = "github.com/attunekv/attune"
 // docs/design.md: imports go down only, and the two engines never import each other. A new line here
 // is a design decision.
 var allowed = map[string][]string{
-	"":                 {"internal/trace"}, // the central types: every package may import them
-	"internal/trace":   {},
-	"internal/failure": {},
-	"internal/wire":    {},
-	"internal/health":  {},
-	"internal/loss":    {},
-	"internal/network": {},
+	"":                  {"internal/trace"}, // the central types: every package may import them
+	"internal/trace":    {},
+	"internal/failure":  {},
+	"internal/wire":     {},
+	"internal/health":   {},
+	"internal/loss":     {},
+	"internal/network":  {},
+	"internal/pressure": {},
 
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget"},
@@ -34,22 +35,23 @@ var allowed = map[string][]string{
 	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill", "internal/loss"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget", "internal/workers"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers", "internal/network"}, // it does not depend on the content of its frames
-	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/diskspace"},
+	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/diskspace", "internal/pressure"},
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
 	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "controller/keylog", "controller/peers", "controller/top", "internal/loss", "internal/health", "internal/wire"},
-	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys"},
+	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys", "controller/admission", "cluster"},
 	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash", "internal/loss", "controller/telemetry"},
 	"controller/warmfrom":     {"", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace", "controller/telemetry"},
-	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers"},
-	"controller/shard":        {"", "controller/backendcheck", "cluster", "consistency", "consistency/keyspace", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind"},
+	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers", "controller/admission"},
+	"controller/shard":        {"", "controller/backendcheck", "cluster", "consistency", "consistency/keyspace", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind", "controller/admission"},
 	"controller/keylog":       {"", "internal/budget", "protocol", "replica"},
 	"controller/top":          {"", "cluster", "controller/peers", "controller/top/curve", "controller/top/sketch", "internal/budget", "internal/wire", "replica", "controller/telemetry"},
 	"controller/top/curve":    {"internal/wire", "replica"},
 	"controller/top/sketch":   {},
 	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/wire", "kvadapter"},
 	"controller/peers":        {"cluster"},
-	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica", "internal/loss", "controller/telemetry"},
+	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "replica", "internal/loss", "controller/telemetry", "controller/admission"},
+	"controller/admission":    {"", "controller/telemetry", "internal/budget", "internal/pressure"},
 	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit"},
 	"controller/readrule":     {"consistency"},
 	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry"},
@@ -67,16 +69,16 @@ var allowed = map[string][]string{
 	"consistency/disk":          {"internal/budget", "internal/diskspace", "internal/loss"},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
-	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire", "internal/diskspace", "internal/loss"},
+	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire", "internal/diskspace", "internal/loss", "internal/pressure"},
 	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/wire", "internal/spill"},
 	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/wire"},
 	"consistency/ordered/raftlog": {"consistency/disk", "internal/wire", "internal/spill", "internal/budget"},
 	"consistency/ordered/relay":   {"cluster", "internal/wire"},
 	"consistency/ordered/rounds":  {"", "cluster", "internal/wire"},
 
-	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget", "internal/diskspace", "internal/loss"},
+	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget", "internal/diskspace", "internal/loss", "internal/pressure"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "internal/loss"},
-	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget"},
+	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/pressure"},
 	"consistency/gossip/hlc":       {""},
 	"consistency/gossip/journal":   {"consistency/disk", "internal/wire", "internal/spill"},
 	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure", "internal/budget"},

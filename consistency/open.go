@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/pressure"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -65,6 +66,8 @@ type Options struct {
 	RepairRate *Limiter
 	// Rounds are shared by all engines of a controller that have a Shard; if it is nil, each engine has its own.
 	Rounds *Rounds
+	// Relieved is called, with locks held, when the room of a [Pressured] engine has grown; it may be nil.
+	Relieved func()
 	// Trace begins to trace the ops of another controller, as part of that controller's span. It returns nil if
 	// this controller does not collect traces now. The field is nil if it never does.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
@@ -103,6 +106,15 @@ type (
 	GossipStatus = gossip.Status
 	PeerStatus   = gossip.PeerStatus
 )
+
+// Room is how many more writes an engine can take, and why no more.
+type Room = pressure.Room
+
+// Pressured is an [Engine] whose callers should delay writes while it has no room.
+type Pressured interface {
+	// Room takes no lock, and may be called from Options.Relieved.
+	Room() Room
+}
 
 // RepairStatus describes an external backend.
 type RepairStatus = repair.Status
@@ -190,7 +202,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 			OpenReplica: o.OpenReplica, Node: o.Node, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Causal: level == Causal,
 			WriteAcks: o.WriteAcks, MaxSkew: o.MaxSkew, TombstoneMaxAge: o.TombstoneMaxAge,
 			DataDir: o.DataDir, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget,
-			Timeout: ErrTimeout, Trace: o.Trace, Log: o.Log,
+			Timeout: ErrTimeout, Relieved: o.Relieved, Trace: o.Trace, Log: o.Log,
 		}
 		if o.DataDir != "" {
 			var err error
@@ -228,6 +240,8 @@ var (
 	_ Leaver    = Gossiping{}
 	_ Repairing = (*ordered.Engine)(nil)
 	_ Repairing = Gossiping{}
+	_ Pressured = (*ordered.Engine)(nil)
+	_ Pressured = Gossiping{}
 )
 
 // Gossiping is an [Engine] whose replicas converge.

@@ -6,7 +6,6 @@
 //
 //	engine.go   Open, Close, and the goroutine that sweeps and flushes
 //	write.go    decide and commit; evict.go: eviction; prefix.go: flushing a prefix
-//	bulk.go     bulk writes wait for replication
 //	open.go     joining a cluster; the goroutines that drive the core
 //	leave.go    handing the data over, and leaving
 //	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir

@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/pressure"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -76,6 +77,8 @@ type Options struct {
 	Full func() error
 	// Disk watches the writes to DataDir; it may be nil.
 	Disk *diskspace.Watch
+	// Relieved is called, with locks held, when [Engine.Room] has grown; it may be nil.
+	Relieved func()
 	// Timeout is the error of an op that waited for a backend until its deadline.
 	Timeout error
 	// Trace starts a trace of forwarded ops as part of a peer's span, or returns nil. If Trace is nil, forwarded ops
@@ -107,7 +110,6 @@ type Engine struct {
 	}
 	over      bool      // over the memory limit at the last sweep
 	scratches sync.Pool // of *scratch
-	bulk      bulkQueue
 	missed    missedItems
 	closing   sync.Once
 
@@ -144,8 +146,6 @@ func newEngine(o Options) *Engine {
 	e.ctx, e.cancel = context.WithCancelCause(context.Background())
 	e.maxItem.Store(int64(o.MaxItem))
 	e.flush.changed = make(chan struct{}, 1)
-	e.bulk.sooner = make(chan struct{}, 1)
-	e.bulk.windowFull = func() <-chan struct{} { return e.core.WindowFull() }
 	e.scratches.New = func() any { return &scratch{built: make([]byte, 0, builtSize)} }
 	return e
 }
@@ -184,29 +184,13 @@ func (e *Engine) AdoptVersions() {
 // Ready returns a channel that is closed when clients may be served.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
-// mustSlowDown reports whether a write should wait for tombstones to be collected, or for an overloaded backend, of this
-// or another controller. Each backend receives all writes, so the clients of a controller with a fast backend would
-// otherwise keep a slow backend overloaded.
-func (e *Engine) mustSlowDown() bool {
-	return !e.alone() && (e.replica.Queue().Behind() || e.core.Backpressure())
-}
-
-// await applies backpressure: it waits for a moment, or until the write-behind queue has drained enough. It
-// reports false if c has failed instead.
-func (e *Engine) await(c *attune.Call) bool {
-	if !e.mustSlowDown() {
-		return true
+// Room returns how many more writes the engine can take. It takes no lock. Write does not wait for room: beyond it,
+// peers may have to reconcile, and in the end a slow backend makes writes fail.
+func (e *Engine) Room() pressure.Room {
+	if e.alone() { // each write waits for the backend
+		return pressure.Room{Bytes: pressure.Unlimited, Reason: pressure.Backend}
 	}
-	ctx, cancel := e.callContext(c)
-	defer cancel()
-	err := e.replica.Queue().Await(ctx, e.core.Backpressure)
-	if c.Trace != nil {
-		c.Trace.Ended("store room", "waited for a backend that is behind, here or at a peer, or for tombstones to be collected")
-	}
-	if err != nil {
-		failAll(c, err)
-	}
-	return err == nil
+	return e.core.Room()
 }
 
 // waitsForBackend reports whether ops wait for an external backend. An op waits to read the value that it is decided

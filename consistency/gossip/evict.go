@@ -96,7 +96,7 @@ func (e *Engine) trimShare() {
 	excess, began := e.replica.Excess(), time.Now()
 	rest := max(excess-max(excess/int64(members), smallExcess), 0)
 	for step := 0; e.replica.OverWith(-rest) && time.Since(began) < sweepEvery; step++ {
-		if step >= trimSteps && !e.alone() && e.core.WindowFull() != nil {
+		if step >= trimSteps && e.Room().Bytes <= 0 {
 			return
 		}
 		if !e.evictDownTo(max(e.replica.Excess()-smallExcess, rest), attune.KeyHash{}, e.Now()) {

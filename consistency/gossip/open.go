@@ -130,7 +130,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.clock.Fault = e.cluster.Cluster().ClockOffset
 	self := state.Options{ID: id, Causal: e.o.Causal, Replica: e.replica, Clock: e.clock, Log: e.log}
 	o := core.Options{
-		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil,
+		Options: self, Network: e.cluster, Synced: founded, Sharded: e.o.Shard != nil, Relieved: e.o.Relieved,
 		Budget: budget.OrDefault(e.o.Budget), Busy: e.linkIsBusy, DiskFull: e.o.Full,
 		Tuning: core.Tuning{WriteAcks: e.o.WriteAcks, MaxSkew: e.o.MaxSkew, TombstoneMaxAge: e.o.TombstoneMaxAge},
 	}
@@ -160,7 +160,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	})
 	e.owners = owner.New(owner.Options{
 		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(), Budget: e.o.Budget,
-		Execute: e.execute, AwaitCapacity: e.await, Disconnect: e.cluster.Abort, Silence: e.cluster.Silence, Trace: e.o.Trace,
+		Execute: e.execute, Disconnect: e.cluster.Abort, Silence: e.cluster.Silence, Trace: e.o.Trace,
 	})
 	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {
 		handle := e.cluster.Handle

@@ -73,7 +73,7 @@ type ownerNode struct {
 	at   int
 	id   uint64
 	dead atomic.Bool
-	// wait, if it is set, replaces the wait for room in the backend before forwarded ops.
+	// wait, if it is set, is called before ops that this member owns, and reports whether they are executed.
 	wait  func(*attune.Call) bool
 	mu    sync.Mutex
 	links map[ownerLink]chan ownerFrame // guarded by mu
@@ -123,7 +123,7 @@ func openOwners(t testing.TB, n int, causal bool, setups ...setup) *ownerNet {
 		e.core = core.New(core.Options{Options: self, Network: x, Synced: true})
 		x.writeAcks(1)
 		e.owners = owner.New(owner.Options{
-			Options: self, Core: e.core, Network: x, Nonce: uint64(i), Execute: e.execute, AwaitCapacity: x.awaitCapacity, Disconnect: func(uint64) {},
+			Options: self, Core: e.core, Network: x, Nonce: uint64(i), Execute: x.executeAsOwner, Disconnect: func(uint64) {},
 			Silence: func(uint64) time.Duration { return 0 },
 		})
 		s.nodes = append(s.nodes, x)
@@ -146,11 +146,10 @@ func (x *ownerNode) writeAcks(n int) {
 	x.Tune(Tuning{WriteAcks: n, MaxSkew: 5 * time.Second, TombstoneMaxAge: time.Hour})
 }
 
-func (x *ownerNode) awaitCapacity(c *attune.Call) bool {
-	if x.wait != nil {
-		return x.wait(c)
+func (x *ownerNode) executeAsOwner(c *attune.Call, from, to int) {
+	if x.wait == nil || x.wait(c) {
+		x.execute(c, from, to)
 	}
-	return x.await(c)
 }
 
 func (s *ownerNet) close() {

@@ -3,7 +3,6 @@ package gossip
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/internal/pressure"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -104,12 +104,9 @@ func TestBackpressureOfPeers(t *testing.T) {
 			backpressure := func(want bool) {
 				t.Helper()
 				time.Sleep(4 * peers.DigestEvery)
-				if a.core.Backpressure() != want || b.core.Backpressure() != want {
-					t.Fatalf("backpressure: %t and %t, want %t", a.core.Backpressure(), b.core.Backpressure(), want)
-				}
 				for i, n := range s.nodes {
-					if full := n.core.WindowFull() != nil; full != want {
-						t.Fatalf("bulk writes wait at controller %d: %t, want %t", i, full, want)
+					if room := n.Room(); (room == pressure.Room{Reason: pressure.Backend}) != want {
+						t.Fatalf("controller %d has %+v; want backpressure: %t", i, room, want)
 					}
 				}
 			}
@@ -119,18 +116,7 @@ func TestBackpressureOfPeers(t *testing.T) {
 				time.Sleep(100 * time.Microsecond) // else the ring drops them before they are sent
 			}
 			backpressure(true)
-			began, trace, done := time.Now(), attune.NewTrace("set", nil), make(chan struct{})
-			call := &attune.Call{Ctx: t.Context(), Ops: []attune.Op{b.op(attune.Set, "b", "v")}, Res: make([]attune.Result, 1), Trace: trace}
-			call.Done = func() { close(done) }
-			if !b.Write(call) {
-				<-done
-			}
-			if took := time.Since(began); took < 20*time.Millisecond || call.Res[0].Status != attune.Stored {
-				t.Errorf("a write took %v while a backend was behind: %+v", took, call.Res[0])
-			}
-			if !slices.ContainsFunc(trace.Steps(), func(s attune.Step) bool { return s.Phase == "store room" }) {
-				t.Errorf("the trace of a write that waited: %+v", trace.Steps())
-			}
+			b.wantStatus(b.one(b.op(attune.Set, "b", "v")), attune.Stored)
 			slow.wantStatus(slow.one(slow.op(attune.Set, "slow", "v")), attune.Stored)
 			resume()
 			backpressure(false)

@@ -38,20 +38,15 @@ func (e *Engine) Write(c *attune.Call) bool {
 		e.running.Go(func() { e.writeAfterInstall(c, ended) })
 		return false
 	}
-	if e.mustQueue(c.Ops) {
-		e.queueBulk(c)
-		return false
+	if !e.alone() && e.ctx.Err() != nil { // no peer would get the changes
+		failAll(c, core.ErrClosed)
+		return true
 	}
-	return e.start(c)
-}
-
-// start is Write without the queue of bulk writes.
-func (e *Engine) start(c *attune.Call) bool {
-	if !e.mustSlowDown() && !e.waitsForBackend(c.Ops) {
+	if !e.waitsForBackend(c.Ops) {
 		return e.route(c)
 	}
 	e.running.Go(func() {
-		if !e.await(c) || e.route(c) {
+		if e.route(c) {
 			c.Done()
 		}
 	})

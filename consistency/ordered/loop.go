@@ -96,7 +96,7 @@ func (l *loop) hasRoom(size int) bool {
 	if size <= smallFrame && l.in.small < smallReserve {
 		return true
 	}
-	return l.bytes <= smallFrame || !l.inbox.Exceeds(int64(l.bytes), l.inbox.Limit())
+	return l.bytes <= smallFrame || l.inbox.Room(int64(l.bytes), l.inbox.Limit()) >= 0
 }
 
 // release returns the memory of processed frames to the budget.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -74,6 +75,13 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve executes a request. It responds unless it returns an error.
 func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor) error {
+	body, err := g.upload(w, r)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	r = r.WithContext(r.Context()) // a copy, as package http looks at the Body of its own request
+	r.Body = body
 	select {
 	case g.slots <- struct{}{}:
 		defer func() { <-g.slots }()
@@ -102,6 +110,20 @@ func (g *gateway) serve(w http.ResponseWriter, r *http.Request, execute Executor
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(transferTimeout))
 	return q.respond(w, reply, receipt{Controller: g.a.o.Name, Shard: shard, Version: reply.cas})
+}
+
+// upload waits until there is memory for the body of r, which stays in the socket meanwhile.
+func (g *gateway) upload(w http.ResponseWriter, r *http.Request) (io.ReadCloser, error) {
+	size := int64(g.keys.MaxValue())
+	if r.ContentLength >= 0 {
+		size = min(size, r.ContentLength)
+	}
+	setDeadline := func(in time.Duration) {
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(in)) // an error: the client is gone
+	}
+	body, err := g.keys.Upload(r.Context(), r.Body, int(size), func() { setDeadline(0) })
+	setDeadline(transferTimeout)
+	return body, err
 }
 
 // maxValue returns the size limit for the value of a key. The session would also reject a larger value, but it would

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
@@ -21,6 +22,9 @@ type fakeKeys struct {
 func (f fakeKeys) Operator(string) Executor { return f.execute }
 func (f fakeKeys) Anonymous() bool          { return true }
 func (f fakeKeys) MaxValue() int            { return 10 }
+func (f fakeKeys) Upload(_ context.Context, body io.Reader, _ int, _ func()) (io.ReadCloser, error) {
+	return io.NopCloser(body), nil
+}
 
 func (f fakeKeys) Login(context.Context, string, string, string) (Executor, error) {
 	return nil, ErrLogin

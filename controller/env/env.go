@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/budget"
@@ -24,6 +25,8 @@ type Env struct {
 	Log     *zap.Logger
 	Started time.Time
 	Budget  *budget.Budget // bounds the memory for work in progress
+	// Admission decides which commands wait under overload.
+	Admission *admission.Admission
 	// Cluster is set when the peer port opens, before the engine has joined or bootstrapped the cluster. It stays nil
 	// if the controller is alone.
 	Cluster atomic.Pointer[cluster.Cluster]
@@ -58,6 +61,7 @@ type Env struct {
 func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e := &Env{Config: cfg, Started: time.Now(), Budget: budget.New(cfg.MemoryLimit), abortOpen: abortOpen, fatal: make(chan error, 1)}
 	e.conf.Store(&e.Config)
+	e.Admission = admission.New(e.Budget, func() time.Duration { return e.InUse().OpTimeout })
 	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
 	e.logSample.set(cfg.LogSample)
 	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep), zap.WrapCore(e.losses.Wrap))

@@ -5,6 +5,7 @@ package httpkeys
 import (
 	"context"
 	"errors"
+	"io"
 )
 
 // Keys executes the commands that clients send over HTTP. Its methods are
@@ -19,6 +20,9 @@ type Keys interface {
 	Anonymous() bool
 	// MaxValue is the size of the largest value, in bytes.
 	MaxValue() int
+	// Upload waits for the memory for a body of up to size bytes, and returns the reader to use in its place. Closing
+	// that releases the memory. interrupt must make a Read of body fail. Errors: failure.Busy; the cause of ctx.
+	Upload(ctx context.Context, body io.Reader, size int, interrupt func()) (io.ReadCloser, error)
 }
 
 // ErrLogin is returned by [Keys.Login] if the password is wrong, or users may not use HTTP.

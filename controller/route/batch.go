@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
 )
 
@@ -149,20 +151,40 @@ func (b *Batch) Step(now time.Time) bool {
 	}
 }
 
-// blockingBatch is a Batch whose caller has a goroutine of its own, and so may block.
+// blockingBatch is a Batch whose caller has a goroutine of its own, and so may block. The caller closes its ticket.
 type blockingBatch struct {
 	*Batch
-	again chan struct{}
+	again  chan struct{}
+	ticket *admission.Blocking
 }
 
 func (rt *Router) newBlockingBatch() blockingBatch {
 	again := make(chan struct{}, 1)
-	return blockingBatch{rt.NewBatch(nil, func() { again <- struct{}{} }), again}
+	return blockingBatch{rt.NewBatch(nil, func() { again <- struct{}{} }), again, rt.env.Admission.NewBlocking()}
+}
+
+// admit waits until the local shards have room for the writes. deadline may be zero. The writes take no part of the
+// window, as they have one at the controller of their client.
+func (b blockingBatch) admit(ctx context.Context, deadline time.Time) error {
+	for _, sub := range b.subs {
+		for i := 0; sub.local != nil && i < len(sub.ops); i++ {
+			if op := &sub.ops[i]; shard.IsRead(op) {
+				b.ticket.AddRead()
+			} else {
+				b.ticket.AddWrite(sub.local.Demand(op))
+			}
+		}
+	}
+	if b.ticket.AwaitWrites(ctx, deadline) != nil {
+		return failure.Timeout
+	}
+	return nil
 }
 
 // wait calls Step until all sub-batches have ended.
 func (b blockingBatch) wait(ctx context.Context) error {
-	for !b.Step(time.Now()) {
+	for now := time.Now(); !b.Step(now); now = time.Now() {
+		b.ticket.Started(now)
 		select {
 		case <-b.again:
 		case <-ctx.Done():

@@ -43,6 +43,7 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 		r.U8()
 	}
 	table, batch := rt.Table(), rt.newBlockingBatch()
+	defer batch.ticket.Close()
 	var shards []shardResponse
 	var q shardRequest
 	for len(r.Rest) > 0 {
@@ -51,7 +52,12 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 		}
 		shards = append(shards, rt.accept(ctx, table, batch.Batch, &q, deadline))
 	}
-	if !deadline.IsZero() && time.Now().After(deadline) {
+	if err := batch.admit(ctx, deadline); err != nil {
+		return nil, err
+	}
+	late := !deadline.IsZero() && time.Now().After(deadline)
+	moved := func(sub *subBatch) bool { return rt.Table().Here(sub.number) != sub.local }
+	if late || slices.ContainsFunc(batch.subs, moved) { // the sender may try another holder
 		batch.release()
 		return rt.peers.appendVerdict(nil, verdictLate), nil
 	}

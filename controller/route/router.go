@@ -79,6 +79,7 @@ func (rt *Router) Close() { rt.forwarding.Close() }
 // and [shard.VersionKey] go to every shard.
 func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []attune.Op, timeout time.Duration) (version attune.Version, err error) {
 	batch := rt.newBlockingBatch()
+	defer batch.ticket.Close()
 	newest := make(map[int]*subBatch)
 	for i := range ops {
 		first, last := to.First, to.First+to.ShardCount()-1
@@ -95,6 +96,9 @@ func (rt *Router) ExecuteAll(ctx context.Context, to *placement.Space, ops []att
 		}
 	}
 	rt.send(batch.Batch, nil)
+	if err := batch.admit(ctx, time.Now().Add(timeout)); err != nil {
+		return 0, err
+	}
 	if err := batch.wait(ctx); err != nil {
 		return 0, err
 	}

@@ -21,47 +21,6 @@ const (
 	commandCost = int(unsafe.Sizeof(protocol.Request{}) + unsafe.Sizeof(attune.Op{}) + unsafe.Sizeof(attune.Result{}))
 )
 
-// borrowable returns how many bytes the session could borrow now.
-func (s *session) borrowable() int {
-	if s.queues == nil {
-		return 0
-	}
-	return int(max(s.env.Budget.Replies.Free(), 0))
-}
-
-// borrow takes bytes from the budget for replies, and reports whether they were available.
-func (s *session) borrow(bytes int) bool {
-	if s.queues == nil || !s.env.Budget.Replies.Take(int64(bytes)) {
-		return false
-	}
-	s.borrowed += bytes
-	return true
-}
-
-// repay returns bytes to the budget.
-func (s *session) repay(bytes int) {
-	if bytes > 0 {
-		s.env.Budget.Replies.Add(int64(-bytes))
-		s.borrowed -= bytes
-	}
-}
-
-// batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch must not be empty.
-func (s *session) batchesCostRoundTrips() bool {
-	if !s.routed || s.old != nil { // oldReads can track only shard.BatchSize commands
-		return false
-	}
-	if table := s.gate.Table(); !table.Sharded() {
-		// With one shard, all reads that were received together share a barrier.
-		last := &s.work.batch[s.n-1]
-		writes := last.Kind == protocol.Op && !shard.IsRead(&last.Op)
-		if !writes || table.Root.Group == nil {
-			return false
-		}
-	}
-	return s.env.Cluster.Load().HasPeers()
-}
-
 var (
 	longBatches = sync.Pool{New: func() any { return &commands{batch: make([]protocol.Request, 4*shard.BatchSize)} }}
 	longInputs  = sync.Pool{New: func() any { return new([longInput]byte) }}
@@ -76,10 +35,10 @@ func (s *session) extendBatch() bool {
 		return false
 	case s.n < len(w.batch):
 		return true
-	case s.start == s.end, s.n == route.MaxBatch, !s.batchesCostRoundTrips():
+	case s.start == s.end, s.n == route.MaxBatch, !s.dispatch.batchesCostRoundTrips():
 		return false
 	case w.short != nil:
-		if !s.borrow(s.n * commandCost) {
+		if !s.ticket.Borrow(s.n * commandCost) {
 			return false
 		}
 		longer := make([]protocol.Request, 2*s.n)
@@ -88,7 +47,7 @@ func (s *session) extendBatch() bool {
 		return true
 	}
 	long := longBatches.Get().(*commands)
-	if !s.borrow(len(long.batch) * commandCost) {
+	if !s.ticket.Borrow(len(long.batch) * commandCost) {
 		longBatches.Put(long)
 		return false
 	}
@@ -102,14 +61,14 @@ func (s *session) extendBatch() bool {
 // left input in the socket. If the input buffer is full, extendInput borrows a larger one.
 func (s *session) extendInput() bool {
 	w := s.work
-	if !s.unread || s.secure || s.n == 0 || s.maxBatch < shard.BatchSize || !s.batchesCostRoundTrips() {
+	if !s.unread || s.client.secure || s.n == 0 || s.maxBatch < shard.BatchSize || !s.dispatch.batchesCostRoundTrips() {
 		return false
 	}
 	s.unread = false
 	if s.end < len(w.in) {
 		return true
 	}
-	if w.shortIn != nil || !s.borrow(longInput) {
+	if w.shortIn != nil || !s.ticket.Borrow(longInput) {
 		return false
 	}
 	long := longInputs.Get().(*[longInput]byte)[:]

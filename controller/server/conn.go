@@ -13,10 +13,10 @@ const firstRead = smallIn
 
 // serveConn does the I/O of a session on its own goroutine. It is used where there are no event loops: see [loop].
 func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
-	s := srv.connSession(stripe)
+	s := srv.newSession(stripe)
 	s.setClient(c, info)
-	s.port = info.rule
-	_, s.secure = c.(*tlsConn)
+	s.client.port = info.rule
+	_, s.client.secure = c.(*tlsConn)
 	answered := make(chan struct{}, 1) // buffered: the engine may respond after the connection was closed
 	s.exec.Call.Done = func() { answered <- struct{}{} }
 	s.interrupt = func() { c.SetReadDeadline(time.Now()) }
@@ -176,7 +176,7 @@ func (s *session) stream(w io.Writer, disconnected func() bool) error {
 // sender returns the send function that [Inspection.Follow] passes to its producer.
 func (s *session) sender(w io.Writer, disconnected func() bool) func([]byte) error {
 	return func(lines []byte) error {
-		if s.lostRights() {
+		if s.client.lostRights() {
 			return net.ErrClosed
 		}
 		if len(lines) > 0 {
@@ -218,10 +218,9 @@ func (w deadlineWriter) Write(b []byte) (int, error) {
 // abandon ends a session whose connection is closed. If a request to the engine is in progress, its
 // memory is left to the engine and the garbage collector.
 func (s *session) abandon() {
-	s.pass.Exit()
-	s.leaveQueues()
+	s.dispatch.pass.Exit()
 	s.tally.flush(s.counts, 0)
-	if t := s.exec.Call.Trace; t != nil && !s.callerTrace {
+	if t := s.exec.Call.Trace; t != nil && !s.client.operator {
 		t.End("the connection was closed")
 	}
 	if s.n > 0 {
@@ -229,6 +228,5 @@ func (s *session) abandon() {
 	}
 	s.start, s.end, s.big, s.out = 0, 0, nil, output{}
 	s.release()
-	s.repay(s.borrowed)
-	s.holdForClient(0)
+	s.ticket.Close()
 }

@@ -14,23 +14,20 @@
 //
 // A session processes the commands of one connection, and does no I/O:
 //
-//	session.go          its state, and its main loop
-//	parse.go            input to a batch of commands
-//	login.go            users, and which commands they may execute
-//	keyspace_limits.go  the limits of keyspaces on TTLs, sizes and writers
-//	session_route.go    the gate, and the choice between a local shard and a route.Batch
-//	execute.go          execution of a batch; inspect.go: commands for the Inspector
-//	warmfrom.go         misses and writes while there is an old fleet
-//	respond.go          results to responses; output.go: responses gathered for one write
-//	sample.go           which commands are traced
+//	session.go    its state, and its main loop
+//	parse.go      input to a batch of commands; upload.go: large values; borrow.go: long batches
+//	login.go      the command that logs in
+//	admission.go  the writes of a batch, for its [admission.Ticket]
+//	execute.go    execution of a batch; inspect.go: commands for the Inspector
+//	warmfrom.go   misses and writes while there is an old fleet
+//	respond.go    results to responses
 //
-// Memory limits and backpressure:
+// Its parts do not refer to the session:
 //
-//	workspace.go  the buffers of a session, which it releases while it is idle
-//	borrow.go     memory for long batches; results.go: for the results of a routed batch
-//	upload.go     memory for values that do not fit the input buffer
-//	admission.go  the window of writes that wait for a quorum
-//	queue.go      the queues in which sessions wait for a workspace, an upload or admission
+//	pipeline.go  input, batch and output, and their memory; workspace.go, output.go: the buffers
+//	client.go    the client, and which commands it may execute; keyspace_limits.go: the limits of keyspaces
+//	dispatch.go  the gate, and the choice between a local shard and a route.Batch; results.go: memory for the results
+//	sample.go    which commands are traced
 //
 // # A request
 //

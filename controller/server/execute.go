@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
@@ -20,7 +17,7 @@ func (s *session) run() want {
 	}
 	s.exec.Scratch = &s.work.Scratch
 	if !s.answersEarlierWrites() {
-		s.exec.Now = s.current().Engine.Now() // the clock may have advanced during an asynchronous barrier
+		s.exec.Now = s.dispatch.current().Engine.Now() // the clock may have advanced during an asynchronous barrier
 	}
 	if s.probe.On() {
 		s.probe.Begin(s.currentOp())
@@ -36,11 +33,14 @@ func (s *session) run() want {
 		if r.First {
 			s.reply = s.out.mark()
 		}
-		if s.mustReenter(r) && !s.enterAdmission() {
+		if s.mustReenter(r) && !s.enterWrites() {
 			return wantAnswer
 		}
-		if r.Kind == protocol.Op && s.mustAdmit() && !s.admit() {
-			return wantAnswer
+		if r.Kind == protocol.Op && s.mustDispatch() {
+			s.pending = s.dispatch.next()
+			if s.pending != waitNothing {
+				return wantAnswer
+			}
 		}
 		switch {
 		case s.failed && r.OfRead() && s.unanswered == 0:
@@ -67,26 +67,19 @@ func (s *session) run() want {
 // answersEarlierWrites reports whether the next responses are for writes to a shard that the session has forgotten. They keep
 // the time of that shard. Later commands get their time when they are placed.
 func (s *session) answersEarlierWrites() bool {
-	return s.unanswered > 0 && s.only == nil && s.gate.Table().Sharded()
+	return s.unanswered > 0 && s.dispatch.only == nil && s.dispatch.gate.Table().Sharded()
 }
 
-// severalOpsLeft reports whether the rest of the batch may have more than one op. A get of one key is two requests.
-func (s *session) severalOpsLeft() bool {
-	left := s.n - s.next
-	return left > 2 || (left == 2 && s.work.batch[s.next+1].Kind == protocol.Op)
-}
-
-// mustAdmit reports whether the current op has yet to pass the gate, and is not refused anyway.
-func (s *session) mustAdmit() bool {
-	return s.routed && s.unanswered == 0 && !s.leaving && !s.busy && !s.admitted()
+// mustDispatch reports whether the current op has yet to pass the gate, and is not refused anyway.
+func (s *session) mustDispatch() bool {
+	return s.unanswered == 0 && !s.dispatch.hasCurrent() && !s.leaving && !s.ticket.Refused()
 }
 
 // endBatch prepares the session for the next batch.
 func (s *session) endBatch() {
-	s.unplace()
-	s.leaveAdmission()
-	s.leaveUpload()
-	s.n, s.next, s.sampled, s.busy = 0, 0, 0, false
+	s.dispatch.unplace()
+	s.ticket.EndBatch(s.exec.Turn)
+	s.n, s.next, s.sampler.sampled = 0, 0, 0
 	s.exec.DropFetched()
 	s.work.old, s.work.held = oldReads{}, time.Time{}
 }
@@ -97,13 +90,13 @@ func (s *session) executeOp(r *protocol.Request) bool {
 	case s.leaving:
 		s.refused = true
 		s.refuse(r, failure.Draining)
-	case s.busy && !s.routedBatch.Has(s.next):
+	case s.ticket.Refused() && !s.dispatch.routedBatch.Has(s.next):
 		s.refuse(r, failure.Busy)
-	case s.rejected && !s.routedBatch.Has(s.next):
+	case s.dispatch.rejected && !s.dispatch.routedBatch.Has(s.next):
 		s.refuse(r, failure.Cutover)
-	case s.routedBatch != nil:
+	case s.dispatch.routedBatch != nil:
 		var res *attune.Result
-		res, s.exec.Now = s.routedBatch.Result(s.next)
+		res, s.exec.Now = s.dispatch.routedBatch.Result(s.next)
 		s.respond(r, res)
 	case shard.IsRead(&r.Op):
 		return s.read(r)
@@ -119,13 +112,13 @@ func (s *session) refuse(r *protocol.Request, err error) {
 
 // read implements executeOp for a read of a local shard.
 func (s *session) read(r *protocol.Request) bool {
-	sh := s.current()
-	if s.tracer != nil {
+	sh := s.dispatch.current()
+	if s.sampler.tracer != nil {
 		sh.SetHash(&r.Op.Key)
-		s.sample(&r.Op, sh.Number, 1)
+		s.sampler.sample(&r.Op, sh.Number, s.next, 1)
 	}
 	var res attune.Result
-	if !s.exec.Get(sh, &r.Op, s.next, s.rule(r), &res) {
+	if !s.exec.Get(sh, &r.Op, s.next, s.client.rule(r), &res) {
 		s.pending = waitRead
 		return false
 	}
@@ -151,9 +144,9 @@ func (s *session) write(r *protocol.Request) bool {
 // executeWrites executes the consecutive writes that begin at s.next, and reports whether their results are available.
 // Commands that need no engine may lie between these writes.
 func (s *session) executeWrites() bool {
-	sh := s.current()
+	sh := s.dispatch.current()
 	s.exec.BeginWrites(sh, shard.MaxWriteResults)
-	for i := s.next; i < cmp.Or(s.placed, s.n); i++ {
+	for i := s.next; i < cmp.Or(s.dispatch.placed, s.n); i++ {
 		r := &s.work.batch[i]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
 			continue
@@ -164,10 +157,10 @@ func (s *session) executeWrites() bool {
 	}
 	first, old := &s.work.Ops[0], &s.work.old
 	if first.Verb == attune.Flush && !old.prepared {
-		s.logFlush(first)
+		s.client.logFlush(first)
 	}
-	if s.tracer != nil {
-		s.sample(first, sh.Number, len(s.work.Ops))
+	if s.sampler.tracer != nil {
+		s.sampler.sample(first, sh.Number, s.next, len(s.work.Ops))
 	}
 	if s.old != nil && !s.prepareOldFleet() {
 		return false
@@ -182,34 +175,16 @@ func (s *session) executeWrites() bool {
 	return true
 }
 
-// logFlush writes flush_all to the audit log. It omits flushes of a prefix, which may be as frequent as deletes.
-func (s *session) logFlush(op *attune.Op) {
-	if !op.FlushesPrefix() {
-		s.audit("flush_all", zap.Int64("delay", op.Exptime))
-	}
-}
-
 // prefetch prefetches the memory that the next commands of the batch will touch.
 func (s *session) prefetch() {
 	var all [shard.BatchSize]shard.Lookup
 	lookups := all[:0]
 	for i := s.next; i < min(s.next+shard.BatchSize, s.n); i++ {
 		if r := &s.work.batch[i]; r.Kind == protocol.Op && r.Op.Verb != attune.Flush {
-			if sh := s.route(&r.Op.Key); sh != nil {
+			if sh := s.dispatch.route(&r.Op.Key); sh != nil {
 				lookups = append(lookups, shard.Lookup{Replica: sh.Replica, Hash: r.Op.Key.Hash})
 			}
 		}
 	}
 	shard.PrefetchAll(lookups)
-}
-
-// rule returns the read rule of a command. The result is valid until the next call; this avoids a copy per read.
-func (s *session) rule(r *protocol.Request) *readrule.Rule {
-	rule := &s.port
-	if r.Hint != nil {
-		rule = &s.hinted
-		*rule, _ = s.port.WithHint(r.Hint) // checkHint has validated the hint
-	}
-	rule.Meta = r.Meta()
-	return rule
 }

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/httpkeys"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -47,6 +50,40 @@ func (srv gateway) Login(ctx context.Context, remote, name, password string) (ht
 	return func(c httpkeys.Command) ([]byte, error) { return srv.executeHTTP(c, remote, user) }, nil
 }
 
+func (srv gateway) Upload(ctx context.Context, body io.Reader, size int, interrupt func()) (io.ReadCloser, error) {
+	if size < kvadapter.Large {
+		return io.NopCloser(body), nil
+	}
+	u := &httpUpload{body, srv.env.Admission.NewBlocking(), interrupt}
+	err := u.ticket.AwaitUpload(ctx, size)
+	if u.ticket.Refused() {
+		err = failure.Busy
+	}
+	if err != nil {
+		u.Close()
+		return nil, err
+	}
+	return u, nil
+}
+
+// httpUpload is the body of a request whose value has memory of the budget.
+type httpUpload struct {
+	body      io.Reader
+	ticket    *admission.Blocking
+	interrupt func()
+}
+
+func (u *httpUpload) Read(b []byte) (int, error) {
+	u.ticket.Receiving(u.interrupt, time.Now())
+	defer u.ticket.Received()
+	return u.body.Read(b)
+}
+
+func (u *httpUpload) Close() error {
+	u.ticket.Close()
+	return nil
+}
+
 // executeHTTP executes a command of the HTTP gateway in a session of its own, and returns the reply.
 func (srv *Server) executeHTTP(c httpkeys.Command, remote string, user *users.User) ([]byte, error) {
 	if !srv.delayDrain() {
@@ -56,7 +93,7 @@ func (srv *Server) executeHTTP(c httpkeys.Command, remote string, user *users.Us
 	began := time.Now()
 	s, answered := srv.socketless(rand.IntN(numStripes))
 	defer srv.endSession(s)
-	s.remote, s.http = remote, true
+	s.client.remote, s.client.http = remote, true
 	s.parser.LoggedIn()
 	s.setUser(user)
 	s.configure()

@@ -18,7 +18,7 @@ type Inspection struct {
 }
 
 // Client returns the address that the client has connected to, and whether the connection uses TLS.
-func (c Inspection) Client() (local string, secure bool) { return c.s.local, c.s.secure }
+func (c Inspection) Client() (local string, secure bool) { return c.s.client.local, c.s.client.secure }
 
 // Respond adds to the response. appendTo appends to its argument, and returns the result.
 func (c Inspection) Respond(appendTo func([]byte) []byte) { c.s.out.grew(appendTo(c.s.out.buf)) }
@@ -37,10 +37,12 @@ func (c Inspection) Follow(produce func(send func([]byte) error) error) {
 }
 
 // MayUse returns a function that reports whether the client may use a key. Any goroutine may call it.
-func (c Inspection) MayUse() func(key []byte) bool { return cmp.Or(c.s.user, users.Operator).MayUse }
+func (c Inspection) MayUse() func(key []byte) bool {
+	return cmp.Or(c.s.client.user, users.Operator).MayUse
+}
 
 // Audit writes a line about the command to the audit log.
-func (c Inspection) Audit(message string) { c.s.audit(message) }
+func (c Inspection) Audit(message string) { c.s.client.audit(message) }
 
 // Close ends the connection after this command.
 func (c Inspection) Close() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/placement"
@@ -13,21 +14,21 @@ import (
 )
 
 // enforce applies the limits of each command's keyspace to the commands of the batch.
-func (s *session) enforce(routes *route.Table) {
+func (c *client) enforce(batch []protocol.Request, routes *route.Table, at time.Time) {
 	if !routes.HasLimits() {
 		return
 	}
-	for i := range s.n {
-		r := &s.work.batch[i]
+	for i := range batch {
+		r := &batch[i]
 		if r.Kind != protocol.Op {
 			continue
 		}
 		switch op, space := &r.Op, routes.Map.Spaces.Of(r.Op.Key.Text); {
 		case op.Verb == attune.Flush:
-			if slices.ContainsFunc(routes.Map.Spaces.Under(op.Key.Text), func(under placement.Space) bool { return !s.mayWrite(&under) }) {
-				s.deny(r)
+			if slices.ContainsFunc(routes.Map.Spaces.Under(op.Key.Text), func(under placement.Space) bool { return !c.mayWrite(&under) }) {
+				c.deny(r)
 			}
-		case !s.mayWrite(space) && !mayExecute(&users.User{ReadOnly: true}, op):
+		case !c.mayWrite(space) && !mayExecute(&users.User{ReadOnly: true}, op):
 			r.Deny()
 		case space.MaxItemSize != 0 && len(op.Value) > space.MaxItemSize:
 			r.RejectValue()
@@ -35,20 +36,20 @@ func (s *session) enforce(routes *route.Table) {
 			if op.Mode.Has(attune.Clear) { // else the item would lose its expiry
 				op.Mode |= attune.Retime
 			}
-			now := s.exec.Turn.UnixMilli()
+			now := at.UnixMilli()
 			op.Exptime, op.VivifyTTL = limitTTL(space, op.Exptime, now), limitTTL(space, op.VivifyTTL, now)
 		}
 	}
 }
 
 // mayWrite reports whether the read-only option of a keyspace lets this client change items in that keyspace.
-func (s *session) mayWrite(space *placement.Space) bool {
+func (c *client) mayWrite(space *placement.Space) bool {
 	if space.ReadOnly == "" {
 		return true
 	}
-	if s.user != nil {
+	if c.user != nil {
 		for name := range strings.SplitSeq(space.ReadOnly, ",") {
-			if s.logins.users.Means(name, s.user) {
+			if c.logins.users.Means(name, c.user) {
 				return false
 			}
 		}

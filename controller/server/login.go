@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"runtime"
-	"slices"
 	"strings"
 	"sync/atomic"
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/failure"
@@ -140,7 +138,7 @@ func (l *logins) check(remote string, name, password []byte, stop func() bool) (
 // login handles an authentication request. Slow checks are detached from the event loop, like long
 // responses.
 func (s *session) login(r *protocol.Request) {
-	l := s.logins
+	l := s.client.logins
 	if r.User == nil { // an unsupported mechanism, or a malformed message
 		l.wrong.Add(1)
 		s.out.grew(r.AppendLogin(s.out.buf, false))
@@ -154,12 +152,12 @@ func (s *session) login(r *protocol.Request) {
 		}
 		return user != nil
 	}
-	if user, sure := l.quick(s.remote, r.User, r.Password); sure {
+	if user, sure := l.quick(s.client.remote, r.User, r.Password); sure {
 		s.out.grew(r.AppendLogin(s.out.buf, entered(user)))
 		return
 	}
 	s.detached = func(emit func([]byte) error) error {
-		user, err := l.check(s.remote, r.User, r.Password, s.env.Draining.Load)
+		user, err := l.check(s.client.remote, r.User, r.Password, s.env.Draining.Load)
 		if err != nil {
 			return emit(r.AppendError(nil, err.Error()))
 		}
@@ -169,86 +167,6 @@ func (s *session) login(r *protocol.Request) {
 
 // setUser sets the session's user.
 func (s *session) setUser(user *users.User) {
-	s.user, s.limited = user, user.Limited()
+	s.client.user, s.client.limited = user, user.Limited()
 	s.nameClient()
-}
-
-// lostRights reports whether auth-file has changed since the session was last configured, so that the client may no
-// longer use the same keys.
-func (s *session) lostRights() bool {
-	switch all := s.logins.users; {
-	case all == nil:
-		return false
-	case s.user == nil:
-		return !s.callerTrace && !all.Anonymous()
-	default:
-		now := all.Now(s.user)
-		return now == nil || !slices.Equal(now.Prefixes, s.user.Prefixes)
-	}
-}
-
-// restrict refuses those commands of the batch that the user may not use.
-func (s *session) restrict() {
-	for i := range s.n {
-		r := &s.work.batch[i]
-		switch r.Kind {
-		case protocol.Op:
-			if !mayExecute(s.user, &r.Op) {
-				s.deny(r)
-			}
-		case protocol.Stats:
-			if changesStats(r.Args) {
-				r.Deny()
-			}
-		case protocol.Dump: // a dump lists all keys
-			if len(s.user.Prefixes) > 0 {
-				r.Deny()
-			}
-		case protocol.Shutdown, protocol.RefreshCerts:
-			s.deny(r)
-		}
-	}
-}
-
-// changesStats reports whether a stats command with these arguments changes what other clients see.
-func changesStats(args [][]byte) bool {
-	if len(args) > 1 && string(args[0]) == "detail" {
-		return string(args[1]) == "on" || string(args[1]) == "off"
-	}
-	return len(args) > 0 && string(args[0]) == "reset"
-}
-
-// deny refuses a command. It writes the refusal of a shutdown or a flush_all to the audit log.
-func (s *session) deny(r *protocol.Request) {
-	switch {
-	case r.Kind == protocol.Shutdown:
-		s.audit("shutdown refused")
-	case r.Kind == protocol.Op && r.Op.Verb == attune.Flush && !r.Op.FlushesPrefix():
-		s.audit("flush_all refused")
-	}
-	r.Deny()
-}
-
-// audit writes a line about a command of this client to the audit log.
-func (s *session) audit(message string, fields ...zap.Field) {
-	who := []zap.Field{zap.String("client", s.remote)}
-	if s.user != nil && s.user != users.Operator {
-		who = append(who, zap.String("user", s.user.Name))
-	}
-	telemetry.Audit(s.env.Log).Info(message, append(who, fields...)...)
-}
-
-// mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:
-// it would keep other clients from writing a value that this user cannot write.
-func mayExecute(user *users.User, op *attune.Op) bool {
-	if op.Verb == attune.Flush && !op.FlushesPrefix() {
-		return false
-	}
-	if user.ReadOnly {
-		if !shard.IsRead(op) || op.Mode.Has(attune.Vivify) || op.Mode.Has(attune.Recache) {
-			return false
-		}
-		op.Mode &^= attune.Lease
-	}
-	return user.MayUse(op.Key.Text)
 }

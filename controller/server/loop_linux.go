@@ -133,10 +133,10 @@ func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error
 	if t != nil {
 		t.at.buffered = true
 	}
-	lc := &loopConn{fd: fd, tls: t, s: l.srv.connSession(l.stripe), active: time.Now(), info: info, onClose: onClose}
+	lc := &loopConn{fd: fd, tls: t, s: l.srv.newSession(l.stripe), active: time.Now(), info: info, onClose: onClose}
 	lc.s.setClient(c, info)
-	lc.s.secure = t != nil
-	lc.s.port = info.rule
+	lc.s.client.secure = t != nil
+	lc.s.client.port = info.rule
 	lc.s.exec.Call.Done = func() { l.answered(lc) }
 	lc.s.interrupt = func() {
 		lc.interrupted.Store(true)

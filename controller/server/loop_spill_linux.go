@@ -58,7 +58,7 @@ func (lc *loopConn) unspill() bool {
 	}
 	piece, err := lc.spilled[0].Read()
 	if err != nil {
-		lc.s.env.Log.Error("a connection is closed, as its response is lost", zap.String("client", lc.s.remote), zap.Error(err))
+		lc.s.env.Log.Error("a connection is closed, as its response is lost", zap.String("client", lc.s.client.remote), zap.Error(err))
 		return false
 	}
 	lc.spilled[0].Free()

@@ -53,7 +53,6 @@ var (
 	loginsDesc   = prometheus.NewDesc("attune_logins_total", "Logins of clients, accepted and rejected.", []string{"result"}, nil)
 	usersDesc    = prometheus.NewDesc("attune_auth_file_ok", "1 if the newest content of auth-file is in use; without auth-file there is none.", nil, nil)
 	borrowedDesc = prometheus.NewDesc("attune_batch_memory_bytes", "Memory that connections have borrowed for long batches, and for replies that are not read yet.", nil, nil)
-	heldBackDesc = prometheus.NewDesc("attune_connections_waiting", "Connections that wait for memory, or because too many writes are in progress.", nil, nil)
 )
 
 // The values of Server.batched: how event loops make socket calls. 0 means unknown, or that there are no loops.
@@ -78,7 +77,7 @@ func (srv *Server) Collect(s *telemetry.Scrape) {
 	s.Count(connsAllDesc, float64(srv.counts.accepted.Load()))
 	s.Count(connsNoDesc, float64(srv.counts.rejected.Load()))
 	s.Gauge(borrowedDesc, float64(srv.env.Budget.Replies.Used()))
-	s.Gauge(heldBackDesc, float64(srv.queues.length()))
+	srv.env.Admission.Collect(s)
 	if b := srv.batched.Load(); b != 0 {
 		s.Flag(batchedDesc, b == batched)
 	}

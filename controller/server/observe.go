@@ -4,10 +4,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/keylog"
 	"github.com/attunekv/attune/controller/top"
-	"github.com/attunekv/attune/protocol"
 )
 
 // observing is the state with which a session reports its commands to attune top and to the key log.
@@ -23,25 +21,17 @@ type observing struct {
 
 // setClient records the addresses and the id of the session's connection.
 func (s *session) setClient(c net.Conn, info *connInfo) {
-	s.local, s.remote = c.LocalAddr().String(), c.RemoteAddr().String()
+	s.client.local, s.client.remote = c.LocalAddr().String(), c.RemoteAddr().String()
 	s.connection = info.id
 	s.nameClient()
 }
 
 func (s *session) nameClient() {
 	user := ""
-	if s.user != nil {
-		user = s.user.Name
+	if s.client.user != nil {
+		user = s.client.user.Name
 	}
-	s.probe.SetClient(s.remote, user)
-}
-
-// currentOp returns the op that is being executed or is next. It returns nil if the next command is not an op.
-func (s *session) currentOp() *attune.Op {
-	if s.next < s.n && s.work.batch[s.next].Kind == protocol.Op {
-		return &s.work.batch[s.next].Op
-	}
-	return nil
+	s.probe.SetClient(s.client.remote, user)
 }
 
 // waitsFor returns what the session is waiting for, in the terms of attune top.

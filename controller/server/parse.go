@@ -59,7 +59,7 @@ func (s *session) parse() (more bool, err error) {
 				return false, nil // the rest of the command fits into the input buffer
 			case s.n > 0:
 				return true, nil // answer the batch first
-			case s.busy && r.Kind == protocol.Op:
+			case s.ticket.Refused() && r.Kind == protocol.Op:
 				s.start += used
 				s.n, s.skip = 1, int64(r.Body+r.Trailer)
 				return true, nil

@@ -17,9 +17,12 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	if res.Err != nil && shard.OnlyReads(&r.Op) {
 		res.Err = failure.OfRead(res.Err)
 	}
-	if s.http && res.Status == attune.Hit && res.Item.Stale {
+	if s.client.http && res.Status == attune.Hit && res.Item.Stale {
 		// An HTTP client gets no lease to replace an invalidated item, and would take it for a valid one.
 		*res = attune.Result{Status: attune.Miss}
+	}
+	if res.Status == attune.Failed {
+		s.ticket.Fail()
 	}
 	s.tally.op(r, res)
 	if s.probe.On() {
@@ -28,8 +31,8 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	if s.logs {
 		s.keylog.Command(r, res, s.connection, s.exec.Now)
 	}
-	if s.exec.Call.Trace != nil && !s.callerTrace {
-		s.traced(res)
+	if s.exec.Call.Trace != nil && !s.client.operator && s.unanswered <= 1 {
+		s.sampler.traced(res)
 	}
 	if r.OfRead() {
 		if s.failed {
@@ -59,7 +62,7 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	}
 	s.out.grew(buf)
 	s.out.refer(value)
-	sh := s.gate.Table().Route(&r.Op.Key)
+	sh := s.dispatch.gate.Table().Route(&r.Op.Key)
 	s.out.copied = sh == nil || sh.Remote || !shard.IsRead(&r.Op)
 	s.out.grew(r.AppendTail(s.out.buf))
 }
@@ -102,7 +105,7 @@ func (s *session) annotate(r *protocol.Request, res *attune.Result) {
 	if res.Stale && res.Status == attune.Miss {
 		r.Extra = []byte(" X")
 	}
-	if s.rule(r).WantsAge {
+	if s.client.rule(r).WantsAge {
 		r.Extra = strconv.AppendInt(append(r.Extra, " Page="...), shard.AgeOf(res), 10)
 	}
 }

@@ -40,7 +40,6 @@ type Server struct {
 	lingering  atomic.Bool  // the controller reports not ready, but still executes commands
 	drainUntil atomic.Int64 // unix nanoseconds, set before env.Draining
 
-	queues     *queues
 	counts     connCounts
 	handshakes handshakeCounts
 
@@ -76,16 +75,9 @@ type connInfo struct {
 // New returns a server that does not listen yet. The commands of its clients pass through the gate g.
 func New(e *env.Env, g *route.Gate, inspect Inspector) *Server {
 	return &Server{
-		env: e, gate: g, inspector: inspect, queues: newQueues(e),
+		env: e, gate: g, inspector: inspect,
 		conns: make(map[uint64]*connInfo), hosts: make(map[string]int),
 	}
-}
-
-// connSession returns the session of a connection. All such sessions share the server's queues.
-func (srv *Server) connSession(stripe int) *session {
-	s := srv.newSession(stripe)
-	s.queues = srv.queues
-	return s
 }
 
 // UseOldFleet makes misses read through to old, which may be nil. It is called before clients are served.

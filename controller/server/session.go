@@ -6,13 +6,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
-	"github.com/attunekv/attune/controller/readrule"
-	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/warmfrom"
-	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -36,38 +34,24 @@ const (
 // command, and finds the engine's response in the session: no state is kept on the stack.
 type session struct {
 	env       *env.Env
-	gate      *route.Gate
-	logins    *logins
 	old       *warmfrom.Fleet // nil without warm-from
 	inspector Inspector
+	conf      *config.Config // the settings for the current step
+	counts    *counters
+	tally     tally
 
-	local  string         // the address that the client has connected to
-	remote string         // the address of the client
-	port   readrule.Rule  // the read rule of that listen address
-	hinted readrule.Rule  // port, combined with the P token of the current command
-	secure bool           // the connection has TLS
-	http   bool           // the session executes a request of the HTTP gateway
-	conf   *config.Config // the settings for the current step
-	counts *counters
-	tally  tally
-
-	user    *users.User // the user that has logged in; nil without auth-file
-	limited bool        // not all commands are allowed to that user
-
-	parser  protocol.Parser
-	work    *workspace     // nil while idle
-	exec    shard.Executor // its Call.Done continues the session after any kind of wait
-	pending waitKind
-	out     output
-
-	input
-	batchState
-	routing
-	loans
-	sampling
+	pipeline // its commands, from input to output
+	client   client
+	parser   protocol.Parser
+	ticket   admission.Ticket
+	dispatch dispatcher
+	exec     shard.Executor // its Call.Done continues the session after any kind of wait
+	pending  waitKind
+	sampler  sampler
 	observing
 
-	closing bool
+	interrupt func() // closes the connection; any goroutine may call it
+	closing   bool
 	// leaving is set when a drain makes the session reject new commands; earlier commands are still answered. refused
 	// is set once it has rejected one. The session is closed after that, or if it is still idle at the time until.
 	leaving, refused bool
@@ -75,60 +59,6 @@ type session struct {
 	// detached produces the long response for which step has returned wantDetach.
 	detached func(emit func(line []byte) error) error
 	follows  bool // the detached response is endless: see Inspection.Follow
-}
-
-// input tracks the bytes that a session has received and not parsed yet.
-type input struct {
-	start, end int   // the unparsed part of work.in
-	skip       int64 // bytes to drop before the next command
-	unread     bool  // the last read has filled its buffer, so the socket may have more
-	gathering  bool  // the batch is not complete yet: see wantMore
-
-	// big receives a data block directly, if the block is Large or does not fit into work.in. Meanwhile the command's
-	// line stays in the input buffer, because work.batch[0] points into it.
-	big       []byte
-	bigFilled int
-	uploaded  bool // big was used since the last call of expectsUpload
-}
-
-// batchState is the progress of a session in its batch: the commands in work.batch that are parsed and not answered.
-// Their slices point into the input buffer, so the input must not be moved before the batch is finished.
-type batchState struct {
-	n, next    int  // how many commands are parsed, and how many are answered
-	maxBatch   int  // how many commands are parsed together; 1 until a required login, which changes the parser
-	unanswered int  // how many results of writes have no response yet
-	reply      mark // where the response to the current text read begins
-	failed     bool // the current text read was answered with an error
-}
-
-// routing is the state that determines where the commands of a session are executed.
-type routing struct {
-	routed   bool // the controller has a cluster, so its shards may change and commands pass the gate
-	pass     route.Pass
-	rejected bool // the gate has rejected the current command
-
-	// With several shards, the commands before index placed are routed: either all of them go to one local shard,
-	// s.only, or routedBatch has their results.
-	placed      int
-	only        *shard.Shard
-	routedBatch *route.Batch
-	positions   route.Positions
-}
-
-// loans tracks the memory that a session has taken from the controller's budget.
-type loans struct {
-	borrowed   int // bytes taken from the budget for replies
-	forResults int // the part of borrowed that is for results
-	forClient  int // further bytes of that budget, held while waiting for the client: see awaitClient
-	valueSize  int // the expected size of the next values of a routed batch
-
-	queues    *queues // nil: the session has no connection, and neither waits for memory nor borrows any
-	tickets   struct{ workspace, upload, writes ticket }
-	window    *window // the window that tickets.writes belongs to
-	trips     int     // how many round trips the writes of the batch take
-	lapsed    bool    // the session has left that window in the middle of the batch, to write responses
-	busy      bool    // a queue has refused the batch
-	interrupt func()  // closes the connection; any goroutine may call it
 }
 
 // waitKind identifies what a session waits for.
@@ -140,26 +70,32 @@ const (
 	waitWrites             // the executor, for consecutive writes of the batch
 	waitGate               // the gate, until it opens
 	waitBatch              // the routed batch: commands for several shards, or for a remote one
-	waitAdmission          // admission to a window of writes
-	waitWorkspace          // a large workspace
-	waitUpload             // memory for a value
+	waitAdmission          // the ticket, for the writes of the batch
+	waitWorkspace          // the ticket, for a large workspace
+	waitUpload             // the ticket, for the memory of a value
 	waitOldWrite           // the old fleet, until it is prepared for consecutive writes
 )
 
 // newSession returns a session without a connection. It adds its counts to the given stripe of the counters.
 func (srv *Server) newSession(stripe int) *session {
 	s := &session{
-		env: srv.env, gate: srv.gate, logins: &srv.logins, old: srv.old, inspector: srv.inspector,
+		env: srv.env, old: srv.old, inspector: srv.inspector, interrupt: func() {},
+		client: client{logins: &srv.logins, log: srv.env.Log},
 		counts: srv.stripes.at(stripe), exec: shard.NewExecutor(srv.env),
 		observing: observing{monitor: srv.monitor, stripe: stripe, keylog: srv.keylog},
 	}
-	s.maxBatch = shard.BatchSize
-	s.routed, s.pass = srv.env.Cluster.Load() != nil, srv.gate.NewPass(stripe)
-	s.exec.Pipeline = s
+	s.ticket = srv.env.Admission.NewTicket(func() { s.exec.Call.Done() })
+	s.memory, s.maxBatch = &s.ticket, shard.BatchSize
+	s.sampler = sampler{env: srv.env, gate: srv.gate, call: &s.exec.Call}
+	s.dispatch = dispatcher{
+		cluster: srv.env.Cluster.Load(), gate: srv.gate, pass: srv.gate.NewPass(stripe), shortBatches: srv.old != nil,
+		commands: &s.pipeline, client: &s.client, exec: &s.exec, sampler: &s.sampler,
+	}
+	s.exec.Pipeline = &s.dispatch
 	if s.old != nil {
 		s.exec.Fill = s.readThrough
 	}
-	if users := s.logins.users; users != nil && users.Anonymous() {
+	if users := s.client.logins.users; users != nil && users.Anonymous() {
 		s.parser.OfferLogin()
 	} else if users != nil {
 		s.parser.RequireLogin()
@@ -176,15 +112,15 @@ func (s *session) configure() {
 	s.parser.NoFlush, s.parser.NoDump = s.conf.DisableFlush, s.conf.DisableDumping
 	s.parser.NoWatch = s.conf.DisableWatch || s.conf.DisableDumping
 	s.exec.Timeout = s.conf.OpTimeout
-	s.tracer = s.env.Tracing.Current()
+	s.sampler.tracer = s.env.Tracing.Current()
 	s.probe.Attach(s.monitor, s.stripe)
 	s.logs = s.keylog.Active()
-	switch users := s.logins.users; {
+	switch users := s.client.logins.users; {
 	case users == nil:
-	case s.user == nil:
+	case s.client.user == nil:
 		s.closing = !s.parser.Locked() && !users.Anonymous() // auth-file has begun to require a login
 	default:
-		if user := users.Now(s.user); user != nil {
+		if user := users.Now(s.client.user); user != nil {
 			s.setUser(user)
 		} else {
 			s.closing = true // the user was deleted
@@ -195,17 +131,15 @@ func (s *session) configure() {
 // received is called when n bytes were read into space.
 func (s *session) received(n int) {
 	s.exec.ExpireBarriers()
-	if s.big != nil {
-		s.receivedUpload(n)
-		return
-	}
-	s.end += n
-	s.unread = s.end == len(s.work.in)
+	s.filled(n)
 }
 
-// idle reports whether no command is partly received, and no response is unsent.
-func (s *session) idle() bool {
-	return s.start == s.end && s.big == nil && s.n == 0 && s.skip == 0 && s.out.empty()
+// release is called when the session waits for input. It gives up the memory that it does not need meanwhile.
+func (s *session) release() {
+	if s.n == 0 {
+		s.exec.Release()
+	}
+	s.compact()
 }
 
 // leave makes an idle session reject further commands, and starts its grace period.
@@ -223,19 +157,21 @@ func (s *session) step(now time.Time) want {
 	}
 	switch {
 	case w == wantMore:
-		s.pass.Exit()
+		s.dispatch.pass.Exit()
 	case w != wantAnswer:
-		s.pass.Exit()
-		s.forgetShard()
-		// A client that does not read must not keep others waiting.
-		s.lapsed = s.lapsed || s.tickets.writes.cost > 0
-		s.leaveAdmission()
-		s.leaveCommands()
+		s.dispatch.pass.Exit()
+		s.dispatch.forgetShard()
+		s.ticket.AwaitClient(now)
 	case s.pending == waitUpload:
-		s.leaveCommands()
+		s.dispatch.pass.Exit()
+		s.ticket.LeaveWorkspace(now)
 		s.awaitClient(0)
+	case s.pending == waitAdmission, s.pending == waitWorkspace:
+		s.dispatch.pass.Exit() // a session that waits in a queue must not keep the gate from closing
+		s.awaitEngine(now)
 	default:
-		s.awaitEngine()
+		s.ticket.Started(now)
+		s.awaitEngine(now)
 	}
 	return w
 }
@@ -263,7 +199,7 @@ func (s *session) advance(now time.Time) want {
 			if w := s.run(); w != wantInput {
 				return w
 			}
-			if s.closing {
+			if s.closing || s.dispatch.disconnect {
 				return wantClose
 			}
 		}
@@ -272,7 +208,8 @@ func (s *session) advance(now time.Time) want {
 			return wantAnswer
 		}
 		if err == nil && s.needsLargeWorkspace(more) {
-			if !s.enterQueue(waitWorkspace, workspaceCost) {
+			if !s.ticket.EnterWorkspace(workspaceCost, now) {
+				s.pending = waitWorkspace
 				return wantAnswer
 			}
 			if s.resumeWide() {
@@ -287,21 +224,19 @@ func (s *session) advance(now time.Time) want {
 		if err != nil {
 			s.closing = true
 			if errors.Is(err, protocol.ErrTLS) {
-				s.env.Log.Warn("a client speaks TLS to an address without: turn it off there, or use an address of listen with tls", zap.String("client", s.remote), zap.String("address", s.local))
+				s.env.Log.Warn("a client speaks TLS to an address without: turn it off there, or use an address of listen with tls", zap.String("client", s.client.remote), zap.String("address", s.client.local))
 			}
 		}
-		if s.limited {
-			s.restrict()
-		}
-		s.enforce(s.gate.Table())
+		s.client.restrict(s.work.batch[:s.n])
+		s.client.enforce(s.work.batch[:s.n], s.dispatch.gate.Table(), now)
 		if s.n == 0 && !more && err == nil {
 			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
 				return wantClose
 			}
-			s.busy = false
+			s.ticket.ForgetRefusal()
 			return wantInput
 		}
-		if !s.enterAdmission() {
+		if !s.enterWrites() {
 			return wantAnswer
 		}
 	}
@@ -318,15 +253,9 @@ func (s *session) answered() {
 		s.exec.Resume()
 		s.unanswered = len(s.work.Ops)
 	case waitAdmission, waitWorkspace, waitUpload:
-		q, t := s.queueOf(kind)
-		s.busy = !q.endWait(t)
+		reason := s.ticket.EndWait(s.exec.Turn)
+		if t := s.exec.Call.Trace; t != nil {
+			t.Ended("store room", "waited for admission: "+reason.String())
+		}
 	}
-}
-
-// resumeWide continues to parse the batch in a large workspace. It reports whether more input should be read first.
-func (s *session) resumeWide() (unread bool) {
-	s.widen()
-	unread = s.unread
-	s.gathering, s.unread = true, false
-	return unread
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/enginetest"
@@ -187,7 +188,7 @@ func TestHeldCommandsTimeOut(t *testing.T) {
 		cfg.OpTimeout + 1: "SERVER_ERROR " + failure.Cutover.Error() + "\r\nEN\r\n",
 	} {
 		b := newBench(t, cfg)
-		b.s.routed, b.s.exec.Call.Done = true, func() {}
+		b.s.dispatch.cluster, b.s.exec.Call.Done = new(cluster.Cluster), func() {}
 		b.srv.gate.Set(route.GateHolding, nil)
 		b.answer = func() {
 			b.now = b.now.Add(held)

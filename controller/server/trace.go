@@ -30,10 +30,10 @@ func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err er
 		}
 		s.parser.LoggedIn()
 	}
-	s.received(copy(s.space(), commands))
+	s.received(copy(s.spaceFor(InputSize), commands))
 	c := &captured{limit: s.conf.MaxItemSize + highWater}
-	begun := srv.env.Tracing.NewTrace("trace", s.levelOf(firstKey(s.parser, commands)), srv.env.Tracing.Exporter())
-	s.exec.Call.Trace, s.callerTrace = begun, true
+	begun := srv.env.Tracing.NewTrace("trace", s.sampler.levelOf(firstKey(s.parser, commands)), srv.env.Tracing.Exporter())
+	s.exec.Call.Trace, s.client.operator = begun, true
 	defer func() {
 		if err != nil {
 			begun.End("")

@@ -146,11 +146,11 @@ func (l *loop) prefetch() {
 			if text := protocol.FirstKey(r.B[:r.N]); text != nil {
 				key := attune.Key{Text: text}
 				s := t.readers[i].s
-				sh := s.gate.Table().Route(&key)
+				sh := s.dispatch.gate.Table().Route(&key)
 				if sh == nil {
 					continue
 				}
-				s.positions.Prefetch(sh.Number)
+				s.dispatch.positions.Prefetch(sh.Number)
 				if sh.Level != consistency.Linearizable { // prefetchAnswered handles linearizable reads
 					t.lookups = append(t.lookups, shard.Lookup{Replica: sh.Replica, Hash: key.Hash})
 				}
@@ -169,7 +169,7 @@ func (l *loop) prefetchAnswered(answers []*loopConn) {
 	for _, lc := range answers {
 		if s := lc.s; lc.parked && s.exec.AwaitsBarrier() {
 			key := &s.work.batch[s.next].Op.Key
-			if sh := s.route(key); sh != nil {
+			if sh := s.dispatch.route(key); sh != nil {
 				t.lookups = append(t.lookups, shard.Lookup{Replica: sh.Replica, Hash: key.Hash})
 			}
 		}

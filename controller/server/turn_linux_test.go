@@ -185,7 +185,6 @@ func TestLargeValuesInATurn(t *testing.T) {
 	w := newTurning(t, len(sizes))
 	var replies []string
 	for i, size := range sizes {
-		w.conns[i].s.queues, w.conns[i].s.interrupt = w.srv.queues, func() {}
 		value := strings.Repeat(fmt.Sprint(i, "abcdefghi"), size/10)
 		for part := range slices.Chunk(fmt.Appendf(nil, "set k%d 0 0 %d\r\n%s\r\n", i, size, value), 30_000) {
 			w.send(i, string(part))

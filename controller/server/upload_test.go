@@ -9,10 +9,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-// An upload waits for the memory of another one, until the connection of that one is interrupted.
+// An upload waits for the memory of another one, until it is refused and the silent connection is closed.
 func TestUploadsTakeTurns(t *testing.T) {
 	t.Parallel()
 	const size = 100 << 10
@@ -20,29 +22,28 @@ func TestUploadsTakeTurns(t *testing.T) {
 		cfg := testConfig()
 		cfg.Hooks.Goroutines = goroutines
 		srv := start(t, cfg)
-		srv.env.Budget.Uploads.SetLimit(size * 3 / 2)
-		uploads := &srv.queues.uploads
+		others := srv.env.Budget.Uploads.Limit() - size*3/2
+		srv.env.Budget.Uploads.Add(others)
+		admission := srv.env.Admission
 		stalled, waiting := dial(t, srv), dial(t, srv)
 		fmt.Fprintf(stalled, "set stalled 0 0 %d\r\nv", size)
-		attunetest.Eventually(t, "the upload has begun", func() bool {
-			uploads.receiversMu.Lock()
-			defer uploads.receiversMu.Unlock()
-			return len(uploads.receivers) == 1
-		})
-		uploads.mu.Lock()
-		uploads.stallTimeout = func() time.Duration { return 0 } // however slow this machine is
-		uploads.mu.Unlock()
+		attunetest.Eventually(t, "the upload has begun", func() bool { return srv.env.Budget.Uploads.Used() > others })
 		fmt.Fprintf(waiting, "set waiting 0 0 %d\r\n", size)
-		attunetest.Eventually(t, "the second upload waits", func() bool { return uploads.length.Load() == 1 })
+		attunetest.Eventually(t, "the second upload waits", func() bool { return admission.Waiting() == 1 })
 		wantStored(t, dial(t, srv), "set light 0 0 1\r\nv\r\n")
 
-		uploads.interrupt()
+		// From now on a stall ends within seconds.
+		if err := srv.env.Update(func(c *config.Config) error { c.OpTimeout = time.Second; return nil }); err != nil {
+			t.Fatal(err)
+		}
 		if _, err := stalled.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("the stalled connection: %v", err)
 		}
-		wantStored(t, waiting, strings.Repeat("v", size)+"\r\n")
+		value := strings.Repeat("v", size) + "\r\n"
+		wantReply(t, waiting, value, "SERVER_ERROR "+failure.Busy.Error()+"\r\n")
+		wantStored(t, waiting, fmt.Sprintf("set waiting 0 0 %d\r\n%s", size, value))
 		attunetest.Eventually(t, "the memory is repaid", func() bool {
-			return srv.queues.length() == 0 && srv.env.Budget.Uploads.Used() == 0
+			return admission.Waiting() == 0 && srv.env.Budget.Uploads.Used() == others
 		})
 	}
 }
@@ -50,10 +51,15 @@ func TestUploadsTakeTurns(t *testing.T) {
 // wantStored sends the rest of a command, and expects its success.
 func wantStored(t *testing.T, c net.Conn, rest string) {
 	t.Helper()
+	wantReply(t, c, rest, "STORED\r\n")
+}
+
+func wantReply(t *testing.T, c net.Conn, rest, reply string) {
+	t.Helper()
 	if _, err := io.WriteString(c, rest); err != nil {
 		t.Fatal(err)
 	}
-	if line, err := bufio.NewReader(c).ReadString('\n'); line != "STORED\r\n" {
+	if line, err := bufio.NewReader(c).ReadString('\n'); line != reply {
 		t.Fatalf("%q, %v", line, err)
 	}
 }

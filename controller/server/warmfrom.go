@@ -23,8 +23,8 @@ type oldReads struct {
 
 // oldShard returns the old fleet, bound to the local shard on which the session executes its commands.
 func (s *session) oldShard() warmfrom.Shard {
-	sh := s.current()
-	return s.old.For(sh, s.gate.Table().Keyspace(sh.Number))
+	sh := s.dispatch.current()
+	return s.old.For(sh, s.dispatch.gate.Table().Keyspace(sh.Number))
 }
 
 // readThrough starts to fetch the current miss, and later ones up to the next write, from the old
@@ -41,7 +41,7 @@ func (s *session) readThrough(claimed bool) bool {
 	}
 	var keys []attune.Key
 	old := s.oldShard()
-	for i := s.next; i < cmp.Or(s.placed, s.n); i++ {
+	for i := s.next; i < cmp.Or(s.dispatch.placed, s.n); i++ {
 		r := &s.work.batch[i]
 		if r.Kind != protocol.Op {
 			continue

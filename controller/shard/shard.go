@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/controller/admission"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
@@ -41,6 +42,9 @@ type Shard struct {
 	// engine: then ReadRepair returns the current state. It is nil if that clock never stands still.
 	due func(expires int64) bool
 
+	admission *admission.Admission
+	queues    *admission.Shard // nil for an engine that reports no room, as it has no cluster
+
 	repairsAhead *atomic.Int64 // of all shards: see maxRepairsAhead
 }
 
@@ -53,6 +57,9 @@ func (sh *Shard) setEngine(engine consistency.Engine, wrap func(consistency.Engi
 	}
 	if e, ok := sh.Engine.(interface{ Due(expires int64) bool }); ok {
 		sh.due = e.Due
+	}
+	if e, ok := engine.(consistency.Pressured); ok {
+		sh.queues = sh.admission.NewShard(e.Room)
 	}
 	sh.Group, _ = sh.Engine.(consistency.Group)
 	sh.Leaver, _ = sh.Engine.(consistency.Leaver)
@@ -120,13 +127,35 @@ func Await(ctx context.Context, timeout time.Duration, c *attune.Call, request f
 	}
 }
 
-// Write executes ops, and returns when this replica has their changes.
+// Demand returns the room that a write needs in this shard.
+func (sh *Shard) Demand(op *attune.Op) admission.Write {
+	w := admission.Write{Shard: sh.queues, Room: admission.Cost(op)}
+	if op.Verb == attune.Append || op.Verb == attune.Prepend { // the whole value is replicated
+		w.Room += sh.SizeOf(&op.Key)
+	}
+	return w
+}
+
+// Write waits for admission, executes ops, and returns when this replica has their changes.
 func (sh *Shard) Write(ctx context.Context, timeout time.Duration, ops ...attune.Op) ([]attune.Result, error) {
 	c := &attune.Call{Ops: ops, Res: make([]attune.Result, len(ops))}
-	if err := Await(ctx, timeout, c, sh.Engine.Write); err != nil {
+	if err := Await(ctx, timeout, c, sh.admitAndWrite); err != nil {
 		return nil, err
 	}
 	return c.Res, consistency.Barrier(ctx, sh.Engine, c.Session, timeout)
+}
+
+// admitAndWrite is Engine.Write after a wait for admission. If c.Ctx ends first, c is never completed.
+func (sh *Shard) admitAndWrite(c *attune.Call) bool {
+	ticket := sh.admission.NewBlocking()
+	defer ticket.Close()
+	for i := range c.Ops {
+		ticket.AddWrite(sh.Demand(&c.Ops[i]))
+	}
+	if ticket.AwaitWrites(c.Ctx, c.Deadline) != nil {
+		return false
+	}
+	return sh.Engine.Write(c)
 }
 
 // internalTimeout bounds a write of one of the controllers' internal items.

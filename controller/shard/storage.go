@@ -137,6 +137,7 @@ func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	}
 	sh := &Shard{Number: o.Number, Level: o.Level, Backend: o.Backend, release: release, peers: !st.env.Config.Alone()}
 	sh.Disk, sh.repairsAhead = st.DiskSpace, &st.repairsAhead
+	sh.admission = st.env.Admission
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
 	if err != nil {
 		return nil, errors.Join(err, release())
@@ -170,6 +171,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 		RepairRate: &st.RepairRate,
 		Rounds:     &st.rounds,
+		Relieved:   st.env.Admission.Relieved,
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace {
 			return st.env.Tracing.TraceFor(sh.Number, sh.Level.String(), span, ops)
 		},

@@ -37,9 +37,6 @@ type Budget struct {
 	// below its limit, a shard may have more such writes than its share of Log allows. Log counts the same memory, so
 	// Each omits Windows.
 	Windows Account
-	// Overshoot counts the part of Log by which large values exceed their windows. It has no limit of its own, but leaves
-	// that much less for Uploads. Each omits it, too.
-	Overshoot Account
 
 	// Spill takes the data of transfers and listings that does not fit in memory.
 	Spill spill.File
@@ -51,7 +48,6 @@ type Budget struct {
 // New returns the budget for a memory limit in bytes. A limit of 0, which means none, counts as 1 GiB.
 func New(memoryLimit int64) *Budget {
 	b := new(Budget)
-	b.Uploads.sharedWith = &b.Overshoot
 	b.Each(func(_ string, a *Account) { a.budget = b })
 	b.Windows.budget = b
 	b.Resize(memoryLimit)
@@ -124,9 +120,8 @@ func (b *Budget) Each(fn func(name string, a *Account)) {
 // Account counts bytes against a limit. Its methods may be called concurrently.
 type Account struct {
 	used, limit atomic.Int64
-	sharedWith  *Account // Take counts its bytes against the limit, too; may be nil
 	budget      *Budget  // has the number of shards; nil for an account on its own
-	_           [32]byte // the next account is on another cache line
+	_           [40]byte // the next account is on another cache line
 }
 
 // Limit returns the limit in bytes.
@@ -157,13 +152,9 @@ func (a *Account) Add(bytes int64) { a.used.Add(bytes) }
 // Take counts bytes if they fit, and reports whether they did. Any number fits an empty account, or the largest
 // values could never be written.
 func (a *Account) Take(bytes int64) bool {
-	var shared int64
-	if a.sharedWith != nil {
-		shared = a.sharedWith.Used()
-	}
 	for {
 		used := a.Used()
-		if all := used + shared; all > 0 && all+bytes > a.Limit() {
+		if used > 0 && used+bytes > a.Limit() {
 			return false
 		}
 		if a.used.CompareAndSwap(used, used+bytes) {

@@ -34,9 +34,9 @@ func (a *Account) most(held, limit int64) int64 {
 	return max(a.share(limit), limit-others)
 }
 
-// Exceeds reports whether a shard that holds held bytes of the account has more than its part of limit. That is the
-// limit of the account, or another level at which its user acts.
-func (a *Account) Exceeds(held, limit int64) bool { return held > a.most(held, limit) }
+// Room returns how many bytes of its part of limit are left for a shard that holds held bytes of the account. It is
+// negative if the shard exceeds its part. limit is that of the account, or another level at which its user acts.
+func (a *Account) Room(held, limit int64) int64 { return a.most(held, limit) - held }
 
 // Claim records what one shard holds of an account. A Claim must not be used concurrently.
 type Claim struct {

@@ -1,7 +1,6 @@
 package writebehind
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -19,10 +18,10 @@ type level int64
 
 const (
 	sendAt   level = 1  // records are sent without waiting for more
-	slowAt   level = 2  // peers write less
-	behindAt level = 4  // local writes wait for maxDelay
-	fullAt   level = 8  // local writes wait until their deadline
-	rejectAt level = 16 // local writes that have waited already are rejected
+	slowAt   level = 2  // gossip writes wait, at all controllers
+	behindAt level = 4  // a leader decides no writes
+	fullAt   level = 8  // a follower takes no entries, and light gossip writes wait as long as heavy ones
+	rejectAt level = 16 // gossip writes are rejected
 	dropAt   level = 32 // records are dropped, as peers decide writes, too
 )
 
@@ -34,12 +33,8 @@ const (
 	noCeiling = 1 << 50
 	// leastCeiling is the lower bound, in bytes, of the queue capacity for a small [kvadapter.Bounded] backend.
 	leastCeiling = 2 << 20
-	// poll is how often a delayed write checks whether the queue has capacity. peersPoll is the same for the
-	// backend of another controller, whose state is updated less often. maxDelay is the longest delay, unless the
-	// queue is Full.
-	poll      = time.Millisecond
-	peersPoll = 10 * time.Millisecond
-	maxDelay  = 50 * time.Millisecond
+	// poll is how often a delayed replay checks whether the queue has capacity.
+	poll = time.Millisecond
 	// A rejection counts as recent for refusedFor: a backend that keeps rejecting records does so at shorter
 	// intervals. Rejections are logged at most once per refusedEvery.
 	refusedFor   = 3 * time.Second
@@ -101,11 +96,23 @@ func (p *pressure) Behind() bool {
 	return p.exceeds(p.waiting.Load(), behindAt) || (p.Overloaded() && p.failing.Load() == 0)
 }
 
-// exceeds reports whether bytes of this queue are above a level. A queue may take the whole budget while the others do
-// not need it. Once all queues together are above the level, each has only its share.
-func (p *pressure) exceeds(bytes int64, l level) bool {
-	limit := l.of(p.account.Limit())
-	return p.account.Exceeds(bytes, limit) || bytes > l.of(p.ceiling)
+// below returns by how much bytes of this queue are below a level, or a negative number. A queue may take the whole
+// budget while the others do not need it. Once all queues together are above the level, each has only its share.
+func (p *pressure) below(bytes int64, l level) int64 {
+	return min(p.account.Room(bytes, l.of(p.account.Limit())), l.of(p.ceiling)-bytes)
+}
+
+func (p *pressure) exceeds(bytes int64, l level) bool { return p.below(bytes, l) < 0 }
+
+// Room returns how many more bytes should be queued. It is 0 while the backend is Slow or Behind.
+func (p *pressure) Room() int64 {
+	if p.Slow() || p.Behind() {
+		return 0
+	}
+	if p.recentRejection() != nil {
+		return p.below(p.waiting.Load(), behindAt)
+	}
+	return p.below(p.waiting.Load(), slowAt)
 }
 
 // Overloaded reports whether the backend has rejected so many bytes that writes fail.
@@ -118,8 +125,8 @@ func (p *pressure) Full() bool { return p.exceeds(p.waiting.Load(), fullAt) }
 // be queued.
 func (p *pressure) FullOfDeletions() bool { return p.exceeds(p.deleting.Load(), fullAt) }
 
-// Overfull reports whether a write that has passed [Queue.Await] must be rejected all the same. Writes that pass it
-// together may fill the queue, so the limit is higher than that of Full.
+// Overfull reports whether writes must be rejected. It bounds the queue of a backend that has stopped, as writes then
+// proceed without Room.
 func (p *pressure) Overfull() bool { return p.exceeds(p.waiting.Load(), rejectAt) }
 
 // Slow reports whether the backend is overloaded, with a lower limit than Behind, but still stores records. Other
@@ -150,31 +157,6 @@ func (p *pressure) noteProgress() {
 
 func (p *pressure) isSlow() bool {
 	return (p.exceeds(p.waiting.Load(), slowAt) || p.Behind()) && p.recentRejection() == nil
-}
-
-// Await applies backpressure. It returns when this backend is not Behind, and others reports that no peer's backend
-// is. Unless this queue is Full, it also returns after maxDelay: the writes of peers could keep the backend behind
-// for ever, and the peers slow down as well. It returns [ErrBehind] when ctx ends.
-func (q *Queue) Await(ctx context.Context, others func() bool) error {
-	for began := time.Now(); ; {
-		pause := poll
-		if !q.Behind() {
-			pause = peersPoll
-			if !others() {
-				return nil
-			}
-		}
-		if time.Since(began) > maxDelay && !q.Full() {
-			return nil
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-			return ErrBehind
-		case <-q.ctx.Done():
-			return errClosed
-		}
-	}
 }
 
 // AwaitReplayCapacity paces the replay of a log at the start: it waits until q is not Behind, or is closed. It waits

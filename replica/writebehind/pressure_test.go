@@ -13,14 +13,13 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// TestWritersWaitForABackendThatIsBehind: briefly if it is slow, until it has caught up if the queue
-// is nearly full, and never beyond their deadline. Peers are notified earlier.
-func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
+// There is no room from when peers are notified, until the backend has caught up.
+func TestRoomOfABackendThatIsBehind(t *testing.T) {
 	each(t, func(t *testing.T, q *Queue, s *store) {
 		stored := make(chan struct{})
 		s.before = func(context.Context, string, string) error { <-stored; return nil }
-		well := func() bool { return false }
-		if q.Slow() || q.Behind() || q.Await(t.Context(), well) != nil {
+		room := q.Room()
+		if q.Slow() || q.Behind() || room <= 0 {
 			t.Fatal("behind from the start")
 		}
 		value, n := string(make([]byte, 64<<10)), 0
@@ -33,6 +32,9 @@ func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 			}
 		}
 		add(q.Slow)
+		if q.Room() != 0 || q.Bytes() < room || q.Bytes() > room+2*int64(len(value)) {
+			t.Errorf("%d of %d bytes are taken, and %d are left", q.Bytes(), room, q.Room())
+		}
 		if q.Behind() {
 			t.Error("peers are not notified earlier")
 		}
@@ -40,26 +42,14 @@ func TestWritersWaitForABackendThatIsBehind(t *testing.T) {
 		if q.Full() || !q.Slow() {
 			t.Errorf("behind; full: %t, slow: %t", q.Full(), q.Slow())
 		}
-		began := time.Now()
-		if err := q.Await(t.Context(), well); err != nil || time.Since(began) < maxDelay {
-			t.Errorf("there was some room: %v after %v", err, time.Since(began))
-		}
 		add(q.Full)
-		short, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := q.Await(short, well); !errors.Is(err, ErrBehind) {
-			t.Errorf("there was no room: %v", err)
+		if q.Overfull() || q.Room() != 0 {
+			t.Errorf("full; overfull: %t, room: %d", q.Overfull(), q.Room())
 		}
 		close(stored)
-		if err := q.Await(t.Context(), well); err != nil {
-			t.Errorf("there was room again: %v", err)
-		}
-		asked := 0
-		if err := q.Await(t.Context(), func() bool { asked++; return asked < 3 }); err != nil || asked < 2 {
-			t.Errorf("others were behind: %v after %d questions", err, asked)
-		}
-		if err := q.Await(t.Context(), func() bool { return true }); err != nil {
-			t.Errorf("others are behind for ever: %v", err)
+		<-q.Relieved()
+		if q.Room() <= 0 {
+			t.Error("there is no room after the relief")
 		}
 	})
 }
@@ -191,8 +181,8 @@ func TestDurableBackendGetsEverything(t *testing.T) {
 			}
 			full.Store(false)
 		}()
-		if err := q.Await(t.Context(), func() bool { return false }); err != nil {
-			t.Error(err)
+		for q.Room() <= 0 {
+			time.Sleep(time.Second)
 		}
 		if time.Since(began) < time.Minute {
 			t.Error("there was no room")

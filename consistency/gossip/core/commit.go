@@ -26,11 +26,11 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 	}
 	c.Stamp(v)
 	if len(c.Item.Value) >= state.LargeValue {
-		k.expectLarge(len(c.Item.Value), now)
-		defer k.fitMemory() // charges the value before the next upload is admitted
+		k.expectLarge(len(c.Item.Value))
+		defer k.fitMemory() // charges the value before the next one is admitted
 	}
 	applied, err = k.state.Publish(c, now)
-	k.signalWindow()
+	k.reportWindow()
 	return applied, err
 }
 
@@ -64,7 +64,7 @@ func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 	}
 	c := &attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}
 	applied, _ := k.state.Publish(c, k.clock.Mono())
-	k.signalWindow()
+	k.reportWindow()
 	return applied
 }
 

@@ -17,7 +17,7 @@
 //
 //	core.go     the inputs above, and correcting the clock
 //	commit.go   local changes: their versions
-//	window.go   flow control: bulk writes wait for acknowledgements
+//	window.go   the unacknowledged updates; room.go: how many more writes this member can take
 //	digest.go   acknowledging updates, and reporting this member's condition
 //	acks.go     writes that wait for other members, or for the disk
 //	persist.go  the journal in the data-dir
@@ -31,7 +31,6 @@ package core
 import (
 	"cmp"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -71,6 +70,7 @@ type Options struct {
 	DiskFull  func() error         // returns an error if the disk is full; may be nil
 	Rate      *repair.Limiter      // limits the rate of the initial sync; nil means no limit
 	Sharded   bool                 // see Coverage and ConfirmMembers
+	Relieved  func()               // called, with the mutex held, when Room has grown; may be nil
 	Collect   collect.Options
 }
 
@@ -88,17 +88,16 @@ type Tuning struct {
 // Core is the state machine of one member. Its methods may be called concurrently: they take its mutex, which is held
 // for one batch at most. Reads of the replica do not take the mutex.
 type Core struct {
-	id        uint64
-	replica   *replica.Replica
-	clock     *hlc.Clock
-	net       wire.Network
-	budget    *budget.Budget // may be nil
-	memory    *budget.Claim  // claim on Budget.Log; nil without a budget
-	windows   *budget.Claim  // claim on Budget.Windows
-	overshoot *budget.Claim  // claim on Budget.Overshoot
-	log       *zap.Logger
+	id      uint64
+	replica *replica.Replica
+	clock   *hlc.Clock
+	net     wire.Network
+	budget  *budget.Budget // may be nil
+	memory  *budget.Claim  // claim on Budget.Log; nil without a budget
+	windows *budget.Claim  // claim on Budget.Windows
+	log     *zap.Logger
 
-	backpressure atomic.Bool // see Backpressure
+	room roomReport
 
 	// reconciling is taken before mu, for a whole frame of a pull. Two such frames could undo each other's scans for ever.
 	reconciling sync.Mutex
@@ -136,10 +135,10 @@ func New(o Options) *Core {
 		acks:   acks{state: st, peers: table},
 		away:   absence{state: st, peers: table, net: o.Network, diskFull: o.DiskFull},
 	}
-	k.spread.Busy = o.Busy
+	k.spread.Busy, k.room.relieved = o.Busy, o.Relieved
+	k.reportWindow()
 	if o.Budget != nil {
 		k.memory, k.windows = o.Budget.Log.Claim(), o.Budget.Windows.Claim()
-		k.overshoot = o.Budget.Overshoot.Claim()
 	}
 	k.gc = collect.New(st, table, o.Network, k.rec, o.Collect)
 	k.rec.Collector, k.gc.Sharded = k.gc, o.Sharded
@@ -274,7 +273,7 @@ func (k *Core) tick() {
 		k.correctClock(now)
 		k.logBrokenInvariant()
 	}
-	k.noteBackpressure(now)
+	k.reportPressure(now)
 	k.askNonNeighbours()
 	k.spread.Tick(now, k.acks.waiting())
 	k.acks.expire(time.Now())
@@ -324,9 +323,9 @@ func (k *Core) fitMemory() {
 	k.state.Ring.Needed = min(k.spread.Unsent(), k.slideWindow(now))
 	k.state.Ring.OnlyOwnNeeded = !k.spread.Relays()
 	k.windows.Hold(k.unacknowledged() * origins)
-	k.overshoot.Hold(k.overshootBytes(now))
 	k.state.Resize(int(k.memory.Share()), int(k.memory.Most()), int(k.roomForLarge()))
 	k.memory.Hold(int64(k.state.Bytes() + k.rec.Bytes()))
+	k.reportWindow()
 }
 
 // tombstoneBuffer returns the bytes that tombstones may take besides the memory limit. A cluster's only shard keeps the
@@ -347,8 +346,8 @@ func (k *Core) ReturnMemory() {
 	if k.memory != nil {
 		k.memory.Hold(0)
 		k.windows.Hold(0)
-		k.overshoot.Hold(0)
 		k.memory = nil
+		k.reportWindow()
 	}
 }
 

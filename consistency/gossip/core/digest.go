@@ -32,7 +32,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 		k.away.onDigest(p, &d, now)
 	}
 	grown := p.Update(&d, k.clock, now)
-	k.noteBackpressure(now)
+	k.reportPressure(now)
 	if k.state.Synced && p.ID < k.id && uint64(p.Node) == k.clock.Node {
 		k.pickNode() // both joined at the same time
 	}
@@ -50,7 +50,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 	}
 	k.spread.OnDigest(p, grown)
 	k.acks.complete()
-	if k.WindowFull() != nil {
+	if k.windowRoom() <= 0 {
 		k.fitMemory()
 	}
 	k.covered.update(p)
@@ -85,27 +85,6 @@ func (k *Core) flags() (f byte) {
 	}
 	return f
 }
-
-// noteBackpressure makes Backpressure and WindowFull report the present state.
-func (k *Core) noteBackpressure(now time.Duration) {
-	slow := func(p *peers.Peer) bool { return p.Slow && p.Alive && now-p.LastDigest < peers.Silence }
-	k.backpressure.Store(k.gc.Overflows() || slices.ContainsFunc(k.peers.Near, slow))
-	k.signalWindow()
-}
-
-// BackendRelieved is called when the backend is no longer slow. It lets the writers of all members continue at once: a
-// few large values fill the queue, and the backend has stored them long before the next tick.
-func (k *Core) BackendRelieved() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	now := k.clock.Mono()
-	k.broadcastDigest(now)
-	k.noteBackpressure(now)
-}
-
-// Backpressure reports whether all writes should wait for a moment, because the backend of a neighbour is overloaded,
-// or tombstones overflow. It takes no mutex.
-func (k *Core) Backpressure() bool { return k.backpressure.Load() }
 
 // missesPeer reports whether this member receives nothing from a neighbour that is alive as far as
 // it knows.

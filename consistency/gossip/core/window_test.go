@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/pressure"
 )
 
 const windowValue = 16 << 10
@@ -30,14 +31,14 @@ func shardOf(b *budget.Budget, shards int) *sim.Net {
 // fillWindow writes until the window is full, and returns how many bytes of values that took.
 func fillWindow(n *sim.Node) (written int) {
 	const enough = 16 << 20
-	for n.Core.Flush(); n.Core.WindowFull() == nil && written < enough; n.Core.Flush() {
+	for n.Core.Flush(); n.Core.Room().Bytes > 0 && written < enough; n.Core.Flush() {
 		n.Set(fmt.Sprint("k", written), bytesOf(windowValue))
 		written += windowValue
 	}
 	return written
 }
 
-// The window has the size that docs/operations.md names, and opens again when the peers have acknowledged it.
+// The window has the size that docs/design/admission.md names, and opens again when the peers have acknowledged it.
 func TestSimSizeOfTheWindow(t *testing.T) {
 	for shards, want := range map[int]int{1: 3584<<10 - windowValue, 16: 1792 << 10} { // the overhead of updates counts
 		s := shardOf(budget.New(256<<20), shards)
@@ -46,7 +47,7 @@ func TestSimSizeOfTheWindow(t *testing.T) {
 			t.Errorf("%d shards: the window is full after %d bytes, want %d", shards, written, want)
 		}
 		s.Run(100 * time.Millisecond)
-		if n.Core.WindowFull() != nil {
+		if n.Core.Room().Bytes <= 0 {
 			t.Errorf("%d shards: the window is still full", shards)
 		}
 	}
@@ -95,23 +96,22 @@ func TestSimUnsentUpdatesOutlastAFloodOfOthers(t *testing.T) {
 	})
 }
 
-// What a large value takes beyond the window of its shard delays the uploads of all shards, until peers have it.
-func TestSimLargeValueDelaysUploads(t *testing.T) {
-	const size, window = 3 << 20, 1792 << 10
+// Values that exceed the windows of some shards take the room of all, until peers have them.
+func TestSimLargeValuesTakeTheRoomOfAllShards(t *testing.T) {
+	const size = 4 << 20
 	b := budget.New(256 << 20)
-	s := shardOf(b, 16)
-	n := s.Nodes[0]
-	n.Set("large", bytesOf(size))
-	if b.Uploads.Take(b.Uploads.Limit()-(size-window)) || !b.Uploads.Take(b.Uploads.Limit()-size) {
-		t.Errorf("uploads have %d bytes less, want about %d", b.Overshoot.Used(), size-window)
+	first, second, idle := shardOf(b, 16), shardOf(b, 16), shardOf(b, 16).Nodes[0].Core
+	first.Nodes[0].Set("large", bytesOf(size))
+	if idle.Room().Bytes <= 0 {
+		t.Error("one value has taken the room of another shard")
 	}
-	s.Run(100 * time.Millisecond)
-	if used := b.Overshoot.Used() + b.Log.Used(); used != 0 {
-		t.Errorf("%d bytes are kept of a value that all peers have", used)
+	second.Nodes[0].Set("large", bytesOf(size))
+	if room := idle.Room(); room != (pressure.Room{Reason: pressure.Peer}) {
+		t.Errorf("after two values another shard has %+v", room)
 	}
-	n.Set("large", bytesOf(size))
-	n.Core.ReturnMemory()
-	if used := b.Overshoot.Used(); used != 0 {
-		t.Errorf("%d bytes are not returned", used)
+	first.Run(100 * time.Millisecond)
+	second.Nodes[0].Core.ReturnMemory()
+	if used := b.Windows.Used() + b.Log.Used(); used != 0 || idle.Room().Bytes <= 0 {
+		t.Errorf("%d bytes are not returned, and another shard has %+v", used, idle.Room())
 	}
 }

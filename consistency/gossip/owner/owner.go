@@ -85,9 +85,6 @@ type Options struct {
 	Budget *budget.Budget
 	// Execute decides and applies c.Ops[from:to] here.
 	Execute func(c *attune.Call, from, to int)
-	// AwaitCapacity waits until the backend has capacity for a Call that another member sent. It reports false if the
-	// Call times out first.
-	AwaitCapacity func(c *attune.Call) bool
 	// Disconnect closes the connections to a member and drops the frames in transit on them.
 	Disconnect func(id uint64)
 	// Silence returns how long a member has not responded, as far as that is measured.

@@ -132,10 +132,9 @@ func newMember(t testing.TB) *member {
 	k.SetMembers([]peers.Member{{ID: peerID, Alive: true}}, nil)
 	m.Router = New(Options{
 		Options: self, Core: k, Network: m, Nonce: 1,
-		Execute:       func(_ *attune.Call, from, to int) { m.executed.Add(int32(to - from)) },
-		AwaitCapacity: func(*attune.Call) bool { return true },
-		Disconnect:    func(id uint64) { m.disconnected.Add(id) },
-		Silence:       func(uint64) time.Duration { return 0 },
+		Execute:    func(_ *attune.Call, from, to int) { m.executed.Add(int32(to - from)) },
+		Disconnect: func(id uint64) { m.disconnected.Add(id) },
+		Silence:    func(uint64) time.Duration { return 0 },
 	})
 	t.Cleanup(func() {
 		m.Close()

@@ -119,7 +119,7 @@ func (r *Router) executeForwarded(from uint64, f *forwarded) {
 		}
 	}
 	c.Res = make([]attune.Result, len(c.Ops))
-	if len(c.Ops) > 0 && r.AwaitCapacity(c) {
+	if len(c.Ops) > 0 {
 		if overdue(f.deadline) {
 			clear(accepted) // this process was suspended meanwhile
 			c.Ops = nil

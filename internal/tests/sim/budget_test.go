@@ -257,6 +257,14 @@ func TestSimTombstonesForAnAbsentPeerSlowWritesDown(t *testing.T) {
 		if took := churn(-1); took < 1600*time.Millisecond {
 			w.t.Errorf("two batches took %v, want four fifths of op-timeout for each", took)
 		}
+		began = time.Now()
+		w.must(w.put(w.n(1), "heavy", strings.Repeat("v", 3000)))
+		if took := time.Since(began); took < 800*time.Millisecond || took > time.Second {
+			w.t.Errorf("a write over HTTP took %v", took)
+		}
+		if waited := w.metric(w.n(1), "attune_admission_wait_seconds_sum", "tombstones"); waited < 2 {
+			w.t.Errorf("the metric has %d s of waiting", waited)
+		}
 
 		w.heal()
 		w.await("writes are quick again", func() error {

@@ -1,0 +1,132 @@
+package server
+
+import (
+	"slices"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/controller/telemetry"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// client is the other end of a session: its address, its rights, and the rule for its reads.
+type client struct {
+	logins *logins
+	log    *zap.Logger
+
+	local    string        // the address that the client has connected to
+	remote   string        // the address of the client
+	port     readrule.Rule // the read rule of that listen address
+	hinted   readrule.Rule // port, combined with the P token of the current command
+	secure   bool          // the connection has TLS
+	http     bool          // its commands arrive through the HTTP gateway
+	operator bool          // it has called Server.Trace, and gets one trace for all commands
+
+	user    *users.User // the user that has logged in; nil without auth-file
+	limited bool        // not all commands are allowed to that user
+}
+
+// rule returns the read rule of a command. The result is valid until the next call; this avoids a copy per read.
+func (c *client) rule(r *protocol.Request) *readrule.Rule {
+	rule := &c.port
+	if r.Hint != nil {
+		rule = &c.hinted
+		*rule, _ = c.port.WithHint(r.Hint) // checkHint has validated the hint
+	}
+	rule.Meta = r.Meta()
+	return rule
+}
+
+// lostRights reports whether auth-file has changed since the session was last configured, so that the client may no
+// longer use the same keys.
+func (c *client) lostRights() bool {
+	switch all := c.logins.users; {
+	case all == nil:
+		return false
+	case c.user == nil:
+		return !c.operator && !all.Anonymous()
+	default:
+		now := all.Now(c.user)
+		return now == nil || !slices.Equal(now.Prefixes, c.user.Prefixes)
+	}
+}
+
+// restrict refuses those commands of the batch that the user may not use.
+func (c *client) restrict(batch []protocol.Request) {
+	if !c.limited {
+		return
+	}
+	for i := range batch {
+		r := &batch[i]
+		switch r.Kind {
+		case protocol.Op:
+			if !mayExecute(c.user, &r.Op) {
+				c.deny(r)
+			}
+		case protocol.Stats:
+			if changesStats(r.Args) {
+				r.Deny()
+			}
+		case protocol.Dump: // a dump lists all keys
+			if len(c.user.Prefixes) > 0 {
+				r.Deny()
+			}
+		case protocol.Shutdown, protocol.RefreshCerts:
+			c.deny(r)
+		}
+	}
+}
+
+// changesStats reports whether a stats command with these arguments changes what other clients see.
+func changesStats(args [][]byte) bool {
+	if len(args) > 1 && string(args[0]) == "detail" {
+		return string(args[1]) == "on" || string(args[1]) == "off"
+	}
+	return len(args) > 0 && string(args[0]) == "reset"
+}
+
+// deny refuses a command. It writes the refusal of a shutdown or a flush_all to the audit log.
+func (c *client) deny(r *protocol.Request) {
+	switch {
+	case r.Kind == protocol.Shutdown:
+		c.audit("shutdown refused")
+	case r.Kind == protocol.Op && r.Op.Verb == attune.Flush && !r.Op.FlushesPrefix():
+		c.audit("flush_all refused")
+	}
+	r.Deny()
+}
+
+// audit writes a line about a command of this client to the audit log.
+func (c *client) audit(message string, fields ...zap.Field) {
+	who := []zap.Field{zap.String("client", c.remote)}
+	if c.user != nil && c.user != users.Operator {
+		who = append(who, zap.String("user", c.user.Name))
+	}
+	telemetry.Audit(c.log).Info(message, append(who, fields...)...)
+}
+
+// mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:
+// it would keep other clients from writing a value that this user cannot write.
+func mayExecute(user *users.User, op *attune.Op) bool {
+	if op.Verb == attune.Flush && !op.FlushesPrefix() {
+		return false
+	}
+	if user.ReadOnly {
+		if !shard.IsRead(op) || op.Mode.Has(attune.Vivify) || op.Mode.Has(attune.Recache) {
+			return false
+		}
+		op.Mode &^= attune.Lease
+	}
+	return user.MayUse(op.Key.Text)
+}
+
+// logFlush writes flush_all to the audit log. It omits flushes of a prefix, which may be as frequent as deletes.
+func (c *client) logFlush(op *attune.Op) {
+	if !op.FlushesPrefix() {
+		c.audit("flush_all", zap.Int64("delay", op.Exptime))
+	}
+}

@@ -1,0 +1,209 @@
+package server
+
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/admission"
+	"github.com/attunekv/attune/protocol"
+)
+
+// pipeline has the commands of a connection, from the received bytes to the gathered responses, and manages their
+// memory. It neither parses nor executes them.
+type pipeline struct {
+	memory *admission.Ticket // the session's
+	work   *workspace        // nil while idle
+	input
+	batchState
+	out output
+}
+
+// input tracks the bytes that a session has received and not parsed yet.
+type input struct {
+	start, end int   // the unparsed part of work.in
+	skip       int64 // bytes to drop before the next command
+	unread     bool  // the last read has filled its buffer, so the socket may have more
+	gathering  bool  // the batch is not complete yet: see wantMore
+
+	// big receives a data block directly, if the block is Large or does not fit into work.in. Meanwhile the command's
+	// line stays in the input buffer, because work.batch[0] points into it.
+	big       []byte
+	bigFilled int
+	uploaded  bool // big was used since the last call of expectsUpload
+}
+
+// batchState is the progress of a session in its batch: the commands in work.batch that are parsed and not answered.
+// Their slices point into the input buffer, so the input must not be moved before the batch is finished.
+type batchState struct {
+	n, next    int  // how many commands are parsed, and how many are answered
+	maxBatch   int  // how many commands are parsed together; 1 until a required login, which changes the parser
+	unanswered int  // how many results of writes have no response yet
+	reply      mark // where the response to the current text read begins
+	failed     bool // the current text read was answered with an error
+}
+
+// idle reports whether no command is partly received, and no response is unsent.
+func (p *pipeline) idle() bool {
+	return p.start == p.end && p.big == nil && p.n == 0 && p.skip == 0 && p.out.empty()
+}
+
+// currentOp returns the op that is being executed or is next. It returns nil if the next command is not an op.
+func (p *pipeline) currentOp() *attune.Op {
+	if p.next < p.n && p.work.batch[p.next].Kind == protocol.Op {
+		return &p.work.batch[p.next].Op
+	}
+	return nil
+}
+
+// severalOpsLeft reports whether the rest of the batch may have more than one op. A get of one key is two requests.
+func (p *pipeline) severalOpsLeft() bool {
+	left := p.n - p.next
+	return left > 2 || (left == 2 && p.work.batch[p.next+1].Kind == protocol.Op)
+}
+
+// expectsUpload guesses whether a long input begins with a large value: it does if the last long input had one. The
+// rest is then better left in the socket, as it would have to be copied out of the input buffer.
+func (p *pipeline) expectsUpload() bool {
+	uploaded := p.uploaded
+	p.uploaded = false
+	return uploaded
+}
+
+// filled is called when n bytes were read into space.
+func (p *pipeline) filled(n int) {
+	if p.big != nil {
+		p.bigFilled += n
+		return
+	}
+	p.end += n
+	p.unread = p.end == len(p.work.in)
+}
+
+// readsLittle reports whether the next read should take at most smallIn bytes. While the session waits for a large
+// workspace, all that it has read stays in memory.
+func (p *pipeline) readsLittle() bool { return p.work == nil && p.memory.MemoryIsShort(workspaceCost) }
+
+// space returns the memory for the next received bytes.
+func (p *pipeline) space() []byte { return p.spaceFor(0) }
+
+// spaceFor is like space, for n bytes that were already read into another buffer. hasCapacity must have returned true for
+// them.
+func (p *pipeline) spaceFor(n int) []byte {
+	if p.big != nil {
+		return p.big[p.bigFilled:]
+	}
+	if p.work == nil {
+		if p.memory.MemoryIsShort(workspaceCost) {
+			p.work = smallWorkspace(n)
+		} else {
+			p.work = workspaces.Get().(*workspace)
+		}
+		p.out.buf, p.work.reply = p.work.reply, nil
+	}
+	if p.start > 0 && p.n == 0 {
+		// Nothing points into the buffer between steps, so it may move.
+		p.end = copy(p.work.in, p.work.in[p.start:p.end])
+		p.start = 0
+	}
+	return p.work.in[p.end:]
+}
+
+// hasCapacity reports whether spaceFor can provide n bytes. n must be less than InputSize.
+func (p *pipeline) hasCapacity(n int) bool {
+	return p.work == nil || (p.big == nil && len(p.work.in)-(p.end-p.start) >= n)
+}
+
+// needsLargeWorkspace reports whether a small workspace has cut the batch short. more is the result of parse.
+func (p *pipeline) needsLargeWorkspace(more bool) bool {
+	if more {
+		hasInput := p.start < p.end || p.unread
+		return p.work.small && p.n == smallBatch && hasInput
+	}
+	return p.work.small && p.unread
+}
+
+// widen replaces a small workspace by a large one, in the middle of parsing a batch.
+func (p *pipeline) widen() {
+	small := p.work
+	p.work = workspaces.Get().(*workspace)
+	p.work.widened = small
+	swapRequests(p.work.batch, small.batch[:p.n])
+	p.start, p.end = 0, copy(p.work.in, small.in[p.start:p.end])
+	if p.out.empty() {
+		p.out.buf, p.work.reply = p.work.reply, nil
+	}
+}
+
+// resumeWide continues to parse the batch in a large workspace. It reports whether more input should be read first.
+func (p *pipeline) resumeWide() (unread bool) {
+	p.widen()
+	unread = p.unread
+	p.gathering, p.unread = true, false
+	return unread
+}
+
+// swapRequests exchanges the requests of from with the first ones of to. A copy would share the buffers that a Request
+// keeps.
+func swapRequests(to, from []protocol.Request) {
+	for i := range from {
+		to[i], from[i] = from[i], to[i]
+	}
+}
+
+// compact is called when the session waits for input. It recycles the workspace if the workspace is empty. Otherwise it
+// charges the workspace to the budget or, if memory is short, replaces it by a small one.
+func (p *pipeline) compact() {
+	switch rest := p.end - p.start; {
+	case p.work == nil:
+		p.memory.HoldForClient(0)
+	case p.big != nil || p.n > 0 || p.out.size > 0:
+		p.awaitClient(0)
+	case rest == 0:
+		p.replaceWorkspace(nil)
+	case !p.work.small && p.memory.MemoryIsShort(workspaceCost):
+		// Otherwise a pipeline that is never read to its end would keep its large workspace, and bypass the queue.
+		p.replaceWorkspace(smallWorkspace(min(rest+smallIn, InputSize)))
+	default:
+		p.awaitClient(0)
+	}
+}
+
+// replaceWorkspace recycles the workspace. next, which may be nil, replaces it and receives the unparsed input.
+func (p *pipeline) replaceWorkspace(next *workspace) {
+	w, rest := p.work, p.work.in[p.start:p.end]
+	w.reply, p.out.buf = p.out.buf, nil
+	p.work, p.start, p.end, p.unread = next, 0, 0, false
+	if next != nil {
+		p.end = copy(next.in, rest)
+	}
+	w.recycle()
+	p.memory.RepayAll()
+}
+
+// awaitEngine charges the workspace of a session that waits for an engine, or for admission, to the budget.
+func (p *pipeline) awaitEngine(now time.Time) {
+	p.memory.HoldForClient(0)
+	if !p.work.small {
+		p.memory.HoldWorkspace(workspaceCost, now)
+	}
+}
+
+// awaitClient charges the budget for the memory of a session that waits for its client to send more, or to read unsent
+// bytes. The client may take for ever, so no other session queues for this memory.
+func (p *pipeline) awaitClient(unsent int) {
+	if p.work != nil && !p.work.small {
+		unsent += workspaceCost
+	}
+	p.memory.HoldForClient(unsent)
+}
+
+// mustWrite reports whether the gathered responses are to be written before the next command is executed.
+func (p *pipeline) mustWrite() bool {
+	if p.out.size < lowWater {
+		return false
+	}
+	if next := p.work.batch[p.next].Kind; next == protocol.End || next == protocol.Noop {
+		return false // these few bytes would be sent in a packet of their own
+	}
+	return p.out.size >= highWater || p.memory.Borrowable() < 0
+}
