@@ -6,13 +6,15 @@ import "time"
 const agesReach = 16
 
 // Ages returns the longest idle time of an item, estimated from a sample, and how long the last evicted item had
-// been idle.
+// been idle. During an install the sample is empty.
 func (r *Replica) Ages() (oldest, evicted time.Duration) {
 	now := r.now()
 	var longest uint64
 	for i := range r.segs {
 		s := &r.segs[i]
-		s.mu.Lock()
+		if s.mu.lockOrGate() != nil {
+			break
+		}
 		for at := uint32(0); at < s.n; at += s.n/agesReach + 1 {
 			if e := s.at(at); !e.bare() {
 				longest = max(longest, e.idle(now))

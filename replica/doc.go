@@ -31,7 +31,7 @@
 //	                reporting evictions ([Tap]); the policies without a replica ([Miniature])
 //	removing        Dead (evict.go); Collect, Free (collect.go); [Purge] (purge.go)
 //	read repair     Restore, Lacking (restore.go); [Refill] (refill.go)
-//	state transfer  the index (snapshot.go, install.go, prepared.go); the values (export.go, import.go, stream.go);
+//	state transfer  the index (snapshot.go, install.go, prepared.go, gate.go); the values (export.go, import.go, stream.go);
 //	                both from a damaged state (salvage.go)
 //	snapshot        [Save]: the items of one moment, for a user's file (save.go)
 //

@@ -145,7 +145,7 @@ const PrefetchSteps = 3
 // runs a step for many keys before it runs the next.
 func (x *index) Prefetch(key attune.KeyHash, step int) {
 	s := x.segment(key)
-	if !s.mu.TryLock() { // an install may hold the lock for long
+	if s.mu.lockOrGate() != nil {
 		return
 	}
 	if step == 0 {

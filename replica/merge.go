@@ -80,16 +80,16 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 }
 
 // MergeAll merges changes of other replicas atomically: no reader sees some of them and not
-// others. out is called with each change and the results of its Merge, and must not retain c. Both cs and out run under
-// all locks: they must call no method of r but Hash.
+// others. out is called with each change and the results of its Merge, and must not retain c. Both cs and out run while
+// the gate is closed: they must call no method of r that needs an entry.
 //
 // An eviction of a version up to horizon leaves no tombstone, as the other replicas have collected theirs. A replica that
 // has missed the eviction of all its items would otherwise need its memory twice.
 func (r *Replica) MergeAll(cs iter.Seq[attune.Change], horizon attune.Version, out func(c *attune.Change, was, is Mark, applied bool, err error)) {
 	defer r.compact() // the caller holds a lock, so the rest is left to Free
 	now := r.now()
-	r.lockAll()
-	defer r.unlockAll()
+	g := r.closeGate()
+	defer r.openGate(g)
 	var c attune.Change // one variable, as it escapes to the heap
 	for c = range cs {
 		s := r.segment(c.Key.Hash)

@@ -152,7 +152,7 @@ func (in *Prepared) spill(number int) {
 	in.resident -= int(n)
 }
 
-// unspill adds the spilled entries of a segment to the replica, whose segment is locked.
+// unspill adds the spilled entries of a segment to the replica, whose gate is closed.
 func (in *Prepared) unspill(number int) {
 	chunk, s := in.spilled[number], &in.replica.segs[number]
 	if chunk == nil {
@@ -185,9 +185,17 @@ func (in *Prepared) freeSuperseded(number int) {
 }
 
 // Swap completes Install, and may be called only once for each Prepared. It takes time for each entry that differs,
-// unless the replica is empty, and other calls wait meanwhile.
-func (r *Replica) Swap(in *Prepared) {
-	r.lockAll()
+// unless the replica is empty, and calls that need an entry wait meanwhile.
+func (r *Replica) Swap(in *Prepared) { r.swap(in, r.closeGate()) }
+
+// BeginSwap is Swap in two parts. It returns at once, and no later call sees the old entries. Some goroutine must then
+// call finish, once.
+func (r *Replica) BeginSwap(in *Prepared) (finish func()) {
+	g := r.closeGate()
+	return func() { r.swap(in, g) }
+}
+
+func (r *Replica) swap(in *Prepared, g *gate) {
 	if sv := r.save.Load(); sv != nil {
 		sv.fail(ErrSaveReplaced)
 	}
@@ -206,7 +214,7 @@ func (r *Replica) Swap(in *Prepared) {
 	r.bare.Add(in.own.bare.Load())
 	r.expiring.Add(in.own.expiring.Load())
 	lower(&r.soonest, in.own.soonest.Load())
-	r.unlockAll()
+	r.openGate(g)
 	r.compactAll()
 	r.watchers.lose()
 	r.cleaner.indexReplaced()
@@ -214,7 +222,7 @@ func (r *Replica) Swap(in *Prepared) {
 	r.checkFull()
 }
 
-// removeUnshared removes the entries that are not shared from a segment of the replica, which is locked.
+// removeUnshared removes the entries that are not shared from a segment of the replica, whose gate is closed.
 func (in *Prepared) removeUnshared(number int) {
 	s, shared := &in.replica.segs[number], &in.shared[number]
 	defer s.close(shared)

@@ -117,9 +117,10 @@ type Replica struct {
 	pool      atomic.Pointer[Pool] // nil if the replica does not share its limit
 	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
 
-	received     atomic.Int64         // see Received
-	snapshotOpen atomic.Bool          // an IndexSnapshot is open
-	save         atomic.Pointer[Save] // the open Save, or nil
+	received     atomic.Int64                  // see Received
+	installing   atomic.Pointer[chan struct{}] // see Installing
+	snapshotOpen atomic.Bool                   // an IndexSnapshot is open
+	save         atomic.Pointer[Save]          // the open Save, or nil
 
 	eviction atomic.Uint32 // an Eviction
 	use      use

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"sync"
 	"unsafe"
 
 	"github.com/attunekv/attune"
@@ -35,9 +34,8 @@ type page [pageLen]entry
 // list, a random position is always an entry, and pages that are not needed any
 // more are released.
 type segment struct {
-	// mu guards everything below. No blocking call is made under it, except that Swap and MergeAll may read the
-	// temporary file.
-	mu        sync.Mutex
+	// mu guards everything below. No blocking call is made under it.
+	mu        gatedMutex
 	table     table
 	rehashing *rehashing // nil if table has all entries
 	pages     []*page
@@ -52,7 +50,7 @@ type segment struct {
 	views []*view
 
 	counters
-	_ [64]byte // the next segment's mutex is on another cache line
+	_ [56]byte // the next segment's mutex is on another cache line
 }
 
 func (s *segment) at(i uint32) *entry {

@@ -19,6 +19,21 @@ type counters struct {
 	hotMisses        int64
 }
 
+// add adds the counters that Stats reports.
+func (c *counters) add(o *counters) {
+	c.bytes += o.bytes
+	c.stored += o.stored
+	c.evicted += o.evicted
+	c.evictedUnfetched += o.evictedUnfetched
+	c.expired += o.expired
+	c.expiredUnfetched += o.expiredUnfetched
+	c.flushed += o.flushed
+	c.gone += o.gone
+	c.mismatched += o.mismatched
+	c.hotHits += o.hotHits
+	c.hotMisses += o.hotMisses
+}
+
 // expire counts a reclaimed expired or flushed item.
 func (c *counters) expire(e *entry) {
 	c.expired++
@@ -78,7 +93,7 @@ type Stats struct {
 	HotEvicted int64 // values evicted from the hot cache
 }
 
-// Stats sums the counters, not atomically.
+// Stats sums the counters, not atomically. It does not wait for an install.
 func (r *Replica) Stats() Stats {
 	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.size.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
@@ -90,23 +105,26 @@ func (r *Replica) Stats() Stats {
 	st.BackendBytes, st.Capacity = r.backendUsage.Load(), max(r.capacity()-r.bound.of.unborrowed(r), 0)
 	st.Prefixes = int64(r.Prefixes())
 	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.mu.Lock()
-		st.Bytes += s.bytes
-		st.Stored += s.stored
-		st.Evicted += s.evicted
-		st.EvictedUnfetched += s.evictedUnfetched
-		st.Expired += s.expired
-		st.ExpiredUnfetched += s.expiredUnfetched
-		st.Flushed += s.flushed
-		st.Gone += s.gone
-		st.Mismatched += s.mismatched
-		st.HotHits += s.hotHits
-		st.HotMisses += s.hotMisses
+	sum := r.sumCounters()
+	st.Bytes, st.Stored, st.Flushed = sum.bytes, sum.stored, sum.flushed
+	st.Evicted, st.EvictedUnfetched = sum.evicted, sum.evictedUnfetched
+	st.Expired, st.ExpiredUnfetched = sum.expired, sum.expiredUnfetched
+	st.Gone, st.Mismatched = sum.gone, sum.mismatched
+	st.HotHits, st.HotMisses = sum.hotHits, sum.hotMisses
+	return st
+}
+
+// sumCounters adds up the counters of all segments. During an install it returns the sum at its beginning.
+func (x *index) sumCounters() (sum counters) {
+	for i := range x.segs {
+		s := &x.segs[i]
+		if g := s.mu.lockOrGate(); g != nil {
+			return g.before
+		}
+		sum.add(&s.counters)
 		s.mu.Unlock()
 	}
-	return st
+	return sum
 }
 
 // Add adds the metrics of another replica.

@@ -34,8 +34,8 @@ func (e *Engine) Write(c *attune.Call) bool {
 		failAll(c, err)
 		return true
 	}
-	if ended := e.installing(); ended != nil {
-		e.running.Go(func() { e.writeAfterInstall(c, ended) })
+	if e.replica.Installing() != nil {
+		e.running.Go(func() { e.writeAfterInstall(c) })
 		return false
 	}
 	if !e.alone() && e.ctx.Err() != nil { // no peer would get the changes

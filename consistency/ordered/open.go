@@ -152,7 +152,7 @@ func (e *Engine) config(complete bool) group.Config {
 		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, SavesCommit: e.cluster.IsMetadata(),
 		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: e.o.Budget.PeerWindow(), Budget: e.o.Budget,
-		Network: e.cluster, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
+		Network: e.cluster, Swap: e.startSwap, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
 		Announced: func(id uint64) string {
 			m, _ := e.cluster.Member(id)
 			return m.Name

@@ -72,6 +72,14 @@ func (e *Engine) fetchIndex(f *group.IndexFetch) {
 	e.loop.post(func(c *group.Core) { c.IndexFetched(f, e.fetched.Swap(nil), err) })
 }
 
+// startSwap is [group.Config.Swap].
+func (e *Engine) startSwap(swap func()) {
+	e.tasks.Go(func() {
+		swap()
+		e.loop.post((*group.Core).Swapped)
+	})
+}
+
 // stream requests a stream from a member. If that member is unreachable, another member relays the stream.
 func (e *Engine) stream(id uint64, kind byte, request []byte) (io.ReadCloser, error) {
 	r, err := e.cluster.Stream(e.ctx, id, kind, request)

@@ -15,7 +15,8 @@ import (
 type barrier uint8
 
 const (
-	ownBarrier barrier = 1 << iota
+	installBarrier barrier = 1 << iota // see passInstall
+	ownBarrier
 	monotonicBarrier
 	recentBarrier
 	latestBarrier
@@ -62,10 +63,23 @@ func (x *Executor) pass(which barrier, hurry bool) error {
 	return nil
 }
 
+// passInstall is pass for an announced install. A read may need no barrier of the engine, or have passed it long ago. It
+// would then wait in the replica, and so would the other connections of its event loop.
+func (x *Executor) passInstall() error {
+	x.barriers.passed &^= installBarrier
+	return x.pass(installBarrier, false)
+}
+
 // beginBarrier requests a barrier from the engine, and reports whether the barrier has ended at once.
 func (x *Executor) beginBarrier(which barrier) bool {
 	engine := x.shard.Engine
 	switch which {
+	case installBarrier:
+		go func() {
+			x.Call.Err = x.shard.Replica.AwaitInstall(x.env.Ctx, &x.Call)
+			x.Call.Done()
+		}()
+		return false
 	case ownBarrier:
 		return engine.Barrier(&x.Call)
 	case monotonicBarrier:

@@ -87,6 +87,9 @@ func (x *Executor) load(op *attune.Op, index int, rule *readrule.Rule, item *att
 		*item = x.Scratch.Results[0].Item
 		return x.Call.Err
 	}
+	if sh.Replica.Installing() != nil {
+		return x.passInstall()
+	}
 	x.basis = basis{}
 	if rule.Demands() || rule.WantsAge || sh.fresh.policy.Load() != nil {
 		x.basis, err = x.satisfy(op.Key, rule)

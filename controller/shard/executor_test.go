@@ -89,3 +89,25 @@ func TestReadIsResumed(t *testing.T) {
 		x.ExpireBarriers()
 	}
 }
+
+// A read that has passed its barrier before an install began does not block its event loop either.
+func TestReadIsParkedDuringAnInstall(t *testing.T) {
+	x, sh := newExecutor(t, config.Default())
+	done := make(chan struct{})
+	x.Call.Done = func() { done <- struct{}{} }
+	get := func() bool {
+		return x.Get(sh, op(attune.Get, attune.WantValue, "k"), 0, new(readrule.Rule), new(attune.Result))
+	}
+	for range 2 {
+		if !get() {
+			t.Fatal("the read waits without an install")
+		}
+		sh.Replica.AnnounceInstall()
+		if get() {
+			t.Fatal("the read does not wait for the install")
+		}
+		sh.Replica.EndInstall()
+		<-done
+		x.Resume()
+	}
+}

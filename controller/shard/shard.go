@@ -95,9 +95,16 @@ func (sh *Shard) SetHash(key *attune.Key) {
 	}
 }
 
+// assumedSize stands in for an unknown size of a value. It is the default limit of an item, as sizes bound memory.
+const assumedSize = 1 << 20
+
 // SizeOf returns the size in bytes of the key's current value in the replica. It also sets the hash of the key.
+// During a large install it returns assumedSize, as an event loop must not wait for that.
 func (sh *Shard) SizeOf(key *attune.Key) int {
 	sh.SetHash(key)
+	if sh.Replica.Installing() != nil {
+		return assumedSize
+	}
 	return sh.Replica.Peek(*key, false).Size
 }
 

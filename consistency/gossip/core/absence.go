@@ -50,8 +50,13 @@ type absence struct {
 // no lock.
 func (a *absence) absent() bool {
 	now := a.state.Clock.Mono()
+	return now < time.Duration(a.until.Load()) || a.missedTicks(now)
+}
+
+// missedTicks reports whether the last tick began more than absentAfter ago.
+func (a *absence) missedTicks(now time.Duration) bool {
 	ticked := time.Duration(a.ticked.Load())
-	return now < time.Duration(a.until.Load()) || (ticked != 0 && now-ticked > absentAfter)
+	return ticked != 0 && now-ticked > absentAfter
 }
 
 // lacksSpace reports whether the disk is full. The ops of peers are then rejected, and go to the next owners of their

@@ -10,7 +10,7 @@ import (
 // member. applied is false if the item has changed since the decision; the op must then be decided again. A change
 // that already has a version keeps it. The error may be [ErrBound].
 func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err error) {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	v, now := c.Item.Version, k.clock.Mono()
 	if v == 0 {
@@ -53,7 +53,7 @@ func Wrote(op *attune.Op, res *attune.Result) bool {
 // of its own, so it never wins over a write, and concurrent evictions converge. key may include its text, by which
 // members recognize a flushed item.
 func (k *Core) Evict(key attune.Key, v attune.Version) bool {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	if v == attune.AnyVersion {
 		m := k.replica.MarkOf(key.Hash)
@@ -70,7 +70,7 @@ func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 
 // FlushAll invalidates all local items, and earlier writes of peers. The only possible error is [ErrBound].
 func (k *Core) FlushAll() error {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
 	v := k.clock.Stamp(now, k.state.Newest()) // newer than every local item, despite clock skew
@@ -84,7 +84,7 @@ func (k *Core) FlushAll() error {
 // FlushPrefix commits a change that [replica.Replica.PrefixRule] returned. Its version is newer than all local items,
 // whichever clock stamped them. The error may be [ErrBound].
 func (k *Core) FlushPrefix(c *attune.Change) error {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
 	v := k.clock.Stamp(now, max(k.state.Newest(), k.replica.Floor(), k.replica.Collected()))

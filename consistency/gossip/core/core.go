@@ -21,6 +21,7 @@
 //	digest.go   acknowledging updates, and reporting this member's condition
 //	acks.go     writes that wait for other members, or for the disk
 //	persist.go  the journal in the data-dir
+//	install.go  what goes on during a large install
 //	member.go   from the initial sync to serving, and leaving
 //	absence.go  a member that was suspended or unreachable catches up first
 //	coverage.go up to which time this replica has all changes of another one
@@ -30,6 +31,7 @@ package core
 
 import (
 	"cmp"
+	"runtime"
 	"sync"
 	"time"
 
@@ -96,6 +98,7 @@ type Core struct {
 	memory  *budget.Claim  // claim on Budget.Log; nil without a budget
 	windows *budget.Claim  // claim on Budget.Windows
 	log     *zap.Logger
+	yield   func() // lets other goroutines take the mutex; tests replace it
 
 	room roomReport
 
@@ -135,6 +138,7 @@ func New(o Options) *Core {
 		acks:   acks{state: st, peers: table},
 		away:   absence{state: st, peers: table, net: o.Network, diskFull: o.DiskFull},
 	}
+	st.Pause, k.yield = k.pauseInstall, runtime.Gosched
 	k.spread.Busy, k.room.relieved = o.Busy, o.Relieved
 	k.reportWindow()
 	if o.Budget != nil {
@@ -213,7 +217,7 @@ func (k *Core) step(from uint64, kind byte, body []byte) (done bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.peers.ByID[from]
-	if p == nil || k.gc.Drops(from, kind) {
+	if p == nil || k.gc.Drops(from, kind) || k.installDrops(kind) {
 		return true
 	}
 	switch kind {
@@ -247,20 +251,20 @@ func (k *Core) Tick() {
 const rescanSlices = 128
 
 func (k *Core) continueRescan() (more bool) {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	return k.state.ContinueRescan()
 }
 
 // dropTombstones continues a collection for a moment, and reports whether there may be more to do in this tick.
 func (k *Core) dropTombstones() (more bool) {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	return k.gc.DropSlice(k.clock.Mono())
 }
 
 func (k *Core) tick() {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
 	rejoined := k.away.tick(now)
@@ -339,7 +343,7 @@ func (k *Core) tombstoneBuffer() int64 {
 
 // ReturnMemory releases the claims on the budget. It is called after the last use of k.
 func (k *Core) ReturnMemory() {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	k.rec.DropPull()
 	k.state.DropUnsaved()

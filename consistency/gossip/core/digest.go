@@ -54,8 +54,10 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 		k.fitMemory()
 	}
 	k.covered.update(p)
-	k.rec.OnDigest(p, now)
-	k.gc.OnDigest(p, now)
+	if !k.state.HalfInstalled() {
+		k.rec.OnDigest(p, now)
+		k.gc.OnDigest(p, now)
+	}
 }
 
 // requestDigest asks a member for a full digest.
@@ -74,7 +76,7 @@ func (k *Core) digest() wire.Digest {
 
 // flags returns the current flags of this member's digest, except wire.DigestFull.
 func (k *Core) flags() (f byte) {
-	if k.serves() && !k.leaving {
+	if k.serves() && !k.leaving && !k.installsForLong() {
 		f |= wire.DigestReady
 	}
 	if k.missesPeer() {

@@ -11,7 +11,7 @@ import (
 // BeginSync starts the initial sync from a serving neighbour, and reports false if there is none. done
 // is called at its end, under the mutex. Neighbours take turns, as one may count as alive and yet not respond.
 func (k *Core) BeginSync(done func(error)) bool {
-	k.mu.Lock()
+	k.lockWhole()
 	defer k.mu.Unlock()
 	next, _ := slices.BinarySearch(k.peers.Order, k.syncedFrom+1)
 	for _, id := range slices.Concat(k.peers.Order[next:], k.peers.Order[:next]) {
@@ -143,6 +143,3 @@ func (k *Core) Announce(id uint64) (replicated bool) {
 	k.digestTo(p)
 	return !p.Ready || p.Has(k.id) >= k.state.Written()
 }
-
-// Installing is [reconcile.Reconciler.Installing]. It takes no mutex.
-func (k *Core) Installing() <-chan struct{} { return k.rec.Installing() }

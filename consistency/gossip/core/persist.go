@@ -94,7 +94,7 @@ func (k *Core) Persist() error {
 	if d.journal == nil {
 		return nil
 	}
-	k.mu.Lock()
+	k.lockWhole()
 	if d.outdated {
 		k.mu.Unlock()
 		return d.journal.Outdated()
@@ -143,7 +143,7 @@ func (k *Core) Renew() error {
 // synced all values that the state refers to.
 func (k *Core) Checkpoint(ctx context.Context) error {
 	d := &k.disk
-	k.mu.Lock()
+	k.lockWhole()
 	snapshot, err := k.replica.IndexSnapshot()
 	if err != nil {
 		k.mu.Unlock()
@@ -179,7 +179,7 @@ func (k *Core) Checkpoint(ctx context.Context) error {
 
 // Journaled waits until the ring's current updates are in the journal.
 func (k *Core) Journaled(ctx context.Context) error {
-	k.mu.Lock()
+	k.lockWhole()
 	next := k.state.Ring.Next()
 	k.mu.Unlock()
 	for {

@@ -114,12 +114,12 @@ func (r *Reconciler) install(now time.Duration) bool {
 		return true
 	}
 	between, ok := r.state.Between(&p.Transfer)
-	if ok && p.aside.count > largeInstall && r.Installing() == nil {
-		r.installing.Store(new(make(chan struct{})))
+	if ok && p.aside.count+len(between) > largeInstall && r.state.Replica.Installing() == nil {
+		r.state.Replica.AnnounceInstall()
 		p.waiting = now
 		return false // until the next tick, so that the commands in progress can end
 	}
-	defer r.endInstall()
+	defer r.state.Replica.EndInstall()
 	if ok {
 		applied, moved := r.state.Install(&p.Transfer, p.aside.all(r.state.Replica), between, now)
 		p.applied, p.moved = p.applied+applied, p.moved || moved
@@ -127,23 +127,8 @@ func (r *Reconciler) install(now time.Duration) bool {
 	return ok
 }
 
-// largeInstall is the number of records above which an install is announced.
+// largeInstall is the number of records above which an install is announced, and so made in steps.
 const largeInstall = 16 << 10
-
-// Installing returns nil, unless a large install is about to begin or in progress. It then returns a channel that is
-// closed at its end. It may be called concurrently with other methods.
-func (r *Reconciler) Installing() <-chan struct{} {
-	if ended := r.installing.Load(); ended != nil {
-		return *ended
-	}
-	return nil
-}
-
-func (r *Reconciler) endInstall() {
-	if ended := r.installing.Swap(nil); ended != nil {
-		close(*ended)
-	}
-}
 
 // evictObsolete evicts the obsolete items that a response has shown, or keeps these evictions aside. horizon is that of
 // the source.

@@ -34,7 +34,6 @@ package reconcile
 
 import (
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -97,8 +96,7 @@ type Reconciler struct {
 	random uint64
 	rate   *repair.Limiter // limits the rate of a Sync; nil means no limit
 
-	pull       *pull                         // nil if none is under way
-	installing atomic.Pointer[chan struct{}] // see Installing
+	pull *pull // nil if none is under way
 
 	// When to pull.
 	turn      int                   // index in peers.Near of the next peer to compare with
@@ -222,7 +220,7 @@ func (r *Reconciler) DropPull() {
 		r.pull.aside.free()
 		r.pull.local.forget()
 		r.state.ExpectNothing()
-		r.endInstall()
+		r.state.Replica.EndInstall()
 		r.pull = nil
 	}
 }

@@ -57,7 +57,7 @@ func (s *Net) Run(d time.Duration) {
 			n.poll()
 		}
 	}
-	s.Now = end
+	s.Now = max(s.Now, end) // an event may have called Run
 }
 
 // Until runs until ok, checking every step; false if that takes longer than d.

@@ -169,7 +169,7 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 	case u.Seq <= p.seq || u.Origin == s.ID:
 		s.stats.Duplicates++
 		return false
-	case u.Seq == p.seq+1 && s.Covers(u.Deps):
+	case u.Seq == p.seq+1 && s.Covers(u.Deps) && !s.paused:
 		s.accept(u, p, now)
 		return true
 	case !s.Causal:

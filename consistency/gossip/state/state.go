@@ -55,6 +55,8 @@ type State struct {
 	// updates that wait for the journal beyond the ring's limit, and to the values that a reconciliation has not
 	// installed yet.
 	Aside int
+	// Pause is called between the steps of an announced install: see [State.HalfInstalled]. It may be nil.
+	Pause func()
 
 	vector     map[uint64]*progress
 	own        *progress // vector[ID]
@@ -66,6 +68,7 @@ type State struct {
 	held       held
 	backlog    *backlog // nil without a journal
 	holdsBytes bool     // backend writes wait for the journal
+	paused     bool     // Pause is running
 	ready      chan struct{}
 	stats      Stats
 

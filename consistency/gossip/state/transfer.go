@@ -122,9 +122,37 @@ func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []
 	// Flush first: it invalidates older versions of any origin, and no local write can
 	// intervene.
 	s.RaiseFloor(floor)
-	n = s.MergeAll(s.withUpdates(entries, between), t.Horizon)
+	n = s.MergeAll(s.inSteps(s.withUpdates(entries, between)), t.Horizon)
 	return n, s.adopt(t, between, now)
 }
+
+// InstallStep is how many changes an announced install handles between two calls of Pause.
+const InstallStep = 1024
+
+// inSteps yields the changes, with pauses if the install is announced.
+func (s *State) inSteps(changes iter.Seq[attune.Change]) iter.Seq[attune.Change] {
+	if s.Pause == nil || s.Replica.Installing() == nil {
+		return changes
+	}
+	return func(yield func(attune.Change) bool) {
+		n := 0
+		for c := range changes {
+			if n%InstallStep == 0 {
+				s.paused = true
+				s.Pause()
+				s.paused = false
+			}
+			n++
+			if !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+// HalfInstalled reports whether Install is in a pause. The version vector and the ring are then as before the install,
+// and Receive holds all updates back. The entries and the records for the journal must not be used.
+func (s *State) HalfInstalled() bool { return s.paused }
 
 // MergeAll is [replica.Replica.MergeAll] for entries of a reconciliation. It iterates over them twice, and returns how
 // many were newer.
@@ -136,7 +164,7 @@ func (s *State) MergeAll(changes iter.Seq[attune.Change], horizon attune.Version
 			s.updateSketch(c.Key.Hash, was, is)
 		}
 	})
-	// The rest may wait for a backend, and so cannot be done under the locks of the index.
+	// The rest may wait for a backend, and so cannot be done while the gate of the index is closed.
 	var c attune.Change // one variable, as it escapes to the heap
 	for c = range changes {
 		if applied[0] {

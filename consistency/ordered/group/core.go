@@ -67,6 +67,9 @@ type Config struct {
 	PeerFull func(id uint64) bool
 	// Writing is called before and after each write of the log: see [Core.WhileWriting].
 	Writing func(bool)
+	// Swap starts swap at once, which installs the index of a snapshot and may take long. When that has returned, the
+	// Core's owner calls Swapped in a later turn.
+	Swap func(swap func())
 
 	Network   relay.Network
 	Window    int64                  // bytes of entries that may be in flight to one follower
@@ -392,6 +395,7 @@ func isConfChange(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal }
 
 // apply makes one committed entry take effect.
 func (c *Core) apply(e *pb.Entry) {
+	c.Swapped() // it waits only if this member was elected during a swap
 	if data := e.GetData(); isConfChange(e) {
 		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), nil)
 		c.applyConfChange(e)

@@ -115,7 +115,7 @@ func (c *Core) receiveRaft(f relay.Frame) {
 //
 // A member whose backend is overloaded drops appends, which the leader sends again. It still
 // responds, and votes. Small changes take several times their size in the backend's queue, so that is checked again
-// after each maxAppend bytes.
+// after each maxAppend bytes. A member that installs a snapshot drops appends, too.
 func (c *Core) stepRaft() {
 	all := c.in.messages
 	overloaded := len(all) > 0 && c.cfg.Queue.Full()
@@ -129,7 +129,8 @@ func (c *Core) stepRaft() {
 			c.advanceAll()
 			unapplied, overloaded = 0, c.cfg.Queue.Full()
 		}
-		if t := m.GetType(); overloaded && (t == pb.MsgApp || t == pb.MsgSnap) {
+		bringsData := m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap
+		if bringsData && (overloaded || c.snaps.installing()) {
 			continue
 		}
 		switch m.GetType() {
@@ -176,6 +177,10 @@ func (c *Core) sendRaft(m *pb.Message) {
 		}
 		class = cluster.Log
 	case pb.MsgAppResp:
+		if c.snaps.swapping != nil {
+			c.snaps.acks = append(c.snaps.acks, m)
+			return
+		}
 		if c.out.duplicateAck(m, c.now) {
 			return
 		}

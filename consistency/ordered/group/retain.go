@@ -108,8 +108,8 @@ func (r *retention) passTime(now time.Duration, applied uint64) {
 }
 
 // neededAfter returns the index after which the log must be kept for the followers that respond, and that can still
-// continue from the log. installing reports that one of them has yet to install its snapshot. It is silent while it does
-// that, and may be while it applies the entries that follow.
+// continue from the log. installing reports that one of them has yet to install its snapshot. It may be silent while
+// it does that, and while it applies the entries that follow.
 func (c *Core) neededAfter() (needed uint64, installing bool) {
 	needed = math.MaxUint64
 	if !c.isLeader() {

@@ -53,12 +53,13 @@ type simNode struct {
 	lag      time.Duration // of the monotonic clock
 	frozen   time.Duration // if not 0, that stands still at this time
 	paused   bool
-	choked   bool  // backpressure: local writes wait for its backend
-	full     bool  // its backend rejects writes
-	fullAt   int   // if not 0, its backend is external, and overloaded from that many items on
-	starved  bool  // it receives no values from peers
-	diskFull error // of its disk
-	noPrefix error // why prefixes cannot be flushed
+	choked   bool          // backpressure: local writes wait for its backend
+	full     bool          // its backend rejects writes
+	fullAt   int           // if not 0, its backend is external, and overloaded from that many items on
+	starved  bool          // it receives no values from peers
+	swapTime time.Duration // how long the install of an index takes, at least
+	diskFull error         // of its disk
+	noPrefix error         // why prefixes cannot be flushed
 	trace    func(attune.SpanContext, []attune.Op) *attune.Trace
 	observe  func(*group.Ready) // sees the work of each turn, and may take it
 
@@ -156,7 +157,7 @@ func (n *simNode) start(complete bool) {
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
 		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
 		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: n.logMemory.Claim(), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
-		Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
+		Swap: n.swap, Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())
 	n.s.must(err)
@@ -250,6 +251,12 @@ func (n *simNode) work(rd group.Ready) {
 			n.post(func() { n.core.Saved(nil) })
 		})
 	}
+}
+
+// swap is [group.Config.Swap].
+func (n *simNode) swap(swap func()) {
+	swap()
+	n.later(n.swapTime+20*time.Millisecond, func() { n.post(func() { n.core.Swapped() }) })
 }
 
 // later calls fn in d, unless the process has ended by then.

@@ -34,6 +34,10 @@ type transfer struct {
 	installed uint64            // the log index of the newest installed snapshot
 	complete  bool              // this member has all values that its peers have
 
+	swapping chan struct{} // nil unless an index is being installed; closed when the replica has it
+	// acks wait for the end of that. Until the leader has them, it keeps the log after the snapshot.
+	acks []*pb.Message
+
 	saving   bool // a state is being written to disk
 	saveWhen time.Duration
 	wanted   bool // a state must be written even though the log is short
@@ -84,7 +88,7 @@ func (c *Core) WriteIndex(request []byte, w io.Writer) error {
 // that the data is here.
 func (c *Core) snapshotAnnounced(m *pb.Message) {
 	switch index, data := m.GetSnapshot().GetMetadata().GetIndex(), m.GetSnapshot().GetData(); {
-	case c.snaps.fetching || c.snaps.prepared != nil: // the leader will announce the snapshot again
+	case c.snaps.fetching: // the leader will announce the snapshot again
 	case index > c.st.Applied && len(data) >= 8:
 		c.cfg.Log.Info("fetching a snapshot", zap.String("from", c.nameOf(m.GetFrom())), zap.Uint64("index", index), zap.Uint64("applied", c.st.Applied))
 		c.snaps.fetching, c.snaps.announced = true, index
@@ -117,16 +121,17 @@ func (c *Core) dropPrepared() {
 // install replaces all state with a snapshot. The values follow later: until they have arrived, this member may vote,
 // but does not serve.
 func (c *Core) install(snap *pb.Snapshot) {
-	meta, rep := snap.GetMetadata(), c.cfg.Machine.Replica
+	meta := snap.GetMetadata()
 	if c.snaps.prepared == nil || c.snaps.announced != meta.GetIndex() {
 		panic("group: a snapshot that was not fetched")
 	}
+	c.cfg.Machine.Replica.AnnounceInstall() // early, so that the reads in progress end before the swap
 	c.writeLog(func() error { return c.cfg.Store.Install(meta.GetIndex(), meta.GetTerm(), meta.GetConfState()) })
 	if err := c.cfg.Machine.Restore(meta.GetIndex(), meta.GetTerm(), snap.GetData()[8:]); err != nil {
 		panic(fmt.Sprintf("snapshot at %d: %v", meta.GetIndex(), err))
 	}
-	c.serves.Store(false) // reads must wait in their barrier, and not on an event loop for the locks of Swap
-	rep.Swap(c.snaps.prepared)
+	c.serves.Store(false)
+	c.beginSwap()
 	c.conf = config{meta.GetConfState()}
 	c.self.removed = c.self.removed && !c.conf.member(c.cfg.ID) // it may have been admitted again
 	c.clock = logClock{}
@@ -135,9 +140,38 @@ func (c *Core) install(snap *pb.Snapshot) {
 	// The state is written to disk at once, although the values have not arrived: until a state follows the snapshot
 	// on disk, a restart would make this a new member. The state is written again when the values have arrived.
 	c.snaps.prepared, c.snaps.installed, c.snaps.complete, c.snaps.wanted = nil, c.st.Applied, false, true
-	c.cfg.Log.Info("installed a snapshot", zap.Uint64("index", c.st.Applied), zap.Int("items", rep.Len()))
-	c.work.Values = c.st.Applied
 	c.publish()
+}
+
+// installing reports whether a fetched index is on its way into the replica.
+func (t *transfer) installing() bool { return t.prepared != nil || t.swapping != nil }
+
+// beginSwap has the prepared index installed outside the turns, which go on answering heartbeats and votes.
+func (c *Core) beginSwap() {
+	rep, ended := c.cfg.Machine.Replica, make(chan struct{})
+	finish := rep.BeginSwap(c.snaps.prepared)
+	c.snaps.swapping = ended
+	c.cfg.Swap(func() {
+		finish()
+		rep.EndInstall()
+		close(ended)
+	})
+}
+
+// Swapped completes the install for which [Config.Swap] was called, and waits for it if necessary. Without such an
+// install it does nothing.
+func (c *Core) Swapped() {
+	if c.snaps.swapping == nil {
+		return
+	}
+	<-c.snaps.swapping
+	acks := c.snaps.acks
+	c.snaps.swapping, c.snaps.acks = nil, nil
+	for _, m := range acks {
+		c.sendRaft(m)
+	}
+	c.cfg.Log.Info("installed a snapshot", zap.Uint64("index", c.snaps.installed), zap.Int("items", c.cfg.Machine.Replica.Len()))
+	c.work.Values = c.snaps.installed
 }
 
 // ValuesReceived reports that the values of the snapshot with that index have arrived. The values of a superseded
@@ -166,7 +200,7 @@ func (c *Core) tendSnapshots() {
 	// state without its values: their source leaves as soon as the new member serves.
 	filling := c.members.holders != nil && !c.snaps.complete && !c.conf.voter(c.cfg.ID)
 	due := (c.snaps.wanted || c.cfg.Store.Outgrown()) && !filling
-	if !c.cfg.Durable || !due || c.snaps.saving || c.now < c.snaps.saveWhen {
+	if !c.cfg.Durable || !due || c.snaps.saving || c.snaps.installing() || c.now < c.snaps.saveWhen {
 		return
 	}
 	if index, err := c.cfg.Machine.Replica.IndexSnapshot(); err == nil { // an error means that another snapshot is open

@@ -152,3 +152,34 @@ func TestSimStateThatCannotBeSaved(t *testing.T) {
 		t.Error("the core did not stop:", err)
 	}
 }
+
+// A member answers heartbeats while it installs an index, and the leader keeps the log that it needs afterwards.
+func TestSimHeartbeatsGoOnDuringAnInstall(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, n := s.roles(t)
+	n.crash(true)
+	installs, heartbeats := 0, 0
+	n.swapTime = 4 * time.Second
+	n.observe = func(rd *group.Ready) {
+		if rd.Values != 0 {
+			installs++
+		}
+	}
+	n.boot(false)
+	s.run(s.now + 2*time.Second)
+	snapshot := n.m.State.Applied
+	s.tap = func(f *simFrame) bool {
+		if f.From == n.id && has(pb.MsgHeartbeatResp)(f) {
+			heartbeats++
+		}
+		return true
+	}
+	s.outgrow(leader)
+	if applied := n.m.State.Applied; snapshot == 0 || applied != snapshot || installs > 0 || heartbeats < 9 {
+		t.Errorf("snapshot at %d, applied %d; %d installs have ended; %d heartbeats", snapshot, applied, installs, heartbeats)
+	}
+	s.run(s.now + 10*time.Second)
+	if !s.whole() || installs != 1 {
+		t.Errorf("after %d installs: %s", installs, s.describe())
+	}
+}
