@@ -8,25 +8,60 @@ const stepBytes = 64 << 10
 // Cursor reads some segments of the index, a few entries at a time, while they change. It visits each key at most
 // once, and misses only entries that are added or removed meanwhile. It is not safe for concurrent use.
 type Cursor struct {
-	index        *index
-	segment, end int
-	view         view              // of segment; the zero view until that is begun
-	entries      [walkChunk]*entry // buffer of step
-	taken        []uint64          // the memory of view.taken
+	index   *index
+	segment int               // the one that is being read
+	left    []segmentCursor   // of that one and those that follow
+	entries [walkChunk]*entry // buffer of step
+}
+
+// segmentCursor is the state of a Cursor in one segment, whose lock guards it.
+type segmentCursor struct {
+	view             // the zero view until it is opened
+	former []keyMark // only if the Cursor is frozen: the entries that have changed before their visit
+}
+
+type keyMark struct {
+	hash attune.KeyHash
+	mark Mark
 }
 
 // Cursor returns a Cursor over the segments from first to end, without end. The caller must Close it, unless it is Done.
-func (x *index) Cursor(first, end int) *Cursor { return &Cursor{index: x, segment: first, end: end} }
+func (x *index) Cursor(first, end int) *Cursor {
+	return &Cursor{index: x, segment: first, left: make([]segmentCursor, end-first)}
+}
+
+// FrozenCursor returns a Cursor whose Marks are exactly those of the whole index at this moment, as long as the floor
+// stays. No mark may change during the call. It takes memory for each entry that changes before its visit.
+func (x *index) FrozenCursor() *Cursor {
+	c := x.Cursor(0, segments)
+	for i := range c.left {
+		s, at := &x.segs[i], &c.left[i]
+		s.mu.Lock()
+		s.open(&at.view, func(_ *segment, e *entry) {
+			if m := e.mark(x.Floor()); m != 0 {
+				at.former = append(at.former, keyMark{e.hash, m})
+			}
+		})
+		s.mu.Unlock()
+	}
+	return c
+}
 
 // Done reports whether all entries were visited.
-func (c *Cursor) Done() bool { return c.segment == c.end }
+func (c *Cursor) Done() bool { return len(c.left) == 0 }
 
 // Marks visits about n more entries, and returns their number. It calls fn for those that are not flushed, tombstones
 // included. fn must not call the replica.
 func (c *Cursor) Marks(n int, fn func(h attune.KeyHash, m Mark)) (visited int) {
 	for visited < n && !c.Done() {
 		c.step(func(_ *segment, entries []*entry) {
-			visited += len(entries)
+			at := &c.left[0]
+			former := at.former[:min(len(at.former), walkChunk-len(entries))]
+			at.former = at.former[len(former):]
+			for _, was := range former {
+				fn(was.hash, was.mark)
+			}
+			visited += len(former) + len(entries)
 			floor := c.index.Floor()
 			for _, e := range entries {
 				if m := e.mark(floor); m != 0 {
@@ -40,36 +75,42 @@ func (c *Cursor) Marks(n int, fn func(h attune.KeyHash, m Mark)) (visited int) {
 
 // step calls visit with the next entries, under the lock of their segment. visit must not add or remove entries.
 func (c *Cursor) step(visit func(s *segment, entries []*entry)) {
-	s := &c.index.segs[c.segment]
+	s, at := &c.index.segs[c.segment], &c.left[0]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if c.view.of == nil {
-		s.open(&c.view, nil)
-		c.taken = append(c.taken[:0], make([]uint64, (s.n+63)/64)...)
-		c.view.taken = c.taken
+	if at.of == nil {
+		s.open(&at.view, nil)
 	}
 	entries := c.entries[:0]
 	for size := 0; len(entries) < len(c.entries) && size < stepBytes; {
-		e, i := c.view.next()
+		e, i := at.next()
 		if e == nil {
-			s.close(&c.view)
-			c.view = view{}
-			c.segment++
 			break
 		}
-		c.view.take(i)
+		at.take(i)
 		entries = append(entries, e)
 		size += e.size()
 	}
 	visit(s, entries)
+	if at.pos == 0 && len(at.former) == 0 {
+		c.leave(s)
+	}
+}
+
+// leave goes on to the segment after s, which is locked.
+func (c *Cursor) leave(s *segment) {
+	s.close(&c.left[0].view)
+	c.left[0].former = nil
+	c.left = c.left[1:]
+	c.segment++
 }
 
 // Close makes the Cursor Done.
 func (c *Cursor) Close() {
-	if s := c.view.of; s != nil {
+	for !c.Done() {
+		s := &c.index.segs[c.segment]
 		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.close(&c.view)
+		c.leave(s)
+		s.mu.Unlock()
 	}
-	c.segment = c.end
 }

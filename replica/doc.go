@@ -14,7 +14,7 @@
 //	hot       a cache of frequently read values of an external backend (hot.go)
 //	rules     the flushed prefixes (prefix.go)
 //	index     256 segments of entries, and their totals (index.go, entry.go, origin.go, segment.go,
-//	          table.go, rehash.go); scans while it changes (pass.go, cursor.go, marks.go); copy-on-write (view.go); the records of
+//	          table.go, rehash.go); scans while it changes (pass.go, cursor.go); copy-on-write (view.go); the records of
 //	          a backend in this process (memory.go), or the keys of cache servers (keys.go)
 //	renewer   the expiry of records on cache servers (renew.go)
 //	cleaner   deletes records that the index does not name (orphans.go), and frees their

@@ -101,8 +101,9 @@ func TestMarksAreThoseOfOneMoment(t *testing.T) {
 		}
 	}
 	r.Flush(at(1, items/2))
-	marks, steps := r.OpenMarks(), 0
-	for ; !marks.Next(step, func(h attune.KeyHash, m Mark) { have[h] += m }); steps++ {
+	marks, steps := r.FrozenCursor(), 0
+	for ; !marks.Done(); steps++ {
+		marks.Marks(step, func(h attune.KeyHash, m Mark) { have[h] += m })
 		mustMerge(t, r, deletion(r, fmt.Sprint(random.IntN(2*items)), at(2, steps)))
 		r.Free(0, step)
 	}

@@ -10,7 +10,7 @@ import (
 // A flush removes an unknown part of the entries, so the sketch is rebuilt afterwards, a slice at a time. A sketch is
 // a sum: the entries as of the flush and all later changes may be added to it in any order.
 
-// RescanSlice is how many entries a step of that rebuilding visits.
+// RescanSlice is about how many entries a step of that rebuilding visits.
 const RescanSlice = 4 << 10
 
 // Rescanning reports whether the sketch is incomplete.
@@ -53,7 +53,7 @@ func (s *State) beginRescan() {
 		s.unsketched.Close()
 	}
 	s.sketch = sketch.NewLive(s.Secret(), SketchCells)
-	s.unsketched = s.Replica.OpenMarks()
+	s.unsketched = s.Replica.FrozenCursor()
 }
 
 // ContinueRescan adds a slice of the index to an incomplete sketch, and reports whether more is left.
@@ -62,7 +62,11 @@ func (s *State) ContinueRescan() (more bool) {
 		s.updateSketch(h, 0, m)
 		s.newest = max(s.newest, m.Version())
 	}
-	if s.Rescanning() && s.unsketched.Next(RescanSlice, add) {
+	if !s.Rescanning() {
+		return false
+	}
+	s.unsketched.Marks(RescanSlice, add)
+	if s.unsketched.Done() {
 		s.unsketched = nil
 	}
 	return s.Rescanning()

@@ -63,8 +63,8 @@ type State struct {
 	ownBytes   int64     // see WrittenBytes
 	hash       uint64    // of the vector, as sent in digests
 	sketch     *sketch.Live
-	unsketched *replica.Marks // the entries that the sketch still lacks; nil if it is complete
-	newest     attune.Version // the newest version that was received or loaded
+	unsketched *replica.Cursor // the entries that the sketch still lacks; nil if it is complete
+	newest     attune.Version  // the newest version that was received or loaded
 	held       held
 	backlog    *backlog // nil without a journal
 	holdsBytes bool     // backend writes wait for the journal
