@@ -54,6 +54,7 @@ func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
 			return context.Cause(ctx)
 		}
 		cursor.step(copyRecords)
+		r.worked.Add(int64(len(recs)))
 		for i := range recs {
 			if err := out.write(recs[i].key.Text, recs[i].stored, recs[i].value); err != nil {
 				return err

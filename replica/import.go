@@ -37,6 +37,13 @@ func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error)
 // state transfer while Usage does not change.
 func (r *Replica) Received() int64 { return r.received.Load() }
 
+// Worked returns Received, plus the entries that installs, searches for missing values, audits and saved states have
+// handled since Open. It shows that such work makes progress.
+func (r *Replica) Worked() int64 { return r.Received() + r.worked.Load() }
+
+// NoteWork adds to Worked the entries that an engine handles in a step of an install.
+func (r *Replica) NoteWork(entries int64) { r.worked.Add(entries) }
+
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.
 func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {

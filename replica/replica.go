@@ -118,6 +118,7 @@ type Replica struct {
 	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
 
 	received     atomic.Int64                  // see Received
+	worked       atomic.Int64                  // see Worked
 	installing   atomic.Pointer[chan struct{}] // see Installing
 	snapshotOpen atomic.Bool                   // an IndexSnapshot is open
 	save         atomic.Pointer[Save]          // the open Save, or nil

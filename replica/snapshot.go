@@ -65,6 +65,7 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 				break
 			}
 			total += uint64(n)
+			c.replica.worked.Add(int64(n))
 			if err := out.write(b[:4+n*entryLen]); err != nil {
 				return out.n, err
 			}

@@ -15,6 +15,9 @@ import (
 // and the first error, if some records could not be probed or written.
 func (r *Replica) verify(ctx context.Context, recs []content) (lost []content, failed error) {
 	defer r.compactAll()
+	if r.auditor.running.Load() { // the samples of each second would look like progress for ever
+		r.worked.Add(int64(len(recs)))
+	}
 	var missing []content
 	for i, err := range r.probe(ctx, recs) {
 		switch {

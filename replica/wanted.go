@@ -57,7 +57,7 @@ func (r *Replica) Wants(h attune.KeyHash) bool {
 // Wanted returns the number of items whose records the backend lacks or may lack, and their hashes if there are at
 // most [MaxWanted]. Over a backend on disk it counts only items that were merged since Open. It scans the whole index.
 func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
-	r.walkAll(func(_ *segment, e *entry, _ uint32) {
+	note := func(_ *segment, e *entry, _ uint32) {
 		if !r.wants(e) {
 			return
 		}
@@ -65,7 +65,10 @@ func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
 		if n <= MaxWanted {
 			hashes = append(hashes, e.hash)
 		}
-	})
+	}
+	for p := new(pass); p.segment < segments; {
+		r.worked.Add(int64(r.walk(p, walkChunk, note)))
+	}
 	if n > MaxWanted {
 		return n, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -25,12 +26,8 @@ const (
 	// takes to begin a reconciliation. removalPatience applies if this member leaves permanently.
 	leavePatience   = 4 * time.Second
 	removalPatience = 30 * time.Second
-	// patiencePerGiB is added for the scan and the checkpoint of the peer, whose progress cannot be seen here.
-	patiencePerGiB = 10 * time.Second
-	// longestHandover bounds a handover that makes progress, for each GiB begun. longestPause applies if this member will
-	// return with its data.
-	longestHandover = 30 * time.Minute
-	longestPause    = 8 * time.Second
+	// longestPause bounds a handover that makes progress, if this member will return with its data.
+	longestPause = 8 * time.Second
 )
 
 var errNoSuccessor = errors.New("no other controller serves")
@@ -77,21 +74,18 @@ func (e *Engine) handOver() error {
 	if e.passed.Load() {
 		return nil
 	}
-	gibibytes := time.Duration(max(e.replica.Usage(), e.replica.Stats().Bytes) >> 30)
-	patience, longest := leavePatience, longestHandover*(gibibytes+1)
+	patience, longest := leavePatience, time.Duration(math.MaxInt64)
 	if e.forGood.Load() {
 		patience = removalPatience
 	} else if e.returns() {
 		longest = longestPause
 	}
-	patience += gibibytes * patiencePerGiB
 	if e.died.Load() { // its last changes are never sent
 		longest = holdTimeout
 	}
-	progress := func() [3]uint64 {
-		return [3]uint64{e.core.Unreplicated(), e.core.Status().Reconcile.Out, e.backfiller.Served()}
-	}
-	return whileProgressing(e.ctx, patience, longest, progress, e.findSuccessor)
+	ctx, cancel := context.WithCancel(e.ctx)
+	defer cancel()
+	return whileProgressing(ctx, patience, longest, e.watchHandover(ctx), e.findSuccessor)
 }
 
 // whileProgressing calls work with a context that ends after longest, or when the result of progress has not changed
@@ -184,7 +178,7 @@ func (e *Engine) passValues(ctx context.Context, to uint64, final bool) error {
 
 // serveTakeOver answers wire.CallTakeOver.
 func (e *Engine) serveTakeOver(ctx context.Context, from uint64, request []byte) ([]byte, error) {
-	if _, running := e.takingOver.LoadOrStore(from, nil); running {
+	if _, running := e.takingOver.LoadOrStore(from, e.replica.Worked()); running {
 		return nil, errors.New("an earlier request for the values is still running")
 	}
 	defer e.takingOver.Delete(from)

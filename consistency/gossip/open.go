@@ -59,7 +59,7 @@ type members struct {
 	resigning  sync.Once
 	resigned   atomic.Bool   // Resign has begun
 	passed     atomic.Bool   // PassValues has succeeded
-	takingOver sync.Map      // the ids of the members whose wire.CallTakeOver is being served
+	takingOver sync.Map      // by the id of each member whose wire.CallTakeOver is being served: Replica.Worked at its start
 	saving     chan struct{} // capacity 1: held during a checkpoint
 	changed    chan struct{} // capacity 1: the membership changed
 	outgrown   chan struct{} // capacity 1: a checkpoint is due
@@ -170,6 +170,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
 	e.cluster.HandleCall(wire.CallTakeOver, e.serveTakeOver)
+	e.cluster.HandleCall(wire.CallProgress, e.serveProgress)
 	e.cluster.HandleCall(wire.CallOwners, e.serveOwners)
 	e.cluster.HandleCall(wire.CallVector, e.serveVector)
 	e.cluster.OnDown(e.owners.Down)

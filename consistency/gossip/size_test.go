@@ -80,3 +80,37 @@ func TestBulkCommandsWaitForALargeInstall(t *testing.T) {
 		}
 	})
 }
+
+// The peer's checkpoint waits for an earlier one. The member that leaves sends nothing meanwhile.
+func TestSimLeaveWaitsWhileItsPeerWorks(t *testing.T) {
+	for name, c := range map[string]struct {
+		entriesPerSecond int64
+		succeeds         bool
+	}{"slow": {1, true}, "stuck": {0, false}, "in circles": {100, false}} {
+		simnet.Run(t, name, func(t *testing.T) {
+			g := openSites(t, 2, durable)
+			leaver, peer := g.list[0], g.list[1]
+			for i := range 100 {
+				leaver.must(attune.Stored, leaver.op(attune.Set, fmt.Sprint(i), "v"))
+			}
+			g.equal()
+			key := peer.key("0")
+			if _, err := peer.fetcher.Fetch(t.Context(), key, peer.replica.Peek(key, false)); err != nil { // makes a checkpoint due
+				t.Fatal(err)
+			}
+			peer.saving <- struct{}{}
+			leaver.forGood.Store(true)
+			result := make(chan error, 1)
+			go func() { result <- leaver.handOver() }()
+			for range 2 * removalPatience / time.Second {
+				time.Sleep(time.Second)
+				peer.replica.NoteWork(c.entriesPerSecond)
+			}
+			<-peer.saving
+			if err := <-result; (err == nil) != c.succeeds {
+				t.Errorf("the handover returned %v", err)
+			}
+			leaver.forGood.Store(false)
+		})
+	}
+}

@@ -54,6 +54,7 @@ const (
 	CallOwners   byte = 78 // which members a replica considers owners
 	CallVector   byte = 86 // the version vector of a replica
 	CallTakeOver byte = 87 // the receiver fetches the values that it lacks from the sender, which is leaving
+	CallProgress byte = 88 // how much work the receiver has done for which the sender, which is leaving, waits
 )
 
 // For eviction, at all levels.

@@ -133,6 +133,7 @@ type Stats struct {
 	Took         time.Duration // duration of that pull
 	Repaired     uint64        // records copied by all pulls
 	Obsolete     uint64        // items dropped as peers had collected their tombstones
+	Sent         uint64        // the part of Out that answered requests for parts or records
 	In, Out      uint64        // bytes of frames
 }
 
@@ -555,10 +556,13 @@ func (r *Reconciler) onAnswer(q *request, a *answer, rd *wire.Reader) error {
 
 // noteProgress is called for each request that was answered, here or by a peer.
 func (r *Reconciler) noteProgress(q *request) {
-	if q.parts > 0 || len(q.keys) > 0 {
+	if q.transfers() {
 		r.progress++
 	}
 }
+
+// transfers reports whether q asks for a part or for records. A pull that gets nowhere repeats only other requests.
+func (q *request) transfers() bool { return q.parts > 0 || len(q.keys) > 0 }
 
 // expect leaves updates up to v to the pull: those of origins that make no progress, or all if their buffer is half
 // full. The others probably take effect long before the pull ends.

@@ -73,6 +73,9 @@ func (r *Reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 		b = r.appendPart(b, s.listing.items[at.sub], q.cells)
 	}
 	r.noteProgress(&q)
+	if q.transfers() {
+		r.stats.Sent += uint64(len(b))
+	}
 	r.send(from, to, b)
 	return true
 }

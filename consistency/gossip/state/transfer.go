@@ -138,6 +138,7 @@ func (s *State) inSteps(changes iter.Seq[attune.Change]) iter.Seq[attune.Change]
 		n := 0
 		for c := range changes {
 			if n%InstallStep == 0 {
+				s.Replica.NoteWork(InstallStep)
 				s.paused = true
 				s.Pause()
 				s.paused = false

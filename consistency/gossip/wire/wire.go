@@ -32,6 +32,7 @@ const (
 	CallOwners   = peerwire.CallOwners
 	CallVector   = peerwire.CallVector
 	CallTakeOver = peerwire.CallTakeOver
+	CallProgress = peerwire.CallProgress
 	StreamBytes  = peerwire.StreamBytes
 )
 
