@@ -18,7 +18,7 @@ const (
 	maxRefillPause = 16 * time.Second
 )
 
-// gaps is the state of the items whose records cache servers lack, or may lack.
+// gaps is the state of the items whose records the backend lacks, or may lack.
 type gaps struct {
 	lost     atomic.Int64 // counts the items that were marked as lost
 	closed   atomic.Int64 // the result of opened when the last complete round began
@@ -77,10 +77,13 @@ func (a *auditor) outlook() (due bool, down error) {
 	return a.next.certain() || a.current.certain(), a.down
 }
 
-// Refill keeps the index true over cache servers. It has the values that the servers lack fetched from peers, and the
-// items evicted whose values no peer has. Like a [Purge], it only proposes removals to the engine.
+// Refill is the loop of the backfill: it has the values that the backend lacks fetched from peers. Over cache servers it
+// also has the items evicted whose values no peer has. Like a [Purge], it only proposes removals to the engine.
 type Refill struct {
 	Replica *Replica
+	// Due is called each second, and reports whether there is a reason for a round that the index does not know. It
+	// may be nil.
+	Due func() bool
 	// Fetch asks peers for values until [Replica.Wanted] reports that none is missing. It returns nil only then, or
 	// if all peers that may have values have sent theirs. It is nil if there are no peers.
 	Fetch func(ctx context.Context) error
@@ -92,17 +95,21 @@ type Refill struct {
 var errListingDue = errors.New("the servers must list their keys first")
 
 // Run makes rounds while values are missing, until ctx ends. Call it once the replica has its initial index. It returns
-// at once unless the replica is [Replica.Managed].
+// at once if there are neither peers nor cache servers.
 func (f *Refill) Run(ctx context.Context) {
 	r, g := f.Replica, &f.Replica.gaps
+	if f.Fetch == nil && !r.Managed() {
+		return
+	}
 	var pause time.Duration
 	var pauseEnd time.Time
-	for ; r.Managed() && ctx.Err() == nil; g.await(ctx) {
+	for ; ctx.Err() == nil; g.await(ctx) {
 		if g.hurry.Swap(false) {
 			pause, pauseEnd = 0, time.Time{}
 		}
 		opened, began := r.opened(), time.Now()
-		if opened == g.closed.Load() && pause == 0 {
+		due := f.Due != nil && f.Due()
+		if opened == g.closed.Load() && pause == 0 && !due {
 			g.searched.Store(true)
 			continue
 		}
@@ -146,6 +153,9 @@ func (g *gaps) endRound(opened int64, err error) {
 // round asks the peers for all missing values, and evicts the items that were lost before and still are.
 func (f *Refill) round(ctx context.Context) (failed error) {
 	r := f.Replica
+	if !r.Managed() {
+		return f.Fetch(ctx)
+	}
 	r.walkAll(func(_ *segment, e *entry, _ uint32) {
 		if e.lost() {
 			e.record = recordSought

@@ -18,47 +18,31 @@ import (
 // reclaim deletes the records of a durable backend that the index does not refer to.
 func (e *Engine) reclaim() { e.replica.Reclaim(e.ctx, e.log, e.core.Journaled) }
 
-// backfill copies the values to a joining member's durable backend, as reconciliation
-// transfers entries without them. Values that are unavailable are left to read repair.
+// backfill fetches the values that a joining member needs before it serves.
 func (e *Engine) backfill() {
-	switch {
-	case e.o.Shard != nil && !e.replica.Immediate():
-		e.backfillShard()
-	case e.replica.Durable() && !e.returned:
-		_ = e.backfiller.Once(e.ctx, e.others(), e.backfiller.All(wire.StreamBytes, nil)) // it logs failures
+	a := repair.Arrival{Reconciled: true, Returned: e.returned, Sharded: e.o.Shard != nil, Stream: wire.StreamBytes, Sources: e.sources}
+	_ = e.backfiller.Fill(e.ctx, a) // it fails only during Close
+}
+
+// sources is [repair.Arrival.Sources]. With shards, a controller that is ready may still be copying this one.
+func (e *Engine) sources() (ready []cluster.Member) {
+	if e.o.Shard == nil {
+		return e.others()
 	}
+	for _, p := range e.core.Status().Peers {
+		if p.Ready {
+			ready = append(ready, cluster.Member{Name: p.Name, ID: p.ID})
+		}
+	}
+	return ready
 }
 
 // keepFilled runs the backfill once the initial sync is complete.
 func (e *Engine) keepFilled() {
 	select {
 	case <-e.ready:
+		e.backfiller.Run(e.ctx, e.reachesAllValues, e.removeAll)
 	case <-e.ctx.Done():
-		return
-	}
-	if e.replica.Managed() {
-		e.backfiller.Refill(e.ctx, e.reachesAllValues, e.removeAll)
-		return
-	}
-	e.backfiller.Run(e.ctx)
-}
-
-// backfillShard is backfill for one of several shards. The source may leave once this replica serves, so a joining
-// member retries until it has the values, or until no peer serves.
-func (e *Engine) backfillShard() {
-	for {
-		var ready []cluster.Member
-		for _, p := range e.Status().Peers {
-			if p.Ready {
-				ready = append(ready, cluster.Member{Name: p.Name, ID: p.ID})
-			}
-		}
-		if len(ready) == 0 || e.backfiller.Once(e.ctx, ready, e.backfiller.Pass) == nil || e.returned {
-			return
-		}
-		if !sleep(e.ctx, enterEvery) {
-			return
-		}
 	}
 }
 

@@ -191,7 +191,11 @@ func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
 		defer close(goOn)
 		<-begun
 		eventually(t, func() error {
-			err := g.members[0].backfiller.All(wire.StreamData, nil)(t.Context(), cluster.Member{ID: id})
+			stream, err := g.members[0].cluster.Stream(t.Context(), id, wire.StreamData, nil)
+			if err == nil {
+				defer stream.Close()
+				_, err = g.members[0].replica.Import(t.Context(), stream)
+			}
 			if _, told := errors.AsType[*cluster.RemoteError](err); !told {
 				return fmt.Errorf("got %v, want an error from the peer", err)
 			}

@@ -16,18 +16,16 @@ const (
 
 // keepFilled runs the backfill of an external backend until the engine is closed.
 func (e *Engine) keepFilled() {
-	if !e.replica.Managed() {
-		e.backfiller.Run(e.ctx)
-		return
-	}
 	select {
 	case <-e.ready:
 	case <-e.ctx.Done():
 		return
 	}
-	e.tasks.Go(e.trim)
+	if e.replica.Managed() {
+		e.tasks.Go(e.trim)
+	}
 	allLive := func() bool { return len(e.peers())+1 >= len(e.Status().Members) }
-	e.backfiller.Refill(e.ctx, allLive, func(_ context.Context, removals []attune.Change) {
+	e.backfiller.Run(e.ctx, allLive, func(_ context.Context, removals []attune.Change) {
 		_ = e.removeAll(time.Now().Add(purgeTimeout), removals) // the next round repeats what has failed
 	})
 }

@@ -12,16 +12,13 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
 
-const (
-	// checkTimeout bounds wire.CallApplied.
-	checkTimeout = 5 * time.Second
-	// copyRetry is the delay after a failed copy of the values.
-	copyRetry = 300 * time.Millisecond
-)
+// checkTimeout bounds wire.CallApplied.
+const checkTimeout = 5 * time.Second
 
 // serve registers the state transfer handlers. It is called once the initial state is loaded: before that, peers
 // would mistake partial data for complete data.
@@ -125,37 +122,13 @@ func (e *Engine) startCopy(index uint64) {
 	})
 }
 
-// copyValues fetches the values that an installed snapshot lacks. An external backend may still have
-// them, so it is checked first. If peers cannot list their keys because their backends fail, read
-// repair fetches each value on demand.
+// copyValues fetches the values that an installed snapshot lacks.
 func (e *Engine) copyValues(ctx context.Context, index uint64) {
-	// The source of one of several shards may leave as soon as this replica serves.
-	sharded := e.o.Shard != nil
-	sources, transfer := e.sources, e.backfiller.All(wire.StreamData, nil) // unlimited: no client is served yet
-	switch {
-	case e.replica.Forgets():
-		sources, transfer = e.peers, e.backfiller.Pass
-	case sharded:
-		transfer = e.backfiller.All(wire.StreamData, e.o.RepairRate)
+	check := func(ctx context.Context, peer cluster.Member) error { return e.checkSource(ctx, peer, index) }
+	a := repair.Arrival{Sharded: e.o.Shard != nil, Stream: wire.StreamData, Sources: e.sources, Check: check}
+	if e.backfiller.Fill(ctx, a) == nil {
+		e.loop.post(func(c *group.Core) { c.ValuesReceived(index) })
 	}
-	checked := func(ctx context.Context, peer cluster.Member) error {
-		if err := e.checkSource(ctx, peer, index); err != nil {
-			return err
-		}
-		return transfer(ctx, peer)
-	}
-	for e.backfiller.Once(ctx, sources(), checked) != nil {
-		if e.replica.Forgets() && !sharded && ctx.Err() == nil {
-			e.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read")
-			break
-		}
-		select {
-		case <-time.After(copyRetry):
-		case <-ctx.Done():
-			return
-		}
-	}
-	e.loop.post(func(c *group.Core) { c.ValuesReceived(index) })
 }
 
 // peers returns the other live members, those with all data first.

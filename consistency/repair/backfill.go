@@ -2,7 +2,6 @@ package repair
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -21,19 +20,8 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-const (
-	// backfillBatch is how many keys are looked up in the backend at a time.
-	backfillBatch = 2048
-	// backfillEvery is how often Run looks for signs of missing values.
-	backfillEvery = 2 * time.Second
-	// maxBackfillPause is the longest pause between two passes; the shortest is twice
-	// backfillEvery.
-	maxBackfillPause = 10 * time.Minute
-	// A backfill starts when backfillSlack reads between two polls have not found their values.
-	backfillSlack = 16
-	// checkRounds is how often each peer is asked before outdated records are left to read repair.
-	checkRounds = 2
-)
+// backfillBatch is how many keys are looked up in the backend at a time.
+const backfillBatch = 2048
 
 // Backfiller refills a backend that started empty, lost values, or was replaced. It copies all missing values from
 // peers, before clients read them, and before the backend of a peer is replaced, too.
@@ -42,11 +30,10 @@ type Backfiller struct {
 	replica *replica.Replica
 	peers   func() []cluster.Member
 	rate    *Limiter
-	every   time.Duration // backfillEvery
 	log     *zap.Logger
 	// checked is [replica.Replica.WithoutValues] as it was when the last complete search began.
 	checked atomic.Int64
-	evicted atomic.Int64  // items that Refill has evicted
+	evicted atomic.Int64  // items that Run has evicted
 	served  atomic.Uint64 // see Served
 
 	mu     sync.Mutex
@@ -74,7 +61,7 @@ type BackfillStatus struct {
 // NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
 // local backend. rate limits the transfers.
 func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
-	f := &Backfiller{cluster: c, replica: r, peers: peers, rate: rate, every: backfillEvery, log: log}
+	f := &Backfiller{cluster: c, replica: r, peers: peers, rate: rate, log: log}
 	c.HandleStream(wire.StreamKeys, f.serveKeys)
 	c.HandleStream(wire.StreamValues, f.serveValues)
 	return f
@@ -91,65 +78,6 @@ func (f *Backfiller) Status() BackfillStatus {
 		st.Blocked, st.NoStats = blocked.Error(), errors.Is(blocked, replica.ErrUnlisted)
 	}
 	return st
-}
-
-// Run backfills a backend in memory or on disk as needed, until ctx ends.
-func (f *Backfiller) Run(ctx context.Context) {
-	var seen backendState
-	var passErr error // of the last pass, while the backend lacks values
-	pause, next, turn := 2*f.every, time.Time{}, 0
-	tick := time.NewTicker(f.every)
-	defer tick.Stop()
-	var search gapSearch
-	for {
-		searchErr := f.searchGaps(ctx, &search)
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		lacking := f.lacksValues(&seen)
-		if seen.damaged {
-			next = time.Time{}
-		}
-		if !lacking {
-			passErr = nil
-		}
-		peers := f.peers()
-		if len(peers) == 0 {
-			f.setBlocked(ctx, nil)
-			continue
-		}
-		f.setBlocked(ctx, cmp.Or(searchErr, passErr))
-		passRuns := f.Status().From != "" // for a new replica
-		if !lacking || passRuns || time.Now().Before(next) {
-			continue
-		}
-		if seen.damaged {
-			seen.damaged, seen.passesDue = false, len(peers)
-		}
-		// Use another peer for each pass, as one peer may have values that another lacks.
-		m := peers[turn%len(peers)]
-		turn++
-		began := time.Now()
-		err := f.Pass(ctx, m)
-		switch {
-		case err == nil:
-			passErr = nil
-			seen.passesDue = max(seen.passesDue-1, 0)
-		case ctx.Err() == nil:
-			passErr = fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
-			f.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
-		}
-		f.setBlocked(ctx, cmp.Or(searchErr, passErr))
-		// Back off if the backend still lacks values.
-		if f.lacksValues(&seen) {
-			pause = min(2*pause, maxBackfillPause)
-		} else {
-			pause = 2 * f.every
-		}
-		next = time.Now().Add(max(pause, 2*time.Since(began)))
-	}
 }
 
 // setBlocked records why no backfill can run, or nil, and logs when that begins and ends.
@@ -172,75 +100,13 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	}
 }
 
-// backendState is the result of the last poll.
-type backendState struct {
-	gone      int64 // reads that did not find their value in the backend
-	damages   int64 // times that the backend has dropped damaged data
-	damaged   bool  // the backend has dropped damaged data since the last pass began
-	passesDue int   // passes still due; after damage, one per peer
-}
-
-// lacksValues updates last, and reports whether a backend on disk seems to have lost values.
-func (f *Backfiller) lacksValues(last *backendState) bool {
-	if f.replica.Immediate() {
-		return false
-	}
-	st := f.replica.Stats()
-	last.damaged = last.damaged || st.Damages > last.damages
-	is := last.damaged || last.passesDue > 0 || st.Gone-last.gone >= backfillSlack
-	last.gone, last.damages = st.Gone, st.Damages
-	return is
-}
-
-// Transfer copies values from a peer: [Backfiller.Pass] or [Backfiller.All].
-type Transfer func(context.Context, cluster.Member) error
-
-// Once gives a new replica its values, from the first of peers for which transfer succeeds. A durable backend is
-// synced, as the log does not have these values. Once fails if the transfer fails for all peers.
-func (f *Backfiller) Once(ctx context.Context, peers []cluster.Member, transfer Transfer) error {
-	failed := errors.New("no peer has sent its values")
-	for _, m := range peers {
-		err := transfer(ctx, m)
-		if f.replica.Durable() {
-			err = errors.Join(err, f.replica.Sync(ctx))
-		}
-		if err == nil {
-			return nil
-		}
-		failed = errors.Join(failed, fmt.Errorf("%s: %w", m.Name, err))
-		if ctx.Err() != nil {
-			break
-		}
-		f.log.Warn("values could not be fetched from a controller", zap.String("from", m.Name), zap.Error(err))
-	}
-	return failed
-}
-
-// All returns a Transfer that copies all values in one stream, which the engine serves with
-// [replica.Replica.Export]. For an empty backend that saves the round trips of Pass. rate may be nil.
-func (f *Backfiller) All(kind byte, rate *Limiter) Transfer {
-	return func(ctx context.Context, m cluster.Member) error {
-		n, err := f.importStream(ctx, m.ID, kind, nil, rate)
-		if err == nil {
-			f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
-		}
-		return err
-	}
-}
-
-// Pass lists m's keys, and fetches the values that the index names and the local backend
-// lacks.
-func (f *Backfiller) Pass(ctx context.Context, m cluster.Member) error {
-	return f.pass(ctx, m, selection{all: true})
-}
-
 // selection says for which keys of a peer the backend is checked.
 type selection struct {
 	all    bool             // if it is false, only for the [replica.Replica.Wanted] items
 	hashes []attune.KeyHash // of these items, if they are few
 }
 
-// pass is Pass for a selection of the keys.
+// pass lists m's keys, and fetches those values of a selection that the index names and the local backend lacks.
 func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted selection) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -34,11 +34,10 @@ func same(t testing.TB, all []*peer, n int) (keys []string) {
 	return keys
 }
 
-// runBackfill runs the backfill of p, with short pauses, until the test ends.
+// runBackfill runs the backfill of p until the test ends.
 func (p *peer) runBackfill(t *testing.T) {
-	p.filler.Every(10 * time.Millisecond)
 	var running sync.WaitGroup
-	running.Go(func() { p.filler.Run(t.Context()) })
+	running.Go(func() { p.filler.Run(t.Context(), nil, nil) })
 	t.Cleanup(running.Wait)
 }
 
@@ -62,7 +61,7 @@ func TestAPassFetchesWhatTheStoreLacksAndNothingElse(t *testing.T) {
 		b.put(t, "dead", 1, "x")
 		b.put(t, "unheard", 1, "x")
 
-		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
+		if err := a.filler.Pass(within(t)); err != nil {
 			t.Fatal(err)
 		}
 		for i, key := range lost {
@@ -101,11 +100,11 @@ func TestBackfillUsesAPeerThatCanList(t *testing.T) {
 			return nil
 		}
 		b.store.before = no
-		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err == nil {
+		if err := a.filler.Pass(within(t)); err == nil {
 			t.Error("no error, though no peer could list its keys")
 		}
 		b.store.before = func(context.Context, string, string) error { return nil }
-		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); err != nil {
+		if err := a.filler.Pass(within(t)); err != nil {
 			t.Error(err)
 		}
 		if a.store.has("k1") != 2 {
@@ -119,7 +118,7 @@ func TestBackfillUsesAPeerThatCanList(t *testing.T) {
 			}
 			return nil
 		}
-		if err := a.filler.Once(within(t), a.filler.Peers(), a.filler.Pass); !errors.Is(err, kvadapter.ErrUnavailable) {
+		if err := a.filler.Pass(within(t)); !errors.Is(err, kvadapter.ErrUnavailable) {
 			t.Errorf("with the backend here out of order: %v", err)
 		}
 	})
@@ -151,7 +150,7 @@ func TestADamagedStoreIsFilledUnasked(t *testing.T) {
 			})
 		}
 		passes := a.filler.Status().Passes
-		time.Sleep(200 * time.Millisecond)
+		time.Sleep(time.Minute)
 		if n := a.filler.Status().Passes; n > passes+2 {
 			t.Errorf("%d passes more, of a backend that lacks nothing", n-passes)
 		}
@@ -214,33 +213,35 @@ func withOutdatedRecords(t *testing.T) (a, b *peer, keys []string) {
 
 // No count shows a record of an older version.
 func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
-	t.Parallel()
-	a, _, keys := withOutdatedRecords(t)
-	a.runBackfill(t)
-	attunetest.Eventually(t, "the check has ended", func() bool { return a.filler.Unchecked() == 0 })
-	for i, key := range keys {
-		if has := a.store.has(key); has != attune.Version(1000+i) {
-			t.Errorf("the backend has version %d of %s", has, key)
+	simnet.Test(t, func(t *testing.T) {
+		a, _, keys := withOutdatedRecords(t)
+		a.runBackfill(t)
+		attunetest.Eventually(t, "the check has ended", func() bool { return a.filler.Unchecked() == 0 })
+		for i, key := range keys {
+			if has := a.store.has(key); has != attune.Version(1000+i) {
+				t.Errorf("the backend has version %d of %s", has, key)
+			}
 		}
-	}
+	})
 }
 
 // If no peer can list its keys, outdated records are left to read repair: else the backfill would be blocked for ever.
 func TestCheckEndsIfNoPeerCanList(t *testing.T) {
-	t.Parallel()
-	a, b, _ := withOutdatedRecords(t)
-	var listings atomic.Int64
-	b.store.before = func(_ context.Context, verb, _ string) error {
-		if verb != "scan" {
-			return nil
+	simnet.Test(t, func(t *testing.T) {
+		a, b, _ := withOutdatedRecords(t)
+		var listings atomic.Int64
+		b.store.before = func(_ context.Context, verb, _ string) error {
+			if verb != "scan" {
+				return nil
+			}
+			listings.Add(1)
+			return kvadapter.ErrUnavailable
 		}
-		listings.Add(1)
-		return kvadapter.ErrUnavailable
-	}
-	a.runBackfill(t)
-	attunetest.Eventually(t, "the check is given up", func() bool { return a.filler.Unchecked() == 0 })
-	attunetest.Eventually(t, "the backfill is not blocked", func() bool { return a.filler.Status().Blocked == "" })
-	if n := listings.Load(); n != 2 {
-		t.Errorf("the peer was asked %d times, want 2", n)
-	}
+		a.runBackfill(t)
+		attunetest.Eventually(t, "the check is given up", func() bool { return a.filler.Unchecked() == 0 })
+		attunetest.Eventually(t, "the backfill is not blocked", func() bool { return a.filler.Status().Blocked == "" })
+		if n := listings.Load(); n != 2 {
+			t.Errorf("the peer was asked %d times, want 2", n)
+		}
+	})
 }

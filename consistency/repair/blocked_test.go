@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
@@ -38,10 +37,9 @@ func TestBlockedBackfillIsReported(t *testing.T) {
 				a.store.forget(key)
 			}
 			a.store.damages.Add(1)
-			a.filler.Every(10 * time.Millisecond)
 			ctx, stop := context.WithCancel(t.Context())
 			var running sync.WaitGroup
-			running.Go(func() { a.filler.Run(ctx) })
+			running.Go(func() { a.filler.Run(ctx, nil, nil) })
 			defer running.Wait()
 			defer stop()
 			attunetest.Eventually(t, "the status has the cause", func() bool {

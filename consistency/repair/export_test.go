@@ -1,16 +1,14 @@
 package repair
 
 import (
+	"context"
 	"time"
-
-	"github.com/attunekv/attune/cluster"
 )
 
-// Every sets how often the backend is looked at.
-func (f *Backfiller) Every(d time.Duration) { f.every = d }
-
-// Peers returns the sources of Run.
-func (f *Backfiller) Peers() []cluster.Member { return f.peers() }
+// Pass fetches the missing values from the first peer that can list its keys.
+func (f *Backfiller) Pass(ctx context.Context) error {
+	return f.fillFromAny(ctx, f.peers(), new(Arrival), missingValues)
+}
 
 // Timeout returns how long a peer may take.
 func (f *Fetcher) Timeout() time.Duration { return f.timeout }

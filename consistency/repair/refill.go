@@ -1,46 +1,195 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/replica"
+)
+
+const (
+	// checkRounds is how often each peer is asked before missing values are left to read repair.
+	checkRounds = 2
+	// A disk is checked for all keys when backfillSlack reads between two polls have not found their values.
+	backfillSlack = 16
+	// The pause after such a check doubles from minCheckPause to maxCheckPause while the signs of a loss last.
+	minCheckPause = 4 * time.Second
+	maxCheckPause = 10 * time.Minute
 )
 
 // errAbsent is why items stay in the index whose values no live peer has.
 var errAbsent = errors.New("a controller that may have the missing values is absent or not ready")
 
-// Refill is [Backfiller.Run] for cache servers: it runs a [replica.Refill] until ctx ends. allLive reports whether every
-// member that may have values is alive. remove evicts the items whose values none of them has.
-func (f *Backfiller) Refill(ctx context.Context, allLive func() bool, remove func(context.Context, []attune.Change)) {
-	refill := replica.Refill{
-		Replica: f.replica,
-		Fetch:   func(ctx context.Context) error { return f.fetchWanted(ctx, allLive()) },
-		Remove: func(ctx context.Context, removals []attune.Change) {
+// Run backfills the backend as needed, until ctx ends. Call it once the replica serves. Only over cache servers does it
+// call remove, for the items whose values no member has, and allLive, which reports whether all that may have values are alive.
+func (f *Backfiller) Run(ctx context.Context, allLive func() bool, remove func(context.Context, []attune.Change)) {
+	s := &search{Backfiller: f}
+	refill := replica.Refill{Replica: f.replica, Due: s.due, Fetch: s.fetch}
+	if f.replica.Managed() {
+		refill.Due = nil
+		refill.Fetch = func(ctx context.Context) error { return s.fetchOrProveLost(ctx, allLive()) }
+		refill.Remove = func(ctx context.Context, removals []attune.Change) {
 			remove(ctx, removals)
 			f.evicted.Add(int64(len(removals)))
-		},
+		}
 	}
 	refill.Run(ctx)
 }
 
-// fetchWanted implements [replica.Refill.Fetch].
-func (f *Backfiller) fetchWanted(ctx context.Context, allLive bool) (failed error) {
-	if !allLive {
-		failed = errAbsent
+// Unchecked returns how often items were indexed without their values since the peers were last asked for these.
+func (f *Backfiller) Unchecked() int64 { return f.replica.WithoutValues() - f.checked.Load() }
+
+// search is the state of Run. A single peer may have a missing value, so all are asked, however few are missing.
+type search struct {
+	*Backfiller
+	gaps     int64    // [replica.Replica.WithoutValues] when the search began
+	found    bool     // no value is missing
+	asked    []source // the live peers that have sent what they have, or were given up
+	failures int      // consecutive rounds in which a peer has failed
+	disk     diskLosses
+}
+
+// source is a peer in a search. It counts as another one once it is ready, as it may have more values then.
+type source struct {
+	id    uint64
+	ready bool
+}
+
+func (s *search) restart() {
+	s.gaps, s.found, s.asked, s.failures = s.replica.WithoutValues(), false, nil, 0
+}
+
+func (s *search) mustAsk(m cluster.Member) bool {
+	return !s.found && !slices.Contains(s.asked, source{m.ID, m.Ready})
+}
+
+// due implements [replica.Refill.Due].
+func (s *search) due() bool {
+	peers := s.peers()
+	s.asked = slices.DeleteFunc(s.asked, func(asked source) bool { // an absent peer is asked again when it returns
+		return !slices.ContainsFunc(peers, func(m cluster.Member) bool { return m.ID == asked.id })
+	})
+	if !s.replica.Immediate() {
+		s.disk.note(s.replica.Stats(), len(peers))
 	}
-	for _, m := range f.peers() {
-		none, err := f.fetchFrom(ctx, m)
-		if none || ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		if !m.Ready && failed == nil { // its index may still lack items that its servers have
-			failed = errAbsent
-		}
-		if err != nil {
-			failed = err
-		}
+	return slices.ContainsFunc(peers, s.mustAsk) || s.disk.passesDue > 0
+}
+
+// fetch implements [replica.Refill.Fetch] for a backend in memory or on disk.
+func (s *search) fetch(ctx context.Context) error {
+	if s.replica.WithoutValues() != s.gaps {
+		s.restart()
+	}
+	peers := s.peers()
+	failed := s.askPeers(ctx, peers)
+	if failed == nil {
+		s.checked.Store(s.gaps)
+	}
+	s.setBlocked(ctx, cmp.Or(failed, s.checkDisk(ctx, peers)))
+	return failed
+}
+
+// fetchOrProveLost implements [replica.Refill.Fetch] for cache servers. Evictions follow, so it gives no peer up.
+func (s *search) fetchOrProveLost(ctx context.Context, allLive bool) error {
+	s.restart()
+	peers := s.peers()
+	failed := s.askPeers(ctx, peers)
+	// The index of a peer that is not ready may still lack items that its servers have.
+	allReady := !slices.ContainsFunc(peers, func(m cluster.Member) bool { return !m.Ready })
+	switch {
+	case s.found || ctx.Err() != nil:
+		return context.Cause(ctx)
+	case !allLive || !allReady:
+		return cmp.Or(failed, errAbsent)
 	}
 	return failed
+}
+
+// askPeers asks those peers for the [replica.Replica.Wanted] values that have not been asked yet, until none is missing.
+// It returns the error of a peer that it will ask again.
+func (s *search) askPeers(ctx context.Context, peers []cluster.Member) (failed error) {
+	for _, m := range peers {
+		if !s.mustAsk(m) || ctx.Err() != nil {
+			continue
+		}
+		n, hashes := s.replica.Wanted()
+		s.found = n == 0
+		if s.found {
+			break
+		}
+		if err := s.ask(ctx, m, selection{hashes: hashes}); err != nil && s.failures+1 < checkRounds {
+			failed = err
+		} else {
+			s.asked = append(s.asked, source{m.ID, m.Ready})
+		}
+	}
+	s.failures++
+	if failed == nil {
+		s.failures = 0
+	}
+	return failed
+}
+
+// ask is pass, and logs a failure.
+func (s *search) ask(ctx context.Context, m cluster.Member, keys selection) error {
+	err := s.pass(ctx, m, keys)
+	if err == nil || ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	s.log.Warn("values that the backend lacks could not be fetched; retrying", zap.String("from", m.Name), zap.Error(err))
+	return fmt.Errorf("values could not be fetched from %s: %w", m.Name, err)
+}
+
+// diskLosses has the signs that a backend on disk has lost values. The index does not know which, so a pass checks all keys.
+type diskLosses struct {
+	gone, damages int64 // of the last [replica.Stats]
+	passesDue     int
+	turn          int // counts the passes: each uses another peer, which may have other values
+	pause         time.Duration
+	notBefore     time.Time
+	failed        error // of the last pass
+}
+
+// note makes a pass with each peer due after damage, and one after many reads of lost values.
+func (d *diskLosses) note(st replica.Stats, peers int) {
+	if peers == 0 {
+		return
+	}
+	if st.Damages > d.damages {
+		d.passesDue, d.notBefore = peers, time.Time{}
+	} else if st.Gone-d.gone >= backfillSlack {
+		d.passesDue = max(d.passesDue, 1)
+	}
+	d.gone, d.damages = st.Gone, st.Damages
+	if d.passesDue == 0 {
+		d.pause = 0
+	}
+}
+
+// checkDisk makes a pass over all keys if one is due. It returns the error of the last such pass.
+func (s *search) checkDisk(ctx context.Context, peers []cluster.Member) error {
+	d, began := &s.disk, time.Now()
+	if d.passesDue == 0 || len(peers) == 0 {
+		return nil
+	}
+	if fillRuns := s.Status().From != ""; fillRuns || began.Before(d.notBefore) {
+		return d.failed
+	}
+	d.failed = s.ask(ctx, peers[d.turn%len(peers)], selection{all: true})
+	d.turn++
+	if d.failed == nil {
+		d.passesDue--
+		d.gone = s.replica.Stats().Gone // the reads during the pass are no reason for another
+	}
+	d.pause = min(max(2*d.pause, minCheckPause), maxCheckPause)
+	d.notBefore = time.Now().Add(max(d.pause, 2*time.Since(began)))
+	return d.failed
 }

@@ -1,0 +1,25 @@
+package repair
+
+import "testing"
+
+// The cases are the table in docs/design/backends.md.
+func TestPolicy(t *testing.T) {
+	none, all, missing := plan{later, false}, plan{allValues, true}, plan{missingValues, true}
+	tryAll, tryMissing := plan{allValues, false}, plan{missingValues, false}
+	for _, c := range []struct {
+		Arrival
+		want [3]plan // in memory, on disk, on cache servers
+	}{
+		{Arrival{}, [3]plan{all, all, tryMissing}},
+		{Arrival{Sharded: true}, [3]plan{all, all, missing}},
+		{Arrival{Reconciled: true}, [3]plan{none, tryAll, none}},
+		{Arrival{Reconciled: true, Returned: true}, [3]plan{none, none, none}},
+		{Arrival{Reconciled: true, Sharded: true}, [3]plan{none, missing, missing}},
+		{Arrival{Reconciled: true, Sharded: true, Returned: true}, [3]plan{none, tryMissing, tryMissing}},
+	} {
+		a := &c.Arrival
+		if got := [3]plan{choose(a, true, false), choose(a, false, true), choose(a, false, false)}; got != c.want {
+			t.Errorf("%+v: %v, want %v", *a, got, c.want)
+		}
+	}
+}
