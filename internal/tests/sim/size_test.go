@@ -49,3 +49,25 @@ func TestSimLoweredLimitIsReachedWithoutWrites(t *testing.T) {
 		}
 	})
 }
+
+// n3 misses more than the log holds, and installs the difference while writes go on. Then it restarts.
+func TestSimLargeInstallUnderWrites(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 32 << 20 }
+	everyLevel(t, []consistency.Level{sequential, causal}, shape{controllers: 3, durable: true, tune: small}, func(w *world) {
+		w.partition(w.n(3))
+		time.Sleep(settling)
+		missed, later, value := keys("missed", 25_000), keys("later", 1000), fillerValue[:400]
+		w.pour(w.n(1), missed, value, 500, 10*time.Millisecond)
+		time.Sleep(settling)
+		w.heal()
+		w.pour(w.n(1), later, value, 2, 20*time.Millisecond)
+		w.awaitValues(later, value)
+		w.kill(w.n(3))
+		w.start(w.n(3))
+		w.await("they are ready", w.allReady)
+		w.awaitValues(missed[:1000], value)
+		if has, want := w.figure(w.n(3), "curr_items"), w.figure(w.n(1), "curr_items"); has != want {
+			w.t.Errorf("n3 has %d of %d items", has, want)
+		}
+	})
+}
