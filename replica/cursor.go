@@ -12,6 +12,7 @@ type Cursor struct {
 	segment int               // the one that is being read
 	left    []segmentCursor   // of that one and those that follow
 	entries [walkChunk]*entry // buffer of step
+	taken   []uint64          // the memory of view.taken, unless the Cursor is frozen
 }
 
 // segmentCursor is the state of a Cursor in one segment, whose lock guards it.
@@ -50,13 +51,14 @@ func (x *index) FrozenCursor() *Cursor {
 // Done reports whether all entries were visited.
 func (c *Cursor) Done() bool { return len(c.left) == 0 }
 
-// Marks visits about n more entries, and returns their number. It calls fn for those that are not flushed, tombstones
+// Marks visits up to n more entries, and returns their number. It calls fn for those that are not flushed, tombstones
 // included. fn must not call the replica.
 func (c *Cursor) Marks(n int, fn func(h attune.KeyHash, m Mark)) (visited int) {
 	for visited < n && !c.Done() {
-		c.step(func(_ *segment, entries []*entry) {
+		most := min(n-visited, walkChunk)
+		c.step(most, func(_ *segment, entries []*entry) {
 			at := &c.left[0]
-			former := at.former[:min(len(at.former), walkChunk-len(entries))]
+			former := at.former[:min(len(at.former), most-len(entries))]
 			at.former = at.former[len(former):]
 			for _, was := range former {
 				fn(was.hash, was.mark)
@@ -73,16 +75,19 @@ func (c *Cursor) Marks(n int, fn func(h attune.KeyHash, m Mark)) (visited int) {
 	return visited
 }
 
-// step calls visit with the next entries, under the lock of their segment. visit must not add or remove entries.
-func (c *Cursor) step(visit func(s *segment, entries []*entry)) {
+// step calls visit with up to most of the next entries, under the lock of their segment.
+// visit must not add or remove entries.
+func (c *Cursor) step(most int, visit func(s *segment, entries []*entry)) {
 	s, at := &c.index.segs[c.segment], &c.left[0]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at.of == nil {
 		s.open(&at.view, nil)
+		c.taken = append(c.taken[:0], make([]uint64, (s.n+63)/64)...)
+		at.taken = c.taken
 	}
 	entries := c.entries[:0]
-	for size := 0; len(entries) < len(c.entries) && size < stepBytes; {
+	for size := 0; len(entries) < most && size < stepBytes; {
 		e, i := at.next()
 		if e == nil {
 			break

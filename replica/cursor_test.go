@@ -19,7 +19,7 @@ func TestCursorVisitsEachRemainingEntryOnce(t *testing.T) {
 	}
 	visits := make(map[attune.KeyHash]int)
 	for c := x.Cursor(0, 1); !c.Done(); {
-		if n := c.Marks(1, func(h attune.KeyHash, _ Mark) { visits[h]++ }); n > walkChunk {
+		if n := c.Marks(walkChunk, func(h attune.KeyHash, _ Mark) { visits[h]++ }); n > walkChunk {
 			t.Fatalf("%d entries in one step", n)
 		}
 		for range 50 {

@@ -53,7 +53,7 @@ func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		cursor.step(copyRecords)
+		cursor.step(walkChunk, copyRecords)
 		r.worked.Add(int64(len(recs)))
 		for i := range recs {
 			if err := out.write(recs[i].key.Text, recs[i].stored, recs[i].value); err != nil {

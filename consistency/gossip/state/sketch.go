@@ -10,7 +10,7 @@ import (
 // A flush removes an unknown part of the entries, so the sketch is rebuilt afterwards, a slice at a time. A sketch is
 // a sum: the entries as of the flush and all later changes may be added to it in any order.
 
-// RescanSlice is about how many entries a step of that rebuilding visits.
+// RescanSlice is how many entries a step of that rebuilding visits.
 const RescanSlice = 4 << 10
 
 // Rescanning reports whether the sketch is incomplete.
