@@ -68,6 +68,63 @@ func TestLinks(t *testing.T) {
 	}
 }
 
+// TestReleasedLinks checks the pages and headings that released alerts, messages and files refer to.
+// Installed copies of those keep their links, so these lists only grow.
+func TestReleasedLinks(t *testing.T) {
+	const alerts = `
+		acknowledgements-wait auth-file-rejected certificate-expires certificate-unusable clock-skew commands-fail
+		connections-near-limit differing disk-full disk-nearly-full down expelled fill-blocked fill-stuck
+		follower-lags held-back-dropped leader-changes logins-fail member-down near-memory-limit no-leader no-memory
+		not-converging not-ready outcomes-unknown partition peers-refused reconcile-storm recover-needed
+		refused-changes repair-storm shard-move-stuck shard-unavailable shards-lack-replicas slow-commands
+		store-backlog store-damaged store-down store-slow tombstones-pile-up values-not-taken
+		versions-from-the-future`
+	targets := strings.Fields(`
+		backends.md failures.md#quorum-lost from-memcached.md kubernetes.md levels.md#errors security.md settings.md
+		sharding.md#failures simulation.md top.md`)
+	for alert := range strings.FieldsSeq(alerts) {
+		targets = append(targets, "operations.md#alert-"+alert)
+	}
+	for _, target := range targets {
+		if !exists("docs/" + target) {
+			t.Errorf("a release refers to docs/%s, which is not there", target)
+		}
+	}
+}
+
+// TestCitedPages checks the pages that messages, help texts, comments and scripts name.
+func TestCitedPages(t *testing.T) {
+	cited := regexp.MustCompile(`docs/[a-z/-]+\.md(#[a-z0-9-]+)?`)
+	source := regexp.MustCompile(`^Makefile$|\.(go|sh|py|ini|ya?ml|service)$`)
+	found := 0
+	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
+		if (file == ".git" || file == "bin") && d.IsDir() {
+			return fs.SkipDir
+		}
+		if err != nil || d.IsDir() || !source.MatchString(file) {
+			return err
+		}
+		raw, err := os.ReadFile(file)
+		for _, target := range cited.FindAllString(string(raw), -1) {
+			found++
+			if !exists(target) {
+				t.Errorf("%s names %s, which is not there", file, target)
+			}
+		}
+		return err
+	})
+	if err != nil || found < 50 {
+		t.Errorf("found %d names of pages: %v", found, err)
+	}
+}
+
+// exists reports whether the repository has the page of target, and its anchor if it names one.
+func exists(target string) bool {
+	name, anchor, _ := strings.Cut(target, "#")
+	there := anchorsOf(name)
+	return there != nil && (anchor == "" || there[anchor])
+}
+
 // anchorsOf returns the anchors that GitHub generates for the headings of a page; nil if the
 // file does not exist.
 func anchorsOf(name string) map[string]bool {
@@ -87,10 +144,10 @@ func anchorsOf(name string) map[string]bool {
 	return there
 }
 
-// TestFormatVersions compares the versions in docs/install.md, which matter for upgrades, with
+// TestFormatVersions compares the versions in docs/upgrading.md, which matter for upgrades, with
 // the code.
 func TestFormatVersions(t *testing.T) {
-	page, err := os.ReadFile("docs/install.md")
+	page, err := os.ReadFile("docs/upgrading.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +166,7 @@ func TestFormatVersions(t *testing.T) {
 		if version == nil {
 			t.Errorf("%s has no %s", c.file, c.version)
 		} else if row := "\n| " + c.format + " | " + string(version[1]) + " | "; !strings.Contains(string(page), row) {
-			t.Errorf("docs/install.md has no row %q", row)
+			t.Errorf("docs/upgrading.md has no row %q", row)
 		}
 	}
 }

@@ -183,7 +183,7 @@ func TestPoolCountsThePagesThatManyBackendsLeaveUnused(t *testing.T) {
 	})
 }
 
-// The figures are those of docs/sharding.md.
+// The figures are those of docs/design/capacity.md.
 func TestSmallShardsPayForTheirStructures(t *testing.T) {
 	for _, c := range []struct{ limit, members, want int }{{32, 4, 32}, {32, 16, 24}, {384, 16, 384}, {256, 16, 252}, {256, 64, 216}} {
 		if got := usable(int64(c.limit)<<20, c.members, 0); got != int64(c.want)<<20 {

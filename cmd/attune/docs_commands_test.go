@@ -38,7 +38,6 @@ var notRun = []struct{ command, why string }{
 	{"go test ./internal/tests/sim", "part of make test"},
 	{"make search", "runs for minutes"},
 	{"make replay ", "compiles the Go runtime and all libraries again"},
-	{"go test -v ./docs/examples", "part of make test-all"},
 	{"go run ./docs/examples/", "run by the test in docs/examples"},
 }
 
@@ -179,12 +178,16 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	var fromSource, operators []string
 	own := make(map[string][]string) // by page: blocks that require other running processes
-	for _, page := range append(pages, "../../README.md") {
+	for _, page := range append(pages, "../../README.md", "../../docs/design/measurements.md", "../../docs/design/scale.md") {
 		for _, block := range shellBlocks(t, page) {
 			switch name := filepath.Base(page); {
 			case strings.Contains(block, "./startup.sh"), strings.Contains(block, "bin/attune "):
 				fromSource = append(fromSource, block)
-			case name == "benchmarks.md", name == "containers.md", name == "failures.md", name == "from-memcached.md", name == "security.md":
+			case strings.Contains(block, "attune snapshot "):
+				operators = append(operators, block)
+			case name == "measurements.md":
+				own["benchmarks.md"] = append(own["benchmarks.md"], block)
+			case name == "benchmarks.md", name == "install.md", name == "failures.md", name == "from-memcached.md", name == "security.md":
 				own[name] = append(own[name], block)
 			default:
 				operators = append(operators, block)
@@ -331,7 +334,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 			down.Dir, down.Env = s.dir, s.env
 			attunetest.Output(t, down)
 		})
-		for _, block := range own["containers.md"] {
+		for _, block := range own["install.md"] {
 			s.run(t, block)
 		}
 	})

@@ -176,7 +176,7 @@ func TestShow(t *testing.T) {
 		}
 	}
 
-	monitoring, err := os.ReadFile("../../docs/monitoring.md")
+	page, err := os.ReadFile("../../docs/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,8 +186,8 @@ func TestShow(t *testing.T) {
 		t.Errorf("found %d metrics of gossip, want all of them", len(names))
 	}
 	for _, name := range names {
-		if !strings.Contains(string(monitoring), name[1]) {
-			t.Errorf("docs/monitoring.md says nothing of attune_gossip_%s", name[1])
+		if !strings.Contains(string(page), name[1]) {
+			t.Errorf("docs/metrics.md says nothing of attune_gossip_%s", name[1])
 		}
 	}
 }

@@ -120,7 +120,7 @@ func TestFullFleetGrowsAndGetsAKeyspace(t *testing.T) {
 	grow := regexp.MustCompile(`attune (shards --client-hashing) '(.+)(\?.+)'`).FindStringSubmatch(f.page("sharding.md"))
 	operate(grow[1]+" "+grow[2]+","+f.addr(3, 11211)+grow[3], "Items evicted to make room: [1-9]")
 	fill(4)
-	operate(regexp.MustCompile(`keyspace set img: .+`).FindString(f.page("keyspaces.md")), "Items evicted to make room: [1-9]")
+	operate(regexp.MustCompile(`keyspace set img: .+`).FindString(f.page("sharding.md")), "Items evicted to make room: [1-9]")
 	operate("show", `keyspaces, percent full: img: \d+, "" \d\d`)
 }
 

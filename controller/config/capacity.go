@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// This file relates the settings to the memory limit and the file descriptor limit of the process. docs/operations.md
-// has the same formulas.
+// This file relates the settings to the memory limit and the file descriptor limit of the process. docs/sizing.md
+// and docs/design/capacity.md have the same formulas.
 
 const (
 	// baseMemory is the memory that a process needs besides items and caches: code, buffers and garbage.

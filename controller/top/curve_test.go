@@ -87,7 +87,7 @@ func TestBulkCurveIsWithinTwoPointsOfRealCaches(t *testing.T) {
 			if chosen, ok := short[name]; seeds > 0 || (ok && chosen == policy) {
 				t.Run(fmt.Sprint(name, "/", policy), func(t *testing.T) {
 					tolerance := 0.02
-					if name == "a few large values" { // the limit that docs/top.md describes
+					if name == "a few large values" { // the limit that docs/design/top.md describes
 						tolerance = 0.03
 					}
 					inBubble(t, func(t *testing.T) { compareCurve(t, l, policy, max(seeds, 1), tolerance) })

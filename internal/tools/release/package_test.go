@@ -216,8 +216,8 @@ func install(t *testing.T, deb, files string) {
 	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/token")
 	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /etc/attune/token /var/lib/attune/*")
 
-	// The cluster of the README.
-	_, block, _ := strings.Cut(blockOf(t, "README.md", "<!-- three controllers by package -->"), "\n") // the package is installed
+	// The cluster on one machine.
+	_, block, _ := strings.Cut(blockOf(t, "docs/install.md", "<!-- three controllers by package -->"), "\n") // the package is installed
 	run(block)
 	want("attune set greeting hello", "STORED")
 	run("systemctl restart attune@n2; until attune ready --admin 127.0.0.1:9092; do sleep 0.1; done")
