@@ -224,6 +224,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 			"/backup/", s.dir + "/", "/etc/attune/", s.dir + "/",
 			"attune fault ", "ATTUNE_ADMIN=" + cluster[0].admin + " attune fault ",
 		}
+		s.env = append(s.env, "ATTUNE_CONFIG="+file(t, "listen = "+cluster[0].addr+"\nadmin = "+cluster[0].admin+"\n"))
 		for _, block := range operators {
 			s.run(t, block)
 		}

@@ -52,6 +52,14 @@ func TestOneFileForAllMachines(t *testing.T) {
 	want(1, "show", "tls:"+s.net+"2:8000")
 	want(2, "explain greeting", s.net+"1")
 
+	// The recipes for a restart and a backup need no further flags in this cluster.
+	for _, line := range inTheManual(t, `(?m)^(?:until )?attune (ready --filled[^;\n]*|snapshot save /[^#\n]*)`) {
+		args := strings.Fields(strings.NewReplacer("10.0.0.", s.net, "/backup", s.dir).Replace(line))
+		if _, errs, code := runWith(t, machines[0], "", args...); code != 0 {
+			t.Errorf("%s: %s", line, errs)
+		}
+	}
+
 	s.run(t, "attune certs 10.0.0.4\n")
 	text = strings.Replace(text, "10.0.0.3", "10.0.0.3,10.0.0.4", 1)
 	start("4")
