@@ -107,7 +107,7 @@ func TestCitedPages(t *testing.T) {
 		raw, err := os.ReadFile(file)
 		for _, target := range cited.FindAllString(string(raw), -1) {
 			found++
-			if !exists(target) {
+			if !exists(strings.TrimSuffix(target, "#alert-")) { // code appends the name of an alert
 				t.Errorf("%s names %s, which is not there", file, target)
 			}
 		}

@@ -89,9 +89,9 @@ func TestManualSettingsAreValid(t *testing.T) {
 	for _, text := range inTheManual(t, "(?s)```ini\n(.*?)```") {
 		check(text)
 	}
-	// A setting within a sentence may presuppose a cluster, or TLS.
+	// A setting within a sentence may presuppose a cluster, a data directory or TLS.
 	for _, line := range inTheManual(t, "`([a-z-]+ = [^`]+)`") {
-		check(line+"\n", "--tls-dir", s.dir, "--listen", "tls:"+s.net+"1:8000", "--expect", "3", "--join", s.net+"1:7946")
+		check(line+"\n", "--data-dir", t.TempDir(), "--tls-dir", s.dir, "--listen", "tls:"+s.net+"1:8000", "--expect", "3", "--join", s.net+"1:7946")
 	}
 }
 
