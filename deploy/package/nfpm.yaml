@@ -30,7 +30,8 @@ contents:
   - {src: "${SHARED}/completions/_attune", dst: /usr/share/zsh/site-functions/_attune, expand: true, packager: rpm}
   - {src: "${SHARED}/completions/attune.fish", dst: /usr/share/fish/vendor_completions.d/attune.fish, expand: true}
   - {src: "${SHARED}/README.md", dst: /usr/share/doc/attune/README.md, expand: true}
-  - {src: "${SHARED}/docs/*", dst: /usr/share/doc/attune/docs/, expand: true}
+  - {src: "${SHARED}/docs/*.md", dst: /usr/share/doc/attune/docs/, expand: true}
+  - {src: "${SHARED}/docs/design/*.md", dst: /usr/share/doc/attune/docs/design/, expand: true}
   - {src: "${SHARED}/COPYRIGHT", dst: /usr/share/doc/attune/copyright, expand: true}
   - {src: "${SHARED}/package/changelog.gz", dst: /usr/share/doc/attune/changelog.gz, expand: true, packager: deb}
   - {src: deploy/package/lintian-overrides, dst: /usr/share/lintian/overrides/attune, packager: deb, file_info: {mode: 0644}}

@@ -150,8 +150,9 @@ func (r *release) shared(targets []string) error {
 	changes := fmt.Sprintf("attune (%s) unstable; urgency=medium\n\n  * https://github.com/attunekv/attune/releases/tag/%s\n\n -- %s  %s\n",
 		r.version, r.tag, maintainer, r.made.Format(time.RFC1123Z))
 	files := map[string][]byte{"COPYRIGHT": append(header, notices...), "config.ini": config, "package/changelog.gz": compress([]byte(changes))}
-	manual, _ := filepath.Glob("docs/*.md") // the pattern is valid
-	for _, page := range append(manual, "README.md") {
+	manual, _ := filepath.Glob("docs/*.md") // the patterns are valid
+	design, _ := filepath.Glob("docs/design/*.md")
+	for _, page := range slices.Concat(manual, design, []string{"README.md"}) {
 		files[filepath.ToSlash(page)], err = os.ReadFile(page)
 		if err != nil {
 			return err

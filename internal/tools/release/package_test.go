@@ -63,6 +63,9 @@ func TestRelease(t *testing.T) {
 				t.Error("config.ini cites a page that is missing: ", err)
 			}
 		}
+		if _, err := os.Stat(filepath.Join(files, "usr/share/doc/attune/docs/design/admission.md")); err != nil {
+			t.Error("the manual links to a page that is missing: ", err)
+		}
 		if _, err := exec.LookPath("lintian"); err == nil {
 			if out, err := exec.Command("lintian", "--allow-root", "--fail-on", "error,warning", deb[0]).CombinedOutput(); err != nil {
 				t.Errorf("lintian: %v\n%s", err, out)
