@@ -52,6 +52,8 @@ func (d *discovery) openGossip() error {
 	conf.Label = gossipLabel
 	conf.Logger = log.New(gossipLog{d.self}, "", 0)
 	d.keys.configure(conf)
+	// Compression allocates 64 KiB for each packet, which only slows a simulation down.
+	_, conf.EnableCompression = d.self.o.Net.(systemNetwork)
 	conf.TCPTimeout = tcpTimeout
 	// A dead member is detected within 2 to 3 s: half a second between probes, then
 	// three probe intervals of suspicion, or six if no other member confirms it.

@@ -48,6 +48,8 @@ func processOf(ctx context.Context, t *testing.T, environ ...string) *exec.Cmd {
 		cmd.Dir, dir = dir, "/proc/self/cwd"
 	}
 	cmd.Env = append(os.Environ(), "GODEBUG=replay=1", "GOTRACEBACK=all", "ATTUNE_SIM_DIR="+dir)
+	// The runtime that replays does about the same by itself. Threads that wake each other only slow a bubble down.
+	cmd.Env = append(cmd.Env, "GOMAXPROCS=1", "GOGC=400")
 	cmd.Env = append(cmd.Env, environ...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGQUIT) }
 	cmd.WaitDelay = time.Minute
@@ -86,6 +88,17 @@ func isolate(t *testing.T, environ ...string) string {
 		t.Log(output)
 	}
 	return output
+}
+
+// parallel has the tests for which inParallel was called.
+var parallel sync.Map
+
+// inParallel lets the runs of t overlap with those of its siblings, so that no core waits for the last run of each small
+// group. Unlike t.Parallel, it may be called twice.
+func inParallel(t *testing.T) {
+	if _, already := parallel.LoadOrStore(t, true); !already && !isolated {
+		t.Parallel()
+	}
 }
 
 // seededName matches the names of the tests that run ATTUNE_SIM_SEEDS seeds.

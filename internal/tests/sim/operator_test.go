@@ -30,8 +30,9 @@ func (e *statusError) Error() string { return fmt.Sprint(e.code, " ", e.text) }
 // request calls the admin API: with a form POST, else GET.
 func (w *world) request(m *machine, path string, form url.Values, timeout time.Duration) ([]byte, error) {
 	client := http.Client{Timeout: timeout, Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, addr string) (net.Conn, error) { return w.client.Dial(ctx, addr) },
+		DisableKeepAlives:  true,
+		DisableCompression: true,
+		DialContext:        func(ctx context.Context, _, addr string) (net.Conn, error) { return w.client.Dial(ctx, addr) },
 	}}
 	at := "http://" + m.addr(adminPort) + path
 	var resp *http.Response

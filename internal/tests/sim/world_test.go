@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -109,10 +110,11 @@ func simulate(t *testing.T, s shape, test func(w *world)) {
 // simulateStart is simulate with machines on which nothing runs yet.
 func simulateStart(t *testing.T, s shape, test func(w *world)) {
 	if !isolated {
-		t.Parallel()
+		inParallel(t)
 		isolate(t)
 		return
 	}
+	runtime.MemProfileRate = 0
 	cryptotest.SetGlobalRandom(t, s.seed)
 	synctest.Test(t, func(t *testing.T) {
 		// A bubble begins in 2000, before the epoch of index entries.
@@ -132,6 +134,7 @@ func simulateStart(t *testing.T, s shape, test func(w *world)) {
 
 // everyLevel runs a test at each of some levels.
 func everyLevel(t *testing.T, levels []consistency.Level, s shape, test func(w *world)) {
+	inParallel(t)
 	for _, level := range levels {
 		t.Run(level.String(), func(t *testing.T) {
 			s := s
@@ -143,6 +146,7 @@ func everyLevel(t *testing.T, levels []consistency.Level, s shape, test func(w *
 
 // bothStorages runs everyLevel without and with data-dir.
 func bothStorages(t *testing.T, levels []consistency.Level, s shape, test func(w *world)) {
+	inParallel(t)
 	t.Run("memory", func(t *testing.T) { everyLevel(t, levels, s, test) })
 	s.durable = true
 	t.Run("data-dir", func(t *testing.T) { everyLevel(t, levels, s, test) })

@@ -10,11 +10,12 @@ package simnet
 import (
 	"encoding/binary"
 	"hash"
-	"hash/fnv"
 	"math/rand/v2"
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 )
 
 const (
@@ -45,7 +46,7 @@ type route struct{ from, to netip.Addr }
 // New returns a network whose delays and losses follow from a seed.
 func New(seed uint64) *Net {
 	return &Net{
-		rand: rand.New(rand.NewPCG(seed, 0)), delay: LocalDelay, digest: fnv.New64a(),
+		rand: rand.New(rand.NewPCG(seed, 0)), delay: LocalDelay, digest: xxhash.New(),
 		hosts: make(map[netip.Addr]*Host), cuts: make(map[route]*time.Timer),
 	}
 }
