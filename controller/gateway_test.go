@@ -291,9 +291,8 @@ func TestGatewayKeepsTheRulesOfKeyspaces(t *testing.T) {
 		})
 		h := dialKeys(t, nodes[2])
 		for _, key := range []string{"small", "stale", "any"} {
-			attunetest.Eventually(t, key+" is stored", func() bool {
-				return h.do("PUT", key, "v").status == 200 && h.do("GET", key+"?read=linearizable", "").status == 200
-			})
+			h.want(200, "PUT", key, "v")
+			h.want(200, "GET", key+"?read=linearizable", "")
 		}
 		h.want(403, "PUT", "fixed", "v")
 		h.want(413, "PUT", "small", strings.Repeat("x", 1025))

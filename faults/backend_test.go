@@ -54,7 +54,7 @@ func TestAllBackendsEmpty(t *testing.T) {
 // every key there was, of unknown outcome.
 func allBackends(t *testing.T, lose func(m *attunetest.Memcached)) {
 	run(t, scenario{
-		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Memcached: true},
+		ClusterOptions: attunetest.ClusterOptions{Level: linearizable, Memcached: true, Args: patient},
 		workload:       history.Registers,
 		lossy:          true,
 		faults: func(s *stage) {
@@ -69,7 +69,7 @@ func allBackends(t *testing.T, lose func(m *attunetest.Memcached)) {
 				for key, value := range values {
 					var first history.Outcome
 					for i, n := range s.Nodes {
-						out := s.recovered(n, get(key))
+						out := ask(n, get(key))
 						if i == 0 {
 							first = out
 						}

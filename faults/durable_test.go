@@ -238,7 +238,7 @@ func TestBulkDamagedFiles(t *testing.T) {
 			}
 			missing := 0
 			for key, value := range values {
-				switch out := s.recovered(n, get(key)); {
+				switch out := ask(n, get(key)); {
 				case out.Status == history.Miss:
 					missing++
 				case out.Value != value:

@@ -43,7 +43,7 @@ func TestStoreOneOfTwo(t *testing.T) {
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		var fleets [][]*attunetest.Memcached
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "3s"}},
+			ClusterOptions: attunetest.ClusterOptions{Level: level},
 			workload:       history.Mixed,
 			prepare:        func(s *stage) { fleets, s.hasty = s.fleets(2), history.Leaderless(level) },
 			keeps:          100,
@@ -73,7 +73,7 @@ func TestStoreOneOfTwo(t *testing.T) {
 func TestStoreSmallerThanTheData(t *testing.T) {
 	onlyLong(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "20s", "--hot-cache", "0"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Args: []string{"--hot-cache", "0"}})
 		s.fleets(1, "-m", "2")
 		const keys, size = 3000, 8000
 		value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }

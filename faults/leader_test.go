@@ -70,7 +70,9 @@ func counting(t *testing.T, sc scenario, key string) *stage {
 	t.Helper()
 	sc.sums = true
 	sc.prepare = func(s *stage) {
-		s.recovered(s.Nodes[0], set(key, fmt.Sprint(counterBegin)))
+		if out := ask(s.Nodes[0], set(key, fmt.Sprint(counterBegin))); out.Status != history.Stored {
+			t.Fatalf("set %s: %v", key, out)
+		}
 		for _, n := range s.Nodes {
 			attunetest.Eventually(t, n.Name+" has the counter", func() bool { return ask(n, get(key)).Status == history.Hit })
 		}

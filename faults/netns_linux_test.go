@@ -174,7 +174,7 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 	defer w.ip("link", "del", "br0")
 	run(t, scenario{
 		ClusterOptions: attunetest.ClusterOptions{
-			Level: level, Nodes: nodes,
+			Level: level, Nodes: nodes, Args: patient,
 			Host: func(i int) (string, []string) { return w.addr(i), w.enter(i) },
 		},
 		workload: history.Mixed,
@@ -204,7 +204,7 @@ func TestPartitionedLongerThanGossipRemembers(t *testing.T) {
 				return
 			}
 			for _, n := range minority {
-				if out := s.recovered(n, get("parted")); out.Value != "parted.1;" {
+				if out := ask(n, get("parted")); out.Value != "parted.1;" {
 					s.t.Errorf("%s is back, and has %v", n.Name, out)
 				}
 			}

@@ -12,10 +12,10 @@ import (
 // parted checks how both sides of a cut behave at linearizable once they noticed it.
 func parted(s *stage, minority, majority []*attunetest.Controller) {
 	s.t.Helper()
-	if s.WaitLeader(majority...) == nil {
+	if s.WaitLeader(majority...) == nil || !s.WaitReady(majority...) {
 		return
 	}
-	out := s.recovered(majority[0], set("parted", "parted.1;"))
+	out := ask(majority[0], set("parted", "parted.1;"))
 	if out.Status != history.Stored {
 		s.t.Errorf("the majority does not write: %v", out)
 	}

@@ -22,7 +22,9 @@ func plainClient(t *testing.T, n *attunetest.Controller) *memcache.Client {
 // storeKeys returns when the keys are stored.
 func storeKeys(t *testing.T, c *memcache.Client, keys ...string) {
 	for _, key := range keys {
-		attunetest.Eventually(t, "set "+key, func() bool { return c.Set(&memcache.Item{Key: key, Value: []byte("v")}) == nil })
+		if err := c.Set(&memcache.Item{Key: key, Value: []byte("v")}); err != nil {
+			t.Fatalf("set %s: %v", key, err)
+		}
 	}
 }
 
@@ -50,12 +52,17 @@ func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
 		{Level: "causal", Pebble: true},
 	} {
 		t.Run(o.Level, func(t *testing.T) {
-			c := attunetest.StartCluster(t, o)
+			c := start(t, o).Cluster
 			mc, away := plainClient(t, c.Nodes[0]), c.Nodes[2].Name
 			storeKeys(t, mc, "a:1", "a:2", "b")
 			awaitKeys(t, c, "a:1", "a:2", "b")
 			c.Net.Partition([]string{away}, c.Names(away))
-			attunetest.Eventually(t, "the flush", func() bool { return mc.Delete("attune:flush:a:") == nil })
+			if o.Level == linearizable {
+				c.WaitLeader(c.Nodes[:2]...)
+			}
+			if err := mc.Delete("attune:flush:a:"); err != nil {
+				t.Fatal(err)
+			}
 			storeKeys(t, mc, "a:2")
 			for _, n := range c.Nodes {
 				n.Kill()
@@ -81,7 +88,7 @@ func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
 	beside(t)
 	for _, level := range []string{"linearizable", "eventual"} {
 		t.Run(level, func(t *testing.T) {
-			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
+			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true, Args: patient})
 			mc := plainClient(t, c.Nodes[0])
 			storeKeys(t, mc, "a:1", "b")
 			if err := mc.Delete("attune:flush:a:"); err == nil {
@@ -103,7 +110,7 @@ func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
 					t.Fatalf("with %d upgraded: %v", i+1, err)
 				}
 			}
-			attunetest.Eventually(t, "the flush", func() bool { return mc.Delete("attune:flush:a:") == nil })
+			attunetest.Eventually(t, "the last controller knows the releases of its peers", func() bool { return mc.Delete("attune:flush:a:") == nil })
 			awaitKeys(t, c, "b")
 		})
 	}

@@ -143,7 +143,7 @@ func TestMemoryLimitOfReplicas(t *testing.T) {
 	beside(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		const limit = 16 << 20
-		s := start(t, attunetest.ClusterOptions{Level: level, MemoryLimit: strconv.Itoa(limit), Args: []string{"--op-timeout", "20s"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, MemoryLimit: strconv.Itoa(limit)})
 		var wg sync.WaitGroup
 		var churning atomic.Int64
 		end := time.Now().Add(pick(0, 15*time.Second))

@@ -43,7 +43,7 @@ func TestCounterInABadNetwork(t *testing.T) {
 	onlyLong(t)
 	eachReplica(t, func(t *testing.T, level string) {
 		counting(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level},
+			ClusterOptions: attunetest.ClusterOptions{Level: level, Args: []string{"--op-timeout", "1s"}},
 			workload:       history.Increments(key),
 			clients:        12,
 			bounded:        true,

@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -122,9 +121,11 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 	t.Logf("ATTUNE_FAULTS_SEED=%d", seed)
 	sc.Seed = seed
 	var patience time.Duration // 0: that of package history
-	if sc.unfailing {          // none may time out because this machine is busy
-		sc.Args = append(slices.Clip(sc.Args), "--op-timeout", "20s")
+	if sc.unfailing {
 		patience = attunetest.Patience
+	}
+	if needsAnswers := sc.unfailing || sc.keeps > 0 || sc.sums; !needsAnswers { // its history is meant to have timeouts
+		sc.Args = append([]string{"--op-timeout", "1s"}, sc.Args...)
 	}
 	s := start(t, sc.ClusterOptions)
 	s.targets = s.targets[:len(s.targets)-sc.idle]
@@ -186,7 +187,9 @@ func run(t *testing.T, sc scenario) (*stage, history.History) {
 		s.kept(unique)
 	}
 	for _, n := range s.Nodes {
-		s.reads(n, s.values)
+		if sc.keeps > 0 && s.WaitReady(n) {
+			s.reads(n, s.values)
+		}
 	}
 	if sc.unfailing {
 		s.failed(h, from, to)
@@ -281,21 +284,6 @@ func (s *stage) term(n *attunetest.Controller) uint64 {
 	return term
 }
 
-// recovered waits until a controller has recovered from a fault, and returns its first result for op, a get or a set.
-// Until then it may only respond with SERVER_ERROR. The simulation asserts how long that takes.
-func (s *stage) recovered(n *attunetest.Controller, op history.Op) (out history.Outcome) {
-	s.t.Helper()
-	attunetest.Eventually(s.t, n.Name+" has recovered", func() bool {
-		out = ask(n, op)
-		return !serverError(out) || s.t.Failed()
-	})
-	return out
-}
-
-func serverError(out history.Outcome) bool {
-	return out.Status == history.Unknown && strings.HasPrefix(out.Value, "SERVER_ERROR")
-}
-
 // ask executes one command, once.
 func ask(n *attunetest.Controller, op history.Op) history.Outcome {
 	c, err := history.Dial(history.Target{Addr: n.Listen}, false, attunetest.Patience/4)
@@ -323,11 +311,7 @@ func (s *stage) fill(n *attunetest.Controller, prefix string, count int) map[str
 	values := make(map[string]string)
 	for i := range count {
 		key, value := fmt.Sprintf("%s-%d", prefix, i), fmt.Sprintf("%s.%d;", prefix, i)
-		out := c.Do(set(key, value), 0)
-		if serverError(out) {
-			out = s.recovered(n, set(key, value))
-		}
-		if out.Status != history.Stored {
+		if out := c.Do(set(key, value), 0); out.Status != history.Stored {
 			s.t.Fatalf("set %s: %v", key, out)
 		}
 		values[key] = value
@@ -340,11 +324,12 @@ func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	s.t.Helper()
 	began := time.Now()
 	read, err := history.ReadAll(target(n), keysOf(values))
+	if err != nil {
+		s.t.Errorf("reading at %s: %v", n.Name, err)
+		return
+	}
 	for key, value := range values {
 		out := read[key]
-		if err != nil { // one failure spoils the pipeline
-			out = s.recovered(n, get(key))
-		}
 		mayMiss := s.hasty && time.Since(began) >= repairTimeout
 		if mayMiss && value != "" && out.Status == history.Miss {
 			s.spread(n, map[string]string{key: value})
@@ -366,9 +351,14 @@ func gone(values map[string]string) map[string]string {
 	return missing
 }
 
-// start starts a cluster without a workload.
+// patient are flags with which no command times out because this machine is busy. The simulation asserts how long
+// commands take.
+var patient = []string{"--op-timeout", "20s"}
+
+// start starts a cluster without a workload. It is patient, unless o has an op-timeout.
 func start(t *testing.T, o attunetest.ClusterOptions) *stage {
 	t.Helper()
+	o.Args = slices.Concat(patient, o.Args)
 	s := &stage{Cluster: attunetest.StartCluster(t, o), t: t, hasty: history.Leaderless(o.Level) && (o.Memcached || o.Valkey)}
 	for _, n := range s.Nodes {
 		s.targets = append(s.targets, target(n))

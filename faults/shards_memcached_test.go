@@ -19,7 +19,7 @@ func TestShardsLikeMemcached(t *testing.T) {
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		m := attunetest.StartMemcached(t)
-		s := start(t, attunetest.ClusterOptions{Level: level, Args: sharded(pick(6, 16), 2, "--op-timeout", "20s")})
+		s := start(t, attunetest.ClusterOptions{Level: level, Args: sharded(pick(6, 16), 2)})
 		r := rand.New(rand.NewPCG(1, 2))
 		for i := range pick(30, 1000) {
 			var pipeline strings.Builder

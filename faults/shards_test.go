@@ -158,7 +158,7 @@ func TestShardsRejectTheRelease(t *testing.T) {
 func TestBulkShardsHoldMoreThanOneController(t *testing.T) {
 	beside(t)
 	const size = 4 << 10
-	s := start(t, attunetest.ClusterOptions{Level: eventual, Nodes: 6, Args: sharded(12, 2, "--op-timeout", "20s", "--write-acks", "2")})
+	s := start(t, attunetest.ClusterOptions{Level: eventual, Nodes: 6, Args: sharded(12, 2, "--write-acks", "2")})
 	c := memcache.New(s.Nodes[0].Listen)
 	c.Timeout, c.MaxIdleConns = attunetest.Patience, 64
 	defer c.Close()

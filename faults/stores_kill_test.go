@@ -22,7 +22,7 @@ func TestKillAnyOneMemcached(t *testing.T) {
 	beside(t)
 	for _, level := range []string{linearizable, causal, sequential, eventual}[:pick(1, 4)] {
 		t.Run(level, func(t *testing.T) {
-			s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--op-timeout", "3s"}})
+			s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true})
 			values := s.fill(s.Nodes[0], "kept", 100)
 			for _, n := range s.Nodes {
 				s.spread(n, values)

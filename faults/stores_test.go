@@ -74,7 +74,7 @@ func TestStoreHangs(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0", "--op-timeout", "3s"}},
+			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}},
 			workload:       history.Mixed,
 			keeps:          100,
 			unfailing:      true,
@@ -96,7 +96,7 @@ func TestStoreHangs(t *testing.T) {
 func TestStoreWithOtherBytes(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0", "--op-timeout", "20s"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--hot-cache", "0"}})
 		n := s.Nodes[1]
 		old := s.fill(n, "k", 20)
 		s.holds(n.Memcached, old)
@@ -153,7 +153,7 @@ func TestStoreStutters(t *testing.T) {
 	onlyLong(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
 		run(t, scenario{
-			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true, Args: []string{"--op-timeout", "3s"}},
+			ClusterOptions: attunetest.ClusterOptions{Level: level, Memcached: true},
 			workload:       history.Mixed,
 			unfailing:      true,
 			faults: func(s *stage) {

@@ -17,7 +17,7 @@ func TestUpgradeOverFullServers(t *testing.T) {
 	beside(t)
 	for _, level := range []string{linearizable, eventual} {
 		t.Run(level, func(t *testing.T) {
-			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--op-timeout", "20s", "--hot-cache", "0"}})
+			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--hot-cache", "0"}})
 			s.fleets(1, "-m", "16")
 			const keys, size = 500, 64_000
 			value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }

@@ -31,7 +31,7 @@ func TestUpgrade(t *testing.T) {
 				}
 			}
 			run(t, scenario{
-				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: long || level != eventual, Args: []string{"--op-timeout", "20s"}},
+				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: long || level != eventual},
 				workload:       history.Registers,
 				keeps:          50,
 				prepare: func(s *stage) {
@@ -66,7 +66,7 @@ func TestUpgradeWithShards(t *testing.T) {
 	beside(t)
 	for _, level := range []string{eventual, linearizable, causal, sequential}[:pick(2, 4)] {
 		t.Run(level, func(t *testing.T) {
-			args := sharded(4, 2, "--op-timeout", "20s", "--keyspaces", "before level=linearizable")
+			args := sharded(4, 2, "--keyspaces", "before level=linearizable")
 			run(t, scenario{
 				ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true, Args: args},
 				workload:       tagged(history.Registers),

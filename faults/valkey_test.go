@@ -16,7 +16,7 @@ import (
 func TestValkeyComesBack(t *testing.T) {
 	beside(t)
 	eachStoreLevel(t, func(t *testing.T, level string) {
-		s := start(t, attunetest.ClusterOptions{Level: level, Valkey: true, Args: []string{"--hot-cache", "0", "--op-timeout", "20s"}})
+		s := start(t, attunetest.ClusterOptions{Level: level, Valkey: true, Args: []string{"--hot-cache", "0"}})
 		n := s.Nodes[1]
 		valkey := func(command string) string {
 			t.Helper()

@@ -56,7 +56,9 @@ func TestFaultPartitionsALeader(t *testing.T) {
 		t.Error(out)
 	}
 	attunetest.Eventually(t, "another leader", func() bool { now := leader(other); return now != first && named[now] != nil })
-	attunetest.Eventually(t, "a write without the old one", func() bool { return other.does(t, "STORED", "set", "k", "new") })
+	if !other.does(t, "STORED", "set", "k", "new") {
+		t.Fatal("the new leader takes no write")
+	}
 	if out, _, _ := run(t, "", "show", "-s", old.addr); !strings.Contains(old.get(t, "/metrics"), "\nattune_fault_active 1\n") || !strings.Contains(out, "FAULT injected at "+first+": partition ") {
 		t.Errorf("nothing tells of the fault in\n%s", out)
 	}
@@ -163,7 +165,9 @@ func TestFaultClock(t *testing.T) {
 	t.Parallel()
 	cluster := three(t, "--consistency", "linearizable", "--enable-faults")
 	p := cluster[0]
-	attunetest.Eventually(t, "a write", func() bool { return p.does(t, "STORED", "set", "before", "v", "--ttl", "100") })
+	if !p.does(t, "STORED", "set", "before", "v", "--ttl", "100") {
+		t.Fatal("the cluster takes no write")
+	}
 	c := dial(t, "tcp", p.addr)
 	absolute := fmt.Sprintf("set k 0 %d 1\r\nv\r\nget k\r\n", time.Now().Unix()+100)
 	c.send(absolute)

@@ -47,7 +47,7 @@ func TestSimulationWithFlushedPrefixes(t *testing.T) {
 			s, rules := newSim(t, seed, broken{}), 0
 			s.prefixes = true
 			s.purge(&rules)
-			if err := s.judge(t, seed); err != nil {
+			if err := s.judge(); err != nil {
 				t.Error(err)
 			}
 			if rules == 0 {

@@ -53,7 +53,7 @@ func TestSimulationOfMoves(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed)
 			s := newSim(t, seed, broken{sharded: true})
 			s.keep()
-			if err := s.judge(t, seed); err != nil {
+			if err := s.judge(); err != nil {
 				t.Error(err)
 			}
 			moved += s.moved

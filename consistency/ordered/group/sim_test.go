@@ -202,9 +202,9 @@ func (s *sim) fault() {
 }
 
 // simulate runs one seed, and returns the violation, if any.
-func simulate(t testing.TB, seed uint64, b broken) error { return newSim(t, seed, b).judge(t, seed) }
+func simulate(t testing.TB, seed uint64, b broken) error { return newSim(t, seed, b).judge() }
 
-func (s *sim) judge(t testing.TB, seed uint64) error {
+func (s *sim) judge() error {
 	for end := s.now + 30*time.Second; !s.whole() || !s.nodes[0].m.State.Formed; {
 		if s.now > end {
 			return errors.New("no cluster was formed")
@@ -249,12 +249,8 @@ func (s *sim) judge(t testing.TB, seed uint64) error {
 			return fmt.Errorf("%s: %d requests are kept and %d pending, though all are answered", n.name(), kept, pending)
 		}
 	}
-	res := porcupine.CheckOperationsTimeout(simModel, s.history, 20*time.Second)
-	if res == porcupine.Illegal {
+	if !porcupine.CheckOperations(simModel, s.history) {
 		return errors.New("the history is not linearizable:" + s.story())
-	}
-	if res == porcupine.Unknown {
-		t.Logf("seed %d: %d operations were too many to check", seed, len(s.history))
 	}
 	return nil
 }
