@@ -45,7 +45,7 @@ func TestStoreOneOfTwo(t *testing.T) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Level: level},
 			workload:       history.Mixed,
-			prepare:        func(s *stage) { fleets, s.hasty = s.fleets(2), history.Leaderless(level) },
+			prepare:        func(s *stage) { fleets = s.fleets(2) },
 			keeps:          100,
 			unfailing:      true,
 			faults: func(s *stage) {

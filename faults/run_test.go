@@ -99,13 +99,7 @@ type stage struct {
 	targets []history.Target
 	losses  []history.Loss
 	values  map[string]string // see scenario.keeps
-	// hasty says that a read of a value that the backend lacks is a miss if peers do not send it
-	// within repairTimeout, as at the levels without a leader over memcached. The item is not lost then.
-	hasty bool
 }
-
-// repairTimeout is how long a read waits for the peers that may have its value.
-const repairTimeout = 300 * time.Millisecond
 
 // run runs a scenario and checks what its clients saw, which it returns.
 func run(t *testing.T, sc scenario) (*stage, history.History) {
@@ -322,7 +316,6 @@ func (s *stage) fill(n *attunetest.Controller, prefix string, count int) map[str
 // reads checks what keys are at n; an empty value is a miss.
 func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	s.t.Helper()
-	began := time.Now()
 	read, err := history.ReadAll(target(n), keysOf(values))
 	if err != nil {
 		s.t.Errorf("reading at %s: %v", n.Name, err)
@@ -330,11 +323,6 @@ func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	}
 	for key, value := range values {
 		out := read[key]
-		mayMiss := s.hasty && time.Since(began) >= repairTimeout
-		if mayMiss && value != "" && out.Status == history.Miss {
-			s.spread(n, map[string]string{key: value})
-			continue
-		}
 		if (value == "" && out.Status != history.Miss) || (value != "" && (out.Status != history.Hit || out.Value != value)) {
 			s.t.Errorf("%s at %s: %v; want %q", key, n.Name, out, value)
 			return
@@ -359,7 +347,7 @@ var patient = []string{"--op-timeout", "20s"}
 func start(t *testing.T, o attunetest.ClusterOptions) *stage {
 	t.Helper()
 	o.Args = slices.Concat(patient, o.Args)
-	s := &stage{Cluster: attunetest.StartCluster(t, o), t: t, hasty: history.Leaderless(o.Level) && (o.Memcached || o.Valkey)}
+	s := &stage{Cluster: attunetest.StartCluster(t, o), t: t}
 	for _, n := range s.Nodes {
 		s.targets = append(s.targets, target(n))
 	}

@@ -49,16 +49,22 @@ func (e *Engine) keepFilled() {
 // repairLag is the replication lag that read repair waits for.
 const repairLag = 500 * time.Millisecond
 
+// patientAbove is the op-timeout above which read repair asks silent peers again. With less, a quick miss is worth more.
+const patientAbove = 2 * time.Second
+
 // recoverTries is how often a key may change during read repair.
 const recoverTries = 5
 
 // readRepair is recoverItem in a cluster. An eviction applies on all controllers, so it
 // evicts only if all peers respond that they lack the bytes, or a majority decides: see [repair.Fetcher.FetchAmong].
 func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
-	began := time.Now()
+	began, fetch := time.Now(), e.fetcher.FetchAmong
+	if deadline, bounded := ctx.Deadline(); !bounded || deadline.Sub(began) > patientAbove {
+		fetch = e.fetcher.FetchPatiently
+	}
 	for tries := 0; tries < recoverTries; tries++ {
 		live, away := e.census()
-		a, err := e.fetcher.FetchAmong(ctx, key, lost, 1+len(live)+away)
+		a, err := fetch(ctx, key, lost, 1+len(live)+away)
 		if err != nil {
 			return attune.Item{}, err
 		}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -72,4 +73,16 @@ func TestSimRepairFetchesForAPipelineOfWritesAtOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Peers on busy machines are silent for a moment. A read with a long op-timeout waits for them, instead of missing.
+func TestSimRepairWaitsForStalledPeers(t *testing.T) {
+	s := coldTrio
+	s.tune = func(c *controller.Config) { c.HotCache, c.OpTimeout = 0, 20*time.Second }
+	everyLevel(t, outerLevels, s, func(w *world) {
+		lost := lose(w.fill(w.n(1), "k", 1, "v")[0], w.n(1))
+		w.partition(w.n(1))
+		time.AfterFunc(800*time.Millisecond, w.heal)
+		w.readsWithin(2*time.Second, w.n(1), lost, history.Hit)
+	})
 }
