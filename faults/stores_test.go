@@ -277,13 +277,9 @@ func TestStoreDoesNotTakeIt(t *testing.T) {
 					return s.say(m, "get "+key) == fmt.Sprintf("VALUE %s 0 %d", key, large)
 				})
 			}
-			attunetest.Eventually(t, "one that is too large is refused", func() bool {
-				got := try(1 << 20)
-				if got == "STORED" {
-					t.Error("what no memcached takes is acknowledged")
-				}
-				return got == "SERVER_ERROR object too large for cache"
-			})
+			if got := try(1 << 20); got != "SERVER_ERROR object too large for cache" {
+				t.Errorf("a value that no memcached takes: %q", got)
+			}
 			for _, m := range s.Nodes {
 				attunetest.Eventually(t, "what it was to replace is gone", func() bool { return s.say(m, "get "+key) == "END" })
 			}
