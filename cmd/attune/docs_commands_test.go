@@ -27,7 +27,7 @@ var notRun = []struct{ command, why string }{
 	{"BACKEND=valkey docker-compose ", "run by TestComposeValkey"},
 	{"internal/tools/bench/peers/run.sh ", "needs etcd and redis"},
 	{"ROUNDS=9 DURATION=1s internal/tools/bench/peers/twemproxy.sh", "needs twemproxy"},
-	{"memcaslap ", "needs a server of the next block"},
+	{"internal/tools/bench/peers/memcaslap.sh", "needs twemproxy and memcaslap"},
 	{"internal/tools/bench/peers/hashing.sh", "starts up to 18 servers at a time, for minutes"},
 	{"internal/tools/bench/peers/overload.sh", "opens thousands of connections, for minutes"},
 	{"SECS=6 internal/tools/bench/peers/memory.sh", "fills the caches of many clusters, for minutes"},
