@@ -55,8 +55,8 @@ it is, and the exit status is 1. After any other failure it is 2.
 
 Items that are overwritten before they were sent are kept in the controller's memory until then, up
 to a bound that grows with memory-limit (64 MiB at 1 GiB, 256 MiB at most); beyond that the save
-fails. A controller sends one snapshot at a time. The backend must be able to list its keys: all can,
-except memcached before 1.6.9.`,
+fails. A controller sends one snapshot at a time. The backend must be able to list its keys: all
+can, except memcached before 1.6.9.`,
 		Example: `  attune snapshot save backup.snap
   attune snapshot save --admin 10.0.0.2:9090 --rate 20MiB - | zstd > backup.snap.zst`,
 		Args: cobra.ExactArgs(1),
