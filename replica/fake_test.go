@@ -17,6 +17,8 @@ type store struct {
 	recs  map[attune.KeyHash]kvadapter.Record
 	texts map[attune.KeyHash]string
 	used  int64
+
+	beforeGet func() // may be nil
 }
 
 func newStore() *store {
@@ -26,6 +28,9 @@ func newStore() *store {
 const overhead = 32
 
 func (s *store) Get(_ context.Context, key attune.Key, buf []byte) (kvadapter.Record, error) {
+	if s.beforeGet != nil {
+		s.beforeGet()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rec, ok := s.recs[key.Hash]

@@ -44,25 +44,39 @@ type KeyInfo struct {
 }
 
 // Inspect describes a key, and does not count as a read. An external backend is queried for the bytes,
-// until ctx ends.
+// until ctx ends. If the key is overwritten faster than they can be read, Bytes is Unknown and Err is [ErrBusy].
 func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
 	l := r.inspectIndex(key)
-	if l.State != Present || l.Bytes != Nowhere {
-		return l
-	}
-	rec, err := r.backend.Get(ctx, key, nil)
-	switch {
-	case err == nil && r.matchesItem(&l.Item, &rec):
-		l.Bytes = InStore
-		if r.memory != nil {
-			l.Bytes = InMemory
+	for reads := 0; l.State == Present && l.Bytes == Nowhere; reads++ {
+		if reads == maxReads {
+			l.Bytes, l.Err = Unknown, ErrBusy
+			break
 		}
-	case err == nil || errors.Is(err, kvadapter.ErrNotFound):
-		l.Bytes = Lost
-	default:
-		l.Bytes, l.Err = Unknown, err
+		l.Bytes, l.Err = r.inspectBackend(ctx, key, &l.Item)
+		if l.Bytes != Lost {
+			break
+		}
+		// A write or a delete may have replaced the bytes since the lookup. They are lost only if the index still names them.
+		again := r.inspectIndex(key)
+		if again.State != Present || again.Item.Stored != l.Item.Stored {
+			l = again
+		}
 	}
 	return l
+}
+
+// inspectBackend returns where the backend has the bytes of an item. The error is that of the backend, with Unknown.
+func (r *Replica) inspectBackend(ctx context.Context, key attune.Key, it *attune.Item) (Where, error) {
+	rec, err := r.backend.Get(ctx, key, nil)
+	switch {
+	case err != nil && !errors.Is(err, kvadapter.ErrNotFound):
+		return Unknown, err
+	case err != nil || !r.matchesItem(it, &rec):
+		return Lost, nil
+	case r.memory != nil:
+		return InMemory, nil
+	}
+	return InStore, nil
 }
 
 // inspectIndex is Inspect without querying the backend.
