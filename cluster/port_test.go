@@ -122,10 +122,10 @@ func TestAnotherReplica(t *testing.T) {
 			t.Error("no replica:", err)
 		}
 		q := openPort(t, b, 1, map[uint64]uint16{1: 1, 2: 2})
-		frames, calls, release := make(chan string, 9), make(chan bool, 1), make(chan bool)
+		frames, calls, release := make(chan string, 9), make(chan context.Context, 1), make(chan bool)
 		q.Handle(testKind, func(_ uint64, body []byte) { frames <- string(body) })
 		q.HandleCall(testKind, func(ctx context.Context, _ uint64, _ []byte) ([]byte, error) {
-			calls <- true
+			calls <- ctx
 			<-release
 			return nil, ctx.Err()
 		})
@@ -143,9 +143,12 @@ func TestAnotherReplica(t *testing.T) {
 		// Close waits for running handlers, and starts no new ones.
 		answered, closed := make(chan error, 1), make(chan bool)
 		go func() { answered <- ask(ReplicaID(2, 2)) }()
-		receive(t, "a call", calls)
+		handling := receive(t, "a call", calls)
 		go func() { q.Close(); close(closed) }()
-		<-q.ctx.Done()
+		<-handling.Done() // the context of q ends a moment earlier
+		if !errors.Is(handling.Err(), context.Canceled) {
+			t.Error("Close has not cancelled the handler:", handling.Err())
+		}
 		select {
 		case <-closed:
 			t.Error("closed while a handler runs")
