@@ -4,6 +4,7 @@
 # on exit.
 
 LIMIT=${LIMIT:-1800} # seconds, for everything
+PATH=$PATH:/usr/sbin # Debian installs twemproxy there, and only root has it in PATH
 here=$(cd "$(dirname "$0")" && pwd)
 if [ -z "${PEERS_BOUNDED:-}" ]; then
 	PEERS_BOUNDED=1 exec timeout --foreground -k 20 "$LIMIT" bash "$0" "$@"
