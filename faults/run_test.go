@@ -259,8 +259,9 @@ func (s *stage) kept(h history.History) {
 	}
 }
 
+// target is n for clients that outwait its op-timeout, so that the controller decides whether a command is too slow.
 func target(n *attunetest.Controller) history.Target {
-	return history.Target{Name: n.Name, Addr: n.Listen}
+	return history.Target{Name: n.Name, Addr: n.Listen, BatchTimeout: attunetest.Patience}
 }
 
 // term is the Raft term that a controller is in.

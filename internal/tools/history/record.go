@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,8 @@ import (
 type Target struct {
 	Name, Addr string
 	Dialer     Dialer `json:"-"` // nil: no TLS, and no login
+	// BatchTimeout is how long [ReadAll] and [DeleteAll] wait for the responses to 100 commands; 0 is 10 s.
+	BatchTimeout time.Duration `json:"-"`
 }
 
 // Dialer connects to servers that use TLS or require a login.
@@ -263,7 +266,7 @@ func DeleteAll(target Target, keys []string) error {
 // batches executes a command for each of keys at target, and calls f with the responses.
 func batches(target Target, keys []string, kind Kind, f func(key string, out Outcome)) error {
 	const batch = 100
-	c, err := Dial(target, false, 10*time.Second)
+	c, err := Dial(target, false, cmp.Or(target.BatchTimeout, 10*time.Second))
 	if err != nil {
 		return err
 	}
