@@ -313,7 +313,7 @@ func (f *fleet) finish() {
 	f.healthy("attune1", "attune2", "attune3")
 	h, sets := f.users.stop()
 	f.t.Logf("%d commands, %d of them answered; %d unique sets", len(h), h.Answered(), len(sets))
-	trial := history.Trial{Level: f.level, History: h, Process: history.ByClient, Patience: time.Minute, Dir: os.TempDir()}
+	trial := history.Trial{Level: f.level, History: h, Process: history.ByClient, Dir: os.TempDir()}
 	if history.Leaderless(f.level) {
 		f.rec = f.users.rec
 		trial.Rules.MayLose = f.mayLose

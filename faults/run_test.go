@@ -210,7 +210,7 @@ func (s *stage) lastFor(answers int64) {
 func (s *stage) check(sc scenario, h history.History) {
 	s.t.Helper()
 	trial := history.Trial{
-		Level: sc.Level, Sharded: sc.workload.Tags > 0, Workload: sc.workload, History: h, Patience: time.Minute, Dir: s.Dir(), Rules: sc.rules,
+		Level: sc.Level, Sharded: sc.workload.Tags > 0, Workload: sc.workload, History: h, Dir: s.Dir(), Rules: sc.rules,
 		Unsearched: sc.sums, Begin: counterBegin, StableMembers: sc.sums && !sc.bounded, Expiry: history.ExpiryRules{Slack: time.Second * slack},
 	}
 	if sc.hop {

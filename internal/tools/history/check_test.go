@@ -1,12 +1,10 @@
 package history
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
-	"time"
 )
 
 // tale builds a history event by event.
@@ -128,7 +126,7 @@ func TestCheckers(t *testing.T) {
 			got  error
 			want bool
 		}{
-			{"linearizable", Linearizable(c.h.h, time.Minute, t.TempDir()), c.linear},
+			{"linearizable", Linearizable(c.h.h, t.TempDir()), c.linear},
 			{"fresh reads", FreshReads(c.h.h), c.fresh},
 			{"sequential", Sequential(c.h.h, BySession), c.sequential},
 		} {
@@ -162,7 +160,7 @@ func TestViolationIsReportedAndDrawn(t *testing.T) {
 	for i := range 50 {
 		s.set(1, fmt.Sprintf("b%d;", i), uint64(2*i+1001))
 	}
-	err := Linearizable(s.h, time.Minute, dir)
+	err := Linearizable(s.h, dir)
 	if err == nil || !strings.Contains(err.Error(), "No order allows the response of: "+bad.String()) {
 		t.Fatalf("the error lacks the wrong response: %v", err)
 	}
@@ -175,17 +173,6 @@ func TestViolationIsReportedAndDrawn(t *testing.T) {
 	}
 	if info, err := files[0].Info(); err != nil || info.Size() == 0 {
 		t.Errorf("the page is empty: %v", err)
-	}
-}
-
-func TestUndecided(t *testing.T) {
-	s := begin()
-	for i := range 40 { // all concurrent, and the sum does not reveal the order
-		s.at(i, Op{Kind: Incr, Delta: 1}, Outcome{})
-	}
-	s.set(50, "0", 1).incr(51, 30, 2).incr(51, 70, 3)
-	if err := Linearizable(s.h, 50*time.Millisecond, t.TempDir()); !errors.Is(err, ErrUndecided) {
-		t.Errorf("have %v", err)
 	}
 }
 

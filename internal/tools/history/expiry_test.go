@@ -62,7 +62,7 @@ func TestJudge(t *testing.T) {
 		"linearizable": {"sequential", "fresh reads", "linearizable"}, "sequential": {"sequential"},
 		"causal": {"causal", "chains", "one winner", "converged"}, "eventual": {"eventual", "one winner", "converged"}, "none": {"level"},
 	} {
-		trial := Trial{Level: level, Workload: Chained, History: stale, Final: &final, StableMembers: true, Patience: time.Minute}
+		trial := Trial{Level: level, Workload: Chained, History: stale, Final: &final, StableMembers: true}
 		findings := trial.Judge()
 		wrong := 0
 		for i, f := range findings {

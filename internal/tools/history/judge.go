@@ -38,9 +38,8 @@ type Trial struct {
 	// Deadline and Overdue are the arguments limit and excused of [Deadlines]. A Deadline of 0 skips that check.
 	Deadline time.Duration
 	Overdue  func(e Event) bool
-	// Patience limits the search, and Dir is the directory for its drawings. See Linearizable.
-	Patience time.Duration
-	Dir      string
+	// Dir is the directory for the drawings of [Linearizable].
+	Dir string
 }
 
 // Finding is the result of a checker.
@@ -94,7 +93,7 @@ func (t *Trial) Judge() []Finding {
 		if t.Level == "linearizable" && !mixed {
 			find("fresh reads", FreshReads(h))
 			if !t.Unsearched {
-				find("linearizable", Linearizable(h, t.Patience, t.Dir))
+				find("linearizable", Linearizable(h, t.Dir))
 			}
 		}
 	default:

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/internal/tools/history/broken"
 )
@@ -18,7 +17,7 @@ func TestSimCorrectStorePasses(t *testing.T) {
 		for seed := range uint64(12) {
 			h := broken.Logged(w, broken.Sound, seed, 6, 1500)
 			for name, err := range map[string]error{
-				"linearizable":  history.Linearizable(h, attunetest.Patience, t.TempDir()),
+				"linearizable":  history.Linearizable(h, t.TempDir()),
 				"fresh reads":   history.FreshReads(h),
 				"version order": history.VersionOrder(h),
 				"sequential":    history.Sequential(h, history.BySession),
@@ -41,12 +40,12 @@ func TestSimSequentialStore(t *testing.T) {
 			if err := history.Sequential(h, history.BySession); err != nil {
 				t.Fatalf("%s, seed %d: %v", w.Name, seed, err)
 			}
-			if w.Name == history.Registers.Name && history.Linearizable(h, attunetest.Patience, t.TempDir()) == nil {
+			if w.Name == history.Registers.Name && history.Linearizable(h, t.TempDir()) == nil {
 				t.Errorf("%s, seed %d: linearizable", w.Name, seed)
 			}
 			if history.FreshReads(h) != nil {
 				stale++
-				if history.Linearizable(h, attunetest.Patience, t.TempDir()) == nil {
+				if history.Linearizable(h, t.TempDir()) == nil {
 					t.Errorf("%s, seed %d: reads that are not fresh are linearizable", w.Name, seed)
 				}
 			}
@@ -59,7 +58,7 @@ func TestSimSequentialStore(t *testing.T) {
 
 // Every defect is detected in most histories, by the expected checkers.
 func TestSimBrokenStoresAreFound(t *testing.T) {
-	linear := func(h history.History) error { return history.Linearizable(h, attunetest.Patience, t.TempDir()) }
+	linear := func(h history.History) error { return history.Linearizable(h, t.TempDir()) }
 	sequential := func(h history.History) error { return history.Sequential(h, history.BySession) }
 	for _, c := range []struct {
 		fault   broken.LogFault

@@ -45,7 +45,7 @@ func TestMemcachedPasses(t *testing.T) {
 				t.Errorf("%d of %d commands answered", n, len(h))
 			}
 			for name, err := range map[string]error{
-				"linearizable": history.Linearizable(h, attunetest.Patience, t.TempDir()),
+				"linearizable": history.Linearizable(h, t.TempDir()),
 				"fresh reads":  history.FreshReads(h),
 				"sequential":   history.Sequential(h, history.ByClient),
 				"causal":       history.Causal(h, history.Rules{Shared: true}),

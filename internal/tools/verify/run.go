@@ -436,8 +436,8 @@ func (r *run) judge(lossy bool, faults []Fault) {
 			trial := history.Trial{
 				Level: level, Sharded: j.space.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
 				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(level, faults)}, StableMembers: r.StableMembers && len(faults) == 0,
-				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name, Patience: time.Minute,
-				Deadline: deadline, Overdue: overdue(level, faults, deadline), Losses: lost.all,
+				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name,
+				Deadline:   deadline, Overdue: overdue(level, faults, deadline), Losses: lost.all,
 			}
 			j.findings = trial.Judge()
 			if lost.err != nil {
