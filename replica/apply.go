@@ -18,10 +18,9 @@ func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
 
 // ApplyAt is Apply for a caller that has read the clock. at is as for [Replica.Merge].
 func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err error) {
-	defer r.compact()
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer r.unlockAndCompact(s, s.bytesWith(c))
 	e, i := s.find(c.Key.Hash)
 	guarded := c
 	if r.HasPrefixes() {

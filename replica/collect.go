@@ -45,10 +45,14 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 		p.horizon, p.segment, p.pos = c, 0, 0
 	}
 	for n > 0 && p.segment < segments {
+		var freed int64
 		n -= r.walk(&p.pass, n, func(s *segment, e *entry, i uint32) {
 			m := e.mark(r.Floor())
 			if m != 0 && !e.collectable(c) {
 				return
+			}
+			if !e.bare() {
+				freed += r.footprint(e)
 			}
 			h := e.hash
 			r.discard(s, e, i)
@@ -56,7 +60,9 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 				fn(h, m)
 			}
 		})
-		r.compact() // the caller holds a lock, so what others have freed is left to Free
+		if freed > 0 {
+			r.compactFor(freed)
+		}
 	}
 	return p.segment == segments
 }

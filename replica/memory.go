@@ -60,16 +60,6 @@ func (x *index) release(e *entry) {
 	e.record = 0
 }
 
-// compact lets an in-process backend compact some of its memory, and reports whether more is to be done. Call it
-// after a change, without holding a lock of the index.
-func (x *index) compact() (more bool) { return x.records != nil && x.records.Compact() }
-
-// compactAll calls compact until nothing is left to do. Call it after many changes.
-func (x *index) compactAll() {
-	for x.compact() {
-	}
-}
-
 // textOf returns the key of an entry, which is valid while the segment is locked, or nil if it has no record.
 // current reports whether the record exists and has the size that the entry names.
 func (x *index) textOf(e *entry) (text []byte, current bool) {

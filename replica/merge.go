@@ -72,10 +72,9 @@ func evicts(c *attune.Change) bool { return c.Item.Deleted && c.Item.Version == 
 // [ErrGone], and [Replica.Restore] adds the bytes. The handling of bytes, err and AwaitStored are the same as with
 // Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is Mark, applied bool, err error) {
-	defer r.compact()
 	s := r.segment(c.Key.Hash)
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer r.unlockAndCompact(s, s.bytesWith(c))
 	return r.merge(s, c, guard, r.after(at))
 }
 

@@ -167,10 +167,9 @@ func (r *Replica) RestoreLater(key attune.Key, it attune.Item) {
 }
 
 func (r *Replica) restore(rec *content, done func(error)) (kept bool, err error) {
-	defer r.compact()
 	s := r.segment(rec.key.Hash)
 	s.mu.Lock()
-	defer s.mu.Unlock()
+	defer r.unlockAndCompact(s, s.bytes)
 	return r.restoreLocked(s, rec, done)
 }
 

@@ -154,3 +154,48 @@ func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
 		t.Error("nothing is left to compact")
 	}
 }
+
+// countedSteps is an embedded backend that counts the steps of compaction which leave more to do.
+type countedSteps struct {
+	kvadapter.Records
+	steps int
+}
+
+func (c *countedSteps) Compact() bool {
+	more := c.Records.Compact()
+	if more {
+		c.steps++
+	}
+	return more
+}
+
+// A frame of updates or a pipeline does not compact what a pass has freed.
+func TestBulkChangesCompactOnlyForThemselves(t *testing.T) {
+	const items, changes = 16 * deadReach, 1000
+	for name, change := range map[string]func(*Replica, *attune.Change){
+		"merge": func(r *Replica, c *attune.Change) { mustMerge(t, r, *c) },
+		"apply": func(r *Replica, c *attune.Change) { mustApply(t, r, c) },
+	} {
+		backend, err := kvadapter.Open("embedded")
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := gossiping(backend)
+		for i := range items {
+			mustMerge(t, r, *put(keyOf(r, fmt.Sprint(i)), at(1, i), "v"))
+		}
+		r.walkAll(func(s *segment, e *entry, i uint32) {
+			if i%2 == 0 {
+				r.free(s, e, i)
+			}
+		})
+		counted := &countedSteps{Records: r.records}
+		r.records = counted
+		for i := range changes {
+			change(r, put(keyOf(r, fmt.Sprint("new", i)), at(2, i), "v"))
+		}
+		if counted.steps == 0 || counted.steps > 1+changes*leastFreed/compactEvery {
+			t.Errorf("%s: %d changes took %d steps", name, changes, counted.steps)
+		}
+	}
+}
