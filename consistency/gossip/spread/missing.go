@@ -175,13 +175,10 @@ func (s *Spreader) Step(from uint64, body []byte) {
 	for _, sp := range spans {
 		wanted[sp.origin] = append(wanted[sp.origin], sp)
 	}
-	// Scan back to the oldest wanted update. The ring and the spans both list the updates of an origin in order.
-	left, pos := len(wanted), s.state.Sendable()
-	for ; left > 0 && pos > s.state.Ring.First(); pos-- {
-		u := s.state.Ring.At(pos - 1)
-		if of := wanted[u.Origin]; len(of) > 0 && u.Seq == of[0].first {
-			left--
-		}
+	// The ring and the spans both list the updates of an origin in order.
+	pos := s.state.Sendable()
+	for origin, of := range wanted {
+		pos = min(pos, s.find(origin, of[0].first))
 	}
 	isWanted := func(origin, seq, _ uint64) bool {
 		of := wanted[origin]

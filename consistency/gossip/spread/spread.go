@@ -187,7 +187,7 @@ func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
 		// The full retransmission did not help. The peer may be overloaded, or the network may lose many packets, so
 		// only the first frame is sent until it has arrived. An exponential backoff would still be waiting when the
 		// network works again.
-		f := s.gather(l, s.state.Ring.First(), wantAcks)
+		f := s.gather(l, s.resendFrom(l), wantAcks)
 		if !f.empty() && s.send(l.ID, f) {
 			l.tries++
 		}
@@ -199,9 +199,26 @@ func (s *Spreader) retransmit(l *link, now time.Duration, wantAcks bool) {
 func (s *Spreader) rewind(l *link) {
 	l.tries = 1
 	l.resendTo = max(l.resendTo, l.cursor)
-	l.cursor = s.state.Ring.First()
+	l.cursor = s.resendFrom(l)
 	s.stats.Resent++
 	s.state.Wake()
+}
+
+// resendFrom returns a position in the ring before which the peer needs no update. The ring may have millions of them.
+func (s *Spreader) resendFrom(l *link) uint64 {
+	from := max(l.resendTo, s.state.Ring.First())
+	for origin := range l.resend {
+		from = min(from, s.find(origin, l.Has(origin)+1))
+	}
+	return from
+}
+
+// find is [state.Ring.Find], without the search if the update has not arrived.
+func (s *Spreader) find(origin, seq uint64) uint64 {
+	if seq > s.state.Seq(origin) {
+		return s.state.Ring.Next()
+	}
+	return s.state.Ring.Find(origin, seq)
 }
 
 // OnDigest is called when p has acknowledged more updates of the origins in grown. If only the first frame of their

@@ -124,6 +124,20 @@ func TestRelay(t *testing.T) {
 	}
 }
 
+func TestRetransmissionSkipsWhatThePeerHas(t *testing.T) {
+	const acked = 1000
+	m := newMember(t)
+	for seq := range uint64(acked + 2) {
+		m.receive(seq + 1)
+	}
+	m.run(StuckAfter+2*peers.DigestEvery, acked)
+	l := m.links[m.peers.ByID[2]]
+	m.rewind(l)
+	if left := m.state.Ring.Next() - l.cursor; left != 2 || !slices.Equal(m.updates[2], []uint64{acked + 1, acked + 2}) {
+		t.Errorf("%d updates are visited again, and these were sent: %v", left, m.updates[2])
+	}
+}
+
 func TestGapsAreRequestedFromTheirOrigin(t *testing.T) {
 	m := newMember(t)
 	m.receive(1, 4, 6)

@@ -12,10 +12,16 @@ const (
 	chunkSize = 32 << 10
 	// ringOwn is the size from which an update has its own allocation in the ring.
 	ringOwn = chunkSize / 8
+	// pagePlaces is how many places are allocated at a time. A ring may have millions, and to move them within one slice
+	// would stop all writes for a tenth of a second.
+	pagePlaces = 256
 )
 
-// spareChunks pools the released chunks of all rings. A ring grows and shrinks by many chunks at a time.
-var spareChunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
+// The released chunks and pages of all rings. A ring grows and shrinks by many at a time.
+var (
+	spareChunks = sync.Pool{New: func() any { return new([chunkSize]byte) }}
+	sparePages  = sync.Pool{New: func() any { return new([pagePlaces]place) }}
+)
 
 // Ring keeps the newest updates of all origins, in the order in which they took effect here, to
 // send them to peers, also repeatedly. Its size is bounded; a peer that needs older ones must
@@ -29,13 +35,13 @@ type Ring struct {
 	// window here bounds, and would otherwise push out the updates that a peer has not been sent.
 	OnlyOwnNeeded bool
 
-	self       uint64 // the origin of own updates
-	others     int    // the part of bytes that is the data of other origins
-	firstOther uint64 // no update of another origin before this position has its data
-	bytes      int
-	first      uint64  // position of entries[head]
-	entries    []place // free of pointers, so that the garbage collector need not scan some 100,000 entries
-	head       int
+	self        uint64 // the origin of own updates
+	others      int    // the part of bytes that is the data of other origins
+	firstOther  uint64 // no update of another origin before this position has its data
+	bytes       int
+	first, next uint64 // see First and Next
+	// pages has the places from first to next. They are free of pointers, so that the garbage collector need not scan them.
+	pages []*[pagePlaces]place
 	// keep is the position from which no update is dropped, whatever the limit: the journal lacks these updates.
 	keep uint64
 	// added counts the bytes of all updates so far, and saved the bytes of those before keep.
@@ -81,7 +87,7 @@ func (r *Ring) First() uint64 { return r.first }
 func (r *Ring) Dropped(origin uint64) uint64 { return r.dropped[origin] }
 
 // Next is the position after the newest update.
-func (r *Ring) Next() uint64 { return r.first + uint64(len(r.entries)-r.head) }
+func (r *Ring) Next() uint64 { return r.next }
 
 // At is the update at a position between First and Next. Its data is valid until the ring changes, and nil if the
 // update was dropped before its turn.
@@ -93,23 +99,48 @@ func (r *Ring) At(pos uint64) wire.Update {
 	return wire.Update{Origin: e.origin, Seq: e.seq, Data: r.chunk(e.chunk).data[e.from : e.from+e.n : e.from+e.n]}
 }
 
-func (r *Ring) place(pos uint64) *place { return &r.entries[r.head+int(pos-r.first)] }
+func (r *Ring) place(pos uint64) *place {
+	return &r.pages[pos/pagePlaces-r.first/pagePlaces][pos%pagePlaces]
+}
+
+// Find returns the position of an origin's oldest update from seq on, or Next if there is none. It searches backwards,
+// as peers usually lack only recent updates.
+func (r *Ring) Find(origin, seq uint64) uint64 {
+	found := r.next
+	for pos := r.next; pos > r.first; pos-- {
+		e := r.place(pos - 1)
+		if e.origin != origin {
+			continue
+		}
+		if e.seq >= seq {
+			found = pos - 1
+		}
+		if e.seq <= seq {
+			break
+		}
+	}
+	return found
+}
 
 // Holds estimates how many updates fit into the ring.
 func (r *Ring) Holds() uint64 {
-	if n := len(r.entries) - r.head; n > 0 {
-		return uint64(r.Limit) / uint64(r.bytes/n)
+	if n := r.next - r.first; n > 0 {
+		return uint64(r.Limit) / (uint64(r.bytes) / n)
 	}
 	return uint64(r.Limit) / uint64(cost(100)) // the ring is empty: assume 100 bytes of data each
 }
 
-// cost returns how many bytes an update with n bytes of data counts against the limits. Its place takes 32 bytes, in a
-// slice that may be half empty.
+// cost returns how many bytes an update with n bytes of data counts against the limits. Its place takes 32 bytes, and
+// its entry in a map of held updates up to twice as much.
 func cost(n int) int { return n + 64 }
 
 // add appends u. Data of ringOwn bytes or more is not copied, and must not be modified afterwards.
 func (r *Ring) add(u wire.Update) {
-	r.entries = append(r.entries, r.store(u))
+	if r.next%pagePlaces == 0 {
+		r.pages = append(r.pages, sparePages.Get().(*[pagePlaces]place))
+	}
+	*r.place(r.next) = r.store(u)
+	r.next++
 	r.bytes += cost(len(u.Data))
 	r.added += int64(cost(len(u.Data)))
 	if u.Origin != r.self {
@@ -215,22 +246,14 @@ func (r *Ring) dropData(e *place) {
 
 // Drop drops the oldest update.
 func (r *Ring) Drop() {
-	if e := &r.entries[r.head]; !e.gone {
+	if e := r.place(r.first); !e.gone {
 		r.dropData(e)
 	}
 	r.bytes -= cost(0)
-	r.head++
 	r.first++
-	if r.head > 256 && r.head > len(r.entries)/4 { // so that the amortized cost is constant
-		r.compact()
+	if r.first%pagePlaces == 0 {
+		sparePages.Put(r.pages[0])
+		r.pages[0] = nil
+		r.pages = r.pages[1:]
 	}
-}
-
-// compact removes the places of dropped updates. With small updates, places are most of the ring's memory.
-func (r *Ring) compact() {
-	kept, to := r.entries[r.head:], r.entries[:0]
-	if cap(to) > 2*(len(kept)+256) {
-		to = make([]place, 0, len(kept)*3/2)
-	}
-	r.entries, r.head = append(to, kept...), 0
 }

@@ -30,8 +30,8 @@ func TestRingIsBounded(t *testing.T) {
 	if r.dropped[1] != 2994 || r.dropped[2] != 2993 {
 		t.Errorf("dropped: %v", r.dropped)
 	}
-	if len(r.entries) > 4096 {
-		t.Errorf("%d places for 6", len(r.entries))
+	if len(r.pages) > 2 {
+		t.Errorf("%d places for 6", len(r.pages)*pagePlaces)
 	}
 	r.add(wire.Update{Origin: 1, Seq: 3002, Data: bytesOf(5000)}) // the newest is always kept
 	if r.Next()-r.first != 1 {
@@ -150,7 +150,45 @@ func TestOtherOriginsDoNotPushOutNeededUpdates(t *testing.T) {
 	for seq := uint64(3001); seq <= 6000; seq++ {
 		r.add(wire.Update{Origin: 2, Seq: seq, Data: make([]byte, size)})
 	}
-	if r.bytes > limit || len(r.chunks) > 6 || cap(r.entries) > 1024 {
-		t.Errorf("%d bytes in %d chunks, and %d places, after all was sent", r.bytes, len(r.chunks), cap(r.entries))
+	if r.bytes > limit || len(r.chunks) > 6 || len(r.pages) > 2 {
+		t.Errorf("%d bytes in %d chunks, and %d places, after all was sent", r.bytes, len(r.chunks), len(r.pages)*pagePlaces)
+	}
+}
+
+// To move the places would take time in proportion to the ring.
+func TestRingKeepsItsPlacesWhereTheyAre(t *testing.T) {
+	const holds = 10 * pagePlaces
+	r := newRing(1, holds*cost(1))
+	var places []*place
+	for pos := range uint64(10 * holds) {
+		r.add(wire.Update{Origin: 1, Seq: pos + 1, Data: bytesOf(1)})
+		places = append(places, r.place(pos))
+		if first := r.First(); r.place(first) != places[first] || r.At(first).Seq != first+1 {
+			t.Fatalf("after %d updates, the oldest has moved", pos+1)
+		}
+	}
+	if len(r.pages) > holds/pagePlaces+1 {
+		t.Errorf("%d pages for %d updates", len(r.pages), holds)
+	}
+}
+
+func TestRingFindsUpdates(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	r := newRing(1, 100*cost(1))
+	var seqs [4]uint64 // origin 3 has no updates
+	for range 2000 {
+		origin := random.Uint64N(3)
+		seqs[origin] += 1 + random.Uint64N(2) // a transfer skips some
+		r.add(wire.Update{Origin: origin, Seq: seqs[origin], Data: bytesOf(1)})
+
+		origin = random.Uint64N(4)
+		seq := seqs[origin] + 1 - random.Uint64N(min(seqs[origin]+1, 80))
+		want := r.First()
+		for want < r.Next() && (r.At(want).Origin != origin || r.At(want).Seq < seq) {
+			want++
+		}
+		if got := r.Find(origin, seq); got != want {
+			t.Fatalf("update %d of origin %d is found at %d, want %d", seq, origin, got, want)
+		}
 	}
 }
