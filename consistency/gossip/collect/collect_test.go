@@ -189,7 +189,19 @@ func addTombstones(c *Collector, total int64) {
 	}
 }
 
-// Under pressure a pass takes a few ticks, however large the index is. Otherwise it leaves the CPU to clients.
+func TestATickOfAHugePassIsBounded(t *testing.T) {
+	for _, urgent := range []bool{false, true} {
+		p := pass{urgent: urgent, entries: 1 << 30}
+		for !p.tickIsDone() {
+			p.visited += sliceEntries
+		}
+		if p.visited > tickEntries {
+			t.Errorf("urgent %v: a tick visits %d entries", urgent, p.visited)
+		}
+	}
+}
+
+// Under pressure a pass takes a few ticks. Otherwise it leaves the CPU to clients.
 func TestPaceOfAPass(t *testing.T) {
 	const tombstones = urgentTicks * urgentEntries
 	for share, want := range map[int64]struct{ least, most int }{

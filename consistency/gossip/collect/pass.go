@@ -12,11 +12,13 @@ const (
 	// passTicks is how many ticks a pass takes, if it drops fewer than passDrops entries per tick.
 	passTicks = 128
 	passDrops = 2 * sliceEntries
-	// urgentTicks is how many ticks a pass takes at most under pressure. All members make it at the same time, so a
-	// quicker one would take the CPU from replication for too long.
+	// urgentTicks is how many ticks a pass takes under pressure, if tickEntries allows. All members make it at the
+	// same time, so a quicker one would take the CPU from replication for too long.
 	urgentTicks = 8
 	// urgentEntries is how many entries such a pass visits in a tick at least. That takes some milliseconds.
 	urgentEntries = 16 * sliceEntries
+	// tickEntries is how many entries any pass visits in a tick at most. A member whose ticks take long counts as absent.
+	tickEntries = 256 * sliceEntries
 	// resweepEvery is the minimum interval between the extra passes that a difference between members triggers.
 	resweepEvery = 10 * time.Second
 )
@@ -71,6 +73,9 @@ func (c *Collector) DropSlice(now time.Duration) (visited bool) {
 }
 
 func (p *pass) tickIsDone() bool {
+	if p.visited >= tickEntries {
+		return true
+	}
 	if p.urgent {
 		return p.visited > max(p.entries/urgentTicks, urgentEntries)
 	}

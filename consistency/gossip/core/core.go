@@ -241,9 +241,13 @@ func (k *Core) step(from uint64, kind byte, body []byte) (done bool) {
 // Tick does the periodic work. It is called about every [peers.DigestEvery].
 func (k *Core) Tick() {
 	k.tick()
+	// Without yielding, this goroutine would take the mutex again before a waiting one runs: each write of a pipeline
+	// would wait for a slice of its own.
 	for k.dropTombstones() {
+		runtime.Gosched()
 	}
 	for slice := 0; slice < rescanSlices && k.continueRescan(); slice++ {
+		runtime.Gosched()
 	}
 }
 
