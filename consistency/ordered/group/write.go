@@ -126,6 +126,8 @@ func (c *Core) decide() {
 	if c.now >= c.nextSweep {
 		c.nextSweep = c.now + TickEvery
 		d.Sweep()
+	} else {
+		d.ContinueSweep()
 	}
 	c.counts.Records += uint64(d.Propose(len(waiters) > 0, func(entries []*machine.Entry) bool { return c.propose(entries, waiters) }))
 }

@@ -49,6 +49,7 @@ type Decider struct {
 	evicting int64          // bytes of evictions proposed and not applied
 	growing  int64          // bytes that unapplied writes add; see reserve
 	dense    bool           // the last sweep found most entries expired or flushed
+	unswept  int            // index entries that the current sweep has yet to scan
 	clean    int            // index entries that sweeps have scanned since they last found a dead one
 
 	batch batch
@@ -143,6 +144,9 @@ func (d *Decider) Reset() {
 // Due reports whether an entry is needed at a time of the log clock even without writes.
 func (d *Decider) Due(now int64) bool {
 	if at := d.flushTime(); at != 0 && at <= now {
+		return true
+	}
+	if d.unswept > 0 {
 		return true
 	}
 	if d.replica.Over() && d.evicting == 0 && d.replica.Eviction() != replica.None {

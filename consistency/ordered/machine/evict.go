@@ -31,14 +31,33 @@ const (
 	sweepMax   = 16 << 10
 )
 
-// Sweep decides the removal of expired and flushed items.
+// A sweep scans sweepSlice entries at a time, and goes on in the next batch once it has removed half as many. Commands
+// wait while a batch is decided and applied, which takes some microseconds for each removal.
+const sweepSlice = maxRecords
+
+// Sweep begins a scan for expired and flushed items, and decides their removal. If they are many, it leaves the rest to
+// [Decider.ContinueSweep].
 func (d *Decider) Sweep() {
-	b := &d.batch
-	n := min(max(d.replica.Len()/sweepShare, sweepMin), sweepMax)
+	d.unswept = min(max(d.replica.Len()/sweepShare, sweepMin), sweepMax)
 	if d.dense {
-		n = max(n, sweepDense)
+		d.unswept = max(d.unswept, sweepDense)
 	}
-	dead := d.replica.Dead(b.now, n, nil)
+	d.ContinueSweep()
+}
+
+// ContinueSweep decides the next removals of the last Sweep, if it has any left.
+func (d *Decider) ContinueSweep() {
+	before := len(d.batch.changes)
+	for d.unswept > 0 && len(d.batch.changes)-before < sweepSlice/2 {
+		n := min(d.unswept, sweepSlice)
+		d.unswept -= n
+		d.removeDead(n)
+	}
+}
+
+// removeDead decides the removal of the expired and flushed items among the next n entries.
+func (d *Decider) removeDead(n int) {
+	dead := d.replica.Dead(d.batch.now, n, nil)
 	d.dense = len(dead) > n/2
 	if len(dead) > 0 {
 		d.machine.sweeping, d.clean = true, 0

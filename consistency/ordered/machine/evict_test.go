@@ -105,3 +105,35 @@ func TestSweptItemsMakeRoom(t *testing.T) {
 		t.Errorf("%d items are left, want the %d live ones", n, each)
 	}
 }
+
+// Commands wait for whole batches. So the removals after a flush come in small ones, which follow each other at once.
+func TestSweepTakesSmallBatches(t *testing.T) {
+	const items = 2 * sweepDense
+	l := newLeader(t)
+	for i := range items {
+		l.decide(true, l.op(attune.Set, fmt.Sprint(i), "v"))
+		l.apply()
+	}
+	l.decide(true, attune.Op{Verb: attune.Flush})
+	l.apply()
+	batch := func(sweep func()) {
+		l.Begin(testTime)
+		sweep()
+		removals := l.Propose(true, func(entries []*Entry) bool {
+			l.log = slices.Clone(entries)
+			return true
+		})
+		if removals > sweepSlice {
+			t.Fatalf("a batch has %d removals", removals)
+		}
+		l.apply()
+	}
+	batch(l.Sweep) // finds that the flushed items are dense
+	before := l.replica.Len()
+	for batch(l.Sweep); l.Due(testTime); {
+		batch(l.ContinueSweep)
+	}
+	if removed := before - l.replica.Len(); removed != sweepDense {
+		t.Errorf("a sweep has removed %d items, want %d", removed, sweepDense)
+	}
+}
