@@ -17,6 +17,11 @@ const (
 	baseRoom       = 7 << 20
 )
 
+// The runtime's share leaves a large heap only some megabytes of that room, though marking the pages of 20 million items
+// takes a fifth of a second. So a limit that must exceed the wanted one does so by twice as much, up to a byte for
+// livePerExtra live bytes.
+const livePerExtra = 50
+
 // Far below the limit, the heap grows by this much garbage between two collections. Without baseGarbage, a proxy with a
 // small heap would collect after every few large values.
 const (
@@ -53,7 +58,8 @@ func readHeapUse() heapUse {
 func (u heapUse) limit(wanted, most int64) int64 {
 	room := u.live/livePerRoom + u.scanned/scannedPerRoom + baseRoom
 	allowed := wanted + min(u.clients*clientMemory, most-wanted) // wanted may be the largest int64
-	return min(max(allowed, u.live+u.overhead+room), most)
+	excess := max(u.live+u.overhead+room-allowed, 0)
+	return min(allowed+excess+min(excess, u.live/livePerExtra), most)
 }
 
 // The next allocation returns all free memory above the limit to the system, and may stop the process meanwhile. So the

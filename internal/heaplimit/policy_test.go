@@ -9,9 +9,10 @@ func TestHeapLimitGivesWayToLiveMemory(t *testing.T) {
 	const wanted, container = 320 << 20, 400 << 20
 	for _, c := range []struct{ live, most, want int64 }{
 		{256 << 20, container, wanted},
-		{320 << 20, container, (320 + 10 + 10 + 2 + 7) << 20},
+		{292 << 20, container, wanted + 2*(292<<20/32+(292+10+2+7)<<20-wanted)},
+		{320 << 20, container, (320+10+10+2+7)<<20 + 320<<20/50},
 		{640 << 20, container, container},
-		{640 << 20, math.MaxInt64, (640 + 10 + 20 + 2 + 7) << 20},
+		{640 << 20, math.MaxInt64, (640+10+20+2+7)<<20 + 640<<20/50},
 	} {
 		if got := (heapUse{live: c.live, scanned: 8 << 20, overhead: 10 << 20}).limit(wanted, c.most); got != c.want {
 			t.Errorf("%d MiB are live: a limit of %d MiB, want %d", c.live>>20, got>>20, c.want>>20)
