@@ -187,6 +187,10 @@ func (r *Reconciler) succeed(now time.Duration) {
 			zap.Int("records", p.applied), zap.Duration("in", r.stats.Took))
 	}
 	r.notBefore = now + r.backoff
+	onlyDiffered := !p.moved && p.done == nil // it lacked no updates, and no Sync asked for it
+	if p.scanned && onlyDiffered {
+		r.restUntil = now + time.Duration(r.state.Replica.Len())*restPerItem
+	}
 	if p.done != nil {
 		p.done(nil)
 	}

@@ -67,6 +67,10 @@ const (
 	// differFor is how long replicas with the same updates must differ in the same way before they reconcile. A digest
 	// does not show that its sender is still dropping tombstones, but then the difference changes with each tick.
 	differFor = 4 * peers.DigestEvery
+	// restPerItem spaces out the scans of the whole index that a mere difference of sketches causes, to a few percent of
+	// the time. In a full cache they differ after most collections: an eviction has the old version of its item, so its
+	// tombstone is dropped by the members whose pass has yet to visit it, and stays on the others until their next pass.
+	restPerItem = 15 * time.Microsecond
 	// jitter keeps members that notice the same difference from pulling at the same time.
 	jitter = 300 * time.Millisecond
 	// maxPullBackoff is the longest time between pulls that change nothing.
@@ -105,6 +109,7 @@ type Reconciler struct {
 	source    uint64                // the source of the planned pull, which starts at due; 0 if none
 	due       time.Duration
 	notBefore time.Duration // no pull is planned earlier
+	restUntil time.Duration // nor is one earlier that has no other cause than a difference of sketches
 	backoff   time.Duration
 
 	serving map[uint64]*served // by session
@@ -182,6 +187,7 @@ type pull struct {
 
 	differing, applied, evicted int
 	moved                       bool
+	scanned                     bool // it has compared the index part by part
 }
 
 // difference is how the items of a peer differ from those here, and since when.
@@ -268,7 +274,7 @@ func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
 	sum := p.Cell.Sum ^ r.state.Cell().Sum
 	if d, ok := r.unequal[p.ID]; !ok || d.sum != sum {
 		r.unequal[p.ID] = difference{sum, now}
-	} else if now-d.since >= differFor {
+	} else if now-d.since >= differFor && now >= r.restUntil {
 		r.plan(p, now)
 	}
 }
@@ -548,6 +554,7 @@ func (r *Reconciler) onAnswer(q *request, a *answer, rd *wire.Reader) error {
 	if !process(q, rd, a.horizon) {
 		return errPeerFrame
 	}
+	p.scanned = p.scanned || q.parts > 0
 	r.noteProgress(q)
 	r.evictObsolete(a.horizon)
 	p.aside.fit(r.state.Aside, r.state.Replica.Spill())

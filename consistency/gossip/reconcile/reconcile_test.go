@@ -435,6 +435,27 @@ func TestOnlyALastingDifferenceIsReconciled(t *testing.T) {
 	}
 }
 
+// Tombstones that only one member has are a difference that no pull removes. It must not keep both scanning.
+func TestSimScansForADifferenceAreSpacedOut(t *testing.T) {
+	const items = 300_000
+	s := newPair(t, false)
+	stock(items, s.source, s.puller)
+	stock(items+2*state.SketchCells, s.puller)
+	d := wire.Digest{Cell: s.source.state.Cell()}
+	untilNextPull := func() time.Duration {
+		began := s.now
+		for done := s.puller.Stats().Done; s.puller.Stats().Done == done; s.digest(&d) {
+			if s.now-began > time.Minute {
+				t.Fatal("no pull for a difference that stays")
+			}
+		}
+		return s.now - began
+	}
+	if first, second := untilNextPull(), untilNextPull(); first >= items*restPerItem || second < items*restPerItem {
+		t.Errorf("the first pull has ended after %v, and the second %v later", first, second)
+	}
+}
+
 // Under load a peer may be ahead by more updates than a ring usually holds. They need no pull while they arrive.
 func TestOnlyALagWithoutProgressIsReconciled(t *testing.T) {
 	s := newPair(t, false)
