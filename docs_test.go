@@ -6,6 +6,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -65,6 +66,21 @@ func TestLinks(t *testing.T) {
 	})
 	if err != nil || found < 100 {
 		t.Errorf("followed %d links: %v", found, err)
+	}
+}
+
+func TestOnlyTheUpgradingPageNamesReleases(t *testing.T) {
+	releases := regexp.MustCompile(`2b70598|b7e24e6|5a419e6`)
+	manual, _ := filepath.Glob("docs/*.md")
+	design, _ := filepath.Glob("docs/design/*.md")
+	for _, page := range slices.Concat([]string{"README.md"}, manual, design) {
+		raw, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if named, want := releases.Match(raw), filepath.Base(page) == "upgrading.md"; named != want {
+			t.Errorf("%s names a release: %v", page, named)
+		}
 	}
 }
 
