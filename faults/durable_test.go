@@ -100,13 +100,9 @@ func (s *stage) forget(n *attunetest.Controller) {
 	big := strings.Repeat("x", bigSize)
 	for i := range 180 {
 		key := fmt.Sprintf("big%d", i%50)
-		attunetest.Eventually(s.t, "the disk has taken "+key, func() bool {
-			got := s.say(n, fmt.Sprintf("set %s 0 0 %d", key, bigSize), big)
-			if got != "STORED" && !strings.HasPrefix(got, "SERVER_ERROR") { // which a slow disk may cost
-				s.t.Fatalf("set %s: %q", key, got)
-			}
-			return got == "STORED"
-		})
+		if got := s.say(n, fmt.Sprintf("set %s 0 0 %d", key, bigSize), big); got != "STORED" {
+			s.t.Fatalf("set %s: %q", key, got)
+		}
 	}
 	attunetest.Eventually(s.t, "a state is written", func() bool { now := states(); return now != "" && now != was })
 }
