@@ -139,6 +139,7 @@ func NewDecider(m *Machine, r Rules) *Decider {
 func (d *Decider) Reset() {
 	clear(d.overlay)
 	d.pendingMarks, d.evicting, d.growing = pendingMarks{}, 0, 0
+	d.proposed = 0 // the next leader's clock may be behind it
 }
 
 // Due reports whether an entry is needed at a time of the log clock even without writes.
@@ -152,9 +153,10 @@ func (d *Decider) Due(now int64) bool {
 	if d.replica.Over() && d.evicting == 0 && d.replica.Eviction() != replica.None {
 		return true
 	}
-	// Replicas expire items by the log clock, so the clock must advance. Flushed items, too, are freed only by
-	// entries.
-	return now-d.proposed >= ClockGrain && (d.replica.Expiring() > 0 || d.machine.sweeping)
+	// Items expire by the log clock, and the next leader counts the delay of a flush by it. Flushed items, too, are
+	// freed only by entries.
+	needsEntries := d.replica.Expiring() > 0 || d.FlushPending() || d.machine.sweeping
+	return needsEntries && now-d.proposed >= ClockGrain
 }
 
 // FlushPending reports whether there is a flush_all that is not due yet.
