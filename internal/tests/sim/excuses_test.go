@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/attunekv/attune/internal/tools/history"
 )
@@ -20,13 +21,13 @@ func (w window) overlaps(from, to int64) bool { return to >= w.from && from <= w
 type risk struct {
 	window
 	node      string // only commands that were sent to this controller; empty: all
-	onlyReads bool   // may have seen writes that were not on disk yet
+	journaled bool   // acknowledged writes are safe; other commands may have made or seen writes that were not on disk yet
 	dropped   bool   // a running controller drops the items, so that its clients can see them vanish
 }
 
 func (r risk) covers(e history.Event) bool {
 	here := r.node == "" || r.node == e.Node
-	return here && r.overlaps(e.Call, e.Return) && (!r.onlyReads || e.Op.Kind == history.Get)
+	return here && r.overlaps(e.Call, e.Return) && (!r.journaled || !e.AcknowledgedWrite())
 }
 
 func (s *story) mayLose(e history.Event) bool {
@@ -65,6 +66,9 @@ func (s *story) apartSince(a, b string) (since int64, apart bool) {
 func (s *story) excuseEpisode() {
 	episode := window{s.began - int64(history.ReplicationDelay), s.load.now()}
 	s.past = append(s.past, episode)
+	if s.lacking != 0 {
+		s.misses = append(s.misses, window{s.lacking, episode.to})
+	}
 	if s.crashed {
 		s.risks = append(s.risks, risk{window: episode})
 	}
@@ -77,6 +81,23 @@ func (s *story) excuseEpisode() {
 			s.risks = append(s.risks, r)
 		}
 	}
+}
+
+// backfillDelay is how long after a reconciliation a controller may still lack the values for its external backend.
+const backfillDelay = 2 * time.Second
+
+// noteLackingValues is called when a fault begins. That may make the only copy of some values unreachable, and their
+// items are then misses.
+func (s *story) noteLackingValues() {
+	external := s.plan.pebble || s.serversEach > 0
+	if external && time.Since(s.journal.last("reconciled with a peer")) < backfillDelay {
+		s.lacking = cmp.Or(s.lacking, s.load.now())
+	}
+}
+
+// mayMiss reports whether a command may have found no item, as its value was unreachable. A delete needs no value.
+func (s *story) mayMiss(e history.Event) bool {
+	return e.Op.Kind != history.Delete && slices.ContainsFunc(s.misses, func(w window) bool { return w.overlaps(e.Call, e.Return) })
 }
 
 // expelled returns the names of the controllers that were expelled in this episode.
@@ -105,9 +126,12 @@ func (s *story) amend(t *history.Trial) {
 	switch {
 	case t.Workload.Name == history.Expiring.Name:
 	case s.gossips():
-		t.History = s.withDrops(t.History)
+		t.History = withoutAbsence(s.withDrops(t.History), s.mayMiss)
 	case s.plan.evicts():
-		withoutAbsence(t)
+		t.History = withoutAbsence(t.History, func(history.Event) bool { return true })
+		for _, read := range t.Final.Nodes {
+			maps.DeleteFunc(read, func(_ string, out history.Outcome) bool { return out.Status == history.Miss })
+		}
 	}
 }
 
@@ -122,19 +146,18 @@ func (s *story) withDrops(h history.History) history.History {
 	return h
 }
 
-// withoutAbsence removes all that says that a key had no item, which an eviction can explain. What remains must be
-// correct for a cache that does not evict.
-func withoutAbsence(t *history.Trial) {
-	t.History = slices.DeleteFunc(t.History, func(e history.Event) bool {
+// withoutAbsence removes from some events all that says that a key had no item. What remains must be correct for a
+// cache that has all values.
+func withoutAbsence(h history.History, excused func(history.Event) bool) history.History {
+	h = slices.DeleteFunc(h, func(e history.Event) bool {
 		needsItem := e.Out.Status == history.NotStored && e.Op.Kind != history.Add
-		return e.Out.Status == history.Miss || e.Out.Status == history.NotFound || needsItem
+		absent := e.Out.Status == history.Miss || e.Out.Status == history.NotFound || needsItem
+		return absent && excused(e)
 	})
-	for i, e := range t.History {
-		if e.Op.Kind == history.Add && e.Out.Status != history.NotStored {
-			t.History[i].Op.Kind = history.Set
+	for i, e := range h {
+		if e.Op.Kind == history.Add && e.Out.Status != history.NotStored && excused(e) {
+			h[i].Op.Kind = history.Set
 		}
 	}
-	for _, read := range t.Final.Nodes {
-		maps.DeleteFunc(read, func(_ string, out history.Outcome) bool { return out.Status == history.Miss })
-	}
+	return h
 }

@@ -27,7 +27,8 @@ type journal struct {
 	mu         sync.Mutex
 	notes      []string
 	messages   map[string]int
-	authors    map[string]*machine // of the newest message with a text
+	authors    map[string]*machine  // of the newest message with a text
+	times      map[string]time.Time // of that message
 	alone      []survivor
 	expulsions []expulsion
 }
@@ -41,7 +42,10 @@ type survivor struct {
 }
 
 func newJournal(t *testing.T) *journal {
-	j := &journal{t: t, began: time.Now(), out: io.Discard, messages: make(map[string]int), authors: make(map[string]*machine)}
+	j := &journal{
+		t: t, began: time.Now(), out: io.Discard,
+		messages: make(map[string]int), authors: make(map[string]*machine), times: make(map[string]time.Time),
+	}
 	if os.Getenv("ATTUNE_SIM_LOG") != "" {
 		j.out = os.Stdout
 	}
@@ -83,6 +87,13 @@ func (j *journal) author(message string) *machine {
 	return j.authors[message]
 }
 
+// last returns when a message was last logged, or the zero time.
+func (j *journal) last(message string) time.Time {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.times[message]
+}
+
 // logger returns the log of a controller, which ends when that is killed.
 func (j *journal) logger(m *machine, killed *atomic.Bool) *zap.Logger {
 	format := zap.NewDevelopmentEncoderConfig()
@@ -100,6 +111,7 @@ func (j *journal) observe(m *machine, e zapcore.Entry) {
 	defer j.mu.Unlock()
 	j.messages[e.Message]++
 	j.authors[e.Message] = m
+	j.times[e.Message] = e.Time
 }
 
 // Write takes a line of a log.

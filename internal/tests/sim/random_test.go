@@ -118,9 +118,12 @@ type story struct {
 	flooding    sync.WaitGroup
 	past        []window // the episodes
 	risks       []risk
+	misses      []window // in which values may have been unreachable
 
 	// The episode in progress.
 	began      int64               // by the clock of the load
+	hung       int64               // when the first disk began to hang; 0 if none has
+	lacking    int64               // since when values may be unreachable; 0 if none are
 	disturbed  bool                // the network is, or a controller is down
 	memoryLost bool                // a controller has ended, and without data-dir no other may
 	crashed    bool                // a controller without data-dir has ended without a handover
@@ -192,6 +195,7 @@ func (s *story) flushAll(keys []string) {
 
 func (s *story) episode(floods bool) {
 	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, false
+	s.hung, s.lacking = 0, 0
 	s.apart, s.down = make(map[[2]string]int64), make(map[string]int64)
 	aim := s.operate()
 	for i := range 1 + s.rand.IntN(3) {
@@ -374,6 +378,7 @@ func (s *story) fault(m *machine) *machine {
 	if s.durable {
 		kinds += 2
 	}
+	s.noteLackingValues()
 	switch s.rand.IntN(kinds) {
 	case 0, 1:
 		if s.mayEnd(m) {
@@ -408,6 +413,7 @@ func (s *story) fault(m *machine) *machine {
 		s.restartWithinACut(m)
 	case 14:
 		s.hangDisk(m)
+		s.hung = cmp.Or(s.hung, s.load.now())
 	case 15:
 		s.fillDisk(m, oneOf[uint64](s.rand, belowReserve, lastMiB))
 	}
@@ -446,7 +452,8 @@ func (s *story) cutOneWay(m *machine) {
 func (s *story) mayEnd(m *machine) bool {
 	now := s.load.now()
 	if s.durable {
-		s.risks = append(s.risks, risk{window: window{now - int64(history.ReplicationDelay), now}, onlyReads: true})
+		unsaved := window{cmp.Or(s.hung, now) - int64(history.ReplicationDelay), now}
+		s.risks = append(s.risks, risk{window: unsaved, journaled: true})
 		return true
 	}
 	if s.memoryLost || s.mayHaveLastCopy(m) {

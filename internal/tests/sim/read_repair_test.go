@@ -176,3 +176,33 @@ func TestSimRepairEvictsNothingUnasked(t *testing.T) {
 		w.must(w.have(kept, "v"))
 	})
 }
+
+// Over an external backend a reconciliation brings no values. If its source is killed before they are fetched, the items
+// are misses until it is back, and never have their former values.
+func TestSimSourceIsKilledAfterAReconciliation(t *testing.T) {
+	tune := func(c *controller.Config) {
+		usePebble(c)
+		c.MemoryLimit, c.HotCache = 64<<20, 0
+	}
+	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true, tune: tune}, func(w *world) {
+		source, all := w.n(1), w.fill(w.n(1), "k", 10, "old")
+		w.partition(source)
+		time.Sleep(10 * time.Second) // until no connection can deliver the writes later
+		w.fill(source, "k", 10, "new")
+		w.pour(source, keys("large", beyondTheLog/100_000), strings.Repeat("v", 100_000), 4, 20*time.Millisecond)
+		w.heal()
+		var reconciled *machine
+		for end := time.Now().Add(patience); reconciled == nil; time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				w.t.Fatal("no controller has reconciled")
+			}
+			reconciled = w.journal.author("reconciled with a peer")
+		}
+		w.kill(source)
+		time.Sleep(10 * time.Second)
+		w.readsWithin(time.Second, reconciled, all, history.Miss)
+		w.start(source)
+		w.awaitHealthy()
+		w.awaitValues(all, "new")
+	})
+}

@@ -213,6 +213,11 @@ func (e *Event) writes() bool {
 	return false
 }
 
+// AcknowledgedWrite reports whether the response confirms a change. A refusal such as NOT_STORED is a read.
+func (e *Event) AcknowledgedWrite() bool {
+	return e.deletes() || (e.writes() && e.Out.Status != Unknown)
+}
+
 // tokens returns the parts of a value that commands wrote: each ends with a semicolon. The
 // numbers of counters have none.
 func tokens(value string) (pieces []string) {

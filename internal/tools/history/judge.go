@@ -202,7 +202,7 @@ func MayLose(losses []Loss, e Event) bool {
 			return false
 		}
 		if e.Node == l.Node {
-			return e.Return <= l.At
+			return e.Return <= l.At || e.Out.Status == Unknown
 		}
 		// The response to a forwarded command may still have been on its way.
 		return l.Executes != nil && l.Executes(e.Node, e.Op.Key)
@@ -210,8 +210,8 @@ func MayLose(losses []Loss, e Event) bool {
 }
 
 // affects reports whether a command ran so shortly before l that its data may not have been replicated. If
-// acknowledged writes are kept, that concerns only reads.
+// acknowledged writes are kept, that concerns only the other commands.
 func (l Loss) affects(e *Event) bool {
 	justBefore := e.Call <= l.At && e.Return > l.At-int64(ReplicationDelay)
-	return justBefore && (!l.Kept || e.Op.Kind == Get)
+	return justBefore && (!l.Kept || !e.AcknowledgedWrite())
 }

@@ -139,24 +139,30 @@ func TestMayLose(t *testing.T) {
 	executes := func(at, key string) bool { return at == "proxy" && key == "its" }
 	for _, c := range []struct {
 		node, key string
-		kind      Kind
+		status    Status
 		call, ret int64
 		kept      bool
 		want      bool
 	}{
-		{"victim", "any", Set, killed - 2, killed - 1, false, true},
-		{"victim", "any", Set, killed - 2, killed - 1, true, false},
-		{"victim", "any", Set, killed + 1, killed + 2, false, false},
-		{"proxy", "its", Set, killed - 1, killed + 1, false, true},
-		{"proxy", "its", Set, killed - 1, killed + 1, true, false},
-		{"proxy", "its", Get, killed - 1, killed + 1, true, true},
-		{"proxy", "its", Set, killed + 1, killed + 2, false, false},
-		{"proxy", "its", Set, 1, killed - int64(ReplicationDelay), false, false},
-		{"proxy", "other", Set, killed - 2, killed - 1, false, false},
-		{"holder", "its", Set, killed - 2, killed - 1, false, false},
+		{"victim", "any", Stored, killed - 2, killed - 1, false, true},
+		{"victim", "any", Stored, killed - 2, killed - 1, true, false},
+		{"victim", "any", Stored, killed + 1, killed + 2, false, false},
+		{"victim", "any", Unknown, killed - 1, Forever, true, true},
+		{"victim", "any", Unknown, killed + 1, Forever, true, false},
+		{"victim", "any", NotStored, killed - 2, killed - 1, true, true},
+		{"proxy", "its", Stored, killed - 1, killed + 1, false, true},
+		{"proxy", "its", Stored, killed - 1, killed + 1, true, false},
+		{"proxy", "its", Hit, killed - 1, killed + 1, true, true},
+		{"proxy", "its", Stored, killed + 1, killed + 2, false, false},
+		{"proxy", "its", Stored, 1, killed - int64(ReplicationDelay), false, false},
+		{"proxy", "other", Stored, killed - 2, killed - 1, false, false},
+		{"holder", "its", Stored, killed - 2, killed - 1, false, false},
 	} {
 		loss := Loss{Node: "victim", At: killed, Kept: c.kept, Executes: executes}
-		e := Event{Node: c.node, Op: Op{Kind: c.kind, Key: c.key}, Call: c.call, Return: c.ret}
+		e := Event{Node: c.node, Op: Op{Kind: Add, Key: c.key}, Out: Outcome{Status: c.status}, Call: c.call, Return: c.ret}
+		if c.status == Hit {
+			e.Op.Kind = Get
+		}
 		if got := MayLose([]Loss{loss}, e); got != c.want {
 			t.Errorf("%+v: got %t", c, got)
 		}
