@@ -545,6 +545,8 @@ func (r *Reconciler) onAnswer(q *request, a *answer, rd *wire.Reader) error {
 		if q.kind == wire.FrameCells {
 			p.Vector, p.Horizon = a.vector, a.horizon
 			r.expect(p.Vector)
+			// This vector has only journaled updates, but the records of an earlier round may be of others.
+			p.vectorUnknown = r.state.Causal && p.round > 1
 		}
 	}
 	process := r.onCells
