@@ -13,8 +13,8 @@ import (
 
 // A client whose commands went to another controller's replica may continue here only if this replica has all changes
 // that the other replica had at that time. The other replica may be gone and cannot be asked. But each of its digests
-// carried a time by its clock, and its version vector at that time. Once this replica covers that vector, it has all
-// changes up to that time.
+// carried a version vector, and a time by its clock before which the vector has all of its changes. Once this replica
+// covers that vector, it has all changes up to that time.
 
 // maxCovered limits how many controllers are tracked. The one with the oldest time is dropped first.
 const maxCovered = 64
@@ -51,13 +51,13 @@ func (c *coverage) update(p *peers.Peer) {
 		delete(c.pending, p.ID)
 	}
 	if p.Hash != p.ReportedHash {
-		return // a digest was lost, so p.Vector does not match p.Time
+		return // a digest was lost, so p.Vector does not match p.VectorTime
 	}
 	if c.covers(p.Vector) {
-		c.raise(p.ID, p.Time)
+		c.raise(p.ID, p.VectorTime)
 		delete(c.pending, p.ID)
 	} else if _, ok := c.pending[p.ID]; !ok {
-		c.pending[p.ID] = moment{p.Time, maps.Clone(p.Vector)}
+		c.pending[p.ID] = moment{p.VectorTime, maps.Clone(p.Vector)}
 	}
 }
 

@@ -45,6 +45,7 @@ type Peer struct {
 	Offset       hlc.Offset // how far its clock is ahead of this member's clock
 	Steady       hlc.Offset // the same for the steady clocks; unknown for earlier releases
 	Time         int64      // its clock, in the last digest
+	VectorTime   int64      // by its clock: the vector of that digest has all updates that it had applied before then
 	Node         uint16     // the node bits of its versions
 	Vector       map[uint64]Ack
 	Hash         uint64 // of Vector
@@ -82,7 +83,7 @@ func (p *Peer) Update(d *wire.Digest, clock *hlc.Clock, now time.Duration) (grow
 	p.Ready = d.Flags&wire.DigestReady != 0
 	p.MissesPeer = d.Flags&wire.DigestMissesPeer != 0
 	p.Slow = d.Flags&wire.DigestSlow != 0
-	p.Node, p.Time = d.Node, d.Time
+	p.Node, p.Time, p.VectorTime = d.Node, d.Time, cmp.Or(d.Saved, d.Time)
 	p.Offset.See(d.Time-clock.Now(), now)
 	if d.Steady != 0 {
 		p.Steady.See(d.Steady-clock.Steady(), now)

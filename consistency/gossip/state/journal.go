@@ -38,6 +38,7 @@ type backlog struct {
 	records spill.Buffer // see journal.AppendRecord
 	next    uint64       // the updates from this ring position on are not in records yet
 	unsent  []Unsent
+	saved   int64 // see State.SavedBefore
 
 	batch   Batch // reused by Unsaved, like scratch
 	scratch budget.Scratch
@@ -56,6 +57,7 @@ type Batch struct {
 
 	next  uint64            // the ring position after the last update of the batch
 	added int64             // Ring.added at that position
+	taken int64             // when Unsaved returned it, in unix milliseconds
 	seqs  []wire.Dependency // the vector entries that digests may report once the batch is saved
 }
 
@@ -140,7 +142,7 @@ func (s *State) queueEntry(c *attune.Change) {
 func (s *State) Unsaved() *Batch {
 	l := s.backlog
 	b := &l.batch
-	*b = Batch{Records: l.records, Unsent: l.unsent, next: s.Ring.Next(), added: s.Ring.added, seqs: b.seqs[:0]}
+	*b = Batch{Records: l.records, Unsent: l.unsent, next: s.Ring.Next(), added: s.Ring.added, taken: s.Clock.Now(), seqs: b.seqs[:0]}
 	if b.Records.Tail == nil {
 		b.Records.Tail = l.scratch.Take()
 	}
@@ -158,11 +160,26 @@ func (s *State) Unsaved() *Batch {
 // MarkSaved allows the updates of b to be sent and acknowledged. b.Records must not be used afterwards.
 func (s *State) MarkSaved(b *Batch) {
 	s.Ring.keep, s.Ring.saved = b.next, b.added
+	s.backlog.saved = b.taken
 	s.backlog.scratch.Return(b.Records.Tail)
 	b.Records.Free()
 	for _, d := range b.seqs {
 		s.report(s.progressOf(d.Origin), d.Seq)
 	}
+}
+
+// SavedBefore returns 0 if [State.Reported] has all updates that have taken effect. Otherwise it returns a time, in unix
+// milliseconds, before which it has all.
+func (s *State) SavedBefore() int64 {
+	if !s.Durable() {
+		return 0
+	}
+	for _, p := range s.vector {
+		if p.reported != p.seq {
+			return s.backlog.saved
+		}
+	}
+	return 0
 }
 
 // Head returns the head of a checkpoint: the GC horizon and the version vector. The replica follows it.
@@ -206,7 +223,7 @@ func (s *State) Load(ctx context.Context, j *journal.Journal) error {
 	}
 	s.Rescan()
 	s.Ring.keep, s.Ring.saved = s.Ring.Next(), s.Ring.added
-	s.backlog = &backlog{next: s.Ring.Next()}
+	s.backlog = &backlog{next: s.Ring.Next(), saved: s.Clock.Now()}
 	return nil
 }
 

@@ -2,18 +2,18 @@ package wire
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 )
 
-// Digest reports a member's version vector and state. On the wire, Steady is encoded as the origin of an extra first
-// entry with seq 0, which names no update.
+// Digest reports a member's version vector and state. On the wire, Steady and then Saved are encoded as the origins of
+// extra first entries with seq 0, which name no update.
 type Digest struct {
 	Flags   byte
 	Time    int64  // the sender's clock, in unix milliseconds
 	Steady  int64  // see hlc.Clock.Steady; 0 if it was not sent
+	Saved   int64  // if the vector lacks updates that wait for the journal, the Time before which it has all; else 0
 	Node    uint16 // the node bits of the versions that the sender issues
 	Hash    uint64 // hash of the sender's whole version vector
 	Cell    sketch.Cell
@@ -41,11 +41,14 @@ func (d *Digest) Append(b []byte) []byte {
 	b = AppendCell(b, d.Cell)
 	b = le.AppendUint64(b, uint64(d.Floor))
 	b = le.AppendUint64(b, uint64(d.Horizon))
-	entries := d.Entries
+	var times []Dependency
 	if d.Steady != 0 {
-		entries = slices.Insert(slices.Clip(entries), 0, Dependency{Origin: uint64(d.Steady)})
+		times = append(times, Dependency{Origin: uint64(d.Steady)})
+		if d.Saved != 0 {
+			times = append(times, Dependency{Origin: uint64(d.Saved)})
+		}
 	}
-	return AppendDeps(b, entries)
+	return AppendDeps(b, append(times, d.Entries...))
 }
 
 // ParseDigest reads a DIGEST frame.
@@ -58,8 +61,10 @@ func ParseDigest(b []byte) (d Digest, ok bool) {
 	d.Cell = r.Cell()
 	d.Floor, d.Horizon = attune.Version(r.U64()), attune.Version(r.U64())
 	d.Entries = r.Deps(nil)
-	if e := d.Entries; len(e) > 0 && e[0].Seq == 0 && e[0].Origin != 0 {
-		d.Steady, d.Entries = int64(e[0].Origin), e[1:]
+	for _, time := range []*int64{&d.Steady, &d.Saved} {
+		if e := d.Entries; len(e) > 0 && e[0].Seq == 0 && e[0].Origin != 0 {
+			*time, d.Entries = int64(e[0].Origin), e[1:]
+		}
 	}
 	return d, r.End() && d.Flags&^digestFlags == 0
 }

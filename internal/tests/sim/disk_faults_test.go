@@ -131,6 +131,70 @@ func TestSimDiskStallsKeepTheOrder(t *testing.T) {
 	}
 }
 
+// A holder shows writes that its disk has not taken, and that no peer has. A connection that has read one must not
+// continue at another holder.
+func TestSimHungHolderLetsNoConnectionReadBackwards(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, replicas: 2, keyspaces: `"" shards=1`, durable: true}, func(w *world) {
+		holders := w.holders(w.firstShard())
+		at, key := w.bystander(holders...), w.fill(w.n(1), "k", 1, "old")[0]
+		w.awaitReadyPeers(at)
+		w.hangDisk(holders[0])
+		w.say(holders[1], "set other 0 0 1\r\nv\r\n", "STORED\r\n") // with equal version vectors, the holders would reconcile
+		w.do(holders[0], history.Op{Kind: history.Set, Key: key, Value: "new"})
+		get := history.Op{Kind: history.Get, Key: key}
+		var readers []*history.Client
+		for range 40 { // each connection chooses its holder
+			if c := w.connect(at); c.Do(get, 0).Value == "new" {
+				readers = append(readers, c)
+			}
+		}
+		if len(readers) == 0 {
+			w.t.Fatal("no connection has read the write, so nothing was tested")
+		}
+		time.Sleep(hungDisk.within)
+		for _, c := range readers {
+			if out := c.Do(get, 0); !strings.Contains(out.Value, "connect again") {
+				w.t.Fatalf("a connection that has read the new value gets %v", out)
+			}
+		}
+	})
+}
+
+// At causal, a write reaches a peer only together with its sequence number, or later writes could not name it as their
+// cause. So a reconciliation must not bring one that its origin has yet to journal.
+func TestSimCausalPeerTakesNoUnjournaledWrite(t *testing.T) {
+	simulate(t, shape{level: causal, controllers: 2, durable: true}, func(w *world) {
+		all := w.fill(w.n(1), "k", 1, "old")
+		w.hangDisk(w.n(1))
+		w.do(w.n(1), history.Op{Kind: history.Set, Key: all[0], Value: "new"})
+		time.Sleep(hungDisk.within)
+		if out := w.do(w.n(2), history.Op{Kind: history.Get, Key: all[0]}); out.Value != "old" {
+			w.t.Errorf("the peer has %v", out)
+		}
+		w.mendDisk(w.n(1))
+		w.awaitValues(all, "new")
+	})
+}
+
+// A kill while the disk hangs loses the writes that were not acknowledged, even those that were read, and no others.
+func TestSimKillWithAHungDisk(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true}, func(w *world) {
+		all, hung := w.fill(w.n(1), "k", 1, "old"), w.n(1)
+		w.hangDisk(hung)
+		acknowledged := w.fill(w.n(2), "other", 10, "v")
+		if out := w.do(hung, history.Op{Kind: history.Set, Key: all[0], Value: "new"}); out.Status != history.Unknown {
+			w.t.Errorf("a write that is not on disk gets %v", out)
+		}
+		w.say(hung, "get k0\r\n", "VALUE k0 0 3\r\nnew\r\nEND\r\n")
+		time.Sleep(hungDisk.within)
+		w.kill(hung)
+		w.mendDisk(hung)
+		w.start(hung)
+		w.awaitHealthy()
+		w.must(errors.Join(w.have(all, "old"), w.have(acknowledged, "v")))
+	})
+}
+
 // A controller that applies no more updates must be expelled, or tombstones take the memory of its peers.
 func TestSimBadDiskBlocksNoCollection(t *testing.T) {
 	for name, c := range map[string]struct {
