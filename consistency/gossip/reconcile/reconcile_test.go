@@ -454,6 +454,11 @@ func TestSimScansForADifferenceAreSpacedOut(t *testing.T) {
 	if first, second := untilNextPull(), untilNextPull(); first >= items*restPerItem || second < items*restPerItem {
 		t.Errorf("the first pull has ended after %v, and the second %v later", first, second)
 	}
+	s.source.set("missed", []byte("v"))
+	d = wire.Digest{Entries: s.source.state.Vector(), Hash: s.source.state.Hash()}
+	if took := untilNextPull(); took >= items*restPerItem {
+		t.Errorf("the pull for a missing update has ended after %v", took)
+	}
 }
 
 // Under load a peer may be ahead by more updates than a ring usually holds. They need no pull while they arrive.
