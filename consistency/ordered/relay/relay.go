@@ -79,6 +79,7 @@ type path struct {
 	silent  int    // ticks without any frame from the peer, direct or relayed
 	relay   uint64 // the member that relays frames to the peer, 0 for none
 	left    int    // ticks until the relay ends, unless it is requested again
+	expects bool   // the peer has requested the relay because it expects frames, and not only in return for a request
 }
 
 // New returns the Router of a member. nameOf names peers in the log.
@@ -170,6 +171,7 @@ func (r *Router) Receive(f Frame) (_ Frame, rerouted bool) {
 		r.direct(to, class, wire.FrameRelayed, f.Body) // never through another relay, or frames could loop
 	case to != r.id:
 	case kind == wire.FrameUnheard:
+		r.path(from).expects = len(f.Body) == headLen
 		return Frame{From: from}, r.relayBy(from, f.From)
 	default:
 		r.path(from).silent = 0
@@ -212,23 +214,27 @@ func (r *Router) Tick(peers []Peer) {
 			continue
 		}
 		p.silent++
-		// A peer that requests a relay may be a leader that this member does not know of yet.
-		if p.relay == 0 && !peers[i].Expected {
+		expected := i >= 0 && peers[i].Expected
+		mayLead := p.relay != 0 && p.expects // it may be a leader that this member does not know of yet
+		p.unheard++
+		if !expected && !mayLead {
 			p.unheard = 0
-		} else {
-			p.unheard++
-			if p.unheard > UnheardTicks {
-				r.ask(&p, peers)
-			}
+		}
+		if p.unheard > UnheardTicks {
+			r.ask(&p, peers, expected)
 		}
 		kept = append(kept, p)
 	}
 	r.paths = kept
 }
 
-// ask asks a silent peer, through other members, to use a relay.
-func (r *Router) ask(p *path, peers []Peer) {
+// ask asks a silent peer, through other members, to use a relay. A request for frames that are not expected has one more
+// byte, so that the peer does not ask in return: two followers would do so in turns, for ever.
+func (r *Router) ask(p *path, peers []Peer, expected bool) {
 	request := wrap(r.id, p.id, cluster.Control, wire.FrameUnheard, nil)
+	if !expected {
+		request = append(request, 0)
+	}
 	if p.relay != 0 {
 		r.direct(p.relay, cluster.Control, wire.FrameRelayed, request)
 	}

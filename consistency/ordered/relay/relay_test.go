@@ -109,3 +109,20 @@ func TestABodyInTwoPartsIsRelayedWhole(t *testing.T) {
 		t.Errorf("received %q", net.received)
 	}
 }
+
+// Two followers send nothing to each other. A relay that one has requested must not make them ask in turns for ever.
+func TestMembersThatExpectNothingEndTheirRelays(t *testing.T) {
+	net := newTrio()
+	net.cut = true
+	for range relay.UnheardTicks + 1 {
+		net.tick()
+	}
+	net.cut = false
+	for tick := range 40 {
+		net.routers[1].Tick([]relay.Peer{{ID: 2, Voter: true}, {ID: 3, Voter: true}})
+		net.routers[2].Tick([]relay.Peer{{ID: 1, Voter: true}, {ID: 3, Voter: true}})
+		if relays := net.routers[1].Via(2)+net.routers[2].Via(1) != 0; relays && tick >= 20 {
+			t.Fatalf("a relay is in use after %d ticks", tick)
+		}
+	}
+}

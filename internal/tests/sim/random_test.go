@@ -165,6 +165,9 @@ func (p plan) play(w *world) {
 	}
 	time.Sleep((history.ExpiringTTL + 2) * time.Second)
 	seen := s.load.finish()
+	if time.Since(w.journal.last("the connection to a peer is broken; another controller relays")) < 2*time.Second {
+		w.t.Error("a healthy cluster begins to relay")
+	}
 	if s.flood != nil {
 		s.checkFlood()
 	}
