@@ -49,8 +49,9 @@ type Shard struct {
 	Incarnations   uint16       `json:"lives,omitempty"`    // the highest Incarnation issued so far
 	// Survivor is the Incarnation of the assignment that [Map.Recover] has chosen to continue without a quorum, or 0.
 	Survivor uint16 `json:"survivor,omitempty"`
-	// Source is the Incarnation of an assignment in Outgoing that was given up by a move, and has not failed since;
-	// otherwise 0. It still counts as a member: in a group of two, the other replica does not continue without it.
+	// Source is the Incarnation of an assignment in Outgoing that was given up by a move, or 0. It still counts as a
+	// member: in a group of two, the other replica does not continue without it. If it fails, it is the Source only for as
+	// long as no assigned replica reports that it has the data.
 	Source uint16 `json:"source,omitempty"`
 	// Home is the name of the controller to which clients send the keys of the shard. It is empty without client-hashing,
 	// and while no controller is known to be that server.

@@ -105,7 +105,7 @@ func (p *planner) destroyed(i int, s Assignment) bool {
 }
 
 // forget drops the outgoing assignments whose data is gone, and the oldest one if there are more than maxOutgoing. It
-// clears a Source that is no longer valid.
+// clears a Source that is gone, or that is unreachable while another replica could continue without it.
 func (p *planner) forget() {
 	for i := range p.m.Shards {
 		sh := &p.m.Shards[i]
@@ -115,20 +115,35 @@ func (p *planner) forget() {
 			sh.Outgoing = sh.Outgoing[1:]
 		}
 		p.changed = p.changed || len(sh.Outgoing) != had
-		if _, ok := p.source(sh); sh.Source != 0 && !ok {
+		source, listed := sh.source()
+		needed := listed && (p.reachable(source) || !p.hasData(i, sh.Assignments...))
+		if sh.Source != 0 && !needed {
 			sh.Source, p.changed = 0, true
 		}
 	}
 }
 
-// source returns the assignment that Source names, unless it is no longer listed or its controller is unreachable.
-func (p *planner) source(sh *Shard) (Assignment, bool) {
+// source returns the assignment that Source names, unless it is no longer listed.
+func (sh *Shard) source() (Assignment, bool) {
 	for _, s := range sh.Outgoing {
-		if c := p.controller(s.Name); s.Incarnation == sh.Source && c != nil && !c.Unreachable {
+		if s.Incarnation == sh.Source {
 			return s, true
 		}
 	}
 	return Assignment{}, false
+}
+
+func (p *planner) reachable(s Assignment) bool {
+	c := p.controller(s.Name)
+	return c != nil && !c.Unreachable
+}
+
+// hasData reports whether any of the given assignments of a shard is reported to serve, or to lack only a quorum.
+func (p *planner) hasData(i int, assignments ...Assignment) bool {
+	return slices.ContainsFunc(assignments, func(s Assignment) bool {
+		state := p.stateOf(i+1, s)
+		return state == Serving || state == Stalled
+	})
 }
 
 // revert undoes a move: it gives the source its assignment back if the source has lost its quorum and no assigned
@@ -136,13 +151,9 @@ func (p *planner) source(sh *Shard) (Assignment, bool) {
 // the source has counted as a member throughout the move.
 func (p *planner) revert(i int) {
 	sh := &p.m.Shards[i]
-	source, moving := p.source(sh)
-	mayHaveData := func(s Assignment) bool {
-		state := p.stateOf(i+1, s)
-		hasData := state == Serving || state == Stalled
-		return !p.destroyed(i, s) && (!p.runs(s) || hasData)
-	}
-	if !moving || p.stateOf(i+1, source) != Stalled || slices.ContainsFunc(sh.Assignments, mayHaveData) {
+	source, moving := sh.source()
+	mayHaveData := func(s Assignment) bool { return !p.destroyed(i, s) && (!p.runs(s) || p.hasData(i, s)) }
+	if !moving || !p.reachable(source) || p.stateOf(i+1, source) != Stalled || slices.ContainsFunc(sh.Assignments, mayHaveData) {
 		return
 	}
 	p.drop(sh, len(sh.Assignments)-1)

@@ -87,6 +87,17 @@ func (j *journal) author(message string) *machine {
 	return j.authors[message]
 }
 
+// awaitMessage returns a controller within a millisecond after it has logged a message.
+func (w *world) awaitMessage(message string) *machine {
+	w.t.Helper()
+	for end := time.Now().Add(patience); w.journal.author(message) == nil; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			w.t.Fatalf("no controller has logged %q", message)
+		}
+	}
+	return w.journal.author(message)
+}
+
 // last returns when a message was last logged, or the zero time.
 func (j *journal) last(message string) time.Time {
 	j.mu.Lock()

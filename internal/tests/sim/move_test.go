@@ -120,6 +120,29 @@ func TestSimFaultDuringAMove(t *testing.T) {
 	}
 }
 
+// During a move, the replica that stays is killed, and the source is cut off for a while. The source has the only copy
+// then, and nothing can have been decided without it.
+func TestSimSourceOfAMoveOutlivesItsPeer(t *testing.T) {
+	s := shape{controllers: 5, replicas: 2, keyspaces: `"" shards=1`, replaceAfter: 4 * time.Second}
+	everyLevel(t, orderedLevels, s, func(w *world) {
+		kept, holders := w.fill(w.n(1), "kept", 20, "v"), w.holders(w.firstShard())
+		time.Sleep(2 * w.replaceAfter) // until the others accept replicas
+		w.tasks.Go(func() { _, _ = w.command(holders[0], "/leave", "for-good", "yes") })
+		w.awaitMessage("copying a shard")
+		w.kill(holders[1])
+		time.Sleep(time.Second)
+		w.partition(holders[0])
+		time.Sleep(20 * time.Second)
+		w.heal()
+		w.start(holders[1])
+		w.await("the shard serves", func() error {
+			_, err := w.probe(holders[1])
+			return err
+		})
+		w.readsWithin(time.Minute, holders[1], kept, history.Hit)
+	})
+}
+
 // awaitMoving waits until a shard is being copied, and returns the controller whose replica of it has a state.
 func (w *world) awaitMoving(state string) (m *machine) {
 	w.t.Helper()

@@ -191,13 +191,7 @@ func TestSimSourceIsKilledAfterAReconciliation(t *testing.T) {
 		w.fill(source, "k", 10, "new")
 		w.pour(source, keys("large", beyondTheLog/100_000), strings.Repeat("v", 100_000), 4, 20*time.Millisecond)
 		w.heal()
-		var reconciled *machine
-		for end := time.Now().Add(patience); reconciled == nil; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				w.t.Fatal("no controller has reconciled")
-			}
-			reconciled = w.journal.author("reconciled with a peer")
-		}
+		reconciled := w.awaitMessage("reconciled with a peer")
 		w.kill(source)
 		time.Sleep(10 * time.Second)
 		w.readsWithin(time.Second, reconciled, all, history.Miss)
