@@ -54,6 +54,16 @@ func (m *members) markLeft(id uint64, at time.Time) {
 	}
 }
 
+// LeftAt returns when a controller announced its leaving. left is [Member.Left].
+func (c *Cluster) LeftAt(id uint64) (at time.Time, left bool) {
+	c.members.mu.Lock()
+	defer c.members.mu.Unlock()
+	if r := c.members.byID[id]; r != nil && r.left() {
+		return r.leftAt, true
+	}
+	return time.Time{}, false
+}
+
 // encodeLeft encodes the members that left, for the exchange with peers: for each, id u64 and
 // the milliseconds since then, u64.
 func (m *members) encodeLeft() (b []byte) {

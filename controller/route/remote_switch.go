@@ -119,7 +119,10 @@ func (rt *Router) catchUp(ctx context.Context, sh *shard.Shard, previous uint64,
 	if g.Covers(previous, until) {
 		return true
 	}
-	if m, _ := rt.c.Member(previous); m.Left || rt.c.Responds(previous) {
+	// A controller that was used after it had left has returned, though this one may not know that yet.
+	at, left := rt.c.LeftAt(previous)
+	leftSince := left && until <= sh.Engine.Now()-time.Since(at).Milliseconds()
+	if m, _ := rt.c.Member(previous); leftSince || rt.c.Responds(previous) {
 		// The rest of op-timeout is for AwaitCover, and for the command.
 		if shard.AwaitBarrier(ctx, rt.env.InUse().OpTimeout/2, func(c *attune.Call) bool { return g.CatchUp(c, m.Name) }) == nil {
 			return true

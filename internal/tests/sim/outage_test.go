@@ -183,6 +183,30 @@ func TestSimConnectionNeverMissesItsOwnWrite(t *testing.T) {
 	})
 }
 
+// The second holder has seen the first one leave, but not return. It must not take its own data for all there is.
+func TestSimHolderReturnsUnnoticed(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, replicas: 2, keyspaces: `"" shards=1`, durable: true}, func(w *world) {
+		holders := w.holders(w.firstShard())
+		at, key := w.bystander(holders...), w.fill(w.n(1), "k", 1, "old")[0]
+		w.must(w.stop(holders[0]))
+		time.Sleep(time.Second)
+		w.partition(holders[1])
+		w.start(holders[0])
+		w.await("the first holder serves", func() error { return w.ready(holders[0]) })
+		time.Sleep(time.Second)
+		c := w.connect(at)
+		if out := c.Do(history.Op{Kind: history.Set, Key: key, Value: "new"}, 0); out.Status != history.Stored {
+			w.t.Fatal(out)
+		}
+		w.resetConnections(holders[1]) // or it would still get what was sent during the partition
+		w.kill(holders[0])
+		w.heal()
+		if out := c.Do(history.Op{Kind: history.Get, Key: key}, 0); !strings.Contains(out.Value, "connect again") {
+			w.t.Errorf("the connection gets %v", out)
+		}
+	})
+}
+
 // Clients of the other controllers notice nothing of a rolling restart.
 func TestSimRollingRestart(t *testing.T) {
 	for name, s := range map[string]shape{"one shard": {controllers: 3}, "shards": {controllers: 4, shards: 4}} {
