@@ -39,6 +39,34 @@ func TestSimDamageIsNoticed(t *testing.T) {
 	})
 }
 
+// A start that is interrupted leaves a segment without records, and no identity. Nothing is lost then.
+func TestInterruptedStartIsNoDamage(t *testing.T) {
+	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
+		for _, c := range []struct {
+			records []string
+			size    int64 // to which the segment is cut; -1: it stays whole
+		}{{size: 0}, {size: 20}, {size: -1}, {[]string{"a"}, -1}} {
+			dir := disktest.NewDir(t)
+			disktest.Kill(t, started(t, k, dir, s, c.records...).Log)
+			identities, _ := filepath.Glob(filepath.Join(dir, "identity*"))
+			var err error
+			for _, name := range identities {
+				err = errors.Join(err, os.Remove(name))
+			}
+			if c.size >= 0 {
+				err = errors.Join(err, os.Truncate(disktest.Newest(t, dir, "log-"), c.size))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			disktest.Kill(t, started(t, k, dir, s, "b").Log)
+			if aside, _ := filepath.Glob(filepath.Join(dir, "corrupt-*")); len(aside) != len(c.records) {
+				t.Errorf("%+v: set aside: %v", c, aside)
+			}
+		}
+	})
+}
+
 func TestDamagedStateIsNotNeededIfTheRecordsAreThere(t *testing.T) {
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		dir := disktest.NewDir(t)

@@ -120,7 +120,7 @@ func (f *files) examine(format Format) (Manifest, *listing, error) {
 		return Manifest{}, nil, err
 	}
 	if !l.identity {
-		if len(l.Segments)+len(l.States) > 0 {
+		if len(l.Segments)+len(l.States) > 0 && !f.onlyBegun(l) {
 			return Manifest{}, l, Damaged("there is no identity file")
 		}
 		return Manifest{}, nil, nil
@@ -138,6 +138,21 @@ func (f *files) examine(format Format) (Manifest, *listing, error) {
 		err = &Unproven{Reason: "the machine was rebooted without an orderly stop, and with sync=os the last writes are lost"}
 	}
 	return c, l, err
+}
+
+// onlyBegun reports whether the only file is a segment that ends within or after its head, as after a crash in
+// [Log.Start].
+func (f *files) onlyBegun(l *listing) bool {
+	const longestHead = 1 << 10
+	if len(l.Segments) != 1 || len(l.States) > 0 {
+		return false
+	}
+	path := f.path(segmentName(l.Segments[0]))
+	if info, err := os.Stat(path); err != nil || info.Size() > longestHead {
+		return false
+	}
+	b, err := os.ReadFile(path)
+	return err == nil && (len(b) < HeadLen || uint64(len(b)) <= HeadLen+uint64(le.Uint32(b)))
 }
 
 // writtenBefore reports whether all files were last written before t. This detects a reboot that the boot id misses:
