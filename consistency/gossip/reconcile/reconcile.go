@@ -267,7 +267,8 @@ func (r *Reconciler) OnDigest(p *peers.Peer, now time.Duration) {
 	if sameUpdates := r.state.Synced && p.ReportedHash == r.state.Hash(); !sameUpdates {
 		return
 	}
-	if r.sameItems(p) || !r.Collector.SameHorizon(p) {
+	unjournaled := p.VectorTime != p.Time // its sketch has changes that its vector lacks
+	if r.sameItems(p) || unjournaled || !r.Collector.SameHorizon(p) {
 		delete(r.unequal, p.ID)
 		return
 	}

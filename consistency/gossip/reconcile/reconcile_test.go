@@ -15,7 +15,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
+	"github.com/attunekv/attune/consistency/gossip/journal"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
@@ -458,6 +460,27 @@ func TestSimScansForADifferenceAreSpacedOut(t *testing.T) {
 	d = wire.Digest{Entries: s.source.state.Vector(), Hash: s.source.state.Hash()}
 	if took := untilNextPull(); took >= items*restPerItem {
 		t.Errorf("the pull for a missing update has ended after %v", took)
+	}
+}
+
+// At causal, a write reaches a peer only together with its sequence number, or later writes could not name it as their
+// cause. That number is not sent before the write is in the journal.
+func TestAnUnjournaledWriteIsNotInstalled(t *testing.T) {
+	s := newPair(t, true)
+	j, err := journal.Open(disk.Options{Dir: t.TempDir(), Sync: disk.OS})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer j.Close()
+	err = j.Start(disk.Identity{ID: sourceID, Name: "source", Gen: 1, Seed: 1, Cluster: [16]byte{1}})
+	if err := errors.Join(err, s.source.state.Load(t.Context(), j)); err != nil {
+		t.Fatal(err)
+	}
+	s.source.set("k", []byte("v"))
+	s.sync(func(result error) { err = result })
+	s.run(2 * maxRounds * roundAfter)
+	if items := s.puller.state.Replica.Len(); items != 0 || err == nil {
+		t.Errorf("the puller has %d items, and the error %v", items, err)
 	}
 }
 

@@ -139,7 +139,6 @@ func TestSimHungHolderLetsNoConnectionReadBackwards(t *testing.T) {
 		at, key := w.bystander(holders...), w.fill(w.n(1), "k", 1, "old")[0]
 		w.awaitReadyPeers(at)
 		w.hangDisk(holders[0])
-		w.say(holders[1], "set other 0 0 1\r\nv\r\n", "STORED\r\n") // with equal version vectors, the holders would reconcile
 		w.do(holders[0], history.Op{Kind: history.Set, Key: key, Value: "new"})
 		get := history.Op{Kind: history.Get, Key: key}
 		var readers []*history.Client
@@ -160,10 +159,10 @@ func TestSimHungHolderLetsNoConnectionReadBackwards(t *testing.T) {
 	})
 }
 
-// At causal, a write reaches a peer only together with its sequence number, or later writes could not name it as their
-// cause. So a reconciliation must not bring one that its origin has yet to journal.
-func TestSimCausalPeerTakesNoUnjournaledWrite(t *testing.T) {
-	simulate(t, shape{level: causal, controllers: 2, durable: true}, func(w *world) {
+// A write that waits for the journal makes two replicas differ, but they have not diverged. A reconciliation would replace
+// an acknowledged value by one that may be lost.
+func TestSimPeerTakesNoUnjournaledWrite(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 2, durable: true}, func(w *world) {
 		all := w.fill(w.n(1), "k", 1, "old")
 		w.hangDisk(w.n(1))
 		w.do(w.n(1), history.Op{Kind: history.Set, Key: all[0], Value: "new"})
@@ -192,6 +191,23 @@ func TestSimKillWithAHungDisk(t *testing.T) {
 		w.start(hung)
 		w.awaitHealthy()
 		w.must(errors.Join(w.have(all, "old"), w.have(acknowledged, "v")))
+	})
+}
+
+// The controller is killed before the first files of a new replica are complete. It must not report them as damaged.
+func TestSimKillWhileAReplicaIsCreated(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, keyspaces: `"" shards=1`, durable: true}, func(w *world) {
+		kept, m := w.fill(w.n(1), "k", 10, "v"), w.bystander(w.holders(w.firstShard())...)
+		w.tasks.Go(func() { _ = w.setReplicas(w.n(1), 3) })
+		w.awaitMessage("copying a shard")
+		time.Sleep(10 * time.Millisecond) // until the map has arrived
+		w.hangDisk(m)
+		time.Sleep(time.Second)
+		w.kill(m)
+		w.mendDisk(m)
+		w.start(m)
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
 	})
 }
 
