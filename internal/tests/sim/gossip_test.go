@@ -363,3 +363,23 @@ func TestSimLeavingIsNotFailing(t *testing.T) {
 		}
 	})
 }
+
+// Writes that did not fit into the log for peers are safe from a kill once awaitReplication has returned.
+func TestSimReplicationIsAwaited(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 64 << 20 }
+	for name, shards := range map[string]int{"one shard": 0, "shards": 4} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, gossipLevels, shape{controllers: 3, shards: shards, tune: small}, func(w *world) {
+				source := w.n(1)
+				w.partition(source)
+				time.Sleep(10 * time.Second)
+				kept := w.fill(source, "k", 30, "v")
+				w.pour(source, keys("large", beyondTheLog/20_000), strings.Repeat("v", 20_000), 20, 20*time.Millisecond)
+				w.heal()
+				w.awaitReplication()
+				w.kill(source)
+				w.awaitValues(kept, "v")
+			})
+		})
+	}
+}

@@ -275,7 +275,7 @@ func (w *world) stat(m *machine, name string) int {
 	return n
 }
 
-// awaitReplication waits until all controllers see each other, and then for as long as replication may take.
+// awaitReplication waits until all controllers see each other, and then until each has had all changes of its peers.
 func (w *world) awaitReplication() {
 	w.await("all controllers see each other", func() error {
 		for _, m := range w.machines {
@@ -289,4 +289,12 @@ func (w *world) awaitReplication() {
 		return nil
 	})
 	time.Sleep(history.ReplicationDelay)
+	for _, m := range w.machines { // after a flood, that takes a reconciliation
+		w.await("a controller has caught up", func() error {
+			if behind := w.metric(m, "attune_gossip_lag{", "here"); behind > 0 {
+				return fmt.Errorf("%v lacks %d changes", m, behind)
+			}
+			return nil
+		})
+	}
 }
