@@ -76,6 +76,7 @@ type Manager struct {
 	refilledAt   time.Time
 	past         replica.Stats             // counters of retired replicas
 	serverShares map[string][]backendShare // by the name of the backend
+	unswept      map[string]float64        // by that name: the fraction of its servers that closed replicas still take
 	pools        map[int]*replica.Pool     // by the first shard of the keyspace
 
 	offers  peerOffers
@@ -111,7 +112,7 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 		sweeper: sweeper{deleting: make(chan struct{}, 1)},
 		common:  common{env: e, c: c, id: c.ID(), gate: g, storage: st},
 		meta:    sh, admission: sh.Group.Admission(),
-		replicas: make(map[int]*localReplica), cleaned: make(map[int]bool),
+		replicas: make(map[int]*localReplica), cleaned: make(map[int]bool), unswept: make(map[string]float64),
 		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}),
 	}
 	mgr.ctx, mgr.cancel = context.WithCancel(e.Ctx)
@@ -238,8 +239,8 @@ func (mgr *Manager) reconcile() {
 		mgr.publishShards()
 	}
 	mgr.divideMemory(next.Map)
-	for _, shares := range mgr.serverShares {
-		lendServers(shares, mgr.migration)
+	for backend, shares := range mgr.serverShares {
+		lendServers(shares, mgr.unswept[backend], mgr.migration)
 	}
 }
 

@@ -33,6 +33,7 @@ type localReplica struct {
 	number     int
 	assignment placement.Assignment
 	port       *cluster.Port
+	backend    string           // the name of its backend
 	sh         *shard.Shard     // nil until it is open
 	placed     *placement.Shard // as last passed to port and engine
 	share      int64            // memory in bytes, if the holder with the most replicas divided its memory equally
@@ -278,6 +279,7 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 			as.InitialMembers[cluster.ReplicaID(s.ID, s.Incarnation)] = s.Name
 		}
 	}
+	rep.backend = space.Backend
 	rep.joins = as.InitialMembers == nil && !as.Returns
 	mgr.sweeper.await()
 	count := max(len(m.Spaces.Numbers()), space.ShardCount())

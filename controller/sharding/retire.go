@@ -45,6 +45,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	if mgr.ctx.Err() != nil || (!complete && mgr.reinstate(rep)) {
 		return
 	}
+	used := rep.sh.Replica.UsedShare()
 	err := rep.sh.Close()
 	if complete {
 		err = errors.Join(err, mgr.storage.removeShard(rep.number))
@@ -55,6 +56,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	delete(mgr.replicas, rep.number)
 	mgr.past.Add(rep.sh.Replica.Stats().Counters())
 	mgr.changed, mgr.cleaned[rep.number] = true, complete
+	mgr.unswept[rep.backend] += used
 	mgr.sweeper.done.Store(false)
 }
 

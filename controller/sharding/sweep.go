@@ -45,7 +45,7 @@ func (mgr *Manager) sweep() {
 		}
 		var err error
 		for name := range mgr.storage.Backends {
-			err = errors.Join(err, mgr.sweepOnce(shardMap, name))
+			err = errors.Join(err, mgr.sweepAndRelease(shardMap, name))
 		}
 		if err != nil && mgr.ctx.Err() == nil {
 			mgr.env.Log.Info("records of shards that have moved away stay in the backend for now", zap.Error(err))
@@ -62,6 +62,20 @@ func (mgr *Manager) moving(shardMap *placement.Map) bool {
 	return slices.ContainsFunc(shardMap.Shards, func(sh placement.Shard) bool {
 		return slices.ContainsFunc(sh.Outgoing, func(s placement.Assignment) bool { return mgr.c.Responds(s.ID) })
 	})
+}
+
+// sweepAndRelease is sweepOnce, and then gives the room of the records to the local replicas.
+func (mgr *Manager) sweepAndRelease(shardMap *placement.Map, backend string) error {
+	mgr.mu.Lock()
+	before := mgr.unswept[backend] // replicas that close meanwhile are left to the next sweep
+	mgr.mu.Unlock()
+	if err := mgr.sweepOnce(shardMap, backend); err != nil {
+		return err
+	}
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
+	mgr.unswept[backend] -= before
+	return nil
 }
 
 // sweepOnce deletes the records of shards that are not local from one backend. If peers share its servers, it deletes

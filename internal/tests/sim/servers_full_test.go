@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica"
 )
 
 const (
@@ -228,6 +229,22 @@ func TestSimServersKeyspaceWithoutEviction(t *testing.T) {
 		w.stream(w.n(2), "other", 500, 0)
 		w.must(w.have(sessions, fillerValue))
 		w.serversEvictedNothing()
+	})
+}
+
+// With fewer replicas each shard gets more of the servers. It must leave room for the records of the shards that have gone.
+func TestSimServersWithoutEvictionAwaitTheSweep(t *testing.T) {
+	s := trio()
+	s.shards, s.tune = 3, func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	everyLevel(t, outerLevels, s, func(w *world) {
+		kept := w.stream(w.n(1), "kept", serverItems*2/3, 0)
+		w.must(w.setReplicas(w.n(1), 1))
+		stored := w.pour(w.n(1), keys("more", 20*serverItems), fillerValue, 10, 10*time.Millisecond)
+		w.serversEvictedNothing()
+		w.must(w.have(kept, fillerValue))
+		if stored < 2*serverItems {
+			w.t.Errorf("the servers have taken only %d more items", stored)
+		}
 	})
 }
 
