@@ -119,7 +119,8 @@ func replayCommand(t *testing.T) string {
 
 var digestLine = regexp.MustCompile(`digest [0-9a-f]{16}`)
 
-// requireRepeats runs a test twice, once with all logs as make replay does, and requires the same digest.
+// requireRepeats runs a test twice, and requires the same digest. The second run has all logs, as in make replay, and
+// collects garbage at other times.
 func requireRepeats(t *testing.T, test func(*testing.T)) {
 	if isolated {
 		test(t)
@@ -133,7 +134,7 @@ func requireRepeats(t *testing.T, test func(*testing.T)) {
 	if first == "" {
 		t.Skip("runs repeat only on the runtime of make test")
 	}
-	if again := digestLine.FindString(isolate(t, "ATTUNE_SIM_LOG=1")); again != first {
+	if again := digestLine.FindString(isolate(t, "ATTUNE_SIM_LOG=1", "GODEBUG=replay=2")); again != first {
 		t.Errorf("one run has the %s, and the next the %s", first, again)
 	}
 }

@@ -10,6 +10,7 @@ func before(file, old, added string) change { return change{file, old, added + o
 const additions = `
 var (
 	replays      bool
+	replayOften  bool // garbage is collected often, which must not change a run
 	replayState  uint64
 	replayIdleGC bool
 )
@@ -32,10 +33,23 @@ func replayCoin(gp *g) bool {
 	return randn(2) == 0
 }
 
+// replayBlockTimers starts the timers of a select that is about to wait.
+func replayBlockTimers(cases []scase, order []uint16) {
+	for _, i := range order {
+		if c := cases[i].c; c.timer != nil {
+			blockTimerChan(c)
+		}
+	}
+}
+
 // replayCollect collects garbage while all goroutines of the bubble wait, so that their order does not depend on it.
 func replayCollect(root *g) {
 	bubble := root.bubble
-	if bubble.running > 1 || gcController.heapLive.Load() < 3*gcController.heapMarked+64<<20 {
+	goal := 3*gcController.heapMarked + 64<<20
+	if replayOften {
+		goal = gcController.heapMarked + 16<<20
+	}
+	if bubble.running > 1 || gcController.heapLive.Load() < goal {
 		return
 	}
 	root.bubble, replayIdleGC = nil, true
@@ -50,7 +64,7 @@ func replayCollect(root *g) {
 
 var changes = []change{
 	before("synctest.go", "//go:linkname synctestRun ", additions),
-	after("proc.go", "godebug, parsedGodebug := getGodebugEarly()\n", "replays = godebug == `replay=1`\n"),
+	after("proc.go", "godebug, parsedGodebug := getGodebugEarly()\n", "replayOften = godebug == `replay=2`\nreplays = replayOften || godebug == `replay=1`\n"),
 	after("extern.go", "func Version() string {\n", "if replays { return buildVersion + ` replay` }\n"),
 
 	// One generator decides all that is random in a bubble: package rand, maps, select, and the order of timers.
@@ -64,6 +78,10 @@ var changes = []change{
 
 	// The order of a map of interfaces, such as the children of a context, does not depend on addresses.
 	after("alg.go", "\t\treturn h\n\t}\n\tt := tab.Type\n", "if replays && t.Equal != nil && t.IsDirectIface() { return trimHash(h) }\n"),
+
+	// Nor does the order in which a select starts its timers. Addresses depend on when garbage was collected.
+	{"select.go", "if c.timer != nil {\n\t\t\tblockTimerChan(c)", "if c.timer != nil && !replays {\n\t\t\tblockTimerChan(c)"},
+	before("select.go", "\t// wait for someone to wake us up\n", "if replays { replayBlockTimers(scases, pollorder) }\n"),
 
 	// The scheduler has one thread, and depends neither on real time nor on what has run before the bubble.
 	before("proc.go", "\tif procresize(procs) != nil {\n", "if replays { procs, sched.customGOMAXPROCS = 1, true }\n"),
