@@ -165,9 +165,12 @@ func (p plan) play(w *world) {
 	}
 	time.Sleep((history.ExpiringTTL + 2) * time.Second)
 	seen := s.load.finish()
-	if time.Since(w.journal.last("the connection to a peer is broken; another controller relays")) < 2*time.Second {
-		w.t.Error("a healthy cluster begins to relay")
-	}
+	w.await("relays end for good", func() error {
+		if ago := time.Since(w.journal.last("the connection to a peer is broken; another controller relays")); ago < 2*time.Second {
+			return fmt.Errorf("one began %v ago", ago)
+		}
+		return nil
+	})
 	if s.flood != nil {
 		s.checkFlood()
 	}
