@@ -163,13 +163,13 @@ func (f *Refill) round(ctx context.Context) (failed error) {
 	})
 	if r.gaps.crowded.Load() && r.Eviction() != None {
 		now := r.now()
-		f.evictSought(ctx, func(e *entry) bool { return e.uses() == 0 || e.idle(now) > inUseFor })
+		f.evictSought(ctx, f.evictIdle, func(e *entry) bool { return e.uses() == 0 || e.idle(now) > inUseFor })
 	}
 	if f.Fetch != nil {
 		failed = f.Fetch(ctx)
 	}
 	if failed == nil {
-		f.evictSought(ctx, func(*entry) bool { return true })
+		f.evictSought(ctx, f.evictLost, func(*entry) bool { return true })
 	}
 	unknown, sought := false, false
 	r.walkAll(func(_ *segment, e *entry, _ uint32) {
@@ -188,8 +188,18 @@ func (f *Refill) round(ctx context.Context) (failed error) {
 	return listing
 }
 
+// evictIdle evicts items for which the servers have no room.
+func (f *Refill) evictIdle(ctx context.Context, removals []attune.Change) {
+	f.Remove(ctx, removals)
+}
+
+func (f *Refill) evictLost(ctx context.Context, removals []attune.Change) {
+	f.Replica.ReportLoss(removals, false)
+	f.Remove(ctx, removals)
+}
+
 // evictSought evicts the selected ones of the items that this round looks for.
-func (f *Refill) evictSought(ctx context.Context, selected func(*entry) bool) {
+func (f *Refill) evictSought(ctx context.Context, evict func(context.Context, []attune.Change), selected func(*entry) bool) {
 	var removals []attune.Change
 	for p := new(pass); p.segment < segments && ctx.Err() == nil; {
 		f.Replica.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
@@ -198,8 +208,7 @@ func (f *Refill) evictSought(ctx context.Context, selected func(*entry) bool) {
 			}
 		})
 		if len(removals) >= purgeBatch || (len(removals) > 0 && p.segment == segments) {
-			f.Remove(ctx, removals)
-			f.Replica.ReportLoss()
+			evict(ctx, removals)
 			removals = nil
 		}
 	}

@@ -3,6 +3,8 @@ package replica
 import (
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/loss"
 )
@@ -75,9 +77,11 @@ func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
 	return n, hashes
 }
 
-// ReportLoss logs that the engine evicts an item because its value is lost, at most once a minute.
-func (r *Replica) ReportLoss() {
+// ReportLoss logs, at most once a minute, that the engine is about to evict items because their values are lost.
+// byMajority means that some members have not answered.
+func (r *Replica) ReportLoss(removals []attune.Change, byMajority bool) {
 	if minute := time.Now().Unix() / 60; r.lossReported.Swap(minute) != minute {
-		r.log.Warn("items are evicted, as no backend has their values", loss.Backend.Field())
+		r.log.Warn("items are evicted, as no backend has their values", loss.Backend.Field(),
+			zap.Int("items", len(removals)), zap.Bool("by_majority", byMajority))
 	}
 }

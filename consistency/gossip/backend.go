@@ -86,8 +86,8 @@ func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Ite
 		case !gone:
 			return attune.Item{}, err // the local backend may have it
 		case a.Sure:
+			e.fetcher.Evicted(key.Hash, it.Version)
 			if e.core.Evict(attune.Key{Hash: key.Hash}, it.Version) {
-				e.fetcher.Evicted()
 				return attune.Item{}, nil
 			}
 		case e.allPeersLive():

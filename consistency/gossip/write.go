@@ -286,8 +286,8 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 	if !e.alone() {
 		return e.readRepair(ctx, key, lost)
 	}
-	e.replica.ReportLoss()
 	for {
+		e.replica.ReportLoss([]attune.Change{{Key: key, Prior: lost.Version}}, false)
 		e.evict(key.Hash, lost.Version, e.Now())
 		it, err := e.replica.Get(ctx, key, nil, false)
 		if !errors.Is(err, replica.ErrGone) {

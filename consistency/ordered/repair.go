@@ -112,7 +112,7 @@ func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value
 	if err == nil && a.Value == nil {
 		v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure)
 		if v.Gone {
-			e.fetcher.Evicted()
+			e.fetcher.Evicted(w.Key.Hash, it.Version)
 		}
 	}
 	return v
@@ -171,10 +171,10 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 			}
 			caught = it.Stored
 		} else {
+			e.fetcher.Evicted(key.Hash, item.Version)
 			if err := e.evict(c.Deadline, key, item.Version); err != nil {
 				return attune.Item{}, fmt.Errorf("%w; an item whose bytes are lost could not be removed", err)
 			}
-			e.fetcher.Evicted()
 		}
 		it, err = e.replica.Get(ctx, key, nil, false)
 		if missing, _ := repair.Missing(err); !missing {

@@ -159,9 +159,9 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 }
 
 // Evicted counts an item that the engine evicts everywhere, as no backend has its value.
-func (f *Fetcher) Evicted() {
+func (f *Fetcher) Evicted(h attune.KeyHash, v attune.Version) {
 	f.evicted.Add(1)
-	f.replica.ReportLoss()
+	f.replica.ReportLoss([]attune.Change{{Key: attune.Key{Hash: h}, Prior: v}}, false)
 }
 
 // held reports for each keys[i] whether the backend of another controller has version stored[i]. It returns nil if
