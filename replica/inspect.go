@@ -46,7 +46,7 @@ type KeyInfo struct {
 // Inspect describes a key, and does not count as a read. An external backend is queried for the bytes,
 // until ctx ends. If the key is overwritten faster than they can be read, Bytes is Unknown and Err is [ErrBusy].
 func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
-	l := r.inspectIndex(key)
+	l := r.InspectIndex(key)
 	for reads := 0; l.State == Present && l.Bytes == Nowhere; reads++ {
 		if reads == maxReads {
 			l.Bytes, l.Err = Unknown, ErrBusy
@@ -57,7 +57,7 @@ func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
 			break
 		}
 		// A write or a delete may have replaced the bytes since the lookup. They are lost only if the index still names them.
-		again := r.inspectIndex(key)
+		again := r.InspectIndex(key)
 		if again.State != Present || again.Item.Stored != l.Item.Stored {
 			l = again
 		}
@@ -79,8 +79,8 @@ func (r *Replica) inspectBackend(ctx context.Context, key attune.Key, it *attune
 	return InStore, nil
 }
 
-// inspectIndex is Inspect without querying the backend.
-func (r *Replica) inspectIndex(key attune.Key) KeyInfo {
+// InspectIndex is Inspect without querying the backend.
+func (r *Replica) InspectIndex(key attune.Key) KeyInfo {
 	s := r.segment(key.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()

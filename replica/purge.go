@@ -144,7 +144,7 @@ func (p *Purge) removeItems(ctx context.Context, listed *[segments]view) (err er
 	err = r.Keys(ctx, visit)
 	p.remove(ctx, batch)
 	for _, key := range unlisted {
-		if r.inspectIndex(key).State == Flushed { // its removal has failed
+		if r.InspectIndex(key).State == Flushed { // its removal has failed
 			r.rules.unlisted.add(key)
 		}
 	}

@@ -134,6 +134,7 @@ func (r *Replica) evictionOf(victim candidate) attune.Change {
 	if r.tombs {
 		c.Item.Version = victim.version
 	}
+	r.observeEvictions(CacheFull, c)
 	return c
 }
 

@@ -77,6 +77,8 @@ func (w *Watch) Close() {
 type watchers struct {
 	mu   sync.Mutex               // held while list is replaced
 	list atomic.Pointer[[]*Watch] // nil if there are none; replaced, never modified
+
+	observer Observer // nil except in simulations
 }
 
 // active reports whether there is a watch. Without one, no event is built.
@@ -102,6 +104,9 @@ func (ws *watchers) update(change func(all []*Watch) []*Watch) {
 
 // send sends an event to the watches of its key, without blocking.
 func (ws *watchers) send(ev Event) {
+	if ws.observer != nil {
+		ws.observer.Changed(ev)
+	}
 	for _, w := range ws.all() {
 		if !strings.HasPrefix(ev.Key, w.prefix) && (ev.Verb != VerbFlush || !strings.HasPrefix(w.prefix, ev.Key)) {
 			continue

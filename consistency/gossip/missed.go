@@ -49,6 +49,7 @@ func (e *Engine) miss(key attune.Key, lost attune.Item) attune.Item {
 	if e.fetcher.MajorityEvicts() {
 		e.missed.add(key.Hash, lost.Version)
 	}
+	e.replica.ObserveMiss(key.Hash, lost.Version)
 	return absent(lost)
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/replica"
 )
 
 // Hooks lets tests, and the simulation of whole clusters, replace or observe parts of a controller. A real controller
@@ -27,6 +28,9 @@ type Hooks struct {
 	// AfterStep is called after each step, counted from 0, that this controller executes as the coordinator of a
 	// resharding or as a participant in a migration. The change waits until AfterStep returns.
 	AfterStep func(change Change, step int)
+	// Observe, if set, is called for each new replica that stores the items of clients, before its first use. Its
+	// result is called before the replica's backend is closed.
+	Observe func(shard int, level consistency.Level, r *replica.Replica) (closing func())
 }
 
 // Change is a procedure in several steps that moves keys to other shards.

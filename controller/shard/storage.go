@@ -140,7 +140,7 @@ func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	sh.admission = st.env.Admission
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
 	if err != nil {
-		return nil, errors.Join(err, release())
+		return nil, errors.Join(err, sh.release())
 	}
 	sh.setEngine(engine, st.env.Config.Hooks.Wrap)
 	return sh, nil
@@ -163,6 +163,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 			}
 			o.Capacity = st.capacities[of.BackendName]
 			sh.Replica = replica.Open(o)
+			st.observe(sh, of)
 			return sh.Replica, nil
 		},
 		Alone: c.Alone(), Node: c.Name, Expect: c.Expect,
@@ -187,6 +188,19 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		o.Full, o.Disk = st.DiskSpace.Err, st.DiskSpace
 	}
 	return o
+}
+
+// observe passes the new replica of sh to [config.Hooks.Observe].
+func (st *Storage) observe(sh *Shard, of *Options) {
+	hook, metadata := st.env.Config.Hooks.Observe, of.Number == 0 && of.As != nil
+	if hook == nil || metadata {
+		return
+	}
+	closing, release := hook(sh.Number, sh.Level, sh.Replica), sh.release
+	sh.release = func() error {
+		closing()
+		return release()
+	}
 }
 
 // MonitorDisk creates the data directory, if one is configured, and starts to watch the disks that

@@ -1,0 +1,71 @@
+package replica
+
+import (
+	"time"
+
+	"github.com/attunekv/attune"
+)
+
+// Cause is the reason for an eviction.
+type Cause string
+
+// The causes.
+const (
+	CacheFull      Cause = "the cache is full"
+	ServersCrowded Cause = "the servers have no room for the value"
+	LostEverywhere Cause = "all members have lost the value"
+	LostByMajority Cause = "a majority has lost the value"
+)
+
+// Observer lets a simulation judge the decisions of a replica. A real controller has none.
+type Observer interface {
+	// Changed receives the events of a [Watch]. It is called under a lock of the replica, and must not use a replica.
+	Changed(Event)
+	// Evicting is called before the eviction of a version is proposed. It may read replicas.
+	Evicting(h attune.KeyHash, v attune.Version, cause Cause)
+	// Missed is called when a command treats an item as absent, because its value is out of reach. It may read replicas.
+	Missed(h attune.KeyHash, v attune.Version)
+}
+
+// Observe sets the Observer. Call it before any other use of r.
+func (r *Replica) Observe(o Observer) {
+	r.watchers.observer = o
+	NewWatch("", 0, r) // events are built only while there is a watch
+}
+
+// observeEvictions passes removals that are about to be proposed to the Observer.
+func (r *Replica) observeEvictions(cause Cause, removals ...attune.Change) {
+	if o := r.watchers.observer; o != nil {
+		for i := range removals {
+			o.Evicting(removals[i].Key.Hash, removals[i].Prior, cause)
+		}
+	}
+}
+
+// observeLoss is observeEvictions for lost values.
+func (r *Replica) observeLoss(removals []attune.Change, byMajority bool) {
+	cause := LostEverywhere
+	if byMajority {
+		cause = LostByMajority
+	}
+	r.observeEvictions(cause, removals...)
+}
+
+// ObserveMiss calls [Observer.Missed].
+func (r *Replica) ObserveMiss(h attune.KeyHash, v attune.Version) {
+	if o := r.watchers.observer; o != nil {
+		o.Missed(h, v)
+	}
+}
+
+// LastUse returns when an item was last used, or the zero time if there is no item. It is for an Observer.
+func (r *Replica) LastUse(h attune.KeyHash) time.Time {
+	s := r.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(h)
+	if e == nil || e.bare() {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(e.usedAt()) + epoch)
+}
