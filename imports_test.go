@@ -32,7 +32,8 @@ var allowed = map[string][]string{
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill", "internal/loss"},
+	"replica":             {"", "kvadapter", "replica/policy", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill", "internal/loss"},
+	"replica/policy":      {},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget", "internal/workers"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers", "internal/network"}, // it does not depend on the content of its frames
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/diskspace", "internal/pressure"},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Miniature is a cache without values that evicts as a [Replica] does, for simulations with a sample of the keys.
@@ -45,7 +46,7 @@ const (
 const miniSearchPause = 200
 
 // Configure sets the policy, which is not None, and the limit in bytes. The next Store evicts down to the limit.
-func (m *Miniature) Configure(policy Eviction, limit int64) { m.policy, m.limit = policy, limit }
+func (m *Miniature) Configure(e Eviction, limit int64) { m.policy, m.limit = e, limit }
 
 // Fill returns the bytes of the items, and the limit.
 func (m *Miniature) Fill() (used, limit int64) { return m.used, m.limit }
@@ -95,6 +96,9 @@ func (m *Miniature) Store(number int, hash uint64, bytes int, expires, now int64
 	e.sized = e.sized&^sizeMask | uint32(bytes)
 	m.setExpiry(e, expires)
 	m.used += growth
+	if growth > 0 && m.use.history.Add(growth) {
+		m.use.history.Mark(at, m.used)
+	}
 	if growth > 0 && m.use.added.Add(growth) >= m.limit/roundsPerLimit {
 		m.use.added.Store(0)
 		m.use.nextRound(at)
@@ -195,6 +199,7 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 	offered := min(batch*samples, all)
 	deserved := max(offered/samples, 1)
 	meanSize := float32(m.used) / float32(all)
+	cutoff := m.use.history.Cutoff(m.used)
 	step := all / offered
 	position := int(m.random.Uint64() % uint64(all))
 	for range offered {
@@ -208,12 +213,17 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 		case v.number == spare:
 			continue
 		case e.expired(at):
+		case m.policy == Adaptive && cutoff.Young(v.used):
+			v.worth = policy.YoungWorth(e.idle(at))
 		case m.policy == Adaptive:
 			v.worth = adaptiveWorth(e, at, f, float32(e.size())/meanSize)
 		default:
 			v.worth = recency(e, at)
 		}
 		m.rank(v, deserved)
+	}
+	if firstOld := slices.IndexFunc(m.victims, func(v miniVictim) bool { return !policy.IsYoungWorth(v.worth) }); firstOld > 0 {
+		m.victims = slices.Delete(m.victims, 0, firstOld)
 	}
 }
 

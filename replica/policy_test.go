@@ -278,7 +278,7 @@ func FuzzMergeUse(f *testing.F) {
 		c.get(fmt.Sprint(i))
 	}
 	var use bytes.Buffer
-	if err := c.r.WriteUse(&use); err != nil || use.Len() != 20*useLen {
+	if err := c.r.WriteUse(&use); err != nil || use.Len() < 20*useLen {
 		f.Fatal(use.Len(), err)
 	}
 	f.Add(use.Bytes())

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Any replica may decide an eviction for all replicas, so each needs the reads of its peers. Two formats carry
@@ -17,9 +18,15 @@ import (
 //
 //	reads, as they happen:   8 key
 //	the use of all items:    8 key  4 idle milliseconds  1 uses
+//
+// The use of all items begins with the history of writes, in records of the same length. Releases without a least age
+// ignore them, as they ignore any unknown key.
+//
+//	a span of the history:   8 bytes written  4 in how many milliseconds  1 spanTag
 const (
 	readLen = 8
 	useLen  = 8 + 4 + 1
+	spanTag = 0xff
 
 	// maxReadLog bounds the reads that wait to be taken, in bytes. Further reads are dropped; such an item is
 	// reported again if it is read in a later round.
@@ -94,22 +101,29 @@ func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
 // WriteUse writes how often and how recently the items were used. Errors: w's.
 func (r *Replica) WriteUse(w io.Writer) error {
 	var b []byte
+	for _, span := range r.use.history.Spans() {
+		b = appendUse(b, uint64(span.Bytes), span.Since, r.now(), spanTag)
+	}
 	for p := new(pass); p.segment < segments; {
 		now := r.now()
-		b = b[:0]
 		r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if e.bare() {
-				return
+			if !e.bare() {
+				b = appendUse(b, key64(e.hash), e.usedAt(), now, byte(e.uses()))
 			}
-			b = le.AppendUint64(b, key64(e.hash))
-			b = le.AppendUint32(b, uint32(min(e.idle(now), math.MaxUint32)))
-			b = append(b, byte(e.uses()))
 		})
 		if _, err := w.Write(b); err != nil {
 			return err
 		}
+		b = b[:0]
 	}
 	return nil
+}
+
+// appendUse appends a record of WriteUse.
+func appendUse(b []byte, key, at, now uint64, uses byte) []byte {
+	b = le.AppendUint64(b, key)
+	b = le.AppendUint32(b, uint32(min(now-min(at, now), math.MaxUint32)))
+	return append(b, uses)
 }
 
 // MergeUse reads what WriteUse wrote on a peer. Each item keeps the higher use count, and the later time of use.
@@ -127,6 +141,10 @@ func (r *Replica) MergeUse(rd io.Reader) error {
 		}
 		now := r.now()
 		used := now - min(uint64(le.Uint32(b[8:])), now)
+		if b[12] == spanTag {
+			r.use.history.Extend(policy.Span{Since: used, Bytes: int64(le.Uint64(b[:]))})
+			continue
+		}
 		r.withItem(le.Uint64(b[:]), func(e *entry) {
 			// If the item was never used here, its time of use may merely be the time of a state transfer.
 			if e.uses() == 0 || (b[12] > 0 && used > e.usedAt()) {

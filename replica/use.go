@@ -1,6 +1,10 @@
 package replica
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/attunekv/attune/replica/policy"
+)
 
 // A round ends when 1/roundsPerLimit of the memory limit has been added.
 const roundsPerLimit = 32
@@ -14,8 +18,9 @@ type use struct {
 	began atomic.Uint64 // start of the current round; every read loads it
 	_     [64]byte      // so it does not share a cache line with the counters
 
-	added    atomic.Int64 // bytes added in this round
-	round    atomic.Int64 // bytes that are added in a whole round
+	history  policy.History // in the unit of Replica.content
+	added    atomic.Int64   // bytes added in this round
+	round    atomic.Int64   // bytes that are added in a whole round
 	rounds   atomic.Uint64
 	forecast atomic.Pointer[forecast] // nil before the first round ends
 
@@ -74,6 +79,13 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 	if growth <= 0 || r.tighterLimit() == 0 {
 		return
 	}
+	written := growth
+	if before == 0 && r.cost != nil {
+		written = r.cost(e.keyLen(), e.size())
+	}
+	if r.use.history.Add(written) {
+		r.use.history.Mark(now, r.content())
+	}
 	r.checkOverfull()
 	if p := r.pool.Load(); p != nil {
 		p.grow(growth)
@@ -83,6 +95,26 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 		r.beginRound(now)
 	}
 }
+
+// content returns the bytes of all items, by which the least age is measured. Over a backend with a capacity these are
+// the bytes there, whichever limit is tighter: that may change at any time, and the history needs one unit.
+func (r *Replica) content() int64 {
+	if r.cost != nil {
+		return r.backendUsage.Load()
+	}
+	held := r.items.Load() * (indexOverhead + r.tombstoneReserve())
+	if r.records != nil {
+		held += r.records.Used()
+	}
+	return held
+}
+
+// cutoff returns the time of last use before which an item is past the least age.
+func (r *Replica) cutoff() policy.Cutoff { return r.use.history.Cutoff(r.content()) }
+
+// Loaded tells the replica that it has its initial items, from its disk or from peers. Clients wrote these long
+// before they arrived here, so their arrival must not count towards the least age.
+func (r *Replica) Loaded() { r.use.history.Forget() }
 
 // noteRemoval records that the item of e is removed.
 func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -53,6 +54,7 @@ type victims struct {
 	sync.Mutex
 	live   []candidate // the next victim is last
 	dead   deadSearch
+	old    oldSearch
 	next   uint32 // the segment to sample next
 	sparse pass   // the search that is used if sampling finds no live item
 }
@@ -218,6 +220,7 @@ type selection struct {
 	offered  int
 	worst    []candidate // at most batch, by descending worth
 	adaptive bool
+	cutoff   policy.Cutoff
 
 	forecast *forecast // nil if there is none yet
 	meanSize float32
@@ -229,7 +232,7 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 	usage, _ := r.fill()
 	sel := selection{
 		r: r, spare: spare, eligible: eligible, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
-		forecast: r.use.forecast.Load(), meanSize: float32(usage) / float32(max(items, 1)),
+		forecast: r.use.forecast.Load(), meanSize: float32(usage) / float32(max(items, 1)), cutoff: r.cutoff(),
 	}
 	if sel.adaptive && sel.forecast != nil {
 		sel.forecast.update(r.use.rounds.Load())
@@ -250,7 +253,7 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 		}
 	}
 	deserved := max(sel.offered/samples, 1)
-	v.live = slices.Delete(sel.worst, 0, max(len(sel.worst)-deserved, 0))
+	v.live = sel.spareYoung(slices.Delete(sel.worst, 0, max(len(sel.worst)-deserved, 0)))
 }
 
 // sample offers entries from all parts of a segment: neighbours are often of the same age. It takes them in
@@ -313,13 +316,16 @@ func (sel *selection) worth(e *entry) float32 {
 	if !sel.adaptive {
 		return recency(e, sel.now)
 	}
+	if sel.cutoff.Young(e.usedAt()) {
+		return policy.YoungWorth(e.idle(sel.now))
+	}
 	return adaptiveWorth(e, sel.now, sel.forecast, float32(sel.r.footprint(e))/sel.meanSize)
 }
 
 // recency is the worth of an item under LRU.
 func recency(e *entry, now uint64) float32 { return 1 / float32(e.idle(now)+1) }
 
-// adaptiveWorth is the worth of an item under the adaptive policy. f may be nil, and size is relative to the mean.
+// adaptiveWorth is the worth of an old item under the adaptive policy. f may be nil, and size is relative to the mean.
 func adaptiveWorth(e *entry, now uint64, f *forecast, size float32) float32 {
 	worth := recencyWeight * recency(e, now) * float32(1+e.uses())
 	if f == nil {

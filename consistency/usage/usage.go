@@ -54,6 +54,7 @@ func (x *Exchange) Run(ctx context.Context, ready <-chan struct{}, informed func
 	if !await(ctx, ready) {
 		return
 	}
+	x.replica.Loaded()
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	sending.Go(func() { x.sendReads(ctx) })
