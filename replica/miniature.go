@@ -113,8 +113,7 @@ func (m *Miniature) insert(number int, hash uint64, at uint64) *entry {
 		m.positions = append(m.positions, 0)
 	}
 	// The hashes of a sample have equal high bits, and ghosts need random ones.
-	const spread = 0x9e3779b97f4a7c15
-	m.entries = append(m.entries, entry{hash: attune.KeyHash{hash * spread}, record: kvadapter.Handle(number)})
+	m.entries = append(m.entries, entry{hash: attune.KeyHash{hash * hashSpread}, record: kvadapter.Handle(number)})
 	m.positions[number] = int32(len(m.entries))
 	e := m.find(number)
 	e.setUses(m.ghosts.take(e.hash))

@@ -22,7 +22,7 @@ import (
 // The use of all items begins with the history of writes, in records of the same length. Releases without a least age
 // ignore them, as they ignore any unknown key.
 //
-//	a span of the history:   8 bytes written  4 in how many milliseconds  1 spanTag
+//	a span of the history:   8 turnovers, as a float  4 in how many milliseconds  1 spanTag
 const (
 	readLen = 8
 	useLen  = 8 + 4 + 1
@@ -101,8 +101,8 @@ func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
 // WriteUse writes how often and how recently the items were used. Errors: w's.
 func (r *Replica) WriteUse(w io.Writer) error {
 	var b []byte
-	for _, span := range r.use.history.Spans() {
-		b = appendUse(b, uint64(span.Bytes), span.Since, r.now(), spanTag)
+	for _, span := range r.use.history.Spans(r.content()) {
+		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, r.now(), spanTag)
 	}
 	for p := new(pass); p.segment < segments; {
 		now := r.now()
@@ -142,13 +142,18 @@ func (r *Replica) MergeUse(rd io.Reader) error {
 		now := r.now()
 		used := now - min(uint64(le.Uint32(b[8:])), now)
 		if b[12] == spanTag {
-			r.use.history.Extend(policy.Span{Since: used, Bytes: int64(le.Uint64(b[:]))})
+			r.use.history.Extend(policy.Span{Since: used, Turnovers: math.Float64frombits(le.Uint64(b[:]))}, r.content())
 			continue
 		}
 		r.withItem(le.Uint64(b[:]), func(e *entry) {
-			// If the item was never used here, its time of use may merely be the time of a state transfer.
-			if e.uses() == 0 || (b[12] > 0 && used > e.usedAt()) {
+			// Where the item was never used, its time of use may merely be the time of a state transfer.
+			switch usedHere, usedThere := e.uses() > 0, b[12] > 0; {
+			case usedHere && usedThere:
+				e.use(max(e.usedAt(), used))
+			case usedThere:
 				e.use(used)
+			case !usedHere:
+				e.use(min(e.usedAt(), used))
 			}
 			e.setUses(max(e.uses(), int(b[12])))
 		})

@@ -161,6 +161,7 @@ func Open(o Options) *Replica {
 		r.manageServers(r.log)
 	}
 	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
+	r.use.outdated = make(chan struct{}, 1)
 	r.SetEviction(o.Eviction)
 	r.Resize(o.MemoryLimit, o.HotCache)
 	r.awaited.limit = maxAwaited

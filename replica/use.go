@@ -9,20 +9,26 @@ import (
 // A round ends when 1/roundsPerLimit of the memory limit has been added.
 const roundsPerLimit = 32
 
+// A multiplication by hashSpread makes the high bits of a word depend on all of its bits.
+const hashSpread = 0x9e3779b97f4a7c15
+
 // use is what a replica records about the use of its items, besides their entries.
 //
 // Time is divided into rounds, by the bytes that are added. Only the first use of an item in a round
 // is counted, and reported to peers. So a burst of reads does not make an item look popular, and the
 // work follows the rate of evictions, however often items are read.
 type use struct {
-	began atomic.Uint64 // start of the current round; every read loads it
-	_     [64]byte      // so it does not share a cache line with the counters
+	began   atomic.Uint64 // start of the current round; every read loads it
+	unsaved atomic.Bool   // a use was counted, or a round has begun, since SaveUse
+	_       [64]byte      // so it does not share a cache line with the counters
 
 	history  policy.History // in the unit of Replica.content
 	added    atomic.Int64   // bytes added in this round
 	round    atomic.Int64   // bytes that are added in a whole round
 	rounds   atomic.Uint64
 	forecast atomic.Pointer[forecast] // nil before the first round ends
+
+	outdated chan struct{} // see Replica.UseOutdated
 
 	nearlyFull atomic.Bool
 	filled     chan struct{} // signals that nearlyFull has become true
@@ -43,6 +49,9 @@ func (u *use) note(e *entry, now uint64) (counted bool) {
 			f.cell(e, now).hits.Add(1)
 		}
 		e.setUses(e.uses() + 1)
+		if !u.unsaved.Load() {
+			u.unsaved.Store(true)
+		}
 	}
 	e.use(now)
 	return counted
@@ -147,6 +156,10 @@ func (r *Replica) beginRound(now uint64) {
 	u := &r.use
 	u.nextRound(now)
 	u.evicted.Store(u.evicts.Swap(false))
+	u.unsaved.Store(true)
+	if u.rounds.Load()%saveRounds == 0 {
+		wake(u.outdated)
+	}
 	r.checkFull()
 }
 

@@ -11,6 +11,7 @@
 //	segment.go   segments: appending and reading records
 //	state.go     states: writing and reading them
 //	content.go   the beginning of the states of both engines
+//	use.go       the use of the items, for eviction
 //	salvage.go   reading the intact parts of a damaged directory
 //	supersede.go the directory of a controller with several shards
 //	record.go    the format of records in all files
@@ -29,6 +30,7 @@
 //	              and the machine boot in which they were written; identity-copy is for salvage
 //	log-NUMBER    segments of records; another is begun after 64 MiB
 //	state-NUMBER  the state with all records before NUMBER; normally one
+//	use           when the items were last used; optional, and in the format of package replica
 //	corrupt-TIME  damaged files, set aside; unproven-TIME: possibly incomplete ones
 //	takeover      names the directory set aside, until it is replaced
 //	outdated      marks the directory as an older copy

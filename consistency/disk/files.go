@@ -380,6 +380,7 @@ type listing struct {
 	identity bool
 	copied   bool // there is a copy of the identity
 	outdated bool
+	use      bool
 	tmps     []string
 	asides   []string
 }
@@ -409,6 +410,8 @@ func (f *files) list() (*listing, error) {
 			l.copied = true
 		} else if name == outdatedName {
 			l.outdated = true
+		} else if name == useName {
+			l.use = true
 		} else if strings.HasSuffix(name, tmpSuffix) {
 			l.tmps = append(l.tmps, name)
 		}
@@ -428,6 +431,9 @@ func (l *listing) names() []string {
 	}
 	if l.outdated {
 		names = append(names, outdatedName)
+	}
+	if l.use {
+		names = append(names, useName)
 	}
 	for _, n := range l.States {
 		names = append(names, stateName(n))

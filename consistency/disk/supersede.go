@@ -30,5 +30,8 @@ func Supersede(dir string) error {
 	if err == nil {
 		err = f.removeObsolete(l, nil, nil)
 	}
+	if err == nil {
+		err = f.remove(useName)
+	}
 	return errors.Join(err, f.release())
 }

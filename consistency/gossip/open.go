@@ -150,6 +150,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 			queue.Close()
 			return err
 		}
+		usage.Restore(e.replica, e.journal, e.log)
 	}
 	e.returned = known
 	if known {
@@ -191,6 +192,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, func() { e.renew() })
 		e.running.Go(e.checkpointLoop)
+		e.running.Go(func() { usage.KeepSaved(e.ctx, e.ready, e.replica, e.journal, e.log) })
 	}
 	if e.journal != nil && e.o.Shard == nil {
 		e.every(time.Second, e.saveSize)

@@ -214,7 +214,7 @@ func closeOnce(c chan struct{}) {
 // afterTurn starts the slow work of a turn, and publishes the status.
 func (e *Engine) afterTurn(rd *group.Ready) {
 	if rd.Ticked {
-		closeOnce(e.replayed)
+		e.endReplay()
 		st := e.core.Status()
 		if s := e.sharer; s != nil {
 			st.Rounds, st.Completed = st.Rounds+s.rounds.Load(), st.Completed+s.completed.Load()

@@ -122,6 +122,9 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.tasks.Go(e.purge)
 	exchange := usage.New(e.cluster, e.replica, e.log)
 	e.tasks.Go(func() { exchange.Run(e.ctx, e.ready, func() {}) })
+	if e.o.DataDir != "" {
+		e.tasks.Go(func() { usage.KeepSaved(e.ctx, e.ready, e.replica, e.store, e.log) })
+	}
 	if !e.replica.Immediate() {
 		e.tasks.Go(e.keepFilled)
 		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
@@ -130,6 +133,20 @@ func (e *Engine) open(ctx context.Context) (err error) {
 		e.tasks.Go(func() { e.replica.Reclaim(e.ctx, e.log, e.mayReclaim) })
 	}
 	return nil
+}
+
+// endReplay does what follows the replay of the log, unless that is done. It runs on the loop, as the replay does, so
+// that no eviction is decided before the use of the items is restored.
+func (e *Engine) endReplay() {
+	select {
+	case <-e.replayed:
+		return
+	default:
+	}
+	if e.o.DataDir != "" {
+		usage.Restore(e.replica, e.store, e.log)
+	}
+	close(e.replayed)
 }
 
 // mayReclaim returns when records that the index does not name may be deleted. The index reflects only entries that are

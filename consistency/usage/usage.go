@@ -5,12 +5,15 @@
 // of all items from its peers, once; that also covers a replica that has restarted or moved. From then on each
 // replica sends the reads that it counts. Nothing is acknowledged: the next read of an item makes up for a lost
 // one. Controllers of a release without this package drop the frames.
+//
+// With a data directory, each replica also saves the use of its items there: see saved.go.
 package usage
 
 import (
 	"context"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -36,15 +39,20 @@ type Exchange struct {
 	port    *cluster.Port
 	replica *replica.Replica
 	log     *zap.Logger
+	loaded  atomic.Bool // the replica has its initial items
 }
 
 // New registers the handlers of an Exchange.
 func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
+	x := &Exchange{port: port, replica: rep, log: log}
 	port.Handle(wire.FrameReads, func(_ uint64, reads []byte) { rep.MergeReads(reads) })
 	port.HandleStream(wire.StreamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
+		if !x.loaded.Load() {
+			return nil // its times would be those of the replay or the transfer
+		}
 		return rep.WriteUse(w)
 	})
-	return &Exchange{port: port, replica: rep, log: log}
+	return x
 }
 
 // Run sends and requests usage data until ctx ends. It begins when ready is closed, which means that the replica
@@ -55,6 +63,7 @@ func (x *Exchange) Run(ctx context.Context, ready <-chan struct{}, informed func
 		return
 	}
 	x.replica.Loaded()
+	x.loaded.Store(true)
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	sending.Go(func() { x.sendReads(ctx) })

@@ -150,6 +150,7 @@ func TestReplicaThatFillsGetsEarlierReads(t *testing.T) {
 // An engine may evict once it is informed, so a replica that starts full has the use of its items by then.
 func TestFullReplicaIsInformedAtItsStart(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Net, a, b *member) {
+		a.run()
 		a.read(5)
 		b.fill()
 		b.run()
@@ -157,8 +158,19 @@ func TestFullReplicaIsInformedAtItsStart(t *testing.T) {
 	})
 }
 
+// Until a replica has its initial items, they seem to be used when they arrive.
+func TestLoadingPeerReportsNoUse(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Net, a, b *member) {
+		a.read(5)
+		b.fill()
+		b.run()
+		b.wantUsed()
+	})
+}
+
 func TestUseIsRequestedAgainAfterAFailure(t *testing.T) {
 	simulate(t, func(t *testing.T, net *simnet.Net, a, b *member) {
+		a.run()
 		a.read(6)
 		net.Cut(b.ip, a.ip)
 		time.AfterFunc(2500*time.Millisecond, net.Heal) // the first attempt to connect takes 2 s

@@ -77,28 +77,28 @@ func (h *History) Forget() {
 	h.due.Store(0)
 }
 
-// Span is how many bytes have been written since a time. It is the form in which a History is passed on.
+// Span is how much has been written since a time. It is the form in which a History is passed to a peer.
 type Span struct {
-	Since uint64
-	Bytes int64
+	Since     uint64
+	Turnovers float64 // in relation to the bytes that the cache holds, as backends count bytes differently
 }
 
-// Spans returns the history, the shortest span first.
-func (h *History) Spans() (spans []Span) {
+// Spans returns the history of a cache that holds the given bytes, the shortest span first.
+func (h *History) Spans(held int64) (spans []Span) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, m := range slices.Backward(h.marks) {
-		spans = append(spans, Span{m.at, h.written.Load() - m.written})
+		spans = append(spans, Span{m.at, float64(h.written.Load()-m.written) / float64(max(held, 1))})
 	}
 	return spans
 }
 
 // Extend adds a span of another replica of the same items, if it reaches further back than h does.
-func (h *History) Extend(s Span) {
+func (h *History) Extend(s Span, held int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	reachesFurther := len(h.marks) == 0 || s.Since < h.marks[0].at
 	if reachesFurther && len(h.marks) < maxMarks {
-		h.marks = slices.Insert(h.marks, 0, mark{s.Since, h.written.Load() - s.Bytes})
+		h.marks = slices.Insert(h.marks, 0, mark{s.Since, h.written.Load() - int64(s.Turnovers*float64(held))})
 	}
 }

@@ -1,0 +1,85 @@
+package replica
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"io"
+
+	"github.com/attunekv/attune"
+)
+
+// A log has no reads, and its replay makes every item look as if it was just written. So the items that had stayed
+// longest, because they were in use, would look the oldest after a restart. The use of the items is therefore saved
+// beside the log, in little endian:
+//
+//	8  the key, as key64 returns it
+//	8  from the highest bit: the time of last use (42 bits), a hash of the version (19 bits), the uses (3 bits)
+const (
+	savedUseLen      = 16
+	savedVersionMask = (1<<timeShift - 1) &^ maxUses
+
+	// saveRounds is the number of rounds after which the saved use is outdated. That is half of the least age, so an
+	// item that was in use when it was saved is still young after a crash.
+	saveRounds = roundsPerLimit / 4
+)
+
+func savedVersion(v attune.Version) uint64 {
+	return uint64(v) * hashSpread >> (64 - timeShift) & savedVersionMask
+}
+
+// UseOutdated returns a channel that signals that so much has been written that SaveUse is due.
+func (r *Replica) UseOutdated() <-chan struct{} { return r.use.outdated }
+
+// HasUnsavedUse reports whether items were used since SaveUse, and that matters. In a replica that is less than half
+// full, they would be past their least age before the first eviction.
+func (r *Replica) HasUnsavedUse() bool {
+	matters := r.use.underPressure() || r.percentFull() >= 50
+	return matters && r.Eviction() != None && r.use.unsaved.Load()
+}
+
+// SaveUse writes the use of all items, for RestoreUse. Errors: w's, ctx's.
+func (r *Replica) SaveUse(ctx context.Context, w io.Writer) error {
+	r.use.unsaved.Store(false)
+	var b []byte
+	for p := new(pass); p.segment < segments; {
+		b = b[:0]
+		r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
+			if !e.bare() {
+				b = le.AppendUint64(b, key64(e.hash))
+				b = le.AppendUint64(b, e.usedAt()<<timeShift|savedVersion(e.version)|uint64(e.uses()))
+			}
+		})
+		if _, err := w.Write(b); err != nil || ctx.Err() != nil {
+			r.use.unsaved.Store(true)
+			return errors.Join(err, ctx.Err())
+		}
+	}
+	return nil
+}
+
+// RestoreUse reads what SaveUse wrote before a restart. Call it after the replay of the log, and before clients are
+// served. Damaged data merely misjudges items. Errors: rd's; [io.ErrUnexpectedEOF] if it ends within a record.
+func (r *Replica) RestoreUse(rd io.Reader) error {
+	src, opened := bufio.NewReader(rd), r.after(0)
+	var b [savedUseLen]byte
+	for {
+		_, err := io.ReadFull(src, b[:])
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		saved := le.Uint64(b[8:])
+		used := min(saved>>timeShift, opened)
+		r.withItem(le.Uint64(b[:]), func(e *entry) {
+			replayed := e.usedAt() >= opened
+			writtenSince := saved&savedVersionMask != savedVersion(e.version)
+			if used > e.usedAt() || (replayed && !writtenSince) {
+				e.use(used)
+			}
+			e.setUses(max(e.uses(), int(saved&maxUses)))
+		})
+	}
+}
