@@ -97,6 +97,27 @@ type Write struct {
 	// Move marks the Put of a record that was found at a former server of its key, and not at the current one: see
 	// [Managed.Pin]. The former server keeps the record until the current one has it.
 	Move bool
+	// UpTo, unless it is 0, is the newest version that the write may replace, delete or renew. If the key has a newer
+	// record of the generation of Record.Stamp, the write succeeds without an effect, as if it had been executed before
+	// that record was stored. Only a [Managed] backend supports it, and needs more time for such a write.
+	UpTo attune.Version
+
+	only condition // set by the memcached backend, in its own copy
+}
+
+// spares reports whether w must leave a record with that stamp as it is.
+func (w *Write) spares(found Stamp) bool {
+	return w.UpTo != 0 && found.Gen == w.Record.Stamp.Gen && found.Version > w.UpTo
+}
+
+// anyUpTo reports whether one of writes has UpTo.
+func anyUpTo(writes []Write) bool {
+	for i := range writes {
+		if writes[i].UpTo != 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // To executes w on b.

@@ -272,7 +272,13 @@ func (f *memcachedFleet) WriteMulti(ctx context.Context, writes []Write, errs []
 	for i := range writes {
 		names[i] = memcachedKey(writes[i].Key)
 	}
-	f.each(names, func(s *memcachedServer, idx []int) { s.writeMulti(ctx, names, idx, writes, errs) })
+	f.each(names, func(s *memcachedServer, idx []int) {
+		if anyUpTo(writes) {
+			s.writeSparingNewer(ctx, names, idx, writes, errs)
+		} else {
+			s.writeMulti(ctx, names, idx, writes, errs)
+		}
+	})
 }
 
 // Stats implements Statter. Servers are numbered from 0 in the order of the URL.

@@ -22,6 +22,7 @@ const (
 	binaryAnswer  = 0x81
 
 	binarySet     = 0x01
+	binaryAdd     = 0x02
 	binaryDelete  = 0x04
 	binaryNoop    = 0x0a
 	binaryVersion = 0x0b
@@ -31,6 +32,7 @@ const (
 	binaryAuth    = 0x21
 
 	binaryNotFound = 0x01
+	binaryExists   = 0x02
 	binaryTooLarge = 0x03
 	binaryUnknown  = 0x81
 	binaryNoMemory = 0x82
@@ -43,6 +45,12 @@ func appendBinaryHead(b []byte, command byte, key, extras, value int, opaque uin
 	b = binary.BigEndian.AppendUint32(b, uint32(key+extras+value))
 	b = binary.BigEndian.AppendUint32(b, opaque)
 	return binary.BigEndian.AppendUint64(b, 0)
+}
+
+// setBinaryCAS sets the cas of the head with which b ends.
+func setBinaryCAS(b []byte, decimal string) {
+	cas, _ := strconv.ParseUint(decimal, 10, 64) // this package has written it
+	binary.BigEndian.PutUint64(b[len(b)-8:], cas)
 }
 
 // binaryConn translates the text commands that this package sends to memcached's binary protocol,
@@ -114,15 +122,26 @@ func (c *binaryConn) translate(out []byte, words []string) []byte {
 			out = append(appendBinaryHead(out, binaryGet, len(key), 0, 0, 0), key...)
 		}
 		return appendBinaryHead(out, binaryNoop, 0, 0, 0, opaqueEnd)
-	case words[0] == "set":
+	case words[0] == "set", words[0] == "add", words[0] == "cas":
+		command := byte(binarySet)
+		if words[0] == "add" {
+			command = binaryAdd
+		}
 		size := int(number(4))
 		c.block = size + len(lineEnd)
-		out = appendBinaryHead(out, binarySet, len(words[1]), 8, size, 0)
+		out = appendBinaryHead(out, command, len(words[1]), 8, size, 0)
+		if words[0] == "cas" {
+			setBinaryCAS(out, words[5])
+		}
 		out = binary.BigEndian.AppendUint32(out, number(2))
 		out = binary.BigEndian.AppendUint32(out, number(3))
 		return append(out, words[1]...)
 	case words[0] == "delete":
 		return append(appendBinaryHead(out, binaryDelete, len(words[1]), 0, 0, 0), words[1]...)
+	case words[0] == "md":
+		out = appendBinaryHead(out, binaryDelete, len(words[1]), 0, 0, 0)
+		setBinaryCAS(out, strings.TrimPrefix(words[2], "C"))
+		return append(out, words[1]...)
 	case words[0] == "touch":
 		out = appendBinaryHead(out, binaryTouch, len(words[1]), 4, 0, 0)
 		return append(binary.BigEndian.AppendUint32(out, number(2)), words[1]...)
@@ -192,8 +211,10 @@ func (c *binaryConn) next() error {
 	case command == binaryVersion && status == 0:
 		c.text = fmt.Appendf(c.text[:0], "VERSION %s\r\n", rest)
 	case status == 0:
-		c.text = append(c.text[:0], map[byte]string{binarySet: "STORED\r\n", binaryDelete: "DELETED\r\n", binaryTouch: "TOUCHED\r\n"}[command]...)
-	case status == binaryNotFound && command != binarySet:
+		c.text = append(c.text[:0], map[byte]string{binarySet: "STORED\r\n", binaryAdd: "STORED\r\n", binaryDelete: "DELETED\r\n", binaryTouch: "TOUCHED\r\n"}[command]...)
+	case status == binaryExists:
+		c.text = append(c.text[:0], "EXISTS\r\n"...)
+	case status == binaryNotFound:
 		c.text = append(c.text[:0], "NOT_FOUND\r\n"...)
 	case status == binaryTooLarge:
 		c.text = append(c.text[:0], "SERVER_ERROR object too large for cache\r\n"...)

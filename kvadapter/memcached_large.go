@@ -76,9 +76,9 @@ func (s *memcachedServer) callLarge(ctx context.Context, exchange func(*largeCon
 // putLarge stores a record.
 func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
 	s.puts.Add(1)
-	set := &memcachedWrite{command: memcachedSet}
+	set := &memcachedWrite{command: memcachedSet, conditional: w.only != condition{}}
 	err := s.callLarge(ctx, func(c *largeConn) error {
-		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w.Key.Text, w.Record)
+		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w)
 		if _, err := c.writeParts(c.request, w.Record.Value, []byte(lineEnd)); err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 			return err
 		}
 		for _, i := range part {
-			item, err := readValue(c.in, names[i])
+			item, _, err := readValue(c.in, names[i])
 			if err != nil {
 				return err
 			}
@@ -141,32 +141,35 @@ func (c *largeConn) sendGets(names []string, batch []int) error {
 const maxItemBytes = 129 << 20
 
 // readValue reads the response to a get of one key. It returns nil for a miss.
-func readValue(in *bufio.Reader, name string) ([]byte, error) {
+func readValue(in *bufio.Reader, name string) (item []byte, cas uint64, err error) {
 	const end, trailer = "END" + lineEnd, lineEnd + "END" + lineEnd
 	line, err := in.ReadSlice('\n')
 	if err != nil || string(line) == end {
-		return nil, err
+		return nil, 0, err
 	}
-	size, ok := parseValueLine(line, name)
+	size, cas, ok := parseValueLine(line, name)
 	if !ok {
-		return nil, fmt.Errorf("it answered %.80q", bytes.TrimRight(line, lineEnd))
+		return nil, 0, fmt.Errorf("it answered %.80q", bytes.TrimRight(line, lineEnd))
 	}
 	buf := budget.Uncleared(size + len(trailer))
 	if _, err := io.ReadFull(in, buf); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	if string(buf[size:]) != trailer {
-		return nil, fmt.Errorf("it answered %q after a value", buf[size:])
+		return nil, 0, fmt.Errorf("it answered %q after a value", buf[size:])
 	}
-	return buf[:size], nil
+	return buf[:size], cas, nil
 }
 
-// parseValueLine returns the size in a line "VALUE name flags size cas".
-func parseValueLine(line []byte, name string) (size int, ok bool) {
+// parseValueLine returns the size and the cas in a line "VALUE name flags size cas".
+func parseValueLine(line []byte, name string) (size int, cas uint64, ok bool) {
 	words := bytes.Split(bytes.TrimRight(line, lineEnd), []byte{' '})
 	if len(words) < 4 || string(words[0]) != "VALUE" || string(words[1]) != name {
-		return 0, false
+		return 0, 0, false
+	}
+	if len(words) > 4 {
+		cas, _ = strconv.ParseUint(string(words[4]), 10, 64) // 0 means that there is none
 	}
 	size, err := strconv.Atoi(string(words[3]))
-	return size, err == nil && size >= 0 && size <= maxItemBytes
+	return size, cas, err == nil && size >= 0 && size <= maxItemBytes
 }

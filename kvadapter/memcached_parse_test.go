@@ -179,7 +179,7 @@ func FuzzMemcachedValue(f *testing.F) {
 		f.Add(response)
 	}
 	f.Fuzz(func(t *testing.T, response string) {
-		value, err := readValue(bufio.NewReader(strings.NewReader(response)), "k")
+		value, _, err := readValue(bufio.NewReader(strings.NewReader(response)), "k")
 		line, rest, _ := strings.Cut(response, "\n")
 		miss := value == nil && line == "END\r"
 		hit := value != nil && strings.HasPrefix(line, "VALUE k ") && strings.HasPrefix(rest, string(value)+"\r\nEND\r\n")

@@ -29,9 +29,10 @@ type memcachedPipe struct {
 
 // memcachedWrite is one command in a pipe.
 type memcachedWrite struct {
-	request []byte // as it is sent
-	command memcachedCommand
-	err     error // the outcome
+	request     []byte // as it is sent
+	command     memcachedCommand
+	conditional bool
+	err         error // the outcome
 }
 
 // memcachedCommand is a kind of write.
@@ -143,8 +144,12 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 // command encodes w as a command for the pipe. The result comes from the pool memcachedWrites.
 func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
 	c := memcachedWrites.Get().(*memcachedWrite)
+	c.conditional = w.only != condition{}
 	request := c.request[:0]
 	switch {
+	case w.Delete && w.only.cas != 0:
+		s.deletes.Add(1)
+		c.request, c.command = s.appendConditionalDelete(request, name, w.only.cas)
 	case w.Delete:
 		s.deletes.Add(1)
 		c.request, c.command = appendDelete(request, name), memcachedDelete
@@ -153,23 +158,32 @@ func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
 		c.request, c.command = appendTouch(request, name, s.exptime(w.Keep)), memcachedTouch
 	default:
 		s.puts.Add(1)
-		c.request, c.command = appendSet(request, name, s.exptime(w.Keep), w.Key.Text, w.Record), memcachedSet
+		c.request, c.command = appendSet(request, name, s.exptime(w.Keep), w), memcachedSet
 	}
 	return c
 }
 
-func appendSet(dst []byte, name string, exptime int32, text []byte, rec Record) []byte {
-	dst = append(appendSetHead(dst, name, exptime, text, rec), rec.Value...)
+func appendSet(dst []byte, name string, exptime int32, w *Write) []byte {
+	dst = append(appendSetHead(dst, name, exptime, w), w.Record.Value...)
 	return append(dst, '\r', '\n')
 }
 
-// appendSetHead appends a set as far as the value of its record.
-func appendSetHead(dst []byte, name string, exptime int32, text []byte, rec Record) []byte {
-	dst = append(append(dst, "set "...), name...)
-	dst = strconv.AppendUint(append(dst, ' '), uint64(rec.Stamp.digest()), 10)
+// appendSetHead appends a set, or the add or cas of a write with a condition, as far as the value of its record.
+func appendSetHead(dst []byte, name string, exptime int32, w *Write) []byte {
+	verb := "set "
+	if w.only.absent {
+		verb = "add "
+	} else if w.only.cas != 0 {
+		verb = "cas "
+	}
+	dst = append(append(dst, verb...), name...)
+	dst = strconv.AppendUint(append(dst, ' '), uint64(w.Record.Stamp.digest()), 10)
 	dst = strconv.AppendInt(append(dst, ' '), int64(exptime), 10)
-	dst = strconv.AppendInt(append(dst, ' '), int64(memcachedOverhead(text)+len(rec.Value)), 10)
-	return appendMemcachedRecord(append(dst, '\r', '\n'), text, Record{Stamp: rec.Stamp})
+	dst = strconv.AppendInt(append(dst, ' '), int64(memcachedOverhead(w.Key.Text)+len(w.Record.Value)), 10)
+	if w.only.cas != 0 {
+		dst = strconv.AppendUint(append(dst, ' '), w.only.cas, 10)
+	}
+	return appendMemcachedRecord(append(dst, '\r', '\n'), w.Key.Text, Record{Stamp: w.Record.Stamp})
 }
 
 func appendDelete(dst []byte, name string) []byte {
@@ -290,15 +304,18 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 		if err != nil {
 			return batch[i:], err
 		}
-		line = bytes.TrimRight(line, "\r\n")
+		line = bytes.TrimRight(line, " \r\n") // a meta response may end with a space
 		command := w.command
 		switch answer := string(line); {
 		case command == memcachedSet && answer == "STORED",
 			command == memcachedDelete && (answer == "DELETED" || answer == "NOT_FOUND"),
+			command == memcachedDelete && (answer == "HD" || answer == "OK" || answer == "NF"),
 			command == memcachedTouch && answer == "TOUCHED":
 			w.err = nil
 		case command == memcachedTouch && answer == "NOT_FOUND":
 			w.err = ErrNotFound
+		case w.conditional && slices.Contains([]string{"EXISTS", "EX", "NOT_STORED", "NOT_FOUND"}, answer):
+			w.err = errChanged
 		case command == memcachedSet && answer == "SERVER_ERROR object too large for cache":
 			w.err = s.tooLarge()
 			s.errors.Add(1)

@@ -48,7 +48,7 @@ var errNoMeta = errors.New("it does not know the meta commands")
 
 // probeRecords sets errs[i] for each i of batch, unless it returns an error.
 func (s *memcachedServer) probeRecords(ctx context.Context, names []string, batch []int, wanted []Expected, errs []error) error {
-	if s.access.user != "" || time.Since(s.created) < time.Duration(s.noMeta.Load()) {
+	if s.access.user != "" || s.lacksMeta() {
 		return s.readStamps(ctx, names, batch, wanted, errs)
 	}
 	unsure, err := s.readDigests(ctx, names, batch, wanted, errs)
@@ -153,7 +153,7 @@ func (c *largeConn) compareStamps(names []string, batch []int, wanted []Expected
 		return err
 	}
 	for _, i := range batch {
-		item, err := readValue(c.in, names[i])
+		item, _, err := readValue(c.in, names[i])
 		if err != nil {
 			return err
 		}

@@ -45,6 +45,8 @@ type valkeySite struct {
 	census  valkeyCensus
 	gauge   *valkeyGauge
 
+	noScripts atomic.Bool // the servers do not allow EVAL
+
 	dialing sync.Mutex // held while a client is made
 	tried   time.Time  // when the last attempt ended
 	failure error      // why it failed
@@ -172,7 +174,7 @@ const isReplica = "it is a read-only replica, not the primary"
 
 // WriteMulti implements Batcher.
 func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []error) {
-	size, sent := 0, make([]int, 0, len(writes))
+	sent := make([]int, 0, len(writes))
 	for i := range writes {
 		errs[i] = nil
 		if writes[i].Delete && !writes[i].isNoop() { // deletions make the room for the records
@@ -181,12 +183,27 @@ func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []erro
 	}
 	for i := range writes {
 		if !writes[i].Delete {
-			size += len(writes[i].Record.Value)
 			sent = append(sent, i)
 		}
 	}
+	if anyUpTo(writes) {
+		s.writeSparingNewer(ctx, sent, writes, errs)
+	} else {
+		s.write(ctx, sent, writes, errs, s.command)
+	}
+}
+
+// valkeyEncoder returns the command for a write.
+type valkeyEncoder func(valkey.Builder, *valkeyWords, *Write) valkey.Completed
+
+// write executes writes[i], and sets errs[i], for each i of sent. It returns the results, unless nothing was sent.
+func (s *valkeySite) write(ctx context.Context, sent []int, writes []Write, errs []error, encode valkeyEncoder) []valkey.ValkeyResult {
 	if len(sent) == 0 {
-		return
+		return nil
+	}
+	size := 0
+	for _, i := range sent {
+		size += len(writes[i].Record.Value)
 	}
 	results, err := s.run(ctx, size, func(b valkey.Builder) valkey.Commands {
 		commands := make(valkey.Commands, len(sent))
@@ -196,7 +213,7 @@ func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []erro
 		}
 		words := make(valkeyWords, 0, all)
 		for n, i := range sent {
-			commands[n] = s.command(b, &words, &writes[i]).ToRetryable()
+			commands[n] = encode(b, &words, &writes[i]).ToRetryable()
 		}
 		return commands
 	})
@@ -213,6 +230,7 @@ func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []erro
 			}
 		}
 	}
+	return results
 }
 
 // valkeyForever is the time to live for a renewal without expiry. The reply must show whether the record exists,

@@ -82,6 +82,8 @@ func Run(t *testing.T, open func(t *testing.T) kvadapter.Backend, o Options) {
 		{"lists the keys alone", (*suite).listKeys},
 		{"a counter counts the records", (*suite).count},
 		{"a probe finds exactly the expected record", (*suite).probe},
+		{"a write with UpTo spares a newer record", (*suite).spareNewer},
+		{"concurrent writes with UpTo leave the newest record", (*suite).newestWins},
 		{"a measurement is consistent, and a record costs at least its bytes", (*suite).measure},
 		{"a pin changes nothing while the servers stay", (*suite).pin},
 		{"memory deletes by hash and counts what it holds", (*suite).memory},

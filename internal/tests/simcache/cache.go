@@ -21,6 +21,7 @@ type item struct {
 	key     string
 	value   []byte
 	flags   uint32
+	cas     int64
 	expires int64 // in unix seconds; 0: never
 	place   *list.Element
 }

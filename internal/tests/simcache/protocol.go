@@ -23,7 +23,7 @@ type session struct {
 }
 
 // unknownToProxies are the commands at which a proxy closes the connection.
-var unknownToProxies = []string{"stats", "mg", "lru_crawler", "flush_all"}
+var unknownToProxies = []string{"stats", "mg", "md", "lru_crawler", "flush_all"}
 
 func (s *Server) serve(p *process, conn net.Conn) {
 	defer conn.Close()
@@ -71,8 +71,8 @@ func (c *session) awaitBatch() bool {
 func (c *session) read() (words []string, value []byte, err error) {
 	line, err := c.in.ReadString('\n')
 	words = strings.Split(strings.TrimRight(line, "\r\n"), " ")
-	stores := words[0] == "set" || words[0] == "add"
-	if err != nil || !stores || len(words) != 5 {
+	stores := words[0] == "set" || words[0] == "add" || words[0] == "cas"
+	if err != nil || !stores || len(words) < 5 {
 		return words, nil, err
 	}
 	size := number(words[4])
@@ -97,6 +97,12 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 		return c.getLocked(args, command == "gets")
 	case command == "add" && value != nil && c.use(args[0]) != nil:
 		return "NOT_STORED"
+	case command == "cas" && c.find(args[0]) == nil:
+		return "NOT_FOUND"
+	case command == "cas" && c.find(args[0]).cas != number(args[4]):
+		return "EXISTS"
+	case command == "md" && len(args) == 2:
+		return c.deleteUnchangedLocked(args[0], number(strings.TrimPrefix(args[1], "C")))
 	case value != nil:
 		return c.setLocked(&item{key: args[0], value: value, flags: uint32(number(args[1])), expires: expiry(number(args[2]))})
 	case command == "delete" && len(args) == 1:
@@ -134,15 +140,28 @@ func (c *session) getLocked(keys []string, withCAS bool) string {
 		c.server.total.ValueBytes += int64(len(it.value))
 		fmt.Fprintf(&c.out, "VALUE %s %d %d", key, it.flags, len(it.value))
 		if withCAS {
-			c.out.WriteString(" 1") // the adapter sends no cas
+			fmt.Fprintf(&c.out, " %d", it.cas)
 		}
 		fmt.Fprintf(&c.out, "\r\n%s\r\n", it.value)
 	}
 	return "END"
 }
 
+func (c *session) deleteUnchangedLocked(key string, cas int64) string {
+	c.server.total.Deletes++
+	switch it := c.find(key); {
+	case it == nil:
+		return "NF"
+	case it.cas != cas:
+		return "EX"
+	}
+	c.remove(key)
+	return "HD"
+}
+
 func (c *session) setLocked(it *item) string {
 	c.server.total.Sets++
+	it.cas = c.server.total.Sets
 	if it.size() > c.server.options.MaxItem {
 		c.remove(it.key)
 		return "SERVER_ERROR object too large for cache"

@@ -1,0 +1,62 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// shareOneServer makes all controllers use the server of n1.
+func (w *world) shareOneServer() {
+	for _, m := range w.except(w.n(1)) {
+		w.setServers(m, w.n(1).servers...)
+	}
+	time.Sleep(5 * time.Second)
+}
+
+// To n3, the records of the values in its hot cache seem to be lost.
+func TestSimRepairsSpareNewerRecords(t *testing.T) {
+	test := func(w *world) {
+		w.shareOneServer()
+		items := w.fill(w.n(1), "k", 100, "old")
+		time.Sleep(time.Second)
+		w.readsWithin(time.Second, w.n(3), items, history.Hit)
+		w.partition(w.n(3))
+		time.Sleep(10 * time.Second)
+		w.fill(w.n(1), "k", len(items), "new")
+		time.Sleep(10 * time.Second)
+		w.readsWithin(time.Second, w.n(2), items, history.Hit)
+		w.heal()
+		w.awaitValues(items, "new")
+	}
+	s := coldTrio
+	s.tune = func(c *controller.Config) {
+		if c.Name != "n3" {
+			c.HotCache = 0
+		}
+	}
+	t.Run("one shard", func(t *testing.T) { everyLevel(t, allLevels, s, test) })
+	s.shards = 4
+	t.Run("shards", func(t *testing.T) { everyLevel(t, outerLevels, s, test) })
+}
+
+// After its restart n3 cannot ask whether its server is shared. It replays its log, and does not know half of the keys.
+func TestSimRestartInAPartitionSparesNewerRecords(t *testing.T) {
+	s := coldTrio
+	s.durable = true
+	everyLevel(t, outerLevels, s, func(w *world) {
+		w.shareOneServer()
+		w.fill(w.n(1), "k", 50, "old")
+		time.Sleep(time.Second)
+		w.kill(w.n(3))
+		w.partition(w.n(3))
+		time.Sleep(10 * time.Second)
+		items := w.fill(w.n(1), "k", 100, "new")
+		time.Sleep(90 * time.Second)
+		w.start(w.n(3))
+		time.Sleep(30 * time.Second)
+		w.readsWithin(time.Second, w.n(2), items, history.Hit)
+	})
+}

@@ -1,0 +1,112 @@
+package kvadapter
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+	"time"
+)
+
+// memcached cannot compare stamps. So a write with [Write.UpTo] first reads the item of its key, and is then sent on
+// the condition that this item is unchanged. The condition also protects against a write that is executed late.
+
+// condition is what a write requires of the item of its key. The zero value requires nothing.
+type condition struct {
+	absent bool
+	cas    uint64 // 0 also if the server runs with -C, and so cannot check it
+}
+
+// errChanged is the outcome of a write whose condition does not hold.
+var errChanged = errors.New("other controllers keep changing the record")
+
+// conditionalTries is how often a write is tried. Each time that it fails, the write of another controller has succeeded.
+const conditionalTries = 16
+
+// writeSparingNewer is writeMulti for writes of which some have UpTo.
+func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string, idx []int, writes []Write, errs []error) {
+	for len(idx) > 0 {
+		batch := probeBatch(names, idx)
+		if writes[idx[0]].Renew { // their values are held in memory
+			batch = batch[:min(len(batch), largeBatch)]
+		}
+		idx = idx[len(batch):]
+		for try := 0; try < conditionalTries && len(batch) > 0; try++ {
+			batch = s.tryWrites(ctx, names, batch, writes, errs)
+		}
+		for _, i := range batch {
+			errs[i] = s.unavailable(errChanged.Error())
+		}
+	}
+}
+
+// tryWrites sets errs[i] for each i of batch, and returns those whose items have changed between read and write.
+func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch []int, writes []Write, errs []error) (changed []int) {
+	conditional := slices.Clone(writes)
+	var due []int
+	err := s.callLarge(ctx, func(c *largeConn) error {
+		due = nil
+		if err := c.sendGets(names, batch); err != nil {
+			return err
+		}
+		for _, i := range batch {
+			item, cas, err := readValue(c.in, names[i])
+			if err != nil {
+				return err
+			}
+			_, rec, isRecord := parseMemcachedRecord(item)
+			switch w := &writes[i]; {
+			case w.spares(rec.Stamp), w.Delete && item == nil:
+				errs[i] = nil
+			case w.Renew && !isRecord:
+				errs[i] = ErrNotFound
+			default:
+				conditional[i] = w.onCondition(condition{absent: item == nil, cas: cas}, rec)
+				due = append(due, i)
+			}
+		}
+		return nil
+	})
+	if err == nil && slices.ContainsFunc(due, func(i int) bool { return writes[i].Delete }) {
+		err = s.detectMeta(ctx, names[due[0]])
+	}
+	if err != nil {
+		for _, i := range batch {
+			errs[i] = err
+		}
+		return nil
+	}
+	s.writeMulti(ctx, names, due, conditional, errs)
+	return slices.DeleteFunc(due, func(i int) bool { return !errors.Is(errs[i], errChanged) })
+}
+
+// onCondition returns w with a condition. memcached's touch takes none, so a renewal stores the found record again.
+func (w *Write) onCondition(only condition, found Record) Write {
+	conditional := *w
+	conditional.only = only
+	if w.Renew && only.cas != 0 {
+		conditional.Renew, conditional.Record = false, found
+	}
+	return conditional
+}
+
+// detectMeta brings lacksMeta up to date, by a probe for any key.
+func (s *memcachedServer) detectMeta(ctx context.Context, name string) error {
+	return s.explainAside(ctx, s.probeRecords(ctx, []string{name}, []int{0}, make([]Expected, 1), make([]error, 1)))
+}
+
+// lacksMeta reports whether the server was recently found not to know the meta commands.
+func (s *memcachedServer) lacksMeta() bool {
+	return time.Since(s.created) < time.Duration(s.noMeta.Load())
+}
+
+// appendConditionalDelete appends the deletion of the item that has a cas. Without the meta commands, the item is
+// replaced by one that has expired.
+func (s *memcachedServer) appendConditionalDelete(dst []byte, name string, cas uint64) ([]byte, memcachedCommand) {
+	if s.lacksMeta() {
+		const longAgo = 30*24*60*60 + 1 // the earliest absolute time; some proxies reject a negative one
+		return appendSet(dst, name, longAgo, &Write{only: condition{cas: cas}}), memcachedSet
+	}
+	dst = append(append(append(dst, "md "...), name...), " C"...)
+	return append(strconv.AppendUint(dst, cas, 10), lineEnd...), memcachedDelete
+}
