@@ -308,8 +308,7 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 		command := w.command
 		switch answer := string(line); {
 		case command == memcachedSet && answer == "STORED",
-			command == memcachedDelete && (answer == "DELETED" || answer == "NOT_FOUND"),
-			command == memcachedDelete && (answer == "HD" || answer == "OK" || answer == "NF"),
+			command == memcachedDelete && slices.Contains([]string{"DELETED", "NOT_FOUND", "HD", "OK", "NF"}, answer),
 			command == memcachedTouch && answer == "TOUCHED":
 			w.err = nil
 		case command == memcachedTouch && answer == "NOT_FOUND":

@@ -2,6 +2,7 @@ package kvadapter_test
 
 import (
 	"errors"
+	"net/url"
 	"testing"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
@@ -13,6 +14,15 @@ func TestRestrictedServersSpareNewerRecords(t *testing.T) {
 		"memcached without cas": func(t *testing.T) kvadapter.Backend {
 			_, addr := startMemcached(t, "-C")
 			return openMemcached(t, addr, "?timeout=2m")
+		},
+		"memcached with the binary protocol": func(t *testing.T) kvadapter.Backend {
+			g := startGuarded(t)
+			b, err := kvadapter.Open(g.url("memcacheds", "alice", "&timeout=2m&ca="+url.QueryEscape(g.ca)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { b.Close() })
+			return b
 		},
 		"valkey without the permission for scripts": func(t *testing.T) kvadapter.Backend {
 			server := attunetest.StartValkey(t)

@@ -241,12 +241,14 @@ func (a *auditor) end(ctx context.Context, failed error) {
 		a.next.missing = true
 	}
 	explained := why.reset || since.reset || why.dropped || since.dropped
+	// A record that a peer has replaced with a newer one seems lost, too.
+	perhapsReplaced := a.r.cleaner.shared() && !unmeasured && !why.evicted && !since.evicted
 	recurs := unmeasured && !why.dropped && a.losses.note(lost, a.r.Stats())
 	a.lossy++
 	switch {
 	case lost == 0:
 		a.lossy = 0
-	case explained && !recurs:
+	case explained && !recurs, perhapsReplaced:
 		a.lossy = 1
 	case why.evicted || since.evicted || a.lossy >= lossyAudits || recurs:
 		a.lowerBound(lost)

@@ -97,6 +97,9 @@ func (r *Replica) superseded(c *attune.Change) bool {
 // put queues a change's bytes, or its deletion.
 func (r *Replica) put(c *attune.Change) {
 	e := writebehind.Entry{Key: c.Key, Version: c.Item.Version, Record: kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value}, Delete: c.Item.Deleted}
+	if e.Delete {
+		e.Record.Stamp.Version = c.Item.Version
+	}
 	if r.held.Load() {
 		r.queue.Hold(e)
 	} else {
@@ -153,9 +156,10 @@ func (r *Replica) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool {
 	return r.names(s, key, stamp.Version, size)
 }
 
-// sending prepares writes that are about to be sent: it sets how long their records are needed, and
-// lets an open Save copy the records that they replace.
+// sending prepares writes that are about to be sent: it sets how long their records are needed and which records they
+// may replace, and lets an open Save copy those.
 func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
+	shared := r.cleaner.shared()
 	for i := range writes {
 		w := &writes[i]
 		s := r.segment(w.Key.Hash)
@@ -167,14 +171,23 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 			*w = kvadapter.Write{Key: w.Key, Record: kvadapter.Record{Stamp: w.Record.Stamp}, Delete: true}
 		}
 		w.Keep = r.renewer.keepOf(s, w)
+		if shared {
+			w.UpTo = replaceable(s, e, w.Record.Stamp.Version)
+		}
 		s.mu.Unlock()
 	}
 	if sv := r.save.Load(); sv != nil {
 		sv.beforeWrites(ctx, writes)
 	}
-	if r.cleaner.shared() {
-		r.cleaner.spareNewer(ctx, writes)
+}
+
+// replaceable returns the newest version that a write with a stamp may replace on shared servers. A newer record is that
+// of a peer whose change has not arrived here. e is the entry of the key, or nil.
+func replaceable(s *segment, e *entry, stamp attune.Version) attune.Version {
+	if e != nil && !e.bare() && s.storedOf(e) == stamp {
+		return e.version // a touch of these bytes may have won over a concurrent write of newer ones
 	}
+	return stamp
 }
 
 // sent records the outcome of a write. The newest stored value updates the hot cache.

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -20,8 +19,7 @@ const (
 	// A sweep of cache servers begins once the orphans reach both minOrphans and 1/orphanShare of all items.
 	minOrphans  = 1000
 	orphanShare = 32
-	// orphanMinAge is the minimum age for deleting a record unknown to the index from shared servers: another
-	// controller may know it already.
+	// orphanMinAge is how far an applied log must be past the time of a version for that version to count as received.
 	orphanMinAge = uint64(time.Minute / time.Millisecond)
 	sharedDelay  = 3 * time.Second // see awaitUnshared
 	// The pause between two sweeps is at least minCleanupPause, and doubles up to maxCleanupPause while sweeps find
@@ -63,14 +61,15 @@ type cleaner struct {
 
 	// For cache servers.
 	turns    SweepTurns
-	sharing  func() bool   // Options.Shared
-	madeRoom func()        // called after a sweep that has deleted much
-	orphaned chan struct{} // capacity 1: triggers a sweep
-	urgent   chan struct{} // capacity 1: triggers a sweep without the pause
-	filled   chan struct{} // capacity 1: full was set
-	orphans  atomic.Int64  // records left behind since the last sweep
-	full     atomic.Bool   // the backend has run out of space since the last sweep
-	roomAt   atomic.Uint64 // until this time, orphans explain a lack of space
+	sharing  func() bool           // Options.Shared
+	horizon  func() attune.Version // Replica.Collected
+	madeRoom func()                // called after a sweep that has deleted much
+	orphaned chan struct{}         // capacity 1: triggers a sweep
+	urgent   chan struct{}         // capacity 1: triggers a sweep without the pause
+	filled   chan struct{}         // capacity 1: full was set
+	orphans  atomic.Int64          // records left behind since the last sweep
+	full     atomic.Bool           // the backend has run out of space since the last sweep
+	roomAt   atomic.Uint64         // until this time, orphans explain a lack of space
 }
 
 func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehind.Queue, saving func() bool) {
@@ -117,24 +116,6 @@ func (c *cleaner) stored(w *kvadapter.Write) {
 	defer s.mu.Unlock()
 	if c.unnamed(s, w.Key.Hash) {
 		c.orphan(w.Key, w.Record.Stamp)
-	}
-}
-
-// spareNewer cancels the deletions among writes that name a stamp and would remove a newer record. On shared servers,
-// that is the record of a peer whose write has not arrived here.
-func (c *cleaner) spareNewer(ctx context.Context, writes []kvadapter.Write) {
-	var deletions []*kvadapter.Write
-	var keys []attune.Key
-	for i := range writes {
-		if w := &writes[i]; w.Delete && w.Record.Stamp.Version != 0 {
-			deletions, keys = append(deletions, w), append(keys, w.Key)
-		}
-	}
-	sizes := slices.Repeat([]int{kvadapter.Large}, len(keys)) // they are unknown
-	for i, found := range c.queue.Fetch(ctx, keys, sizes) {
-		if found.Err == nil && found.Record.Stamp.Version > deletions[i].Record.Stamp.Version {
-			deletions[i].Key.Text = nil // servers ignore a deletion without the text
-		}
 	}
 }
 
@@ -193,7 +174,7 @@ func (c *cleaner) runDurable(ctx context.Context, log *zap.Logger, persisted fun
 	}
 }
 
-func anyStamp(kvadapter.Stamp) bool { return true }
+func anyStamp(attune.KeyHash, kvadapter.Stamp) bool { return true }
 
 // runExpirer calls sweepExpirer whenever there is a reason, until ctx ends.
 func (c *cleaner) runExpirer(ctx context.Context) {
@@ -280,22 +261,36 @@ func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 	}
 	c.orphans.Store(0)
 	gen, full, old, shared := c.index.gen, c.full.Swap(false), false, false
-	began, young := entryTime(c.clock.began), c.clock.reached()-min(c.clock.reached(), orphanMinAge)
-	n, err = c.sweep(ctx, func(stamp kvadapter.Stamp) bool {
+	began := entryTime(c.clock.began)
+	n, err = c.sweep(ctx, func(h attune.KeyHash, stamp kvadapter.Stamp) bool {
 		at := uint64(stamp.Version) >> timeShift
 		if stamp.Gen != gen {
 			old, shared = true, shared || at > began
 			return false
 		}
-		return !c.shared() || stamp.Version <= c.index.Floor() || at < young
+		return !c.shared() || c.received(h, stamp.Version)
 	}, c.noSave)
 	fullOfEarlierCluster := n == 0 && full && old && !shared
 	if err != nil || !fullOfEarlierCluster {
 		return n, err
 	}
-	return c.sweep(ctx, func(stamp kvadapter.Stamp) bool {
+	return c.sweep(ctx, func(_ attune.KeyHash, stamp kvadapter.Stamp) bool {
 		return stamp.Gen != gen && uint64(stamp.Version)>>timeShift < began
 	}, c.noSave)
+}
+
+// received reports whether this replica has received version v of a key, or a change that supersedes it. If not, a peer
+// may need the record, however old it is: this replica may be cut off.
+func (c *cleaner) received(h attune.KeyHash, v attune.Version) bool {
+	applied := uint64(v)>>timeShift+orphanMinAge < c.clock.expiryTime.Load()
+	if applied || v <= max(c.index.Floor(), c.horizon()) {
+		return true
+	}
+	s := c.index.segment(h)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(h)
+	return e != nil && v <= e.version
 }
 
 func (c *cleaner) noSave(context.Context) error {
@@ -307,9 +302,9 @@ func (c *cleaner) noSave(context.Context) error {
 
 // sweep lists the backend, and deletes those records that the index does not name and isOrphan
 // selects. Its results, and permit, are as for delete.
-func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool, permit func(context.Context) error) (n int64, err error) {
+func (c *cleaner) sweep(ctx context.Context, isOrphan func(attune.KeyHash, kvadapter.Stamp) bool, permit func(context.Context) error) (n int64, err error) {
 	var (
-		batch  []attune.Key
+		batch  []stampedKey
 		seen   int
 		failed error
 	)
@@ -328,8 +323,8 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool
 		}
 	}
 	visit := func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if unnamed(text) && isOrphan(stamp) {
-			batch = append(batch, attune.Key{Text: bytes.Clone(text), Hash: c.index.Hash(text)})
+		if h := c.index.Hash(text); unnamed(text) && isOrphan(h, stamp) {
+			batch = append(batch, stampedKey{attune.Key{Text: bytes.Clone(text), Hash: h}, stamp.Version})
 		}
 		seen++
 		if seen%sweepChunk == 0 {
@@ -348,10 +343,16 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(kvadapter.Stamp) bool
 	return n, errors.Join(err, failed)
 }
 
+// stampedKey is a key with the version in the stamp of its record, or with 0 if the record was not read.
+type stampedKey struct {
+	attune.Key
+	stored attune.Version
+}
+
 // delete calls permit, deletes the records of those keys that the index does not name, and returns
 // their number. Concurrent writes are ordered after it. Errors: permit's, the backend's, the cause of
 // ctx.
-func (c *cleaner) delete(ctx context.Context, keys []attune.Key, permit func(context.Context) error) (n int64, failed error) {
+func (c *cleaner) delete(ctx context.Context, keys []stampedKey, permit func(context.Context) error) (n int64, failed error) {
 	if len(keys) == 0 {
 		return 0, nil
 	}
@@ -363,7 +364,8 @@ func (c *cleaner) delete(ctx context.Context, keys []attune.Key, permit func(con
 		s := c.index.segment(key.Hash)
 		s.mu.Lock()
 		if c.unnamed(s, key.Hash) {
-			c.queue.Put(writebehind.Entry{Key: key, Version: 1, Delete: true}, all.next())
+			found := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: c.index.gen, Version: key.stored}}
+			c.queue.Put(writebehind.Entry{Key: key.Key, Version: 1, Record: found, Delete: true}, all.next())
 		}
 		s.mu.Unlock()
 	}

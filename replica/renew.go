@@ -38,6 +38,7 @@ type renewer struct {
 	index   *index
 	clock   *clock
 	queue   *writebehind.Queue
+	sharing func() bool // Options.Shared
 
 	waiting keySet
 	wakeup  chan struct{} // capacity 1: renewals are waiting
@@ -159,7 +160,7 @@ func (k *renewer) renewAll(ctx context.Context) bool {
 			k.renew(key)
 		default:
 			batch = append(batch, renewal{key, e.keptUntil()})
-			writes = append(writes, kvadapter.Write{Key: key, Keep: k.keep(e), Renew: true})
+			writes = append(writes, k.writeFor(key, e))
 		}
 		s.mu.Unlock()
 		if len(batch) == renewBatch {
@@ -168,6 +169,15 @@ func (k *renewer) renewAll(ctx context.Context) bool {
 	}
 	flush()
 	return all
+}
+
+// writeFor returns the renewal of the record of e. On shared servers it must not shorten the TTL of a newer record.
+func (k *renewer) writeFor(key attune.Key, e *entry) kvadapter.Write {
+	w := kvadapter.Write{Key: key, Keep: k.keep(e), Renew: true}
+	if k.sharing != nil && k.sharing() {
+		w.Record.Stamp.Gen, w.UpTo = k.index.gen, e.version
+	}
+	return w
 }
 
 // outdated reports whether the item now needs a longer TTL than n set: n may have overwritten the TTL of a

@@ -35,7 +35,7 @@ func (k *expirer) Write(ctx context.Context, w *kvadapter.Write) error {
 	k.noting.Lock()
 	defer k.noting.Unlock()
 	switch {
-	case w.Key.Text == nil:
+	case w.Key.Text == nil, w.UpTo != 0 && k.recs[w.Key.Hash].Stamp.Version > w.UpTo:
 		return nil
 	case w.Delete:
 		return k.Delete(ctx, w.Key)

@@ -169,6 +169,7 @@ func Open(o Options) *Replica {
 	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
 	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
 	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.of.reset
+	r.cleaner.horizon, r.renewer.sharing = r.Collected, o.Shared
 	return r
 }
 

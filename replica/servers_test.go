@@ -73,6 +73,18 @@ func TestEvictionSparesTheRecordOfAPeer(t *testing.T) {
 	})
 }
 
+// The replica may be cut off, so the age of a record proves nothing.
+func TestSweepSparesRecordsWhoseChangesHaveNotArrived(t *testing.T) {
+	r, k := overServers(t, Options{Shared: func() bool { return true }}, 0)
+	_ = k.Put(t.Context(), keyOf(r, "k"), kvadapter.Record{Stamp: kvadapter.Stamp{Version: 99}})
+	for want, horizon := range []attune.Version{98, 99} {
+		r.SetCollected(horizon)
+		if n, err := r.cleaner.sweepExpirer(t.Context()); n != int64(want) || err != nil {
+			t.Errorf("with the horizon %d, %d records are deleted: %v", horizon, n, err)
+		}
+	}
+}
+
 // A backend under load is always behind the index.
 func TestQueuedRecordsAreNotLost(t *testing.T) {
 	r, _ := overServers(t, Options{}, 0)

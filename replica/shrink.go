@@ -69,7 +69,7 @@ func (d *droppedKeys) take() []attune.KeyHash {
 func (c *cleaner) deleteDropped(ctx context.Context, persisted func(context.Context) error) error {
 	hashes := c.dropped.take()
 	for chunk := range slices.Chunk(hashes, sweepChunk) {
-		keys := make([]attune.Key, len(chunk))
+		keys := make([]stampedKey, len(chunk))
 		for i, h := range chunk {
 			keys[i].Hash = h
 		}

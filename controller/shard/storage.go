@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -281,6 +282,10 @@ func (st *Storage) CheckServers(context.Context) error {
 	if c := e.Cluster.Load(); c != nil {
 		e.Background.Go(func() {
 			st.counting.Wait()
+			// After a restart in a partition no peer is known, and the servers must go on counting as shared.
+			for e.Config.Expect > 1 && !c.HasPeers() && e.Ctx.Err() == nil {
+				env.Sleep(e.Ctx, 100*time.Millisecond)
+			}
 			st.Sharing.Run(e.Ctx, e.Log, c, e.Config.Name)
 		})
 	}

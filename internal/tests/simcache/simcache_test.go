@@ -36,6 +36,22 @@ func TestConformance(t *testing.T) {
 	}, storetest.Options{MaxValue: 900 << 10})
 }
 
+// A proxy does not know md.
+func TestConditionalDeleteBehindAProxy(t *testing.T) {
+	_, b := open(t, simcache.Options{Proxy: true})
+	defer b.Close()
+	w := kvadapter.Write{Key: storetest.Key("k"), Record: kvadapter.Record{Stamp: kvadapter.Stamp{Version: 1}}, UpTo: 1}
+	for _, want := range []error{nil, kvadapter.ErrNotFound} {
+		if err := w.To(t.Context(), b); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.Get(t.Context(), w.Key, nil); !errors.Is(err, want) {
+			t.Fatalf("Get: %v, want %v", err, want)
+		}
+		w.Delete = true
+	}
+}
+
 func TestFaults(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault             func(*simcache.Server)
