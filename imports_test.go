@@ -64,7 +64,7 @@ var allowed = map[string][]string{
 	"consistency/codec":         {"", "internal/budget", "internal/wire"},
 	"consistency/forward":       {"", "internal/budget"},
 	"consistency/usage":         {"cluster", "replica", "internal/wire"},
-	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "internal/failure", "internal/wire"},
+	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/failure", "internal/wire"},
 	"consistency/keyspace":      {"internal/userinput", "internal/clienthash"},
 	"consistency/placement":     {"consistency/keyspace", "internal/clienthash"},
 	"consistency/disk":          {"internal/budget", "internal/diskspace", "internal/loss"},

@@ -55,3 +55,51 @@ func TestUpgradeOverFullServers(t *testing.T) {
 		})
 	}
 }
+
+// The servers of release 5a419e6 never see the reads that its hot caches serve, and evict these items. The items must
+// outlast an upgrade, as must those that release 9097e16 has kept in its servers.
+func TestUpgradeKeepsSessionsInUse(t *testing.T) {
+	releases := map[string]string{"5a419e6": attunetest.Released(t), "9097e16": attunetest.ReleasedLast(t)}
+	beside(t)
+	for name, released := range releases {
+		for _, level := range []string{linearizable, eventual} {
+			t.Run(name+"/"+level, func(t *testing.T) { upgradeWithSessions(t, released, level) })
+		}
+	}
+}
+
+func upgradeWithSessions(t *testing.T, released, level string) {
+	s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--hot-cache", "8MiB"}})
+	s.fleets(1, "-m", "16")
+	const sessions = 10
+	value := strings.Repeat("v", 64_000)
+	store := func(prefix string, n int) {
+		for i := range n {
+			if out := ask(s.Nodes[2], set(fmt.Sprint(prefix, i), value)); out.Status != history.Stored {
+				t.Fatalf("set %s%d: %.100v", prefix, i, out)
+			}
+		}
+	}
+	readSessions := func(at *attunetest.Controller) {
+		for i := range sessions {
+			if out := ask(at, get(fmt.Sprint("session", i))); out.Value != value {
+				t.Fatalf("session %d at %s: %.100v", i, at.Name, out)
+			}
+		}
+	}
+	store("session", sessions)
+	for round := range 20 {
+		readSessions(s.Nodes[2])
+		store(fmt.Sprint("page", round, "-"), 20)
+	}
+	for _, n := range s.Nodes {
+		n.Stop()
+		n.Binary = attunetest.Binary(t)
+		n.Start()
+		attunetest.Eventually(t, n.Name+" is filled", func() bool {
+			_, err := s.attune(n, "ready", "--filled")
+			return err == nil
+		})
+		readSessions(n)
+	}
+}

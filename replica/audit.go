@@ -76,6 +76,9 @@ type reasons struct {
 // certain reports whether the servers are known to be incomplete.
 func (why reasons) certain() bool { return why.reset || why.missing || why.dropped }
 
+// fault reports whether records may be missing although the servers had room for them.
+func (why reasons) fault() bool { return why.reset || why.dropped }
+
 func (a *auditor) init(r *Replica, log *zap.Logger) {
 	m := r.servers.Measured()
 	a.r, a.log, a.wakeup = r, log, make(chan struct{}, 1)
@@ -201,6 +204,7 @@ func (a *auditor) run(ctx context.Context) {
 			release, needless = needless, release
 		}
 		needless()
+		a.doubtEvictions()
 		pauseEnd = time.Now().Add(max(auditShare*time.Since(began), pollEvery/2))
 		a.end(ctx, err)
 	}
@@ -240,7 +244,7 @@ func (a *auditor) end(ctx context.Context, failed error) {
 		// completeness must not restart the next server before it.
 		a.next.missing = true
 	}
-	explained := why.reset || since.reset || why.dropped || since.dropped
+	explained := why.fault() || since.fault()
 	// A record that a peer has replaced with a newer one seems lost, too.
 	perhapsReplaced := a.r.cleaner.shared() && !unmeasured && !why.evicted && !since.evicted
 	recurs := unmeasured && !why.dropped && a.losses.note(lost, a.r.Stats())

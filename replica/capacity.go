@@ -40,14 +40,10 @@ func (r *Replica) capacity() int64 {
 	if r.disk != nil {
 		return r.disk.Capacity()
 	}
-	capacity := r.bound.bytes.Load()
-	// The index of a release that left eviction to the servers names far more items than they hold. Evicting by the
-	// policy would remove cached items along with the others, so the first Refill removes those others first.
-	unchecked := !r.gaps.searched.Load() && r.withoutValues.Load() > 0
-	if unchecked && r.backendUsage.Load() > capacity+capacity/16 {
+	if r.namesTooMany() {
 		return 0
 	}
-	return capacity
+	return r.bound.bytes.Load()
 }
 
 // tighterCapacity returns the capacity of the backend if that is the tighter limit now, and 0 otherwise.

@@ -19,8 +19,8 @@ const (
 	recordKeyless
 	// recordLost means that the servers lack the record.
 	recordLost
-	// recordSought means that the record was lost already when the current round of a [Refill] began.
-	recordSought
+	// recordEvicted is recordLost for a record that the servers had. It holds once the current audit has ended.
+	recordEvicted
 	// recordUnchecked is the only state over a backend on disk: the item was merged without its value.
 	recordUnchecked
 )
@@ -29,7 +29,7 @@ const (
 func (e *entry) hasHandle() bool { return e.record >= kvadapter.FirstHandle }
 
 // lost reports whether the servers are known to lack the record of e.
-func (e *entry) lost() bool { return e.record == recordLost || e.record == recordSought }
+func (e *entry) lost() bool { return e.record == recordLost || e.record == recordEvicted }
 
 // needsListing reports whether the servers may have a record of e under a key that the index lacks.
 func (e *entry) needsListing() bool { return !e.hasHandle() && !e.lost() }

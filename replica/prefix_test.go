@@ -26,7 +26,7 @@ func newPrefixed(t testing.TB, b kvadapter.Backend, tombs bool) *prefixed {
 	p := &prefixed{Replica: Open(Options{Backend: b, Tombstones: tombs}), t: t}
 	t.Cleanup(p.Queue().Close)
 	yes := func() bool { return true }
-	p.purge = Purge{Replica: p.Replica, Active: yes, MayEvict: yes, Now: func() int64 { return epoch + p.ticks }}
+	p.purge = Purge{Replica: p.Replica, Active: yes, Now: func() int64 { return epoch + p.ticks }}
 	p.purge.Remove = func(_ context.Context, removals []attune.Change) {
 		for _, c := range removals {
 			if tombs {
@@ -223,7 +223,7 @@ type scanned struct {
 	kvadapter.Scanner
 }
 
-func TestAnItemWithoutAKeyKeepsRulesUntilThereAreTooMany(t *testing.T) {
+func TestAnItemWithoutAKeyKeepsRulesUntilItIsEvicted(t *testing.T) {
 	m := newMemory()
 	p := newPrefixed(t, scanned{m, m}, false)
 	p.set("a1")
@@ -240,6 +240,12 @@ func TestAnItemWithoutAKeyKeepsRulesUntilThereAreTooMany(t *testing.T) {
 		t.Fatalf("one more than the limit: %v", err)
 	}
 	p.flush("a") // it needs no room
+	p.step()
+	keyless := p.Peek(attune.Key{Hash: p.Hash([]byte("a1"))}, false)
+	if keyless.Version == 0 || p.Prefixes() != MaxPrefixes {
+		t.Fatalf("a peer may have the value, but the item is %+v, and %d rules are left", keyless, p.Prefixes())
+	}
+	p.purge.Remove(t.Context(), []attune.Change{removal(p.Hash([]byte("a1")), keyless.Version)}) // as a Refill does
 	p.step()
 	mustMiss(t, p.Replica, keyOf(p.Replica, "a1"))
 	mustGet(t, p.Replica, keyOf(p.Replica, "b"), "1")

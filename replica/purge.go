@@ -40,9 +40,6 @@ type Purge struct {
 	Remove func(ctx context.Context, removals []attune.Change)
 	// Active reports whether this replica is responsible for purging now.
 	Active func() bool
-	// MayEvict reports whether items may be evicted because the backend here has lost them. That is done only when
-	// at least half of [MaxPrefixes] rules remain, and never over a durable backend.
-	MayEvict func() bool
 	// Now is the engine's clock, in unix milliseconds.
 	Now func() int64
 
@@ -95,7 +92,7 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 		defer r.closeViews(listed)
 		err = p.removeItems(ctx, listed)
 		if err == nil {
-			p.clean = max(p.clean, p.verify(ctx, listed, newest))
+			p.clean = max(p.clean, p.verify(listed, newest))
 			p.recheck()
 		}
 	}
@@ -155,29 +152,17 @@ func (p *Purge) removeItems(ctx context.Context, listed *[segments]view) (err er
 }
 
 // verify returns the version, at most newest, up to which all items in the index are among listed.
-func (p *Purge) verify(ctx context.Context, listed *[segments]view, newest attune.Version) attune.Version {
+func (p *Purge) verify(listed *[segments]view, newest attune.Version) attune.Version {
 	r := p.Replica
-	evict := !r.Durable() && r.Prefixes() >= MaxPrefixes/2 && p.MayEvict()
 	clean, now := newest, entryTime(p.Now())
-	for round := new(pass); round.segment < segments; {
-		var lost []attune.Change
-		r.walk(round, walkChunk, func(s *segment, e *entry, at uint32) {
-			if e.bare() || s.storedOf(e) > newest || e.version <= r.Floor() || e.expired(now) {
-				return
-			}
-			if !listed[e.hash[0]>>56].pending(at) {
-				lost = append(lost, removal(e.hash, e.version))
-			}
-		})
-		if evict {
-			p.remove(ctx, lost)
+	r.walkAll(func(s *segment, e *entry, at uint32) {
+		if e.bare() || e.version <= r.Floor() || e.expired(now) {
+			return
 		}
-		for i := range lost {
-			if it := r.Peek(lost[i].Key, false); it.Version != 0 {
-				clean = min(clean, it.Stored-1)
-			}
+		if !listed[e.hash[0]>>56].pending(at) {
+			clean = min(clean, s.storedOf(e)-1)
 		}
-	}
+	})
 	return clean
 }
 

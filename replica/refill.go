@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -21,7 +24,7 @@ const (
 // gaps is the state of the items whose records the backend lacks, or may lack.
 type gaps struct {
 	lost     atomic.Int64 // counts the items that were marked as lost
-	closed   atomic.Int64 // the result of opened when the last complete round began
+	closed   atomic.Int64 // the result of Gaps when the last complete round began
 	searched atomic.Bool  // a round was complete, or several have failed
 	crowded  atomic.Bool  // the servers keep losing records: each one that is fetched displaces another
 	hurry    atomic.Bool  // a server was reset: the next round begins without a pause
@@ -31,8 +34,8 @@ type gaps struct {
 	blocked error // guarded by mu: why the last round has failed
 }
 
-// opened counts the gaps since Open.
-func (r *Replica) opened() int64 { return r.gaps.lost.Load() + r.withoutValues.Load() }
+// Gaps counts how often values were found to be missing since Open.
+func (r *Replica) Gaps() int64 { return r.gaps.lost.Load() + r.withoutValues.Load() }
 
 // audited starts a round after an audit.
 func (g *gaps) audited(reset bool) {
@@ -52,7 +55,7 @@ func (r *Replica) Completeness() (complete bool, blocked error) {
 	r.gaps.mu.Lock()
 	defer r.gaps.mu.Unlock()
 	blocked = cmp.Or(down, r.gaps.blocked)
-	return down == nil && !auditDue && r.gaps.closed.Load() == r.opened(), blocked
+	return down == nil && !auditDue && r.gaps.closed.Load() == r.Gaps(), blocked
 }
 
 // AwaitAudit returns once the index knows what cache servers have lost in a restart or a flush. For other backends it
@@ -77,19 +80,28 @@ func (a *auditor) outlook() (due bool, down error) {
 	return a.next.certain() || a.current.certain(), a.down
 }
 
-// Refill is the loop of the backfill: it has the values that the backend lacks fetched from peers. Over cache servers it
-// also has the items evicted whose values no peer has. Like a [Purge], it only proposes removals to the engine.
+// Refill is the loop of the backfill: it has the values that the backend lacks fetched from peers. It then has the items
+// evicted whose values are lost. Like a [Purge], it only proposes removals to the engine.
 type Refill struct {
 	Replica *Replica
 	// Due is called each second, and reports whether there is a reason for a round that the index does not know. It
 	// may be nil.
 	Due func() bool
-	// Fetch asks peers for values until [Replica.Wanted] reports that none is missing. It returns nil only then, or
-	// if all peers that may have values have sent theirs. It is nil if there are no peers.
+	// Fetch asks the live peers for values until [Replica.Wanted] reports that none is missing, or all have sent theirs.
+	// Like the next two, it is nil for a controller alone.
 	Fetch func(ctx context.Context) error
+	// Judge returns the positions of the values that are lost. Its error is [ErrUndecided] if another round may decide
+	// others; any other error ends the round.
+	Judge func(ctx context.Context, missing []ValueID) (lost []int, err error)
+	// LearnUse merges the peers' use of all items into the replica.
+	LearnUse func(ctx context.Context) error
 	// Remove is as for a Purge.
 	Remove func(ctx context.Context, removals []attune.Change)
 }
+
+// ErrUndecided means that some values were neither fetched nor removed as lost. That is usual while peers catch up, so
+// [Replica.Completeness] reports it only if it lasts.
+var ErrUndecided = errors.New("some missing values could be neither fetched nor given up")
 
 // errListingDue ends a round that must wait for an audit.
 var errListingDue = errors.New("the servers must list their keys first")
@@ -107,7 +119,7 @@ func (f *Refill) Run(ctx context.Context) {
 		if g.hurry.Swap(false) {
 			pause, pauseEnd = 0, time.Time{}
 		}
-		opened, began := r.opened(), time.Now()
+		opened, began := r.Gaps(), time.Now()
 		due := f.Due != nil && f.Due()
 		if opened == g.closed.Load() && pause == 0 && !due {
 			g.searched.Store(true)
@@ -120,7 +132,7 @@ func (f *Refill) Run(ctx context.Context) {
 		if errors.Is(err, errListingDue) || ctx.Err() != nil {
 			continue
 		}
-		g.endRound(opened, err)
+		g.endRound(opened, err, pause == maxRefillPause)
 		pause = min(max(2*pause, pollEvery), maxRefillPause)
 		if err == nil {
 			pause = 0
@@ -140,76 +152,135 @@ func (g *gaps) await(ctx context.Context) {
 	}
 }
 
-// endRound records the result of a round. opened is the number of gaps at its beginning.
-func (g *gaps) endRound(opened int64, err error) {
+// endRound records the result of a round. opened is the number of gaps at its beginning. lasting means that many
+// rounds in a row have failed.
+func (g *gaps) endRound(opened int64, err error, lasting bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.blocked = err
+	if errors.Is(err, ErrUndecided) && !lasting {
+		g.blocked = nil
+	}
 	if err == nil || errors.Is(err, ErrUnlisted) {
 		g.closed.Store(opened)
 	}
 }
 
-// round asks the peers for all missing values, and evicts the items that were lost before and still are.
+// round asks the peers for all missing values, and evicts the items whose values are lost.
 func (f *Refill) round(ctx context.Context) (failed error) {
 	r := f.Replica
-	if !r.Managed() {
-		return f.Fetch(ctx)
-	}
-	r.walkAll(func(_ *segment, e *entry, _ uint32) {
-		if e.lost() {
-			e.record = recordSought
-		}
-	})
-	if r.gaps.crowded.Load() && r.Eviction() != None {
-		now := r.now()
-		f.evictSought(ctx, f.evictIdle, func(e *entry) bool { return e.uses() == 0 || e.idle(now) > inUseFor })
+	if r.gaps.crowded.Load() {
+		f.evictIdle(ctx, r.cutoff())
 	}
 	if f.Fetch != nil {
 		failed = f.Fetch(ctx)
 	}
-	if failed == nil {
-		f.evictSought(ctx, f.evictLost, func(*entry) bool { return true })
+	if !r.Managed() {
+		if failed == nil {
+			_ = f.evictLost(ctx) // Due begins another round when an absent peer returns
+		}
+		return failed
 	}
-	unknown, sought := false, false
+	if failed == nil {
+		failed = f.evictLost(ctx)
+	}
+	if failed == nil && f.LearnUse != nil && r.namesTooMany() {
+		failed = f.LearnUse(ctx)
+		if failed == nil {
+			f.evictIdle(ctx, policy.Cutoff(r.now())) // all servers have evicted them, so they are old enough
+		}
+	}
+	unknown, missing := false, false
 	r.walkAll(func(_ *segment, e *entry, _ uint32) {
 		if !e.hasHandle() && r.needsRecord(e) {
 			unknown = unknown || e.record == recordUnknown
-			sought = sought || e.record == recordSought
+			missing = missing || e.lost()
 		}
 	})
 	var listing error
 	if unknown {
 		listing = cmp.Or(r.auditor.requestListing(), errListingDue)
 	}
-	if sought {
-		return cmp.Or(failed, errors.New("items whose values are lost could not be evicted"))
+	if missing {
+		return cmp.Or(failed, listing)
 	}
 	return listing
 }
 
-// evictIdle evicts items for which the servers have no room.
-func (f *Refill) evictIdle(ctx context.Context, removals []attune.Change) {
-	f.Remove(ctx, removals)
-}
-
-func (f *Refill) evictLost(ctx context.Context, removals []attune.Change) {
-	f.Replica.ReportLoss(removals, false)
-	f.Remove(ctx, removals)
-}
-
-// evictSought evicts the selected ones of the items that this round looks for.
-func (f *Refill) evictSought(ctx context.Context, evict func(context.Context, []attune.Change), selected func(*entry) bool) {
-	var removals []attune.Change
-	for p := new(pass); p.segment < segments && ctx.Err() == nil; {
-		f.Replica.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if e.record == recordSought && selected(e) {
-				removals = append(removals, removal(e.hash, e.version))
+// evictLost evicts the items whose values Judge finds to be lost. It returns the errors of Judge.
+func (f *Refill) evictLost(ctx context.Context) (undecided error) {
+	r := f.Replica
+	for removals, values := range r.missingItems(ctx, func(*entry) bool { return true }) {
+		if f.Judge != nil {
+			lost, err := f.Judge(ctx, values)
+			if err != nil && !errors.Is(err, ErrUndecided) {
+				return err
 			}
-		})
-		if len(removals) >= purgeBatch || (len(removals) > 0 && p.segment == segments) {
-			evict(ctx, removals)
-			removals = nil
+			undecided = cmp.Or(undecided, err)
+			for n, i := range lost {
+				removals[n] = removals[i]
+			}
+			removals = removals[:len(lost)]
+		}
+		if len(removals) == 0 {
+			continue
+		}
+		r.ReportLoss(removals, false)
+		f.Remove(ctx, removals)
+		if slices.ContainsFunc(removals, func(c attune.Change) bool { return r.Wants(c.Key.Hash) }) {
+			undecided = ErrUndecided
 		}
 	}
+	return undecided
+}
+
+// evictIdle evicts the idle items whose records the servers lack and have no room for. That is no loss of data: the cache
+// is full.
+func (f *Refill) evictIdle(ctx context.Context, cutoff policy.Cutoff) {
+	r := f.Replica
+	if r.Eviction() == None {
+		return
+	}
+	now := r.now()
+	idle := func(e *entry) bool {
+		oldAndUnread := e.uses() == 0 && !cutoff.Young(e.usedAt())
+		return oldAndUnread || e.idle(now) > inUseFor
+	}
+	for removals := range r.missingItems(ctx, idle) {
+		r.observeEvictions(ServersCrowded, removals...)
+		f.Remove(ctx, removals)
+	}
+}
+
+// missingItems yields the removals and the values of the selected live items whose values are missing, in batches.
+func (r *Replica) missingItems(ctx context.Context, selected func(*entry) bool) iter.Seq2[[]attune.Change, []ValueID] {
+	return func(yield func([]attune.Change, []ValueID) bool) {
+		var removals []attune.Change
+		var values []ValueID
+		now := r.now()
+		collect := func(s *segment, e *entry, _ uint32) {
+			unlisted := r.servers != nil && e.needsListing()
+			if r.wants(e) && !unlisted && !r.dead(e, now) && selected(e) {
+				removals = append(removals, removal(e.hash, e.version))
+				values = append(values, ValueID{e.hash, s.storedOf(e)})
+			}
+		}
+		for p := new(pass); p.segment < segments && ctx.Err() == nil; {
+			r.walk(p, walkChunk, collect)
+			if len(removals) >= purgeBatch || (len(removals) > 0 && p.segment == segments) {
+				if !yield(removals, values) {
+					return
+				}
+				removals, values = nil, nil
+			}
+		}
+	}
+}
+
+// namesTooMany reports whether the initial index names far more items than the servers can hold, as that of a release that
+// left eviction to them. The policy would evict cached items along with the others, so the first Refill removes those others.
+func (r *Replica) namesTooMany() bool {
+	capacity := r.bound.bytes.Load()
+	unchecked := !r.gaps.searched.Load() && r.withoutValues.Load() > 0
+	return unchecked && capacity > 0 && r.backendUsage.Load() > capacity+capacity/16
 }

@@ -90,10 +90,15 @@ func (r *Replica) noteMissing(s *segment, e *entry, rec content) (lost bool) {
 
 // markLost leaves the item of e to a [Refill].
 func (r *Replica) markLost(e *entry) {
-	if !e.lost() {
+	switch {
+	case e.lost():
+		return
+	case e.hasHandle():
+		r.setState(e, recordEvicted)
+	default:
 		r.setState(e, recordLost)
-		r.gaps.lost.Add(1)
 	}
+	r.gaps.lost.Add(1)
 }
 
 // move copies records from the former servers of their keys to the current ones. It returns those that no former

@@ -80,6 +80,7 @@ func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
 // ReportLoss logs, at most once a minute, that the engine is about to evict items because their values are lost.
 // byMajority means that some members have not answered.
 func (r *Replica) ReportLoss(removals []attune.Change, byMajority bool) {
+	r.observeLoss(removals, byMajority)
 	if minute := time.Now().Unix() / 60; r.lossReported.Swap(minute) != minute {
 		r.log.Warn("items are evicted, as no backend has their values", loss.Backend.Field(),
 			zap.Int("items", len(removals)), zap.Bool("by_majority", byMajority))

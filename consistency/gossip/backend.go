@@ -1,9 +1,9 @@
 package gossip
 
 import (
+	"bytes"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/owner"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -41,7 +42,7 @@ func (e *Engine) sources() (ready []cluster.Member) {
 func (e *Engine) keepFilled() {
 	select {
 	case <-e.ready:
-		e.backfiller.Run(e.ctx, e.reachesAllValues, e.removeAll)
+		e.backfiller.Run(e.ctx, e.fetcher, e.removeAll)
 	case <-e.ctx.Done():
 	}
 }
@@ -49,99 +50,79 @@ func (e *Engine) keepFilled() {
 // repairLag is the replication lag that read repair waits for.
 const repairLag = 500 * time.Millisecond
 
-// patientAbove is the op-timeout above which read repair asks silent peers again. With less, a quick miss is worth more.
-const patientAbove = 2 * time.Second
-
-// recoverTries is how often a key may change during read repair.
-const recoverTries = 5
-
-// readRepair is recoverItem in a cluster. An eviction applies on all controllers, so it
-// evicts only if all peers respond that they lack the bytes, or a majority decides: see [repair.Fetcher.FetchAmong].
-func (e *Engine) readRepair(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
-	began, fetch := time.Now(), e.fetcher.FetchAmong
-	if deadline, bounded := ctx.Deadline(); !bounded || deadline.Sub(began) > patientAbove {
-		fetch = e.fetcher.FetchPatiently
-	}
-	for tries := 0; tries < recoverTries; tries++ {
-		live, away := e.census()
-		a, err := fetch(ctx, key, lost, 1+len(live)+away)
-		if err != nil {
-			return attune.Item{}, err
-		}
-		if a.Value != nil {
-			lost.Value = a.Value
-			return lost, nil
-		}
-		it, err := e.replica.Get(ctx, key, nil, false)
-		missing, gone := repair.Missing(err)
+// readRepair is recoverItem in a cluster: it acts on the [repair.Verdict].
+func (e *Engine) readRepair(ctx context.Context, key attune.Key, it attune.Item, modifies bool) (attune.Item, error) {
+	for began := time.Now(); it.Live(e.Now()); {
+		current, verdict, err := e.fetcher.Repair(ctx, key, it)
 		switch {
-		case !missing:
-			return it, err
-		case it.Stored != lost.Stored: // it was written meanwhile
-		case a.Overtaken && time.Since(began) < repairLag:
-			tries-- // the newer version is being replicated
-			if !sleep(ctx, time.Millisecond) {
-				return attune.Item{}, context.Cause(ctx)
-			}
-		case !gone:
-			return attune.Item{}, err // the local backend may have it
-		case a.Sure:
-			e.fetcher.Evicted(key.Hash, it.Version)
-			if e.core.Evict(attune.Key{Hash: key.Hash}, it.Version) {
-				return attune.Item{}, nil
-			}
-		case e.allPeersLive():
-			return e.miss(key, it), repair.ErrSilent // membership gossip will detect whether the silent member is alive
-		default:
-			return e.miss(key, it), nil
+		case err != nil, verdict == repair.Found:
+			return current, err
+		case verdict == repair.Late && modifies:
+			return attune.Item{}, repair.ErrSilent
+		case verdict == repair.Late, verdict == repair.Unreachable:
+			e.replica.ObserveMiss(key.Hash, current.Version)
+			return absent(current), nil
+		case verdict == repair.Lost && e.core.Evict(attune.Key{Hash: key.Hash}, current.Version):
+			return attune.Item{}, nil
+		case time.Since(began) > repairLag: // a miss could deny a client its own write, which a newer one has replaced
+			return attune.Item{}, failure.CatchingUp
+		case !sleep(ctx, time.Millisecond):
+			return attune.Item{}, context.Cause(ctx)
 		}
-		lost = it
+		it = current
 	}
-	return attune.Item{}, replica.ErrBusy
+	return absent(it), nil
+}
+
+// followsMiss reports whether op depends on an item that a client may just have read as a miss. A delete does not, as it
+// must remove the copies of the peers in any case.
+func (e *Engine) followsMiss(op *attune.Op) bool {
+	return e.fetcher != nil && !op.Blind() && op.Verb != attune.Delete && e.fetcher.MayHaveMissed(op.Key.Hash)
+}
+
+// anyFollowsMiss reports whether followsMiss holds for one of ops, which then waits for peers.
+func (e *Engine) anyFollowsMiss(ops []attune.Op) bool {
+	for i := range ops {
+		if e.followsMiss(&ops[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// peek returns the item for an op that needs no value. After a miss the item counts as absent, for as long as another read
+// would miss it, too.
+func (e *Engine) peek(ctx context.Context, op *attune.Op, bump bool) (attune.Item, error) {
+	it := e.replica.Peek(op.Key, bump)
+	if !e.followsMiss(op) || !it.Live(e.Now()) {
+		return it, nil
+	}
+	read, err := e.readRepair(ctx, attune.Key{Text: bytes.Clone(op.Key.Text), Hash: op.Key.Hash}, it, false)
+	if err == nil && !read.Live(e.Now()) {
+		return read, nil
+	}
+	return e.replica.Peek(op.Key, false), context.Cause(ctx)
 }
 
 // absent is an item that counts as missing, but has a version: a write that is decided on it
 // replaces exactly that version, and a read is a miss.
 func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
 
-// livePeers returns the other live members. all reports whether no further member can have the data, because every
-// absent member has left or was expelled.
-func (e *Engine) livePeers() (ms []cluster.Member, all bool) {
-	ms, away := e.census()
-	return ms, away == 0
-}
-
-// census returns the other live members, and the number of absent ones that can have data.
-func (e *Engine) census() (live []cluster.Member, away int) {
-	members := e.cluster.Members()
-	live = ranked(members)
-	known, expect := len(live), 0
+// census is [repair.Peers]. A member that has left or was expelled is absent only while the cluster is smaller than
+// expected: it may return with its backend.
+func (e *Engine) census() (live []cluster.Member, absent int) {
+	members, expect := e.cluster.Members(), 0
 	for _, m := range members {
 		switch {
 		case m.Self:
-			known, expect = known+1, m.Expect
-		case m.Left:
-			known++
-		case !m.Alive && m.Cluster == e.cluster.Cluster().Hash() && !e.core.Expelled(m.ID):
-			away++
+			expect = m.Expect
+		case !m.Alive && !m.Left && m.Cluster == e.cluster.Cluster().Hash() && !e.core.Expelled(m.ID):
+			absent++
 		}
 	}
+	live = ranked(members)
 	// A member partitioned since its start does not know all peers.
-	return live, max(away, expect-known)
-}
-
-// reachesAllValues reports whether items may be evicted in the background because no live member has their values.
-// Members that have left may return with their servers, so a minority evicts nothing.
-func (e *Engine) reachesAllValues() bool {
-	live, all := e.livePeers()
-	isMajority := func(m cluster.Member) bool { return m.Self && 2*(len(live)+1) > m.Expect }
-	return all && slices.ContainsFunc(e.cluster.Members(), isMajority)
-}
-
-// allPeersLive reports whether every member that can have data is alive.
-func (e *Engine) allPeersLive() bool {
-	_, all := e.livePeers()
-	return all
+	return live, max(absent, max(expect, e.ClusterSize())-len(live)-1)
 }
 
 // keyProgress reports a replica's progress per key.
@@ -176,7 +157,7 @@ func (e *Engine) fetchAwaited() {
 				if !errors.Is(err, replica.ErrGone) {
 					continue // the value has arrived, or the item no longer exists
 				}
-				if a, err := e.fetcher.Fetch(e.ctx, keys[i], it); err != nil || (a.Value == nil && !a.Sure) {
+				if _, err := e.readRepair(e.ctx, keys[i], it, true); err != nil || e.replica.Wants(keys[i].Hash) {
 					e.replica.Await(keys[i])
 				}
 			}

@@ -110,7 +110,6 @@ type Engine struct {
 	}
 	over      bool      // over the memory limit at the last sweep
 	scratches sync.Pool // of *scratch
-	missed    missedItems
 	closing   sync.Once
 
 	members // unused without a cluster
@@ -200,7 +199,8 @@ func (e *Engine) waitsForBackend(ops []attune.Op) bool {
 		return false
 	}
 	for i := range ops {
-		if ops[i].NeedsValue() || (e.alone() && ops[i].Verb != attune.Flush) {
+		reads := ops[i].NeedsValue() || e.followsMiss(&ops[i])
+		if reads || (e.alone() && ops[i].Verb != attune.Flush) {
 			return true
 		}
 	}
@@ -233,7 +233,7 @@ func (e *Engine) callContext(c *attune.Call) (context.Context, context.CancelFun
 // c.Res[0].Item and c.Err. It returns true if c is complete, and otherwise calls c.Done when it is.
 func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
 	if e.alone() && e.replica.Immediate() {
-		c.Res[0].Item, c.Err = e.recoverItem(c.Ctx, key, lost)
+		c.Res[0].Item, c.Err = e.recoverItem(c.Ctx, key, lost, false)
 		return true
 	}
 	key.Text = append([]byte(nil), key.Text...)
@@ -248,10 +248,7 @@ func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bo
 			ctx, end = context.WithDeadlineCause(ctx, c.Deadline, e.o.Timeout)
 			defer end()
 		}
-		c.Res[0].Item, c.Err = e.recoverItem(ctx, key, lost)
-		if errors.Is(c.Err, repair.ErrSilent) && e.replica.Forgets() {
-			c.Err = nil // the read becomes a miss
-		}
+		c.Res[0].Item, c.Err = e.recoverItem(ctx, key, lost, false)
 		c.Done()
 	})
 	return false
@@ -312,9 +309,6 @@ func (e *Engine) sweep() {
 // is expired or flushed and time allows. buf is reused by the next tick.
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	e.trim()
-	if !e.alone() {
-		e.forgetMissed()
-	}
 	share := max(min(e.replica.Len()/int(sweepRound/sweepEvery), sweepMost/e.o.Budget.Shards()), sweepMin)
 	began := time.Now()
 	for share > 0 && time.Since(began) < sweepMax {

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -222,5 +223,28 @@ func TestLaggingPeerIsNotSure(t *testing.T) {
 		unlock()
 		g.all("k", "v")
 		g.equal()
+	})
+}
+
+// The newer version does not arrive in time. A miss would deny a client its own write.
+func TestOverwrittenBytesAreNoMiss(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		g := openSites(t, 2, func(s *site) { s.store = func() kvadapter.Backend { return newRemote() } })
+		a, b := g.list[0], g.list[1]
+		a.must(attune.Stored, a.op(attune.Set, "k", "v"))
+		b.keeps("k", "v")
+		a.loses("k")
+		own := a.replica.Peek(a.key("k"), false)
+		newer := attune.Change{Key: a.key("k"), Prior: attune.AnyVersion, Item: attune.Item{Value: []byte("w"), Size: 1}}
+		newer.Stamp(own.Version + 1)
+		if ok, err := b.replica.Apply(&newer); !ok || err != nil {
+			t.Fatalf("not applied: %v", err)
+		}
+		if it, err := a.recoverItem(t.Context(), a.key("k"), own, false); !errors.Is(err, failure.CatchingUp) {
+			t.Errorf("read %+v, %v", it, err)
+		}
+		if n := a.Repairs().Evicted; n > 0 {
+			t.Errorf("%d items were evicted", n)
+		}
 	})
 }

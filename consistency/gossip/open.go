@@ -140,7 +140,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.core = core.New(o)
 	queue := e.replica.Queue()
 	queue.Log(e.log)
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.livePeers, keyProgress{e.replica})
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.census, keyProgress{e.replica}, false)
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.others, e.o.RepairRate, e.log)
 	exchange := usage.New(e.cluster, e.replica, e.log)
 	e.uninformed.Store(true)

@@ -30,13 +30,6 @@ func (e *Engine) purge() {
 		Replica: e.replica, Now: e.Now,
 		Remove: e.removeAll,
 		Active: func() bool { return e.Health() == nil },
-		MayEvict: func() bool {
-			if e.alone() {
-				return true
-			}
-			live := e.owners.Live() // one member suffices
-			return len(live) > 0 && live[0] == e.ident.ID && e.allPeersLive() && e.backfiller.Status().From == ""
-		},
 	}
 	log := e.o.Log
 	if log == nil {

@@ -232,7 +232,7 @@ func (s *site) get(key string) (attune.Item, error) {
 	if errors.Is(err, replica.ErrGone) {
 		ctx, cancel := context.WithTimeout(context.Background(), opTimeout)
 		defer cancel()
-		it, err = s.recoverItem(ctx, s.key(key), it)
+		it, err = s.recoverItem(ctx, s.key(key), it, true)
 	}
 	if err == nil && !it.Live(s.Now()) {
 		it = attune.Item{}

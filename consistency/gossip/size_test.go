@@ -95,7 +95,7 @@ func TestSimLeaveWaitsWhileItsPeerWorks(t *testing.T) {
 			}
 			g.equal()
 			key := peer.key("0")
-			if _, err := peer.fetcher.Fetch(t.Context(), key, peer.replica.Peek(key, false)); err != nil { // makes a checkpoint due
+			if _, _, err := peer.fetcher.Repair(t.Context(), key, peer.replica.Peek(key, false)); err != nil { // makes a checkpoint due
 				t.Fatal(err)
 			}
 			peer.saving <- struct{}{}

@@ -217,7 +217,7 @@ func (c *soaker) write(ctx context.Context, keys []string, op attune.Op, in aske
 // read ends a read of the replica as a session does.
 func (c *soaker) read(ctx context.Context, start time.Duration, key string, it attune.Item, err error) {
 	if errors.Is(err, replica.ErrGone) {
-		it, err = c.recoverItem(ctx, c.key(key), it)
+		it, err = c.recoverItem(ctx, c.key(key), it, true)
 	}
 	res := attune.Result{Status: attune.Failed, Err: err}
 	if err == nil {

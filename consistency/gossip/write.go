@@ -42,7 +42,7 @@ func (e *Engine) Write(c *attune.Call) bool {
 		failAll(c, core.ErrClosed)
 		return true
 	}
-	if !e.waitsForBackend(c.Ops) {
+	if !e.waitsForBackend(c.Ops) && !e.anyFollowsMiss(c.Ops) {
 		return e.route(c)
 	}
 	e.running.Go(func() {
@@ -257,7 +257,7 @@ func (e *Engine) Before() attune.Version { return e.core.Before() }
 // read gets the item on which op is decided.
 func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch) (attune.Item, error) {
 	if !op.NeedsValue() {
-		return e.peek(op, bump), nil
+		return e.peek(ctx, op, bump)
 	}
 	keep := op.Mode.Has(attune.WantValue) // the value outlives the op, so s will not do
 	buf := s.read
@@ -267,7 +267,7 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 	it, err := e.replica.Get(ctx, op.Key, buf, bump)
 	if missing, gone := repair.Missing(err); gone || (missing && !e.alone()) {
 		key := attune.Key{Text: append([]byte(nil), op.Key.Text...), Hash: op.Key.Hash}
-		return e.recoverItem(ctx, key, it)
+		return e.recoverItem(ctx, key, it, true)
 	}
 	if c := cap(it.Value); !keep && c > cap(s.read) && c < kvadapter.Large {
 		s.read = it.Value
@@ -275,16 +275,16 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 	return it, err
 }
 
-// recoverItem handles an item whose value the backend has lost. It returns one of these:
+// recoverItem handles an item whose value is missing here. modifies is set if a write is to be decided on that value. It
+// returns one of these:
 //
 //   - the item, with the value from a peer;
 //   - the item that has replaced it;
-//   - the zero Item, after removing exactly that version, if no member has the value, or a majority lacks it;
-//   - an expired Item, without removing anything, while a member that may have the value is absent;
-//   - an expired Item and [repair.ErrSilent], if a live member did not respond.
-func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.Item) (attune.Item, error) {
+//   - the zero Item, after removing exactly that version, if the value is lost;
+//   - an expired Item, without removing anything, while a member that may have the value is out of reach.
+func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.Item, modifies bool) (attune.Item, error) {
 	if !e.alone() {
-		return e.readRepair(ctx, key, lost)
+		return e.readRepair(ctx, key, lost, modifies)
 	}
 	for {
 		e.replica.ReportLoss([]attune.Change{{Key: key, Prior: lost.Version}}, false)

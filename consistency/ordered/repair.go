@@ -2,7 +2,6 @@ package ordered
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -34,22 +33,16 @@ func (e *Engine) until(deadline time.Time) (context.Context, context.CancelFunc)
 	return context.WithDeadlineCause(e.ctx, deadline, group.ErrFetching)
 }
 
-// size returns the number of members, dead ones and those that are about to join included.
-func (e *Engine) size() int { return max(len(e.Status().Members), len(e.peers())+1) }
-
-// repairPeers is [repair.Peers]. Read repair does not wait for an absent member, but it must have asked a quorum and the
-// leader: after a partition an eviction can be committed by members that membership gossip still lists as dead.
-func (e *Engine) repairPeers() (peers []cluster.Member, enough bool) {
-	peers, st, voters := e.peers(), e.Status(), 0
-	leaderAsked := st.Leader == ""
-	for _, m := range st.Members {
-		asked := m.ID == e.ident.ID || slices.ContainsFunc(peers, func(p cluster.Member) bool { return p.ID == m.ID })
-		if asked && m.Voter {
-			voters++
-			leaderAsked = leaderAsked || m.Name == st.Leader
+// census is [repair.Peers]. The log tells who the members are: after a partition an eviction can be committed by members
+// that membership gossip still lists as dead.
+func (e *Engine) census() (live []cluster.Member, absent int) {
+	live = e.peers()
+	for _, m := range e.Status().Members {
+		if m.ID != e.ident.ID && !slices.ContainsFunc(live, func(p cluster.Member) bool { return p.ID == m.ID }) {
+			absent++
 		}
 	}
-	return peers, leaderAsked && voters > st.Voters/2
+	return live, absent
 }
 
 // maxFetches is how many values the engines of a controller fetch for writes at a time, besides one for each request.
@@ -100,28 +93,25 @@ func (e *Engine) fetchTogether(ctx context.Context, wanted []machine.Wanted) []m
 
 func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value {
 	it, here := e.replica.Get(ctx, w.Key, nil, false)
-	missing, gone := repair.Missing(here)
-	if !missing {
+	if missing, _ := repair.Missing(here); !missing {
 		return machine.Value{Stored: it.Stored, Value: it.Value, Err: here}
 	}
 	if it.Stored != w.Stored {
 		return machine.Value{} // the item has changed: it will be fetched again
 	}
-	a, err := e.fetcher.FetchPatiently(ctx, w.Key, it, e.size())
-	v := machine.Value{Stored: w.Stored, Value: a.Value, Err: err}
-	if err == nil && a.Value == nil {
-		v.Gone, v.Err = a.Sure && gone, unavailable(here, a.Sure)
-		if v.Gone {
-			e.fetcher.Evicted(w.Key.Hash, it.Version)
-		}
+	it, verdict, err := e.fetcher.Repair(ctx, w.Key, it)
+	switch {
+	case err != nil:
+		return machine.Value{Stored: w.Stored, Err: err}
+	case verdict == repair.Superseded:
+		return machine.Value{}
 	}
-	return v
+	return machine.Value{Stored: it.Stored, Value: it.Value, Gone: verdict == repair.Lost}
 }
 
-// ReadRepair fetches from a peer the exact version of an item that is in the index but not in the backend. If no
-// reachable peer has the value, the item is evicted through the log, so the miss in c.Res[0] holds on all replicas.
-// It is not evicted while a live member, or the local backend, may have the value and does not respond, unless a
-// majority decides: see [repair.Fetcher.FetchAmong]. The call always completes asynchronously.
+// ReadRepair fetches from a peer the exact version of an item that is in the index but not in the backend. If the value is
+// [repair.Lost], the item is evicted through the log, so the miss in c.Res[0] holds on all replicas. The call always
+// completes asynchronously.
 func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, item attune.Item) bool {
 	key.Text = append([]byte(nil), key.Text...)
 	e.tasks.Go(func() {
@@ -145,35 +135,21 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 		}
 		item = it
 	}
-	var caught attune.Version // the version in the index after this replica caught up
 	for range repairTries {
-		a, err := e.fetcher.FetchPatiently(ctx, key, item, e.size())
-		if err != nil {
-			return attune.Item{}, err
+		if !item.Live(e.Now()) {
+			return attune.Item{Version: item.Version, Expires: 1}, nil
 		}
-		if a.Value != nil {
-			item.Value = a.Value
-			return item, nil
-		}
-		it, err := e.replica.Get(ctx, key, nil, false)
-		missing, _ := repair.Missing(err)
-		if !missing {
+		it, verdict, err := e.fetcher.Repair(ctx, key, item)
+		switch {
+		case err != nil, verdict == repair.Found:
 			return it, err
-		}
-		if it.Stored != item.Stored { // it was written meanwhile
-			item = it
-			continue
-		}
-		if why := unavailable(err, a.Sure); why != nil {
-			// The peers that lack this version may be ahead of this replica, so catch up before failing.
-			if !a.Sure || caught == it.Stored || e.await(group.Request{Call: &attune.Call{Deadline: c.Deadline}, Kind: group.Barrier}) != nil {
-				return attune.Item{}, why
-			}
-			caught = it.Stored
-		} else {
-			e.fetcher.Evicted(key.Hash, item.Version)
-			if err := e.evict(c.Deadline, key, item.Version); err != nil {
+		case verdict == repair.Lost:
+			if err := e.evict(c.Deadline, key, it.Version); err != nil {
 				return attune.Item{}, fmt.Errorf("%w; an item whose bytes are lost could not be removed", err)
+			}
+		case it.Stored == item.Stored: // a peer is ahead of this replica
+			if err := e.await(group.Request{Call: &attune.Call{Deadline: c.Deadline}, Kind: group.Barrier}); err != nil {
+				return attune.Item{}, err
 			}
 		}
 		it, err = e.replica.Get(ctx, key, nil, false)
@@ -212,19 +188,6 @@ func (e *Engine) removeAll(deadline time.Time, removals []attune.Change) error {
 		seen.Session.Seen = max(seen.Session.Seen, calls[i].Session.Seen)
 	}
 	return e.await(group.Request{Call: seen, Kind: group.Seen}) // the leader has applied them; wait until this replica has
-}
-
-// unavailable returns why a value is unavailable, or nil if it is lost. here is the error of the
-// local backend; sure is [repair.Answer.Sure].
-func unavailable(here error, sure bool) error {
-	switch {
-	case !errors.Is(here, replica.ErrGone):
-		return here
-	case !sure:
-		return repair.ErrSilent
-	default:
-		return nil
-	}
 }
 
 // dueSlack is how many milliseconds early an item counts as due. The clock of the leader, which decides, is ahead of
@@ -268,8 +231,7 @@ const purgeTimeout = 5 * time.Second
 func (e *Engine) purge() {
 	p := replica.Purge{
 		Replica: e.replica, Now: e.Now,
-		Active:   func() bool { return e.Health() == nil && e.Status().Role == "leader" },
-		MayEvict: func() bool { return e.backfiller.Status().From == "" },
+		Active: func() bool { return e.Health() == nil && e.Status().Role == "leader" },
 		Remove: func(_ context.Context, removals []attune.Change) {
 			_ = e.await(group.Request{Call: &attune.Call{Deadline: time.Now().Add(purgeTimeout)}, Kind: group.Evict, Removals: removals})
 		},

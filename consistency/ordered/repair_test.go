@@ -107,7 +107,7 @@ func TestLostBytesOfASilentPeer(t *testing.T) {
 			}
 		}
 		for _, m := range g.members {
-			repair.NewFetcher(m.cluster, m.replica, func() ([]cluster.Member, bool) { return m.peers(), true }, m.machine) // it answers again
+			repair.NewFetcher(m.cluster, m.replica, m.census, m.machine, true) // it answers again
 		}
 		leader.want("n", "7")
 		if res := leader.do(leader.op(attune.Incr, "n", "")); res[0].Number != 8 {

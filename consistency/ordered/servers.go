@@ -24,8 +24,7 @@ func (e *Engine) keepFilled() {
 	if e.replica.Managed() {
 		e.tasks.Go(e.trim)
 	}
-	allLive := func() bool { return len(e.peers())+1 >= len(e.Status().Members) }
-	e.backfiller.Run(e.ctx, allLive, func(_ context.Context, removals []attune.Change) {
+	e.backfiller.Run(e.ctx, e.fetcher, func(_ context.Context, removals []attune.Change) {
 		_ = e.removeAll(time.Now().Add(purgeTimeout), removals) // the next round repeats what has failed
 	})
 }

@@ -33,7 +33,6 @@ type Backfiller struct {
 	log     *zap.Logger
 	// checked is [replica.Replica.WithoutValues] as it was when the last complete search began.
 	checked atomic.Int64
-	evicted atomic.Int64  // items that Run has evicted
 	served  atomic.Uint64 // see Served
 
 	mu     sync.Mutex

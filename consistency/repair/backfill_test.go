@@ -37,7 +37,7 @@ func same(t testing.TB, all []*peer, n int) (keys []string) {
 // runBackfill runs the backfill of p until the test ends.
 func (p *peer) runBackfill(t *testing.T) {
 	var running sync.WaitGroup
-	running.Go(func() { p.filler.Run(t.Context(), nil, nil) })
+	running.Go(func() { p.filler.Run(t.Context(), p.fetcher, nil) })
 	t.Cleanup(running.Wait)
 }
 

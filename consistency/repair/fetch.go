@@ -47,9 +47,8 @@ type Progress interface {
 	Behind(position uint64, key attune.Key, v attune.Version) bool
 }
 
-// Peers returns the controllers to ask, best first. all reports that no other controller can have values that the
-// returned ones lack.
-type Peers func() (ms []cluster.Member, all bool)
+// Peers returns the other live members, best first, and the number of absent members that may have values.
+type Peers func() (live []cluster.Member, absent int)
 
 // Fetcher implements read repair: it fetches values from peers, and serves their requests for values.
 type Fetcher struct {
@@ -57,6 +56,7 @@ type Fetcher struct {
 	replica  *replica.Replica
 	peers    Peers
 	progress Progress
+	ordered  bool          // see rules
 	timeout  time.Duration // fetchTimeout
 
 	asked, found  atomic.Int64
@@ -64,12 +64,14 @@ type Fetcher struct {
 	lastResponder atomic.Uint64 // the peer that last responded to held
 	lastSource    atomic.Uint64 // the peer that last sent a value
 	slow          slowPeers
+	unserved      unservedKeys
 }
 
-// NewFetcher returns a Fetcher that serves the requests of peers at once.
-func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress) *Fetcher {
-	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, timeout: fetchTimeout}
+// NewFetcher returns a Fetcher that serves the requests of peers at once. ordered is set at linearizable and sequential.
+func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress, ordered bool) *Fetcher {
+	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, ordered: ordered, timeout: fetchTimeout}
 	c.HandleCall(wire.CallFetch, f.serve) // only the response may be large
+	c.HandleCall(wire.CallVotes, f.serveVotes)
 	r.Queue().SetPeerCheck(f.held)
 	return f
 }
@@ -81,74 +83,6 @@ func Missing(err error) (missing, gone bool) {
 	return gone || errors.Is(err, kvadapter.ErrUnavailable), gone
 }
 
-// Answer is the result of [Fetcher.Fetch].
-type Answer struct {
-	Value []byte // nil: no reachable peer has it
-	// Sure reports that a peer has the value; or all [Peers] lack it, and no other controller can have it; or a majority
-	// has decided that it is lost.
-	Sure bool
-	// Overtaken reports that a peer has another version of the key, which is newer than the version in the local
-	// index.
-	Overtaken bool
-}
-
-// Fetch requests the bytes of exactly one version from peers, and queues them for the local backend. It retains
-// key. Errors: the cause of ctx.
-func (f *Fetcher) Fetch(ctx context.Context, key attune.Key, it attune.Item) (Answer, error) {
-	return f.FetchAmong(ctx, key, it, 0)
-}
-
-// MajorityEvicts reports whether an item may be evicted as soon as a majority lacks its value: the backend is on cache
-// servers, and the policy could evict the item anyway.
-func (f *Fetcher) MajorityEvicts() bool {
-	return f.replica.Managed() && f.replica.Eviction() != replica.None
-}
-
-// FetchAmong is Fetch for a client's command. members is the size of the shard, absent members included, or 0 if no
-// majority may decide. If [Fetcher.MajorityEvicts], the answer is also sure if this member and the peers that lack the
-// value are a majority, and the other live peers are known to be slow, or their servers fail or time out twice.
-func (f *Fetcher) FetchAmong(ctx context.Context, key attune.Key, it attune.Item, members int) (Answer, error) {
-	if !f.MajorityEvicts() {
-		members = 0
-	}
-	for second := false; ; second = true {
-		r := round{f: f, key: key, item: it, needed: members / 2}
-		if err := r.run(ctx); err != nil {
-			return Answer{}, err
-		}
-		r.Sure = r.Sure || (second && r.outvoted())
-		if r.Sure || !r.outvoted() || lacksTime(ctx, time.Since(r.began)) {
-			return r.Answer, nil
-		}
-	}
-}
-
-// lacksTime reports whether ctx ends too soon to repeat a round that took some time, and to act on its result.
-func lacksTime(ctx context.Context, took time.Duration) bool {
-	deadline, bounded := ctx.Deadline()
-	return bounded && time.Until(deadline) < 2*took
-}
-
-// timedOut reports whether a call has used up its time. The peer's own deadline may come a little sooner than ours.
-func (f *Fetcher) timedOut(took time.Duration) bool { return took >= f.timeout*9/10 }
-
-// patientRounds is how often FetchPatiently asks at most.
-const patientRounds = 5
-
-// FetchPatiently is FetchAmong for callers that fail without a sure answer. It asks again as long as a peer times out
-// and ctx leaves time for another such round: the peer may only have been stalled.
-func (f *Fetcher) FetchPatiently(ctx context.Context, key attune.Key, it attune.Item, members int) (a Answer, err error) {
-	for range patientRounds {
-		began := time.Now()
-		a, err = f.FetchAmong(ctx, key, it, members)
-		took := time.Since(began)
-		if err != nil || a.Sure || !f.timedOut(took) || lacksTime(ctx, took) {
-			break
-		}
-	}
-	return a, err
-}
-
 // call sends a wire.CallFetch request to one controller. The timeout allows for a transfer of size bytes.
 func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, what []byte, size int) ([]byte, error) {
 	body := binary.LittleEndian.AppendUint64(make([]byte, 0, fetchHead+len(what)), uint64(stored))
@@ -156,12 +90,6 @@ func (f *Fetcher) call(ctx context.Context, id uint64, stored attune.Version, wh
 	ctx, cancel := context.WithTimeout(ctx, scaled(f.timeout, size))
 	defer cancel()
 	return f.cluster.Call(ctx, id, wire.CallFetch, append(body, what...))
-}
-
-// Evicted counts an item that the engine evicts everywhere, as no backend has its value.
-func (f *Fetcher) Evicted(h attune.KeyHash, v attune.Version) {
-	f.evicted.Add(1)
-	f.replica.ReportLoss([]attune.Change{{Key: attune.Key{Hash: h}, Prior: v}}, false)
 }
 
 // held reports for each keys[i] whether the backend of another controller has version stored[i]. It returns nil if
@@ -205,10 +133,10 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 	return has
 }
 
-// A response to Fetch is empty if the value is absent, or begins with one of these.
+// A response to wire.CallFetch is empty if the value is missing, or begins with one of these.
 const (
 	answerValue = iota // the bytes follow
-	answerOther        // the peer has another version
+	answerOther        // the peer has overwritten or removed the item
 	answerHeld         // responds to held: a byte follows for each value, 0 if the backend does not have it
 )
 
@@ -242,7 +170,7 @@ func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byt
 	return answer, nil
 }
 
-// serve responds to Fetch. If the backend fails or times out it may have the value, so the response is an error. A
+// serve responds to a round. If the backend fails or times out it may have the value, so the response is an error. A
 // replica that is behind the sender may receive the value soon, so it reports the value as absent only once it has
 // caught up.
 func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, error) {
@@ -254,6 +182,7 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 		return f.serveHeld(ctx, position, body[fetchHead:])
 	}
 	key := attune.Key{Text: body[fetchHead:], Hash: f.replica.Hash(body[fetchHead:])}
+	f.unserved.add(key.Hash) // in advance, as the peer does not wait for a backend that hangs
 	for {
 		behind := f.progress.Behind(position, key, stored) // must be read before the index
 		it := f.replica.Peek(key, false)
@@ -261,7 +190,7 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 			return f.answer(ctx, key, stored)
 		}
 		if !behind {
-			return other(it), nil
+			return []byte{answerOther}, nil
 		}
 		select {
 		case <-time.After(fetchPoll):
@@ -269,14 +198,6 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 			return nil, context.Cause(ctx)
 		}
 	}
-}
-
-// other returns the response for a key whose item is not the requested version. It is empty if the key has no item.
-func other(it attune.Item) []byte {
-	if it.Version == 0 {
-		return nil
-	}
-	return []byte{answerOther}
 }
 
 // answer reads the requested value from the local backend. If that is slow, the peer may evict the item meanwhile. It
@@ -290,7 +211,8 @@ func (f *Fetcher) answer(ctx context.Context, key attune.Key, stored attune.Vers
 	case err != nil:
 		return nil, err // the backend may still have it
 	case it.Stored != stored: // it was written meanwhile
-		return other(it), nil
+		return []byte{answerOther}, nil
 	}
+	f.unserved.remove(key.Hash)
 	return append(answer, it.Value...), nil
 }

@@ -31,7 +31,6 @@ type peer struct {
 	fetcher *repair.Fetcher // nil: it does not respond
 	filler  *repair.Backfiller
 
-	all      bool          // those it asks are all there are
 	position atomic.Uint64 // in the order of all changes
 	asked    chan struct{} // signalled whenever it is queried
 }
@@ -72,7 +71,7 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		t.Cleanup(func() { c.Close() })
 		c.SetCluster([16]byte{1})
 		seeds = []string{c.GossipAddr()}
-		all = append(all, &peer{node: newNode(), id: id, cluster: c, all: true, asked: make(chan struct{}, 1)})
+		all = append(all, &peer{node: newNode(), id: id, cluster: c, asked: make(chan struct{}, 1)})
 	}
 	others := func() (ms []cluster.Member) {
 		for _, p := range all[1:] {
@@ -87,7 +86,7 @@ func peersOf(t testing.TB, newNode func() node, n int, mute ...int) []*peer {
 		}
 		if !silent {
 			t.Cleanup(p.Queue().Close)
-			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, bool) { return others(), p.all }, p)
+			p.fetcher = repair.NewFetcher(p.cluster.Port, p.Replica, func() ([]cluster.Member, int) { return others(), 0 }, p, false)
 			p.filler = repair.NewBackfiller(p.cluster.Port, p.Replica, others, nil, zap.NewNop())
 		}
 		for _, o := range all {
@@ -115,11 +114,13 @@ func (p *peer) lost(t testing.TB, text string, v attune.Version, value string) a
 // fetch requests the bytes of an item from the peers.
 func (p *peer) fetch(t testing.TB, text string, it attune.Item) (value string, found, sure bool) {
 	t.Helper()
-	a, err := p.fetcher.Fetch(within(t), p.key(text), it)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	it, verdict, err := p.fetcher.Repair(ctx, p.key(text), it)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return string(a.Value), a.Value != nil, a.Sure
+	return string(it.Value), verdict == repair.Found, verdict != repair.Late
 }
 
 // TestLostBytesComeFromAPeerAndAreKept: exactly the requested version, from any peer that has it, and
@@ -243,6 +244,7 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 			a, b, c := all[0], all[1], all[2]
 			it := a.lost(t, "k", 7, "seven")
 			b.put(t, "k", 7, "seven")
+			c.lost(t, "k", 7, "seven")
 			if row.before != nil {
 				b.store.before = row.before
 			}
@@ -250,7 +252,9 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 				t.Errorf("fetched %q, found %v, sure %v", value, found, sure)
 			}
 			// The next peer has them, so the result is sure.
-			c.put(t, "k", 7, "seven")
+			if err := c.Restore(t.Context(), c.key("k"), attune.Item{Stored: 7, Value: []byte("seven")}); err != nil {
+				t.Fatal(err)
+			}
 			if value, found, sure := a.fetch(t, "k", it); !found || !sure || value != "seven" {
 				t.Errorf("then fetched %q, found %v, sure %v", value, found, sure)
 			}
@@ -298,8 +302,8 @@ func TestAPeerThatTimesOutIsAskedAgain(t *testing.T) {
 		a := peers(t, 2)[0]
 		it := a.lost(t, "k", 5, "value")
 		a.position.Store(1) // the peer waits to catch up, and never does
-		answer, err := a.fetcher.FetchPatiently(t.Context(), a.key("k"), it, 0)
-		if rounds := a.fetcher.Rounds(); err != nil || answer.Sure || rounds != 5 {
+		_, answer, err := a.fetcher.Repair(t.Context(), a.key("k"), it)
+		if rounds := a.fetcher.Rounds(); err != nil || answer != repair.Late || rounds != 5 {
 			t.Errorf("%+v, %v after %d rounds", answer, err, rounds)
 		}
 	})
@@ -319,7 +323,7 @@ func TestFetchEndsWithItsContext(t *testing.T) {
 			<-ctx.Done()
 			return context.Cause(ctx)
 		}
-		if got, err := a.fetcher.Fetch(ctx, a.key("k"), it); got.Value != nil || got.Sure || !errors.Is(err, why) {
+		if got, verdict, err := a.fetcher.Repair(ctx, a.key("k"), it); got.Value != nil || verdict != repair.Unknown || !errors.Is(err, why) {
 			t.Errorf("fetched %+v, %v", got, err)
 		}
 	})

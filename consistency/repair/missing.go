@@ -26,12 +26,12 @@ func (f *Fetcher) FetchMissing(ctx context.Context, save *replica.Save, fn func(
 				if !ok {
 					continue
 				}
-				a, err := f.FetchPatiently(ctx, key, it, 0)
+				value, err := f.fetch(ctx, key, it)
 				if err != nil {
 					return err
 				}
-				it.Value = a.Value
-				if a.Value == nil {
+				it.Value = value
+				if value == nil {
 					continue
 				}
 				fnErr = save.Emit(key, it, fn)

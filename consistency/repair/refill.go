@@ -3,7 +3,6 @@ package repair
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/usage"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -25,22 +25,11 @@ const (
 	maxCheckPause = 10 * time.Minute
 )
 
-// errAbsent is why items stay in the index whose values no live peer has.
-var errAbsent = errors.New("a controller that may have the missing values is absent or not ready")
-
-// Run backfills the backend as needed, until ctx ends. Call it once the replica serves. Only over cache servers does it
-// call remove, for the items whose values no member has, and allLive, which reports whether all that may have values are alive.
-func (f *Backfiller) Run(ctx context.Context, allLive func() bool, remove func(context.Context, []attune.Change)) {
+// Run backfills the backend as needed, until ctx ends. Call it once the replica serves. judge decides which values are
+// lost, and remove is [replica.Refill.Remove].
+func (f *Backfiller) Run(ctx context.Context, judge *Fetcher, remove func(context.Context, []attune.Change)) {
 	s := &search{Backfiller: f}
-	refill := replica.Refill{Replica: f.replica, Due: s.due, Fetch: s.fetch}
-	if f.replica.Managed() {
-		refill.Due = nil
-		refill.Fetch = func(ctx context.Context) error { return s.fetchOrProveLost(ctx, allLive()) }
-		refill.Remove = func(ctx context.Context, removals []attune.Change) {
-			remove(ctx, removals)
-			f.evicted.Add(int64(len(removals)))
-		}
-	}
+	refill := replica.Refill{Replica: f.replica, Due: s.due, Fetch: s.fetch, Judge: judge.judgeAll, LearnUse: s.learnUse, Remove: remove}
 	refill.Run(ctx)
 }
 
@@ -57,10 +46,11 @@ type search struct {
 	disk     diskLosses
 }
 
-// source is a peer in a search. It counts as another one once it is ready, as it may have more values then.
+// source is a peer in a search. It counts as another one once it is ready or upgraded, as it may know more then.
 type source struct {
-	id    uint64
-	ready bool
+	id      uint64
+	ready   bool
+	release string
 }
 
 func (s *search) restart() {
@@ -68,7 +58,7 @@ func (s *search) restart() {
 }
 
 func (s *search) mustAsk(m cluster.Member) bool {
-	return !s.found && !slices.Contains(s.asked, source{m.ID, m.Ready})
+	return !s.found && !slices.Contains(s.asked, source{m.ID, m.Ready, m.Release})
 }
 
 // due implements [replica.Refill.Due].
@@ -77,14 +67,18 @@ func (s *search) due() bool {
 	s.asked = slices.DeleteFunc(s.asked, func(asked source) bool { // an absent peer is asked again when it returns
 		return !slices.ContainsFunc(peers, func(m cluster.Member) bool { return m.ID == asked.id })
 	})
-	if !s.replica.Immediate() {
+	if !s.replica.Immediate() && !s.replica.Managed() {
 		s.disk.note(s.replica.Stats(), len(peers))
 	}
 	return slices.ContainsFunc(peers, s.mustAsk) || s.disk.passesDue > 0
 }
 
-// fetch implements [replica.Refill.Fetch] for a backend in memory or on disk.
+// fetch implements [replica.Refill.Fetch].
 func (s *search) fetch(ctx context.Context) error {
+	if s.replica.Managed() { // cache servers may lose and regain any value, so no peer is done or given up
+		s.restart()
+		return s.askPeers(ctx, s.peers())
+	}
 	if s.replica.WithoutValues() != s.gaps {
 		s.restart()
 	}
@@ -97,20 +91,14 @@ func (s *search) fetch(ctx context.Context) error {
 	return failed
 }
 
-// fetchOrProveLost implements [replica.Refill.Fetch] for cache servers. Evictions follow, so it gives no peer up.
-func (s *search) fetchOrProveLost(ctx context.Context, allLive bool) error {
-	s.restart()
-	peers := s.peers()
-	failed := s.askPeers(ctx, peers)
-	// The index of a peer that is not ready may still lack items that its servers have.
-	allReady := !slices.ContainsFunc(peers, func(m cluster.Member) bool { return !m.Ready })
-	switch {
-	case s.found || ctx.Err() != nil:
-		return context.Cause(ctx)
-	case !allLive || !allReady:
-		return cmp.Or(failed, errAbsent)
+// learnUse implements [replica.Refill.LearnUse].
+func (s *search) learnUse(ctx context.Context) error {
+	for _, m := range s.peers() {
+		if err := usage.Fetch(ctx, s.cluster, s.replica, m.ID); err != nil {
+			return fmt.Errorf("the use of items could not be fetched from %s: %w", m.Name, err)
+		}
 	}
-	return failed
+	return nil
 }
 
 // askPeers asks those peers for the [replica.Replica.Wanted] values that have not been asked yet, until none is missing.
@@ -123,12 +111,13 @@ func (s *search) askPeers(ctx context.Context, peers []cluster.Member) (failed e
 		n, hashes := s.replica.Wanted()
 		s.found = n == 0
 		if s.found {
+			failed = nil
 			break
 		}
 		if err := s.ask(ctx, m, selection{hashes: hashes}); err != nil && s.failures+1 < checkRounds {
 			failed = err
 		} else {
-			s.asked = append(s.asked, source{m.ID, m.Ready})
+			s.asked = append(s.asked, source{m.ID, m.Ready, m.Release})
 		}
 	}
 	s.failures++

@@ -2,14 +2,13 @@ package repair
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
 )
 
 const (
@@ -27,14 +26,14 @@ type round struct {
 	f    *Fetcher
 	key  attune.Key
 	item attune.Item
-	// needed is how many peers must lack the value to make a majority with this member. It is 0 if no majority decides.
-	needed int
+	// hasty ends the round when a majority lacks the value, and the other peers are known to be slow.
+	hasty bool
 
-	Answer
+	value   []byte // nil until a peer has sent it
+	tally   tally  // this member's own vote is unknown
 	began   time.Time
 	waiting []uint64 // the peers that were asked, and have not responded
-	lacking int      // peers that do not have the value
-	refused bool     // a call has failed for a reason that is no sign of a dead or slow server
+	lacking []uint64 // the peers that have responded without the value
 	overdue bool     // the peers in waiting are late
 }
 
@@ -43,22 +42,24 @@ type reply struct {
 	from uint64
 	body []byte
 	err  error
-	took time.Duration
 }
 
-// run ends with the first value, when all peers have responded or timed out, or when a majority lacks the value and
-// the rest is known to be slow. Errors: the cause of ctx.
+// run ends with the first value, which it queues for the local backend; when all peers have responded or timed out; or
+// as hasty says. Errors: the cause of ctx.
 func (r *round) run(ctx context.Context) error {
 	r.f.asked.Add(1)
-	unasked, all := r.f.peers()
+	unasked, absent := r.f.peers()
 	preferPeer(unasked, r.f.lastSource.Load())
-	r.began, r.Sure = time.Now(), all
+	r.began = time.Now()
+	r.tally.votes[replica.VoteUnknown] = len(unasked) + 1
+	r.tally.absent = absent
 
 	calls, cancel := context.WithCancel(context.WithoutCancel(ctx)) // each call has a timeout
 	replies := make(chan reply, len(unasked))
 	r.gather(ctx, unasked, replies, func(id uint64) { replies <- r.ask(calls, id) })
-	if r.Value == nil && ctx.Err() == nil && len(r.waiting) > 0 {
+	if r.value == nil && ctx.Err() == nil && len(r.waiting) > 0 {
 		rest := *r
+		rest.waiting, rest.lacking = slices.Clone(r.waiting), nil
 		go rest.followUp(replies, cancel)
 		return nil
 	}
@@ -66,7 +67,7 @@ func (r *round) run(ctx context.Context) error {
 	for range r.waiting {
 		<-replies
 	}
-	if r.Value != nil {
+	if r.value != nil {
 		return nil
 	}
 	return context.Cause(ctx)
@@ -107,7 +108,7 @@ func (r *round) gather(ctx context.Context, unasked []cluster.Member, replies <-
 		case <-ctx.Done():
 			return
 		}
-		if r.Value != nil {
+		if r.value != nil {
 			return
 		}
 		if r.overdue && r.outvoted() && len(replies) == 0 && r.f.slow.hasAll(r.waiting) {
@@ -129,44 +130,44 @@ func (r *round) stagger() time.Duration {
 }
 
 func (r *round) ask(ctx context.Context, id uint64) reply {
-	began := time.Now()
 	body, err := r.f.call(ctx, id, r.item.Stored, r.key.Text, r.item.Size)
-	return reply{id, body, err, time.Since(began)}
+	return reply{id, body, err}
 }
 
 func (r *round) receive(got reply) {
 	r.waiting = slices.DeleteFunc(r.waiting, func(id uint64) bool { return id == got.from })
 	switch {
 	case got.err != nil:
-		r.Sure = false
-		r.refused = r.refused || (!serverFailed(got.err) && !r.f.timedOut(got.took))
 	case len(got.body) > 0 && got.body[0] == answerOther:
-		r.Overtaken = true
-		r.lacking++
+		r.tally.recount(1, replica.VoteUnknown, replica.VoteSuperseded)
 	case len(got.body)-1 != r.item.Size: // also if the item has expired by the peer's clock, which has freed its bytes
-		r.lacking++
+		r.tally.recount(1, replica.VoteUnknown, replica.VoteMissing)
+		r.lacking = append(r.lacking, got.from)
 	default:
-		r.Answer = Answer{Value: got.body[1:], Sure: true}
+		r.value = got.body[1:]
+		r.f.unserved.remove(r.key.Hash)
 		r.f.found.Add(1)
 		r.f.lastSource.Store(got.from)
 		found := r.item
-		found.Value = r.Value
+		found.Value = r.value
 		r.f.replica.RestoreLater(r.key, found) // do not wait: the local backend may be slow
 	}
-	if r.needed > 0 {
-		r.f.slow.note(got.from, r.began, r.overdue && r.Value == nil)
+	if r.hasty {
+		r.f.slow.note(got.from, r.began, r.overdue && r.value == nil)
 	}
 }
 
-// outvoted reports whether a majority lacks the value, and every failure so far is that of a dead or slow server.
-func (r *round) outvoted() bool { return r.needed > 0 && r.lacking >= r.needed && !r.refused }
+// outvoted reports whether the round is hasty, and this member and the peers that lack the value are a majority.
+func (r *round) outvoted() bool { return r.hasty && r.tally.isMajority(r.tally.lacking()+1) }
 
-// serverFailed reports whether a peer has responded that its backend is unavailable. The frame has only the text of
-// the error.
-func serverFailed(err error) bool {
-	var remote *cluster.RemoteError
-	return errors.As(err, &remote) && strings.Contains(remote.Text, kvadapter.ErrUnavailable.Error())
-}
+// cutShort reports whether the round has ended without waiting for slow peers.
+func (r *round) cutShort() bool { return len(r.waiting) > 0 }
+
+// timedOut reports whether a call has used up its time. The peer's own deadline may come a little sooner than ours.
+func (r *round) timedOut() bool { return time.Since(r.began) >= r.f.timeout*9/10 }
+
+// repeatsInTime reports whether ctx leaves time for another such round, and to act on its result.
+func (r *round) repeatsInTime(ctx context.Context) bool { return hasTime(ctx, 2*time.Since(r.began)) }
 
 // preferPeer moves the peer with an id to the front.
 func preferPeer(ms []cluster.Member, id uint64) {

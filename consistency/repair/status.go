@@ -24,7 +24,7 @@ type Status struct {
 func StatusOf(q *writebehind.Queue, f *Fetcher, fill *Backfiller) Status {
 	return Status{
 		Waiting: q.Bytes(), Behind: q.Behind() || q.Slow() || q.Overloaded(), Lost: q.Lost(),
-		Asked: f.asked.Load(), Found: f.found.Load(), Evicted: f.evicted.Load() + fill.evicted.Load(),
+		Asked: f.asked.Load(), Found: f.found.Load(), Evicted: f.evicted.Load(),
 		Fill: fill.Status(),
 	}
 }

@@ -112,7 +112,7 @@ func (x *Exchange) catchUp(ctx context.Context) {
 
 func (x *Exchange) catchUpWith(ctx context.Context, peer cluster.Member) {
 	for range attempts {
-		err := x.fetchUse(ctx, peer.ID)
+		err := Fetch(ctx, x.port, x.replica, peer.ID)
 		if err == nil {
 			return
 		}
@@ -123,13 +123,14 @@ func (x *Exchange) catchUpWith(ctx context.Context, peer cluster.Member) {
 	}
 }
 
-func (x *Exchange) fetchUse(ctx context.Context, peer uint64) error {
-	stream, err := x.port.Stream(ctx, peer, wire.StreamUse, nil)
+// Fetch merges a peer's usage data of all items into a replica. Errors: those of the connection.
+func Fetch(ctx context.Context, port *cluster.Port, rep *replica.Replica, peer uint64) error {
+	stream, err := port.Stream(ctx, peer, wire.StreamUse, nil)
 	if err != nil {
 		return err
 	}
 	defer stream.Close()
-	return x.replica.MergeUse(stream)
+	return rep.MergeUse(stream)
 }
 
 // await waits to receive from c. It returns false if ctx ends first.

@@ -38,6 +38,9 @@ const (
 	eventCost = 256
 )
 
+// errMissingValues ends a copy that would leave out items whose values are not lost.
+var errMissingValues = errors.New("the backend of this controller is being filled: retry later, or at another controller")
+
 // copyCounts are the totals of the copiers of one resharding or migration.
 type copyCounts struct {
 	copied   atomic.Int64
@@ -94,14 +97,30 @@ func (c *copier) catchUp() error {
 	}
 }
 
-// copyAll is the first pass: it copies all selected keys, at a limited rate.
+// copyAll is the first pass: it copies all selected keys, at a limited rate. A listing skips the values that go missing
+// during it, so it is repeated for these.
 func (c *copier) copyAll() error {
-	for end := time.Now().Add(fillTimeout); c.lacksValues(); {
-		if time.Now().After(end) || !env.Sleep(c.ctx, time.Second) {
-			return errors.New("the backend of this controller is being filled: retry later, or at another controller")
+	list := func(each func([]byte) bool) error { return c.old.Replica.Keys(c.ctx, each) }
+	for range maxPasses {
+		gaps := c.old.Replica.Gaps()
+		for end := time.Now().Add(fillTimeout); c.lacksValues(); gaps = c.old.Replica.Gaps() {
+			if time.Now().After(end) || !env.Sleep(c.ctx, time.Second) {
+				return errMissingValues
+			}
 		}
+		if err := c.pass(c.rate, list); err != nil || c.old.Replica.Gaps() == gaps {
+			return err
+		}
+		list = c.listUncopied
 	}
-	return c.pass(c.rate, func(each func([]byte) bool) error { return c.old.Replica.Keys(c.ctx, each) })
+	return errMissingValues
+}
+
+// listUncopied lists the selected keys that no pass has copied.
+func (c *copier) listUncopied(each func([]byte) bool) error {
+	return c.old.Replica.Keys(c.ctx, func(text []byte) bool {
+		return !c.selects(text) || c.texts.find(c.old.Replica.Hash(text)) != nil || each(text)
+	})
 }
 
 // lacksValues reports whether a backfill is yet to bring values. Their keys cannot be listed until then.
@@ -247,6 +266,10 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 		err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.ReadRepair(call, key, it) })
 		if err == nil {
 			it, err = call.Res[0].Item, call.Err
+		}
+		stays, now := c.old.Replica.Peek(key, false), c.old.Engine.Now()
+		if err == nil && !it.Live(now) && stays.Live(now) && stays.Version == it.Version {
+			err = errMissingValues
 		}
 	}
 	now := c.old.Engine.Now()

@@ -32,6 +32,7 @@ const (
 	StreamKeys   byte = 49 // all keys whose values a controller has
 	StreamValues byte = 50 // the values of given keys
 	CallFetch    byte = 51 // requests one value, or asks whether the backend has certain values
+	CallVotes    byte = 52 // asks why values are missing, by the hashes of their keys
 )
 
 // Between replicas that gossip. The number 74 is retired.

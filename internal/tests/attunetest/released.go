@@ -13,6 +13,12 @@ func Released(t testing.TB) string {
 	return buildRelease(t, &released, "5a419e6")
 }
 
+// ReleasedLast is Released for the first release that evicts for its cache servers.
+func ReleasedLast(t testing.TB) string {
+	t.Helper()
+	return buildRelease(t, &releasedLast, "9097e16")
+}
+
 // ReleasedWithoutShards is Released for the release that has neither shards nor flush_prefix.
 func ReleasedWithoutShards(t testing.TB) string {
 	t.Helper()

@@ -1,0 +1,115 @@
+package repair
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/replica"
+)
+
+// A wire.CallVotes request has the position that the sender has reached, followed by [replica.ValueID] records, in little
+// endian. The response has one byte for each, a [replica.Vote].
+
+// pollTimeout is how long the backfill waits for the votes on a batch of values.
+const pollTimeout = 5 * time.Second
+
+// poll returns the votes of some peers and of this member on each value.
+func (f *Fetcher) poll(ctx context.Context, peers []uint64, values []replica.ValueID) []tally {
+	votes := make([][]replica.Vote, len(peers))
+	var asking sync.WaitGroup
+	for i, id := range peers {
+		asking.Go(func() { votes[i] = f.votesOf(ctx, id, values) })
+	}
+	asking.Wait()
+	votes = append(votes, f.replica.Votes(ctx, values)) // last, as a value may have arrived meanwhile
+	tallies := make([]tally, len(values))
+	for _, ofMember := range votes {
+		for i, vote := range ofMember {
+			tallies[i].votes[vote]++
+		}
+	}
+	return tallies
+}
+
+// votesOf returns the votes of a peer. All are [replica.VoteUnknown] if the call fails.
+func (f *Fetcher) votesOf(ctx context.Context, peer uint64, values []replica.ValueID) []replica.Vote {
+	request := binary.LittleEndian.AppendUint64(nil, f.progress.Begun())
+	request, _ = binary.Append(request, binary.LittleEndian, values) // it fails only for types without a fixed size
+	response, err := f.cluster.Call(ctx, peer, wire.CallVotes, request)
+	if errors.Is(err, cluster.ErrNoHandler) { // releases up to 9097e16 do not list the keys of their hot caches
+		return slices.Repeat([]replica.Vote{replica.VoteByKey}, len(values))
+	}
+	votes := make([]replica.Vote, len(values))
+	if err != nil || len(response) != len(values) {
+		return votes
+	}
+	for i, b := range response {
+		if replica.Vote(b) < replica.NumVotes {
+			votes[i] = replica.Vote(b)
+		}
+	}
+	return votes
+}
+
+// serveVotes responds to votesOf. A replica has no vote on a value that it may still receive.
+func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+	if len(request) < 8 {
+		return nil, errRequest
+	}
+	position, records := binary.LittleEndian.Uint64(request), request[8:]
+	values := make([]replica.ValueID, len(records)/binary.Size(replica.ValueID{}))
+	if n, err := binary.Decode(records, binary.LittleEndian, values); err != nil || n != len(records) {
+		return nil, errRequest
+	}
+	behind := make([]bool, len(values)) // must be read before the index
+	for i, v := range values {
+		behind[i] = f.progress.Behind(position, attune.Key{Hash: v.Hash}, v.Stored)
+	}
+	response := make([]byte, len(values))
+	for i, vote := range f.replica.Votes(ctx, values) {
+		if vote == replica.VoteSuperseded && behind[i] {
+			vote = replica.VoteUnknown
+		}
+		response[i] = byte(vote)
+	}
+	return response, nil
+}
+
+// errAbsent is why items stay in the index whose values no live peer has.
+var errAbsent = errors.New("a controller that may have the missing values is absent")
+
+// judgeAll implements [replica.Refill.Judge]. No client waits for these verdicts, so no majority decides.
+func (f *Fetcher) judgeAll(ctx context.Context, values []replica.ValueID) (lost []int, err error) {
+	live, absent := f.peers()
+	if absent > 0 {
+		return nil, errAbsent
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	for i, t := range f.poll(ctx, idsOf(live), values) {
+		switch (rules{}).judge(t) {
+		case Lost:
+			lost = append(lost, i)
+		case Unreachable: // only a read can ask for it, so another round would not help
+		default:
+			err = replica.ErrUndecided
+		}
+	}
+	f.evicted.Add(int64(len(lost)))
+	return lost, err
+}
+
+func idsOf(members []cluster.Member) []uint64 {
+	ids := make([]uint64, len(members))
+	for i, m := range members {
+		ids[i] = m.ID
+	}
+	return ids
+}

@@ -1,0 +1,81 @@
+package repair
+
+import "github.com/attunekv/attune/replica"
+
+// Verdict says what becomes of an item whose value is missing here. Only [Lost] removes it.
+type Verdict int
+
+// The verdicts.
+const (
+	// Unknown means that a member that may have the value has not answered. Commands fail.
+	Unknown Verdict = iota
+	// Found means that a member has the value.
+	Found
+	// Superseded means that a member has overwritten or removed the item. This replica must catch up.
+	Superseded
+	// Lost means that the item is to be evicted on all members.
+	Lost
+	// Unreachable means that all commands treat the item as absent until the value is back.
+	Unreachable
+	// Late means that a read is a miss. Commands that modify the value fail, as it may be back in a moment.
+	Late
+)
+
+// tally counts the votes of all members of a shard on one value, this member included.
+type tally struct {
+	votes  [replica.NumVotes]int // of the live members; silence is [replica.VoteUnknown]
+	absent int                   // members that cannot be asked
+}
+
+func (t tally) members() int {
+	n := t.absent
+	for _, votes := range t.votes {
+		n += votes
+	}
+	return n
+}
+
+// lacking returns how many members have answered without the value.
+func (t tally) lacking() int { return t.votes[replica.VoteMissing] + t.votes[replica.VoteEvicted] }
+
+func (t tally) isMajority(n int) bool { return 2*n > t.members() }
+
+// recount changes the votes of n members.
+func (t *tally) recount(n int, from, to replica.Vote) {
+	t.votes[from] -= n
+	t.votes[to] += n
+}
+
+// rules is what a verdict depends on besides the votes. The zero value accepts only a proof of loss.
+type rules struct {
+	ordered bool // the level is linearizable or sequential, where only an eviction allows a miss
+	servers bool // the backend is on cache servers
+	evicts  bool // the policy may evict the item anyway
+}
+
+// majorityDecides reports whether members whose servers have evicted a value can outvote the silent ones. Otherwise servers
+// that evict by themselves, and one dead machine, would turn ordinary misses into errors.
+func (r rules) majorityDecides() bool { return r.servers && r.evicts }
+
+// judge decides whether a value is lost, for reads and for the backfill, in both engines. That a member has not received
+// the value, or has restarted, says nothing about its peers. So it counts only if all members lack the value.
+func (r rules) judge(t tally) Verdict {
+	outvoted := r.majorityDecides() && t.isMajority(t.votes[replica.VoteEvicted])
+	switch {
+	case t.votes[replica.VoteHas] > 0:
+		return Found
+	case t.votes[replica.VoteSuperseded] > 0:
+		return Superseded
+	case t.lacking() == t.members():
+		return Lost
+	case r.ordered && outvoted:
+		return Lost
+	case r.ordered:
+		return Unknown
+	case outvoted, t.votes[replica.VoteUnknown] == 0:
+		return Unreachable
+	case r.servers && t.lacking() > 0:
+		return Late
+	}
+	return Unknown
+}
