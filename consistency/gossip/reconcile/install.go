@@ -174,11 +174,11 @@ func (r *Reconciler) succeed(now time.Duration) {
 	r.stats.Differing = uint64(p.differing)
 	r.stats.Repaired += uint64(p.applied)
 	r.stats.Obsolete += uint64(p.evicted)
-	if p.evicted > 0 && r.hasUpdatesBeyond(p.Vector) {
+	if p.evicted > 0 && p.lateWrites {
 		r.state.Log.Warn("dropped items that peers do not have, as they collected tombstones without this controller: writes that only it had may be among them",
 			zap.Int("items", p.evicted), loss.Expelled.Field())
 	} else if p.evicted > 0 {
-		r.state.Log.Warn("dropped items that peers deleted, evicted or never received while this controller was absent, and of which they keep no tombstones", zap.Int("items", p.evicted))
+		r.state.Log.Info("dropped items that peers deleted, evicted or never received while this controller was absent, and of which they keep no tombstones", zap.Int("items", p.evicted))
 	}
 	r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff)
 	if p.moved || p.applied > 0 || p.evicted > 0 {
@@ -194,15 +194,4 @@ func (r *Reconciler) succeed(now time.Duration) {
 	if p.done != nil {
 		p.done(nil)
 	}
-}
-
-// hasUpdatesBeyond reports whether this member has an update that a vector does not cover.
-func (r *Reconciler) hasUpdatesBeyond(vector []wire.Dependency) bool {
-	for origin, seq := range r.state.All() {
-		covers := func(d wire.Dependency) bool { return d.Origin == origin && d.Seq >= seq }
-		if seq > 0 && !slices.ContainsFunc(vector, covers) {
-			return true
-		}
-	}
-	return false
 }

@@ -184,6 +184,7 @@ type pull struct {
 	obsolete []sketch.Item // items that only this member has, at or below the source's horizon; of one response
 	// obsoleteRules are evictions that wait for the end of the round, or flushed items would return for a moment.
 	obsoleteRules []attune.Change
+	lateWrites    bool // the obsolete items may include writes that the source has never received
 
 	differing, applied, evicted int
 	moved                       bool
@@ -545,6 +546,7 @@ func (r *Reconciler) onAnswer(q *request, a *answer, rd *wire.Reader) error {
 		p.Need, p.vectorUnknown = a.vector, false
 		if q.kind == wire.FrameCells {
 			p.Vector, p.Horizon = a.vector, a.horizon
+			p.lateWrites = p.lateWrites || r.state.MayHaveLateWrites(p.Vector, p.Horizon)
 			r.expect(p.Vector)
 			// This vector has only journaled updates, but the records of an earlier round may be of others.
 			p.vectorUnknown = r.state.Causal && p.round > 1

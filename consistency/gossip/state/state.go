@@ -65,6 +65,7 @@ type State struct {
 	sketch     *sketch.Live
 	unsketched *replica.Cursor // the entries that the sketch still lacks; nil if it is complete
 	newest     attune.Version  // the newest version that was received or loaded
+	lateFor    attune.Version  // the horizon for which noteRejected has logged
 	held       held
 	backlog    *backlog // nil without a journal
 	holdsBytes bool     // backend writes wait for the journal
@@ -193,6 +194,9 @@ func (s *State) apply(rec *codec.Record, now time.Duration) bool {
 	was, is, applied, _ := s.Replica.Merge(c, false, now) // bytes that do not fit are left to read repair
 	if !applied {
 		s.stats.Duplicates++
+		if was == 0 {
+			s.noteRejected(c)
+		}
 		return false
 	}
 	s.stats.Applied++
