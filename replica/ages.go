@@ -24,3 +24,19 @@ func (r *Replica) Ages() (oldest, evicted time.Duration) {
 	}
 	return time.Duration(longest) * time.Millisecond, time.Duration(r.use.evictedIdle.Load()) * time.Millisecond
 }
+
+// UnusedStay returns about how long an item that is not used stays at present. That is the least age, or the age of the
+// oldest item if none reaches it or the policy is LRU. It is 0 while the replica does not evict for room.
+func (r *Replica) UnusedStay() time.Duration {
+	u := &r.use
+	evicting := u.evicts.Load() || u.evicted.Load()
+	if !evicting || !u.nearlyFull.Load() {
+		return 0
+	}
+	stay, _ := r.Ages()
+	if r.Eviction() == Adaptive {
+		cutoff := uint64(r.cutoff())
+		stay = min(stay, time.Duration(max(r.now(), cutoff)-cutoff)*time.Millisecond)
+	}
+	return stay
+}

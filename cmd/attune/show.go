@@ -285,6 +285,7 @@ func (s *clusterState) tables(out *strings.Builder) {
 	if line := memoryLine(s.Stats); line != "" {
 		fmt.Fprint(out, "\n", line)
 	}
+	out.WriteString(stayLine(s.Stats))
 	if s.Fullness != "" {
 		fmt.Fprintln(out, s.Fullness)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // memoryLine returns a line that breaks down the memory use of a controller, omitting parts that are nearly
@@ -31,4 +32,16 @@ func memoryLine(stats map[string]string) string {
 		}
 	}
 	return line + "\n"
+}
+
+// stayLine returns a line that tells how long an unused item stays, or "" if the controller does not evict.
+func stayLine(stats map[string]string) string {
+	stay, err := time.ParseDuration(stats["unused_item_stay_ms"] + "ms")
+	if err != nil {
+		return ""
+	}
+	if stay > 10*time.Second {
+		stay = stay.Truncate(time.Second)
+	}
+	return fmt.Sprintf("The cache is full: at present an unused item stays for about %v.\n", stay)
 }

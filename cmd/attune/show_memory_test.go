@@ -12,3 +12,15 @@ func TestMemoryLine(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
+
+func TestStayLine(t *testing.T) {
+	for ms, want := range map[string]string{
+		"":       "",
+		"850":    "The cache is full: at present an unused item stays for about 850ms.\n",
+		"754321": "The cache is full: at present an unused item stays for about 12m34s.\n",
+	} {
+		if got := stayLine(map[string]string{"unused_item_stay_ms": ms}); got != want {
+			t.Errorf("%q: got %q, want %q", ms, got, want)
+		}
+	}
+}

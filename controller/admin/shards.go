@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"time"
+
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -73,4 +75,17 @@ func (a *Server) gossipStatus() (sum consistency.GossipStatus, ok bool) {
 		}
 	}
 	return sum, ok
+}
+
+// unusedStay returns the shortest [replica.Replica.UnusedStay] of the shards that evict, or 0 if none does.
+func unusedStay(shards []Shard) (shortest time.Duration) {
+	for _, sh := range shards {
+		if sh.Common != nil {
+			continue
+		}
+		if stay := sh.Replica.UnusedStay(); stay > 0 && (shortest == 0 || stay < shortest) {
+			shortest = stay
+		}
+	}
+	return shortest
 }

@@ -29,6 +29,9 @@ func (a *Server) Stats(emit func(string, any)) {
 		emit("fleet_"+server.Addr, serverLine(&server))
 	}
 	emit("item_memory_bytes", r.UsedBytes)
+	if stay := unusedStay(shards); stay > 0 {
+		emit("unused_item_stay_ms", stay.Milliseconds())
+	}
 	for _, b := range a.buffers(&r) {
 		emit("buffer_bytes_"+b.Name, b.Bytes)
 	}

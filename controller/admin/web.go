@@ -107,6 +107,7 @@ func (a *Server) view() web.View {
 	r := ReplicaStats(shards)
 	v.Items, v.MemoryUsed, v.Evicted = int64(r.Items), int64(r.UsedBytes), uint64(r.Evicted)
 	v.BackendUsed, v.BackendCapacity = r.BackendBytes, r.Capacity
+	v.UnusedStay = unusedStay(shards).Milliseconds()
 	for _, sh := range shards {
 		complete, _ := sh.Replica.Completeness()
 		if r, ok := sh.Engine.(consistency.Repairing); ok {

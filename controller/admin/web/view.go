@@ -31,6 +31,7 @@ type View struct {
 	FillPending     bool     `json:"fill_pending"`     // the backend lacks values, or is being checked
 	Buffers         []Buffer `json:"buffers"`
 	Evicted         uint64   `json:"evicted"`
+	UnusedStay      int64    `json:"unused_stay,omitempty"` // milliseconds that an unused item stays in a full cache
 	Backend         string   `json:"backend"`
 	CopiesWarning   string   `json:"copies_warning,omitempty"`
 	BackendStats    []Stat   `json:"backend_stats"`

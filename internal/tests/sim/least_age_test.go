@@ -16,6 +16,7 @@ import (
 const (
 	sitePages        = 340
 	stepPages        = 10
+	stepPause        = 50 * time.Millisecond
 	stepsPerTurnover = sitePages / stepPages
 )
 
@@ -87,7 +88,7 @@ func (s *site) serve(steps int) {
 		missed := s.missing(slices.Compact(popular))
 		s.store(history.Set, append(missed, keys(fmt.Sprint("once", s.steps, "-"), stepPages-len(missed))...))
 		s.steps++
-		time.Sleep(50 * time.Millisecond)
+		time.Sleep(stepPause)
 	}
 }
 
@@ -122,6 +123,11 @@ func TestSimTokensAndLocksStayForTheLeastAge(t *testing.T) {
 	everySite(t, false, func(s *site) {
 		w := s.w
 		s.serveWith(stepsPerTurnover*3/2, func() {})
+		const leastAge = stepsPerTurnover / 2 * stepPause
+		stay, err := time.ParseDuration(w.statsOf(w.n(2), "stats attune")["unused_item_stay_ms"] + "ms")
+		if err != nil || stay < leastAge*3/4 || stay > leastAge*3/2 {
+			w.t.Errorf("an unused item is said to stay for %v, want about %v: %v", stay, leastAge, err)
+		}
 		s.holdTokens(func() {})
 		s.holdTokens(func() { // the leaders change, too
 			for _, m := range w.machines {

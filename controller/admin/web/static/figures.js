@@ -2,7 +2,7 @@
 import { dot, horizontal, label, line, lineClass, plot, roundUp, vertical } from "./charts.js";
 import { stored } from "./cluster.js";
 import { bar, byId, element, svg, update } from "./dom.js";
-import { bytes, clock, count, latency, listed, percent, share, sum } from "./format.js";
+import { bytes, clock, count, duration, latency, listed, percent, share, sum } from "./format.js";
 
 const minute = 60000;
 // A controller takes a sample every five seconds; a busy one may be late.
@@ -84,6 +84,13 @@ function memoryTile(views, keyspaces) {
   return tile("memory", "Memory", [share(filled(fullest)), bar(filled(fullest))], `of ${bytes(fullest.limit)}${fullest.where}${at}`);
 }
 
+// unusedStay tells how long an unused item stays in a full cache, at the controller where that is shortest.
+function unusedStay(views) {
+  const ms = Math.min(...views.map((v) => v.unused_stay || Infinity));
+  if (ms === Infinity) return "";
+  return `; unused items stay ${ms < 1000 ? latency(ms) : duration(ms / 1000)}`;
+}
+
 export function drawFigures(cluster, hops) {
   const views = cluster.answering.map((n) => n.view);
   const samples = cluster.answering.map((n) => sampleAt(n, n.view.now - n.ahead)).filter((s) => s);
@@ -96,7 +103,7 @@ export function drawFigures(cluster, hops) {
     tile("latency", "Read p99", latency(now("read_p99")), `writes ${latency(now("write_p99"))}`),
     memoryTile(views, cluster.keyspaces),
     tile("items", "Items", count(data.items), bytes(data.bytes)),
-    tile("evicted", "Evictions", count(now("evicted")), "per second"),
+    tile("evicted", "Evictions", count(now("evicted")), `per second${unusedStay(views)}`),
     tile("failed", "Failed", count(now("failed")), "per second", now("failed") > 0 ? "bad" : undefined),
     cluster.shards.length > 0 && tile("hops", "Hops", percent(hops.all), "of commands"),
     tile("connections", "Connections", count(sum(views.map((v) => v.connections))), "of clients"));
