@@ -268,6 +268,7 @@ func (w *world) start(machines ...*machine) {
 				(*fn)(m, change, step)
 			}
 		}}
+		hooks.LogSegment = cfg.Hooks.LogSegment
 		hooks.Disk = mount{&m.disk, &p.killed, ctx}
 		w.tasks.Go(func() {
 			defer close(p.exited)

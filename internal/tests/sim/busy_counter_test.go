@@ -1,0 +1,41 @@
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// The writes to a full cache soon make all controllers replace their logs by a state, which has no values of cache
+// servers. They are killed just then, while the newest values of the counters are still in the write-behind queues.
+func TestSimBusyCountersOutliveAKillAfterACheckpoint(t *testing.T) {
+	s := trio()
+	s.durable = true
+	s.tune = func(c *controller.Config) { c.Hooks.LogSegment = 32 << 10 }
+	twoLayouts(t, s, func(w *world) {
+		w.stream(w.n(1), "item", serverItems, 0)
+		counters := w.fill(w.n(1), "counter", 8, "0")
+		time.Sleep(history.ReplicationDelay)
+		count := func() {
+			for _, key := range counters {
+				if out := w.do(w.n(2), history.Op{Kind: history.Incr, Key: key, Delta: 1}); out.Status == history.NotFound {
+					w.t.Fatalf("%s is gone", key)
+				}
+			}
+		}
+		for kill := range 3 {
+			count()
+			count()
+			w.doAll(w.n(1), history.Set, keys(fmt.Sprint("page", kill, "-"), 24), fillerValue)
+			time.Sleep(w.between(2*time.Millisecond, 8*time.Millisecond))
+			w.kill(w.machines...)
+			w.start(w.machines...)
+			w.awaitHealthy()
+			w.awaitFilled()
+		}
+		count()
+	})
+}
