@@ -210,6 +210,9 @@ func (l *load) start(at []*machine, pause time.Duration, workloads []history.Wor
 // now is the clock of the histories.
 func (l *load) now() int64 { return l.recorders[0].Now() }
 
+// clock converts a time to the clock of the histories.
+func (l *load) clock(t time.Time) int64 { return int64(t.Sub(l.recorders[0].Time(0))) }
+
 // finish ends the load, and judges it by the checkers of the cluster's level. It returns all commands.
 func (l *load) finish() (all history.History) {
 	w := l.w

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,8 @@ import (
 type window struct{ from, to int64 }
 
 func (w window) overlaps(from, to int64) bool { return to >= w.from && from <= w.to }
+
+func (w window) contains(at int64) bool { return w.overlaps(at, at) }
 
 // risk is a window in which writes at causal and eventual may be lost.
 type risk struct {
@@ -48,6 +49,7 @@ func (s *story) split(side ...*machine) {
 }
 
 func (s *story) separate(a *machine, others ...*machine) {
+	s.judge.outages.strike(a)
 	for _, b := range others {
 		if _, already := s.apart[[2]string{a.name, b.name}]; !already {
 			s.apart[[2]string{a.name, b.name}], s.apart[[2]string{b.name, a.name}] = s.load.now(), s.load.now()
@@ -66,9 +68,6 @@ func (s *story) apartSince(a, b string) (since int64, apart bool) {
 func (s *story) excuseEpisode() {
 	episode := window{s.began - int64(history.ReplicationDelay), s.load.now()}
 	s.past = append(s.past, episode)
-	if s.lacking != 0 {
-		s.misses = append(s.misses, window{s.lacking, episode.to})
-	}
 	if s.crashed {
 		s.risks = append(s.risks, risk{window: episode})
 	}
@@ -83,21 +82,22 @@ func (s *story) excuseEpisode() {
 	}
 }
 
-// backfillDelay is how long after a reconciliation a controller may still lack the values for its external backend.
-const backfillDelay = 2 * time.Second
-
-// noteLackingValues is called when a fault begins. That may make the only copy of some values unreachable, and their
-// items are then misses.
-func (s *story) noteLackingValues() {
-	external := s.plan.pebble || s.serversEach > 0
-	if external && time.Since(s.journal.last("reconciled with a peer")) < backfillDelay {
-		s.lacking = cmp.Or(s.lacking, s.load.now())
-	}
+// mayMissLocked reports whether the judge has seen, during a command, that the value of its key was out of reach. A delete
+// needs no value.
+func (s *story) mayMissLocked(e history.Event) bool {
+	during := func(at time.Time) bool { return window{e.Call, e.Return}.contains(s.load.clock(at)) }
+	return e.Op.Kind != history.Delete && slices.ContainsFunc(s.judge.misses[e.Op.Key], during)
 }
 
-// mayMiss reports whether a command may have found no item, as its value was unreachable. A delete needs no value.
-func (s *story) mayMiss(e history.Event) bool {
-	return e.Op.Kind != history.Delete && slices.ContainsFunc(s.misses, func(w window) bool { return w.overlaps(e.Call, e.Return) })
+// evictionsLocked returns a delete of unknown outcome for each eviction with a cause of one of some sorted keys.
+func (s *story) evictionsLocked(keys []string) (deletes history.History) {
+	for i, e := range s.judge.evictions {
+		if _, found := slices.BinarySearch(keys, e.key); found {
+			op := history.Op{Kind: history.Delete, Key: e.key}
+			deletes = append(deletes, history.Event{Client: 3<<20 + i, Session: 3<<20 + i, Op: op, Call: s.load.clock(e.proposed), Return: history.Forever})
+		}
+	}
+	return deletes
 }
 
 // expelled returns the names of the controllers that were expelled in this episode.
@@ -116,23 +116,29 @@ func (s *story) expelled() (names []string) {
 
 // amend adds to a trial what its clients cannot know.
 func (s *story) amend(t *history.Trial) {
-	t.Rules.MayLose, t.Rules.Lossy = s.mayLose, s.plan.evicts()
-	t.Expiry = history.ExpiryRules{Slack: history.ReplicationDelay, Excused: func(from, to int64) bool { return s.plan.evicts() || s.inEpisode(from, to) }}
+	s.judge.mu.Lock()
+	defer s.judge.mu.Unlock()
+	evictions := s.evictionsLocked(t.History.Keys())
+	t.Rules.MayLose = s.mayLose
+	t.Expiry = history.ExpiryRules{Slack: history.ReplicationDelay, Excused: func(from, to int64) bool {
+		return s.inEpisode(from, to) || slices.ContainsFunc(evictions, func(e history.Event) bool { return window{from, to}.contains(e.Call) })
+	}}
 	for i, e := range t.History {
 		if e.Op.Kind == history.Set && strings.HasSuffix(e.Out.Value, outOfMemory) { // as in memcached, it removes the stale value
 			t.History[i].Op = history.Op{Kind: history.Delete, Key: e.Op.Key}
 		}
 	}
-	switch {
-	case t.Workload.Name == history.Expiring.Name:
-	case s.gossips():
-		t.History = withoutAbsence(s.withDrops(t.History), s.mayMiss)
-	case s.plan.evicts():
-		t.History = withoutAbsence(t.History, func(history.Event) bool { return true })
-		for _, read := range t.Final.Nodes {
-			maps.DeleteFunc(read, func(_ string, out history.Outcome) bool { return out.Status == history.Miss })
-		}
+	switch t.Workload.Name {
+	case history.Expiring.Name:
+		return
+	case history.UniqueSets.Name: // each key has one command
+		evicted := evictions.Keys()
+		t.Rules.MayLose = func(e history.Event) bool { return s.mayLose(e) || slices.Contains(evicted, e.Op.Key) }
 	}
+	if s.gossips() {
+		t.History = withoutAbsence(s.withDrops(t.History), s.mayMissLocked)
+	}
+	t.History = append(t.History, evictions...)
 }
 
 // withDrops adds a delete of unknown outcome for each item that an expelled controller may drop.

@@ -3,6 +3,7 @@ package sim
 import (
 	"cmp"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,7 @@ type flood struct {
 	keys    []string
 	ttl     int
 	flushed bool
+	reads   bool // it reads some of its items again, from which the adaptive policy learns
 }
 
 // beginFlood writes more than the log for peers holds. If the plan has a capacity, the flood fills the cluster.
@@ -37,7 +39,7 @@ func (s *story) beginFlood(m *machine) {
 		}
 		written = max(written, distinct)
 	}
-	f := &flood{keys: keys(floodPrefix, distinct/size)}
+	f := &flood{keys: keys(floodPrefix, distinct/size), reads: s.plan.capacity > 0 && s.plan.policy == replica.Adaptive}
 	mustGo := s.plan.capacity > 0 && s.plan.policy == replica.None
 	switch choice := s.rand.IntN(4); {
 	case choice == 0:
@@ -69,6 +71,9 @@ func (f *flood) write(w *world, m *machine, sets, size int) {
 				}
 				out := c.Do(history.Op{Kind: history.Set, Key: f.keys[i%len(f.keys)], Value: value, TTL: f.ttl}, 0)
 				h = append(h, history.Event{Node: m.name, Out: out})
+				if f.reads && i%2 == 0 && out.Status == history.Stored {
+					out = c.Do(history.Op{Kind: history.Get, Key: f.keys[rand.IntN(i/4+1)%len(f.keys)]}, 0)
+				}
 				if out.Status == history.Unknown {
 					c.Close()
 					c = nil
@@ -91,11 +96,6 @@ func (f *flood) write(w *world, m *machine, sets, size int) {
 // endFlood is called after the healing. A cache that is full and does not evict is healthy only after it.
 func (s *story) endFlood() {
 	s.flooding.Wait()
-	for _, m := range s.machines {
-		if cmp.Or(s.statsOf(m, "stats")["evictions"], "0") != "0" {
-			s.journal.note("%v has evicted items", m)
-		}
-	}
 	if s.flood.flushed {
 		time.Sleep(clientTimeout) // until sets of unknown outcome can have no effect
 		s.flush("flush_prefix " + floodPrefix)

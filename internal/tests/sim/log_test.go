@@ -31,6 +31,7 @@ type journal struct {
 	times      map[string]time.Time // of that message
 	alone      []survivor
 	expulsions []expulsion
+	alarms     []alarm
 }
 
 // survivor has the fields of the message of a replica that continues alone.
@@ -141,7 +142,29 @@ func (j *journal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("\texpelled ")) {
 		j.noteExpulsion(line[bytes.IndexByte(line, '{'):])
 	}
+	if bytes.Contains(line, []byte(`"data_loss":`)) {
+		j.noteAlarm(line)
+	}
 	return j.out.Write(line)
+}
+
+func (j *journal) noteAlarm(line []byte) {
+	a := alarm{at: time.Now(), line: string(bytes.TrimSpace(line))}
+	if err := json.Unmarshal(line[bytes.IndexByte(line, '{'):], &a); err != nil {
+		j.t.Errorf("%v: %s", err, line)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.alarms = append(j.alarms, a)
+}
+
+// takeAlarms returns those since the last call.
+func (j *journal) takeAlarms() []alarm {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	taken := j.alarms
+	j.alarms = nil
+	return taken
 }
 
 // expulsion has the fields of the message of an expulsion. An empty Name means those that Node has not seen since its start.

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica"
 )
 
 // A seed chooses a cluster and its story: a few episodes, in each of which an operator may begin a change,
@@ -51,7 +52,11 @@ var milestones = []struct {
 	{"fetched values that the backend lacked", quickSeeds},
 	{"locks are exclusive", 200},
 	{"aimed at a step", 200},
-	{"has evicted items", quickSeeds},
+	{"evicted, as " + string(replica.CacheFull), quickSeeds},
+	{"evicted, as " + string(replica.LostEverywhere), 200},
+	{"missed a value that was out of reach", 200},
+	{"lacks values", 200},
+	{"rolling restart", 200},
 	{"a full cache has refused writes", 200},
 	{"flush_all is done", quickSeeds},
 }
@@ -118,12 +123,10 @@ type story struct {
 	flooding    sync.WaitGroup
 	past        []window // the episodes
 	risks       []risk
-	misses      []window // in which values may have been unreachable
 
 	// The episode in progress.
 	began      int64               // by the clock of the load
 	hung       int64               // when the first disk began to hang; 0 if none has
-	lacking    int64               // since when values may be unreachable; 0 if none are
 	disturbed  bool                // the network is, or a controller is down
 	memoryLost bool                // a controller has ended, and without data-dir no other may
 	crashed    bool                // a controller without data-dir has ended without a handover
@@ -132,7 +135,8 @@ type story struct {
 }
 
 func (p plan) play(w *world) {
-	w.journal.note("pebble %v, hot-cache %d, policy %v, values of %d and %d bytes, capacity %d", p.pebble, p.hotCache, p.policy, p.valueSize, p.floodSize, p.capacity)
+	w.journal.note("pebble %v, hot-cache %d, policy %v, values of %d and %d bytes, capacity %d, slow repair %v, checkpoints %v",
+		p.pebble, p.hotCache, p.policy, p.valueSize, p.floodSize, p.capacity, p.slowRepair, p.checkpoints)
 	s := &story{world: w, plan: p, delay: simnet.LocalDelay, divided: w.shards > 1 || w.hash != "", leastCopies: w.replicas}
 	if w.rand.IntN(3) == 0 {
 		s.delay = w.between(time.Millisecond, 10*time.Millisecond)
@@ -155,13 +159,15 @@ func (p plan) play(w *world) {
 		workloads[i].Prefix = []string{"k:", "o:"}[w.rand.IntN(2)]
 	}
 	s.load = (&load{w: w, size: p.valueSize, amend: s.amend}).start(w.machines, 200*time.Millisecond, workloads)
+	defer s.requireNoObjections()
+	s.useCarts(s.any(), history.Set)
 	flooded := w.rand.IntN(episodes)
 	for i := range episodes {
 		time.Sleep(w.between(0, time.Second))
 		s.episode(p.floodSize > 0 && i == flooded)
-		if s.serversEach > 0 {
-			s.serverFault()
-		}
+	}
+	if w.rand.IntN(8) == 0 {
+		s.restartInTurn()
 	}
 	time.Sleep((history.ExpiringTTL + 2) * time.Second)
 	seen := s.load.finish()
@@ -188,6 +194,7 @@ func (p plan) play(w *world) {
 	if w.journal.count("all replicas of a shard are lost") > 0 {
 		w.t.Error("a shard was founded anew, although no fault has destroyed all of its copies")
 	}
+	s.noteCauses()
 	w.logMilestones()
 }
 
@@ -201,12 +208,17 @@ func (s *story) flushAll(keys []string) {
 
 func (s *story) episode(floods bool) {
 	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, false
-	s.hung, s.lacking = 0, 0
+	s.hung = 0
 	s.apart, s.down = make(map[[2]string]int64), make(map[string]int64)
+	for _, m := range s.machines {
+		s.useCarts(m, history.Get) // fills the hot caches
+	}
 	aim := s.operate()
+	var first *machine // that a fault has struck
 	for i := range 1 + s.rand.IntN(3) {
 		struck := s.fault(aim)
 		aim = nil
+		first = cmp.Or(first, struck)
 		if floods && i == 0 {
 			s.beginFlood(cmp.Or(oneOf(s.rand, struck, struck, nil), s.any(), s.n(1)))
 		}
@@ -214,7 +226,9 @@ func (s *story) episode(floods bool) {
 		if s.rand.IntN(2) == 0 {
 			lasts = s.between(100*time.Millisecond, 3*time.Second)
 		}
-		time.Sleep(lasts)
+		time.Sleep(lasts / 2)
+		s.useCarts(oneOf(s.rand, first, s.any()), oneOf(s.rand, history.Set, history.Set, history.Get))
+		time.Sleep(lasts / 2)
 		if i == 0 && s.rand.IntN(3) == 0 {
 			s.operate() // in the middle of a fault
 		}
@@ -222,14 +236,11 @@ func (s *story) episode(floods bool) {
 	if s.tombstoneMaxAge != 0 && s.rand.IntN(episodes) == 0 {
 		time.Sleep(s.tombstoneMaxAge + 15*time.Second)
 	}
-	s.heal()
-	s.net.SetQuality(s.delay, 0)
-	for _, m := range s.machines {
-		if m.disk.hangs.Load() || m.disk.free.Load() != nil {
-			s.mendDisk(m)
-		}
+	s.mendAll()
+	relapses := s.plan.external() && first != nil && s.rand.IntN(5) > 0
+	if relapses && s.relapse(first) {
+		s.mendAll()
 	}
-	s.startAll()
 	if floods {
 		s.endFlood()
 	}
@@ -241,10 +252,46 @@ func (s *story) episode(floods bool) {
 	if s.gossips() && (!s.durable || s.tombstoneMaxAge != 0) {
 		s.awaitReplication() // else a kill or an expulsion in the next episode may take writes of this one along
 	}
+	if s.serversEach > 0 {
+		s.awaitFilled()
+	}
 	if p, err := s.placement(s.n(1)); err == nil {
 		s.leastCopies = min(p.Replicas, len(s.machines))
 	}
 	s.excuseEpisode()
+}
+
+// mendAll ends all faults.
+func (s *story) mendAll() {
+	s.heal()
+	s.net.SetQuality(s.delay, 0)
+	for _, m := range s.machines {
+		if m.disk.hangs.Load() || m.disk.free.Load() != nil {
+			s.mendDisk(m)
+		}
+	}
+	s.mendServers()
+	s.startAll()
+	s.judge.outages.end()
+}
+
+// restartInTurn is an orderly rolling restart. It is no fault, so it must lose nothing and raise no alarm.
+func (s *story) restartInTurn() {
+	time.Sleep(noticeWithin)
+	s.journal.note("rolling restart")
+	began := s.load.now()
+	for _, m := range s.machines {
+		s.restart(m)
+		s.awaitHealthy()
+		s.awaitFilled()
+	}
+	s.past = append(s.past, window{began, s.load.now()})
+}
+
+// kill is world.kill, and begins outages.
+func (s *story) kill(machines ...*machine) {
+	s.judge.outages.strike(machines...)
+	s.world.kill(machines...)
 }
 
 // startAll starts the controllers that are down, in any order. Some come late, so that the first is alone for a while.
@@ -256,35 +303,6 @@ func (s *story) startAll() {
 			s.start(m)
 		}
 	}
-}
-
-// serverFault makes one memcached server of a healthy cluster late or empty, and waits until all are filled. It overlaps
-// with no other fault: the server might have the last copy of a value then, and its item would rightly be evicted.
-func (s *story) serverFault() {
-	if s.gossips() {
-		s.awaitReplication()
-	}
-	s.awaitFilled()
-	m := s.any()
-	server, lasts := m.servers[s.rand.IntN(len(m.servers))], s.between(0, 4*time.Second)
-	lastCopy := s.divided && s.leastCopies < 2
-	switch choice := s.rand.IntN(3); {
-	case choice == 0 || lastCopy:
-		lag := s.between(time.Millisecond, 200*time.Millisecond)
-		s.journal.note("server %v of %v is %v late", server, m, lag)
-		server.SetLag(lag)
-		time.Sleep(lasts)
-		server.SetLag(0)
-	case choice == 1:
-		s.journal.note("flush server %v of %v", server, m)
-		server.Flush()
-	default:
-		s.journal.note("kill server %v of %v for %v", server, m, lasts)
-		server.Kill()
-		time.Sleep(lasts)
-		server.Restart()
-	}
-	s.awaitFilled()
 }
 
 // any returns a running controller, or nil.
@@ -378,13 +396,33 @@ func (s *story) fault(m *machine) *machine {
 	if m == nil {
 		return nil
 	}
+	switch {
+	case s.plan.slowRepair && !s.disturbed && s.rand.IntN(3) == 0:
+		s.monopolize(m)
+	case m.servers != nil && s.rand.IntN(3) == 0:
+		s.serverFault(m)
+	default:
+		s.controllerFault(m)
+	}
+	s.disturbed = true
+	for _, down := range s.except(s.running()...) {
+		s.down[down.name] = cmp.Or(s.down[down.name], s.load.now())
+	}
+	if m.process == nil {
+		return nil
+	}
+	return m
+}
+
+// controllerFault begins a fault of a controller, its links or its disk.
+func (s *story) controllerFault(m *machine) {
+	s.judge.outages.strike(m)
 	others := s.except(m)
 	other := others[s.rand.IntN(len(others))]
 	kinds := 14
 	if s.durable {
 		kinds += 2
 	}
-	s.noteLackingValues()
 	switch s.rand.IntN(kinds) {
 	case 0, 1:
 		if s.mayEnd(m) {
@@ -415,6 +453,7 @@ func (s *story) fault(m *machine) *machine {
 		delay, loss := s.between(time.Millisecond, 50*time.Millisecond), s.rand.Float64()/10
 		s.journal.note("delay %v, loss %.2f", delay, loss)
 		s.net.SetQuality(delay, loss)
+		s.judge.outages.strike(others...)
 	case 12, 13:
 		s.restartWithinACut(m)
 	case 14:
@@ -423,14 +462,6 @@ func (s *story) fault(m *machine) *machine {
 	case 15:
 		s.fillDisk(m, oneOf[uint64](s.rand, belowReserve, lastMiB))
 	}
-	s.disturbed = true
-	for _, down := range s.except(s.running()...) {
-		s.down[down.name] = cmp.Or(s.down[down.name], s.load.now())
-	}
-	if m.process == nil {
-		return nil
-	}
-	return m
 }
 
 func (s *story) restartWithinACut(m *machine) {

@@ -17,9 +17,11 @@ type plan struct {
 	hotCache    int64
 	memoryLimit int64
 	policy      replica.Eviction
-	valueSize   int // of registers, in bytes
-	floodSize   int // of the values of a flood; 0: there is no flood
-	capacity    int // how many bytes of a flood fill a controller; 0: the flood fills none
+	valueSize   int  // of registers, in bytes
+	floodSize   int  // of the values of a flood; 0: there is no flood
+	capacity    int  // how many bytes of a flood fill a controller; 0: the flood fills none
+	slowRepair  bool // a backfill takes seconds
+	checkpoints bool // the log on disk is replaced often
 }
 
 func planOf(seed uint64) plan {
@@ -33,7 +35,7 @@ func planOf(seed uint64) plan {
 	if p.gossips() && r.IntN(8) == 0 {
 		p.tombstoneMaxAge = time.Minute // the least
 	}
-	p.serversEach = oneOf(r, 0, 0, 0, 0, 0, 1, 2)
+	p.serversEach = oneOf(r, 0, 0, 0, 0, 1, 1, 2)
 	p.pebble = p.durable && p.serversEach == 0 && r.IntN(2) == 0
 	p.hotCache = oneOf[int64](r, 0, 1<<20)
 	p.memoryLimit = 64 << 20
@@ -43,8 +45,16 @@ func planOf(seed uint64) plan {
 	if p.floodSize > 0 && r.IntN(2) == 0 {
 		p.chooseLimit(r)
 	}
+	p.slowRepair = p.external() && r.IntN(3) > 0
+	if p.serversEach > 0 {
+		p.sharers = oneOf(r, 0, 0, 0, 0, 2, p.controllers, p.controllers)
+	}
+	p.checkpoints = p.durable && r.IntN(2) == 0
 	return p
 }
+
+// external reports whether a replica can have an item without its value.
+func (p plan) external() bool { return p.pebble || p.serversEach > 0 }
 
 func oneOf[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
@@ -64,11 +74,14 @@ func (p *plan) chooseLimit(r *rand.Rand) {
 	}
 }
 
-// evicts reports whether a flood may displace the items of the other clients.
-func (p plan) evicts() bool { return p.capacity > 0 && p.policy != replica.None && p.keyspaces == "" }
-
 func (p plan) configure(c *controller.Config) {
 	c.MemoryLimit, c.HotCache, c.Eviction = p.memoryLimit, p.hotCache, p.policy
+	if p.checkpoints {
+		c.Hooks.LogSegment = 128 << 10
+	}
+	if p.slowRepair {
+		c.RepairRate = int64(max(p.capacity/4, 128<<10))
+	}
 	if p.pebble {
 		c.Backend = "pebble://" + c.DataDir + "/pebble"
 	}
@@ -77,9 +90,14 @@ func (p plan) configure(c *controller.Config) {
 	}
 }
 
-func (p plan) run(t *testing.T) {
+func (p plan) run(t *testing.T) { p.simulate(t, p.play) }
+
+// simulate runs a test on the cluster of the plan, with a judge.
+func (p plan) simulate(t *testing.T, test func(*world)) {
 	p.tune = p.configure
-	simulate(t, p.shape, p.play)
+	p.judge = newJudge(p)
+	p.server.Lost = p.judge.noteLostRecord
+	simulate(t, p.shape, test)
 }
 
 // A run has the same digest twice: for each engine and backend, the first seed with shards, a flood and data-dir.

@@ -46,6 +46,8 @@ type shape struct {
 	durable         bool   // with data-dir
 	serversEach     int    // memcached servers of each controller; 0: the backend is embedded
 	server          simcache.Options
+	sharers         int    // so many controllers, from n1 on, use the same servers
+	judge           *judge // of evictions; may be nil
 	replaceAfter    time.Duration
 	tombstoneMaxAge time.Duration
 	tune            func(*controller.Config) // changes further settings; may be nil
@@ -190,7 +192,10 @@ func (w *world) addMachine() *machine {
 	if w.durable {
 		m.dir = filepath.Join(w.dir, m.name)
 	}
-	for range w.serversEach {
+	if number > 1 && number <= w.sharers {
+		m.servers = w.n(1).servers
+	}
+	for len(m.servers) < w.serversEach {
 		m.servers = append(m.servers, w.newServer(w.server))
 	}
 	w.machines = append(w.machines, m)
@@ -269,6 +274,9 @@ func (w *world) start(machines ...*machine) {
 			}
 		}}
 		hooks.LogSegment = cfg.Hooks.LogSegment
+		if w.judge != nil {
+			hooks.Observe = w.judge.hook(m)
+		}
 		hooks.Disk = mount{&m.disk, &p.killed, ctx}
 		w.tasks.Go(func() {
 			defer close(p.exited)

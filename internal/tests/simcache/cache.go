@@ -63,10 +63,11 @@ type cache struct {
 	items       map[string]*item
 	lru         list.List    // of *item, the least recently used one first
 	classes     map[int]bool // that have had an item
+	lost        func(*item)  // see Options.Lost
 }
 
-func newCache(limit int64) *cache {
-	return &cache{limit: limit, items: make(map[string]*item), classes: make(map[int]bool)}
+func newCache(limit int64, lost func(*item)) *cache {
+	return &cache{limit: limit, lost: lost, items: make(map[string]*item), classes: make(map[int]bool)}
 }
 
 // find returns an item, or nil. That does not count as use.
@@ -94,6 +95,7 @@ func (c *cache) store(it *item) (evicted int64) {
 		oldest := c.lru.Front().Value.(*item)
 		if !oldest.expired() {
 			evicted++
+			c.lost(oldest)
 		}
 		c.remove(oldest.key)
 	}
@@ -109,6 +111,12 @@ func (c *cache) remove(key string) {
 		delete(c.items, key)
 		c.lru.Remove(it.place)
 		c.used -= it.cost()
+	}
+}
+
+func (c *cache) reportAllLost() {
+	for it := range c.all {
+		c.lost(it)
 	}
 }
 

@@ -25,6 +25,9 @@ type Options struct {
 	MaxItem int
 	// Proxy makes the server close the connection at stats, mg, lru_crawler and flush_all, as twemproxy does.
 	Proxy bool
+	// Lost, unless it is nil, is called for each item that the server evicts, or loses in a flush or a kill. It must not
+	// call the server.
+	Lost func(s *Server, key string, value []byte)
 }
 
 // Stats describes a Server. Its counters continue over restarts, unlike those that clients see.
@@ -103,7 +106,7 @@ func (s *Server) Restart() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := &process{cache: newCache(s.options.Memory), host: host, listener: listener, killed: make(chan struct{}), started: time.Now(), before: s.total}
+	p := &process{cache: newCache(s.options.Memory, s.reportLost), host: host, listener: listener, killed: make(chan struct{}), started: time.Now(), before: s.total}
 	s.process = p
 	p.serving.Go(func() {
 		for {
@@ -118,6 +121,7 @@ func (s *Server) Restart() {
 
 // Kill ends the process, if one runs. Its connections are closed, and new ones are refused.
 func (s *Server) Kill() {
+	s.ifRunning((*process).reportAllLost)
 	s.mu.Lock()
 	p := s.process
 	s.process = nil
@@ -144,7 +148,8 @@ func (s *Server) Flush() {
 }
 
 func (p *process) flushLocked() {
-	p.cache = newCache(p.limit)
+	p.reportAllLost()
+	p.cache = newCache(p.limit, p.lost)
 	p.flushes++
 }
 
@@ -176,6 +181,35 @@ func (s *Server) Keys() (keys []string) {
 		}
 	})
 	return keys
+}
+
+// Value returns the value of a key, or nil. That does not count as use.
+func (s *Server) Value(key string) (value []byte) {
+	s.ifRunning(func(p *process) {
+		if it := p.items[key]; it != nil && !it.expired() {
+			value = it.value
+		}
+	})
+	return value
+}
+
+// Running reports whether a process runs.
+func (s *Server) Running() (running bool) {
+	s.ifRunning(func(*process) { running = true })
+	return running
+}
+
+// Evictions returns [Stats.Evictions], without a pass over the items.
+func (s *Server) Evictions() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.total.Evictions
+}
+
+func (s *Server) reportLost(it *item) {
+	if s.options.Lost != nil {
+		s.options.Lost(s, it.key, it.value)
+	}
 }
 
 // Stats returns the figures of this moment.

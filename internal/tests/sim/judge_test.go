@@ -1,0 +1,325 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica"
+)
+
+// judge compares the cause of each eviction with the state of the whole world, at the moment of the decision. Only a full
+// cache or a proven loss may remove an item.
+type judge struct {
+	ledger
+	outages outages
+	plan    plan
+
+	// The mutex of the ledger guards the rest.
+	objections []objection
+	evictions  []eviction
+	misses     map[string][]time.Time // by key: when its value was out of reach
+	causes     map[replica.Cause]bool
+}
+
+// objection is a decision that the state of the world does not justify.
+type objection struct {
+	rule   string
+	at     time.Time
+	detail string
+	// written is set if the objection is void provided that a crash or an expulsion may have cost the writes of that time.
+	written time.Time
+}
+
+// The rules that a controller can break.
+const (
+	noCause       = "an item is evicted without a cause"
+	notFull       = "an item is evicted from a cache with room"
+	tooYoung      = "an item is evicted before its least age, while older ones stay"
+	notCrowded    = "an item is evicted for servers that have room"
+	notLost       = "an item is evicted as lost, while a member has its value"
+	notDestroyed  = "an item is evicted as lost, although no fault has destroyed a copy"
+	noMajority    = "an item is evicted by a majority that may not decide"
+	needlessMiss  = "an item is missed, while a peer can serve it"
+	needlessAlarm = "data_loss is logged, although nothing can be lost"
+)
+
+// eviction is one that had a cause, and has taken effect.
+type eviction struct {
+	key      string
+	proposed time.Time
+}
+
+func newJudge(p plan) *judge {
+	return &judge{
+		plan:   p,
+		ledger: ledger{shards: make(map[int]*shardLedger), byName: make(map[string]*itemLedger)},
+		misses: make(map[string][]time.Time),
+		causes: make(map[replica.Cause]bool),
+	}
+}
+
+// hook returns [config.Hooks.Observe] for the process that has just started on a machine.
+func (j *judge) hook(m *machine) func(int, consistency.Level, *replica.Replica) func() {
+	p, servers := m.process, m.servers
+	return func(shard int, level consistency.Level, r *replica.Replica) func() {
+		h := &holder{machine: m, process: p, servers: servers, number: shard, level: level, replica: r}
+		j.open(h)
+		r.Observe(witness{j, h})
+		return func() { j.close(h) }
+	}
+}
+
+// witness observes one replica for the judge. It ignores what a killed controller does until its goroutines have ended.
+type witness struct {
+	*judge
+	*holder
+}
+
+var _ replica.Observer = witness{}
+
+func (w witness) objection(rule string, v *versionLedger, format string, args ...any) objection {
+	detail := fmt.Sprintf("%v at %v, written %v ago: ", v, w.machine, time.Since(v.written)) + fmt.Sprintf(format, args...)
+	return objection{rule: rule, at: time.Now(), detail: detail}
+}
+
+func (j *judge) object(o objection) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.objections = append(j.objections, o)
+}
+
+func (w witness) Changed(ev replica.Event) {
+	if w.process.killed.Load() {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch ev.Verb {
+	case replica.VerbSet, replica.VerbTouch, replica.VerbDelete:
+		w.recordLocked(w.holder, &ev)
+	case replica.VerbFlush:
+		w.shard.flushes[ev.Key] = max(w.shard.flushes[ev.Key], ev.Version)
+	case replica.VerbEvict:
+		w.evictedLocked(&ev)
+	}
+}
+
+// aboutToExpire allows for the clocks of the engines. expires is in unix milliseconds.
+func aboutToExpire(expires int64) bool {
+	return expires != 0 && time.Until(time.UnixMilli(expires)) < history.ReplicationDelay
+}
+
+// evictedLocked judges an eviction when it first takes effect.
+func (w witness) evictedLocked(ev *replica.Event) {
+	v := w.shard.wantedLocked(ev.Hash, ev.Version)
+	if v == nil || v.evicted || aboutToExpire(ev.Expires) {
+		return
+	}
+	v.evicted = true
+	// As in memcached, a set that finds no room removes the stale value. The checkers match that with the client's error.
+	rejectsSets := w.plan.capacity > 0 && w.plan.policy == replica.None
+	switch {
+	case !v.proposed.IsZero():
+		w.evictions = append(w.evictions, eviction{string(v.key.Text), v.proposed})
+	case v.newest > v.version: // this replica has missed the newer version, and sees only its removal
+	case !rejectsSets:
+		o := w.objection(noCause, v, "no replica has proposed it")
+		o.written = v.written
+		w.objections = append(w.objections, o)
+	}
+}
+
+// find returns a version that the replica has and that its client still wants, or nil.
+func (w witness) find(hash attune.KeyHash, version attune.Version) *versionLedger {
+	if w.process.killed.Load() {
+		return nil
+	}
+	it := w.replica.InspectIndex(attune.Key{Hash: hash})
+	if it.State != replica.Present || it.Item.Version != version || aboutToExpire(it.Item.Expires) {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.shard.wantedLocked(hash, version)
+}
+
+func (w witness) Evicting(hash attune.KeyHash, version attune.Version, cause replica.Cause) {
+	v := w.find(hash, version)
+	if v == nil {
+		return
+	}
+	switch cause {
+	case replica.CacheFull:
+		w.requireFull(v)
+		w.requireLeastAge(v)
+	case replica.ServersCrowded:
+		if w.plan.policy == replica.None || !w.serversEvict() {
+			w.object(w.objection(notCrowded, v, "the policy is %v", w.plan.policy))
+		}
+	case replica.LostEverywhere:
+		w.requireNoCopy(v)
+		w.requireDestroyed(v)
+	case replica.LostByMajority:
+		w.requireMajority(v)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.causes[cause] = true
+	if v.proposed.IsZero() {
+		v.proposed = time.Now()
+	}
+}
+
+// serversEvict reports whether a server of the replica has ever had to evict by itself.
+func (h *holder) serversEvict() bool {
+	return slices.ContainsFunc(h.servers, func(s *simcache.Server) bool { return s.Evictions() > 0 })
+}
+
+// bytes returns what the items of the replica take of the resource that a flood fills.
+func (h *holder) bytes() int64 { return max(h.replica.BackendBytes(), h.replica.Usage()) }
+
+func (w witness) requireFull(v *versionLedger) {
+	flooded := w.plan.keyspaces == "" || strings.HasPrefix(string(v.key.Text), floodPrefix)
+	mayEvict := w.plan.capacity > 0 && w.plan.policy != replica.None && flooded
+	if !mayEvict || !slices.ContainsFunc(w.replicasOf(w.holder), w.nearlyFull) {
+		w.object(w.objection(notFull, v, "the replica has %d bytes, and an excess of %d", w.bytes(), w.replica.Excess()))
+	}
+}
+
+// nearlyFull reports whether a replica has most of an equal share of its controller's capacity.
+func (j *judge) nearlyFull(h *holder) bool {
+	sharers := j.running(func(other *holder) bool { return other.process == h.process })
+	return h.bytes() > int64(j.plan.capacity/max(len(sharers), 1))/2 || h.serversEvict()
+}
+
+// requireLeastAge objects if less than half of the replica was written since the last use of an item, unless that is among
+// the oldest. The bounds allow for the policy's samples, and for what a backend adds to the size of a value.
+func (w witness) requireLeastAge(v *versionLedger) {
+	used := w.replica.LastUse(v.key.Hash)
+	size := w.bytes() - max(w.replica.Excess(), 0)
+	w.mu.Lock()
+	written := max(w.writes.since(used), w.shard.writes.since(used))
+	w.mu.Unlock()
+	if written >= size/3 {
+		return
+	}
+	older, all := w.countOlder(used)
+	if older > all/3+8 {
+		w.object(w.objection(tooYoung, v, "%d of %d bytes were written in the %v since its use, and %d of %d items are older", written, size, time.Since(used), older, all))
+	}
+}
+
+// countOlder counts the items of the replica that were last used before a time, and all. It leaves out those whose eviction is under way.
+func (w witness) countOlder(than time.Time) (older, all int) {
+	w.mu.Lock()
+	items := slices.DeleteFunc(slices.Collect(maps.Values(w.shard.items)), func(it *itemLedger) bool {
+		v := it.versions[it.newest]
+		return v == nil || !v.proposed.IsZero()
+	})
+	w.mu.Unlock()
+	for _, it := range items {
+		used := w.replica.LastUse(it.key.Hash)
+		if used.IsZero() {
+			continue
+		}
+		all++
+		if used.Before(than) {
+			older++
+		}
+	}
+	return older, all
+}
+
+// has reports whether the index of a running replica names a value, and its queue, its hot cache or its backend has it.
+func (h *holder) has(v *versionLedger) bool {
+	info := h.replica.InspectIndex(v.key)
+	switch {
+	case info.State != replica.Present || info.Item.Version != v.version:
+		return false
+	case info.Bytes != replica.Nowhere:
+		return true
+	case h.replica.Managed():
+		return v.serverWith(h.servers) != nil
+	}
+	return h.replica.Inspect(context.Background(), v.key).Bytes != replica.Lost
+}
+
+// mayBeReplaced reports whether a replica may be no member any more, as it was out of reach for too long.
+func (w witness) mayBeReplaced(h *holder) bool {
+	limit := w.plan.tombstoneMaxAge
+	if w.number > 0 && w.plan.replaceAfter != 0 {
+		limit = w.plan.replaceAfter
+	}
+	return limit != 0 && w.outages.recent(func(o outage) bool { return o.machine == h.machine && time.Since(o.from) > limit })
+}
+
+func (w witness) requireNoCopy(v *versionLedger) {
+	for _, h := range w.replicasOf(w.holder) {
+		if h.has(v) && !w.mayBeReplaced(h) {
+			w.object(w.objection(notLost, v, "%v has it", h.machine))
+		}
+	}
+	for _, h := range w.resting(w.holder) {
+		if w.plan.durable && v.serverWith(h.servers) != nil && !w.mayBeReplaced(h) {
+			w.object(w.objection(notLost, v, "a server of %v, which is down, has it", h.machine))
+		}
+	}
+}
+
+// requireDestroyed objects to a loss that controllers have caused themselves, by overwriting or deleting the last copy.
+func (w witness) requireDestroyed(v *versionLedger) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(v.lostBy) == 0 {
+		o := w.objection(notDestroyed, v, "the newest version is %d", v.newest)
+		o.written = v.written
+		w.objections = append(w.objections, o)
+	}
+}
+
+func (w witness) requireMajority(v *versionLedger) {
+	w.mu.Lock()
+	lostBy := v.lostBy
+	w.mu.Unlock()
+	lost, keep := 0, 0
+	for _, h := range w.replicasOf(w.holder) {
+		switch has := h.has(v); {
+		case has && !w.outages.between(w.holder, h):
+			w.object(w.objection(notLost, v, "%v can serve it", h.machine))
+		case has:
+			keep++
+		case slices.ContainsFunc(h.servers, func(s *simcache.Server) bool { return slices.Contains(lostBy, s) }):
+			lost++
+		}
+	}
+	mayDecide := w.level < causal && w.plan.policy != replica.None
+	if !mayDecide || lost <= keep {
+		w.object(w.objection(noMajority, v, "at %v with the policy %v, %d have lost it and %d have it", w.level, w.plan.policy, lost, keep))
+	}
+}
+
+func (w witness) Missed(hash attune.KeyHash, version attune.Version) {
+	v := w.find(hash, version)
+	if v == nil {
+		return
+	}
+	for _, h := range w.replicasOf(w.holder) {
+		if h != w.holder && h.has(v) && !w.outages.between(w.holder, h) {
+			w.object(w.objection(needlessMiss, v, "%v has it", h.machine))
+		}
+	}
+	disturbed := w.outages.recent(func(outage) bool { return true })
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if key := string(v.key.Text); disturbed || len(v.lostBy) > 0 {
+		w.misses[key] = append(w.misses[key], time.Now())
+	}
+}

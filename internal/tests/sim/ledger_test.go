@@ -1,0 +1,205 @@
+package sim
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/replica"
+)
+
+// ledger records what happens to each item in the whole world, which no controller knows.
+type ledger struct {
+	// mu guards the ledger, its items and its holders. Replicas take it under their own locks, so it is never held
+	// during a call to a replica.
+	mu        sync.Mutex
+	shards    map[int]*shardLedger
+	byName    map[string]*itemLedger // by the key on cache servers
+	holders   []*holder
+	firstLoss time.Time // of a record by a server; zero if there was none
+}
+
+// shardLedger has the items of one shard.
+type shardLedger struct {
+	items   map[attune.KeyHash]*itemLedger
+	writes  writeLog                  // each version once, when it first took effect
+	flushes map[string]attune.Version // by prefix
+}
+
+// itemLedger has the versions of a key in one shard.
+type itemLedger struct {
+	key      attune.Key
+	name     string         // on cache servers
+	newest   attune.Version // of a write or a delete
+	versions map[attune.Version]*versionLedger
+}
+
+// versionLedger is the fate of one value.
+type versionLedger struct {
+	*itemLedger
+	version  attune.Version
+	written  time.Time
+	lostBy   []*simcache.Server // in a restart, a flush or an eviction of their own
+	proposed time.Time          // when its eviction was first proposed with a cause; zero if it was not
+	evicted  bool               // at some replica
+}
+
+func (v *versionLedger) String() string { return fmt.Sprintf("%s@%d", v.name, v.version) }
+
+// holder is one replica.
+type holder struct {
+	machine *machine
+	process *process
+	servers []*simcache.Server
+	number  int // of the shard
+	shard   *shardLedger
+	level   consistency.Level
+	replica *replica.Replica
+
+	closed bool // by a controller that was not killed
+	writes writeLog
+}
+
+// writeLog has the running total of the bytes that were written.
+type writeLog struct {
+	times  []time.Time
+	before []int64 // the total before each write
+	total  int64
+}
+
+func (l *writeLog) add(bytes int) {
+	l.times = append(l.times, time.Now())
+	l.before = append(l.before, l.total)
+	l.total += int64(bytes)
+}
+
+func (l *writeLog) since(t time.Time) int64 {
+	i, _ := slices.BinarySearchFunc(l.times, t, time.Time.Compare)
+	if i == len(l.times) {
+		return 0
+	}
+	return l.total - l.before[i]
+}
+
+func (l *ledger) open(h *holder) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.shards[h.number] == nil {
+		l.shards[h.number] = &shardLedger{items: make(map[attune.KeyHash]*itemLedger), flushes: make(map[string]attune.Version)}
+	}
+	h.shard = l.shards[h.number]
+	l.holders = append(l.holders, h)
+}
+
+func (l *ledger) close(h *holder) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	h.closed = !h.process.killed.Load()
+}
+
+// running returns the open replicas of the controllers that run, if they are selected.
+func (l *ledger) running(selected func(*holder) bool) []*holder {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(l.holders), func(h *holder) bool { return h.closed || h.process.killed.Load() || !selected(h) })
+}
+
+// replicasOf returns the running replicas of the shard of h, including h.
+func (l *ledger) replicasOf(h *holder) []*holder {
+	return l.running(func(other *holder) bool { return other.shard == h.shard })
+}
+
+// resting returns the replicas of the shard of h whose controllers were killed, and have opened no replica since.
+func (l *ledger) resting(h *holder) (all []*holder) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, other := range l.holders {
+		all = slices.DeleteFunc(all, func(former *holder) bool { return former.machine == other.machine && former.process != other.process })
+		if other.shard == h.shard && !other.closed && other.process.killed.Load() {
+			all = append(all, other)
+		}
+	}
+	return all
+}
+
+// itemOverhead is about what an item takes besides its value, in bytes.
+const itemOverhead = 100
+
+// recordLocked records a set or a delete. The first replica that applies one knows the text of its key.
+func (l *ledger) recordLocked(h *holder, ev *replica.Event) {
+	it := h.shard.items[ev.Hash]
+	if it == nil {
+		it = &itemLedger{key: attune.Key{Text: []byte(ev.Key), Hash: ev.Hash}, name: ev.Key, versions: make(map[attune.Version]*versionLedger)}
+		if h.number > 0 {
+			it.name = fmt.Sprintf("~%d~%s", h.number, ev.Key)
+		}
+		h.shard.items[ev.Hash] = it
+		l.byName[it.name] = it
+	}
+	it.newest = max(it.newest, ev.Version)
+	if ev.Verb == replica.VerbDelete {
+		return
+	}
+	h.writes.add(ev.Size + itemOverhead)
+	if it.versions[ev.Version] == nil {
+		it.versions[ev.Version] = &versionLedger{itemLedger: it, version: ev.Version, written: time.Now()}
+		h.shard.writes.add(ev.Size + itemOverhead)
+	}
+}
+
+// wantedLocked returns a version, or nil if it was flushed or is not the item of a client.
+func (s *shardLedger) wantedLocked(hash attune.KeyHash, version attune.Version) *versionLedger {
+	it := s.items[hash]
+	if it == nil {
+		return nil
+	}
+	for prefix, floor := range s.flushes {
+		if version <= floor && strings.HasPrefix(string(it.key.Text), prefix) {
+			return nil
+		}
+	}
+	return it.versions[version]
+}
+
+// versionOfRecord returns the version in the stamp of a record on a memcached server; 0 if there is no record.
+func versionOfRecord(record []byte) attune.Version {
+	if len(record) < 16 {
+		return 0
+	}
+	return attune.Version(binary.LittleEndian.Uint64(record[8:]))
+}
+
+// noteLostRecord is [simcache.Options.Lost].
+func (l *ledger) noteLostRecord(s *simcache.Server, name string, record []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if it := l.byName[name]; it != nil {
+		if v := it.versions[versionOfRecord(record)]; v != nil {
+			v.lostBy = append(v.lostBy, s)
+			l.firstLoss = cmp.Or(l.firstLoss, time.Now())
+		}
+	}
+}
+
+func (l *ledger) serversLostBefore(t time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.firstLoss.IsZero() && !l.firstLoss.After(t)
+}
+
+// serverWith returns the one of some servers that has the value, or nil.
+func (v *versionLedger) serverWith(servers []*simcache.Server) *simcache.Server {
+	for _, s := range servers {
+		if versionOfRecord(s.Value(v.name)) == v.version {
+			return s
+		}
+	}
+	return nil
+}

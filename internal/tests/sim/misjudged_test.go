@@ -1,0 +1,122 @@
+package sim
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica"
+)
+
+// judgedTrio runs a test on a healthy cluster with a judge. n1 lets it report decisions that the controller has not made.
+func judgedTrio(t *testing.T, test func(s *story, n1 witness)) {
+	p := plan{shape: shape{level: eventual, controllers: 3, serversEach: 1}, memoryLimit: 64 << 20, capacity: 1 << 20}
+	p.simulate(t, func(w *world) {
+		s := &story{world: w, plan: p, apart: make(map[[2]string]int64), load: w.startLoad(w.machines, time.Hour, history.Registers)}
+		test(s, witness{w.judge, w.judge.running(func(h *holder) bool { return h.machine == w.n(1) })[0]})
+	})
+}
+
+// item returns the hash and the version of a key.
+func (h *holder) item(key string) (attune.KeyHash, attune.Version) {
+	hash := h.replica.Hash([]byte(key))
+	return hash, h.replica.Peek(attune.Key{Hash: hash}, false).Version
+}
+
+func (w witness) propose(key string, cause replica.Cause) {
+	hash, version := w.item(key)
+	w.Evicting(hash, version, cause)
+}
+
+func (w witness) evict(key string) {
+	hash, version := w.item(key)
+	w.Changed(replica.Event{Verb: replica.VerbEvict, Hash: hash, Version: version})
+}
+
+func TestSimJudgeObjects(t *testing.T) {
+	judgedTrio(t, func(s *story, n1 witness) {
+		seen := 0
+		expect := func(want ...string) {
+			s.t.Helper()
+			var got []string
+			for _, o := range s.objections()[seen:] {
+				got = append(got, o.rule)
+				seen++
+			}
+			if !slices.Equal(slices.Compact(got), want) {
+				s.t.Errorf("the objections are %q, want %q", got, want)
+			}
+		}
+		s.fill(s.n(1), "old", 8, "v")
+		expect()
+		n1.evict("old0")
+		expect(noCause)
+		n1.propose("probe-0", replica.CacheFull)
+		expect(notFull)
+
+		s.fill(s.n(1), "page", 100, strings.Repeat("p", 10_000))
+		s.fill(s.n(1), "token", 1, "v")
+		n1.propose("old1", replica.CacheFull)
+		n1.evict("old1")
+		expect()
+		n1.propose("token0", replica.CacheFull)
+		expect(tooYoung)
+		n1.propose("old2", replica.ServersCrowded)
+		expect(notCrowded)
+
+		for _, cause := range []loss.Cause{loss.Backend, loss.Expelled, loss.Unreplicated, loss.Replicas} {
+			s.journal.logger(s.n(1), &n1.process.killed).Warn("writes may be lost", cause.Field())
+			expect(needlessAlarm)
+		}
+
+		for _, server := range s.allServers {
+			server.Lose("old3") // as if a controller had deleted it
+		}
+		n1.propose("old3", replica.LostEverywhere)
+		expect(notDestroyed)
+		s.allServers[0].Flush()
+		s.allServers[1].Flush()
+		n1.Missed(n1.item("old4"))
+		expect(needlessMiss)
+		s.split(s.n(3))
+		n1.Missed(n1.item("old4"))
+		expect()
+		n1.propose("old4", replica.LostEverywhere)
+		expect(notLost)
+		n1.propose("old4", replica.LostByMajority)
+		expect(noMajority)
+		s.allServers[2].Flush()
+		n1.propose("old4", replica.LostEverywhere)
+		expect()
+	})
+}
+
+// An eviction excuses only later misses of its own key, and a value out of reach only the miss of that moment.
+func TestSimExcusesAreNarrow(t *testing.T) {
+	judgedTrio(t, func(s *story, n1 witness) {
+		s.fill(s.n(1), "k", 3, "v")
+		s.split(s.n(1))
+		n1.propose("k0", replica.CacheFull)
+		n1.evict("k0")
+		n1.Missed(n1.item("k1"))
+		now := s.load.now()
+		for _, c := range []struct {
+			key     string
+			at      int64
+			excused bool
+		}{{"k0", now + 10, true}, {"k0", now - 10, false}, {"k1", now, true}, {"k1", now + 10, false}, {"k2", now, false}} {
+			trial := history.Trial{Level: "eventual", Workload: history.Registers, History: history.History{
+				{Op: history.Op{Kind: history.Set, Key: c.key, Value: "v;"}, Out: history.Outcome{Status: history.Stored, Version: 1}, Return: 1},
+				{Op: history.Op{Kind: history.Get, Key: c.key}, Out: history.Outcome{Status: history.Miss}, Call: c.at, Return: c.at + 1},
+			}}
+			s.amend(&trial)
+			if err := trial.Judge()[0].Err; (err == nil) != c.excused {
+				s.t.Errorf("a miss of %s after %d ns: %v", c.key, c.at-now, err)
+			}
+		}
+	})
+}
