@@ -36,6 +36,11 @@ CONCURRENT = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r 
 .PHONY: bin/sim bin/sim-race replay search screenshots release bench deps clean
 MAKEFLAGS += --no-print-directory
 
+# The build tags of cockroachdb/swiss, which Pebble uses, end there.
+ifneq ($(findstring go1.28,$(shell go list -f '{{context.ReleaseTags}}' runtime 2>/dev/null)),)
+$(error attune does not compile with Go 1.28 or newer: run GOTOOLCHAIN=go1.26.8 make)
+endif
+
 build:
 	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 

@@ -97,12 +97,15 @@ args() {
 	fi
 }
 
+# recorded NAME: prints the pid and the command line of a process. Earlier releases have both in the pid file.
+recorded() { cat "$run/$1.pid" "$run/$1.command" 2>/dev/null || true; }
+
 # running NAME: the process that start recorded under this name is alive. A process that reuses its
 # pid has another command line.
 running() {
 	local pid want
 	[ -f "$run/$1.pid" ] || return 1
-	{ read -r pid && read -r want; } <"$run/$1.pid"
+	{ read -r pid && read -r want; } < <(recorded "$1") || return 1
 	[[ "$(args "$pid" 2>/dev/null) " == *"$want "* ]]
 }
 
@@ -112,7 +115,8 @@ start() {
 	local name=$1
 	shift
 	nohup "$@" >"$run/$name.log" 2>&1 &
-	printf '%s\n%s\n' $! "$*" >"$run/$name.pid"
+	echo "$*" >"$run/$name.command"
+	echo $! >"$run/$name.pid"
 	started+=" $name"
 	until running "$name" || ! kill -0 $! 2>/dev/null; do sleep 0.01; done
 }
@@ -156,7 +160,7 @@ build() {
 			fi
 			;;
 		esac
-	done
+	done || refuse "the build has failed; if your Go is newer than 1.26, try GOTOOLCHAIN=go1.26.8 ./startup.sh"
 	[ ! -t 1 ] || printf '\r\033[K'
 }
 
@@ -192,7 +196,7 @@ find_attune() {
 		say "there is no Go to build with: starting $installed"
 		ln -sf "$installed" bin/attune
 	else
-		say "Go is not installed: get 1.26 or newer from https://go.dev/dl"
+		say "Go is not installed: get 1.26 from https://go.dev/dl"
 		exit 1
 	fi
 }
@@ -370,7 +374,7 @@ for pidfile in "$run"/n*.pid; do
 	name=$(basename "$pidfile" .pid)
 	running "$name" || continue
 	command_of "${name#n}"
-	if [ "${name#n}" -gt "$NODES" ] || [ "$(sed -n 2p "$pidfile")" != "${command[*]}" ]; then
+	if [ "${name#n}" -gt "$NODES" ] || [ "$(recorded "$name" | sed -n 2p)" != "${command[*]}" ]; then
 		say "$name runs already, with other settings, as process $(head -n 1 "$pidfile"); ./stop.sh stops it"
 		exit 1
 	fi

@@ -19,8 +19,9 @@ args() {
 stop() {
 	local pid want file=$run/$1.pid
 	[ -f "$file" ] || return 0
-	{ read -r pid && read -r want; } <"$file"
-	alive() { [[ "$(args "$pid" 2>/dev/null) " == *"$want "* ]]; }
+	# Earlier releases have the command line in the pid file.
+	{ read -r pid && read -r want; } < <(cat "$file" "$run/$1.command" 2>/dev/null) || want=""
+	alive() { [[ -n $want && "$(args "$pid" 2>/dev/null) " == *"$want "* ]]; }
 	if ! alive; then
 		echo "$1 was not running"
 	else
@@ -36,7 +37,7 @@ stop() {
 			echo "$1 stopped"
 		fi
 	fi
-	rm -f "$file"
+	rm -f "$file" "$run/$1.command"
 }
 
 if [ $# -gt 0 ]; then

@@ -218,6 +218,9 @@ func TestStartupAndStop(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if _, err := strconv.Atoi(strings.TrimSpace(string(raw))); err != nil {
+				t.Errorf("kill would get more than a pid from %s.pid: %q", name, raw)
+			}
 			all += string(raw)
 		}
 		return all
