@@ -130,7 +130,7 @@ func TestFormerCommandLines(t *testing.T) {
 		"-cons linearizability -kvh 10.0.0.9 -kvp 11211 -p 8001": "serve --listen 0.0.0.0:8001 --consistency linearizability --backend memcached://10.0.0.9:11211",
 		"-cli -i 10.0.0.1 -p 8001":                               "cli --server 10.0.0.1:8001",
 		"-cons eventual":                                         "serve --listen 0.0.0.0:8000 --consistency eventual",
-		"serve --name n2":                                        "serve --name n2", "-p": "-p", "": "", "--config f show": "--config f show",
+		"serve --name n2":                                        "serve --name n2", "-p": "-p", "-h": "-h", "-h serve": "-h serve", "": "", "--config f show": "--config f show",
 		"--kvhost=h --kvtype memcache": "serve --listen 0.0.0.0:8000 --backend memcached://h:11211",
 	} {
 		if got, err := legacyArgs(strings.Fields(line)); err != nil || !slices.Equal(got, strings.Fields(want)) {
@@ -143,6 +143,10 @@ func TestFormerCommandLinesGetAdvice(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]string{
 		"-pr 6 -kvh localhost -kvp 11201 --kvtype memcache -cons linearizability -p 8001": "serve --listen 0.0.0.0:8001 --consistency linearizability --backend memcached://localhost:11201",
+
+		"-c " + shippedConfig + " -h 127.0.0.1 -p 8001 -kvh localhost -kvp 11202 -kv memcache -cons eventual": "serve --config " + shippedConfig +
+			" --listen 127.0.0.1:8001 --consistency eventual --backend memcached://localhost:11202 --name n2 --admin 127.0.0.1:9091" +
+			" --peer 127.0.0.1:7401 --gossip 127.0.0.1:7947 --expect 3 --join 127.0.0.1:7946,127.0.0.1:7947,127.0.0.1:7948",
 
 		"-l -c " + shippedConfig: "serve --config " + shippedConfig,
 		"-p 8001":                "serve --listen 0.0.0.0:8001",
