@@ -6,7 +6,7 @@ set -u
 
 packages=(
 	gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
-	php-cli php-memcached ruby ruby-dalli redis-server haproxy chromium rpm
+	php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli redis-server haproxy chromium rpm
 	nutcracker libspymemcached-java default-jdk-headless
 )
 
@@ -24,7 +24,8 @@ for program in cc memcached memccapable haproxy php ruby rpm nutcracker javap; d
 done
 need chromium chromium-browser google-chrome
 need redis-server valkey-server
-/usr/bin/python3 -c 'import pymemcache, pylibmc' 2>/dev/null || missing+=(pymemcache pylibmc)
+/usr/bin/python3 -c 'import pymemcache, pylibmc, memcache' 2>/dev/null || missing+=(pymemcache pylibmc python-memcached)
+php -r 'exit(class_exists("Memcache") ? 0 : 1);' 2>/dev/null || missing+=(php-memcache)
 [ -e /usr/share/java/spymemcached.jar ] || missing+=(spymemcached)
 
 if ((${#missing[@]} == 0)); then
