@@ -203,7 +203,7 @@ var allSettings = []setting{
 		func(s *settings, v string) error { s.WarmFrom = v; return nil }},
 	{"repair-rate", "64MiB", "bytes per second fetched from peers for a backend that lost values, and for shards that move; 0 is no limit",
 		func(s *settings, v string) (err error) { s.RepairRate, err = userinput.Size(v); return }},
-	{"memory-limit", "1GiB", "memory for the index and embedded values; 0 is no limit",
+	{"memory-limit", "1GiB", "memory for the index, with the values of embedded or the keys of memcached and valkey; 0 is no limit",
 		func(s *settings, v string) (err error) { s.MemoryLimit, err = userinput.Size(v); return }},
 	{"eviction", "adaptive", "what a full cache evicts: adaptive (by frequency, recency and size), lru, or none, which rejects writes",
 		func(s *settings, v string) (err error) { s.Eviction, err = config.ParseEviction(v); return }},
