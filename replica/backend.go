@@ -64,6 +64,7 @@ func (r *Replica) Maintain(ctx context.Context) {
 	running.Go(func() { r.auditor.watch(ctx) })
 	running.Go(func() { r.auditor.run(ctx) })
 	running.Go(func() { r.cleaner.runExpirer(ctx) })
+	running.Go(func() { r.fitKeys(ctx) })
 	r.renewer.run(ctx)
 }
 

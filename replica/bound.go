@@ -29,7 +29,7 @@ const (
 // be shared with other programs, or be behind a proxy that reports nothing. The replicas that use the same servers
 // share one Capacity, as the records of one displace those of another. The zero value is ready for use.
 type Capacity struct {
-	mu        sync.Mutex // guards the rest, and the share of each bound
+	mu        sync.Mutex // guards the rest, and the share and the loan of each bound
 	members   []*Replica
 	reported  int64 // this and the next two are as in [kvadapter.Measurement]
 	memory    int64
@@ -42,6 +42,7 @@ type Capacity struct {
 type bound struct {
 	of       *Capacity
 	share    float64
+	loan     float64       // see Replica.Lend
 	bytes    atomic.Int64  // 0 means no bound
 	exceeded chan struct{} // see Replica.Overfull
 }
@@ -58,10 +59,10 @@ func (c *Capacity) join(r *Replica) (leave func()) {
 	}
 }
 
-func (c *Capacity) setShare(r *Replica, share float64) {
+func (c *Capacity) setShare(r *Replica, share, loan float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.bound.share = share
+	r.bound.share, r.bound.loan = share, loan
 	c.updateLocked(r)
 }
 
@@ -75,25 +76,15 @@ func (c *Capacity) fraction(bytes int64) float64 {
 	return float64(bytes) / float64(c.reported)
 }
 
-// unborrowed returns the bytes of the bound of r that other members use until r needs them. Shares add up to more than
-// the whole if replicas without eviction may borrow.
-func (c *Capacity) unborrowed(r *Replica) int64 {
-	if r.Eviction() != None {
-		return 0
-	}
+// borrowable returns the bytes of the bound of r that belong to the shares of other members.
+func (c *Capacity) borrowable(r *Replica) int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var all, borrowers float64
-	for _, member := range c.members {
-		all += member.bound.share
-		if member.Eviction() == None {
-			borrowers += member.bound.share
-		}
-	}
-	if all <= 1 {
+	b := &r.bound
+	if b.loan == 0 {
 		return 0
 	}
-	return int64(float64(r.bound.bytes.Load()) * min((all-1)/borrowers, 1))
+	return int64(float64(b.bytes.Load()) * b.loan / (b.share + b.loan))
 }
 
 // measured follows the size of the servers. Call it regularly, so that a lowered capacity grows.
@@ -128,17 +119,11 @@ func (c *Capacity) lower(lost int64) (first bool) {
 	return current == c.reported
 }
 
-// usageLocked returns the bytes of the members that evict, and the capacity at which they would begin to. Members that
-// are less than half as full as the fullest do not count, as nothing uses the rest of their shares.
+// usageLocked returns the bytes of the members that evict, and the capacity at which they would begin to.
 func (c *Capacity) usageLocked() (usage, capacity int64) {
-	evicting := slices.DeleteFunc(slices.Clone(c.members), func(r *Replica) bool { return r.Eviction() == None })
-	fullness := func(r *Replica) float64 { return float64(r.backendUsage.Load()) / r.bound.share }
-	var fullest, shares float64
-	for _, r := range evicting {
-		fullest = max(fullest, fullness(r))
-	}
-	for _, r := range evicting {
-		if fullness(r) >= fullest/2 {
+	var shares float64
+	for _, r := range c.members {
+		if r.Eviction() != None {
 			usage += r.backendUsage.Load()
 			shares += r.bound.share
 		}
@@ -146,7 +131,7 @@ func (c *Capacity) usageLocked() (usage, capacity int64) {
 	if shares == 0 {
 		return 0, 0
 	}
-	return usage, int64(float64(usage) / shares)
+	return usage, int64(float64(usage) / min(shares, 1))
 }
 
 // reset undoes lower, as the servers have room again.
@@ -155,6 +140,12 @@ func (c *Capacity) reset() {
 	defer c.mu.Unlock()
 	c.loweredAt = time.Time{}
 	c.updateLocked(c.members...)
+}
+
+func (c *Capacity) current() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.currentLocked()
 }
 
 // currentLocked returns the capacity in bytes; 0 means that none is known.
@@ -176,7 +167,8 @@ func (c *Capacity) updateLocked(replicas ...*Replica) {
 		if r.Eviction() == None {
 			capacity = c.reported
 		}
-		r.bound.bytes.Store(int64(math.Ceil(r.bound.share * float64(capacity))))
+		r.bound.bytes.Store(int64(math.Ceil((r.bound.share + r.bound.loan) * float64(capacity))))
+		r.checkOverfull()
 	}
 }
 

@@ -23,9 +23,12 @@ func (r *Replica) SetShare(share float64) {
 	case r.disk != nil:
 		r.disk.SetShare(share)
 	case r.servers != nil:
-		r.bound.of.setShare(r, share)
+		r.bound.of.setShare(r, share, 0)
 	}
 }
+
+// Lend is SetShare for cache servers. The replica may also use the fraction loan, which other replicas leave free.
+func (r *Replica) Lend(share, loan float64) { r.bound.of.setShare(r, share, loan) }
 
 // BackendBytes returns [Stats.BackendBytes], without a lock.
 func (r *Replica) BackendBytes() int64 { return r.backendUsage.Load() }
@@ -33,6 +36,16 @@ func (r *Replica) BackendBytes() int64 { return r.backendUsage.Load() }
 // UsedShare returns the fraction of the whole capacity of cache servers that the items take; 0 if they have none.
 func (r *Replica) UsedShare() float64 {
 	return r.bound.of.fraction(r.backendUsage.Load())
+}
+
+// Claim is UsedShare for a replica that evicts, whose capacity falls if the servers lose records. It is 0 while the index
+// may name far more items than the servers have.
+func (r *Replica) Claim() float64 {
+	whole := r.bound.of.current()
+	if whole == 0 || r.capacity() == 0 {
+		return 0
+	}
+	return float64(r.backendUsage.Load()) / float64(whole)
 }
 
 // capacity returns the limit of backendUsage, in bytes; 0 means no limit.
@@ -52,7 +65,7 @@ func (r *Replica) tighterCapacity() int64 {
 		return 0
 	}
 	capacity, memory := r.capacity(), r.limit.Load()
-	if memory == 0 || float64(r.backendUsage.Load())*float64(memory) > float64(r.Usage())*float64(capacity) {
+	if memory == 0 || float64(r.backendUsage.Load())*float64(memory) > float64(r.firmUsage())*float64(capacity) {
 		return capacity
 	}
 	return 0
@@ -71,7 +84,7 @@ func (r *Replica) fill() (usage, limit int64) {
 	if capacity := r.tighterCapacity(); capacity > 0 {
 		return r.backendUsage.Load(), capacity
 	}
-	return r.Usage(), r.limit.Load()
+	return r.firmUsage(), r.limit.Load()
 }
 
 // PercentFull returns how much of the tighter limit is in use, or of the limit of the replica's [Pool] if that is

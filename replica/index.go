@@ -29,6 +29,7 @@ type index struct {
 	soonest  atomic.Uint64 // no item expires earlier, except items that a deadSearch has yet to visit
 
 	backendUsage atomic.Int64 // the cost of all items; counted only if cost is set
+	provisional  atomic.Int64 // bytes of the texts of keys that give way to items: see Replica.fitKeys
 	compacted    atomic.Int64 // how many bytes changes may still free before they compact again
 
 	rules rules // of flushed prefixes

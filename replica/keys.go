@@ -69,7 +69,9 @@ func (r *Replica) keepKey(e *entry, key attune.Key) {
 	e.record = 0
 	if err := r.records.Write(&e.record, key, kvadapter.Record{}); err != nil {
 		e.record = recordKeyless
+		return
 	}
+	r.noteKey(e)
 }
 
 // learnKey is keepKey for the item at position i, which was in the index before. It evicts nothing to make room for

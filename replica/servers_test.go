@@ -151,8 +151,9 @@ func TestBoundFollowsLosses(t *testing.T) {
 			r.SetShare(share)
 			return r
 		}
-		full, empty, lasting := member(Adaptive, 0.5), member(Adaptive, 0.25), member(None, 0.25)
+		full, other, lasting := member(Adaptive, 0.5), member(Adaptive, 0.25), member(None, 0.25)
 		full.backendUsage.Store(128 * mib)
+		other.backendUsage.Store(64 * mib)
 		m := kvadapter.Measurement{Capacity: 256 * mib, Memory: 256 * mib}
 		want := func(when string, r *Replica, mibs int64) {
 			t.Helper()
@@ -167,14 +168,14 @@ func TestBoundFollowsLosses(t *testing.T) {
 			}
 		}
 		want("at first", full, 128)
-		lasting.SetShare(0.5)
+		lasting.Lend(0.25, 0.25)
 		if got := lasting.Stats().Capacity; got != 64*mib {
 			t.Errorf("a shard that may borrow reports %d bytes", got)
 		}
 		lasting.SetShare(0.25)
-		c.lower(28 * mib)
+		c.lower(42 * mib)
 		want("after a loss", full, 100)
-		want("another shard", empty, 50)
+		want("another shard", other, 50)
 		want("a shard without eviction", lasting, 64)
 		time.Sleep(time.Minute)
 		want("a minute later", full, 124)

@@ -53,36 +53,3 @@ func shareOfShard(c *config.Config, m *placement.Map, number int) float64 {
 	}
 	return least
 }
-
-// lendServers sets the shares of the replicas that use the same cache servers, within the bounds of m, which may be
-// nil. unswept is the fraction of the servers that closed replicas still take. Call it regularly.
-//
-// Replicas without eviction may borrow half of what the others have. Operators choose the memory of a keyspace with
-// memory-limit in mind, and the same share of the servers may hold far fewer items: writes would be rejected while
-// the servers are full of items that could be evicted. They get no room that is occupied, as it is after a move: the
-// servers would evict their oldest items.
-func lendServers(all []backendShare, unswept float64, m *migration) {
-	const (
-		ahead = 1.125 // the lenders make room before it is needed
-		least = 1e-9  // a share of 0 would be no bound
-	)
-	var lenders, borrowers, borrowed float64
-	free := 1 - unswept
-	for _, s := range all {
-		if s.replica.Eviction() == replica.None {
-			free -= s.replica.UsedShare()
-			borrowers += s.share
-			borrowed += max(ahead*s.replica.UsedShare()-s.share, 0)
-		} else {
-			lenders += s.share
-		}
-	}
-	for _, s := range all {
-		if s.replica.Eviction() == replica.None {
-			room := max(s.replica.UsedShare()+free, least)
-			s.replica.SetShare(min(s.share*(1+lenders/2/borrowers), room))
-		} else {
-			s.replica.SetShare(bounded(s.share*(1-min(borrowed/lenders, 0.5)), m.limitsOf(s.space).share))
-		}
-	}
-}

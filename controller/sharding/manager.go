@@ -240,7 +240,7 @@ func (mgr *Manager) reconcile() {
 	}
 	mgr.divideMemory(next.Map)
 	for backend, shares := range mgr.serverShares {
-		lendServers(shares, mgr.unswept[backend], mgr.migration)
+		mgr.lendServers(next.Map, shares, 1-mgr.unswept[backend])
 	}
 }
 
