@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -54,7 +55,7 @@ func (q *Queue) Load(ctx context.Context, key attune.Key, want Got, buf []byte) 
 	fetched := make(chan struct{})
 	r := &Read{Keys: []attune.Key{key}, Got: []Got{want}, Done: func() { close(fetched) }}
 	if deadline, ok := ctx.Deadline(); ok {
-		r.Deadline, r.Timeout = deadline, context.DeadlineExceeded
+		r.Deadline, r.Timeout = deadline, failure.BackendTimeout // it may reach a client
 	}
 	q.Get(r)
 	select {
