@@ -6,6 +6,7 @@ import "context"
 // final means that the peer will delete its copy. A backend on disk is then checked for all keys, as the index does
 // not know what it lacked before a restart. Errors: those of both backends, and of the connection.
 func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) error {
+	f.replica.CheckServers(ctx, 0)
 	if err := f.replica.AwaitAudit(ctx); err != nil {
 		return err
 	}

@@ -89,15 +89,20 @@ func (mgr *Manager) heldBy(g consistency.Gossiping, ids []uint64) bool {
 	return g.AwaitHeldBy(ctx, ids) == nil
 }
 
-// passedValues reports whether the successors of a replica that gossips have its last changes, and one of them all its
-// values.
-func (mgr *Manager) passedValues(rep *localReplica, g consistency.Gossiping) bool {
+// valuePasser is an engine of either kind.
+type valuePasser interface {
+	PassValues(ctx context.Context, members []uint64) error
+}
+
+// passedValues reports whether one of the successors of a replica has all its values. If it gossips, all must have its
+// last changes.
+func (mgr *Manager) passedValues(rep *localReplica) bool {
 	successors, complete := mgr.successors(rep.number)
 	ids := slices.Sorted(maps.Keys(successors))
-	if !complete || !mgr.heldBy(g, ids) {
+	if g, gossips := rep.sh.Gossiping(); !complete || (gossips && !mgr.heldBy(g, ids)) {
 		return false
 	}
-	err := g.PassValues(mgr.ctx, ids)
+	err := rep.sh.Leaver.(valuePasser).PassValues(mgr.ctx, ids)
 	if err != nil && env.Sleep(mgr.ctx, handoverRound) {
 		mgr.env.Log.Warn("a replica that has moved is kept until another has its values", zap.Int("shard", rep.number), zap.Error(err))
 	}
@@ -109,8 +114,18 @@ func (mgr *Manager) passedValues(rep *localReplica, g consistency.Gossiping) boo
 func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	if g, ok := rep.sh.Gossiping(); ok {
 		g.Resign()
-		return mgr.passedValues(rep, g)
+		return mgr.passedValues(rep)
 	}
+	if !rep.sh.Replica.Managed() { // every member has the values of its log
+		return mgr.withdrew(rep)
+	}
+	// No verdict on a lost value waits for a former member, so the values are passed before the withdrawal. The second
+	// pass is for those that were written meanwhile.
+	return mgr.passedValues(rep) && mgr.withdrew(rep) && mgr.passedValues(rep)
+}
+
+// withdrew asks a Raft group to remove a replica, and reports whether that is no member any more.
+func (mgr *Manager) withdrew(rep *localReplica) bool {
 	ctx, cancel := context.WithTimeout(mgr.ctx, handoverRound)
 	defer cancel()
 	if rep.sh.Group.Withdraw(ctx) == nil {

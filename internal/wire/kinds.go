@@ -33,6 +33,7 @@ const (
 	StreamValues byte = 50 // the values of given keys
 	CallFetch    byte = 51 // requests one value, or asks whether the backend has certain values
 	CallVotes    byte = 52 // asks why values are missing, by the hashes of their keys
+	CallTakeOver byte = 87 // the receiver fetches the values that it lacks from the sender, which is leaving
 )
 
 // Between replicas that gossip. The number 74 is retired.
@@ -54,7 +55,6 @@ const (
 	StreamBytes  byte = 77 // the values of a replica
 	CallOwners   byte = 78 // which members a replica considers owners
 	CallVector   byte = 86 // the version vector of a replica
-	CallTakeOver byte = 87 // the receiver fetches the values that it lacks from the sender, which is leaving
 	CallProgress byte = 88 // how much work the receiver has done for which the sender, which is leaving, waits
 )
 
