@@ -22,7 +22,7 @@ const (
 
 // forecast learns how many hits to expect of an item per time that it is kept, from its uses and its idle time. The
 // idea comes from LHD (Beckmann, Chen, Cidon, NSDI 2018). So frequency counts under a load where it predicts hits,
-// and not under a load that reads each item once. Items that sampling happens to miss show whether it would pay to
+// and not under a load that reads each item once. Items that sampling reaches late show whether it would pay to
 // keep their class longer.
 //
 // Any goroutine may increment the counters of the cells. The lock of victims guards the rest.

@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"math/rand/v2"
 	"slices"
 	"unsafe"
 
@@ -22,7 +21,7 @@ type Miniature struct {
 	use       use
 	ghosts    ghosts
 	victims   []miniVictim // the next one is last
-	random    rand.PCG
+	turn      int          // the position at which the last sample began
 
 	soonest    uint64 // no item expires earlier
 	nextSearch uint64 // the earliest time of the next search for expired items
@@ -200,7 +199,8 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 	meanSize := float32(m.used) / float32(all)
 	cutoff := m.use.history.Cutoff(m.used)
 	step := all / offered
-	position := int(m.random.Uint64() % uint64(all))
+	m.turn = (m.turn + 1) % all
+	position := m.turn
 	for range offered {
 		e := &m.entries[position]
 		position += step

@@ -1,8 +1,7 @@
 package replica
 
 import (
-	"math"
-	"math/rand/v2"
+	"math/bits"
 	"slices"
 	"sync"
 
@@ -52,11 +51,11 @@ func candidateOf(e *entry, worth float32) candidate {
 // victims is the state of Victim. Its lock is taken before that of a segment.
 type victims struct {
 	sync.Mutex
-	live   []candidate // the next victim is last
-	dead   deadSearch
-	old    oldSearch
-	next   uint32 // the segment to sample next
-	sparse pass   // the search that is used if sampling finds no live item
+	live    []candidate // the next victim is last
+	dead    deadSearch
+	old     oldSearch
+	sampled uint32 // how many samples were taken, of one segment after the other
+	sparse  pass   // the search that is used if sampling finds no live item
 }
 
 // deadSearch is a pass over the index for expired and flushed items, which runs only if there may be some.
@@ -239,8 +238,10 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 	}
 	few := r.few()
 	for n := 0; !few && n < sampleReach && sel.offered < batch*samples; n++ {
-		v.next = (v.next + 1) % segments
-		sel.sample(&r.segs[v.next])
+		v.sampled++
+		number := v.sampled % segments
+		offset := uint32(uint64(number) * hashSpread >> 32) // the same positions of all segments may be of one age
+		sel.sample(&r.segs[number], offset+v.sampled/segments)
 	}
 	// If live items are sparse, resume the last search, so that finding all of them costs one round.
 	// After a flush it frees items instead, and one call must not free them all.
@@ -256,23 +257,18 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 	v.live = sel.spareYoung(slices.Delete(sel.worst, 0, max(len(sel.worst)-deserved, 0)))
 }
 
-// sample offers entries from all parts of a segment: neighbours are often of the same age. It takes them in
-// pairs, which lie in two cache lines; single ones would take three.
-func (sel *selection) sample(s *segment) {
+// sample offers about samples entries from all parts of a segment: neighbours are often of the same age. It takes them
+// in pairs, which lie in two cache lines; single ones would take three. Each turn takes the pairs after those of the
+// turn before. Random ones would leave a useless item undiscovered for twice as long.
+func (sel *selection) sample(s *segment, turn uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	pairs := (s.n + 1) / 2
-	n := min(pairs, samples/2)
-	if n == 0 {
-		return
+	stride := uint32(2) << bits.Len32(s.n/(samples*4/3)) // a power of two, so that it rarely changes
+	first := turn * 2 % stride
+	for at := first; at < s.n; at += stride {
+		prefetchPair(s.at(at))
 	}
-	var positions [samples / 2]uint32
-	first := rand.Uint32N(pairs)
-	for i := range n {
-		positions[i] = (first + i*pairs/n) % pairs * 2
-		prefetchPair(s.at(positions[i]))
-	}
-	for _, at := range positions[:n] {
+	for at := first; at < s.n; at += stride {
 		for i := at; i < min(at+2, s.n); i++ {
 			sel.offer(s, s.at(i), i)
 		}
@@ -331,7 +327,6 @@ func adaptiveWorth(e *entry, now uint64, f *forecast, size float32) float32 {
 	if f == nil {
 		return worth
 	}
-	// Dividing by the size itself would give slightly more hits, and miss more bytes than LRU.
 	size = min(max(size, 1.0/sizeRange), sizeRange)
-	return worth + f.density[e.uses()][ageOf(e.idle(now))]/float32(math.Sqrt(float64(size)))
+	return worth + f.density[e.uses()][ageOf(e.idle(now))]/size
 }

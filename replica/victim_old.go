@@ -11,12 +11,12 @@ import (
 const oldReach = 64 << 10
 
 // oldSearch is a cyclic pass over the index for items that are past the least age. Samples miss such items if they
-// are few, though they may be large and fill most of the cache. All that the search finds become victims, and no item
-// gets old until the cutoff advances. So one round is enough for each cutoff.
+// are few, though they may be large and fill most of the cache. All that a round finds become victims, so the next
+// round is due only when the oldest of the other items has become old.
 type oldSearch struct {
 	pass
-	cutoff policy.Cutoff
-	left   int // how many segments have yet to be searched for that cutoff
+	left   int    // how many segments the round has yet to search
+	oldest uint64 // the earliest time of use of the young items that the round has passed
 }
 
 // spareYoung returns the victims of a sample without the young ones, unless no old item is left.
@@ -38,13 +38,19 @@ func (sel *selection) spareYoung(sampled []candidate) []candidate {
 // searchOld continues the oldSearch, and appends about a batch of old items to victims.
 func (sel *selection) searchOld(victims []candidate) []candidate {
 	search := &sel.r.victims.old
-	if sel.cutoff > search.cutoff {
-		search.cutoff = sel.cutoff
+	if !sel.cutoff.Young(search.oldest) {
+		search.oldest = sel.now
 		search.left = segments + 1 // the first one may have been begun
 	}
 	sampled := len(victims)
 	visit := func(_ *segment, e *entry, _ uint32) {
-		if sel.cutoff.Young(e.usedAt()) || e.bare() || e.hash == sel.spare || sel.r.freeable(e) {
+		switch used := e.usedAt(); {
+		case e.bare():
+			return
+		case sel.cutoff.Young(used):
+			search.oldest = min(search.oldest, used)
+			return
+		case e.hash == sel.spare || sel.r.freeable(e):
 			return
 		}
 		known := slices.ContainsFunc(victims[:sampled], func(c candidate) bool { return c.hash == e.hash })
@@ -59,6 +65,6 @@ func (sel *selection) searchOld(victims []candidate) []candidate {
 			search.left--
 		}
 	}
-	slices.SortFunc(victims, func(a, b candidate) int { return cmp.Compare(b.worth, a.worth) })
+	slices.SortStableFunc(victims, func(a, b candidate) int { return cmp.Compare(b.worth, a.worth) })
 	return victims
 }
