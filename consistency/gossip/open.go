@@ -183,8 +183,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	wake(e.changed)
 	e.running.Go(e.tickLoop)
 	e.running.Go(e.sendLoop)
-	e.running.Go(e.initialSync)
-	e.running.Go(func() { exchange.Run(e.ctx, e.ready, func() { e.uninformed.Store(false) }) })
+	e.running.Go(func() { e.initialSync(exchange) })
 	e.running.Go(e.keepFilled)
 	if !e.replica.Managed() {
 		e.every(awaitEvery, e.fetchAwaited)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/consistency/usage"
 )
 
 // A joining member copies the data, announces that it serves, and accepts clients once its peers know that. If it
@@ -21,12 +22,13 @@ import (
 const knownAfter = 5 * time.Second
 
 // initialSync copies the data of a serving peer, and makes the engine ready.
-func (e *Engine) initialSync() {
+func (e *Engine) initialSync(exchange *usage.Exchange) {
 	began, loggedAt := time.Now(), time.Now()
 	for {
 		synced, serves := e.core.Readiness()
 		if serves {
 			e.log.Info("initial sync complete", zap.Int("items", e.replica.Len()))
+			e.learnUse(exchange)
 			e.awaitOwnersAgreed()
 			close(e.ready)
 			return
@@ -62,6 +64,23 @@ func (e *Engine) initialSync() {
 			return
 		}
 	}
+}
+
+// A full member waits for the use of its items for useTimeout, and useTimeoutPerItem for each, as a peer may be silent.
+const useTimeout, useTimeoutPerItem = time.Second, time.Microsecond
+
+// learnUse starts the exchange, and waits until this member knows which items are in use. A transfer has no times of
+// use, so the first writes of clients would evict items at random.
+func (e *Engine) learnUse(exchange *usage.Exchange) {
+	waiting, informed := context.WithTimeout(e.ctx, useTimeout+time.Duration(e.replica.Len())*useTimeoutPerItem)
+	defer informed()
+	e.running.Go(func() {
+		exchange.Run(e.ctx, func() {
+			e.uninformed.Store(false)
+			informed()
+		})
+	})
+	<-waiting.Done()
 }
 
 // endSync makes this member an owner of keys.

@@ -121,7 +121,13 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.tasks.Go(e.join)
 	e.tasks.Go(e.purge)
 	exchange := usage.New(e.cluster, e.replica, e.log)
-	e.tasks.Go(func() { exchange.Run(e.ctx, e.ready, func() {}) })
+	e.tasks.Go(func() {
+		select {
+		case <-e.ready:
+			exchange.Run(e.ctx, func() {})
+		case <-e.ctx.Done():
+		}
+	})
 	if e.o.DataDir != "" {
 		e.tasks.Go(func() { usage.KeepSaved(e.ctx, e.ready, e.replica, e.store, e.log) })
 	}

@@ -55,13 +55,9 @@ func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
 	return x
 }
 
-// Run sends and requests usage data until ctx ends. It begins when ready is closed, which means that the replica
-// has its initial items. If the replica is nearly full then, Run first requests their usage data from the peers. In
-// either case it then calls informed.
-func (x *Exchange) Run(ctx context.Context, ready <-chan struct{}, informed func()) {
-	if !await(ctx, ready) {
-		return
-	}
+// Run sends and requests usage data until ctx ends. Call it when the replica has its initial items. If the replica is
+// nearly full then, Run first requests their usage data from the peers. In either case it then calls informed.
+func (x *Exchange) Run(ctx context.Context, informed func()) {
 	x.replica.Loaded()
 	x.loaded.Store(true)
 	var sending sync.WaitGroup

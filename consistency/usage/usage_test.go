@@ -80,11 +80,10 @@ func (m *member) key(i int) attune.Key {
 
 // run starts the exchange, and returns when that has called informed.
 func (m *member) run() {
-	ready, informed := make(chan struct{}), make(chan struct{})
-	close(ready)
+	informed := make(chan struct{})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { m.exchange.Run(ctx, ready, func() { close(informed) }) })
+	running.Go(func() { m.exchange.Run(ctx, func() { close(informed) }) })
 	m.t.Cleanup(func() {
 		cancel()
 		running.Wait()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica"
 )
 
 // A full cache of a site holds about sitePages pages. In each step of its traffic stepPages of them are written.
@@ -165,5 +166,23 @@ func TestSimItemsInUseOutliveARestartOfAll(t *testing.T) {
 			})
 			use()
 		}
+	})
+}
+
+// A new member receives all items at once. It must learn which are in use before its own clients make it evict.
+func TestSimNewMemberKnowsTheUseBeforeItServes(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 2, tune: smallCache(replica.Adaptive)}, func(w *world) {
+		s := w.openSessions(w.n(2), w.n(3))
+		s.flood(w.n(1), 950)
+		s.read()
+		s.flood(w.n(1), 950)
+		s.read()
+		w.net.SetQuality(20*time.Millisecond, 0)
+		w.restart(w.n(1))
+		for w.do(w.n(1), history.Op{Kind: history.Set, Key: "large", Value: strings.Repeat(fillerValue, 100)}).Status != history.Stored {
+			time.Sleep(10 * time.Millisecond)
+		}
+		s.flood(w.n(1), 100)
+		s.read()
 	})
 }
