@@ -223,7 +223,9 @@ func checkFigures(v *viewer) {
 		old.SampledAt[i] += time.Hour.Milliseconds()
 		old.Samples["reads"][i], old.Samples["hits"][i] = 1800, .5
 	}
+	s.Nodes[0].View.UnusedStay, s.Nodes[1].View.UnusedStay = 600_000, 300_000
 	v.play(s)
+	v.says("#figure-evicted", "unused items stay 5 min")
 	for id, want := range map[string]string{"commands": "3900", "hits": "70.0 %", "items": "5000", "evicted": "30", "memory": "99 %", "connections": "30"} {
 		v.shows(fmt.Sprintf(`%s === %q`, text("#figure-"+id+" dd"), want))
 	}

@@ -14,7 +14,7 @@ type Eviction uint8
 
 // The policies. All of them remove expired and flushed items first.
 const (
-	Adaptive Eviction = iota // evicts the items with the fewest expected hits for their memory
+	Adaptive Eviction = iota // evicts, past their least age, the items with the fewest expected hits for their memory
 	LRU                      // evicts the least recently used items
 	None                     // evicts nothing: the engine rejects writes, see [Replica.HasCapacity]
 )
