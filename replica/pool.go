@@ -204,7 +204,8 @@ func shrinkFullest(claims []claim, total int64) {
 	for i := 0; i < len(claims) && excess > 0 && claims[i].items > 0; i++ {
 		c := &claims[i]
 		size := min(c.usage, c.offer)
-		cut := min(excess, size/4)
+		// A quarter of a replica that has just got a large item may be more than all of its older items.
+		cut := min(excess, size/4, total/int64(len(claims))/4)
 		c.offer = size - cut
 		excess -= max(cut, size/c.items) // the replica evicts at least one item
 	}
