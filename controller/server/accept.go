@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"os"
 	"time"
 
 	"go.uber.org/zap"
@@ -40,6 +41,7 @@ func (srv *Server) OpenListeners(context.Context) error {
 		srv.accepting.Add(1)
 		go srv.accept(l, rule)
 	}
+	srv.env.Background.Go(func() { srv.pauses.watch(srv.onResume) })
 	return nil
 }
 
@@ -50,8 +52,14 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 	if t, ok := l.(*tlsListener); ok {
 		secure = t.conf
 	}
+	backlog := freshness{pauses: &srv.pauses}
 	for {
+		backlog.renew(func() bool { return backlogIsEmpty(l) })
 		c, err := l.Accept()
+		if errors.Is(err, os.ErrDeadlineExceeded) { // see onResume
+			setAcceptDeadline(l, time.Time{})
+			continue
+		}
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
@@ -64,12 +72,20 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 			}
 			continue
 		}
-		srv.admit(c, secure, rule)
+		// Once a new connection is served, as that of a health check, the idle ones must take writes again, too.
+		pauses := srv.pauses.count()
+		for _, loop := range srv.loops {
+			loop.awaitRenewal(pauses)
+		}
+		if secure != nil { // a client sends no command before the handshake
+			backlog.after = pauses
+		}
+		srv.admit(c, secure, rule, backlog)
 	}
 }
 
 // admit serves a connection, unless there are too many. If secure is not nil, the connection uses TLS.
-func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
+func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule, fresh freshness) {
 	host := connHost(c.RemoteAddr())
 	srv.mu.Lock()
 	srv.hosts[host]++
@@ -87,7 +103,7 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule) {
 	}
 	srv.counts.accepted.Add(1)
 	id := srv.counts.lastID.Add(1)
-	info := &connInfo{id: id, rule: rule, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
+	info := &connInfo{id: id, rule: rule, fresh: fresh, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
 	if host == "" { // clients of a unix socket have no address
 		info.remote = info.local
 	}

@@ -16,6 +16,7 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 	s := srv.newSession(stripe)
 	s.setClient(c, info)
 	s.client.port = info.rule
+	s.fresh = info.fresh
 	_, s.client.secure = c.(*tlsConn)
 	answered := make(chan struct{}, 1) // buffered: the engine may respond after the connection was closed
 	s.exec.Call.Done = func() { answered <- struct{}{} }
@@ -53,6 +54,7 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 		srv.env.AwaitResume()
 		start := time.Now()
 		if got > 0 {
+			s.fresh.renew(func() bool { return waited && srv.pauses.settled() == srv.pauses.count() })
 			s.received(got)
 			s.unread = s.unread || (waited && got == firstRead)
 			info.active.Store(start.Unix())

@@ -7,6 +7,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -25,8 +26,8 @@ type dispatcher struct {
 	exec     *shard.Executor
 	sampler  *sampler
 
-	rejected   bool // the gate has rejected the current command
-	disconnect bool // the connection must be closed after this batch: see route.Round
+	rejection  error // why the current command is rejected, or nil
+	disconnect bool  // the connection must be closed after this batch: see route.Round
 
 	// With several shards, the commands before index placed are routed: either all of them go to one local shard,
 	// only, or routedBatch has their results.
@@ -87,15 +88,16 @@ func (d *dispatcher) next() waitKind {
 		d.exec.DropFetched() // the keys may be in another shard by now
 	}
 	d.unplace()
-	d.rejected = d.heldTooLong()
-	if d.rejected {
+	d.rejection = nil
+	if d.heldTooLong() {
+		d.rejection = failure.Cutover
 		d.pass.Exit()
 		return waitNothing
 	}
 	end, state := d.pass.Enter(d, d.commands.next, d.commands.n, d.exec.Call.Done)
 	switch state {
 	case route.GateRejecting:
-		d.rejected = true
+		d.rejection = failure.Cutover
 		return waitNothing
 	case route.GateHolding:
 		d.commands.work.held = cmp.Or(d.commands.work.held, d.exec.Turn)
@@ -106,7 +108,27 @@ func (d *dispatcher) next() waitKind {
 	if !table.Sharded() {
 		return waitNothing
 	}
-	return d.place(rt, table, end)
+	timely := d.timelyEnd()
+	if timely == d.commands.next {
+		d.rejection = failure.Suspended
+		d.pass.Exit()
+		return waitNothing
+	}
+	return d.place(rt, table, min(end, timely))
+}
+
+// timelyEnd returns the index of the first write that may have waited through a pause, or else the end of the batch.
+func (d *dispatcher) timelyEnd() int {
+	c := d.commands
+	for i := c.next; i < c.n; i++ {
+		if r := &c.work.batch[i]; r.Kind == protocol.Op && !shard.OnlyReads(&r.Op) {
+			if c.fresh.late() {
+				return i
+			}
+			break
+		}
+	}
+	return c.n
 }
 
 // heldTooLong reports whether the gate has held the batch for longer than op-timeout. The client may have given up

@@ -92,8 +92,8 @@ func (s *session) executeOp(r *protocol.Request) bool {
 		s.refuse(r, failure.Draining)
 	case s.ticket.Refused() && !s.dispatch.routedBatch.Has(s.next):
 		s.refuse(r, failure.Busy)
-	case s.dispatch.rejected && !s.dispatch.routedBatch.Has(s.next):
-		s.refuse(r, failure.Cutover)
+	case s.dispatch.rejection != nil && !s.dispatch.routedBatch.Has(s.next):
+		s.refuse(r, s.dispatch.rejection)
 	case s.dispatch.routedBatch != nil:
 		var res *attune.Result
 		res, s.exec.Now = s.dispatch.routedBatch.Result(s.next)
@@ -112,6 +112,10 @@ func (s *session) refuse(r *protocol.Request, err error) {
 
 // read implements executeOp for a read of a local shard.
 func (s *session) read(r *protocol.Request) bool {
+	if !shard.OnlyReads(&r.Op) && !s.exec.HasResult() && s.fresh.late() {
+		s.refuse(r, failure.Suspended)
+		return true
+	}
 	sh := s.dispatch.current()
 	if s.sampler.tracer != nil {
 		sh.SetHash(&r.Op.Key)
@@ -165,9 +169,12 @@ func (s *session) executeWrites() bool {
 	if s.old != nil && !s.prepareOldFleet() {
 		return false
 	}
-	if old.err != nil {
+	switch {
+	case old.err != nil:
 		s.exec.FailWrites(old.err)
-	} else if !s.exec.Write() {
+	case s.fresh.late():
+		s.exec.FailWrites(failure.Suspended)
+	case !s.exec.Write():
 		s.pending = waitWrites
 		return false
 	}

@@ -125,6 +125,7 @@ func (l *loop) pump(lc *loopConn) bool {
 			lc.readMore()
 			continue
 		}
+		lc.s.fresh.renew(lc.hasNoInput) // before the responses are sent, which the next command may follow at once
 		if size := lc.s.out.size; size > 0 {
 			lc.unsent = lc.s.out.take()
 			if lc.tls != nil {

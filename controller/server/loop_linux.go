@@ -6,6 +6,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -49,6 +50,7 @@ type loop struct {
 	served    []*loopConn   // connections served in this turn, for flushTallies
 	spare     []*loopConn   // the previous answers slice, kept for reuse
 	turn      turn
+	pauses    atomic.Uint64 // how many renewIdle has handled
 	// Buffers for received ciphertext and for ciphertext to send.
 	cipherIn, cipherOut []byte
 
@@ -137,6 +139,7 @@ func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error
 	lc.s.setClient(c, info)
 	lc.s.client.secure = t != nil
 	lc.s.client.port = info.rule
+	lc.s.fresh = info.fresh
 	lc.s.exec.Call.Done = func() { l.answered(lc) }
 	lc.s.interrupt = func() {
 		lc.interrupted.Store(true)
@@ -222,6 +225,7 @@ func (l *loop) run() {
 		if l.yielded {
 			l.lastYield = l.now
 		}
+		l.renewIdle()
 		l.serve(l.events[:l.numEvents])
 		l.flushTallies()
 		if l.now.Sub(lastSweep) > 100*time.Millisecond || l.env.Draining.Load() {
@@ -287,6 +291,9 @@ func (l *loop) handleWake() {
 		lc.active, lc.since, l.attached = l.now, l.now, l.now
 		if !lc.detached {
 			l.live++
+		}
+		if lc.tls == nil { // else the handshake may have read a command, which only decrypt finds
+			lc.s.fresh.renew(lc.hasNoInput)
 		}
 		if lc.streamFailed {
 			l.close(lc)

@@ -23,7 +23,8 @@ type input struct {
 	start, end int   // the unparsed part of work.in
 	skip       int64 // bytes to drop before the next command
 	unread     bool  // the last read has filled its buffer, so the socket may have more
-	gathering  bool  // the batch is not complete yet: see wantMore
+	fresh      freshness
+	gathering  bool // the batch is not complete yet: see wantMore
 
 	// big receives a data block directly, if the block is Large or does not fit into work.in. Meanwhile the command's
 	// line stays in the input buffer, because work.batch[0] points into it.
@@ -43,8 +44,11 @@ type batchState struct {
 }
 
 // idle reports whether no command is partly received, and no response is unsent.
-func (p *pipeline) idle() bool {
-	return p.start == p.end && p.big == nil && p.n == 0 && p.skip == 0 && p.out.empty()
+func (p *pipeline) idle() bool { return p.drained() && p.out.empty() }
+
+// drained reports whether all input is executed.
+func (p *pipeline) drained() bool {
+	return p.start == p.end && p.big == nil && p.n == 0 && p.skip == 0
 }
 
 // currentOp returns the op that is being executed or is next. It returns nil if the next command is not an op.

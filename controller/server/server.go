@@ -30,6 +30,7 @@ type Server struct {
 	keylog    *keylog.Log     // may be nil; set before clients are served
 	logins    logins
 	stripes   stripes
+	pauses    pauses
 
 	listeners  []net.Listener
 	accepting  sync.WaitGroup // one per listener
@@ -68,6 +69,7 @@ type connInfo struct {
 	id            uint64 // its number in `stats conns`
 	remote, local string
 	rule          readrule.Rule // the read rule of the listen address
+	fresh         freshness     // that of the backlog, when the connection was accepted
 	active        atomic.Int64  // unix seconds of the last input
 	conn          net.Conn      // nil if an event loop serves it
 }
@@ -75,7 +77,7 @@ type connInfo struct {
 // New returns a server that does not listen yet. The commands of its clients pass through the gate g.
 func New(e *env.Env, g *route.Gate, inspect Inspector) *Server {
 	return &Server{
-		env: e, gate: g, inspector: inspect,
+		env: e, gate: g, inspector: inspect, pauses: pauses{env: e},
 		conns: make(map[uint64]*connInfo), hosts: make(map[string]int),
 	}
 }

@@ -52,6 +52,9 @@ type session struct {
 
 	interrupt func() // closes the connection; any goroutine may call it
 	closing   bool
+	// overrun is set if a long input has waited through a pause. More of it may wait at the client's end, and would seem
+	// fresh when it arrives, so the session is closed once it has answered what it has.
+	overrun bool
 	// leaving is set when a drain makes the session reject new commands; earlier commands are still answered. refused
 	// is set once it has rejected one. The session is closed after that, or if it is still idle at the time until.
 	leaving, refused bool
@@ -84,6 +87,7 @@ func (srv *Server) newSession(stripe int) *session {
 		counts: srv.stripes.at(stripe), exec: shard.NewExecutor(srv.env),
 		observing: observing{monitor: srv.monitor, stripe: stripe, keylog: srv.keylog},
 	}
+	s.fresh = freshness{&srv.pauses, srv.pauses.settled()}
 	s.ticket = srv.env.Admission.NewTicket(func() { s.exec.Call.Done() })
 	s.memory, s.maxBatch = &s.ticket, shard.BatchSize
 	s.sampler = sampler{env: srv.env, gate: srv.gate, call: &s.exec.Call}
@@ -132,6 +136,9 @@ func (s *session) configure() {
 func (s *session) received(n int) {
 	s.exec.ExpireBarriers()
 	s.filled(n)
+	if s.unread && s.fresh.late() {
+		s.overrun = true
+	}
 }
 
 // release is called when the session waits for input. It gives up the memory that it does not need meanwhile.
@@ -230,7 +237,7 @@ func (s *session) advance(now time.Time) want {
 		s.client.restrict(s.work.batch[:s.n])
 		s.client.enforce(s.work.batch[:s.n], s.dispatch.gate.Table(), now)
 		if s.n == 0 && !more && err == nil {
-			if s.refused && s.start == s.end && s.big == nil && s.skip == 0 {
+			if (s.refused || s.overrun) && s.drained() {
 				return wantClose
 			}
 			s.ticket.ForgetRefusal()

@@ -60,6 +60,7 @@ func (l *loop) decrypt(lc *loopConn) bool {
 		l.close(lc)
 		return false
 	}
+	lc.s.fresh.renew(lc.hasNoInput)
 	lc.s.release()
 	return true
 }

@@ -127,6 +127,9 @@ func (x *Executor) Resume() {
 // AwaitsBarrier reports whether the executor waits for a read barrier.
 func (x *Executor) AwaitsBarrier() bool { return x.pending == barrierRequest }
 
+// HasResult reports whether a request has ended whose result the next call of Get consumes.
+func (x *Executor) HasResult() bool { return x.completed != noRequest }
+
 // ExpireBarriers makes the next read pass a barrier again. It must be called when more commands were received, or the
 // shard changes.
 func (x *Executor) ExpireBarriers() { x.barriers = barriers{} }
