@@ -124,6 +124,28 @@ func TestSimMissingWhileAControllerIsAway(t *testing.T) {
 	})
 }
 
+// With one dead machine, what the other servers evict is an ordinary miss, also after audits have found it. What they have
+// lost in an earlier restart is not.
+func TestSimMissingByEvictionBesideADeadMachine(t *testing.T) {
+	s := trio()
+	s.durable = true
+	everyLayout(t, s, func(w *world) {
+		kept := w.fill(w.n(1), "kept", 20, "v")
+		w.kill(w.n(3))
+		w.n(1).servers[0].Restart()
+		w.n(2).servers[0].Restart()
+		time.Sleep(10 * time.Second)
+		evicted := w.fill(w.n(1), "evicted", 20, "v")
+		loseValues(w.n(1), w.n(2))
+		time.Sleep(5 * time.Second)
+		w.readsWithin(time.Second, w.n(1), evicted, history.Miss)
+		w.addsAll(w.n(2), evicted)
+		w.doAll(w.n(1), history.Get, kept, "")
+		w.start(w.n(3))
+		w.awaitValues(kept, "v")
+	})
+}
+
 // The server of the controller that copies the items is flushed in the middle of the copy.
 func TestSimMissingDuringAResharding(t *testing.T) {
 	s := shape{controllers: 3, serversEach: 1, tune: func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 128<<10 }}
