@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -110,7 +111,13 @@ func (w witness) Changed(ev replica.Event) {
 	case replica.VerbEvict:
 		w.evictedLocked(&ev)
 	}
+	if it := w.shard.items[ev.Hash]; it != nil && string(it.key.Text) == tracedKey {
+		fmt.Printf("%8.3f\t%s %s@%d at %v\n", time.Since(runBegins).Seconds(), ev.Verb, it.name, ev.Version, w.machine)
+	}
 }
+
+// tracedKey is a key whose changes are printed.
+var tracedKey = os.Getenv("ATTUNE_SIM_KEY")
 
 // aboutToExpire allows for the clocks of the engines. expires is in unix milliseconds.
 func aboutToExpire(expires int64) bool {

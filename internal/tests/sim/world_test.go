@@ -109,6 +109,9 @@ func simulate(t *testing.T, s shape, test func(w *world)) {
 	})
 }
 
+// runBegins is the first time of a run. A bubble begins in 2000, before the epoch of index entries.
+var runBegins = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+
 // simulateStart is simulate with machines on which nothing runs yet.
 func simulateStart(t *testing.T, s shape, test func(w *world)) {
 	if !isolated {
@@ -119,8 +122,7 @@ func simulateStart(t *testing.T, s shape, test func(w *world)) {
 	runtime.MemProfileRate = 0
 	cryptotest.SetGlobalRandom(t, s.seed)
 	synctest.Test(t, func(t *testing.T) {
-		// A bubble begins in 2000, before the epoch of index entries.
-		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
+		time.Sleep(time.Until(runBegins))
 		for range s.seed % 4096 { // in a replay all runs begin with one state of the generator
 			rand.Uint64()
 		}
