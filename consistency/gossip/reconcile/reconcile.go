@@ -577,12 +577,16 @@ func (r *Reconciler) noteProgress(q *request) {
 func (q *request) transfers() bool { return q.parts > 0 || len(q.keys) > 0 }
 
 // expect leaves updates up to v to the pull: those of origins that make no progress, or all if their buffer is half
-// full. The others probably take effect long before the pull ends.
+// full or the source has a newer horizon. The others probably take effect long before the pull ends.
 func (r *Reconciler) expect(v []wire.Dependency) {
 	crowded := r.pull.apart && r.state.Stats().HeldBytes >= r.state.Aside/2
+	collected := r.pull.Horizon > r.state.Replica.Collected()
+	if collected {
+		r.state.ExpectHorizon(r.pull.Horizon)
+	}
 	for _, d := range v {
 		stalled := r.state.Clock.Mono()-r.state.Moved(d.Origin) >= farLagFor
-		if crowded || stalled || !r.state.Synced {
+		if crowded || collected || stalled || !r.state.Synced {
 			r.state.Expect(d)
 		}
 	}

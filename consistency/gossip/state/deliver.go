@@ -169,6 +169,8 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 	case u.Seq <= p.seq || u.Origin == s.ID:
 		s.stats.Duplicates++
 		return false
+	case u.Seq <= p.expected && u.Record.Version <= s.expectedHorizon:
+		return false
 	case u.Seq == p.seq+1 && s.Covers(u.Deps) && !s.paused:
 		s.accept(u, p, now)
 		return true

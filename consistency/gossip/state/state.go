@@ -58,20 +58,21 @@ type State struct {
 	// Pause is called between the steps of an announced install: see [State.HalfInstalled]. It may be nil.
 	Pause func()
 
-	vector     map[uint64]*progress
-	own        *progress // vector[ID]
-	ownBytes   int64     // see WrittenBytes
-	hash       uint64    // of the vector, as sent in digests
-	sketch     *sketch.Live
-	unsketched *replica.Cursor // the entries that the sketch still lacks; nil if it is complete
-	newest     attune.Version  // the newest version that was received or loaded
-	lateFor    attune.Version  // the horizon for which noteRejected has logged
-	held       held
-	backlog    *backlog // nil without a journal
-	holdsBytes bool     // backend writes wait for the journal
-	paused     bool     // Pause is running
-	ready      chan struct{}
-	stats      Stats
+	vector          map[uint64]*progress
+	own             *progress // vector[ID]
+	ownBytes        int64     // see WrittenBytes
+	hash            uint64    // of the vector, as sent in digests
+	sketch          *sketch.Live
+	unsketched      *replica.Cursor // the entries that the sketch still lacks; nil if it is complete
+	newest          attune.Version  // the newest version that was received or loaded
+	lateFor         attune.Version  // the horizon for which noteRejected has logged
+	expectedHorizon attune.Version  // see ExpectHorizon
+	held            held
+	backlog         *backlog // nil without a journal
+	holdsBytes      bool     // backend writes wait for the journal
+	paused          bool     // Pause is running
+	ready           chan struct{}
+	stats           Stats
 
 	build codec.Builder
 	data  []byte       // buffer of appendOwn

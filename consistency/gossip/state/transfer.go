@@ -24,8 +24,13 @@ func (s *State) Expect(d wire.Dependency) {
 	s.DropHeld(d.Origin, d.Seq)
 }
 
+// ExpectHorizon says that a transfer will bring a newer horizon. Until ExpectNothing, expected updates up to it are ignored.
+// The source has no tombstones for their items, so one that arrived after the comparison would revive a deleted item.
+func (s *State) ExpectHorizon(v attune.Version) { s.expectedHorizon = v }
+
 // ExpectNothing is called when a transfer has ended.
 func (s *State) ExpectNothing() {
+	s.expectedHorizon = 0
 	for _, p := range s.vector {
 		p.expected = 0
 	}
