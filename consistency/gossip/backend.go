@@ -120,6 +120,9 @@ func (e *Engine) census() (live []cluster.Member, absent int) {
 			absent++
 		}
 	}
+	if e.mayHaveUnknownPeers() {
+		absent = max(absent, 1)
+	}
 	live = ranked(members)
 	// A member partitioned since its start does not know all peers.
 	return live, max(absent, max(expect, e.ClusterSize())-len(live)-1)

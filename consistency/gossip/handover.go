@@ -161,4 +161,15 @@ func (e *Engine) SetIncomplete(bool) {}
 
 // ConfirmMembers records that the map of shards, from which the port takes its list of replicas, was current at the
 // given time. Tombstones are collected only up to that time.
-func (e *Engine) ConfirmMembers(at time.Time) { e.core.ConfirmMembers(time.Since(at)) }
+func (e *Engine) ConfirmMembers(at time.Time) {
+	e.confirmed.Store(int64(e.clock.Mono() - time.Since(at)))
+	e.core.ConfirmMembers(time.Since(at))
+}
+
+// membersKnownFor is how long a confirmed list of replicas counts as complete. With a quorum it is at most 4 s old.
+const membersKnownFor = 6 * time.Second
+
+// mayHaveUnknownPeers reports whether the shard may have got replicas while this controller was cut off from the map.
+func (e *Engine) mayHaveUnknownPeers() bool {
+	return e.o.Shard != nil && e.clock.Mono()-time.Duration(e.confirmed.Load()) > membersKnownFor
+}

@@ -59,6 +59,7 @@ type members struct {
 	resigning  sync.Once
 	resigned   atomic.Bool   // Resign has begun
 	passed     atomic.Bool   // PassValues has succeeded
+	confirmed  atomic.Int64  // the time of the last ConfirmMembers, by the monotonic clock, which begins at Open
 	takingOver sync.Map      // by the id of each member whose wire.CallTakeOver is being served: Replica.Worked at its start
 	saving     chan struct{} // capacity 1: held during a checkpoint
 	changed    chan struct{} // capacity 1: the membership changed

@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/attunekv/attune/internal/loss"
 )
 
 // n1 drops the values that its server does not take, as its peers have them. So these must not give up their replicas.
@@ -19,5 +21,27 @@ func TestSimRetiringReplicaPassesItsValues(t *testing.T) {
 		w.awaitHealthy()
 		w.awaitFilled()
 		w.must(w.have(items, "v"))
+	})
+}
+
+// A replica that is cut off from the map cannot know whether its shard has got other members, which may have the values.
+func TestSimReplicaWithAnOldMapGivesUpNoValue(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas = 3, 1
+	everyLevel(t, gossipLevels[1:], s, func(w *world) {
+		w.fill(w.n(1), "item", w.forEveryShard(), "v")
+		w.partition(w.n(1))
+		time.Sleep(7 * time.Second)
+		w.n(1).servers[0].Flush()
+		time.Sleep(5 * time.Second)
+		if w.lossReports(loss.Backend) > 0 {
+			w.t.Error("items were evicted during the partition")
+		}
+		w.heal()
+		w.awaitHealthy()
+		w.awaitFilled()
+		if w.lossReports(loss.Backend) == 0 {
+			w.t.Error("the loss is not reported afterwards")
+		}
 	})
 }
