@@ -22,12 +22,13 @@ type judge struct {
 	ledger
 	outages outages
 	plan    plan
+	journal *journal
 
 	// The mutex of the ledger guards the rest.
 	objections []objection
 	evictions  []eviction
 	misses     map[string][]time.Time // by key: when its value was out of reach
-	causes     map[replica.Cause]bool
+	causes     map[replica.Cause][]time.Time
 }
 
 // objection is a decision that the state of the world does not justify.
@@ -37,6 +38,8 @@ type objection struct {
 	detail string
 	// written is set if the objection is void provided that a crash or an expulsion may have cost the writes of that time.
 	written time.Time
+	// orphan is set if the objection is void provided that the map has given up this shard.
+	orphan *shardLedger
 }
 
 // The rules that a controller can break.
@@ -63,7 +66,7 @@ func newJudge(p plan) *judge {
 		plan:   p,
 		ledger: ledger{shards: make(map[int]*shardLedger), byName: make(map[string]*itemLedger)},
 		misses: make(map[string][]time.Time),
-		causes: make(map[replica.Cause]bool),
+		causes: make(map[replica.Cause][]time.Time),
 	}
 }
 
@@ -144,6 +147,13 @@ func (w witness) evictedLocked(ev *replica.Event) {
 	}
 }
 
+// sawLossAt reports whether an eviction for a loss was judged at a time.
+func (j *judge) sawLossAt(t time.Time) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.ContainsFunc(j.causes[replica.LostEverywhere], t.Equal)
+}
+
 // find returns a version that the replica has and that its client still wants, or nil.
 func (w witness) find(hash attune.KeyHash, version attune.Version) *versionLedger {
 	if w.process.killed.Load() {
@@ -179,7 +189,7 @@ func (w witness) Evicting(hash attune.KeyHash, version attune.Version, cause rep
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.causes[cause] = true
+	w.causes[cause] = append(w.causes[cause], time.Now())
 	if v.proposed.IsZero() {
 		v.proposed = time.Now()
 	}
@@ -261,6 +271,10 @@ func (h *holder) has(v *versionLedger) bool {
 
 // mayBeReplaced reports whether a replica may be no member any more, as it was out of reach for too long.
 func (w witness) mayBeReplaced(h *holder) bool {
+	if w.level < causal {
+		removed := w.journal.lastRemoval(w.number, h.machine)
+		return w.outages.recent(func(o outage) bool { return o.machine != nil && removed.After(o.from) })
+	}
 	limit := w.plan.tombstoneMaxAge
 	if w.number > 0 && w.plan.replaceAfter != 0 {
 		limit = w.plan.replaceAfter
@@ -283,11 +297,16 @@ func (w witness) requireNoCopy(v *versionLedger) {
 
 // requireDestroyed objects to a loss that controllers have caused themselves, by overwriting or deleting the last copy.
 func (w witness) requireDestroyed(v *versionLedger) {
+	// After a migration, peers delete the records of the needless shard. A replica that is cut off cannot know that.
+	mayBeSwept := w.plan.sharers > 0 && w.outages.recent(func(o outage) bool { return o.machine != nil })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(v.lostBy) == 0 {
 		o := w.objection(notDestroyed, v, "the newest version is %d", v.newest)
 		o.written = v.written
+		if mayBeSwept {
+			o.orphan = w.shard
+		}
 		w.objections = append(w.objections, o)
 	}
 }

@@ -32,6 +32,7 @@ type journal struct {
 	alone      []survivor
 	expulsions []expulsion
 	alarms     []alarm
+	removals   map[groupMember]time.Time // the last one of each
 }
 
 // survivor has the fields of the message of a replica that continues alone.
@@ -44,7 +45,7 @@ type survivor struct {
 
 func newJournal(t *testing.T) *journal {
 	j := &journal{
-		t: t, began: time.Now(), out: io.Discard,
+		t: t, began: time.Now(), out: io.Discard, removals: make(map[groupMember]time.Time),
 		messages: make(map[string]int), authors: make(map[string]*machine), times: make(map[string]time.Time),
 	}
 	if os.Getenv("ATTUNE_SIM_LOG") != "" {
@@ -145,7 +146,33 @@ func (j *journal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte(`"data_loss":`)) {
 		j.noteAlarm(line)
 	}
+	if bytes.Contains(line, []byte(`"change": "ConfChangeRemoveNode"`)) {
+		j.noteRemoval(line[bytes.IndexByte(line, '{'):])
+	}
 	return j.out.Write(line)
+}
+
+// groupMember has the fields of the message of a change of a Raft group.
+type groupMember struct {
+	Shard  int
+	Member string
+}
+
+func (j *journal) noteRemoval(fields []byte) {
+	var m groupMember
+	if err := json.Unmarshal(fields, &m); err != nil {
+		j.t.Errorf("%v: %s", err, fields)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.removals[m] = time.Now()
+}
+
+// lastRemoval returns when the Raft group of a shard has last removed a controller, or the zero time.
+func (j *journal) lastRemoval(shard int, m *machine) time.Time {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.removals[groupMember{shard, m.name}]
 }
 
 func (j *journal) noteAlarm(line []byte) {

@@ -20,7 +20,8 @@ func (s *story) mayHaveLost(a alarm) bool {
 	at := s.load.clock(a.at)
 	switch a.Cause {
 	case loss.Backend:
-		return s.judge.serversLostBefore(a.at) || slices.ContainsFunc(s.risks, func(r risk) bool { return r.from <= at })
+		crashed := slices.ContainsFunc(s.risks, func(r risk) bool { return r.from <= at })
+		return s.judge.sawLossAt(a.at) || s.judge.serversLostBefore(a.at) || crashed
 	case loss.Expelled:
 		if strings.Contains(a.line, "\texpelled ") {
 			return s.judge.outages.ofMachineAt(a.at)
@@ -34,16 +35,20 @@ func (s *story) mayHaveLost(a alarm) bool {
 	return false
 }
 
-// objections returns those of the judge that no crash or expulsion answers, and one for each needless alarm.
+// objections returns those of the judge that are not void, and one for each needless alarm.
 func (s *story) objections() []objection {
 	for _, a := range s.journal.takeAlarms() {
 		if !s.mayHaveLost(a) {
 			s.judge.object(objection{rule: needlessAlarm, at: a.at, detail: a.line})
 		}
 	}
+	running := s.judge.running(func(*holder) bool { return true })
 	s.judge.mu.Lock()
 	defer s.judge.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(s.judge.objections), func(o objection) bool {
+		if o.orphan != nil && !slices.ContainsFunc(running, func(h *holder) bool { return h.shard == o.orphan }) {
+			return true
+		}
 		written := s.load.clock(o.written)
 		return !o.written.IsZero() && slices.ContainsFunc(s.risks, func(r risk) bool { return r.contains(written) })
 	})

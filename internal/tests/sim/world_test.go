@@ -128,6 +128,9 @@ func simulateStart(t *testing.T, s shape, test func(w *world)) {
 		}
 		w := &world{shape: s, t: t, net: simnet.New(s.seed), rand: rand.New(rand.NewPCG(s.seed, 1)), journal: newJournal(t), dir: isolatedDir}
 		w.client = w.net.Client(netip.MustParseAddr("127.9.1.1"))
+		if w.judge != nil {
+			w.judge.journal = w.journal
+		}
 		t.Cleanup(w.end)
 		for range s.controllers {
 			w.addMachine()
