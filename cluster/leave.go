@@ -64,6 +64,15 @@ func (c *Cluster) LeftAt(id uint64) (at time.Time, left bool) {
 	return time.Time{}, false
 }
 
+// ReplacedAfterLeaving reports whether a controller had announced its leaving when another instance took its name. After
+// a quick restart, that can happen before it is ever [Member.Left].
+func (c *Cluster) ReplacedAfterLeaving(name string, id uint64) bool {
+	c.members.mu.Lock()
+	defer c.members.mu.Unlock()
+	r := c.members.byName[name]
+	return r != nil && r.formerLeft == id
+}
+
 // encodeLeft encodes the members that left, for the exchange with peers: for each, id u64 and
 // the milliseconds since then, u64.
 func (m *members) encodeLeft() (b []byte) {

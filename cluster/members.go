@@ -69,6 +69,7 @@ type record struct {
 	aliveSince time.Time // start of the latest period in which it was alive
 	diedAt     time.Time // end of that period
 	leftAt     time.Time // when it announced that it leaves
+	formerLeft uint64    // the id of the last replaced instance that had announced its leaving
 }
 
 // soonestFailure is the least time in which memberlist detects a failure: three probe intervals.
@@ -79,6 +80,11 @@ const soonestFailure = 1500 * time.Millisecond
 // so it still counts as leaving.
 func (r *record) left() bool {
 	return !r.alive && (r.leftAt.After(r.aliveSince) || r.diedAt.Sub(r.leftAt) < soonestFailure)
+}
+
+// leaves is left for a member whose death gossip may not have reported yet.
+func (r *record) leaves() bool {
+	return r.left() || r.leftAt.After(r.aliveSince) || time.Since(r.leftAt) < soonestFailure
 }
 
 // aliveSince returns when the member with an id was last found alive again.
@@ -241,6 +247,9 @@ func (m *members) update(name, gossip string, info meta) (oldID uint64) {
 	oldID = r.id
 	if oldID == info.id || m.byID[oldID] != r {
 		oldID = 0 // the id is unchanged, or belongs to another name by now
+	}
+	if oldID != 0 && r.leaves() {
+		r.formerLeft = oldID
 	}
 	delete(m.byID, oldID)
 	// A member that announces a change after it left has returned. An update that says it is no longer ready is the

@@ -109,3 +109,21 @@ func TestConnsAreBoundedAndClosed(t *testing.T) {
 		t.Error("one is open after close")
 	}
 }
+
+// The next instance may be announced before the death of the one that has left.
+func TestLeavingOutlastsAQuickRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &Cluster{members: newMembers(newIdentity(options("a")))}
+		start := func(id uint64) {
+			c.members.update("b", "h:1", meta{id: id, ready: true})
+			time.Sleep(time.Minute)
+		}
+		start(2)
+		c.members.markLeft(2, time.Now())
+		start(3)
+		start(4)
+		if left, crashed := c.ReplacedAfterLeaving("b", 2), c.ReplacedAfterLeaving("b", 3); !left || crashed {
+			t.Errorf("%t for the instance that has left, %t for the one that has crashed", left, crashed)
+		}
+	})
+}

@@ -24,7 +24,7 @@ func (n *Node) reportFailedPeers(c *cluster.Cluster) {
 				continue
 			}
 			delete(watched, id)
-			if !m.Left && n.gossips() {
+			if !m.Left && !c.ReplacedAfterLeaving(name, id) && n.gossips() {
 				n.env.Log.Warn("a controller is gone without a handover: writes that only it has are lost, unless it returns with its data",
 					zap.String("peer", name), loss.Unreplicated.Field())
 			}
