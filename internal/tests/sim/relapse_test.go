@@ -56,6 +56,7 @@ func (s *story) delayServers(lag time.Duration, servers ...*simcache.Server) {
 	for _, server := range servers {
 		s.journal.note("server %v is %v late", server, lag)
 		s.judge.outages.begin(outage{server: server})
+		server.Resume()
 		server.SetLag(lag)
 	}
 }
@@ -70,7 +71,7 @@ func (s *story) restartServers(servers ...*simcache.Server) {
 
 func (s *story) mendServers() {
 	for _, server := range s.allServers {
-		server.SetLag(0)
+		server.Resume()
 		if !server.Running() {
 			s.restartServers(server)
 		}

@@ -54,13 +54,15 @@ func (c *session) awaitBatch() bool {
 		return false
 	}
 	c.server.mu.Lock()
-	lag := c.server.lag
+	lag, resumed := c.server.lag, c.server.resumed
 	c.server.mu.Unlock()
 	if lag == 0 {
 		return true
 	}
 	select {
 	case <-time.After(lag):
+		return true
+	case <-resumed:
 		return true
 	case <-c.killed:
 		return false

@@ -53,7 +53,8 @@ type Server struct {
 	mu      sync.Mutex // guards the rest, and the cache of every process
 	process *process   // nil while none runs
 	lag     time.Duration
-	total   Stats // without Items and Bytes
+	resumed chan struct{} // closed and replaced by Resume
+	total   Stats         // without Items and Bytes
 }
 
 // process is one run of a Server.
@@ -78,7 +79,7 @@ func Start(n *simnet.Net, ip netip.Addr, o Options) *Server {
 	if o.MaxItem == 0 {
 		o.MaxItem = 1 << 20
 	}
-	s := &Server{net: n, addr: netip.AddrPortFrom(ip, 11211), options: o}
+	s := &Server{net: n, addr: netip.AddrPortFrom(ip, 11211), options: o, resumed: make(chan struct{})}
 	s.Restart()
 	return s
 }
@@ -140,6 +141,16 @@ func (s *Server) SetLag(lag time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lag = lag
+}
+
+// Resume ends the lag, also for the requests that wait, as a stalled process does when it continues. After SetLag(0),
+// later requests would overtake them by seconds.
+func (s *Server) Resume() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lag = 0
+	close(s.resumed)
+	s.resumed = make(chan struct{})
 }
 
 // Flush is the flush_all of another program.
