@@ -211,10 +211,15 @@ func (w witness) requireFull(v *versionLedger) {
 	}
 }
 
-// nearlyFull reports whether a replica has most of an equal share of its controller's capacity.
+// nearlyFull reports whether a replica has most of an equal share of the capacity. The controller with the most replicas
+// may set the size of its shard.
 func (j *judge) nearlyFull(h *holder) bool {
-	sharers := j.running(func(other *holder) bool { return other.process == h.process })
-	return h.bytes() > int64(j.plan.capacity/max(len(sharers), 1))/2 || h.serversEvict()
+	held, most := make(map[*process]int), 1
+	for _, other := range j.running(func(*holder) bool { return true }) {
+		held[other.process]++
+		most = max(most, held[other.process])
+	}
+	return h.bytes() > int64(j.plan.capacity/most)/2 || h.serversEvict()
 }
 
 // requireLeastAge objects if less than half of the replica was written since the last use of an item, unless that is among
