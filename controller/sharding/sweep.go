@@ -121,5 +121,15 @@ func (mgr *Manager) sharesServers(shardMap *placement.Map, backend string) (shar
 		}
 		shared = shared || shares
 	}
-	return shared, nil
+	return shared || mgr.sharesWithOutgoing(shardMap, backend), nil
+}
+
+// sharesWithOutgoing reports whether a peer with an outgoing replica is known to use servers of a backend. If it is cut
+// off, its records may be the only copies of its writes. No sweep waits for a probe of such a peer, which may never return.
+func (mgr *Manager) sharesWithOutgoing(shardMap *placement.Map, backend string) bool {
+	sharing := func(s placement.Assignment) bool {
+		shares, known := mgr.storage.Sharing.With(backend, s.Name)
+		return shares && known && s.Name != mgr.env.Config.Name
+	}
+	return slices.ContainsFunc(shardMap.Shards, func(sh placement.Shard) bool { return slices.ContainsFunc(sh.Outgoing, sharing) })
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // n1 drops the values that its server does not take, as its peers have them. So these must not give up their replicas.
@@ -43,5 +44,20 @@ func TestSimReplicaWithAnOldMapGivesUpNoValue(t *testing.T) {
 		if w.lossReports(loss.Backend) == 0 {
 			w.t.Error("the loss is not reported afterwards")
 		}
+	})
+}
+
+// The map has given up the replicas of n2, which still takes writes. n1 must not sweep their records from the shared server.
+func TestSimSweepSparesAPeerThatWasReplaced(t *testing.T) {
+	s := coldTrio
+	s.shards, s.sharers, s.replaceAfter = 2, 2, shortReplace
+	everyLevel(t, gossipLevels[1:], s, func(w *world) {
+		w.awaitSharing(w.n(1), "n2")
+		w.partition(w.n(2))
+		time.Sleep(3 * shortReplace)
+		items := w.fill(w.n(2), "item", w.forEveryShard(), "v")
+		w.must(w.setReplicas(w.n(1), 1))
+		time.Sleep(10 * time.Second)
+		w.readsWithin(time.Second, w.n(2), items, history.Hit)
 	})
 }
