@@ -97,6 +97,8 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 	f.Add([]byte("STORED\r\nSERVER_ERROR object too large for cache\r\nSTORED\r\n"), uint8(0))
 	f.Add([]byte("SERVER_ERROR out of memory storing object\r\nERROR\r\n"), uint8(0))
 	f.Add([]byte("STORED"), uint8(0))
+	f.Add([]byte("STORED \r\n"), uint8(0))
+	f.Add([]byte("OK\r\n"), uint8(1))
 	f.Add([]byte("STORED\r\nSERVER_ERROR Out of memory during read\r\nSTORED\r\n"), uint8(0))
 	f.Fuzz(func(t *testing.T, answers []byte, deletes uint8) {
 		s := newMemcachedServer("server:11211", memcachedOptions{serverOptions{timeout: serverTimeout}, 1}, memcachedAccess{})

@@ -304,11 +304,15 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 		if err != nil {
 			return batch[i:], err
 		}
-		line = bytes.TrimRight(line, " \r\n") // a meta response may end with a space
+		line = bytes.TrimRight(line, "\r\n")
+		if w.conditional { // only these use meta commands, whose responses may end with a space
+			line = bytes.TrimRight(line, " ")
+		}
 		command := w.command
 		switch answer := string(line); {
 		case command == memcachedSet && answer == "STORED",
-			command == memcachedDelete && slices.Contains([]string{"DELETED", "NOT_FOUND", "HD", "OK", "NF"}, answer),
+			command == memcachedDelete && (answer == "DELETED" || answer == "NOT_FOUND"),
+			command == memcachedDelete && w.conditional && slices.Contains([]string{"HD", "OK", "NF"}, answer),
 			command == memcachedTouch && answer == "TOUCHED":
 			w.err = nil
 		case command == memcachedTouch && answer == "NOT_FOUND":
