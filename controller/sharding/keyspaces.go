@@ -3,7 +3,6 @@ package sharding
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,28 +13,19 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 )
 
 // This file applies an operator's changes to the keyspace table, and advances migrations.
 
-// settleTimeout is how long a change waits for shard moves to finish. Moves often follow a migration, to balance the
-// replicas, and a short move must not fail a script that makes two changes in a row.
-const settleTimeout = 3 * time.Second
-
-var errShardsMoving = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
-
 // changeKeyspace replaces the table by the result of edit, which changes the keyspace with prefix. It
 // returns the id of the change, which may be a migration that has only begun.
 func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
-	for began := time.Now(); ; {
+	settle(ctx, func() bool {
 		id, err = pl.tryChange(ctx, prefix, edit)
-		settling := errors.Is(err, errShardsMoving) && time.Since(began) < settleTimeout
-		if !settling || !env.Sleep(ctx, decideEvery) {
-			return id, err
-		}
-	}
+		return !unsettled(err)
+	})
+	return id, err
 }
 
 // tryChange is one attempt of changeKeyspace.
@@ -91,9 +81,9 @@ func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs
 		switch {
 		case answers:
 		case m.Held(name) > 0:
-			err = fmt.Errorf("%s does not respond, or has just restarted: all controllers must run", name)
+			err = fmt.Errorf("%s does not respond, or has just restarted: %w", name, errAllMustRun)
 		default:
-			err = fmt.Errorf("%s does not respond, and may still serve the keys as they are: start it or, if it is lost for good, run attune recover --force-new-cluster", name)
+			err = fmt.Errorf("%s does not respond, and may still serve the keys as they are: %w; start it or, if it is lost for good, run attune recover --force-new-cluster", name, errAllMustRun)
 		}
 		cs = append(cs, placement.Controller{Name: name, ID: id, Zone: r.Zone, Durable: r.Durable, Alive: true, AcceptsReplicas: true})
 	}
@@ -122,7 +112,7 @@ func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]
 	var failed error
 	all := pl.members(m)
 	if !slices.Equal(slices.Sorted(maps.Keys(all)), mig.Members) {
-		failed = errors.New("a controller has joined, left or restarted")
+		failed = errMembersChanged
 	}
 	for id, name := range all {
 		switch r, answers := reports[id]; {

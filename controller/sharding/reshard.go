@@ -228,7 +228,7 @@ func (r *resharder) check(a *attempt) error {
 func (r *resharder) allRun(responses map[uint64]reshardStatus) error {
 	for _, m := range r.c.Members() {
 		if _, responded := responses[m.ID]; !m.Left && !m.Alive && !responded {
-			return fmt.Errorf("%s does not respond: all controllers must run", m.Name)
+			return fmt.Errorf("%s does not respond: %w", m.Name, errAllMustRun)
 		}
 	}
 	return nil
@@ -239,7 +239,7 @@ func (r *resharder) allRun(responses map[uint64]reshardStatus) error {
 func (r *resharder) sameMembers(a *attempt) error {
 	members := slices.DeleteFunc(r.c.Members(), func(m cluster.Member) bool { return m.Left })
 	if !slices.EqualFunc(members, a.Members, func(a, b cluster.Member) bool { return a.ID == b.ID }) {
-		return errors.New("a controller has joined, left or restarted")
+		return errMembersChanged
 	}
 	return nil
 }

@@ -39,21 +39,20 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		return err
 	}
 	old := r.shards.root()
-	a := &attempt{ID: rand.Uint64() | 1, Level: old.Level, Admission: old.Leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
-	a.Admission.Gen++ // so the old shard treats the new records as another cluster's
-	for _, m := range peers.LiveMembers(r.c) {
-		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
-	}
-	a.bootstrap = bootstrap{Shards: shards, Replicas: replicas, Controllers: len(a.Members), NoTags: r.env.Config.NoHashTags}
-	if err := r.checkAll(ctx, a); err != nil {
+	var a *attempt
+	var err error
+	settle(ctx, func() bool {
+		a, err = r.prepare(ctx, old, shards, replicas)
+		if err != nil {
+			return !unsettled(err)
+		}
+		// A controller that has left may be back already, so it is left out only at the end of the wait.
+		return len(a.Members) == len(r.c.Members())
+	})
+	if err != nil {
 		return err
 	}
-	// Controllers that are left out would drop all of their items when they meet the new cluster.
-	if g, ok := old.Gossiping(); ok && len(a.Members) < g.ClusterSize() {
-		return fmt.Errorf("only %d of %d controllers are known: all must run; if the cluster has become smaller, restart this one with a lower expect, and without the file cluster-size of its data-dir",
-			len(a.Members), g.ClusterSize())
-	}
-	_, err := r.callStep(ctx, a.Members, stepOpen, a)
+	_, err = r.callStep(ctx, a.Members, stepOpen, a)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	p := r.current.Load()
@@ -81,12 +80,31 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 	return nil
 }
 
+// prepare returns an attempt with the live controllers, or why they cannot make one. It changes nothing.
+func (r *resharder) prepare(ctx context.Context, old *shard.Shard, shards, replicas int) (*attempt, error) {
+	a := &attempt{ID: rand.Uint64() | 1, Level: old.Level, Admission: old.Leaver.Admission(), Founded: r.c.WallClock().UnixMilli()}
+	a.Admission.Gen++ // so the old shard treats the new records as another cluster's
+	for _, m := range peers.LiveMembers(r.c) {
+		a.Members = append(a.Members, cluster.Member{Name: m.Name, ID: m.ID})
+	}
+	a.bootstrap = bootstrap{Shards: shards, Replicas: replicas, Controllers: len(a.Members), NoTags: r.env.Config.NoHashTags}
+	if err := r.checkAll(ctx, a); err != nil {
+		return nil, err
+	}
+	// Controllers that are left out would drop all of their items when they meet the new cluster.
+	if g, ok := old.Gossiping(); ok && len(a.Members) < g.ClusterSize() {
+		return nil, fmt.Errorf("only %d of %d controllers are known: %w; if the cluster has become smaller, restart this one with a lower expect, and without the file cluster-size of its data-dir",
+			len(a.Members), g.ClusterSize(), errAllMustRun)
+	}
+	return a, nil
+}
+
 // checkAll returns an error if any controller cannot take part in an attempt. Otherwise it sets the number of the
 // attempt.
 func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 	all, err := r.callStep(ctx, a.Members, stepCheck, a)
 	if errors.Is(err, cluster.ErrNotSent) {
-		return fmt.Errorf("all controllers must run, with a release that has shards: %w", err)
+		return fmt.Errorf("%w, with a release that has shards: %w", errAllMustRun, err)
 	}
 	if err != nil {
 		return err

@@ -33,6 +33,13 @@ func (h *Host) ListenGossip(_ string, port int, _ *log.Logger) (network.GossipTr
 	return l.gossip, nil
 }
 
+// DelayPackets adds a delay to the packets that the process sends from now on. Its streams are not affected.
+func (h *Host) DelayPackets(delay time.Duration) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.packetDelay = delay
+}
+
 func (g *gossip) GetAutoBindPort() int                { return int(g.addr.Port()) }
 func (g *gossip) PacketCh() <-chan *memberlist.Packet { return g.packets }
 func (g *gossip) StreamCh() <-chan net.Conn           { return g.accepted }
@@ -66,7 +73,7 @@ func (g *gossip) WriteTo(b []byte, addr string) (time.Time, error) {
 	}
 	n.recordLocked(b)
 	packet := &memberlist.Packet{Buf: bytes.Clone(b), From: net.UDPAddrFromAddrPort(g.addr)}
-	time.AfterFunc(n.delayLocked(from, far), func() { far.deliver(to.Port(), packet) })
+	time.AfterFunc(n.delayLocked(from, far)+from.packetDelay, func() { far.deliver(to.Port(), packet) })
 	return time.Now(), nil
 }
 

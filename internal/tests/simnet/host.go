@@ -33,6 +33,8 @@ type Host struct {
 	dialed    int    // streams, which gives their ports
 	assigned  uint16 // ports, to listeners that asked for any
 	listeners map[uint16]*listener
+
+	packetDelay time.Duration // see DelayPackets
 }
 
 var _ network.Network = (*Host)(nil)

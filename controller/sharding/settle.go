@@ -1,0 +1,43 @@
+package sharding
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/env"
+)
+
+// settleTimeout is how long a resharding or a migration waits to begin, so that a script's previous step does not fail
+// it. Short moves often follow a migration, to balance the replicas. And a controller that has restarted may be ready
+// before gossip tells its peers: an announcement that was lost is repeated within 2 s.
+const settleTimeout = 3 * time.Second
+
+// The reasons to refuse a change that may end by themselves. Peers send these texts, so they must stay as they are.
+var (
+	errShardsMoving   = errors.New("shards are moving, or lack copies: retry when attune show shards has all of them serving")
+	errMembersChanged = errors.New("a controller has joined, left or restarted")
+	errAllMustRun     = errors.New("all controllers must run")
+)
+
+// unsettled reports whether err has one of these reasons. It compares texts, as a peer's error keeps nothing else.
+func unsettled(err error) bool {
+	if err == nil || errors.Is(err, cluster.ErrNoHandler) { // an old release stays old
+		return false
+	}
+	return slices.ContainsFunc([]error{errShardsMoving, errMembersChanged, errAllMustRun}, func(reason error) bool {
+		return strings.Contains(err.Error(), reason.Error())
+	})
+}
+
+// settle calls try until it returns true, settleTimeout has passed, or ctx ends.
+func settle(ctx context.Context, try func() (settled bool)) {
+	for began := time.Now(); !try(); {
+		if time.Since(began) >= settleTimeout || !env.Sleep(ctx, decideEvery) {
+			return
+		}
+	}
+}
