@@ -101,12 +101,13 @@ type State uint8
 
 // The states of a replica.
 const (
-	Absent   State = iota // the replica is not running
-	Filling               // the replica does not have all data yet
-	Serving               // the replica serves clients
-	Stalled               // the replica has the data but does not serve, usually for lack of a quorum
-	Lost                  // the controller runs, but has lost the files of the replica
-	Released              // the assignment is outgoing, and the controller has seen that and deleted the replica
+	Absent    State = iota // the replica is not running
+	Filling                // the replica does not have all data yet
+	Serving                // the replica serves clients
+	Stalled                // the replica has the data but does not serve, usually for lack of a quorum
+	Lost                   // the controller runs, but has lost the files of the replica
+	Released               // the assignment is outgoing, and the controller has seen that and deleted the replica
+	Withdrawn              // the assignment is outgoing, and its group may have removed the replica and gone on without it
 )
 
 const (

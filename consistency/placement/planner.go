@@ -174,7 +174,7 @@ func (p *planner) rebootstrap(i int, gossips bool) bool {
 		copying := p.stateOf(i+1, s) == Filling && !s.Durable && !slices.Contains(sh.InitialMembers, s)
 		longSilent := c != nil && c.Replace && !c.Alive
 		switch {
-		case p.destroyed(i, s):
+		case p.destroyed(i, s), p.stateOf(i+1, s) == Withdrawn:
 		case gossips && (copying || longSilent):
 			before = append(before, s)
 		case !copying:

@@ -112,6 +112,8 @@ func (mgr *Manager) report() report {
 		case h.assignment == placement.Assignment{}:
 			continue // only its files are here
 		case h.sh == nil:
+		case h.reassigned && h.sh.Group != nil && h.sh.Group.Status().MayBeRemoved:
+			held.State = placement.Withdrawn
 		case h.served && mgr.mayServe(h.sh) && h.sh.Engine.Health() == nil:
 			held.State = placement.Serving
 		case h.served:

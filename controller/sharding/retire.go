@@ -119,8 +119,8 @@ func (mgr *Manager) leftGroup(rep *localReplica) bool {
 	if !rep.sh.Replica.Managed() { // every member has the values of its log
 		return mgr.withdrew(rep)
 	}
-	// No verdict on a lost value waits for a former member, so the values are passed before the withdrawal. The second
-	// pass is for those that were written meanwhile.
+	// A former member deletes its files when its controller stops, so the values are passed before the withdrawal. The
+	// second pass is for those that were written meanwhile.
 	return mgr.passedValues(rep) && mgr.withdrew(rep) && mgr.passedValues(rep)
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // A change of members takes effect when it is known to be committed. If the leader of two voters is lost while it
@@ -20,6 +21,17 @@ func (c *Core) pendingChange() *pb.Entry {
 		return entries[i]
 	}
 	return nil
+}
+
+// removalPending reports whether the pending change removes this member.
+func (c *Core) removalPending() bool {
+	change := new(pb.ConfChangeV2)
+	if err := proto.Unmarshal(c.pendingChange().GetData(), change); err != nil {
+		panic(err) // only this software proposes them
+	}
+	return slices.ContainsFunc(change.GetChanges(), func(ch *pb.ConfChangeSingle) bool {
+		return ch.GetType() == pb.ConfChangeRemoveNode && ch.GetNodeId() == c.cfg.ID
+	})
 }
 
 // changeOfPair returns the change of [Status.ChangingPair], or nil.

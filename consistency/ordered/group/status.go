@@ -30,6 +30,8 @@ type Status struct {
 	Paired bool
 	// ChangingPair is Paired, except that the other voter has proposed a change of members, and may have committed it.
 	ChangingPair bool
+	// MayBeRemoved means that the group has removed this member, or that a leader which is silent now has proposed that.
+	MayBeRemoved bool
 
 	Counts
 }
@@ -101,6 +103,7 @@ func (c *Core) Status() *Status {
 	default:
 		st.Role = "candidate"
 	}
+	st.MayBeRemoved = c.self.removed || (c.soft.Lead == raft.None && c.removalPending())
 	if c.soft.Lead == raft.None {
 		st.Leaderless, st.Paired = c.now-c.since, c.paired()
 		st.ChangingPair = c.changeOfPair() != nil

@@ -15,9 +15,7 @@ func TestSimLeaderOfTwoKilledWhileItPromotes(t *testing.T) {
 			s := shape{controllers: 4, shards: 2, replicas: 2, keyspaces: "k: shards=1"}
 			everyLevel(t, orderedLevels, s, func(w *world) {
 				kept := w.fill(w.n(1), "k:", 20, "v")
-				p, err := w.placement(w.n(1))
-				w.must(err)
-				holders := w.holders(p.Shards[2])
+				holders := w.holdersOfLastShard()
 				leader, follower := holders[0], holders[1]
 				const filled = "all values received"
 				before := w.journal.count(filled)
@@ -36,6 +34,40 @@ func TestSimLeaderOfTwoKilledWhileItPromotes(t *testing.T) {
 				w.heal()
 				time.Sleep(15 * time.Second)
 				w.fill(follower, "k:new", 1, "v")
+				w.must(w.have(kept, "v"))
+			})
+		})
+	}
+}
+
+func (w *world) holdersOfLastShard() []*machine {
+	p, err := w.placement(w.n(1))
+	w.must(err)
+	return w.holders(p.Shards[len(p.Shards)-1])
+}
+
+// The leader of two replicas is cut off just as it commits the removal of the other, and goes on alone. The other must
+// not take its place, whether it has learned of the commit or not.
+func TestSimLeaderOfTwoCutOffWhileItRemoves(t *testing.T) {
+	const delay = 10 * time.Millisecond
+	for name, wait := range map[string]time.Duration{"unnoticed": 0, "noticed": 2 * delay} {
+		t.Run(name, func(t *testing.T) {
+			s := shape{controllers: 3, shards: 2, replicas: 2, keyspaces: "k: shards=1", serversEach: 1, replaceAfter: shortReplace}
+			everyLevel(t, orderedLevels, s, func(w *world) {
+				kept := w.fill(w.n(1), "k:", 20, "v")
+				holders := w.holdersOfLastShard()
+				w.net.SetQuality(delay, 0)
+				w.tasks.Go(func() { _ = w.setReplicas(w.n(1), 1) })
+				for w.journal.lastRemoval(3, holders[1]).IsZero() {
+					time.Sleep(time.Millisecond)
+				}
+				time.Sleep(wait)
+				w.partition(holders[0])
+				kept = append(kept, w.fill(holders[0], "k:alone", 5, "v")...)
+				time.Sleep(5 * shortReplace)
+				w.must(noKeys("missed", having(history.Miss, w.doAll(holders[1], history.Get, kept, ""))))
+				w.heal()
+				w.awaitHealthy()
 				w.must(w.have(kept, "v"))
 			})
 		})
