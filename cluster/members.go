@@ -34,8 +34,9 @@ type Member struct {
 	Cluster  uint64 // [Hash] of the cluster it belongs to, 0 for none
 	Kind     string
 	Expect   int
-	Alive    bool // according to gossip, and not in a foreign cluster
-	Left     bool // it left on purpose: see [Cluster.Leave]
+	Alive    bool      // according to gossip, and not in a foreign cluster
+	Left     bool      // it left on purpose: see [Cluster.Leave]
+	Died     time.Time // when gossip last reported its failure here; zero if it never has
 	Self     bool
 	Ready    bool // it announces that it serves clients
 	DiskFull bool // it announces that it rejects writes
@@ -190,6 +191,7 @@ func (m *members) mayFlushPrefix() error {
 func (m *members) memberLocked(r *record) Member {
 	out := r.member(r.name, m.isAlive(r), false)
 	out.Gossip, out.Left = r.gossip, r.left()
+	out.Died = r.diedAt
 	return out
 }
 

@@ -58,6 +58,7 @@ type Fetcher struct {
 	progress Progress
 	ordered  bool          // see rules
 	timeout  time.Duration // fetchTimeout
+	began    time.Time
 
 	asked, found  atomic.Int64
 	evicted       atomic.Int64
@@ -69,7 +70,7 @@ type Fetcher struct {
 
 // NewFetcher returns a Fetcher that serves the requests of peers at once. ordered is set at linearizable and sequential.
 func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progress, ordered bool) *Fetcher {
-	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, ordered: ordered, timeout: fetchTimeout}
+	f := &Fetcher{cluster: c, replica: r, peers: peers, progress: progress, ordered: ordered, timeout: fetchTimeout, began: time.Now()}
 	c.HandleCall(wire.CallFetch, f.serve) // only the response may be large
 	c.HandleCall(wire.CallVotes, f.serveVotes)
 	r.Queue().SetPeerCheck(f.held)

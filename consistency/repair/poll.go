@@ -1,6 +1,7 @@
 package repair
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -82,13 +83,28 @@ func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]b
 	return response, nil
 }
 
+// formerFor is how long verdicts wait for a replica that its shard has replaced. Reads of the values in question fail
+// meanwhile, so a machine that never returns must not count for ever.
+const formerFor = 10 * time.Minute
+
+// awaitsFormerMember reports whether a replica of the shard has failed recently. A Raft group of two replaces a silent
+// member within seconds, as both have the whole log. But their cache servers need not have the same values.
+func (f *Fetcher) awaitsFormerMember() bool {
+	if !f.ordered || !f.replica.Forgets() || f.cluster.Shard() == 0 {
+		return false
+	}
+	return slices.ContainsFunc(f.cluster.Members(), func(m cluster.Member) bool {
+		return !m.Alive && !m.Left && time.Since(cmp.Or(m.Died, f.began)) < formerFor
+	})
+}
+
 // errAbsent is why items stay in the index whose values no live peer has.
 var errAbsent = errors.New("a controller that may have the missing values is absent")
 
 // judgeAll implements [replica.Refill.Judge]. No client waits for these verdicts, so no majority decides.
 func (f *Fetcher) judgeAll(ctx context.Context, values []replica.ValueID) (lost []int, err error) {
 	live, absent := f.peers()
-	if absent > 0 {
+	if absent > 0 || f.awaitsFormerMember() {
 		return nil, errAbsent
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)

@@ -74,6 +74,7 @@ func (v Verdict) open() bool { return v == Unknown || v == Late }
 // conclude judges a round that has brought no value. gone reports that the local backend has answered without it, too.
 func (r *round) conclude(ctx context.Context, rules rules, gone bool) (Verdict, tally) {
 	t := r.tally
+	t.former = r.f.awaitsFormerMember()
 	if gone {
 		t.recount(1, replica.VoteUnknown, replica.VoteMissing)
 	}

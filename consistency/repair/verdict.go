@@ -25,6 +25,8 @@ const (
 type tally struct {
 	votes  [replica.NumVotes]int // of the live members; silence is [replica.VoteUnknown]
 	absent int                   // members that cannot be asked
+	// former is set if a replica that is no member any more may return with the value.
+	former bool
 }
 
 func (t tally) members() int {
@@ -61,12 +63,13 @@ func (r rules) majorityDecides() bool { return r.servers && r.evicts }
 // the value, or has restarted, says nothing about its peers. So it counts only if all members lack the value.
 func (r rules) judge(t tally) Verdict {
 	outvoted := r.majorityDecides() && t.isMajority(t.votes[replica.VoteEvicted])
+	worthWaiting := t.former && (!r.majorityDecides() || t.votes[replica.VoteEvicted] == 0)
 	switch {
 	case t.votes[replica.VoteHas] > 0:
 		return Found
 	case t.votes[replica.VoteSuperseded] > 0:
 		return Superseded
-	case t.lacking() == t.members():
+	case t.lacking() == t.members() && !worthWaiting:
 		return Lost
 	case r.ordered && outvoted:
 		return Lost

@@ -15,9 +15,12 @@ func tallyOf(answers string) (t tally) {
 		"newer": replica.VoteSuperseded, "missing": replica.VoteMissing, "evicted": replica.VoteEvicted,
 	}
 	for _, answer := range strings.Fields(answers) {
-		if answer == "absent" {
+		switch answer {
+		case "absent":
 			t.absent++
-		} else {
+		case "former":
+			t.former = true
+		default:
 			t.votes[votes[answer]]++
 		}
 	}
@@ -44,6 +47,8 @@ func TestVerdicts(t *testing.T) {
 		{"missing evicted absent", always(Unreachable), always(Unknown)},
 		{"evicted absent absent", always(Unreachable), always(Unknown)},
 		{"evicted absent", always(Unreachable), always(Unknown)},
+		{"missing missing former", always(Unreachable), always(Unknown)},
+		{"missing evicted former", byBackend{Unreachable, Unreachable, Lost}, byBackend{Unknown, Unknown, Lost}},
 		{"missing missing by-key", always(Unreachable), always(Unknown)},
 		{"missing missing silent", byBackend{Unknown, Late, Late}, always(Unknown)},
 		{"missing absent silent", byBackend{Unknown, Late, Late}, always(Unknown)},

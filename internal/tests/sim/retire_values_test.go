@@ -61,3 +61,37 @@ func TestSimSweepSparesAPeerThatWasReplaced(t *testing.T) {
 		w.readsWithin(time.Second, w.n(2), items, history.Hit)
 	})
 }
+
+// One of two Raft replicas is replaced after a few seconds of silence. It may still have the only copy of a value.
+func TestSimReplacedReplicaBringsItsValuesBack(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas, s.keyspaces = 2, 2, "k: shards=1"
+	lose := func(w *world) (items []string, survivor *machine) {
+		items = w.fill(w.n(1), "k:", 20, "v")
+		time.Sleep(time.Second)
+		holders := w.holdersOfLastShard()
+		w.partition(holders[1])
+		holders[0].servers[0].Flush()
+		time.Sleep(20 * time.Second)
+		w.fill(holders[0], "k:new", 1, "v")
+		w.must(noKeys("missed", having(history.Miss, w.doAll(holders[0], history.Get, items, ""))))
+		return items, holders[0]
+	}
+	t.Run("it returns", func(t *testing.T) {
+		everyLevel(t, orderedLevels, s, func(w *world) {
+			items, _ := lose(w)
+			w.heal()
+			w.awaitHealthy()
+			w.awaitFilled()
+			w.must(w.have(items, "v"))
+			w.reportedNoLostValues()
+		})
+	})
+	t.Run("it stays away", func(t *testing.T) {
+		everyLevel(t, orderedLevels[:1], s, func(w *world) {
+			items, survivor := lose(w)
+			time.Sleep(10 * time.Minute)
+			w.readsWithin(time.Second, survivor, items, history.Miss)
+		})
+	})
+}
