@@ -13,6 +13,7 @@ type clock struct {
 	began int64
 
 	expiryTime atomic.Uint64 // set by SetTime; 0 if unset
+	setAt      atomic.Uint64 // when expiryTime last changed, by this replica's own clock
 	freed      atomic.Uint64 // the last time passed to Free
 }
 
@@ -37,7 +38,21 @@ func (c *clock) after(d time.Duration) uint64 { return entryTime(c.began + d.Mil
 
 // SetTime sets the current time, in unix milliseconds, if items expire by a clock other than this
 // machine's. Without it an expired item would count as evicted.
-func (c *clock) SetTime(now int64) { c.expiryTime.Store(entryTime(now)) }
+func (c *clock) SetTime(now int64) {
+	if t := entryTime(now); t != c.expiryTime.Load() {
+		c.setAt.Store(c.now())
+		c.expiryTime.Store(t)
+	}
+}
+
+// extrapolated returns reached, plus the time for which the clock of SetTime has stood still, as it does without a quorum.
+func (c *clock) extrapolated() uint64 {
+	reached := c.reached()
+	if setAt := c.setAt.Load(); setAt != 0 {
+		return reached + c.now() - setAt
+	}
+	return reached
+}
 
 // expiryClock returns the time set by SetTime, or now if none was set.
 func (c *clock) expiryClock(now uint64) uint64 { return cmp.Or(c.expiryTime.Load(), now) }

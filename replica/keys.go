@@ -96,7 +96,7 @@ func (r *Replica) learnKey(s *segment, e *entry, i uint32, key attune.Key) {
 
 // needsRecord reports whether the backend should have a record of e.
 func (r *Replica) needsRecord(e *entry) bool {
-	return !e.bare() && e.version > r.Floor() && !r.renewer.forgotten(e)
+	return !e.bare() && e.version > r.Floor() && !r.renewer.lapsed(e)
 }
 
 // indexKeys calls fn, with no lock held, for the keys that the index has, until fn returns false. fn may keep the

@@ -87,6 +87,11 @@ func (k *renewer) forgotten(e *entry) bool {
 	return k.expirer != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.reached()
 }
 
+// lapsed is forgotten by the clock of the backend, which never stands still. The absence of such a record is no loss.
+func (k *renewer) lapsed(e *entry) bool {
+	return k.expirer != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.extrapolated()
+}
+
 // keepOf returns how long from now the backend must keep the record of w.
 func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
 	if k.expirer == nil || w.Delete {

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -81,8 +82,20 @@ func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
 // byMajority means that some members have not answered.
 func (r *Replica) ReportLoss(removals []attune.Change, byMajority bool) {
 	r.observeLoss(removals, byMajority)
+	if !slices.ContainsFunc(removals, r.removesNeeded) {
+		return
+	}
 	if minute := time.Now().Unix() / 60; r.lossReported.Swap(minute) != minute {
 		r.log.Warn("items are evicted, as no backend has their values", loss.Backend.Field(),
 			zap.Int("items", len(removals)), zap.Bool("by_majority", byMajority))
 	}
+}
+
+// removesNeeded reports whether the backend should still have the record of the item that c removes.
+func (r *Replica) removesNeeded(c attune.Change) bool {
+	s := r.segment(c.Key.Hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	e, _ := s.find(c.Key.Hash)
+	return e != nil && r.needsRecord(e)
 }

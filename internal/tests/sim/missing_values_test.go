@@ -174,3 +174,23 @@ func noKeys(what string, keys []string) error {
 	}
 	return fmt.Errorf("%d keys were %s, such as %s", len(keys), what, keys[0])
 }
+
+// The clock of the log stands still without a quorum, but the servers go on expiring records. That is no loss.
+func TestSimRecordsExpireWithoutAQuorum(t *testing.T) {
+	everyLevel(t, orderedLevels, coldTrio, func(w *world) {
+		items := w.stream(w.n(1), "item", 20, 3)
+		time.Sleep(time.Second)
+		w.breakLink(w.n(1), w.n(2))
+		w.breakLink(w.n(1), w.n(3))
+		w.breakLink(w.n(2), w.n(3))
+		time.Sleep(20 * time.Second)
+		w.heal()
+		w.doAll(w.n(1), history.Get, items, "")
+		w.awaitHealthy()
+		w.must(w.have(items, ""))
+		w.reportedNoLostValues()
+		if w.journal.count("hold less than expected")+w.journal.count("the backfill is blocked") > 0 {
+			w.t.Error("expired records count as missing")
+		}
+	})
+}
