@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
@@ -65,9 +64,8 @@ func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
 	return out.end()
 }
 
-// WriteState writes the state for a restart, for [Replica.ReadState]: the index as of the IndexSnapshot, followed,
-// if the backend is in this process, by the values as Export writes them. Over cache servers it waits until these have
-// the values. It returns the errors of WriteTo, Export and [writebehind.Queue.Drain].
+// WriteState writes the state for a restart, for [Replica.ReadState]: the index as of the IndexSnapshot, followed by the
+// values that only this process has, as Export writes them. It returns the errors of WriteTo and Export.
 func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	if _, err := c.WriteTo(w); err != nil {
 		return err
@@ -76,26 +74,28 @@ func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	case r.Immediate():
 		return r.Export(ctx, w)
 	case r.Managed():
-		return r.awaitServers(ctx)
+		return r.exportQueued(w)
 	default:
 		return nil // the engine syncs a disk
 	}
 }
 
-// serversPatience is how long a state waits for cache servers. The log must not grow without end while one is down.
-const serversPatience = 2 * time.Second
-
-// awaitServers waits until the cache servers have the values that are queued now. A state replaces the log, which has
-// the only other copy of these. Peers are no help if all are killed: their logs grow alike, so they write their states
-// at the same moment.
-func (r *Replica) awaitServers(ctx context.Context) error {
-	bounded, cancel := context.WithTimeout(ctx, serversPatience)
-	defer cancel()
-	err := r.queue.Drain(bounded)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return context.Cause(ctx)
+// exportQueued writes the values that cache servers have not stored yet. A state replaces the log, which has the only
+// other copy of these. Peers are no help if all are killed: their logs grow alike, so they write their states at the same
+// moment.
+func (r *Replica) exportQueued(w io.Writer) error {
+	out := newRecordWriter(w)
+	var failed error
+	r.eachQueued(false, func(text []byte) bool {
+		if e, queued := r.queue.Find(r.Hash(text)); queued && !e.Delete {
+			failed = out.write(text, e.Record.Stamp.Version, e.Record.Value)
+		}
+		return failed == nil
+	})
+	if failed != nil {
+		return failed
 	}
-	return err
+	return out.end()
 }
 
 // Keys calls fn, until it returns false, for the keys of which this replica has current or stale bytes, in no

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // Import reads what [Replica.Export] wrote and keeps, as Restore does, those bytes that the index names by then and
@@ -47,11 +49,48 @@ func (r *Replica) NoteWork(entries int64) { r.worked.Add(entries) }
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.
 func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {
-	if err := r.Install(rd); err != nil || !r.Immediate() {
+	if err := r.Install(rd); err != nil {
 		return err
 	}
-	_, err := r.Import(ctx, rd)
-	return err
+	switch {
+	case r.Immediate():
+		_, err := r.Import(ctx, rd)
+		return err
+	case r.Managed():
+		return r.importQueued(rd)
+	default:
+		return nil
+	}
+}
+
+// importQueued queues what exportQueued has written. Unlike Import, it does not wait for the servers, which may be down.
+func (r *Replica) importQueued(rd io.Reader) error {
+	buffered := bufio.NewReaderSize(rd, recordBuffer)
+	if _, err := buffered.Peek(1); errors.Is(err, io.EOF) { // the states of releases up to 9097e16 end with the index
+		return nil
+	}
+	src := newRecordReader(buffered)
+	if err := src.begin(); err != nil {
+		return err
+	}
+	for {
+		text, stored, size, err := src.head()
+		if err != nil {
+			return err
+		}
+		if text == nil {
+			return src.end()
+		}
+		rec := content{key: attune.Key{Text: text, Hash: r.Hash(text)}, stored: stored, size: size}
+		record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: stored}, Value: make([]byte, size)}
+		if err := src.value(record.Value); err != nil {
+			return err
+		}
+		r.withEntry(&rec, func(s *segment, e *entry, at uint32) {
+			r.learnKey(s, e, at, rec.key)
+			r.queue.Put(writebehind.Entry{Key: rec.key, Version: e.version, Record: record}, nil)
+		})
+	}
 }
 
 // importer stores records in batches, as a round trip to an external backend for each would take

@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// The writes to a full cache soon make all controllers replace their logs by a state, which has no values of cache
-// servers. They are killed just then, while the newest values of the counters are still in the write-behind queues.
+// The writes to a full cache soon make all controllers replace their logs by a state. They are killed just then,
+// while the newest values of the counters are still in the write-behind queues.
 func TestSimBusyCountersOutliveAKillAfterACheckpoint(t *testing.T) {
 	s := trio()
 	s.durable = true
@@ -37,5 +37,33 @@ func TestSimBusyCountersOutliveAKillAfterACheckpoint(t *testing.T) {
 			w.awaitFilled()
 		}
 		count()
+	})
+}
+
+// While all servers are down, only the queues and the logs have new values. States replace the logs all the same.
+func TestSimQueuedValuesOutliveAKillAfterACheckpoint(t *testing.T) {
+	s := trio()
+	s.durable = true
+	s.tune = func(c *controller.Config) { c.Hooks.LogSegment = 32 << 10 }
+	twoLayouts(t, s, func(w *world) {
+		for _, server := range w.allServers {
+			server.Kill()
+		}
+		items := w.fill(w.n(1), "item", 20, "v")
+		for range 2 {
+			for range 5 {
+				w.fill(w.n(1), "page", 24, fillerValue)
+				time.Sleep(time.Second)
+			}
+			w.kill(w.machines...)
+			w.start(w.machines...)
+			time.Sleep(10 * time.Second)
+		}
+		for _, server := range w.allServers {
+			server.Restart()
+		}
+		w.awaitHealthy()
+		w.awaitFilled()
+		w.must(w.have(items, "v"))
 	})
 }
