@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -33,5 +34,16 @@ func TestOldUpdateDuringAPullRevivesNoItem(t *testing.T) {
 		if puller.Replica.InspectIndex(key).State == replica.Present {
 			t.Errorf("the item has returned; causal: %v", causal)
 		}
+	}
+}
+
+func TestPullThatChangesNothingDelaysOnlyItsSource(t *testing.T) {
+	s := newPair(t, false)
+	s.mustSync()
+	const otherID = 3
+	s.puller.plan(&peers.Peer{Member: peers.Member{ID: sourceID}}, s.now)
+	s.puller.plan(&peers.Peer{Member: peers.Member{ID: otherID}}, s.now)
+	if s.puller.source != otherID {
+		t.Errorf("a pull from %d is planned", s.puller.source)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
@@ -180,13 +179,13 @@ func (r *Reconciler) succeed(now time.Duration) {
 	} else if p.evicted > 0 {
 		r.state.Log.Info("dropped items that peers deleted, evicted or never received while this controller was absent, and of which they keep no tombstones", zap.Int("items", p.evicted))
 	}
-	r.backoff = min(max(2*r.backoff, peers.IdleEvery), maxPullBackoff)
+	r.backoff.add(p.from, now)
 	if p.moved || p.applied > 0 || p.evicted > 0 {
-		r.backoff = 0
+		r.backoff = backoff{}
 		r.state.Log.Info("reconciled with a peer", zap.String("peer", p.name), zap.Int("differing", p.differing),
 			zap.Int("records", p.applied), zap.Duration("in", r.stats.Took))
 	}
-	r.notBefore = now + r.backoff
+	r.notBefore = now
 	onlyDiffered := !p.moved && p.done == nil // it lacked no updates, and no Sync asked for it
 	if p.scanned && onlyDiffered {
 		r.restUntil = now + time.Duration(r.state.Replica.Len())*restPerItem

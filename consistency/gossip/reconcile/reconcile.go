@@ -73,8 +73,6 @@ const (
 	restPerItem = 15 * time.Microsecond
 	// jitter keeps members that notice the same difference from pulling at the same time.
 	jitter = 300 * time.Millisecond
-	// maxPullBackoff is the longest time between pulls that change nothing.
-	maxPullBackoff = 16 * time.Second
 )
 
 var (
@@ -110,7 +108,7 @@ type Reconciler struct {
 	due       time.Duration
 	notBefore time.Duration // no pull is planned earlier
 	restUntil time.Duration // nor is one earlier that has no other cause than a difference of sketches
-	backoff   time.Duration
+	backoff   backoff
 
 	serving map[uint64]*served // by session
 
@@ -340,7 +338,7 @@ func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
 
 // plan schedules a pull from p after a random delay, unless a pull is planned or running, or a backoff lasts.
 func (r *Reconciler) plan(p *peers.Peer, now time.Duration) {
-	if r.source == 0 && r.pull == nil && now >= r.notBefore {
+	if r.source == 0 && r.pull == nil && now >= r.notBefore && r.backoff.allows(p.ID, now) {
 		r.source, r.due = p.ID, now+r.randomUpTo(jitter)
 	}
 }

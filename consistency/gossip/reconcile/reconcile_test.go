@@ -566,10 +566,10 @@ func TestPullThatDropsItemsEndsTheBackoff(t *testing.T) {
 	stock(1, s.puller)
 	s.run(time.Second)
 	s.source.state.SetHorizon(s.source.state.Clock.Stamp(s.now, 0))
-	s.puller.backoff = maxPullBackoff
+	s.puller.backoff.period = maxPullBackoff
 	s.mustSync()
-	if dropped := s.puller.Stats().Obsolete; dropped != 1 || s.puller.backoff != 0 {
-		t.Errorf("%d items were dropped, and the next pull waits for %v", dropped, s.puller.backoff)
+	if dropped := s.puller.Stats().Obsolete; dropped != 1 || s.puller.backoff.period != 0 {
+		t.Errorf("%d items were dropped, and the next pull waits for %v", dropped, s.puller.backoff.period)
 	}
 }
 
