@@ -159,6 +159,7 @@ func (p plan) play(w *world) {
 		workloads[i].Prefix = []string{"k:", "o:"}[w.rand.IntN(2)]
 	}
 	s.load = (&load{w: w, size: p.valueSize, amend: s.amend}).start(w.machines, 200*time.Millisecond, workloads)
+	failovers := w.startFailovers()
 	defer s.requireNoObjections()
 	s.useCarts(s.any(), history.Set)
 	flooded := w.rand.IntN(episodes)
@@ -170,6 +171,7 @@ func (p plan) play(w *world) {
 		s.restartInTurn()
 	}
 	time.Sleep((history.ExpiringTTL + 2) * time.Second)
+	w.must(failovers.finish())
 	seen := s.load.finish()
 	w.await("relays end for good", func() error {
 		if ago := time.Since(w.journal.last("the connection to a peer is broken; another controller relays")); ago < 2*time.Second {

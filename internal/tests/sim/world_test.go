@@ -286,6 +286,9 @@ func (w *world) start(machines ...*machine) {
 		hooks.Disk = mount{&m.disk, &p.killed, ctx}
 		w.tasks.Go(func() {
 			defer close(p.exited)
+			if enterGroup != nil {
+				enterGroup(m.group())
+			}
 			p.err = p.serve(ctx, hooks, cfg)
 			if p.err != nil && !p.killed.Load() {
 				w.journal.note("%v exits: %v", m, p.err)
@@ -345,6 +348,7 @@ func (w *world) kill(machines ...*machine) {
 		m.process.host.Kill()
 	}
 	for _, m := range machines {
+		m.setFrozen(false)
 		m.process.cancel()
 		m.process = nil
 	}
@@ -375,6 +379,7 @@ func (w *world) wipe(m *machine) {
 func (w *world) stop(machines ...*machine) (failure error) {
 	for _, m := range machines {
 		w.journal.note("stop %v", m)
+		m.setFrozen(false) // as systemd sends SIGCONT, too
 		m.process.cancel()
 	}
 	for _, m := range machines {
@@ -428,18 +433,12 @@ func (w *world) resetConnections(m *machine) {
 	}
 }
 
-// freeze is as close as a simulation gets to SIGSTOP: see [simnet.Host.Freeze].
-func (w *world) freeze(m *machine) {
-	w.journal.note("freeze %v", m)
-	m.process.host.Freeze(true)
-}
-
 // heal ends all cuts, and resumes all controllers.
 func (w *world) heal() {
 	w.journal.note("heal")
 	w.net.Heal()
 	for _, m := range w.running() {
-		m.process.host.Freeze(false)
+		m.setFrozen(false)
 	}
 }
 

@@ -60,6 +60,33 @@ func replayCollect(root *g) {
 	root.bubble, replayIdleGC = bubble, false
 }
 
+// replayGroups are the groups of goroutines that can be paused. Goroutines and timers inherit the group of their creator.
+var replayGroups [256]struct {
+	paused bool
+	held   gQueue // would run but for the pause
+}
+
+//go:linkname replayEnter
+var replayEnter = func(group uint8) { getg().group = group }
+
+//go:linkname replayPause
+var replayPause = func(group uint8, paused bool) {
+	all := &replayGroups[group]
+	all.paused = paused
+	for !paused && !all.held.empty() {
+		goready(all.held.pop(), 0)
+	}
+}
+
+// replayHold keeps a goroutine waiting until its group resumes. The order in which they run then is random.
+func replayHold(gp *g) {
+	if held := &replayGroups[gp.group].held; replayRand()&1 == 0 {
+		held.push(gp)
+	} else {
+		held.pushBack(gp)
+	}
+}
+
 `
 
 var changes = []change{
@@ -94,6 +121,17 @@ var changes = []change{
 	after("synctest.go", "waitReasonSynctestRun, traceBlockSynctest, 0)\n", "if replays { replayCollect(gp) }\n"),
 	{"mgc.go", "if poolcleanup != nil {", "if poolcleanup != nil && !replayIdleGC {"},
 	after("mgcscavenge.go", "func (s *scavengerState) wake() {\n", "if replays { return }\n"),
+
+	// No goroutine of a paused group wakes or starts, as in a process after SIGSTOP.
+	after("runtime2.go", "\tvalgrindStackID uintptr\n", "group uint8\n"),
+	before("time.go", "\tisFake bool ", "group uint8\n"),
+	after("proc.go", "newg.gopc = callerpc\n", "newg.group = callergp.group\n"),
+	after("time.go", "\tt.trace(\"new\")\n", "t.group = getg().group\n"),
+	{"time.go", "\n\tf(arg, seq, delay)\n", "\ngetg().group = t.group\nf(arg, seq, delay)\ngetg().group = 0\n"},
+	after("proc.go", "func ready(gp *g, traceskip int, next bool) {\n",
+		"if replayGroups[gp.group].paused && gp.bubble != nil && gp.waitreason.isIdleInSynctest() { replayHold(gp); return }\n"),
+	before("proc.go", "\t\tnewg := newproc1(fn, gp, pc, false, waitReasonZero)\n",
+		"if replayGroups[gp.group].paused { replayHold(newproc1(fn, gp, pc, true, waitReasonSleep)); return }\n"),
 
 	// A run is short, and would spend a fifth of its time on page faults, and on waking the monitor of the scheduler.
 	before("mem_linux.go", "\t// Disable huge pages if the GODEBUG for it is set.\n", "if replays { sysHugePageOS(v, n) }\n"),
