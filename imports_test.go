@@ -32,7 +32,8 @@ var allowed = map[string][]string{
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/policy", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill", "internal/loss"},
+	"replica":             {"", "kvadapter", "replica/policy", "replica/room", "replica/writebehind", "internal/prefetch", "internal/failure", "internal/budget", "internal/spill", "internal/loss"},
+	"replica/room":        {},
 	"replica/policy":      {},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget", "internal/workers"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers", "internal/network"}, // it does not depend on the content of its frames
@@ -41,7 +42,7 @@ var allowed = map[string][]string{
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
 	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "controller/keylog", "controller/peers", "controller/top", "internal/loss", "internal/health", "internal/wire"},
 	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys", "controller/admission", "cluster"},
-	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "internal/clienthash", "internal/loss", "controller/telemetry"},
+	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "replica/room", "internal/clienthash", "internal/loss", "controller/telemetry"},
 	"controller/warmfrom":     {"", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace", "controller/telemetry"},
 	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers", "controller/admission"},
 	"controller/shard":        {"", "controller/backendcheck", "cluster", "consistency", "consistency/keyspace", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind", "controller/admission"},

@@ -58,6 +58,31 @@ func TestBulkPebbleWithASizeEvicts(t *testing.T) {
 	}
 }
 
+func TestBulkKeyspacesBorrowTheFreeSizeOfPebble(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		cfg, dir := clusterConfig(t, consistency.Linearizable), t.TempDir()
+		cfg.Backend, cfg.Keyspaces = sized(dir), tableOf(t, "img: memory=25%")
+		c := dial(t, start(t, cfg))
+		fill := func(prefix string, n int) {
+			for i := range n {
+				c.set(fmt.Sprint(prefix, i), largeValue)
+			}
+		}
+		fill("img:", 140)
+		if n := c.stats("")["evictions"]; n != "0" {
+			t.Errorf("%s items are evicted from a disk with room", n)
+		}
+		fill("k", 220)
+		attunetest.Eventually(t, "the borrower has its share, and the files their size", func() bool {
+			kept := 0
+			for i := range 140 {
+				kept += len(c.get(fmt.Sprint("img:", i))) / len(largeValue)
+			}
+			return kept >= 45 && kept <= 52 && filesSize(dir) <= kvadapter.LeastSize
+		})
+	})
+}
+
 // Nothing is deleted during the replay of the log, which must end even if the records exceed the size.
 func TestBulkPebbleReplaysBeyondItsSize(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {

@@ -254,11 +254,11 @@ func TestLimitsOfKeyspaces(t *testing.T) {
 		}
 		ann.ask("mg r:k\r\nflush_prefix s:\r\nms other 1\r\n1\r\n", "HD\r\nOK\r\nHD\r\n")
 
-		for i := range 100 {
+		for i := range cfg.MemoryLimit / 90_000 {
 			c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
 		}
-		attunetest.Eventually(t, "m: keeps to its share", func() bool {
-			return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Usage() <= cfg.MemoryLimit/10
+		attunetest.Eventually(t, "m: leaves room for the others", func() bool {
+			return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Usage() <= cfg.MemoryLimit/16*15
 		})
 		c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
 	})

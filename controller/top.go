@@ -57,11 +57,14 @@ func keyspacesOf(table *route.Table, memoryLimit int64, alive int) (all []top.Ke
 			Prefix: space.Prefix, Shards: space.ShardCount(), Copies: min(table.Map.Wanted(space.First), alive),
 			Limit: memoryLimit * int64(shares.Share(&space.Keyspace)) / 100, Replicas: make(map[int]*replica.Replica),
 		}
+		var used int64
 		for _, number := range space.Numbers() {
 			if sh := table.Here(number); sh != nil {
 				k.Replicas[number] = sh.Replica
+				used += sh.Replica.Usage()
 			}
 		}
+		k.Limit = max(k.Limit, min(used, memoryLimit)) // it may have borrowed
 		k.Usable = replica.PoolCapacity(k.Limit, len(k.Replicas))
 		all = append(all, k)
 	}

@@ -86,6 +86,14 @@ func scaleOptions(opts *pebble.Options, size int64) {
 // Capacity implements Bounded.
 func (s *pebbleStore) Capacity() int64 { return s.bound.percent(itemsPercent) }
 
+// PebbleCapacity returns the [Bounded.Capacity] of all stores of a pebble URL together, in bytes, if each has the given
+// share of its size. It is 0 if the URL has no size.
+func PebbleCapacity(spec string, share float64) int64 {
+	var b pebbleBound
+	b.size.Store(int64(float64(PebbleSize(spec)) * share))
+	return int64(float64(b.percent(itemsPercent)) / share)
+}
+
 // LogSegment implements Bounded.
 func (s *pebbleStore) LogSegment() int64 { return s.bound.segment }
 

@@ -286,7 +286,7 @@ func (a *auditor) awaitRoom(ctx context.Context) {
 	if !r.servers.Measured().Moving || r.Eviction() == None {
 		return
 	}
-	overfull := func() bool { return r.ServersExcess() > r.capacity()/boundMargin }
+	overfull := func() bool { return r.BackendExcess() > r.capacity()/boundMargin }
 	for began := time.Now(); overfull() && time.Since(began) < moveDelay && ctx.Err() == nil; {
 		sleep(ctx, pollEvery/10)
 	}

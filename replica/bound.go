@@ -29,7 +29,7 @@ const (
 // be shared with other programs, or be behind a proxy that reports nothing. The replicas that use the same servers
 // share one Capacity, as the records of one displace those of another. The zero value is ready for use.
 type Capacity struct {
-	mu        sync.Mutex // guards the rest, and the share and the loan of each bound
+	mu        sync.Mutex // guards the rest, and the share of each bound
 	members   []*Replica
 	reported  int64 // this and the next two are as in [kvadapter.Measurement]
 	memory    int64
@@ -42,7 +42,6 @@ type Capacity struct {
 type bound struct {
 	of       *Capacity
 	share    float64
-	loan     float64       // see Replica.Lend
 	bytes    atomic.Int64  // 0 means no bound
 	exceeded chan struct{} // see Replica.Overfull
 }
@@ -59,10 +58,10 @@ func (c *Capacity) join(r *Replica) (leave func()) {
 	}
 }
 
-func (c *Capacity) setShare(r *Replica, share, loan float64) {
+func (c *Capacity) setShare(r *Replica, share float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r.bound.share, r.bound.loan = share, loan
+	r.bound.share = share
 	c.updateLocked(r)
 }
 
@@ -74,17 +73,6 @@ func (c *Capacity) fraction(bytes int64) float64 {
 		return 0
 	}
 	return float64(bytes) / float64(c.reported)
-}
-
-// borrowable returns the bytes of the bound of r that belong to the shares of other members.
-func (c *Capacity) borrowable(r *Replica) int64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	b := &r.bound
-	if b.loan == 0 {
-		return 0
-	}
-	return int64(float64(b.bytes.Load()) * b.loan / (b.share + b.loan))
 }
 
 // measured follows the size of the servers. Call it regularly, so that a lowered capacity grows.
@@ -125,7 +113,7 @@ func (c *Capacity) usageLocked() (usage, capacity int64) {
 	for _, r := range c.members {
 		if r.Eviction() != None {
 			usage += r.backendUsage.Load()
-			shares += r.bound.share
+			shares += r.bound.share * r.owned()
 		}
 	}
 	if shares == 0 {
@@ -167,7 +155,7 @@ func (c *Capacity) updateLocked(replicas ...*Replica) {
 		if r.Eviction() == None {
 			capacity = c.reported
 		}
-		r.bound.bytes.Store(int64(math.Ceil((r.bound.share + r.bound.loan) * float64(capacity))))
+		r.bound.bytes.Store(int64(math.Ceil(r.bound.share * float64(capacity))))
 		r.checkOverfull()
 	}
 }

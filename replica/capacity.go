@@ -1,6 +1,11 @@
 package replica
 
-import "github.com/attunekv/attune/kvadapter"
+import (
+	"cmp"
+
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/room"
+)
 
 // Over a [kvadapter.Bounded] or [kvadapter.Managed] backend a replica has two limits: memory for the index, and the
 // capacity of the backend for keys and values. Eviction follows the tighter limit: the one of which the larger
@@ -23,12 +28,17 @@ func (r *Replica) SetShare(share float64) {
 	case r.disk != nil:
 		r.disk.SetShare(share)
 	case r.servers != nil:
-		r.bound.of.setShare(r, share, 0)
+		r.bound.of.setShare(r, share)
 	}
 }
 
-// Lend is SetShare for cache servers. The replica may also use the fraction loan, which other replicas leave free.
-func (r *Replica) Lend(share, loan float64) { r.bound.of.setShare(r, share, loan) }
+// BackendKind returns the kind of the backend's capacity. bounded is false if it has none.
+func (r *Replica) BackendKind() (kind room.Kind, bounded bool) {
+	if r.disk != nil {
+		return room.Disk, true
+	}
+	return room.Servers, r.servers != nil
+}
 
 // BackendBytes returns [Stats.BackendBytes], without a lock.
 func (r *Replica) BackendBytes() int64 { return r.backendUsage.Load() }
@@ -38,20 +48,10 @@ func (r *Replica) UsedShare() float64 {
 	return r.bound.of.fraction(r.backendUsage.Load())
 }
 
-// Claim is UsedShare for a replica that evicts, whose capacity falls if the servers lose records. It is 0 while the index
-// may name far more items than the servers have.
-func (r *Replica) Claim() float64 {
-	whole := r.bound.of.current()
-	if whole == 0 || r.capacity() == 0 {
-		return 0
-	}
-	return float64(r.backendUsage.Load()) / float64(whole)
-}
-
 // capacity returns the limit of backendUsage, in bytes; 0 means no limit.
 func (r *Replica) capacity() int64 {
 	if r.disk != nil {
-		return r.disk.Capacity()
+		return cmp.Or(r.bound.bytes.Load(), r.disk.Capacity())
 	}
 	if r.namesTooMany() {
 		return 0
@@ -87,15 +87,15 @@ func (r *Replica) fill() (usage, limit int64) {
 	return r.firmUsage(), r.limit.Load()
 }
 
-// PercentFull returns how much of the tighter limit is in use, or of the limit of the replica's [Pool] if that is
+// PercentFull returns how much of the tighter limit is in use, or of the limit of the replica's keyspace if that is
 // more: from 0 to 100. It is 0 without a limit.
 func (r *Replica) PercentFull() int64 { return min(r.percentFull(), 100) }
 
-// ServersExcess returns by how many bytes the items exceed the capacity of cache servers, if that is the tighter
+// BackendExcess returns by how many bytes the items exceed the capacity of the backend, if that is the tighter
 // limit. Otherwise it returns 0.
-func (r *Replica) ServersExcess() int64 {
+func (r *Replica) BackendExcess() int64 {
 	capacity := r.tighterCapacity()
-	if r.servers == nil || capacity == 0 {
+	if capacity == 0 {
 		return 0
 	}
 	return max(r.backendUsage.Load()-capacity, 0)
@@ -114,8 +114,5 @@ func (r *Replica) checkOverfull() {
 
 // roundBytes is how many bytes are added in a round of [use], as [Replica.Footprint] counts them now.
 func (r *Replica) roundBytes() int64 {
-	if capacity := r.tighterCapacity(); capacity > 0 {
-		return capacity / roundsPerLimit
-	}
-	return r.use.round.Load()
+	return cmp.Or(r.tighterCapacity(), r.full.Load()) / roundsPerLimit
 }

@@ -1,6 +1,9 @@
 package replica
 
-import "github.com/attunekv/attune"
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/room"
+)
 
 // collectable reports whether e may be dropped at the GC horizon. It uses no local clock, so
 // all replicas drop the same entries.
@@ -20,17 +23,17 @@ func (r *Replica) Collected() attune.Version { return attune.Version(r.collected
 func (r *Replica) Tombstones() int64 { return r.bare.Load() }
 
 // ChargeTombstones makes all but free tombstones count against the memory limit until its next call, so that
-// items are evicted for them. They take at most half of the limit, or in a [Pool] of an equal share of it. The result
+// items are evicted for them. They take at most half of the limit, or in a pool of an equal share of it. The result
 // reports whether that is enough. Over an external backend nothing is charged, and they may take only
 // the memory that the items leave.
 func (r *Replica) ChargeTombstones(free int64) (fit bool) {
-	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, r.equalShare.Load()
-	room := limit / 2
+	excess, limit := max(r.Tombstones()-free, 0)*TombstoneBytes, int64(r.Granted(room.Memory).Share)
+	most := limit / 2
 	if r.memory == nil {
-		room = min(room, r.items.Load()*r.tombstoneReserve()+max(r.full.Load()-r.Usage(), 0))
+		most = min(most, r.items.Load()*r.tombstoneReserve()+max(r.full.Load()-r.Usage(), 0))
 	}
-	r.charged.Store(min(excess, room))
-	return limit == 0 || excess <= room
+	r.charged.Store(min(excess, most))
+	return limit == 0 || excess <= most
 }
 
 // Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // Eviction is a policy for a replica that is full.
@@ -42,22 +43,12 @@ func (r *Replica) Eviction() Eviction { return Eviction(r.eviction.Load()) }
 // Resize changes Options.MemoryLimit and HotCache. If the usage exceeds the new limit, the engine evicts as usual;
 // the hot cache shrinks at once. Calls must not overlap.
 func (r *Replica) Resize(memoryLimit, hotCache int64) {
-	r.equalShare.Store(memoryLimit)
-	r.setLimit(memoryLimit, memoryLimit, memoryLimit)
+	all, alone := float64(memoryLimit), &Member{Replica: r, Kind: room.Memory}
+	alone.Grant(room.Grant{Limit: all, Most: all, Share: all})
 	r.ResizeHot(hotCache)
 }
 
-// setLimit sets the memory limit. most is the largest limit that the replica can expect, and full its likely size
-// when it is full. The three differ only in a [Pool].
-func (r *Replica) setLimit(limit, most, full int64) {
-	r.limit.Store(limit)
-	r.most.Store(most)
-	r.full.Store(min(limit, full))
-	r.use.round.Store(min(limit, full) / roundsPerLimit)
-	r.checkFull()
-}
-
-// ResizeHot is Resize for a member of a [Pool], which sets the limit.
+// ResizeHot is Resize for a member of a pool, which sets the limit.
 func (r *Replica) ResizeHot(hotCache int64) {
 	switch h := r.hot.Load(); {
 	case r.memory != nil: // needs no cache
@@ -168,9 +159,9 @@ func (r *Replica) HasCapacity(op *attune.Op, c *attune.Change, old *attune.Item,
 // everything else were evicted. Engines ask before they evict everything else.
 func (r *Replica) Fits(n int) bool {
 	if r.disk != nil {
-		return int64(n)+kvadapter.DiskOverhead <= r.disk.Capacity()
+		return int64(n)+kvadapter.DiskOverhead <= r.capacity()
 	}
-	most := r.most.Load()
+	most := int64(r.Granted(room.Memory).Most)
 	return most == 0 || r.memory == nil || int64(n) <= most
 }
 

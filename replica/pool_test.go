@@ -6,18 +6,24 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/room"
 )
+
+type poolOptions struct {
+	Limit, MaxItem int64
+	Eviction       Eviction
+}
 
 // shards drives the members of a pool as their engines do.
 type shards struct {
-	pool    Pool
-	options PoolOptions
+	pool    room.Pool
+	options poolOptions
 	members []Member
 	stuck   *Replica // cannot evict
 	v       attune.Version
 }
 
-func newShards(t *testing.T, n int, o PoolOptions) *shards {
+func newShards(t *testing.T, n int, o poolOptions) *shards {
 	s := &shards{options: o}
 	for range n {
 		s.members = append(s.members, Member{Replica: Open(Options{Backend: embedded(t), Eviction: o.Eviction})})
@@ -43,7 +49,16 @@ func (s *shards) evict(r *Replica, spare attune.KeyHash) {
 // tick lets the replicas evict that take no writes.
 func (s *shards) tick() {
 	time.Sleep(time.Millisecond)
-	s.pool.Set(s.options, s.members)
+	o := s.options
+	k := room.Keyspace{Lasting: o.Eviction == None, MaxItem: float64(o.MaxItem)}
+	var replicas []*Replica
+	for _, m := range s.members {
+		m.Pool, m.Size = &s.pool, o.Limit
+		k.Shards = append(k.Shards, room.Shard{Member: &m, Share: float64(o.Limit) / float64(len(s.members))})
+		replicas = append(replicas, m.Replica)
+	}
+	k.Overhead = float64(Overhead(o.Limit, replicas))
+	s.pool.Set(room.Resource{Size: float64(o.Limit)}, []room.Keyspace{k})
 	for _, m := range s.members {
 		s.evict(m.Replica, attune.KeyHash{})
 	}
@@ -88,7 +103,7 @@ const poolLimit = 16 << 20
 
 func TestPoolLendsAndTakesBack(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		s := newShards(t, 4, PoolOptions{Limit: poolLimit, MaxItem: 64 << 10})
+		s := newShards(t, 4, poolOptions{Limit: poolLimit, MaxItem: 64 << 10})
 		within(t, "peak", s.write(t, 0, 0, 2500, 8000), poolLimit, 90, 101)
 		within(t, "the only one in use", s.at(0).Usage(), poolLimit, 90, 94)
 
@@ -107,7 +122,7 @@ func TestPoolLendsAndTakesBack(t *testing.T) {
 func TestPoolHoldsIfABorrowerCannotEvict(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const limit = 64 << 20 // its reserve has room for the pages of three indexes
-		s := newShards(t, 4, PoolOptions{Limit: limit, MaxItem: 64 << 10})
+		s := newShards(t, 4, poolOptions{Limit: limit, MaxItem: 64 << 10})
 		s.write(t, 0, 0, 2500, 30_000)
 		s.stuck = s.at(0)
 		within(t, "peak", s.write(t, 1, 3, 3000, 30_000), limit, 99, 101)
@@ -117,7 +132,7 @@ func TestPoolHoldsIfABorrowerCannotEvict(t *testing.T) {
 func TestPoolWithItemsLargerThanAShare(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const size = 256 << 10
-		s := newShards(t, 64, PoolOptions{Limit: poolLimit, MaxItem: size})
+		s := newShards(t, 64, poolOptions{Limit: poolLimit, MaxItem: size})
 		const forItems = poolLimit * 3 / 4 // the rest is the cost of so many members
 		s.write(t, 0, 63, 3000, 8000)
 		within(t, "small items", s.usage(), forItems, 90, 100)
@@ -131,7 +146,7 @@ func TestPoolWithItemsLargerThanAShare(t *testing.T) {
 }
 
 func TestPoolWithoutEvictionLendsAll(t *testing.T) {
-	s := newShards(t, 4, PoolOptions{Limit: poolLimit, MaxItem: 64 << 10, Eviction: None})
+	s := newShards(t, 4, poolOptions{Limit: poolLimit, MaxItem: 64 << 10, Eviction: None})
 	for _, r := range []*Replica{s.at(0), s.at(1)} {
 		for {
 			s.v++
@@ -146,16 +161,13 @@ func TestPoolWithoutEvictionLendsAll(t *testing.T) {
 }
 
 func TestPoolHeedsOtherReplicas(t *testing.T) {
-	s := newShards(t, 3, PoolOptions{Limit: poolLimit, MaxItem: 1 << 20})
-	s.members[0].Granted, s.members[1].Fixed = 1<<20, 1<<20
+	s := newShards(t, 3, poolOptions{Limit: poolLimit, MaxItem: 1 << 20})
+	s.members[0].Granted = 1 << 20
 	s.tick()
-	for i, fits := range []bool{true, false} {
-		r := s.at(i)
-		if limit := r.Stats().Limit; limit != 1<<20 || r.Fits(2<<20) != fits {
-			t.Errorf("replica %d has the limit %d, and 2 MiB fit: %v", i, limit, !fits)
-		}
-		within(t, "its own offer", r.Offer(), poolLimit, 90, 94)
+	if r := s.at(0); r.Stats().Limit != 1<<20 || !r.Fits(2<<20) {
+		t.Errorf("the limit is %d, and 2 MiB fit: %v", r.Stats().Limit, r.Fits(2<<20))
 	}
+	within(t, "its own offer", s.at(0).Offer(), poolLimit, 90, 94)
 	s.options.Limit = 0
 	s.tick()
 	if r := s.at(2); r.Stats().Limit != 0 || r.Offer() != 0 {
@@ -167,7 +179,7 @@ func TestPoolHeedsOtherReplicas(t *testing.T) {
 func TestPoolCountsThePagesThatManyBackendsLeaveUnused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const limit, members = 32 << 20, 8
-		s := newShards(t, members, PoolOptions{Limit: limit, MaxItem: 64 << 10})
+		s := newShards(t, members, poolOptions{Limit: limit, MaxItem: 64 << 10})
 		for range 3 {
 			for size := 30; size < 2000; size += size/12 + 1 {
 				s.write(t, 0, members-1, members*50, size)

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/room"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -94,15 +95,13 @@ type Replica struct {
 	budget  *budget.Budget
 	renewer renewer
 	cleaner cleaner
-	bound   bound // this and the next two are for cache servers
-	auditor auditor
+	bound   bound   // in a backend with a capacity
+	auditor auditor // this and the next are for cache servers
 	gaps    gaps
 	// awaited holds the keys whose values are not in memory or on disk, though the index names them: a touch may
 	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
 	// not find the difference.
 	awaited keySet
-	// equalShare is the memory limit in bytes, or that of the pool divided by the number of its members.
-	equalShare atomic.Int64
 	// withoutValues is the result of WithoutValues.
 	withoutValues atomic.Int64
 	lossReported  atomic.Int64 // the unix minute of the last line of ReportLoss
@@ -110,12 +109,10 @@ type Replica struct {
 
 	watchers  watchers
 	taps      []*Tap
-	limit     atomic.Int64         // the memory limit, in bytes
-	most      atomic.Int64         // the largest value that limit can take; see setLimit
-	full      atomic.Int64         // the size that it can have without taking memory from other replicas; at most limit
-	offer     atomic.Int64         // see Offer
-	pool      atomic.Pointer[Pool] // nil if the replica does not share its limit
-	collected atomic.Uint64        // GC horizon: a version up to it that has no entry was deleted
+	limit     atomic.Int64                              // the memory limit, in bytes
+	full      atomic.Int64                              // the size that it can have without taking memory from other replicas; at most limit
+	pools     [room.Disk + 1]atomic.Pointer[membership] // by the kind of resource; nil before the first grant
+	collected atomic.Uint64                             // GC horizon: a version up to it that has no entry was deleted
 
 	received     atomic.Int64                  // see Received
 	worked       atomic.Int64                  // see Worked

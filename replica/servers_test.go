@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // overServers returns a replica with n items over fake cache servers.
@@ -168,7 +169,7 @@ func TestBoundFollowsLosses(t *testing.T) {
 			}
 		}
 		want("at first", full, 128)
-		lasting.Lend(0.25, 0.25)
+		(&Member{Replica: lasting, Kind: room.Servers}).Grant(room.Grant{Limit: 0.5, Part: 0.25})
 		if got := lasting.Stats().Capacity; got != 64*mib {
 			t.Errorf("a shard that may borrow reports %d bytes", got)
 		}

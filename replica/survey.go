@@ -74,8 +74,8 @@ type Occupancy struct {
 func (r *Replica) Occupancy() Occupancy {
 	st := r.Stats()
 	o := Occupancy{Items: st.Bytes + st.Items*ItemOverhead, Used: st.UsedBytes, Values: r.memory != nil, Evicted: st.Evicted}
-	o.Capacity = r.tighterCapacity()
-	if o.Capacity > 0 {
+	if r.tighterCapacity() > 0 {
+		o.Capacity = st.Capacity
 		o.Used, o.Disk, o.Values = r.backendUsage.Load(), r.disk != nil, true
 		return o
 	}

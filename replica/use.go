@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune/replica/policy"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // A round ends when 1/roundsPerLimit of the memory limit has been added.
@@ -24,7 +25,6 @@ type use struct {
 
 	history  policy.History // in the unit of Replica.content
 	added    atomic.Int64   // bytes added in this round
-	round    atomic.Int64   // bytes that are added in a whole round
 	rounds   atomic.Uint64
 	forecast atomic.Pointer[forecast] // nil before the first round ends
 
@@ -96,9 +96,7 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 		r.use.history.Mark(now, r.content())
 	}
 	r.checkOverfull()
-	if p := r.pool.Load(); p != nil {
-		p.grow(growth)
-	}
+	r.growPools(growth)
 	added := r.use.added.Add(growth)
 	if added >= r.roundBytes() && r.use.added.CompareAndSwap(added, 0) {
 		r.beginRound(now)
@@ -180,9 +178,5 @@ func (r *Replica) percentFull() int64 {
 	if limit == 0 {
 		return 0
 	}
-	percent := usage * 100 / limit
-	if p := r.pool.Load(); p != nil {
-		return max(percent, p.percent.Load())
-	}
-	return percent
+	return max(usage*100/limit, int64(100*r.Granted(room.Memory).Full))
 }

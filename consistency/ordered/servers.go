@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// trimEvery is how often a follower checks whether its cache servers are too small for the items.
+	// trimEvery is how often a follower checks whether its backend is too small for the items.
 	trimEvery = 100 * time.Millisecond
 	// trimBatch is how many evictions it requests at a time.
 	trimBatch = 1024
@@ -21,7 +21,7 @@ func (e *Engine) keepFilled() {
 	case <-e.ctx.Done():
 		return
 	}
-	if e.replica.Managed() {
+	if _, bounded := e.replica.BackendKind(); bounded {
 		e.tasks.Go(e.trim)
 	}
 	e.backfiller.Run(e.ctx, e.fetcher, func(_ context.Context, removals []attune.Change) {
@@ -29,8 +29,8 @@ func (e *Engine) keepFilled() {
 	})
 }
 
-// trim requests evictions while this replica exceeds the capacity of its cache servers, until the engine is closed. The
-// leader evicts by its own servers, which may be larger, and a leader of release 5a419e6 leaves eviction to the servers.
+// trim requests evictions while this replica exceeds the capacity of its backend, until the engine is closed. The
+// leader evicts by its own, which may have more room, and a leader of release 5a419e6 leaves eviction to the servers.
 func (e *Engine) trim() {
 	tick := time.NewTicker(trimEvery)
 	defer tick.Stop()
@@ -41,7 +41,7 @@ func (e *Engine) trim() {
 		case <-e.ctx.Done():
 			return
 		}
-		for e.replica.ServersExcess() > 0 && e.Status().Role != "leader" {
+		for e.replica.BackendExcess() > 0 && e.Status().Role != "leader" {
 			victims := e.victims()
 			if len(victims) == 0 || e.removeAll(time.Now().Add(purgeTimeout), victims) != nil {
 				break
@@ -54,7 +54,7 @@ func (e *Engine) trim() {
 func (e *Engine) victims() (removals []attune.Change) {
 	selected := make(map[attune.KeyHash]bool)
 	eligible := func(h attune.KeyHash) bool { return !selected[h] }
-	excess := e.replica.ServersExcess() / int64(max(e.Status().Voters, 1))
+	excess := e.replica.BackendExcess() / int64(max(e.Status().Voters, 1))
 	for excess >= 0 && len(removals) < trimBatch {
 		victim, ok := e.replica.VictimAmong(attune.KeyHash{}, eligible)
 		if !ok || selected[victim.Key.Hash] {

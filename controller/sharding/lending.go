@@ -2,140 +2,148 @@ package sharding
 
 import (
 	"cmp"
-	"slices"
+	"maps"
 
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
-// A share of cache servers is what a replica keeps when they are full. Until then the free room is lent. All sizes in this
-// file are fractions of the capacity of the servers.
+// This file describes the local replicas to package room, which sets their limits.
 
-const (
-	// Replicas that are below their shares keep some room free, in which they grow while the borrowers evict. Those without
-	// eviction keep more, as their writes fail when it is used up.
-	evictingReserve, lastingReserve = 1.0 / 32, 1.0 / 8
-	// Room for items that will not be evicted, and for the copies of a migration, is made before it is needed.
-	lastingAhead, copiesAhead = 1.125, 1.25
-)
+// The copies of a migration arrive faster than borrowers would give way, so room is made for copiesAhead times the source.
+const copiesAhead = 1.25
 
-// claim is the need of a replica that evicts.
-type claim struct{ share, demand float64 }
+// resource names memory-limit, or the capacity of a backend.
+type resource struct {
+	kind    room.Kind
+	backend string
+}
 
-// divide returns the limit of each claim, which is at least its share. Each may take all free room. If there is none, those
-// that are furthest above their shares must shrink.
-func divide(room float64, claims []claim) (limits []float64) {
-	free, shares := room, 0.0
-	for _, c := range claims {
-		free -= c.demand
-		shares += c.share
-	}
-	byFullness := func(a, b claim) int { return cmp.Compare(a.demand/a.share, b.demand/b.share) }
-	rest, level := room, 0.0 // level is the multiple of its share that the fullest claim gets
-	for _, c := range slices.SortedFunc(slices.Values(claims), byFullness) {
-		level = rest / shares
-		if c.demand >= level*c.share {
-			break
+// divide brings the pools up to date with the map, the settings and the offers. mgr.mu is held.
+func (mgr *Manager) divide(m *placement.Map) {
+	users, memory := make(map[resource][]room.Keyspace), resource{kind: room.Memory}
+	for number := 1; number <= len(m.Shards); number++ {
+		space := m.Space(number)
+		if space == nil || space.First != number {
+			continue
 		}
-		rest -= c.demand
-		shares -= c.share
-	}
-	for _, c := range claims {
-		limits = append(limits, max(c.share, min(level*c.share, room), c.demand+free))
-	}
-	return limits
-}
-
-// shareSet is replicas that use the same cache servers.
-type shareSet []backendShare
-
-func (set shareSet) totals() (shares, used float64) {
-	for _, s := range set {
-		shares += s.share
-		used += s.replica.UsedShare()
-	}
-	return shares, used
-}
-
-func (set shareSet) where(selects func(backendShare) bool) shareSet {
-	return slices.DeleteFunc(slices.Clone(set), func(s backendShare) bool { return !selects(s) })
-}
-
-func (set shareSet) of(space *placement.Space) shareSet {
-	return set.where(func(s backendShare) bool { return s.space.First == space.First })
-}
-
-// lendServers sets the limits of the replicas that use the same cache servers. room is what the records of closed replicas
-// leave of the servers. Call it regularly. mgr.mu is held.
-func (mgr *Manager) lendServers(m *placement.Map, all shareSet, room float64) {
-	lasting := all.where(func(s backendShare) bool { return s.replica.Eviction() == replica.None })
-	evicting := all.where(func(s backendShare) bool { return s.replica.Eviction() != replica.None })
-	copies := mgr.migration.copiesIn(all)
-	taken, borrowed := lendToLasting(lasting, evicting, room, copies)
-	shares, _ := evicting.totals()
-	if len(m.Spaces) == 1 { // the other holders of these shards may have no more room than that
-		room = min(room, shares)
-	}
-	claims := make([]claim, len(evicting))
-	for i, s := range evicting {
-		share, used := s.share*(1-borrowed/shares), s.replica.Claim()
-		reserved := min(used+evictingReserve/float64(len(evicting)), share)
-		claims[i] = claim{share, max(used, reserved, copies[s.replica])}
-	}
-	for i, limit := range divide(room-taken, claims) {
-		s := evicting[i]
-		s.setLimit(claims[i].share, bounded(limit, mgr.migration.limitsOf(s.space).share))
-	}
-}
-
-// lendToLasting sets the limits of the replicas without eviction. It returns the room that they need, and how much of the
-// shares of the evicting replicas is part of that.
-//
-// They never give room back, so they may borrow only half of what the others have. They get no room that stays occupied,
-// as it does after a move, or while a borrower lacks the quorum to evict: the servers would evict their oldest items.
-func lendToLasting(lasting, evicting shareSet, room float64, copies map[*replica.Replica]float64) (taken, borrowed float64) {
-	const least = 1e-9 // a limit of 0 would be no limit
-	shares, occupied := lasting.totals()
-	others, usedByOthers := evicting.totals()
-	if others+evictingReserve < usedByOthers && usedByOthers <= 1 { // more cannot really be in the servers
-		occupied += usedByOthers
-		if !slices.ContainsFunc(evicting, backendShare.failsToEvict) {
-			occupied = min(occupied, room-lastingReserve) // they are about to free the reserve again
+		_, held := mgr.openOf(space)
+		if len(held) == 0 {
+			continue
+		}
+		users[memory] = append(users[memory], mgr.userOf(memory, m, space))
+		if kind, bounded := held[0].BackendKind(); bounded {
+			backend := resource{kind, space.Backend}
+			users[backend] = append(users[backend], mgr.userOf(backend, m, space))
 		}
 	}
-	for _, s := range lasting {
-		used, most := s.replica.UsedShare(), s.share*(1+others/2/shares)
-		kept := min(max(s.share, lastingAhead*used), most)
-		s.setLimit(kept, min(most, max(used+room-occupied, least)))
-		reserved := min(used+lastingReserve*s.share/shares, s.share)
-		taken += max(lastingAhead*used, reserved, copies[s.replica])
-		borrowed += max(lastingAhead*used-s.share, 0)
-	}
-	return taken, min(borrowed, others/2)
-}
-
-// failsToEvict reports whether the replica is still well above the limit that was last set.
-func (s backendShare) failsToEvict() bool { return pendingEvictions(s.replica) > 0 }
-
-// setLimit sets the limit of the replica. What exceeds share is a loan.
-func (s backendShare) setLimit(share, limit float64) {
-	s.replica.Lend(min(share, limit), max(limit-share, 0))
-}
-
-// copiesIn returns the room that each new replica of a migration needs for its copies, which arrive faster than borrowers
-// would give way. m may be nil.
-func (m *migration) copiesIn(all shareSet) map[*replica.Replica]float64 {
-	if m == nil || m.ctx.Err() != nil || m.merges() {
-		return nil
-	}
-	_, source := all.of(m.from).totals()
-	targets, rooms := all.of(m.to), make(map[*replica.Replica]float64)
-	for _, s := range targets {
-		room := copiesAhead * source / float64(len(targets))
-		if m.adds() { // it gets an unknown part of the source
-			room = min(room, s.share)
+	maps.DeleteFunc(mgr.pools, func(of resource, _ *room.Pool) bool { return users[of] == nil }) // it would keep closed replicas
+	for of, keyspaces := range users {
+		r := room.Resource{Kind: of.kind, Size: 1 - mgr.unswept[of.backend]}
+		if of.kind == room.Memory {
+			r.Size, r.Overdraft = float64(mgr.conf.MemoryLimit), float64(mgr.env.Budget.Copies())
 		}
-		rooms[s.replica] = room
+		mgr.pools[of].Set(r, keyspaces)
 	}
-	return rooms
+}
+
+// openOf returns the open replicas of a keyspace. mgr.mu is held.
+func (mgr *Manager) openOf(space *placement.Space) (local []*localReplica, set replicaSet) {
+	for _, number := range space.Numbers() {
+		if rep := mgr.replicas[number]; rep != nil && rep.sh != nil {
+			local, set = append(local, rep), append(set, rep.sh.Replica)
+		}
+	}
+	return local, set
+}
+
+// userOf describes a keyspace as the user of a resource. mgr.mu is held.
+func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space) room.Keyspace {
+	mgr.pools[of] = cmp.Or(mgr.pools[of], new(room.Pool))
+	local, set := mgr.openOf(space)
+	k := room.Keyspace{Lasting: mgr.conf.EvictionOf(&space.Keyspace) == replica.None}
+	memory, limits, share := mgr.memoryShare(m, space), mgr.migration.limitsOf(space), 0.0
+	for _, rep := range local {
+		member := &replica.Member{Replica: rep.sh.Replica, Pool: mgr.pools[of], Kind: of.kind}
+		s := room.Shard{Member: member, Share: rep.fraction, Filling: !rep.served}
+		switch of.kind {
+		case room.Memory:
+			member.Size, s.Share = mgr.conf.MemoryLimit, float64(memory)/float64(len(local))
+			member.Granted = mgr.offers.lowest(rep, m.Shards[rep.number-1].Assignments)
+		case room.Disk:
+			member.Size = kvadapter.PebbleCapacity(mgr.conf.Backends()[of.backend], s.Share)
+		}
+		k.Shards = append(k.Shards, s)
+		share += s.Share
+	}
+	switch {
+	case of.kind == room.Memory:
+		k.Most, k.MaxItem = float64(limits.memory), float64(mgr.conf.MaxItemOf(&space.Keyspace))
+		k.Overhead = float64(replica.Overhead(memory, set))
+	case of.kind == room.Servers && limits.share > 0:
+		k.Most = limits.share * float64(len(local))
+	case len(m.Spaces) == 1 && m.Migration == nil: // the other holders of these shards may have no more room than that
+		k.Most = share
+	}
+	k.Expected, k.Copy = mgr.expectCopies(of, space, share)
+	return k
+}
+
+// expectCopies returns [room.Keyspace.Expected] and Copy, which are set for the new shards of a migration. mgr.mu is held.
+func (mgr *Manager) expectCopies(of resource, space *placement.Space, share float64) (expected float64, isCopy bool) {
+	m := mgr.migration
+	if m == nil || m.ctx.Err() != nil || m.merges() || space.First != m.to.First {
+		return 0, false
+	}
+	_, source := mgr.openOf(m.from)
+	if of.kind == room.Memory {
+		return min(copiesAhead*float64(source.memory()), share), !m.adds()
+	}
+	if m.from.Backend != of.backend {
+		return 0, false
+	}
+	for _, r := range source {
+		expected += copiesAhead * r.UsedShare()
+	}
+	if m.adds() { // it gets an unknown part of the source
+		return min(expected, share), false
+	}
+	return expected, of.kind == room.Disk
+}
+
+// nextSpaces returns the keyspaces by which memory is divided. From the beginning of a migration, the keyspace "" gives up
+// the share of a new keyspace, or gets that of a removed one.
+func nextSpaces(m *placement.Map) placement.Spaces {
+	if m.Migration != nil {
+		return m.Migration.Spaces
+	}
+	return m.Spaces
+}
+
+// memoryOf returns a keyspace's share of the memory limit, in bytes.
+func memoryOf(c *config.Config, m *placement.Map, space *placement.Space) int64 {
+	return c.MemoryLimit / 100 * int64(nextSpaces(m).Table().Share(&space.Keyspace))
+}
+
+// memoryShare is memoryOf, without what a keyspace that is being removed still takes of it. mgr.mu is held.
+func (mgr *Manager) memoryShare(m *placement.Map, space *placement.Space) int64 {
+	share := memoryOf(mgr.conf, m, space)
+	if space.Prefix == "" && len(nextSpaces(m)) < len(m.Spaces) {
+		removed := m.Spaces.Of([]byte(m.Migration.Prefix))
+		_, set := mgr.openOf(removed)
+		share -= min(set.memory(), memoryOf(mgr.conf, m, removed))
+	}
+	return share
+}
+
+// backendShareOf returns the fraction of their backend that all holders of a shard have for it.
+func backendShareOf(m *placement.Map, number int) float64 {
+	spaces := m.Spaces
+	if next := nextSpaces(m); len(next) > len(spaces) { // a new keyspace needs its share for the copies
+		spaces = next
+	}
+	return config.DiskShare(spaces.Table(), &m.Space(number).Keyspace) / float64(m.MostHeld(number))
 }

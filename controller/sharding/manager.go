@@ -26,6 +26,7 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 const (
@@ -62,22 +63,21 @@ type Manager struct {
 	// exiting is set when the controller relies on the replicas of its peers, and no longer hands any over.
 	exiting atomic.Bool
 
-	mu           sync.Mutex            // guards the next group
-	version      attune.Version        // the version of the map item that was read last
-	conf         *config.Config        // the settings last applied to the replicas
-	hotCache     int64                 // the result of hotCacheOf that the replicas have
-	replicas     map[int]*localReplica // by number of the shard
-	changed      bool                  // replicas has changed since the last reconcile
-	cleaned      map[int]bool          // shards that are not local, and whose directories were cleaned up
-	checked      bool                  // the settings were compared with a current map
-	refused      error                 // why the settings do not fit the map
-	migration    *migration            // the newest; nil before the first
-	refilled     int64                 // the last measure of progress in refilling; refilledAt is when it changed
-	refilledAt   time.Time
-	past         replica.Stats             // counters of retired replicas
-	serverShares map[string][]backendShare // by the name of the backend
-	unswept      map[string]float64        // by that name: the fraction of its servers that closed replicas still take
-	pools        map[int]*replica.Pool     // by the first shard of the keyspace
+	mu         sync.Mutex            // guards the next group
+	version    attune.Version        // the version of the map item that was read last
+	conf       *config.Config        // the settings last applied to the replicas
+	hotCache   int64                 // the result of hotCacheOf that the replicas have
+	replicas   map[int]*localReplica // by number of the shard
+	changed    bool                  // replicas has changed since the last reconcile
+	cleaned    map[int]bool          // shards that are not local, and whose directories were cleaned up
+	checked    bool                  // the settings were compared with a current map
+	refused    error                 // why the settings do not fit the map
+	migration  *migration            // the newest; nil before the first
+	refilled   int64                 // the last measure of progress in refilling; refilledAt is when it changed
+	refilledAt time.Time
+	past       replica.Stats      // counters of retired replicas
+	unswept    map[string]float64 // by the name of a backend: the fraction of its servers that closed replicas still take
+	pools      map[resource]*room.Pool
 
 	offers  peerOffers
 	sweeper sweeper
@@ -113,7 +113,7 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 		common:  common{env: e, c: c, id: c.ID(), gate: g, storage: st},
 		meta:    sh, admission: sh.Group.Admission(),
 		replicas: make(map[int]*localReplica), cleaned: make(map[int]bool), unswept: make(map[string]float64),
-		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}),
+		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}), pools: make(map[resource]*room.Pool),
 	}
 	mgr.ctx, mgr.cancel = context.WithCancel(e.Ctx)
 	mgr.planner = planner{env: e, ctx: mgr.ctx, c: c, id: mgr.id, meta: sh, ownReport: mgr.serveReport, matcher: newMatcher(net.DefaultResolver.LookupHost)}
@@ -232,16 +232,12 @@ func (mgr *Manager) reconcile() {
 	newSettings := conf != mgr.conf || mgr.hotCacheOf(conf) != mgr.hotCache
 	if mgr.changed || newSettings || next.Map != was.Map || !slices.Equal(next.Local, was.Local) {
 		mgr.changed, mgr.conf, mgr.hotCache = false, conf, mgr.hotCacheOf(conf)
-		mgr.divideBackends(next.Map)
 		mgr.tune(next.Map)
 		mgr.router.Publish(&next)
 		mgr.follow(next.Map)
 		mgr.publishShards()
 	}
-	mgr.divideMemory(next.Map)
-	for backend, shares := range mgr.serverShares {
-		mgr.lendServers(next.Map, shares, 1-mgr.unswept[backend])
-	}
+	mgr.divide(next.Map)
 }
 
 // accept reports whether this controller may act on a map. Until the metadata group is current, the map comes from

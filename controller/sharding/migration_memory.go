@@ -49,7 +49,9 @@ func (m *migration) newRoom() *copyRoom {
 	}
 	room.shards = len(room.target)
 	room.ownMemory = memoryOf(conf, m.shardMap, m.from)
-	room.targetMemory = replica.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
+	if conf.EvictionOf(&m.to.Keyspace) == replica.None { // any other may borrow
+		room.targetMemory = replica.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
+	}
 	room.measure(!m.external(m.from) && m.external(m.to))
 	return room
 }

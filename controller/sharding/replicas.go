@@ -37,6 +37,7 @@ type localReplica struct {
 	sh         *shard.Shard     // nil until it is open
 	placed     *placement.Shard // as last passed to port and engine
 	share      int64            // memory in bytes, if the holder with the most replicas divided its memory equally
+	fraction   float64          // the same for the capacity of its backend, as a fraction
 	joins      bool             // the replica began empty, and joins an existing group
 	lost       bool             // its files are lost, so the map must give it a new incarnation
 	served     bool             // the replica has been ready at least once

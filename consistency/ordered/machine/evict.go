@@ -125,10 +125,10 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 
 // reserve reports whether there is enough memory for the change of op, and if so counts its growth as pending. Only
 // the eviction policy None rejects a change, and only after expired and flushed items are removed. Otherwise the
-// growth matters only over cache servers, which evict by themselves unless the room is made along with the write.
+// growth matters only in a backend with a capacity: servers and followers evict unless the room is made along with the write.
 func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 	evicts := d.replica.Eviction() != replica.None
-	if evicts && !d.replica.Managed() {
+	if _, bounded := d.replica.BackendKind(); evicts && !bounded {
 		return true
 	}
 	b := &d.batch

@@ -247,3 +247,22 @@ func TestSimHashTagsOff(t *testing.T) {
 		})
 	})
 }
+
+func TestSimKeyspacesBorrowFreeMemory(t *testing.T) {
+	s := shape{controllers: 3, keyspaces: "img: level=sequential memory=10%", tune: sharedCache(replica.Adaptive)}
+	twoLayouts(t, s, func(w *world) {
+		borrowed := w.pourAll(w.n(1), keys("img:", 350))
+		w.migrate("img:", "level=causal")
+		borrowed = append(borrowed, w.pourAll(w.n(1), keys("img:more", 450))...)
+		w.restart(w.n(2))
+		w.awaitHealthy()
+		if kept := w.requireSettled(borrowed); len(kept) != len(borrowed) {
+			w.t.Errorf("%d of %d items are kept in free memory", len(kept), len(borrowed))
+		}
+		w.awaitValues(w.pourAll(w.n(2), keys("entitled", 700)), largeFiller)
+		w.pourAll(w.n(2), keys("more", 400))
+		if kept := w.requireSettled(borrowed); len(kept) < 60 || len(kept) > 105 {
+			w.t.Errorf("%d items are kept, want about a tenth of the memory", len(kept))
+		}
+	})
+}

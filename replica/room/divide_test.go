@@ -1,0 +1,96 @@
+package room
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+type member struct {
+	used float64
+	got  Grant
+}
+
+func (m *member) Usage() Usage  { return Usage{Used: m.used, Occupied: m.used, Limit: m.got.Limit} }
+func (m *member) Grant(g Grant) { m.got = g }
+
+// space returns a keyspace with a shard for each size. All figures are percentages.
+func space(share float64, sizes ...float64) (k Keyspace) {
+	for _, size := range sizes {
+		k.Shards = append(k.Shards, Shard{Member: &member{used: size / 100}, Share: share / 100 / float64(len(sizes))})
+	}
+	return k
+}
+
+func lasting(k Keyspace) Keyspace {
+	k.Lasting = true
+	return k
+}
+
+func members(keyspaces ...Keyspace) (all []*member) {
+	for _, k := range keyspaces {
+		for _, s := range k.Shards {
+			all = append(all, s.Member.(*member))
+		}
+	}
+	return all
+}
+
+func TestLimits(t *testing.T) {
+	for name, c := range map[string]struct {
+		kind   Kind
+		spaces []Keyspace
+		want   []float64
+	}{
+		"free servers are lent":       {Servers, []Keyspace{space(80, 20), space(20, 0)}, []float64{97, 77}},
+		"free memory is lent":         {Memory, []Keyspace{space(80, 20), space(20, 0)}, []float64{94, 74}},
+		"a free disk is lent":         {Disk, []Keyspace{space(50, 0), space(50, 0)}, []float64{75, 75}},
+		"an absent share is lent":     {Memory, []Keyspace{space(10, 0)}, []float64{100}},
+		"a borrower gives way":        {Servers, []Keyspace{space(80, 40), space(20, 70)}, []float64{100, 57}},
+		"all keep their shares":       {Servers, []Keyspace{space(80, 90), space(20, 70)}, []float64{80, 20}},
+		"borrowers divide by shares":  {Servers, []Keyspace{space(70, 10), space(20, 70), space(10, 70)}, []float64{100, 59, 29}},
+		"the furthest above shrinks":  {Servers, []Keyspace{space(70, 10), space(20, 50), space(10, 50)}, []float64{100, 77, 38}},
+		"a hot shard keeps the share": {Servers, []Keyspace{space(50, 60, 0), space(50, 60)}, []float64{48, 48, 50}},
+		"memory does not run out":     {Memory, []Keyspace{space(90, 20), space(10, 90)}, []float64{20, 74}},
+		"lasting memory is not lent":  {Memory, []Keyspace{lasting(space(40, 0, 0)), space(60, 0)}, []float64{40, 40, 60}},
+		"lasting ones borrow servers": {Servers, []Keyspace{lasting(space(4, 0, 0)), space(96, 0)}, []float64{26, 26, 96}},
+		"but no room that is in use":  {Servers, []Keyspace{lasting(space(50, 20)), space(50, 78)}, []float64{22, 68}},
+	} {
+		new(Pool).Set(Resource{Kind: c.kind, Size: 1}, c.spaces)
+		var have []float64
+		for _, m := range members(c.spaces...) {
+			have = append(have, math.Round(100*m.got.Limit))
+		}
+		if !slices.Equal(have, c.want) {
+			t.Errorf("%s: %v, want %v", name, have, c.want)
+		}
+	}
+}
+
+// Once all shards have evicted down to their limits, they fit, and their parts cover them and add up to the resource.
+func TestEvictionsEndWithinTheResource(t *testing.T) {
+	const rounding = 1e-6
+	for seed := range uint64(3000) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		size := func() float64 { return 80 * math.Pow(random.Float64(), 3) }
+		first, second := 1+60*random.Float64(), 1+30*random.Float64()
+		spaces := []Keyspace{space(first, size(), size(), size()), space(second, size()), space(100-first-second, size(), size())}
+		for range 2 {
+			new(Pool).Set(Resource{Kind: Kind(seed % 3), Size: 1}, spaces)
+			for _, m := range members(spaces...) {
+				m.used = min(m.used, m.got.Limit)
+			}
+		}
+		var parts float64
+		for _, m := range members(spaces...) {
+			parts += m.got.Part
+			if m.used > m.got.Part+rounding {
+				t.Fatalf("seed %d: %+v", seed, m)
+			}
+		}
+		if !(math.Abs(parts-1) < rounding) {
+			t.Fatalf("seed %d: the parts add up to %v", seed, parts)
+		}
+	}
+}
