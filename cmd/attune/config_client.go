@@ -27,10 +27,8 @@ func useConfig(cmd *cobra.Command) error {
 	if f.Lookup("password-file") == nil || f.Changed("local") {
 		return nil // the command is not a client, or starts its own controllers
 	}
-	file := clientConfig(f)
-	addressGiven := f.Changed("server") || f.Changed("admin")
-	// The variable ATTUNE_CONFIG alone must not send a password or a token to another server.
-	if file == "" || (addressGiven && !f.Changed("config")) {
+	file := usedConfig(f)
+	if file == "" {
 		return nil
 	}
 	serving := pflag.NewFlagSet("serve", pflag.ContinueOnError)
@@ -46,20 +44,45 @@ func useConfig(cmd *cobra.Command) error {
 		return fmt.Errorf("%s: want at least one address", s.source("listen"))
 	}
 	s.fillLogin(f)
-	server := s.clientAddress(f.Lookup("user").Value.String() != "")
+	needsTLS := f.Lookup("user").Value.String() != "" || strings.Contains(f.Lookup("server").Value.String(), "tls:")
+	server := s.clientAddress(needsTLS)
 	s.fillTLS(f, server)
 	for _, token := range []string{s.AdminTokenFile, s.AdminReadTokenFile} {
 		if _, err := os.ReadFile(token); err == nil { // many commands work without one
 			fill(f, "admin-token-file", token)
 		}
 	}
-	if addressGiven {
+	if addressGiven(f) {
 		return nil
 	}
 	if usesAdmin(f) {
 		_ = f.Lookup("admin").Value.Set(s.adminAddress()) // any text is valid
 	}
 	return f.Lookup("server").Value.Set(server.address)
+}
+
+func addressGiven(f *pflag.FlagSet) bool { return f.Changed("server") || f.Changed("admin") }
+
+// usedConfig is clientConfig, except that only --config lets a password or a token go to another server.
+func usedConfig(f *pflag.FlagSet) string {
+	if addressGiven(f) && !f.Changed("config") {
+		return ""
+	}
+	return clientConfig(f)
+}
+
+// accessFlags returns the flags with which a command that names a server gets the credentials of this one, each after a
+// blank, as a shell reads them.
+func accessFlags(f *pflag.FlagSet) (flags string) {
+	if file := usedConfig(f); file != "" {
+		flags = " --config " + shellWord(file)
+	}
+	for _, name := range []string{"tls-ca", "tls-cert", "tls-key", "user", "password-file"} {
+		if f.Changed(name) {
+			flags += " --" + name + " " + shellWord(f.Lookup(name).Value.String())
+		}
+	}
+	return flags
 }
 
 // packageConfig is the configuration file of the service that a package installs.
@@ -136,10 +159,10 @@ type clientPort struct {
 	secure, mutual bool   // whether the port uses TLS, and whether it requires a client certificate
 }
 
-// clientAddress chooses an address from the setting listen. It prefers an address with TLS if login is true,
+// clientAddress chooses an address from the setting listen. It prefers an address with TLS if secure is true,
 // and one without TLS otherwise.
-func (s *settings) clientAddress(login bool) clientPort {
-	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (tlsPrefix(addr) != "") == login })
+func (s *settings) clientAddress(secure bool) clientPort {
+	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (tlsPrefix(addr) != "") == secure })
 	addr, _, _ := strings.Cut(s.Listen[max(i, 0)], "?")
 	prefix := tlsPrefix(addr)
 	if prefix == "" {

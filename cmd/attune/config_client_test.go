@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -126,5 +127,26 @@ func TestBareCommandsUseTheFileOfThePackage(t *testing.T) {
 		if strings.Contains(server, "127.0.0.1:1") != uses || (user == "ops") != uses {
 			t.Errorf("%s goes to %s as %q", line, server, user)
 		}
+	}
+}
+
+// With --server, a command ignores the file of ATTUNE_CONFIG. So the command that show advises must name that file.
+func TestAdvisedFlagsGiveAccess(t *testing.T) {
+	secure := "tls:" + attunetest.FreeAddr(t)
+	listen := attunetest.FreeAddr(t) + "," + secure
+	path := filepath.Join(t.TempDir(), "ann's config.ini")
+	text := fmt.Sprintf("listen = %s\ntls-cert = %[2]s/n.crt\ntls-key = %[2]s/n.key\ntls-ca = %[2]s/ca.crt\n", listen, certificates(t))
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	startServe(t, "--config", path, "--listen", listen)
+	t.Setenv("ATTUNE_CONFIG", path)
+	words, err := exec.Command("sh", "-c", `printf '%s\n'`+accessFlags(newShowCommand().Flags())).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	flags := strings.Split(strings.TrimSpace(string(words)), "\n")
+	if out, errs, code := run(t, "", append([]string{"show", "-s", secure}, flags...)...); code != 0 {
+		t.Errorf("%q: %d, %s%s", flags, code, out, errs)
 	}
 }

@@ -75,7 +75,7 @@ queries at the controllers' addresses for clients.`,
 			if err != nil {
 				return err
 			}
-			return show(ctx, cmd.OutOrStdout(), servers, login, asJSON, every)
+			return show(ctx, cmd.OutOrStdout(), servers, login, accessFlags(cmd.Flags()), asJSON, every)
 		},
 	}
 	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
@@ -92,10 +92,12 @@ queries at the controllers' addresses for clients.`,
 type clusterState struct {
 	health.State
 	Traffic []traffic `json:"traffic,omitempty"` // with --watch
+
+	loginFlags string // for a command that is advised: see accessFlags
 }
 
 // show prints the cluster once or, if every is not 0, at that interval until ctx ends.
-func show(ctx context.Context, out io.Writer, servers []string, login client.Access, asJSON bool, every time.Duration) error {
+func show(ctx context.Context, out io.Writer, servers []string, login client.Access, loginFlags string, asJSON bool, every time.Duration) error {
 	c := client.New(servers...)
 	defer c.Close()
 	c.Access = login
@@ -105,6 +107,7 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 		if err != nil {
 			return ignoreInterrupt(ctx, every, err)
 		}
+		s.loginFlags = loginFlags
 		if every > 0 {
 			s.Traffic = before.since(ctx, s, c.Controller(), login)
 		}
@@ -247,7 +250,7 @@ func (s *clusterState) text(out *strings.Builder) {
 		stats["leader"], stats["term"], stats["commit_index"], stats["applied_index"], stats["pending"], stats["completed"])
 	for _, m := range s.Members {
 		if m.Name == stats["leader"] && m.Name != stats["name"] && len(m.Fields) > 2 {
-			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s\n", m.Name, m.Fields[2])
+			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s%s\n", m.Name, m.Fields[2], s.loginFlags)
 		}
 	}
 	out.WriteByte('\n')
