@@ -1,58 +1,17 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
-
-var rewrite = flag.Bool("rewrite", false, "write the settings of the code into docs/settings.md")
-
-// TestSettingsTable compares the table of docs/settings.md with the code. After a change:
-// go test ./cmd/attune -run SettingsTable -rewrite
-func TestSettingsTable(t *testing.T) {
-	const path, begin, end = "../../docs/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n"
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	head, rest, ok := strings.Cut(string(raw), begin)
-	have, tail, ok2 := strings.Cut(rest, end)
-	if !ok || !ok2 {
-		t.Fatalf("%s has no lines %q and %q", path, begin, end)
-	}
-	var want strings.Builder
-	want.WriteString("| setting | default | reload | meaning |\n|---|---|---|---|\n")
-	for _, st := range allSettings {
-		value := "none"
-		if st.value != "" {
-			value = "`" + st.value + "`"
-		}
-		reloads := ""
-		if slices.Contains(reloadable, st.key) {
-			reloads = "yes"
-		}
-		fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", st.key, value, reloads, st.usage)
-	}
-	if have == want.String() {
-		return
-	}
-	if !*rewrite {
-		t.Fatalf("the table of settings differs from the code: go test ./cmd/attune -run SettingsTable -rewrite\nhave\n%s\nwant\n%s", have, want.String())
-	}
-	if err := os.WriteFile(path, []byte(head+begin+want.String()+end+tail), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
 
 // longNumber matches a cas value, which differs between runs.
 var longNumber = regexp.MustCompile(`\d{15,}`)

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune/internal/userinput"
+)
+
+// settingLines records which settings a file has.
+type settingLines struct {
+	set       map[string]int   // the line number of each setting, from 1
+	mentioned map[string][]int // these lines, and those that are commented out, as in # name = n1
+}
+
+// parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings.
+func parse(file, text string) (lines settingLines, values map[string]any, err error) {
+	lines = settingLines{set: make(map[string]int), mentioned: make(map[string][]int)}
+	values = make(map[string]any)
+	valid := slices.Clone(clientKeys)
+	for _, st := range allSettings {
+		valid = append(valid, st.key)
+	}
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimSpace(line)
+		if line == "" {
+			continue
+		}
+		if line[0] == '#' || line[0] == ';' {
+			key, _, found := strings.Cut(strings.TrimLeft(line, "#; \t"), "=")
+			key = strings.TrimSpace(key)
+			if found && slices.Contains(valid, key) {
+				lines.mentioned[key] = append(lines.mentioned[key], i+1)
+			}
+			continue
+		}
+		at := fmt.Sprintf("%s:%d", file, i+1)
+		if line[0] == '[' {
+			return settingLines{}, nil, fmt.Errorf("%s: sections are not used here; write key = value", at)
+		}
+		key, value, found := strings.Cut(line, "=")
+		key = strings.TrimSpace(key)
+		if !found || strings.Contains(key, "://") { // the = of a URL's option does not count
+			return settingLines{}, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
+		}
+		if !slices.Contains(valid, key) {
+			hint := "attune serve --help lists them"
+			if near := userinput.Nearest(key, valid); near != "" {
+				hint = fmt.Sprintf("did you mean %q?", near)
+			}
+			return settingLines{}, nil, fmt.Errorf("%s: unknown setting %q; %s", at, key, hint)
+		}
+		if first := lines.set[key]; first > 0 {
+			return settingLines{}, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)
+		}
+		lines.set[key], values[key] = i+1, value
+		lines.mentioned[key] = append(lines.mentioned[key], i+1)
+	}
+	return lines, values, nil
+}
