@@ -105,7 +105,7 @@ func (c *Cluster) serve(conn *socket) {
 		c.warnings.warn(host, "invalid data at the peer port: closed the connection", zap.String("what", string(bad)))
 	case errors.As(err, &rejected):
 		c.refused.Add(1)
-		c.warnings.warn(h.name+"@"+host, "rejected a peer: "+rejected.reason)
+		c.warnings.logRejection(h.name+"@"+host, "rejected a peer: ", rejected)
 	case err != nil && c.life.ctx.Err() == nil:
 		c.log.Debug("a connection from a peer ended", zap.String("peer", peer), zap.Error(err))
 	}

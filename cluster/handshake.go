@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"strings"
 	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/rawio"
 )
@@ -90,6 +93,23 @@ func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, cl
 	return conn, w, conn.SetDeadline(time.Time{})
 }
 
+// These texts mark the rejections that are usual while a controller restarts or joins. They end when gossip has arrived.
+const (
+	obsoleteID   = " is obsolete: "
+	notMemberYet = "not a member of a cluster yet"
+)
+
+// logRejection logs a rejection after a prefix, as a warning unless it ends by itself.
+func (w *warner) logRejection(peer, prefix string, r *rejection) {
+	text := prefix + r.reason
+	passes := r.reason == notMemberYet || strings.Contains(r.reason, obsoleteID)
+	if !passes {
+		w.warn(peer, text)
+	} else if w.shouldLog(peer, text) {
+		w.log.Info(text, zap.String("peer", peer))
+	}
+}
+
 // checkHello returns why a peer is rejected, or "".
 func (s *identity) checkHello(h *hello) string {
 	if h.to == 0 && h.class == Calls {
@@ -103,9 +123,9 @@ func (s *identity) checkHello(h *hello) string {
 	case foreign(h.cluster, own):
 		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", h.name, h.cluster, own)
 	case h.to != s.o.ID:
-		return fmt.Sprintf("id %016x is obsolete: %s has id %016x", h.to, s.o.Name, s.o.ID)
+		return fmt.Sprintf("id %016x"+obsoleteID+"%s has id %016x", h.to, s.o.Name, s.o.ID)
 	case (h.cluster == 0 || own == 0) && h.class.needsMembership():
-		return "not a member of a cluster yet"
+		return notMemberYet
 	}
 	return ""
 }

@@ -214,7 +214,7 @@ func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.
 	case err == nil:
 		return conn, nil
 	case errors.As(err, &refused):
-		ls.self.warnings.warn(at.addr, "a peer rejects this controller: "+refused.reason)
+		ls.self.warnings.logRejection(at.addr, "a peer rejects this controller: ", refused)
 	case errors.As(err, &untrusted):
 		ls.self.warnings.warn(at.addr, "no connection to a peer: "+untrusted.Error())
 	case ctx.Err() == nil:

@@ -23,7 +23,8 @@ const knownAfter = 5 * time.Second
 
 // initialSync copies the data of a serving peer, and makes the engine ready.
 func (e *Engine) initialSync(exchange *usage.Exchange) {
-	began, loggedAt := time.Now(), time.Now()
+	const usualFailures = 2 // a healthy source may be busy
+	began, loggedAt, failures := time.Now(), time.Now(), 0
 	for {
 		synced, serves := e.core.Readiness()
 		if serves {
@@ -44,7 +45,10 @@ func (e *Engine) initialSync(exchange *usage.Exchange) {
 						e.endSync()
 						continue
 					}
-					e.log.Warn("state transfer failed; trying another controller", zap.Error(err))
+					failures++
+					if failures > usualFailures {
+						e.log.Warn("state transfer failed; trying another controller", zap.Error(err))
+					}
 				case <-e.ctx.Done():
 					return
 				}

@@ -251,7 +251,7 @@ func (st *Storage) watchFleet(fleet kvadapter.Fleet) {
 	})
 }
 
-// CheckForeignKeys warns if the servers of a backend hold items while this controller starts empty. attune does not
+// CheckForeignKeys warns if the servers of a backend hold items while the cluster starts empty. attune does not
 // serve these items, which users who migrate from memcached may not expect.
 func (st *Storage) CheckForeignKeys(sh *Shard) {
 	servers, ok := sh.Backend.(kvadapter.Managed)
@@ -260,8 +260,17 @@ func (st *Storage) CheckForeignKeys(sh *Shard) {
 	}
 	st.counting.Add(1)
 	st.env.Background.Go(func() {
-		defer st.counting.Done()
-		if items, err := servers.Items(st.env.Ctx); err == nil && items > int64(sh.Replica.Len()) {
+		items, err := servers.Items(st.env.Ctx)
+		st.counting.Done()
+		if err != nil || items == 0 {
+			return
+		}
+		select {
+		case <-sh.Engine.Ready(): // a controller that restarts has the index of its peers by then
+		case <-st.env.Ctx.Done():
+			return
+		}
+		if sh.Replica.Len() == 0 {
 			st.env.Log.Warn("the servers of the backend already hold items, of other programs or of an earlier cluster: attune does not serve them; to take them over, start the cluster on other servers with --warm-from and these; see docs/from-memcached.md",
 				zap.Int64("items", items))
 		}

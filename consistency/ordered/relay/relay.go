@@ -25,6 +25,9 @@ const (
 	UnheardTicks = 3
 	// relayTicks is how many ticks a relay stays in use after it was last requested.
 	relayTicks = 5
+	// brokenTicks is how long a relay must last to show a broken connection. A member that has just restarted gets a
+	// short one, as its leader has not heard from it.
+	brokenTicks = 3 * relayTicks
 	// headLen is the length of the header of a relayed body: sender, receiver, class of connection,
 	// kind of frame.
 	headLen = 8 + 8 + 1 + 1
@@ -79,6 +82,7 @@ type path struct {
 	silent  int    // ticks without any frame from the peer, direct or relayed
 	relay   uint64 // the member that relays frames to the peer, 0 for none
 	left    int    // ticks until the relay ends, unless it is requested again
+	age     int    // ticks since the relay began
 	expects bool   // the peer has requested the relay because it expects frames, and not only in return for a request
 }
 
@@ -186,9 +190,8 @@ func (r *Router) relayBy(id, relay uint64) (begins bool) {
 	p := r.path(id)
 	begins = p.relay == 0
 	if begins {
-		r.log.Warn("the connection to a peer is broken; another controller relays",
-			zap.String("peer", r.nameOf(id)), zap.String("relay", r.nameOf(relay)))
-		p.relay = relay
+		r.log.Info("relaying to a peer has begun", zap.String("peer", r.nameOf(id)), zap.String("relay", r.nameOf(relay)))
+		p.relay, p.age = relay, 0
 		r.net.Reconnect(id)
 	}
 	if p.relay == relay {
@@ -208,6 +211,11 @@ func (r *Router) Tick(peers []Peer) {
 		if p.relay != 0 && p.left < 0 {
 			r.log.Info("relaying to a peer has ended", zap.String("peer", r.nameOf(p.id)))
 			p.relay = 0
+		}
+		p.age++
+		if p.relay != 0 && p.age == brokenTicks {
+			r.log.Warn("the connection to a peer is broken; another controller relays",
+				zap.String("peer", r.nameOf(p.id)), zap.String("relay", r.nameOf(p.relay)))
 		}
 		i := slices.IndexFunc(peers, func(peer Peer) bool { return peer.ID == p.id })
 		if i < 0 && p.relay == 0 {

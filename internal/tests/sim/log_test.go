@@ -32,6 +32,7 @@ type journal struct {
 	alone      []survivor
 	expulsions []expulsion
 	alarms     []alarm
+	warnings   []string                  // the first warning or error with each text
 	removals   map[groupMember]time.Time // the last one of each
 }
 
@@ -122,9 +123,18 @@ func (j *journal) logger(m *machine, killed *atomic.Bool) *zap.Logger {
 func (j *journal) observe(m *machine, e zapcore.Entry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if e.Level >= zap.WarnLevel && !slices.ContainsFunc(j.warnings, func(w string) bool { return strings.HasSuffix(w, e.Message) }) {
+		j.warnings = append(j.warnings, fmt.Sprintf("%s %v: %s", j.stamp(e.Time), m, e.Message))
+	}
 	j.messages[e.Message]++
 	j.authors[e.Message] = m
 	j.times[e.Message] = e.Time
+}
+
+func (j *journal) firstWarnings() []string {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Clone(j.warnings)
 }
 
 // Write takes a line of a log.

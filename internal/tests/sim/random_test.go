@@ -174,7 +174,7 @@ func (p plan) play(w *world) {
 	w.must(failovers.finish())
 	seen := s.load.finish()
 	w.await("relays end for good", func() error {
-		if ago := time.Since(w.journal.last("the connection to a peer is broken; another controller relays")); ago < 2*time.Second {
+		if ago := time.Since(w.journal.last("relaying to a peer has begun")); ago < 2*time.Second {
 			return fmt.Errorf("one began %v ago", ago)
 		}
 		return nil
