@@ -27,13 +27,7 @@ func TestUpgradeOverFullServers(t *testing.T) {
 				}
 			}
 			for _, n := range s.Nodes {
-				n.Stop()
-				n.Binary = attunetest.Binary(t)
-				n.Start()
-				attunetest.Eventually(t, n.Name+" is filled", func() bool {
-					_, err := s.attune(n, "ready", "--filled")
-					return err == nil
-				})
+				s.upgradeAndFill(n)
 				attunetest.Eventually(t, "the index of the last controller fits a server", func() bool {
 					stats, _ := s.Nodes[2].Stats("")
 					items, err := strconv.Atoi(stats["curr_items"])
@@ -93,13 +87,52 @@ func upgradeWithSessions(t *testing.T, released, level string) {
 		store(fmt.Sprint("page", round, "-"), 20)
 	}
 	for _, n := range s.Nodes {
-		n.Stop()
-		n.Binary = attunetest.Binary(t)
-		n.Start()
-		attunetest.Eventually(t, n.Name+" is filled", func() bool {
-			_, err := s.attune(n, "ready", "--filled")
-			return err == nil
-		})
+		s.upgradeAndFill(n)
 		readSessions(n)
 	}
+}
+
+// Release 5a419e6 lets a keyspace fill the servers, whatever its share is. Release 9097e16 keeps it within its share.
+func TestUpgradeOverServersWithKeyspaces(t *testing.T) {
+	releases := map[string]string{"5a419e6": attunetest.Released(t), "9097e16": attunetest.ReleasedLast(t)}
+	items := map[string]map[string]int{
+		"5a419e6": {"img:": 400, "sess:": 100, "page:": 50},
+		"9097e16": {"img:": 50, "sess:": 100, "page:": 400},
+	}
+	beside(t)
+	for name, released := range releases {
+		t.Run(name, func(t *testing.T) {
+			args := []string{"--hot-cache", "0", "--keyspaces", "img: level=eventual, sess: eviction=none"}
+			s := start(t, attunetest.ClusterOptions{Binary: released, Level: linearizable, Durable: true, Memcached: true, Args: args})
+			var keys []string
+			value := strings.Repeat("v", 64_000)
+			for prefix, n := range items[name] {
+				for i := range n {
+					keys = append(keys, fmt.Sprint(prefix, i))
+					if out := ask(s.Nodes[0], set(keys[len(keys)-1], value)); out.Status != history.Stored {
+						t.Fatalf("set %s%d: %.100v", prefix, i, out)
+					}
+				}
+			}
+			for _, n := range s.Nodes {
+				s.upgradeAndFill(n)
+				for _, key := range keys {
+					if out := ask(n, get(key)); out.Value != value {
+						t.Fatalf("get %s at %s: %.100v", key, n.Name, out)
+					}
+				}
+			}
+		})
+	}
+}
+
+// upgradeAndFill restarts a controller as this tree's, and waits until its servers have all values.
+func (s *stage) upgradeAndFill(n *attunetest.Controller) {
+	n.Stop()
+	n.Binary = attunetest.Binary(s.t)
+	n.Start()
+	attunetest.Eventually(s.t, n.Name+" is filled", func() bool {
+		_, err := s.attune(n, "ready", "--filled")
+		return err == nil
+	})
 }

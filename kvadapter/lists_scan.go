@@ -5,14 +5,17 @@ import (
 	"context"
 
 	"github.com/zeebo/xxh3"
+
+	"github.com/attunekv/attune"
 )
 
 // listing is the arguments of a scan.
 type listing struct {
 	// wanted filters the keys; nil selects all.
 	wanted func(key []byte) bool
-	// each is called for every record, and returns whether to continue.
-	each func(key []byte, stamp Stamp, size int) bool
+	// each is called for every record, and returns whether to continue. The key has a Hash only if the record is
+	// stored under it.
+	each func(key attune.Key, stamp Stamp, size int) bool
 	// keysOnly means that each ignores stamp and size, so records need not be read.
 	keysOnly bool
 	// former means that a server that counts as down has no records.
@@ -26,7 +29,7 @@ func (l *lists[L]) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, si
 
 // Sift implements Expirer.
 func (l *lists[L]) Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error {
-	return l.scan(ctx, listing{wanted: wanted, each: fn})
+	return l.scan(ctx, listing{wanted: wanted, each: func(key attune.Key, stamp Stamp, size int) bool { return fn(key.Text, stamp, size) }})
 }
 
 // Keys implements Lister.
@@ -36,7 +39,7 @@ func (l *lists[L]) Keys(ctx context.Context, fn func(key []byte) bool) error {
 
 // siftKeys implements servers.
 func (l *lists[L]) siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error {
-	return l.scan(ctx, listing{wanted: wanted, keysOnly: true, each: func(key []byte, _ Stamp, _ int) bool { return fn(key) }})
+	return l.scan(ctx, listing{wanted: wanted, keysOnly: true, each: func(key attune.Key, _ Stamp, _ int) bool { return fn(key.Text) }})
 }
 
 // scan lists the current servers last, as a read does. A record that several lists reach is listed once, but a key with
@@ -48,11 +51,11 @@ func (l *lists[L]) scan(ctx context.Context, asked listing) (failed error) {
 	}
 	seen := make(map[uint64]bool)
 	once, more := asked, true
-	once.each = func(key []byte, stamp Stamp, size int) bool {
+	once.each = func(key attune.Key, stamp Stamp, size int) bool {
 		if asked.keysOnly {
 			stamp = Stamp{}
 		}
-		if h := xxh3.Hash(append(appendStamp(nil, memcachedPlain, stamp), key...)); !seen[h] {
+		if h := xxh3.Hash(append(appendStamp(nil, memcachedPlain, stamp), key.Text...)); !seen[h] {
 			seen[h] = true
 			more = asked.each(key, stamp, size)
 		}

@@ -50,9 +50,14 @@ type Measurement struct {
 	Capacity int64
 	// Memory is the part of Capacity that is not on the disks of memcached's extstore.
 	Memory int64
-	// HasRoom is set if no memcached holds more than its part of Capacity. If one evicts all the same, its free memory
-	// belongs to the slab classes of other sizes, or extstore has not written to its disk fast enough.
+	// Used is the bytes that the items of all programs take in the servers that have a limit.
+	Used int64
+	// HasRoom is set if each memcached is within its part of Capacity, and has a disk or a page to spare. If one evicts
+	// all the same, that page belongs to the slab class of another size, or extstore has not written to its disk fast enough.
 	HasRoom bool
+	// FixedPages is set if a memcached that may evict never moves a page to another slab class. Deleting a record then
+	// makes room only for records of its size.
+	FixedPages bool
 	// Evictions counts the items that the servers have evicted, those of other programs included. It never falls.
 	Evictions int64
 	// Resets counts the events after which any record may be missing: restarts, failovers, flushes, and changes of the

@@ -248,3 +248,40 @@ func TestDeletionsAreSentBeforePuts(t *testing.T) {
 		}
 	}
 }
+
+func TestGetLinesFitElastiCacheServerless(t *testing.T) {
+	t.Parallel()
+	var sent strings.Builder
+	hooks := connHooks{beforeWrite: func(request string) { sent.WriteString(request) }}
+	m := openManaged(t, memcachedURL(t), hooks.option())
+	var keys []string
+	for i := range 200 {
+		keys = append(keys, fmt.Sprintf("%0250d", i))
+	}
+	multi(t.Context(), m, keys...)
+	if line, _, _ := strings.Cut(sent.String(), "\n"); len(line) >= 16_000 || len(line) < 1000 {
+		t.Errorf("the first line has %d bytes", len(line))
+	}
+}
+
+func TestDeleteInherited(t *testing.T) {
+	t.Parallel()
+	for _, spec := range []string{memcachedURL(t), "valkey://" + attunetest.StartValkey(t).Addr} {
+		m := openManaged(t, spec)
+		for key, gen := range map[string]uint32{"own": 7, "resharded": 8, "earlier": 99, "earlier and hashed": 99} {
+			mustPut(t, m, key, kvadapter.Record{Stamp: kvadapter.Stamp{Gen: gen, Version: 10}})
+		}
+		mustPut(t, m, "last", kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 99, Version: 30}})
+		for _, c := range []struct {
+			start kvadapter.Stamp
+			left  int64
+		}{{kvadapter.Stamp{Gen: 7, Version: 20}, 5}, {kvadapter.Stamp{Gen: 7, Version: 40}, 2}} {
+			if err := m.Managed.(kvadapter.Inheritor).DeleteInherited(t.Context(), c.start, func(int64) {}); err != nil {
+				t.Fatal(err)
+			}
+			if list, err := listed(t, m.Managed); int64(len(list)) != c.left || err != nil {
+				t.Errorf("%s after a start at %v: %d records are left, want %d; %v", spec, c.start, len(list), c.left, err)
+			}
+		}
+	}
+}

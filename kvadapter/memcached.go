@@ -19,9 +19,9 @@ import (
 const (
 	// memcachedMaxIdle is the default max_idle.
 	memcachedMaxIdle = 64
-	// memcachedBatch is the maximum number of keys in one request. memcached reads a whole request before it
-	// answers, so the line should stay within its buffers.
-	memcachedBatch = 100
+	// memcachedBatch is the maximum number of keys in one request. With the longest keys, its line stays below
+	// the 16 KB that ElastiCache Serverless accepts.
+	memcachedBatch = 63
 )
 
 // memcached stores records in one or many memcached servers. A key belongs to the server that
@@ -64,6 +64,7 @@ type memcachedFleet struct {
 var (
 	_ serverList = (*memcachedFleet)(nil)
 	_ Managed    = (*memcached)(nil)
+	_ Inheritor  = (*memcached)(nil)
 	_ Statter    = (*memcached)(nil)
 	_ Fleet      = (*memcached)(nil)
 )

@@ -19,20 +19,11 @@ type memcachedGauge struct {
 	meter  *meter                           // of the backend; it receives evictions and resets
 	last   atomic.Pointer[memcachedReading] // nil until the server has reported statistics
 	stored atomic.Int64                     // bytes of records since the last check of the free pages
+	// proxies is set if the server is memcached's own proxy. That answers commands without a key for its unused cache.
+	proxies atomic.Bool
 
 	turn  chan struct{} // capacity 1: held during a measurement, so that readings are compared in order
 	pause time.Time     // a proxy is not asked before this time; guarded by turn
-}
-
-// memcachedReading is the result of one measurement of a server. It is immutable.
-type memcachedReading struct {
-	stats figures
-	slabs slabSettings
-	// classes is the highest number of slab classes that were in use. The current number would make the capacity flap.
-	classes int64
-	used    int64 // bytes of the items, in chunks and in extstore
-	// movesPages is set if the operator lets memcached move pages. Extstore keeps a pool of free pages by itself.
-	movesPages bool
 }
 
 // measure implements serverList. It asks all servers concurrently.
@@ -53,7 +44,7 @@ func (f *memcachedFleet) room() room {
 	for _, s := range f.slots {
 		slots[s]++
 	}
-	hasRoom := true
+	m := Measurement{HasRoom: true}
 	var settings []slabSettings
 	var capacity, memory int64 = math.MaxInt64, math.MaxInt64
 	for s, n := range slots {
@@ -61,8 +52,10 @@ func (f *memcachedFleet) room() room {
 		if r == nil || r.memory() == 0 {
 			continue
 		}
-		capacity, memory = min(capacity, (r.memory()+r.disk())/n), min(memory, r.memory()/n)
-		hasRoom = hasRoom && r.used <= r.memory()+r.disk()+slabPage
+		capacity, memory = min(capacity, r.capacity()/n), min(memory, r.memory()/n)
+		m.Used += r.used
+		m.HasRoom = m.HasRoom && r.hasRoom()
+		m.FixedPages = m.FixedPages || (!r.movesPages && r.evicts)
 		if !slices.Contains(settings, r.slabs) {
 			settings = append(settings, r.slabs)
 		}
@@ -71,28 +64,8 @@ func (f *memcachedFleet) room() room {
 		return room{cost: defaultSlabs.cost()}
 	}
 	n := int64(len(f.slots))
-	return room{spread(n*capacity, len(f.servers)), spread(n*memory, len(f.servers)), highestCost(settings), hasRoom}
-}
-
-// classHeadroom is the free memory, in bytes, that a slab class may keep before memcached gives a page of it to
-// another class (MIN_PAGES_FOR_RECLAIM in slab_automove.c).
-const classHeadroom = 5 * slabPage / 2
-
-// memory returns the bytes of memory that records can take without evictions.
-func (r *memcachedReading) memory() int64 {
-	limit := r.stats.number("limit_maxbytes")
-	return limit - min(limit/4, limit/32+classHeadroom*max(r.classes, 2))
-}
-
-// disk returns the bytes that extstore keeps without evicting a page. Some pages are being written or must be free,
-// and the others have holes until they are compacted.
-func (r *memcachedReading) disk() int64 {
-	const spare = 3
-	pages := r.stats.number("extstore_pages_free") + r.stats.number("extstore_pages_used")
-	if pages <= spare {
-		return 0
-	}
-	return r.stats.number("extstore_limit_maxbytes") / pages * (pages - spare) * 2 / 3
+	m.Capacity, m.Memory = spread(n*capacity, len(f.servers)), spread(n*min(memory, capacity), len(f.servers))
+	return room{m, highestCost(settings)}
 }
 
 // measure takes a reading of the server, and learns its item size limit and its time.
@@ -120,6 +93,7 @@ func (s *memcachedServer) measure(ctx context.Context) error {
 		return err
 	}
 	s.limit.maxSize.Store(cmp.Or(settings.number("item_size_max"), memcachedItemSize))
+	g.proxies.Store(settings["proxy_enabled"] == "yes")
 	stats, err := s.askFigures(ctx, "stats")
 	if err != nil || len(stats) == 0 {
 		return err
@@ -127,21 +101,13 @@ func (s *memcachedServer) measure(ctx context.Context) error {
 	if unix := stats.number("time"); unix > 0 {
 		s.setClock(unix)
 	}
-	slabs, err := s.askFigures(ctx, "stats slabs")
-	used := max(usedChunks(slabs), stats.number("bytes")) + stats.number("extstore_bytes_used")
-	movesPages := settings.number("slab_automove") > 0 && stats["extstore_limit_maxbytes"] == ""
-	g.note(&memcachedReading{stats, parseSlabSettings(settings), min(slabs.number("active_slabs"), slabClasses), used, movesPages})
-	return err
-}
-
-// usedChunks returns the bytes of the chunks that hold items, by the response to `stats slabs`.
-func usedChunks(slabs figures) (bytes int64) {
-	for name := range slabs {
-		if class, ok := strings.CutSuffix(name, ":used_chunks"); ok {
-			bytes += slabs.number(name) * slabs.number(class+":chunk_size")
-		}
+	if g.proxies.Load() {
+		g.last.Store(nil)
+		return nil
 	}
-	return bytes
+	slabs, err := s.askFigures(ctx, "stats slabs")
+	g.note(newReading(settings, stats, slabs))
+	return err
 }
 
 // isProxy reports whether the server answers a get, and then closes the connection at `stats`. A server that is

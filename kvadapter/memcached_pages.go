@@ -23,14 +23,22 @@ const (
 // due. Errors are left to the next write or measurement.
 func (s *memcachedServer) keepPagesFree(ctx context.Context, stored int64) {
 	r := s.gauge.last.Load()
-	if r == nil || !r.movesPages {
+	if r == nil {
+		return
+	}
+	if sum := s.gauge.stored.Add(stored); sum >= r.headroom()/pageChecks && s.gauge.stored.CompareAndSwap(sum, 0) {
+		s.refillPool(ctx, r.headroom()/2)
+	}
+}
+
+// refillPool moves spare pages to the pool, until that has the wanted bytes.
+func (s *memcachedServer) refillPool(ctx context.Context, wanted int64) {
+	r := s.gauge.last.Load()
+	// Extstore keeps a pool by itself. SASL needs the binary protocol, which has no command that moves a page.
+	if r == nil || !r.movesPages || r.hasExtstore() || s.access.user != "" {
 		return
 	}
 	limit := r.stats.number("limit_maxbytes")
-	headroom := limit - r.memory()
-	if sum := s.gauge.stored.Add(stored); sum < headroom/pageChecks || !s.gauge.stored.CompareAndSwap(sum, 0) {
-		return
-	}
 	for began := time.Now(); time.Since(began) < pageTime; time.Sleep(pagePause) {
 		stats, err := s.askFigures(ctx, "stats")
 		if err != nil {
@@ -41,7 +49,7 @@ func (s *memcachedServer) keepPagesFree(ctx context.Context, stored int64) {
 		}
 		slabs, err := s.askFigures(ctx, "stats slabs")
 		pages, emptiest := surveyPages(slabs)
-		if err != nil || limit-pages*slabPage >= headroom/2 || emptiest == 0 || !s.releasePage(ctx, emptiest) {
+		if err != nil || limit-pages*slabPage >= wanted || emptiest == 0 || !s.releasePage(ctx, emptiest) {
 			return
 		}
 	}
@@ -52,13 +60,12 @@ func (s *memcachedServer) keepPagesFree(ctx context.Context, stored int64) {
 func surveyPages(slabs figures) (pages int64, emptiest int) {
 	most := 1.25 // pages; other writers may take some chunks while the page is emptied
 	for class := 1; class <= slabClasses; class++ {
-		figure := func(name string) int64 { return slabs.number(fmt.Sprint(class, ":", name)) }
-		own := figure("total_pages")
+		own := slabs.ofClass(class, "total_pages")
 		pages += own
 		if own < 2 { // memcached leaves each class one page
 			continue
 		}
-		if free := float64(figure("free_chunks")) / float64(figure("chunks_per_page")); free >= most {
+		if free := float64(slabs.ofClass(class, "free_chunks")) / float64(slabs.ofClass(class, "chunks_per_page")); free >= most {
 			most, emptiest = free, class
 		}
 	}

@@ -34,14 +34,39 @@ func TestFreePagesGoToOtherSizes(t *testing.T) {
 	}
 }
 
-// Extstore fills the memory before it uses the disk.
+func TestCapacityFollowsOptionsOfMemcached(t *testing.T) {
+	for name, args := range map[string][]string{
+		"values too small for extstore": {"-m", "32", "-o", "ext_item_size=100000,ext_page_size=8,ext_path=" + t.TempDir() + "/ext:128m"},
+		"memory file":                   {"-m", "64", "-e", t.TempDir() + "/memory"},
+		"slab sizes":                    {"-m", "32", "-o", "slab_sizes=200-1000-40000"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := filler{managed: openManaged(t, memcachedURL(t, args...)), rec: mrec(1, strings.Repeat("v", 20_000))}
+			for range 20 {
+				f.fill(2<<20, f.measure().Capacity)
+			}
+			if got := f.measure(); got.Evictions != 0 || got.Capacity < 12<<20 {
+				t.Errorf("%+v", got)
+			}
+		})
+	}
+}
+
 func TestExtstoreHasRoomOnItsDisk(t *testing.T) {
 	t.Parallel()
 	f := filler{rec: mrec(1, strings.Repeat("v", 20_000))}
-	// No value is large enough for the disk, so the memory stays full.
-	f.managed = openManaged(t, memcachedURL(t, "-m", "32", "-o", "ext_item_size=100000,ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))
+	f.managed = openManaged(t, memcachedURL(t, "-m", "32", "-o", "ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))
 	f.fill(40<<20, 1<<30)
 	if got := f.measure(); !got.HasRoom || got.Capacity < 3*got.Memory {
 		t.Errorf("%+v", got)
+	}
+}
+
+func TestFixedPagesAreRecognized(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]bool{"": false, "-o no_modern": true, "-o slab_automove=0": true, "-M -o no_modern": false} {
+		if got := openManaged(t, memcachedURL(t, strings.Fields(args)...)).measure(); got.FixedPages != want {
+			t.Errorf("with %q: %+v", args, got)
+		}
 	}
 }

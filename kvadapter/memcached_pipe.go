@@ -139,6 +139,9 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 		}
 	}
 	s.keepPagesFree(ctx, int64(stored))
+	if len(idx) > 0 && writes[idx[0]].vacates {
+		s.refillPool(ctx, maxFigure)
+	}
 }
 
 // command encodes w as a command for the pipe. The result comes from the pool memcachedWrites.

@@ -116,6 +116,18 @@ func memcachedKey(key attune.Key) string {
 	return string(hex.AppendEncode([]byte{memcachedHashed}, hash[:]))
 }
 
+// hashInName returns the hash from which memcachedKey has made a stored key, or zero if it has not.
+func hashInName(name string) attune.KeyHash {
+	if len(name) != memcachedHashedSize || name[0] != memcachedHashed {
+		return attune.KeyHash{}
+	}
+	hash, err := hex.DecodeString(name[1:])
+	if err != nil {
+		return attune.KeyHash{}
+	}
+	return attune.KeyHash{binary.BigEndian.Uint64(hash[:8]), binary.BigEndian.Uint64(hash[8:])}
+}
+
 // verbatim reports whether text can be used unchanged as the stored key.
 func verbatim(text []byte) bool {
 	if len(text) == 0 || len(text) > memcachedKeySize || text[0] == memcachedHashed {

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune"
 )
 
 const (
@@ -127,7 +129,7 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 				size += int(binary.LittleEndian.Uint32(entry[1:]))
 			case ctx.Err() != nil:
 				return true, context.Cause(ctx)
-			case !scan.each(name, Stamp{}, 0):
+			case !scan.each(attune.Key{Text: name}, Stamp{}, 0):
 				return false, nil
 			}
 		}
@@ -153,7 +155,7 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 			if scan.wanted != nil && !scan.wanted(text) { // a hashed key was not filtered yet
 				continue
 			}
-			if !scan.each(text, rec.Stamp, len(rec.Value)) {
+			if !scan.each(attune.Key{Text: text, Hash: hashInName(name)}, rec.Stamp, len(rec.Value)) {
 				return false, nil
 			}
 		}
@@ -176,6 +178,9 @@ func (m *memcached) Items(ctx context.Context) (int64, error) {
 
 // items returns a server's item count, and records its clock and start time.
 func (s *memcachedServer) items(ctx context.Context) (int64, error) {
+	if s.gauge.proxies.Load() {
+		return 0, fmt.Errorf("%w: %w", ErrNoStats, s.unavailable("it is a proxy"))
+	}
 	figures := map[string]int64{"curr_items": -1, "time": 0, "uptime": -1}
 	err := s.ask(ctx, "stats", s.timeout, func(line []byte) (bool, error) {
 		if bytes.Equal(line, memcachedEnd) {
@@ -235,6 +240,9 @@ var errListBusy = errors.New("it cannot list its keys now")
 
 // list reads the server's keys into l. It tries again while the server is busy.
 func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
+	if s.gauge.proxies.Load() {
+		return s.unavailable("it cannot list its keys, as it is a proxy")
+	}
 	for start, pause := time.Now(), memcachedListPause; ; pause = min(2*pause, time.Second) {
 		l.begin()
 		err := s.ask(ctx, "lru_crawler metadump hash", memcachedListTimeout, func(line []byte) (bool, error) {

@@ -21,9 +21,8 @@ type meter struct {
 
 // room is what servers can hold. It is immutable.
 type room struct {
-	capacity, memory int64 // as in Measurement
-	cost             Cost
-	hasRoom          bool // as in Measurement
+	Measurement // without Evictions, Resets and Moving
+	cost        Cost
 }
 
 func (m *meter) open(cost Cost) {
@@ -58,8 +57,9 @@ func (m *meter) refresh(ctx context.Context, maxAge time.Duration, query func(co
 }
 
 func (m *meter) measurement() Measurement {
-	r := m.room.Load()
-	return Measurement{Capacity: r.capacity, Memory: r.memory, HasRoom: r.hasRoom, Evictions: m.evictions.Load(), Resets: m.resets.Load()}
+	now := m.room.Load().Measurement
+	now.Evictions, now.Resets = m.evictions.Load(), m.resets.Load()
+	return now
 }
 
 // spread returns what n servers hold together if their shares add up to total. Hashing fills them unevenly, so

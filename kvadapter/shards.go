@@ -21,6 +21,7 @@ import (
 type servers interface {
 	Fleet
 	Managed
+	Inheritor
 	// siftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
 	// matters when all shards list the same servers at once.
 	siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
@@ -248,3 +249,7 @@ func (p *part) Probe(ctx context.Context, wanted []Expected, errs []error) {
 }
 
 func (p *part) Pin() (release func()) { return p.all.Pin() }
+
+func (p *part) DeleteInherited(ctx context.Context, start Stamp, freed func(cost int64)) error {
+	return p.all.DeleteInherited(ctx, start, freed)
+}

@@ -165,3 +165,17 @@ func TestValkeySentinel(t *testing.T) {
 		t.Error("it was not stored in the replica")
 	}
 }
+
+// The primary with the most slots is full first.
+func TestValkeyClusterWithUnevenSlots(t *testing.T) {
+	t.Parallel()
+	members := startCluster(t)
+	for _, m := range members {
+		say(t, m, "CONFIG SET maxmemory 1gb")
+	}
+	const largest, slots = 6384, 16384
+	got := openManaged(t, "valkey://"+members[1].Addr).measure().Capacity * largest / slots
+	if got > 1<<30 || got < 900<<20 {
+		t.Errorf("a primary of 1 GiB would get %d bytes", got)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -25,7 +26,7 @@ func (s *valkeySite) measure(ctx context.Context) (room, error) {
 		s.gauge.note(primaries)
 	}
 	capacity := s.gauge.capacity()
-	return room{capacity: capacity, memory: capacity, cost: valkeyCost(len(s.options.prefix))}, err
+	return room{Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used()}, valkeyCost(len(s.options.prefix))}, err
 }
 
 // readPrimaries returns the INFO of each primary. For one that does not respond, it is the last INFO.
@@ -94,8 +95,17 @@ func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, er
 	if err != nil && !unknown {
 		return nil, s.explain(ctx, err)
 	}
-	return parseInfo(text), nil
+	info := parseInfo(text)
+	if info["cluster_enabled"] != "1" || info["role"] == "slave" || info.number("maxmemory") == 0 {
+		return info, nil
+	}
+	nodes, err := s.askText(ctx, c, c.B().ClusterNodes().Build().ToRetryable())
+	info[ownSlots] = strconv.Itoa(parseClusterNodes(nodes).slotCount())
+	return info, err
 }
+
+// ownSlots is the figure that readInfo adds for a primary of a Cluster: the number of its slots.
+const ownSlots = "attune_own_slots"
 
 // parseInfo reads the reply to INFO. Of the statistics of a command it keeps the number of calls.
 func parseInfo(text string) figures {
@@ -131,18 +141,33 @@ func (g *valkeyGauge) note(primaries map[string]figures) {
 	}
 }
 
-// capacity returns what the primaries hold, assuming that each has equally many slots.
+// capacity returns what the primaries hold when the first one is full. Each gets keys in proportion to its slots.
 func (g *valkeyGauge) capacity() int64 {
 	var limited []int64
 	for _, info := range g.primaries {
-		if info.number("maxmemory") > 0 {
-			limited = append(limited, valkeyCapacity(info))
+		switch slots := info.number(ownSlots); {
+		case info.number("maxmemory") == 0:
+		case info[ownSlots] == "":
+			limited = append(limited, valkeyCapacity(info)*int64(len(g.primaries)))
+		case slots > 0:
+			limited = append(limited, int64(min(float64(valkeyCapacity(info))*clusterSlots/float64(slots), maxFigure)))
 		}
 	}
 	if limited == nil {
 		return 0
 	}
-	return spread(slices.Min(limited)*int64(len(g.primaries)), len(g.primaries))
+	return spread(slices.Min(limited), len(g.primaries))
+}
+
+// used returns Measurement.Used.
+func (g *valkeyGauge) used() (bytes int64) {
+	for _, info := range g.primaries {
+		if info.number("maxmemory") > 0 {
+			besides := info.number("used_memory_startup") + info.number("mem_clients_normal") + info.number("mem_replication_backlog")
+			bytes += max(info.number("used_memory")-besides, 0)
+		}
+	}
+	return bytes
 }
 
 // valkeyBuffers is the memory in bytes that is left for the buffers of clients, which count towards maxmemory.

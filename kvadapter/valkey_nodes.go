@@ -1,9 +1,11 @@
 package kvadapter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -163,6 +165,19 @@ type clusterView struct {
 	id, slots string   // the id and the slots of that member
 	moving    bool     // that member is sending or receiving a slot
 	holders   []string // ids of the members that have slots, or are receiving a slot from that member
+}
+
+// slotCount returns how many slots the member has. One that it is receiving does not count.
+func (v clusterView) slotCount() (n int) {
+	for slots := range strings.FieldsSeq(v.slots) {
+		from, to, _ := strings.Cut(slots, "-")
+		first, badFirst := strconv.ParseUint(from, 10, 16)
+		last, badLast := strconv.ParseUint(cmp.Or(to, from), 10, 16)
+		if badFirst == nil && badLast == nil && first <= last {
+			n += int(last-first) + 1
+		}
+	}
+	return n
 }
 
 // parseClusterNodes reads the reply to CLUSTER NODES, a line for each member:

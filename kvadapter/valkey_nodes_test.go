@@ -14,7 +14,7 @@ e :0@0 master,fail,noaddr - 0 0 0 disconnected
 
 func TestParseClusterNodes(t *testing.T) {
 	want := clusterView{id: "a", slots: "0-99 200 [7->-d]", moving: true, holders: []string{"a", "d", "b"}}
-	if got := parseClusterNodes(clusterNodes); !reflect.DeepEqual(got, want) {
+	if got := parseClusterNodes(clusterNodes); !reflect.DeepEqual(got, want) || got.slotCount() != 101 {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }
@@ -22,8 +22,8 @@ func TestParseClusterNodes(t *testing.T) {
 func FuzzParseClusterNodes(f *testing.F) {
 	f.Add(clusterNodes)
 	f.Fuzz(func(t *testing.T, text string) {
-		if view := parseClusterNodes(text); view.moving && len(view.holders) == 0 {
-			t.Errorf("a slot moves, and no member has one: %+v", view)
+		if view := parseClusterNodes(text); (view.moving || view.slotCount() > 0) && len(view.holders) == 0 {
+			t.Errorf("a slot exists, and no member has one: %+v", view)
 		}
 	})
 }

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/valkey-io/valkey-go"
+
+	"github.com/attunekv/attune"
 )
 
 // valkeyPage is about how many keys one SCAN returns.
@@ -42,7 +44,7 @@ func (s *valkeySite) scanRecords(ctx context.Context, l *listing) error {
 			if errors.Is(err, ErrNotFound) {
 				continue
 			}
-			if err != nil || !l.each([]byte(name[len(s.options.prefix):]), stamp, size) {
+			if err != nil || !l.each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, stamp, size) {
 				return false, err
 			}
 		}
@@ -56,7 +58,7 @@ func (s *valkeySite) scanKeys(ctx context.Context, l *listing) error {
 			if ctx.Err() != nil {
 				return false, context.Cause(ctx)
 			}
-			if !l.each([]byte(name[len(s.options.prefix):]), Stamp{}, 0) {
+			if !l.each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, Stamp{}, 0) {
 				return false, nil
 			}
 		}

@@ -116,6 +116,9 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 		return
 	}
 	r.bound.of.measured(m)
+	if m.FixedPages && !r.bound.of.warned.Swap(true) {
+		a.log.Warn("the servers of the backend may evict by themselves, even with eviction = none, as " + fixedPagesAdvice)
+	}
 	if a.refused.Swap(false) {
 		a.lowerBound(r.queue.Bytes())
 	}
@@ -265,6 +268,7 @@ func (a *auditor) end(ctx context.Context, failed error) {
 // lowerBound makes the replicas evict, because the servers had no room for lost bytes.
 func (a *auditor) lowerBound(lost int64) {
 	r := a.r
+	wake(r.bound.overflowed)
 	if r.cleaner.makesRoom() {
 		return
 	}

@@ -46,6 +46,7 @@ func (r *Replica) manageServers(log *zap.Logger) {
 	r.records = keys.(kvadapter.Memory).Attach(&r.index)
 	r.cost = r.servers.Cost()
 	r.bound.exceeded = make(chan struct{}, 1)
+	r.bound.needsRoom, r.bound.overflowed = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.bound.of.measured(r.servers.Measured())
 	r.SetShare(1)
 	r.auditor.init(r, log)
@@ -65,6 +66,9 @@ func (r *Replica) Maintain(ctx context.Context) {
 	running.Go(func() { r.auditor.run(ctx) })
 	running.Go(func() { r.cleaner.runExpirer(ctx) })
 	running.Go(func() { r.fitKeys(ctx) })
+	if servers, ok := r.servers.(kvadapter.Inheritor); ok {
+		running.Go(func() { r.sweepInherited(ctx, servers) })
+	}
 	r.renewer.run(ctx)
 }
 
@@ -160,6 +164,10 @@ func (r *Replica) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool {
 // sending prepares writes that are about to be sent: it sets how long their records are needed and which records they
 // may replace, and lets an open Save copy those.
 func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
+	if r.servers != nil && !writes[len(writes)-1].Delete { // deletions come first in a batch, and need no room
+		r.awaitInheritedRoom(ctx)
+		r.watchFixedPages(ctx)
+	}
 	shared := r.cleaner.shared()
 	for i := range writes {
 		w := &writes[i]

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"math"
 	"slices"
 	"sync"
@@ -23,19 +24,28 @@ const (
 	// ends after regrowthEnd.
 	regrowth    = 128 * time.Second
 	regrowthEnd = 4 * regrowth
+	// Servers keep evicting if they have had no room in lossyAudits different seconds, each within lossPause of the next.
+	lossPause = time.Minute
 )
 
 // Capacity is what the cache servers of a backend hold: what they report, or less if they have lost records. They may
 // be shared with other programs, or be behind a proxy that reports nothing. The replicas that use the same servers
 // share one Capacity, as the records of one displace those of another. The zero value is ready for use.
 type Capacity struct {
-	mu        sync.Mutex // guards the rest, and the share of each bound
-	members   []*Replica
-	reported  int64 // this and the next two are as in [kvadapter.Measurement]
-	memory    int64
-	hasRoom   bool
-	lowered   int64 // the capacity at loweredAt
-	loweredAt time.Time
+	inherited inheritance
+	warned    atomic.Bool // of fixed pages
+
+	mu         sync.Mutex // guards the rest, and the share of each bound
+	members    []*Replica
+	reported   int64 // this and the next four are as in [kvadapter.Measurement]
+	memory     int64
+	hasRoom    bool
+	fixedPages bool
+	evictions  int64
+	starved    bool  // the servers have evicted, and have had room for other sizes ever since
+	losses     int   // the seconds with a call of lower, since the last pause of lossPause
+	lowered    int64 // the capacity at loweredAt
+	loweredAt  time.Time
 }
 
 // bound is a replica's part of a Capacity.
@@ -44,6 +54,8 @@ type bound struct {
 	share    float64
 	bytes    atomic.Int64  // 0 means no bound
 	exceeded chan struct{} // see Replica.Overfull
+	// These request a sweep for inherited records, before and after the servers run out of room. Each has capacity 1.
+	needsRoom, overflowed chan struct{}
 }
 
 // join makes the bound of r follow the capacity until leave is called.
@@ -75,11 +87,27 @@ func (c *Capacity) fraction(bytes int64) float64 {
 	return float64(bytes) / float64(c.reported)
 }
 
+// ServersCapacity returns the bytes that the cache servers hold for all replicas together. It is 0 if there are none, if
+// their size is unknown, or if they evict in place of this replica.
+func (r *Replica) ServersCapacity() int64 {
+	c := r.bound.of
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.yieldsLocked() && r.Eviction() != None {
+		return 0
+	}
+	return c.reported
+}
+
 // measured follows the size of the servers. Call it regularly, so that a lowered capacity grows.
 func (c *Capacity) measured(m kvadapter.Measurement) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.hasRoom = m.HasRoom
+	if m.Capacity > 0 {
+		c.inherited.measured.Do(func() { c.inherited.bytes.Store(m.Used) })
+	}
+	c.starved = m.HasRoom && (c.starved || m.Evictions > c.evictions)
+	c.hasRoom, c.fixedPages, c.evictions = m.HasRoom, m.FixedPages, max(m.Evictions, c.evictions)
 	// A new server makes no room in the others until records have moved to it.
 	if !m.Moving || m.Capacity < c.reported || c.reported == 0 {
 		c.reported, c.memory = m.Capacity, m.Memory
@@ -92,6 +120,16 @@ func (c *Capacity) measured(m kvadapter.Measurement) {
 func (c *Capacity) lower(lost int64) (first bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if time.Since(c.loweredAt) > lossPause {
+		c.losses = 0
+	}
+	if time.Now().Unix() != c.loweredAt.Unix() { // all shards report the same loss
+		c.losses++
+	}
+	if c.yieldsLocked() {
+		c.lowered, c.loweredAt = c.reported, time.Now()
+		return false
+	}
 	usage, inUse := c.usageLocked()
 	current := c.currentLocked()
 	floor := max(c.memory/boundFloor, leastBound)
@@ -105,6 +143,47 @@ func (c *Capacity) lower(lost int64) (first bool) {
 	c.loweredAt = time.Now()
 	c.updateLocked(c.members...)
 	return current == c.reported
+}
+
+// yieldsLocked reports whether eviction is left to the servers. If they move no pages, the items that the policy chooses
+// may free nothing for the size that is needed, and it would empty the cache. But the servers would also evict the items
+// of a member without eviction, so beside such a member the policy goes on until it has proved useless.
+func (c *Capacity) yieldsLocked() bool {
+	lasting := func(r *Replica) bool { return r.Eviction() == None }
+	return c.fixedPages && (c.starved || !slices.ContainsFunc(c.members, lasting))
+}
+
+// watchFixedPages is called before a batch of writes. Each eviction may be in vain until the replicas notice that servers
+// with fixed pages evict, so it does not leave that to the next poll.
+func (r *Replica) watchFixedPages(ctx context.Context) {
+	if !r.servers.Measured().FixedPages || r.bound.of.current() == 0 {
+		return
+	}
+	if _, down := r.auditor.outlook(); down == nil { // a server that hangs must not delay the writes to the others
+		m, _ := r.servers.Measure(ctx, pollEvery/16) // the poll reports errors
+		r.bound.of.measured(m)
+	}
+}
+
+const fixedPagesAdvice = "memcached moves no pages between sizes: start it without -o no_modern, or with -o slab_reassign,slab_automove=1"
+
+// ServersEvicting returns the likely cause and the remedy if cache servers keep evicting or refusing records by
+// themselves. Otherwise it returns "".
+func (r *Replica) ServersEvicting() string {
+	c := r.bound.of
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.losses < lossyAudits || time.Since(c.loweredAt) > lossPause:
+		return ""
+	case c.fixedPages:
+		return fixedPagesAdvice
+	case c.reported == 0:
+		return "their size is unknown: list the servers in backend without a proxy"
+	case c.hasRoom:
+		return "memcached does not move its pages, or write to extstore, fast enough: give it more memory"
+	}
+	return "other programs fill them, or they are too small for items of so many sizes: give attune larger servers of its own"
 }
 
 // usageLocked returns the bytes of the members that evict, and the capacity at which they would begin to.
@@ -136,8 +215,11 @@ func (c *Capacity) current() int64 {
 	return c.currentLocked()
 }
 
-// currentLocked returns the capacity in bytes; 0 means that none is known.
+// currentLocked returns the capacity in bytes; 0 means that none is known, or that the servers are to evict.
 func (c *Capacity) currentLocked() int64 {
+	if c.yieldsLocked() {
+		return 0
+	}
 	since := time.Since(c.loweredAt)
 	if since >= regrowthEnd {
 		return c.reported

@@ -66,9 +66,8 @@ type cleaner struct {
 	madeRoom func()                // called after a sweep that has deleted much
 	orphaned chan struct{}         // capacity 1: triggers a sweep
 	urgent   chan struct{}         // capacity 1: triggers a sweep without the pause
-	filled   chan struct{}         // capacity 1: full was set
+	filled   chan struct{}         // capacity 1: the backend has run out of space
 	orphans  atomic.Int64          // records left behind since the last sweep
-	full     atomic.Bool           // the backend has run out of space since the last sweep
 	roomAt   atomic.Uint64         // until this time, orphans explain a lack of space
 }
 
@@ -137,7 +136,6 @@ func (c *cleaner) makesRoom() bool { return c.clock.now() < c.roomAt.Load() }
 
 // backendFull notes that the backend has rejected or evicted a record for lack of space.
 func (c *cleaner) backendFull() {
-	c.full.Store(true)
 	wake(c.filled)
 	wake(c.orphaned)
 }
@@ -251,31 +249,15 @@ func (c *cleaner) awaitTurn(ctx context.Context) bool {
 	return false
 }
 
-// sweepExpirer deletes the orphaned records of an Expirer; n is their number. Items of other programs stay. Records
-// of another generation stay too, unless the backend is full of them and none was written since this replica
-// started: then they are left from an earlier run. Errors: the backend's, the cause of ctx; [ErrSaving], as an open
-// Save may need the records.
+// sweepExpirer deletes the orphaned records of an Expirer; n is their number. Items of other programs and records of
+// other generations stay. Errors: the backend's, the cause of ctx; [ErrSaving], as an open Save may need the records.
 func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 	if err := c.noSave(ctx); err != nil {
 		return 0, err
 	}
 	c.orphans.Store(0)
-	gen, full, old, shared := c.index.gen, c.full.Swap(false), false, false
-	began := entryTime(c.clock.began)
-	n, err = c.sweep(ctx, func(h attune.KeyHash, stamp kvadapter.Stamp) bool {
-		at := uint64(stamp.Version) >> timeShift
-		if stamp.Gen != gen {
-			old, shared = true, shared || at > began
-			return false
-		}
-		return !c.shared() || c.received(h, stamp.Version)
-	}, c.noSave)
-	fullOfEarlierCluster := n == 0 && full && old && !shared
-	if err != nil || !fullOfEarlierCluster {
-		return n, err
-	}
-	return c.sweep(ctx, func(_ attune.KeyHash, stamp kvadapter.Stamp) bool {
-		return stamp.Gen != gen && uint64(stamp.Version)>>timeShift < began
+	return c.sweep(ctx, func(h attune.KeyHash, stamp kvadapter.Stamp) bool {
+		return stamp.Gen == c.index.gen && (!c.shared() || c.received(h, stamp.Version))
 	}, c.noSave)
 }
 

@@ -75,45 +75,6 @@ func TestFlushedOnTheWay(t *testing.T) {
 	}
 }
 
-// TestCleanupOfAFullBackend restarts a controller, without its index, over a backend that is
-// full of what it wrote before, and perhaps of what another controller writes now.
-func TestCleanupOfAFullBackend(t *testing.T) {
-	for _, shared := range []bool{false, true} {
-		now := int64(1_800_000_000_000)
-		k := newExpirer(func() int64 { return now })
-		r := Open(Options{Backend: k, Gen: 2})
-		defer r.Queue().Close()
-		before := entryTime(r.began) - 1000
-		for i := range 10 {
-			stamp := kvadapter.Stamp{Gen: 1, Version: attune.Version(before << timeShift)}
-			if shared && i == 5 {
-				stamp.Version = attune.Version((before + 2000) << timeShift)
-			}
-			if err := k.Put(t.Context(), keyOf(r, fmt.Sprint(i)), kvadapter.Record{Stamp: stamp}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if n, err := r.cleaner.sweepExpirer(t.Context()); n != 0 || err != nil {
-			t.Errorf("%d records of another life deleted where there is room, %v", n, err)
-		}
-		k.refuse = kvadapter.ErrFull
-		c := put(keyOf(r, "new"), attune.Version((before+1500)<<timeShift), "value")
-		if _, err := r.Apply(c); err != nil {
-			t.Fatal(err)
-		}
-		if err := r.AwaitStored(t.Context(), c); !errors.Is(err, kvadapter.ErrFull) {
-			t.Fatal(err)
-		}
-		want := int64(10)
-		if shared {
-			want = 0
-		}
-		if n, err := r.cleaner.sweepExpirer(t.Context()); n != want || err != nil {
-			t.Errorf("shared %t: %d records of another life deleted from a full backend, %v; want %d", shared, n, err, want)
-		}
-	}
-}
-
 // TestSaveOfWhatTheBackendForgot saves items some of which have expired, before and
 // meanwhile, and are not in the backend any more: none is missing.
 func TestSaveOfWhatTheBackendForgot(t *testing.T) {

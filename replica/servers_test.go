@@ -187,6 +187,20 @@ func TestBoundFollowsLosses(t *testing.T) {
 		want("after the flood", full, 128)
 		loseAll()
 		want("after a change of sizes", full, 96)
+		for range lossyAudits - 1 {
+			if why := full.ServersEvicting(); why != "" {
+				t.Errorf("before losses recur: %s", why)
+			}
+			time.Sleep(time.Second)
+			loseAll()
+		}
+		m.FixedPages, m.Evictions = true, 1
+		want("if the pages never move", full, 0)
+		want("a shard without eviction beside it", lasting, 64)
+		if why := full.ServersEvicting(); why != fixedPagesAdvice {
+			t.Errorf("after losses have recurred: %q", why)
+		}
+		m.FixedPages = false
 		c.reset()
 		m.Capacity, m.Moving = 512*mib, true
 		want("while records move to a new server", full, 128)

@@ -104,7 +104,7 @@ func (a *auditor) losesOnlyByEviction(ctx context.Context) bool {
 	r := a.r
 	m, err := r.servers.Measure(ctx, 0)
 	// A proxy reports no restarts, so its servers count as evicting only while their losses have set a bound.
-	if err != nil || r.bound.bytes.Load() == 0 {
+	if err != nil || (m.Capacity == 0 && r.bound.bytes.Load() == 0) {
 		return false
 	}
 	a.mu.Lock()

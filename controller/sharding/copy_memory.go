@@ -112,12 +112,10 @@ func (c *copyRoom) peakMemory() float64 {
 // serversCapacity returns the bytes of the cache servers that source and target share; 0 if there are none, or if their
 // size is unknown.
 func (c *copyRoom) serversCapacity() int64 {
-	for _, r := range c.source {
-		if c.sameBackend && r.Managed() && r.UsedShare() > 0 {
-			return int64(float64(r.BackendBytes()) / r.UsedShare())
-		}
+	if !c.sameBackend || len(c.source) == 0 {
+		return 0
 	}
-	return 0
+	return c.source[0].ServersCapacity()
 }
 
 // check returns an error if the source does not evict, and has no room for its copies.

@@ -60,14 +60,22 @@ func expiry(exptime int64) int64 {
 // used one.
 type cache struct {
 	limit, used int64
+	paged       bool // Options.Pages
 	items       map[string]*item
-	lru         list.List    // of *item, the least recently used one first
-	classes     map[int]bool // that have had an item
-	lost        func(*item)  // see Options.Lost
+	lru         list.List   // of *item, the least recently used one first
+	classes     []class     // in the order of chunks
+	lost        func(*item) // see Options.Lost
 }
 
-func newCache(limit int64, lost func(*item)) *cache {
-	return &cache{limit: limit, lost: lost, items: make(map[string]*item), classes: make(map[int]bool)}
+func newCache(o *Options, lost func(*item)) *cache {
+	c := &cache{limit: o.Memory, paged: o.Pages, lost: lost, items: make(map[string]*item), classes: make([]class, len(chunks))}
+	for i := range c.classes {
+		c.classes[i].perPage = pageSize / chunks[i]
+		if o.MemoryFile {
+			c.classes[i].pages = 1
+		}
+	}
+	return c
 }
 
 // find returns an item, or nil. That does not count as use.
@@ -91,8 +99,7 @@ func (c *cache) use(key string) *item {
 
 // store makes room before it removes the former item of the key, as memcached does.
 func (c *cache) store(it *item) (evicted int64) {
-	for c.used+it.cost() > c.limit && c.lru.Len() > 0 {
-		oldest := c.lru.Front().Value.(*item)
+	for oldest := c.victimFor(it); oldest != nil; oldest = c.victimFor(it) {
 		if !oldest.expired() {
 			evicted++
 			c.lost(oldest)
@@ -102,8 +109,28 @@ func (c *cache) store(it *item) (evicted int64) {
 	c.remove(it.key)
 	c.items[it.key], it.place = it, c.lru.PushBack(it)
 	c.used += it.cost()
-	c.classes[it.class()] = true
+	c.classes[it.class()].add()
 	return evicted
+}
+
+// victimFor returns the item that must go before another is stored, or nil if there is room.
+func (c *cache) victimFor(it *item) *item {
+	if c.fits(it) {
+		return nil
+	}
+	for e := c.lru.Front(); e != nil; e = e.Next() {
+		if oldest := e.Value.(*item); !c.paged || oldest.class() == it.class() {
+			return oldest
+		}
+	}
+	return nil // the first page of a class may exceed the limit
+}
+
+func (c *cache) fits(it *item) bool {
+	if c.paged {
+		return c.classes[it.class()].free() > 0 || c.hasFreePage()
+	}
+	return c.used+it.cost() <= c.limit
 }
 
 func (c *cache) remove(key string) {
@@ -111,6 +138,7 @@ func (c *cache) remove(key string) {
 		delete(c.items, key)
 		c.lru.Remove(it.place)
 		c.used -= it.cost()
+		c.classes[it.class()].used--
 	}
 }
 

@@ -128,6 +128,10 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 			return "EN"
 		}
 		return fmt.Sprintf("HD f%d s%d", it.flags, len(it.value))
+	case command == "slabs" && c.server.options.NoModern:
+		return "CLIENT_ERROR slab reassignment disabled"
+	case command == "slabs" && len(args) == 3 && args[0] == "reassign" && args[2] == "0":
+		return c.releasePage(number(args[1]))
 	}
 	return c.administerLocked(strings.Join(append([]string{command}, args...), " "))
 }
@@ -175,6 +179,10 @@ func (c *session) setLocked(it *item) string {
 // administerLocked is executeLocked for the commands without a key.
 func (c *session) administerLocked(line string) string {
 	stat := func(name string, value any) { fmt.Fprintf(&c.out, "STAT %s %v\r\n", name, value) }
+	o, described := &c.server.options, c.cache
+	if o.BuiltInProxy {
+		described = newCache(&Options{Memory: pageSize}, nil)
+	}
 	switch total := &c.server.total; line {
 	case "version":
 		return "VERSION 1.6.45"
@@ -186,7 +194,7 @@ func (c *session) administerLocked(line string) string {
 		return "OK"
 	case "lru_crawler metadump hash":
 		total.Listings++
-		for it := range c.all {
+		for it := range described.all {
 			fmt.Fprintf(&c.out, "key=%s exp=%d size=%d\n", url.QueryEscape(it.key), cmp.Or(it.expires, -1), it.size())
 		}
 	case "stats":
@@ -195,20 +203,35 @@ func (c *session) administerLocked(line string) string {
 		stat("time", time.Now().Unix())
 		stat("total_connections", c.connections)
 		stat("cmd_flush", c.flushes)
-		stat("limit_maxbytes", c.limit)
-		stat("bytes", c.used)
-		stat("curr_items", len(c.items))
+		stat("limit_maxbytes", described.limit)
+		stat("bytes", described.used)
+		stat("curr_items", len(described.items))
 		stat("total_items", total.Sets-c.before.Sets)
 		stat("evictions", total.Evictions-c.before.Evictions)
+		if o.Extstore > 0 {
+			stat("extstore_limit_maxbytes", o.Extstore)
+			stat("extstore_pages_free", o.Extstore/pageSize)
+		}
 	case "stats settings":
-		stat("maxbytes", c.limit)
+		stat("maxbytes", described.limit)
 		stat("growth_factor", 1.25)
 		stat("chunk_size", 48)
 		stat("cas_enabled", "yes")
-		stat("item_size_max", c.server.options.MaxItem)
+		stat("item_size_max", o.MaxItem)
 		stat("slab_chunk_max", largestChunk)
+		stat("ext_item_size", o.MaxItem)
+		switch {
+		case o.BuiltInProxy:
+			stat("proxy_enabled", "yes")
+		case o.NoModern:
+			stat("evictions", "on")
+			stat("slab_reassign", "no")
+			stat("slab_automove", 0)
+		case o.Pages:
+			stat("slab_automove", 1)
+		}
 	case "stats slabs":
-		stat("active_slabs", len(c.classes))
+		described.describeClasses(stat)
 	default:
 		return "ERROR"
 	}

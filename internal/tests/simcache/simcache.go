@@ -2,7 +2,7 @@
 //
 // A [Server] speaks the part of the text and meta protocols that package kvadapter uses, so the real adapter runs
 // against it. It counts an item by its chunk, as memcached does by default, and evicts the least recently used items.
-// Unlike memcached it has one LRU list and no pages, so a few MiB are enough for items of all sizes.
+// Unless [Options.Pages] is set, it has one LRU list and no pages, so a few MiB are enough for items of all sizes.
 package simcache
 
 import (
@@ -25,6 +25,18 @@ type Options struct {
 	MaxItem int
 	// Proxy makes the server close the connection at stats, mg, lru_crawler and flush_all, as twemproxy does.
 	Proxy bool
+	// BuiltInProxy puts the server behind memcached's own proxy, which answers stats and lru_crawler for an empty cache
+	// of 1 MiB.
+	BuiltInProxy bool
+	// Pages divides the memory into pages of 1 MiB. Each belongs to one slab class, and an item displaces only items of
+	// its class. A page moves only at `slabs reassign`. Items must fit into one chunk. The next three options need Pages.
+	Pages bool
+	// NoModern is -o no_modern, as far as pages go: they never move.
+	NoModern bool
+	// MemoryFile is -e, as far as pages go: each class gets one at the start.
+	MemoryFile bool
+	// Extstore is the size in bytes of a disk for which all items are too small.
+	Extstore int64
 	// Lost, unless it is nil, is called for each item that the server evicts, or loses in a flush or a kill. It must not
 	// call the server.
 	Lost func(s *Server, key string, value []byte)
@@ -107,7 +119,7 @@ func (s *Server) Restart() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := &process{cache: newCache(s.options.Memory, s.reportLost), host: host, listener: listener, killed: make(chan struct{}), started: time.Now(), before: s.total}
+	p := &process{cache: newCache(&s.options, s.reportLost), host: host, listener: listener, killed: make(chan struct{}), started: time.Now(), before: s.total}
 	s.process = p
 	p.serving.Go(func() {
 		for {
@@ -160,7 +172,9 @@ func (s *Server) Flush() {
 
 func (p *process) flushLocked() {
 	p.reportAllLost()
-	p.cache = newCache(p.limit, p.lost)
+	for key := range p.items {
+		p.remove(key)
+	}
 	p.flushes++
 }
 

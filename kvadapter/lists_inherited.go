@@ -1,0 +1,81 @@
+package kvadapter
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+
+	"github.com/attunekv/attune"
+)
+
+// Inheritor is a [Managed] backend whose servers may hold the records of an earlier cluster.
+type Inheritor interface {
+	// DeleteInherited deletes the records of other clusters, whichever shards these had. start has the generation of
+	// this cluster, and a version from the time at which this process started. A later record of another cluster shows
+	// that it still runs, and ends the call; some thousand records are examined before any is deleted. freed receives
+	// the [Cost] of each deleted batch. Errors: ErrUnavailable, the cause of ctx.
+	DeleteInherited(ctx context.Context, start Stamp, freed func(cost int64)) error
+}
+
+const (
+	// inheritedSample is how many records are examined before any is deleted.
+	inheritedSample = 4096
+	// A batch of deletions has inheritedBatch records, or fewer if they cost inheritedBytes: memcached sends their values.
+	inheritedBatch = 256
+	inheritedBytes = 1 << 20
+)
+
+// inheritedRecord is a record that waits for its deletion.
+type inheritedRecord struct {
+	key  attune.Key
+	cost int64
+}
+
+// DeleteInherited implements Inheritor.
+func (l *lists[L]) DeleteInherited(ctx context.Context, start Stamp, freed func(cost int64)) (failed error) {
+	var found []inheritedRecord
+	cost, examined, inherited := l.Cost(), 0, 0
+	err := l.scan(ctx, listing{each: func(key attune.Key, stamp Stamp, size int) bool {
+		examined++
+		switch {
+		case sameCluster(stamp.Gen, start.Gen):
+		case stamp.Version > start.Version:
+			found = nil
+			return false
+		default:
+			inherited++
+			found = append(found, inheritedRecord{attune.Key{Text: bytes.Clone(key.Text), Hash: key.Hash}, cost(len(key.Text), size)})
+		}
+		if examined < inheritedSample {
+			return true
+		}
+		if len(found) >= inheritedBatch {
+			failed = l.deleteAll(ctx, found, start.Gen, freed)
+			found = nil
+		}
+		return failed == nil && inherited > 0
+	}})
+	return cmp.Or(failed, l.deleteAll(ctx, found, start.Gen, freed), err)
+}
+
+// sameCluster reports whether two generations are of one cluster. They are random, and a resharding adds 1.
+func sameCluster(a, b uint32) bool { return a == b || a+1 == b || a == b+1 }
+
+// deleteAll deletes records, unless the generation own has replaced them since they were listed.
+func (l *lists[L]) deleteAll(ctx context.Context, all []inheritedRecord, own uint32, freed func(cost int64)) error {
+	for len(all) > 0 {
+		var writes []Write
+		var cost int64
+		for ; len(all) > 0 && len(writes) < inheritedBatch && cost < inheritedBytes; all = all[1:] {
+			writes = append(writes, Write{Key: all[0].key, Record: Record{Stamp: Stamp{Gen: own}}, Delete: true, UpTo: 1, vacates: true})
+			cost += all[0].cost
+		}
+		errs := make([]error, len(writes))
+		l.WriteMulti(ctx, writes, errs)
+		if err := cmp.Or(errs...); err != nil {
+			return err
+		}
+		freed(cost)
+	}
+	return nil
+}
