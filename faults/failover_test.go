@@ -2,12 +2,16 @@ package faults
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
@@ -16,7 +20,28 @@ import (
 // controllers is killed, and after a few errors each client reads all keys from the others.
 func TestClientsFailOver(t *testing.T) {
 	beside(t)
-	s := start(t, attunetest.ClusterOptions{Level: linearizable, Args: []string{"--op-timeout", pick("20s", "1s")}})
+	failOver(t, func(s *stage) { s.Nodes[2].Kill() })
+}
+
+// libmemcached counts only failed attempts to connect, so its clients stay.
+func TestClientsLeaveAControllerWithoutAQuorum(t *testing.T) {
+	beside(t)
+	failOver(t, func(s *stage) {
+		n := s.Nodes[2]
+		if out, err := s.attune(n, "fault", "partition", strings.Join(s.Names(n.Name), ","), "--for", "1h"); err != nil {
+			t.Fatal(out, err)
+		}
+		attunetest.Eventually(t, "version fails", func() bool {
+			c := memcache.New(n.Listen)
+			defer c.Close()
+			return strings.Contains(fmt.Sprint(c.Ping()), "no quorum")
+		})
+	}, "with_pylibmc.py", "memcached.php", "sessions.php")
+}
+
+// failOver runs all scripts but some, before and after a fault of the third controller.
+func failOver(t *testing.T, fault func(*stage), except ...string) {
+	s := start(t, attunetest.ClusterOptions{Level: linearizable, Args: []string{"--enable-faults", "--op-timeout", pick("20s", "1s")}})
 	programs := make(map[string]*program) // nil: its library is not installed
 	for _, c := range []struct{ script, interpreter, flag, check string }{
 		{"with_pylibmc.py", "/usr/bin/python3", "-c", "import pylibmc"},
@@ -25,12 +50,15 @@ func TestClientsFailOver(t *testing.T) {
 		{"sessions.php", "php", "-r", "exit(class_exists('Memcached') ? 0 : 1);"},
 		{"dalli.rb", "ruby", "-e", "require 'dalli'"},
 	} {
+		if slices.Contains(except, c.script) {
+			continue
+		}
 		programs[c.script] = nil
 		if exec.Command(c.interpreter, c.flag, c.check).Run() == nil {
 			programs[c.script] = s.startProgram(c.interpreter, "testdata/failover/"+c.script)
 		}
 	}
-	s.Nodes[2].Kill()
+	fault(s)
 	killed := time.Now()
 	for _, p := range programs {
 		if p != nil {

@@ -119,6 +119,9 @@ func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 				return false
 			}
 		case wantClose:
+			if s.dismissed {
+				reset(c)
+			}
 			return false
 		case wantDetach:
 			if s.stream(deadlineWriter{c, s.env.InUse().IdleTimeout}, func() bool { return hasDisconnected(c) }) != nil {

@@ -236,7 +236,9 @@ func (l *loop) close(lc *loopConn) {
 	l.conns[lc.fd] = nil
 	l.live--
 	lc.parked = false // a late response must not use the descriptor, which another connection may have by then
-	if lc.tls != nil {
+	if lc.s.dismissed {
+		_ = unix.SetsockoptLinger(lc.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // see reset
+	} else if lc.tls != nil {
 		lc.closeNotify()
 	}
 	unix.Close(lc.fd) // closing the last descriptor removes it from epoll

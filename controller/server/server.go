@@ -31,6 +31,7 @@ type Server struct {
 	logins    logins
 	stripes   stripes
 	pauses    pauses
+	outage    outage
 
 	listeners  []net.Listener
 	accepting  sync.WaitGroup // one per listener

@@ -36,6 +36,7 @@ type session struct {
 	env       *env.Env
 	old       *warmfrom.Fleet // nil without warm-from
 	inspector Inspector
+	outage    *outage
 	conf      *config.Config // the settings for the current step
 	counts    *counters
 	tally     tally
@@ -52,6 +53,9 @@ type session struct {
 
 	interrupt func() // closes the connection; any goroutine may call it
 	closing   bool
+	// dismissed is set if the connection is to be reset after this batch, and dismissal is its last output.
+	dismissed bool
+	dismissal []byte
 	// overrun is set if a long input has waited through a pause. More of it may wait at the client's end, and would seem
 	// fresh when it arrives, so the session is closed once it has answered what it has.
 	overrun bool
@@ -82,7 +86,7 @@ const (
 // newSession returns a session without a connection. It adds its counts to the given stripe of the counters.
 func (srv *Server) newSession(stripe int) *session {
 	s := &session{
-		env: srv.env, old: srv.old, inspector: srv.inspector, interrupt: func() {},
+		env: srv.env, old: srv.old, inspector: srv.inspector, outage: &srv.outage, interrupt: func() {},
 		client: client{logins: &srv.logins, log: srv.env.Log},
 		counts: srv.stripes.at(stripe), exec: shard.NewExecutor(srv.env),
 		observing: observing{monitor: srv.monitor, stripe: stripe, keylog: srv.keylog},
@@ -206,6 +210,10 @@ func (s *session) advance(now time.Time) want {
 			if w := s.run(); w != wantInput {
 				return w
 			}
+			if s.dismissed {
+				s.out.grew(append(s.out.buf, s.dismissal...))
+				return wantClose
+			}
 			if s.closing || s.dispatch.disconnect {
 				return wantClose
 			}
@@ -242,6 +250,9 @@ func (s *session) advance(now time.Time) want {
 			}
 			s.ticket.ForgetRefusal()
 			return wantInput
+		}
+		if since := s.outage.since.Load(); since != nil {
+			s.dismiss(now.Sub(*since))
 		}
 		if !s.enterWrites() {
 			return wantAnswer

@@ -138,6 +138,19 @@ func (x *Executor) satisfy(key attune.Key, rule *readrule.Rule) (basis, error) {
 	return basis{age: age}, err
 }
 
+// ReadsWithoutQuorum reports whether a replica may still satisfy some reads with a rule, after it has had no quorum for
+// the time lasted. level and policy are those of its keyspace.
+func ReadsWithoutQuorum(level consistency.Level, policy keyspace.Reads, rule *readrule.Rule, lasted time.Duration) bool {
+	if !rule.Demands() && (policy.Fallback == keyspace.Stale || policy.Fallback == keyspace.Local) {
+		return true
+	}
+	if rule.HasLevel {
+		level = rule.Level
+	}
+	bound := cmp.Or(rule.MaxStaleness, policy.MaxStaleness)
+	return level != consistency.Linearizable && (bound == 0 || lasted < bound)
+}
+
 // barrierOfRule returns the barrier that a read needs by its level and its rule. age is an upper bound on the replica's
 // staleness.
 func (x *Executor) barrierOfRule(key attune.Key, rule *readrule.Rule, age time.Duration) barrier {

@@ -68,10 +68,7 @@ func (mgr *Manager) reach(shardMap *placement.Map) error {
 
 // unserved returns the number of shards whose commands fail here and, if there are any, an error that says so.
 func (mgr *Manager) unserved(shardMap *placement.Map) (bad int, err error) {
-	members := make(map[uint64]cluster.Member)
-	for _, m := range mgr.c.Members() {
-		members[m.ID] = m
-	}
+	members := mgr.membersByID()
 	numbers := shardMap.Spaces.Numbers()
 	var why error
 	for _, number := range numbers {
@@ -89,6 +86,20 @@ func (mgr *Manager) unserved(shardMap *placement.Map) (bad int, err error) {
 	return bad, fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
 }
 
+func (mgr *Manager) membersByID() map[uint64]cluster.Member {
+	members := make(map[uint64]cluster.Member)
+	for _, m := range mgr.c.Members() {
+		members[m.ID] = m
+	}
+	return members
+}
+
+// reaches reports whether m is a peer that responds. Alive alone is not enough: on a controller that is cut off, gossip
+// slows down its probes.
+func (mgr *Manager) reaches(m cluster.Member) bool {
+	return m.Alive && !m.Self && mgr.c.Silence(m.ID) < cluster.LongSilence
+}
+
 // reachShard returns why the commands for a shard fail here, or nil. It uses only local knowledge, and asks no peer.
 func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[uint64]cluster.Member) error {
 	if sh := mgr.table().Here(number); sh != nil {
@@ -102,8 +113,7 @@ func (mgr *Manager) reachShard(shardMap *placement.Map, number int, members map[
 		if n < len(sh.Assignments) && !exited {
 			voters++
 		}
-		// Alive alone is not enough: on a controller that is cut off, gossip slows down its probes.
-		if m.Alive && !m.Self && mgr.c.Silence(s.ID) < cluster.LongSilence {
+		if mgr.reaches(m) {
 			alive++
 		}
 	}

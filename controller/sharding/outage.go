@@ -1,0 +1,56 @@
+package sharding
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/failure"
+)
+
+// Outage returns an error of package failure if no shard can execute a write here, nor a read with the given rule.
+// lasted is for how long no write could be executed. It asks no peer, and does not block.
+func (set *Set) Outage(rule *readrule.Rule, lasted time.Duration) error {
+	table := set.gate.Table()
+	readsGoOn := func(number int) bool {
+		level := table.Root.Level
+		if table.Sharded() {
+			space := table.Map.Space(number)
+			if space == nil { // the shard is retired
+				return false
+			}
+			level = config.LevelOf(space)
+		}
+		return shard.ReadsWithoutQuorum(level, table.Keyspace(number).Reads.Or(set.env.InUse().Reads), rule, lasted)
+	}
+	if !table.Sharded() && set.gate.State() == route.GateRejecting {
+		return failure.Cutover
+	}
+	why := failure.NoHolder
+	for sh := range table.Serving() {
+		if sh.Gossips() || readsGoOn(sh.Number) || !errors.Is(sh.Engine.Health(), failure.NoQuorum) {
+			return nil
+		}
+		why = cmp.Or(sh.Disk.Stalled(), failure.NoQuorum)
+	}
+	if !table.Sharded() {
+		return why
+	}
+	mgr := set.manager.Load()
+	members := mgr.membersByID()
+	reachable := func(id uint64) bool { return mgr.reaches(members[id]) }
+	for _, number := range table.Map.Spaces.Numbers() {
+		if table.Here(number) != nil || !slices.ContainsFunc(table.Holders(number), reachable) {
+			continue
+		}
+		if readsGoOn(number) || mgr.reachShard(table.Map, number, members) == nil {
+			return nil
+		}
+	}
+	return why
+}
