@@ -32,8 +32,8 @@ data directories: they join the new cluster and receive its data.
 
 With several shards, ask any controller. It declares the controllers lost that do not respond: make
 sure that they do not run. Each shard without a quorum continues with its most complete replica, or
-empty if none is left; the other shards keep their data. It also ends a resharding that waits for
-the lost controllers.`,
+empty if none is left; the other shards keep their data. The command returns when each shard has a
+quorum. It also ends a resharding that waits for the lost controllers.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {
@@ -57,7 +57,7 @@ the lost controllers.`,
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), done.Status)
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is a new cluster now. Restart the other controllers without their data directories.\n", at.Addr)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is a new cluster now. Other controllers join it by themselves once they run without their old data.\n", at.Addr)
 			return err
 		},
 	}

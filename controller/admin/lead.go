@@ -113,6 +113,6 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusConflict)
 			return
 		}
-		answerJSON(w, map[string]string{"status": "this controller is a new cluster; restart the others, without their data"})
+		answerJSON(w, map[string]string{"status": "this controller is a new cluster; others join it by themselves once they run without their old data"})
 	}
 }

@@ -32,22 +32,28 @@ const (
 
 // recover continues without the controllers that do not respond, which an operator has declared lost.
 // Each shard without a quorum continues with its most complete replica, or empty if it has none. The other shards do
-// not change. recover returns a description of its actions for the operator.
+// not change. recover returns when no shard lacks a quorum, with a description of its actions for the operator.
 func (pl *planner) recover(ctx context.Context) (string, error) {
 	done, err := pl.recoverMeta(ctx)
 	if err != nil {
 		return "", err
 	}
+	recovered := make(map[int]bool)
 	for {
-		shards, err := pl.recoverShards(ctx)
+		actions, waiting, err := pl.recoverShards(ctx, recovered)
+		done = append(done, actions...)
 		switch {
 		case errors.Is(err, errMapChanged):
-		case err != nil:
+		case err != nil && len(done) == 0:
 			return "", err
-		case len(done)+len(shards) == 0:
-			return "", fmt.Errorf("not executed: every shard has a quorum, or had one in the last %v", noQuorumAfter)
+		case err != nil, waiting:
+		case len(done) == 0:
+			return "", errors.New("not executed: every shard has a quorum")
 		default:
-			return strings.Join(append(done, shards...), "\n"), nil
+			return strings.Join(done, "\n"), nil
+		}
+		if !env.Sleep(ctx, decideEvery) {
+			return "", errors.New(strings.Join(append(done, "not all shards are served yet: see attune show shards, and repeat this command"), "\n"))
 		}
 	}
 }
@@ -84,7 +90,7 @@ func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
 	if err := pl.continueWith(ctx, members, survivor); err != nil {
 		return nil, err
 	}
-	return []string{"the live controllers are a new cluster; restart the others without their data directories"}, nil
+	return []string{"the live controllers are a new cluster; any other can join it only without its data directory"}, nil
 }
 
 // metaSurvivor returns the live members, and the one with the most complete metadata group. survivor is 0 if that
@@ -133,28 +139,43 @@ func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) 
 	return struct{}{}, nil
 }
 
-// recoverShards stores a map in which the shards without a quorum continue with one replica, or empty. It returns a
-// line for each action.
-func (pl *planner) recoverShards(ctx context.Context) (done []string, err error) {
+// recoverShards stores a map in which the shards without a quorum continue with one replica, or empty. It does so once
+// for each shard, and notes their numbers in recovered. It returns a line for each action.
+//
+// waiting reports that it must be called again. Groups lose their leaders at different times, and the planner adds replicas
+// meanwhile, so it may be too early to judge some shards.
+func (pl *planner) recoverShards(ctx context.Context, recovered map[int]bool) (done []string, waiting bool, err error) {
 	if err := pl.meta.Sync(ctx); err != nil {
-		return nil, fmt.Errorf("the map of shards has just lost its quorum; retry in %v: %w", noQuorumAfter, err)
+		return nil, false, fmt.Errorf("the map of shards has just lost its quorum; retry in %v: %w", noQuorumAfter, err)
 	}
 	m, it, err := pl.readMap()
 	if err != nil || m == nil {
-		return nil, cmp.Or(err, errNoMap)
+		return nil, false, cmp.Or(err, errNoMap)
 	}
-	reports := pl.reports(ctx, peers.LiveMembers(pl.c))
+	live := peers.LiveMembers(pl.c)
+	reports := pl.reports(ctx, live)
+	if len(reports) < len(live) {
+		return nil, true, nil // the silent controller may have the best replica of a shard
+	}
 	survivors := make(map[int]placement.Assignment)
 	for i := range m.Shards {
-		replicas, assignments, opening := make(map[uint64]replicaReport), make(map[uint64]placement.Assignment), false
+		space := m.Space(i + 1)
+		if space == nil {
+			continue
+		}
+		replicas, assignments := make(map[uint64]replicaReport), make(map[uint64]placement.Assignment)
+		opening, leads := false, false
 		for n, s := range m.Shards[i].All() {
 			r, answers := reports[s.ID]
 			replicas[s.ID], assignments[s.ID] = r.of(i+1, s), s
 			assigned := answers && n < len(m.Shards[i].Assignments)
 			opening = opening || (assigned && replicas[s.ID].State == placement.Absent)
+			leads = leads || replicas[s.ID].Leads
 		}
 		id, lost := survivorOf(replicas)
-		if !lost || opening || m.Space(i+1) == nil {
+		lacksLeader := !leads && !space.Gossips()
+		waiting = waiting || lost || lacksLeader
+		if !lost || opening || recovered[i+1] {
 			continue
 		}
 		survivors[i+1] = assignments[id]
@@ -168,9 +189,16 @@ func (pl *planner) recoverShards(ctx context.Context) (done []string, err error)
 		done = append(done, fmt.Sprintf("%s is forgotten, with any writes that only it has", name))
 	}
 	if len(done) == 0 {
-		return nil, nil
+		return nil, waiting, nil
 	}
-	return done, pl.store(ctx, m.Recover(survivors, pl.controllers(make(presences), nil, reports), pl.c.WallClock().UnixMilli()), it)
+	next := m.Recover(survivors, pl.controllers(make(presences), nil, reports), pl.c.WallClock().UnixMilli())
+	if err := pl.store(ctx, next, it); err != nil {
+		return nil, false, err
+	}
+	for number := range survivors {
+		recovered[number] = true
+	}
+	return done, waiting, nil
 }
 
 // replacedSilent returns the names of the controllers that have not responded, and whose replicas were

@@ -195,3 +195,31 @@ func TestSimFleetIsReplacedOneByOne(t *testing.T) {
 		})
 	}
 }
+
+// The groups lose their leaders at different times. A controller that restarts between the crashes gets new replicas.
+func TestSimOneRecoverIsEnough(t *testing.T) {
+	for _, gap := range []time.Duration{0, 300 * time.Millisecond, 600 * time.Millisecond} {
+		t.Run(fmt.Sprint(gap), func(t *testing.T) {
+			everyLevel(t, orderedLevels, shape{controllers: 3, shards: 6}, func(w *world) {
+				kept := w.fill(w.n(3), "k", w.forEveryShard(), "v")
+				time.Sleep(10 * time.Second) // until each controller leads some shards
+				w.net.SetQuality(20*time.Millisecond, 0)
+				w.crashAndStart(0, w.n(1))
+				time.Sleep(gap)
+				w.crashAndStart(0, w.n(2))
+				w.await("the command succeeds", func() error {
+					said, err := w.recover(w.n(3))
+					if strings.Contains(said, "restart") {
+						w.t.Errorf("all controllers run, and recover says %s", said)
+					}
+					return err
+				})
+				if failed, err := w.probe(w.n(3)); failed > 0 {
+					w.t.Errorf("%d writes fail after the command: %v", failed, err)
+				}
+				w.awaitHealthy()
+				w.must(w.have(kept, "v"))
+			})
+		})
+	}
+}
