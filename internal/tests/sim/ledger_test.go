@@ -38,6 +38,7 @@ type itemLedger struct {
 	key      attune.Key
 	name     string         // on cache servers
 	newest   attune.Version // of a write or a delete
+	changed  time.Time      // when newest was written
 	versions map[attune.Version]*versionLedger
 }
 
@@ -143,7 +144,9 @@ func (l *ledger) recordLocked(h *holder, ev *replica.Event) {
 		h.shard.items[ev.Hash] = it
 		l.byName[it.name] = it
 	}
-	it.newest = max(it.newest, ev.Version)
+	if ev.Version > it.newest {
+		it.newest, it.changed = ev.Version, time.Now()
+	}
 	if ev.Verb == replica.VerbDelete {
 		return
 	}
