@@ -202,10 +202,6 @@ func (c *Cluster) NextChange() <-chan struct{} { return c.members.nextChange() }
 // Member returns the controller with an id, dead or alive.
 func (c *Cluster) Member(id uint64) (Member, bool) { return c.members.find(id) }
 
-// MayFlushPrefix returns an error if a member has a release that would go on serving the items of a
-// flushed prefix. A failed member counts, as it may only be partitioned.
-func (c *Cluster) MayFlushPrefix() error { return c.members.mayFlushPrefix() }
-
 // AddSeed exchanges members now with the controller at addr, as happens automatically with those
 // in Join. addr is host:port, or a host, with the gossip port of this controller. If a name has
 // several addresses, all are tried. It returns those that responded. The error explains why

@@ -88,7 +88,12 @@ func (d *discovery) checkNode(n *memberlist.Node) error {
 	if err != nil {
 		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
 	}
-	if err := d.self.checkPeerKind(n.Name, info.kind, info.cluster, info.adopts); err != nil {
+	if info.expired {
+		d.self.expired.Store(n.Name, true)
+	} else {
+		d.self.expired.Delete(n.Name)
+	}
+	if err := d.self.checkPeerKind(n.Name, info.kind, info.cluster); err != nil {
 		return err
 	}
 	switch own := d.self.hash.Load(); {

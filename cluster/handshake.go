@@ -115,8 +115,7 @@ func (s *identity) checkHello(h *hello) string {
 	if h.to == 0 && h.class == Calls {
 		return "" // asks for the identity only
 	}
-	// adopts is true: gossip rejects releases without shards before they learn the address of this port.
-	if err := s.checkPeerKind(h.name, h.kind, h.cluster, true); err != nil {
+	if err := s.checkPeerKind(h.name, h.kind, h.cluster); err != nil {
 		return err.Error()
 	}
 	switch own := s.hash.Load(); {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"math/rand/v2"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,6 +30,8 @@ type identity struct {
 	zone        atomic.Pointer[string]  // last argument of SetZone
 	metaChanged chan struct{}           // capacity 1: the metadata has changed
 	fatal       chan error              // capacity 1
+
+	expired sync.Map // the names of the controllers whose gossip was refused for their release
 }
 
 func newIdentity(o Options) *identity {
@@ -90,7 +93,7 @@ func (s *identity) meta() meta {
 	m := meta{
 		id: s.o.ID, cluster: s.hash.Load(), expect: uint16(s.o.Expect),
 		ready: s.ready.Load() && s.Standing() < Unready, diskFull: s.Standing() >= ReadOnly,
-		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, adopts: true, tunnels: true, release: s.o.Release,
+		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, release: s.o.Release,
 		kind: s.kind(), peer: s.advertised.Load().peer, listen: s.o.Listen, also: s.o.ListenAlso, admin: s.o.Admin,
 	}
 	if list := s.served.Load(); list != nil {

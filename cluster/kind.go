@@ -3,7 +3,7 @@ package cluster
 import "fmt"
 
 // shardedKind is announced by the controllers of a cluster with a metadata group, whose shards may have any
-// level. Releases without shards reject it, and give that as the reason.
+// level.
 const shardedKind = "sharded"
 
 // Sharded reports whether the cluster has a metadata group, and shards behind ports of their own.
@@ -39,15 +39,26 @@ func (s *identity) kind() string {
 }
 
 // checkPeerKind returns why a controller of a kind cannot be a peer, or nil. hash identifies its
-// cluster; adopts means that its release supports the change to shards.
-func (s *identity) checkPeerKind(name, kind string, hash uint64, adopts bool) error {
+// cluster.
+func (s *identity) checkPeerKind(name, kind string, hash uint64) error {
+	if err := s.checkRelease(name); err != nil {
+		return err
+	}
 	own := s.hash.Load()
 	if kind == shardedKind && hash != 0 && !foreign(hash, own) {
 		s.adoptShards(hash)
 	}
-	canAdopt := s.Sharded() && adopts && own != 0
+	canAdopt := s.Sharded() && own != 0
 	if kind == s.kind() || canAdopt {
 		return nil
 	}
 	return fmt.Errorf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", name, kind, s.kind())
+}
+
+// checkRelease returns an error if gossip has shown that the release of a controller is too old for a peer.
+func (s *identity) checkRelease(name string) error {
+	if _, expired := s.expired.Load(name); expired {
+		return fmt.Errorf("%s runs a release before 0.3.0: upgrade all controllers one release at a time, or stop all and upgrade them together; see docs/upgrading.md", name)
+	}
+	return nil
 }

@@ -42,8 +42,6 @@ type Member struct {
 	DiskFull bool // it announces that it rejects writes
 	Servers  Servers
 	Release  string // version of its program; empty if it announces none
-
-	tunnels bool // its release supports tunnels
 }
 
 // members is the member table, by name. A controller that restarts with the same name and
@@ -177,17 +175,6 @@ func (c *Cluster) Condition(id uint64) Condition {
 // isAlive reports whether a member is alive by gossip, and not in a foreign cluster.
 func (m *members) isAlive(r *record) bool { return r.alive && !foreign(r.cluster, m.self.hash.Load()) }
 
-func (m *members) mayFlushPrefix() error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for name, r := range m.byName {
-		if r.noPrefixes && !r.left() && !foreign(r.cluster, m.self.hash.Load()) {
-			return fmt.Errorf("not executed: controller %s has a release without flush_prefix; upgrade it", name)
-		}
-	}
-	return nil
-}
-
 func (m *members) memberLocked(r *record) Member {
 	out := r.member(r.name, m.isAlive(r), false)
 	out.Gossip, out.Left = r.gossip, r.left()
@@ -199,7 +186,7 @@ func (m *meta) member(name string, alive, self bool) Member {
 	return Member{
 		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), ListenAlso: Reachable(m.also, m.peer), Admin: Reachable(m.admin, m.peer), AdminTLS: m.adminTLS, Cluster: m.cluster,
 		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers, Release: m.release,
-		DiskFull: m.diskFull, tunnels: m.tunnels,
+		DiskFull: m.diskFull,
 	}
 }
 

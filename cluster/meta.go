@@ -23,9 +23,10 @@ const (
 	metaTLS      // the peer port accepts TLS
 	metaAdminTLS // the admin address uses TLS
 	metaAlso     // there is a second address for clients
-	metaAdopts   // the release can change from one shard to several
-	metaPrefixes // the release has flush_prefix
-	metaTunnels  // the release relays and accepts tunnels
+	// All releases from 0.3.0 on set the next three. Those up to 0.4.0 read them as abilities of the peer.
+	metaAdopts
+	metaPrefixes
+	metaTunnels
 	metaDiskFull // it rejects writes
 )
 
@@ -41,8 +42,8 @@ type meta struct {
 	id, cluster               uint64
 	expect                    uint16
 	ready, tls, adminTLS      bool
-	adopts, tunnels           bool
-	noPrefixes, diskFull      bool
+	diskFull                  bool
+	expired                   bool // its release is too old for a peer
 	kind, peer, listen, admin string
 	also                      string
 	servers                   Servers
@@ -56,8 +57,8 @@ type Servers struct{ Hash, Version uint64 }
 const serversSize = 16
 
 func (m *meta) append(b []byte) []byte {
-	var flags byte
-	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaAdopts: m.adopts, metaPrefixes: !m.noPrefixes, metaTunnels: m.tunnels, metaDiskFull: m.diskFull} {
+	var flags byte = metaAdopts | metaPrefixes
+	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaTunnels: !m.expired, metaDiskFull: m.diskFull} {
 		if set {
 			flags |= bit
 		}
@@ -110,8 +111,8 @@ func parseMeta(b []byte) (meta, error) {
 	}
 	flags := c.U8()
 	m := meta{
-		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0, adopts: flags&metaAdopts != 0,
-		noPrefixes: flags&metaPrefixes == 0, tunnels: flags&metaTunnels != 0, diskFull: flags&metaDiskFull != 0,
+		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0,
+		expired: flags&metaTunnels == 0, diskFull: flags&metaDiskFull != 0,
 		id: c.U64(), cluster: c.U64(), expect: c.U16(),
 	}
 	m.kind, m.peer, m.listen, m.admin = readText(&c), readText(&c), readText(&c), readText(&c)
@@ -121,7 +122,7 @@ func parseMeta(b []byte) (meta, error) {
 	if c.Bad || m.id == 0 || (flags&metaAlso != 0) != (m.also != "") {
 		return meta{}, errMeta
 	}
-	if len(c.Rest) >= serversSize { // older releases send none
+	if len(c.Rest) >= serversSize {
 		m.servers = Servers{Hash: c.U64(), Version: c.U64()}
 		m.release, m.zone = readText(&c), readText(&c) // empty if there is none
 	}

@@ -263,12 +263,9 @@ func (c *Cluster) searchRoute(ctx context.Context, p *path) (via uint64, found b
 
 // relaysTo returns a few controllers that may be able to relay to a peer.
 func (c *Cluster) relaysTo(id uint64) (relays []uint64) {
-	if peer, _ := c.Member(id); !peer.tunnels {
-		return nil
-	}
 	for _, m := range c.Members() {
 		third := !m.Self && m.ID != id
-		if third && m.tunnels && c.Responds(m.ID) && c.links.paths.to(m.ID).route.Load().via == 0 {
+		if third && c.Responds(m.ID) && c.links.paths.to(m.ID).route.Load().via == 0 {
 			relays = append(relays, m.ID)
 		}
 	}

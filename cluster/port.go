@@ -297,9 +297,6 @@ func (p *Port) Member(id uint64) (Member, bool) {
 // Reconnect calls [Cluster.Reconnect] for the controller of a replica.
 func (p *Port) Reconnect(id uint64) { p.cluster.Reconnect(p.controller(id)) }
 
-// Abort calls [Cluster.Abort] for the controller of a replica.
-func (p *Port) Abort(id uint64) { p.cluster.Abort(p.controller(id)) }
-
 // controller returns the id of the controller that has a replica.
 func (p *Port) controller(id uint64) uint64 {
 	if p.incarnation == 0 {
@@ -446,8 +443,8 @@ func (c *Cluster) readAddress(r io.Reader, controller uint64, n int) (p *Port, f
 	return p, ReplicaID(controller, incarnation), b[6], n - len(b), nil
 }
 
-// ofAnotherAttempt reports whether the sender in an address is in another metadata group than p. Earlier releases,
-// and controllers that start in a cluster with shards, have no attempt.
+// ofAnotherAttempt reports whether the sender in an address is in another metadata group than p. Controllers that
+// start in a cluster with shards have no attempt.
 func (p *Port) ofAnotherAttempt(from uint16) bool {
 	return p.attempt != 0 && from != 0 && from != p.attempt
 }

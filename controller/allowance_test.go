@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/tests/attunetest"
@@ -85,10 +84,10 @@ func TestPartsThatStopEarly(t *testing.T) {
 		budget.Add(all)
 		run(2, all)
 		budget.Add(-all)
-		var rejected atomic.Int64
-		rejectBounds(nodes[1], &rejected)
+		var bounded atomic.Int64
+		countBounded(nodes[1], &bounded)
 		run(3, 0)
-		if rejected.Load() == 0 {
+		if bounded.Load() == 0 {
 			t.Error("no request was bounded")
 		}
 	})
@@ -132,15 +131,14 @@ func TestSlowReadersOfShardsAreBounded(t *testing.T) {
 	attunetest.Eventually(t, "the memory is repaid", func() bool { return nodes[0].env.Budget.Replies.Used() == 0 })
 }
 
-// rejectBounds makes a controller treat bounded requests as the first releases do. It counts them.
-func rejectBounds(n *Node, rejected *atomic.Int64) {
+// countBounded counts the bounded requests that a controller receives.
+func countBounded(n *Node, bounded *atomic.Int64) {
 	n.env.Cluster.Load().HandleCall(wire.CallExecute, func(ctx context.Context, from uint64, body []byte) ([]byte, error) {
 		r := wire.Reader{Rest: body}
 		r.Uvarint() // the process
 		r.Uvarint() // the deadline
 		if shard := r.Uvarint(); shard == 0 {
-			rejected.Add(1)
-			return nil, route.ErrBadRequest
+			bounded.Add(1)
 		}
 		return n.gate.Router().ServeExecute(ctx, from, body)
 	})

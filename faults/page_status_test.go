@@ -216,12 +216,12 @@ func checkRepairTime(v *viewer) {
 // The key figures count no copy twice, and can be read: the axes are not cut, and numbers stand under their heads.
 func checkFigures(v *viewer) {
 	s := newScene(3)
-	old := s.Nodes[2].View // of release b7e24e6, with twice the gets and a wrong clock
-	delete(old.Samples, "keys_read")
+	old := s.Nodes[2].View // with twice the gets and a wrong clock
 	old.Now += time.Hour.Milliseconds()
 	for i := range old.SampledAt {
 		old.SampledAt[i] += time.Hour.Milliseconds()
 		old.Samples["reads"][i], old.Samples["hits"][i] = 1800, .5
+		old.Samples["keys_read"][i] = 1800
 	}
 	s.Nodes[0].View.UnusedStay, s.Nodes[1].View.UnusedStay = 600_000, 300_000
 	v.play(s)
@@ -304,8 +304,8 @@ func checkEvents(v *viewer) {
 	}
 	own, old := s.Nodes[0].View, s.Nodes[1].View
 	own.Events = append(own.Events, web.Event{Time: s.now, Since: failed, Level: "info", Text: "copying a shard; shard 64; to n3", Times: 2, Shards: []int{63, 64}})
-	for shard := 1; shard <= 62; shard++ { // as release b7e24e6 has them
-		old.Events = append(old.Events, web.Event{Time: s.now, Level: "info", Text: fmt.Sprintf("copying a shard; shard %d; to n1", shard), Times: 1})
+	for shard := 1; shard <= 62; shard++ {
+		old.Events = append(old.Events, web.Event{Time: s.now, Level: "info", Text: fmt.Sprintf("copying a shard; shard %d; to n1", shard), Times: 1, Shards: []int{shard}})
 	}
 	v.play(s)
 	v.counts("#events tbody tr", 2)

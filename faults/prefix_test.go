@@ -1,9 +1,7 @@
 package faults
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -79,39 +77,6 @@ func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
 					return stats["curr_items"] == "2"
 				})
 			}
-		})
-	}
-}
-
-func TestAPrefixIsNotFlushedUntilAllControllersAreUpgraded(t *testing.T) {
-	released := attunetest.ReleasedWithoutShards(t)
-	beside(t)
-	for _, level := range []string{"linearizable", "eventual"} {
-		t.Run(level, func(t *testing.T) {
-			c := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true, Args: patient})
-			mc := plainClient(t, c.Nodes[0])
-			storeKeys(t, mc, "a:1", "b")
-			if err := mc.Delete("attune:flush:a:"); err == nil {
-				t.Skip("the last release has flush_prefix")
-			} else if !errors.Is(err, memcache.ErrCacheMiss) {
-				t.Fatal(err)
-			}
-			for i, n := range c.Nodes {
-				awaitKeys(t, c, "a:1", "b")
-				n.Stop()
-				n.Binary = attunetest.Binary(t)
-				n.Start()
-				c.WaitReady(c.Nodes...)
-				mc = plainClient(t, n)
-				if i == len(c.Nodes)-1 {
-					break
-				}
-				if err := mc.Delete("attune:flush:a:"); err == nil || !strings.Contains(err.Error(), "release without flush_prefix") {
-					t.Fatalf("with %d upgraded: %v", i+1, err)
-				}
-			}
-			attunetest.Eventually(t, "the last controller knows the releases of its peers", func() bool { return mc.Delete("attune:flush:a:") == nil })
-			awaitKeys(t, c, "b")
 		})
 	}
 }

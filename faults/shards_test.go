@@ -103,26 +103,28 @@ func (s *stage) reshard(n *attunetest.Controller, shards, replicas int) {
 	}
 }
 
-// A cluster of a release without shards is upgraded and resharded. That release then neither opens its data
-// directories nor joins it.
+// The first release is refused as a peer, so its controllers are upgraded together. After a resharding it neither opens
+// their data directories nor joins them.
 func TestShardsRejectTheRelease(t *testing.T) {
 	released := attunetest.ReleasedWithoutShards(t)
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
 		values := s.fill(s.Nodes[0], "old", 50)
-		for i, n := range s.Nodes {
-			n.Stop()
-			n.Binary = attunetest.Binary(t)
-			n.Start()
-			s.WaitReady(n)
-			if i > 0 {
-				continue
+		for _, some := range [][]*attunetest.Controller{s.Nodes[:1], s.Nodes} {
+			for _, n := range some {
+				n.Stop()
+				n.Binary = attunetest.Binary(t)
 			}
-			if out, err := s.attune(n, "shards", "4"); err == nil || !strings.Contains(out, "release that has shards") {
-				t.Errorf("with two old controllers: %v: %s", err, out)
+			for _, n := range some {
+				n.Start()
 			}
+			attunetest.Eventually(t, "the old peers were refused", func() bool {
+				log, _ := s.Nodes[0].LogTail(1000)
+				return strings.Contains(log, "runs a release before 0.3.0")
+			})
 		}
+		s.WaitReady(s.Nodes...)
 		s.reshard(s.Nodes[0], 4, 2)
 		n := s.Nodes[2]
 		s.reads(n, values)

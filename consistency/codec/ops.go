@@ -34,8 +34,7 @@ const (
 	trustedOps = 1024
 	// modes is the mask of all valid bits of a Mode.
 	modes = attune.Copy<<1 - 1
-	// flushPrefix is the verb of a Flush with a key. Older releases reject it; they would ignore the
-	// key, and flush all items.
+	// flushPrefix is the verb of a Flush with a key.
 	flushPrefix = attune.Flush + 1
 )
 

@@ -22,10 +22,9 @@ const (
 // Kinds of control records in a frame of requests. Lower kinds are up to the engine.
 const (
 	// kindTrace precedes a request that is traced, and has the span that the request is part of. It has a number of
-	// its own: a release that does not know the kind rejects only this record, and not the request.
+	// its own.
 	kindTrace = 5 + iota
-	// kindClock carries the time at which the frame was sent, by the clock that both sides share. Its number is 0, so
-	// a release that does not know the kind drops it as a duplicate.
+	// kindClock carries the time at which the frame was sent, by the clock that both sides share. Its number is 0.
 	kindClock
 )
 

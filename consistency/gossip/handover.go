@@ -21,8 +21,7 @@ import (
 // Neither waits longer than holdTimeout: a peer may be unreachable, and causal and eventual must stay available.
 const holdTimeout = 500 * time.Millisecond
 
-// thorough is the body of wire.CallOwners and wire.CallVector for a change of owners. A peer of an earlier release
-// ignores it.
+// thorough is the body of wire.CallOwners and wire.CallVector for a change of owners.
 var thorough = []byte{1}
 
 // takeOver makes this member the owner of its keys, and then releases the ops on hold. It is called when digests

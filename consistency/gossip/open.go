@@ -162,7 +162,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	})
 	e.owners = owner.New(owner.Options{
 		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(), Budget: e.o.Budget,
-		Execute: e.execute, Disconnect: e.cluster.Abort, Silence: e.cluster.Silence, Trace: e.o.Trace,
+		Execute: e.execute, Silence: e.cluster.Silence, Trace: e.o.Trace,
 	})
 	for kind := wire.FrameUpdates; kind < wire.FramesEnd; kind++ {
 		handle := e.cluster.Handle

@@ -123,7 +123,7 @@ func openOwners(t testing.TB, n int, causal bool, setups ...setup) *ownerNet {
 		e.core = core.New(core.Options{Options: self, Network: x, Synced: true})
 		x.writeAcks(1)
 		e.owners = owner.New(owner.Options{
-			Options: self, Core: e.core, Network: x, Nonce: uint64(i), Execute: x.executeAsOwner, Disconnect: func(uint64) {},
+			Options: self, Core: e.core, Network: x, Nonce: uint64(i), Execute: x.executeAsOwner,
 			Silence: func(uint64) time.Duration { return 0 },
 		})
 		s.nodes = append(s.nodes, x)

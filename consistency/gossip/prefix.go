@@ -17,9 +17,6 @@ func (e *Engine) flushPrefix(prefix []byte) error {
 		e.replica.FlushPrefixNow(&c, func() attune.Version { return e.clock.Next(e.Now(), 0) })
 		return nil
 	}
-	if err := e.cluster.Cluster().MayFlushPrefix(); err != nil {
-		return err
-	}
 	return e.withinBound(func() error { return e.core.FlushPrefix(&c) })
 }
 

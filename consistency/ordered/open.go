@@ -172,7 +172,7 @@ func (e *Engine) config(complete bool) group.Config {
 	cfg := group.Config{
 		ID: e.ident.ID, Name: e.o.Name, Expect: max(e.o.Expect, 1), Sharded: e.o.Shard != nil, Rejoins: e.cluster.IsMetadata(),
 		Machine: e.machine, Complete: complete, Queue: e.replica.Queue(),
-		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall, MayFlushPrefix: e.cluster.Cluster().MayFlushPrefix},
+		Rules: machine.Rules{MaxItem: e.o.MaxItem, Wall: e.wall},
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, SavesCommit: e.cluster.IsMetadata(),
 		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: e.o.Budget.PeerWindow(), Budget: e.o.Budget,
 		Network: e.cluster, Swap: e.startSwap, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,

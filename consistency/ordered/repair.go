@@ -204,7 +204,7 @@ func (e *Engine) Due(expires int64) bool {
 
 // expire advances the log clock for an item that is due, and returns the item as of then. The item expires at the
 // same entry on all controllers, so the read waits for an entry. The request is the eviction of a nonexistent
-// version, which leaders of older releases support, too. At sequential, without a quorum, the local item is returned.
+// version. At sequential, without a quorum, the local item is returned.
 func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key, item attune.Item) (attune.Item, error) {
 	if limit := time.Now().Add(group.AnchorTimeout); e.o.Sequential && (deadline.IsZero() || limit.Before(deadline)) {
 		deadline = limit

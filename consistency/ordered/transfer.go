@@ -48,8 +48,6 @@ func (e *Engine) checkSource(ctx context.Context, peer cluster.Member, index uin
 	defer cancel()
 	answer, err := e.cluster.Call(ctx, peer.ID, wire.CallApplied, nil)
 	switch {
-	case errors.Is(err, cluster.ErrNoHandler):
-		return nil // an earlier release cannot report its index
 	case err != nil:
 		return err
 	case len(answer) != 8 || binary.LittleEndian.Uint64(answer) < index:

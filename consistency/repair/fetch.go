@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -21,8 +20,7 @@ const (
 	// fetchHead is the size of the fixed part of a wire.CallFetch request, in bytes. The request asks for the value
 	// of exactly one version. It contains that version, the position that the sender has reached, and the key. With
 	// version 0, which no item has, it asks instead whether the backend has certain values: pairs of a version and
-	// a key follow, each key as appendText writes it. A controller of an older release responds to that with an
-	// empty value.
+	// a key follow, each key as appendText writes it.
 	fetchHead = 8 + 8
 	// fetchTimeout is how long a peer may take to respond. It gets another fetchTimeout for each fetchStride bytes
 	// of the value.
@@ -111,15 +109,6 @@ func (f *Fetcher) held(ctx context.Context, keys []attune.Key, stored []attune.V
 			break
 		}
 		answer, err := f.call(ctx, m.ID, 0, question, fetchStride)
-		if err == nil && len(answer) == 1 && answer[0] == answerValue {
-			// The peer runs an older release, which does not support this query. That release drops values that its
-			// backend rejects: so if the peer has the first value, its backend is storing values.
-			i := of[0]
-			answer, err = f.call(ctx, m.ID, stored[i], keys[i].Text, fetchStride)
-			if err == nil && len(answer) > 0 && answer[0] == answerValue {
-				answer = append([]byte{answerHeld}, bytes.Repeat([]byte{1}, len(of))...)
-			}
-		}
 		if err != nil || len(answer) != 1+len(of) || answer[0] != answerHeld {
 			continue
 		}

@@ -2,12 +2,9 @@ package repair_test
 
 import (
 	"context"
-	"encoding/binary"
 	"fmt"
-	"sync/atomic"
 	"testing"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
@@ -56,37 +53,5 @@ func TestGivenUpIfAnotherStoreHasIt(t *testing.T) {
 				t.Errorf("%+v", st)
 			}
 		}
-	})
-}
-
-// TestAnOlderReleaseIsAskedForOneValue: it does not know the question, and answers it as one
-// for an empty value.
-func TestAnOlderReleaseIsAskedForOneValue(t *testing.T) {
-	simnet.Test(t, func(t *testing.T) {
-		const callFetch = 3*cluster.MinKind + 3
-		all := peers(t, 2, 1)
-		a, b := all[0], all[1]
-		var has atomic.Bool
-		asked := make(chan struct{}, 100)
-		b.cluster.HandleCall(callFetch, func(_ context.Context, _ uint64, body []byte) ([]byte, error) {
-			if binary.LittleEndian.Uint64(body) == 0 {
-				return []byte{0}, nil
-			}
-			defer func() { asked <- struct{}{} }()
-			if !has.Load() {
-				return nil, kvadapter.ErrUnavailable
-			}
-			return []byte("\x00v"), nil
-		})
-		a.store.before = func(context.Context, string, string) error { return kvadapter.ErrUnavailable }
-		for i := range 3 {
-			a.apply(t, fmt.Sprint("k", i), 1, "v")
-		}
-		<-asked
-		if st := repair.StatusOf(a.Queue(), a.fetcher, a.filler); st.Lost != 0 {
-			t.Errorf("given up though its backend does not answer either: %+v", st)
-		}
-		has.Store(true)
-		attunetest.Eventually(t, "all are given up", func() bool { return repair.StatusOf(a.Queue(), a.fetcher, a.filler).Lost == 3 })
 	})
 }

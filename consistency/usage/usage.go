@@ -4,7 +4,7 @@
 // Nothing is sent while the replicas are far from full. A replica that becomes nearly full requests the usage data
 // of all items from its peers, once; that also covers a replica that has restarted or moved. From then on each
 // replica sends the reads that it counts. Nothing is acknowledged: the next read of an item makes up for a lost
-// one. Controllers of a release without this package drop the frames.
+// one.
 //
 // With a data directory, each replica also saves the use of its items there: see saved.go.
 package usage

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/attunekv/attune/cluster"
 )
@@ -64,22 +63,4 @@ func CallAll[Q, A any](ctx context.Context, c *cluster.Cluster, members []cluste
 // LiveMembers returns the controllers that are alive and were admitted, this one included.
 func LiveMembers(c *cluster.Cluster) []cluster.Member {
 	return slices.DeleteFunc(c.Members(), func(m cluster.Member) bool { return !m.Alive || m.Cluster == 0 })
-}
-
-// Older is the set of peers that were recently found to run an earlier release. The zero value is empty. It is safe for
-// concurrent use.
-type Older struct {
-	found sync.Map // maps a peer's id to the time.Time of the last Add
-}
-
-// upgradeCheck is how long a peer stays in an [Older] set. After that it may have been upgraded.
-const upgradeCheck = time.Minute
-
-// Add records that a peer runs an earlier release.
-func (o *Older) Add(id uint64) { o.found.Store(id, time.Now()) }
-
-// Has reports whether a peer probably still runs an earlier release.
-func (o *Older) Has(id uint64) bool {
-	found, ok := o.found.Load(id)
-	return ok && time.Since(found.(time.Time)) < upgradeCheck
 }

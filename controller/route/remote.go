@@ -95,7 +95,7 @@ func (rt *Router) execute(ctx context.Context, to uint64, subs []*subBatch) (lef
 	if len(subs) == 0 {
 		return left
 	}
-	bounded := needBounds(subs) && !rt.unbounded.Has(to)
+	bounded := needBounds(subs)
 	request := rt.peers.appendDeadline(ctx, make([]byte, 0, requestSize(subs)), to)
 	if bounded {
 		request = append(request, boundedMark)
@@ -107,10 +107,6 @@ func (rt *Router) execute(ctx context.Context, to uint64, subs []*subBatch) (lef
 	response, err := rt.call(ctx, to, request, subs)
 	if errors.Is(err, cluster.ErrNotSent) {
 		return append(left, subs...)
-	}
-	if remote, ok := errors.AsType[*cluster.RemoteError](err); ok && bounded && remote.Text == ErrBadRequest.Error() {
-		rt.unbounded.Add(to)
-		return append(left, rt.execute(ctx, to, subs)...)
 	}
 	if err != nil {
 		return append(left, failCall(ctx, subs, err)...)

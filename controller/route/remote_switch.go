@@ -3,13 +3,11 @@ package route
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/wire"
 )
@@ -48,9 +46,6 @@ func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch)
 		return subs, nil
 	}
 	verdicts, err := rt.askSwitch(ctx, to, requests)
-	if errors.Is(err, cluster.ErrNoHandler) {
-		return subs, nil // a peer of an earlier release catches up when it receives the commands
-	}
 	if err != nil || len(verdicts) != len(requests) {
 		return nil, subs
 	}

@@ -31,8 +31,7 @@ import (
 //
 // A request is bounded if a sub-batch has more than shard.BatchSize ops, or an [allowance] that could stop it. A
 // bounded request has boundedMark before the first shard, and the allowance after the rules of each shard. In its
-// response, the number of results precedes their length. The first releases reject a bounded request as malformed, and
-// execute nothing.
+// response, the number of results precedes their length.
 
 // boundedMark marks a bounded request. It stands where a shard's number is expected, which is never 0.
 const boundedMark = 0

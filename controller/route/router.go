@@ -33,7 +33,6 @@ type Router struct {
 	id         uint64 // of this controller
 	peers      holderStates
 	spread     atomic.Uint64 // counts the connections that have chosen a holder
-	unbounded  peers.Older   // peers that reject bounded requests
 	forwarding workers.Pool  // runs the requests to peers
 	executing  atomic.Int64  // number of requests from peers that are in progress
 }

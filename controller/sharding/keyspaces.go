@@ -59,8 +59,8 @@ func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keysp
 // lacksClientHashing returns an error if the release of a controller cannot read the client-hashing of t.
 func lacksClientHashing(t keyspace.Table, cs []placement.Controller, reports map[uint64]report) error {
 	for _, c := range cs {
-		if r, answers := reports[c.ID]; answers && r.lacks(t) != "" {
-			return fmt.Errorf("%s: its release lacks %s: upgrade it first", c.Name, r.lacks(t))
+		if r, answers := reports[c.ID]; answers && !r.canRead(t) {
+			return fmt.Errorf("%s: its release lacks hash_tag: upgrade it first", c.Name)
 		}
 	}
 	return nil

@@ -52,7 +52,7 @@ type planner struct {
 	meta      *shard.Shard
 	ownReport func(context.Context, struct{}) (report, error)
 	matcher   *matcher
-	warned    peers.Older // the controllers for which dropOlder has recently logged a warning
+	warned    time.Time // when dropOlder has last logged a warning
 }
 
 // bootstrap describes the first map of a cluster.
@@ -61,8 +61,7 @@ type bootstrap struct {
 	Replicas    int  `json:"Replicas"`
 	Controllers int  `json:"Controllers"`
 	NoTags      bool `json:"NoTags,omitempty"`
-	// Attempt is the number of the attempt to reshard, from 1. It is 0 in a cluster that begins with shards, and if the
-	// coordinator runs an earlier release.
+	// Attempt is the number of the attempt to reshard, from 1. It is 0 in a cluster that begins with shards.
 	Attempt uint16 `json:"Attempt,omitempty"`
 }
 
@@ -182,14 +181,14 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 // absent.
 func (pl *planner) dropOlder(reports map[uint64]report, t keyspace.Table) {
 	for id, r := range reports {
-		if r.lacks(t) == "" {
+		if r.canRead(t) {
 			continue
 		}
 		delete(reports, id)
-		if !pl.warned.Has(id) {
-			pl.warned.Add(id)
+		if time.Since(pl.warned) > time.Minute {
+			pl.warned = time.Now()
 			member, _ := pl.c.Member(id)
-			pl.env.Log.Warn("the release of a controller lacks "+r.lacks(t)+", so it cannot serve: upgrade or stop it", zap.String("peer", member.Name))
+			pl.env.Log.Warn("the release of a controller lacks hash_tag, so it cannot serve: upgrade or stop it", zap.String("peer", member.Name))
 		}
 	}
 }

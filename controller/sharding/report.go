@@ -25,8 +25,8 @@ type report struct {
 	Limits    map[int]size          `json:"limits,omitempty"` // of the keyspaces without eviction, by their first shards
 	Advice    string                `json:"advice,omitempty"` // see Manager.advice
 
-	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // its release supports client-hashing
-	KnowsHashTag       bool     `json:"knows_hash_tag,omitempty"`       // and its option hash_tag
+	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // always set, as releases up to 0.4.0 require it
+	KnowsHashTag       bool     `json:"knows_hash_tag,omitempty"`       // its release has that option of client-hashing
 	Listen             []string `json:"listen,omitempty"`               // host:port or path of each client address
 	// Commands counts the commands of the controller's clients since its start. Forwarded counts the commands among
 	// them that it has sent to a peer.
@@ -197,14 +197,8 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 	return d, nil
 }
 
-// lacks returns the option of t that the release of the controller cannot read, or "".
-func (r report) lacks(t keyspace.Table) string {
+// canRead reports whether the release of a controller knows all options of t. Release 0.3.0 lacks hash_tag.
+func (r report) canRead(t keyspace.Table) bool {
 	hasTag := func(k keyspace.Keyspace) bool { return k.ClientHashing != nil && k.ClientHashing.Tag != "" }
-	switch {
-	case !r.KnowsClientHashing && t.HasClientHashing():
-		return "client-hashing"
-	case !r.KnowsHashTag && slices.ContainsFunc(t, hasTag):
-		return "hash_tag"
-	}
-	return ""
+	return r.KnowsHashTag || !slices.ContainsFunc(t, hasTag)
 }

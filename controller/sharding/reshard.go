@@ -80,7 +80,7 @@ type reshardStatus struct {
 	Attempt uint64 `json:"Attempt"`          // the ID of the attempt that the controller takes part in; 0 for none
 	Ready   bool   `json:"Ready"`            // its new shards are ready, and have room
 	Sharded bool   `json:"Sharded"`          // in its view, the cluster is sharded
-	NoTags  bool   `json:"NoTags,omitempty"` // its setting NoHashTags, in response to stepCheck
+	NoTags  bool   `json:"NoTags,omitempty"` // its setting NoHashTags, in response to stepCheck; releases up to 0.4.0 compare it
 	// Last is the number of the last attempt that the controller has opened. It is set in response to stepCheck.
 	Last uint16 `json:"Last,omitempty"`
 	// Evicting is set while its new shards serve, and the old one makes room for the copies.
@@ -472,7 +472,7 @@ func (r *resharder) resume() (err error) {
 // of this controller aborts their attempt, unless the attempt is in its last step.
 func (r *resharder) awaitPeers(ctx context.Context) error {
 	for r.c != nil {
-		all, _ := r.callStep(ctx, peers.LiveMembers(r.c), stepStatus, nil) // releases without shards do not answer
+		all, _ := r.callStep(ctx, peers.LiveMembers(r.c), stepStatus, nil)
 		waits := false
 		for _, st := range all {
 			if st.Sharded {

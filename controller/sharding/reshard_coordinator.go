@@ -104,15 +104,12 @@ func (r *resharder) prepare(ctx context.Context, old *shard.Shard, shards, repli
 func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 	all, err := r.callStep(ctx, a.Members, stepCheck, a)
 	if errors.Is(err, cluster.ErrNotSent) {
-		return fmt.Errorf("%w, with a release that has shards: %w", errAllMustRun, err)
+		return fmt.Errorf("%w: %w", errAllMustRun, err)
 	}
 	if err != nil {
 		return err
 	}
 	for _, m := range a.Members {
-		if all[m.ID].NoTags != a.NoTags { // a release that knows the setting would have returned an error
-			return fmt.Errorf("%s: its release lacks the setting hash-tags: upgrade it first", m.Name)
-		}
 		a.Attempt = max(a.Attempt, all[m.ID].Last)
 	}
 	a.Attempt++

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/env"
 )
 
@@ -25,7 +24,7 @@ var (
 
 // unsettled reports whether err has one of these reasons. It compares texts, as a peer's error keeps nothing else.
 func unsettled(err error) bool {
-	if err == nil || errors.Is(err, cluster.ErrNoHandler) { // an old release stays old
+	if err == nil {
 		return false
 	}
 	return slices.ContainsFunc([]error{errShardsMoving, errMembersChanged, errAllMustRun}, func(reason error) bool {

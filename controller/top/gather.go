@@ -84,8 +84,6 @@ func (m *Monitor) ask(ctx context.Context, member cluster.Member, q question) (p
 		return nil, "is down"
 	}
 	switch {
-	case errors.Is(err, cluster.ErrNoHandler):
-		return nil, "runs a release without attune top"
 	case err != nil:
 		return nil, "does not respond"
 	case p.Off:

@@ -140,34 +140,3 @@ func (k *Core) DeadlineAt(to uint64, timeout time.Duration) int64 {
 	}
 	return at + p.Steady.Most
 }
-
-// staleAfter is how long a peer of an earlier release may be silent before ops in
-// transit to or from it may be too old to execute.
-const staleAfter = 3 * peers.IdleEvery / 2
-
-// stale reports whether p sends no steady clock and is silent for staleAfter. The
-// age of an op is then unknown.
-func stale(p *peers.Peer, now time.Duration) bool {
-	return !p.Steady.Known && p.LastDigest != 0 && now-p.LastDigest > staleAfter
-}
-
-// IsStale reports whether the age of ops from a member is unknown.
-func (k *Core) IsStale(id uint64) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	p := k.peers.ByID[id]
-	return p != nil && stale(p, k.clock.Mono())
-}
-
-// StalePeers returns the neighbours that have newly become stale. The caller must close the connections to them.
-func (k *Core) StalePeers() (ids []uint64) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for _, p := range k.peers.Near {
-		if !p.Disconnected && stale(p, k.clock.Mono()) {
-			p.Disconnected = true
-			ids = append(ids, p.ID)
-		}
-	}
-	return ids
-}

@@ -85,8 +85,6 @@ type Options struct {
 	Budget *budget.Budget
 	// Execute decides and applies c.Ops[from:to] here.
 	Execute func(c *attune.Call, from, to int)
-	// Disconnect closes the connections to a member and drops the frames in transit on them.
-	Disconnect func(id uint64)
 	// Silence returns how long a member has not responded, as far as that is measured.
 	Silence func(id uint64) time.Duration
 	// Trace starts a trace of ops from another member. If it is nil, they are not traced.
@@ -425,9 +423,6 @@ func (r *Router) Tick() {
 	r.Refresh()
 	r.progress() // the core's tick may have applied changes that ops wait for
 	r.doubts.resolve(r.Core.CompleteUntil)
-	for _, id := range r.Core.StalePeers() {
-		r.Disconnect(id)
-	}
 	r.mu.Lock()
 	defer r.unlock()
 	r.sender.DeleteFunc(func(hops []*hop) bool {

@@ -100,9 +100,8 @@ const peerID = 2
 // member is the Router of member 1, and its network. The test is its only peer.
 type member struct {
 	*Router
-	executed     atomic.Int32 // ops
-	disconnected atomic.Uint64
-	answers      atomic.Int32
+	executed atomic.Int32 // ops
+	answers  atomic.Int32
 }
 
 func (m *member) Congested(uint64) bool { return false }
@@ -132,9 +131,8 @@ func newMember(t testing.TB) *member {
 	k.SetMembers([]peers.Member{{ID: peerID, Alive: true}}, nil)
 	m.Router = New(Options{
 		Options: self, Core: k, Network: m, Nonce: 1,
-		Execute:    func(_ *attune.Call, from, to int) { m.executed.Add(int32(to - from)) },
-		Disconnect: func(id uint64) { m.disconnected.Add(id) },
-		Silence:    func(uint64) time.Duration { return 0 },
+		Execute: func(_ *attune.Call, from, to int) { m.executed.Add(int32(to - from)) },
+		Silence: func(uint64) time.Duration { return 0 },
 	})
 	t.Cleanup(func() {
 		m.Close()
@@ -143,7 +141,7 @@ func newMember(t testing.TB) *member {
 	return m
 }
 
-// digest delivers one of the peer, which serves. Like earlier releases, it sends no steady clock.
+// digest delivers one of the peer, which serves.
 func (m *member) digest() {
 	d := wire.Digest{Flags: wire.DigestFull | wire.DigestReady, Time: m.Clock.Now(), Node: peerID}
 	m.Step(peerID, wire.FrameDigest, d.Append(nil))
@@ -189,29 +187,6 @@ func TestAFrameIsExecutedOnce(t *testing.T) {
 		synctest.Wait()
 		if m.executed.Load() != 1 || m.answers.Load() != 1 {
 			t.Errorf("executed %d times, answered %d times", m.executed.Load(), m.answers.Load())
-		}
-	})
-}
-
-// A member of an earlier release sends no deadline. Ops that it sent before it fell silent are not
-// executed, and connections to it are closed.
-func TestALateOpOfAnEarlierRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := newMember(t)
-		m.digest()
-		m.Step(peerID, wire.FrameForward, forwardFrame(1, m.incr()))
-		synctest.Wait()
-		if m.executed.Load() != 1 {
-			t.Error("an op that was in time was not executed")
-		}
-		m.run(2 * peers.IdleEvery)
-		if m.disconnected.Load() != peerID {
-			t.Errorf("disconnected: %d", m.disconnected.Load())
-		}
-		m.Step(peerID, wire.FrameForward, forwardFrame(2, m.incr()))
-		m.run(3 * time.Second)
-		if m.executed.Load() != 1 {
-			t.Error("the late op was executed")
 		}
 	})
 }

@@ -75,8 +75,6 @@ func (r *Router) onForward(from uint64, body []byte) {
 	if left := f.timeout; left > 0 {
 		if f.until != 0 {
 			left = min(left, time.Duration(f.until-r.Clock.Steady())*time.Millisecond)
-		} else if r.Core.IsStale(from) {
-			return
 		}
 		f.deadline = time.Now().Add(left)
 	}

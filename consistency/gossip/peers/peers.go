@@ -43,7 +43,7 @@ type Peer struct {
 	MissesPeer   bool       // it receives nothing from some live members
 	Slow         bool       // its backend is overloaded
 	Offset       hlc.Offset // how far its clock is ahead of this member's clock
-	Steady       hlc.Offset // the same for the steady clocks; unknown for earlier releases
+	Steady       hlc.Offset // the same for the steady clocks
 	Time         int64      // its clock, in the last digest
 	VectorTime   int64      // by its clock: the vector of that digest has all updates that it had applied before then
 	Node         uint16     // the node bits of its versions
@@ -58,8 +58,6 @@ type Peer struct {
 	WantsFull bool          // it needs a full digest
 	DigestDue bool          // it is to be sent a digest once the journal has been written
 	Asked     time.Duration // when it was last asked for a digest
-	// Disconnected: this member closed the connections to it since its last digest.
-	Disconnected bool
 	// Answered: the peer sent a full digest since this member was last absent; CaughtUp:
 	// all changes that the digest named have arrived here.
 	Answered, CaughtUp bool
@@ -79,7 +77,7 @@ func (p *Peer) Reporting() bool { return p.Alive && p.LastDigest != 0 }
 
 // Update records a digest of p, and returns the origins for which p acknowledges more updates than before.
 func (p *Peer) Update(d *wire.Digest, clock *hlc.Clock, now time.Duration) (grown []uint64) {
-	p.LastDigest, p.Disconnected = max(now, 1), false
+	p.LastDigest = max(now, 1)
 	p.Ready = d.Flags&wire.DigestReady != 0
 	p.MissesPeer = d.Flags&wire.DigestMissesPeer != 0
 	p.Slow = d.Flags&wire.DigestSlow != 0

@@ -2,7 +2,6 @@ package group_test
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"testing"
@@ -88,16 +87,5 @@ func TestSimFlushesOfAPrefixAreOrderedWithinABatch(t *testing.T) {
 				t.Errorf("%s has %s: %v", n.name(), text, got)
 			}
 		}
-	}
-}
-
-func TestSimALeaderThatKnowsAnOlderReleaseRejectsAPrefix(t *testing.T) {
-	s := newSim(t, 1, broken{})
-	leader, other := s.roles(t)
-	leader.noPrefix = errors.New("older release")
-	call := other.submit(group.Write, 0, other.op(attune.Flush, "a", ""))
-	s.run(s.now + time.Second)
-	if res := call.Res[0]; res.Status != attune.Failed || res.Err.Error() != "older release" || leader.rep.HasPrefixes() {
-		t.Errorf("got %+v", res)
 	}
 }

@@ -127,9 +127,6 @@ func (c *Core) learnCommit() {
 //
 //	reads on a follower   MsgReadIndex, with its term in LogTerm   MsgReadIndexResp
 //	reads on the leader   MsgHeartbeat to one follower             MsgHeartbeatResp
-//
-// In a release without short rounds, Raft itself responds to both requests: it ignores LogTerm, and returns the
-// context of a heartbeat.
 
 // confirmedBy reports whether this member leads in the given term, knows all committed entries, and forms a quorum with
 // follower.

@@ -178,13 +178,6 @@ func (c *Core) refusal(r *request) error {
 			return fmt.Errorf("%w: %w", ErrFull, err)
 		}
 	}
-	for i := range r.ops {
-		// Check on the controller that received r: the member that would ignore the flush may be the leader, which
-		// could not report the reason.
-		if r.ops[i].FlushesPrefix() && r.Call != nil {
-			return c.decider.MayFlushPrefix()
-		}
-	}
 	return nil
 }
 

@@ -59,7 +59,6 @@ type simNode struct {
 	starved  bool          // it receives no values from peers
 	swapTime time.Duration // how long the install of an index takes, at least
 	diskFull error         // of its disk
-	noPrefix error         // why prefixes cannot be flushed
 	trace    func(attune.SpanContext, []attune.Op) *attune.Trace
 	observe  func(*group.Ready) // sees the work of each turn, and may take it
 
@@ -155,7 +154,7 @@ func (n *simNode) start(complete bool) {
 	var err error
 	n.core, err = group.New(group.Config{
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
-		Rules: machine.Rules{Wall: n.wall, MayFlushPrefix: func() error { return n.noPrefix }},
+		Rules: machine.Rules{Wall: n.wall},
 		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: n.logMemory.Claim(), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
 		Swap: n.swap, Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },

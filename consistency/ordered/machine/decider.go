@@ -28,9 +28,8 @@ func VersionAt(time int64) attune.Version { return attune.Version(max(time-Epoch
 
 // Rules are the limits and callbacks that a Decider needs besides the Machine.
 type Rules struct {
-	MaxItem        int          // limits the result of an append, in bytes; 0 is no limit
-	Wall           func() int64 // the clients' clock, in unix milliseconds
-	MayFlushPrefix func() error // returns an error if a member would ignore the flush of a prefix
+	MaxItem int          // limits the result of an append, in bytes; 0 is no limit
+	Wall    func() int64 // the clients' clock, in unix milliseconds
 }
 
 // Decider turns ops into log entries, in batches: Begin, then Decide, Evict, Sweep and Form in any

@@ -33,7 +33,7 @@ func newLeaderOver(t *testing.T, spec string) *leader {
 	t.Cleanup(func() { backend.Close() })
 	m := New(replica.Open(replica.Options{Backend: backend, Gen: 1, Seed: 1}), zap.NewNop())
 	t.Cleanup(func() { m.Replica.Queue().Close() })
-	return &leader{Decider: NewDecider(m, Rules{MayFlushPrefix: func() error { return nil }})}
+	return &leader{Decider: NewDecider(m, Rules{})}
 }
 
 func (l *leader) op(verb attune.Verb, key, value string) attune.Op {

@@ -17,9 +17,6 @@ type pendingPrefix struct {
 // decidePrefix decides the flush of a prefix.
 func (d *Decider) decidePrefix(prefix []byte) attune.Result {
 	ch, err := d.replica.PrefixRule(prefix)
-	if err == nil {
-		err = d.MayFlushPrefix()
-	}
 	if err != nil {
 		return attune.Result{Status: attune.Failed, Err: err}
 	}

@@ -4,8 +4,7 @@
 // relays their frames, so that a follower without a connection to its leader continues to serve.
 //
 // The receiver requests the relay. It expects a frame on every tick, and when none arrives, it notifies the sender
-// through other members. A request that arrives has passed both connections that a relay needs. It also shows that
-// all three controllers support relays, because older releases drop frames of unknown kinds.
+// through other members. A request that arrives has passed both connections that a relay needs.
 package relay
 
 import (

@@ -10,11 +10,11 @@ const linesOfEvent = 20;
 
 const levels = { info: { rank: 0, kind: "faint", word: "info" }, warn: { rank: 1, kind: "fair", word: "warning" } };
 
-// lineOf reads an event of a controller. Release b7e24e6 has one for each shard, and names the shard in the text only.
+// lineOf reads an event of a controller.
 function lineOf(event, node) {
-  const [, message, shard] = /^(.*?); shard (\d+)(?:;|$)/s.exec(event.text) ?? [];
+  const [, message] = /^(.*?); shard \d+(?:;|$)/s.exec(event.text) ?? [];
   return {
-    ...event, controller: node.name, message: message ?? event.text, shards: event.shards ?? (shard ? [Number(shard)] : []),
+    ...event, controller: node.name, message: message ?? event.text, shards: event.shards ?? [],
     until: Date.parse(event.time) - node.ahead, since: Date.parse(event.since ?? event.time) - node.ahead,
   };
 }

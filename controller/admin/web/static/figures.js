@@ -13,7 +13,7 @@ const overdue = 3 * step;
 const total = (name, samples) => sum(samples.map((s) => s(name)));
 const highest = (name, samples) => Math.max(...samples.map((s) => s(name)));
 const byKeysRead = (name, samples) => {
-  const weight = (s) => s("keys_read") ?? s("reads"); // release b7e24e6 has no keys_read
+  const weight = (s) => s("keys_read");
   const all = sum(samples.map(weight));
   return all > 0 ? sum(samples.map((s) => s(name) * weight(s))) / all : null;
 };

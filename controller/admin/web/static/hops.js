@@ -7,7 +7,7 @@ import { listed, percent, sum } from "./format.js";
 let counts = [];
 
 // measureHops returns the shares of commands that have taken a hop lately: of all, and by controller.
-// A share is null without commands, and for release b7e24e6, which does not count them.
+// A share is null without commands.
 export function measureHops({ own, placement }) {
   const controllers = placement?.controllers ?? [];
   counts = counts.filter((c, i) => own.now - c.now <= 10000 || i === counts.length - 1);
