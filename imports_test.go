@@ -123,9 +123,10 @@ var allowed = map[string][]string{
 	"internal/tests/sim/overlay":    {},
 	"internal/tools/verify":         {"internal/tools/history", "internal/tools/history/broken", "internal/tools/testbed"},
 	"internal/tests/attunetest":     {"internal/tools/testbed"}, // for tests only
-	"internal/tools/release":        {},
+	"internal/tools/release":        {"internal/version"},
+	"internal/version":              {},
 
-	"cmd/attune": {"client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch"},
+	"cmd/attune": {"internal/version", "client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

@@ -171,7 +171,7 @@ progress() {
 
 # is PROGRAM: it is an attune of the version of this tree. A tree with changes has no version.
 is() {
-	[[ $version != dev && $version != *-dirty ]] && [[ "$("$1" --version 2>/dev/null) " == "attune $version "* ]]
+	[[ $version != dev && $version != *-dirty ]] && [[ "$("$1" --version 2>/dev/null) " == attune*[\ +]"$version "* ]]
 }
 
 # find_attune leaves the program to start in bin/attune: one of this version that is there or

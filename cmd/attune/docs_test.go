@@ -112,7 +112,7 @@ func TestShow(t *testing.T) {
 	comparable := func(out string) string {
 		out = strings.NewReplacer(addresses...).Replace(out)
 		for _, variable := range []struct{ pattern, to string }{
-			{`collected up to [^;]+;`, "collected up to T;"}, {`v1.2.3-test`, "dev"}, {`(?m)-?\S+s +dev$`, "D dev"}, {` +`, " "},
+			{`collected up to [^;]+;`, "collected up to T;"}, {`v\d+\.\d+\.\d+\S*`, "dev"}, {`(?m)-?\S+s +dev$`, "D dev"}, {` +`, " "},
 			{`items [0-9.]+`, "items M"},
 		} {
 			out = regexp.MustCompile(variable.pattern).ReplaceAllString(out, variable.to)

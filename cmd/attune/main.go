@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/internal/userinput"
+	numbered "github.com/attunekv/attune/internal/version"
 )
 
 // version is set at link time by the Makefile.
@@ -131,13 +132,10 @@ func about() string {
 	return fmt.Sprintf("attune %s %s %s/%s", release(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-// release returns the version set at link time, or else the version in the build information.
+// release returns the version of this binary, by the description set at link time, or else by the build information.
 func release() string {
-	if version != "dev" {
-		return version
+	if info, ok := debug.ReadBuildInfo(); ok && version == "dev" {
+		return numbered.Of(info.Main.Version)
 	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-		return info.Main.Version
-	}
-	return version
+	return numbered.Of(version)
 }

@@ -19,6 +19,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/version"
 )
 
 const targets = "linux/amd64,linux/arm64,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64"
@@ -66,6 +68,7 @@ func (r *release) run(targets []string) error {
 	}
 	r.made = time.Unix(seconds, 0).UTC()
 	r.version = packageVersion(r.tag, r.made)
+	r.tag = version.Of(r.tag)
 	r.stage, err = os.MkdirTemp("", "attune-release-")
 	if err != nil {
 		return err
@@ -103,11 +106,11 @@ var (
 
 // packageVersion turns git's description of a commit into a version that dpkg and rpm sort in
 // the order of the commits: v1.2.3-rc.1 is before v1.2.3, and commits after a tag are after it.
-// A tree without a tag is before all releases.
+// Without a tag, the time of the commit follows the number in the source.
 func packageVersion(tag string, made time.Time) string {
 	m := tagged.FindStringSubmatch(tag)
 	if m == nil {
-		return "0.0.0+" + made.Format("20060102150405") + "." + letter.ReplaceAllString(tag, ".")
+		return version.Number + "+" + made.Format("20060102150405") + "." + letter.ReplaceAllString(tag, ".")
 	}
 	v := m[1]
 	if m[2] != "" {
@@ -299,7 +302,7 @@ func (r *release) target(system, arch string) error {
 }
 
 // plain returns the version without characters that are invalid in URLs and image tags.
-func (r *release) plain() string { return strings.TrimPrefix(r.tag, "v") }
+func (r *release) plain() string { return strings.ReplaceAll(strings.TrimPrefix(r.tag, "v"), "+", "-") }
 
 func (r *release) name(rest string) string { return "attune_" + r.plain() + "_" + rest }
 

@@ -39,8 +39,8 @@ func TestModule(t *testing.T) {
 	}
 	// The flags are those of the Makefile, so that compiled libraries are in the cache.
 	command(dir, environ, "go", "install", "-trimpath", "-gcflags=all=-dwarf=false", module+"/cmd/attune@"+commit)
-	if version := command(dir, nil, filepath.Join(dir, "attune"), "--version"); !strings.Contains(version, commit[:12]) {
-		t.Errorf("the installed program says it is %q, want commit %.12s", version, commit)
+	if says := command(dir, nil, filepath.Join(dir, "attune"), "--version"); !strings.Contains(says, commit[:12]) || strings.Contains(says, "v0.0.0") {
+		t.Errorf("the installed program says it is %q, want a number and commit %.12s", says, commit)
 	}
 
 	program := "package main\n\nimport \"" + module + "/client\"\n\nfunc main() { _ = client.New(\"127.0.0.1:8000\") }\n"

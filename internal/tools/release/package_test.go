@@ -242,7 +242,7 @@ func install(t *testing.T, deb, files string) {
 // TestVersions checks that package versions sort in the order of the commits.
 func TestVersions(t *testing.T) {
 	made := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
-	ordered := []string{"131d015", "v1.2.3-rc.1", "v1.2.3-rc.1-4-g0123abc", "v1.2.3", "v1.2.3-5-g0123abc", "v1.2.3-12-g0123abc-dirty", "v1.2.4", "v1.10.0"}
+	ordered := []string{"v0.4.0", "131d015", "v1.2.3-rc.1", "v1.2.3-rc.1-4-g0123abc", "v1.2.3", "v1.2.3-5-g0123abc", "v1.2.3-12-g0123abc-dirty", "v1.2.4", "v1.10.0"}
 	if _, err := exec.LookPath("dpkg"); err != nil {
 		t.Skip("needs dpkg")
 	}
