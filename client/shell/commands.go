@@ -79,6 +79,11 @@ func commands() []command {
 			short: "subtract DELTA (default 1), not below 0"},
 		{name: "touch", args: "KEY TTL", min: 2, max: 2, run: (*shell).touch,
 			short: "set a new time to live"},
+		{name: "ttl", args: "KEY", min: 1, max: 1, local: true, run: (*shell).ttl,
+			short: "print the seconds until a key expires; -1 is never"},
+		{name: "keys", args: "[PREFIX]", min: 0, max: 1, local: true, run: (*shell).keys,
+			short: "print the keys that begin with PREFIX, in no order",
+			long:  "PREFIX has no wildcards, but a * at its end is ignored. The server lists all of its keys for this."},
 		{name: "delete", aliases: []string{"del"}, args: "KEY", min: 1, max: 1, run: (*shell).delete,
 			short: "delete a key"},
 		{name: "flush", aliases: []string{"flush_all"}, args: "[DELAY]", min: 0, max: 1, run: (*shell).flush,
@@ -147,7 +152,7 @@ TOOK the duration of the step.`},
 
 // optionHelp has the help of options. The word in backquotes is the name of the value.
 var optionHelp = map[string]string{
-	"--ttl": "time to live in `seconds`; 0 never expires", "--flags": "`number` from 0 to 4294967295 that is stored with the value",
+	"--ttl": "`time` to live, in seconds or such as 10m; 0 never expires", "--flags": "`number` from 0 to 4294967295 that is stored with the value",
 	"--raw": "print the exact bytes and nothing else", "--json": "print JSON",
 }
 
@@ -371,9 +376,11 @@ func (sh *shell) delete(in input) error {
 
 func (sh *shell) flush(in input) error {
 	if len(in.args) == 1 {
-		if _, err := ttlOf(in.args[0].text); err != nil {
+		delay, err := ttlOf(in.args[0].text)
+		if err != nil {
 			return err
 		}
+		in.args = []word{{text: fmt.Sprint(delay)}}
 	}
 	return sh.lines("flush_all", in.args, func(line string) bool {
 		fmt.Fprintln(sh.out, line)
@@ -530,12 +537,4 @@ func keysOf(words []word) ([]string, error) {
 		keys[i] = w.text
 	}
 	return keys, nil
-}
-
-func ttlOf(s string) (int32, error) {
-	ttl, err := strconv.ParseInt(s, 10, 32)
-	if err != nil {
-		return 0, usageError("a time to live must be a whole number of seconds, not " + strconv.Quote(s))
-	}
-	return int32(ttl), nil
 }

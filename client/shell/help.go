@@ -15,7 +15,8 @@ Arguments:
   VALUE @PATH is the content of that file, also @"a path with blanks"; write @@x or '@x' for
   the value @x. For a single command on the command line, VALUE - is standard input.
   TTL is in seconds: 0 never expires, a negative one expires at once, more than 30 days
-  (2592000) is a unix time. --ttl and --flags may be anywhere after the command.
+  (2592000) is a unix time. It may also be a duration, such as 10m or 7d.
+  --ttl and --flags may be anywhere after the command.
 
 Output:
   Values that are not text are printed in hexadecimal. --raw prints the exact bytes and nothing

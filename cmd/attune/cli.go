@@ -120,7 +120,7 @@ func newShellCommands() (all []*cobra.Command) {
 		cmd.Flags().AddFlagSet(own)
 		for name, usage := range c.Options { // for help and completion
 			if name == "ttl" || name == "flags" {
-				cmd.Flags().Int(name, 0, usage)
+				cmd.Flags().String(name, "", usage)
 			} else {
 				cmd.Flags().Bool(name, false, usage)
 			}
