@@ -402,7 +402,10 @@ func (c *Core) apply(e *pb.Entry) {
 		c.noteLeader() // the leader's name may have been unknown until this change
 	} else {
 		c.cfg.Machine.Apply(e.GetIndex(), e.GetTerm(), data)
-		if len(data) > 0 && !c.isLeader() {
+		// An entry of a former leader may have waited long for its commit, so it must not set the clock back.
+		recent := c.soft.Lead != raft.None && e.GetTerm() == c.term
+		tellsTime := recent || c.st.Time > c.clock.now(c.mono())
+		if len(data) > 0 && !c.isLeader() && tellsTime {
 			c.clock.observe(c.st.Time, c.mono())
 		}
 	}

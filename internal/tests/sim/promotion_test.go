@@ -73,3 +73,19 @@ func TestSimLeaderOfTwoCutOffWhileItRemoves(t *testing.T) {
 		})
 	}
 }
+
+// The survivor of two replicas applies an entry that is seconds old. Its clock must not go back to that entry.
+func TestSimSurvivorKeepsTheTime(t *testing.T) {
+	everyLevel(t, orderedLevels, shape{controllers: 3, shards: 2, replicas: 2, keyspaces: "k: shards=1"}, func(w *world) {
+		holders := w.holdersOfLastShard()
+		time.Sleep(15 * time.Second)
+		items := w.stream(holders[0], "k:", 5, 10)
+		expired := time.After(11 * time.Second)
+		w.partition(holders[1])
+		w.do(holders[0], history.Op{Kind: history.Set, Key: "k:uncommitted", Value: "v"})
+		<-expired
+		if missed := having(history.Miss, w.doAll(holders[0], history.Get, items, "")); len(missed) < len(items) {
+			w.t.Errorf("only %v have expired", missed)
+		}
+	})
+}
