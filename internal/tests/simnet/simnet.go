@@ -30,14 +30,15 @@ const (
 
 // Net connects hosts. Its methods, and those of all that it returns, may be called concurrently.
 type Net struct {
-	mu      sync.Mutex // guards the rest, and all hosts and streams
-	rand    *rand.Rand
-	hosts   map[netip.Addr]*Host // the newest at each address
-	cuts    map[route]*time.Timer
-	streams []*stream // one end of each; broken and closed ones are removed now and then
-	delay   time.Duration
-	loss    float64
-	digest  hash.Hash64
+	mu       sync.Mutex // guards the rest, and all hosts and streams
+	rand     *rand.Rand
+	hosts    map[netip.Addr]*Host // the newest at each address
+	cuts     map[route]*time.Timer
+	streams  []*stream // one end of each; broken and closed ones are removed now and then
+	delay    time.Duration
+	distance func(a, b netip.Addr) time.Duration // nil: all servers are in one place
+	loss     float64
+	digest   hash.Hash64
 }
 
 // route is one direction between two addresses.
@@ -57,6 +58,13 @@ func (n *Net) SetQuality(delay time.Duration, loss float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.delay, n.loss = delay, loss
+}
+
+// SetDistance adds a fixed delay to all that one server sends to another.
+func (n *Net) SetDistance(distance func(from, to netip.Addr) time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.distance = distance
 }
 
 // Cut silently drops all that one address sends to another, until Heal.
@@ -125,7 +133,11 @@ func (n *Net) delayLocked(from, to *Host) time.Duration {
 	if from.client || to.client {
 		return LocalDelay
 	}
-	return n.delay/2 + time.Duration(n.rand.Int64N(int64(n.delay)))
+	delay := n.delay/2 + time.Duration(n.rand.Int64N(int64(n.delay)))
+	if n.distance != nil {
+		delay += n.distance(from.ip, to.ip)
+	}
+	return delay
 }
 
 // losesLocked draws whether a packet is lost.
