@@ -26,14 +26,16 @@ COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The packages whose tests start clusters of real processes, and all others but controller. The longest begin first,
 # so that none of them is left at the end.
 PROCESSES = faults internal/tools/release cmd/attune docs/examples
-OTHERS = ./internal/tests/sim ./kvadapter $$(go list ./... | grep -v -e '/controller$$' $(PROCESSES:%=-e '/%$$'))
+SIMULATION = ./internal/tests/sim
+SEEDS = ^TestSimSeeds$$
+OTHERS = $(SIMULATION) ./kvadapter $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
 # Those of OTHERS that start goroutines or synchronize them. In the rest the race detector has nothing to find.
 CONCURRENT = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
 	grep -qE '^[[:space:]]+go |\.Go\(|"sync|synctest|attunetest' "$$dir"/*.go && echo $$name; done)
 
 .PHONY: build operator overlay test compile lint test-all compile-race race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
-.PHONY: bin/sim bin/sim-race replay search screenshots release bench deps clean
+.PHONY: bin/sim bin/sim-race replay search screenshots release bench scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
 
 # The build tags of cockroachdb/swiss, which Pebble uses, end there.
@@ -54,11 +56,11 @@ operator:
 overlay:
 	@CGO_ENABLED=0 GOFLAGS='$(FLAGS)' $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
 
-# The linters, and all tests but those with clusters of real processes.
+# The tests of all packages but those that start clusters of real processes. Of the simulation, only its first seeds.
 test:
-	@$(MAKE) -j 2 deps compile
-	@$(MAKE) -o overlay lint
-	$(STATIC) $(TEST) -skip ForTheRaceDetector ./controller $(OTHERS)
+	@$(MAKE) -j 2 deps-servers compile
+	$(STATIC) $(TEST) ./controller $(filter-out $(SIMULATION),$(OTHERS))
+	$(STATIC) $(TEST) -run '$(SEEDS)' $(SIMULATION)
 
 compile: overlay
 	$(STATIC) $(COMPILE) ./...
@@ -74,8 +76,12 @@ lint: overlay $(STATICCHECK)
 
 # What make test leaves out. All that compiles comes first.
 test-all: deps
-	@$(MAKE) -j 2 lint-kubernetes compile-race lint-peers fuzz
-	@$(MAKE) -o lint-kubernetes -o compile-race race test-kubernetes
+	@$(MAKE) -j 2 lint lint-kubernetes compile-race lint-peers fuzz
+	@$(MAKE) -o lint-kubernetes -o compile-race scenarios race test-kubernetes
+
+# The other two packages compare with clients that make test does not install. So does controller, which race runs again.
+scenarios: overlay
+	$(STATIC) $(TEST) -timeout 30m -count 1 -skip '$(SEEDS)|ForTheRaceDetector' $(SIMULATION) ./protocol ./internal/clienthash
 
 lint-peers: overlay
 	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
@@ -166,6 +172,9 @@ bench:
 
 deps:
 	@scripts/deps.sh
+
+deps-servers:
+	@scripts/deps.sh servers
 
 clean:
 	rm -rf bin run dist

@@ -2,13 +2,10 @@
 # Installs what the tests use, as root on Debian. They compare attune with a real memcached, drive it with real
 # clients, and look at the web page with a browser. Where something stays missing, the tests that need it skip and
 # say so; only the race detector does not do without a C compiler.
+# usage: deps.sh [servers]    with servers, only memcached and Redis
 set -u
 
-packages=(
-	gcc libc6-dev memcached libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
-	php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli redis-server haproxy chromium rpm
-	nutcracker libspymemcached-java default-jdk-headless
-)
+packages=(memcached redis-server)
 
 # need notes its first argument as missing, unless one of its arguments is a program.
 missing=()
@@ -19,14 +16,22 @@ need() {
 	missing+=("$1")
 }
 
-for program in cc memcached memccapable haproxy php ruby rpm nutcracker javap; do
-	need "$program"
-done
-need chromium chromium-browser google-chrome
+need memcached
 need redis-server valkey-server
-/usr/bin/python3 -c 'import pymemcache, pylibmc, memcache' 2>/dev/null || missing+=(pymemcache pylibmc python-memcached)
-php -r 'exit(class_exists("Memcache") ? 0 : 1);' 2>/dev/null || missing+=(php-memcache)
-[ -e /usr/share/java/spymemcached.jar ] || missing+=(spymemcached)
+if [ "${1-}" != servers ]; then
+	packages+=(
+		gcc libc6-dev libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
+		php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli haproxy chromium rpm
+		nutcracker libspymemcached-java default-jdk-headless
+	)
+	for program in cc memccapable haproxy php ruby rpm nutcracker javap; do
+		need "$program"
+	done
+	need chromium chromium-browser google-chrome
+	/usr/bin/python3 -c 'import pymemcache, pylibmc, memcache' 2>/dev/null || missing+=(pymemcache pylibmc python-memcached)
+	php -r 'exit(class_exists("Memcache") ? 0 : 1);' 2>/dev/null || missing+=(php-memcache)
+	[ -e /usr/share/java/spymemcached.jar ] || missing+=(spymemcached)
+fi
 
 if ((${#missing[@]} == 0)); then
 	exit 0

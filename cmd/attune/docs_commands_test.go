@@ -35,7 +35,7 @@ var notRun = []struct{ command, why string }{
 	{"SHARE=35 RATIOS=0:1 internal/tools/bench/peers/alone.sh", "needs to create control groups"},
 	{"SHARE=15 ", "needs to create control groups"},
 	{"make test", "make test-all runs this test"},
-	{"go test ./internal/tests/sim", "part of make test"},
+	{"go test ./internal/tests/sim", "part of make test-all"},
 	{"make search", "runs for minutes"},
 	{"make replay ", "compiles the Go runtime and all libraries again"},
 	{"go run ./docs/examples/", "run by the test in docs/examples"},
