@@ -178,15 +178,13 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	var fromSource, operators []string
 	own := make(map[string][]string) // by page: blocks that require other running processes
-	for _, page := range append(pages, "../../README.md", "../../docs/design/measurements.md", "../../docs/design/scale.md") {
+	for _, page := range append(pages, "../../README.md", "../../docs/design/scale.md") {
 		for _, block := range shellBlocks(t, page) {
 			switch name := filepath.Base(page); {
 			case strings.Contains(block, "./startup.sh"), strings.Contains(block, "bin/attune "):
 				fromSource = append(fromSource, block)
 			case strings.Contains(block, "attune snapshot "):
 				operators = append(operators, block)
-			case name == "measurements.md":
-				own["benchmarks.md"] = append(own["benchmarks.md"], block)
 			case name == "benchmarks.md", name == "install.md", name == "failures.md", name == "from-memcached.md", name == "security.md":
 				own[name] = append(own[name], block)
 			default:
