@@ -53,7 +53,11 @@ func (e *Engine) leave() error {
 		// Peers collect tombstones and evict lost items without a member that has left, but wait for an absent one.
 		return nil
 	}
-	lacksChanges := func(p PeerStatus) bool { return p.Lag > 0 }
+	replicated := e.core.Unreplicated() == 0
+	lacksChanges := func(p PeerStatus) bool {
+		stopsToo := p.Alive && !p.Ready && p.Heard < peers.Silence // or it joins, and findSuccessor has waited for it
+		return p.Lag > 0 && !(stopsToo && replicated)
+	}
 	others := e.core.Status().Peers
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // Operators alert on warnings, so all that is meant to happen must pass without one.
@@ -41,6 +42,7 @@ func (w *world) liveHealthily() {
 	}
 	w.start(w.addMachine())
 	settle()
+	w.doAll(w.n(3), history.Set, keys("last", 50), fillerValue)
 	w.must(w.stop(w.machines...))
 	for _, line := range w.journal.firstWarnings() {
 		w.t.Error(line)
