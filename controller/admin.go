@@ -100,6 +100,10 @@ func (n adminAdapter) Reshard(ctx context.Context, shards, replicas int) error {
 	return n.shards.Reshard(ctx, shards, replicas)
 }
 
+func (n adminAdapter) Estimate(ctx context.Context, q admin.Change) (admin.Estimate, error) {
+	return n.shards.Estimate(ctx, q)
+}
+
 func (n adminAdapter) Resharding() *admin.Resharding { return n.shards.Resharding() }
 
 func (n adminAdapter) AbandonResharding() bool { return n.shards.AbandonResharding() }

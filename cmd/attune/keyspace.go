@@ -49,7 +49,7 @@ func newKeyspaceCommand() *cobra.Command {
 		Long: `A key is in the keyspace with the longest prefix that it begins with; "" has all others. Without a
 subcommand this prints the keyspaces of the cluster.`,
 	})
-	cmd.AddCommand(keyspaceAction(&cobra.Command{
+	cmd.AddCommand(keyspaceAction(withDryRun(&cobra.Command{
 		Use:   "set PREFIX [OPTION=VALUE...]",
 		Short: "Add a keyspace, or change its options, while clients work",
 		Long: `The options are level, backend, shards, replicas, memory, eviction, ttl, max-ttl, max-item-size,
@@ -57,18 +57,18 @@ read-only, client-hashing, max-staleness, when-behind and fallback; an empty val
 
 For a new keyspace, and for another level, backend, client-hashing or number of shards, the items
 are copied, at repair-rate. Then their commands wait for a moment, and go to the new shards. All
-controllers must run; if one fails meanwhile, nothing changes. Every two seconds the command prints
+controllers must run; if one fails meanwhile, the keyspaces stay. Every two seconds it prints
 how many items are copied, an estimate of their total, the rate, and the time left.
 
-A full cache evicts its coldest items to make room for the copies, and the command prints how many.
+A full cache evicts its coldest items to make room for the copies.
 In a cluster without a map of shards, it runs attune shards 1 first.`,
 		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
 		Args:    cobra.MinimumNArgs(1),
-	}), keyspaceAction(&cobra.Command{
+	})), keyspaceAction(withDryRun(&cobra.Command{
 		Use:   "remove PREFIX",
 		Short: "Give the items of a keyspace to that with the next shorter prefix",
 		Args:  cobra.ExactArgs(1),
-	}), keyspaceAction(&cobra.Command{
+	})), keyspaceAction(&cobra.Command{
 		Use:   "cancel",
 		Short: "End the change that is in progress, without effect",
 		Args:  cobra.NoArgs,
@@ -82,6 +82,12 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		first := min(len(args), 1)
 		var begun struct{ Change uint64 }
+		form := url.Values{"action": {cmd.Name()}, "prefix": args[:first], "option": args[first:]}
+		if cmd.Name() != "cancel" {
+			if proceed, err := announce(cmd, &at, form); !proceed {
+				return err
+			}
+		}
 		var before keyspaces
 		var err error
 		if cmd.Name() == "set" {
@@ -90,7 +96,7 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		err = post(cmd.Context(), &at, "/keyspaces", url.Values{"action": {cmd.Name()}, "prefix": args[:first], "option": args[first:]}, &begun)
+		err = post(cmd.Context(), &at, "/keyspaces", form, &begun)
 		if err != nil || begun.Change == 0 {
 			return err
 		}
@@ -135,19 +141,13 @@ func keyspacesForSet(cmd *cobra.Command, at *admin.Client, prefix string, option
 
 // explainShares prints the effects of changed shares of memory that the table does not show.
 func (d keyspaces) explainShares(out io.Writer, before keyspaces) {
-	share, used := make(map[string]int), make(map[string]int) // in percent of memory-limit
+	share := make(map[string]int) // in percent of memory-limit
 	for _, k := range before.All {
 		share[k.Prefix] = k.Memory
-		if k.Full != nil {
-			used[k.Prefix] = k.Memory * *k.Full / 100
-		}
 	}
 	for _, k := range d.All {
 		if len(before.All) == 0 || k.Memory == share[k.Prefix] {
 			continue
-		}
-		if used[k.Prefix] > k.Memory && d.Last.Evicted == 0 {
-			fmt.Fprintf(out, "Keyspace %q used %d%% of the memory, and has %d%% now: it evicts the rest, or rejects writes if it does not evict.\n", k.Prefix, used[k.Prefix], k.Memory)
 		}
 		if all := d.All[len(d.All)-1].Holders; k.Holders < all {
 			fmt.Fprintf(out, "Keyspace %q has its %d%% on %d of %d controllers. The option shards=%[4]d spreads it over all.\n", k.Prefix, k.Memory, k.Holders, all)
@@ -170,7 +170,7 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 		case last.ID < change:
 		case last.Error != "":
 			reportEvictions(progress, last.Evicted)
-			return now, fmt.Errorf("nothing has changed: %s", last.Error)
+			return now, fmt.Errorf("the keyspaces stay as they were: %s", last.Error)
 		case last.Ended:
 			reportEvictions(progress, last.Evicted)
 			return now, nil

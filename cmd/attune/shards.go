@@ -26,7 +26,7 @@ func newShardsCommand() *cobra.Command {
 		Long: `Shards divides the keys of a cluster into NUMBER parts, while clients work. All
 items are copied, at repair-rate; then commands wait for a moment, and go to the new shards. Until
 then the cluster has each item twice. A full cache first evicts its coldest items, about half of
-them, and the command prints how many; with eviction = none it is refused instead. If a
+them; with eviction = none it is refused instead. If a
 controller fails meanwhile, the cluster stays as it is, and the command can be repeated.
 Every two seconds it prints how many items are copied, the rate, and the time left.
 
@@ -60,11 +60,14 @@ well, one keyspace after the other.`,
 	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "controllers that have a copy of each shard (default: the setting replicas)")
 	cmd.Flags().StringVar(&hashing, "client-hashing", "", "the clients' list of servers and their hash, as in the setting; empty removes it")
-	return cmd
+	return withDryRun(cmd)
 }
 
 // changeShards posts form to /shards to change the number of shards or replicas, and waits for the outcome.
 func changeShards(cmd *cobra.Command, at *admin.Client, form url.Values) error {
+	if proceed, err := announce(cmd, at, form); !proceed {
+		return err
+	}
 	var begun struct {
 		Resharding bool
 		Change     uint64
@@ -109,24 +112,38 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 		text = h.String()
 	}
 	now, divided, err := getKeyspaces(cmd.Context(), at)
-	if err == nil && !divided && text != "" {
-		now, err = prepareKeyspaces(cmd, at)
-	}
 	if err != nil {
 		return err
 	}
+	var forms []url.Values
+	change := func(prefix string) {
+		forms = append(forms, url.Values{"action": {"set"}, "prefix": {`"` + prefix + `"`}, "option": {"client-hashing=" + text}})
+	}
 	for _, k := range now.All {
-		if k.ClientHashing == text || k.ClientHashing != now.All[len(now.All)-1].ClientHashing {
-			continue
+		if k.ClientHashing != text && k.ClientHashing == now.All[len(now.All)-1].ClientHashing {
+			change(k.Prefix)
 		}
+	}
+	needsMap := !divided && text != ""
+	if needsMap {
+		change("")
+	}
+	if proceed, err := announce(cmd, at, forms...); !proceed {
+		return err
+	}
+	if needsMap {
+		if _, err := prepareKeyspaces(cmd, at); err != nil {
+			return err
+		}
+	}
+	for _, form := range forms {
 		var begun struct{ Change uint64 }
-		form := url.Values{"action": {"set"}, "prefix": {`"` + k.Prefix + `"`}, "option": {"client-hashing=" + text}}
 		err := post(cmd.Context(), at, "/keyspaces", form, &begun)
 		if err == nil {
 			_, err = awaitKeyspaces(cmd.Context(), at, begun.Change, cmd.ErrOrStderr())
 		}
 		if err != nil {
-			return fmt.Errorf("keyspace %q: %w", k.Prefix, err)
+			return fmt.Errorf("keyspace %s: %w", form.Get("prefix"), err)
 		}
 	}
 	done := "The shards follow the clients' hashing: attune show hashing checks that it fits."

@@ -48,8 +48,13 @@ func TestCommandsPrepareAFullCache(t *testing.T) {
 		if _, errs, code := run(t, "", strings.Fields(command+"x --admin "+p.admin)...); code == 0 || strings.Contains(errs, "shards 1") {
 			t.Errorf("%sx: exit %d: %s", command, code, errs)
 		}
+		out, _, code := run(t, "", strings.Fields(command+" --dry-run --admin "+p.admin)...)
+		namesServer := strings.Contains(out, "Server 127.0.0.1:1 matches")
+		if code != 0 || !strings.Contains(out, "evicts about") || namesServer != strings.Contains(command, "hashing") {
+			t.Errorf("%s --dry-run: exit %d: %s", command, code, out)
+		}
 		_, errs, code := run(t, "", strings.Fields(command+" --admin "+p.admin)...)
-		if code != 0 || !strings.Contains(errs, "shards 1 first") || !strings.Contains(errs, "Items evicted to make room") {
+		if code != 0 || !regexp.MustCompile(`^The change evicts about (?s:.*)shards 1 first(?s:.*)Items evicted to make room`).MatchString(errs) {
 			t.Errorf("%s: exit %d: %s", command, code, errs)
 		}
 	}

@@ -81,6 +81,8 @@ type Controller interface {
 	// Reshard begins to divide a cluster that has no Sharding into shards. In a cluster with Sharding, it changes the
 	// number of replicas, unless replicas is 0.
 	Reshard(ctx context.Context, shards, replicas int) error
+	// Estimate returns what a change would evict, or why it would be refused. It changes nothing.
+	Estimate(ctx context.Context, q Change) (Estimate, error)
 	// Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
 	Resharding() *Resharding
 	// AbandonResharding ends a resharding that waits for lost controllers, and reports whether there was one.

@@ -45,7 +45,7 @@ type KeyspaceChange struct {
 	Copied  int64  `json:"copied"`           // an item that changes is copied again
 	Items   int64  `json:"items"`            // the items of the source keyspace, while keys are copied
 	Skipped int64  `json:"skipped"`          // the items among them that were found to stay in the source
-	Evicted int64  `json:"evicted"`          // the items that the keyspaces concerned have evicted meanwhile
+	Evicted int64  `json:"evicted"`          // the items that were evicted meanwhile
 	Ended   bool   `json:"ended"`            // the change has ended, and all responding controllers know that
 	Error   string `json:"error,omitempty"`  // why the table stays as it was
 }
@@ -76,25 +76,18 @@ func (a *Server) getKeyspaces(w http.ResponseWriter, r *http.Request) {
 func (a *Server) postKeyspaces(w http.ResponseWriter, r *http.Request) {
 	var change uint64
 	status := http.StatusConflict
-	k, err := keyspace.Named(r.PostFormValue("prefix"))
-	s, action := a.c.Sharding(), r.PostFormValue("action")
-	needsPrefix := action == "set" || action == "remove"
-	switch {
+	q, err := a.keyspaceChange(r)
+	switch s := a.c.Sharding(); {
 	case s == nil:
 		err = errors.New(noKeyspaces)
-	case action == "cancel":
+	case r.PostFormValue("action") == "cancel":
 		err = s.CancelMigration(r.Context())
-	case err != nil || !r.PostForm.Has("prefix") || !needsPrefix:
-		status, err = http.StatusBadRequest, cmp.Or(err, errors.New("want the action cancel, or set or remove and a prefix"))
-	case action == "set":
-		isNew := a.keyspace([]byte(k.Prefix)).Prefix != k.Prefix
-		if mistake := keyspace.PrefixMistake(r.PostFormValue("prefix")); isNew && mistake != nil {
-			status, err = http.StatusBadRequest, mistake
-			break
-		}
-		change, err = s.SetKeyspace(r.Context(), k.Prefix, r.PostForm["option"])
+	case err != nil:
+		status = http.StatusBadRequest
+	case q.Remove:
+		change, err = s.RemoveKeyspace(r.Context(), q.Prefix)
 	default:
-		change, err = s.RemoveKeyspace(r.Context(), k.Prefix)
+		change, err = s.SetKeyspace(r.Context(), q.Prefix, q.Options)
 	}
 	if err != nil {
 		http.Error(w, err.Error(), status)

@@ -135,3 +135,5 @@ func get(t testing.TB, url string) (*http.Response, string) {
 	}
 	return resp, string(body)
 }
+
+func (*fake) Estimate(context.Context, Change) (Estimate, error) { return Estimate{}, nil }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"strconv"
 )
 
 // Placement describes which controllers hold which shard.
@@ -109,24 +108,19 @@ func (a *Server) serveShards(w http.ResponseWriter, r *http.Request) {
 
 // serveReshard answers POST /shards, with shards, replicas or both, for `attune shards`.
 func (a *Server) serveReshard(w http.ResponseWriter, r *http.Request) {
-	var numbers [2]int
-	for i, name := range []string{"shards", "replicas"} {
-		text := r.PostFormValue(name)
-		numbers[i], _ = strconv.Atoi(text)
-		if numbers[i] < 1 && text != "" {
-			http.Error(w, fmt.Sprintf("%s: want a number from 1, have %q", name, text), http.StatusBadRequest)
-			return
-		}
+	q, err := shardsChange(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
 	}
 	var change uint64
-	var err error
 	s := a.c.Sharding()
 	// Shards first: changing the replicas moves shards, which blocks keyspace changes.
-	if s != nil && numbers[0] != 0 && numbers[0] != a.keyspace(nil).Shards {
-		change, err = s.SetKeyspace(r.Context(), "", []string{fmt.Sprint("shards=", numbers[0])})
+	if s != nil && q.Shards != 0 && q.Shards != a.keyspace(nil).Shards {
+		change, err = s.SetKeyspace(r.Context(), "", []string{fmt.Sprint("shards=", q.Shards)})
 	}
 	if err == nil {
-		err = a.c.Reshard(a.ctx, numbers[0], numbers[1])
+		err = a.c.Reshard(a.ctx, q.Shards, q.Replicas)
 	}
 	if err != nil {
 		http.Error(w, "not executed: "+err.Error(), http.StatusConflict)

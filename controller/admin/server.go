@@ -119,6 +119,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	mux.HandleFunc("GET /shards", whileOpen(a.serveShards))
 	mux.HandleFunc("POST /shards", whileOpen(a.serveReshard))
 	mux.HandleFunc("GET /shards/progress", a.serveResharding)
+	mux.HandleFunc("POST /estimate", whileOpen(a.postEstimate))
 	mux.HandleFunc("GET /keyspaces", whileOpen(a.getKeyspaces))
 	mux.HandleFunc("POST /keyspaces", whileOpen(a.postKeyspaces))
 	mux.HandleFunc("POST /flush", whileOpen(a.postFlush))

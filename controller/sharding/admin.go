@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/shard"
 )
 
@@ -39,20 +40,28 @@ func (set *Set) Sharding() admin.Sharding {
 // Reshard begins to divide a cluster with one shard into several shards. In a cluster that is already sharded it
 // changes the number of replicas. An argument of 0 keeps the current value.
 func (set *Set) Reshard(ctx context.Context, shards, replicas int) error {
-	c := *set.env.InUse()
-	c.Shards, c.Replicas = max(shards, 1), cmp.Or(replicas, c.Replicas)
-	if err := c.ValidateShards(); err != nil {
+	c, err := set.configWith(shards, replicas)
+	if err != nil {
 		return err
 	}
 	switch mgr := set.manager.Load(); {
 	case mgr == nil && shards == 0:
-		return errors.New("with one shard every controller has all keys: name a number of shards")
+		return errOneShard
 	case mgr == nil:
 		return set.resharder.start(ctx, c.Shards, c.Replicas)
 	case replicas != 0:
 		return mgr.planner.setReplicas(ctx, replicas)
 	}
 	return nil
+}
+
+var errOneShard = errors.New("with one shard every controller has all keys: name a number of shards")
+
+// configWith returns the settings with the arguments of Reshard.
+func (set *Set) configWith(shards, replicas int) (*config.Config, error) {
+	c := *set.env.InUse()
+	c.Shards, c.Replicas = max(shards, 1), cmp.Or(replicas, c.Replicas)
+	return &c, c.ValidateShards()
 }
 
 // Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
@@ -111,7 +120,12 @@ func (mgr adminAdapter) Fit(ctx context.Context) (*admin.Fit, error) { return mg
 func (mgr adminAdapter) Recover(ctx context.Context) (string, error) { return mgr.planner.recover(ctx) }
 
 func (mgr adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
-	return mgr.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+	return mgr.planner.changeKeyspace(ctx, prefix, setting(mgr.env.InUse(), prefix, options))
+}
+
+// setting adds a keyspace, or changes its options.
+func setting(conf *config.Config, prefix string, options []string) tableEdit {
+	return func(t keyspace.Table) (keyspace.Table, error) {
 		// A new keyspace keeps the level, the backend and the client-hashing that its keys have.
 		of := t[slices.IndexFunc(t, func(k keyspace.Keyspace) bool { return strings.HasPrefix(prefix, k.Prefix) })]
 		if of.Prefix != prefix {
@@ -121,12 +135,16 @@ func (mgr adminAdapter) SetKeyspace(ctx context.Context, prefix string, options 
 		if err := of.Apply(options...); err != nil {
 			return nil, err
 		}
-		return t.With(of), mgr.planner.env.InUse().ReadOnlyMistake(&of, readOnly)
-	})
+		return t.With(of), conf.ReadOnlyMistake(&of, readOnly)
+	}
 }
 
 func (mgr adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
-	return mgr.planner.changeKeyspace(ctx, prefix, func(t keyspace.Table) (keyspace.Table, error) {
+	return mgr.planner.changeKeyspace(ctx, prefix, removing(prefix))
+}
+
+func removing(prefix string) tableEdit {
+	return func(t keyspace.Table) (keyspace.Table, error) {
 		if prefix == "" {
 			return nil, errors.New(`keyspace "" has all other keys, and cannot be removed`)
 		}
@@ -134,7 +152,7 @@ func (mgr adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint
 			return nil, fmt.Errorf("there is no keyspace %q to remove", prefix)
 		}
 		return t.Without(prefix), nil
-	})
+	}
 }
 
 func (mgr adminAdapter) CancelMigration(ctx context.Context) error {

@@ -45,12 +45,12 @@ func (mgr *common) servesAll() bool {
 	return table.Map != nil && serving >= table.Map.Held(mgr.env.Config.Name)
 }
 
-// firstReplicas returns the served replicas of some keyspaces whose first assignment is on this controller.
-func (mgr *common) firstReplicas(of func(*placement.Space) bool) (set replicaSet) {
+// firstReplicas returns the served replicas whose first assignment is on this controller.
+func (mgr *common) firstReplicas() (set replicaSet) {
 	table := mgr.table()
 	for sh := range table.Serving() {
 		space, holders := table.Map.Space(sh.Number), table.Map.Shards[sh.Number-1].Assignments
-		if space != nil && of(space) && len(holders) > 0 && holders[0].ID == mgr.id {
+		if space != nil && len(holders) > 0 && holders[0].ID == mgr.id {
 			set = append(set, sh.Replica)
 		}
 	}

@@ -58,10 +58,10 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 		d.Last.Ended = d.Last.Ended && (r.Epoch == 0 || r.Epoch >= m.Epoch)
 		if r.Migration.ID == d.Last.ID {
 			d.Last.Copied += r.Migration.Copied
-			d.Last.Evicted += r.Migration.Evicted
 			d.Last.Skipped += r.Migration.Skipped
 		}
 	}
+	d.Last.Evicted = evictedBy(d.Last.ID, reports)
 	controllers := m.Controllers()
 	for _, s := range m.Spaces {
 		k := admin.Keyspace{Prefix: s.Prefix, Level: s.Level, Backend: s.Backend, Shards: s.ShardCount(), Replicas: m.Wanted(s.First), Memory: table.Share(&s.Keyspace)}

@@ -13,14 +13,28 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/peers"
 )
 
 // This file applies an operator's changes to the keyspace table, and advances migrations.
 
+// tableEdit changes one keyspace.
+type tableEdit func(keyspace.Table) (keyspace.Table, error)
+
+// apply returns the complete table that follows that of m, or why a controller with conf cannot have it.
+func (edit tableEdit) apply(conf *config.Config, m *placement.Map) (keyspace.Table, error) {
+	t, err := edit(m.Spaces.Table())
+	if err != nil {
+		return nil, err
+	}
+	t = t.Complete(m.Spaces.Of(nil).Level, m.Spaces.Of(nil).Shards)
+	return t, conf.CheckKeyspaces(t, m.Replicas)
+}
+
 // changeKeyspace replaces the table by the result of edit, which changes the keyspace with prefix. It
 // returns the id of the change, which may be a migration that has only begun.
-func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit tableEdit) (id uint64, err error) {
 	settle(ctx, func() bool {
 		id, err = pl.tryChange(ctx, prefix, edit)
 		return !unsettled(err)
@@ -29,31 +43,40 @@ func (pl *planner) changeKeyspace(ctx context.Context, prefix string, edit func(
 }
 
 // tryChange is one attempt of changeKeyspace.
-func (pl *planner) tryChange(ctx context.Context, prefix string, edit func(keyspace.Table) (keyspace.Table, error)) (id uint64, err error) {
+func (pl *planner) tryChange(ctx context.Context, prefix string, edit tableEdit) (id uint64, err error) {
 	err = pl.update(ctx, func(m *placement.Map) (*placement.Map, error) {
-		if m.Migration != nil {
-			return nil, fmt.Errorf("keyspace %q is being changed: wait for that, or use attune keyspace cancel", m.Migration.Prefix)
+		id = m.Epoch + 1
+		next, err := pl.planChange(ctx, m, prefix, edit)
+		if err != nil || next.Migration == nil {
+			return next, err
 		}
-		t, err := edit(m.Spaces.Table())
+		f, err := pl.stocktaker.forecast(ctx, changeTo(m, next))
 		if err != nil {
 			return nil, err
 		}
-		t = t.Complete(m.Spaces.Of(nil).Level, m.Spaces.Of(nil).Shards)
-		if err := pl.env.InUse().CheckKeyspaces(t, m.Replicas); err != nil {
-			return nil, err
-		}
-		reports := pl.reports(ctx, peers.LiveMembers(pl.c))
-		cs, unfit := pl.participants(m, reports)
-		unfit = cmp.Or(lacksClientHashing(t, cs, reports), unfit)
-		pl.matcher.setServers(ctx, slices.Concat(t, m.Spaces.Table()), cs, reports)
-		id = m.Epoch + 1
-		next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
-		if err == nil && next.Migration != nil {
-			err = unfit
-		}
-		return next, err
+		return next, f.check()
 	})
 	return id, err
+}
+
+// planChange returns the map that follows m by an edit, or why that cannot begin now.
+func (pl *planner) planChange(ctx context.Context, m *placement.Map, prefix string, edit tableEdit) (*placement.Map, error) {
+	if m.Migration != nil {
+		return nil, fmt.Errorf("keyspace %q is being changed: wait for that, or use attune keyspace cancel", m.Migration.Prefix)
+	}
+	t, err := edit.apply(pl.env.InUse(), m)
+	if err != nil {
+		return nil, err
+	}
+	reports := pl.reports(ctx, peers.LiveMembers(pl.c))
+	cs, unfit := pl.participants(m, reports)
+	unfit = cmp.Or(lacksClientHashing(t, cs, reports), unfit)
+	pl.matcher.setServers(ctx, slices.Concat(t, m.Spaces.Table()), cs, reports)
+	next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
+	if err == nil && next.Migration != nil {
+		err = unfit
+	}
+	return next, err
 }
 
 // lacksClientHashing returns an error if the release of a controller cannot read the client-hashing of t.

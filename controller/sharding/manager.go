@@ -117,6 +117,7 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 	}
 	mgr.ctx, mgr.cancel = context.WithCancel(e.Ctx)
 	mgr.planner = planner{env: e, ctx: mgr.ctx, c: c, id: mgr.id, meta: sh, ownReport: mgr.serveReport, matcher: newMatcher(net.DefaultResolver.LookupHost)}
+	mgr.planner.stocktaker = stocktaker{e, g, st}
 	mgr.router = route.NewRouter(mgr.ctx, e, sh)
 	mgr.offers.of = make(map[uint64]*peerOffer)
 	mgr.publishShards()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -58,22 +59,23 @@ type migration struct {
 	counts   copyCounts
 	limits   atomic.Pointer[sourceLimits] // nil until the source has to make room
 
-	evictedBefore int64 // the result of evictions at the beginning
+	evictedBefore map[int]int64 // the result of evictions at the beginning
 
-	mu      sync.Mutex // guards the rest, and the changes of the gate
-	done    int        // the number of completed steps
-	evicted int64      // items, up to the last step
+	mu      sync.Mutex    // guards the rest, and the changes of the gate
+	done    int           // the number of completed steps
+	evicted map[int]int64 // items by shard, up to the last step
 	err     error
 }
 
 // migrationReport is a controller's progress in a migration.
 type migrationReport struct {
-	ID      uint64 `json:"id"`
-	Done    int    `json:"done"` // the number of completed steps
-	Copied  int64  `json:"copied"`
-	Skipped int64  `json:"skipped,omitempty"`
-	Evicted int64  `json:"evicted,omitempty"`
-	Error   string `json:"error,omitempty"`
+	ID        uint64        `json:"id"`
+	Done      int           `json:"done"` // the number of completed steps
+	Copied    int64         `json:"copied"`
+	Skipped   int64         `json:"skipped,omitempty"`
+	Evicted   int64         `json:"evicted,omitempty"`    // by the shards whose first holder it is; release 9097e16 knows only this
+	EvictedOf map[int]int64 `json:"evicted_of,omitempty"` // by shard
+	Error     string        `json:"error,omitempty"`
 }
 
 // newMigration prepares the migration of shardMap. If this process missed its beginning, it holds the
@@ -85,7 +87,7 @@ func newMigration(mgr *common, shardMap *placement.Map) *migration {
 		from: shardMap.Spaces.Of([]byte(next.Prefix)), to: next.Spaces.Of([]byte(next.Prefix)), ended: make(chan struct{}),
 	}
 	m.ctx, m.cancel = context.WithCancel(mgr.ctx)
-	m.evictedBefore = m.evictions()
+	m.evictedBefore, m.evicted = m.evictions(), make(map[int]int64)
 	last, _ := mgr.storage.layout.migration(mgr.id)
 	m.late = last >= next.ID || !slices.Contains(next.Members, mgr.id)
 	if m.late { // the migration may be committed without this process
@@ -98,6 +100,7 @@ func newMigration(mgr *common, shardMap *placement.Map) *migration {
 // stop opens the gate and ends the migration. It is called when the published map has no migration any more, or has a
 // different migration.
 func (m *migration) stop() {
+	m.countEvictions()
 	m.locked(func() {
 		m.cancel()
 		m.manager.gate.Set(route.GateOpen, nil)
@@ -125,7 +128,12 @@ func (m *migration) report() (r migrationReport) {
 		r.Error = m.err.Error()
 	}
 	r.ID, r.Done, r.Copied = m.shardMap.Migration.ID, m.done, m.counts.copied.Load()
-	r.Skipped, r.Evicted = m.counts.skipped.Load(), m.evicted
+	r.Skipped, r.EvictedOf = m.counts.skipped.Load(), maps.Clone(m.evicted)
+	for i, sh := range m.shardMap.Shards {
+		if m.evicted[i+1] > 0 && len(sh.Assignments) > 0 && sh.Assignments[0].ID == m.manager.id {
+			r.Evicted += m.evicted[i+1]
+		}
+	}
 	return r
 }
 

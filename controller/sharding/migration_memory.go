@@ -2,23 +2,25 @@ package sharding
 
 import (
 	"cmp"
-	"slices"
+	"strings"
 
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/replica"
 )
 
-// evicts reports whether items may be evicted so that the copies fit. They are not for a keyspace that is new, or whose
-// values move into the memory: it may be far too small, by mistake.
-func (m *migration) evicts() bool {
-	intoMemory := m.external(m.from) && !m.external(m.to)
-	return !m.adds() && !intoMemory && m.manager.env.InUse().EvictionOf(&m.from.Keyspace) != replica.None
+// sourceEvicts reports whether items may be evicted so that their copies fit. They are not for a keyspace that is new, or
+// whose values move into the memory: it may be far too small, by mistake.
+func sourceEvicts(conf *config.Config, from, to *placement.Space) bool {
+	isNew, intoMemory := len(to.Prefix) > len(from.Prefix), external(conf, from) && !external(conf, to)
+	return !isNew && !intoMemory && conf.EvictionOf(&from.Keyspace) != replica.None
 }
 
-func (m *migration) external(s *placement.Space) bool {
-	b := m.manager.storage.Backends[s.Backend]
-	return b != nil && b.External()
+func (m *migration) evicts() bool { return sourceEvicts(m.manager.env.InUse(), m.from, m.to) }
+
+func external(conf *config.Config, s *placement.Space) bool {
+	return strings.TrimSpace(conf.Backends()[s.Backend]) != "embedded"
 }
 
 // newRoom returns the copyRoom of the migration. All local replicas must be served. A new keyspace has its own share of
@@ -52,7 +54,7 @@ func (m *migration) newRoom() *copyRoom {
 	if conf.EvictionOf(&m.to.Keyspace) == replica.None { // any other may borrow
 		room.targetMemory = replica.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
 	}
-	room.measure(!m.external(m.from) && m.external(m.to))
+	room.measure(!external(conf, m.from) && external(conf, m.to))
 	return room
 }
 
@@ -100,18 +102,43 @@ func (m *migration) limitsOf(s *placement.Space) sourceLimits {
 	return *cmp.Or(m.limits.Load(), new(sourceLimits))
 }
 
-// evictions returns how many items the keyspaces that the migration affects have ever evicted. Only the first holder
-// of a shard counts it, so the results of all controllers add up.
-func (m *migration) evictions() int64 {
-	affected := []int{m.from.First, m.to.First}
-	if m.adds() {
-		affected = append(affected, m.shardMap.Spaces.Of(nil).First)
+// evictions returns how many items each local shard has ever evicted. Any keyspace may have borrowed the room for the copies.
+func (m *migration) evictions() map[int]int64 {
+	all := make(map[int]int64)
+	for sh := range m.manager.table().Serving() {
+		all[sh.Number] = sh.Replica.Stats().Evicted
 	}
-	return m.manager.firstReplicas(func(s *placement.Space) bool { return slices.Contains(affected, s.First) }).evicted()
+	return all
 }
 
-// countEvictions updates the number of evictions since the migration began.
+// countEvictions updates the evictions since the migration began.
 func (m *migration) countEvictions() {
-	evicted := m.evictions() - m.evictedBefore
-	m.locked(func() { m.evicted = max(m.evicted, evicted) })
+	now := m.evictions()
+	m.locked(func() {
+		for number, n := range now {
+			if n > m.evictedBefore[number] {
+				m.evicted[number] = n - m.evictedBefore[number]
+			}
+		}
+	})
+}
+
+// evictedBy returns how many items a migration has evicted. Each holder counts those of a shard, as the migration may have
+// failed for the death of another.
+func evictedBy(id uint64, reports map[uint64]report) int64 {
+	var byFirstHolders, byAny int64
+	shards := make(map[int]int64)
+	for _, r := range reports {
+		if r.Migration.ID != id {
+			continue
+		}
+		byFirstHolders += r.Migration.Evicted
+		for number, n := range r.Migration.EvictedOf {
+			shards[number] = max(shards[number], n)
+		}
+	}
+	for _, n := range shards {
+		byAny += n
+	}
+	return max(byFirstHolders, byAny)
 }

@@ -45,14 +45,15 @@ type presence struct {
 // the metadata group also changes it when members change, and advances migrations. The planner knows replicas only from
 // the reports of their controllers.
 type planner struct {
-	env       *env.Env
-	ctx       context.Context // ends when the manager closes
-	c         *cluster.Cluster
-	id        uint64 // of this controller
-	meta      *shard.Shard
-	ownReport func(context.Context, struct{}) (report, error)
-	matcher   *matcher
-	warned    time.Time // when dropOlder has last logged a warning
+	env        *env.Env
+	ctx        context.Context // ends when the manager closes
+	c          *cluster.Cluster
+	id         uint64 // of this controller
+	meta       *shard.Shard
+	ownReport  func(context.Context, struct{}) (report, error)
+	matcher    *matcher
+	stocktaker stocktaker
+	warned     time.Time // when dropOlder has last logged a warning
 }
 
 // bootstrap describes the first map of a cluster.

@@ -15,7 +15,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
@@ -179,7 +178,7 @@ func (r *resharder) step(ctx context.Context, q reshardRequest) (st reshardStatu
 		}
 	case q.Step == stepSyncShards:
 		err = p.manager.sync(ctx, p.manager.table().Map.Spaces.Of(nil))
-		st.Evicted = p.manager.firstReplicas(func(*placement.Space) bool { return true }).evicted()
+		st.Evicted = p.manager.firstReplicas().evicted()
 	default:
 		err = fmt.Errorf("unknown step %q: run the same release on all controllers", q.Step)
 	}

@@ -32,23 +32,8 @@ type progress struct {
 // start begins an attempt with this controller as coordinator. It returns when all controllers take
 // part.
 func (r *resharder) start(ctx context.Context, shards, replicas int) error {
-	if r.c == nil {
-		return errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
-	}
-	if err := r.ready(); err != nil {
-		return err
-	}
 	old := r.shards.root()
-	var a *attempt
-	var err error
-	settle(ctx, func() bool {
-		a, err = r.prepare(ctx, old, shards, replicas)
-		if err != nil {
-			return !unsettled(err)
-		}
-		// A controller that has left may be back already, so it is left out only at the end of the wait.
-		return len(a.Members) == len(r.c.Members())
-	})
+	a, err := r.plan(ctx, shards, replicas)
 	if err != nil {
 		return err
 	}
@@ -78,6 +63,26 @@ func (r *resharder) start(ctx context.Context, shards, replicas int) error {
 		c.err = context.Cause(p.ctx)
 	})
 	return nil
+}
+
+// plan is prepare, repeated while the members settle.
+func (r *resharder) plan(ctx context.Context, shards, replicas int) (a *attempt, err error) {
+	if r.c == nil {
+		return nil, errors.New("this controller has no cluster: start one with shards, and use attune snapshot save and restore")
+	}
+	if err := r.ready(); err != nil {
+		return nil, err
+	}
+	old := r.shards.root()
+	settle(ctx, func() bool {
+		a, err = r.prepare(ctx, old, shards, replicas)
+		if err != nil {
+			return !unsettled(err)
+		}
+		// A controller that has left may be back already, so it is left out only at the end of the wait.
+		return len(a.Members) == len(r.c.Members())
+	})
+	return a, err
 }
 
 // prepare returns an attempt with the live controllers, or why they cannot make one. It changes nothing.

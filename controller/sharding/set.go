@@ -16,8 +16,10 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // Set holds the shards of a controller: one, or several under a [Manager]. It affects the data path only through the
@@ -47,6 +49,7 @@ func (set *Set) Open(ctx context.Context, openCluster func(id uint64, kind strin
 		if err != nil {
 			return nil, err
 		}
+		peers.HandleJSON(c, wire.CallInventory, set.stocktaker().serve)
 		if sharded {
 			return c.OpenMetadata(0)
 		}

@@ -66,18 +66,19 @@ const (
 
 // Between controllers themselves, and not their replicas.
 const (
-	CallExplain  byte = 128 // a controller's state of a key, as JSON
-	StreamShards byte = 128 // a listing of some shards
-	CallExecute  byte = 129 // commands for shards of the receiver
-	CallReport   byte = 130 // the state of the receiver's replicas
-	CallRename   byte = 131 // makes the receiver continue as a new cluster
-	CallProbe    byte = 132 // what release 5a419e6 sends instead of CallShares
-	CallReshard  byte = 133 // a step of a resharding
-	CallSwitch   byte = 134 // whether a client connection may switch to the receiver's replicas
-	CallOffers   byte = 135 // how much memory the receiver offers to each shard
-	CallSample   byte = 136 // keys that clients have recently sent to the receiver
-	CallShares   byte = 137 // whether the receiver uses the same backend servers
-	CallTroubles byte = 139 // the problems that only the receiver can see
-	CallTop      byte = 140 // the receiver's samples for attune top
-	CallAccesses byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
+	CallExplain   byte = 128 // a controller's state of a key, as JSON
+	StreamShards  byte = 128 // a listing of some shards
+	CallExecute   byte = 129 // commands for shards of the receiver
+	CallReport    byte = 130 // the state of the receiver's replicas
+	CallRename    byte = 131 // makes the receiver continue as a new cluster
+	CallProbe     byte = 132 // what release 5a419e6 sends instead of CallShares
+	CallReshard   byte = 133 // a step of a resharding
+	CallSwitch    byte = 134 // whether a client connection may switch to the receiver's replicas
+	CallOffers    byte = 135 // how much memory the receiver offers to each shard
+	CallSample    byte = 136 // keys that clients have recently sent to the receiver
+	CallShares    byte = 137 // whether the receiver uses the same backend servers
+	CallTroubles  byte = 139 // the problems that only the receiver can see
+	CallTop       byte = 140 // the receiver's samples for attune top
+	CallAccesses  byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
+	CallInventory byte = 143 // the limits and the items of the receiver, for the estimate of a change
 )

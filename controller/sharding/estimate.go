@@ -1,0 +1,134 @@
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/config"
+)
+
+// Estimate returns what a change would evict, or why it would be refused. It changes nothing.
+func (set *Set) Estimate(ctx context.Context, q admin.Change) (e admin.Estimate, err error) {
+	conf, err := set.configWith(q.Shards, q.Replicas)
+	if err != nil {
+		return e, err
+	}
+	var edit tableEdit // nil if only the replicas change
+	switch {
+	case q.Remove:
+		edit = removing(q.Prefix)
+	case q.Shards > 0:
+		edit = setting(conf, "", []string{fmt.Sprint("shards=", q.Shards)})
+	case q.Replicas == 0:
+		edit = setting(conf, q.Prefix, q.Options)
+	}
+	mgr := set.manager.Load()
+	if mgr == nil {
+		return set.estimateUndivided(ctx, conf, q, edit)
+	}
+	var m, next *placement.Map
+	settle(ctx, func() bool {
+		m, next, err = mgr.planner.preview(ctx, q.Prefix, edit)
+		return !unsettled(err)
+	})
+	if err != nil {
+		return e, err
+	}
+	next.Replicas = cmp.Or(q.Replicas, next.Replicas)
+	f, err := set.stocktaker().forecast(ctx, changeTo(m, next))
+	if err != nil {
+		return e, err
+	}
+	return f.estimate(ctx), f.check()
+}
+
+// preview returns the newest map, and the one that changeKeyspace would store.
+func (pl *planner) preview(ctx context.Context, prefix string, edit tableEdit) (m, next *placement.Map, err error) {
+	if err := pl.meta.Sync(ctx); err != nil {
+		return nil, nil, err
+	}
+	m, _, err = pl.readMap()
+	if err != nil || m == nil {
+		return nil, nil, cmp.Or(err, errNoMap)
+	}
+	if edit == nil {
+		return m, new(*m), nil
+	}
+	next, err = pl.planChange(ctx, m, prefix, edit)
+	return m, next, err
+}
+
+// estimateUndivided is Estimate for a cluster without a map. A change of a keyspace needs a resharding first.
+func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q admin.Change, edit tableEdit) (e admin.Estimate, err error) {
+	if edit == nil {
+		return e, errOneShard
+	}
+	a, err := set.resharder.plan(ctx, conf.Shards, conf.Replicas)
+	if err != nil {
+		return e, err
+	}
+	var cs []placement.Controller
+	for _, m := range a.Members {
+		cs = append(cs, placement.Controller{Name: m.Name, ID: m.ID, Alive: true, AcceptsReplicas: true})
+	}
+	whole := placement.New(keyspace.Table{}.Complete(conf.Level.String(), 1), len(cs), false, cs, 0)
+	divided := placement.New(conf.Table(), conf.Replicas, false, cs, 0)
+	first, err := set.stocktaker().forecast(ctx, copying(whole, divided, ""))
+	if err != nil {
+		return e, err
+	}
+	if q.Shards > 0 {
+		return first.estimate(ctx), nil
+	}
+	t, err := edit.apply(conf, divided)
+	if err != nil {
+		return e, err
+	}
+	next, err := divided.Change(t, q.Prefix, cs, 0)
+	if err != nil {
+		return e, err
+	}
+	second, err := set.stocktaker().forecast(ctx, changeTo(divided, next))
+	if err != nil {
+		return e, err
+	}
+	// Clients soon fill the room that the resharding leaves, so the items must fit without it.
+	if err := second.check(); err != nil {
+		return e, err
+	}
+	items, evicted := first.evictions()
+	kept := 1 - evicted/max(items, 1)
+	second.stocks[""], second.copies = second.stocks[""].times(kept), second.copies.times(kept)
+	e = second.estimate(ctx)
+	e.Items, e.Evicted = int64(items), e.Evicted+int64(evicted)
+	return e, nil
+}
+
+// estimate describes the forecast for operators.
+func (f *forecast) estimate(ctx context.Context) admin.Estimate {
+	items, evicted := f.evictions()
+	e := admin.Estimate{Items: int64(items), Evicted: int64(evicted), Partial: f.partial}
+	if f.to == nil || f.to.ClientHashing == nil {
+		return e
+	}
+	all, servers := make(listeners), f.to.ClientHashing.Servers
+	for name, of := range f.controllers {
+		if of.Shards == nil { // its addresses are unknown
+			return e
+		}
+		all[name] = of.Listen
+	}
+	for i, name := range newMatcher(net.DefaultResolver.LookupHost).match(ctx, servers, all) {
+		if name == "" {
+			e.Unmatched = append(e.Unmatched, servers[i].Addr)
+		}
+	}
+	return e
+}
+
+func (set *Set) stocktaker() stocktaker { return stocktaker{set.env, set.gate, set.storage} }

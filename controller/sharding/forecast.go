@@ -1,0 +1,260 @@
+package sharding
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
+)
+
+// An eviction cannot be undone, so a change is first made on figures alone: package room divides each resource of each
+// controller as it would at the end of the copy. Keys are taken to be spread evenly over the shards of a keyspace.
+
+// change is a step from one map to another.
+type change struct {
+	before, after *placement.Map // after has no Migration
+	// The keys with prefix are copied from a keyspace of before to one of after. Both are nil if no key is copied.
+	prefix   string
+	from, to *placement.Space
+}
+
+// changeTo returns the change that storing next would begin.
+func changeTo(m, next *placement.Map) change {
+	if next.Migration == nil {
+		return change{before: m, after: next}
+	}
+	return copying(m, next.End(nil), next.Migration.Prefix)
+}
+
+func copying(before, after *placement.Map, prefix string) change {
+	return change{before, after, prefix, before.Spaces.Of([]byte(prefix)), after.Spaces.Of([]byte(prefix))}
+}
+
+// adds reports whether the keys go to a new keyspace, and replaces whether they stay in theirs.
+func (ch *change) adds() bool     { return ch.from != nil && ch.from.Prefix != ch.prefix }
+func (ch *change) replaces() bool { return ch.from != nil && ch.from.Prefix == ch.to.Prefix }
+
+// forecast is a change, and the state of the cluster that it meets.
+type forecast struct {
+	change
+	conf        *config.Config
+	controllers map[string]inventory // by name
+	stocks      map[string]stock     // of the keyspaces before the change, by prefix
+	copies      stock
+	partial     bool // some of this is a guess
+}
+
+// demand is what a keyspace needs of one resource of one controller, in bytes. It is a [room.Member].
+type demand struct {
+	space      *placement.Space
+	controller string
+	kind       room.Kind
+
+	items  float64 // those that it has now and keeps
+	copies float64
+	source float64 // the originals of the copies, if their shards end with the change
+	limit  float64 // what the division gives it
+	size   float64 // of the resource
+	free   float64 // what all demands leave of that; it may be negative
+}
+
+func (d *demand) bytes() float64 { return d.items + d.copies + d.source }
+
+func (d *demand) Usage() room.Usage  { return room.Usage{Used: d.bytes() / d.size} }
+func (d *demand) Grant(g room.Grant) { d.limit = g.Most * d.size }
+
+func (f *forecast) lasting(s *placement.Space) bool {
+	return f.conf.EvictionOf(&s.Keyspace) == replica.None
+}
+
+// demands returns those of all keyspaces on all limited resources.
+func (f *forecast) demands() (all []*demand) {
+	for _, name := range slices.Sorted(maps.Keys(f.controllers)) {
+		limits := f.controllers[name]
+		all = append(all, f.divide(name, resource{kind: room.Memory}, limits.MemoryLimit)...)
+		for _, backend := range slices.Sorted(maps.Keys(limits.Capacities)) {
+			kind := room.Servers
+			if kvadapter.PebbleSize(f.conf.Backends()[backend]) > 0 {
+				kind = room.Disk
+			}
+			all = append(all, f.divide(name, resource{kind, backend}, limits.Capacities[backend])...)
+		}
+	}
+	return all
+}
+
+// divide returns the demands on one resource, with their limits.
+func (f *forecast) divide(controller string, of resource, size int64) (all []*demand) {
+	if size == 0 {
+		return nil
+	}
+	var users []room.Keyspace
+	table, free := f.after.Spaces.Table(), float64(size)
+	for i := range f.after.Spaces {
+		space := &f.after.Spaces[i]
+		d, held := f.demandOf(space, controller, of), f.after.HeldOf(space, controller)
+		inOtherBackend := of.kind != room.Memory && space.Backend != of.backend
+		if inOtherBackend || (held == 0 && d.bytes() == 0) {
+			continue
+		}
+		d.size = float64(size)
+		free -= d.bytes()
+		k, share := room.Keyspace{Lasting: f.lasting(space)}, config.DiskShare(table, &space.Keyspace)
+		if of.kind == room.Memory {
+			share = float64(table.Share(&space.Keyspace)) / 100
+			k.Overhead = share - float64(replica.PoolCapacity(int64(share*d.size), held))/d.size
+		}
+		if space == f.to && f.adds() { // as in expectCopies
+			k.Expected = min(copiesAhead*f.local(f.stocks[f.from.Prefix], f.before, f.from, controller, of)/d.size, share)
+		}
+		k.Shards = []room.Shard{{Member: d, Share: share}}
+		all, users = append(all, d), append(users, k)
+	}
+	new(room.Pool).Set(room.Resource{Kind: of.kind, Size: 1}, users)
+	for _, d := range all {
+		d.free = free
+	}
+	return all
+}
+
+func (f *forecast) demandOf(space *placement.Space, controller string, of resource) *demand {
+	d := &demand{space: space, controller: controller, kind: of.kind}
+	if space != f.to || !f.replaces() {
+		d.items = f.local(f.stocks[space.Prefix], f.after, space, controller, of)
+	}
+	if space != f.to {
+		return d
+	}
+	d.copies = f.local(f.copies, f.after, space, controller, of)
+	if !f.adds() && of.kind != room.Disk { // a disk may exceed its size during a migration
+		keys := stock{Memory: f.copies.Keys + keyOverhead*f.copies.Items} // in the copier
+		d.source = f.local(f.stocks[f.from.Prefix].plus(keys), f.before, f.from, controller, of)
+	}
+	return d
+}
+
+// local returns the bytes of a resource that a controller needs for its part of the stock of a keyspace.
+func (f *forecast) local(s stock, m *placement.Map, space *placement.Space, controller string, of resource) float64 {
+	part := float64(m.HeldOf(space, controller)) / float64(space.ShardCount())
+	if wanted := m.Wanted(space.First); wanted > len(m.Shards[space.First-1].Assignments) { // the planner will add replicas
+		part = max(part, min(float64(wanted)/float64(len(f.controllers)), 1))
+	}
+	switch {
+	case of.kind == room.Memory:
+		return part * s.Memory
+	case of.backend == space.Backend:
+		return part * s.Backend
+	}
+	return 0
+}
+
+// kept returns the fraction of its items that each keyspace of f.after keeps, by prefix.
+func (f *forecast) kept() map[string]float64 {
+	kept := make(map[string]float64)
+	for _, space := range f.after.Spaces {
+		kept[space.Prefix] = 1
+	}
+	for _, d := range f.demands() {
+		kept[d.space.Prefix] = min(kept[d.space.Prefix], f.keptIn(d))
+	}
+	return kept
+}
+
+// keptIn returns the fraction of the items that one demand leaves. It exceeds 1 if there is room to spare.
+func (f *forecast) keptIn(d *demand) float64 {
+	replaced := d.space == f.to && f.replaces()
+	switch {
+	case d.bytes() == 0, replaced && !sourceEvicts(f.conf, f.from, f.to), !replaced && f.lasting(d.space):
+		return 1
+	case replaced: // as in copyRoom.goal
+		beside := max(d.limit, d.bytes()+d.free) / d.bytes()
+		return min(beside, d.limit/max(d.copies, 1)) * (1 - 1.0/copyMargin)
+	case d.kind == room.Servers: // a keyspace that is removed keeps its room there until the end
+		return max(d.limit-d.source, 0) / max(d.items+d.copies, 1)
+	}
+	return d.limit / d.bytes()
+}
+
+// evictions returns the number of items in the cluster, and about how many of them the change evicts. A full cache is
+// often a little above its limits, which is not the doing of the change.
+func (f *forecast) evictions() (items, evicted float64) {
+	unchanged := *f
+	unchanged.change = change{before: f.before, after: f.before}
+	kept, keptAnyway := f.kept(), unchanged.kept()
+	for _, space := range f.before.Spaces {
+		n, successor := f.stocks[space.Prefix].Items, f.after.Spaces.Of([]byte(space.Prefix))
+		items += n
+		evicted += n * max(keptAnyway[space.Prefix]-kept[successor.Prefix], 0)
+	}
+	return items, evicted
+}
+
+// misfit returns a demand of the target for which the copy would fail, and the bytes that it needs. It returns nil if
+// there is none.
+func (f *forecast) misfit() (_ *demand, need float64) {
+	if f.from == nil {
+		return nil, 0
+	}
+	evicts, copied := sourceEvicts(f.conf, f.from, f.to), 1.0
+	switch {
+	case f.adds(): // the source may evict all its other items first
+		copied = min(f.kept()[f.from.Prefix]*f.stocks[f.from.Prefix].Data/max(f.copies.Data, 1), 1)
+	case f.replaces() && evicts && f.from.Backend == f.to.Backend, !f.replaces() && !f.lasting(f.to):
+		return nil, 0 // the items are evicted until they fit
+	}
+	demands := f.demands()
+	for _, d := range demands {
+		if d.space == f.to && evicts && f.replaces() && d.kind == room.Memory { // it evicts for the memory, not for another backend
+			copied = min(copied, d.limit/max(d.bytes(), 1))
+		}
+	}
+	for _, d := range demands {
+		switch {
+		case d.space != f.to || d.copies == 0:
+		case d.items+copied*d.copies > d.limit:
+			return d, d.items + copied*d.copies
+		case f.replaces() && !evicts && d.free < 0 && d.bytes() > d.limit:
+			return d, d.bytes()
+		}
+	}
+	return nil, 0
+}
+
+// check returns an error with the remedy if the change can be seen to fail.
+func (f *forecast) check() error {
+	d, need := f.misfit()
+	if d == nil {
+		return nil
+	}
+	where, remedy := "memory", "raise memory-limit"
+	if d.kind != room.Memory {
+		where, remedy = "backend", "enlarge the backend"
+	}
+	if share := f.shareThatFits(); share > 0 {
+		remedy = fmt.Sprintf("add the option memory=%d%%, or %s", share, remedy)
+	}
+	return fmt.Errorf("the items do not fit: keyspace %s would need about %.1f MiB of the %v of %s, and get %.1f MiB; %s",
+		f.to.Name(), need/(1<<20), where, d.controller, d.limit/(1<<20), remedy)
+}
+
+// shareThatFits returns a percentage for the option memory with which the copies fit with a margin, or 0.
+func (f *forecast) shareThatFits() int {
+	if f.prefix == "" || f.to.Prefix != f.prefix {
+		return 0
+	}
+	after, trial := *f.after, *f
+	after.Spaces = slices.Clone(after.Spaces)
+	trial.change, trial.copies = copying(f.before, &after, f.prefix), f.copies.times(1+1.0/copyMargin)
+	const step = 5
+	for trial.to.Memory = step; trial.to.Memory < 100 && after.Spaces.Table().Check() == nil; trial.to.Memory += step {
+		if d, _ := trial.misfit(); d == nil {
+			return trial.to.Memory
+		}
+	}
+	return 0
+}
