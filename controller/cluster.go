@@ -39,6 +39,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 	}
 	n.admin.AnswerPeers(c)
 	peers.HandleJSON(c, wire.CallTroubles, n.ownTroubles)
+	peers.HandleJSON(c, wire.CallRooms, n.ownRooms)
 	n.top.AnswerPeers(c)
 	n.storage.Sharing.AnswerPeers(c)
 	n.env.Cluster.Store(c)

@@ -42,7 +42,8 @@ type Node struct {
 	closing  sync.Once
 	left     atomic.Bool // an operator removed this node from its cluster
 
-	unwritable atomic.Pointer[error] // why a disk keeps this node from being ready; nil if none does
+	unwritable  atomic.Pointer[error] // why a disk keeps this node from being ready; nil if none does
+	serversDown atomic.Bool           // see followRooms
 }
 
 // newNode connects the parts of a node, but opens none of them.
@@ -78,6 +79,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 	ctx, giveUp := context.WithCancelCause(outer)
 	defer giveUp(nil)
 	n := newNode(env.New(cfg, giveUp), l)
+	n.env.Background.Go(n.followRooms) // a shard needs its bound before clients come
 	for _, part := range []struct {
 		name string
 		open func(ctx context.Context) error
@@ -143,6 +145,9 @@ func (n *Node) Ready() error {
 	}
 	if !n.env.Opened.Load() {
 		return n.openingError()
+	}
+	if n.serversDown.Load() {
+		return n.serversError()
 	}
 	return n.shards.Health()
 }

@@ -2,11 +2,11 @@ package controller
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/wire"
@@ -30,23 +30,39 @@ func (n *Node) ownTroubles(context.Context, struct{}) ([]health.Trouble, error) 
 	return s.OwnTroubles(), nil
 }
 
-// troubleStats emits `stats troubles`, for which it asks all controllers. It leaves out those that do not respond: they
-// have failed, or run an earlier release.
-func (n *Node) troubleStats(emit func(string, any)) error {
+// askAll joins the responses of all live controllers to a call; own is the local handler. The error names those that did
+// not respond: they have failed, or run an earlier release.
+func askAll[T any](n *Node, kind byte, own func(context.Context, struct{}) ([]T, error)) (all []T, err error) {
 	ctx, cancel := context.WithTimeout(n.env.Ctx, troublesTimeout)
 	defer cancel()
-	var all []health.Trouble
-	if c := n.env.Cluster.Load(); c == nil {
-		all, _ = n.ownTroubles(ctx, struct{}{})
-	} else {
-		members := peers.LiveMembers(c)
-		responses, _ := peers.CallAll(ctx, c, members, wire.CallTroubles, n.ownTroubles, struct{}{})
-		for _, m := range members {
-			all = append(all, responses[m.ID]...)
-		}
+	c := n.env.Cluster.Load()
+	if c == nil {
+		return own(ctx, struct{}{})
 	}
-	for i, trouble := range all {
+	members := peers.LiveMembers(c)
+	responses, err := peers.CallAll(ctx, c, members, kind, own, struct{}{})
+	for _, m := range members {
+		all = append(all, responses[m.ID]...)
+	}
+	return all, err
+}
+
+// troubleStats emits `stats troubles`: the troubles and the rooms of all controllers that respond.
+func (n *Node) troubleStats(emit func(string, any)) error {
+	var rooms []health.Room
+	var asking sync.WaitGroup
+	asking.Go(func() { rooms, _ = askAll(n, wire.CallRooms, n.ownRooms) })
+	troubles, _ := askAll(n, wire.CallTroubles, n.ownTroubles)
+	asking.Wait()
+	for i, trouble := range troubles {
 		emit(fmt.Sprint("trouble_", i+1), trouble)
+	}
+	for i, r := range rooms {
+		text, err := json.Marshal(r)
+		if err != nil {
+			return err
+		}
+		emit(fmt.Sprint("room_", i+1), string(text))
 	}
 	return nil
 }
@@ -54,7 +70,7 @@ func (n *Node) troubleStats(emit func(string, any)) error {
 // verdict judges the cluster as attune show does. It may wait a second for peers.
 func (n *Node) verdict() health.Verdict {
 	if !n.env.Opened.Load() {
-		return health.Verdict{Status: env.ErrOpening.Error()}
+		return health.Starting(n.env.Config.Name, n.openingError().Error())
 	}
 	var s, others health.State
 	var asking sync.WaitGroup
@@ -62,7 +78,7 @@ func (n *Node) verdict() health.Verdict {
 	n.attuneStats(into(&s))
 	_ = n.shardStats(into(&s)) // a missing map shows in the health
 	asking.Wait()
-	s.Troubles = others.Troubles
+	s.Troubles, s.Rooms = others.Troubles, others.Rooms
 	s.Diagnose()
 	return s.Verdict
 }

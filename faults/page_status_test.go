@@ -3,6 +3,7 @@ package faults
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -20,7 +21,9 @@ import (
 // scene is a cluster as n1 would describe it, in states that a real one passes too quickly, or needs many processes for.
 type scene struct {
 	admin.ClusterView
-	now time.Time
+	now      time.Time
+	troubles []health.Trouble
+	rooms    []health.Room
 }
 
 // newScene returns n healthy controllers at linearizable, each with a full cache and a minute of samples.
@@ -82,6 +85,27 @@ func (s *scene) eachReplica(controller string, change func(*admin.Replica)) {
 	}
 }
 
+// judge sets the verdict from the statistics that n1 would have.
+func (s *scene) judge() {
+	own, state := s.Nodes[0].View, health.State{Troubles: s.troubles, Rooms: s.rooms}
+	stats := map[string]any{"name": own.Name, "health": own.Health, "voters": len(s.Nodes), "replace_after": "10m"}
+	if s.Shards != nil {
+		c := s.Shards.Copies(len(s.Nodes))
+		maps.Copy(stats, map[string]any{
+			"shards": c.Shards, "shards_unavailable": c.Unavailable, "shards_short": c.Short,
+			"shards_filling": c.Filling, "shards_waiting": c.Waiting, "replicas": c.Wanted,
+		})
+	}
+	for name, value := range stats {
+		state.Add(name, fmt.Sprint(value))
+	}
+	for _, m := range own.Members {
+		state.Add("member_"+m.Name, m.State+" "+m.Role)
+	}
+	state.Diagnose()
+	s.Verdict = state.Verdict
+}
+
 // viewer is a browser and a server of the page, with the scene that was set last.
 type viewer struct {
 	*browser
@@ -114,6 +138,7 @@ func newViewer(t *testing.T) *viewer {
 // set changes what the open page gets next.
 func (v *viewer) set(s *scene) {
 	v.t.Helper()
+	s.judge()
 	body, err := json.Marshal(s.ClusterView)
 	if err != nil {
 		v.t.Fatal(err)
@@ -135,7 +160,7 @@ func (v *viewer) play(s *scene) {
 func TestPageOfScenes(t *testing.T) {
 	beside(t)
 	v := newViewer(t)
-	for _, check := range []func(*viewer){checkStatus, checkFullKeyspace, checkRepairTime, checkFigures, checkShardGrid, checkHops, checkEvents} {
+	for _, check := range []func(*viewer){checkStatus, checkFullKeyspace, checkFullBackend, checkRepairTime, checkFigures, checkShardGrid, checkHops, checkEvents} {
 		check(v)
 	}
 	v.clean() // also: a page without the token has not requested /top, which the server lacks
@@ -149,22 +174,21 @@ func checkStatus(v *viewer) {
 		want        []string
 	}{
 		{1, func(*scene) {}, []string{"✓ All data is served", "Each key has one copy", "✓ Nothing to repair"}},
-		{3, func(s *scene) { s.fail(3, time.Minute) }, []string{"✓ All data is served", "2 of 3 copies", "One more failure costs the quorum.", "When n3 runs again"}},
+		{3, func(s *scene) { s.fail(3, time.Minute) }, []string{"✓ All data is served", "2 of 3 copies", "one more failure costs the quorum.", "When n3 runs again"}},
 		{3, func(s *scene) {
 			s.fail(2, time.Minute)
 			s.fail(3, time.Minute)
 			s.Nodes[0].View.Health = "no quorum"
-		}, []string{"✕ No controller is ready", "n1: no quorum", "1 of 3 copies", "When n2 and n3 run again"}},
-		{3, func(s *scene) { s.Nodes[0].View.Health = "clock skew" }, []string{"✕ n1 does not serve", "n2 and n3 are ready", "When n1 is ready"}},
+		}, []string{"✕ No controller is ready", "n1: no quorum", "1 of 3 copies", "When n2, n3 run again"}},
+		{3, func(s *scene) { s.Nodes[0].View.Health = "clock skew" }, []string{"✕ n1 does not serve", "2 of 3 controllers are ready", "When n1 is ready"}},
 		{3, func(s *scene) { s.Nodes[2].View, s.Nodes[2].Error = nil, "it has no admin address" }, []string{"Each key has 3 copies", "charts lack n3", "no admin address"}},
 		{3, func(s *scene) {
-			s.Nodes[1].View.Stores = []web.Store{{Server: "10.0.0.5:11211", Down: true}}
-			s.Nodes[2].View.Disks = []web.Disk{{Free: 1, Reserve: 2, Total: 100}}
-		}, []string{"A backend server of n2 is down", "A disk is full at n3"}},
+			s.troubles = []health.Trouble{{Controller: "n2", Kind: "backend_down"}, {Controller: "n3", Kind: "writes_refused"}}
+		}, []string{"A backend server of n2 is down", "n3 rejects writes"}},
 		{4, func(s *scene) {
 			s.addKeyspace("", 8, 3)
 			s.fail(4, 2*time.Minute)
-		}, []string{"✓ All data is served", "6 of 8 shards lack a copy", "Shards 2–4, 6–8.", "Begins in about 8 min"}},
+		}, []string{"✓ All data is served", "6 of 8 shards lack a copy", "Shards 2–4, 6–8.", "Within 10m"}},
 		{3, func(s *scene) {
 			s.addKeyspace("", 2, 3)
 			s.fail(3, time.Hour)
@@ -173,12 +197,12 @@ func checkStatus(v *viewer) {
 			s.addKeyspace("", 1, 3)
 			s.addKeyspace("img:", 4, 1)
 			s.fail(4, time.Minute)
-		}, []string{"✕ 1 of 5 shards is not served", `Shard 5, in "img:".`, "When n4 is back"}},
+		}, []string{"✕ 1 of 5 shards is not served", `Shard 5, in "img:".`, "When enough controllers are back"}},
 		{4, func(s *scene) {
 			s.addKeyspace("", 1, 2)
 			s.fail(2, time.Second)
 			s.eachReplica("n1", func(r *admin.Replica) { r.State = admin.Failing })
-		}, []string{"✕ 1 of 1 shard is not served", "In a few seconds"}},
+		}, []string{"✕ 1 of 1 shard is not served"}},
 	} {
 		s := newScene(c.controllers)
 		c.change(s)
@@ -193,11 +217,24 @@ func checkFullKeyspace(v *viewer) {
 	s.addKeyspace("", 1, 1)
 	s.Nodes[0].View.MemoryUsed /= 10
 	s.Shards.Keyspaces.All[0].Full = 99
-	s.Verdict = health.Verdict{Status: "degraded", Degraded: health.Diagnosis{Problems: []string{"keyspace session: is full"}}}
+	s.troubles = []health.Trouble{{Controller: "n1", Kind: "full", Detail: "session:"}}
 	v.play(s)
 	v.says("#status[data-kind=fair]", "Degraded: keyspace session: is full.")
 	v.says("#figure-memory", "99 %", "session:")
 	v.says("#shards", "99 % full")
+}
+
+func checkFullBackend(v *viewer) {
+	s := newScene(1)
+	own := s.Nodes[0].View
+	own.MemoryUsed, own.BackendUsed, own.BackendCapacity = 1<<20, 54<<20, 54<<20
+	own.Samples["backend"] = slices.Repeat([]web.Figure{54 << 20}, len(own.SampledAt))
+	s.rooms = []health.Room{{Controller: "n1", Limit: "servers", Evicts: true, Shards: []int{0}, Servers: []health.Server{{Fields: []string{"down"}}}}}
+	v.play(s)
+	v.says("#status[data-kind=bad]", "✕ Not all values are served", "evicted to fit the backend of n1")
+	v.says("#figure-memory", "100 %", "of 54 MiB")
+	v.says("#figure-items", "54 MiB")
+	v.says("#charts #chart-backend", "limit 54 MiB")
 }
 
 // The time that copying still takes is extrapolated from its progress.
@@ -206,11 +243,11 @@ func checkRepairTime(v *viewer) {
 	s.addKeyspace("", 4, 3)
 	s.eachReplica("n3", func(r *admin.Replica) { r.State, r.Bytes = admin.Filling, 0 })
 	v.play(s)
-	v.says("#repair", "Copying now", "4 shards are being copied; 4 MiB remain.")
+	v.says("#repair", "Copying now", "4 shards are being copied", "Left to copy: 4 MiB.")
 	s.Nodes[0].View.Now += 10_000
 	s.eachReplica("n3", func(r *admin.Replica) { r.Bytes = 1 << 18 })
 	v.set(s)
-	v.says("#repair", "about 30 s left", "3 MiB remain.")
+	v.says("#repair", "Left to copy: 3 MiB, about 30 s.")
 }
 
 // The key figures count no copy twice, and can be read: the axes are not cut, and numbers stand under their heads.

@@ -45,7 +45,7 @@ func TestPage(t *testing.T) {
 		c.Nodes[1].Memcached.Kill()
 		client := memcache.New(c.Nodes[1].Listen)
 		defer client.Close()
-		for i := range 10 { // only requests detect that a backend is down
+		for i := range 10 {
 			_ = client.Set(&memcache.Item{Key: fmt.Sprint("lost", i), Value: []byte("v")})
 		}
 		b.shows(`[...document.querySelectorAll('#stores tbody tr')].filter((r) => r.cells[2].textContent === '✕\u00a0down').length === 1`)

@@ -194,7 +194,7 @@ type Latency struct {
 // Server is the state of one server of a backend.
 type Server struct {
 	Addr    string
-	Down    bool  // calls fail at once until the server responds to a probe
+	Down    bool  // it does not respond; after some calls, further ones fail at once until it responds to a probe
 	Errors  int64 // failed calls, including those that failed at once
 	Latency Latency
 }

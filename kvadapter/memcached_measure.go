@@ -4,9 +4,11 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -31,7 +33,13 @@ func (f *memcachedFleet) measure(ctx context.Context) (room, error) {
 	errs := make([]error, len(f.servers))
 	var wg sync.WaitGroup
 	for i, s := range f.servers {
-		wg.Go(func() { errs[i] = s.explainAside(ctx, s.measure(ctx)) })
+		wg.Go(func() {
+			err := s.measure(ctx)
+			if op, ok := errors.AsType[*net.OpError](err); ctx.Err() == nil {
+				s.unreachable.Store(noAnswer(err) || (ok && op.Op == "dial"))
+			}
+			errs[i] = s.explainAside(ctx, err)
+		})
 	}
 	wg.Wait()
 	return f.room(), cmp.Or(errs...)

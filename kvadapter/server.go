@@ -28,9 +28,10 @@ type serverState struct {
 	probe func() error // returns nil if the server answers
 	tasks tasks
 
-	failures atomic.Int64          // consecutive failed calls
-	last     atomic.Int64          // when the last call was answered, unix nanoseconds
-	down     atomic.Pointer[error] // why the server is down; nil while it is up
+	failures    atomic.Int64          // consecutive failed calls
+	last        atomic.Int64          // when the last call was answered, unix nanoseconds
+	down        atomic.Pointer[error] // why the server is down; nil while it is up
+	unreachable atomic.Bool           // the last request for statistics got no connection or no answer; calls are still tried
 
 	mu    sync.Mutex // guards watch, and changes of down
 	watch func(addr string, why error)
@@ -99,6 +100,7 @@ func (s *serverState) awaitUp(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.failures.Store(0)
+	s.unreachable.Store(false)
 	s.down.Store(nil)
 	s.report(nil)
 }
@@ -122,7 +124,7 @@ func (s *serverState) unavailable(why string) error {
 }
 
 func (s *serverState) status() Server {
-	return Server{s.addr, s.down.Load() != nil, s.errors.Load(), s.latency.snapshot()}
+	return Server{s.addr, s.down.Load() != nil || s.unreachable.Load(), s.errors.Load(), s.latency.snapshot()}
 }
 
 // stats returns the statistics of server number i, including own, which are specific to its kind of backend.

@@ -22,6 +22,9 @@ type valkeyGauge struct {
 // measure implements serverList. It asks all servers concurrently.
 func (s *valkeySite) measure(ctx context.Context) (room, error) {
 	primaries, err := s.readPrimaries(ctx)
+	if ctx.Err() == nil {
+		s.unreachable.Store(err != nil && s.down.Load() == nil && s.probe() != nil)
+	}
 	if len(primaries) > 0 {
 		s.gauge.note(primaries)
 	}

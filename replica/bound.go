@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -52,6 +53,7 @@ type Capacity struct {
 type bound struct {
 	of       *Capacity
 	share    float64
+	peers    int64         // see Replica.SetPeersSize; guarded like share
 	bytes    atomic.Int64  // 0 means no bound
 	exceeded chan struct{} // see Replica.Overfull
 	// These request a sweep for inherited records, before and after the servers run out of room. Each has capacity 1.
@@ -235,7 +237,7 @@ func (c *Capacity) updateLocked(replicas ...*Replica) {
 	for _, r := range replicas {
 		capacity := current
 		if r.Eviction() == None {
-			capacity = c.reported
+			capacity = cmp.Or(lesser(c.reported, r.bound.peers), r.bound.peers)
 		}
 		r.bound.bytes.Store(int64(math.Ceil(r.bound.share * float64(capacity))))
 		r.checkOverfull()

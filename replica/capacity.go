@@ -43,6 +43,39 @@ func (r *Replica) BackendKind() (kind room.Kind, bounded bool) {
 // BackendBytes returns [Stats.BackendBytes], without a lock.
 func (r *Replica) BackendBytes() int64 { return r.backendUsage.Load() }
 
+// BackendPart returns [Stats.Capacity], without a lock.
+func (r *Replica) BackendPart() int64 { return int64(float64(r.capacity()) * r.owned()) }
+
+// EvictsFor reports whether items are being evicted, and the replica is at its limit in a resource of this controller.
+func (r *Replica) EvictsFor(kind room.Kind) bool {
+	usage, limit := r.Usage(), r.Offer()
+	if backend, _ := r.BackendKind(); kind == backend {
+		usage, limit = r.BackendBytes(), r.capacity()
+	} else if kind != room.Memory {
+		return false
+	}
+	slack := limit/32 + usage/int64(max(r.Len(), 1)) // it evicts whole items, and the index shrinks in steps
+	evicting := r.use.evicts.Load() || r.use.evicted.Load()
+	return evicting && r.Eviction() != None && limit > 0 && usage >= limit-slack
+}
+
+// ServersSize returns the capacity that the cache servers report, in bytes; 0 if it is unknown.
+func (r *Replica) ServersSize() int64 {
+	c := r.bound.of
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.reported
+}
+
+// SetPeersSize sets the smallest ServersSize of the other replicas of the shard, or 0. It bounds a replica without eviction.
+func (r *Replica) SetPeersSize(bytes int64) {
+	c := r.bound.of
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.bound.peers = bytes
+	c.updateLocked(r)
+}
+
 // UsedShare returns the fraction of the whole capacity of cache servers that the items take; 0 if they have none.
 func (r *Replica) UsedShare() float64 {
 	return r.bound.of.fraction(r.backendUsage.Load())

@@ -102,7 +102,7 @@ func (r *Replica) Stats() Stats {
 	if r.servers != nil {
 		st.IndexBytes += r.records.Used()
 	}
-	st.BackendBytes, st.Capacity = r.backendUsage.Load(), int64(float64(r.capacity())*r.owned())
+	st.BackendBytes, st.Capacity = r.backendUsage.Load(), r.BackendPart()
 	st.Prefixes = int64(r.Prefixes())
 	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
 	sum := r.sumCounters()

@@ -23,10 +23,11 @@ type use struct {
 	unsaved atomic.Bool   // a use was counted, or a round has begun, since SaveUse
 	_       [64]byte      // so it does not share a cache line with the counters
 
-	history  policy.History // in the unit of Replica.content
-	added    atomic.Int64   // bytes added in this round
-	rounds   atomic.Uint64
-	forecast atomic.Pointer[forecast] // nil before the first round ends
+	history     policy.History // in the unit of Replica.content
+	added       atomic.Int64   // bytes added in this round
+	ghostCredit atomic.Int64   // bytes that new ghosts may take; negative after an allocation
+	rounds      atomic.Uint64
+	forecast    atomic.Pointer[forecast] // nil before the first round ends
 
 	outdated chan struct{} // see Replica.UseOutdated
 
@@ -80,7 +81,7 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 	if before == 0 {
 		e.setUses(s.ghosts.take(e.hash))
 		e.use(now)
-		r.sizeGhosts(s)
+		r.sizeGhosts(s, e)
 	} else {
 		r.use.note(e, now)
 	}
@@ -140,13 +141,23 @@ func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
 	}
 }
 
-// sizeGhosts gives a segment the ghosts that removals have asked for. A write does that, not a removal: the memory of
-// the ghosts causes evictions, which would allocate the ghosts of all other segments in the same command.
-func (r *Replica) sizeGhosts(s *segment) {
-	if s.wantsGhosts {
-		s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
-		s.wantsGhosts = false
-		r.account(s)
+// sizeGhosts gives a segment the ghosts that removals have asked for, when it gets the new item e. Their memory causes
+// evictions, and all segments ask for it when the cache first fills. So they grow at most half as fast as items are added.
+func (r *Replica) sizeGhosts(s *segment, e *entry) {
+	if !s.wantsGhosts {
+		return
+	}
+	credit := &r.use.ghostCredit
+	if credit.Load() < 0 {
+		credit.Add(r.footprint(e) / 2)
+		return
+	}
+	before := s.counted
+	s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
+	s.wantsGhosts = false
+	r.account(s)
+	if s.counted > before {
+		credit.Add(before - s.counted)
 	}
 }
 

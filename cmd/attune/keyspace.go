@@ -26,7 +26,7 @@ type keyspaces struct {
 	All     []struct {
 		Prefix, Level, Backend   string
 		Shards, Replicas, Memory int
-		Holders                  int
+		Holders, Bound           int
 		Full                     *int // percent; nil from a release that does not report it
 		Items, Bytes             int64
 		Failing, Fallback        bool
@@ -197,6 +197,11 @@ func (d keyspaces) print(out io.Writer) error {
 			full = fmt.Sprint(*k.Full, "%")
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)), full)
+	}
+	for _, k := range d.All {
+		if k.Bound > 0 && k.Bound != k.Memory {
+			fmt.Fprintf(w, "\nKeyspace %q does not evict, and may take %d%% of its servers. MEMORY bounds its index.\n", k.Prefix, k.Bound)
+		}
 	}
 	if !d.Last.Ended && d.Last.Copied > 0 {
 		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, d.Last.done())

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,10 +26,11 @@ func newReadyCommand() *cobra.Command {
 		Use:   "ready",
 		Short: "Check whether a controller serves its consistency level",
 		Long: `Ready checks whether a controller serves its consistency level. The exit status is 0 if it does, and
-1 if not, with the reason: it is starting or draining, has no quorum, or does not answer. A
-controller becomes ready by itself as soon as it can, so route clients elsewhere and do not restart
-it. The same is available as /readyz of the admin address. If the controller serves while attune
-show would call the cluster degraded, the status is 0, and a warning names the problems.
+1 if not, with the reason: it is starting or draining, has no quorum, does not answer, or the
+backend servers of all controllers are down. A controller becomes ready by itself as soon as it can,
+so route clients elsewhere and do not restart it. The same is available as /readyz of the admin
+address. If the controller serves while attune show would call the cluster degraded, the status is
+0, and a warning names the problems.
 
 With --filled the status is 1 as well while the controller receives shards or values from its peers,
 while its backend is down, lacks values or moves them between servers, and while no backfill can
@@ -121,17 +123,17 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 	if node.Repairs.From != "" {
 		return fmt.Errorf("the backend of %s is being filled from %s", node.Name, node.Repairs.From)
 	}
+	for _, s := range node.Stores {
+		if s.Down {
+			return fmt.Errorf("the backend of %s is down: %s", node.Name, cmp.Or(node.Repairs.Blocked, s.Server))
+		}
+	}
 	if node.Repairs.Blocked != "" {
 		blocked := fmt.Errorf("the backend of %s cannot be backfilled: %s", node.Name, node.Repairs.Blocked)
 		if !node.Repairs.NoStats {
 			return blocked
 		}
 		fmt.Fprintln(warnings, "attune: warning:", blocked) // after an error, a pod or a script would wait forever
-	}
-	for _, s := range node.Stores {
-		if s.Down {
-			return fmt.Errorf("the backend of %s is down: see what its log says of %s", node.Name, s.Server)
-		}
 	}
 	if node.Pending {
 		return fmt.Errorf("the backend of %s lacks values, or is being checked for them", node.Name)

@@ -36,8 +36,8 @@ attune" and the metrics have the same figures.
 
 The first line ends in ok, in the reason why that controller does not serve, or in degraded: a
 member has failed or is not ready, a shard lacks a copy, the backend or disk of any controller is in
-trouble, a keyspace without eviction is full, or commands fail. Then the next lines tell
-what that means for the data, and what happens next.
+trouble, a keyspace without eviction is full, one limit evicts while most of another is unused, or
+commands fail. Then the next lines tell what that means for the data, and what happens next.
 
 STATE of a member is ready (serves its level), alive (runs but does not serve), failed, or left
 (shut down in order; quorums do not count it). A stopped member with a data-dir stays a voter
@@ -51,8 +51,8 @@ equal or differs, the latter also briefly while there are writes. LACKS is the n
 that the member does not have yet, AHEAD the number that only the member has, CLOCK how far the
 member's clock is ahead.
 
-For the servers of a memcached backend it prints the failed calls and the mean latency since the
-queried controller started.
+For the backend servers of all controllers it prints the failed calls and the mean latency since
+their controller started. FULL is for all servers of a backend together.
 
 With --watch it repeats this, with each controller's commands per second and hit rate, which it
 queries at the controllers' addresses for clients.`,
@@ -269,13 +269,9 @@ func (s *clusterState) members(out *strings.Builder, head string) {
 
 // tables writes the tables that depend on backend and flags, and the use of memory.
 func (s *clusterState) tables(out *strings.Builder) {
-	if len(s.Servers) > 0 {
-		var rows [][]string
-		for _, v := range s.Servers {
-			rows = append(rows, append([]string{v.Addr}, v.Fields...))
-		}
+	if rows := s.backendRows(); len(rows) > 0 {
 		out.WriteByte('\n')
-		table(out, "BACKEND\tSTATE\tFAILED\tMEAN US", rows)
+		table(out, "BACKEND\tSTATE\tFAILED\tMEAN US\tCONTROLLER\tFULL", rows)
 	}
 	if len(s.Traffic) > 0 {
 		var rows [][]string
@@ -289,6 +285,9 @@ func (s *clusterState) tables(out *strings.Builder) {
 		fmt.Fprint(out, "\n", line)
 	}
 	out.WriteString(stayLine(s.Stats))
+	if s.Evicting != "" {
+		fmt.Fprintf(out, "Items are evicted to fit %s.\n", s.Evicting)
+	}
 	if s.Fullness != "" {
 		fmt.Fprintln(out, s.Fullness)
 	}

@@ -46,16 +46,28 @@ func TestShowABackendThatIsDown(t *testing.T) {
 	shows := func(want string) {
 		t.Helper()
 		attunetest.Eventually(t, "attune show prints "+want, func() bool {
-			run(t, "", "set", "k", "v", "-s", p.addr) // only a request finds out whether a server is down
 			out, _, _ := run(t, "", "show", "-s", p.addr)
 			return strings.Contains(out, want)
 		})
 	}
 	shows("as n1 sees it: ok\n")
+	shows("n3           0% of ")
 	server.Kill()
-	shows("degraded\n  problem: backend " + server.Addr + " is down\n")
+	shows("as n1 sees it: all backend servers of the cluster are down")
+	shows("  problem: backend " + server.Addr + " is down\n")
 	server.Start()
 	shows("as n1 sees it: ok\n")
+}
+
+func TestShowAnIdleValkeyThatIsDown(t *testing.T) {
+	t.Parallel()
+	server := attunetest.StartValkey(t)
+	p := startServe(t, "--backend", "valkey://"+server.Addr)
+	server.Kill()
+	attunetest.Eventually(t, "attune ready fails", func() bool {
+		_, errs, code := run(t, "", "ready", "--admin", p.admin)
+		return code == 1 && strings.Contains(errs, "servers of the cluster are down")
+	})
 }
 
 func TestShowWarnsOfFewerCopies(t *testing.T) {

@@ -7,6 +7,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/attunekv/attune/internal/health"
 )
 
 // memoryLine returns a line that breaks down the memory use of a controller, omitting parts that are nearly
@@ -31,6 +35,9 @@ func memoryLine(stats map[string]string) string {
 			add(name, key)
 		}
 	}
+	if stats["item_backend_bytes"] != "" {
+		line += fmt.Sprintf("; in the backend %.1f", mebibytes("item_backend_bytes"))
+	}
 	return line + "\n"
 }
 
@@ -44,4 +51,25 @@ func stayLine(stats map[string]string) string {
 		stay = stay.Truncate(time.Second)
 	}
 	return fmt.Sprintf("The cache is full: at present an unused item stays for about %v.\n", stay)
+}
+
+// backendRows returns a row for each backend server of each controller, and for each disk with a size.
+func (s *clusterState) backendRows() (rows [][]string) {
+	rooms := s.Rooms
+	if len(rooms) == 0 { // an earlier release reports only its own servers
+		rooms = []health.Room{{Controller: s.Stats["name"], Servers: s.Servers}}
+	}
+	for _, r := range rooms {
+		full := "-"
+		if r.Size > 0 {
+			full = fmt.Sprintf("%d%% of %s", r.Percent(), humanize.IBytes(uint64(r.Size)))
+		}
+		if r.Limit != health.MemoryLimit && len(r.Servers) == 0 && r.Size > 0 {
+			rows = append(rows, []string{r.Limit, "-", "-", "-", r.Controller, full})
+		}
+		for _, v := range r.Servers {
+			rows = append(rows, slices.Concat([]string{v.Addr}, v.Fields, []string{r.Controller, full}))
+		}
+	}
+	return rows
 }

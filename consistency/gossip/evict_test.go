@@ -26,3 +26,19 @@ func TestConcurrentSetsFitIntoAFullCache(t *testing.T) {
 	}
 	writers.Wait()
 }
+
+func TestFirstEvictionsComeGradually(t *testing.T) {
+	const pipeline = 500
+	n := open(t, embedded(t), 8<<20)
+	for key, before := 0, int64(0); before < 30_000; {
+		for range pipeline {
+			key++
+			n.set(fmt.Sprint(key), "v")
+		}
+		evicted := n.replica.Stats().Evicted
+		if evicted-before > 3*pipeline {
+			t.Fatalf("%d sets have evicted %d items", pipeline, evicted-before)
+		}
+		before = evicted
+	}
+}

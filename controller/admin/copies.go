@@ -17,7 +17,9 @@ type Copies struct {
 func (p *Placement) Copies(controllers int) Copies {
 	c := Copies{Shards: len(p.Shards)}
 	wanted := make(map[string]int) // by keyspace
+	needsLeader := make(map[string]bool)
 	for _, k := range p.Keyspaces.All {
+		needsLeader[k.Prefix] = k.Level == "linearizable" || k.Level == "sequential"
 		wanted[k.Prefix] = min(k.Replicas, controllers)
 		c.Wanted = max(c.Wanted, wanted[k.Prefix])
 	}
@@ -26,7 +28,10 @@ func (p *Placement) Copies(controllers int) Copies {
 		for _, r := range sh.Replicas {
 			states[r.State]++
 		}
-		serving := states[Serving] + states[Leaving]
+		serving := states[Serving]
+		if sh.Leader != "" || !needsLeader[sh.Keyspace] { // a replica that leaves does not report whether it serves
+			serving += states[Leaving]
+		}
 		if serving == 0 {
 			c.Unavailable++
 			continue

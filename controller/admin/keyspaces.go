@@ -30,8 +30,10 @@ type Keyspace struct {
 	Bytes    int64  `json:"bytes"`
 	Failing  bool   `json:"failing"`  // a shard has no replica that serves its level
 	Fallback bool   `json:"fallback"` // a replica has no quorum, and serves reads all the same
-	// Full is the percentage of its memory, or of its share of a backend, that is in use where that is highest.
+	// Full is the percentage that it uses of the room that it can get, in the resource where that is highest.
 	Full int64 `json:"full"`
+	// Bound is the percentage of its cache servers that a keyspace without eviction may take; 0 for any other.
+	Bound int `json:"bound,omitempty"`
 	// Holders is the number of controllers that have a replica of one of its shards.
 	Holders int `json:"holders"`
 	// ClientHashing is the URL of the option client-hashing, if it is set.

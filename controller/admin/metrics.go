@@ -1,9 +1,12 @@
 package admin
 
 import (
+	"slices"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/attunekv/attune/controller/telemetry"
+	"github.com/attunekv/attune/replica/room"
 )
 
 var (
@@ -13,6 +16,7 @@ var (
 	limitDesc    = prometheus.NewDesc("attune_memory_limit_bytes", "Limit of that memory; 0 is none.", nil, nil)
 	storedDesc   = prometheus.NewDesc("attune_backend_used_bytes", "What the items take in memcached, Valkey, or a pebble backend with a size.", nil, nil)
 	capacityDesc = prometheus.NewDesc("attune_backend_capacity_bytes", "Limit of that, at which items are evicted; 0 is none.", nil, nil)
+	evictingDesc = prometheus.NewDesc("attune_evicting", "1 if items are evicted because this limit of the controller is reached.", []string{"limit"}, nil)
 	goneDesc     = prometheus.NewDesc("attune_items_removed_total", "Items removed by expiry and eviction, by reason.", []string{"reason"}, nil)
 	lostDesc     = prometheus.NewDesc("attune_backend_lost_total", "Reads of values that the backend had lost (missing) or had in another version (stale).", []string{"what"}, nil)
 	damageDesc   = prometheus.NewDesc("attune_store_damages_total", "Damaged files of a local backend that were dropped with their values.", nil, nil)
@@ -70,6 +74,9 @@ func (a *Server) collectShards(s *Scrape, shards []Shard) {
 	s.Gauge(memoryDesc, float64(r.UsedBytes-r.IndexBytes), "values")
 	s.Gauge(storedDesc, float64(r.BackendBytes))
 	s.Gauge(capacityDesc, float64(r.Capacity))
+	for _, kind := range []room.Kind{room.Memory, room.Servers, room.Disk} {
+		s.Flag(evictingDesc, slices.ContainsFunc(shards, func(sh Shard) bool { return sh.Replica.EvictsFor(kind) }), kind.String())
+	}
 	s.Count(goneDesc, float64(r.Evicted), "evicted")
 	s.Count(goneDesc, float64(r.Expired), "expired")
 	s.Count(lostDesc, float64(r.Gone-r.Mismatched), "missing")

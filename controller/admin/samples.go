@@ -65,13 +65,13 @@ func (o *observed) millis() int64 {
 type counted struct {
 	at time.Time
 	Counts
-	evicted, memory int64
+	evicted, memory, backend int64
 }
 
 func (a *Server) count(now time.Time) counted {
 	c := counted{at: now, Counts: a.c.Counts()}
 	r := ReplicaStats(a.c.Shards())
-	c.evicted, c.memory = int64(r.Evicted), int64(r.UsedBytes)
+	c.evicted, c.memory, c.backend = r.Evicted, r.UsedBytes, r.BackendBytes
 	return c
 }
 
@@ -131,6 +131,7 @@ func figuresOf(before, now *counted) (f web.Sample) {
 	f[web.KeysRead] = web.Figure((hits + misses) / seconds)
 	f[web.Misses] = web.Figure(misses / seconds)
 	f[web.Evicted] = web.Figure(float64(now.evicted-before.evicted) / seconds)
+	f[web.Backend] = web.Figure(now.backend)
 	f[web.Memory], f[web.Connections] = web.Figure(now.memory), web.Figure(now.Connections)
 	f[web.ReadP50], f[web.ReadP99], f[web.ReadP999] = quantile(reads, .5), quantile(reads, .99), quantile(reads, .999)
 	f[web.WriteP50], f[web.WriteP99], f[web.WriteP999] = quantile(writes, .5), quantile(writes, .99), quantile(writes, .999)

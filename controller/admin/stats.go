@@ -26,9 +26,12 @@ func (a *Server) Stats(emit func(string, any)) {
 		emit("hot_evictions", r.HotEvicted)
 	}
 	for _, server := range backendServers(shards) {
-		emit("fleet_"+server.Addr, serverLine(&server))
+		emit("fleet_"+server.Addr, ServerLine(&server))
 	}
 	emit("item_memory_bytes", r.UsedBytes)
+	if r.BackendBytes > 0 {
+		emit("item_backend_bytes", r.BackendBytes)
+	}
 	if stay := unusedStay(shards); stay > 0 {
 		emit("unused_item_stay_ms", stay.Milliseconds())
 	}
@@ -47,9 +50,9 @@ func (a *Server) Stats(emit func(string, any)) {
 	a.clusterStats(emit)
 }
 
-// serverLine describes a backend server in three fields: up or down, the number of failed requests, and the mean
+// ServerLine describes a backend server in three fields: up or down, the number of failed requests, and the mean
 // duration of a request in microseconds, which is 0 if there was no request.
-func serverLine(v *kvadapter.Server) string {
+func ServerLine(v *kvadapter.Server) string {
 	state, mean, calls := "up", int64(0), uint64(0)
 	if v.Down {
 		state = "down"
@@ -66,14 +69,14 @@ func serverLine(v *kvadapter.Server) string {
 func (a *Server) clusterStats(emit func(string, any)) {
 	st, ordered := a.orderedStatus()
 	s, gossips := a.gossiping()
-	if !ordered && !gossips {
-		return
-	}
 	health := "ok"
 	if err := a.c.Ready(); err != nil {
 		health = err.Error()
 	}
 	emit("health", health)
+	if !ordered && !gossips {
+		return
+	}
 	for _, f := range a.c.Cluster().Faults() {
 		emit(fmt.Sprintf("fault_%d", f.ID), fmt.Sprintf("%v until %s", f, f.Until.UTC().Format(time.RFC3339)))
 	}

@@ -18,17 +18,18 @@ import (
 
 // Shard is an engine and its replica.
 type Shard struct {
-	Number  int // from 1 if there are several; 0 is the only shard, or the metadata group
-	Level   consistency.Level
-	fresh   freshness
-	Engine  consistency.Engine
-	Fatal   <-chan error       // delivers a fatal error of the engine; nil if the engine reports none
-	Group   consistency.Group  // the engine, if it is quorum-based; else nil
-	Leaver  consistency.Leaver // the engine, if it has peers; else nil
-	Replica *replica.Replica
-	Backend kvadapter.Backend
-	Disk    *diskspace.Watch // of the controller; may be nil
-	release func() error     // closes Backend, and returns the shard's share of the budget
+	Number      int // from 1 if there are several; 0 is the only shard, or the metadata group
+	Level       consistency.Level
+	fresh       freshness
+	Engine      consistency.Engine
+	Fatal       <-chan error       // delivers a fatal error of the engine; nil if the engine reports none
+	Group       consistency.Group  // the engine, if it is quorum-based; else nil
+	Leaver      consistency.Leaver // the engine, if it has peers; else nil
+	Replica     *replica.Replica
+	Backend     kvadapter.Backend
+	BackendName string           // as in Options
+	Disk        *diskspace.Watch // of the controller; may be nil
+	release     func() error     // closes Backend, and returns the shard's share of the budget
 	// Remote is set if the backend is outside this process: the session waits while values that are
 	// not in memory are fetched.
 	Remote bool

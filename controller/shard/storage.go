@@ -138,7 +138,7 @@ func (st *Storage) Open(ctx context.Context, o Options) (*Shard, error) {
 	}
 	sh := &Shard{Number: o.Number, Level: o.Level, Backend: o.Backend, release: release, peers: !st.env.Config.Alone()}
 	sh.Disk, sh.repairsAhead = st.DiskSpace, &st.repairsAhead
-	sh.admission = st.env.Admission
+	sh.admission, sh.BackendName = st.env.Admission, o.BackendName
 	engine, err := consistency.Open(ctx, o.Level, st.engineOptions(sh, &o))
 	if err != nil {
 		return nil, errors.Join(err, sh.release())

@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
@@ -68,10 +69,11 @@ func describeKeyspaces(m *placement.Map, reports map[uint64]report) admin.Keyspa
 		k.ClientHashing = s.ClientHashing.String()
 		for _, number := range s.Numbers() {
 			var items, bytes int64
-			served := false
+			served, held := false, float64(m.MostHeld(number))
 			for _, r := range reports {
 				h := r.Replicas[number]
-				items, bytes, k.Fallback = max(items, h.Items), max(bytes, h.Bytes), k.Fallback || h.Fallback
+				items, bytes, k.Fallback = max(items, h.Items), max(bytes, h.size()), k.Fallback || h.Fallback
+				k.Bound = max(k.Bound, int(math.Round(100*h.Bound*held)))
 				k.Full = max(k.Full, h.Full)
 				served = served || h.State == placement.Serving
 			}

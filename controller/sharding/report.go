@@ -1,6 +1,7 @@
 package sharding
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // report is the status that a controller sends to its peers.
@@ -43,6 +46,8 @@ type replicaReport struct {
 	Bytes        int64           `json:"bytes"`
 	Received     int64           `json:"received,omitempty"` // see [replica.Replica.Received]
 	BackendBytes int64           `json:"backend_bytes,omitempty"`
+	Values       int64           `json:"values,omitempty"`   // bytes of keys and values in a backend without a capacity
+	Bound        float64         `json:"bound,omitempty"`    // the fraction of its servers that it may take without eviction
 	Full         int64           `json:"full,omitempty"`     // see [admin.Keyspace]
 	Fallback     bool            `json:"fallback,omitempty"` // it is partitioned from its peers, and serves reads by the fallback
 	// The rest is set at the ordered levels only. Log is the term and the index of the newest entry.
@@ -74,6 +79,12 @@ func describe(sh *shard.Shard) replicaReport {
 	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
 	h.Received = sh.Replica.Received()
 	h.BackendBytes, h.Full = sh.Replica.BackendBytes(), sh.Replica.PercentFull()
+	if _, bounded := sh.Replica.BackendKind(); sh.Remote && !bounded {
+		h.Values = sh.Replica.Stats().Bytes
+	}
+	if sh.Replica.Eviction() == replica.None {
+		h.Bound = sh.Replica.Granted(room.Servers).Most
+	}
 	if sh.Group != nil {
 		st := sh.Group.Status()
 		h.Leads, h.Leaderless, h.Log = st.Role == "leader", st.Leaderless, [2]uint64{st.LastTerm, st.Last}
@@ -125,6 +136,9 @@ func (mgr *Manager) report() report {
 	return r
 }
 
+// size returns the bytes of the items where their values are.
+func (h replicaReport) size() int64 { return cmp.Or(h.BackendBytes, h.Values, h.Bytes) }
+
 // state returns the name of the state of a replica, for operators.
 func (h replicaReport) state() string {
 	switch {
@@ -167,12 +181,12 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 			if h.Leaves && h.State == placement.Absent {
 				continue
 			}
-			rep := admin.Replica{Controller: s.Name, State: h.state(), Items: h.Items, Bytes: h.Bytes}
+			rep := admin.Replica{Controller: s.Name, State: h.state(), Items: h.Items, Bytes: h.size()}
 			if !answers {
 				rep.State = admin.Unreachable
 			}
 			sh.Replicas = append(sh.Replicas, rep)
-			sh.Items, sh.Bytes = max(sh.Items, h.Items), max(sh.Bytes, h.Bytes)
+			sh.Items, sh.Bytes = max(sh.Items, h.Items), max(sh.Bytes, h.size())
 			if h.Leads {
 				sh.Leader = s.Name
 			}
@@ -186,7 +200,7 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 		}
 		c := admin.ControllerLoad{Controller: m.Name, Zone: r.Zone, Replicas: len(r.Replicas), Commands: r.Commands, Forwarded: r.Forwarded}
 		for _, h := range r.Replicas {
-			c.Bytes += h.Bytes
+			c.Bytes += h.size()
 			if h.Leads {
 				c.Leads++
 			}

@@ -35,24 +35,30 @@ func (s *State) InState(state string) (names []string) {
 
 func (s *State) serves() bool { return cmp.Or(s.Stats["health"], "ok") == "ok" }
 
-// noteServed adds text, which states that keys are served, to the diagnosis. It does so only if the queried
-// controller serves, because no other controller can confirm that.
+// noteServed adds text, which states that keys are served, to the diagnosis. It does so only if that is known.
 func (s *State) noteServed(text string) {
-	if s.serves() {
+	if s.Served.Kind == "good" {
 		s.Degraded.Data = append(s.Degraded.Data, text)
 	}
 }
 
-// Diagnose sets Status and Degraded.
+// Diagnose sets the Verdict.
 func (s *State) Diagnose() {
 	if percents := s.Stats["keyspaces_percent_full"]; s.Stats["keyspace_1"] != "" && percents != "" {
 		s.Fullness = "keyspaces, percent full: " + percents
+	}
+	s.Served, s.Copies, s.Repair = s.served(), s.copies(), Answer{"good", "Nothing to repair", ""}
+	if !s.serves() { // advice replaces these answers
+		s.Repair = Answer{"fair", "When " + s.Stats["name"] + " is ready", ""}
+	} else if s.Copies.Kind == "fair" {
+		s.Repair = Answer{"fair", "Catching up now", ""}
 	}
 	d, failed := &s.Degraded, s.InState("failed")
 	if name := s.Stats["name"]; s.Stats["isolated"] != "" { // to that controller, all peers seem to have failed
 		s.Status = s.Stats["health"]
 		d.Problems = append(d.Problems, name+" has disconnected from its peers, as its disk takes no writes")
-		d.Next = append(d.Next, "It returns by itself when the disk does. Ask another controller about the cluster.")
+		s.advise("When the disk takes writes", "disk-full",
+			"It returns by itself when the disk does. Ask another controller about the cluster.")
 		return
 	}
 	if len(failed) > 0 {
@@ -60,18 +66,21 @@ func (s *State) Diagnose() {
 	}
 	if unready := s.InState("alive"); len(unready) > 0 && s.serves() && s.number("uptime") >= settleSeconds {
 		d.Problems = append(d.Problems, subject(unready, "is", "are")+" not ready")
-		d.Next = append(d.Next, "A controller is ready once it has caught up; attune ready --admin ADDRESS tells what it waits for.")
+		s.advise("When "+subject(unready, "is", "are")+" ready", "not-ready",
+			"A controller is ready once it has caught up; attune ready --admin ADDRESS tells what it waits for.")
 	}
 	switch {
 	case s.Stats["advice"] != "":
 		d.Problems = append(d.Problems, "a quorum is lost")
-		d.Next = []string{s.Stats["advice"]} // waiting does not help
+		d.Next = nil // waiting does not help
+		s.advise("When you recover the cluster", "recover-needed", s.Stats["advice"])
 	case s.Stats["shards_short"] != "":
 		s.diagnoseShards(failed)
 	case len(failed) > 0 && s.number("shards") <= 1:
 		s.diagnoseReplicas(failed)
 	}
 	s.diagnoseTroubles()
+	s.diagnoseRooms()
 
 	switch {
 	case !s.serves():
@@ -86,7 +95,8 @@ func (s *State) Diagnose() {
 // diagnoseReplicas explains failed controllers in a cluster in which every controller has all keys.
 func (s *State) diagnoseReplicas(failed []string) {
 	d := &s.Degraded
-	d.Next = append(d.Next, fmt.Sprintf("Start %s again, or a replacement under the same name; a controller catches up by itself.", strings.Join(failed, ", ")))
+	s.advise("When "+subject(failed, "runs", "run")+" again", "member-down",
+		fmt.Sprintf("Start %s again, or a replacement under the same name; a controller catches up by itself.", strings.Join(failed, ", ")))
 	if s.Stats["origin"] != "" {
 		s.noteServed("All keys are served. Writes that only a failed controller had are missing until it returns with its data-dir.")
 		return
@@ -113,21 +123,23 @@ func (s *State) diagnoseReplicas(failed []string) {
 // diagnoseShards explains the figures of "stats shards".
 func (s *State) diagnoseShards(failed []string) {
 	d := &s.Degraded
-	all, unavailable, short := s.number("shards"), s.number("shards_unavailable"), s.number("shards_short")
+	unavailable, short := s.number("shards_unavailable"), s.number("shards_short")
 	if unavailable > 0 {
-		d.Problems = append(d.Problems, fmt.Sprintf("%d of %d shards %s not served", unavailable, all, plural(unavailable, "is", "are")))
+		d.Problems = append(d.Problems, s.ofShards(unavailable, "is", "are")+" not served")
 		d.Data = append(d.Data, "Commands for the keys of a shard that is not served end in SERVER_ERROR.")
-		d.Next = append(d.Next, `A shard is served again when enough of its controllers are back. If they cannot return, see "Failures" in docs/sharding.md.`)
+		s.advise("When enough controllers are back", "shard-unavailable",
+			`A shard is served again when enough of its controllers are back. If they cannot return, see "Failures" in docs/sharding.md.`)
 	} else if short > 0 {
 		s.noteServed("All keys are served.")
 	} else if len(failed) > 0 {
 		s.noteServed("All keys are served, and each shard has all of its copies.")
-		d.Next = append(d.Next, "A failed controller may be started again; if not, it is forgotten after a day.")
+		s.advise("Start or replace "+strings.Join(failed, ", "), "member-down",
+			"A failed controller may be started again; if not, it is forgotten after a day.")
 	}
 	if short == 0 {
 		return
 	}
-	d.Problems = append(d.Problems, fmt.Sprintf("%d of %d shards %s a copy", short, all, plural(short, "lacks", "lack")))
+	d.Problems = append(d.Problems, s.ofShards(short, "lacks", "lack")+" a copy")
 	if single := s.number("shards_single"); single > 0 {
 		d.Data = append(d.Data, fmt.Sprintf("%d %s only one copy, which another failure can take.", single, plural(single, "shard has", "shards have")))
 	} else {
@@ -135,20 +147,26 @@ func (s *State) diagnoseShards(failed []string) {
 	}
 	filling := s.number("shards_filling")
 	if filling > 0 {
-		d.Next = append(d.Next, fmt.Sprintf("%d %s being copied: see attune show shards.", filling, plural(filling, "shard is", "shards are")))
+		s.advise("Copying now", "",
+			fmt.Sprintf("%d %s being copied: see attune show shards.", filling, plural(filling, "shard is", "shards are")))
 	}
 	switch live, replicas := len(s.InState("ready"))+len(s.InState("alive")), s.number("replicas"); {
 	case filling == short:
 	case s.Stats["leader"] == "-":
-		d.Next = append(d.Next, "No copies are made while the map of shards has no quorum: start the failed controllers.")
+		s.advise("Not before there is a quorum", "no-leader",
+			"No copies are made while the map of shards has no quorum: start the failed controllers.")
 	case live < replicas:
-		d.Next = append(d.Next, fmt.Sprintf("%d copies need as many controllers, and %d %s up: start or add one.", replicas, live, plural(live, "is", "are")))
+		s.advise("When you start or add a controller", "shards-lack-replicas",
+			fmt.Sprintf("%d copies need as many controllers, and %d %s up: start or add one.", replicas, live, plural(live, "is", "are")))
 	case s.number("shards_no_room") > 0:
-		d.Next = append(d.Next, "No controller has room for the missing copies, as eviction is none: start or add a controller, delete items, or raise memory-limit or the size of the backend.")
+		s.advise("When a controller has room", "shards-lack-replicas",
+			"No controller has room for the missing copies, as eviction is none: start or add a controller, delete items, or raise memory-limit or the size of the backend.")
 	case s.number("shards_waiting") > 0:
-		d.Next = append(d.Next, fmt.Sprintf("The copies of a controller that is absent for %s (replace-after) are made anew on the others.", s.Stats["replace_after"]))
+		s.advise("Within "+s.Stats["replace_after"], "",
+			fmt.Sprintf("The copies of a controller that is absent for %s (replace-after) are made anew on the others.", s.Stats["replace_after"]))
 	default:
-		d.Next = append(d.Next, "The missing copies are made by themselves, a few at a time; a new controller begins to take its share within a minute.")
+		s.advise("About to begin", "",
+			"The missing copies are made by themselves, a few at a time; a new controller begins to take its share within a minute.")
 	}
 }
 

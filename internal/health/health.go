@@ -3,12 +3,21 @@
 // applies it to its own statistics, for the web page and attune ready.
 package health
 
-import "strings"
+import (
+	"encoding/json"
+	"regexp"
+	"strings"
+)
 
 // Verdict is the judgement of a cluster.
 type Verdict struct {
 	Status   string    `json:"status"` // ok, degraded, or why the controller does not serve
 	Degraded Diagnosis `json:"degraded,omitzero"`
+	Served   Answer    `json:"served"` // is all data served?
+	Copies   Answer    `json:"copies"` // does it lack a copy?
+	Repair   Answer    `json:"repair"` // when do the problems end?
+	// Evicting names the limits for which items are evicted, and their controllers.
+	Evicting string `json:"evicting,omitempty"`
 	// Fullness is a line that says how full each keyspace is. It is empty if there is only one.
 	Fullness string `json:"fullness,omitempty"`
 }
@@ -21,6 +30,7 @@ type State struct {
 	Servers  []Server          `json:"servers,omitempty"`  // servers of the controller's backend
 	Faults   []string          `json:"faults,omitempty"`   // faults injected at the controller
 	Troubles []Trouble         `json:"troubles,omitempty"` // of all controllers
+	Rooms    []Room            `json:"rooms,omitempty"`    // likewise
 }
 
 // Member is a controller as in "stats attune". Fields has the columns of the table.
@@ -36,6 +46,10 @@ type Server struct {
 	Fields []string `json:"fields"`
 }
 
+func (s Server) down() bool { return len(s.Fields) > 0 && s.Fields[0] == "down" }
+
+var controlEscape = regexp.MustCompile(`\\(u00[01789].|[bfnrt])`)
+
 // Add adds a statistic.
 func (s *State) Add(name, value string) {
 	if s.Stats == nil {
@@ -50,6 +64,12 @@ func (s *State) Add(name, value string) {
 		s.Faults = append(s.Faults, value)
 	case "trouble":
 		s.Troubles = append(s.Troubles, parseTrouble(value))
+	case "room":
+		var r Room
+		// Callers have removed the control characters, and an escape must not bring one back.
+		if json.Unmarshal([]byte(controlEscape.ReplaceAllString(value, "?")), &r) == nil {
+			s.Rooms = append(s.Rooms, r)
+		}
 	default:
 		s.Stats[name] = value
 	}

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 )
@@ -51,6 +52,7 @@ func TestDiagnosis(t *testing.T) {
 		if s.Status != c.status || (out.Len() == 0) != (c.want == nil) {
 			t.Errorf("%s, %s: %s, want %s\n%s", c.stats, c.members, s.Status, c.status, &out)
 		}
+		checkAnswers(t, s)
 		for _, want := range c.want {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("%s, %s: want %q in\n%s", c.stats, c.members, want, &out)
@@ -59,8 +61,50 @@ func TestDiagnosis(t *testing.T) {
 	}
 }
 
+// checkAnswers checks that the page is not green while there is a problem, and that its links lead to runbooks.
+func checkAnswers(t *testing.T, s *State) {
+	t.Helper()
+	if s.Status != "ok" && s.Repair.Kind == "good" {
+		t.Errorf("nothing is to be repaired: %+v", s.Verdict)
+	}
+	guide, err := os.ReadFile("../../docs/operations.md")
+	for _, a := range []Answer{s.Served, s.Repair} {
+		if a.Runbook != "" && !strings.Contains(string(guide), "### alert-"+a.Runbook+"\n") {
+			t.Errorf("there is no runbook %s: %v", a.Runbook, err)
+		}
+	}
+}
+
+func TestRooms(t *testing.T) {
+	const mib = 1 << 20
+	full := Room{Limit: MemoryLimit, Used: 10 * mib, Size: 10 * mib, Evicts: true}
+	down := []Server{{Fields: []string{"up"}}, {Fields: []string{"down"}}}
+	for name, c := range map[string]struct {
+		rooms []Room
+		want  string
+	}{
+		"wasted servers":                      {[]Room{full, {Used: 10, Size: 100, Starved: true}}, "memory-limit = 110MiB"},
+		"servers in use":                      {[]Room{full, {Used: 60, Size: 100, Starved: true}}, "ok: All"},
+		"servers of a keyspace that has room": {[]Room{full, {Used: 10, Size: 100}}, "ok: All"},
+		"servers that are reserved":           {[]Room{full, {Used: 10, Reserved: 80, Size: 100, Starved: true}}, "ok: All"},
+		"memory beside full servers":          {[]Room{{Limit: MemoryLimit, Size: mib}, {Used: 9, Size: 9, Evicts: true}}, "ok: All"},
+		"a larger peer":                       {[]Room{full, {Limit: MemoryLimit, Used: 10 * mib, Size: 30 * mib}}, "as large as the others"},
+		"servers that evict":                  {[]Room{{Overflows: "of a reason"}}, "evict because of a reason."},
+		"a shard without a server":            {[]Room{{Shards: []int{1, 2}, Servers: down}, {Shards: []int{2}}}, "Not all values"},
+		"a peer has the shard":                {[]Room{{Shards: []int{2}, Servers: down}, {Shards: []int{1, 2}}}, "All data"},
+	} {
+		s := &State{Rooms: c.rooms}
+		s.Diagnose()
+		checkAnswers(t, s)
+		if have := fmt.Sprint(s.Status, ": ", s.Served.Text, s.Degraded); !strings.Contains(have, c.want) {
+			t.Errorf("%s: want %q in %s", name, c.want, have)
+		}
+	}
+}
+
 func FuzzStatistics(f *testing.F) {
 	f.Add("trouble_1 n2 fill_blocked no\r rights\nmember_n2 failed\nfleet_a down\nshards_short 1")
+	f.Add(`room_1 {"controller":"\u001b","limit":"memory-limit","size":1,"evicts":true,"shards":[1],"servers":[{}]}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		var s State
 		for line := range strings.Lines(text) {
@@ -68,6 +112,9 @@ func FuzzStatistics(f *testing.F) {
 			s.Add(name, value)
 		}
 		s.Diagnose()
+		if strings.Contains(s.Evicting, "\x1b") {
+			t.Errorf("%q", s.Evicting)
+		}
 		for _, trouble := range s.Troubles {
 			if line := trouble.String(); strings.ContainsAny(line, "\r\n") || parseTrouble(line).String() != line {
 				t.Errorf("%q", line)

@@ -14,11 +14,13 @@ type Trouble struct {
 
 // The kinds of troubles, and their details.
 const (
-	backendDown   = "backend_down"   // the address of the server
-	fillBlocked   = "fill_blocked"   // the reason
-	writesRefused = "writes_refused" // the reason
-	full          = "full"           // the name of a keyspace without eviction
-	commandsFail  = "commands_fail"  // their number in the last seconds
+	backendDown   = "backend_down"    // the address of the server
+	fillBlocked   = "fill_blocked"    // the reason
+	writesRefused = "writes_refused"  // the reason
+	full          = "full"            // the name of a keyspace without eviction
+	backfilling   = "backfilling"     // the peer that sends the values; this ends by itself, and is no problem
+	diverged      = "refused_changes" // their number
+	commandsFail  = "commands_fail"   // their number in the last seconds
 )
 
 // String formats t as the value of a statistic.
@@ -40,12 +42,18 @@ func (s *State) OwnTroubles() (all []Trouble) {
 		}
 	}
 	for _, server := range s.Servers {
-		if len(server.Fields) > 0 && server.Fields[0] == "down" {
+		if server.down() {
 			add(backendDown, server.Addr)
 		}
 	}
 	if len(all) == 0 { // otherwise that is the reason
 		add(fillBlocked, s.Stats["fill_blocked"])
+	}
+	if s.number("fill_lacking") > 0 && s.Stats["fill_from"] != "-" {
+		add(backfilling, s.Stats["fill_from"])
+	}
+	if s.number("refused_changes") > 0 {
+		add(diverged, s.Stats["refused_changes"])
 	}
 	add(writesRefused, s.Stats["writes_refused"])
 	for name := range strings.FieldsSeq(s.Stats["full_keyspaces"]) {
@@ -72,27 +80,39 @@ func (s *State) diagnoseTroubles() {
 	d := &s.Degraded
 	if at, servers := s.troubled(backendDown); len(at) > 0 {
 		d.Problems = append(d.Problems, "backend "+subject(servers, "is", "are")+" down")
-		d.Data = append(d.Data, "Values on a backend server that is down can be read only if a peer has them.")
-		d.Next = append(d.Next, subject(at, "uses", "use")+" a server again as soon as it answers.")
-	}
-	if at, reasons := s.troubled(fillBlocked); len(at) > 0 {
+		if s.lacksValues() {
+			d.Data = append(d.Data, "Values cannot be read while all servers that have them are down.")
+		} else {
+			d.Data = append(d.Data, "Values on a backend server that is down can be read only if a peer has them.")
+		}
+		s.advise("When that server answers", "store-down",
+			subject(at, "uses", "use")+" a server again as soon as it answers.")
+	} else if at, reasons := s.troubled(fillBlocked); len(at) > 0 { // a server that is down blocks the backfills of peers, too
 		for _, name := range at {
 			d.Problems = append(d.Problems, "the backend of "+name+" cannot be backfilled")
 		}
 		d.Data = append(d.Data, "Values that such a backend loses come back only when they are read.")
-		d.Next = append(d.Next, "Remove the cause: "+reasons[0])
+		s.advise("When you remove the cause", "fill-blocked",
+			"Remove the cause: "+reasons[0])
 	}
 	if at, reasons := s.troubled(writesRefused); len(at) > 0 {
 		d.Problems = append(d.Problems, subject(at, "rejects", "reject")+" writes")
-		d.Next = append(d.Next, "Remove the cause: "+reasons[0])
+		s.advise("When you remove the cause", "disk-full",
+			"Remove the cause: "+reasons[0])
 	}
 	if at, names := s.troubled(full); len(at) > 0 {
 		d.Problems = append(d.Problems, plural(len(names), "keyspace ", "keyspaces ")+subject(names, "is", "are")+" full")
 		d.Data = append(d.Data, "With eviction none, writes that need more room end in SERVER_ERROR.")
-		d.Next = append(d.Next, "Delete items, or raise memory-limit, the memory of the keyspace, or the size of its backend.")
+		s.advise("When you make room", "no-memory",
+			"Delete items, or raise memory-limit, the memory of the keyspace, or the size of its backend.")
+	}
+	if at, _ := s.troubled(diverged); len(at) > 0 {
+		d.Problems = append(d.Problems, "committed changes did not apply at "+strings.Join(at, ", "))
+		s.advise("Not by itself", "refused-changes", "That is a bug: see alert-refused-changes in docs/operations.md.")
 	}
 	if at, _ := s.troubled(commandsFail); len(at) > 0 && len(d.Problems) == 0 { // otherwise the cause is known
 		d.Problems = append(d.Problems, "commands fail with SERVER_ERROR at "+strings.Join(at, ", "))
-		d.Next = append(d.Next, "The errors that clients get have the reason: see docs/failures.md.")
+		s.advise("When you remove the cause", "commands-fail",
+			"The errors that clients get have the reason: see docs/failures.md.")
 	}
 }

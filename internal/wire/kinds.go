@@ -80,5 +80,6 @@ const (
 	CallTroubles  byte = 139 // the problems that only the receiver can see
 	CallTop       byte = 140 // the receiver's samples for attune top
 	CallAccesses  byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
+	CallRooms     byte = 142 // the memory and the backends of the receiver
 	CallInventory byte = 143 // the limits and the items of the receiver, for the estimate of a change
 )

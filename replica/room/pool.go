@@ -23,6 +23,9 @@ const (
 	Disk                // the size of pebble
 )
 
+// String returns the name of the kind in statistics and metrics.
+func (k Kind) String() string { return [...]string{"memory-limit", "servers", "disk"}[k] }
+
 // Resource is what a [Pool] divides.
 type Resource struct {
 	Kind Kind

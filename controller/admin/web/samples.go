@@ -64,12 +64,13 @@ const (
 	Memory             // bytes of items
 	Connections        // of clients
 	KeysRead           // per second
+	Backend            // bytes of items in a backend with a capacity
 	numFigures
 )
 
 var figureNames = [numFigures]string{
 	"reads", "writes", "failed", "hits", "read_p50", "read_p99", "read_p999", "write_p50", "write_p99", "write_p999", "behind", "ahead", "differing",
-	"misses", "evicted", "memory", "connections", "keys_read",
+	"misses", "evicted", "memory", "connections", "keys_read", "backend",
 }
 
 // Sample has all figures of one moment.

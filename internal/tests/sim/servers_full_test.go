@@ -275,5 +275,6 @@ func TestSimServersSmallestSetsTheSize(t *testing.T) {
 		kept, _ := w.overfill()
 		w.must(w.allHold(len(kept)))
 		w.serversEvictedNothing()
+		w.awaitProblems(fmt.Sprintf("the backend of %v evicts while that of a peer is mostly empty", small))
 	})
 }

@@ -1,11 +1,14 @@
 package sim
 
 import (
+	"net/url"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/replica"
 )
 
 func TestSimKeyspacesBorrowFreeRoomOfServers(t *testing.T) {
@@ -73,4 +76,53 @@ func TestSimRestartEvictsNothingForKeys(t *testing.T) {
 	}
 	s := shape{controllers: 2, serversEach: 1, durable: true}
 	twoLayouts(t, s, test)
+}
+
+// The controller that takes the writes does not learn from its own server when those of its peers are full.
+func TestSimPeersBoundAShardWithoutEviction(t *testing.T) {
+	s := trio()
+	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	overfill := func(w *world) {
+		if !w.gossips() && !w.sharded() && w.leader(w.machines...) != w.n(1) {
+			_, err := w.request(w.leader(w.machines...), "/leader/transfer", url.Values{"to": {"n1"}}, clientTimeout)
+			w.must(err)
+		}
+		stored := w.pour(w.n(1), keys("item", 2*serverItems), fillerValue, 10, 20*time.Millisecond)
+		if stored < serverItems*9/10 || stored > serverItems {
+			w.t.Errorf("%d items are stored, want nearly %d", stored, serverItems)
+		}
+		w.serversEvictedNothing()
+	}
+	t.Run("larger", func(t *testing.T) {
+		everyLayout(t, s, func(w *world) {
+			w.setServers(w.n(1), w.newServer(simcache.Options{Memory: 4 * serverMemory}))
+			w.awaitFilled()
+			time.Sleep(2 * time.Second)
+			overfill(w)
+		})
+	})
+	t.Run("down", func(t *testing.T) {
+		s.durable = true
+		twoLayouts(t, s, func(w *world) {
+			w.n(1).servers[0].Kill()
+			w.restart(w.n(1))
+			w.awaitHealthy()
+			time.Sleep(10 * time.Second) // it leads a shard again
+			overfill(w)
+		})
+	})
+}
+
+func TestSimKeyspaceReportsItsRoomInServers(t *testing.T) {
+	s := trio()
+	s.keyspaces = "sess: eviction=none memory=6% shards=2"
+	simulate(t, s, func(w *world) {
+		stored := w.pour(w.n(1), keys("sess:", serverItems), fillerValue, 10, 20*time.Millisecond)
+		p, err := w.placement(w.n(2))
+		w.must(err)
+		k, percent := p.Keyspaces.All[0], 100*stored/serverItems
+		if k.Bound != 53 || percent < 50 || percent > 53 || k.Bytes < int64(stored*len(fillerValue)) {
+			w.t.Errorf("%d items take %d %% of the servers: %+v", stored, percent, k)
+		}
+	})
 }

@@ -6,9 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -38,13 +40,58 @@ func (w *world) awaitProblems(want string) {
 	}
 }
 
+// awaitVerdict waits until n1 gives an answer to whether all data is served, and names the limits that evict.
+func (w *world) awaitVerdict(served, evicting string) (v health.Verdict) {
+	w.t.Helper()
+	w.await(served+"; evicting: "+evicting, func() error {
+		v = health.Verdict{}
+		w.must(w.get(w.n(1), "/api/health", &v))
+		if v.Served.Text != served || v.Evicting != evicting {
+			return fmt.Errorf("%+v", v)
+		}
+		return nil
+	})
+	return v
+}
+
+func TestSimMemoryThatWastesServersIsJudged(t *testing.T) {
+	s := shape{controllers: 2, serversEach: 1, server: simcache.Options{Memory: 64 << 20}}
+	s.tune = func(c *controller.Config) { c.MemoryLimit = 8 << 20 }
+	twoLayouts(t, s, func(w *world) {
+		long := strings.Repeat("k", 230)
+		w.pour(w.n(1), keys(long, 28_000), long, 500, 20*time.Millisecond)
+		w.awaitProblems("the memory-limit of n1, n2 evicts while the backend is mostly empty")
+		if w.metric(w.n(2), "attune_evicting", "memory-limit") != 1 || w.metric(w.n(2), "attune_evicting", "servers") != 0 {
+			w.t.Error("the metric names another limit")
+		}
+		_, advice, _ := strings.Cut(w.awaitVerdict("All data is served", "the memory-limit of n1, n2").Degraded.Next[0], "= ")
+		var mebibytes int64
+		var v web.View
+		w.must(w.get(w.n(1), "/api/node", &v))
+		need := v.MemoryUsed * v.BackendCapacity / v.BackendUsed >> 20
+		if _, err := fmt.Sscanf(advice, "%dMiB", &mebibytes); err != nil || mebibytes < need || mebibytes > need*5/4 {
+			w.t.Errorf("the advice is %q, and %d MiB are needed", advice, need)
+		}
+	})
+}
+
 func TestSimServersOfPeersAreJudged(t *testing.T) {
 	twoLayouts(t, trio(), func(w *world) {
+		w.stream(w.n(1), "item", 50, 0)
+		time.Sleep(time.Second)
 		w.awaitProblems("")
 		a, b := w.n(2).servers[0], w.n(3).servers[0]
 		a.Kill()
 		b.Kill()
-		w.stream(w.n(1), "item", 50, 0) // only a request marks a server as down
+		w.awaitProblems(fmt.Sprintf("backend %s, %s are down", a, b))
+		w.awaitVerdict("All data is served", "")
+		w.n(1).servers[0].Kill()
+		w.awaitVerdict("No value is served", "")
+		if _, err := w.request(w.n(1), "/readyz", nil, clientTimeout); err == nil {
+			w.t.Error("it is ready without any server")
+		}
+		w.n(1).servers[0].Restart()
+		time.Sleep(5 * time.Second)
 		w.awaitProblems(fmt.Sprintf("backend %s, %s are down", a, b))
 		a.Restart()
 		b.Restart()
@@ -69,6 +116,19 @@ func TestSimFullKeyspaceIsJudged(t *testing.T) {
 			w.t.Error("it is not logged")
 		}
 		w.migrate("session:", "memory=20%")
+		w.awaitProblems("")
+	})
+}
+
+func TestSimServersThatKeepEvictingAreJudged(t *testing.T) {
+	twoLayouts(t, trio(), func(w *world) {
+		for round := range 5 {
+			w.stream(w.n(1), fmt.Sprint("item", round, "-"), 100, 0)
+			w.n(2).servers[0].Fill(fmt.Sprint("neighbour", round), 2*serverItems, len(fillerValue))
+			time.Sleep(3 * time.Second)
+		}
+		w.awaitProblems("the backend servers of n2 keep evicting by themselves")
+		time.Sleep(5 * time.Minute)
 		w.awaitProblems("")
 	})
 }

@@ -36,13 +36,11 @@ function roleOf(node, best) {
 function judgeShard(shard, space, controllers) {
   shard.replicas ??= [];
   const inState = (state) => shard.replicas.filter((r) => r.state === state);
-  shard.needsLeader = space?.level === "linearizable" || space?.level === "sequential";
-  const leaving = shard.needsLeader && !shard.leader ? 0 : inState("leaving").length;
+  const needsLeader = space?.level === "linearizable" || space?.level === "sequential";
+  const leaving = needsLeader && !shard.leader ? 0 : inState("leaving").length;
   shard.copies = inState("serving").length + leaving;
   shard.wanted = Math.min(space?.replicas ?? shard.replicas.length, controllers);
   shard.filling = inState("filling");
-  shard.absent = inState("unreachable").map((r) => r.controller);
-  shard.failing = inState("failing").map((r) => r.controller);
   if (shard.copies === 0) shard.kind = "bad";
   else shard.kind = shard.copies < shard.wanted ? "fair" : "good";
 }
@@ -84,7 +82,7 @@ export function interpret(response) {
 export function stored({ shards, answering }) {
   if (shards.length === 0) {
     const most = (name) => Math.max(...answering.map((n) => n.view[name]));
-    return { items: most("items"), bytes: most("memory_used") };
+    return { items: most("items"), bytes: most("backend_used") || most("memory_used") };
   }
   return { items: sum(shards.map((s) => s.items)), bytes: sum(shards.map((s) => s.bytes)) };
 }

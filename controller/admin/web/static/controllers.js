@@ -100,6 +100,7 @@ function drawStores({ answering }) {
     if (!store) return marked("good", view.backend.startsWith("pebble:") ? "local files" : "in memory");
     return store.down ? marked("bad", "down") : marked("good", "up");
   };
+  const full = ({ view }) => view.backend_capacity > 0 && `${bytes(view.backend_used)} of ${bytes(view.backend_capacity)}`;
   const ofServers = [numbers("p50", (r) => latency(r.store?.p50)), numbers("p99", (r) => latency(r.store?.p99)), numbers("Errors", (r) => count(r.store?.errors))];
   const ofRepairs = [
     numbers("Repaired", (r) => r.first && count(r.view.repairs?.repaired)),
@@ -108,6 +109,7 @@ function drawStores({ answering }) {
   ];
   update("stores", table("Backends", [
     column("Controller", (r) => r.name), column("Backend", (r) => r.store?.server ?? r.view.backend), column("State", health),
+    ...(rows.some(full) ? [numbers("Used", (r) => r.first && full(r))] : []),
     ...(rows.some((r) => r.store) ? ofServers : []), ...(rows.some((r) => r.view.repairs) ? ofRepairs : []),
     column("Buffers, besides the memory limit", (r) => r.first && buffers(r.view), "long"),
   ], rows));

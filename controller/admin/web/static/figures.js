@@ -33,6 +33,7 @@ const figures = {
   read_p99: { title: "Read p99", ...slowest },
   write_p99: { title: "Write p99", ...slowest },
 
+  backend: { title: "Backend", combine: highest, format: bytes, round: roundUpBytes, ofCluster: "fullest controller" },
   misses: { title: "Misses", unit: "per second" },
   connections: { title: "Connections" },
   read_p50: { title: "Read p50", ...slowest },
@@ -67,21 +68,26 @@ function tile(id, title, value, detail, kind) {
   return element("div", { id: `figure-${id}` }, element("dt", {}, title), element("dd", { class: kind }, value), element("dd", { class: "note" }, detail));
 }
 
-// memoryTile shows the limit that is nearest to being reached, as it is the first to evict.
-function memoryTile(views, keyspaces) {
+const filled = (l) => l.used / (l.limit || Infinity);
+
+// limitsOf returns the limits of the controllers. The first is nearest to being reached, and so the first to evict.
+function limitsOf(views) {
   const limits = views.flatMap((v) => [
-    { name: v.name, used: v.memory_used, limit: v.memory_limit, where: "" },
-    ...(v.backend_capacity ? [{ name: v.name, used: v.backend_used, limit: v.backend_capacity, where: " in the backend" }] : []),
+    { name: v.name, figure: "memory", used: v.memory_used, limit: v.memory_limit },
+    ...(v.backend_capacity ? [{ name: v.name, figure: "backend", used: v.backend_used, limit: v.backend_capacity }] : []),
   ]);
-  const filled = (l) => l.used / (l.limit || Infinity);
-  const fullest = limits.reduce((a, b) => ((filled(b) - filled(a) || b.used - a.used) > 0 ? b : a));
+  return limits.sort((a, b) => filled(b) - filled(a) || b.used - a.used);
+}
+
+function memoryTile(views, keyspaces) {
+  const [fullest] = limitsOf(views);
   const space = keyspaces.length > 1 && keyspaces.reduce((a, b) => (b.full > a.full ? b : a));
   if (space && space.full / 100 > filled(fullest)) {
-    return tile("memory", "Memory", [share(space.full / 100), bar(space.full / 100)], `of the share of "${space.prefix}"`);
+    return tile("memory", "Memory", [share(space.full / 100), bar(space.full / 100)], `of the room of "${space.prefix}"`);
   }
   const at = views.length > 1 ? ` at ${fullest.name}` : "";
   if (!fullest.limit) return tile("memory", "Memory", bytes(fullest.used), `no limit${at}`);
-  return tile("memory", "Memory", [share(filled(fullest)), bar(filled(fullest))], `of ${bytes(fullest.limit)}${fullest.where}${at}`);
+  return tile("memory", figures[fullest.figure].title, [share(filled(fullest)), bar(filled(fullest))], `of ${bytes(fullest.limit)}${at}`);
 }
 
 // unusedStay tells how long an unused item stays in a full cache, at the controller where that is shortest.
@@ -152,7 +158,8 @@ function chart(name, { axis, lines, marks, limits, several }) {
   const values = lines.flatMap((l) => l.values.map((v) => v(name))).filter((v) => v !== null);
   if (values.length === 0 && !mainCharts.includes(name)) return null;
   const most = Math.max(0, ...values);
-  const drawnLimits = name === "memory" ? limits : [];
+  const drawnLimits = [...new Set(limits.filter((l) => l.figure === name && l.limit > 0).map((l) => l.limit))].sort((a, b) => a - b);
+  if (name === "backend" && most === 0 && drawnLimits.length === 0) return null;
   const limit = Math.max(0, ...drawnLimits);
   // A full cache exceeds its limit by a little, for which there is room above the plot.
   const top = limit > 0 && most <= 1.1 * limit ? limit : round(most);
@@ -160,7 +167,7 @@ function chart(name, { axis, lines, marks, limits, several }) {
   const reading = lines.map((l) => ({ of: l.name, value: l.valuesAt(pointed ?? axis.to)(name) })).sort((a, b) => b.value - a.value)
     .map(({ of, value }) => `${of} ${format(value)}`.trim()).join(", ");
   const whole = lines.length === 1;
-  const limitText = `limit ${listed(drawnLimits.map(bytes))}`;
+  const limitText = `limit ${listed([...new Set(drawnLimits.map(bytes))])}`;
   return element("figure", { id: `chart-${name}` },
     element("figcaption", {}, element("strong", {}, title), " ", (whole || pointed !== null) && element("span", { class: "reading", title: reading }, reading), " ",
       element("span", { class: "faint" }, unit ?? (whole && several && ofCluster))),
@@ -191,13 +198,15 @@ function redraw() {
   const { cluster, events } = shown;
   const axis = timeAxis(cluster);
   if (pointed !== null) pointed = Math.min(Math.max(pointed, axis.from), axis.to);
-  const limits = [...new Set(cluster.answering.map((n) => n.view.memory_limit))].filter((l) => l > 0).sort((a, b) => a - b);
+  const limits = limitsOf(cluster.answering.map((n) => n.view));
+  // The main chart shows the same limit as the tile above it.
+  const swapped = limits[0].figure === "backend" ? { memory: "backend", backend: "memory" } : {};
   const drawing = { axis, limits, several: cluster.members.length > 1, lines: linesOf(cluster, axis), marks: eventMarks(events, axis) };
   update("h-charts", `Last ${axis.minutes} minutes`);
   update("legend", drawing.lines.filter((l) => l.name).map((l) => element("li", {},
     svg("svg", { viewBox: "0 0 28 8", "aria-hidden": "true" }, svg("path", { class: lineClass(l.index), d: "M0 4h28" })), ` ${l.name}`, l.state && ` (${l.state})`)));
-  update("charts", mainCharts.map((name) => chart(name, drawing)));
-  update("more-charts", byId("more").open && moreCharts.map((name) => chart(name, drawing)));
+  update("charts", mainCharts.map((name) => chart(swapped[name] ?? name, drawing)));
+  update("more-charts", byId("more").open && moreCharts.map((name) => chart(swapped[name] ?? name, drawing)));
   update("moment", momentInWords(shown, axis));
 }
 
