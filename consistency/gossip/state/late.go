@@ -41,15 +41,27 @@ func (s *State) MayHaveLateWrites(vector []wire.Dependency, horizon attune.Versi
 // writesAbove reports whether the ring shows that an origin's writes from seq on are all newer than v.
 func (r *Ring) writesAbove(v attune.Version, origin, seq uint64) bool {
 	if r.Dropped(origin) >= seq {
-		return false
+		return r.began[origin] > v
 	}
 	for pos := r.Find(origin, seq); pos < r.next; pos++ {
-		u := wire.Decoded{Update: r.At(pos)}
-		rd := wire.NewReader(u.Data)
-		// The versions of an origin grow, except that an eviction has the version of its item.
-		if u.Origin == origin && rd.Data(&u) && !MarkOf(&u.Record.Change).Evicted() {
-			return u.Record.Version > v
+		u := r.At(pos)
+		if u.Origin != origin {
+			continue
+		}
+		if version, ok := versionOfWrite(u); ok {
+			return version > v
 		}
 	}
 	return true
+}
+
+// versionOfWrite returns the version of an update. Those of an origin grow, except that an eviction has the version of its
+// item, so ok is false for that.
+func versionOfWrite(update wire.Update) (v attune.Version, ok bool) {
+	u := wire.Decoded{Update: update}
+	rd := wire.NewReader(u.Data)
+	if !rd.Data(&u) || MarkOf(&u.Record.Change).Evicted() {
+		return 0, false
+	}
+	return u.Record.Version, true
 }

@@ -4,6 +4,7 @@ import (
 	"math"
 	"sync"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
 
@@ -48,6 +49,8 @@ type Ring struct {
 	added, saved int64
 	// dropped is, for each origin, the newest seq that is no longer in the ring.
 	dropped map[uint64]uint64
+	// began has the version of the first update of each origin, if that has passed through the ring.
+	began map[uint64]attune.Version
 
 	chunks []chunk
 	chunk0 uint32 // number of chunks[0]
@@ -77,7 +80,7 @@ type chunk struct {
 }
 
 func newRing(self uint64, limit int) Ring {
-	return Ring{self: self, Limit: limit, keep: math.MaxUint64, dropped: make(map[uint64]uint64)}
+	return Ring{self: self, Limit: limit, keep: math.MaxUint64, dropped: make(map[uint64]uint64), began: make(map[uint64]attune.Version)}
 }
 
 // First is the position of the oldest update.
@@ -138,6 +141,9 @@ func cost(n int) int { return n + 64 }
 func (r *Ring) add(u wire.Update) {
 	if r.next%pagePlaces == 0 {
 		r.pages = append(r.pages, sparePages.Get().(*[pagePlaces]place))
+	}
+	if u.Seq == 1 {
+		r.began[u.Origin], _ = versionOfWrite(u)
 	}
 	*r.place(r.next) = r.store(u)
 	r.next++

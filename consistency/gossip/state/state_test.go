@@ -339,3 +339,16 @@ func TestALargeTransferReachesTheJournalThroughTheTemporaryFile(t *testing.T) {
 		t.Errorf("at %d with %d items; %d bytes are left in the file", next.Seq(77), next.Replica.Len(), s.Replica.Spill().Used())
 	}
 }
+
+// An origin that began after a horizon has no write below it, even if the ring has dropped its updates.
+func TestLateWritesBeyondTheRing(t *testing.T) {
+	s := newState(t, false)
+	s.Receive(frameOf(madeBy(7, 1, "a", "v")))
+	s.Receive(frameOf(madeBy(7, 2, "b", "v")))
+	s.Ring.Drop()
+	for horizon, want := range map[attune.Version]bool{hlc.VersionAt(wall): false, hlc.VersionAt(wall) + 1: true} {
+		if s.MayHaveLateWrites(nil, horizon) != want {
+			t.Errorf("with the horizon %d, want %v", horizon, want)
+		}
+	}
+}
