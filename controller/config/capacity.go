@@ -10,7 +10,7 @@ import (
 )
 
 // This file relates the settings to the memory limit and the file descriptor limit of the process. docs/sizing.md
-// and docs/design/capacity.md have the same formulas.
+// has the same formula for memory.
 
 const (
 	// baseMemory is the memory that a process needs besides items and caches: code, buffers and garbage.
