@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"sync"
 
 	"github.com/attunekv/attune/internal/budget"
 )
@@ -15,69 +14,16 @@ import (
 // gomemcache reads each value into new memory, which it clears first, and needs stamp and value of a write in one
 // slice. For values of Large or more that costs up to a tenth of the CPU time, so they have connections of their own.
 
-// largeConn is a connection for large values. Its buffer is small, so that values bypass it.
-type largeConn struct {
-	*memcachedConn
-	in      *bufio.Reader
-	request []byte
-}
-
-// largeConns holds the idle largeConns of a server. memcachedServer.busy bounds their number.
-type largeConns struct {
-	mu   sync.Mutex
-	idle []*largeConn
-}
-
-// take returns the connection that was used last, or nil.
-func (p *largeConns) take() *largeConn {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.idle) == 0 {
-		return nil
-	}
-	c := p.idle[len(p.idle)-1]
-	p.idle = p.idle[:len(p.idle)-1]
-	return c
-}
-
-func (p *largeConns) put(c *largeConn) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.idle = append(p.idle, c)
-}
-
-func (p *largeConns) closeIdle() {
-	for c := p.take(); c != nil; c = p.take() {
-		_ = c.Close() // nothing is left to send
-	}
-}
-
-// callLarge is call for an exchange on a largeConn. After an error the connection is closed.
-func (s *memcachedServer) callLarge(ctx context.Context, exchange func(*largeConn) error) error {
-	return s.call(ctx, func() error {
-		c := s.large.take()
-		if c == nil {
-			nc, err := s.dialWithin(s.dialLarge)
-			if err != nil {
-				return err
-			}
-			c = &largeConn{memcachedConn: nc, in: bufio.NewReaderSize(nc, 1<<10)}
-		}
-		err := exchange(c)
-		if err != nil || c.in.Buffered() > 0 {
-			_ = c.Close() // the rest would be mistaken for the next response
-			return err
-		}
-		s.large.put(c)
-		return nil
-	})
+// callLarge is call for an exchange on such a connection.
+func (s *memcachedServer) callLarge(ctx context.Context, exchange func(*ownConn) error) error {
+	return s.call(ctx, func() error { return s.large.use(context.Background(), exchange) })
 }
 
 // putLarge stores a record.
 func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
 	s.puts.Add(1)
 	set := &memcachedWrite{command: memcachedSet, conditional: w.only != condition{}}
-	err := s.callLarge(ctx, func(c *largeConn) error {
+	err := s.callLarge(ctx, func(c *ownConn) error {
 		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w)
 		if _, err := c.writeParts(c.request, w.Record.Value, []byte(lineEnd)); err != nil {
 			return err
@@ -100,7 +46,7 @@ const largeBatch = 24
 // getLarge is getMulti for keys of which some have large values.
 func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
 	s.gets.Add(int64(len(idx)))
-	batch := func(c *largeConn) error {
+	batch := func(c *ownConn) error {
 		part := idx[:min(len(idx), largeBatch)]
 		if err := c.sendGets(names, part); err != nil {
 			return err
@@ -128,7 +74,7 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 }
 
 // sendGets asks for names[i] for each i of batch. Each key has its own command, so that each has a response.
-func (c *largeConn) sendGets(names []string, batch []int) error {
+func (c *ownConn) sendGets(names []string, batch []int) error {
 	c.request = c.request[:0]
 	for _, i := range batch {
 		c.request = append(append(append(c.request, "gets "...), names[i]...), lineEnd...)

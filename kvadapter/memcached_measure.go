@@ -161,7 +161,7 @@ func restarted(before, now figures) bool {
 
 // askFigures returns the response to a `stats` command. It is empty if the server rejects the command.
 func (s *memcachedServer) askFigures(ctx context.Context, command string) (f figures, err error) {
-	err = s.callAside(ctx, func(c *largeConn) error {
+	err = s.callAside(ctx, func(c *ownConn) error {
 		if _, err := io.WriteString(c, command+lineEnd); err != nil {
 			return err
 		}

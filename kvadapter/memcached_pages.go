@@ -75,7 +75,7 @@ func surveyPages(slabs figures) (pages int64, emptiest int) {
 // releasePage asks the server to move a page of a class to its pool, which is class 0. It reports whether the server
 // is moving a page now.
 func (s *memcachedServer) releasePage(ctx context.Context, class int) (moving bool) {
-	_ = s.callAside(ctx, func(c *largeConn) error {
+	_ = s.callAside(ctx, func(c *ownConn) error {
 		if _, err := fmt.Fprintf(c, "slabs reassign %d 0\r\n", class); err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,12 +18,9 @@ import (
 // A batch takes at most one timeout per MiB, and the same bound applies to each batch that waits for another. If a
 // connection turns out to have died while it was idle, the commands without a response are sent again.
 type memcachedPipe struct {
-	server *memcachedServer
-	turn   chan struct{} // capacity 1: locks the following fields
-
-	nc  net.Conn // nil before the first request, and after a failure
-	in  *bufio.Reader
-	out *bufio.Writer
+	connPool
+	turn chan struct{} // capacity 1: held while the connection and out are in use
+	out  *bufio.Writer
 }
 
 // memcachedWrite is one command in a pipe.
@@ -60,7 +56,14 @@ const (
 	pipeTLSBuffer = 8 << 10
 )
 
-func (p *memcachedPipe) open(s *memcachedServer) { p.server, p.turn = s, make(chan struct{}, 1) }
+func (p *memcachedPipe) open(s *memcachedServer) {
+	size := pipeBuffer
+	if s.access.tls != nil {
+		size = pipeTLSBuffer
+	}
+	p.connPool = connPool{server: s, dial: s.dial, buffer: 4 << 10}
+	p.turn, p.out = make(chan struct{}, 1), bufio.NewWriterSize(nil, size)
+}
 
 // do sends commands in batches, and returns when each command has its outcome: the server's result, or the cause of
 // ctx if ctx ends before the command is sent.
@@ -76,23 +79,15 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 		case p.turn <- struct{}{}:
 			if ctx.Err() == nil {
 				p.sendAll(batch)
-				p.unlock()
+				<-p.turn
 				continue
 			}
-			p.unlock()
+			<-p.turn
 		case <-ctx.Done():
 		}
 		for _, w := range batch {
 			w.err = context.Cause(ctx)
 		}
-	}
-}
-
-// unlock lets another caller use the pipe.
-func (p *memcachedPipe) unlock() {
-	<-p.turn
-	if p.server.retired.Load() {
-		p.closeIfIdle()
 	}
 }
 
@@ -208,7 +203,10 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	if err == nil {
 		waiter := slotWaiter{server: s}
 		for {
-			rest, err = p.exchange(rest)
+			err = p.use(context.Background(), func(c *ownConn) (err error) {
+				rest, err = p.exchange(c, rest)
+				return err
+			})
 			if len(rest) == 0 {
 				err = nil // every command has its outcome
 			}
@@ -230,19 +228,9 @@ func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	}
 }
 
-// exchange sends commands and reads the answers. It returns the unanswered commands and the error. After an error
-// the connection is closed.
-func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
-	defer func() {
-		if err != nil {
-			p.disconnect()
-		}
-	}()
-	if p.nc == nil {
-		if err := p.connect(); err != nil {
-			return batch, err
-		}
-	}
+// exchange sends commands and reads the answers. It returns the unanswered commands and the error.
+func (p *memcachedPipe) exchange(c *ownConn, batch []*memcachedWrite) (rest []*memcachedWrite, err error) {
+	p.out.Reset(c.memcachedConn)
 	for _, w := range batch {
 		if p.out.Buffered() > 0 && p.out.Available() < len(w.request) { // see pipeTLSBuffer
 			if err := p.out.Flush(); err != nil {
@@ -256,47 +244,7 @@ func (p *memcachedPipe) exchange(batch []*memcachedWrite) (rest []*memcachedWrit
 	if err := p.out.Flush(); err != nil {
 		return batch, err
 	}
-	rest, err = p.server.readOutcomes(p.in, batch)
-	if err == nil && p.in.Buffered() > 0 {
-		p.disconnect() // extra data would be mistaken for the next responses
-	}
-	return rest, err
-}
-
-func (p *memcachedPipe) connect() error {
-	nc, err := p.server.dialWithin(p.server.dial)
-	if err != nil {
-		return err
-	}
-	p.nc = nc
-	if p.in == nil {
-		size := pipeBuffer
-		if p.server.access.tls != nil {
-			size = pipeTLSBuffer
-		}
-		p.in, p.out = bufio.NewReaderSize(nc, 4<<10), bufio.NewWriterSize(nc, size)
-	}
-	p.in.Reset(nc)
-	p.out.Reset(nc)
-	return nil
-}
-
-// closeIfIdle closes the connection if it is idle, to free a slot on the server.
-func (p *memcachedPipe) closeIfIdle() {
-	select {
-	case p.turn <- struct{}{}:
-		p.disconnect()
-		<-p.turn
-	default:
-	}
-}
-
-// disconnect closes the connection, if there is one.
-func (p *memcachedPipe) disconnect() {
-	if p.nc != nil {
-		_ = p.nc.Close() // nothing is left to send
-		p.nc = nil
-	}
+	return p.server.readOutcomes(c.in, batch)
 }
 
 // readOutcomes reads the responses to commands. It returns the unanswered ones, and why the

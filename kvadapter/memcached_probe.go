@@ -71,7 +71,7 @@ func (s *memcachedServer) probeRecords(ctx context.Context, names []string, batc
 // readDigests probes records by their flags and sizes. It returns those that have the right size but no digest,
 // because an earlier release wrote them.
 func (s *memcachedServer) readDigests(ctx context.Context, names []string, batch []int, wanted []Expected, errs []error) (unsure []int, err error) {
-	err = s.callAside(ctx, func(c *largeConn) error {
+	err = s.callAside(ctx, func(c *ownConn) error {
 		unsure, c.request = nil, c.request[:0]
 		for _, i := range batch {
 			c.request = append(append(append(c.request, "mg "...), names[i]...), " f s u\r\n"...)
@@ -139,7 +139,7 @@ func (s *memcachedServer) readStamps(ctx context.Context, names []string, idx []
 		for size := 0; n < min(len(idx), memcachedBatch) && size < memcachedListBytes; n++ {
 			size += wanted[idx[n]].Size
 		}
-		if err := s.callAside(ctx, func(c *largeConn) error { return c.compareStamps(names, idx[:n], wanted, errs) }); err != nil {
+		if err := s.callAside(ctx, func(c *ownConn) error { return c.compareStamps(names, idx[:n], wanted, errs) }); err != nil {
 			return err
 		}
 		idx = idx[n:]
@@ -148,7 +148,7 @@ func (s *memcachedServer) readStamps(ctx context.Context, names []string, idx []
 }
 
 // compareStamps is one request of readStamps. It holds one value at a time.
-func (c *largeConn) compareStamps(names []string, batch []int, wanted []Expected, errs []error) error {
+func (c *ownConn) compareStamps(names []string, batch []int, wanted []Expected, errs []error) error {
 	if err := c.sendGets(names, batch); err != nil {
 		return err
 	}

@@ -22,7 +22,7 @@ type memcachedServer struct {
 	access  memcachedAccess
 	timeout time.Duration
 	client  *memcache.Client // for reads
-	large   largeConns       // for writes of Large or more, and reads that expect that size
+	large   connPool         // for writes of Large or more, and reads that expect that size
 	pipe    memcachedPipe    // for the other records, and deletions
 	side    sideConn         // for statistics, and probes of records
 	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
@@ -64,6 +64,8 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.client.MaxIdleConns = maxIdle
 	s.client.DialContext = s.dialClient
 	s.pipe.open(s)
+	s.large = connPool{server: s, dial: s.dialLarge, buffer: 1 << 10} // values bypass so small a buffer
+	s.side.connPool = connPool{server: s, dial: s.dialAside, buffer: 16 << 10}
 	s.open(addr, s.ping)
 	return s
 }
@@ -115,9 +117,9 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 			s.dropIdle()
 			continue
 		case errors.Is(err, errTooManyConns):
-			s.side.closeIfIdle()
+			s.side.closeIdle()
 			if s.slots.open.Load() == 0 {
-				s.pipe.closeIfIdle()
+				s.pipe.closeIdle()
 			}
 			s.slots.pause(tries)
 			tries++
@@ -177,7 +179,7 @@ func (s *memcachedServer) ping() error {
 func (s *memcachedServer) close() {
 	s.tasks.close()
 	s.retired.Store(true)
-	s.pipe.closeIfIdle() // if the pipe is in use, its user closes the connection
+	s.pipe.closeIdle() // if the pipe is in use, its user closes the connection
 	s.dropIdle()
 }
 
@@ -205,7 +207,7 @@ func (s *memcachedServer) acquire(ctx context.Context) error {
 func (s *memcachedServer) dropIdle() {
 	_ = s.client.Close()
 	s.large.closeIdle()
-	s.side.closeIfIdle()
+	s.side.closeIdle()
 }
 
 // getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. After a batch has failed, the remaining
@@ -312,8 +314,8 @@ type diedIdleError struct{ error }
 func (e *diedIdleError) Unwrap() error { return e.error }
 
 // dialWithin dials with the timeout of a request, as gomemcache does.
-func (s *memcachedServer) dialWithin(dial func(context.Context) (*memcachedConn, error)) (*memcachedConn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
+func (s *memcachedServer) dialWithin(ctx context.Context, dial func(context.Context) (*memcachedConn, error)) (*memcachedConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	nc, err := dial(ctx)
 	if timeout, ok := err.(net.Error); ok && timeout.Timeout() {

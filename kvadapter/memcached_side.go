@@ -1,7 +1,6 @@
 package kvadapter
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -12,26 +11,21 @@ import (
 // sideConn is a server's connection for statistics and for probes of records. They take no connection from clients,
 // and do not count in the server's health or latency: a proxy may close the connection because of them.
 type sideConn struct {
-	turn chan struct{} // capacity 1: locks conn
-	conn *largeConn    // nil before the first request, and after a failure
+	connPool
+	turn chan struct{} // capacity 1: held while the connection is in use
 }
 
 // proxyPause is how long a command is not sent again to a server that does not know it.
 const proxyPause = 5 * time.Minute
 
 // callAside runs an exchange that is safe to repeat on the side connection. explainAside converts its error.
-func (s *memcachedServer) callAside(ctx context.Context, exchange func(*largeConn) error) error {
+func (s *memcachedServer) callAside(ctx context.Context, exchange func(*ownConn) error) error {
 	select {
 	case s.side.turn <- struct{}{}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer func() {
-		<-s.side.turn
-		if s.retired.Load() {
-			s.side.closeIfIdle()
-		}
-	}()
+	defer func() { <-s.side.turn }()
 	if err := s.rejectIfDown(0); err != nil {
 		return err
 	}
@@ -52,24 +46,23 @@ func (s *memcachedServer) callAside(ctx context.Context, exchange func(*largeCon
 }
 
 // exchangeAside is one attempt of callAside. exchange must send one request, or one batch of requests.
-func (s *memcachedServer) exchangeAside(ctx context.Context, exchange func(*largeConn) error) error {
-	if s.side.conn == nil {
-		dialling, cancel := context.WithTimeout(ctx, s.timeout)
-		defer cancel()
-		nc, err := s.connect(dialling)
-		if err != nil {
-			return err
+func (s *memcachedServer) exchangeAside(ctx context.Context, exchange func(*ownConn) error) error {
+	return s.side.use(ctx, func(c *ownConn) error {
+		stop := context.AfterFunc(ctx, func() { c.Conn.Close() })
+		err := exchange(c)
+		if !stop() {
+			return context.Cause(ctx)
 		}
-		timed := s.timed(dialling, nc)
-		s.side.conn = &largeConn{memcachedConn: timed, in: bufio.NewReaderSize(timed, 16<<10)}
+		return err
+	})
+}
+
+func (s *memcachedServer) dialAside(ctx context.Context) (*memcachedConn, error) {
+	nc, err := s.connect(ctx)
+	if err != nil {
+		return nil, err
 	}
-	c := s.side.conn
-	stop := context.AfterFunc(ctx, func() { c.Conn.Close() })
-	err := exchange(c)
-	if !stop() || err != nil || c.in.Buffered() > 0 {
-		s.side.disconnect()
-	}
-	return err
+	return s.timed(ctx, nc), nil
 }
 
 // explainAside converts an error of callAside to one that the Managed interface specifies.
@@ -86,20 +79,4 @@ func (s *memcachedServer) explainAside(ctx context.Context, err error) error {
 // hungUp reports whether the server closed the connection, as twemproxy does for a command that it does not know.
 func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrClosedPipe) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
-}
-
-func (c *sideConn) closeIfIdle() {
-	select {
-	case c.turn <- struct{}{}:
-		c.disconnect()
-		<-c.turn
-	default:
-	}
-}
-
-func (c *sideConn) disconnect() {
-	if c.conn != nil {
-		_ = c.conn.Close() // nothing is left to send
-		c.conn = nil
-	}
 }
