@@ -61,7 +61,7 @@ func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
 				r := n.gate.Table().Root.Replica
 				attunetest.Eventually(t, "the items are removed", func() bool { return r.Len() == 2 })
 				if level == consistency.Sequential { // two horizons take long: see the simulation of gossip
-					attunetest.Eventually(t, "the rule is removed", func() bool { return !r.HasPrefixes() })
+					attunetest.Eventually(t, "the rule is removed", func() bool { return !r.Index.HasPrefixes() })
 				}
 				c.ask(get, want)
 				if got := c.stats("")["evictions"]; got != "0" {

@@ -58,7 +58,7 @@ func (n *Node) emptyRoom(sh *shard.Shard) health.Room {
 
 func addShard(r *health.Room, sh *shard.Shard) {
 	kind, _ := sh.Replica.BackendKind()
-	used, size := sh.Replica.BackendBytes(), sh.Replica.BackendPart()
+	used, size := sh.Replica.Index.BackendBytes(), sh.Replica.BackendPart()
 	r.Shards = append(r.Shards, sh.Number)
 	r.Used += used
 	r.Size += size

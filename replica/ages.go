@@ -1,6 +1,10 @@
 package replica
 
-import "time"
+import (
+	"time"
+
+	"github.com/attunekv/attune/replica/index"
+)
 
 // agesReach is how many entries of each segment Ages compares.
 const agesReach = 16
@@ -8,19 +12,19 @@ const agesReach = 16
 // Ages returns the longest idle time of an item, estimated from a sample, and how long the last evicted item had
 // been idle. During an install the sample is empty.
 func (r *Replica) Ages() (oldest, evicted time.Duration) {
-	now := r.now()
+	now := r.Index.Now()
 	var longest uint64
-	for i := range r.segs {
-		s := &r.segs[i]
-		if s.mu.lockOrGate() != nil {
+	for i := range index.Segments {
+		s := r.Index.SegmentAt(i)
+		if !s.LockUnlessInstalling() {
 			break
 		}
-		for at := uint32(0); at < s.n; at += s.n/agesReach + 1 {
-			if e := s.at(at); !e.bare() {
-				longest = max(longest, e.idle(now))
+		for at := uint32(0); at < s.Len(); at += s.Len()/agesReach + 1 {
+			if e := s.At(at); !e.Bare() {
+				longest = max(longest, e.Idle(now))
 			}
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	return time.Duration(longest) * time.Millisecond, time.Duration(r.use.evictedIdle.Load()) * time.Millisecond
 }
@@ -36,7 +40,7 @@ func (r *Replica) UnusedStay() time.Duration {
 	stay, _ := r.Ages()
 	if r.Eviction() == Adaptive {
 		cutoff := uint64(r.cutoff())
-		stay = min(stay, time.Duration(max(r.now(), cutoff)-cutoff)*time.Millisecond)
+		stay = min(stay, time.Duration(max(r.Index.Now(), cutoff)-cutoff)*time.Millisecond)
 	}
 	return stay
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Apply applies a stamped change if its Prior still holds and its version is newer than the key's; applied reports
@@ -13,27 +14,27 @@ import (
 // why it rejected them; then the entry names bytes that do not exist, and the engine evicts that version. For any
 // other backend the bytes are queued.
 func (r *Replica) Apply(c *attune.Change) (applied bool, err error) {
-	return r.ApplyAt(c, time.Since(r.start))
+	return r.ApplyAt(c, r.Index.Elapsed())
 }
 
 // ApplyAt is Apply for a caller that has read the clock. at is as for [Replica.Merge].
 func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err error) {
-	s := r.segment(c.Key.Hash)
-	s.mu.Lock()
-	defer r.unlockAndCompact(s, s.bytesWith(c))
-	e, i := s.find(c.Key.Hash)
+	s := r.Index.Segment(c.Key.Hash)
+	s.Lock()
+	defer r.unlockAndCompact(s, bytesWith(s, c))
+	e, i := s.Find(c.Key.Hash)
 	guarded := c
-	if r.HasPrefixes() {
-		under, ok := r.rules.guard(s, c, e)
+	if r.Index.HasPrefixes() {
+		under, ok := r.Index.Rules.Guard(s, c, e)
 		if !ok {
 			return false, nil
 		}
 		guarded = &under
 	}
-	if !holds(guarded, e, attune.Version(r.floor.Load())) || (e == nil && r.superseded(c)) {
+	if !holds(guarded, e, r.Index.Floor()) || (e == nil && r.superseded(c)) {
 		return false, nil
 	}
-	if isRule(&c.Item) {
+	if index.IsRule(&c.Item) {
 		r.setRule(s, c)
 		return true, nil
 	}
@@ -51,45 +52,40 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 	}
 
 	moves := r.carries(&c.Item)
-	now := r.after(at)
+	now := r.Index.After(at)
 	keyLen := len(c.Key.Text)
 	var kept uint64
 	var footprint int64 // of the item before the change
+	var edit index.Edit
 	if e != nil {
 		footprint = r.footprint(e)
-		s.beforeChange(i)
-		r.countExpiring(e, -1)
+		edit = r.Index.Change(s, e, i)
 	}
 	switch {
 	case e == nil:
-		e = s.insert(c.Key.Hash)
-		r.items.Add(1)
-		r.account(s)
+		e, edit = r.Index.Add(s, c.Key.Hash)
 	case moves:
-		if r.dead(e, now) {
-			s.expire(e)
+		if r.Index.IsDead(e, now) {
+			s.CountExpiry(e)
 		}
-		r.countBytes(s, e, -1)
-		e.meta &^= metaFetched
+		e.ClearFetched()
 	default:
-		r.countBytes(s, e, -1)
-		keyLen = e.keyLen()
-		kept = e.keptUntil()
-		if s.storedOf(e) != c.Item.Stored { // the change keeps bytes that this replica has never had
+		keyLen = e.KeyLen()
+		kept = keptUntil(e)
+		if s.StoredOf(e) != c.Item.Stored { // the change keeps bytes that this replica has never had
 			r.release(e)
 		}
 	}
-	r.set(s, e, &c.Item, keyLen)
+	r.Index.Set(s, e, &c.Item, keyLen)
 	r.noteWrite(s, e, footprint, now)
-	r.countExpiring(e, 1)
-	r.countBytes(s, e, 1)
+	r.Index.Commit(s, e, edit)
 	if !moves {
-		if e.keptUntil() > kept {
+		if keptUntil(e) > kept {
 			r.renewer.renew(c.Key)
 		}
 		return true, nil
 	}
-	s.stored++
+	s.Stored++
 	if r.memory == nil {
 		r.keepKey(e, c.Key)
 		r.put(c)
@@ -100,36 +96,36 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 
 // holds reports whether c may be applied over e, which may be nil. A flushed entry counts as absent, except to a
 // change that removes exactly its version.
-func holds(c *attune.Change, e *entry, floor attune.Version) bool {
+func holds(c *attune.Change, e *index.Entry, floor attune.Version) bool {
 	if c.Item.Version <= floor {
 		return false
 	}
 	if e == nil {
 		return c.Prior == 0 || c.Prior == attune.AnyVersion
 	}
-	if c.Item.Version <= e.version {
+	if c.Item.Version <= e.Version() {
 		return false
 	}
 	switch c.Prior {
 	case attune.AnyVersion:
 		return true
-	case e.version:
-		return c.Item.Deleted || e.version > floor
+	case e.Version():
+		return c.Item.Deleted || e.Version() > floor
 	default:
-		return c.Prior == 0 && e.version <= floor
+		return c.Prior == 0 && e.Version() <= floor
 	}
 }
 
 // drop removes an entry, and its bytes.
-func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
-	if e.rule() {
+func (r *Replica) drop(s *index.Segment, c *attune.Change, e *index.Entry, i uint32) {
+	if e.IsRule() {
 		r.discard(s, e, i)
 		return
 	}
 	// Only the changes of eviction and expiry lack the key's text.
-	now := r.now()
-	dead := r.dead(e, now) || r.rules.hides(s, e, c.Key.Text)
-	s.countRemoval(e, dead, c.Key.Text == nil)
+	now := r.Index.Now()
+	dead := r.Index.IsDead(e, now) || r.Index.Rules.Hides(s, e, c.Key.Text)
+	s.CountRemoval(e, dead, c.Key.Text == nil)
 	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
 	if r.memory == nil && c.Key.Text == nil { // else the caller queues the deletion
 		r.cleaner.discard(s, e)
@@ -137,23 +133,34 @@ func (r *Replica) drop(s *segment, c *attune.Change, e *entry, i uint32) {
 	r.remove(s, i)
 }
 
-// dead reports whether e is expired or flushed, for statistics and for eviction.
-func (r *Replica) dead(e *entry, now uint64) bool {
-	return r.expired(e, now) || uint64(e.version) <= r.floor.Load()
-}
-
 // Flush invalidates all items up to version floor. Their entries stay until [Replica.Dead] or a
 // write finds them. The floor never decreases.
 func (r *Replica) Flush(floor attune.Version) {
-	raise(&r.floor, uint64(floor))
-	r.rules.flush(floor)
+	r.Index.Flush(floor)
 	r.notify(Event{Verb: VerbFlush, Version: floor})
 }
 
 // FlushNow flushes all items. It calls next, with all segments locked, to get the floor, which must be newer than
 // all applied changes. So no touch lifts a flushed item above the floor, and no later write is flushed.
 func (r *Replica) FlushNow(next func() attune.Version) {
-	r.lockAll()
-	defer r.unlockAll()
+	r.Index.LockAll()
+	defer r.Index.UnlockAll()
 	r.Flush(next())
+}
+
+// FlushPrefixNow stamps and applies a change of PrefixRule under all locks, as [Replica.FlushNow]
+// does.
+func (r *Replica) FlushPrefixNow(c *attune.Change, next func() attune.Version) {
+	r.Index.LockAll()
+	defer r.Index.UnlockAll()
+	c.Stamp(next())
+	r.setRule(r.Index.Segment(c.Key.Hash), c)
+}
+
+// setRule makes the rule of a flushed prefix take effect.
+func (r *Replica) setRule(s *index.Segment, c *attune.Change) {
+	r.release(r.Index.SetRule(s, c))
+	if r.watchers.active() {
+		r.notifyRule(c)
+	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -150,22 +151,22 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 func (a *auditor) sample(ctx context.Context) (probed, missing int) {
 	r := a.r
 	var keys []attune.Key
-	first, size := rand.IntN(segments), 0
-	for i := 0; i < segments && len(keys) < sampleRecords && size < sampleBytes; i++ {
-		s := &r.segs[(first+i*sampleStride)%segments]
-		s.mu.Lock()
-		if s.n > 0 {
-			if e := s.at(rand.Uint32N(s.n)); e.hasHandle() {
-				keys = append(keys, attune.Key{Text: bytes.Clone(r.keyOf(e)), Hash: e.hash})
-				size += e.size()
+	first, size := rand.IntN(index.Segments), 0
+	for i := 0; i < index.Segments && len(keys) < sampleRecords && size < sampleBytes; i++ {
+		s := r.Index.SegmentAt((first + i*sampleStride) % index.Segments)
+		s.Lock()
+		if s.Len() > 0 {
+			if e := s.At(rand.Uint32N(s.Len())); hasHandle(e) {
+				keys = append(keys, attune.Key{Text: bytes.Clone(r.keyOf(e)), Hash: e.Hash()})
+				size += e.Size()
 			}
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	recs := r.expected(keys)
 	for i, err := range r.probe(ctx, recs) {
 		if errors.Is(err, kvadapter.ErrNotFound) {
-			r.withEntry(&recs[i], func(*segment, *entry, uint32) { missing++ })
+			r.withEntry(&recs[i], func(*index.Segment, *index.Entry, uint32) { missing++ })
 		}
 	}
 	return len(recs), missing
@@ -278,7 +279,7 @@ func (a *auditor) lowerBound(lost int64) {
 	if r.Eviction() == None {
 		a.log.Warn("the servers of the backend have no room for items that must not be evicted; give them more memory", zap.Int64("lost_bytes", lost))
 	}
-	if r.bound.of.lower(lost + r.backendUsage.Load()/boundMargin) {
+	if r.bound.of.lower(lost + r.Index.BackendBytes()/boundMargin) {
 		a.log.Info("the servers of the backend hold less than expected; evicting earlier for a while",
 			zap.Int64("lost_bytes", lost), zap.Int64("capacity_bytes", r.bound.bytes.Load()))
 	}
@@ -324,19 +325,19 @@ func (a *auditor) audit(ctx context.Context) error {
 // auditByListing verifies the records whose keys the index lacks. Errors: ErrUnlisted.
 func (a *auditor) auditByListing(ctx context.Context, v *verifier) error {
 	r := a.r
-	r.walkAll(func(_ *segment, e *entry, _ uint32) {
-		if e.record == recordKeyless {
-			e.record = recordUnknown
+	r.Index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if e.Record == recordKeyless {
+			e.Record = recordUnknown
 		}
 	})
 	before := r.withoutValues.Load()
 	err := r.servers.Keys(ctx, func(text []byte) bool {
 		h := r.Hash(text)
-		s := r.segment(h)
-		s.mu.Lock()
-		e := r.lookup(s, h)
-		wanted := e != nil && e.record == recordUnknown
-		s.mu.Unlock()
+		s := r.Index.Segment(h)
+		s.Lock()
+		e := r.Index.Lookup(s, h)
+		wanted := e != nil && e.Record == recordUnknown
+		s.Unlock()
 		return !wanted || v.add(attune.Key{Text: bytes.Clone(text), Hash: h})
 	})
 	v.flush()
@@ -346,8 +347,8 @@ func (a *auditor) auditByListing(ctx context.Context, v *verifier) error {
 	if v.failed != nil {
 		return nil
 	}
-	r.walkAll(func(s *segment, e *entry, _ uint32) {
-		absent := e.record == recordUnknown && r.needsRecord(e) && r.queue.Value(e.hash, s.storedOf(e)) == nil
+	r.Index.WalkAll(func(s *index.Segment, e *index.Entry, _ uint32) {
+		absent := e.Record == recordUnknown && r.needsRecord(e) && r.queue.Value(e.Hash(), s.StoredOf(e)) == nil
 		if absent && r.withoutValues.Load() == before { // the listing may have passed the key of a later item
 			r.markLost(e)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -43,8 +44,7 @@ func (r *Replica) Managed() bool { return r.servers != nil }
 // manageServers is the part of Open for cache servers.
 func (r *Replica) manageServers(log *zap.Logger) {
 	keys, _ := kvadapter.Open("embedded") // it cannot fail, and has nothing to close
-	r.records = keys.(kvadapter.Memory).Attach(&r.index)
-	r.cost = r.servers.Cost()
+	r.records = keys.(kvadapter.Memory).Attach(&r.handles)
 	r.bound.exceeded = make(chan struct{}, 1)
 	r.bound.needsRoom, r.bound.overflowed = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.bound.of.measured(r.servers.Measured())
@@ -101,7 +101,7 @@ func (r *Replica) superseded(c *attune.Change) bool {
 
 // put queues a change's bytes, or its deletion.
 func (r *Replica) put(c *attune.Change) {
-	e := writebehind.Entry{Key: c.Key, Version: c.Item.Version, Record: kvadapter.Record{Stamp: r.stamp(&c.Item), Value: c.Item.Value}, Delete: c.Item.Deleted}
+	e := writebehind.Entry{Key: c.Key, Version: c.Item.Version, Record: kvadapter.Record{Stamp: r.Index.Stamp(c.Item.Stored), Value: c.Item.Value}, Delete: c.Item.Deleted}
 	if e.Delete {
 		e.Record.Stamp.Version = c.Item.Version
 	}
@@ -138,7 +138,7 @@ func (r *Replica) goesToBackend(c *attune.Change) bool {
 	case c.Key.Text == nil:
 		return false
 	case c.Item.Deleted:
-		return !evicts(c)
+		return !index.Evicts(c)
 	default:
 		return r.carries(&c.Item)
 	}
@@ -146,7 +146,7 @@ func (r *Replica) goesToBackend(c *attune.Change) bool {
 
 // carries reports whether the item of a Change includes its value.
 func (r *Replica) carries(it *attune.Item) bool {
-	if !r.tombs {
+	if !r.Index.KeepsTombstones() {
 		return it.Stored == it.Version
 	}
 	// A peer may have the entry without the bytes; and it may send the bytes along with a touch.
@@ -155,10 +155,10 @@ func (r *Replica) carries(it *attune.Item) bool {
 
 // needs reports whether the index names a record that the backend rejected.
 func (r *Replica) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool {
-	s := r.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return r.names(s, key, stamp.Version, size)
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	return r.Index.Names(s, key, stamp.Version, size)
 }
 
 // sending prepares writes that are about to be sent: it sets how long their records are needed and which records they
@@ -171,10 +171,10 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 	shared := r.cleaner.shared()
 	for i := range writes {
 		w := &writes[i]
-		s := r.segment(w.Key.Hash)
-		s.mu.Lock()
-		e, _ := s.find(w.Key.Hash)
-		removed := e == nil || e.bare()
+		s := r.Index.Segment(w.Key.Hash)
+		s.Lock()
+		e, _ := s.Find(w.Key.Hash)
+		removed := e == nil || e.Bare()
 		if removed && r.servers != nil && !w.Delete {
 			// The item was evicted while it waited, and its room belongs to another.
 			*w = kvadapter.Write{Key: w.Key, Record: kvadapter.Record{Stamp: w.Record.Stamp}, Delete: true}
@@ -183,7 +183,7 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 		if shared {
 			w.UpTo = replaceable(s, e, w.Record.Stamp.Version)
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	if sv := r.save.Load(); sv != nil {
 		sv.beforeWrites(ctx, writes)
@@ -192,9 +192,9 @@ func (r *Replica) sending(ctx context.Context, writes []kvadapter.Write) {
 
 // replaceable returns the newest version that a write with a stamp may replace on shared servers. A newer record is that
 // of a peer whose change has not arrived here. e is the entry of the key, or nil.
-func replaceable(s *segment, e *entry, stamp attune.Version) attune.Version {
-	if e != nil && !e.bare() && s.storedOf(e) == stamp {
-		return e.version // a touch of these bytes may have won over a concurrent write of newer ones
+func replaceable(s *index.Segment, e *index.Entry, stamp attune.Version) attune.Version {
+	if e != nil && !e.Bare() && s.StoredOf(e) == stamp {
+		return e.Version() // a touch of these bytes may have won over a concurrent write of newer ones
 	}
 	return stamp
 }

@@ -193,7 +193,7 @@ func (c *Capacity) usageLocked() (usage, capacity int64) {
 	var shares float64
 	for _, r := range c.members {
 		if r.Eviction() != None {
-			usage += r.backendUsage.Load()
+			usage += r.Index.BackendBytes()
 			shares += r.bound.share * r.owned()
 		}
 	}

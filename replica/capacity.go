@@ -14,14 +14,6 @@ import (
 // diskCost is the [kvadapter.Cost] of a Bounded backend.
 func diskCost(key, value int) int64 { return kvadapter.DiskOverhead + int64(key) + int64(value) }
 
-// countBytes adds (1) or subtracts (-1) the key and the value of e in the totals.
-func (x *index) countBytes(s *segment, e *entry, by int64) {
-	s.bytes += by * e.bytes()
-	if x.cost != nil && !e.bare() { // other backends avoid this counter, which all cores would write
-		x.backendUsage.Add(by * x.cost(e.keyLen(), e.size()))
-	}
-}
-
 // SetShare sets the fraction of the backend's capacity that this replica may use. The initial share is 1.
 func (r *Replica) SetShare(share float64) {
 	switch {
@@ -40,9 +32,6 @@ func (r *Replica) BackendKind() (kind room.Kind, bounded bool) {
 	return room.Servers, r.servers != nil
 }
 
-// BackendBytes returns [Stats.BackendBytes], without a lock.
-func (r *Replica) BackendBytes() int64 { return r.backendUsage.Load() }
-
 // BackendPart returns [Stats.Capacity], without a lock.
 func (r *Replica) BackendPart() int64 { return int64(float64(r.capacity()) * r.owned()) }
 
@@ -50,7 +39,7 @@ func (r *Replica) BackendPart() int64 { return int64(float64(r.capacity()) * r.o
 func (r *Replica) EvictsFor(kind room.Kind) bool {
 	usage, limit := r.Usage(), r.Offer()
 	if backend, _ := r.BackendKind(); kind == backend {
-		usage, limit = r.BackendBytes(), r.capacity()
+		usage, limit = r.Index.BackendBytes(), r.capacity()
 	} else if kind != room.Memory {
 		return false
 	}
@@ -78,7 +67,7 @@ func (r *Replica) SetPeersSize(bytes int64) {
 
 // UsedShare returns the fraction of the whole capacity of cache servers that the items take; 0 if they have none.
 func (r *Replica) UsedShare() float64 {
-	return r.bound.of.fraction(r.backendUsage.Load())
+	return r.bound.of.fraction(r.Index.BackendBytes())
 }
 
 // capacity returns the limit of backendUsage, in bytes; 0 means no limit.
@@ -94,11 +83,11 @@ func (r *Replica) capacity() int64 {
 
 // tighterCapacity returns the capacity of the backend if that is the tighter limit now, and 0 otherwise.
 func (r *Replica) tighterCapacity() int64 {
-	if r.cost == nil {
+	if r.Index.Cost() == nil {
 		return 0
 	}
 	capacity, memory := r.capacity(), r.limit.Load()
-	if memory == 0 || float64(r.backendUsage.Load())*float64(memory) > float64(r.firmUsage())*float64(capacity) {
+	if memory == 0 || float64(r.Index.BackendBytes())*float64(memory) > float64(r.firmUsage())*float64(capacity) {
 		return capacity
 	}
 	return 0
@@ -115,7 +104,7 @@ func (r *Replica) tighterLimit() int64 {
 // fill returns the bytes that count against the tighter limit, and that limit.
 func (r *Replica) fill() (usage, limit int64) {
 	if capacity := r.tighterCapacity(); capacity > 0 {
-		return r.backendUsage.Load(), capacity
+		return r.Index.BackendBytes(), capacity
 	}
 	return r.firmUsage(), r.limit.Load()
 }
@@ -131,7 +120,7 @@ func (r *Replica) BackendExcess() int64 {
 	if capacity == 0 {
 		return 0
 	}
-	return max(r.backendUsage.Load()-capacity, 0)
+	return max(r.Index.BackendBytes()-capacity, 0)
 }
 
 // Overfull returns a channel that signals that writes have taken the items clearly beyond the capacity of cache
@@ -140,7 +129,7 @@ func (r *Replica) Overfull() <-chan struct{} { return r.bound.exceeded }
 
 // checkOverfull signals Overfull. A small excess is usual, as an eviction follows the write that needs it.
 func (r *Replica) checkOverfull() {
-	if bound := r.bound.bytes.Load(); bound > 0 && r.backendUsage.Load() > bound+bound/256 {
+	if bound := r.bound.bytes.Load(); bound > 0 && r.Index.BackendBytes() > bound+bound/256 {
 		wake(r.bound.exceeded)
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // A freed item reads as expired by any clock, and peers receive its original entry.
@@ -19,7 +21,7 @@ func TestFreedIsExpired(t *testing.T) {
 			c.Item.Expires, c.Item.Flags = since2020(100), 5
 			mustMerge(t, r, c)
 			mustMerge(t, r, *put(keyOf(r, "other"), at(10, 1), "value"))
-			used, digest := r.Usage(), r.Digest()
+			used, digest := r.Usage(), r.Index.Digest()
 			if n := r.Free(since2020(99), 1000); n != 0 {
 				t.Errorf("freed %d before its time", n)
 			}
@@ -30,21 +32,21 @@ func TestFreedIsExpired(t *testing.T) {
 				t.Errorf("freed %d again", n)
 			}
 			st := r.Stats()
-			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Digest() != digest || (r.memory != nil && r.Usage() >= used) {
-				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Digest(), r.Usage(), digest, used)
+			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Index.Digest() != digest || (r.memory != nil && r.Usage() >= used) {
+				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Index.Digest(), r.Usage(), digest, used)
 			}
 			items, errs := make([]attune.Item, 2), make([]error, 2)
 			r.getMulti(context.Background(), []attune.Key{key, keyOf(r, "other")}, items, errs, true)
 			got, err := r.Get(context.Background(), key, nil, true)
 			for _, it := range []attune.Item{got, items[0], r.Peek(key, true)} {
-				if it.Version != at(10, 0) || it.Live(epoch+1) || it.Size != 0 || err != nil || errs[0] != nil {
+				if it.Version != at(10, 0) || it.Live(index.Epoch+1) || it.Size != 0 || err != nil || errs[0] != nil {
 					t.Errorf("%+v, %v", it, err)
 				}
 			}
 			if string(items[1].Value) != "value" || st.Gone != 0 {
 				t.Errorf("%+v", items[1])
 			}
-			r.Fetch(key64(key.Hash), nil, func(h Held) {
+			r.Fetch(index.Key64(key.Hash), nil, func(h Held) {
 				want := c.Item
 				want.Value = nil
 				if fmt.Sprint(h.Item) != fmt.Sprint(want) {
@@ -81,7 +83,7 @@ func TestFreedIsExpired(t *testing.T) {
 
 // A flushed item is absent, and Free removes it.
 func TestFreeDropsTheFlushed(t *testing.T) {
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	r := gossiping(mem)
 	for i := range 3000 {
 		text := fmt.Sprint(i)
@@ -92,14 +94,14 @@ func TestFreeDropsTheFlushed(t *testing.T) {
 	}
 	r.Flush(at(10, 2900))
 	n := 0
-	for i := range Segments {
-		r.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, Mark) { n++ })
+	for i := range index.Segments {
+		r.Index.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, index.Mark) { n++ })
 	}
 	if met := r.Free(since2020(1), 1<<20); met != 2901*2/3 || n != 3000-2901*2/3 {
 		t.Errorf("met %d, %d entries before", met, n)
 	}
-	if st := r.Stats(); st.Items != 66 || st.Tombstones != 1000 || len(mem.recs) != 66 {
-		t.Errorf("%+v, %d records", st, len(mem.recs))
+	if st := r.Stats(); st.Items != 66 || st.Tombstones != 1000 || len(mem.Recs) != 66 {
+		t.Errorf("%+v, %d records", st, len(mem.Recs))
 	}
 	audit(t, r)
 }
@@ -118,7 +120,7 @@ func TestRestoreOfAnEntryWithoutKey(t *testing.T) {
 			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
 				t.Error(err)
 			}
-			if r.Digest() != peer.Digest() {
+			if r.Index.Digest() != peer.Index.Digest() {
 				t.Error("it is not equal to its peer")
 			}
 			if err := r.Restore(context.Background(), key, full.Item); err != nil {
@@ -208,7 +210,7 @@ func TestRestoredBytesFollowTheChange(t *testing.T) {
 func TestCollectMeetsEverything(t *testing.T) {
 	const n = 8000
 	for _, step := range []int{1, 77, 1_000_000} {
-		mem := newMemory()
+		mem := fakestore.NewMemory()
 		r := gossiping(mem)
 		empty := r.Stats().IndexBytes
 		for i := range n {
@@ -228,12 +230,12 @@ func TestCollectMeetsEverything(t *testing.T) {
 				mustMerge(t, r, c)
 			}
 		}
-		told := map[attune.KeyHash]Mark{}
+		told := map[attune.KeyHash]index.Mark{}
 		pass := func(horizon attune.Version, between func(i int)) {
 			clear(told)
-			r.SetCollected(horizon)
+			r.Index.SetCollected(horizon)
 			for i := 0; ; i++ {
-				done := r.Collect(horizon, step, func(h attune.KeyHash, was Mark) {
+				done := r.Collect(horizon, step, func(h attune.KeyHash, was index.Mark) {
 					if told[h] != 0 {
 						t.Fatalf("%x was dropped twice", h)
 					}
@@ -250,11 +252,11 @@ func TestCollectMeetsEverything(t *testing.T) {
 				mustMerge(t, r, deletion(r, fmt.Sprint("new", i), at(20, i+1)))
 			}
 		})
-		if len(told) != n*3/4 || r.Len() != n/4 || len(mem.recs) != n/4 {
+		if len(told) != n*3/4 || r.Len() != n/4 || len(mem.Recs) != n/4 {
 			t.Errorf("steps of %d: dropped %d, %d are left", step, len(told), r.Len())
 		}
 		for i := range n {
-			if m := told[keyOf(r, fmt.Sprint(i)).Hash]; (i%4 == 1 && m != MarkOf(at(10, i), true)) || (i%4 == 3 && m != 0) {
+			if m := told[keyOf(r, fmt.Sprint(i)).Hash]; (i%4 == 1 && m != index.MarkOf(at(10, i), true)) || (i%4 == 3 && m != 0) {
 				t.Fatalf("%d: %x", i, m)
 			}
 		}
@@ -263,7 +265,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 		if len(told) != 0 {
 			t.Errorf("%d flushed entries were reported", len(told))
 		}
-		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.Usage() > empty+segments*(8<<10)+1<<20 {
+		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.Usage() > empty+index.Segments*(8<<10)+1<<20 {
 			t.Errorf("%+v is left; at first %d", st, empty)
 		}
 		audit(t, r)
@@ -297,13 +299,13 @@ func TestTombstonesAndAFullIndexShareTheLimitOverAnExternalBackend(t *testing.T)
 	for ; !r.Over(); n++ {
 		mustMerge(t, r, whole(r, fmt.Sprint(n), at(1, 0), at(1, 0)))
 	}
-	if released := (limit - int(Slack)) / 72; n < released {
+	if released := (limit - int(index.Slack)) / 72; n < released {
 		t.Errorf("%d items fit, and %d did in the first releases", n, released)
 	}
 	for ; r.ChargeTombstones(0); n++ {
 		mustMerge(t, r, lost(r, fmt.Sprint(n), at(1, 0)))
 	}
-	if size := r.size.Load(); size > limit+limit/20 || r.Tombstones()*TombstoneBytes < limit/12 {
-		t.Errorf("%d items and %d tombstones take %d bytes", r.Len(), r.Tombstones(), size)
+	if size := r.Index.Memory(); size > limit+limit/20 || r.Index.Tombstones()*TombstoneBytes < limit/12 {
+		t.Errorf("%d items and %d tombstones take %d bytes", r.Len(), r.Index.Tombstones(), size)
 	}
 }

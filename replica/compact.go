@@ -1,6 +1,9 @@
 package replica
 
-import "github.com/attunekv/attune"
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
+)
 
 // A step of compaction moves hundreds of records. Passes over the index free memory much faster than that, so changes
 // that each took a step would do the work of the pass: a pipeline or a frame of updates, for tenths of a second.
@@ -14,16 +17,16 @@ const (
 
 // compact lets an in-process backend take a step in compacting its memory, and reports whether more is to be done. Call
 // it without holding a lock of the index.
-func (x *index) compact() (more bool) { return x.records != nil && x.records.Compact() }
+func (x *handles) compact() (more bool) { return x.records != nil && x.records.Compact() }
 
 // compactAll calls compact until nothing is left to do. Call it after many changes.
-func (x *index) compactAll() {
+func (x *handles) compactAll() {
 	for x.compact() {
 	}
 }
 
 // compactFor compacts as much as freeing some bytes requires, and leaves the rest to [Replica.Free].
-func (x *index) compactFor(freed int64) {
+func (x *handles) compactFor(freed int64) {
 	if x.compacted.Load() > 0 && x.compacted.Add(-freed) > 0 {
 		return
 	}
@@ -33,13 +36,13 @@ func (x *index) compactFor(freed int64) {
 }
 
 // bytesWith returns the bytes that s would have if c replaced nothing.
-func (s *segment) bytesWith(c *attune.Change) int64 {
-	return s.bytes + int64(len(c.Key.Text)+c.Item.Size)
+func bytesWith(s *index.Segment, c *attune.Change) int64 {
+	return s.Bytes + int64(len(c.Key.Text)+c.Item.Size)
 }
 
 // unlockAndCompact ends a change of s, which would have the given bytes if the change had freed none.
-func (x *index) unlockAndCompact(s *segment, bytes int64) {
-	freed := max(bytes-s.bytes, 0) + leastFreed
-	s.mu.Unlock()
+func (x *handles) unlockAndCompact(s *index.Segment, bytes int64) {
+	freed := max(bytes-s.Bytes, 0) + leastFreed
+	s.Unlock()
 	x.compactFor(freed)
 }

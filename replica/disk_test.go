@@ -10,7 +10,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // smallDisk is a fake backend with a size. Put waits while it is held.
@@ -35,7 +37,7 @@ func (d *smallDisk) Put(ctx context.Context, key attune.Key, rec kvadapter.Recor
 var thousand = strings.Repeat("v", 1000-4-kvadapter.DiskOverhead)
 
 func openSmallDisk(t *testing.T, o Options, capacity int64) (*Replica, *smallDisk) {
-	d := &smallDisk{files: &files{store: newStore()}, capacity: capacity}
+	d := &smallDisk{files: &files{Store: fakestore.NewStore()}, capacity: capacity}
 	o.Backend, o.Gen, o.Seed = d, 1, 1
 	r := Open(o)
 	t.Cleanup(r.Queue().Close)
@@ -98,7 +100,7 @@ func TestEvictedRecordsAreDeletedWhilePutWaits(t *testing.T) {
 		r, d := openSmallDisk(t, Options{}, 100_000)
 		go r.Reclaim(t.Context(), zap.NewNop(), func(context.Context) error { return nil })
 		evict := func(c *attune.Change) {
-			eviction := removal(c.Key.Hash, c.Item.Version)
+			eviction := index.Removal(c.Key.Hash, c.Item.Version)
 			eviction.Stamp(c.Item.Version + 10)
 			applyTo(t, r, eviction)
 			synctest.Wait()

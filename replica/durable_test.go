@@ -14,12 +14,14 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // files is a fake durable backend. It rejects some Puts.
 type files struct {
-	*store
+	*fakestore.Store
 	refuse atomic.Int64
 }
 
@@ -32,25 +34,25 @@ func (f *files) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) e
 	if len(key.Text) == 0 {
 		return errors.New("a record without its text")
 	}
-	return f.store.Put(ctx, key, rec)
+	return f.Store.Put(ctx, key, rec)
 }
 
 func (f *files) Load(h attune.KeyHash, buf []byte) ([]byte, kvadapter.Record, bool) {
-	f.store.mu.Lock()
-	text := append(buf[:0], f.texts[h]...)
-	f.store.mu.Unlock()
-	rec, err := f.store.Get(context.Background(), attune.Key{Hash: h}, []byte{})
+	f.Store.Mu.Lock()
+	text := append(buf[:0], f.Texts[h]...)
+	f.Store.Mu.Unlock()
+	rec, err := f.Store.Get(context.Background(), attune.Key{Hash: h}, []byte{})
 	return text, rec, err == nil
 }
 
 func (f *files) Scan(ctx context.Context, fn func(key []byte, stamp kvadapter.Stamp, size int) bool) error {
-	return (&memory{store: f.store}).Scan(ctx, fn)
+	return (&fakestore.Memory{Store: f.Store}).Scan(ctx, fn)
 }
 
 func (f *files) Sync(context.Context) error { return nil }
 
 func durableReplica() (*Replica, *files) {
-	f := &files{store: newStore()}
+	f := &files{Store: fakestore.NewStore()}
 	return Open(Options{Backend: f, Gen: 1, Seed: 1}), f
 }
 
@@ -113,7 +115,7 @@ func TestImportWaitsForSpaceInADurableStore(t *testing.T) {
 
 // As over any other store, what replaces a hot value is hot.
 func TestPersistedValueStaysHot(t *testing.T) {
-	r := Open(Options{Backend: &files{store: newStore()}, Gen: 1, Seed: 1, HotCache: 1 << 20})
+	r := Open(Options{Backend: &files{Store: fakestore.NewStore()}, Gen: 1, Seed: 1, HotCache: 1 << 20})
 	write := func(v attune.Version, value string) {
 		persist(t, r, applyTo(t, r, changeOf(r, "k", v, value)))
 	}
@@ -162,8 +164,8 @@ func TestExportHasQueuedRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A record that leaves the queue during Export is in it twice.
-	if n, err := to.Import(t.Context(), &data); n < 10 || err != nil || len(f.recs) != 10 {
-		t.Errorf("%d of 10 were imported, %d are in the backend: %v", n, len(f.recs), err)
+	if n, err := to.Import(t.Context(), &data); n < 10 || err != nil || len(f.Recs) != 10 {
+		t.Errorf("%d of 10 were imported, %d are in the backend: %v", n, len(f.Recs), err)
 	}
 }
 
@@ -224,7 +226,7 @@ func TestSaveOfWhatIsReclaimed(t *testing.T) {
 		c := applyTo(t, r, changeOf(r, text, attune.Version(v+1), "value"))
 		persist(t, r, c)
 	}
-	save, err := r.Save(epoch, 1<<20)
+	save, err := r.Save(index.Epoch, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -78,54 +79,54 @@ func (r *Replica) Excess() int64 {
 
 // Usage returns the number of bytes that count against the memory limit.
 func (r *Replica) Usage() int64 {
-	n := max(r.size.Load()-r.bare.Load()*TombstoneBytes, entrySize) // in a full table, tombstones take less
+	n := max(r.Index.Memory()-r.Index.Tombstones()*TombstoneBytes, index.EntrySize) // in a full table, tombstones take less
 	if r.records != nil {
 		n += r.records.Used()
 	}
 	if r.memory != nil {
 		n += r.charged.Load()
 	}
-	return n + r.items.Load()*r.tombstoneReserve()
+	return n + r.Index.Items()*r.tombstoneReserve()
 }
 
 // tombstoneReserve returns how many bytes each item counts for the tombstones that may come. An eviction frees little
 // memory over an external backend, as it turns an entry into a tombstone. So up to a ninth of the limit is kept for them.
 // With more, a full index of the first releases, whose items count 72 bytes, would not fit after an upgrade.
 func (r *Replica) tombstoneReserve() int64 {
-	if r.tombs && r.memory == nil {
+	if r.Index.KeepsTombstones() && r.memory == nil {
 		return 8
 	}
 	return 0
 }
 
-// The approximate memory of an item besides its key and value, in bytes.
-const (
-	indexOverhead  = entrySize + 8 // the entry and its share of the hash table
-	recordOverhead = 8
-)
+// TombstoneBytes is the memory of a tombstone. The limit counts it only after [Replica.ChargeTombstones].
+const TombstoneBytes = index.Overhead
+
+// recordOverhead is the approximate memory of a record besides its key and value, in bytes.
+const recordOverhead = 8
 
 // Footprint estimates what an item counts against the tighter limit, by the lengths of its key and value.
 func (r *Replica) Footprint(key, value int) int64 {
 	if r.tighterCapacity() > 0 {
-		return r.cost(key, value)
+		return r.Index.Cost()(key, value)
 	}
 	if r.servers != nil {
-		return indexOverhead + r.tombstoneReserve() + keyMemory(key)
+		return index.Overhead + r.tombstoneReserve() + keyMemory(key)
 	}
 	if r.memory == nil {
-		return indexOverhead + r.tombstoneReserve()
+		return index.Overhead + r.tombstoneReserve()
 	}
-	return indexOverhead + recordOverhead + int64(key) + int64(value)
+	return index.Overhead + recordOverhead + int64(key) + int64(value)
 }
 
-func (r *Replica) footprint(e *entry) int64 { return r.Footprint(e.keyLen(), e.size()) }
+func (r *Replica) footprint(e *index.Entry) int64 { return r.Footprint(e.KeyLen(), e.Size()) }
 
 // FootprintOf is the Footprint of the item of a key, or 0 if it has none.
 func (r *Replica) FootprintOf(h attune.KeyHash) int64 {
-	s := r.segment(h)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if e, _ := s.find(h); e != nil {
+	s := r.Index.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	if e, _ := s.Find(h); e != nil {
 		return r.footprint(e)
 	}
 	return 0
@@ -148,7 +149,7 @@ func (r *Replica) Growth(c *attune.Change, old *attune.Item) (bytes int64) {
 func (r *Replica) HasCapacity(op *attune.Op, c *attune.Change, old *attune.Item, pending int64) bool {
 	growth := r.Growth(c, old)
 	counts := op.Verb == attune.Incr || op.Verb == attune.Decr
-	addsDigit := counts && growth < indexOverhead
+	addsDigit := counts && growth < index.Overhead
 	if r.tighterLimit() == 0 || growth <= 0 || addsDigit {
 		return true
 	}
@@ -177,22 +178,17 @@ func (r *Replica) Takes(key attune.Key, size int) error {
 	return r.servers.Takes(key, size)
 }
 
-// removal returns the change that removes exactly one version of a key.
-func removal(h attune.KeyHash, v attune.Version) attune.Change {
-	return attune.Change{Key: attune.Key{Hash: h}, Item: attune.Item{Deleted: true}, Prior: v}
-}
-
 // Dead advances a cyclic pass over the index by n entries, and appends to out a removal for each entry that is
 // flushed, or expired at now (unix milliseconds). With tombstones it appends nothing: see Free. It ends early after
 // one round, and never proposes an entry twice.
 func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
-	if r.tombs {
+	if r.Index.KeepsTombstones() {
 		return out
 	}
-	at, floor := entryTime(now), r.Floor()
-	r.cycle(&r.sweep, n, func(_ *segment, e *entry, _ uint32) {
-		if (e.expired(at) && !e.claims(at)) || e.version <= floor {
-			out = append(out, removal(e.hash, e.version))
+	at, floor := index.Time(now), r.Index.Floor()
+	r.Index.Cycle(&r.sweep, n, func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if (e.Expired(at) && !e.Claims(at)) || e.Version() <= floor {
+			out = append(out, index.Removal(e.Hash(), e.Version()))
 		}
 	})
 	return out

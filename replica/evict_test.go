@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Eviction is in LRU order even if a few large items are spread thinly over the segments.
 func TestFewItemsAreEvictedInOrder(t *testing.T) {
-	r := Open(Options{Backend: newMemory()})
+	r := Open(Options{Backend: fakestore.NewMemory()})
 	for i := range 8 {
 		mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v"))
 		time.Sleep(2 * time.Millisecond) // entries have a resolution of a millisecond
@@ -32,7 +34,7 @@ func TestFewItemsAreEvictedInOrder(t *testing.T) {
 }
 
 func TestVictimPrefersExpiredAndFlushed(t *testing.T) {
-	r := Open(Options{Backend: newMemory()})
+	r := Open(Options{Backend: fakestore.NewMemory()})
 	var c *attune.Change
 	for i := range 10 {
 		c = put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v")
@@ -53,7 +55,7 @@ func TestVictimPrefersExpiredAndFlushed(t *testing.T) {
 }
 
 func TestMemoryIsGivenBack(t *testing.T) {
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	r := Open(Options{Backend: mem})
 	empty := r.Stats().IndexBytes
 	if empty > 1<<20 {
@@ -81,12 +83,12 @@ func TestMemoryIsGivenBack(t *testing.T) {
 	}
 	st := r.Stats()
 	// One page per segment stays, and buckets within a factor.
-	if st.IndexBytes > empty+segments*(8<<10)+1<<20 || st.Items != 0 || st.Bytes != 0 || mem.used != 0 || st.Evicted != n {
-		t.Errorf("%+v, %d bytes used, empty was %d", st, mem.used, empty)
+	if st.IndexBytes > empty+index.Segments*(8<<10)+1<<20 || st.Items != 0 || st.Bytes != 0 || mem.Bytes != 0 || st.Evicted != n {
+		t.Errorf("%+v, %d bytes used, empty was %d", st, mem.Bytes, empty)
 	}
 	var sum int64
-	for i := range r.segs {
-		sum += r.segs[i].memory() - r.segs[i].counted
+	for i := range index.Segments {
+		sum += r.Index.SegmentAt(i).Memory() - private(r.Index.SegmentAt(i), "counted").Int()
 	}
 	if sum != 0 {
 		t.Errorf("the account is off by %d", sum)
@@ -98,7 +100,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 func TestSweepMeetsEverything(t *testing.T) {
 	now := time.Now().UnixMilli()
 	for _, step := range []int{1, 7, 100, 100_000} {
-		r := Open(Options{Backend: newMemory()})
+		r := Open(Options{Backend: fakestore.NewMemory()})
 		const n = 3000
 		want := 0
 		for i := range n {
@@ -128,33 +130,33 @@ func TestSweepMeetsEverything(t *testing.T) {
 			t.Errorf("steps of %d: found %d of %d, %+v", step, found, want, st)
 		}
 	}
-	if got := Open(Options{Backend: newMemory()}).Dead(now, 1000, nil); len(got) != 0 {
+	if got := Open(Options{Backend: fakestore.NewMemory()}).Dead(now, 1000, nil); len(got) != 0 {
 		t.Error("a removal was proposed in an empty index")
 	}
 }
 
 func TestFits(t *testing.T) {
-	limited := Open(Options{Backend: newMemory(), MemoryLimit: 1000})
+	limited := Open(Options{Backend: fakestore.NewMemory(), MemoryLimit: 1000})
 	if limited.Fits(1001) || !limited.Fits(900) {
 		t.Error("the limit is 1000")
 	}
-	if !Open(Options{Backend: newMemory()}).Fits(1 << 40) {
+	if !Open(Options{Backend: fakestore.NewMemory()}).Fits(1 << 40) {
 		t.Error("there is no limit")
 	}
-	if !Open(Options{Backend: &remote{store: newStore()}, MemoryLimit: 1000}).Fits(1 << 40) {
+	if !Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}, MemoryLimit: 1000}).Fits(1 << 40) {
 		t.Error("the bytes are in an external backend")
 	}
 }
 
 // nothing is a memory that costs nothing, to measure the index alone.
-type nothing struct{ *memory }
+type nothing struct{ *fakestore.Memory }
 
 func (n nothing) Attach(kvadapter.Index, uint32) kvadapter.Records { return n }
 
 func (nothing) Write(*kvadapter.Handle, attune.Key, kvadapter.Record) error { return nil }
 
 func benchmarkKeys(b *testing.B, n int) (*Replica, []attune.Key) {
-	r := Open(Options{Backend: nothing{newMemory()}})
+	r := Open(Options{Backend: nothing{fakestore.NewMemory()}})
 	keys := make([]attune.Key, n)
 	for i := range keys {
 		keys[i] = keyOf(r, fmt.Sprintf("key:%07d", i))
@@ -222,7 +224,7 @@ func BenchmarkDead(b *testing.B) {
 
 // bounded is a backend that takes so many bytes.
 type bounded struct {
-	*expirer
+	*fakestore.Expirer
 	most int
 }
 
@@ -234,11 +236,11 @@ func (b *bounded) Takes(_ attune.Key, size int) error {
 }
 
 func TestTakes(t *testing.T) {
-	r := Open(Options{Backend: &bounded{expirer: newExpirer(nil), most: 10}})
+	r := Open(Options{Backend: &bounded{Expirer: fakestore.NewExpirer(nil), most: 10}})
 	if err := r.Takes(attune.Key{}, 11); !errors.Is(err, kvadapter.ErrTooLarge) {
 		t.Error(err)
 	}
-	if err := errors.Join(r.Takes(attune.Key{}, 10), Open(Options{Backend: newMemory()}).Takes(attune.Key{}, 1<<40)); err != nil {
+	if err := errors.Join(r.Takes(attune.Key{}, 10), Open(Options{Backend: fakestore.NewMemory()}).Takes(attune.Key{}, 1<<40)); err != nil {
 		t.Error(err)
 	}
 }
@@ -248,7 +250,7 @@ func TestTakes(t *testing.T) {
 func TestVictimAmongTombstones(t *testing.T) {
 	for _, dead := range []int{0, 500, 2 * fewEntries} {
 		for _, live := range []int{0, 3, 300, 2000} {
-			r := gossiping(newMemory())
+			r := gossiping(fakestore.NewMemory())
 			for i := range live + dead {
 				text := fmt.Sprint(i)
 				mustMerge(t, r, *put(keyOf(r, text), at(10, i), "value"))
@@ -285,7 +287,7 @@ func TestVictimAmongTombstones(t *testing.T) {
 
 // A few items are evicted in LRU order among any number of tombstones.
 func TestFewAmongTombstonesGoInOrder(t *testing.T) {
-	r := gossiping(newMemory())
+	r := gossiping(fakestore.NewMemory())
 	for i := range 3000 {
 		text := fmt.Sprint("dead", i)
 		mustMerge(t, r, deletion(r, text, at(1, i)))

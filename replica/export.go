@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -26,20 +27,20 @@ func (r *Replica) Export(ctx context.Context, w io.Writer) error {
 // exportMemory is Export for a backend in this process. It needs no lookups.
 func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
 	var recs []content
-	memory := make([]byte, 0, stepBytes+kvadapter.Large+walkChunk*maxKey) // backs recs
-	copyRecords := func(s *segment, entries []*entry) {
+	memory := make([]byte, 0, index.StepBytes+kvadapter.Large+index.WalkChunk*index.MaxKey) // backs recs
+	copyRecords := func(s *index.Segment, entries []*index.Entry) {
 		for _, e := range entries {
-			if e.record != 0 {
-				r.recordsOf(e).Prefetch(e.record)
+			if e.Record != 0 {
+				r.recordsOf(e).Prefetch(e.Record)
 			}
 		}
 		free := memory
 		for _, e := range entries {
 			text, value := r.copyOut(e, &free)
-			if text == nil || e.version <= r.Floor() {
+			if text == nil || e.Version() <= r.Index.Floor() {
 				continue
 			}
-			recs = append(recs, content{key: attune.Key{Text: text}, stored: s.storedOf(e), value: value})
+			recs = append(recs, content{key: attune.Key{Text: text}, stored: s.StoredOf(e), value: value})
 			used := len(text)
 			if len(value) < kvadapter.Large {
 				used += len(value)
@@ -47,14 +48,14 @@ func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
 			free = free[used:used]
 		}
 	}
-	out, cursor := newRecordWriter(w), r.Cursor(0, segments)
+	out, cursor := newRecordWriter(w), r.Index.Cursor(0, index.Segments)
 	defer cursor.Close()
 	for ; !cursor.Done(); recs = recs[:0] {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		cursor.step(walkChunk, copyRecords)
-		r.worked.Add(int64(len(recs)))
+		cursor.Step(index.WalkChunk, copyRecords)
+		r.Index.NoteWork(int64(len(recs)))
 		for i := range recs {
 			if err := out.write(recs[i].key.Text, recs[i].stored, recs[i].value); err != nil {
 				return err
@@ -230,7 +231,7 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 // eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue, and on request for those
 // with deletions. If fn returns false, eachQueued stops and returns false.
 func (r *Replica) eachQueued(deletions bool, fn func(text []byte) bool) bool {
-	for i := range r.segs {
+	for i := range index.Segments {
 		var texts [][]byte
 		r.queue.Each(uint8(i), func(e *writebehind.Entry) {
 			if (deletions || !e.Delete) && e.Key.Text != nil {

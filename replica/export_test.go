@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 func embedded(t testing.TB) kvadapter.Backend {
@@ -41,7 +43,7 @@ func export(t testing.TB, r *Replica) []byte {
 func TestReplicaJoinsWhileWritesGoOn(t *testing.T) {
 	for name, backend := range map[string]kvadapter.Backend{
 		"embedded": embedded(t),
-		"remote":   &remote{store: newStore()},
+		"remote":   &fakestore.Remote{Store: fakestore.NewStore()},
 	} {
 		t.Run(name, func(t *testing.T) { join(t, backend) })
 	}
@@ -92,10 +94,10 @@ func join(t *testing.T, backend kvadapter.Backend) {
 			log <- c
 		}
 	}()
-	indexes, index := io.Pipe()
+	indexes, entries := io.Pipe()
 	go func() {
-		_, err := snap.WriteTo(index)
-		_ = index.CloseWithError(err)
+		_, err := snap.WriteTo(entries)
+		_ = entries.CloseWithError(err)
 	}()
 	if err := b.Install(indexes); err != nil {
 		t.Fatal(err)
@@ -120,7 +122,7 @@ func join(t *testing.T, backend kvadapter.Backend) {
 	if n == 0 { // how many depends on how fast the log is
 		t.Errorf("%d records were kept", n)
 	}
-	if a.Digest() != b.Digest() {
+	if a.Index.Digest() != b.Index.Digest() {
 		t.Error("the indexes differ")
 	}
 	for i := range keys {
@@ -152,7 +154,7 @@ func ended(c chan struct{}) bool {
 // Import keeps what the index names and the backend lacks, and nothing else.
 func TestImportKeepsWhatIsMissing(t *testing.T) {
 	ctx := context.Background()
-	a := Open(Options{Backend: newMemory(), Gen: 1})
+	a := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	for i, v := range []string{"here", "missing", "stale", "newer", "gone", "resized", "", string(make([]byte, kvadapter.Large))} {
 		mustApply(t, a, put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1), v))
 	}
@@ -160,7 +162,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			b := openEmbedded(t)
 			if kind == "remote" {
-				b = Open(Options{Backend: &remote{store: newStore()}, Gen: 1})
+				b = Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}, Gen: 1})
 			}
 			mustInstall(t, b, snapshot(t, a))
 			record := func(i int, v attune.Version, value string) {
@@ -197,7 +199,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 			}
 		})
 	}
-	if err := Open(Options{Backend: &remote{store: newStore()}}).Export(ctx, io.Discard); !errors.Is(err, ErrNoScan) {
+	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Export(ctx, io.Discard); !errors.Is(err, ErrNoScan) {
 		t.Error(err)
 	}
 	full := errors.New("disk full")
@@ -209,7 +211,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 // A Large value is the backend's once it is handed over: the buffer the next
 // record is read into must be another.
 func TestImportHandsLargeValuesOver(t *testing.T) {
-	a := Open(Options{Backend: newMemory()})
+	a := Open(Options{Backend: fakestore.NewMemory()})
 	sizes := []int{kvadapter.Large - 1, kvadapter.Large, kvadapter.Large + 1, 3 * kvadapter.Large}
 	for i := range 20 {
 		key := keyOf(a, fmt.Sprint(i))
@@ -229,18 +231,18 @@ func TestImportHandsLargeValuesOver(t *testing.T) {
 // was kept.
 func TestSimImportOfCorruptStreams(t *testing.T) {
 	ctx := context.Background()
-	a := Open(Options{Backend: newMemory()})
+	a := Open(Options{Backend: fakestore.NewMemory()})
 	for i := range 20 {
 		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
 	}
-	index, stream := snapshot(t, a), export(t, a)
+	entries, stream := snapshot(t, a), export(t, a)
 	rng := rand.New(rand.NewPCG(1, 1))
 	check := func(what string, i int, bad []byte) {
 		t.Helper()
-		b := Open(Options{Backend: newMemory()})
-		mustInstall(t, b, index)
+		b := Open(Options{Backend: fakestore.NewMemory()})
+		mustInstall(t, b, entries)
 		n, err := b.Import(ctx, bytes.NewReader(bad))
-		if !errors.Is(err, ErrCorrupt) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		if !errors.Is(err, index.ErrCorrupt) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatalf("%s %d: %v", what, i, err)
 		}
 		found := int64(0)
@@ -267,25 +269,25 @@ func TestSimImportOfCorruptStreams(t *testing.T) {
 }
 
 func TestImportFails(t *testing.T) {
-	a := Open(Options{Backend: newMemory()})
+	a := Open(Options{Backend: fakestore.NewMemory()})
 	for i := range 20 {
 		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
 	}
 	stream := export(t, a)
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	b := Open(Options{Backend: mem})
 	mustInstall(t, b, snapshot(t, a))
-	mem.refuse = kvadapter.ErrTooLarge
+	mem.Refuse = kvadapter.ErrTooLarge
 	if n, err := b.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
 		t.Errorf("one record too large: %d, %v; the others are still of use", n, err)
 	}
-	mem.refuse = kvadapter.ErrFull
+	mem.Refuse = kvadapter.ErrFull
 	if n, err := b.Import(context.Background(), bytes.NewReader(stream)); n != 0 || !errors.Is(err, kvadapter.ErrFull) {
 		t.Errorf("full: %d, %v", n, err)
 	}
 	// A backend outside this process that has no room for one may have some for another.
-	some := &remote{store: newStore()}
-	some.refuse = kvadapter.ErrFull
+	some := &fakestore.Remote{Store: fakestore.NewStore()}
+	some.Refuse = kvadapter.ErrFull
 	c := Open(Options{Backend: some})
 	mustInstall(t, c, snapshot(t, a))
 	if n, err := c.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
@@ -297,7 +299,7 @@ func TestImportFails(t *testing.T) {
 	if _, err := b.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, late) {
 		t.Error(err)
 	}
-	down := &remote{store: newStore(), failOnce: 1}
+	down := &fakestore.Remote{Store: fakestore.NewStore(), FailOnce: 1}
 	b = Open(Options{Backend: down})
 	mustInstall(t, b, snapshot(t, a))
 	if _, err := b.Import(context.Background(), bytes.NewReader(stream)); !errors.Is(err, kvadapter.ErrUnavailable) {
@@ -315,10 +317,10 @@ func TestRestore(t *testing.T) {
 				return attune.Item{Stored: stored, Value: []byte(value)}
 			}
 			forget := func() {
-				if m, ok := backend.(*memory); ok {
-					m.forget(key.Hash)
+				if m, ok := backend.(*fakestore.Memory); ok {
+					m.Forget(key.Hash)
 				} else {
-					backend.(*remote).forget(key.Hash)
+					backend.(*fakestore.Remote).Forget(key.Hash)
 				}
 			}
 			mustApply(t, r, put(key, 10, "value"))
@@ -362,7 +364,7 @@ func TestRestoreNeverOvertakes(t *testing.T) {
 	key := keyOf(r, "k")
 	go func() { <-b.begin; b.end <- nil }()
 	mustApply(t, r, put(key, 10, "lost"))
-	b.forget(key.Hash)
+	b.Forget(key.Hash)
 	restored := make(chan error)
 	go func() { restored <- r.Restore(ctx, key, attune.Item{Stored: 10, Value: []byte("lost")}) }()
 	<-b.begin
@@ -385,16 +387,16 @@ func TestRestoreNeverOvertakes(t *testing.T) {
 		t.Error(err)
 	}
 	mustGet(t, r, key, "new")
-	if rec := b.recs[key.Hash]; rec.Stamp.Version != 20 {
+	if rec := b.Recs[key.Hash]; rec.Stamp.Version != 20 {
 		t.Errorf("the backend has version %d", rec.Stamp.Version)
 	}
 }
 
 // A state has the index, and the bytes only if the backend ends with this process.
 func TestStateIsReadAsItWasWritten(t *testing.T) {
-	shared := newStore()
+	shared := fakestore.NewStore()
 	for name, backend := range map[string]func() kvadapter.Backend{
-		"memory": func() kvadapter.Backend { return newMemory() },
+		"memory": func() kvadapter.Backend { return fakestore.NewMemory() },
 		"remote": func() kvadapter.Backend { return shared },
 	} {
 		a := Open(Options{Backend: backend(), Gen: 1})
@@ -413,7 +415,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 		if err != nil || state.Len() > 0 {
 			t.Fatal(name, err, state.Len())
 		}
-		if a.Digest() != b.Digest() {
+		if a.Index.Digest() != b.Index.Digest() {
 			t.Error(name, "has another index")
 		}
 		for i := range 100 {
@@ -508,11 +510,11 @@ func raw(b []byte) (recs [][]byte) {
 // TestImportNoticesRecordsThatAreNotInTheirPlace, at the record after them, though
 // their own bytes and their number are right.
 func TestImportNoticesRecordsThatAreNotInTheirPlace(t *testing.T) {
-	a := Open(Options{Backend: newMemory()})
+	a := Open(Options{Backend: fakestore.NewMemory()})
 	for i := range 20 {
 		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
 	}
-	index, stream := snapshot(t, a), export(t, a)
+	entries, stream := snapshot(t, a), export(t, a)
 	if whole := records(stream); !bytes.Equal(whole, stream) {
 		t.Fatal("the test cannot read what Export writes")
 	}
@@ -527,9 +529,9 @@ func TestImportNoticesRecordsThatAreNotInTheirPlace(t *testing.T) {
 		bad := slices.Concat(stream[:1], slices.Concat(recs...))
 		bad = le.AppendUint64(append(bad, 0), uint64(len(recs)))
 		bad = append(bad, stream[len(stream)-4:]...)
-		b := Open(Options{Backend: newMemory()})
-		mustInstall(t, b, index)
-		if _, err := b.Import(context.Background(), bytes.NewReader(bad)); !errors.Is(err, ErrCorrupt) {
+		b := Open(Options{Backend: fakestore.NewMemory()})
+		mustInstall(t, b, entries)
+		if _, err := b.Import(context.Background(), bytes.NewReader(bad)); !errors.Is(err, index.ErrCorrupt) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -537,13 +539,13 @@ func TestImportNoticesRecordsThatAreNotInTheirPlace(t *testing.T) {
 
 // TestImportReadsFormat1, which states on disk may have.
 func TestImportReadsFormat1(t *testing.T) {
-	a := Open(Options{Backend: newMemory()})
+	a := Open(Options{Backend: fakestore.NewMemory()})
 	for i := range 20 {
 		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
 	}
 	_, recs, end := cutRecords(export(t, a))
 	old := joinRecords([]byte{recordFormatOwn}, recs, end)
-	b := Open(Options{Backend: newMemory()})
+	b := Open(Options{Backend: fakestore.NewMemory()})
 	mustInstall(t, b, snapshot(t, a))
 	if n, err := b.Import(context.Background(), bytes.NewReader(old)); n != 20 || err != nil {
 		t.Errorf("%d of 20 records: %v", n, err)
@@ -551,17 +553,17 @@ func TestImportReadsFormat1(t *testing.T) {
 }
 
 func FuzzImport(f *testing.F) {
-	a := Open(Options{Backend: newMemory()})
+	a := Open(Options{Backend: fakestore.NewMemory()})
 	f.Add(export(f, a))
 	for i, v := range []string{"", "value", "long value"} {
 		mustApply(f, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), v))
 		f.Add(export(f, a))
 	}
-	index := snapshot(f, a)
+	entries := snapshot(f, a)
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		ctx := context.Background()
-		b := Open(Options{Backend: newMemory()})
-		mustInstall(t, b, index)
+		b := Open(Options{Backend: fakestore.NewMemory()})
+		mustInstall(t, b, entries)
 		n, err := b.Import(ctx, bytes.NewReader(records(stream)))
 		found := int64(0)
 		for i := range 3 {
@@ -599,12 +601,12 @@ func BenchmarkImport(b *testing.B) {
 	for i := range n {
 		mustApply(b, src, put(keyOf(src, fmt.Sprintf("key:%07d", i)), attune.Version(i+1), string(make([]byte, 100))))
 	}
-	index, stream := snapshot(b, src), export(b, src)
+	entries, stream := snapshot(b, src), export(b, src)
 	b.ResetTimer()
 	for b.Loop() {
 		b.StopTimer()
 		r := Open(Options{Backend: embedded(b)})
-		mustInstall(b, r, index)
+		mustInstall(b, r, entries)
 		b.StartTimer()
 		if kept, err := r.Import(context.Background(), bytes.NewReader(stream)); kept != n || err != nil {
 			b.Fatal(kept, err)
@@ -615,14 +617,14 @@ func BenchmarkImport(b *testing.B) {
 
 // batched is a remote that counts batches of writes.
 type batched struct {
-	*remote
+	*fakestore.Remote
 	batches atomic.Int64
 }
 
 func (b *batched) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
 	b.batches.Add(1)
 	time.Sleep(time.Millisecond)
-	b.remote.WriteMulti(ctx, writes, errs)
+	b.Remote.WriteMulti(ctx, writes, errs)
 }
 
 // A backend outside this process is asked for many records in a round trip, and brought
@@ -630,7 +632,7 @@ func (b *batched) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs
 func TestTransfersTakeFewRoundTrips(t *testing.T) {
 	ctx := context.Background()
 	const n, big = 1000, 300 << 10
-	from := &remote{store: newStore()}
+	from := &fakestore.Remote{Store: fakestore.NewStore()}
 	a := Open(Options{Backend: from, Gen: 1})
 	for i := range n + 8 {
 		value := fmt.Sprint("value", i)
@@ -647,17 +649,17 @@ func TestTransfersTakeFewRoundTrips(t *testing.T) {
 	if err := a.ExportKeys(ctx, &stream, texts); err != nil {
 		t.Fatal(err)
 	}
-	if from.gets.Load() > 0 || from.multis.Load() > n/recordBatch+4 {
-		t.Errorf("export took %d gets and %d of many", from.gets.Load(), from.multis.Load())
+	if from.Gets.Load() > 0 || from.Multis.Load() > n/recordBatch+4 {
+		t.Errorf("export took %d gets and %d of many", from.Gets.Load(), from.Multis.Load())
 	}
-	to := &batched{remote: &remote{store: newStore()}}
+	to := &batched{Remote: &fakestore.Remote{Store: fakestore.NewStore()}}
 	b := Open(Options{Backend: to, Gen: 1})
 	mustInstall(t, b, snapshot(t, a))
 	if kept, err := b.Import(ctx, &stream); kept != n+8 || err != nil {
 		t.Fatal(kept, err)
 	}
-	if to.gets.Load() > 0 || to.multis.Load() > n/recordBatch+4 || to.batches.Load() > n/8 {
-		t.Errorf("import took %d gets and %d of many, and %d batches of writes", to.gets.Load(), to.multis.Load(), to.batches.Load())
+	if to.Gets.Load() > 0 || to.Multis.Load() > n/recordBatch+4 || to.batches.Load() > n/8 {
+		t.Errorf("import took %d gets and %d of many, and %d batches of writes", to.Gets.Load(), to.Multis.Load(), to.batches.Load())
 	}
 	for i := range n {
 		mustGet(t, b, keyOf(b, fmt.Sprint("key", i)), fmt.Sprint("value", i))

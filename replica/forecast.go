@@ -4,6 +4,8 @@ import (
 	"math"
 	"math/bits"
 	"sync/atomic"
+
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -27,10 +29,10 @@ const (
 //
 // Any goroutine may increment the counters of the cells. The lock of victims guards the rest.
 type forecast struct {
-	cells [maxUses + 1][ages]cell
+	cells [index.MaxUses + 1][ages]cell
 
-	learned uint64                     // the round of the last update
-	density [maxUses + 1][ages]float32 // hits per millisecond
+	learned uint64                           // the round of the last update
+	density [index.MaxUses + 1][ages]float32 // hits per millisecond
 }
 
 // cell counts how many idle periods of one class ended in a hit, and how many in a removal.
@@ -38,9 +40,6 @@ type cell struct {
 	hits, removals         atomic.Uint32 // since the last update
 	pastHits, pastRemovals float32
 }
-
-// idle is the time since the last use, in milliseconds.
-func (e *entry) idle(now uint64) uint64 { return now - min(e.usedAt(), now) }
 
 // ageOf returns the class of an idle time.
 func ageOf(idle uint64) int {
@@ -62,7 +61,9 @@ func startOf(age int) float32 {
 // widthOf returns the number of milliseconds in a class.
 func widthOf(age int) float32 { return float32(uint64(1) << max(age/4-1, 0)) }
 
-func (f *forecast) cell(e *entry, now uint64) *cell { return &f.cells[e.uses()][ageOf(e.idle(now))] }
+func (f *forecast) cell(e *index.Entry, now uint64) *cell {
+	return &f.cells[e.Uses()][ageOf(e.Idle(now))]
+}
 
 // update brings the densities up to date, if that is due.
 func (f *forecast) update(round uint64) {

@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // During an install no lock is held. Statistics go on, and readers wait until all of it is there.
@@ -22,11 +25,11 @@ func TestInstallHoldsNoLock(t *testing.T) {
 	}
 	for name, install := range map[string]func(t *testing.T, r *Replica, meanwhile func()){
 		"MergeAll": func(_ *testing.T, r *Replica, meanwhile func()) {
-			r.MergeAll(slices.Values(changes(r)), 0, func(*attune.Change, Mark, Mark, bool, error) { meanwhile() })
+			r.MergeAll(slices.Values(changes(r)), 0, func(*attune.Change, index.Mark, index.Mark, bool, error) { meanwhile() })
 		},
 		"Swap": func(t *testing.T, r *Replica, meanwhile func()) {
-			source := gossiping(newMemory())
-			source.MergeAll(slices.Values(changes(r)), 0, func(*attune.Change, Mark, Mark, bool, error) {})
+			source := gossiping(fakestore.NewMemory())
+			source.MergeAll(slices.Values(changes(r)), 0, func(*attune.Change, index.Mark, index.Mark, bool, error) {})
 			snapshot, _ := source.IndexSnapshot()
 			defer snapshot.Close()
 			var stream bytes.Buffer
@@ -41,16 +44,16 @@ func TestInstallHoldsNoLock(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := gossiping(newMemory())
+			r := gossiping(fakestore.NewMemory())
 			last := keyOf(r, fmt.Sprint(items-1))
 			mustMerge(t, r, *put(last, 1, "old"))
 			var waiting atomic.Int64
 			install(t, r, func() {
-				for i := range r.segs {
-					if !r.segs[i].mu.inner.TryLock() {
+				for i := range index.Segments {
+					if !inside[sync.Mutex](r.Index.SegmentAt(i), "inner").TryLock() {
 						t.Fatalf("%s holds the lock of segment %d", name, i)
 					}
-					r.segs[i].mu.Unlock()
+					r.Index.SegmentAt(i).Unlock()
 				}
 				r.Ages()
 				r.Prefetch(last.Hash, 0)

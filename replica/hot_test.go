@@ -11,13 +11,15 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // openHot is a replica with a cache of hot values over a backend that counts. The
 // cache takes in no more than one that was full.
-func openHot(bytes int64) (*Replica, *remote) {
-	b := &remote{store: newStore()}
+func openHot(bytes int64) (*Replica, *fakestore.Remote) {
+	b := &fakestore.Remote{Store: fakestore.NewStore()}
 	return choosy(Open(Options{Backend: b, Gen: 1, HotCache: bytes})), b
 }
 
@@ -30,7 +32,7 @@ func choosy(r *Replica) *Replica {
 
 func TestEveryValueIsHotWhileThereIsSpace(t *testing.T) {
 	const bound = 100 * (100 + hotOverhead)
-	b := &remote{store: newStore()}
+	b := &fakestore.Remote{Store: fakestore.NewStore()}
 	r := Open(Options{Backend: b, Gen: 1, HotCache: bound})
 	value := strings.Repeat("v", 100)
 	var v attune.Version
@@ -40,7 +42,7 @@ func TestEveryValueIsHotWhileThereIsSpace(t *testing.T) {
 			v++
 			key := keyOf(r, fmt.Sprint(v))
 			mustApply(t, r, put(key, v, value))
-			asked += b.read(t, r, key, value)
+			asked += readVia(b, t, r, key, value)
 		}
 		return asked
 	}
@@ -62,21 +64,21 @@ func TestEveryValueIsHotWhileThereIsSpace(t *testing.T) {
 	mustApply(t, r, put(key, v, value))
 	r.Resize(0, bound)
 	for i, want := range []int64{1, 0} {
-		if got := b.read(t, r, key, value); got != want {
+		if got := readVia(b, t, r, key, value); got != want {
 			t.Errorf("read %d asked the backend %d times, want %d", i+1, got, want)
 		}
 	}
 }
 
-// read reads a key, as a client does, and reports how often the backend was asked.
-func (f *remote) read(t testing.TB, r *Replica, key attune.Key, want string) (asked int64) {
+// readVia reads a key, as a client does, and reports how often the backend was asked.
+func readVia(f *fakestore.Remote, t testing.TB, r *Replica, key attune.Key, want string) (asked int64) {
 	t.Helper()
-	before := f.gets.Load() + f.multis.Load()
+	before := f.Gets.Load() + f.Multis.Load()
 	it, err := r.Get(context.Background(), key, nil, true)
 	if err != nil || string(it.Value) != want {
 		t.Fatalf("%s = %.40q, %v, want %.40q", key.Text, it.Value, err, want)
 	}
-	return f.gets.Load() + f.multis.Load() - before
+	return f.Gets.Load() + f.Multis.Load() - before
 }
 
 func TestValueReadAgainIsHot(t *testing.T) {
@@ -84,13 +86,13 @@ func TestValueReadAgainIsHot(t *testing.T) {
 	key := keyOf(r, "k")
 	mustApply(t, r, put(key, 1, "one"))
 	for i, want := range []int64{1, 1, 0, 0} {
-		if got := b.read(t, r, key, "one"); got != want {
+		if got := readVia(b, t, r, key, "one"); got != want {
 			t.Errorf("read %d asked the backend %d times, want %d", i+1, got, want)
 		}
 	}
 	// What replaces it is hot by being written; a value never read is not.
 	mustApply(t, r, put(key, 2, "two"))
-	if b.read(t, r, key, "two") != 0 {
+	if readVia(b, t, r, key, "two") != 0 {
 		t.Error("the value that replaced a hot one is not")
 	}
 	cold := keyOf(r, "cold")
@@ -99,7 +101,7 @@ func TestValueReadAgainIsHot(t *testing.T) {
 	for range 3 {
 		mustGet(t, r, cold, "cold")
 	}
-	if b.read(t, r, cold, "cold") != 1 {
+	if readVia(b, t, r, cold, "cold") != 1 {
 		t.Error("what no client had read was hot")
 	}
 	if st := r.Stats(); st.HotHits != 3 || st.HotMisses != 6 || st.HotBytes == 0 || st.HotEvicted != 0 {
@@ -112,15 +114,15 @@ func TestTouchedValueStaysHot(t *testing.T) {
 	r, b := openHot(1 << 20)
 	key := keyOf(r, "k")
 	mustApply(t, r, put(key, 1, "one"))
-	b.read(t, r, key, "one")
-	b.read(t, r, key, "one")
+	readVia(b, t, r, key, "one")
+	readVia(b, t, r, key, "one")
 	it := r.Peek(key, false)
-	it.Version, it.Expires = 2, epoch+1000
+	it.Version, it.Expires = 2, index.Epoch+1000
 	mustApply(t, r, &attune.Change{Key: key, Item: it, Prior: 1})
-	if b.read(t, r, key, "one") != 0 {
+	if readVia(b, t, r, key, "one") != 0 {
 		t.Error("a touch made the value cold")
 	}
-	if it := r.Peek(key, false); it.Version != 2 || it.Expires != epoch+1000 {
+	if it := r.Peek(key, false); it.Version != 2 || it.Expires != index.Epoch+1000 {
 		t.Errorf("the index has %+v", it)
 	}
 }
@@ -156,7 +158,7 @@ func TestHotBytesOfAnotherVersionAreNoAnswer(t *testing.T) {
 			return "two"
 		},
 		"installed from a peer": func(r *Replica, key attune.Key) string {
-			mustInstall(t, r, snapshot(t, Open(Options{Backend: newMemory(), Gen: 1})))
+			mustInstall(t, r, snapshot(t, Open(Options{Backend: fakestore.NewMemory(), Gen: 1})))
 			return ""
 		},
 	} {
@@ -164,13 +166,13 @@ func TestHotBytesOfAnotherVersionAreNoAnswer(t *testing.T) {
 			r, b := openHot(1 << 20)
 			key := keyOf(r, "k")
 			mustApply(t, r, put(key, 1, "one"))
-			b.read(t, r, key, "one")
-			b.read(t, r, key, "one")
+			readVia(b, t, r, key, "one")
+			readVia(b, t, r, key, "one")
 			want := become(r, key)
 			// A reader that was slow adds what it found long ago.
 			r.hot.Load().add(key.Hash, one)
 			for range 3 {
-				b.read(t, r, key, want)
+				readVia(b, t, r, key, want)
 			}
 		})
 	}
@@ -185,7 +187,7 @@ func TestHotBytesOfAnotherGenerationOrSizeAreNoAnswer(t *testing.T) {
 		key := keyOf(r, "k")
 		mustApply(t, r, put(key, 1, "one"))
 		r.hot.Load().add(key.Hash, rec)
-		if b.read(t, r, key, "one") != 1 {
+		if readVia(b, t, r, key, "one") != 1 {
 			t.Errorf("%v: the backend was not asked", rec)
 		}
 	}
@@ -205,7 +207,7 @@ func TestHotCacheKeepsItsBound(t *testing.T) {
 	}
 	for range 3 {
 		for _, key := range keys {
-			b.read(t, r, key, strings.Repeat("v", 100))
+			readVia(b, t, r, key, strings.Repeat("v", 100))
 			if st := r.hot.Load().cache.WeightedSize(); st > bound {
 				t.Fatalf("%d bytes, want %d at most", st, bound)
 			}
@@ -221,10 +223,10 @@ func TestHotCacheKeepsItsBound(t *testing.T) {
 		v++
 		mustApply(t, r, put(key, v, value))
 		for range 3 {
-			b.read(t, r, key, value)
+			readVia(b, t, r, key, value)
 		}
 	}
-	if b.read(t, r, key, large) != 1 {
+	if readVia(b, t, r, key, large) != 1 {
 		t.Error("a value of more than its share is hot")
 	}
 	if _, kept := r.hot.Load().get(key.Hash); kept {
@@ -249,15 +251,15 @@ func TestScanDoesNotDisplaceTheHot(t *testing.T) {
 	}
 	for range 20 {
 		for _, key := range used {
-			b.read(t, r, key, value)
+			readVia(b, t, r, key, value)
 		}
 	}
 	asked := int64(0)
 	for i := range 5000 {
 		passing := set(fmt.Sprint("passing", i))
-		b.read(t, r, passing, value)
-		b.read(t, r, passing, value)
-		asked += b.read(t, r, used[rand.N(len(used))], value)
+		readVia(b, t, r, passing, value)
+		readVia(b, t, r, passing, value)
+		asked += readVia(b, t, r, used[rand.N(len(used))], value)
 	}
 	if asked > 500 {
 		t.Errorf("%d of 5000 reads of 50 hot keys asked the backend", asked)
@@ -269,8 +271,8 @@ func TestLargeHotValueIsShared(t *testing.T) {
 	key := keyOf(r, "k")
 	value := bytes.Repeat([]byte("L"), kvadapter.Large)
 	mustApply(t, r, put(key, 1, string(value)))
-	b.read(t, r, key, string(value))
-	b.read(t, r, key, string(value))
+	readVia(b, t, r, key, string(value))
+	readVia(b, t, r, key, string(value))
 	buf := make([]byte, 0, 2*kvadapter.Large)
 	one, _ := r.Get(context.Background(), key, buf, true)
 	two, _ := r.Get(context.Background(), key, buf, true)
@@ -283,8 +285,8 @@ func TestHotReadsDoNotAllocate(t *testing.T) {
 	r, b := openHot(1 << 20)
 	key := keyOf(r, "k")
 	mustApply(t, r, put(key, 1, "one"))
-	b.read(t, r, key, "one")
-	b.read(t, r, key, "one")
+	readVia(b, t, r, key, "one")
+	readVia(b, t, r, key, "one")
 	buf := make([]byte, 0, 64)
 	var got Got
 	ctx := context.Background()
@@ -346,7 +348,7 @@ func TestTryGetReturnsTheIndexedVersion(t *testing.T) {
 	mustApply(t, r, put(key, 3, "new")) // replaces the cached value
 	here(two, true, "new", nil)
 	r.hot.Load().drop(key.Hash)
-	b.forget(key.Hash)
+	b.Forget(key.Hash)
 	here(bring(), true, "", ErrGone)
 	failed := new(Got)
 	r.Lacks(key, failed)

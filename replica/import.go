@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -34,17 +35,6 @@ func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error)
 	}
 	return in.n, err
 }
-
-// Received counts the entries, keys and records that Prepare, Lacking and Import were given. It shows the progress of a
-// state transfer while Usage does not change.
-func (r *Replica) Received() int64 { return r.received.Load() }
-
-// Worked returns Received, plus the entries that installs, searches for missing values, audits and saved states have
-// handled since Open. It shows that such work makes progress.
-func (r *Replica) Worked() int64 { return r.Received() + r.worked.Load() }
-
-// NoteWork adds to Worked the entries that an engine handles in a step of an install.
-func (r *Replica) NoteWork(entries int64) { r.worked.Add(entries) }
 
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.
@@ -82,13 +72,13 @@ func (r *Replica) importQueued(rd io.Reader) error {
 			return src.end()
 		}
 		rec := content{key: attune.Key{Text: text, Hash: r.Hash(text)}, stored: stored, size: size}
-		record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: stored}, Value: make([]byte, size)}
+		record := kvadapter.Record{Stamp: r.Index.Stamp(stored), Value: make([]byte, size)}
 		if err := src.value(record.Value); err != nil {
 			return err
 		}
-		r.withEntry(&rec, func(s *segment, e *entry, at uint32) {
+		r.withEntry(&rec, func(s *index.Segment, e *index.Entry, at uint32) {
 			r.learnKey(s, e, at, rec.key)
-			r.queue.Put(writebehind.Entry{Key: rec.key, Version: e.version, Record: record}, nil)
+			r.queue.Put(writebehind.Entry{Key: rec.key, Version: e.Version(), Record: record}, nil)
 		})
 	}
 }
@@ -127,7 +117,7 @@ func (in *importer) record() (more bool, err error) {
 	if text == nil {
 		return false, err
 	}
-	in.r.received.Add(1)
+	in.r.Index.NoteReceived(1)
 	if err := in.take(text, stored, size); err != nil {
 		return false, err
 	}
@@ -141,11 +131,11 @@ func (in *importer) record() (more bool, err error) {
 // it allocate.
 func (in *importer) take(text []byte, stored attune.Version, size int) error {
 	rec := content{key: attune.Key{Text: text, Hash: in.r.Hash(text)}, stored: stored, size: size}
-	s := in.r.segment(rec.key.Hash)
-	s.mu.Lock()
-	named := in.r.names(s, rec.key, stored, size)
+	s := in.r.Index.Segment(rec.key.Hash)
+	s.Lock()
+	named := in.r.Index.Names(s, rec.key, stored, size)
 	queued := named && in.r.queue.Value(rec.key.Hash, stored) != nil
-	s.mu.Unlock()
+	s.Unlock()
 	if !named || queued {
 		return in.src.skip(size)
 	}

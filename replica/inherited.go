@@ -8,8 +8,8 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // After a restart of all controllers without their data, cache servers still hold the records of the earlier cluster.
@@ -40,7 +40,7 @@ func (c *Capacity) ownBytes() (own, queued, capacity int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.members {
-		own += r.backendUsage.Load()
+		own += r.Index.BackendBytes()
 		queued += r.queue.Bytes()
 	}
 	return own, min(queued, own), c.reported
@@ -105,7 +105,7 @@ func (r *Replica) deleteInherited(ctx context.Context, servers kvadapter.Inherit
 	h := &r.bound.of.inherited
 	defer time.AfterFunc(sweepPatience, func() { h.bytes.Store(0) }).Stop()
 	var freed int64
-	start := kvadapter.Stamp{Gen: r.gen, Version: attune.Version(entryTime(r.began) << timeShift)}
+	start := r.Index.Stamp(index.VersionAt(r.Index.After(0)))
 	err := servers.DeleteInherited(ctx, start, func(cost int64) {
 		freed += cost
 		h.bytes.Add(-cost)

@@ -71,7 +71,7 @@ func (r *Replica) inspectBackend(ctx context.Context, key attune.Key, it *attune
 	switch {
 	case err != nil && !errors.Is(err, kvadapter.ErrNotFound):
 		return Unknown, err
-	case err != nil || !r.matchesItem(it, &rec):
+	case err != nil || !r.Index.MatchesItem(it, &rec):
 		return Lost, nil
 	case r.memory != nil:
 		return InMemory, nil
@@ -81,25 +81,25 @@ func (r *Replica) inspectBackend(ctx context.Context, key attune.Key, it *attune
 
 // InspectIndex is Inspect without querying the backend.
 func (r *Replica) InspectIndex(key attune.Key) KeyInfo {
-	s := r.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(key.Hash)
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(key.Hash)
 	switch {
 	case e == nil:
 		return KeyInfo{State: Absent}
-	case e.version <= r.Floor() || r.rules.hides(s, e, key.Text):
-		return KeyInfo{State: Flushed, Item: attune.Item{Version: e.version}}
-	case e.isTombstone():
-		l := KeyInfo{State: Deleted, Item: attune.Item{Version: e.version}}
-		if e.flagsOrOrigin == evicted {
+	case e.Version() <= r.Index.Floor() || r.Index.Rules.Hides(s, e, key.Text):
+		return KeyInfo{State: Flushed, Item: attune.Item{Version: e.Version()}}
+	case e.IsTombstone():
+		l := KeyInfo{State: Deleted, Item: attune.Item{Version: e.Version()}}
+		if e.Mark(0).Evicted() {
 			l.State = Evicted
 		}
 		return l
-	case e.bare():
-		return KeyInfo{State: Freed, Item: s.full(e)}
+	case e.Bare():
+		return KeyInfo{State: Freed, Item: s.Full(e)}
 	}
-	l := KeyInfo{State: Present, Item: s.full(e)}
+	l := KeyInfo{State: Present, Item: s.Full(e)}
 	switch {
 	case r.queue.Value(key.Hash, l.Item.Stored) != nil:
 		l.Bytes = Queued

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -21,13 +22,13 @@ func TestInspectDuringWrites(t *testing.T) {
 		{"deleted", 1, true, Absent, Nowhere, nil},
 		{"overwritten all the time", maxReads, false, Present, Unknown, ErrBusy},
 	} {
-		inMemory, external := newMemory(), &remote{store: newStore()}
+		inMemory, external := fakestore.NewMemory(), &fakestore.Remote{Store: fakestore.NewStore()}
 		for _, b := range []struct {
 			name    string
 			backend kvadapter.Backend
-			store   *store
+			store   *fakestore.Store
 			stored  Where
-		}{{"memory", inMemory, inMemory.store, InMemory}, {"remote", external, external.store, InStore}} {
+		}{{"memory", inMemory, inMemory.Store, InMemory}, {"remote", external, external.Store, InStore}} {
 			t.Run(c.name+", "+b.name, func(t *testing.T) {
 				r := Open(Options{Backend: b.backend, Gen: 1})
 				key, version := keyOf(r, "k"), attune.Version(1)
@@ -38,7 +39,7 @@ func TestInspectDuringWrites(t *testing.T) {
 					}
 				}
 				write(put(key, version, "value"))
-				b.store.beforeGet = func() {
+				b.store.BeforeGet = func() {
 					if version > c.writes {
 						return
 					}

@@ -11,10 +11,11 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"testing"
-
 	"testing/iotest"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // small is a history of a few dozen entries, of all kinds.
@@ -32,13 +33,13 @@ func TestSimInstallTakesAllOrNothing(t *testing.T) {
 	other := newHistory(2, 80)
 	other.steps(t, 300)
 	r := other.r
-	want, floor := dump(r), r.Floor()
+	want, floor := dump(r), r.Index.Floor()
 	check := func(what string, i int, err error) {
 		t.Helper()
 		if err == nil {
 			t.Fatalf("%s %d is no error", what, i)
 		}
-		if r.Floor() != floor {
+		if r.Index.Floor() != floor {
 			t.Fatalf("%s %d changed the floor", what, i)
 		}
 	}
@@ -65,11 +66,11 @@ func TestSimInstallTakesAllOrNothing(t *testing.T) {
 }
 
 // indexOf is a stream of entries as they come, whose sums are right.
-func indexOf(floor uint64, entries ...flatEntry) []byte {
+func indexOf(floor uint64, entries ...index.FlatEntry) []byte {
 	b := le.AppendUint64([]byte{indexFormat}, floor)
 	for _, e := range entries {
-		var enc [entryLen]byte
-		e.encode(&enc)
+		var enc [index.FlatLen]byte
+		e.Encode(&enc)
 		b = append(le.AppendUint32(b, 1), enc[:]...)
 	}
 	b = le.AppendUint64(le.AppendUint32(b, 0), uint64(len(entries)))
@@ -83,8 +84,8 @@ func summed(b []byte) []byte {
 }
 
 func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
-	good := flatEntry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: maxKey << keyShift, size: maxValue}
-	with := func(change func(e *flatEntry)) []byte {
+	good := index.FlatEntry{Hash: attune.KeyHash{1, 2}, Version: 9, Stored: 8, Meta: index.MaxKey << keyShift, Size: index.MaxValue}
+	with := func(change func(e *index.FlatEntry)) []byte {
 		e := good
 		change(&e)
 		return indexOf(5, e)
@@ -94,55 +95,55 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 	le.PutUint32(block[9:], 1<<31)
 	le.PutUint64(count[len(count)-12:], 2)
 	for name, stream := range map[string][]byte{
-		"no version":        with(func(e *flatEntry) { e.version = 0 }),
-		"state":             with(func(e *flatEntry) { e.meta |= 1 << 3 }),
-		"fetched":           with(func(e *flatEntry) { e.meta |= metaFetched }),
-		"key length":        with(func(e *flatEntry) { e.meta = (maxKey + 1) << keyShift }),
-		"size":              with(func(e *flatEntry) { e.size++ }),
-		"twice the same":    indexOf(5, good, flatEntry{hash: attune.KeyHash{1, 3}, version: 1}, good),
+		"no version":        with(func(e *index.FlatEntry) { e.Version = 0 }),
+		"state":             with(func(e *index.FlatEntry) { e.Meta |= 1 << 3 }),
+		"fetched":           with(func(e *index.FlatEntry) { e.Meta |= metaFetched }),
+		"key length":        with(func(e *index.FlatEntry) { e.Meta = (index.MaxKey + 1) << keyShift }),
+		"size":              with(func(e *index.FlatEntry) { e.Size++ }),
+		"twice the same":    indexOf(5, good, index.FlatEntry{Hash: attune.KeyHash{1, 3}, Version: 1}, good),
 		"a future format":   summed(future),
 		"an endless block":  summed(block),
 		"another count":     summed(count),
 		"entries past last": summed(append(indexOf(5)[:9], count[9:]...)),
 	} {
-		r := Open(Options{Backend: newMemory()})
-		if err := r.Install(bytes.NewReader(stream)); !errors.Is(err, ErrCorrupt) {
+		r := Open(Options{Backend: fakestore.NewMemory()})
+		if err := r.Install(bytes.NewReader(stream)); !errors.Is(err, index.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
 		}
-		if r.Len() != 0 || r.Floor() != 0 {
-			t.Errorf("%s: %d entries, floor %d", name, r.Len(), r.Floor())
+		if r.Len() != 0 || r.Index.Floor() != 0 {
+			t.Errorf("%s: %d entries, floor %d", name, r.Len(), r.Index.Floor())
 		}
 	}
-	r := Open(Options{Backend: newMemory()})
-	good.used = 1<<32 - 1 // a clock far ahead
+	r := Open(Options{Backend: fakestore.NewMemory()})
+	good.Used = 1<<32 - 1 // a clock far ahead
 	mustInstall(t, r, indexOf(5, good))
-	if s := r.segment(good.hash); s.at(0).usedAt() > r.now() {
+	if s := r.Index.Segment(good.Hash); s.At(0).UsedAt() > r.Index.Now() {
 		t.Error("an item was used in the future")
 	}
 }
 
 func FuzzInstall(f *testing.F) {
-	e := flatEntry{hash: attune.KeyHash{1, 2}, version: 9, stored: 8, meta: 10<<keyShift | 77<<timeShift, size: 10}
+	e := index.FlatEntry{Hash: attune.KeyHash{1, 2}, Version: 9, Stored: 8, Meta: 10<<keyShift | 77<<timeShift, Size: 10}
 	f.Add(indexOf(0))
 	f.Add(indexOf(8, e))
-	f.Add(indexOf(8, e, flatEntry{hash: attune.KeyHash{1 << 63, 2}, version: 1}))
+	f.Add(indexOf(8, e, index.FlatEntry{Hash: attune.KeyHash{1 << 63, 2}, Version: 1}))
 	f.Add(snapshot(f, small().r))
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		if len(stream) < 4 {
 			return
 		}
-		r := Open(Options{Backend: newMemory()})
+		r := Open(Options{Backend: fakestore.NewMemory()})
 		mustApply(t, r, put(keyOf(r, "k"), 1, "v"))
 		if err := r.Install(bytes.NewReader(summed(stream))); err != nil {
-			if r.Len() != 1 || r.Floor() != 0 {
+			if r.Len() != 1 || r.Index.Floor() != 0 {
 				t.Fatal("a failed Install left something:", err)
 			}
 			return
 		}
 		audit(t, r)
-		again := Open(Options{Backend: newMemory()})
+		again := Open(Options{Backend: fakestore.NewMemory()})
 		mustInstall(t, again, snapshot(t, r))
-		if !maps.Equal(dump(again), dump(r)) || again.Digest() != r.Digest() {
+		if !maps.Equal(dump(again), dump(r)) || again.Index.Digest() != r.Index.Digest() {
 			t.Fatal("written out and installed again it is another index")
 		}
 	})
@@ -154,7 +155,7 @@ func TestInstallIsOneMoment(t *testing.T) {
 	const keys, generations = 1000, 40
 	ctx := context.Background()
 	var streams [][]byte
-	src := Open(Options{Backend: newMemory()})
+	src := Open(Options{Backend: fakestore.NewMemory()})
 	for g := range generations {
 		for i := range keys {
 			v := attune.Version(g*keys + i + 1)
@@ -162,7 +163,7 @@ func TestInstallIsOneMoment(t *testing.T) {
 		}
 		streams = append(streams, snapshot(t, src))
 	}
-	r := Open(Options{Backend: newMemory()})
+	r := Open(Options{Backend: fakestore.NewMemory()})
 	mustInstall(t, r, streams[0])
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	for w := range 2 {
@@ -208,9 +209,9 @@ func TestInstallIsOneMoment(t *testing.T) {
 
 // Bytes in memory that the new index does not name would stay for ever.
 func TestInstallForgetsBytesOfNoKey(t *testing.T) {
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	r := Open(Options{Backend: mem, Gen: 1})
-	peer := Open(Options{Backend: newMemory(), Gen: 1})
+	peer := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	for i := range 1000 {
 		c := put(keyOf(r, fmt.Sprint("key", i)), attune.Version(i+1), "value")
 		mustApply(t, r, c)
@@ -220,14 +221,14 @@ func TestInstallForgetsBytesOfNoKey(t *testing.T) {
 	}
 	mustApply(t, peer, put(keyOf(peer, "key4"), 5000, "newer"))
 	mustInstall(t, r, snapshot(t, peer))
-	if n := len(mem.recs); n != 249 || r.Len() != 250 {
+	if n := len(mem.Recs); n != 249 || r.Len() != 250 {
 		t.Errorf("%d records for %d items, want 249 for 250", n, r.Len())
 	}
 	mustGet(t, r, keyOf(r, "key0"), "value")
 	if _, err := r.Get(context.Background(), keyOf(r, "key4"), nil, false); !errors.Is(err, ErrGone) {
 		t.Error("older bytes:", err)
 	}
-	mustInstall(t, r, snapshot(t, Open(Options{Backend: newMemory()})))
+	mustInstall(t, r, snapshot(t, Open(Options{Backend: fakestore.NewMemory()})))
 	if mem.Used() != 0 || r.Len() != 0 {
 		t.Errorf("an empty index, and %d bytes in use for %d items", mem.Used(), r.Len())
 	}
@@ -251,7 +252,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 			b := newSlowly()
 			r := Open(Options{Backend: b})
 			key := keyOf(r, "k")
-			peer := Open(Options{Backend: newMemory()})
+			peer := Open(Options{Backend: fakestore.NewMemory()})
 			c := put(key, 10, "staged")
 			mustApply(t, peer, c)
 			change(peer, key)
@@ -309,7 +310,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 func TestAwaitStoredEndsAfterAnOlderIndex(t *testing.T) {
 	ctx := context.Background()
 	b := newSlowly()
-	r, peer := Open(Options{Backend: b}), Open(Options{Backend: newMemory()})
+	r, peer := Open(Options{Backend: b}), Open(Options{Backend: fakestore.NewMemory()})
 	key := keyOf(r, "k")
 	mustApply(t, peer, put(key, 10, "older"))
 	c := put(key, 20, "staged")
@@ -357,7 +358,7 @@ func BenchmarkInstall(b *testing.B) {
 	b.ResetTimer()
 	for b.Loop() {
 		b.StopTimer()
-		r := Open(Options{Backend: nothing{newMemory()}})
+		r := Open(Options{Backend: nothing{fakestore.NewMemory()}})
 		b.StartTimer()
 		if err := r.Install(bytes.NewReader(stream)); err != nil {
 			b.Fatal(err)
@@ -394,7 +395,7 @@ func BenchmarkApplyUnderSnapshot(b *testing.B) {
 
 // A snapshot includes tombstones; the freeing of bytes is not replicated.
 func TestInstallOfTombstones(t *testing.T) {
-	r := gossiping(newMemory())
+	r := gossiping(fakestore.NewMemory())
 	for i := range 3000 {
 		text := fmt.Sprint(i)
 		c := *put(keyOf(r, text), at(10, i), "value")
@@ -421,42 +422,42 @@ func TestInstallOfTombstones(t *testing.T) {
 	if !maps.Equal(encodedEntries(before), encodedEntries(whileOpen.Bytes())) || !bytes.Equal(before, snapshot(t, r)) {
 		t.Error("the snapshot shows that bytes were freed")
 	}
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	peer := gossiping(mem)
 	mustMerge(t, peer, *put(keyOf(peer, "0"), at(10, 0), "value"))
 	mustInstall(t, peer, before)
-	if peer.Digest() != r.Digest() || peer.Len() != 3000*3/4 || len(mem.recs) != 0 {
-		t.Errorf("%d items, %d records", peer.Len(), len(mem.recs))
+	if peer.Index.Digest() != r.Index.Digest() || peer.Len() != 3000*3/4 || len(mem.Recs) != 0 {
+		t.Errorf("%d items, %d records", peer.Len(), len(mem.Recs))
 	}
 	mustMiss(t, peer, keyOf(peer, "0"))
 
-	plain := Open(Options{Backend: newMemory()})
-	if err := plain.Install(bytes.NewReader(before)); !errors.Is(err, ErrCorrupt) {
+	plain := Open(Options{Backend: fakestore.NewMemory()})
+	if err := plain.Install(bytes.NewReader(before)); !errors.Is(err, index.ErrCorrupt) {
 		t.Errorf("a replica without tombstones took them: %v", err)
 	}
-	grave := flatEntry{hash: attune.KeyHash{1, 2}, version: 9, meta: metaBare, flags: evicted}
+	grave := index.FlatEntry{Hash: attune.KeyHash{1, 2}, Version: 9, Meta: metaBare, Flags: evicted}
 	mustInstall(t, peer, indexOf(5, grave))
-	for name, change := range map[string]func(e *flatEntry){
-		"version":    func(e *flatEntry) { e.version = 0 },
-		"stored":     func(e *flatEntry) { e.stored = 9 },
-		"cas":        func(e *flatEntry) { e.cas = 1 },
-		"flags":      func(e *flatEntry) { e.flags = 2 },
-		"size":       func(e *flatEntry) { e.size = 1 },
-		"expires":    func(e *flatEntry) { e.meta |= 5 << timeShift },
-		"key length": func(e *flatEntry) { e.meta |= 5 << keyShift },
-		"fetched":    func(e *flatEntry) { e.meta |= metaFetched },
-		"stale":      func(e *flatEntry) { e.meta |= metaStale },
+	for name, change := range map[string]func(e *index.FlatEntry){
+		"version":    func(e *index.FlatEntry) { e.Version = 0 },
+		"stored":     func(e *index.FlatEntry) { e.Stored = 9 },
+		"cas":        func(e *index.FlatEntry) { e.CAS = 1 },
+		"flags":      func(e *index.FlatEntry) { e.Flags = 2 },
+		"size":       func(e *index.FlatEntry) { e.Size = 1 },
+		"expires":    func(e *index.FlatEntry) { e.Meta |= 5 << timeShift },
+		"key length": func(e *index.FlatEntry) { e.Meta |= 5 << keyShift },
+		"fetched":    func(e *index.FlatEntry) { e.Meta |= metaFetched },
+		"stale":      func(e *index.FlatEntry) { e.Meta |= metaStale },
 	} {
 		e := grave
 		change(&e)
-		if err := peer.Install(bytes.NewReader(indexOf(5, e))); !errors.Is(err, ErrCorrupt) {
+		if err := peer.Install(bytes.NewReader(indexOf(5, e))); !errors.Is(err, index.ErrCorrupt) {
 			t.Errorf("%s of a tombstone: %v", name, err)
 		}
 	}
 }
 
 func FuzzInstallOfTombstones(f *testing.F) {
-	r := gossiping(newMemory())
+	r := gossiping(fakestore.NewMemory())
 	mustMerge(f, r, whole(r, "live", at(10, 0), at(9, 0)))
 	mustMerge(f, r, deletion(r, "deleted", at(10, 1)))
 	mustMerge(f, r, lost(r, "evicted", at(10, 2)))
@@ -465,7 +466,7 @@ func FuzzInstallOfTombstones(f *testing.F) {
 		if len(stream) < 4 {
 			return
 		}
-		r := gossiping(newMemory())
+		r := gossiping(fakestore.NewMemory())
 		if err := r.Install(bytes.NewReader(summed(stream))); err != nil {
 			if r.Stats().Tombstones != 0 || r.Len() != 0 {
 				t.Fatal("a failed Install left something:", err)
@@ -473,9 +474,9 @@ func FuzzInstallOfTombstones(f *testing.F) {
 			return
 		}
 		audit(t, r)
-		again := gossiping(newMemory())
+		again := gossiping(fakestore.NewMemory())
 		mustInstall(t, again, snapshot(t, r))
-		if !maps.Equal(dump(again), dump(r)) || again.Digest() != r.Digest() {
+		if !maps.Equal(dump(again), dump(r)) || again.Index.Digest() != r.Index.Digest() {
 			t.Fatal("written out and installed again it is another index")
 		}
 	})
@@ -486,8 +487,8 @@ func encodedEntries(stream []byte) map[string]int {
 	all := make(map[string]int)
 	for b := stream[9:]; le.Uint32(b) != 0; {
 		n := le.Uint32(b)
-		for b = b[4:]; n > 0; n, b = n-1, b[entryLen:] {
-			all[string(b[:entryLen])]++
+		for b = b[4:]; n > 0; n, b = n-1, b[index.FlatLen:] {
+			all[string(b[:index.FlatLen])]++
 		}
 	}
 	return all

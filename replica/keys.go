@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Cache servers find a record by the text of its key. So the index keeps that text for as long as the servers, or
@@ -26,28 +27,28 @@ const (
 )
 
 // hasHandle reports whether e has the text of its key, and not a state.
-func (e *entry) hasHandle() bool { return e.record >= kvadapter.FirstHandle }
+func hasHandle(e *index.Entry) bool { return e.Record >= kvadapter.FirstHandle }
 
 // lost reports whether the servers are known to lack the record of e.
-func (e *entry) lost() bool { return e.record == recordLost || e.record == recordEvicted }
+func isLost(e *index.Entry) bool { return e.Record == recordLost || e.Record == recordEvicted }
 
 // needsListing reports whether the servers may have a record of e under a key that the index lacks.
-func (e *entry) needsListing() bool { return !e.hasHandle() && !e.lost() }
+func needsListing(e *index.Entry) bool { return !hasHandle(e) && !isLost(e) }
 
 // keyMemory is about the memory that the text of a key takes, in bytes, by its length.
 func keyMemory(length int) int64 { return max(int64(length)+recordOverhead, 40) }
 
 // keyOf returns the text of the key of e, which is valid while the segment is locked, or nil.
-func (x *index) keyOf(e *entry) []byte {
-	if !x.isHandle(e.record) {
+func (x *handles) keyOf(e *index.Entry) []byte {
+	if !x.isHandle(e.Record) {
 		return nil
 	}
-	text, _ := x.recordsOf(e).Head(e.record)
+	text, _ := x.recordsOf(e).Head(e.Record)
 	return text
 }
 
 // withText returns key, the key of e, with its text if either has one. It is valid while the segment is locked.
-func (x *index) withText(key attune.Key, e *entry) attune.Key {
+func (x *handles) withText(key attune.Key, e *index.Entry) attune.Key {
 	if key.Text == nil {
 		key.Text = x.keyOf(e)
 	}
@@ -55,20 +56,20 @@ func (x *index) withText(key attune.Key, e *entry) attune.Key {
 }
 
 // setState replaces the text of e, if it has one, by a state.
-func (x *index) setState(e *entry, state kvadapter.Handle) {
+func (x *handles) setState(e *index.Entry, state kvadapter.Handle) {
 	x.release(e)
-	e.record = state
+	e.Record = state
 }
 
 // keepKey notes that the servers or their queue have the record of e.
-func (r *Replica) keepKey(e *entry, key attune.Key) {
+func (r *Replica) keepKey(e *index.Entry, key attune.Key) {
 	r.noteOnDisk(e)
-	if r.servers == nil || e.hasHandle() {
+	if r.servers == nil || hasHandle(e) {
 		return
 	}
-	e.record = 0
-	if err := r.records.Write(&e.record, key, kvadapter.Record{}); err != nil {
-		e.record = recordKeyless
+	e.Record = 0
+	if err := r.records.Write(&e.Record, key, kvadapter.Record{}); err != nil {
+		e.Record = recordKeyless
 		return
 	}
 	r.noteKey(e)
@@ -76,44 +77,39 @@ func (r *Replica) keepKey(e *entry, key attune.Key) {
 
 // learnKey is keepKey for the item at position i, which was in the index before. It evicts nothing to make room for
 // the text, so that the full index of a release without texts opens whole.
-func (r *Replica) learnKey(s *segment, e *entry, i uint32, key attune.Key) {
-	if e.keyLen() == 0 { // until now it was known by its hash only
-		s.beforeChange(i)
-		r.countBytes(s, e, -1)
-		e.meta |= uint64(len(key.Text)&0xff) << keyShift
-		r.countBytes(s, e, 1)
-	}
+func (r *Replica) learnKey(s *index.Segment, e *index.Entry, i uint32, key attune.Key) {
+	r.Index.SetKeyLen(s, e, i, len(key.Text))
 	r.noteOnDisk(e)
-	if r.servers == nil || e.hasHandle() {
+	if r.servers == nil || hasHandle(e) {
 		return
 	}
-	if limit := r.limit.Load(); limit > 0 && r.Usage()+2*keyMemory(maxKey) > limit {
-		e.record = recordKeyless
+	if limit := r.limit.Load(); limit > 0 && r.Usage()+2*keyMemory(index.MaxKey) > limit {
+		e.Record = recordKeyless
 		return
 	}
 	r.keepKey(e, key)
 }
 
 // needsRecord reports whether the backend should have a record of e.
-func (r *Replica) needsRecord(e *entry) bool {
-	return !e.bare() && e.version > r.Floor() && !r.renewer.lapsed(e)
+func (r *Replica) needsRecord(e *index.Entry) bool {
+	return !e.Bare() && e.Version() > r.Index.Floor() && !r.renewer.lapsed(e)
 }
 
 // indexKeys calls fn, with no lock held, for the keys that the index has, until fn returns false. fn may keep the
 // key. A key may be listed twice. unlisted reports that fn wants more keys, and that the servers may have some.
 func (r *Replica) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unlisted bool) {
 	var keys []attune.Key
-	collect := func(_ *segment, e *entry, _ uint32) {
+	collect := func(_ *index.Segment, e *index.Entry, _ uint32) {
 		switch {
 		case !r.needsRecord(e):
-		case e.hasHandle():
-			keys = append(keys, attune.Key{Text: bytes.Clone(r.keyOf(e)), Hash: e.hash})
-		case e.needsListing():
+		case hasHandle(e):
+			keys = append(keys, attune.Key{Text: bytes.Clone(r.keyOf(e)), Hash: e.Hash()})
+		case needsListing(e):
 			unlisted = true
 		}
 	}
-	for p := new(pass); p.segment < segments && ctx.Err() == nil; keys = keys[:0] {
-		r.walk(p, walkChunk, collect)
+	for p := new(index.Pass); !p.Done() && ctx.Err() == nil; keys = keys[:0] {
+		r.Index.Walk(p, index.WalkChunk, collect)
 		for _, key := range keys {
 			if !fn(key) {
 				return false
@@ -126,8 +122,8 @@ func (r *Replica) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unli
 // hasAllKeys reports whether the index has the key of every item whose record the servers may have.
 func (r *Replica) hasAllKeys() bool {
 	all := true
-	r.walkAll(func(_ *segment, e *entry, _ uint32) {
-		if e.needsListing() && r.needsRecord(e) {
+	r.Index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if needsListing(e) && r.needsRecord(e) {
 			all = false
 		}
 	})
@@ -142,15 +138,15 @@ func (r *Replica) KeysOf(ctx context.Context, hashes []attune.KeyHash, fn func(t
 	}
 	var text []byte
 	for _, h := range hashes {
-		s := r.segment(h)
-		s.mu.Lock()
+		s := r.Index.Segment(h)
+		s.Lock()
 		text = text[:0]
 		unlisted := false
-		if e := r.lookup(s, h); e != nil && r.needsRecord(e) {
+		if e := r.Index.Lookup(s, h); e != nil && r.needsRecord(e) {
 			text = append(text, r.keyOf(e)...)
-			unlisted = r.memory == nil && e.needsListing()
+			unlisted = r.memory == nil && needsListing(e)
 		}
-		s.mu.Unlock()
+		s.Unlock()
 		if unlisted {
 			return r.Keys(ctx, fn)
 		}

@@ -3,6 +3,8 @@ package replica
 import (
 	"context"
 	"time"
+
+	"github.com/attunekv/attune/replica/index"
 )
 
 // The items that a replica had before its start have fitted into its memory limit, though perhaps without the texts of
@@ -13,17 +15,17 @@ import (
 const provisionalFor = 30 * time.Second
 
 // noteKey is called when e has got the text of its key.
-func (r *Replica) noteKey(e *entry) {
+func (r *Replica) noteKey(e *index.Entry) {
 	if r.predatesStart(e) {
 		r.provisional.Add(mostKeyMemory(e))
 	}
 }
 
 // mostKeyMemory is keyMemory with an allowance for the rounding to a chunk.
-func mostKeyMemory(e *entry) int64 { return keyMemory(e.keyLen()) * 5 / 4 }
+func mostKeyMemory(e *index.Entry) int64 { return keyMemory(e.KeyLen()) * 5 / 4 }
 
-func (r *Replica) predatesStart(e *entry) bool {
-	return uint64(e.version)>>timeShift < entryTime(r.began)
+func (r *Replica) predatesStart(e *index.Entry) bool {
+	return index.TimeOf(e.Version()) < r.Index.After(0)
 }
 
 // firmUsage is Usage without the provisional texts that exceed the memory limit.
@@ -61,9 +63,9 @@ func (r *Replica) dropKeys() (effective bool) {
 	}
 	defer r.compactAll()
 	dropped := false
-	for p := new(pass); p.segment < segments && due(); {
-		r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if e.hasHandle() && !e.bare() && r.predatesStart(e) {
+	for p := new(index.Pass); !p.Done() && due(); {
+		r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
+			if hasHandle(e) && !e.Bare() && r.predatesStart(e) {
 				r.setState(e, recordKeyless)
 				r.provisional.Add(-mostKeyMemory(e))
 				dropped = true

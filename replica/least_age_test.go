@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/attunekv/attune/replica/index"
 )
 
 func (c *cache) setAll(prefix string, n, size int) {
@@ -98,7 +100,7 @@ func TestMiniatureHasTheLeastAge(t *testing.T) {
 	var m Miniature
 	m.Configure(Adaptive, holds*100)
 	p := player{rand: rand.New(rand.NewPCG(1, 2))}
-	for written, now := 0, int64(epoch); written < 5*holds; now++ {
+	for written, now := 0, int64(index.Epoch); written < 5*holds; now++ {
 		key := p.skewed()
 		if m.Read(key, now) {
 			continue

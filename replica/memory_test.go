@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 func openEmbedded(t *testing.T) *Replica {
@@ -43,9 +44,9 @@ func TestRecordsFollowTheirEntries(t *testing.T) {
 	for i := 0; i < n; i += every {
 		mustApply(t, peer, put(key(i), attune.Version(i+1), value(i)))
 	}
-	index := snapshot(t, peer)
+	entries := snapshot(t, peer)
 	for name, remove := range map[string]func(){
-		"install": func() { mustInstall(t, r, index) },
+		"install": func() { mustInstall(t, r, entries) },
 		"delete": func() {
 			for i := range n {
 				if i%every != 0 {
@@ -64,7 +65,7 @@ func TestRecordsFollowTheirEntries(t *testing.T) {
 			for last := false; !last; {
 				last = stop.Load()
 				for i := 0; i < n; i += every {
-					for step := range PrefetchSteps {
+					for step := range index.PrefetchSteps {
 						r.Prefetch(key(i).Hash, step)
 					}
 					if it, err := r.Get(t.Context(), key(i), nil, true); err != nil || string(it.Value) != value(i) {
@@ -120,7 +121,7 @@ func TestRecordsOfOtherVersionsAreFreed(t *testing.T) {
 		},
 		"touch": func(r *Replica) { mustApply(t, r, touch(r)) },
 		"merged touch": func(r *Replica) {
-			r.tombs = true
+			*inside[bool](&r.Index, "tombs") = true
 			mustMerge(t, r, *touch(r))
 		},
 		"failed write": func(r *Replica) {

@@ -18,7 +18,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Replicas that merged the same changes are equal, for any order, duplication and batching. They stay
@@ -45,7 +47,7 @@ func TestMergingConverges(t *testing.T) {
 			default:
 				c = whole(a, text, v, v)
 			}
-			if !evicts(&c) {
+			if !index.Evicts(&c) {
 				issued[text] = append(had, v)
 			}
 			if !c.Item.Deleted && rapid.Bool().Draw(t, "mortal") {
@@ -69,7 +71,7 @@ func TestMergingConverges(t *testing.T) {
 			}
 			rest := mine[one:]
 			var applied []attune.Change
-			r.MergeAll(slices.Values(rest), 0, func(c *attune.Change, _, _ Mark, ok bool, _ error) {
+			r.MergeAll(slices.Values(rest), 0, func(c *attune.Change, _, _ index.Mark, ok bool, _ error) {
 				if ok {
 					applied = append(applied, *c)
 				}
@@ -81,7 +83,7 @@ func TestMergingConverges(t *testing.T) {
 			}
 		}
 		same := func(when string) {
-			if a.Digest() != b.Digest() {
+			if a.Index.Digest() != b.Index.Digest() {
 				t.Fatalf("%s:\n%v\n%v", when, dump(a), dump(b))
 			}
 			for _, r := range []*Replica{a, b} {
@@ -95,30 +97,30 @@ func TestMergingConverges(t *testing.T) {
 		deliver(b)
 		same("all merged")
 		for _, c := range cs {
-			if mark := a.MarkOf(c.Key.Hash); MarkOf(c.Item.Version, evicts(&c)).Newer(mark) {
+			if mark := a.Index.MarkOf(c.Key.Hash); index.MarkOf(c.Item.Version, index.Evicts(&c)).Newer(mark) {
 				t.Fatalf("%+v is lost, there is %x", c, mark)
 			}
 		}
 
 		horizon := at(rapid.Uint64Range(0, 60).Draw(t, "cut"), 0)
-		var dropped [2]map[attune.KeyHash]Mark
+		var dropped [2]map[attune.KeyHash]index.Mark
 		for i, r := range []*Replica{a, b} {
-			dropped[i] = map[attune.KeyHash]Mark{}
-			r.SetCollected(horizon)
+			dropped[i] = map[attune.KeyHash]index.Mark{}
+			r.Index.SetCollected(horizon)
 			if rng.IntN(2) == 0 {
 				deliver(r) // while it is on
 			}
-			for !r.Collect(horizon, 1+rng.IntN(100), func(h attune.KeyHash, was Mark) { dropped[i][h] = was }) {
+			for !r.Collect(horizon, 1+rng.IntN(100), func(h attune.KeyHash, was index.Mark) { dropped[i][h] = was }) {
 			}
 		}
 		if fmt.Sprint(dropped[0]) != fmt.Sprint(dropped[1]) {
 			t.Fatalf("dropped %v and %v", dropped[0], dropped[1])
 		}
 		same("collected")
-		digest := a.Digest()
+		digest := a.Index.Digest()
 		deliver(a)
 		same("all merged again")
-		if a.Digest() != digest {
+		if a.Index.Digest() != digest {
 			t.Fatal("a removed item returned")
 		}
 	})
@@ -139,7 +141,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 		return cs
 	}
-	r.MergeAll(slices.Values(step(1)), 0, func(*attune.Change, Mark, Mark, bool, error) {})
+	r.MergeAll(slices.Values(step(1)), 0, func(*attune.Change, index.Mark, index.Mark, bool, error) {})
 	done := make(chan struct{})
 	var wait sync.WaitGroup
 	for range readers {
@@ -157,7 +159,7 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 	}
 	wait.Go(func() {
 		for !ended(done) {
-			other := gossiping(newMemory())
+			other := gossiping(fakestore.NewMemory())
 			mustInstall(t, other, snapshot(t, r))
 			want := other.Peek(all[0], false).Version
 			for _, key := range all {
@@ -169,8 +171,8 @@ func TestMergeAllIsOneMoment(t *testing.T) {
 		}
 	})
 	for n := range rounds {
-		r.MergeAll(slices.Values(step(n+2)), 0, func(c *attune.Change, was, is Mark, applied bool, err error) {
-			if was != Mark(n+1) || is != Mark(n+2) || !applied || err != nil {
+		r.MergeAll(slices.Values(step(n+2)), 0, func(c *attune.Change, was, is index.Mark, applied bool, err error) {
+			if was != index.Mark(n+1) || is != index.Mark(n+2) || !applied || err != nil {
 				t.Errorf("key %s: %d, %d, %v, %v", c.Key.Text, was, is, applied, err)
 			}
 		})
@@ -197,8 +199,8 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 				}
 			}
 			var keys []uint64
-			for i := range Segments {
-				r.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, m Mark) { keys = append(keys, key64(h)) })
+			for i := range index.Segments {
+				r.Index.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, m index.Mark) { keys = append(keys, index.Key64(h)) })
 			}
 			if len(keys) != 2000 {
 				t.Fatalf("%d entries", len(keys))
@@ -219,7 +221,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 			for i := range cs[:1000] {
 				mustMerge(t, peer, cs[i])
 			}
-			peer.MergeAll(slices.Values(cs[1000:]), 0, func(_ *attune.Change, was, is Mark, applied bool, err error) {
+			peer.MergeAll(slices.Values(cs[1000:]), 0, func(_ *attune.Change, was, is index.Mark, applied bool, err error) {
 				if was != 0 || is == 0 || !applied || err != nil {
 					t.Error(was, is, applied, err)
 				}
@@ -229,7 +231,7 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			if peer.Digest() != r.Digest() {
+			if peer.Index.Digest() != r.Index.Digest() {
 				t.Error("it is not equal")
 			}
 			if r.memory != nil && !maps.Equal(dump(r), dump(peer)) {
@@ -252,10 +254,10 @@ func TestHeldMakesAPeerEqual(t *testing.T) {
 // key than the index names, and the queue drains in the end.
 func TestConcurrentMerging(t *testing.T) {
 	for name, backend := range map[string]kvadapter.Backend{
-		"memory":          newMemory(),
+		"memory":          fakestore.NewMemory(),
 		"embedded":        kinds["embedded"](),
-		"slow":            &remote{store: newStore(), delay: 200 * time.Microsecond},
-		"slow and faulty": &remote{store: newStore(), delay: 200 * time.Microsecond, failOnce: 0.1},
+		"slow":            &fakestore.Remote{Store: fakestore.NewStore(), Delay: 200 * time.Microsecond},
+		"slow and faulty": &fakestore.Remote{Store: fakestore.NewStore(), Delay: 200 * time.Microsecond, FailOnce: 0.1},
 	} {
 		t.Run(name, func(t *testing.T) { mergeAllOver(t, backend) })
 	}
@@ -298,7 +300,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 				c.Item.Stored = stored
 				c.Prior = attune.AnyVersion
 				if rand.N(4) == 0 {
-					c.Item.Expires = since2020(int64(uint64(v)>>timeShift) + 1)
+					c.Item.Expires = since2020(int64(index.TimeOf(v)) + 1)
 				}
 				guard := false
 				switch rand.N(8) {
@@ -337,7 +339,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 				for i := range keys {
 					check(keys[i], items[i], errs[i])
 				}
-				r.Fetch(key64(key.Hash), nil, func(h Held) {
+				r.Fetch(index.Key64(key.Hash), nil, func(h Held) {
 					if h.Item.Value != nil {
 						check(h.Key, h.Item, nil)
 					}
@@ -349,10 +351,10 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 		for time.Now().Before(end) {
 			now := attune.Version(clock.Load())
 			r.Free(since2020(int64(uint64(now)>>timeShift)), 1000)
-			r.SetCollected(now - at(1, 0))
-			r.Collect(now-at(1, 0), 1000, func(attune.KeyHash, Mark) {})
-			for i := range Segments {
-				r.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, Mark) {})
+			r.Index.SetCollected(now - at(1, 0))
+			r.Collect(now-at(1, 0), 1000, func(attune.KeyHash, index.Mark) {})
+			for i := range index.Segments {
+				r.Index.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, index.Mark) {})
 			}
 			time.Sleep(time.Millisecond)
 		}
@@ -393,7 +395,7 @@ func BenchmarkFetch(b *testing.B) {
 	var keys []uint64
 	for i := range 100_000 {
 		key := keyOf(r, fmt.Sprintf("key:%07d", i))
-		keys = append(keys, key64(key.Hash))
+		keys = append(keys, index.Key64(key.Hash))
 		mustMerge(b, r, *put(key, attune.Version(i+1), strings.Repeat("v", 100)))
 	}
 	b.ReportAllocs()

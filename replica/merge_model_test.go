@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // grave models a replica with tombstones as a map: the state of every key, and the bytes that a
@@ -26,7 +27,7 @@ type grave struct {
 
 type known struct {
 	item  attune.Item // Deleted for a tombstone
-	mark  Mark
+	mark  index.Mark
 	freed bool
 	bytes bool // the backend has those of item.Stored, for sure
 }
@@ -40,10 +41,10 @@ func (g *grave) live(text string) *known {
 
 func (k *known) collectable(horizon attune.Version) bool {
 	x := k.item.Expires
-	return k.item.Version <= horizon && (k.item.Deleted || (x != 0 && x-epoch <= int64(horizon>>timeShift)))
+	return k.item.Version <= horizon && (k.item.Deleted || (x != 0 && x-index.Epoch <= int64(horizon>>timeShift)))
 }
 
-func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, applied bool) {
+func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is index.Mark, applied bool) {
 	k := g.live(text)
 	defer func() {
 		// A change that loses may still carry the bytes of the winner.
@@ -55,7 +56,7 @@ func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is Mark, 
 		was = k.mark
 	}
 	evicts := c.Item.Deleted && c.Item.Version == c.Prior
-	to := MarkOf(c.Item.Version, evicts)
+	to := index.MarkOf(c.Item.Version, evicts)
 	touch := !c.Item.Deleted && c.Item.Value == nil && (c.Item.Size > 0 || c.Item.Stored != c.Item.Version)
 	switch {
 	case c.Item.Version <= g.floor:
@@ -149,7 +150,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			t.Fatal(err)
 		}
 	}
-	drop := func(h attune.KeyHash, was Mark) {
+	drop := func(h attune.KeyHash, was index.Mark) {
 		for _, text := range all {
 			k := g.keys[text]
 			if r.Hash([]byte(text)) != h || k == nil {
@@ -187,7 +188,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 			var applied []int
 			next := 0
-			r.MergeAll(slices.Values(cs), 0, func(c *attune.Change, was, is Mark, ok bool, err error) {
+			r.MergeAll(slices.Values(cs), 0, func(c *attune.Change, was, is index.Mark, ok bool, err error) {
 				i := next
 				wantWas, wantIs, want := g.merge(keys[i], &cs[i], false)
 				if c.Key.Hash != cs[i].Key.Hash || was != wantWas || is != wantIs || ok != want || err != nil {
@@ -217,7 +218,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 			before := g.horizon
 			g.horizon = max(g.horizon, version())
-			r.SetCollected(g.horizon)
+			r.Index.SetCollected(g.horizon)
 			for !r.Collect(g.horizon, rapid.IntRange(1, 300).Draw(t, "n"), drop) {
 			}
 			for text, k := range g.keys {
@@ -252,7 +253,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 					continue
 				}
 				// Free may have advanced the time since.
-				if x := k.item.Expires; x != 0 && uint64(x-epoch) <= r.freed.Load() {
+				if x := k.item.Expires; x != 0 && uint64(x-index.Epoch) <= r.Index.Freed() {
 					k.freed, k.bytes = true, false
 				}
 				if !k.freed {
@@ -266,12 +267,12 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 				return
 			}
 			k := live[c.Key.Hash]
-			if k == nil || !evicts(&c) || c.Prior != k.item.Version {
+			if k == nil || !index.Evicts(&c) || c.Prior != k.item.Version {
 				t.Fatalf("victim %+v is %+v", c, k)
 			}
 			refused := k.collectable(g.horizon)
 			_, is, applied, _ := r.Merge(&c, true, 0)
-			if applied == refused || (applied && is != MarkOf(k.item.Version, true)) {
+			if applied == refused || (applied && is != index.MarkOf(k.item.Version, true)) {
 				t.Fatalf("evicted: %v, %x; %+v", applied, is, k)
 			}
 			if applied {
@@ -287,7 +288,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	key := keyOf(r, text)
 	k := g.live(text)
-	var mark Mark
+	var mark index.Mark
 	var want attune.Item
 	freed := false
 	if k != nil {
@@ -298,7 +299,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 			want = attune.Item{}
 		}
 	}
-	if got := r.MarkOf(key.Hash); got != mark {
+	if got := r.Index.MarkOf(key.Hash); got != mark {
 		t.Fatalf("%q is %x, want %x", text, got, mark)
 	}
 	it := r.Peek(key, rapid.Bool().Draw(t, "bump"))
@@ -313,7 +314,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 	got, err := r.Get(context.Background(), key, nil, false)
 	switch {
 	case want.Version == 0 || freed:
-		if err != nil || len(got.Value) != 0 || got.Version != want.Version || got.Live(epoch) {
+		if err != nil || len(got.Value) != 0 || got.Version != want.Version || got.Live(index.Epoch) {
 			t.Fatalf("%q: got %+v, %v for a tombstone", text, got, err)
 		}
 	case err == nil:
@@ -324,7 +325,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 		t.Fatalf("%q: %v of %+v", text, err, k)
 	}
 	n := 0
-	r.Fetch(key64(key.Hash), nil, func(h Held) {
+	r.Fetch(index.Key64(key.Hash), nil, func(h Held) {
 		n++
 		c := h.Change()
 		item := want
@@ -333,7 +334,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 		}
 		held := h.Item
 		held.Value = nil // compared below
-		if !reflect.DeepEqual(held, item) || MarkOf(c.Item.Version, evicts(&c)) != mark || h.Mark != mark {
+		if !reflect.DeepEqual(held, item) || index.MarkOf(c.Item.Version, index.Evicts(&c)) != mark || h.Mark != mark {
 			t.Fatalf("%q is held as %+v, want %+v", text, h, item)
 		}
 		has := k.bytes && !k.freed && g.memory
@@ -345,10 +346,10 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 		t.Fatalf("%q is held %d times: %+v", text, n, k)
 	}
 	entries := 0
-	for i := range Segments {
-		r.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, m Mark) {
+	for i := range index.Segments {
+		r.Index.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, m index.Mark) {
 			entries++
-			if m != r.segs[i].marked(h) {
+			if m != marked(r.Index.SegmentAt(i), h) {
 				t.Fatalf("%x: %x", h, m)
 			}
 		})
@@ -364,7 +365,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 }
 
 // marked is the mark of h under the lock that Each holds.
-func (s *segment) marked(h attune.KeyHash) Mark {
-	e, _ := s.find(h)
-	return e.mark(0)
+func marked(s *index.Segment, h attune.KeyHash) index.Mark {
+	e, _ := s.Find(h)
+	return e.Mark(0)
 }

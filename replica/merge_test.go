@@ -8,7 +8,9 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // at is a version of a millisecond.
@@ -56,8 +58,8 @@ func gossiping(backend kvadapter.Backend) *Replica {
 
 // kinds are the backends that merging differs by.
 var kinds = map[string]func() kvadapter.Backend{
-	"memory": func() kvadapter.Backend { return newMemory() },
-	"remote": func() kvadapter.Backend { return &remote{store: newStore()} },
+	"memory": func() kvadapter.Backend { return fakestore.NewMemory() },
+	"remote": func() kvadapter.Backend { return &fakestore.Remote{Store: fakestore.NewStore()} },
 	"embedded": func() kvadapter.Backend {
 		b, err := kvadapter.Open("embedded")
 		if err != nil {
@@ -68,7 +70,7 @@ var kinds = map[string]func() kvadapter.Backend{
 }
 
 func TestMarks(t *testing.T) {
-	marks := []Mark{0, MarkOf(1, false), MarkOf(1, true), MarkOf(2, false), MarkOf(1<<62, false), MarkOf(1<<62, true)}
+	marks := []index.Mark{0, index.MarkOf(1, false), index.MarkOf(1, true), index.MarkOf(2, false), index.MarkOf(1<<62, false), index.MarkOf(1<<62, true)}
 	for i, a := range marks {
 		for j, b := range marks {
 			if a.Newer(b) != (i > j) {
@@ -76,7 +78,7 @@ func TestMarks(t *testing.T) {
 			}
 		}
 	}
-	if m := MarkOf(77, true); m.Version() != 77 || !m.Evicted() || MarkOf(77, false).Evicted() || MarkOf(77, false).Version() != 77 {
+	if m := index.MarkOf(77, true); m.Version() != 77 || !m.Evicted() || index.MarkOf(77, false).Evicted() || index.MarkOf(77, false).Version() != 77 {
 		t.Error(m)
 	}
 }
@@ -84,9 +86,9 @@ func TestMarks(t *testing.T) {
 // Which local and remote changes win over which entries. Every case starts with one key in one state,
 // under a floor of 5 and a GC horizon of 8.
 func TestMergeComparesMarks(t *testing.T) {
-	evicted := MarkOf(20, true)
+	evicted := index.MarkOf(20, true)
 	states := map[string]struct {
-		mark  Mark
+		mark  index.Mark
 		build func(r *Replica)
 	}{
 		"nothing": {0, func(*Replica) {}},
@@ -104,7 +106,7 @@ func TestMergeComparesMarks(t *testing.T) {
 		"old and live":  {7, func(r *Replica) { mustMerge(t, r, whole(r, "k", 7, 7)) }},
 	}
 	const here, elsewhere, both, never = 1, 2, 3, 0
-	r := gossiping(newMemory()) // for the hash
+	r := gossiping(fakestore.NewMemory()) // for the hash
 	set := func(v, prior attune.Version) attune.Change {
 		c := whole(r, "k", v, v)
 		c.Item.Value, c.Item.Size, c.Prior = []byte("v"), 1, prior
@@ -180,24 +182,24 @@ func TestMergeComparesMarks(t *testing.T) {
 	} {
 		for by, guard := range map[int]bool{here: true, elsewhere: false} {
 			state := states[test.state]
-			mem := newMemory()
+			mem := fakestore.NewMemory()
 			r := gossiping(mem)
 			state.build(r)
 			r.Flush(5)
-			r.SetCollected(8)
+			r.Index.SetCollected(8)
 			was, is, applied, err := r.Merge(&test.c, guard, 0)
 			after := state.mark
 			if want := test.by&by != 0; want != applied {
 				t.Errorf("%s: Merge(%+v of %d, %v) = %v", test.state, test.c.Item, test.c.Prior, guard, applied)
 				continue
 			} else if want {
-				after = MarkOf(test.c.Item.Version, evicts(&test.c))
+				after = index.MarkOf(test.c.Item.Version, index.Evicts(&test.c))
 			}
-			if was != state.mark || is != after || r.MarkOf(test.c.Key.Hash) != after || err != nil {
+			if was != state.mark || is != after || r.Index.MarkOf(test.c.Key.Hash) != after || err != nil {
 				t.Errorf("%s: Merge(%+v of %d, %v): from %x to %x, %v", test.state, test.c.Item, test.c.Prior, guard, was, is, err)
 			}
 			// What died takes no memory.
-			if test.c.Item.Deleted && applied && len(mem.recs) != 0 {
+			if test.c.Item.Deleted && applied && len(mem.Recs) != 0 {
 				t.Errorf("%s: Merge(%+v): bytes are left", test.state, test.c.Item)
 			}
 			audit(t, r)
@@ -207,7 +209,7 @@ func TestMergeComparesMarks(t *testing.T) {
 
 // What one replica alone remembers follows the item, and not the entry.
 func TestMergingKeepsAccount(t *testing.T) {
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	r := gossiping(mem)
 	key := keyOf(r, "a key")
 	mustMerge(t, r, *put(key, 10, "value"))
@@ -221,8 +223,8 @@ func TestMergingKeepsAccount(t *testing.T) {
 	other := touch // of a version that never arrived
 	other.Item.Version, other.Item.Stored = 13, 12
 	mustMerge(t, r, other)
-	if it := r.Peek(key, false); it.Fetched || len(mem.recs) != 0 {
-		t.Errorf("%+v, %d records", it, len(mem.recs))
+	if it := r.Peek(key, false); it.Fetched || len(mem.Recs) != 0 {
+		t.Errorf("%+v, %d records", it, len(mem.Recs))
 	}
 	mustMerge(t, r, *put(key, 20, "other value"))
 	r.Peek(key, true)
@@ -235,7 +237,7 @@ func TestMergingKeepsAccount(t *testing.T) {
 	if st := r.Stats(); st.Stored != 3 || st.Evicted != 2 || st.EvictedUnfetched != 1 || st.Expired != 0 {
 		t.Errorf("%+v", st)
 	}
-	mem.refuse = kvadapter.ErrFull
+	mem.Refuse = kvadapter.ErrFull
 	c := *put(key, 30, "refused")
 	if _, is, applied, err := r.Merge(&c, true, 0); !errors.Is(err, kvadapter.ErrFull) || !applied || is != 30 {
 		t.Error(is, applied, err)
@@ -245,7 +247,7 @@ func TestMergingKeepsAccount(t *testing.T) {
 
 // An open IndexSnapshot does not see later merges.
 func TestSnapshotWhileMerging(t *testing.T) {
-	r := gossiping(newMemory())
+	r := gossiping(fakestore.NewMemory())
 	fill := func(ms uint64) {
 		for i := range 5000 {
 			text := fmt.Sprint(i)
@@ -267,17 +269,17 @@ func TestSnapshotWhileMerging(t *testing.T) {
 	}
 	defer snap.Close()
 	fill(20)
-	r.SetCollected(at(30, 0))
-	for !r.Collect(at(30, 0), 1000, func(attune.KeyHash, Mark) {}) {
+	r.Index.SetCollected(at(30, 0))
+	for !r.Collect(at(30, 0), 1000, func(attune.KeyHash, index.Mark) {}) {
 	}
 	var b bytes.Buffer
 	if _, err := snap.WriteTo(&b); err != nil {
 		t.Fatal(err)
 	}
-	old, now := gossiping(newMemory()), gossiping(newMemory())
+	old, now := gossiping(fakestore.NewMemory()), gossiping(fakestore.NewMemory())
 	mustInstall(t, old, before)
 	mustInstall(t, now, b.Bytes())
-	if old.Digest() != now.Digest() {
+	if old.Index.Digest() != now.Index.Digest() {
 		t.Error("the snapshot has changed")
 	}
 }

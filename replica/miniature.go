@@ -5,7 +5,7 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -16,10 +16,10 @@ type Miniature struct {
 	policy      Eviction
 	limit, used int64 // bytes
 
-	entries   []entry // dense; an entry's size is the item's whole memory, its record the key's number
-	positions []int32 // by the number of a key: its position in entries plus 1, or 0
+	entries   []index.Entry // dense; an entry's size is the item's whole memory, the second word of its hash the key's number
+	positions []int32       // by the number of a key: its position in entries plus 1, or 0
 	use       use
-	ghosts    ghosts
+	ghosts    index.Ghosts
 	victims   []miniVictim // the next one is last
 	turn      int          // the position at which the last sample began
 
@@ -37,7 +37,7 @@ type miniVictim struct {
 // MiniatureKeyBytes is the most memory that a [Miniature] needs for each key, and MiniatureBytes is its fixed
 // overhead.
 const (
-	MiniatureKeyBytes = (entrySize+4)*5/4 + 2*ghostsPerItem // slices grow by a quarter
+	MiniatureKeyBytes = (index.EntrySize+4)*5/4 + 2*index.GhostsPerItem // slices grow by a quarter
 	MiniatureBytes    = int64(unsafe.Sizeof(Miniature{}) + unsafe.Sizeof(forecast{}))
 )
 
@@ -52,10 +52,10 @@ func (m *Miniature) Fill() (used, limit int64) { return m.used, m.limit }
 
 // Memory returns the bytes that m itself takes.
 func (m *Miniature) Memory() int64 {
-	return MiniatureBytes + int64(cap(m.entries))*entrySize + int64(cap(m.positions))*4 + int64(cap(m.ghosts))*2
+	return MiniatureBytes + int64(cap(m.entries))*index.EntrySize + int64(cap(m.positions))*4 + int64(cap(m.ghosts))*2
 }
 
-func (m *Miniature) find(number int) *entry {
+func (m *Miniature) find(number int) *index.Entry {
 	if number >= len(m.positions) || m.positions[number] == 0 {
 		return nil
 	}
@@ -65,14 +65,14 @@ func (m *Miniature) find(number int) *entry {
 // Has reports whether a key has a live item. That does not count as a use.
 func (m *Miniature) Has(number int, now int64) bool {
 	e := m.find(number)
-	return e != nil && !e.expired(entryTime(now))
+	return e != nil && !e.Expired(index.Time(now))
 }
 
 // Read is Has, and counts as a use.
 func (m *Miniature) Read(number int, now int64) (hit bool) {
 	hit = m.Has(number, now)
 	if hit {
-		m.use.note(m.find(number), entryTime(now))
+		m.use.note(m.find(number), index.Time(now))
 	}
 	return hit
 }
@@ -80,19 +80,19 @@ func (m *Miniature) Read(number int, now int64) (hit bool) {
 // Store writes an item of the given size in bytes, and evicts others to make it fit. hash identifies the key even
 // after its number was given to another key. expires is in unix milliseconds; 0 is never.
 func (m *Miniature) Store(number int, hash uint64, bytes int, expires, now int64) {
-	if int64(bytes) > min(m.limit, sizeMask) {
+	if int64(bytes) > min(m.limit, index.MaxSize) {
 		m.Delete(number, now)
 		return
 	}
-	at := entryTime(now)
+	at := index.Time(now)
 	e := m.find(number)
 	if e == nil {
 		e = m.insert(number, hash, at)
 	} else {
 		m.use.note(e, at)
 	}
-	growth := int64(bytes - e.size())
-	e.sized = e.sized&^sizeMask | uint32(bytes)
+	growth := int64(bytes - e.Size())
+	e.SetSize(bytes)
 	m.setExpiry(e, expires)
 	m.used += growth
 	if growth > 0 && m.use.history.Add(growth) {
@@ -107,16 +107,16 @@ func (m *Miniature) Store(number int, hash uint64, bytes int, expires, now int64
 	}
 }
 
-func (m *Miniature) insert(number int, hash uint64, at uint64) *entry {
+func (m *Miniature) insert(number int, hash uint64, at uint64) *index.Entry {
 	for len(m.positions) <= number {
 		m.positions = append(m.positions, 0)
 	}
 	// The hashes of a sample have equal high bits, and ghosts need random ones.
-	m.entries = append(m.entries, entry{hash: attune.KeyHash{hash * hashSpread}, record: kvadapter.Handle(number)})
+	m.entries = append(m.entries, index.NewEntry(attune.KeyHash{hash * hashSpread, uint64(number)}))
 	m.positions[number] = int32(len(m.entries))
 	e := m.find(number)
-	e.setUses(m.ghosts.take(e.hash))
-	e.use(at)
+	e.SetUses(m.ghosts.Take(e.Hash()))
+	e.Use(at)
 	return e
 }
 
@@ -127,33 +127,33 @@ func (m *Miniature) Touch(number int, expires, now int64) {
 	}
 }
 
-func (m *Miniature) setExpiry(e *entry, expires int64) {
-	e.meta &= 1<<timeShift - 1
+func (m *Miniature) setExpiry(e *index.Entry, expires int64) {
+	e.SetExpires(0)
 	if expires != 0 {
-		e.meta |= entryTime(expires) << timeShift
-		m.soonest = min(m.soonest, e.expires())
+		e.SetExpires(index.Time(expires))
+		m.soonest = min(m.soonest, e.Expires())
 	}
 }
 
 // Delete removes the item of a key, if it has one.
 func (m *Miniature) Delete(number int, now int64) {
 	if e := m.find(number); e != nil {
-		m.remove(e, entryTime(now))
+		m.remove(e, index.Time(now))
 	}
 }
 
-func (m *Miniature) remove(e *entry, at uint64) {
+func (m *Miniature) remove(e *index.Entry, at uint64) {
 	if f := m.use.forecast.Load(); f != nil {
 		f.cell(e, at).removals.Add(1)
 	}
 	if m.policy == Adaptive && m.used >= m.limit/4*3 {
-		m.ghosts = m.ghosts.sizedFor(len(m.entries))
-		m.ghosts.put(e.hash, e.uses())
+		m.ghosts = m.ghosts.SizedFor(len(m.entries))
+		m.ghosts.Put(e.Hash(), e.Uses())
 	}
-	m.used -= int64(e.size())
-	number, last := e.record, len(m.entries)-1
+	m.used -= int64(e.Size())
+	number, last := e.Hash()[1], len(m.entries)-1
 	*e = m.entries[last]
-	m.positions[e.record] = m.positions[number]
+	m.positions[e.Hash()[1]] = m.positions[number]
 	m.positions[number] = 0
 	m.entries = m.entries[:last]
 }
@@ -169,20 +169,20 @@ func (m *Miniature) evictToFit(spare int, at uint64) {
 	default:
 		v := m.victims[len(m.victims)-1]
 		m.victims = m.victims[:len(m.victims)-1]
-		if e := m.find(v.number); e != nil && v.number != spare && e.usedAt() == v.used {
+		if e := m.find(v.number); e != nil && v.number != spare && e.UsedAt() == v.used {
 			m.remove(e, at)
 		}
 	}
 }
 
 func (m *Miniature) removeExpired(at uint64) {
-	m.soonest, m.nextSearch = maxTime, at+miniSearchPause
+	m.soonest, m.nextSearch = index.MaxTime, at+miniSearchPause
 	for i := len(m.entries) - 1; i >= 0; i-- {
 		switch e := &m.entries[i]; {
-		case e.expired(at):
+		case e.Expired(at):
 			m.remove(e, at)
-		case e.expires() != 0:
-			m.soonest = min(m.soonest, e.expires())
+		case e.Expires() != 0:
+			m.soonest = min(m.soonest, e.Expires())
 		}
 	}
 }
@@ -207,15 +207,15 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 		if position >= all {
 			position -= all
 		}
-		v := miniVictim{number: int(e.record), used: e.usedAt()}
+		v := miniVictim{number: int(e.Hash()[1]), used: e.UsedAt()}
 		switch {
 		case v.number == spare:
 			continue
-		case e.expired(at):
+		case e.Expired(at):
 		case m.policy == Adaptive && cutoff.Young(v.used):
-			v.worth = policy.YoungWorth(e.idle(at))
+			v.worth = policy.YoungWorth(e.Idle(at))
 		case m.policy == Adaptive:
-			v.worth = adaptiveWorth(e, at, f, float32(e.size())/meanSize)
+			v.worth = adaptiveWorth(e, at, f, float32(e.Size())/meanSize)
 		default:
 			v.worth = recency(e, at)
 		}

@@ -9,7 +9,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // model is what a replica means: a map, and a floor.
@@ -47,9 +49,9 @@ func TestReplicaIsAMap(t *testing.T) {
 }
 
 func checkModel(t *rapid.T, kind string) {
-	var backend kvadapter.Backend = &remote{store: newStore()}
+	var backend kvadapter.Backend = &fakestore.Remote{Store: fakestore.NewStore()}
 	if kind == "memory" {
-		backend = newMemory()
+		backend = fakestore.NewMemory()
 	}
 	r := Open(Options{Backend: backend, Gen: 7, Seed: 99})
 	m := &model{items: map[string]attune.Item{}}
@@ -146,71 +148,11 @@ func checkModel(t *rapid.T, kind string) {
 	})
 }
 
-func since2020(ms int64) int64 { return epoch + ms }
-
-// The index against a map, with few distinct hashes so that probes are long and wrap around,
-// and sizes that go up and down.
-func TestSegmentIsAMap(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		s := &segment{table: newTable(0)}
-		m := map[attune.KeyHash]attune.Version{}
-		mask := rapid.SampledFrom([]uint64{0, 3 << 30, 255 << 24, 1<<56 - 1}).Draw(t, "mask")
-		var v attune.Version
-		for range rapid.IntRange(1, 6).Draw(t, "phases") {
-			grow := rapid.Bool().Draw(t, "grow")
-			for n := range rapid.IntRange(0, 600).Draw(t, "steps") {
-				v++
-				x := uint64(v) * 0x9e3779b97f4a7c15
-				if grow {
-					h := attune.KeyHash{uint64(v), x | ^mask}
-					s.insert(h).version = v
-					m[h] = v
-				} else {
-					for h := range m {
-						_, i := s.find(h)
-						s.remove(i)
-						delete(m, h)
-						break
-					}
-				}
-				if n%64 == 0 {
-					checkSegment(t, s, m)
-				}
-			}
-			checkSegment(t, s, m)
-		}
-	})
-}
-
-func checkSegment(t *rapid.T, s *segment, m map[attune.KeyHash]attune.Version) {
-	if int(s.n) != len(m) {
-		t.Fatalf("%d entries, want %d", s.n, len(m))
-	}
-	for h, v := range m {
-		if e, _ := s.find(h); e == nil || e.version != v {
-			t.Fatalf("%v: %+v, want version %d", h, e, v)
-		}
-	}
-	linked := 0
-	for _, slot := range s.table {
-		if slot != 0 {
-			linked++
-		}
-	}
-	if linked != len(m) {
-		t.Fatalf("%d entries linked, want %d", linked, len(m))
-	}
-	if len(s.table) < len(m)*4/3-1 || len(s.table) > max(minSlots, 3*len(m)) {
-		t.Fatalf("%d slots for %d entries", len(s.table), len(m))
-	}
-	if len(s.pages) > len(m)/pageLen+2 {
-		t.Fatalf("%d pages for %d entries", len(s.pages), len(m))
-	}
-}
+func since2020(ms int64) int64 { return index.Epoch + ms }
 
 // slowly is a backend whose Put waits for the test.
 type slowly struct {
-	*remote
+	*fakestore.Remote
 	begin chan kvadapter.Record
 	end   chan error
 }
@@ -226,7 +168,7 @@ func (s *slowly) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) 
 	select {
 	case err := <-s.end:
 		if err == nil {
-			_ = s.store.Put(ctx, key, rec)
+			_ = s.Store.Put(ctx, key, rec)
 		}
 		return err
 	case <-ctx.Done():
@@ -235,5 +177,5 @@ func (s *slowly) Put(ctx context.Context, key attune.Key, rec kvadapter.Record) 
 }
 
 func newSlowly() *slowly {
-	return &slowly{&remote{store: newStore()}, make(chan kvadapter.Record), make(chan error)}
+	return &slowly{&fakestore.Remote{Store: fakestore.NewStore()}, make(chan kvadapter.Record), make(chan error)}
 }

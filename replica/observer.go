@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Cause is the reason for an eviction.
@@ -60,12 +61,12 @@ func (r *Replica) ObserveMiss(h attune.KeyHash, v attune.Version) {
 
 // LastUse returns when an item was last used, or the zero time if there is no item. It is for an Observer.
 func (r *Replica) LastUse(h attune.KeyHash) time.Time {
-	s := r.segment(h)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(h)
-	if e == nil || e.bare() {
+	s := r.Index.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(h)
+	if e == nil || e.Bare() {
 		return time.Time{}
 	}
-	return time.UnixMilli(int64(e.usedAt()) + epoch)
+	return time.UnixMilli(int64(e.UsedAt()) + index.Epoch)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -49,8 +50,8 @@ const (
 // them requires listing all keys, so a sweep needs a trigger: a start, a full backend, or many orphans.
 type cleaner struct {
 	backend kvadapter.Backend
-	index   *index
-	clock   *clock
+	index   *handles
+	clock   *index.Clock
 	queue   *writebehind.Queue
 	saving  func() bool // a Save is open
 	missed  atomic.Bool // an earlier run or index may have left orphans, or dropped has overflowed
@@ -71,7 +72,7 @@ type cleaner struct {
 	roomAt   atomic.Uint64         // until this time, orphans explain a lack of space
 }
 
-func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehind.Queue, saving func() bool) {
+func (c *cleaner) init(b kvadapter.Backend, x *handles, clock *index.Clock, q *writebehind.Queue, saving func() bool) {
 	c.backend, c.index, c.clock, c.queue, c.saving = b, x, clock, q, saving
 	c.orphaned, c.urgent, c.filled = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	c.missed.Store(true)
@@ -84,9 +85,9 @@ func (c *cleaner) init(b kvadapter.Backend, x *index, clock *clock, q *writebehi
 func (c *cleaner) shared() bool { return c.sharing != nil && c.sharing() }
 
 // discard deletes the record of e, which the index is about to stop naming. The caller holds the lock of s.
-func (c *cleaner) discard(s *segment, e *entry) {
-	if !e.lost() {
-		c.orphan(attune.Key{Text: c.index.keyOf(e), Hash: e.hash}, kvadapter.Stamp{Gen: c.index.gen, Version: s.storedOf(e)})
+func (c *cleaner) discard(s *index.Segment, e *index.Entry) {
+	if !isLost(e) {
+		c.orphan(attune.Key{Text: c.index.keyOf(e), Hash: e.Hash()}, c.index.Index.Stamp(s.StoredOf(e)))
 	}
 }
 
@@ -110,9 +111,9 @@ func (c *cleaner) stored(w *kvadapter.Write) {
 	if c.dropped == nil && c.index.records == nil { // neither a disk nor cache servers
 		return
 	}
-	s := c.index.segment(w.Key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s := c.index.Index.Segment(w.Key.Hash)
+	s.Lock()
+	defer s.Unlock()
 	if c.unnamed(s, w.Key.Hash) {
 		c.orphan(w.Key, w.Record.Stamp)
 	}
@@ -120,7 +121,7 @@ func (c *cleaner) stored(w *kvadapter.Write) {
 
 // count counts an orphaned record that is left to a sweep of cache servers.
 func (c *cleaner) count() {
-	if c.orphans.Add(1) >= max(minOrphans, c.index.items.Load()/orphanShare) {
+	if c.orphans.Add(1) >= max(minOrphans, c.index.Index.Items()/orphanShare) {
 		wake(c.orphaned)
 	}
 }
@@ -132,7 +133,7 @@ func (c *cleaner) sweepNow() {
 }
 
 // makesRoom reports whether the sweep of sweepNow is running, or has just ended.
-func (c *cleaner) makesRoom() bool { return c.clock.now() < c.roomAt.Load() }
+func (c *cleaner) makesRoom() bool { return c.clock.Now() < c.roomAt.Load() }
 
 // backendFull notes that the backend has rejected or evicted a record for lack of space.
 func (c *cleaner) backendFull() {
@@ -208,10 +209,10 @@ func (c *cleaner) runExpirer(ctx context.Context) {
 		default:
 			pause = min(2*pause, maxCleanupPause)
 		}
-		if n > c.index.items.Load()/orphanShare {
+		if n > c.index.Index.Items()/orphanShare {
 			c.madeRoom()
 		}
-		c.roomAt.CompareAndSwap(forever, c.clock.now()+uint64(2*pollEvery.Milliseconds()))
+		c.roomAt.CompareAndSwap(forever, c.clock.Now()+uint64(2*pollEvery.Milliseconds()))
 		next = time.Now().Add(max(pause, cleanupShare*time.Since(began)))
 	}
 }
@@ -257,22 +258,22 @@ func (c *cleaner) sweepExpirer(ctx context.Context) (n int64, err error) {
 	}
 	c.orphans.Store(0)
 	return c.sweep(ctx, func(h attune.KeyHash, stamp kvadapter.Stamp) bool {
-		return stamp.Gen == c.index.gen && (!c.shared() || c.received(h, stamp.Version))
+		return stamp.Gen == c.index.Index.Gen() && (!c.shared() || c.received(h, stamp.Version))
 	}, c.noSave)
 }
 
 // received reports whether this replica has received version v of a key, or a change that supersedes it. If not, a peer
 // may need the record, however old it is: this replica may be cut off.
 func (c *cleaner) received(h attune.KeyHash, v attune.Version) bool {
-	applied := uint64(v)>>timeShift+orphanMinAge < c.clock.expiryTime.Load()
-	if applied || v <= max(c.index.Floor(), c.horizon()) {
+	applied := index.TimeOf(v)+orphanMinAge < c.clock.EngineTime()
+	if applied || v <= max(c.index.Index.Floor(), c.horizon()) {
 		return true
 	}
-	s := c.index.segment(h)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(h)
-	return e != nil && v <= e.version
+	s := c.index.Index.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(h)
+	return e != nil && v <= e.Version()
 }
 
 func (c *cleaner) noSave(context.Context) error {
@@ -291,10 +292,10 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(attune.KeyHash, kvada
 		failed error
 	)
 	unnamed := func(text []byte) bool {
-		h := c.index.Hash(text)
-		s := c.index.segment(h)
-		s.mu.Lock()
-		defer s.mu.Unlock()
+		h := c.index.Index.Hash(text)
+		s := c.index.Index.Segment(h)
+		s.Lock()
+		defer s.Unlock()
 		return c.unnamed(s, h)
 	}
 	flush := func() {
@@ -305,7 +306,7 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(attune.KeyHash, kvada
 		}
 	}
 	visit := func(text []byte, stamp kvadapter.Stamp, _ int) bool {
-		if h := c.index.Hash(text); unnamed(text) && isOrphan(h, stamp) {
+		if h := c.index.Index.Hash(text); unnamed(text) && isOrphan(h, stamp) {
 			batch = append(batch, stampedKey{attune.Key{Text: bytes.Clone(text), Hash: h}, stamp.Version})
 		}
 		seen++
@@ -343,13 +344,13 @@ func (c *cleaner) delete(ctx context.Context, keys []stampedKey, permit func(con
 	}
 	all := newOutcomes(len(keys))
 	for _, key := range keys {
-		s := c.index.segment(key.Hash)
-		s.mu.Lock()
+		s := c.index.Index.Segment(key.Hash)
+		s.Lock()
 		if c.unnamed(s, key.Hash) {
-			found := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: c.index.gen, Version: key.stored}}
+			found := kvadapter.Record{Stamp: c.index.Index.Stamp(key.stored)}
 			c.queue.Put(writebehind.Entry{Key: key.Key, Version: 1, Record: found, Delete: true}, all.next())
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	err := all.wait(ctx, func(err error) {
 		failed = cmp.Or(failed, err)
@@ -361,7 +362,7 @@ func (c *cleaner) delete(ctx context.Context, keys []stampedKey, permit func(con
 }
 
 // unnamed reports whether the index names no bytes for a key, and none are queued.
-func (c *cleaner) unnamed(s *segment, h attune.KeyHash) bool {
-	e := c.index.lookup(s, h)
-	return (e == nil || e.bare()) && c.queue.Version(h) == 0
+func (c *cleaner) unnamed(s *index.Segment, h attune.KeyHash) bool {
+	e := c.index.Index.Lookup(s, h)
+	return (e == nil || e.Bare()) && c.queue.Version(h) == 0
 }

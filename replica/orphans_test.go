@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // TestFlushFreesTheBackend flushes while items are written: the backend loses exactly what
@@ -28,7 +29,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 		if err := k.Put(t.Context(), keyOf(r, "of another cluster"), other); err != nil {
 			t.Fatal(err)
 		}
-		r.Flush(attune.Version(entryTime(now)<<timeShift) + 1)
+		r.Flush(attune.Version(index.Time(now)<<timeShift) + 1)
 		var writing sync.WaitGroup
 		for w := range 4 {
 			writing.Go(func() {
@@ -60,7 +61,7 @@ func TestFlushFreesTheBackend(t *testing.T) {
 func TestFlushedOnTheWay(t *testing.T) {
 	now := int64(1_800_000_000_000)
 	r, k := openExpirer(false, &now)
-	c := put(keyOf(r, "k"), attune.Version(entryTime(now)<<timeShift), "value")
+	c := put(keyOf(r, "k"), attune.Version(index.Time(now)<<timeShift), "value")
 	r.HoldBytes()
 	if _, err := r.Apply(c); err != nil {
 		t.Fatal(err)
@@ -70,7 +71,7 @@ func TestFlushedOnTheWay(t *testing.T) {
 	if err := r.AwaitStored(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	if kept := k.until[c.Key.Hash] - now; kept > 10_000 {
+	if kept := k.Until[c.Key.Hash] - now; kept > 10_000 {
 		t.Errorf("it is kept for %d ms", kept)
 	}
 }
@@ -89,17 +90,17 @@ func TestSaveOfWhatTheBackendForgot(t *testing.T) {
 		r.take(t, &attune.Change{Key: keyOf(r, name), Item: it, Prior: attune.AnyVersion}, now, i)
 	}
 	now += 1500
-	r.SetTime(now)
+	r.Index.SetTime(now)
 	sv, err := r.Save(now, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sv.Close()
 	now += 1500
-	r.SetTime(now)
+	r.Index.SetTime(now)
 	for i := range 300 {
 		if i%3 > 0 {
-			k.forget(keyOf(r, fmt.Sprint(i)).Hash)
+			k.Forget(keyOf(r, fmt.Sprint(i)).Hash)
 		}
 	}
 	n := 0

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 )
 
 const cacheLimit = 4 << 20
@@ -31,7 +32,7 @@ func inBubble(t *testing.T, test func(t *testing.T)) {
 }
 
 func newCache(e Eviction) *cache {
-	return &cache{r: Open(Options{Backend: newMemory(), MemoryLimit: cacheLimit, Eviction: e})}
+	return &cache{r: Open(Options{Backend: fakestore.NewMemory(), MemoryLimit: cacheLimit, Eviction: e})}
 }
 
 func (c *cache) tick() {
@@ -283,13 +284,13 @@ func FuzzMergeUse(f *testing.F) {
 	}
 	f.Add(use.Bytes())
 	f.Add(append(use.Bytes()[:readLen:readLen], 0xff, 0xff, 0xff, 0xff, 0xff, 0))
-	digest := c.r.Digest()
+	digest := c.r.Index.Digest()
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c.r.MergeReads(b)
 		if err := c.r.MergeUse(bytes.NewReader(b)); (err != nil) != (len(b)%useLen != 0) {
 			t.Errorf("%d bytes: %v", len(b), err)
 		}
-		if c.r.Digest() != digest {
+		if c.r.Index.Digest() != digest {
 			t.Error("the state has changed")
 		}
 	})

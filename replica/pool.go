@@ -88,13 +88,13 @@ func (m *Member) Usage() room.Usage {
 	case m.Kind == room.Memory:
 		u.Used = float64(r.Usage())
 	case m.Kind == room.Disk:
-		u.Used = float64(r.BackendBytes()) / float64(m.Size)
+		u.Used = float64(r.Index.BackendBytes()) / float64(m.Size)
 	case r.Eviction() == None:
 		u.Used = r.UsedShare()
 	default: // the capacity falls if the servers lose records, and is 0 while it does not bind the replica
 		u.Occupied = r.UsedShare()
 		if whole := r.bound.of.current(); whole > 0 && r.capacity() > 0 {
-			u.Used = float64(r.BackendBytes()) / float64(whole)
+			u.Used = float64(r.Index.BackendBytes()) / float64(whole)
 		}
 	}
 	return u

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -206,9 +207,9 @@ func TestSmallShardsPayForTheirStructures(t *testing.T) {
 
 func TestSmallIndexTakesNoPages(t *testing.T) {
 	r := openEmbedded(t)
-	empty := r.size.Load()
+	empty := r.Index.Memory()
 	setRange(t, r, 0, 2000)
-	if size := r.size.Load() - empty; size > segments*pageSize/3 {
+	if size := r.Index.Memory() - empty; size > index.Segments*2048/3 {
 		t.Errorf("2,000 entries take %d bytes", size)
 	}
 }

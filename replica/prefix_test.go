@@ -11,7 +11,9 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // prefixed is a replica with the least of an engine. Its clock advances a millisecond per version.
@@ -26,7 +28,7 @@ func newPrefixed(t testing.TB, b kvadapter.Backend, tombs bool) *prefixed {
 	p := &prefixed{Replica: Open(Options{Backend: b, Tombstones: tombs}), t: t}
 	t.Cleanup(p.Queue().Close)
 	yes := func() bool { return true }
-	p.purge = Purge{Replica: p.Replica, Active: yes, Now: func() int64 { return epoch + p.ticks }}
+	p.purge = Purge{Replica: p.Replica, Active: yes, Now: func() int64 { return index.Epoch + p.ticks }}
 	p.purge.Remove = func(_ context.Context, removals []attune.Change) {
 		for _, c := range removals {
 			if tombs {
@@ -55,7 +57,7 @@ func (p *prefixed) commit(c attune.Change) (applied bool) {
 		c.Stamp(p.next())
 	}
 	var err error
-	if p.tombs {
+	if p.Index.KeepsTombstones() {
 		_, _, applied, err = p.Merge(&c, true, 0)
 	} else {
 		applied, err = p.Apply(&c)
@@ -68,14 +70,14 @@ func (p *prefixed) decide(verb attune.Verb, key, value string) attune.Change {
 	op := attune.Op{Verb: verb, Key: keyOf(p.Replica, key), Value: []byte(value)}
 	cur, err := p.Get(context.Background(), op.Key, nil, false)
 	p.must(err)
-	c, _ := op.Decide(&cur, epoch, nil)
+	c, _ := op.Decide(&cur, index.Epoch, nil)
 	return c
 }
 
 func (p *prefixed) set(key string) { p.commit(p.decide(attune.Set, key, "1")) }
 
 func (p *prefixed) flush(prefix string) {
-	c, err := p.PrefixRule([]byte(prefix))
+	c, err := p.Index.PrefixRule([]byte(prefix))
 	p.must(err)
 	p.commit(c)
 }
@@ -83,9 +85,9 @@ func (p *prefixed) flush(prefix string) {
 // step is one of the Purge, after a new horizon.
 func (p *prefixed) step() {
 	p.next()
-	if p.tombs {
-		p.SetCollected(p.next())
-		p.Collect(p.Collected(), 1<<30, func(attune.KeyHash, Mark) {})
+	if p.Index.KeepsTombstones() {
+		p.Index.SetCollected(p.next())
+		p.Collect(p.Index.Collected(), 1<<30, func(attune.KeyHash, index.Mark) {})
 	}
 	p.must(p.purge.Step(context.Background()))
 }
@@ -96,10 +98,10 @@ func (p *prefixed) restarted() *prefixed {
 	defer snap.Close()
 	var state bytes.Buffer
 	p.must(snap.WriteState(context.Background(), &state))
-	q := newPrefixed(p.t, newMemory(), p.tombs)
+	q := newPrefixed(p.t, fakestore.NewMemory(), p.Index.KeepsTombstones())
 	q.ticks = p.ticks
 	p.must(q.ReadState(context.Background(), &state))
-	if q.Digest() != p.Digest() {
+	if q.Index.Digest() != p.Index.Digest() {
 		p.t.Fatal("a restart has changed the digest")
 	}
 	return q
@@ -108,7 +110,7 @@ func (p *prefixed) restarted() *prefixed {
 // lists compares the listing and a snapshot with want.
 func (p *prefixed) lists(want map[string]string) {
 	saved, listed := make(map[string]string), make(map[string]string)
-	sv, err := p.Save(epoch, 1<<20)
+	sv, err := p.Save(index.Epoch, 1<<20)
 	p.must(err)
 	defer sv.Close()
 	p.must(sv.Each(context.Background(), func(key []byte, it attune.Item) error {
@@ -128,7 +130,7 @@ func TestSimFlushedPrefixesAgreeWithAMap(t *testing.T) {
 	for seed := range uint64(6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng, model := rand.New(rand.NewPCG(seed, 0)), make(map[string]string)
-			p := newPrefixed(t, newMemory(), seed%2 == 0)
+			p := newPrefixed(t, fakestore.NewMemory(), seed%2 == 0)
 			for i := range 3000 {
 				key, value := fmt.Sprintf("%05b", rng.IntN(32))[:1+rng.IntN(5)], fmt.Sprint(i)
 				var c attune.Change
@@ -170,12 +172,12 @@ func TestSimFlushedPrefixesAgreeWithAMap(t *testing.T) {
 					mustMiss(t, p.Replica, keyOf(p.Replica, key))
 				}
 			}
-			p.purge.Remove(context.Background(), p.Dead(epoch, 1<<20, nil)) // of flush_all
+			p.purge.Remove(context.Background(), p.Dead(index.Epoch, 1<<20, nil)) // of flush_all
 			for range 3 {
 				p.step()
 			}
 			p.lists(model)
-			if st := p.Stats(); int(st.Items) != len(model) || st.Prefixes+st.Tombstones+st.Evicted != 0 || p.HasPrefixes() {
+			if st := p.Stats(); int(st.Items) != len(model) || st.Prefixes+st.Tombstones+st.Evicted != 0 || p.Index.HasPrefixes() {
 				t.Errorf("%+v, want %d items and nothing else", st, len(model))
 			}
 		})
@@ -184,7 +186,7 @@ func TestSimFlushedPrefixesAgreeWithAMap(t *testing.T) {
 
 func TestAChangeDecidedBeforeTheFlushOfItsPrefixIsNotApplied(t *testing.T) {
 	for _, tombs := range []bool{false, true} {
-		p := newPrefixed(t, newMemory(), tombs)
+		p := newPrefixed(t, fakestore.NewMemory(), tombs)
 		p.set("a1")
 		late := []attune.Change{p.decide(attune.Incr, "a1", ""), p.decide(attune.Touch, "a1", ""), *put(keyOf(p.Replica, "a2"), p.next(), "v")}
 		p.flush("a")
@@ -197,7 +199,7 @@ func TestAChangeDecidedBeforeTheFlushOfItsPrefixIsNotApplied(t *testing.T) {
 }
 
 func TestATouchThatArrivesAfterThePurgeKeepsTheRule(t *testing.T) {
-	p := newPrefixed(t, newMemory(), true)
+	p := newPrefixed(t, fakestore.NewMemory(), true)
 	p.set("a1")
 	touch := p.decide(attune.Touch, "a1", "")
 	p.flush("a")
@@ -208,11 +210,11 @@ func TestATouchThatArrivesAfterThePurgeKeepsTheRule(t *testing.T) {
 	}
 	p.step()
 	mustMiss(t, p.Replica, touch.Key)
-	if !p.HasPrefixes() {
+	if !p.Index.HasPrefixes() {
 		t.Error("the rule is removed before the peers have the second removal")
 	}
 	p.step()
-	if p.HasPrefixes() || p.Len() != 0 {
+	if p.Index.HasPrefixes() || p.Len() != 0 {
 		t.Errorf("left: %+v", p.Stats())
 	}
 }
@@ -224,39 +226,39 @@ type scanned struct {
 }
 
 func TestAnItemWithoutAKeyKeepsRulesUntilItIsEvicted(t *testing.T) {
-	m := newMemory()
+	m := fakestore.NewMemory()
 	p := newPrefixed(t, scanned{m, m}, false)
 	p.set("a1")
 	p.set("b")
-	m.forget(p.Hash([]byte("a1")))
+	m.Forget(p.Hash([]byte("a1")))
 	p.flush("a")
 	p.step()
 	mustMiss(t, p.Replica, keyOf(p.Replica, "a1"))
 
-	for i := range MaxPrefixes - 1 {
+	for i := range index.MaxPrefixes - 1 {
 		p.flush(fmt.Sprint(i))
 	}
-	if _, err := p.PrefixRule([]byte("c")); !errors.Is(err, ErrPrefixes) {
+	if _, err := p.Index.PrefixRule([]byte("c")); !errors.Is(err, index.ErrPrefixes) {
 		t.Fatalf("one more than the limit: %v", err)
 	}
 	p.flush("a") // it needs no room
 	p.step()
 	keyless := p.Peek(attune.Key{Hash: p.Hash([]byte("a1"))}, false)
-	if keyless.Version == 0 || p.Prefixes() != MaxPrefixes {
-		t.Fatalf("a peer may have the value, but the item is %+v, and %d rules are left", keyless, p.Prefixes())
+	if keyless.Version == 0 || p.Index.Prefixes() != index.MaxPrefixes {
+		t.Fatalf("a peer may have the value, but the item is %+v, and %d rules are left", keyless, p.Index.Prefixes())
 	}
-	p.purge.Remove(t.Context(), []attune.Change{removal(p.Hash([]byte("a1")), keyless.Version)}) // as a Refill does
+	p.purge.Remove(t.Context(), []attune.Change{index.Removal(p.Hash([]byte("a1")), keyless.Version)}) // as a Refill does
 	p.step()
 	mustMiss(t, p.Replica, keyOf(p.Replica, "a1"))
 	mustGet(t, p.Replica, keyOf(p.Replica, "b"), "1")
-	if p.HasPrefixes() {
-		t.Errorf("%d rules are left", p.Prefixes())
+	if p.Index.HasPrefixes() {
+		t.Errorf("%d rules are left", p.Index.Prefixes())
 	}
 }
 
 func TestRulesAreNotEvicted(t *testing.T) {
 	for _, tombs := range []bool{false, true} {
-		p := newPrefixed(t, newMemory(), tombs)
+		p := newPrefixed(t, fakestore.NewMemory(), tombs)
 		for i := range 500 {
 			p.flush(fmt.Sprint(i))
 			p.set(fmt.Sprint(i))
@@ -264,15 +266,15 @@ func TestRulesAreNotEvicted(t *testing.T) {
 		for c, ok := p.Victim(attune.KeyHash{}); ok; c, ok = p.Victim(attune.KeyHash{}) {
 			p.commit(c)
 		}
-		if p.Len() != 0 || p.Prefixes() != 500 {
-			t.Errorf("tombstones %v: %d items, %d rules", tombs, p.Len(), p.Prefixes())
+		if p.Len() != 0 || p.Index.Prefixes() != 500 {
+			t.Errorf("tombstones %v: %d items, %d rules", tombs, p.Len(), p.Index.Prefixes())
 		}
 	}
 }
 
 func TestTheFlushOfAPrefixIsOneEventForWatchesThatOverlap(t *testing.T) {
 	for watched, want := range map[string]int{"": 1, "a": 1, "abc": 1, "ac": 0} {
-		p := newPrefixed(t, newMemory(), watched == "")
+		p := newPrefixed(t, fakestore.NewMemory(), watched == "")
 		p.set("abc")
 		w := NewWatch(watched, 8, p.Replica)
 		p.flush("ab")
@@ -291,7 +293,7 @@ func TestTheFlushOfAPrefixIsOneEventForWatchesThatOverlap(t *testing.T) {
 
 func BenchmarkFlushPrefix(b *testing.B) {
 	for _, items := range []int{1000, 1_000_000} {
-		p := newPrefixed(b, newMemory(), false)
+		p := newPrefixed(b, fakestore.NewMemory(), false)
 		for i := range items {
 			p.set(fmt.Sprint("a:", i))
 		}
@@ -304,8 +306,8 @@ func BenchmarkFlushPrefix(b *testing.B) {
 }
 
 func BenchmarkPeekWithRules(b *testing.B) {
-	for _, rules := range []int{0, 1, MaxPrefixes} {
-		p := newPrefixed(b, newMemory(), false)
+	for _, rules := range []int{0, 1, index.MaxPrefixes} {
+		p := newPrefixed(b, fakestore.NewMemory(), false)
 		key := keyOf(p.Replica, "user:1234567:name")
 		p.set(string(key.Text))
 		for i := range rules {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // A replica and its Prepared may exceed the memory limit by 1/preparedExcess of it before it makes room.
@@ -18,10 +19,10 @@ const preparedExcess = 64
 type Prepared struct {
 	replica *Replica
 	// The lock of each segment of the replica guards the same segment of these two.
-	own    index          // the entries that differ from those of the replica
-	shared [segments]view // the other entries are pending here
+	own    index.Index                // the entries that differ from those of the replica
+	shared [index.Segments]index.View // the other entries are pending here
 	// spilled has the entries that were moved from own to the temporary file. The totals of own include them.
-	spilled  [segments]*spill.Chunk
+	spilled  [index.Segments]*spill.Chunk
 	resident int // how many entries of the snapshot are in own
 	encoded  []byte
 
@@ -46,16 +47,15 @@ func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
 
 func (r *Replica) prepared() *Prepared {
 	in := &Prepared{replica: r}
-	in.own.init(r.seed, r.gen, r.tombs)
-	in.own.cost = r.cost
-	unshare := func(s *segment, e *entry) { in.keep(new(s.flatten(e))) }
-	r.openEmptyViews(&in.shared, unshare)
+	in.own.InitLike(&r.Index)
+	unshare := func(s *index.Segment, e *index.Entry) { in.own.AddFlat(new(s.Flatten(e))) }
+	r.Index.OpenEmptyViews(&in.shared, unshare)
 	return in
 }
 
 // Close discards an index that is not installed. After Swap it does nothing.
 func (in *Prepared) Close() {
-	in.replica.closeViews(&in.shared)
+	in.replica.Index.CloseViews(&in.shared)
 	for _, chunk := range in.spilled {
 		chunk.Free()
 	}
@@ -63,50 +63,39 @@ func (in *Prepared) Close() {
 
 // add adds an entry of the snapshot. It does not count as used after now: if a peer's clock is ahead, its items would
 // always be evicted last.
-func (in *Prepared) add(flat *flatEntry, now uint64) error {
-	number := int(flat.hash[0] >> 56)
+func (in *Prepared) add(flat *index.FlatEntry, now uint64) error {
+	number := int(flat.Hash[0] >> 56)
 	for ; in.complete < number; in.complete++ {
 		in.makeRoom(in.complete)
 	}
 	if in.spilled[number] != nil {
-		return fmt.Errorf("%w: the entry of hash %x is out of order", ErrCorrupt, flat.hash)
+		return fmt.Errorf("%w: the entry of hash %x is out of order", index.ErrCorrupt, flat.Hash)
 	}
-	s, shared := &in.replica.segs[number], &in.shared[number]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, at := s.find(flat.hash)
-	if kept, _ := in.own.segs[number].find(flat.hash); kept != nil || (e != nil && shared.pending(at)) {
-		return fmt.Errorf("%w: two entries of hash %x", ErrCorrupt, flat.hash)
+	s, shared := in.replica.Index.SegmentAt(number), &in.shared[number]
+	s.Lock()
+	defer s.Unlock()
+	e, at := s.Find(flat.Hash)
+	if kept, _ := in.own.SegmentAt(number).Find(flat.Hash); kept != nil || (e != nil && shared.Pending(at)) {
+		return fmt.Errorf("%w: two entries of hash %x", index.ErrCorrupt, flat.Hash)
 	}
 	in.entries++
-	in.newest = max(in.newest, flat.version)
-	used := min(flat.usedAt(), now)
-	same := e != nil && !e.bare() && s.flatten(e).replicated() == flat.replicated()
-	if same && shared.include(at) {
-		e.use(max(e.usedAt(), used))
+	in.newest = max(in.newest, flat.Version)
+	used := min(flat.UsedAt(), now)
+	same := e != nil && !e.Bare() && s.Flatten(e).Replicated() == flat.Replicated()
+	if same && shared.Include(at) {
+		e.Use(max(e.UsedAt(), used))
 	} else {
-		in.keep(flat).use(used)
+		in.own.AddFlat(flat).Use(used)
 		in.resident++
 	}
 	return nil
 }
 
-// keep adds an entry that is not shared.
-func (in *Prepared) keep(flat *flatEntry) *entry {
-	s := in.own.segment(flat.hash)
-	e := s.insertFlat(flat)
-	if e.rule() {
-		in.own.rules.put(e, flat.flags)
-	}
-	in.own.count(s, e, 1)
-	return e
-}
-
 // heir returns the entry that replaces e, an entry of s that is not shared, if both name the same bytes. Otherwise it
 // returns nil.
-func (in *Prepared) heir(s *segment, e *entry) *entry {
-	own := in.own.segment(e.hash)
-	if next, _ := own.find(e.hash); next != nil && !next.bare() && own.storedOf(next) == s.storedOf(e) {
+func (in *Prepared) heir(s *index.Segment, e *index.Entry) *index.Entry {
+	own := in.own.Segment(e.Hash())
+	if next, _ := own.Find(e.Hash()); next != nil && !next.Bare() && own.StoredOf(next) == s.StoredOf(e) {
 		return next
 	}
 	return nil
@@ -116,7 +105,7 @@ func (in *Prepared) heir(s *segment, e *entry) *entry {
 func (in *Prepared) makeRoom(number int) {
 	r := in.replica
 	limit := r.full.Load()
-	needed := r.Usage() + int64(in.resident)*indexOverhead
+	needed := r.Usage() + int64(in.resident)*index.Overhead
 	switch {
 	case limit == 0 || r.Len() == 0 || needed <= limit+limit/preparedExcess:
 	case r.memory == nil:
@@ -128,93 +117,88 @@ func (in *Prepared) makeRoom(number int) {
 
 // spill moves the entries of a segment of own to the temporary file.
 func (in *Prepared) spill(number int) {
-	s, own := &in.replica.segs[number], &in.own.segs[number]
+	s, own := in.replica.Index.SegmentAt(number), in.own.SegmentAt(number)
 	if !in.replica.Spill().Usable() {
 		return
 	}
-	s.mu.Lock()
-	n := own.n
-	in.encoded = slices.Grow(in.encoded[:0], int(n)*entryLen)[:int(n)*entryLen]
+	s.Lock()
+	n := own.Len()
+	in.encoded = slices.Grow(in.encoded[:0], int(n)*index.FlatLen)[:int(n)*index.FlatLen]
 	for i := range n {
-		flat := own.flatten(own.at(i))
-		flat.encode((*[entryLen]byte)(in.encoded[i*entryLen:]))
+		flat := own.Flatten(own.At(i))
+		flat.Encode((*[index.FlatLen]byte)(in.encoded[i*index.FlatLen:]))
 	}
-	s.mu.Unlock()
+	s.Unlock()
 	chunk := in.replica.Spill().Put(in.encoded)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if chunk == nil || own.n != n { // a change of the replica may have added an entry
+	s.Lock()
+	defer s.Unlock()
+	if chunk == nil || own.Len() != n { // a change of the replica may have added an entry
 		chunk.Free()
 		return
 	}
-	*own = segment{table: newTable(0), counters: own.counters}
+	own.DropEntries()
 	in.spilled[number] = chunk
 	in.resident -= int(n)
 }
 
 // unspill adds the spilled entries of a segment to the replica, whose gate is closed.
 func (in *Prepared) unspill(number int) {
-	chunk, s := in.spilled[number], &in.replica.segs[number]
+	chunk, s := in.spilled[number], in.replica.Index.SegmentAt(number)
 	if chunk == nil {
 		return
 	}
 	defer chunk.Free()
-	for encoded := range slices.Chunk(spill.Must(chunk.Read()), entryLen) {
-		var flat flatEntry
-		_ = flat.decode((*[entryLen]byte)(encoded), in.own.tombs) // it was valid when it was read
-		s.insertFlat(&flat)
+	for encoded := range slices.Chunk(spill.Must(chunk.Read()), index.FlatLen) {
+		var flat index.FlatEntry
+		_ = flat.Decode((*[index.FlatLen]byte)(encoded), in.own.KeepsTombstones()) // it was valid when it was read
+		s.InsertFlat(&flat)
 	}
-	in.replica.account(s)
+	in.replica.Index.Account(s)
 }
 
 // freeSuperseded frees the records of a segment that Swap would free.
 func (in *Prepared) freeSuperseded(number int) {
 	r := in.replica
 	defer r.compactAll()
-	free := func(s *segment, e *entry, i uint32) {
+	free := func(s *index.Segment, e *index.Entry, i uint32) {
 		// An entry may also differ because the replica has overtaken the snapshot meanwhile.
-		superseded := !in.shared[number].pending(i) && e.version < in.newest
-		if superseded && e.record != 0 && in.heir(s, e) == nil {
-			s.beforeChange(i)
+		superseded := !in.shared[number].Pending(i) && e.Version() < in.newest
+		if superseded && e.Record != 0 && in.heir(s, e) == nil {
+			s.BeforeChange(i)
 			r.release(e)
 		}
 	}
-	for p := (&pass{segment: uint32(number)}); int(p.segment) == number; {
-		r.walk(p, walkChunk, free)
+	var p index.Pass
+	for p.Seek(number); p.Segment() == number; {
+		r.Index.Walk(&p, index.WalkChunk, free)
 	}
 }
 
 // Swap completes Install, and may be called only once for each Prepared. It takes time for each entry that differs,
 // unless the replica is empty, and calls that need an entry wait meanwhile.
-func (r *Replica) Swap(in *Prepared) { r.swap(in, r.closeGate()) }
+func (r *Replica) Swap(in *Prepared) { r.swap(in, r.Index.CloseGate()) }
 
 // BeginSwap is Swap in two parts. It returns at once, and no later call sees the old entries. Some goroutine must then
 // call finish, once.
 func (r *Replica) BeginSwap(in *Prepared) (finish func()) {
-	g := r.closeGate()
+	g := r.Index.CloseGate()
 	return func() { r.swap(in, g) }
 }
 
-func (r *Replica) swap(in *Prepared, g *gate) {
+func (r *Replica) swap(in *Prepared, g *index.Gate) {
 	if sv := r.save.Load(); sv != nil {
 		sv.fail(ErrSaveReplaced)
 	}
-	for i := range r.segs {
+	for i := range index.Segments {
 		in.removeUnshared(i)
-		r.takeEntries(&r.segs[i], &in.own.segs[i])
+		r.Index.TakeEntries(r.Index.SegmentAt(i), in.own.SegmentAt(i))
 		in.unspill(i)
 	}
-	r.rules.replace(&in.own.rules.ruleSet, in.own.Floor())
-	r.floor.Store(in.own.floor.Load())
-	r.items.Add(in.own.items.Load())
-	r.backendUsage.Add(in.own.backendUsage.Load())
+	r.Index.TakeTotals(&in.own)
 	if r.servers != nil {
-		r.withoutValues.Add(in.own.items.Load())
+		r.withoutValues.Add(in.own.Items())
 	}
-	r.bare.Add(in.own.bare.Load())
-	r.expiring.Add(in.own.expiring.Load())
-	lower(&r.soonest, in.own.soonest.Load())
-	r.openGate(g)
+	r.Index.OpenGate(g)
 	r.compactAll()
 	r.watchers.lose()
 	r.cleaner.indexReplaced()
@@ -224,44 +208,23 @@ func (r *Replica) swap(in *Prepared, g *gate) {
 
 // removeUnshared removes the entries that are not shared from a segment of the replica, whose gate is closed.
 func (in *Prepared) removeUnshared(number int) {
-	s, shared := &in.replica.segs[number], &in.shared[number]
-	defer s.close(shared)
-	for i := s.n; i > 0; { // downwards, as the last entry takes the place of a removed one
-		if shared.allPendingBelow(i) {
+	s, shared := in.replica.Index.SegmentAt(number), &in.shared[number]
+	defer s.Close(shared)
+	for i := s.Len(); i > 0; { // downwards, as the last entry takes the place of a removed one
+		if shared.AllPendingBelow(i) {
 			i -= 64
 			continue
 		}
 		i--
-		if shared.pending(i) {
+		if shared.Pending(i) {
 			continue
 		}
-		if e := s.at(i); e.record != 0 {
+		if e := s.At(i); e.Record != 0 {
 			if heir := in.heir(s, e); heir != nil {
-				s.beforeChange(i)
-				heir.record, e.record = e.record, 0
+				s.BeforeChange(i)
+				heir.Record, e.Record = e.Record, 0
 			}
 		}
 		in.replica.remove(s, i)
 	}
-}
-
-// takeEntries moves all entries of from to s, which has none of their keys. Of the totals it updates only the bytes.
-func (x *index) takeEntries(s, from *segment) {
-	if s.n == 0 {
-		s.table, s.pages, s.few, s.origins, s.n = from.table, from.pages, from.few, from.origins, from.n
-		s.rehashing = from.rehashing
-	} else {
-		for i := range from.n {
-			moved := from.at(i)
-			e := s.insert(moved.hash)
-			*e = *moved
-			if moved.hasOrigin() {
-				e.sized &^= sizedOrigin
-				s.setOrigin(e, from.originOf(moved))
-			}
-		}
-	}
-	s.bytes += from.bytes
-	x.account(s)
-	*from = segment{} // the collector can free it while the next segments grow
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // setRange sets the keys from first to end, without end. Each gets a version above those of all lower keys.
@@ -43,7 +44,7 @@ func TestFullReplicaStaysWithinItsLimitDuringAnInstall(t *testing.T) {
 		limit := r.Usage()
 		r.Resize(limit, 0)
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
-		if own := in.own.Len(); own != missed || r.Usage()+int64(own)*indexOverhead > limit+limit/32 {
+		if own := in.own.Len(); own != missed || r.Usage()+int64(own)*index.Overhead > limit+limit/32 {
 			t.Errorf("%d items missed: %d entries are prepared beside %d bytes, with a limit of %d", missed, own, r.Usage(), limit)
 		}
 		if missed <= 100 {
@@ -52,7 +53,7 @@ func TestFullReplicaStaysWithinItsLimitDuringAnInstall(t *testing.T) {
 		r.Swap(in)
 		audit(t, r)
 		mustHaveRange(t, r, missed, n)
-		if r.Digest() != peer.Digest() {
+		if r.Index.Digest() != peer.Index.Digest() {
 			t.Errorf("%d items missed: the replicas differ", missed)
 		}
 	}
@@ -71,8 +72,8 @@ func TestPrepareFreesNoNewerBytes(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustHaveRange(t, r, n/2, n+n/2)
-	for i := range r.segs {
-		if len(r.segs[i].views) != 0 {
+	for i := range index.Segments {
+		if private(r.Index.SegmentAt(i), "views").Len() != 0 {
 			t.Fatalf("segment %d still copies its entries", i)
 		}
 	}
@@ -121,7 +122,7 @@ func TestChangesDoNotReachAPreparedIndex(t *testing.T) {
 		}
 		r.Swap(in)
 		audit(t, r)
-		if r.Digest() != peer.Digest() {
+		if r.Index.Digest() != peer.Index.Digest() {
 			t.Fatalf("seed %d: the replicas differ", seed)
 		}
 		var intact int64
@@ -145,7 +146,7 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		setRange(t, r, 0, n)
 		setRange(t, peer, n*3/4, n*7/4)
 		for i := range 20 {
-			rule, _ := peer.PrefixRule(fmt.Append(nil, "flushed", i))
+			rule, _ := peer.Index.PrefixRule(fmt.Append(nil, "flushed", i))
 			rule.Stamp(attune.Version(2*n + i))
 			mustApply(t, peer, &rule)
 			touch(t, peer, keyOf(peer, fmt.Sprint(n+i)), attune.Version(3*n+i))
@@ -157,8 +158,8 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		mustPrepare(t, r, bytes.NewReader(snapshot(t, peer))).Close()
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
 		resident := 0
-		for i := range in.own.segs {
-			resident += int(in.own.segs[i].n)
+		for i := range index.Segments {
+			resident += int(in.own.SegmentAt(i).Len())
 		}
 		if fits := resident < n/16; fits != hasFile {
 			t.Errorf("file %t: %d entries are in memory", hasFile, resident)
@@ -170,7 +171,7 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		r.Swap(in)
 		audit(t, r)
 		mustHaveRange(t, r, n*3/4, n)
-		if r.Digest() != peer.Digest() || r.Prefixes() != 20 || r.Spill().Used() != 0 {
+		if r.Index.Digest() != peer.Index.Digest() || r.Index.Prefixes() != 20 || r.Spill().Used() != 0 {
 			t.Errorf("file %t: the replicas differ, or %d bytes are left in the file", hasFile, r.Spill().Used())
 		}
 	}

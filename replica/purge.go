@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -50,12 +51,12 @@ type Purge struct {
 
 // Run takes steps while there are rules, until ctx ends.
 func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
-	t := &p.Replica.rules
+	t := &p.Replica.Index.Rules
 	rest, took := minPurgePause, time.Duration(0)
 	for ctx.Err() == nil {
-		if !p.Replica.HasPrefixes() {
+		if !p.Replica.Index.HasPrefixes() {
 			select {
-			case <-t.added:
+			case <-t.Added():
 			case <-ctx.Done():
 			}
 			continue
@@ -69,7 +70,7 @@ func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 			rest, took = minPurgePause, 0
 			continue
 		}
-		began, newest := time.Now(), attune.Version(t.newest.Load())
+		began, newest := time.Now(), t.Newest()
 		if err := p.Step(ctx); err != nil && ctx.Err() == nil {
 			log.Warn("cannot list the keys of the backend: items of flushed prefixes keep their memory; retrying", zap.Error(err))
 		}
@@ -84,12 +85,12 @@ func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 // Errors: those of [Replica.Keys].
 func (p *Purge) Step(ctx context.Context) (err error) {
 	r := p.Replica
-	horizon := r.Collected() // read first: all changes up to it have arrived by the time of recheck
+	horizon := r.Index.Collected() // read first: all changes up to it have arrived by the time of recheck
 	p.recheck()
-	if newest := attune.Version(r.rules.newest.Load()); p.clean < newest {
-		listed := new([segments]view) // a bit for each entry
-		r.openEmptyViews(listed, nil)
-		defer r.closeViews(listed)
+	if newest := r.Index.Rules.Newest(); p.clean < newest {
+		listed := new([index.Segments]index.View) // a bit for each entry
+		r.Index.OpenEmptyViews(listed, nil)
+		defer r.Index.CloseViews(listed)
 		err = p.removeItems(ctx, listed)
 		if err == nil {
 			p.clean = max(p.clean, p.verify(listed, newest))
@@ -97,44 +98,44 @@ func (p *Purge) Step(ctx context.Context) (err error) {
 		}
 	}
 	switch {
-	case !r.tombs:
-		p.remove(ctx, r.rules.removals(p.clean))
+	case !r.Index.KeepsTombstones():
+		p.remove(ctx, r.Index.Rules.Removals(p.clean))
 	case horizon > p.after:
-		p.remove(ctx, r.rules.removals(p.due))
-		p.due, p.after = min(p.clean, horizon), attune.Version(entryTime(p.Now())+1)<<timeShift
+		p.remove(ctx, r.Index.Rules.Removals(p.due))
+		p.due, p.after = min(p.clean, horizon), index.VersionAt(index.Time(p.Now())+1)
 	}
 	return err
 }
 
 // recheck lowers clean and due for rules and items that arrived since its last call.
 func (p *Purge) recheck() {
-	intact := p.Replica.rules.takeIntact()
+	intact := p.Replica.Index.Rules.TakeIntact()
 	p.clean, p.due = min(p.clean, intact), min(p.due, intact)
 }
 
 // removeItems removes the flushed items that the backend lists, and marks the entries of the other keys in listed.
-func (p *Purge) removeItems(ctx context.Context, listed *[segments]view) (err error) {
+func (p *Purge) removeItems(ctx context.Context, listed *[index.Segments]index.View) (err error) {
 	r := p.Replica
 	var batch []attune.Change
 	visit := func(text []byte) bool {
 		h := r.Hash(text)
-		s := r.segment(h)
-		s.mu.Lock()
-		if e := r.lookup(s, h); e != nil && r.rules.hides(s, e, text) {
-			c := removal(e.hash, e.version)
+		s := r.Index.Segment(h)
+		s.Lock()
+		if e := r.Index.Lookup(s, h); e != nil && r.Index.Rules.Hides(s, e, text) {
+			c := index.Removal(e.Hash(), e.Version())
 			c.Key.Text = bytes.Clone(text)
 			batch = append(batch, c)
-		} else if e, at := s.find(h); e != nil {
-			listed[h[0]>>56].mark(at)
+		} else if e, at := s.Find(h); e != nil {
+			listed[h[0]>>56].Mark(at)
 		}
-		s.mu.Unlock()
+		s.Unlock()
 		if len(batch) == purgeBatch {
 			p.remove(ctx, batch)
 			batch = batch[:0]
 		}
 		return ctx.Err() == nil
 	}
-	unlisted := r.rules.unlisted.takeAll()
+	unlisted := r.Index.Rules.Unlisted.TakeAll()
 	for _, key := range unlisted {
 		visit(key.Text)
 	}
@@ -142,7 +143,7 @@ func (p *Purge) removeItems(ctx context.Context, listed *[segments]view) (err er
 	p.remove(ctx, batch)
 	for _, key := range unlisted {
 		if r.InspectIndex(key).State == Flushed { // its removal has failed
-			r.rules.unlisted.add(key)
+			r.Index.Rules.Unlisted.Add(key)
 		}
 	}
 	if err == nil {
@@ -152,15 +153,15 @@ func (p *Purge) removeItems(ctx context.Context, listed *[segments]view) (err er
 }
 
 // verify returns the version, at most newest, up to which all items in the index are among listed.
-func (p *Purge) verify(listed *[segments]view, newest attune.Version) attune.Version {
+func (p *Purge) verify(listed *[index.Segments]index.View, newest attune.Version) attune.Version {
 	r := p.Replica
-	clean, now := newest, entryTime(p.Now())
-	r.walkAll(func(s *segment, e *entry, at uint32) {
-		if e.bare() || e.version <= r.Floor() || e.expired(now) {
+	clean, now := newest, index.Time(p.Now())
+	r.Index.WalkAll(func(s *index.Segment, e *index.Entry, at uint32) {
+		if e.Bare() || e.Version() <= r.Index.Floor() || e.Expired(now) {
 			return
 		}
-		if !listed[e.hash[0]>>56].pending(at) {
-			clean = min(clean, s.storedOf(e)-1)
+		if !listed[e.Hash()[0]>>56].Pending(at) {
+			clean = min(clean, s.StoredOf(e)-1)
 		}
 	})
 	return clean

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -52,7 +53,7 @@ func (l *readLog) add(h attune.KeyHash) {
 		wake(l.added)
 	}
 	if len(l.keys) < maxReadLog {
-		l.keys = le.AppendUint64(l.keys, key64(h))
+		l.keys = le.AppendUint64(l.keys, index.Key64(h))
 	}
 }
 
@@ -75,22 +76,9 @@ func (r *Replica) TakeReads() []byte {
 
 // MergeReads counts the reads of a peer as uses. It ignores unknown keys.
 func (r *Replica) MergeReads(reads []byte) {
-	now := r.now()
+	now := r.Index.Now()
 	for ; len(reads) >= readLen; reads = reads[readLen:] {
-		r.withItem(le.Uint64(reads), func(e *entry) { r.use.note(e, now) })
-	}
-}
-
-// withItem calls fn with the entry whose key64 is key, if that entry has bytes.
-func (x *index) withItem(key uint64, fn func(e *entry)) {
-	s := &x.segs[key>>56]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i := range s.candidates(key) {
-		if e := s.at(i); key64(e.hash) == key && !e.bare() {
-			fn(e)
-			return
-		}
+		r.Index.WithItem(le.Uint64(reads), func(e *index.Entry) { r.use.note(e, now) })
 	}
 }
 
@@ -102,13 +90,13 @@ func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
 func (r *Replica) WriteUse(w io.Writer) error {
 	var b []byte
 	for _, span := range r.use.history.Spans(r.content()) {
-		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, r.now(), spanTag)
+		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, r.Index.Now(), spanTag)
 	}
-	for p := new(pass); p.segment < segments; {
-		now := r.now()
-		r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if !e.bare() {
-				b = appendUse(b, key64(e.hash), e.usedAt(), now, byte(e.uses()))
+	for p := new(index.Pass); !p.Done(); {
+		now := r.Index.Now()
+		r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
+			if !e.Bare() {
+				b = appendUse(b, index.Key64(e.Hash()), e.UsedAt(), now, byte(e.Uses()))
 			}
 		})
 		if _, err := w.Write(b); err != nil {
@@ -139,23 +127,23 @@ func (r *Replica) MergeUse(rd io.Reader) error {
 		if err != nil {
 			return fmt.Errorf("use of items: %w", err)
 		}
-		now := r.now()
+		now := r.Index.Now()
 		used := now - min(uint64(le.Uint32(b[8:])), now)
 		if b[12] == spanTag {
 			r.use.history.Extend(policy.Span{Since: used, Turnovers: math.Float64frombits(le.Uint64(b[:]))}, r.content())
 			continue
 		}
-		r.withItem(le.Uint64(b[:]), func(e *entry) {
+		r.Index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {
 			// Where the item was never used, its time of use may merely be the time of a state transfer.
-			switch usedHere, usedThere := e.uses() > 0, b[12] > 0; {
+			switch usedHere, usedThere := e.Uses() > 0, b[12] > 0; {
 			case usedHere && usedThere:
-				e.use(max(e.usedAt(), used))
+				e.Use(max(e.UsedAt(), used))
 			case usedThere:
-				e.use(used)
+				e.Use(used)
 			case !usedHere:
-				e.use(min(e.usedAt(), used))
+				e.Use(min(e.UsedAt(), used))
 			}
-			e.setUses(max(e.uses(), int(b[12])))
+			e.SetUses(max(e.Uses(), int(b[12])))
 		})
 	}
 }

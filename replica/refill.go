@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -187,14 +188,14 @@ func (f *Refill) round(ctx context.Context) (failed error) {
 	if failed == nil && f.LearnUse != nil && r.namesTooMany() {
 		failed = f.LearnUse(ctx)
 		if failed == nil {
-			f.evictIdle(ctx, policy.Cutoff(r.now())) // all servers have evicted them, so they are old enough
+			f.evictIdle(ctx, policy.Cutoff(r.Index.Now())) // all servers have evicted them, so they are old enough
 		}
 	}
 	unknown, missing := false, false
-	r.walkAll(func(_ *segment, e *entry, _ uint32) {
-		if !e.hasHandle() && r.needsRecord(e) {
-			unknown = unknown || e.record == recordUnknown
-			missing = missing || e.lost()
+	r.Index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if !hasHandle(e) && r.needsRecord(e) {
+			unknown = unknown || e.Record == recordUnknown
+			missing = missing || isLost(e)
 		}
 	})
 	var listing error
@@ -210,7 +211,7 @@ func (f *Refill) round(ctx context.Context) (failed error) {
 // evictLost evicts the items whose values Judge finds to be lost. It returns the errors of Judge.
 func (f *Refill) evictLost(ctx context.Context) (undecided error) {
 	r := f.Replica
-	for removals, values := range r.missingItems(ctx, func(*entry) bool { return true }) {
+	for removals, values := range r.missingItems(ctx, func(*index.Entry) bool { return true }) {
 		if f.Judge != nil {
 			lost, err := f.Judge(ctx, values)
 			if err != nil && !errors.Is(err, ErrUndecided) {
@@ -241,10 +242,10 @@ func (f *Refill) evictIdle(ctx context.Context, cutoff policy.Cutoff) {
 	if r.Eviction() == None {
 		return
 	}
-	now := r.now()
-	idle := func(e *entry) bool {
-		oldAndUnread := e.uses() == 0 && !cutoff.Young(e.usedAt())
-		return oldAndUnread || e.idle(now) > inUseFor
+	now := r.Index.Now()
+	idle := func(e *index.Entry) bool {
+		oldAndUnread := e.Uses() == 0 && !cutoff.Young(e.UsedAt())
+		return oldAndUnread || e.Idle(now) > inUseFor
 	}
 	for removals := range r.missingItems(ctx, idle) {
 		r.observeEvictions(ServersCrowded, removals...)
@@ -253,21 +254,21 @@ func (f *Refill) evictIdle(ctx context.Context, cutoff policy.Cutoff) {
 }
 
 // missingItems yields the removals and the values of the selected live items whose values are missing, in batches.
-func (r *Replica) missingItems(ctx context.Context, selected func(*entry) bool) iter.Seq2[[]attune.Change, []ValueID] {
+func (r *Replica) missingItems(ctx context.Context, selected func(*index.Entry) bool) iter.Seq2[[]attune.Change, []ValueID] {
 	return func(yield func([]attune.Change, []ValueID) bool) {
 		var removals []attune.Change
 		var values []ValueID
-		now := r.now()
-		collect := func(s *segment, e *entry, _ uint32) {
-			unlisted := r.servers != nil && e.needsListing()
-			if r.wants(e) && !unlisted && !r.dead(e, now) && selected(e) {
-				removals = append(removals, removal(e.hash, e.version))
-				values = append(values, ValueID{e.hash, s.storedOf(e)})
+		now := r.Index.Now()
+		collect := func(s *index.Segment, e *index.Entry, _ uint32) {
+			unlisted := r.servers != nil && needsListing(e)
+			if r.wants(e) && !unlisted && !r.Index.IsDead(e, now) && selected(e) {
+				removals = append(removals, index.Removal(e.Hash(), e.Version()))
+				values = append(values, ValueID{e.Hash(), s.StoredOf(e)})
 			}
 		}
-		for p := new(pass); p.segment < segments && ctx.Err() == nil; {
-			r.walk(p, walkChunk, collect)
-			if len(removals) >= purgeBatch || (len(removals) > 0 && p.segment == segments) {
+		for p := new(index.Pass); !p.Done() && ctx.Err() == nil; {
+			r.Index.Walk(p, index.WalkChunk, collect)
+			if len(removals) >= purgeBatch || (len(removals) > 0 && p.Done()) {
 				if !yield(removals, values) {
 					return
 				}
@@ -282,5 +283,5 @@ func (r *Replica) missingItems(ctx context.Context, selected func(*entry) bool) 
 func (r *Replica) namesTooMany() bool {
 	capacity := r.bound.bytes.Load()
 	unchecked := !r.gaps.searched.Load() && r.withoutValues.Load() > 0
-	return unchecked && capacity > 0 && r.backendUsage.Load() > capacity+capacity/16
+	return unchecked && capacity > 0 && r.Index.BackendBytes() > capacity+capacity/16
 }

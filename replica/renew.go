@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -35,19 +36,19 @@ const (
 // which is renewed when an item's expiry is extended without new bytes.
 type renewer struct {
 	expirer kvadapter.Expirer // nil if the backend is not an Expirer: then no record expires
-	index   *index
-	clock   *clock
+	index   *index.Index
+	clock   *index.Clock
 	queue   *writebehind.Queue
 	sharing func() bool // Options.Shared
 
-	waiting keySet
+	waiting index.KeySet
 	wakeup  chan struct{} // capacity 1: renewals are waiting
 }
 
-func (k *renewer) init(b kvadapter.Backend, x *index, c *clock, q *writebehind.Queue) {
+func (k *renewer) init(b kvadapter.Backend, x *index.Index, c *index.Clock, q *writebehind.Queue) {
 	k.expirer, _ = b.(kvadapter.Expirer)
 	k.index, k.clock, k.queue = x, c, q
-	k.waiting.limit, k.wakeup = renewQueue, make(chan struct{}, 1)
+	k.waiting.Limit, k.wakeup = renewQueue, make(chan struct{}, 1)
 }
 
 // forever means no expiry.
@@ -58,23 +59,23 @@ const forever = math.MaxUint64
 // is touched constantly is renewed only occasionally.
 //
 // It follows from the entry alone, so the TTL last sent need not be stored.
-func (e *entry) keptUntil() uint64 {
-	x := e.expires()
+func keptUntil(e *index.Entry) uint64 {
+	x := e.Expires()
 	if x == 0 {
 		return forever
 	}
-	ttl := x - min(x, uint64(e.version)>>timeShift)
+	ttl := x - min(x, index.TimeOf(e.Version()))
 	grace := uint64(1) << min(max(bits.Len64(ttl/graceShare), minGraceShift), maxGraceShift)
 	return (x | (grace - 1)) + grace
 }
 
 // keep returns how long from now the backend must keep the bytes of e; 0 means for ever.
-func (k *renewer) keep(e *entry) time.Duration {
-	until := e.keptUntil()
+func (k *renewer) keep(e *index.Entry) time.Duration {
+	until := keptUntil(e)
 	if until == forever {
 		return 0
 	}
-	return max(time.Duration(until-min(until, k.clock.reached()))*time.Millisecond, orphanKeep)
+	return max(time.Duration(until-min(until, k.clock.Reached()))*time.Millisecond, orphanKeep)
 }
 
 // overdue is the time after an item's expiry, in milliseconds, from which its bytes are not read from the backend
@@ -83,22 +84,22 @@ const overdue = 1000
 
 // forgotten reports whether the backend may have dropped the bytes of e, as it expired. Reads then
 // treat them as freed.
-func (k *renewer) forgotten(e *entry) bool {
-	return k.expirer != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.reached()
+func (k *renewer) forgotten(e *index.Entry) bool {
+	return k.expirer != nil && e.Expires() != 0 && e.Expires()+overdue <= k.clock.Reached()
 }
 
 // lapsed is forgotten by the clock of the backend, which never stands still. The absence of such a record is no loss.
-func (k *renewer) lapsed(e *entry) bool {
-	return k.expirer != nil && e.expires() != 0 && e.expires()+overdue <= k.clock.extrapolated()
+func (k *renewer) lapsed(e *index.Entry) bool {
+	return k.expirer != nil && e.Expires() != 0 && e.Expires()+overdue <= k.clock.Extrapolated()
 }
 
 // keepOf returns how long from now the backend must keep the record of w.
-func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
+func (k *renewer) keepOf(s *index.Segment, w *kvadapter.Write) time.Duration {
 	if k.expirer == nil || w.Delete {
 		return 0
 	}
-	e := k.index.lookup(s, w.Key.Hash) // nil if the item was flushed meanwhile
-	if e == nil || e.bare() || s.storedOf(e) != w.Record.Stamp.Version {
+	e := k.index.Lookup(s, w.Key.Hash) // nil if the item was flushed meanwhile
+	if e == nil || e.Bare() || s.StoredOf(e) != w.Record.Stamp.Version {
 		return orphanKeep
 	}
 	return k.keep(e)
@@ -108,7 +109,7 @@ func (k *renewer) keepOf(s *segment, w *kvadapter.Write) time.Duration {
 // may be nil.
 func (k *renewer) renew(key attune.Key) {
 	if k.expirer != nil && key.Text != nil {
-		k.waiting.add(key)
+		k.waiting.Add(key)
 		wake(k.wakeup)
 	}
 }
@@ -154,20 +155,20 @@ func (k *renewer) renewAll(ctx context.Context) bool {
 		}
 		batch, writes = batch[:0], writes[:0]
 	}
-	for _, key := range k.waiting.takeAll() {
-		s := k.index.segment(key.Hash)
-		s.mu.Lock()
-		e := k.index.lookup(s, key.Hash)
+	for _, key := range k.waiting.TakeAll() {
+		s := k.index.Segment(key.Hash)
+		s.Lock()
+		e := k.index.Lookup(s, key.Hash)
 		switch {
-		case e == nil || e.bare():
+		case e == nil || e.Bare():
 		case k.queue.Version(key.Hash) != 0: // a queued write may carry the old TTL
 			all = false
 			k.renew(key)
 		default:
-			batch = append(batch, renewal{key, e.keptUntil()})
+			batch = append(batch, renewal{key, keptUntil(e)})
 			writes = append(writes, k.writeFor(key, e))
 		}
-		s.mu.Unlock()
+		s.Unlock()
 		if len(batch) == renewBatch {
 			flush()
 		}
@@ -177,10 +178,10 @@ func (k *renewer) renewAll(ctx context.Context) bool {
 }
 
 // writeFor returns the renewal of the record of e. On shared servers it must not shorten the TTL of a newer record.
-func (k *renewer) writeFor(key attune.Key, e *entry) kvadapter.Write {
+func (k *renewer) writeFor(key attune.Key, e *index.Entry) kvadapter.Write {
 	w := kvadapter.Write{Key: key, Keep: k.keep(e), Renew: true}
 	if k.sharing != nil && k.sharing() {
-		w.Record.Stamp.Gen, w.UpTo = k.index.gen, e.version
+		w.Record.Stamp.Gen, w.UpTo = k.index.Gen(), e.Version()
 	}
 	return w
 }
@@ -188,9 +189,9 @@ func (k *renewer) writeFor(key attune.Key, e *entry) kvadapter.Write {
 // outdated reports whether the item now needs a longer TTL than n set: n may have overwritten the TTL of a
 // concurrent write.
 func (k *renewer) outdated(n *renewal) bool {
-	s := k.index.segment(n.key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := k.index.lookup(s, n.key.Hash)
-	return e != nil && !e.bare() && e.keptUntil() > n.until
+	s := k.index.Segment(n.key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := k.index.Lookup(s, n.key.Hash)
+	return e != nil && !e.Bare() && keptUntil(e) > n.until
 }

@@ -4,119 +4,19 @@ import (
 	"context"
 	"math/rand/v2"
 	"strconv"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
-// expirer is a backend that notes until when it is to keep each record.
-type expirer struct {
-	*remote
-	now      func() int64 // unix milliseconds
-	noting   sync.Mutex   // guards until, renewals and measured
-	until    map[attune.KeyHash]int64
-	renewals int
-	down     bool
-	measured kvadapter.Measurement
-}
-
-func newExpirer(now func() int64) *expirer {
-	return &expirer{remote: &remote{store: newStore()}, now: now, until: map[attune.KeyHash]int64{}}
-}
-
-func (k *expirer) Write(ctx context.Context, w *kvadapter.Write) error {
-	if k.down {
-		return kvadapter.ErrUnavailable
-	}
-	k.noting.Lock()
-	defer k.noting.Unlock()
-	switch {
-	case w.Key.Text == nil, w.UpTo != 0 && k.recs[w.Key.Hash].Stamp.Version > w.UpTo:
-		return nil
-	case w.Delete:
-		return k.Delete(ctx, w.Key)
-	case w.Renew:
-		k.renewals++
-		if _, there := k.recs[w.Key.Hash]; !there {
-			return kvadapter.ErrNotFound
-		}
-	default:
-		if err := k.Put(ctx, w.Key, w.Record); err != nil {
-			return err
-		}
-	}
-	k.until[w.Key.Hash] = k.now() + w.Keep.Milliseconds()
-	if w.Keep == 0 {
-		k.until[w.Key.Hash] = 1 << 62
-	}
-	return nil
-}
-
-func (k *expirer) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
-	for i := range writes {
-		errs[i] = k.Write(ctx, &writes[i])
-	}
-}
-
-func (k *expirer) Sift(ctx context.Context, wanted func([]byte) bool, fn func([]byte, kvadapter.Stamp, int) bool) error {
-	if k.down {
-		return kvadapter.ErrUnavailable
-	}
-	return (&memory{store: k.store}).Scan(ctx, func(key []byte, stamp kvadapter.Stamp, size int) bool {
-		return !wanted(key) || fn(key, stamp, size)
-	})
-}
-
-var _ kvadapter.Managed = (*expirer)(nil)
-
-func (k *expirer) Keys(ctx context.Context, fn func([]byte) bool) error {
-	return k.Scan(ctx, func(key []byte, _ kvadapter.Stamp, _ int) bool { return fn(key) })
-}
-
-func (k *expirer) Items(context.Context) (int64, error) { return 0, kvadapter.ErrNoStats }
-
-func (k *expirer) Takes(attune.Key, int) error { return nil }
-
-func (k *expirer) Restarts() int64 { return 0 }
-
-func (k *expirer) Scan(ctx context.Context, fn func([]byte, kvadapter.Stamp, int) bool) error {
-	return k.Sift(ctx, func([]byte) bool { return true }, fn)
-}
-
-func (k *expirer) Measure(context.Context, time.Duration) (kvadapter.Measurement, error) {
-	return k.Measured(), nil
-}
-
-func (k *expirer) Measured() kvadapter.Measurement {
-	k.noting.Lock()
-	defer k.noting.Unlock()
-	return k.measured
-}
-
-func (k *expirer) Cost() kvadapter.Cost {
-	return func(key, value int) int64 { return int64(key+value) + overhead }
-}
-
-func (k *expirer) Pin() func() { return func() {} }
-
-func (k *expirer) Probe(ctx context.Context, wanted []kvadapter.Expected, errs []error) {
-	for i, w := range wanted {
-		errs[i] = nil
-		if rec, err := k.store.Get(ctx, w.Key, nil); err != nil || rec.Stamp != w.Stamp {
-			errs[i] = kvadapter.ErrNotFound
-		}
-	}
-}
-
 // openExpirer opens a replica whose time is *now, in unix milliseconds.
-func openExpirer(tombs bool, now *int64) (*Replica, *expirer) {
-	k := newExpirer(func() int64 { return *now })
+func openExpirer(tombs bool, now *int64) (*Replica, *fakestore.Expirer) {
+	k := fakestore.NewExpirer(func() int64 { return *now })
 	r := Open(Options{Backend: k, Tombstones: tombs})
-	r.SetTime(*now)
+	r.Index.SetTime(*now)
 	return r, k
 }
 
@@ -129,10 +29,10 @@ func unchanged(it attune.Item) attune.Item {
 // take has r apply or merge a change that is stamped now.
 func (r *Replica) take(t *testing.T, c *attune.Change, now int64, counter int) {
 	t.Helper()
-	c.Stamp(attune.Version(entryTime(now)<<timeShift) + attune.Version(counter))
+	c.Stamp(attune.Version(index.Time(now)<<timeShift) + attune.Version(counter))
 	var applied bool
 	var err error
-	if r.tombs {
+	if r.Index.KeepsTombstones() {
 		_, _, applied, err = r.Merge(c, true, 0)
 	} else {
 		applied, err = r.Apply(c)
@@ -156,7 +56,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 		longest := map[attune.KeyHash]int64{}
 		for i := range 5000 {
 			now += rng.Int64N(3000)
-			r.SetTime(now)
+			r.Index.SetTime(now)
 			key := keyOf(r, string(rune('a'+rng.IntN(8))))
 			it := r.Peek(key, false)
 			ttl := int64(0)
@@ -180,7 +80,7 @@ func TestBackendKeepsWhatLives(t *testing.T) {
 			r.take(t, c, now, i%4096)
 			r.renewer.renewAll(t.Context())
 
-			until, is := k.until[key.Hash], r.Peek(key, false).Expires
+			until, is := k.Until[key.Hash], r.Peek(key, false).Expires
 			if is == 0 {
 				is = 1 << 61
 			}
@@ -200,17 +100,17 @@ func TestTouchIsRenewedNowAndThen(t *testing.T) {
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 1_800_000}, Prior: attune.AnyVersion}, now, 0)
 	for range 3600 {
 		now += 1000
-		r.SetTime(now)
+		r.Index.SetTime(now)
 		it := unchanged(r.Peek(key, false))
 		it.Expires = now + 1_800_000
 		r.take(t, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, 0)
 		r.renewer.renewAll(t.Context())
-		if until := k.until[key.Hash]; until < now+1_800_000 {
+		if until := k.Until[key.Hash]; until < now+1_800_000 {
 			t.Fatalf("it is kept for %d ms", until-now)
 		}
 	}
-	if k.renewals == 0 || k.renewals > 20 {
-		t.Errorf("%d renewals of an item that was touched 3600 times, want 20 at most", k.renewals)
+	if k.Renewals == 0 || k.Renewals > 20 {
+		t.Errorf("%d renewals of an item that was touched 3600 times, want 20 at most", k.Renewals)
 	}
 }
 
@@ -223,22 +123,22 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 	r.take(t, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 1000}, Prior: attune.AnyVersion}, now, 0)
 	it := unchanged(r.Peek(key, false))
 	it.Expires = now + 1_000_000
-	k.down = true
+	k.Down = true
 	r.take(t, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, 1)
 	if r.renewer.renewAll(t.Context()) {
 		t.Fatal("a backend that is away answered")
 	}
-	k.down = false
+	k.Down = false
 	ctx, cancel := context.WithTimeout(t.Context(), attunetest.Patience)
 	defer cancel()
-	if !r.renewer.renewAll(ctx) || k.until[key.Hash] < it.Expires {
-		t.Errorf("when it is back, it keeps the item for %d ms", k.until[key.Hash]-now)
+	if !r.renewer.renewAll(ctx) || k.Until[key.Hash] < it.Expires {
+		t.Errorf("when it is back, it keeps the item for %d ms", k.Until[key.Hash]-now)
 	}
 
-	k.forget(key.Hash)
-	k.until[key.Hash] = 0
-	if err := r.Restore(ctx, key, attune.Item{Stored: it.Stored, Value: []byte("v")}); err != nil || k.until[key.Hash] < it.Expires {
-		t.Errorf("restored, it is kept for %d ms, %v", k.until[key.Hash]-now, err)
+	k.Forget(key.Hash)
+	k.Until[key.Hash] = 0
+	if err := r.Restore(ctx, key, attune.Item{Stored: it.Stored, Value: []byte("v")}); err != nil || k.Until[key.Hash] < it.Expires {
+		t.Errorf("restored, it is kept for %d ms, %v", k.Until[key.Hash]-now, err)
 	}
 }
 
@@ -258,10 +158,10 @@ func TestExpiredItemsAreNotMissed(t *testing.T) {
 		keys = append(keys, key)
 	}
 	now += 10_000
-	r.SetTime(now)
+	r.Index.SetTime(now)
 	for i, key := range keys {
 		if i%4 > 0 {
-			k.forget(key.Hash)
+			k.Forget(key.Hash)
 		}
 	}
 	if err := r.auditor.audit(t.Context()); err != nil {

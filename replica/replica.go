@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -37,9 +38,6 @@ var (
 	// ErrSnapshotDone is returned by WriteTo when the IndexSnapshot was closed or already written.
 	// Take a new one.
 	ErrSnapshotDone = errors.New("index snapshot is closed or already written")
-	// ErrCorrupt is returned by Install and Import for bytes that WriteTo and
-	// Export did not write, or that changed in transit. They must be sent again.
-	ErrCorrupt = errors.New("corrupt stream")
 )
 
 // maxReads limits how often Get fetches bytes that turn out not to match the version that is in the
@@ -101,38 +99,35 @@ type Replica struct {
 	// awaited holds the keys whose values are not in memory or on disk, though the index names them: a touch may
 	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
 	// not find the difference.
-	awaited keySet
+	awaited index.KeySet
 	// withoutValues is the result of WithoutValues.
 	withoutValues atomic.Int64
 	lossReported  atomic.Int64 // the unix minute of the last line of ReportLoss
 	log           *zap.Logger
 
-	watchers  watchers
-	taps      []*Tap
-	limit     atomic.Int64                              // the memory limit, in bytes
-	full      atomic.Int64                              // the size that it can have without taking memory from other replicas; at most limit
-	pools     [room.Disk + 1]atomic.Pointer[membership] // by the kind of resource; nil before the first grant
-	collected atomic.Uint64                             // GC horizon: a version up to it that has no entry was deleted
+	watchers watchers
+	taps     []*Tap
+	limit    atomic.Int64                              // the memory limit, in bytes
+	full     atomic.Int64                              // the size that it can have without taking memory from other replicas; at most limit
+	pools    [room.Disk + 1]atomic.Pointer[membership] // by the kind of resource; nil before the first grant
+	charged  atomic.Int64                              // bytes of tombstones that count against the limit
 
-	received     atomic.Int64                  // see Received
-	worked       atomic.Int64                  // see Worked
-	installing   atomic.Pointer[chan struct{}] // see Installing
-	snapshotOpen atomic.Bool                   // an IndexSnapshot is open
-	save         atomic.Pointer[Save]          // the open Save, or nil
+	snapshotOpen atomic.Bool          // an IndexSnapshot is open
+	save         atomic.Pointer[Save] // the open Save, or nil
 
 	eviction atomic.Uint32 // an Eviction
 	use      use
 	reads    readLog
 	victims  victims
 
-	sweep   pass // the position of Dead and Free
+	sweep   index.Pass // the position of Dead and Free
 	collect struct {
-		pass
+		index.Pass
 		horizon attune.Version // of this pass
 	}
 
-	clock
-	index
+	handles
+	Index index.Index
 }
 
 // Open returns an empty Replica over o.Backend. It starts nothing.
@@ -141,16 +136,19 @@ func Open(o Options) *Replica {
 	r := &Replica{backend: o.Backend, budget: o.Budget, taps: o.Taps}
 	r.servers, _ = o.Backend.(kvadapter.Managed)
 	r.syncer, _ = o.Backend.(kvadapter.Syncer)
-	r.clock.init(o.Start)
-	r.index.init(o.Seed, o.Gen, o.Tombstones)
 	r.disk = kvadapter.BoundOf(o.Backend)
-	r.size.Add(int64(unsafe.Sizeof(*r)))
-	if m, ok := o.Backend.(kvadapter.Memory); ok {
-		r.memory = m.Attach(&r.index)
-		r.records = r.memory
-	}
+	var cost kvadapter.Cost
 	if r.disk != nil {
-		r.cost = diskCost
+		cost = diskCost
+	}
+	if r.servers != nil {
+		cost = r.servers.Cost()
+	}
+	r.Index.Init(index.Options{Seed: o.Seed, Gen: o.Gen, Tombstones: o.Tombstones, Cost: cost, Start: o.Start, Fixed: int64(unsafe.Sizeof(*r))})
+	r.handles.Index = &r.Index
+	if m, ok := o.Backend.(kvadapter.Memory); ok {
+		r.memory = m.Attach(&r.handles)
+		r.records = r.memory
 	}
 	r.bound.of = cmp.Or(o.Capacity, new(Capacity))
 	r.log = cmp.Or(o.Log, zap.NewNop())
@@ -161,29 +159,35 @@ func Open(o Options) *Replica {
 	r.use.outdated = make(chan struct{}, 1)
 	r.SetEviction(o.Eviction)
 	r.Resize(o.MemoryLimit, o.HotCache)
-	r.awaited.limit = maxAwaited
+	r.awaited.Limit = maxAwaited
 	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: r.sending, Sent: r.sent, Needs: r.needs})
-	r.renewer.init(o.Backend, &r.index, &r.clock, r.queue)
-	r.cleaner.init(o.Backend, &r.index, &r.clock, r.queue, func() bool { return r.save.Load() != nil })
+	r.renewer.init(o.Backend, &r.Index, &r.Index.Clock, r.queue)
+	r.cleaner.init(o.Backend, &r.handles, &r.Index.Clock, r.queue, func() bool { return r.save.Load() != nil })
 	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.of.reset
-	r.cleaner.horizon, r.renewer.sharing = r.Collected, o.Shared
+	r.cleaner.horizon, r.renewer.sharing = r.Index.Collected, o.Shared
 	return r
 }
+
+// Hash returns the hash that identifies a key in this shard.
+func (r *Replica) Hash(text []byte) attune.KeyHash { return r.Index.Hash(text) }
+
+// Len is the number of items, including expired and flushed ones until they are removed.
+func (r *Replica) Len() int { return r.Index.Len() }
 
 // Peek returns the indexed metadata of a key, without its Value, or the zero Item if it is absent.
 // The item may be expired. With bump the item counts as read; the returned Item has the state
 // before that.
 func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
-	s := r.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := r.visible(s, &key)
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := r.Index.Visible(s, &key)
 	if e == nil {
 		return attune.Item{}
 	}
-	it := s.item(e)
+	it := s.Item(e)
 	if bump {
-		r.noteRead(e, r.now())
+		r.noteRead(e, r.Index.Now())
 	}
 	return it
 }
@@ -227,7 +231,7 @@ func (r *Replica) GetAsOfNow(ctx context.Context, key attune.Key, buf []byte) (a
 		return was, err
 	}
 	got := r.queue.Load(ctx, key, Got{Stored: was.Stored, Size: was.Size}, buf)
-	if got.Err == nil && r.matchesItem(&was, &got.Record) {
+	if got.Err == nil && r.Index.MatchesItem(&was, &got.Record) {
 		was.Value = notNil(got.Record.Value)
 		return was, nil
 	}
@@ -240,30 +244,30 @@ func (r *Replica) GetAsOfNow(ctx context.Context, key attune.Key, buf []byte) (a
 // Load is Get of an [Replica.Immediate] replica, for callers that read many keys and the clock once. It fills in
 // *it, which must be the zero Item. The item counts as read at the time used, unless used is zero.
 func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.Item) error {
-	s := r.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := r.visible(s, key)
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := r.Index.Visible(s, key)
 	if e == nil {
 		return nil
 	}
-	if e.bare() {
-		*it = s.item(e)
+	if e.Bare() {
+		*it = s.Item(e)
 		it.Value = []byte{}
 		return nil
 	}
-	s.fill(e, it)
+	s.Fill(e, it)
 	if !used.IsZero() {
-		r.noteRead(e, r.after(used.Sub(r.start)))
+		r.noteRead(e, r.Index.At(used))
 	}
-	h := e.record
+	h := e.Record
 	if h == 0 {
-		s.lost(false)
+		s.CountMissing(false)
 		return ErrGone
 	}
 	value := r.recordsOf(e).Read(h, buf)
 	if len(value) != it.Size {
-		s.lost(true)
+		s.CountMissing(true)
 		return ErrGone
 	}
 	it.Value = notNil(value)
@@ -283,24 +287,24 @@ type Got = writebehind.Got
 // A fetch thus supplies only bytes. The index selects the version at the time of the response, so
 // reads that are answered in order observe writes in order.
 func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, ok bool, err error) {
-	s := r.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := r.visible(s, &key)
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := r.Index.Visible(s, &key)
 	if e == nil {
 		return attune.Item{}, true, nil
 	}
-	it = s.item(e)
+	it = s.Item(e)
 	it.Value = r.queue.Value(key.Hash, it.Stored)
 	switch {
-	case e.bare(), r.renewer.forgotten(e):
+	case e.Bare(), r.renewer.forgotten(e):
 		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see segment.item
 	case it.Value != nil:
 	case r.loadHot(&it, key.Hash):
-		s.hotHits++
-	case got.Stored != 0 && got.Err == nil && r.matchesItem(&it, &got.Record):
+		s.HotHits++
+	case got.Stored != 0 && got.Err == nil && r.Index.MatchesItem(&it, &got.Record):
 		it.Value = notNil(got.Record.Value)
-		s.hotMisses++
+		s.HotMisses++
 		if h := r.hot.Load(); bump && (it.Fetched || h.hasCapacity()) {
 			h.add(key.Hash, got.Record)
 		}
@@ -309,11 +313,11 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	case got.Err != nil && !errors.Is(got.Err, kvadapter.ErrNotFound):
 		return it, true, got.Err
 	default:
-		s.lost(got.Err == nil)
+		s.CountMissing(got.Err == nil)
 		err = ErrGone
 	}
 	if bump {
-		r.noteRead(e, r.now())
+		r.noteRead(e, r.Index.Now())
 	}
 	return it, true, err
 }
@@ -321,7 +325,7 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 // loadHot sets it.Value from the hot cache, and reports whether the cache has that version.
 func (r *Replica) loadHot(it *attune.Item, h attune.KeyHash) bool {
 	rec, ok := r.hot.Load().get(h)
-	ok = ok && r.matchesItem(it, &rec)
+	ok = ok && r.Index.MatchesItem(it, &rec)
 	if ok {
 		it.Value = notNil(rec.Value)
 	}
@@ -331,14 +335,14 @@ func (r *Replica) loadHot(it *attune.Item, h attune.KeyHash) bool {
 // Lacks reports whether the bytes of a key must be fetched before it can be read,
 // and records their version and size in got.
 func (r *Replica) Lacks(key attune.Key, got *Got) bool {
-	s := r.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := r.visible(s, &key)
-	if e == nil || e.bare() || r.renewer.forgotten(e) {
+	s := r.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := r.Index.Visible(s, &key)
+	if e == nil || e.Bare() || r.renewer.forgotten(e) {
 		return false
 	}
-	it := s.item(e)
+	it := s.Item(e)
 	if r.queue.Value(key.Hash, it.Stored) != nil || r.loadHot(&it, key.Hash) {
 		return false
 	}
@@ -359,26 +363,6 @@ func wake(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
-	}
-}
-
-// raise makes a at least v.
-func raise(a *atomic.Uint64, v uint64) {
-	for {
-		old := a.Load()
-		if v <= old || a.CompareAndSwap(old, v) {
-			return
-		}
-	}
-}
-
-// lower makes a at most v.
-func lower(a *atomic.Uint64, v uint64) {
-	for {
-		old := a.Load()
-		if v >= old || a.CompareAndSwap(old, v) {
-			return
-		}
 	}
 }
 

@@ -5,14 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"testing"
 	"time"
-	"unsafe"
 
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -61,49 +63,6 @@ func mustMiss(t testing.TB, r *Replica, key attune.Key) {
 	}
 }
 
-func TestSizeOfAnEntry(t *testing.T) {
-	if n := unsafe.Sizeof(entry{}); n != 48 {
-		t.Fatalf("an entry takes %d bytes", n)
-	}
-}
-
-func TestEntryKeepsEveryField(t *testing.T) {
-	const now = 1700000000123
-	for _, it := range []attune.Item{
-		{Version: 9, Stored: 8, CAS: 7, Size: 1 << 27, Flags: ^uint32(0), Expires: now + 999},
-		{Version: ^attune.Version(0) - 1, Stored: 1, CAS: ^uint64(0), Stale: true},
-		{Version: 1, Stored: 1, CAS: 1, Leased: true, Expires: epoch + maxTime},
-	} {
-		s := segment{table: newTable(0)}
-		e := s.insert(attune.KeyHash{1, 2})
-		s.set(e, &it, 250)
-		e.use(entryTime(now))
-		e.meta |= metaFetched
-		it.Fetched, it.Accessed = true, now/1000
-		if got := s.item(e); fmt.Sprint(got) != fmt.Sprint(it) {
-			t.Errorf("got  %+v\nwant %+v", got, it)
-		}
-		if e.keyLen() != 250 {
-			t.Errorf("key length %d", e.keyLen())
-		}
-		s.set(e, &attune.Item{Version: 10}, 3)
-		if e.usedAt() != entryTime(now) || e.meta&metaFetched == 0 || e.keyLen() != 3 || e.expires() != 0 {
-			t.Errorf("after set: %+v", e)
-		}
-	}
-	// Times out of range are expired, or practically never expire.
-	s := segment{table: newTable(0)}
-	e := s.insert(attune.KeyHash{1, 2})
-	s.set(e, &attune.Item{Expires: 1}, 0)
-	if !e.expired(entryTime(now)) {
-		t.Error("an exptime before 2020 is not expired")
-	}
-	s.set(e, &attune.Item{Expires: 1 << 62}, 0)
-	if e.expired(entryTime(now)) {
-		t.Error("a distant exptime is expired")
-	}
-}
-
 func TestApplyComparesVersions(t *testing.T) {
 	const floor = 50
 	type state struct{ have, version, prior attune.Version }
@@ -125,7 +84,7 @@ func TestApplyComparesVersions(t *testing.T) {
 			{30, 100, 29}:                false,
 			{30, 45, attune.AnyVersion}:  false,
 		} {
-			r := Open(Options{Backend: newMemory()})
+			r := Open(Options{Backend: fakestore.NewMemory()})
 			key := keyOf(r, "k")
 			if st.have != 0 {
 				mustApply(t, r, put(key, st.have, "old"))
@@ -176,11 +135,11 @@ func TestTouchMovesNoBytes(t *testing.T) {
 }
 
 func backends() map[string]kvadapter.Backend {
-	return map[string]kvadapter.Backend{"memory": newMemory(), "remote": &remote{store: newStore()}}
+	return map[string]kvadapter.Backend{"memory": fakestore.NewMemory(), "remote": &fakestore.Remote{Store: fakestore.NewStore()}}
 }
 
 func TestBumpShowsTheStateBefore(t *testing.T) {
-	r := Open(Options{Backend: newMemory()})
+	r := Open(Options{Backend: fakestore.NewMemory()})
 	key := keyOf(r, "k")
 	mustApply(t, r, put(key, 1, "v"))
 	if it := r.Peek(key, false); it.Fetched {
@@ -224,7 +183,7 @@ func TestValuesAppendToTheBuffer(t *testing.T) {
 }
 
 func TestLostBytesAreGone(t *testing.T) {
-	for _, backend := range []kvadapter.Backend{embedded(t), &remote{store: newStore()}} {
+	for _, backend := range []kvadapter.Backend{embedded(t), &fakestore.Remote{Store: fakestore.NewStore()}} {
 		r := Open(Options{Backend: backend, Gen: 1})
 		key := keyOf(r, "k")
 		mustApply(t, r, put(key, 10, "v"))
@@ -247,7 +206,7 @@ func TestLostBytesAreGone(t *testing.T) {
 			}
 		}
 		// The engine's answer removes exactly that version.
-		gone := removal(key.Hash, 10)
+		gone := index.Removal(key.Hash, 10)
 		gone.Stamp(11)
 		mustApply(t, r, &gone)
 		mustMiss(t, r, key)
@@ -262,11 +221,11 @@ func TestLostBytesAreGone(t *testing.T) {
 }
 
 func TestMemoryThatRefuses(t *testing.T) {
-	mem := newMemory()
+	mem := fakestore.NewMemory()
 	r := Open(Options{Backend: mem})
 	key := keyOf(r, "k")
 	mustApply(t, r, put(key, 1, "old"))
-	mem.refuse = kvadapter.ErrTooLarge
+	mem.Refuse = kvadapter.ErrTooLarge
 	if applied, err := r.Apply(put(key, 2, "new")); !applied || !errors.Is(err, kvadapter.ErrTooLarge) {
 		t.Fatal(applied, err)
 	}
@@ -303,11 +262,11 @@ func TestReadingMany(t *testing.T) {
 			}
 		})
 	}
-	down := &remote{store: newStore()}
+	down := &fakestore.Remote{Store: fakestore.NewStore()}
 	r := Open(Options{Backend: down})
 	a, b := keyOf(r, "a"), keyOf(r, "b")
 	mustApply(t, r, put(a, 1, "v"))
-	down.failOnce = 1
+	down.FailOnce = 1
 	items, errs := make([]attune.Item, 2), make([]error, 2)
 	r.getMulti(context.Background(), []attune.Key{a, b}, items, errs, false)
 	if !errors.Is(errs[0], kvadapter.ErrUnavailable) || errs[1] != nil {
@@ -317,13 +276,13 @@ func TestReadingMany(t *testing.T) {
 
 // Bytes lost of many keys are found out in the one round trip.
 func TestLostBytesOfManyAreAskedForOnce(t *testing.T) {
-	f := &remote{store: newStore()}
+	f := &fakestore.Remote{Store: fakestore.NewStore()}
 	r := Open(Options{Backend: f})
 	keys := make([]attune.Key, 20)
 	for i := range keys {
 		keys[i] = keyOf(r, fmt.Sprint(i))
 		mustApply(t, r, put(keys[i], attune.Version(i+1), "v"))
-		f.forget(keys[i].Hash)
+		f.Forget(keys[i].Hash)
 	}
 	items, errs := make([]attune.Item, len(keys)), make([]error, len(keys))
 	r.getMulti(context.Background(), keys, items, errs, false)
@@ -332,14 +291,14 @@ func TestLostBytesOfManyAreAskedForOnce(t *testing.T) {
 			t.Errorf("key %d: %+v, %v", i, items[i], errs[i])
 		}
 	}
-	if f.gets.Load() != 0 || f.multis.Load() != 1 {
-		t.Errorf("%d Get, %d GetMulti", f.gets.Load(), f.multis.Load())
+	if f.Gets.Load() != 0 || f.Multis.Load() != 1 {
+		t.Errorf("%d Get, %d GetMulti", f.Gets.Load(), f.Multis.Load())
 	}
 }
 
 // A program that appends to a record in a shared backend leaves its stamp unchanged.
 func TestBytesOfAnotherSizeAreGone(t *testing.T) {
-	f := &remote{store: newStore()}
+	f := &fakestore.Remote{Store: fakestore.NewStore()}
 	r := Open(Options{Backend: f, Gen: 1})
 	key := keyOf(r, "k")
 	mustApply(t, r, put(key, 10, "value"))
@@ -353,11 +312,11 @@ func TestBytesOfAnotherSizeAreGone(t *testing.T) {
 // A set is stamped before a delete and applied after it, while the deletion is still queued. As it is
 // older than the queued write, it would be acknowledged and its bytes never sent.
 func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
-	f := &remote{store: newStore()}
+	f := &fakestore.Remote{Store: fakestore.NewStore()}
 	r := Open(Options{Backend: f})
 	ctx, key := context.Background(), keyOf(r, "k")
 	mustApply(t, r, put(key, 10, "old"))
-	gone := removal(key.Hash, 10)
+	gone := index.Removal(key.Hash, 10)
 	gone.Key.Text = key.Text
 	gone.Stamp(30)
 	r.HoldBytes()
@@ -382,7 +341,7 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 	}
 	mustGet(t, r, key, "newer")
 	// Nothing is queued any more, so nothing can be mixed up.
-	last := removal(key.Hash, 31)
+	last := index.Removal(key.Hash, 31)
 	last.Key.Text = key.Text
 	last.Stamp(40)
 	mustApply(t, r, &last)
@@ -391,7 +350,7 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 }
 
 func TestScan(t *testing.T) {
-	r := Open(Options{Backend: newMemory()})
+	r := Open(Options{Backend: fakestore.NewMemory()})
 	want := map[string]int{}
 	for i := range 100 {
 		text := fmt.Sprint("key", i)
@@ -411,20 +370,20 @@ func TestScan(t *testing.T) {
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
-	if err := Open(Options{Backend: &remote{store: newStore()}}).Scan(context.Background(), nil); !errors.Is(err, ErrNoScan) {
+	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Scan(context.Background(), nil); !errors.Is(err, ErrNoScan) {
 		t.Error(err)
 	}
 }
 
 // overwriting is a remote in which a key is written again each time before its bytes come.
 type overwriting struct {
-	*remote
+	*fakestore.Remote
 	write func()
 	left  int
 }
 
 func (o *overwriting) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, errs []error) {
-	o.remote.GetMulti(ctx, keys, false, recs, errs)
+	o.Remote.GetMulti(ctx, keys, false, recs, errs)
 	if o.left > 0 {
 		o.left--
 		o.write()
@@ -435,7 +394,7 @@ func (o *overwriting) GetMulti(ctx context.Context, keys []attune.Key, _ bool, r
 // never is time is an error, and no loop for good.
 func TestGetOfWhatIsOverwritten(t *testing.T) {
 	ctx := context.Background()
-	b := &overwriting{remote: &remote{store: newStore()}}
+	b := &overwriting{Remote: &fakestore.Remote{Store: fakestore.NewStore()}}
 	r := Open(Options{Backend: b})
 	key, v := keyOf(r, "k"), attune.Version(0)
 	b.write = func() {
@@ -450,3 +409,47 @@ func TestGetOfWhatIsOverwritten(t *testing.T) {
 		t.Errorf("%v, and it was written %d times", err, 1000-b.left)
 	}
 }
+
+// getMulti reads many keys as a session does: it fetches the missing values in one round trip, and
+// reads again.
+func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attune.Item, errs []error, bump bool) {
+	if r.memory != nil {
+		for i, key := range keys {
+			items[i], errs[i] = r.Get(ctx, key, nil, bump)
+		}
+		return
+	}
+	got := make([]Got, len(keys))
+	var missing []attune.Key
+	var ask []*Got
+	for i, key := range keys {
+		if r.Lacks(key, &got[i]) {
+			missing, ask = append(missing, key), append(ask, &got[i])
+		}
+	}
+	for i, found := range r.queue.Fetch(ctx, missing, make([]int, len(missing))) {
+		ask[i].Record, ask[i].Err = found.Record, found.Err
+	}
+	for i, key := range keys {
+		var ok bool
+		items[i], ok, errs[i] = r.TryGet(key, &got[i], bump)
+		if !ok { // written meanwhile
+			items[i], errs[i] = r.Get(ctx, key, nil, bump)
+		}
+	}
+}
+
+// private returns an unexported field of a part, for the invariants that must hold after all operations of a replica.
+func private(of any, field string) reflect.Value {
+	return reflect.ValueOf(of).Elem().FieldByName(field)
+}
+
+// inside is private for a field that a test uses.
+func inside[T any](of any, field string) *T { return (*T)(private(of, field).Addr().UnsafePointer()) }
+
+// The layout of FlatEntry.Meta and the flags of an evicted tombstone, as all releases store them.
+const (
+	metaFetched, metaStale, metaBare = 1 << 0, 1 << 1, 1 << 3
+	keyShift, timeShift              = 4, 22
+	evicted                          = 1
+)

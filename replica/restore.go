@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -24,15 +25,15 @@ type content struct {
 const maxAwaited = 1 << 20
 
 // Await adds key to the keys that the next call of Awaited returns.
-func (r *Replica) Await(key attune.Key) { r.awaited.add(key) }
+func (r *Replica) Await(key attune.Key) { r.awaited.Add(key) }
 
 // Awaited returns the keys whose values are to be fetched from a peer, as they did not arrive with
 // the changes that name them, and forgets them.
 func (r *Replica) Awaited() []attune.Key {
-	keys := r.awaited.takeAll()
+	keys := r.awaited.TakeAll()
 	for _, key := range keys {
-		if r.PrefixFloor(key.Text) != 0 { // the value of a flushed item is not fetched
-			r.rules.unlisted.add(key)
+		if r.Index.PrefixFloor(key.Text) != 0 { // the value of a flushed item is not fetched
+			r.Index.Rules.Unlisted.Add(key)
 		}
 	}
 	return keys
@@ -41,7 +42,7 @@ func (r *Replica) Awaited() []attune.Key {
 // Lacking returns the keys whose bytes the index names and the backend lacks. Nothing counts as
 // read. Errors: the backend's, the cause of ctx.
 func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []attune.Key, err error) {
-	r.received.Add(int64(len(keys)))
+	r.Index.NoteReceived(int64(len(keys)))
 	missing, err := r.lacking(ctx, r.expected(keys))
 	for _, rec := range missing {
 		lacking = append(lacking, rec.key)
@@ -53,12 +54,12 @@ func (r *Replica) Lacking(ctx context.Context, keys []attune.Key) (lacking []att
 func (r *Replica) expected(keys []attune.Key) []content {
 	recs := make([]content, 0, len(keys))
 	for _, key := range keys {
-		s := r.segment(key.Hash)
-		s.mu.Lock()
-		if e, _ := s.find(key.Hash); e != nil && r.needsRecord(e) && r.queue.Value(key.Hash, s.storedOf(e)) == nil {
-			recs = append(recs, content{key: key, stored: s.storedOf(e), size: e.size()})
+		s := r.Index.Segment(key.Hash)
+		s.Lock()
+		if e, _ := s.Find(key.Hash); e != nil && r.needsRecord(e) && r.queue.Value(key.Hash, s.StoredOf(e)) == nil {
+			recs = append(recs, content{key: key, stored: s.StoredOf(e), size: e.Size()})
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	return recs
 }
@@ -71,15 +72,15 @@ func (r *Replica) InBackend(ctx context.Context, keys []attune.Key, stored []att
 	var recs []content
 	var of []int
 	for i, key := range keys {
-		s := r.segment(key.Hash)
-		s.mu.Lock()
-		switch e := r.lookup(s, key.Hash); {
-		case e == nil || e.bare() || s.storedOf(e) != stored[i]:
+		s := r.Index.Segment(key.Hash)
+		s.Lock()
+		switch e := r.Index.Lookup(s, key.Hash); {
+		case e == nil || e.Bare() || s.StoredOf(e) != stored[i]:
 			in[i] = true
 		case r.queue.Version(key.Hash) == 0:
-			recs, of = append(recs, content{key: key, stored: s.storedOf(e), size: e.size()}), append(of, i)
+			recs, of = append(recs, content{key: key, stored: s.StoredOf(e), size: e.Size()}), append(of, i)
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	for n, err := range r.probe(ctx, recs) {
 		in[of[n]] = err == nil
@@ -102,7 +103,7 @@ func (r *Replica) probe(ctx context.Context, recs []content) []error {
 	}
 	wanted := make([]kvadapter.Expected, len(recs))
 	for i, rec := range recs {
-		wanted[i] = kvadapter.Expected{Key: rec.key, Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Size: rec.size}
+		wanted[i] = kvadapter.Expected{Key: rec.key, Stamp: r.Index.Stamp(rec.stored), Size: rec.size}
 	}
 	r.servers.Probe(ctx, wanted, errs)
 	return errs
@@ -117,7 +118,7 @@ func (r *Replica) fetch(ctx context.Context, recs []content) iter.Seq2[int, Got]
 	}
 	return func(yield func(int, Got) bool) {
 		for i, found := range r.queue.Fetch(ctx, keys, sizes) {
-			if found.Err == nil && !r.matchesItem(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
+			if found.Err == nil && !r.Index.MatchesItem(&attune.Item{Stored: recs[i].stored, Size: recs[i].size}, &found.Record) {
 				found.Err = kvadapter.ErrNotFound
 			}
 			if !yield(i, found) {
@@ -138,7 +139,7 @@ func (r *Replica) lacking(ctx context.Context, recs []content) (lacking []conten
 	for i, err := range r.probe(ctx, recs) {
 		switch {
 		case err == nil:
-			r.withEntry(&recs[i], func(_ *segment, e *entry, _ uint32) { r.noteOnDisk(e) })
+			r.withEntry(&recs[i], func(_ *index.Segment, e *index.Entry, _ uint32) { r.noteOnDisk(e) })
 		case errors.Is(err, kvadapter.ErrNotFound):
 			lacking = append(lacking, recs[i])
 		default:
@@ -167,28 +168,28 @@ func (r *Replica) RestoreLater(key attune.Key, it attune.Item) {
 }
 
 func (r *Replica) restore(rec *content, done func(error)) (kept bool, err error) {
-	s := r.segment(rec.key.Hash)
-	s.mu.Lock()
-	defer r.unlockAndCompact(s, s.bytes)
+	s := r.Index.Segment(rec.key.Hash)
+	s.Lock()
+	defer r.unlockAndCompact(s, s.Bytes)
 	return r.restoreLocked(s, rec, done)
 }
 
 // restoreLocked stores the bytes of rec if the index names them, which kept reports. For a backend outside this
 // process it queues them, and done is called with the outcome. The caller holds the lock of s.
-func (r *Replica) restoreLocked(s *segment, rec *content, done func(error)) (kept bool, err error) {
+func (r *Replica) restoreLocked(s *index.Segment, rec *content, done func(error)) (kept bool, err error) {
 	key := rec.key
-	if !r.names(s, key, rec.stored, rec.size) {
+	if !r.Index.Names(s, key, rec.stored, rec.size) {
 		return false, nil
 	}
-	e, i := s.find(key.Hash)
+	e, i := s.Find(key.Hash)
 	r.learnKey(s, e, i, key)
 	if r.memory != nil {
 		return true, r.store(s, e, key, rec.value)
 	}
 	r.auditor.restored.Store(true)
-	record := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: r.gen, Version: rec.stored}, Value: rec.value}
+	record := kvadapter.Record{Stamp: r.Index.Stamp(rec.stored), Value: rec.value}
 	// Queue them under the entry's current version, or the bytes of a superseded version in between
 	// would count as newer.
-	r.queue.Put(writebehind.Entry{Key: key, Version: e.version, Record: record, Spare: true}, done)
+	r.queue.Put(writebehind.Entry{Key: key, Version: e.Version(), Record: record, Spare: true}, done)
 	return true, nil
 }

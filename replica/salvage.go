@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Torn reads a saved state that has gaps. Read reports the end before each gap; Next continues after the gap, and
@@ -27,24 +28,24 @@ type Torn interface {
 // that start may be anywhere, so it is searched for. A misidentified entry does no harm, as no client has a key
 // with its hash; and bytes count only if an entry names them.
 func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
-	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*entryLen))}
+	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*index.FlatLen))}
 	prepared := r.prepared()
 	defer prepared.Close()
 	in, src := &prepared.own, &sumReader{r: t.buf}
-	if err := in.readFloor(src); err != nil {
+	if err := readFloor(in, src); err != nil {
 		return err
 	}
-	b := make([]byte, blockLen*entryLen)
+	b := make([]byte, blockLen*index.FlatLen)
 	for more, damaged := true, false; more; {
 		n, err := prepared.readBlock(src, b)
 		more = n > 0
 		// After damage, a count of 0 need not be the end of the index.
 		damaged = damaged || missing(err)
-		falseEnd := damaged && n == 0 && err == nil && !in.valuesFollow(t.buf)
+		falseEnd := damaged && n == 0 && err == nil && !valuesFollow(in, t.buf)
 		if missing(err) || falseEnd {
 			_, err = t.seek(2*(4+len(b)), func(b []byte) bool {
-				more = in.blockAt(b)
-				return more || in.recordAt(b)
+				more = blockAt(in, b)
+				return more || recordAt(in, b)
 			})
 		}
 		if err != nil {
@@ -58,7 +59,7 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 	im := importer{r: r, ctx: ctx, src: newRecordReader(t.buf)}
 	im.src.trusted = true
 	for {
-		more, err := t.seek(recordHead+maxKey, func(b []byte) bool { return r.recordAt(b) })
+		more, err := t.seek(recordHead+index.MaxKey, func(b []byte) bool { return recordAt(&r.Index, b) })
 		for more && err == nil {
 			more, err = im.record()
 		}
@@ -70,10 +71,10 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 
 // valuesFollow reports whether buf is positioned just after the 0 that ends an index: the entry count and the
 // checksum are next, and then a value record, or nothing.
-func (x *index) valuesFollow(buf *bufio.Reader) bool {
+func valuesFollow(x *index.Index, buf *bufio.Reader) bool {
 	const rest = 8 + 4
-	b, _ := buf.Peek(rest + recordHead + maxKey)
-	return len(b) == rest || (len(b) > rest && x.recordAt(b[rest:]))
+	b, _ := buf.Peek(rest + recordHead + index.MaxKey)
+	return len(b) == rest || (len(b) > rest && recordAt(x, b[rest:]))
 }
 
 // RemoveLost removes items whose bytes are not here from the index, when no peer can have them.
@@ -81,15 +82,15 @@ func (x *index) valuesFollow(buf *bufio.Reader) bool {
 // Errors: the backend's.
 func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 	buf := make([]byte, 0, kvadapter.Large)
-	r.walkAll(func(s *segment, e *entry, i uint32) {
-		if failed != nil || e.bare() || r.queue.Value(e.hash, s.storedOf(e)) != nil {
+	r.Index.WalkAll(func(s *index.Segment, e *index.Entry, i uint32) {
+		if failed != nil || e.Bare() || r.queue.Value(e.Hash(), s.StoredOf(e)) != nil {
 			return
 		}
 		_, has := r.textOf(e)
 		if r.memory == nil {
-			it := s.full(e)
-			found, err := r.backend.Get(ctx, attune.Key{Hash: e.hash}, buf)
-			has = err == nil && r.matchesItem(&it, &found)
+			it := s.Full(e)
+			found, err := r.backend.Get(ctx, attune.Key{Hash: e.Hash()}, buf)
+			has = err == nil && r.Index.MatchesItem(&it, &found)
 			if !errors.Is(err, kvadapter.ErrNotFound) {
 				failed = err
 			}
@@ -103,7 +104,7 @@ func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
 
 // missing reports whether err comes from a gap, or from misidentified data.
 func missing(err error) bool {
-	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, ErrCorrupt)
+	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, index.ErrCorrupt)
 }
 
 type torn struct {
@@ -134,7 +135,7 @@ func (t *torn) seek(most int, wanted func([]byte) bool) (bool, error) {
 
 // blockAt reports whether b begins with a block of the index, all of whose entries belong to one segment. Arbitrary
 // bytes may look like a single entry, so the rest of b must look like blocks, too.
-func (x *index) blockAt(b []byte) bool {
+func blockAt(x *index.Index, b []byte) bool {
 	for blocks := 0; ; blocks++ {
 		if len(b) < 4 || le.Uint32(b) == 0 {
 			return blocks > 0
@@ -143,33 +144,33 @@ func (x *index) blockAt(b []byte) bool {
 		if n > blockLen {
 			return false
 		}
-		if len(b) < 4+n*entryLen {
+		if len(b) < 4+n*index.FlatLen {
 			return blocks > 0
 		}
 		for i := range n {
-			var e flatEntry
-			err := e.decode((*[entryLen]byte)(b[4+i*entryLen:]), x.tombs)
-			if err != nil || e.hash[0]>>56 != uint64(b[4+7]) || e.stored > e.version {
+			var e index.FlatEntry
+			err := e.Decode((*[index.FlatLen]byte)(b[4+i*index.FlatLen:]), x.KeepsTombstones())
+			if err != nil || e.Hash[0]>>56 != uint64(b[4+7]) || e.Stored > e.Version {
 				return false
 			}
-			if old, _ := x.segment(e.hash).find(e.hash); old != nil {
+			if old, _ := x.Segment(e.Hash).Find(e.Hash); old != nil {
 				return false
 			}
 		}
-		b = b[4+n*entryLen:]
+		b = b[4+n*index.FlatLen:]
 	}
 }
 
 // recordAt reports whether b begins with a record of bytes that an entry names.
-func (x *index) recordAt(b []byte) bool {
+func recordAt(x *index.Index, b []byte) bool {
 	text, stored, size := parseRecordHead(b)
 	if text == nil {
 		return false
 	}
 	h := x.Hash(text)
-	s := x.segment(h)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(h)
-	return e != nil && !e.bare() && s.storedOf(e) == stored && e.size() == size
+	s := x.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(h)
+	return e != nil && !e.Bare() && s.StoredOf(e) == stored && e.Size() == size
 }

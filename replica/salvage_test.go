@@ -10,6 +10,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // parts is a stream from which pieces are missing.
@@ -29,15 +31,15 @@ func (p *parts) Next() bool {
 // Wherever something is missing from a state, all items around it are there, and right.
 func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 	const keys, sizes = 3000, 300
-	a := Open(Options{Backend: newMemory(), Gen: 1})
+	a := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	value := func(i int) string { return string(bytes.Repeat([]byte{byte(i)}, i%sizes)) }
 	for i := range keys {
 		c := put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1)<<20, value(i))
 		c.Item.Flags = uint32(i)
 		mustApply(t, a, c)
 	}
-	index, values := snapshot(t, a), export(t, a)
-	all := append(bytes.Clone(index), values...)
+	entries, values := snapshot(t, a), export(t, a)
+	all := append(bytes.Clone(entries), values...)
 	rapid.Check(t, func(t *rapid.T) {
 		p, from, lost := &parts{Reader: bytes.NewReader(nil)}, 0, 1.0
 		for range rapid.IntRange(0, 3).Draw(t, "gaps") {
@@ -47,13 +49,13 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 			from = at + n
 			// Of the index blocks, of the values records: each gap tears two.
 			lost += 2 + float64(n)/13
-			if at < len(index) {
-				lost += 2 * keys / segments * 3
+			if at < len(entries) {
+				lost += 2 * keys / index.Segments * 3
 			}
 		}
 		p.rest = append(p.rest, all[from:])
 		p.Next()
-		b := Open(Options{Backend: newMemory(), Gen: 1})
+		b := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
@@ -84,21 +86,21 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 // a damaged length of a block costs that block and nothing else.
 func TestSimInstallSalvagedWithoutTheFirstLength(t *testing.T) {
 	const keys = 2000
-	a := Open(Options{Backend: newMemory(), Gen: 1})
+	a := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	for i := range keys {
 		c := put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1)<<20, strings.Repeat("v", i%7))
 		c.Item.Flags = uint32(i)
 		mustApply(t, a, c)
 	}
 	for used := range uint64(256) {
-		for i := range a.segs {
-			for at := range a.segs[i].n {
-				a.segs[i].at(at).use(used << 2)
+		for i := range index.Segments {
+			for at := range a.Index.SegmentAt(i).Len() {
+				a.Index.SegmentAt(i).At(at).Use(used << 2)
 			}
 		}
 		index := snapshot(t, a)
 		p := &parts{Reader: bytes.NewReader(index[:9]), rest: [][]byte{index[10:]}}
-		b := Open(Options{Backend: newMemory(), Gen: 1})
+		b := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}

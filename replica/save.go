@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -46,14 +47,14 @@ type Save struct {
 	replica *Replica
 	scanner kvadapter.Scanner
 	now     uint64 // an entry's time: items that expired by then are skipped
-	floor   uint64
-	rules   *ruleSet
+	floor   attune.Version
+	rules   *index.RuleSet
 	limit   int64
 
-	views [segments]view
+	views [index.Segments]index.View
 	// changed has the items that have changed and whose bytes could not be copied then: they are in
 	// an external backend, or missing. Each map is guarded by the lock of its segment.
-	changed [segments]changedItems
+	changed [index.Segments]changedItems
 
 	unread atomic.Int64 // items that were neither emitted nor skipped
 	held   atomic.Int64 // bytes of changed and copies
@@ -81,30 +82,30 @@ type itemFunc = func(key []byte, it attune.Item) error
 // is. now, in unix milliseconds, determines expiry. limit, in bytes, bounds the copies of items
 // that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
 func (r *Replica) Save(now, limit int64) (*Save, error) {
-	sv := &Save{replica: r, now: entryTime(now), limit: limit}
+	sv := &Save{replica: r, now: index.Time(now), limit: limit}
 	sv.scanner, _ = r.backend.(kvadapter.Scanner)
 	if r.memory == nil && sv.scanner == nil {
 		return nil, ErrNoScan
 	}
-	r.lockAll()
-	defer r.unlockAll()
+	r.Index.LockAll()
+	defer r.Index.UnlockAll()
 	if !r.save.CompareAndSwap(nil, sv) {
 		return nil, ErrSaving
 	}
-	sv.floor, sv.rules = r.floor.Load(), r.rules.clone()
-	sv.unread.Store(r.items.Load())
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.open(&sv.views[i], sv.preserve)
+	sv.floor, sv.rules = r.Index.Floor(), r.Index.Rules.Clone()
+	sv.unread.Store(r.Index.Items())
+	for i := range index.Segments {
+		s := r.Index.SegmentAt(i)
+		s.Open(&sv.views[i], sv.preserve)
 		// A scan may miss queued records that reach the backend meanwhile.
 		var queued []uint32
 		r.queue.Each(uint8(i), func(q *writebehind.Entry) {
-			if e, at := s.find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == s.storedOf(e) {
+			if e, at := s.Find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == s.StoredOf(e) {
 				queued = append(queued, at)
 			}
 		})
 		for _, at := range queued {
-			s.beforeChange(at)
+			s.BeforeChange(at)
 		}
 	}
 	return sv, nil
@@ -112,7 +113,7 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 
 // Close ends the Save: nothing is copied for it any more.
 func (sv *Save) Close() {
-	sv.replica.closeViews(&sv.views)
+	sv.replica.Index.CloseViews(&sv.views)
 	sv.replica.save.CompareAndSwap(sv, nil)
 }
 
@@ -142,13 +143,13 @@ func (sv *Save) Each(ctx context.Context, fn itemFunc) error {
 // Lacks returns the item of a key, without its bytes, if it is still to be read. After Each has
 // returned, a caller that gets the bytes of version Stored elsewhere passes them to [Save.Emit].
 func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
-	s := sv.replica.segment(key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s := sv.replica.Index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
 	it, ok = sv.changed[key.Hash[0]>>56].get(key.Hash)
 	v, dead := &sv.views[key.Hash[0]>>56], false
-	if e, i := v.of.find(key.Hash); e != nil && v.pending(i) && !e.bare() {
-		it, ok, dead = v.of.full(e), true, sv.dead(e)
+	if e, i := v.Segment().Find(key.Hash); e != nil && v.Pending(i) && !e.Bare() {
+		it, ok, dead = v.Segment().Full(e), true, sv.dead(e)
 	}
 	if ok && (dead || sv.flushed(key.Text, &it)) {
 		sv.takeLocked(key.Hash)
@@ -161,10 +162,10 @@ func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
 // Emit calls fn with an item of [Save.Lacks] and its bytes, unless it was read or copied
 // meanwhile. Errors: fn's.
 func (sv *Save) Emit(key attune.Key, it attune.Item, fn itemFunc) error {
-	s := sv.replica.segment(key.Hash)
-	s.mu.Lock()
+	s := sv.replica.Index.Segment(key.Hash)
+	s.Lock()
 	ok := sv.takeLocked(key.Hash)
-	s.mu.Unlock()
+	s.Unlock()
 	if !ok {
 		return nil
 	}
@@ -174,8 +175,8 @@ func (sv *Save) Emit(key attune.Key, it attune.Item, fn itemFunc) error {
 // takeLocked takes an item out of its view or out of changed, and reports whether it was there.
 func (sv *Save) takeLocked(h attune.KeyHash) bool {
 	v, changed := &sv.views[h[0]>>56], sv.changed[h[0]>>56]
-	if e, i := v.of.find(h); e != nil && v.pending(i) {
-		v.take(i)
+	if e, i := v.Segment().Find(h); e != nil && v.Pending(i) {
+		v.Take(i)
 		return true
 	}
 	_, ok := changed[h]
@@ -196,13 +197,13 @@ func (sv *Save) emit(text []byte, it *attune.Item, fn itemFunc) error {
 }
 
 func (sv *Save) flushed(text []byte, it *attune.Item) bool {
-	return it.Stored <= sv.rules.floor(text)
+	return it.Stored <= sv.rules.Floor(text)
 }
 
 // dead reports whether an item was expired or flushed at the snapshot, or may have expired in the
 // backend since.
-func (sv *Save) dead(e *entry) bool {
-	return e.expired(sv.now) || uint64(e.version) <= sv.floor || sv.replica.renewer.forgotten(e)
+func (sv *Save) dead(e *index.Entry) bool {
+	return e.Expired(sv.now) || e.Version() <= sv.floor || sv.replica.renewer.forgotten(e)
 }
 
 // emitCopies emits the copied items, or returns why the Save has failed.
@@ -274,7 +275,7 @@ func (sv *Save) emitFetched(ctx context.Context, keys []attune.Key, items []attu
 		case errors.Is(found.Err, kvadapter.ErrNotFound):
 		case found.Err != nil:
 			return found.Err
-		case sv.replica.matchesItem(&it, &found.Record): // else it was copied and overwritten, or is missing
+		case sv.replica.Index.MatchesItem(&it, &found.Record): // else it was copied and overwritten, or is missing
 			it.Value = notNil(found.Record.Value)
 			if err := sv.Emit(keys[i], it, fn); err != nil {
 				return err
@@ -309,20 +310,20 @@ func (sv *Save) scanIndex(fn itemFunc) error {
 
 // nextBatch copies the next n items of segment i.
 func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
-	s, v := &sv.replica.segs[i], &sv.views[i]
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s, v := sv.replica.Index.SegmentAt(i), &sv.views[i]
+	s.Lock()
+	defer s.Unlock()
 	for size, looked := 0, 0; n < saveItems && size < saveBytes && looked < 4*saveItems; looked++ {
-		switch e, at := v.next(); {
+		switch e, at := v.Next(); {
 		case e == nil || sv.failed.Load():
 			return n, false
-		case e.bare():
+		case e.Bare():
 		case sv.dead(e):
-			v.take(at)
+			v.Take(at)
 			sv.unread.Add(-1)
-		case sv.load(v.of, e, &batch[n]):
-			v.take(at)
-			size += int(e.bytes())
+		case sv.load(v.Segment(), e, &batch[n]):
+			v.Take(at)
+			size += int(e.Bytes())
 			n++
 		}
 	}
@@ -330,29 +331,29 @@ func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
 }
 
 // load copies an item, and reports whether its bytes are in this process: in the backend or its queue.
-func (sv *Save) load(s *segment, e *entry, to *saved) bool {
+func (sv *Save) load(s *index.Segment, e *index.Entry, to *saved) bool {
 	r := sv.replica
-	to.text, to.item = nil, s.full(e)
+	to.text, to.item = nil, s.Full(e)
 	if r.memory != nil {
 		to.text, to.item.Value = r.copyOut(e, &to.buf)
-	} else if q, ok := r.queue.Find(e.hash); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
+	} else if q, ok := r.queue.Find(e.Hash()); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
 		to.text, to.item.Value = q.Key.Text, notNil(q.Record.Value)
 	}
 	return to.text != nil
 }
 
 // preserve moves an item that is about to change to copies, or else to changed.
-func (sv *Save) preserve(s *segment, e *entry) {
+func (sv *Save) preserve(s *index.Segment, e *index.Entry) {
 	var c saved
 	switch {
-	case e.bare():
+	case e.Bare():
 	case sv.dead(e):
 		sv.unread.Add(-1)
 	case sv.failed.Load():
 	case sv.held.Load() > sv.limit:
 		sv.fail(ErrSaveBehind)
 	case !sv.load(s, e, &c) || !sv.addCopy(c):
-		sv.changed[e.hash[0]>>56].put(e.hash, s.full(e))
+		sv.changed[e.Hash()[0]>>56].put(e.Hash(), s.Full(e))
 		sv.held.Add(itemCost)
 	}
 }
@@ -364,25 +365,25 @@ func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
 	var keys []attune.Key
 	var sizes []int
 	for _, w := range writes {
-		s := r.segment(w.Key.Hash)
-		s.mu.Lock()
+		s := r.Index.Segment(w.Key.Hash)
+		s.Lock()
 		if it, ok := sv.changed[w.Key.Hash[0]>>56].get(w.Key.Hash); ok && (w.Delete || w.Record.Stamp.Version != it.Stored) {
 			keys, sizes = append(keys, w.Key), append(sizes, it.Size)
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	for i, found := range r.queue.Fetch(ctx, keys, sizes) {
-		key, s := keys[i], r.segment(keys[i].Hash)
+		key, s := keys[i], r.Index.Segment(keys[i].Hash)
 		if loader, ok := r.backend.(kvadapter.Loader); ok && key.Text == nil {
 			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
 		}
-		s.mu.Lock()
+		s.Lock()
 		it, ok := sv.changed[key.Hash[0]>>56].get(key.Hash)
 		it.Value = notNil(found.Record.Value)
-		if ok && found.Err == nil && r.matchesItem(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
+		if ok && found.Err == nil && r.Index.MatchesItem(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
 			sv.takeLocked(key.Hash)
 		}
-		s.mu.Unlock()
+		s.Unlock()
 		if sv.held.Load()-int64(sizes[i]) > sv.limit {
 			sv.fail(ErrSaveBehind)
 			return

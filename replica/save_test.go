@@ -12,17 +12,19 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // listing is an external backend that lists its records as of the start of the scan, so most stamps
 // are stale.
-type listing struct{ *remote }
+type listing struct{ *fakestore.Remote }
 
 var _ kvadapter.Scanner = listing{}
 
 func (l listing) Scan(ctx context.Context, fn func(key []byte, stamp kvadapter.Stamp, size int) bool) error {
-	return (&memory{store: l.store}).Scan(ctx, fn)
+	return (&fakestore.Memory{Store: l.Store}).Scan(ctx, fn)
 }
 
 // saveKinds are replicas as Save finds them.
@@ -34,7 +36,7 @@ func saveKinds(t *testing.T, test func(t *testing.T, open func() *Replica)) {
 		}
 		return b
 	}
-	elsewhere := func() kvadapter.Backend { return listing{&remote{store: newStore()}} }
+	elsewhere := func() kvadapter.Backend { return listing{&fakestore.Remote{Store: fakestore.NewStore()}} }
 	for name, backend := range map[string]func() kvadapter.Backend{"embedded": embedded, "elsewhere": elsewhere} {
 		for _, tombs := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/tombstones=%v", name, tombs), func(t *testing.T) {
@@ -50,7 +52,7 @@ func saveKinds(t *testing.T, test func(t *testing.T, open func() *Replica)) {
 func do(t testing.TB, r *Replica, c attune.Change) {
 	var applied bool
 	var err error
-	if r.tombs {
+	if r.Index.KeepsTombstones() {
 		_, _, applied, err = r.Merge(&c, false, 0)
 	} else {
 		applied, err = r.Apply(&c)
@@ -67,7 +69,7 @@ func do(t testing.TB, r *Replica, c attune.Change) {
 var crowded = sync.OnceValue(func() (texts []string) {
 	r := Open(Options{Seed: 99})
 	for i := 0; len(texts) < 400; i++ {
-		if text := fmt.Sprint("key", i); r.Hash([]byte(text))[0]>>56 >= segments-2 {
+		if text := fmt.Sprint("key", i); r.Hash([]byte(text))[0]>>56 >= index.Segments-2 {
 			texts = append(texts, text)
 		}
 	}
@@ -114,13 +116,13 @@ func (m *mutator) step() {
 		it := cur
 		it.Version, it.Expires, it.Accessed, it.Fetched = m.version(), 0, 0, false
 		do(m.t, m.r, attune.Change{Key: keyOf(m.r, text), Item: it, Prior: attune.AnyVersion})
-	case n < 16 && cur.Version != 0 && m.r.tombs:
+	case n < 16 && cur.Version != 0 && m.r.Index.KeepsTombstones():
 		do(m.t, m.r, lost(m.r, text, cur.Version))
 	case n < 16 && cur.Version != 0:
 		do(m.t, m.r, attune.Change{Key: attune.Key{Hash: keyOf(m.r, text).Hash}, Item: attune.Item{Deleted: true, Version: m.version()}, Prior: cur.Version})
-	case n < 17 && m.r.tombs:
+	case n < 17 && m.r.Index.KeepsTombstones():
 		m.r.Free(since2020(int64(m.ms)), 100)
-		m.r.Collect(at(m.ms/2, 0), 100, func(attune.KeyHash, Mark) {})
+		m.r.Collect(at(m.ms/2, 0), 100, func(attune.KeyHash, index.Mark) {})
 	case n < 17:
 		for _, c := range m.r.Dead(since2020(int64(m.ms)), 100, nil) {
 			c.Item.Version = m.version()
@@ -162,7 +164,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 			var unsettled []*attune.Change // in the write-behind queue
 			for i := 0; m.r.memory == nil && i < 50; i++ {
 				c := m.change(m.keys[i])
-				if m.r.tombs {
+				if m.r.Index.KeepsTombstones() {
 					_, _, _, _ = m.r.Merge(&c, false, 0)
 				} else {
 					_, _ = m.r.Apply(&c)
@@ -333,7 +335,7 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 			t.Errorf("after all that: %v", err)
 		}
 	})
-	r := Open(Options{Backend: &remote{store: newStore()}})
+	r := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}})
 	if _, err := r.Save(0, 1); !errors.Is(err, ErrNoScan) {
 		t.Errorf("of a backend that does not list: %v", err)
 	}
@@ -442,7 +444,7 @@ func (roundTrips) Server(attune.Key) int { return 0 }
 
 // A round trip for each item would be slower than the writes of a busy cache.
 func TestSaveFetchesManyItemsAtATime(t *testing.T) {
-	backend := roundTrips{listing{&remote{store: newStore()}}, new(int)}
+	backend := roundTrips{listing{&fakestore.Remote{Store: fakestore.NewStore()}}, new(int)}
 	r := Open(Options{Backend: backend, Gen: 7})
 	defer r.Queue().Close()
 	for i := range recordBatch + 10 {
@@ -462,7 +464,7 @@ func TestSaveFetchesManyItemsAtATime(t *testing.T) {
 // Changed items count little until their bytes are fetched, just before the backend overwrites them.
 func TestSaveBoundsTheValuesThatItFetches(t *testing.T) {
 	const size, limit = 100_000, 300_000
-	r := Open(Options{Backend: listing{&remote{store: newStore()}}, Gen: 7})
+	r := Open(Options{Backend: listing{&fakestore.Remote{Store: fakestore.NewStore()}}, Gen: 7})
 	defer r.Queue().Close()
 	var writes []kvadapter.Write
 	for i := range 20 {

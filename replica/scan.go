@@ -17,7 +17,7 @@ var ErrNoScan = errors.New("the backend cannot list its keys")
 // the call of fn. Errors: [ErrNoScan], the backend's.
 func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	return r.scan(ctx, func(text []byte, it attune.Item) bool {
-		if r.HasPrefixes() && r.Peek(attune.Key{Text: text, Hash: r.Hash(text)}, false).Version == 0 {
+		if r.Index.HasPrefixes() && r.Peek(attune.Key{Text: text, Hash: r.Hash(text)}, false).Version == 0 {
 			return true
 		}
 		return fn(text, it)
@@ -38,7 +38,7 @@ func (r *Replica) scan(ctx context.Context, fn func(key []byte, it attune.Item) 
 	}
 	return scanner.Scan(ctx, func(text []byte, stamp kvadapter.Stamp, _ int) bool {
 		it := r.Peek(attune.Key{Hash: r.Hash(text)}, false)
-		if it.Version == 0 || stamp != r.stamp(&it) {
+		if it.Version == 0 || stamp != r.Index.Stamp(it.Stored) {
 			return true
 		}
 		return fn(text, it)

@@ -5,18 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
 )
 
 // overServers returns a replica with n items over fake cache servers.
-func overServers(t *testing.T, o Options, n int) (*Replica, *expirer) {
-	k := newExpirer(func() int64 { return 0 })
+func overServers(t *testing.T, o Options, n int) (*Replica, *fakestore.Expirer) {
+	k := fakestore.NewExpirer(func() int64 { return 0 })
 	o.Backend = k
 	r := Open(o)
 	t.Cleanup(r.queue.Close)
@@ -48,14 +51,14 @@ func TestEvictionDeletesTheRecord(t *testing.T) {
 		stored, queued := put(keyOf(r, "stored"), 10, "value"), put(keyOf(r, "queued"), 20, "value")
 		mustApply(t, r, stored)
 		_, _ = r.Apply(queued)
-		r.evictAll(t.Context(), []attune.Change{removal(stored.Key.Hash, 10), removal(queued.Key.Hash, 20)})
+		r.evictAll(t.Context(), []attune.Change{index.Removal(stored.Key.Hash, 10), index.Removal(queued.Key.Hash, 20)})
 		if err := r.AwaitStored(t.Context(), stored); err != nil { // it must not wait for a later write of the key
 			t.Error(err)
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if len(k.recs) != 0 || r.backendUsage.Load() != 0 || r.records.Used() != 0 {
-			t.Errorf("left: %d records that cost %d bytes, and %d bytes of keys", len(k.recs), r.backendUsage.Load(), r.records.Used())
+		if len(k.Recs) != 0 || r.Index.BackendBytes() != 0 || r.records.Used() != 0 {
+			t.Errorf("left: %d records that cost %d bytes, and %d bytes of keys", len(k.Recs), r.Index.BackendBytes(), r.records.Used())
 		}
 	})
 }
@@ -65,11 +68,11 @@ func TestEvictionSparesTheRecordOfAPeer(t *testing.T) {
 		r, k := overServers(t, Options{Shared: func() bool { return true }}, 2)
 		own, rewritten := keyOf(r, "k0"), keyOf(r, "k1")
 		_ = k.Put(t.Context(), rewritten, kvadapter.Record{Stamp: kvadapter.Stamp{Version: 99}})
-		r.evictAll(t.Context(), []attune.Change{removal(own.Hash, 10), removal(rewritten.Hash, 11)})
+		r.evictAll(t.Context(), []attune.Change{index.Removal(own.Hash, 10), index.Removal(rewritten.Hash, 11)})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if len(k.recs) != 1 || k.recs[rewritten.Hash].Stamp.Version != 99 {
-			t.Errorf("the servers have %v", k.recs)
+		if len(k.Recs) != 1 || k.Recs[rewritten.Hash].Stamp.Version != 99 {
+			t.Errorf("the servers have %v", k.Recs)
 		}
 	})
 }
@@ -79,7 +82,7 @@ func TestSweepSparesRecordsWhoseChangesHaveNotArrived(t *testing.T) {
 	r, k := overServers(t, Options{Shared: func() bool { return true }}, 0)
 	_ = k.Put(t.Context(), keyOf(r, "k"), kvadapter.Record{Stamp: kvadapter.Stamp{Version: 99}})
 	for want, horizon := range []attune.Version{98, 99} {
-		r.SetCollected(horizon)
+		r.Index.SetCollected(horizon)
 		if n, err := r.cleaner.sweepExpirer(t.Context()); n != int64(want) || err != nil {
 			t.Errorf("with the horizon %d, %d records are deleted: %v", horizon, n, err)
 		}
@@ -109,7 +112,7 @@ func TestLostItemsStayUntilAllPeersHaveAnswered(t *testing.T) {
 			return r.Restore(ctx, keyOf(r, "k0"), attune.Item{Stored: 10, Value: []byte("value")})
 		})
 		for i := range 50 {
-			k.forget(keyOf(r, fmt.Sprint("k", i)).Hash)
+			k.Forget(keyOf(r, fmt.Sprint("k", i)).Hash)
 		}
 		time.Sleep(50 * time.Second)
 		if complete, blocked := r.Completeness(); complete || blocked != silent || r.Len() != 100 {
@@ -153,8 +156,8 @@ func TestBoundFollowsLosses(t *testing.T) {
 			return r
 		}
 		full, other, lasting := member(Adaptive, 0.5), member(Adaptive, 0.25), member(None, 0.25)
-		full.backendUsage.Store(128 * mib)
-		other.backendUsage.Store(64 * mib)
+		inside[atomic.Int64](&full.Index, "backendUsage").Store(128 * mib)
+		inside[atomic.Int64](&other.Index, "backendUsage").Store(64 * mib)
 		m := kvadapter.Measurement{Capacity: 256 * mib, Memory: 256 * mib}
 		want := func(when string, r *Replica, mibs int64) {
 			t.Helper()
@@ -214,7 +217,7 @@ func TestItemsStayIfServersCannotList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, k := overServers(t, Options{}, 100)
 		synctest.Wait()
-		k.down = true // listings and writes fail, reads do not
+		k.Down = true // listings and writes fail, reads do not
 		r := Open(Options{Backend: k})
 		t.Cleanup(r.queue.Close)
 		mustInstall(t, r, snapshot(t, old))

@@ -20,10 +20,10 @@ func (c *cleaner) shrink(ctx context.Context, persisted func(context.Context) er
 	if !ok {
 		return nil
 	}
-	size := c.index.itemBytes()
+	size := c.index.Index.ItemBytes()
 	falling := size < c.lastSize-c.lastSize/100 // removals are in progress: compact once, after them
 	c.lastSize = size
-	if !store.Wasteful(c.index.items.Load(), size) || falling {
+	if !store.Wasteful(c.index.Index.Items(), size) || falling {
 		return nil
 	}
 	if err := c.deleteDropped(ctx, persisted); err != nil {
@@ -78,15 +78,4 @@ func (c *cleaner) deleteDropped(ctx context.Context, persisted func(context.Cont
 		}
 	}
 	return nil
-}
-
-// itemBytes is the size of all keys and values.
-func (x *index) itemBytes() (size int64) {
-	for i := range x.segs {
-		s := &x.segs[i]
-		s.mu.Lock()
-		size += s.bytes
-		s.mu.Unlock()
-	}
-	return size
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // IndexSnapshot is a snapshot of the index, to be written out while it changes. An entry that is
@@ -13,9 +14,9 @@ import (
 type IndexSnapshot struct {
 	replica  *Replica
 	floor    attune.Version
-	views    [segments]view
-	copies   [segments]entryCopies // guarded by the lock of the segment
-	taken    atomic.Bool           // WriteTo was called
+	views    [index.Segments]index.View
+	copies   [index.Segments]entryCopies // guarded by the lock of the segment
+	taken    atomic.Bool                 // WriteTo was called
 	closed   atomic.Bool
 	spilling atomic.Bool // spill is running
 }
@@ -28,12 +29,12 @@ func (r *Replica) IndexSnapshot() (*IndexSnapshot, error) {
 		return nil, ErrSnapshotOpen
 	}
 	c := &IndexSnapshot{replica: r}
-	r.lockAll()
-	defer r.unlockAll()
-	c.floor = r.Floor()
+	r.Index.LockAll()
+	defer r.Index.UnlockAll()
+	c.floor = r.Index.Floor()
 	preserve := c.preserve
-	for i := range r.segs {
-		r.segs[i].open(&c.views[i], preserve)
+	for i := range index.Segments {
+		r.Index.SegmentAt(i).Open(&c.views[i], preserve)
 	}
 	return c, nil
 }
@@ -46,7 +47,7 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 		return 0, ErrSnapshotDone
 	}
 	out := sumWriter{w: w}
-	b := append(make([]byte, 0, 4+blockLen*entryLen), indexFormat)
+	b := append(make([]byte, 0, 4+blockLen*index.FlatLen), indexFormat)
 	b = le.AppendUint64(b, uint64(c.floor))
 	if err := out.write(b); err != nil {
 		return out.n, err
@@ -65,8 +66,8 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 				break
 			}
 			total += uint64(n)
-			c.replica.worked.Add(int64(n))
-			if err := out.write(b[:4+n*entryLen]); err != nil {
+			c.replica.Index.NoteWork(int64(n))
+			if err := out.write(b[:4+n*index.FlatLen]); err != nil {
 				return out.n, err
 			}
 		}
@@ -79,21 +80,21 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 // block encodes the next entries of segment i into b as one block of the snapshot format, count included. It
 // returns the number of entries: 0 if there are no more in memory.
 func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
-	s, v := &c.replica.segs[i], &c.views[i]
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s, v := c.replica.Index.SegmentAt(i), &c.views[i]
+	s.Lock()
+	defer s.Unlock()
 	if c.closed.Load() {
 		return 0, ErrSnapshotDone
 	}
 	n := 0
 	for ; n < blockLen; n++ {
-		to := (*[entryLen]byte)(b[4+n*entryLen:])
-		if e, at := v.next(); e != nil {
-			v.take(at)
-			flat := v.of.flatten(e)
-			flat.encode(to)
+		to := (*[index.FlatLen]byte)(b[4+n*index.FlatLen:])
+		if e, at := v.Next(); e != nil {
+			v.Take(at)
+			flat := v.Segment().Flatten(e)
+			flat.Encode(to)
 		} else if copied := c.copies[i].pop(&c.replica.budget.Index); copied != nil {
-			copied.encode(to)
+			copied.Encode(to)
 		} else {
 			break
 		}
@@ -109,12 +110,12 @@ func (c *IndexSnapshot) Close() {
 		return
 	}
 	for i := range c.views {
-		s := &c.replica.segs[i]
-		s.mu.Lock()
-		s.close(&c.views[i])
+		s := c.replica.Index.SegmentAt(i)
+		s.Lock()
+		s.Close(&c.views[i])
 		left := c.copies[i]
 		c.copies[i] = entryCopies{}
-		s.mu.Unlock()
+		s.Unlock()
 		left.free(&c.replica.budget.Index)
 	}
 	c.replica.snapshotOpen.Store(false)

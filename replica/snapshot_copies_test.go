@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // The whole index changes before a snapshot is read. The copies wait in the temporary file if there is one, and the
@@ -23,7 +24,7 @@ func TestCopiesOfASnapshotAreBounded(t *testing.T) {
 				}
 			}
 			setAll(1)
-			want, account := r.Digest(), &r.budget.Index
+			want, account := r.Index.Digest(), &r.budget.Index
 			account.SetLimit(1 << 20)
 			if how == "no file" {
 				r.Spill().Dir = "/missing"
@@ -35,7 +36,7 @@ func TestCopiesOfASnapshotAreBounded(t *testing.T) {
 			setAll(1 + n)
 			if how != "read at once" {
 				synctest.Wait()
-				if bounded := account.Used() <= segments*(leastSpilledPages+1)*flatPageBytes; bounded == (how == "no file") {
+				if bounded := account.Used() <= index.Segments*(leastSpilledPages+1)*flatPageBytes; bounded == (how == "no file") {
 					t.Errorf("%s: %d bytes are in memory", how, account.Used())
 				}
 			}
@@ -58,5 +59,5 @@ func digestOf(t *testing.T, snapshot io.WriterTo) uint64 {
 	}
 	peer := Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
 	mustInstall(t, peer, stream.Bytes())
-	return peer.Digest()
+	return peer.Index.Digest()
 }

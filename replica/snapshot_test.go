@@ -15,21 +15,24 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // dump is the index as far as it is replicated.
-func dump(r *Replica) map[attune.KeyHash]flatEntry {
-	m := map[attune.KeyHash]flatEntry{}
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.mu.Lock()
-		for j := range s.n {
-			e := s.flatten(s.at(j))
-			e.used = 0
-			e.meta = s.at(j).meta &^ (usedMask<<usedShift | metaFetched)
-			m[e.hash] = e
+func dump(r *Replica) map[attune.KeyHash]index.FlatEntry {
+	m := map[attune.KeyHash]index.FlatEntry{}
+	for i := range index.Segments {
+		s := r.Index.SegmentAt(i)
+		s.Lock()
+		for j := range s.Len() {
+			e := s.Flatten(s.At(j)).Replicated()
+			if s.At(j).Bare() {
+				e.Meta |= metaBare
+			}
+			m[e.Hash] = e
 		}
-		s.mu.Unlock()
+		s.Unlock()
 	}
 	return m
 }
@@ -39,60 +42,66 @@ func audit(t rapid.TB, r *Replica) {
 	t.Helper()
 	total := int64(unsafe.Sizeof(*r))
 	var items, bare, size, expiring int64
-	for i := range r.segs {
-		s := &r.segs[i]
-		s.mu.Lock()
+	for i := range index.Segments {
+		s := r.Index.SegmentAt(i)
+		s.Lock()
 		var bytes int64
+		var owners []uint64
+		for _, chunk := range private(s, "origins").Seq2() {
+			for _, origin := range chunk.Seq2() {
+				owners = append(owners, origin.FieldByName("owner").Uint())
+			}
+		}
 		linked, origins := 0, 0
-		for _, slot := range s.table {
+		for _, slot := range *inside[[]uint32](s, "table") {
 			if slot != 0 {
 				linked++
 			}
 		}
-		if linked != int(s.n) {
-			t.Errorf("segment %d: %d entries are linked, of %d", i, linked, s.n)
+		if linked != int(s.Len()) {
+			t.Errorf("segment %d: %d entries are linked, of %d", i, linked, s.Len())
 		}
-		for j := range s.n {
-			e := s.at(j)
-			bytes += e.bytes()
-			if e.bare() {
+		for j := range s.Len() {
+			e := s.At(j)
+			bytes += e.Bytes()
+			if e.Bare() {
 				bare++
-				if e.record != 0 {
+				if e.Record != 0 {
 					t.Errorf("segment %d: bare entry %d has a record", i, j)
 				}
 			}
-			if e.hasOrigin() {
+			if hasOrigin := *inside[uint32](e, "sized")&(index.MaxSize+1) != 0; hasOrigin {
 				origins++
-				if o := s.originOf(e); o.owner != j {
-					t.Errorf("segment %d: entry %d has the origin of %d", i, j, o.owner)
+				if owner := owners[*inside[uint32](e, "flagsOrOrigin")]; owner != uint64(j) {
+					t.Errorf("segment %d: entry %d has the origin of %d", i, j, owner)
 				}
 			}
-			if e.expires() != 0 {
+			if e.Expires() != 0 {
 				expiring++
 			}
-			if found, at := s.find(e.hash); found != e || at != j || r.segment(e.hash) != s {
+			if found, at := s.Find(e.Hash()); found != e || at != j || r.Index.Segment(e.Hash()) != s {
 				t.Errorf("segment %d: entry %d is not found", i, j)
 			}
 		}
-		if origins != s.origins.len() {
-			t.Errorf("segment %d: %d entries have an origin, of %d", i, origins, s.origins.len())
+		if origins != len(owners) {
+			t.Errorf("segment %d: %d entries have an origin, of %d", i, origins, len(owners))
 		}
-		if bytes != s.counters.bytes {
-			t.Errorf("segment %d: %d bytes, want %d", i, s.counters.bytes, bytes)
+		if bytes != s.Counters.Bytes {
+			t.Errorf("segment %d: %d bytes, want %d", i, s.Counters.Bytes, bytes)
 		}
 		size += bytes
-		items += int64(s.n)
-		total += s.memory()
-		s.mu.Unlock()
+		items += int64(s.Len())
+		total += s.Memory()
+		s.Unlock()
 	}
 	st := r.Stats()
 	items -= bare
 	if st.Tombstones != bare {
 		t.Errorf("%d tombstones, want %d", st.Tombstones, bare)
 	}
-	if st.Items != items || st.Bytes != size || st.IndexBytes != total || r.Expiring() != expiring {
+	if st.Items != items || st.Bytes != size || st.IndexBytes != total || r.Index.Expiring() != expiring {
 		t.Errorf("%d items of %d bytes, %d expiring, index %d; want %d of %d, %d, %d",
-			st.Items, st.Bytes, r.Expiring(), st.IndexBytes, items, size, expiring, total)
+			st.Items, st.Bytes, r.Index.Expiring(), st.IndexBytes, items, size, expiring, total)
 	}
 }
 
@@ -153,7 +162,7 @@ type history struct {
 
 func newHistory(seed uint64, keys int) *history {
 	return &history{
-		rng: rand.New(rand.NewPCG(seed, 1)), r: Open(Options{Backend: newMemory(), Gen: 3}),
+		rng: rand.New(rand.NewPCG(seed, 1)), r: Open(Options{Backend: fakestore.NewMemory(), Gen: 3}),
 		keys: keys, last: 1000, grow: 8,
 	}
 }
@@ -167,7 +176,7 @@ func (h *history) step(t rapid.TB) {
 	h.last += attune.Version(1 + h.rng.IntN(3))
 	if h.rng.IntN(2000) == 0 {
 		h.r.Flush(h.last - attune.Version(h.rng.IntN(1000)))
-		h.log = append(h.log, record{change: attune.Change{Item: attune.Item{Version: h.r.Floor()}}})
+		h.log = append(h.log, record{change: attune.Change{Item: attune.Item{Version: h.r.Index.Floor()}}})
 		return
 	}
 	key := h.key(h.rng.IntN(h.keys))
@@ -195,7 +204,7 @@ func (h *history) step(t rapid.TB) {
 		c.Item.Flags = h.rng.Uint32()
 	}
 	if h.rng.IntN(3) == 0 {
-		c.Item.Expires = epoch + 1 + h.rng.Int64N(maxTime)
+		c.Item.Expires = index.Epoch + 1 + h.rng.Int64N(index.MaxTime)
 	}
 	c.Stamp(h.last)
 	applied, err := h.r.Apply(&c)
@@ -231,7 +240,7 @@ func TestBulkCutIsOneMoment(t *testing.T) {
 		h.steps(t, rapid.IntRange(0, 3000).Draw(t, "before"))
 		h.grow = rapid.IntRange(1, 10).Draw(t, "grow")
 
-		want, digest, floor, position := dump(h.r), h.r.Digest(), h.r.Floor(), len(h.log)
+		want, digest, floor, position := dump(h.r), h.r.Index.Digest(), h.r.Index.Floor(), len(h.log)
 		c, err := h.r.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
@@ -245,7 +254,7 @@ func TestBulkCutIsOneMoment(t *testing.T) {
 			h.steps(t, between)
 			replaced--
 			if replaced == 0 {
-				other := Open(Options{Backend: newMemory(), Gen: 3})
+				other := Open(Options{Backend: fakestore.NewMemory(), Gen: 3})
 				for i := range h.log {
 					h.log[i].replay(t, other)
 				}
@@ -257,19 +266,19 @@ func TestBulkCutIsOneMoment(t *testing.T) {
 		}
 		audit(t, h.r)
 
-		copied := Open(Options{Backend: newMemory(), Gen: 3})
+		copied := Open(Options{Backend: fakestore.NewMemory(), Gen: 3})
 		mustInstall(t, copied, out.Bytes())
 		if got := dump(copied); !maps.Equal(got, want) {
 			t.Fatalf("%d entries, want %d, or they differ", len(got), len(want))
 		}
-		if copied.Digest() != digest || copied.Floor() != floor {
-			t.Fatalf("digest %x, floor %d; want %x, %d", copied.Digest(), copied.Floor(), digest, floor)
+		if copied.Index.Digest() != digest || copied.Index.Floor() != floor {
+			t.Fatalf("digest %x, floor %d; want %x, %d", copied.Index.Digest(), copied.Index.Floor(), digest, floor)
 		}
 		for i := range h.log[position:] {
 			h.log[position+i].replay(t, copied)
 		}
 		audit(t, copied)
-		if copied.Digest() != h.r.Digest() || !maps.Equal(dump(copied), dump(h.r)) {
+		if copied.Index.Digest() != h.r.Index.Digest() || !maps.Equal(dump(copied), dump(h.r)) {
 			t.Fatalf("replaying the log from the snapshot gives another state: %v\n%v\n%+v", dump(copied), dump(h.r), h.log[position:])
 		}
 	})
@@ -320,7 +329,7 @@ func TestSnapshotWhileApplying(t *testing.T) {
 		close(stop)
 		<-read
 		c.Close()
-		copied := Open(Options{Backend: newMemory()})
+		copied := Open(Options{Backend: fakestore.NewMemory()})
 		mustInstall(t, copied, out.Bytes())
 		if !maps.Equal(dump(copied), want) {
 			t.Fatal("it is not the index of the snapshot")
@@ -332,7 +341,7 @@ func TestSnapshotWhileApplying(t *testing.T) {
 // With concurrent writers in unknown order: if a snapshot has a writer's later change, it has the
 // earlier one, in any segment.
 func TestSnapshotOfConcurrentChanges(t *testing.T) {
-	r := Open(Options{Backend: newMemory()})
+	r := Open(Options{Backend: fakestore.NewMemory()})
 	h := &history{keys: 1000}
 	stop, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -351,16 +360,16 @@ func TestSnapshotOfConcurrentChanges(t *testing.T) {
 		}
 	}()
 	for range 300 {
-		copied := Open(Options{Backend: newMemory()})
+		copied := Open(Options{Backend: fakestore.NewMemory()})
 		mustInstall(t, copied, snapshot(t, r))
 		all := dump(copied)
 		var newest attune.Version
 		for _, e := range all {
-			newest = max(newest, e.version)
+			newest = max(newest, e.Version)
 		}
 		for _, e := range all {
-			if newest-e.version >= 8 {
-				t.Fatalf("version %d is in the snapshot, and that after %d is not", newest, e.version)
+			if newest-e.Version >= 8 {
+				t.Fatalf("version %d is in the snapshot, and that after %d is not", newest, e.Version)
 			}
 		}
 	}
@@ -421,12 +430,12 @@ func TestSnapshotLifecycle(t *testing.T) {
 		t.Error(err)
 	}
 	later.Close()
-	for i := range h.r.segs {
-		if len(h.r.segs[i].views) != 0 || later.copies[i].pages != nil {
+	for i := range index.Segments {
+		if private(h.r.Index.SegmentAt(i), "views").Len() != 0 || later.copies[i].pages != nil {
 			t.Fatal("a closed snapshot keeps pages")
 		}
 	}
-	mustInstall(t, Open(Options{Backend: newMemory()}), snapshot(t, h.r))
+	mustInstall(t, Open(Options{Backend: fakestore.NewMemory()}), snapshot(t, h.r))
 }
 
 type failing struct{ err error }
@@ -435,7 +444,7 @@ func (f failing) Write([]byte) (int, error) { return 0, f.err }
 
 // A page that empties from its end changes in nothing before it is given back.
 func TestSnapshotKeepsPagesGivenBack(t *testing.T) {
-	h := newHistory(1, 4*pageLen)
+	h := newHistory(1, 4*index.PageLen)
 	for i := range 2 * h.keys {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
 	}
@@ -446,7 +455,7 @@ func TestSnapshotKeepsPagesGivenBack(t *testing.T) {
 	}
 	defer c.Close()
 	for i := 2*h.keys - 1; i >= 0; i-- {
-		gone := removal(h.key(i).Hash, attune.Version(i+1))
+		gone := index.Removal(h.key(i).Hash, attune.Version(i+1))
 		gone.Stamp(attune.Version(4*h.keys - i))
 		mustApply(t, h.r, &gone)
 	}
@@ -456,7 +465,7 @@ func TestSnapshotKeepsPagesGivenBack(t *testing.T) {
 	if _, err := c.WriteTo(&out); err != nil {
 		t.Fatal(err)
 	}
-	copied := Open(Options{Backend: newMemory()})
+	copied := Open(Options{Backend: fakestore.NewMemory()})
 	mustInstall(t, copied, out.Bytes())
 	if !maps.Equal(dump(copied), want) {
 		t.Error("it is not the index of the snapshot")
@@ -498,17 +507,17 @@ func TestSnapshotCopiesWhatChanges(t *testing.T) {
 
 func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 	base := func() (*Replica, *attune.Change) {
-		r := Open(Options{Backend: newMemory()})
+		r := Open(Options{Backend: fakestore.NewMemory()})
 		for i, text := range []string{"a", "b", "c"} {
 			mustApply(t, r, put(keyOf(r, text), attune.Version(10+i), text))
 		}
 		c := put(keyOf(r, "k"), 20, "value")
-		c.Item.CAS, c.Item.Flags, c.Item.Expires = 5, 6, epoch+7000
+		c.Item.CAS, c.Item.Flags, c.Item.Expires = 5, 6, index.Epoch+7000
 		return r, c
 	}
 	r, c := base()
 	mustApply(t, r, c)
-	digest := r.Digest()
+	digest := r.Index.Digest()
 	for name, change := range map[string]func(c *attune.Change){
 		"version": func(c *attune.Change) { c.Item.Version++ },
 		"stored":  func(c *attune.Change) { c.Item.Stored-- },
@@ -524,18 +533,18 @@ func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 		other, c := base()
 		change(c)
 		mustApply(t, other, c)
-		if other.Digest() == digest {
+		if other.Index.Digest() == digest {
 			t.Errorf("another %s makes no difference", name)
 		}
 	}
 	time.Sleep(2 * time.Millisecond) // so that the last access differs
 	r.Peek(c.Key, true)
-	if r.Digest() != digest {
+	if r.Index.Digest() != digest {
 		t.Error("a read makes a difference")
 	}
 	// Flushed entries do not count, swept or not; the floor does.
 	r.Flush(12)
-	flushed := r.Digest()
+	flushed := r.Index.Digest()
 	if flushed == digest {
 		t.Error("a flush makes no difference")
 	}
@@ -543,8 +552,8 @@ func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 		c.Stamp(30)
 		mustApply(t, r, &c)
 	}
-	if r.Len() != 1 || r.Digest() != flushed {
-		t.Errorf("%d entries, digest %x; before the sweep %x", r.Len(), r.Digest(), flushed)
+	if r.Len() != 1 || r.Index.Digest() != flushed {
+		t.Errorf("%d entries, digest %x; before the sweep %x", r.Len(), r.Index.Digest(), flushed)
 	}
 }
 
@@ -576,7 +585,7 @@ func BenchmarkDigest(b *testing.B) {
 	const n = 1_000_000
 	r, _ := benchmarkKeys(b, n)
 	for b.Loop() {
-		r.Digest()
+		r.Index.Digest()
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/entry")
 }

@@ -2,68 +2,6 @@ package replica
 
 import "github.com/attunekv/attune/kvadapter"
 
-// counters are a segment's part of Stats, under its lock.
-type counters struct {
-	bytes   int64 // bytes of keys and values
-	counted int64 // bytes of this segment's memory that index.size includes
-
-	stored           int64
-	evicted          int64
-	evictedUnfetched int64
-	expired          int64
-	expiredUnfetched int64
-	flushed          int64
-	gone             int64
-	mismatched       int64
-	hotHits          int64
-	hotMisses        int64
-}
-
-// add adds the counters that Stats reports.
-func (c *counters) add(o *counters) {
-	c.bytes += o.bytes
-	c.stored += o.stored
-	c.evicted += o.evicted
-	c.evictedUnfetched += o.evictedUnfetched
-	c.expired += o.expired
-	c.expiredUnfetched += o.expiredUnfetched
-	c.flushed += o.flushed
-	c.gone += o.gone
-	c.mismatched += o.mismatched
-	c.hotHits += o.hotHits
-	c.hotMisses += o.hotMisses
-}
-
-// expire counts a reclaimed expired or flushed item.
-func (c *counters) expire(e *entry) {
-	c.expired++
-	if e.meta&metaFetched == 0 {
-		c.expiredUnfetched++
-	}
-}
-
-// countRemoval counts an item whose bytes are removed.
-func (c *counters) countRemoval(e *entry, dead, evicted bool) {
-	switch {
-	case dead:
-		c.expire(e)
-	case evicted:
-		c.evicted++
-		if e.meta&metaFetched == 0 {
-			c.evictedUnfetched++
-		}
-	}
-}
-
-// lost counts a read whose bytes the backend did not have. others is set if the backend had other bytes for the
-// key.
-func (c *counters) lost(others bool) {
-	c.gone++
-	if others {
-		c.mismatched++
-	}
-}
-
 // Stats are metrics of a Replica. Those named in the past tense count since Open.
 type Stats struct {
 	Items        int64 // in the index, expired and flushed ones until removed
@@ -95,36 +33,23 @@ type Stats struct {
 
 // Stats sums the counters, not atomically. It does not wait for an install.
 func (r *Replica) Stats() Stats {
-	st := Stats{Items: r.items.Load(), Tombstones: r.bare.Load(), IndexBytes: r.size.Load(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
+	st := Stats{Items: r.Index.Items(), Tombstones: r.Index.Tombstones(), IndexBytes: r.Index.Memory(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
 		st.Damages = m.Damages()
 	}
 	if r.servers != nil {
 		st.IndexBytes += r.records.Used()
 	}
-	st.BackendBytes, st.Capacity = r.backendUsage.Load(), r.BackendPart()
-	st.Prefixes = int64(r.Prefixes())
+	st.BackendBytes, st.Capacity = r.Index.BackendBytes(), r.BackendPart()
+	st.Prefixes = int64(r.Index.Prefixes())
 	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
-	sum := r.sumCounters()
-	st.Bytes, st.Stored, st.Flushed = sum.bytes, sum.stored, sum.flushed
-	st.Evicted, st.EvictedUnfetched = sum.evicted, sum.evictedUnfetched
-	st.Expired, st.ExpiredUnfetched = sum.expired, sum.expiredUnfetched
-	st.Gone, st.Mismatched = sum.gone, sum.mismatched
-	st.HotHits, st.HotMisses = sum.hotHits, sum.hotMisses
+	sum := r.Index.SumCounters()
+	st.Bytes, st.Stored, st.Flushed = sum.Bytes, sum.Stored, sum.Flushed
+	st.Evicted, st.EvictedUnfetched = sum.Evicted, sum.EvictedUnfetched
+	st.Expired, st.ExpiredUnfetched = sum.Expired, sum.ExpiredUnfetched
+	st.Gone, st.Mismatched = sum.Gone, sum.Mismatched
+	st.HotHits, st.HotMisses = sum.HotHits, sum.HotMisses
 	return st
-}
-
-// sumCounters adds up the counters of all segments. During an install it returns the sum at its beginning.
-func (x *index) sumCounters() (sum counters) {
-	for i := range x.segs {
-		s := &x.segs[i]
-		if g := s.mu.lockOrGate(); g != nil {
-			return g.before
-		}
-		sum.add(&s.counters)
-		s.mu.Unlock()
-	}
-	return sum
 }
 
 // Add adds the metrics of another replica.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 var (
@@ -72,7 +73,7 @@ func (s *sumReader) check() error {
 		s.crc = want
 	}
 	if got := le.Uint32(s.sum[:]); got != want && !s.trusted {
-		return fmt.Errorf("%w: checksum %08x, want %08x", ErrCorrupt, got, want)
+		return fmt.Errorf("%w: checksum %08x, want %08x", index.ErrCorrupt, got, want)
 	}
 	return nil
 }
@@ -145,7 +146,7 @@ func (r *recordReader) begin() error {
 		return err
 	}
 	if r.buf[0] != recordFormat && r.buf[0] != recordFormatOwn {
-		return fmt.Errorf("%w: format %d, this version knows %d", ErrCorrupt, r.buf[0], recordFormat)
+		return fmt.Errorf("%w: format %d, this version knows %d", index.ErrCorrupt, r.buf[0], recordFormat)
 	}
 	r.own = r.buf[0] == recordFormatOwn
 	return nil
@@ -157,15 +158,15 @@ func (r *recordReader) head() (text []byte, stored attune.Version, size int, err
 	if err := r.read(r.buf[:1]); err != nil || r.buf[0] == 0 {
 		return nil, 0, 0, err
 	}
-	if r.buf[0] > maxKey {
-		return nil, 0, 0, fmt.Errorf("%w: key of %d bytes", ErrCorrupt, r.buf[0])
+	if r.buf[0] > index.MaxKey {
+		return nil, 0, 0, fmt.Errorf("%w: key of %d bytes", index.ErrCorrupt, r.buf[0])
 	}
 	if err := r.read(r.buf[1 : recordHead+int(r.buf[0])]); err != nil {
 		return nil, 0, 0, err
 	}
 	text, stored, size = parseRecordHead(r.buf[:])
 	if text == nil {
-		return nil, 0, 0, fmt.Errorf("%w: value of more than %d bytes", ErrCorrupt, maxValue)
+		return nil, 0, 0, fmt.Errorf("%w: value of more than %d bytes", index.ErrCorrupt, index.MaxValue)
 	}
 	r.n++
 	return text, stored, size, nil
@@ -177,8 +178,8 @@ func parseRecordHead(b []byte) (text []byte, stored attune.Version, size int) {
 		return nil, 0, 0
 	}
 	textLen, version, valueLen := int(b[0]), le.Uint64(b[1:]), le.Uint32(b[1+8:])
-	hasText := textLen > 0 && textLen <= maxKey && len(b) >= recordHead+textLen
-	if !hasText || valueLen > maxValue {
+	hasText := textLen > 0 && textLen <= index.MaxKey && len(b) >= recordHead+textLen
+	if !hasText || valueLen > index.MaxValue {
 		return nil, 0, 0
 	}
 	return b[recordHead:][:textLen], attune.Version(version), int(valueLen)
@@ -207,7 +208,7 @@ func (r *recordReader) end() error {
 		return err
 	}
 	if want := le.Uint64(r.buf[:]); r.n != want {
-		return fmt.Errorf("%w: %d records, want %d", ErrCorrupt, r.n, want)
+		return fmt.Errorf("%w: %d records, want %d", index.ErrCorrupt, r.n, want)
 	}
 	return r.check()
 }

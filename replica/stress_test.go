@@ -12,18 +12,20 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Writers and readers of a few keys on a slow backend that sometimes fails: no read sees a value of
 // another version or key than the index names, and in the end the backend matches the index.
 func TestConcurrentWritesNeverShowAWrongValue(t *testing.T) {
 	for name, o := range map[string]Options{
-		"memory":          {Backend: newMemory()},
-		"slow":            {Backend: &remote{store: newStore(), delay: 200 * time.Microsecond}},
-		"slow and faulty": {Backend: &remote{store: newStore(), delay: 200 * time.Microsecond, failOnce: 0.1}},
-		"hot":             {Backend: &remote{store: newStore(), delay: 200 * time.Microsecond, failOnce: 0.1}, HotCache: 1 << 20},
-		"hot, little":     {Backend: &remote{store: newStore(), delay: 200 * time.Microsecond}, HotCache: 6000},
+		"memory":          {Backend: fakestore.NewMemory()},
+		"slow":            {Backend: &fakestore.Remote{Store: fakestore.NewStore(), Delay: 200 * time.Microsecond}},
+		"slow and faulty": {Backend: &fakestore.Remote{Store: fakestore.NewStore(), Delay: 200 * time.Microsecond, FailOnce: 0.1}},
+		"hot":             {Backend: &fakestore.Remote{Store: fakestore.NewStore(), Delay: 200 * time.Microsecond, FailOnce: 0.1}, HotCache: 1 << 20},
+		"hot, little":     {Backend: &fakestore.Remote{Store: fakestore.NewStore(), Delay: 200 * time.Microsecond}, HotCache: 6000},
 	} {
 		t.Run(name, func(t *testing.T) { stress(t, o) })
 	}
@@ -63,7 +65,7 @@ func stress(t *testing.T, o Options) {
 			settled := func() {
 				for _, c := range applied {
 					if err := r.AwaitStored(ctx, c); err != nil {
-						gone := removal(c.Key.Hash, c.Item.Version)
+						gone := index.Removal(c.Key.Hash, c.Item.Version)
 						gone.Stamp(next())
 						_, _ = r.Apply(&gone)
 					}
@@ -122,8 +124,8 @@ func stress(t *testing.T, o Options) {
 	}
 	wait.Wait()
 	eventually(func() bool { return r.Stats().Queued == 0 })
-	if b, ok := backend.(*remote); ok {
-		b.failOnce = 0
+	if b, ok := backend.(*fakestore.Remote); ok {
+		b.FailOnce = 0
 	}
 	if st := r.Stats(); o.HotCache > 0 && (st.HotHits == 0 || st.HotMisses == 0) {
 		t.Errorf("%d reads were hot and %d were not: this tests nothing", st.HotHits, st.HotMisses)

@@ -6,10 +6,11 @@ import (
 	"unsafe"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // ItemOverhead is the approximate memory of an item besides its key and value, in bytes.
-const ItemOverhead = indexOverhead + recordOverhead
+const ItemOverhead = index.Overhead + recordOverhead
 
 // Surveyed describes a live item.
 type Surveyed struct {
@@ -24,15 +25,15 @@ type Surveyed struct {
 // the call, and neither function may use r. A backend on disk lists all keys; otherwise Survey reads only the index
 // and the wanted keys. Errors: those of [Replica.Scan].
 func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take func(key []byte, it Surveyed)) error {
-	now := r.now()
-	visit := func(e *entry, key []byte) {
-		if e == nil || e.bare() || r.dead(e, now) {
+	now := r.Index.Now()
+	visit := func(e *index.Entry, key []byte) {
+		if e == nil || e.Bare() || r.Index.IsDead(e, now) {
 			return
 		}
-		it := Surveyed{Hash: e.hash, Size: e.size(), Memory: e.bytes() + ItemOverhead, Fetched: e.meta&metaFetched != 0}
-		if e.expires() != 0 {
-			written := uint64(e.version) >> timeShift
-			it.TTL = time.Duration(max(int64(e.expires()-written), 1)) * time.Millisecond
+		it := Surveyed{Hash: e.Hash(), Size: e.Size(), Memory: e.Bytes() + ItemOverhead, Fetched: e.Fetched()}
+		if e.Expires() != 0 {
+			written := index.TimeOf(e.Version())
+			it.TTL = time.Duration(max(int64(e.Expires()-written), 1)) * time.Millisecond
 		}
 		if !wants(it) {
 			return
@@ -43,17 +44,17 @@ func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take fu
 		take(key, it)
 	}
 	if r.records != nil {
-		for p := new(pass); p.segment < segments && ctx.Err() == nil; {
-			r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) { visit(e, nil) })
+		for p := new(index.Pass); !p.Done() && ctx.Err() == nil; {
+			r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) { visit(e, nil) })
 		}
 		return context.Cause(ctx)
 	}
 	return r.Scan(ctx, func(key []byte, _ attune.Item) bool {
 		h := r.Hash(key)
-		s := r.segment(h)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		e, _ := s.find(h)
+		s := r.Index.Segment(h)
+		s.Lock()
+		defer s.Unlock()
+		e, _ := s.Find(h)
 		visit(e, key)
 		return true
 	})
@@ -76,10 +77,10 @@ func (r *Replica) Occupancy() Occupancy {
 	o := Occupancy{Items: st.Bytes + st.Items*ItemOverhead, Used: st.UsedBytes, Values: r.memory != nil, Evicted: st.Evicted}
 	if r.tighterCapacity() > 0 {
 		o.Capacity = st.Capacity
-		o.Used, o.Disk, o.Values = r.backendUsage.Load(), r.disk != nil, true
+		o.Used, o.Disk, o.Values = r.Index.BackendBytes(), r.disk != nil, true
 		return o
 	}
-	const fixed = int64(unsafe.Sizeof(*r)) + Slack/2
+	const fixed = int64(unsafe.Sizeof(*r)) + index.Slack/2
 	o.Fixed = min(max(o.Used-o.Items, 0), fixed)
 	return o
 }

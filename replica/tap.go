@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Victim describes an evicted item.
@@ -33,16 +35,16 @@ func (t *Tap) Open(oneIn uint32, receive func(Victim)) { t.receiver.Store(&recei
 func (t *Tap) Close() { t.receiver.Store(nil) }
 
 // tapEviction passes an item that is about to be evicted to the taps.
-func (r *Replica) tapEviction(e *entry, now uint64) {
+func (r *Replica) tapEviction(e *index.Entry, now uint64) {
 	for _, t := range r.taps {
 		to := t.receiver.Load()
 		if to == nil || rand.Uint32N(to.oneIn) != 0 {
 			continue
 		}
-		v := Victim{Size: e.size(), Idle: time.Duration(e.idle(now)) * time.Millisecond, Fetched: e.meta&metaFetched != 0}
+		v := Victim{Size: e.Size(), Idle: time.Duration(e.Idle(now)) * time.Millisecond, Fetched: e.Fetched()}
 		v.Key = r.keyOf(e)
-		if e.expires() != 0 {
-			v.TTL = time.Duration(max(int64(e.expires()-r.expiryClock(now)), 1)) * time.Millisecond
+		if e.Expires() != 0 {
+			v.TTL = time.Duration(max(int64(e.Expires()-r.Index.ExpiryClock(now)), 1)) * time.Millisecond
 		}
 		to.receive(v)
 	}

@@ -3,6 +3,7 @@ package replica
 import (
 	"sync/atomic"
 
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
@@ -43,18 +44,18 @@ type use struct {
 func (u *use) underPressure() bool { return u.nearlyFull.Load() || u.evicted.Load() }
 
 // note records a use of an item that existed before, and reports whether it was counted.
-func (u *use) note(e *entry, now uint64) (counted bool) {
-	counted = e.uses() == 0 || e.usedAt() < u.began.Load()
+func (u *use) note(e *index.Entry, now uint64) (counted bool) {
+	counted = e.Uses() == 0 || e.UsedAt() < u.began.Load()
 	if counted {
 		if f := u.forecast.Load(); f != nil {
 			f.cell(e, now).hits.Add(1)
 		}
-		e.setUses(e.uses() + 1)
+		e.SetUses(e.Uses() + 1)
 		if !u.unsaved.Load() {
 			u.unsaved.Store(true)
 		}
 	}
-	e.use(now)
+	e.Use(now)
 	return counted
 }
 
@@ -68,19 +69,19 @@ func (u *use) nextRound(now uint64) {
 }
 
 // noteRead records a read by a client of this controller.
-func (r *Replica) noteRead(e *entry, now uint64) {
-	e.meta |= metaFetched
+func (r *Replica) noteRead(e *index.Entry, now uint64) {
+	e.SetFetched()
 	if r.use.note(e, now) && r.use.underPressure() {
-		r.reads.add(e.hash)
+		r.reads.add(e.Hash())
 	}
 }
 
 // noteWrite records that e was written. before is its former footprint, 0 if it is a new item. All
 // replicas apply writes, so these are not reported.
-func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
+func (r *Replica) noteWrite(s *index.Segment, e *index.Entry, before int64, now uint64) {
 	if before == 0 {
-		e.setUses(s.ghosts.take(e.hash))
-		e.use(now)
+		s.TakeGhost(e)
+		e.Use(now)
 		r.sizeGhosts(s, e)
 	} else {
 		r.use.note(e, now)
@@ -90,8 +91,8 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 		return
 	}
 	written := growth
-	if before == 0 && r.cost != nil {
-		written = r.cost(e.keyLen(), e.size())
+	if before == 0 && r.Index.Cost() != nil {
+		written = r.Index.Cost()(e.KeyLen(), e.Size())
 	}
 	if r.use.history.Add(written) {
 		r.use.history.Mark(now, r.content())
@@ -107,10 +108,10 @@ func (r *Replica) noteWrite(s *segment, e *entry, before int64, now uint64) {
 // content returns the bytes of all items, by which the least age is measured. Over a backend with a capacity these are
 // the bytes there, whichever limit is tighter: that may change at any time, and the history needs one unit.
 func (r *Replica) content() int64 {
-	if r.cost != nil {
-		return r.backendUsage.Load()
+	if r.Index.Cost() != nil {
+		return r.Index.BackendBytes()
 	}
-	held := r.items.Load() * (indexOverhead + r.tombstoneReserve())
+	held := r.Index.Items() * (index.Overhead + r.tombstoneReserve())
 	if r.records != nil {
 		held += r.records.Used()
 	}
@@ -125,26 +126,25 @@ func (r *Replica) cutoff() policy.Cutoff { return r.use.history.Cutoff(r.content
 func (r *Replica) Loaded() { r.use.history.Forget() }
 
 // noteRemoval records that the item of e is removed.
-func (r *Replica) noteRemoval(s *segment, e *entry, evicted bool, now uint64) {
+func (r *Replica) noteRemoval(s *index.Segment, e *index.Entry, evicted bool, now uint64) {
 	u := &r.use
 	if f := u.forecast.Load(); f != nil {
 		f.cell(e, now).removals.Add(1)
 	}
 	if evicted {
 		u.evicts.Store(true)
-		u.evictedIdle.Store(e.idle(now))
+		u.evictedIdle.Store(e.Idle(now))
 		r.tapEviction(e, now)
 	}
 	if u.underPressure() && r.Eviction() == Adaptive {
-		s.wantsGhosts = true
-		s.ghosts.put(e.hash, e.uses())
+		s.LeaveGhost(e)
 	}
 }
 
 // sizeGhosts gives a segment the ghosts that removals have asked for, when it gets the new item e. Their memory causes
 // evictions, and all segments ask for it when the cache first fills. So they grow at most half as fast as items are added.
-func (r *Replica) sizeGhosts(s *segment, e *entry) {
-	if !s.wantsGhosts {
+func (r *Replica) sizeGhosts(s *index.Segment, e *index.Entry) {
+	if !s.WantsGhosts() {
 		return
 	}
 	credit := &r.use.ghostCredit
@@ -152,12 +152,8 @@ func (r *Replica) sizeGhosts(s *segment, e *entry) {
 		credit.Add(r.footprint(e) / 2)
 		return
 	}
-	before := s.counted
-	s.ghosts = s.ghosts.sizedFor(min(r.Len()/segments, int(s.n)))
-	s.wantsGhosts = false
-	r.account(s)
-	if s.counted > before {
-		credit.Add(before - s.counted)
+	if grown := r.Index.SizeGhosts(s); grown > 0 {
+		credit.Add(-grown)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // A log has no reads, and its replay makes every item look as if it was just written. So the items that had stayed
@@ -17,7 +18,8 @@ import (
 //	8  from the highest bit: the time of last use (42 bits), a hash of the version (19 bits), the uses (3 bits)
 const (
 	savedUseLen      = 16
-	savedVersionMask = (1<<timeShift - 1) &^ maxUses
+	savedTimeShift   = 22
+	savedVersionMask = (1<<savedTimeShift - 1) &^ index.MaxUses
 
 	// saveRounds is the number of rounds after which the saved use is outdated. That is half of the least age, so an
 	// item that was in use when it was saved is still young after a crash.
@@ -25,7 +27,7 @@ const (
 )
 
 func savedVersion(v attune.Version) uint64 {
-	return uint64(v) * hashSpread >> (64 - timeShift) & savedVersionMask
+	return uint64(v) * hashSpread >> (64 - savedTimeShift) & savedVersionMask
 }
 
 // UseOutdated returns a channel that signals that so much has been written that SaveUse is due.
@@ -42,12 +44,12 @@ func (r *Replica) HasUnsavedUse() bool {
 func (r *Replica) SaveUse(ctx context.Context, w io.Writer) error {
 	r.use.unsaved.Store(false)
 	var b []byte
-	for p := new(pass); p.segment < segments; {
+	for p := new(index.Pass); !p.Done(); {
 		b = b[:0]
-		r.walk(p, walkChunk, func(_ *segment, e *entry, _ uint32) {
-			if !e.bare() {
-				b = le.AppendUint64(b, key64(e.hash))
-				b = le.AppendUint64(b, e.usedAt()<<timeShift|savedVersion(e.version)|uint64(e.uses()))
+		r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
+			if !e.Bare() {
+				b = le.AppendUint64(b, index.Key64(e.Hash()))
+				b = le.AppendUint64(b, e.UsedAt()<<savedTimeShift|savedVersion(e.Version())|uint64(e.Uses()))
 			}
 		})
 		if _, err := w.Write(b); err != nil || ctx.Err() != nil {
@@ -61,7 +63,7 @@ func (r *Replica) SaveUse(ctx context.Context, w io.Writer) error {
 // RestoreUse reads what SaveUse wrote before a restart. Call it after the replay of the log, and before clients are
 // served. Damaged data merely misjudges items. Errors: rd's; [io.ErrUnexpectedEOF] if it ends within a record.
 func (r *Replica) RestoreUse(rd io.Reader) error {
-	src, opened := bufio.NewReader(rd), r.after(0)
+	src, opened := bufio.NewReader(rd), r.Index.After(0)
 	var b [savedUseLen]byte
 	for {
 		_, err := io.ReadFull(src, b[:])
@@ -72,14 +74,14 @@ func (r *Replica) RestoreUse(rd io.Reader) error {
 			return err
 		}
 		saved := le.Uint64(b[8:])
-		used := min(saved>>timeShift, opened)
-		r.withItem(le.Uint64(b[:]), func(e *entry) {
-			replayed := e.usedAt() >= opened
-			writtenSince := saved&savedVersionMask != savedVersion(e.version)
-			if used > e.usedAt() || (replayed && !writtenSince) {
-				e.use(used)
+		used := min(saved>>savedTimeShift, opened)
+		r.Index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {
+			replayed := e.UsedAt() >= opened
+			writtenSince := saved&savedVersionMask != savedVersion(e.Version())
+			if used > e.UsedAt() || (replayed && !writtenSince) {
+				e.Use(used)
 			}
-			e.setUses(max(e.uses(), int(saved&maxUses)))
+			e.SetUses(max(e.Uses(), int(saved&index.MaxUses)))
 		})
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -16,13 +17,13 @@ import (
 func (r *Replica) verify(ctx context.Context, recs []content) (lost []content, failed error) {
 	defer r.compactAll()
 	if r.auditor.running.Load() { // the samples of each second would look like progress for ever
-		r.worked.Add(int64(len(recs)))
+		r.Index.NoteWork(int64(len(recs)))
 	}
 	var missing []content
 	for i, err := range r.probe(ctx, recs) {
 		switch {
 		case err == nil:
-			r.withEntry(&recs[i], func(s *segment, e *entry, at uint32) { r.learnKey(s, e, at, recs[i].key) })
+			r.withEntry(&recs[i], func(s *index.Segment, e *index.Entry, at uint32) { r.learnKey(s, e, at, recs[i].key) })
 		case errors.Is(err, kvadapter.ErrNotFound):
 			missing = append(missing, recs[i])
 		default:
@@ -35,7 +36,7 @@ func (r *Replica) verify(ctx context.Context, recs []content) (lost []content, f
 		failed = cmp.Or(failed, err)
 	}
 	for _, rec := range missing {
-		r.withEntry(&rec, func(s *segment, e *entry, _ uint32) {
+		r.withEntry(&rec, func(s *index.Segment, e *index.Entry, _ uint32) {
 			if r.noteMissing(s, e, rec) {
 				lost = append(lost, rec)
 			}
@@ -48,10 +49,10 @@ func (r *Replica) verify(ctx context.Context, recs []content) (lost []content, f
 func (r *Replica) serversLack(ctx context.Context, recs []content) (lacking []content, err error) {
 	var unknown []content
 	for _, rec := range recs {
-		r.withEntry(&rec, func(_ *segment, e *entry, _ uint32) {
-			if e.lost() {
+		r.withEntry(&rec, func(_ *index.Segment, e *index.Entry, _ uint32) {
+			if isLost(e) {
 				lacking = append(lacking, rec)
-			} else if e.needsListing() {
+			} else if needsListing(e) {
 				unknown = append(unknown, rec)
 			}
 		})
@@ -61,25 +62,25 @@ func (r *Replica) serversLack(ctx context.Context, recs []content) (lacking []co
 }
 
 // withEntry calls fn under the lock of the segment, if the index still names the bytes of rec.
-func (r *Replica) withEntry(rec *content, fn visitor) {
-	s := r.segment(rec.key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if r.names(s, rec.key, rec.stored, rec.size) {
-		e, i := s.find(rec.key.Hash)
+func (r *Replica) withEntry(rec *content, fn index.Visitor) {
+	s := r.Index.Segment(rec.key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	if r.Index.Names(s, rec.key, rec.stored, rec.size) {
+		e, i := s.Find(rec.key.Hash)
 		fn(s, e, i)
 	}
 }
 
 // noteMissing notes that the servers lack the record of e, and reports whether this controller has no other copy.
-func (r *Replica) noteMissing(s *segment, e *entry, rec content) (lost bool) {
-	if !r.needsRecord(e) || r.queue.Value(e.hash, rec.stored) != nil {
+func (r *Replica) noteMissing(s *index.Segment, e *index.Entry, rec content) (lost bool) {
+	if !r.needsRecord(e) || r.queue.Value(e.Hash(), rec.stored) != nil {
 		return false
 	}
-	if e.hasHandle() {
-		r.auditor.lostBytes.Add(r.cost(e.keyLen(), e.size()))
+	if hasHandle(e) {
+		r.auditor.lostBytes.Add(r.Index.Cost()(e.KeyLen(), e.Size()))
 	}
-	if it := s.full(e); !r.queue.Behind() && r.loadHot(&it, e.hash) {
+	if it := s.Full(e); !r.queue.Behind() && r.loadHot(&it, e.Hash()) {
 		rec.value = it.Value
 		_, _ = r.restoreLocked(s, &rec, nil) // it fails only for a backend in this process
 		return false
@@ -89,11 +90,11 @@ func (r *Replica) noteMissing(s *segment, e *entry, rec content) (lost bool) {
 }
 
 // markLost leaves the item of e to a [Refill].
-func (r *Replica) markLost(e *entry) {
+func (r *Replica) markLost(e *index.Entry) {
 	switch {
-	case e.lost():
+	case isLost(e):
 		return
-	case e.hasHandle():
+	case hasHandle(e):
 		r.setState(e, recordEvicted)
 	default:
 		r.setState(e, recordLost)
@@ -113,9 +114,9 @@ func (r *Replica) move(ctx context.Context, recs []content) (missing []content, 
 		case found.Err != nil:
 			note(found.Err)
 		default:
-			r.withEntry(&recs[i], func(s *segment, e *entry, at uint32) {
+			r.withEntry(&recs[i], func(s *index.Segment, e *index.Entry, at uint32) {
 				r.learnKey(s, e, at, recs[i].key)
-				r.queue.Put(writebehind.Entry{Key: recs[i].key, Version: e.version, Record: found.Record, Spare: true, Move: true}, writes.next())
+				r.queue.Put(writebehind.Entry{Key: recs[i].key, Version: e.Version(), Record: found.Record, Spare: true, Move: true}, writes.next())
 			})
 			queued += recs[i].size
 		}

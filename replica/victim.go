@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -21,7 +22,7 @@ const (
 	// sparseReach is how many entries are then searched at most.
 	sparseReach = 64 << 10
 	// fewEntries is the size up to which an index with hardly any items is searched whole.
-	fewEntries = 32 * segments
+	fewEntries = 32 * index.Segments
 
 	// recencyWeight scales the part of an item's worth that is not learned. It decides where the
 	// forecast promises no hits.
@@ -44,8 +45,8 @@ type candidate struct {
 	worth   float32
 }
 
-func candidateOf(e *entry, worth float32) candidate {
-	return candidate{e.hash, e.version, e.usedAt(), worth}
+func candidateOf(e *index.Entry, worth float32) candidate {
+	return candidate{e.Hash(), e.Version(), e.UsedAt(), worth}
 }
 
 // victims is the state of Victim. Its lock is taken before that of a segment.
@@ -54,13 +55,13 @@ type victims struct {
 	live    []candidate // the next victim is last
 	dead    deadSearch
 	old     oldSearch
-	sampled uint32 // how many samples were taken, of one segment after the other
-	sparse  pass   // the search that is used if sampling finds no live item
+	sampled uint32     // how many samples were taken, of one segment after the other
+	sparse  index.Pass // the search that is used if sampling finds no live item
 }
 
 // deadSearch is a pass over the index for expired and flushed items, which runs only if there may be some.
 type deadSearch struct {
-	pass
+	index.Pass
 	running bool
 	floor   attune.Version // the floor when the last search began
 	resume  uint64         // no search for expired items begins earlier
@@ -87,10 +88,10 @@ func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash
 	v := &r.victims
 	v.Lock()
 	defer v.Unlock()
-	now, wasOver := r.now(), r.Over()
+	now, wasOver := r.Index.Now(), r.Over()
 	satisfied := func() bool { return wasOver && !r.Over() }
 	evicts := r.Eviction() != None
-	if r.few() && evicts {
+	if hasFew(&r.Index) && evicts {
 		v.live = v.live[:0] // all items are compared anew, the expired ones included
 	} else {
 		c, ok = r.takeCandidate(&v.dead.found, spare)
@@ -117,10 +118,10 @@ func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash
 	return r.evictionOf(pop(&v.live)), true
 }
 
-// few reports whether there are too few items to sample, and few enough entries to compare all.
-func (x *index) few() bool {
-	items := x.items.Load()
-	return items < segments && items+x.bare.Load() < fewEntries
+// hasFew reports whether there are too few items to sample, and few enough entries to compare all.
+func hasFew(x *index.Index) bool {
+	items := x.Items()
+	return items < index.Segments && items+x.Tombstones() < fewEntries
 }
 
 func pop(list *[]candidate) candidate {
@@ -131,8 +132,8 @@ func pop(list *[]candidate) candidate {
 }
 
 func (r *Replica) evictionOf(victim candidate) attune.Change {
-	c := removal(victim.hash, victim.version)
-	if r.tombs {
+	c := index.Removal(victim.hash, victim.version)
+	if r.Index.KeepsTombstones() {
 		c.Item.Version = victim.version
 	}
 	r.observeEvictions(CacheFull, c)
@@ -152,62 +153,63 @@ func (r *Replica) takeCandidate(list *[]candidate, spare attune.KeyHash) (attune
 }
 
 func (r *Replica) unchanged(c candidate) bool {
-	s := r.segment(c.hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(c.hash)
-	return e != nil && !e.bare() && !r.freeable(e) && e.version == c.version && e.usedAt() == c.used
+	s := r.Index.Segment(c.hash)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(c.hash)
+	return e != nil && !e.Bare() && !r.freeable(e) && e.Version() == c.version && e.UsedAt() == c.used
 }
 
 // freeable reports whether the bytes of e can be freed without a change.
-func (r *Replica) freeable(e *entry) bool {
-	return r.tombs && (e.version <= r.Floor() || e.expired(r.freed.Load()))
+func (r *Replica) freeable(e *index.Entry) bool {
+	return r.Index.KeepsTombstones() && (e.Version() <= r.Index.Floor() || e.Expired(r.Index.Freed()))
 }
 
 // searchDead begins or continues a deadSearch, until it has found candidates or satisfied reports true.
 func (r *Replica) searchDead(now uint64, satisfied func() bool) {
 	d := &r.victims.dead
-	at := r.expiryClock(now)
+	at := r.Index.ExpiryClock(now)
 	if !d.running {
-		mayHaveExpired := r.soonest.Load() <= max(at, r.freed.Load()) && now >= d.resume
-		if !mayHaveExpired && r.Floor() == d.floor {
+		mayHaveExpired := r.Index.Soonest() <= max(at, r.Index.Freed()) && now >= d.resume
+		if !mayHaveExpired && r.Index.Floor() == d.floor {
 			return
 		}
-		d.running, d.floor, d.segment, d.pos = true, r.Floor(), 0, 0
+		d.running, d.floor = true, r.Index.Floor()
+		d.Seek(0)
 		d.wasted = 0
-		d.resume = now + uint64(r.items.Load()+r.bare.Load())/deadPace
-		r.soonest.Store(maxTime)
+		d.resume = now + uint64(r.Index.Items()+r.Index.Tombstones())/deadPace
+		r.Index.ResetSoonest()
 	}
 	freed := 0
-	visit := func(s *segment, e *entry, i uint32) {
+	visit := func(s *index.Segment, e *index.Entry, i uint32) {
 		switch {
-		case e.bare():
+		case e.Bare():
 			return
 		case r.freeable(e):
 			r.free(s, e, i)
 			freed++
 			return
-		case r.dead(e, now) && !e.claims(at):
+		case r.Index.IsDead(e, now) && !e.Claims(at):
 			d.found = append(d.found, candidateOf(e, 0))
 		}
-		if e.expires() != 0 {
-			lower(&r.soonest, e.expires()) // also for a candidate, which the engine may not remove
+		if e.Expires() != 0 {
+			r.Index.LowerSoonest(e.Expires()) // also for a candidate, which the engine may not remove
 		}
 	}
 	for left := d.reach(now); left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
-		n := r.walk(&d.pass, walkChunk, visit)
+		n := r.Index.Walk(&d.Pass, index.WalkChunk, visit)
 		left -= n
 		d.wasted = min(d.wasted+n, deadReach)
-		d.running = d.segment < segments
+		d.running = !d.Done()
 	}
-	d.wasted = max(d.wasted-(freed+len(d.found))*walkChunk, 0)
+	d.wasted = max(d.wasted-(freed+len(d.found))*index.WalkChunk, 0)
 }
 
 // reach returns how many entries may be searched now.
 func (d *deadSearch) reach(now uint64) int {
 	elapsed := int(min(now-d.wastedAt, deadReach))
 	d.wasted, d.wastedAt = max(d.wasted-elapsed*deadPace, 0), now
-	return max(deadReach-d.wasted, walkChunk)
+	return max(deadReach-d.wasted, index.WalkChunk)
 }
 
 // selection collects the items of least worth among those that it is offered.
@@ -227,7 +229,7 @@ type selection struct {
 
 // selectLive fills victims.live, which is empty. It stays empty if a bounded search finds no live item but spare.
 func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
-	v, items := &r.victims, r.items.Load()
+	v, items := &r.victims, r.Index.Items()
 	usage, _ := r.fill()
 	sel := selection{
 		r: r, spare: spare, eligible: eligible, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
@@ -236,20 +238,19 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 	if sel.adaptive && sel.forecast != nil {
 		sel.forecast.update(r.use.rounds.Load())
 	}
-	few := r.few()
+	few := hasFew(&r.Index)
 	for n := 0; !few && n < sampleReach && sel.offered < batch*samples; n++ {
 		v.sampled++
-		number := v.sampled % segments
+		number := v.sampled % index.Segments
 		offset := uint32(uint64(number) * hashSpread >> 32) // the same positions of all segments may be of one age
-		sel.sample(&r.segs[number], offset+v.sampled/segments)
+		sel.sample(r.Index.SegmentAt(int(number)), offset+v.sampled/index.Segments)
 	}
 	// If live items are sparse, resume the last search, so that finding all of them costs one round.
 	// After a flush it frees items instead, and one call must not free them all.
-	searches := func() bool { return few || (sel.offered == 0 && r.items.Load() > items-walkChunk) }
-	for passed, left := 0, sparseReach; searches() && passed <= segments && left > 0 && r.items.Load() > 0; {
-		left -= r.walk(&v.sparse, walkChunk, sel.offer)
-		if v.sparse.pos == 0 {
-			v.sparse.segment %= segments
+	searches := func() bool { return few || (sel.offered == 0 && r.Index.Items() > items-index.WalkChunk) }
+	for passed, left := 0, sparseReach; searches() && passed <= index.Segments && left > 0 && r.Index.Items() > 0; {
+		left -= r.Index.Walk(&v.sparse, index.WalkChunk, sel.offer)
+		if v.sparse.Wrap() {
 			passed++
 		}
 	}
@@ -260,25 +261,25 @@ func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash)
 // sample offers about samples entries from all parts of a segment: neighbours are often of the same age. It takes them
 // in pairs, which lie in two cache lines; single ones would take three. Each turn takes the pairs after those of the
 // turn before. Random ones would leave a useless item undiscovered for twice as long.
-func (sel *selection) sample(s *segment, turn uint32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	stride := uint32(2) << bits.Len32(s.n/(samples*4/3)) // a power of two, so that it rarely changes
+func (sel *selection) sample(s *index.Segment, turn uint32) {
+	s.Lock()
+	defer s.Unlock()
+	stride := uint32(2) << bits.Len32(s.Len()/(samples*4/3)) // a power of two, so that it rarely changes
 	first := turn * 2 % stride
-	for at := first; at < s.n; at += stride {
-		prefetchPair(s.at(at))
+	for at := first; at < s.Len(); at += stride {
+		index.PrefetchPair(s.At(at))
 	}
-	for at := first; at < s.n; at += stride {
-		for i := at; i < min(at+2, s.n); i++ {
-			sel.offer(s, s.at(i), i)
+	for at := first; at < s.Len(); at += stride {
+		for i := at; i < min(at+2, s.Len()); i++ {
+			sel.offer(s, s.At(i), i)
 		}
 	}
 }
 
 // offer considers the entry at position i as a victim. If its bytes can be freed without a change, offer frees them
 // instead.
-func (sel *selection) offer(s *segment, e *entry, i uint32) {
-	if e.bare() || e.hash == sel.spare {
+func (sel *selection) offer(s *index.Segment, e *index.Entry, i uint32) {
+	if e.Bare() || e.Hash() == sel.spare {
 		return
 	}
 	if sel.r.freeable(e) {
@@ -287,7 +288,7 @@ func (sel *selection) offer(s *segment, e *entry, i uint32) {
 	}
 	worth := sel.worth(e)
 	ranks := len(sel.worst) < batch || worth < sel.worst[0].worth
-	if ranks && sel.eligible != nil && !sel.eligible(e.hash) {
+	if ranks && sel.eligible != nil && !sel.eligible(e.Hash()) {
 		return
 	}
 	sel.offered++
@@ -305,28 +306,28 @@ func (sel *selection) offer(s *segment, e *entry, i uint32) {
 }
 
 // worth ranks an item: the least is evicted first.
-func (sel *selection) worth(e *entry) float32 {
-	if sel.r.dead(e, sel.now) {
+func (sel *selection) worth(e *index.Entry) float32 {
+	if sel.r.Index.IsDead(e, sel.now) {
 		return 0
 	}
 	if !sel.adaptive {
 		return recency(e, sel.now)
 	}
-	if sel.cutoff.Young(e.usedAt()) {
-		return policy.YoungWorth(e.idle(sel.now))
+	if sel.cutoff.Young(e.UsedAt()) {
+		return policy.YoungWorth(e.Idle(sel.now))
 	}
 	return adaptiveWorth(e, sel.now, sel.forecast, float32(sel.r.footprint(e))/sel.meanSize)
 }
 
 // recency is the worth of an item under LRU.
-func recency(e *entry, now uint64) float32 { return 1 / float32(e.idle(now)+1) }
+func recency(e *index.Entry, now uint64) float32 { return 1 / float32(e.Idle(now)+1) }
 
 // adaptiveWorth is the worth of an old item under the adaptive policy. f may be nil, and size is relative to the mean.
-func adaptiveWorth(e *entry, now uint64, f *forecast, size float32) float32 {
-	worth := recencyWeight * recency(e, now) * float32(1+e.uses())
+func adaptiveWorth(e *index.Entry, now uint64, f *forecast, size float32) float32 {
+	worth := recencyWeight * recency(e, now) * float32(1+e.Uses())
 	if f == nil {
 		return worth
 	}
 	size = min(max(size, 1.0/sizeRange), sizeRange)
-	return worth + f.density[e.uses()][ageOf(e.idle(now))]/size
+	return worth + f.density[e.Uses()][ageOf(e.Idle(now))]/size
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -14,7 +15,7 @@ const oldReach = 64 << 10
 // are few, though they may be large and fill most of the cache. All that a round finds become victims, so the next
 // round is due only when the oldest of the other items has become old.
 type oldSearch struct {
-	pass
+	index.Pass
 	left   int    // how many segments the round has yet to search
 	oldest uint64 // the earliest time of use of the young items that the round has passed
 }
@@ -40,28 +41,27 @@ func (sel *selection) searchOld(victims []candidate) []candidate {
 	search := &sel.r.victims.old
 	if !sel.cutoff.Young(search.oldest) {
 		search.oldest = sel.now
-		search.left = segments + 1 // the first one may have been begun
+		search.left = index.Segments + 1 // the first one may have been begun
 	}
 	sampled := len(victims)
-	visit := func(_ *segment, e *entry, _ uint32) {
-		switch used := e.usedAt(); {
-		case e.bare():
+	visit := func(_ *index.Segment, e *index.Entry, _ uint32) {
+		switch used := e.UsedAt(); {
+		case e.Bare():
 			return
 		case sel.cutoff.Young(used):
 			search.oldest = min(search.oldest, used)
 			return
-		case e.hash == sel.spare || sel.r.freeable(e):
+		case e.Hash() == sel.spare || sel.r.freeable(e):
 			return
 		}
-		known := slices.ContainsFunc(victims[:sampled], func(c candidate) bool { return c.hash == e.hash })
-		if !known && (sel.eligible == nil || sel.eligible(e.hash)) {
+		known := slices.ContainsFunc(victims[:sampled], func(c candidate) bool { return c.hash == e.Hash() })
+		if !known && (sel.eligible == nil || sel.eligible(e.Hash())) {
 			victims = append(victims, candidateOf(e, sel.worth(e)))
 		}
 	}
 	for reach := oldReach; reach > 0 && search.left > 0 && len(victims) < sampled+batch; {
-		reach -= sel.r.walk(&search.pass, walkChunk, visit)
-		if search.pos == 0 {
-			search.segment %= segments
+		reach -= sel.r.Index.Walk(&search.Pass, index.WalkChunk, visit)
+		if search.Wrap() {
 			search.left--
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // ValueID names one value of a key. It has no text, as the index lacks that while the value is missing.
@@ -66,32 +67,32 @@ func (r *Replica) Votes(ctx context.Context, values []ValueID) []Vote {
 
 // voteOfIndex returns the vote as far as this process knows it, or else the record to probe for.
 func (r *Replica) voteOfIndex(id ValueID) (Vote, *content) {
-	s := r.segment(id.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e := r.lookup(s, id.Hash)
-	if e == nil || !r.needsRecord(e) || s.storedOf(e) != id.Stored {
+	s := r.Index.Segment(id.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e := r.Index.Lookup(s, id.Hash)
+	if e == nil || !r.needsRecord(e) || s.StoredOf(e) != id.Stored {
 		return VoteSuperseded, nil
 	}
-	it := s.full(e)
-	rec := &content{key: attune.Key{Hash: id.Hash}, stored: id.Stored, size: e.size()}
+	it := s.Full(e)
+	rec := &content{key: attune.Key{Hash: id.Hash}, stored: id.Stored, size: e.Size()}
 	switch {
 	case r.memory != nil && r.wants(e):
 		return VoteMissing, nil
 	case r.memory != nil, r.queue.Value(id.Hash, id.Stored) != nil:
 		return VoteHas, nil
 	case r.loadHot(&it, id.Hash):
-		if e.hasHandle() {
+		if hasHandle(e) {
 			return VoteHas, nil
 		}
 		return VoteByKey, nil
 	case r.Durable(): // a disk finds records by their hashes
 		return VoteUnknown, rec
-	case e.record == recordEvicted:
+	case e.Record == recordEvicted:
 		return VoteEvicted, nil
-	case e.lost():
+	case isLost(e):
 		return VoteMissing, nil
-	case !e.hasHandle(), r.servers.Measured().Moving: // a probe does not reach the former server of a key
+	case !hasHandle(e), r.servers.Measured().Moving: // a probe does not reach the former server of a key
 		return VoteUnknown, nil
 	}
 	rec.key.Text = bytes.Clone(r.keyOf(e))
@@ -121,9 +122,9 @@ func (a *auditor) doubtEvictions() {
 	if !fault {
 		return
 	}
-	a.r.walkAll(func(_ *segment, e *entry, _ uint32) {
-		if e.record == recordEvicted {
-			e.record = recordLost
+	a.r.Index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if e.Record == recordEvicted {
+			e.Record = recordLost
 		}
 	})
 }

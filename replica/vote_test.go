@@ -18,8 +18,8 @@ func TestVotesOfAnIndexWithoutKeys(t *testing.T) {
 		if _, err := r.Get(t.Context(), hot, nil, true); err != nil {
 			t.Fatal(err)
 		}
-		k.forget(hot.Hash)
-		k.forget(cold.Hash)
+		k.Forget(hot.Hash)
+		k.Forget(cold.Hash)
 		values := []ValueID{{hot.Hash, 10}, {cold.Hash, 11}, {stored.Hash, 12}, {stored.Hash, 9}}
 		want := func(when string, votes ...Vote) {
 			if got := r.Votes(t.Context(), values); !slices.Equal(got, votes) {

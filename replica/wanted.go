@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // An entry can arrive without its value: from a reconciliation, or as a touch that has overtaken its set. The peer that
@@ -18,19 +19,19 @@ const MaxWanted = 4096
 
 // noteWithoutValue notes that e, the entry of key, was merged without its value. The value is fetched by its key if
 // that is known, and else by a backfill.
-func (r *Replica) noteWithoutValue(e *entry, key attune.Key) {
+func (r *Replica) noteWithoutValue(e *index.Entry, key attune.Key) {
 	if r.records == nil {
-		e.record = recordUnchecked
+		e.Record = recordUnchecked
 	}
-	if r.servers != nil || !r.awaited.add(key) {
+	if r.servers != nil || !r.awaited.Add(key) {
 		r.withoutValues.Add(1)
 	}
 }
 
 // noteOnDisk notes that a backend on disk, or its queue, has the record of e. For other backends it does nothing.
-func (r *Replica) noteOnDisk(e *entry) {
+func (r *Replica) noteOnDisk(e *index.Entry) {
 	if r.records == nil {
-		e.record = 0
+		e.Record = 0
 	}
 }
 
@@ -38,39 +39,39 @@ func (r *Replica) noteOnDisk(e *entry) {
 func (r *Replica) WithoutValues() int64 { return r.withoutValues.Load() }
 
 // wants reports whether the backend lacks the record of e, or may lack it.
-func (r *Replica) wants(e *entry) bool {
+func (r *Replica) wants(e *index.Entry) bool {
 	switch {
-	case r.isHandle(e.record) || !r.needsRecord(e):
+	case r.isHandle(e.Record) || !r.needsRecord(e):
 		return false
 	case r.records == nil:
-		return e.record == recordUnchecked
+		return e.Record == recordUnchecked
 	}
-	return e.record != recordKeyless
+	return e.Record != recordKeyless
 }
 
 // Wants reports whether [Replica.Wanted] counts the item of a key.
 func (r *Replica) Wants(h attune.KeyHash) bool {
-	s := r.segment(h)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(h)
+	s := r.Index.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(h)
 	return e != nil && r.wants(e)
 }
 
 // Wanted returns the number of items whose records the backend lacks or may lack, and their hashes if there are at
 // most [MaxWanted]. Over a backend on disk it counts only items that were merged since Open. It scans the whole index.
 func (r *Replica) Wanted() (n int, hashes []attune.KeyHash) {
-	note := func(_ *segment, e *entry, _ uint32) {
+	note := func(_ *index.Segment, e *index.Entry, _ uint32) {
 		if !r.wants(e) {
 			return
 		}
 		n++
 		if n <= MaxWanted {
-			hashes = append(hashes, e.hash)
+			hashes = append(hashes, e.Hash())
 		}
 	}
-	for p := new(pass); p.segment < segments; {
-		r.worked.Add(int64(r.walk(p, walkChunk, note)))
+	for p := new(index.Pass); !p.Done(); {
+		r.Index.NoteWork(int64(r.Index.Walk(p, index.WalkChunk, note)))
 	}
 	if n > MaxWanted {
 		return n, nil
@@ -93,9 +94,9 @@ func (r *Replica) ReportLoss(removals []attune.Change, byMajority bool) {
 
 // removesNeeded reports whether the backend should still have the record of the item that c removes.
 func (r *Replica) removesNeeded(c attune.Change) bool {
-	s := r.segment(c.Key.Hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	e, _ := s.find(c.Key.Hash)
+	s := r.Index.Segment(c.Key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(c.Key.Hash)
 	return e != nil && r.needsRecord(e)
 }

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Verb is the kind of a change, as a replica sees it: an incr appears as a set of the new value.
@@ -129,14 +130,14 @@ func (ws *watchers) lose() {
 
 // notify sends an event that takes effect now.
 func (r *Replica) notify(ev Event) {
-	ev.From, ev.Time = r, int64(r.now())+epoch
+	ev.From, ev.Time = r, int64(r.Index.Now())+index.Epoch
 	r.watchers.send(ev)
 }
 
 // notifyChange reports c, which is about to take effect over e, or over no entry if e is nil.
-func (r *Replica) notifyChange(s *segment, c *attune.Change, e *entry) {
-	there := e != nil && !e.bare() && e.version > r.Floor()
-	if there && c.Item.Deleted && r.rules.hides(s, e, c.Key.Text) {
+func (r *Replica) notifyChange(s *index.Segment, c *attune.Change, e *index.Entry) {
+	there := e != nil && !e.Bare() && e.Version() > r.Index.Floor()
+	if there && c.Item.Deleted && r.Index.Rules.Hides(s, e, c.Key.Text) {
 		return // the event of the flush has covered this item
 	}
 	ev := Event{
@@ -144,14 +145,14 @@ func (r *Replica) notifyChange(s *segment, c *attune.Change, e *entry) {
 		Size: c.Item.Size, Expires: c.Item.Expires,
 	}
 	switch {
-	case c.Item.Deleted && (c.Key.Text == nil || evicts(c)):
+	case c.Item.Deleted && (c.Key.Text == nil || index.Evicts(c)):
 		if there {
 			r.notifyRemoval(e)
 		}
 		return
 	case c.Item.Deleted:
 		ev.Verb = VerbDelete
-	case !there || s.storedOf(e) != c.Item.Stored:
+	case !there || s.StoredOf(e) != c.Item.Stored:
 		ev.Verb = VerbSet
 	}
 	if ev.Key == "" && e != nil {
@@ -163,28 +164,29 @@ func (r *Replica) notifyChange(s *segment, c *attune.Change, e *entry) {
 
 // notifyRule sends the event of the flush of a prefix.
 func (r *Replica) notifyRule(c *attune.Change) {
-	if len(c.Key.Text) <= secretLen {
+	prefix := index.PrefixOf(c.Key)
+	if len(prefix) == 0 {
 		r.watchers.lose()
 		return
 	}
-	r.notify(Event{Verb: VerbFlush, Key: string(c.Key.Text[secretLen:]), Version: c.Item.Version})
+	r.notify(Event{Verb: VerbFlush, Key: string(prefix), Version: c.Item.Version})
 }
 
 // notifyRemoval sends the event of an eviction or expiry of e's item. A flushed item gets none, as the flush had
 // its own event.
-func (r *Replica) notifyRemoval(e *entry) {
-	if e.version <= r.Floor() {
+func (r *Replica) notifyRemoval(e *index.Entry) {
+	if e.Version() <= r.Index.Floor() {
 		return
 	}
 	text := r.keyOf(e)
 	ev := Event{
-		Verb: VerbEvict, Key: string(text), Hash: e.hash, Version: e.version,
-		Size: e.size(),
+		Verb: VerbEvict, Key: string(text), Hash: e.Hash(), Version: e.Version(),
+		Size: e.Size(),
 	}
-	if x := e.expires(); x != 0 {
-		ev.Expires = int64(x) + epoch
+	if x := e.Expires(); x != 0 {
+		ev.Expires = int64(x) + index.Epoch
 	}
-	if r.expired(e, r.now()) {
+	if r.Index.Expired(e, r.Index.Now()) {
 		ev.Verb = VerbExpire
 	}
 	r.notify(ev)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // told returns the pending events of a Watch, a line each.
@@ -33,7 +35,7 @@ func wantTold(t *testing.T, w *Watch, want ...string) {
 }
 
 func TestWatchReportsAppliedChanges(t *testing.T) {
-	r := Open(Options{Backend: newMemory(), Gen: 1})
+	r := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	all, some := NewWatch("", 100, r), NewWatch("user:", 100, r)
 	k, other := keyOf(r, "user:1"), keyOf(r, "page")
 	mustApply(t, r, put(k, 10, "v"))
@@ -47,7 +49,7 @@ func TestWatchReportsAppliedChanges(t *testing.T) {
 	mustApply(t, r, &attune.Change{Key: k, Item: attune.Item{Deleted: true, Version: 13}, Prior: 12})
 	mustApply(t, r, &attune.Change{Key: attune.Key{Hash: other.Hash}, Item: attune.Item{Deleted: true, Version: 14}, Prior: 11})
 	dead := put(k, 15, "x")
-	dead.Item.Expires = epoch + 1
+	dead.Item.Expires = index.Epoch + 1
 	mustApply(t, r, dead)
 	mustApply(t, r, &attune.Change{Key: attune.Key{Hash: k.Hash}, Item: attune.Item{Deleted: true, Version: 16}, Prior: 15})
 	mustApply(t, r, put(other, 17, "y"))
@@ -67,7 +69,7 @@ func TestWatchReportsAppliedChanges(t *testing.T) {
 }
 
 func TestWatchReportsTombstones(t *testing.T) {
-	r := Open(Options{Backend: newMemory(), Gen: 1, Tombstones: true})
+	r := Open(Options{Backend: fakestore.NewMemory(), Gen: 1, Tombstones: true})
 	w := NewWatch("", 100, r)
 	defer w.Close()
 	mustMerge(t, r, whole(r, "a", 10, 10))
@@ -76,9 +78,9 @@ func TestWatchReportsTombstones(t *testing.T) {
 	mustMerge(t, r, lost(r, "b", 30))
 	mustMerge(t, r, deletion(r, "never here", 40))
 	c := whole(r, "c", 50, 50)
-	c.Item.Expires = epoch + 1
+	c.Item.Expires = index.Epoch + 1
 	mustMerge(t, r, c)
-	for range 2 * segments {
+	for range 2 * index.Segments {
 		r.Free(time.Now().UnixMilli(), 1000)
 	}
 	wantTold(t, w, "set a 10", "delete a 20", "set b 30", "evict b 30", "delete never here 40", "set c 50", "expire c 50")
@@ -86,7 +88,7 @@ func TestWatchReportsTombstones(t *testing.T) {
 
 // Evictions have no key if the backend cannot return it.
 func TestWatchWithAnExternalBackend(t *testing.T) {
-	r := Open(Options{Backend: &remote{store: newStore()}, Gen: 1})
+	r := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}, Gen: 1})
 	all, some := NewWatch("", 10, r), NewWatch("k", 10, r)
 	defer all.Close()
 	defer some.Close()
@@ -98,7 +100,7 @@ func TestWatchWithAnExternalBackend(t *testing.T) {
 }
 
 func TestSlowWatchCountsLostEvents(t *testing.T) {
-	r := Open(Options{Backend: newMemory(), Gen: 1})
+	r := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	w := NewWatch("", 2, r)
 	defer w.Close()
 	k := keyOf(r, "k")
@@ -120,7 +122,7 @@ func TestSlowWatchCountsLostEvents(t *testing.T) {
 // and close.
 func TestWatchCountsEverything(t *testing.T) {
 	const writers, each = 4, 2000
-	r := Open(Options{Backend: newMemory(), Gen: 1})
+	r := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
 	w := NewWatch("", 64, r)
 	defer w.Close()
 	var wait sync.WaitGroup
@@ -170,7 +172,7 @@ func TestInspect(t *testing.T) {
 			}
 			look(Absent, Nowhere, 0)
 			c := put(k, 10, "value")
-			c.Item.Flags, c.Item.Expires = 7, epoch+1
+			c.Item.Flags, c.Item.Expires = 7, index.Epoch+1
 			if _, err := r.Apply(c); err != nil {
 				t.Fatal(err)
 			}
@@ -182,10 +184,10 @@ func TestInspect(t *testing.T) {
 			if err := r.AwaitStored(t.Context(), c); err != nil {
 				t.Fatal(err)
 			}
-			if l := look(Present, stored, 10); l.Item.Flags != 7 || l.Item.Size != 5 || l.Item.Expires != epoch+1 || l.Item.Stored != 10 {
+			if l := look(Present, stored, 10); l.Item.Flags != 7 || l.Item.Size != 5 || l.Item.Expires != index.Epoch+1 || l.Item.Stored != 10 {
 				t.Errorf("%+v", l.Item)
 			}
-			if f, ok := b.(*remote); ok {
+			if f, ok := b.(*fakestore.Remote); ok {
 				for range 3 {
 					if _, err := r.Get(t.Context(), k, nil, true); err != nil {
 						t.Fatal(err)
@@ -195,11 +197,11 @@ func TestInspect(t *testing.T) {
 					t.Errorf("%+v, want it hot", l)
 				}
 				r.hot.Load().drop(k.Hash)
-				f.store.forget(k.Hash)
+				f.Store.Forget(k.Hash)
 				if l := r.Inspect(t.Context(), k); l.Bytes != Lost {
 					t.Errorf("%+v, want its bytes missing", l)
 				}
-				f.failOnce = 1
+				f.FailOnce = 1
 				if l := r.Inspect(t.Context(), k); l.Bytes != Unknown || l.Err == nil {
 					t.Errorf("%+v, want no reply", l)
 				}
@@ -208,7 +210,7 @@ func TestInspect(t *testing.T) {
 			look(Flushed, Nowhere, 10)
 		})
 	}
-	r := Open(Options{Backend: newMemory(), Gen: 1, Tombstones: true})
+	r := Open(Options{Backend: fakestore.NewMemory(), Gen: 1, Tombstones: true})
 	mustMerge(t, r, whole(r, "a", 10, 10))
 	mustMerge(t, r, deletion(r, "a", 20))
 	mustMerge(t, r, whole(r, "b", 30, 30))

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // reclaim deletes the records of a durable backend that the index does not refer to.
@@ -138,7 +139,7 @@ func (keyProgress) Begun() uint64 { return 0 }
 
 // Behind reports whether version v of a key may still arrive at this replica.
 func (p keyProgress) Behind(_ uint64, key attune.Key, v attune.Version) bool {
-	return !owner.Passed(p.r, key.Hash, replica.MarkOf(v, false))
+	return !owner.Passed(p.r, key.Hash, index.MarkOf(v, false))
 }
 
 // awaitEvery is the interval at which values are fetched that did not arrive with their changes. awaitWorkers is how

@@ -209,9 +209,9 @@ func (e *Engine) waitsForBackend(ops []attune.Op) bool {
 
 // Barrier completes at once, as any replica may serve any read, except during a large install.
 func (e *Engine) Barrier(c *attune.Call) bool {
-	if e.replica.Installing() != nil {
+	if e.replica.Index.Installing() != nil {
 		go func() { // a read may begin during Close, which ends it at once
-			c.Err = e.replica.AwaitInstall(e.ctx, c)
+			c.Err = e.replica.Index.AwaitInstall(e.ctx, c)
 			c.Done()
 		}()
 		return false

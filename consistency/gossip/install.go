@@ -4,7 +4,7 @@ import "github.com/attunekv/attune"
 
 // writeAfterInstall is Write during a large install.
 func (e *Engine) writeAfterInstall(c *attune.Call) {
-	if err := e.replica.AwaitInstall(e.ctx, c); err != nil {
+	if err := e.replica.Index.AwaitInstall(e.ctx, c); err != nil {
 		failAll(c, err)
 		c.Done()
 	} else if e.Write(c) {

@@ -182,7 +182,7 @@ func (e *Engine) passValues(ctx context.Context, to uint64, final bool) error {
 
 // serveTakeOver answers wire.CallTakeOver.
 func (e *Engine) serveTakeOver(ctx context.Context, from uint64, request []byte) ([]byte, error) {
-	if _, running := e.takingOver.LoadOrStore(from, e.replica.Worked()); running {
+	if _, running := e.takingOver.LoadOrStore(from, e.replica.Index.Worked()); running {
 		return nil, errors.New("an earlier request for the values is still running")
 	}
 	defer e.takingOver.Delete(from)

@@ -58,13 +58,13 @@ func (e *Engine) countReports(ctx context.Context, id uint64, reports *atomic.Ui
 // serveProgress answers wire.CallProgress with a counter of work. The response is empty unless this member takes over
 // from the sender, or installs a transfer.
 func (e *Engine) serveProgress(_ context.Context, from uint64, _ []byte) ([]byte, error) {
-	worked := e.replica.Worked()
+	worked := e.replica.Index.Worked()
 	if before, takesOver := e.takingOver.Load(from); takesOver {
-		entries := int64(e.replica.Len()) + e.replica.Tombstones()
+		entries := int64(e.replica.Len()) + e.replica.Index.Tombstones()
 		if worked-before.(int64) > maxRepeats*entries {
 			return nil, nil
 		}
-	} else if e.replica.Installing() == nil {
+	} else if e.replica.Index.Installing() == nil {
 		return nil, nil
 	}
 	return binary.AppendVarint(nil, worked), nil

@@ -314,7 +314,7 @@ func TestAnOwnerWaitsForTheFlushOfAPrefix(t *testing.T) {
 			}
 			return fast(from, to, kind)
 		})
-		rule, err := x.replica.PrefixRule([]byte(key[:1]))
+		rule, err := x.replica.Index.PrefixRule([]byte(key[:1]))
 		if err := errors.Join(err, x.core.FlushPrefix(&rule)); err != nil {
 			t.Fatal(err)
 		}

@@ -9,7 +9,7 @@ import (
 
 // flushPrefix executes the flush of a prefix.
 func (e *Engine) flushPrefix(prefix []byte) error {
-	c, err := e.replica.PrefixRule(prefix)
+	c, err := e.replica.Index.PrefixRule(prefix)
 	if err != nil {
 		return err
 	}

@@ -122,7 +122,7 @@ func TestBackpressureOfPeers(t *testing.T) {
 			backpressure(false)
 			for _, x := range s.nodes {
 				x.want("slow", "v")
-				if x.replica.Digest() != a.replica.Digest() {
+				if x.replica.Index.Digest() != a.replica.Index.Digest() {
 					t.Errorf("member %d differs", x.at)
 				}
 			}
@@ -164,7 +164,7 @@ func TestEvictionsConverge(t *testing.T) {
 				if st := x.replica.Stats(); st.UsedBytes > setups[i].limit || st.Items < 500 {
 					t.Errorf("member %d: %d items are left, in %d bytes of %d", i, st.Items, st.UsedBytes, setups[i].limit)
 				}
-				if x.replica.Digest() != s.nodes[0].replica.Digest() {
+				if x.replica.Index.Digest() != s.nodes[0].replica.Index.Digest() {
 					t.Errorf("member %d differs", i)
 				}
 			}

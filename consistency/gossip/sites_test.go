@@ -265,7 +265,7 @@ func (g *sites) equal() {
 			if first == nil && s.open {
 				first = s
 			}
-			if s.open && s.replica.Digest() != first.replica.Digest() {
+			if s.open && s.replica.Index.Digest() != first.replica.Index.Digest() {
 				return fmt.Errorf("%s and %s differ: %+v, %+v", first.o.Node, s.o.Node, first.Status(), s.Status())
 			}
 		}

@@ -61,7 +61,7 @@ func TestBulkCommandsWaitForALargeInstall(t *testing.T) {
 		for i := range 20_000 {
 			source.must(attune.Stored, source.op(attune.Set, fmt.Sprint(i), "v"))
 		}
-		for end := time.Now().Add(time.Minute); late.replica.Installing() == nil; time.Sleep(100 * time.Microsecond) {
+		for end := time.Now().Add(time.Minute); late.replica.Index.Installing() == nil; time.Sleep(100 * time.Microsecond) {
 			if time.Now().After(end) {
 				t.Fatal("no install was announced")
 			}
@@ -104,7 +104,7 @@ func TestSimLeaveWaitsWhileItsPeerWorks(t *testing.T) {
 			go func() { result <- leaver.handOver() }()
 			for range 2 * removalPatience / time.Second {
 				time.Sleep(time.Second)
-				peer.replica.NoteWork(c.entriesPerSecond)
+				peer.replica.Index.NoteWork(c.entriesPerSecond)
 			}
 			<-peer.saving
 			if err := <-result; (err == nil) != c.succeeds {

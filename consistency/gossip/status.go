@@ -124,7 +124,7 @@ func (e *Engine) Status() Status {
 		Collections: k.Collect.Runs, Forgotten: k.Collect.Collected, Expelled: k.Collect.Expulsions, Waits: k.Collect.Waits,
 		Forwarded: ops.Forwarded, Served: ops.Served, Refused: ops.Refused, Unknown: ops.Unknown,
 	}
-	if horizon := e.replica.Collected(); horizon != 0 {
+	if horizon := e.replica.Index.Collected(); horizon != 0 {
 		st.Collected = time.UnixMilli(hlc.Millis(horizon))
 	}
 	return st

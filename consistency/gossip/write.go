@@ -34,7 +34,7 @@ func (e *Engine) Write(c *attune.Call) bool {
 		failAll(c, err)
 		return true
 	}
-	if e.replica.Installing() != nil {
+	if e.replica.Index.Installing() != nil {
 		e.running.Go(func() { e.writeAfterInstall(c) })
 		return false
 	}

@@ -204,7 +204,7 @@ func (g *peers) equal() {
 	eventually(g.t, func() error {
 		first := g.members[0]
 		for _, m := range g.members[1:] {
-			if a, b := first.replica.Digest(), m.replica.Digest(); a != b {
+			if a, b := first.replica.Index.Digest(), m.replica.Index.Digest(); a != b {
 				return fmt.Errorf("%s and %s differ: %x, %x; %+v %+v", first.o.Name, m.o.Name, a, b, first.Status(), m.Status())
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // invalid returns an error that names the invalid setting key.
@@ -59,8 +59,8 @@ func (c *Config) Validate() error {
 	if err := c.validateTLS(); err != nil {
 		return err
 	}
-	if c.MemoryLimit > replica.MaxMemoryLimit {
-		return invalid("memory-limit", "want 0 (none) or at most %dGiB, have %d bytes", replica.MaxMemoryLimit>>30, c.MemoryLimit)
+	if c.MemoryLimit > index.MaxMemoryLimit {
+		return invalid("memory-limit", "want 0 (none) or at most %dGiB, have %d bytes", index.MaxMemoryLimit>>30, c.MemoryLimit)
 	}
 	if c.MemoryLimit != 0 && c.MemoryLimit < 8<<20 {
 		return invalid("memory-limit", "want 0 (none) or at least 8MiB, have %d bytes", c.MemoryLimit)

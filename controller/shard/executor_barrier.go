@@ -76,7 +76,7 @@ func (x *Executor) beginBarrier(which barrier) bool {
 	switch which {
 	case installBarrier:
 		go func() {
-			x.Call.Err = x.shard.Replica.AwaitInstall(x.env.Ctx, &x.Call)
+			x.Call.Err = x.shard.Replica.Index.AwaitInstall(x.env.Ctx, &x.Call)
 			x.Call.Done()
 		}()
 		return false

@@ -4,6 +4,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -100,7 +101,7 @@ type Lookup struct {
 // PrefetchAll loads the memory of the lookups into the CPU cache. The lookups advance step by step together, so that
 // their cache misses overlap. A single lookup gains nothing from that, and is skipped.
 func PrefetchAll(lookups []Lookup) {
-	for step := 0; step < replica.PrefetchSteps && len(lookups) > 1; step++ {
+	for step := 0; step < index.PrefetchSteps && len(lookups) > 1; step++ {
 		for _, l := range lookups {
 			l.Replica.Prefetch(l.Hash, step)
 		}

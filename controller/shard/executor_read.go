@@ -87,7 +87,7 @@ func (x *Executor) load(op *attune.Op, index int, rule *readrule.Rule, item *att
 		*item = x.Scratch.Results[0].Item
 		return x.Call.Err
 	}
-	if sh.Replica.Installing() != nil {
+	if sh.Replica.Index.Installing() != nil {
 		return x.passInstall()
 	}
 	x.basis = basis{}

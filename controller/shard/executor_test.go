@@ -102,11 +102,11 @@ func TestReadIsParkedDuringAnInstall(t *testing.T) {
 		if !get() {
 			t.Fatal("the read waits without an install")
 		}
-		sh.Replica.AnnounceInstall()
+		sh.Replica.Index.AnnounceInstall()
 		if get() {
 			t.Fatal("the read does not wait for the install")
 		}
-		sh.Replica.EndInstall()
+		sh.Replica.Index.EndInstall()
 		<-done
 		x.Resume()
 	}

@@ -103,7 +103,7 @@ const assumedSize = 1 << 20
 // During a large install it returns assumedSize, as an event loop must not wait for that.
 func (sh *Shard) SizeOf(key *attune.Key) int {
 	sh.SetHash(key)
-	if sh.Replica.Installing() != nil {
+	if sh.Replica.Index.Installing() != nil {
 		return assumedSize
 	}
 	return sh.Replica.Peek(*key, false).Size

@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // During a resharding or a migration the items exist twice. Only the source knows which of them are in use, so it makes
@@ -37,8 +38,10 @@ func (set replicaSet) sum(of func(*replica.Replica) int64) (sum int64) {
 	return sum
 }
 
-func (set replicaSet) memory() int64  { return set.sum((*replica.Replica).Usage) }
-func (set replicaSet) backend() int64 { return set.sum((*replica.Replica).BackendBytes) }
+func (set replicaSet) memory() int64 { return set.sum((*replica.Replica).Usage) }
+func (set replicaSet) backend() int64 {
+	return set.sum(func(r *replica.Replica) int64 { return r.Index.BackendBytes() })
+}
 
 func (set replicaSet) items() int64 {
 	return set.sum(func(r *replica.Replica) int64 { return int64(r.Len()) })
@@ -82,9 +85,9 @@ type sourceLimits struct {
 // measure sets keyBytes and extraBytes. dropsValues says that the copies have their values outside the memory, unlike the
 // source. It scans the index.
 func (c *copyRoom) measure(dropsValues bool) {
-	items, keys := float64(max(c.source.items(), 1)), c.source.sum((*replica.Replica).KeyBytes)
+	items, keys := float64(max(c.source.items(), 1)), c.source.sum(func(r *replica.Replica) int64 { return r.Index.KeyBytes() })
 	c.keyBytes = keyOverhead + float64(keys)/items
-	c.extraBytes = float64(replica.OriginBytes) // a copy keeps the cas of its item
+	c.extraBytes = float64(index.OriginBytes) // a copy keeps the cas of its item
 	if dropsValues {
 		values := c.source.sum(func(r *replica.Replica) int64 { return r.Stats().Bytes }) - keys
 		c.extraBytes -= float64(values) / items
@@ -124,7 +127,7 @@ func (c *copyRoom) check() error {
 		return nil
 	}
 	const refusal = "its items cannot be evicted for their copies, and both need %d MiB until the change is complete: %s for that time"
-	need := c.others.memory() + int64(c.peakMemory()) + int64(c.shards)*replica.Slack
+	need := c.others.memory() + int64(c.peakMemory()) + int64(c.shards)*index.Slack
 	if limit := c.env.InUse().MemoryLimit; limit > 0 && need > limit {
 		return fmt.Errorf(refusal, need>>20+1, "raise memory-limit")
 	}
@@ -146,12 +149,12 @@ func sourceGoal(room int64, factor float64, taken int64) int64 {
 func (c *copyRoom) goal() (goal size) {
 	if limit := c.env.InUse().MemoryLimit; limit > 0 {
 		room, used := max(limit-c.others.memory(), c.ownMemory), float64(c.source.memory())
-		slack := min(int64(c.shards)*replica.Slack, room/4)
+		slack := min(int64(c.shards)*index.Slack, room/4)
 		goal.Memory = sourceGoal(room-slack, c.peakMemory()/used, c.target.memory()+c.counts.keyBytes.Load()-slack)
 		if c.targetMemory > 0 {
 			goal.Memory = min(goal.Memory, sourceGoal(c.targetMemory, c.heaviest(0, c.copiesMemory())/used, 0))
 		}
-		goal.Memory = max(goal.Memory, int64(len(c.source))*replica.Slack) // no eviction frees that
+		goal.Memory = max(goal.Memory, int64(len(c.source))*index.Slack) // no eviction frees that
 	}
 	if capacity := c.serversCapacity(); capacity > 0 {
 		goal.Backend = sourceGoal(capacity-c.neighbours.backend(), c.heaviest(1, 1), c.target.backend())
@@ -166,7 +169,7 @@ func (c *copyRoom) stepTowards(goal, used int64) (limit, excess int64) {
 	}
 	step := used / shrinkStep
 	// Tombstones beyond their buffer would displace further items, so their collection gets time.
-	if c.source.sum((*replica.Replica).Tombstones)*replica.TombstoneBytes > c.env.Budget.Tombstones()/4 {
+	if c.source.sum(func(r *replica.Replica) int64 { return r.Index.Tombstones() })*replica.TombstoneBytes > c.env.Budget.Tombstones()/4 {
 		step /= 8
 	}
 	return max(goal, used-step), max(used-goal-goal/roomTolerance, 0)

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // A controller judges which items a change copies by sampleKeys keys of the source, or by those that it lists within sampleTime.
@@ -89,7 +90,7 @@ func (t stocktaker) serve(ctx context.Context, q inventoryRequest) (inventory, e
 	defer cancel()
 	for _, sh := range shards {
 		r, number := sh.Replica, max(sh.Number, 1)
-		own.Shards[number] = stock{Items: float64(r.Len()), Data: float64(r.Stats().Bytes), Memory: float64(r.Usage()), Backend: float64(r.BackendBytes())}
+		own.Shards[number] = stock{Items: float64(r.Len()), Data: float64(r.Stats().Bytes), Memory: float64(r.Usage()), Backend: float64(r.Index.BackendBytes())}
 		if target := t.storage.Backends[q.Backend]; target != nil && slices.Contains(q.Source, number) {
 			if copies, known := sampleCopies(ctx, r, q, target); known {
 				own.Copies[number] = copies
@@ -113,7 +114,7 @@ func sampleCopies(ctx context.Context, r *replica.Replica, q inventoryRequest, t
 		}
 		return seen < sampleKeys/len(q.Source)
 	})
-	copies.Memory = copies.Items * float64(replica.ItemOverhead+replica.OriginBytes)
+	copies.Memory = copies.Items * float64(replica.ItemOverhead+index.OriginBytes)
 	switch {
 	case !target.External():
 		copies.Memory += copies.Data

@@ -91,7 +91,7 @@ func pendingEvictions(r *replica.Replica) int64 {
 	if !r.Over() || r.Eviction() == replica.None {
 		return 0
 	}
-	return max(r.Excess()-max(r.Usage(), r.BackendBytes())/roomTolerance, 0)
+	return max(r.Excess()-max(r.Usage(), r.Index.BackendBytes())/roomTolerance, 0)
 }
 
 // limitsOf returns the bounds of a keyspace if it is the source of m, and m is in progress. m may be nil.

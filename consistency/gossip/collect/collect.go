@@ -219,13 +219,13 @@ func (c *Collector) Expelled(id uint64) bool { return c.expelled[id] }
 // SameHorizon reports whether p and this member have dropped the same tombstones, so that a difference between their
 // sketches means a difference in their data.
 func (c *Collector) SameHorizon(p *peers.Peer) bool {
-	return !c.pass.running && !c.behind && !c.presence.shed && p.Horizon == c.state.Replica.Collected()
+	return !c.pass.running && !c.behind && !c.presence.shed && p.Horizon == c.state.Replica.Index.Collected()
 }
 
 // collecting reports whether a pass is dropping tombstones. A member that reconciled with this one meanwhile would
 // keep items whose tombstones are already dropped here.
 func (c *Collector) collecting() bool {
-	return c.pass.running || c.pass.horizon != c.state.Replica.Collected()
+	return c.pass.running || c.pass.horizon != c.state.Replica.Index.Collected()
 }
 
 // Lagging reports whether peers collected tombstones that this member has not seen. Until it
@@ -322,13 +322,13 @@ func (c *Collector) CheckMembers(now time.Duration) {
 
 // onlyItemsDiffer reports whether p has the same updates and flushes as this member, but different items.
 func (c *Collector) onlyItemsDiffer(p *peers.Peer) bool {
-	return p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Floor() && p.Cell != c.state.Cell()
+	return p.ReportedHash == c.state.Hash() && p.Floor == c.state.Replica.Index.Floor() && p.Cell != c.state.Cell()
 }
 
 // allHaveSameItems reports whether the last digests of all members show the items and flushes of this replica. This one
 // then has no change that others lack. Under load that is rare, and gathering takes seconds, so it is checked early.
 func (c *Collector) allHaveSameItems() bool {
-	cell, floor := c.state.Cell(), c.state.Replica.Floor()
+	cell, floor := c.state.Cell(), c.state.Replica.Index.Floor()
 	mayDiffer := func(p *peers.Peer) bool { return !p.Reporting() || p.Cell != cell || p.Floor != floor }
 	allAreNeighbours := len(c.peers.Near)+1 == len(c.peers.Order)
 	return allAreNeighbours && !slices.ContainsFunc(c.peers.Near, mayDiffer)
@@ -344,7 +344,7 @@ func (c *Collector) OnDigest(p *peers.Peer, now time.Duration) {
 	} else if c.unsure && c.allHaveSameItems() {
 		c.unsure = false
 	}
-	switch own := c.state.Replica.Collected(); {
+	switch own := c.state.Replica.Index.Collected(); {
 	case p.Horizon > own:
 		c.committed(p.Horizon, now)
 	case own != 0 && c.SameHorizon(p) && c.onlyItemsDiffer(p):
@@ -371,7 +371,7 @@ func (c *Collector) committed(horizon attune.Version, now time.Duration) {
 func (c *Collector) catchUp(now time.Duration) {
 	var best *peers.Peer
 	for _, p := range c.peers.Near {
-		ahead := p.Reporting() && p.Horizon > c.state.Replica.Collected()
+		ahead := p.Reporting() && p.Horizon > c.state.Replica.Index.Collected()
 		if ahead && (best == nil || p.Horizon > best.Horizon) {
 			best = p
 		}
@@ -424,7 +424,7 @@ func (c *Collector) Step(from uint64, body []byte) {
 			c.answer(now)
 		}
 	case StepCommit:
-		if f.horizon > c.state.Replica.Collected() {
+		if f.horizon > c.state.Replica.Index.Collected() {
 			c.committed(f.horizon, now)
 		}
 	case StepAbort:
@@ -465,7 +465,7 @@ func (c *Collector) prepare(from uint64, f *frame, now time.Duration) frame {
 	v.lastFrame = now
 	return frame{
 		step: StepFixed, horizon: v.horizon, seq: v.seq, unsure: v.unsure || c.hasStrayUpdates(v),
-		cell: c.state.Cell(), floor: c.state.Replica.Floor(),
+		cell: c.state.Cell(), floor: c.state.Replica.Index.Floor(),
 	}
 }
 
@@ -481,7 +481,7 @@ func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
 	switch v := c.promise; {
 	case !c.state.Synced:
 		return refuseUnsynced
-	case c.behind || f.base != c.state.Replica.Collected() || f.horizon <= f.base:
+	case c.behind || f.base != c.state.Replica.Index.Collected() || f.horizon <= f.base:
 		return refuseBehind
 	case c.collecting(), v != nil && (v.coordinator != from || f.horizon < v.horizon):
 		return refuseBusy

@@ -182,7 +182,7 @@ func FuzzGCFrame(f *testing.F) {
 // addTombstones adds tombstones of the oldest version until there are total of them.
 func addTombstones(c *Collector, total int64) {
 	r := c.state.Replica
-	for i := r.Tombstones(); i < total; i++ {
+	for i := r.Index.Tombstones(); i < total; i++ {
 		tombstone := attune.Change{Key: attune.Key{Hash: r.Hash(fmt.Append(nil, i))}, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}
 		tombstone.Stamp(1)
 		c.state.Merge(&tombstone, 0)
@@ -213,7 +213,7 @@ func TestPaceOfAPass(t *testing.T) {
 		addTombstones(c, tombstones)
 		c.state.SetHorizon(2)
 		ticks := 0
-		for ; c.state.Replica.Tombstones() > 0 && ticks <= want.most; ticks++ {
+		for ; c.state.Replica.Index.Tombstones() > 0 && ticks <= want.most; ticks++ {
 			c.Tick(time.Minute)
 			for c.DropSlice(time.Minute) {
 			}

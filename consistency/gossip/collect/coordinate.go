@@ -118,7 +118,7 @@ func (c *Collector) proposal(now time.Duration) (f frame, why string) {
 	if len(f.expelled) == 0 && c.unlisted() == 0 && c.wantsRecentHorizon(now) {
 		horizon = max(horizon, min(upTo, c.slowestClock()))
 	}
-	f.step, f.base, f.participants = StepPrepare, c.state.Replica.Collected(), party
+	f.step, f.base, f.participants = StepPrepare, c.state.Replica.Index.Collected(), party
 	// With the node's bits in it, no two coordinators propose the same horizon.
 	f.horizon = hlc.VersionAt(horizon) | attune.Version(c.state.Clock.Node)
 	if f.horizon <= f.base {
@@ -306,7 +306,7 @@ func (c *Collector) drive(now time.Duration) {
 		c.toAll(c.cover())
 	default:
 		// A repeated PREPARE also extends the promises that members have already given.
-		f := frame{step: StepPrepare, horizon: r.horizon, base: c.state.Replica.Collected(), participants: c.participants(r.promise), expelled: r.expelled}
+		f := frame{step: StepPrepare, horizon: r.horizon, base: c.state.Replica.Index.Collected(), participants: c.participants(r.promise), expelled: r.expelled}
 		c.toAll(f)
 	}
 }

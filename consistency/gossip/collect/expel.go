@@ -7,20 +7,20 @@ import (
 
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // mayLackAllOf reports whether this replica may have begun to serve without the items of a member, as when its shard has
 // begun anew, or the source of a move has failed. An expulsion would then cost the whole shard, and not only the writes of
 // an absence. A horizon rules that out, since the first agreement waits for such members.
 func (c *Collector) mayLackAllOf(id uint64) bool {
-	return c.Sharded && c.state.Replica.Collected() == 0 && !c.matched[id]
+	return c.Sharded && c.state.Replica.Index.Collected() == 0 && !c.matched[id]
 }
 
 // canWait reports whether there is room for more of what only agreements remove: tombstones, and the rules of flushed
 // prefixes.
 func (c *Collector) canWait() bool {
-	return !c.tooMany() && c.state.Replica.Prefixes() < replica.MaxPrefixes/2
+	return !c.tooMany() && c.state.Replica.Index.Prefixes() < index.MaxPrefixes/2
 }
 
 // noteExpelled records and logs the members that a completed agreement has left out.

@@ -122,7 +122,7 @@ func (c *Collector) shed(now time.Duration) {
 	}
 	if !p.shed {
 		c.state.Log.Warn("too many tombstones and no majority: dropping them without an agreement, so deleted items may return from absent controllers", loss.Tombstones.Field(),
-			zap.Int64("tombstones", c.state.Replica.Tombstones()))
+			zap.Int64("tombstones", c.state.Replica.Index.Tombstones()))
 	}
 	// Equal version vectors no longer mean equal items, so the next agreement must gather.
 	p.shed, c.unsure = true, true

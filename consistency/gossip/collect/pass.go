@@ -38,7 +38,7 @@ type pass struct {
 // continuePass begins a pass if an agreement or a reconciliation has moved the horizon, and begins the work of a tick.
 func (c *Collector) continuePass(now time.Duration) {
 	p := &c.pass
-	if horizon := c.state.Replica.Collected(); horizon != p.horizon {
+	if horizon := c.state.Replica.Index.Collected(); horizon != p.horizon {
 		c.beginPass(horizon)
 		if c.promise != nil && c.promise.horizon <= horizon {
 			c.release()
@@ -52,7 +52,7 @@ func (c *Collector) continuePass(now time.Duration) {
 // beginPass begins a pass that drops the tombstones up to a version.
 func (c *Collector) beginPass(upTo attune.Version) {
 	r := c.state.Replica
-	c.pass = pass{horizon: r.Collected(), upTo: upTo, running: true, entries: r.Len() + int(r.Tombstones()), ended: c.pass.ended}
+	c.pass = pass{horizon: r.Index.Collected(), upTo: upTo, running: true, entries: r.Len() + int(r.Index.Tombstones()), ended: c.pass.ended}
 }
 
 // DropSlice visits the next slice of the index, if a pass has work left in this tick, and reports whether it did. The

@@ -48,7 +48,7 @@ func (c *Collector) chargeTombstones(now time.Duration) {
 	if p.overflows && now >= p.warnAfter {
 		p.warnAfter = now + warnEvery
 		c.state.Log.Warn("writes are slowed down until tombstones are collected, as these have used up their part of memory-limit",
-			zap.Int64("tombstones", c.state.Replica.Tombstones()))
+			zap.Int64("tombstones", c.state.Replica.Index.Tombstones()))
 	}
 }
 
@@ -58,7 +58,7 @@ func (c *Collector) Overflows() bool { return c.pressure.overflows }
 
 // tooMany reports whether tombstones must be collected, even if that harms an absent member.
 func (c *Collector) tooMany() bool {
-	return c.pressure.overflows || c.state.Replica.Tombstones() > c.MaxTombstones
+	return c.pressure.overflows || c.state.Replica.Index.Tombstones() > c.MaxTombstones
 }
 
 // presses reports whether a number of tombstones fills half of the share.
@@ -66,10 +66,12 @@ func (c *Collector) presses(tombstones int64) bool {
 	return c.Share > 0 && 2*tombstones >= c.Share
 }
 
-func (c *Collector) underPressure() bool { return c.presses(c.state.Replica.Tombstones()) }
+func (c *Collector) underPressure() bool { return c.presses(c.state.Replica.Index.Tombstones()) }
 
 // removals returns how many tombstones this member has had, not counting those that a write has replaced.
-func (c *Collector) removals() int64 { return c.state.Replica.Tombstones() + int64(c.stats.Collected) }
+func (c *Collector) removals() int64 {
+	return c.state.Replica.Index.Tombstones() + int64(c.stats.Collected)
+}
 
 // urgent reports whether this member should begin an agreement now, ahead of its time. Each needs a pass over the whole
 // index, so it is urgent only if enough tombstones were added since the last one.

@@ -45,7 +45,7 @@ func (n *gcNet) check(m *sim.Node) {
 		n.floor[m.ID] = floor
 	}
 	for key, h := range n.keys {
-		mark := m.Replica.MarkOf(h)
+		mark := m.Replica.Index.MarkOf(h)
 		if v := mark.Version(); v > floor[key] {
 			floor[key] = v
 		} else if _, live := m.Get(key); live != 0 && live < floor[key] && n.wrong == "" {
@@ -80,7 +80,7 @@ func (n *gcNet) eventually(d time.Duration, what string, ok func() bool) {
 
 func (n *gcNet) dump() {
 	for _, m := range n.Live() {
-		n.t.Logf("%s (%d): synced %v, horizon %d, %+v, %+v", m.Name, m.ID, m.Synced(), m.Replica.Collected(), m.Core.Status().Collect, m.Replica.Stats())
+		n.t.Logf("%s (%d): synced %v, horizon %d, %+v, %+v", m.Name, m.ID, m.Synced(), m.Replica.Index.Collected(), m.Core.Status().Collect, m.Replica.Stats())
 	}
 }
 

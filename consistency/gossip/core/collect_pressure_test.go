@@ -30,7 +30,7 @@ func (n *gcNet) churn(d time.Duration) (most int64) {
 			n.Nodes[i%2].Set(key, []byte("v"))
 			n.Nodes[i%2].Delete(key)
 		}
-		most = max(most, n.Nodes[0].Replica.Tombstones())
+		most = max(most, n.Nodes[0].Replica.Index.Tombstones())
 	}
 	return most
 }
@@ -59,7 +59,7 @@ func TestSimPressureSparesOldVersions(t *testing.T) {
 		n := newPressedNet(t, false)
 		filler := n.Nodes[slot]
 		for range 15 {
-			if old := filler.Core.Before(); old <= filler.Replica.Collected() {
+			if old := filler.Core.Before(); old <= filler.Replica.Index.Collected() {
 				t.Fatalf("at %v, %s issues a version below its horizon", n.Now, filler.Name)
 			}
 			n.churn(time.Second)

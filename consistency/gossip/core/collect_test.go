@@ -142,7 +142,7 @@ func TestSimExpelledMemberBringsNothingBack(t *testing.T) {
 		if n.Nodes[0].Replica.Stats().Tombstones != 0 {
 			t.Fatal("it was not expelled")
 		}
-		if n.Nodes[2].Replica.Collected() >= n.Nodes[0].Replica.Collected() {
+		if n.Nodes[2].Replica.Index.Collected() >= n.Nodes[0].Replica.Index.Collected() {
 			t.Error("a minority has collected as well")
 		}
 		n.Partition(nil)

@@ -15,8 +15,8 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 	v, now := c.Item.Version, k.clock.Mono()
 	if v == 0 {
 		// A floor may be ahead of this clock, and nothing below it ever takes effect.
-		newest := max(after, k.replica.MarkOf(c.Key.Hash).Version(), k.replica.Floor(), k.replica.Collected(),
-			k.replica.PrefixFloor(c.Key.Text))
+		newest := max(after, k.replica.Index.MarkOf(c.Key.Hash).Version(), k.replica.Index.Floor(), k.replica.Index.Collected(),
+			k.replica.Index.PrefixFloor(c.Key.Text))
 		v = k.clock.Stamp(now, newest)
 		if k.disk.beyond(v) {
 			return false, ErrBound
@@ -56,7 +56,7 @@ func (k *Core) Evict(key attune.Key, v attune.Version) bool {
 	k.lockWhole()
 	defer k.mu.Unlock()
 	if v == attune.AnyVersion {
-		m := k.replica.MarkOf(key.Hash)
+		m := k.replica.Index.MarkOf(key.Hash)
 		v = m.Version()
 		if m == 0 || m.Evicted() {
 			return false
@@ -87,7 +87,7 @@ func (k *Core) FlushPrefix(c *attune.Change) error {
 	k.lockWhole()
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
-	v := k.clock.Stamp(now, max(k.state.Newest(), k.replica.Floor(), k.replica.Collected()))
+	v := k.clock.Stamp(now, max(k.state.Newest(), k.replica.Index.Floor(), k.replica.Index.Collected()))
 	if k.disk.beyond(v) {
 		return ErrBound
 	}

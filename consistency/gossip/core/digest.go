@@ -70,7 +70,7 @@ func (k *Core) digest() wire.Digest {
 	return wire.Digest{
 		Flags: k.flags(), Time: k.clock.Now(), Steady: k.clock.Steady(), Node: uint16(k.clock.Node),
 		Hash: k.state.Hash(), Entries: k.state.Changed(), Saved: k.state.SavedBefore(),
-		Cell: k.state.Cell(), Floor: k.replica.Floor(), Horizon: k.replica.Collected(),
+		Cell: k.state.Cell(), Floor: k.replica.Index.Floor(), Horizon: k.replica.Index.Collected(),
 	}
 }
 

@@ -22,7 +22,7 @@ func (k *Core) pauseInstall() {
 // lockWhole locks the mutex at a moment when the state is not half installed.
 func (k *Core) lockWhole() {
 	for k.mu.Lock(); k.state.HalfInstalled(); k.mu.Lock() {
-		ended := k.replica.Installing()
+		ended := k.replica.Index.Installing()
 		k.mu.Unlock()
 		<-ended
 	}

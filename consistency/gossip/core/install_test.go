@@ -36,7 +36,7 @@ func TestSimLargeInstallIsMadeInSteps(t *testing.T) {
 			installed = late.Replica.Len()
 			go func() {
 				late.Core.Evict(attune.Key{}, attune.AnyVersion)
-				if late.Replica.Installing() != nil {
+				if late.Replica.Index.Installing() != nil {
 					t.Error("a change has not waited for the install")
 				}
 			}()

@@ -311,10 +311,10 @@ func TestStatesAreWrittenMeanwhile(t *testing.T) {
 	l.persists()
 	size := l.j.Mark() - l.j.Saved()
 	next := live(t, l.crash(dir), false, sim.Epoch)
-	if a, b := l.replica.Digest(), next.replica.Digest(); a != b || l.Hash() != next.Hash() {
+	if a, b := l.replica.Index.Digest(), next.replica.Index.Digest(); a != b || l.Hash() != next.Hash() {
 		t.Errorf("digest %x, was %x; vector %v, was %v", b, a, next.Vector(), l.Vector())
 	}
-	if next.replica.Collected() != hlc.VersionAt(sim.Epoch-1000) {
+	if next.replica.Index.Collected() != hlc.VersionAt(sim.Epoch-1000) {
 		t.Error("the horizon was forgotten")
 	}
 	for i := range 2000 {
@@ -339,7 +339,7 @@ func TestNoVersionIsIssuedTwice(t *testing.T) {
 	if applied, err := l.Commit(&c, 0); applied || !errors.Is(err, core.ErrBound) {
 		t.Errorf("issued a version beyond the bound: %v %v", applied, err)
 	}
-	if err := l.FlushAll(); !errors.Is(err, core.ErrBound) || l.replica.Floor() != 0 {
+	if err := l.FlushAll(); !errors.Is(err, core.ErrBound) || l.replica.Index.Floor() != 0 {
 		t.Errorf("flushed beyond the bound: %v", err)
 	}
 	if err := l.Renew(); err != nil {

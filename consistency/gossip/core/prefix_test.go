@@ -16,7 +16,7 @@ import (
 
 func mustFlushPrefix(t *testing.T, n *sim.Node, prefix string) {
 	t.Helper()
-	c, err := n.Replica.PrefixRule([]byte(prefix))
+	c, err := n.Replica.Index.PrefixRule([]byte(prefix))
 	if err == nil {
 		err = n.Core.FlushPrefix(&c)
 	}
@@ -89,7 +89,7 @@ func prefixStory(t *testing.T, seed uint64, causal bool) {
 	s.OnChange = func(n *sim.Node) {
 		had := floors[n.Replica]
 		for i, key := range keys {
-			had[i] = max(had[i], n.Replica.PrefixFloor([]byte(key)))
+			had[i] = max(had[i], n.Replica.Index.PrefixFloor([]byte(key)))
 			if it := item(n, key); serves(n) && it.Version != 0 && it.Stored <= had[i] {
 				t.Fatalf("at %v %s shows %s, stored %x, after flush %x", s.Now, n.Name, key, it.Stored, had[i])
 			}
@@ -113,7 +113,7 @@ func prefixStory(t *testing.T, seed uint64, causal bool) {
 			mustFlushPrefix(t, n, prefix)
 			for _, key := range keys {
 				if strings.HasPrefix(key, prefix) {
-					flushed[key] = max(flushed[key], n.Replica.PrefixFloor([]byte(key)))
+					flushed[key] = max(flushed[key], n.Replica.Index.PrefixFloor([]byte(key)))
 					if item(n, key).Version != 0 {
 						t.Fatalf("%s has survived the flush of %s", key, prefix)
 					}
@@ -131,7 +131,7 @@ func prefixStory(t *testing.T, seed uint64, causal bool) {
 	s.Partition(nil)
 	s.Loss, s.Dup, s.Reorder = 0, 0, 0
 	if !s.Until(3*time.Minute, time.Second, func() bool {
-		return s.Agreed() && !s.Nodes[0].Replica.HasPrefixes() && s.Nodes[0].Replica.Stats().Tombstones == 0
+		return s.Agreed() && !s.Nodes[0].Replica.Index.HasPrefixes() && s.Nodes[0].Replica.Stats().Tombstones == 0
 	}) {
 		t.Fatalf("agreed: %v, %+v", s.Agreed(), s.Nodes[0].Replica.Stats())
 	}

@@ -289,13 +289,13 @@ func TestSimPullDropsWhatOthersForgot(t *testing.T) {
 		forget(s.Nodes...)
 		horizon := hlc.VersionAt(s.Nodes[0].Clock.Now() - 3000)
 		for _, n := range s.Nodes[:2] {
-			n.Replica.SetCollected(horizon)
+			n.Replica.Index.SetCollected(horizon)
 		}
 		s.Run(5 * time.Second)
 		away.Set("unseen too", []byte("new"))
 		s.Run(3 * time.Second)
 		s.Partition(nil)
-		if !s.Until(time.Minute, 50*time.Millisecond, func() bool { return s.Agreed() && away.Replica.Collected() == horizon }) {
+		if !s.Until(time.Minute, 50*time.Millisecond, func() bool { return s.Agreed() && away.Replica.Index.Collected() == horizon }) {
 			t.Fatalf("they do not agree: %+v", away.Core.Status())
 		}
 		for _, n := range s.Nodes {

@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sim"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // simBroken selects the bugs to inject into a simulation.
@@ -39,7 +39,7 @@ type story struct {
 
 	keys   []string
 	hash   []attune.KeyHash
-	issued []map[replica.Mark]*storyWrite // by key
+	issued []map[index.Mark]*storyWrite // by key
 	byMark map[simMark]*storyWrite
 	// safe is up to which seq the updates of an origin that crashed were held by some member at
 	// every moment since.
@@ -51,14 +51,14 @@ type story struct {
 
 type simMark struct {
 	key  int
-	mark replica.Mark
+	mark index.Mark
 }
 
 // storyWrite is an acknowledged change.
 type storyWrite struct {
 	origin, seq uint64
 	value       string
-	past        []replica.Mark // the state of each key on its node at that time
+	past        []index.Mark // the state of each key on its node at that time
 }
 
 func newStory(t *testing.T, seed uint64, causal bool, b simBroken) *story {
@@ -89,9 +89,9 @@ func newStory(t *testing.T, seed uint64, causal bool, b simBroken) *story {
 		w.keys = append(w.keys, fmt.Sprint("key", i))
 		w.hash = append(w.hash, w.s.Nodes[0].Replica.Hash([]byte(w.keys[i])))
 	}
-	w.issued = make([]map[replica.Mark]*storyWrite, storyKeys)
+	w.issued = make([]map[index.Mark]*storyWrite, storyKeys)
 	for i := range w.issued {
-		w.issued[i] = make(map[replica.Mark]*storyWrite)
+		w.issued[i] = make(map[index.Mark]*storyWrite)
 	}
 	w.s.OnSynced = w.begins
 	if b.earlyAck {
@@ -117,7 +117,7 @@ func (w *story) fault(format string, args ...any) {
 // arrived checks that nothing is readable before its dependencies.
 func (w *story) arrived(n *sim.Node, c *attune.Change) {
 	i := slices.Index(w.hash, c.Key.Hash)
-	mark := replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Item.Version == c.Prior)
+	mark := index.MarkOf(c.Item.Version, c.Item.Deleted && c.Item.Version == c.Prior)
 	made := w.byMark[simMark{i, mark}]
 	if made == nil {
 		w.fault("%s has %x of %s, which was never written", n.Name, uint64(mark), w.keys[i])
@@ -131,7 +131,7 @@ func (w *story) arrived(n *sim.Node, c *attune.Change) {
 // begins checks the same for all items of a member that begins to serve.
 func (w *story) begins(n *sim.Node) {
 	for i, h := range w.hash {
-		if made := w.issued[i][n.Replica.MarkOf(h)]; made != nil && w.s.Causal {
+		if made := w.issued[i][n.Replica.Index.MarkOf(h)]; made != nil && w.s.Causal {
 			w.follows(n, i, made)
 		}
 	}
@@ -140,7 +140,7 @@ func (w *story) begins(n *sim.Node) {
 // follows checks that n has everything that a change of key i depends on.
 func (w *story) follows(n *sim.Node, i int, made *storyWrite) {
 	for j, m := range made.past {
-		if has := n.Replica.MarkOf(w.hash[j]); m.Newer(has) && m.Version() > n.Replica.Floor() {
+		if has := n.Replica.Index.MarkOf(w.hash[j]); m.Newer(has) && m.Version() > n.Replica.Index.Floor() {
 			w.fault("%s shows %s=%q and has %x of %s, where it was written: %x", n.Name, w.keys[i], made.value, uint64(has), w.keys[j], uint64(m))
 		}
 	}
@@ -165,7 +165,7 @@ func (w *story) ackEarly(n *sim.Node, from uint64, kind byte, body []byte) bool 
 }
 
 // note remembers a change that n has just made.
-func (w *story) note(n *sim.Node, i int, mark replica.Mark, value string, past []replica.Mark) {
+func (w *story) note(n *sim.Node, i int, mark index.Mark, value string, past []index.Mark) {
 	if mark == 0 {
 		return
 	}
@@ -187,25 +187,25 @@ func (w *story) act() {
 		return
 	}
 	i := w.rng.IntN(storyKeys)
-	past := make([]replica.Mark, storyKeys)
+	past := make([]index.Mark, storyKeys)
 	for j, h := range w.hash {
-		past[j] = n.Replica.MarkOf(h)
+		past[j] = n.Replica.Index.MarkOf(h)
 	}
 	switch w.rng.IntN(20) {
 	case 0, 1, 2:
-		w.note(n, i, replica.MarkOf(n.Delete(w.keys[i]), false), "", past)
+		w.note(n, i, index.MarkOf(n.Delete(w.keys[i]), false), "", past)
 	case 3, 4:
-		if m := n.Replica.MarkOf(w.hash[i]); n.Evict(w.keys[i]) {
-			w.note(n, i, replica.MarkOf(m.Version(), true), "", past)
+		if m := n.Replica.Index.MarkOf(w.hash[i]); n.Evict(w.keys[i]) {
+			w.note(n, i, index.MarkOf(m.Version(), true), "", past)
 		}
 	case 5:
 		if w.rng.IntN(10) == 0 {
 			n.Core.FlushAll()
-			w.floors = append(w.floors, n.Replica.Floor())
+			w.floors = append(w.floors, n.Replica.Index.Floor())
 		}
 	default:
 		value := fmt.Sprint(n.Name, "/", w.writes)
-		w.note(n, i, replica.MarkOf(n.Set(w.keys[i], []byte(value)), false), value, past)
+		w.note(n, i, index.MarkOf(n.Set(w.keys[i], []byte(value)), false), value, past)
 	}
 }
 
@@ -283,7 +283,7 @@ func (w *story) play() []string {
 	if !s.Until(storyQuiet, 50*time.Millisecond, s.Agreed) {
 		w.fault("%v after all was healed they do not agree", storyQuiet)
 		for _, n := range s.Nodes {
-			w.fault("%s: digest %x, vector %x", n.Name, n.Replica.Digest(), n.Core.Vector())
+			w.fault("%s: digest %x, vector %x", n.Name, n.Replica.Index.Digest(), n.Core.Vector())
 		}
 		return w.bad
 	}
@@ -299,13 +299,13 @@ func (w *story) checkData() {
 	for _, f := range w.floors {
 		floor = max(floor, f)
 	}
-	if f := n.Replica.Floor(); f > floor {
+	if f := n.Replica.Index.Floor(); f > floor {
 		w.fault("floor %x, which was never set", uint64(f))
 	} else {
 		floor = f // a flush may have been lost with its node
 	}
 	for i, key := range w.keys {
-		has := n.Replica.MarkOf(w.hash[i])
+		has := n.Replica.Index.MarkOf(w.hash[i])
 		made := w.issued[i][has]
 		if has != 0 && made == nil {
 			w.fault("%s is %x, which was never written", key, uint64(has))

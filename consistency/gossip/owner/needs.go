@@ -7,15 +7,16 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // needsOf returns the changes that member to must have applied before it continues with ops that are executed here,
 // or sent from here, now.
 func (r *Router) needsOf(to uint64, ops []attune.Op) (n wire.Needs) {
 	if !r.Causal {
-		n.Floor = r.Replica.Floor()
+		n.Floor = r.Replica.Index.Floor()
 		for i := range ops {
-			n.Marks = append(n.Marks, r.Replica.MarkOf(ops[i].Key.Hash))
+			n.Marks = append(n.Marks, r.Replica.Index.MarkOf(ops[i].Key.Hash))
 		}
 		return n
 	}
@@ -26,7 +27,7 @@ func (r *Router) needsOf(to uint64, ops []attune.Op) (n wire.Needs) {
 // a key does not show that its prefix was flushed, and an incr of the old value would undo the flush.
 func (r *Router) prefixDeps(to uint64, ops []attune.Op) []wire.Dependency {
 	for i := range ops {
-		if r.Replica.PrefixFloor(ops[i].Key.Text) != 0 {
+		if r.Replica.Index.PrefixFloor(ops[i].Key.Text) != 0 {
 			return r.Core.Unacknowledged(to)
 		}
 	}
@@ -34,8 +35,8 @@ func (r *Router) prefixDeps(to uint64, ops []attune.Op) []wire.Dependency {
 }
 
 // Passed reports whether the replica's entry for a key is at least as new as m, or the replica would reject m.
-func Passed(in *replica.Replica, key attune.KeyHash, m replica.Mark) bool {
-	return m == 0 || m.Version() <= max(in.Floor(), in.Collected()) || !m.Newer(in.MarkOf(key))
+func Passed(in *replica.Replica, key attune.KeyHash, m index.Mark) bool {
+	return m == 0 || m.Version() <= max(in.Index.Floor(), in.Index.Collected()) || !m.Newer(in.Index.MarkOf(key))
 }
 
 // wait is the state of a wait for Needs. An applied change stays applied, so a need that is met is not checked again.
@@ -51,7 +52,7 @@ func (r *Router) covered(w *wait) bool {
 	if len(w.Deps) > 0 {
 		w.Deps = r.Core.SkipApplied(w.Deps)
 	}
-	if len(w.Deps) > 0 || r.Replica.Floor() < w.Floor {
+	if len(w.Deps) > 0 || r.Replica.Index.Floor() < w.Floor {
 		return false
 	}
 	for w.at < len(w.Marks) && Passed(r.Replica, w.ops[w.at].Key.Hash, w.Marks[w.at]) {

@@ -161,7 +161,7 @@ func (r *Router) accept(f *forwarded) []bool {
 	}
 	w := wait{Needs: f.needs, ops: f.ops}
 	all := r.covered(&w) || r.await(&w, most)
-	affectsAll := func() bool { return r.ctx.Err() != nil || len(w.Deps) > 0 || r.Replica.Floor() < w.Floor }
+	affectsAll := func() bool { return r.ctx.Err() != nil || len(w.Deps) > 0 || r.Replica.Index.Floor() < w.Floor }
 	if !all && affectsAll() {
 		return accepted
 	}

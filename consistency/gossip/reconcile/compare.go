@@ -5,7 +5,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // onCells processes a CELLSOF response: the requested cells or lists. It reports false if they are malformed.
@@ -78,7 +78,7 @@ func (r *Reconciler) wholeCells(n int) []sketch.Cell {
 	over := sketch.New(r.secret, 0, n)
 	for i := range p.aside.parts {
 		for hash, is := range r.marksAside(i) {
-			was := r.state.Replica.MarkOf(hash)
+			was := r.state.Replica.Index.MarkOf(hash)
 			if !is.Newer(was) {
 				continue
 			}
@@ -134,8 +134,8 @@ func (r *Reconciler) comparePart(i int, t *partOf, horizon attune.Version) (foun
 }
 
 // marksAside returns the newest mark of each key of a part that has a record aside, unless a flush has removed it.
-func (r *Reconciler) marksAside(i int) map[attune.KeyHash]replica.Mark {
-	marks, floor := make(map[attune.KeyHash]replica.Mark), r.state.Replica.Floor()
+func (r *Reconciler) marksAside(i int) map[attune.KeyHash]index.Mark {
+	marks, floor := make(map[attune.KeyHash]index.Mark), r.state.Replica.Index.Floor()
 	for c := range r.pull.aside.changes(r.state.Replica, i) {
 		m := state.MarkOf(&c)
 		if m.Version() > floor && m.Newer(marks[c.Key.Hash]) {
@@ -151,14 +151,14 @@ func (r *Reconciler) localItems(i int) []sketch.Item {
 	if r.pull.aside.parts[i] == nil {
 		return listed
 	}
-	items, aside := r.items[:0], make(map[uint64]replica.Mark)
+	items, aside := r.items[:0], make(map[uint64]index.Mark)
 	for hash, m := range r.marksAside(i) {
 		aside[state.SketchKey(hash)] = m
 	}
 	for _, it := range listed {
 		if m, ok := aside[it.Key]; ok {
 			delete(aside, it.Key)
-			if m.Newer(replica.Mark(it.Mark)) {
+			if m.Newer(index.Mark(it.Mark)) {
 				if m.Evicted() && m.Version() <= r.pull.Horizon { // it will leave no tombstone
 					continue
 				}
@@ -178,14 +178,14 @@ func (r *Reconciler) localItems(i int) []sketch.Item {
 // the GC horizon in the source's response.
 func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version) {
 	p := r.pull
-	floor, ownHorizon := max(p.Floor, r.state.Replica.Floor()), r.state.Replica.Collected()
-	here := make(map[uint64]replica.Mark, len(ours))
+	floor, ownHorizon := max(p.Floor, r.state.Replica.Index.Floor()), r.state.Replica.Index.Collected()
+	here := make(map[uint64]index.Mark, len(ours))
 	for _, it := range ours {
-		here[it.Key] = replica.Mark(it.Mark)
+		here[it.Key] = index.Mark(it.Mark)
 	}
 	p.differing += len(theirs)
 	for _, it := range theirs {
-		m := replica.Mark(it.Mark)
+		m := index.Mark(it.Mark)
 		own, known := here[it.Key]
 		delete(here, it.Key)
 		newer := m.Version() > ownHorizon // without a local entry, a version up to the horizon would be rejected
@@ -200,7 +200,7 @@ func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version)
 	// Up to its horizon, the source has every item, or has collected its tombstone. Items
 	// that it lacks date from before this member was expelled.
 	for _, it := range ours {
-		m := replica.Mark(it.Mark)
+		m := index.Mark(it.Mark)
 		if _, alone := here[it.Key]; alone && m.Version() > floor && m.Version() <= horizon {
 			p.obsolete = append(p.obsolete, it)
 		}

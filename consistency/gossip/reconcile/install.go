@@ -65,7 +65,7 @@ func (r *Reconciler) onRecords(q *request, rd *wire.Reader, horizon attune.Versi
 // as this member could have evicted the item itself; and in a full cache it frees the memory for the records that wait.
 // Other evictions do wait: one may end the flush of a prefix, and so depend on the removal of the flushed items.
 func (r *Reconciler) evictsItem(c *attune.Change) bool {
-	return state.MarkOf(c).Evicted() && r.state.Replica.HasItem(c.Key.Hash)
+	return state.MarkOf(c).Evicted() && r.state.Replica.Index.HasItem(c.Key.Hash)
 }
 
 // missing handles a key that the source no longer has: a local entry up to the source's horizon is obsolete.
@@ -113,12 +113,12 @@ func (r *Reconciler) install(now time.Duration) bool {
 		return true
 	}
 	between, ok := r.state.Between(&p.Transfer)
-	if ok && p.aside.count+len(between) > largeInstall && r.state.Replica.Installing() == nil {
-		r.state.Replica.AnnounceInstall()
+	if ok && p.aside.count+len(between) > largeInstall && r.state.Replica.Index.Installing() == nil {
+		r.state.Replica.Index.AnnounceInstall()
 		p.waiting = now
 		return false // until the next tick, so that the commands in progress can end
 	}
-	defer r.state.Replica.EndInstall()
+	defer r.state.Replica.Index.EndInstall()
 	if ok {
 		applied, moved := r.state.Install(&p.Transfer, p.aside.all(r.state.Replica), between, now)
 		p.applied, p.moved = p.applied+applied, p.moved || moved
@@ -140,7 +140,7 @@ func (r *Reconciler) evictObsolete(horizon attune.Version) {
 			switch {
 			case p.apart:
 				p.aside.add(&c, p.parts)
-			case r.state.Replica.IsRule(c.Key.Hash):
+			case r.state.Replica.Index.IsRule(c.Key.Hash):
 				p.obsoleteRules = append(p.obsoleteRules, c)
 			default:
 				items = append(items, c)

@@ -4,7 +4,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -25,17 +25,17 @@ type part struct {
 type span struct{ first, end, parts int }
 
 func partAt(i, parts int) part {
-	if n := replica.Segments / parts; n > 0 {
+	if n := index.Segments / parts; n > 0 {
 		return part{span{i * n, (i + 1) * n, 1}, 0}
 	}
-	split := parts / replica.Segments
+	split := parts / index.Segments
 	return part{span{i / split, i/split + 1, split}, i % split}
 }
 
 // partWith returns the number of the part that has a key.
 func partWith(key uint64, parts int) int {
-	split := max(parts/replica.Segments, 1)
-	return int(key>>56)*parts/replica.Segments + int(key&uint64(split-1))
+	split := max(parts/index.Segments, 1)
+	return int(key>>56)*parts/index.Segments + int(key&uint64(split-1))
 }
 
 // partsOf is the number of parts for an index of that size.
@@ -53,23 +53,23 @@ type listing struct {
 	span
 	// floor and horizon are those of the replica during the scan. They say what the absence of a key means.
 	floor, horizon attune.Version
-	cursor         *replica.Cursor // nil if nothing is listed
+	cursor         *index.Cursor // nil if nothing is listed
 	items          [][]sketch.Item
 }
 
 // list continues to list a span in l, and reports whether l is complete.
 func (r *Reconciler) list(l *listing, of span) bool {
 	rep := r.state.Replica
-	current := l.cursor != nil && l.span == of && l.floor == rep.Floor() && l.horizon == rep.Collected()
+	current := l.cursor != nil && l.span == of && l.floor == rep.Index.Floor() && l.horizon == rep.Index.Collected()
 	if !current {
 		l.forget()
-		l.span, l.floor, l.horizon = of, rep.Floor(), rep.Collected()
-		l.cursor = rep.Cursor(of.first, of.end)
+		l.span, l.floor, l.horizon = of, rep.Index.Floor(), rep.Index.Collected()
+		l.cursor = rep.Index.Cursor(of.first, of.end)
 		if len(l.items) != of.parts {
 			l.items = make([][]sketch.Item, of.parts)
 		}
 	}
-	r.scanned += l.cursor.Marks(maxScan, func(h attune.KeyHash, m replica.Mark) {
+	r.scanned += l.cursor.Marks(maxScan, func(h attune.KeyHash, m index.Mark) {
 		key := state.SketchKey(h)
 		items := &l.items[key&uint64(of.parts-1)]
 		*items = append(*items, sketch.Item{Key: key, Mark: uint64(m)})

@@ -226,7 +226,7 @@ func (r *Reconciler) DropPull() {
 		r.pull.aside.free()
 		r.pull.local.forget()
 		r.state.ExpectNothing()
-		r.state.Replica.EndInstall()
+		r.state.Replica.Index.EndInstall()
 		r.pull = nil
 	}
 }
@@ -257,7 +257,7 @@ func (r *Reconciler) Sync(p *peers.Peer, done func(error)) {
 
 // sameItems reports whether the last digest of p shows the items and the flushes of this replica.
 func (r *Reconciler) sameItems(p *peers.Peer) bool {
-	return p.Floor == r.state.Replica.Floor() && p.Cell == r.state.Cell()
+	return p.Floor == r.state.Replica.Index.Floor() && p.Cell == r.state.Cell()
 }
 
 // OnDigest processes a digest of p: equal vectors with sketches or floors that keep differing mean that the replicas
@@ -578,7 +578,7 @@ func (q *request) transfers() bool { return q.parts > 0 || len(q.keys) > 0 }
 // full or the source has a newer horizon. The others probably take effect long before the pull ends.
 func (r *Reconciler) expect(v []wire.Dependency) {
 	crowded := r.pull.apart && r.state.Stats().HeldBytes >= r.state.Aside/2
-	collected := r.pull.Horizon > r.state.Replica.Collected()
+	collected := r.pull.Horizon > r.state.Replica.Index.Collected()
 	if collected {
 		r.state.ExpectHorizon(r.pull.Horizon)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -190,7 +191,7 @@ func TestSimPullAppliesOnlyEvictionsEarly(t *testing.T) {
 	s := newPair(t, true)
 	stock(n, s.source, s.puller)
 	source, here := s.source.state, s.puller.state.Replica
-	rule, err := here.PrefixRule([]byte("flushed:"))
+	rule, err := here.Index.PrefixRule([]byte("flushed:"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +199,7 @@ func TestSimPullAppliesOnlyEvictionsEarly(t *testing.T) {
 	source.Merge(&rule, s.now)
 	s.puller.state.Merge(&rule, s.now)
 	remove := func(h attune.KeyHash, evict bool) {
-		v := source.Replica.MarkOf(h).Version()
+		v := source.Replica.Index.MarkOf(h).Version()
 		c := attune.Change{Key: attune.Key{Hash: h}, Item: attune.Item{Deleted: true, Version: v}, Prior: v}
 		if !evict {
 			c.Item.Version = source.Clock.Stamp(s.now, 0)
@@ -217,8 +218,8 @@ func TestSimPullAppliesOnlyEvictionsEarly(t *testing.T) {
 	}
 	s.sync(nil)
 	s.run(roundAfter / 2)
-	if s.puller.pull == nil || here.Len() != n/3 || !here.HasPrefixes() {
-		t.Errorf("%d items and %d rules are left, want %d and 1; %+v", here.Len(), here.Prefixes(), n/3, s.puller.Stats())
+	if s.puller.pull == nil || here.Len() != n/3 || !here.Index.HasPrefixes() {
+		t.Errorf("%d items and %d rules are left, want %d and 1; %+v", here.Len(), here.Index.Prefixes(), n/3, s.puller.Stats())
 	}
 	s.intercept = nil
 	s.mustSync()
@@ -329,7 +330,7 @@ func TestSimPullTakesAnotherRound(t *testing.T) {
 	st := s.puller.state
 	cells := slices.Clone(st.Cells())
 	st.Rescan()
-	if !slices.Equal(cells, st.Cells()) || st.Hash() != s.source.state.Hash() || st.Replica.Digest() != s.source.state.Replica.Digest() {
+	if !slices.Equal(cells, st.Cells()) || st.Hash() != s.source.state.Hash() || st.Replica.Index.Digest() != s.source.state.Replica.Index.Digest() {
 		t.Error("the sketch is not that of the index, or vector or index are not the source's")
 	}
 }
@@ -348,8 +349,8 @@ func FuzzReconcileFrames(f *testing.F) {
 	f.Add(byte(1), appendCells(a, 300, s.source.state.Cells()[:40]))
 	f.Add(byte(1), appendList(a, nil))
 	var key uint64
-	for i := range replica.Segments {
-		s.source.state.Replica.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, _ replica.Mark) { key = state.SketchKey(h) })
+	for i := range index.Segments {
+		s.source.state.Replica.Index.Cursor(i, i+1).Marks(1<<30, func(h attune.KeyHash, _ index.Mark) { key = state.SketchKey(h) })
 	}
 	record := append(a, 1)
 	s.source.state.Replica.Fetch(key, nil, func(h replica.Held) { record = wire.AppendEntry(record, &h, false) })
@@ -538,7 +539,7 @@ func TestSimPullDropsObsoleteItemsWithoutTombstones(t *testing.T) {
 		s := newPair(t, causal)
 		source, here := s.source.state, s.puller.state.Replica
 		stock(n, s.puller)
-		rule, _ := here.PrefixRule([]byte("stock"))
+		rule, _ := here.Index.PrefixRule([]byte("stock"))
 		rule.Stamp(s.puller.state.Clock.Stamp(s.now, 0))
 		s.puller.state.Merge(&rule, s.now)
 		s.run(time.Second)
@@ -547,14 +548,14 @@ func TestSimPullDropsObsoleteItemsWithoutTombstones(t *testing.T) {
 			s.source.set(fmt.Sprint("new", i), []byte("v"))
 		}
 		s.intercept = func(byte, []byte) bool {
-			tookEffect := here.Prefixes() == 0 || (causal && here.Len() != n)
-			if listed := len(s.puller.pull.obsolete); listed > 0 || here.Tombstones() > 1 || tookEffect {
+			tookEffect := here.Index.Prefixes() == 0 || (causal && here.Len() != n)
+			if listed := len(s.puller.pull.obsolete); listed > 0 || here.Index.Tombstones() > 1 || tookEffect {
 				t.Fatalf("causal %t: %d items are listed, beside %+v", causal, listed, here.Stats())
 			}
 			return false
 		}
 		s.mustSync()
-		if dropped := s.puller.Stats().Obsolete; here.Len() != n || here.Tombstones() != 0 || dropped != n+1 {
+		if dropped := s.puller.Stats().Obsolete; here.Len() != n || here.Index.Tombstones() != 0 || dropped != n+1 {
 			t.Errorf("causal %t: %d items were dropped, and %+v is left", causal, dropped, here.Stats())
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -45,7 +46,7 @@ func (r *Reconciler) serve(from uint64, kind byte, body []byte, now time.Duratio
 	if kind == wire.FrameWant {
 		to = wire.FrameRecords
 	}
-	a := answer{session: q.session, number: q.number, floor: r.state.Replica.Floor(), horizon: r.state.Replica.Collected()}
+	a := answer{session: q.session, number: q.number, floor: r.state.Replica.Index.Floor(), horizon: r.state.Replica.Index.Collected()}
 	// A member in the initial sync of a causal cluster has records from different times, and a member that was absent
 	// may have items that its peers have deleted. Neither may be a source.
 	copying := r.state.Causal && !r.state.Synced
@@ -148,7 +149,7 @@ func (r *Reconciler) records(b []byte, q *request) []byte {
 
 // prefetch loads the records of keys into the processor's cache, as misses there are most of the cost of a response.
 func (r *Reconciler) prefetch(keys []uint64) {
-	for step := range replica.PrefetchSteps {
+	for step := range index.PrefetchSteps {
 		for _, key := range keys {
 			r.state.Replica.Prefetch(attune.KeyHash{key, key}, step) // a key has all the bits that locate an entry
 		}

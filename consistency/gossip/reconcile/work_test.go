@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // crowd gives members the same entries, all in one segment. That is then like a segment of a much larger index.
@@ -29,7 +29,7 @@ func TestSimPullScansEachEntryOnceAndFewAtATime(t *testing.T) {
 		crowd(0, n, s.source, s.puller)
 		crowd(n, differing, s.source)
 		s.intercept = func(byte, []byte) bool {
-			s.puller.pull.parts = partsOf(n * replica.Segments)
+			s.puller.pull.parts = partsOf(n * index.Segments)
 			return false
 		}
 		s.mustSync()

@@ -493,12 +493,12 @@ func (s *Net) Live() (ns []*Node) {
 func (s *Net) Agreed() bool {
 	live := s.Live()
 	for _, n := range live { // this first, as it is cheap
-		if n.Core.Hash() != live[0].Core.Hash() || n.Replica.Floor() != live[0].Replica.Floor() {
+		if n.Core.Hash() != live[0].Core.Hash() || n.Replica.Index.Floor() != live[0].Replica.Index.Floor() {
 			return false
 		}
 	}
 	for i, digest := 0, uint64(0); i < len(live); i++ {
-		d := live[i].Replica.Digest()
+		d := live[i].Replica.Index.Digest()
 		if i > 0 && d != digest {
 			return false
 		}

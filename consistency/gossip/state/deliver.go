@@ -9,7 +9,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // HeldBytes is the default of [State.Aside].
@@ -141,7 +141,7 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 				s.Replica.Prefetch(c.Key.Hash, 0)
 			}
 		}
-		for step := 1; step < replica.PrefetchSteps; step++ {
+		for step := 1; step < index.PrefetchSteps; step++ {
 			for i := range batch {
 				s.Replica.Prefetch(batch[i].Record.Change.Key.Hash, step)
 			}

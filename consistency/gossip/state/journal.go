@@ -184,7 +184,7 @@ func (s *State) SavedBefore() int64 {
 
 // Head returns the head of a checkpoint: the GC horizon and the version vector. The replica follows it.
 func (s *State) Head() []byte {
-	b := binary.LittleEndian.AppendUint64([]byte{headFormat}, uint64(s.Replica.Collected()))
+	b := binary.LittleEndian.AppendUint64([]byte{headFormat}, uint64(s.Replica.Index.Collected()))
 	return wire.AppendDeps(b, s.Vector())
 }
 
@@ -199,7 +199,7 @@ func (s *State) readHead(in *disk.StateReader) ([]wire.Dependency, error) {
 	if format != headFormat || !r.End() {
 		return nil, errFormat
 	}
-	s.Replica.SetCollected(horizon)
+	s.Replica.Index.SetCollected(horizon)
 	return vector, nil
 }
 
@@ -275,7 +275,7 @@ func (s *State) replay(record []byte, withVector bool) error {
 	case recordFloor:
 		s.RaiseFloor(u.Record.Version)
 	case recordGC:
-		s.Replica.SetCollected(horizon)
+		s.Replica.Index.SetCollected(horizon)
 	}
 	if !withVector {
 		return nil

@@ -12,8 +12,8 @@ import (
 // noteRejected is called for the change of a new update that had no effect, and whose key has no entry. It logs once for
 // each horizon.
 func (s *State) noteRejected(c *attune.Change) {
-	horizon := s.Replica.Collected()
-	late := !c.Item.Deleted && s.Replica.Floor() < c.Item.Version && c.Item.Version <= horizon
+	horizon := s.Replica.Index.Collected()
+	late := !c.Item.Deleted && s.Replica.Index.Floor() < c.Item.Version && c.Item.Version <= horizon
 	if late && s.lateFor != horizon {
 		s.lateFor = horizon
 		s.Log.Warn("rejected writes of a controller that was absent while tombstones were collected", loss.Expelled.Field())
@@ -23,7 +23,7 @@ func (s *State) noteRejected(c *attune.Change) {
 // MayHaveLateWrites reports whether this member may have a write up to the horizon of a peer that the peer's vector
 // does not cover.
 func (s *State) MayHaveLateWrites(vector []wire.Dependency, horizon attune.Version) bool {
-	if horizon <= s.Replica.Collected() {
+	if horizon <= s.Replica.Index.Collected() {
 		return false
 	}
 	covered := make(map[uint64]uint64, len(vector))

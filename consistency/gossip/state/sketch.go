@@ -4,7 +4,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // A flush removes an unknown part of the entries, so the sketch is rebuilt afterwards, a slice at a time. A sketch is
@@ -37,7 +37,7 @@ func (s *State) Secret() sketch.Secret { return sketch.Secret(s.Replica.Hash([]b
 func SketchKey(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }
 
 // updateSketch records in the sketch that the mark of an index entry has changed; 0 means no entry.
-func (s *State) updateSketch(h attune.KeyHash, was, is replica.Mark) {
+func (s *State) updateSketch(h attune.KeyHash, was, is index.Mark) {
 	s.sketch.Replace(SketchKey(h), uint64(was), uint64(is))
 }
 
@@ -53,12 +53,12 @@ func (s *State) beginRescan() {
 		s.unsketched.Close()
 	}
 	s.sketch = sketch.NewLive(s.Secret(), SketchCells)
-	s.unsketched = s.Replica.FrozenCursor()
+	s.unsketched = s.Replica.Index.FrozenCursor()
 }
 
 // ContinueRescan adds a slice of the index to an incomplete sketch, and reports whether more is left.
 func (s *State) ContinueRescan() (more bool) {
-	add := func(h attune.KeyHash, m replica.Mark) {
+	add := func(h attune.KeyHash, m index.Mark) {
 		s.updateSketch(h, 0, m)
 		s.newest = max(s.newest, m.Version())
 	}

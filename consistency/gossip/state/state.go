@@ -22,6 +22,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -63,10 +64,10 @@ type State struct {
 	ownBytes        int64     // see WrittenBytes
 	hash            uint64    // of the vector, as sent in digests
 	sketch          *sketch.Live
-	unsketched      *replica.Cursor // the entries that the sketch still lacks; nil if it is complete
-	newest          attune.Version  // the newest version that was received or loaded
-	lateFor         attune.Version  // the horizon for which noteRejected has logged
-	expectedHorizon attune.Version  // see ExpectHorizon
+	unsketched      *index.Cursor  // the entries that the sketch still lacks; nil if it is complete
+	newest          attune.Version // the newest version that was received or loaded
+	lateFor         attune.Version // the horizon for which noteRejected has logged
+	expectedHorizon attune.Version // see ExpectHorizon
 	held            held
 	backlog         *backlog // nil without a journal
 	holdsBytes      bool     // backend writes wait for the journal
@@ -238,7 +239,7 @@ func (s *State) Newest() attune.Version { return s.newest }
 // RaiseFloor invalidates all versions up to v. The index excludes them at once, and so
 // must the sketch.
 func (s *State) RaiseFloor(v attune.Version) {
-	if v > s.Replica.Floor() {
+	if v > s.Replica.Index.Floor() {
 		s.Replica.Flush(v)
 		s.queueVersion(recordFloor, v)
 		s.beginRescan()
@@ -248,13 +249,13 @@ func (s *State) RaiseFloor(v attune.Version) {
 
 // SetHorizon sets and journals the agreed GC horizon.
 func (s *State) SetHorizon(v attune.Version) {
-	s.Replica.SetCollected(v)
+	s.Replica.Index.SetCollected(v)
 	s.queueVersion(recordGC, v)
 }
 
 // Collect is [replica.Replica.Collect], and returns how many entries it dropped.
 func (s *State) Collect(horizon attune.Version, entries int) (dropped uint64, done bool) {
-	done = s.Replica.Collect(horizon, entries, func(h attune.KeyHash, was replica.Mark) {
+	done = s.Replica.Collect(horizon, entries, func(h attune.KeyHash, was index.Mark) {
 		s.updateSketch(h, was, 0)
 		dropped++
 	})

@@ -204,14 +204,14 @@ func TestATransferIsOnDisk(t *testing.T) {
 			s.Merge(&c, 0)
 			s.Adopt(transfer, 0)
 		}
-		if next := s.crashed(); next.Seq(77) != 1 || next.Replica.Collected() != 0 {
-			t.Errorf("at %d, horizon %d, and nothing was written", next.Seq(77), next.Replica.Collected())
+		if next := s.crashed(); next.Seq(77) != 1 || next.Replica.Index.Collected() != 0 {
+			t.Errorf("at %d, horizon %d, and nothing was written", next.Seq(77), next.Replica.Index.Collected())
 		}
 		s.Receive(frameOf(madeBy(77, 91, "t91", "z")))
 		s.persist()
 		next := s.crashed()
-		if next.Seq(77) != 91 || next.get("t90") != "y" || next.get("t91") != "z" || next.Replica.Collected() != transfer.Horizon {
-			t.Errorf("at %d, %q %q, horizon %d", next.Seq(77), next.get("t90"), next.get("t91"), next.Replica.Collected())
+		if next.Seq(77) != 91 || next.get("t90") != "y" || next.get("t91") != "z" || next.Replica.Index.Collected() != transfer.Horizon {
+			t.Errorf("at %d, %q %q, horizon %d", next.Seq(77), next.get("t90"), next.get("t91"), next.Replica.Index.Collected())
 		}
 		if r := &next.Ring; r.Dropped(77) != 90 || r.Next()-r.First() != 2 {
 			t.Errorf("the ring: dropped %d, has %d", r.Dropped(77), r.Next()-r.First())

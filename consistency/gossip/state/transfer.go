@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Transfer is what a reconciliation has received from its source.
@@ -37,8 +37,8 @@ func (s *State) ExpectNothing() {
 }
 
 // MarkOf is the mark of the entry that results from c.
-func MarkOf(c *attune.Change) replica.Mark {
-	return replica.MarkOf(c.Item.Version, c.Item.Deleted && c.Prior == c.Item.Version)
+func MarkOf(c *attune.Change) index.Mark {
+	return index.MarkOf(c.Item.Version, c.Item.Deleted && c.Prior == c.Item.Version)
 }
 
 // Merge applies one entry of a reconciliation, if it is newer.
@@ -69,7 +69,7 @@ func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (m
 		s.advance(s.progressOf(u.Origin), u.Seq, now)
 		s.Ring.add(u.Update)
 	}
-	if t.Horizon > s.Replica.Collected() {
+	if t.Horizon > s.Replica.Index.Collected() {
 		s.SetHorizon(t.Horizon)
 	}
 	s.release(now)
@@ -136,14 +136,14 @@ const InstallStep = 1024
 
 // inSteps yields the changes, with pauses if the install is announced.
 func (s *State) inSteps(changes iter.Seq[attune.Change]) iter.Seq[attune.Change] {
-	if s.Pause == nil || s.Replica.Installing() == nil {
+	if s.Pause == nil || s.Replica.Index.Installing() == nil {
 		return changes
 	}
 	return func(yield func(attune.Change) bool) {
 		n := 0
 		for c := range changes {
 			if n%InstallStep == 0 {
-				s.Replica.NoteWork(InstallStep)
+				s.Replica.Index.NoteWork(InstallStep)
 				s.paused = true
 				s.Pause()
 				s.paused = false
@@ -164,7 +164,7 @@ func (s *State) HalfInstalled() bool { return s.paused }
 // many were newer.
 func (s *State) MergeAll(changes iter.Seq[attune.Change], horizon attune.Version) (n int) {
 	var applied []bool
-	s.Replica.MergeAll(changes, horizon, func(c *attune.Change, was, is replica.Mark, ok bool, _ error) {
+	s.Replica.MergeAll(changes, horizon, func(c *attune.Change, was, is index.Mark, ok bool, _ error) {
 		applied = append(applied, ok)
 		if ok {
 			s.updateSketch(c.Key.Hash, was, is)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Every kind of entry is decoded as it was encoded, and a damaged one is rejected.
@@ -18,7 +19,7 @@ func TestEntries(t *testing.T) {
 		"touched": {Key: attune.Key{Text: text}, Item: attune.Item{Version: v, Stored: v - 1, CAS: 7, Flags: 1<<32 - 1, Expires: 9, Stale: true, Leased: true, Value: []byte("value"), Size: 5}, Mark: v},
 		"bare":    {Key: attune.Key{Hash: attune.KeyHash{1, 2}}, Item: attune.Item{Version: v, Stored: v, CAS: v, Size: 1 << 30, Expires: 1}, Mark: v},
 		"deleted": {Key: attune.Key{Hash: attune.KeyHash{1, 2}}, Item: attune.Item{Version: v, Deleted: true}, Mark: v},
-		"evicted": {Key: attune.Key{Hash: attune.KeyHash{1, 2}}, Item: attune.Item{Version: v, Deleted: true}, Mark: replica.MarkOf(v, true)},
+		"evicted": {Key: attune.Key{Hash: attune.KeyHash{1, 2}}, Item: attune.Item{Version: v, Deleted: true}, Mark: index.MarkOf(v, true)},
 	} {
 		b := AppendEntry(nil, &h, false)
 		r := NewReader(b)

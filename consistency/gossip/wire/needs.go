@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Needs are the changes that a member must have applied before it executes an op of another
@@ -15,7 +15,7 @@ import (
 type Needs struct {
 	Deps  []Dependency
 	Floor attune.Version
-	Marks []replica.Mark // of the keys of the ops, in order
+	Marks []index.Mark // of the keys of the ops, in order
 }
 
 // Append appends the encoding of n:
@@ -35,7 +35,7 @@ func (n *Needs) Append(b []byte) []byte {
 func (r *Reader) Needs() Needs {
 	n := Needs{Deps: r.Deps(nil), Floor: attune.Version(r.U64())}
 	for range r.Count(8) {
-		n.Marks = append(n.Marks, replica.Mark(r.U64()))
+		n.Marks = append(n.Marks, index.Mark(r.U64()))
 	}
 	return n
 }

@@ -119,11 +119,11 @@ func TestSimForceInTheMiddleOfAChange(t *testing.T) {
 			if !n.durable {
 				return
 			}
-			digest := n.rep.Digest()
+			digest := n.rep.Index.Digest()
 			n.crash(false)
 			n.restart()
 			s.run(s.now + 5*time.Second)
-			if !n.leads() || n.rep.Digest() != digest || len(n.m.State.Members) != 1 {
+			if !n.leads() || n.rep.Index.Digest() != digest || len(n.m.State.Members) != 1 {
 				t.Errorf("after a restart: %v, %s", n.m.State.Members, s.describe())
 			}
 		})

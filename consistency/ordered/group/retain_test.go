@@ -159,7 +159,7 @@ func TestSimFollowerChecksItsBackendWithinATurn(t *testing.T) {
 	}
 	n.fullAt = 2 * writes
 	s.run(s.now + 2*group.SnapshotTimeout)
-	if n.rep.Digest() != leader.rep.Digest() {
+	if n.rep.Index.Digest() != leader.rep.Index.Digest() {
 		t.Errorf("the follower has not caught up\n%s", s.describe())
 	}
 }

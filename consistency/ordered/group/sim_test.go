@@ -301,7 +301,7 @@ func (s *sim) story() string {
 // equal reports whether all replicas are the same.
 func (s *sim) equal() bool {
 	for _, n := range s.nodes[1:] {
-		if n.m.State.Applied != s.nodes[0].m.State.Applied || n.rep.Digest() != s.nodes[0].rep.Digest() {
+		if n.m.State.Applied != s.nodes[0].m.State.Applied || n.rep.Index.Digest() != s.nodes[0].rep.Index.Digest() {
 			return false
 		}
 	}
@@ -317,7 +317,7 @@ func (s *sim) describe() string {
 		}
 		d := n.core.Status()
 		text += fmt.Sprintf("%s (%d) %s of %q, term %d, applied %d of %d, voters %v learners %v, paused %v serving %v digest %x; ",
-			n.name(), n.id, d.Role, d.Leader, d.Term, d.Applied, d.Last, n.conf().GetVoters(), n.conf().GetLearners(), n.paused, d.Serving, n.rep.Digest())
+			n.name(), n.id, d.Role, d.Leader, d.Term, d.Applied, d.Last, n.conf().GetVoters(), n.conf().GetLearners(), n.paused, d.Serving, n.rep.Index.Digest())
 	}
 	return text
 }

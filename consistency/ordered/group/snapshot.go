@@ -125,7 +125,7 @@ func (c *Core) install(snap *pb.Snapshot) {
 	if c.snaps.prepared == nil || c.snaps.announced != meta.GetIndex() {
 		panic("group: a snapshot that was not fetched")
 	}
-	c.cfg.Machine.Replica.AnnounceInstall() // early, so that the reads in progress end before the swap
+	c.cfg.Machine.Replica.Index.AnnounceInstall() // early, so that the reads in progress end before the swap
 	c.writeLog(func() error { return c.cfg.Store.Install(meta.GetIndex(), meta.GetTerm(), meta.GetConfState()) })
 	if err := c.cfg.Machine.Restore(meta.GetIndex(), meta.GetTerm(), snap.GetData()[8:]); err != nil {
 		panic(fmt.Sprintf("snapshot at %d: %v", meta.GetIndex(), err))
@@ -153,7 +153,7 @@ func (c *Core) beginSwap() {
 	c.snaps.swapping = ended
 	c.cfg.Swap(func() {
 		finish()
-		rep.EndInstall()
+		rep.Index.EndInstall()
 		close(ended)
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -134,7 +135,7 @@ func (c *Core) decide() {
 
 // prefetch loads the memory needed to decide reqs into the CPU cache.
 func prefetch(rep *replica.Replica, reqs []*request) {
-	for step := range replica.PrefetchSteps {
+	for step := range index.PrefetchSteps {
 		for _, r := range reqs {
 			for i := range r.ops[:min(len(r.ops), machine.Lookahead)] { // a completed request has no ops
 				rep.Prefetch(r.ops[i].Key.Hash, step)

@@ -127,7 +127,7 @@ func (e *Entry) Logged(data []byte) {
 
 // NewDecider returns a Decider without pending changes.
 func NewDecider(m *Machine, r Rules) *Decider {
-	m.sweeping = m.sweeping || m.Replica.Floor() != 0 // the previous run may have left flushed items
+	m.sweeping = m.sweeping || m.Replica.Index.Floor() != 0 // the previous run may have left flushed items
 	return &Decider{
 		Rules: r, machine: m, replica: m.Replica, overlay: make(map[attune.KeyHash]pending),
 		batch: batch{at: make(map[attune.KeyHash]int), read: make([]byte, 0, 4<<10)},
@@ -154,7 +154,7 @@ func (d *Decider) Due(now int64) bool {
 	}
 	// Items expire by the log clock, and the next leader counts the delay of a flush by it. Flushed items, too, are
 	// freed only by entries.
-	needsEntries := d.replica.Expiring() > 0 || d.FlushPending() || d.machine.sweeping
+	needsEntries := d.replica.Index.Expiring() > 0 || d.FlushPending() || d.machine.sweeping
 	return needsEntries && now-d.proposed >= ClockGrain
 }
 
@@ -275,7 +275,7 @@ func (d *Decider) Applied(e *Entry) {
 	d.evicting = max(d.evicting-e.evicted, 0)
 	d.growing -= e.grown
 	d.forgetPrefixes()
-	if d.floor <= d.replica.Floor() {
+	if d.floor <= d.replica.Index.Floor() {
 		d.floor = 0
 	}
 	if d.flushAt == d.machine.State.FlushAt {

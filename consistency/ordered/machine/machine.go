@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/codec"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const large = kvadapter.Large
@@ -102,7 +103,7 @@ func (m *Machine) applyRecords(data []byte, gaps bool) error {
 		return err
 	}
 	m.State.Time = max(m.State.Time, rd.Header.Time)
-	m.Replica.SetTime(m.State.Time)
+	m.Replica.Index.SetTime(m.State.Time)
 	for more := true; more; {
 		recs := m.ahead[:0]
 		for len(recs) < Lookahead {
@@ -122,7 +123,7 @@ func (m *Machine) applyRecords(data []byte, gaps bool) error {
 				ch.Prior = attune.AnyVersion
 			}
 		}
-		for step := 1; step < replica.PrefetchSteps; step++ {
+		for step := 1; step < index.PrefetchSteps; step++ {
 			for i := range recs {
 				m.Replica.Prefetch(recs[i].Change.Key.Hash, step)
 			}

@@ -16,7 +16,7 @@ type pendingPrefix struct {
 
 // decidePrefix decides the flush of a prefix.
 func (d *Decider) decidePrefix(prefix []byte) attune.Result {
-	ch, err := d.replica.PrefixRule(prefix)
+	ch, err := d.replica.Index.PrefixRule(prefix)
 	if err != nil {
 		return attune.Result{Status: attune.Failed, Err: err}
 	}
@@ -29,7 +29,7 @@ func (d *Decider) decidePrefix(prefix []byte) attune.Result {
 }
 
 // hasPrefixes reports whether items may be flushed by prefix when everything pending is applied.
-func (d *Decider) hasPrefixes() bool { return len(d.prefixes) > 0 || d.replica.HasPrefixes() }
+func (d *Decider) hasPrefixes() bool { return len(d.prefixes) > 0 || d.replica.Index.HasPrefixes() }
 
 // prefixFloor is [replica.Replica.PrefixFloor] as it will be when everything pending is applied.
 func (d *Decider) prefixFloor(text []byte) attune.Version {
@@ -38,13 +38,13 @@ func (d *Decider) prefixFloor(text []byte) attune.Version {
 			return p.version
 		}
 	}
-	return d.replica.PrefixFloor(text)
+	return d.replica.Index.PrefixFloor(text)
 }
 
 // forgetPrefixes drops the pending flushes that are applied.
 func (d *Decider) forgetPrefixes() {
 	for ; len(d.prefixes) > 0; d.prefixes = d.prefixes[1:] {
-		if p := d.prefixes[0]; p.version > max(d.replica.MarkOf(p.rule).Version(), d.replica.Floor()) {
+		if p := d.prefixes[0]; p.version > max(d.replica.Index.MarkOf(p.rule).Version(), d.replica.Index.Floor()) {
 			return
 		}
 	}

@@ -201,7 +201,7 @@ func (h *holder) serversEvict() bool {
 }
 
 // bytes returns what the items of the replica take of the resource that a flood fills.
-func (h *holder) bytes() int64 { return max(h.replica.BackendBytes(), h.replica.Usage()) }
+func (h *holder) bytes() int64 { return max(h.replica.Index.BackendBytes(), h.replica.Usage()) }
 
 func (w witness) requireFull(v *versionLedger) {
 	flooded := w.plan.keyspaces == "" || strings.HasPrefix(string(v.key.Text), floodPrefix)

@@ -1,4 +1,4 @@
-package replica
+package index
 
 import (
 	"context"
@@ -13,16 +13,16 @@ import (
 // a gate: calls that need an entry wait there, while Stats and Ages go on. An engine announces an install that may
 // take long, so that commands wait in AwaitInstall instead, which blocks no event loop and has a deadline.
 
-// gate keeps all other goroutines away from the entries during one install.
-type gate struct {
+// Gate keeps all other goroutines away from the entries during one install.
+type Gate struct {
 	opened chan struct{} // closed at the end of the install
-	before counters      // the sum of all segments at its beginning
+	before Counters      // the sum of all segments at its beginning
 }
 
 // gatedMutex is the lock of a segment.
 type gatedMutex struct {
 	inner sync.Mutex
-	gate  *gate // guarded by inner; nil except during an install
+	gate  *Gate // guarded by inner; nil except during an install
 }
 
 // Lock locks m, after the end of any install.
@@ -38,7 +38,7 @@ func (m *gatedMutex) Lock() {
 func (m *gatedMutex) Unlock() { m.inner.Unlock() }
 
 // lockOrGate locks m and returns nil. During an install it returns the gate instead.
-func (m *gatedMutex) lockOrGate() *gate {
+func (m *gatedMutex) lockOrGate() *Gate {
 	m.inner.Lock()
 	g := m.gate
 	if g != nil {
@@ -47,40 +47,41 @@ func (m *gatedMutex) lockOrGate() *gate {
 	return g
 }
 
-// closeGate gives the caller all segments, as if it held their locks, until openGate.
-func (x *index) closeGate() *gate {
-	g := &gate{opened: make(chan struct{})}
-	x.lockAll()
-	defer x.unlockAll()
+// CloseGate gives the caller all segments, as if it held their locks, until openGate.
+func (x *Index) CloseGate() *Gate {
+	g := &Gate{opened: make(chan struct{})}
+	x.LockAll()
+	defer x.UnlockAll()
 	for i := range x.segs {
-		g.before.add(&x.segs[i].counters)
-		x.segs[i].mu.gate = g
+		g.before.add(&x.segs[i].Counters)
+		x.segs[i].gate = g
 	}
 	return g
 }
 
-func (x *index) openGate(g *gate) {
+// OpenGate ends the install that CloseGate has begun.
+func (x *Index) OpenGate(g *Gate) {
 	for i := range x.segs {
-		x.segs[i].mu.inner.Lock()
-		x.segs[i].mu.gate = nil
+		x.segs[i].inner.Lock()
+		x.segs[i].gate = nil
 	}
-	x.unlockAll()
+	x.UnlockAll()
 	close(g.opened)
 }
 
 // AnnounceInstall says that a long MergeAll or Swap is about to begin. EndInstall must follow before the next call.
-func (r *Replica) AnnounceInstall() { r.installing.Store(new(make(chan struct{}))) }
+func (x *Index) AnnounceInstall() { x.installing.Store(new(make(chan struct{}))) }
 
 // EndInstall ends the announcement of an install, if there is one.
-func (r *Replica) EndInstall() {
-	if ended := r.installing.Swap(nil); ended != nil {
+func (x *Index) EndInstall() {
+	if ended := x.installing.Swap(nil); ended != nil {
 		close(*ended)
 	}
 }
 
 // Installing returns nil, unless an install is announced. It then returns a channel that EndInstall closes.
-func (r *Replica) Installing() <-chan struct{} {
-	if ended := r.installing.Load(); ended != nil {
+func (x *Index) Installing() <-chan struct{} {
+	if ended := x.installing.Load(); ended != nil {
 		return *ended
 	}
 	return nil
@@ -88,8 +89,8 @@ func (r *Replica) Installing() <-chan struct{} {
 
 // AwaitInstall waits for the end of an announced install, if there is one. Errors: [failure.CatchingUp] at the deadline
 // of c; the cause of its context, or of ctx.
-func (r *Replica) AwaitInstall(ctx context.Context, c *attune.Call) error {
-	ended := r.Installing()
+func (x *Index) AwaitInstall(ctx context.Context, c *attune.Call) error {
+	ended := x.Installing()
 	if ended == nil {
 		return nil
 	}
@@ -108,3 +109,6 @@ func (r *Replica) AwaitInstall(ctx context.Context, c *attune.Call) error {
 		return context.Cause(ctx)
 	}
 }
+
+// LockUnlessInstalling locks m and returns true. During an install it returns false instead of waiting.
+func (m *gatedMutex) LockUnlessInstalling() bool { return m.lockOrGate() == nil }

@@ -1,4 +1,4 @@
-package replica
+package index
 
 import (
 	"unsafe"
@@ -14,86 +14,90 @@ const Segments = 256
 const MaxMemoryLimit int64 = 2 << 40
 
 // Slack is the approximate maximum of memory that an index uses beyond its entries, in bytes.
-const Slack int64 = segments * (pageSize + pageSize/4)
+const Slack int64 = Segments * (pageSize + pageSize/4)
 
 const (
-	segments = Segments
 	// pageSize is small to limit unused memory: 256 segments waste at most 640 KiB on pages that they
 	// have just allocated or are about to release. The heap has no waste at this size.
 	pageSize = 2048
-	pageLen  = 42 // entries; an even number
+	// PageLen is the number of entries in a page. It is even.
+	PageLen = 42
 	// maxFew is how many entries a segment holds before it gets a page. With many shards most segments are that small,
 	// and their pages would take a quarter of a small limit.
 	maxFew = 24
 )
 
-type page [pageLen]entry
+type page [PageLen]Entry
 
-// segment is one of 256 parts of the index. Its entries are dense, at positions
+// Segment is one of 256 parts of the index. Its entries are dense, at positions
 // 0 to n-1: removing one moves the last into the hole. So there is no free
 // list, a random position is always an entry, and pages that are not needed any
 // more are released.
-type segment struct {
-	// mu guards everything below. No blocking call is made under it.
-	mu        gatedMutex
+type Segment struct {
+	// The lock guards everything below. No blocking call is made under it.
+	gatedMutex
 	table     table
 	rehashing *rehashing // nil if table has all entries
 	pages     []*page
 	n         uint32
 	origins   origins
-	few       []entry // stands in for the first page, as long as there is none; its length is even
+	few       []Entry // stands in for the first page, as long as there is none; its length is even
 
-	ghosts      ghosts // nil until the replica is nearly full
+	ghosts      Ghosts // nil until the replica is nearly full
 	wantsGhosts bool   // an item was removed under pressure since the last new one
 
-	// views holds the views of an open IndexSnapshot, Save, Prepared or Purge.
-	views []*view
+	views []*View // those that are open
 
-	counters
+	counted int64 // bytes of this segment that Index.Memory includes
+	Counters
 	_ [56]byte // the next segment's mutex is on another cache line
 }
 
-func (s *segment) at(i uint32) *entry {
-	if int(i/pageLen) >= len(s.pages) {
+// Len is the number of entries.
+func (s *Segment) Len() uint32 { return s.n }
+
+// At returns the entry at a position below Len. It is valid until an entry is added or removed.
+func (s *Segment) At(i uint32) *Entry {
+	if int(i/PageLen) >= len(s.pages) {
 		return &s.few[i]
 	}
-	p := s.pages[i/pageLen]
+	p := s.pages[i/PageLen]
 	if p == nil { // else the compiler's nil check reads the page: one more cache miss
 		panic("replica: an entry without a page")
 	}
-	return &p[i%pageLen]
+	return &p[i%PageLen]
 }
 
 // prefetch loads the cache line in which the entry at position i begins, if there is one. Scans call it a
 // page ahead, as pages are scattered and the processor cannot predict the next one.
-func (s *segment) prefetch(i uint32) {
+func (s *Segment) prefetch(i uint32) {
 	if i < s.n {
-		prefetch.Line(unsafe.Pointer(s.at(i)))
+		prefetch.Line(unsafe.Pointer(s.At(i)))
 	}
 }
 
-// prefetchPair loads an entry at an even position, and the next one.
-func prefetchPair(e *entry) {
+// PrefetchPair loads an entry at an even position, and the next one.
+func PrefetchPair(e *Entry) {
 	prefetch.Line(unsafe.Pointer(e))
-	prefetch.Line(unsafe.Add(unsafe.Pointer(e), 2*entrySize-1))
+	prefetch.Line(unsafe.Add(unsafe.Pointer(e), 2*EntrySize-1))
 }
 
-// memory is the size of the segment in bytes.
-func (s *segment) memory() int64 {
-	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(len(s.few))*entrySize
+// Memory is the size of the segment in bytes.
+func (s *Segment) Memory() int64 {
+	entries := int64(len(s.pages))*pageSize + int64(cap(s.pages))*8 + int64(len(s.few))*EntrySize
 	return entries + s.origins.memory() + int64(cap(s.table))*4 + int64(cap(s.ghosts))*2
 }
 
-// find returns the hash's entry and position, or nil.
-func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
+// Find returns the hash's entry and position, or nil.
+func (s *Segment) Find(h attune.KeyHash) (*Entry, uint32) {
 	for i := range s.table.candidates(h[1]) { // unlike s.candidates, this is inlined
-		if e := s.at(i); e.hash == h {
+		if e := s.At(i); e.hash == h {
 			return e, i
 		}
 	}
 	if s.rehashing != nil {
-		for i := range s.candidates(h[1]) {
-			if e := s.at(i); e.hash == h {
+		for i := range s.Candidates(h[1]) {
+			if e := s.At(i); e.hash == h {
 				return e, i
 			}
 		}
@@ -102,10 +106,10 @@ func (s *segment) find(h attune.KeyHash) (*entry, uint32) {
 }
 
 // grow makes room for more entries.
-func (s *segment) grow() {
+func (s *Segment) grow() {
 	few := s.few
 	if s.n < maxFew {
-		s.few = make([]entry, len(few)+maxFew/3)
+		s.few = make([]Entry, len(few)+maxFew/3)
 		copy(s.few, few)
 		return
 	}
@@ -115,24 +119,24 @@ func (s *segment) grow() {
 }
 
 // insert adds an entry for a hash that has none. It may move the other entries in memory.
-func (s *segment) insert(h attune.KeyHash) *entry {
-	if int(s.n) == len(s.pages)*pageLen+len(s.few) {
+func (s *Segment) insert(h attune.KeyHash) *Entry {
+	if int(s.n) == len(s.pages)*PageLen+len(s.few) {
 		s.grow()
 	}
 	if s.rehashing != nil || s.table.full(s.n) {
 		s.rehash()
 	}
 	s.table.add(h[1], s.n)
-	e := s.at(s.n)
-	*e = entry{hash: h}
+	e := s.At(s.n)
+	*e = Entry{hash: h}
 	s.n++
 	return e
 }
 
 // remove removes the entry at position i.
-func (s *segment) remove(i uint32) {
+func (s *Segment) remove(i uint32) {
 	s.beforeRemove(i)
-	s.dropOrigin(s.at(i))
+	s.dropOrigin(s.At(i))
 	last := s.n - 1
 	if s.rehashing != nil { // only the new table can change
 		s.table.add(s.hashAt(i), i)
@@ -141,8 +145,8 @@ func (s *segment) remove(i uint32) {
 	s.table.remove(i, s.hashAt)
 	if i != last {
 		s.table.move(s.hashAt(last), last, i)
-		moved := s.at(i)
-		*moved = *s.at(last)
+		moved := s.At(i)
+		*moved = *s.At(last)
 		if moved.hasOrigin() {
 			s.origins.at(moved.flagsOrOrigin).owner = i
 		}
@@ -155,10 +159,10 @@ func (s *segment) remove(i uint32) {
 		s.ghosts = nil
 	}
 	// A quarter of a page of slack keeps a size that goes up and down from allocating.
-	if p := len(s.pages) - 1; p*pageLen >= int(s.n)+pageLen/4 {
+	if p := len(s.pages) - 1; p*PageLen >= int(s.n)+PageLen/4 {
 		s.pages[p] = nil
 		s.pages = s.pages[:p]
 	}
 }
 
-func (s *segment) hashAt(i uint32) uint64 { return s.at(i).hash[1] }
+func (s *Segment) hashAt(i uint32) uint64 { return s.At(i).hash[1] }

@@ -1,4 +1,4 @@
-package replica
+package index
 
 import (
 	"fmt"
@@ -26,22 +26,25 @@ const (
 	ruleStored = 1
 	ruleCAS    = 0x9c3f_51e7_a2d8_064b
 	secretLen  = 8
+
+	maxUnlisted = 1 << 20 // keys in Rules.Unlisted
 )
 
-// Errors of [Replica.PrefixRule].
+// Errors of [Index.PrefixRule].
 var (
 	// ErrPrefix means that the prefix is empty or too long. No retry can succeed.
 	ErrPrefix = fmt.Errorf("not executed: a prefix must have 1 to %d bytes", attune.MaxPrefix)
-	// ErrPrefixes means that there are too many rules. A retry succeeds once a [Purge] has removed some.
+	// ErrPrefixes means that there are too many rules. A retry succeeds once a purge has removed some.
 	ErrPrefixes = fmt.Errorf("not executed: the items of %d flushed prefixes are still being removed; retry later", MaxPrefixes)
 )
 
-func isRule(it *attune.Item) bool {
+// IsRule reports whether an item is the rule of a flushed prefix.
+func IsRule(it *attune.Item) bool {
 	return it.Stored == ruleStored && it.CAS == ruleCAS && it.Flags-1 < attune.MaxPrefix
 }
 
-// ruleSet is a set of rules, indexed by their hashes.
-type ruleSet struct {
+// RuleSet is a set of rules, indexed by their hashes.
+type RuleSet struct {
 	seed, secret uint64 // the seed of the hash; the secret that precedes each prefix
 
 	all     map[attune.KeyHash]rule
@@ -54,7 +57,7 @@ type rule struct {
 	length  uint8
 }
 
-func (t *ruleSet) put(e *entry, length uint32) {
+func (t *RuleSet) put(e *Entry, length uint32) {
 	t.remove(e.hash)
 	if t.all == nil {
 		t.all = make(map[attune.KeyHash]rule)
@@ -67,7 +70,7 @@ func (t *ruleSet) put(e *entry, length uint32) {
 	}
 }
 
-func (t *ruleSet) remove(h attune.KeyHash) {
+func (t *RuleSet) remove(h attune.KeyHash) {
 	old, ok := t.all[h]
 	if !ok {
 		return
@@ -82,8 +85,8 @@ func (t *ruleSet) remove(h attune.KeyHash) {
 	}
 }
 
-// floor returns the version of the newest rule for a key; 0 if there is none.
-func (t *ruleSet) floor(text []byte) (v attune.Version) {
+// Floor returns the version of the newest rule for a key; 0 if there is none.
+func (t *RuleSet) Floor(text []byte) (v attune.Version) {
 	var buf [secretLen + attune.MaxPrefix]byte
 	le.PutUint64(buf[:], t.secret)
 	copy(buf[secretLen:], text)
@@ -96,27 +99,27 @@ func (t *ruleSet) floor(text []byte) (v attune.Version) {
 	return v
 }
 
-// rules is a copy of the rules in the index that are above the floor. A lookup holds the lock of its own segment,
+// Rules is a copy of the rules in the index that are above the floor. A lookup holds the lock of its own segment,
 // and must not lock the segments that hold the entries of the rules.
-type rules struct {
+type Rules struct {
 	// newest is at least the version of every rule, and 0 if there is none.
 	newest atomic.Uint64
-	added  chan struct{} // capacity 1: wakes the Purge
-	// unlisted are keys for the Purge that the backend may not have: a touch brings no bytes.
-	unlisted keySet
+	added  chan struct{} // capacity 1: wakes the purge
+	// Unlisted are keys for the purge that the backend may not have: a touch brings no bytes.
+	Unlisted KeySet
 
 	mu sync.RWMutex // guards the rest; taken under the lock of a segment
-	ruleSet
+	RuleSet
 	// intact is the version up to which no rule or flushed item has arrived since the last call of takeIntact.
 	intact attune.Version
 }
 
-func (t *rules) init(seed uint64) {
+func (t *Rules) init(seed uint64) {
 	t.seed, t.secret = seed, hashOf([]byte("flushed prefix"), seed)[0]
-	t.added, t.unlisted.limit = make(chan struct{}, 1), maxAwaited
+	t.added, t.Unlisted.Limit = make(chan struct{}, 1), maxUnlisted
 }
 
-func (t *rules) add(e *entry, length uint32) {
+func (t *Rules) add(e *Entry, length uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.put(e, length)
@@ -125,7 +128,8 @@ func (t *rules) add(e *entry, length uint32) {
 	wake(t.added)
 }
 
-func (t *rules) drop(h attune.KeyHash) {
+// Drop forgets a rule whose entry is removed or replaced.
+func (t *Rules) Drop(h attune.KeyHash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.remove(h)
@@ -135,13 +139,13 @@ func (t *rules) drop(h attune.KeyHash) {
 }
 
 // flush drops the rules that a flush of all items has made needless.
-func (t *rules) flush(floor attune.Version) {
+func (t *Rules) flush(floor attune.Version) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.flushLocked(floor)
 }
 
-func (t *rules) flushLocked(floor attune.Version) {
+func (t *Rules) flushLocked(floor attune.Version) {
 	var newest attune.Version
 	for h, rule := range t.all {
 		if rule.version <= floor {
@@ -154,7 +158,7 @@ func (t *rules) flushLocked(floor attune.Version) {
 }
 
 // replace takes over the rules of another index.
-func (t *rules) replace(with *ruleSet, floor attune.Version) {
+func (t *Rules) replace(with *RuleSet, floor attune.Version) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.all, t.lengths, t.counts, t.intact = with.all, with.lengths, with.counts, 0
@@ -162,46 +166,40 @@ func (t *rules) replace(with *ruleSet, floor attune.Version) {
 	wake(t.added)
 }
 
-// clone returns the rules as they are now, for lookups.
-func (t *rules) clone() *ruleSet {
+// Clone returns the rules as they are now, for lookups.
+func (t *Rules) Clone() *RuleSet {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return &ruleSet{seed: t.seed, secret: t.secret, all: maps.Clone(t.all), lengths: slices.Clone(t.lengths)}
-}
-
-func (t *rules) len() int {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return len(t.all)
+	return &RuleSet{seed: t.seed, secret: t.secret, all: maps.Clone(t.all), lengths: slices.Clone(t.lengths)}
 }
 
 // floorOf calls floor with the lock held.
-func (t *rules) floorOf(text []byte) attune.Version {
+func (t *Rules) floorOf(text []byte) attune.Version {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.floor(text)
+	return t.Floor(text)
 }
 
-// hides reports whether a rule has flushed the item of e, whose key is text.
-func (t *rules) hides(s *segment, e *entry, text []byte) bool {
+// Hides reports whether a rule has flushed the item of e, whose key is text.
+func (t *Rules) Hides(s *Segment, e *Entry, text []byte) bool {
 	return t.newest.Load() != 0 && t.matches(s, e, text)
 }
 
-func (t *rules) matches(s *segment, e *entry, text []byte) bool {
+func (t *Rules) matches(s *Segment, e *Entry, text []byte) bool {
 	stored := s.originOf(e).stored
-	mayHide := text != nil && stored != 0 && uint64(stored) <= t.newest.Load() && !e.rule()
+	mayHide := text != nil && stored != 0 && uint64(stored) <= t.newest.Load() && !e.IsRule()
 	return mayHide && stored <= t.floorOf(text)
 }
 
-// guard returns c as it is to be compared with e, which may be nil: a change that was decided on an absent item
+// Guard returns c as it is to be compared with e, which may be nil: a change that was decided on an absent item
 // also applies to a flushed item. ok is false if c was decided or stamped before a rule for its key.
-func (t *rules) guard(s *segment, c *attune.Change, e *entry) (guarded attune.Change, ok bool) {
+func (t *Rules) Guard(s *Segment, c *attune.Change, e *Entry) (guarded attune.Change, ok bool) {
 	guarded = *c
-	if isRule(&c.Item) {
+	if IsRule(&c.Item) {
 		return guarded, true
 	}
 	floor := t.floorOf(c.Key.Text)
-	if e != nil && !e.isTombstone() && s.storedOf(e) <= floor {
+	if e != nil && !e.IsTombstone() && s.StoredOf(e) <= floor {
 		if c.Prior == e.version && !c.Item.Deleted {
 			return guarded, false
 		}
@@ -212,23 +210,23 @@ func (t *rules) guard(s *segment, c *attune.Change, e *entry) (guarded attune.Ch
 	return guarded, c.Item.Deleted || c.Item.Stored > floor
 }
 
-// arrived notes an item of another replica that a rule may have flushed: the Purge has to find it
+// Arrived notes an item of another replica that a rule may have flushed: the purge has to find it
 // before the rule is removed.
-func (t *rules) arrived(c *attune.Change) {
+func (t *Rules) Arrived(c *attune.Change) {
 	it := &c.Item
-	if it.Deleted || isRule(it) || uint64(it.Stored) > t.newest.Load() {
+	if it.Deleted || IsRule(it) || uint64(it.Stored) > t.newest.Load() {
 		return
 	}
 	if c.Key.Text == nil || it.Stored <= t.floorOf(c.Key.Text) {
-		t.unlisted.add(c.Key)
+		t.Unlisted.Add(c.Key)
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.intact = min(t.intact, it.Stored-1)
 	}
 }
 
-// takeIntact returns intact, and resets it.
-func (t *rules) takeIntact() attune.Version {
+// TakeIntact returns intact, and resets it.
+func (t *Rules) TakeIntact() attune.Version {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	intact := t.intact
@@ -236,13 +234,13 @@ func (t *rules) takeIntact() attune.Version {
 	return intact
 }
 
-// removals returns the changes that remove the rules up to a version.
-func (t *rules) removals(upTo attune.Version) (all []attune.Change) {
+// Removals returns the changes that remove the rules up to a version.
+func (t *Rules) Removals(upTo attune.Version) (all []attune.Change) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for h, rule := range t.all {
 		if rule.version <= upTo {
-			all = append(all, removal(h, rule.version))
+			all = append(all, Removal(h, rule.version))
 		}
 	}
 	return all
@@ -251,60 +249,61 @@ func (t *rules) removals(upTo attune.Version) (all []attune.Change) {
 // PrefixRule returns the change that flushes the keys which begin with prefix. The engine stamps it
 // with a version above those of all items, and applies it like any other. Errors: [ErrPrefix],
 // [ErrPrefixes].
-func (r *Replica) PrefixRule(prefix []byte) (attune.Change, error) {
+func (x *Index) PrefixRule(prefix []byte) (attune.Change, error) {
 	if len(prefix) == 0 || len(prefix) > attune.MaxPrefix {
 		return attune.Change{}, ErrPrefix
 	}
-	text := append(le.AppendUint64(nil, r.rules.secret), prefix...)
-	key := attune.Key{Text: text, Hash: r.Hash(text)}
-	r.rules.mu.RLock()
-	defer r.rules.mu.RUnlock()
-	if _, again := r.rules.all[key.Hash]; !again && len(r.rules.all) >= MaxPrefixes {
+	text := append(le.AppendUint64(nil, x.Rules.secret), prefix...)
+	key := attune.Key{Text: text, Hash: x.Hash(text)}
+	x.Rules.mu.RLock()
+	defer x.Rules.mu.RUnlock()
+	if _, again := x.Rules.all[key.Hash]; !again && len(x.Rules.all) >= MaxPrefixes {
 		return attune.Change{}, ErrPrefixes
 	}
 	item := attune.Item{Stored: ruleStored, CAS: ruleCAS, Flags: uint32(len(prefix))}
 	return attune.Change{Key: key, Item: item, Prior: attune.AnyVersion}, nil
 }
 
-// FlushPrefixNow stamps and applies a change of PrefixRule under all locks, as [Replica.FlushNow]
-// does.
-func (r *Replica) FlushPrefixNow(c *attune.Change, next func() attune.Version) {
-	r.lockAll()
-	defer r.unlockAll()
-	c.Stamp(next())
-	r.setRule(r.segment(c.Key.Hash), c)
-}
-
 // HasPrefixes reports whether there is a rule.
-func (r *Replica) HasPrefixes() bool { return r.rules.newest.Load() != 0 }
+func (x *Index) HasPrefixes() bool { return x.Rules.newest.Load() != 0 }
 
 // Prefixes is the number of rules.
-func (r *Replica) Prefixes() int { return r.rules.len() }
-
-// PrefixFloor is the version of the newest rule for a key; 0 if there is none.
-func (r *Replica) PrefixFloor(text []byte) attune.Version {
-	if !r.HasPrefixes() {
-		return 0
-	}
-	return r.rules.floorOf(text)
+func (x *Index) Prefixes() int {
+	x.Rules.mu.RLock()
+	defer x.Rules.mu.RUnlock()
+	return len(x.Rules.all)
 }
 
-// setRule makes a rule take effect. Its key has no entry, an older rule, or a tombstone.
-func (r *Replica) setRule(s *segment, c *attune.Change) {
-	e, i := s.find(c.Key.Hash)
+// PrefixFloor is the version of the newest rule for a key; 0 if there is none.
+func (x *Index) PrefixFloor(text []byte) attune.Version {
+	if !x.HasPrefixes() {
+		return 0
+	}
+	return x.Rules.floorOf(text)
+}
+
+// SetRule makes a rule take effect, and returns its entry. Its key has no entry, an older rule, or a tombstone.
+func (x *Index) SetRule(s *Segment, c *attune.Change) *Entry {
+	e, i := s.Find(c.Key.Hash)
 	if e == nil {
 		e = s.insert(c.Key.Hash)
 	} else {
-		s.beforeChange(i)
-		r.count(s, e, -1)
-		r.release(e)
+		s.BeforeChange(i)
+		x.count(s, e, -1)
 	}
 	s.set(e, &c.Item, 0)
 	e.makeRule()
-	r.account(s)
-	r.count(s, e, 1)
-	r.rules.add(e, c.Item.Flags)
-	if r.watchers.active() {
-		r.notifyRule(c)
-	}
+	x.Account(s)
+	x.count(s, e, 1)
+	x.Rules.add(e, c.Item.Flags)
+	return e
 }
+
+// Newest is at least the version of every rule, and 0 if there is none.
+func (t *Rules) Newest() attune.Version { return attune.Version(t.newest.Load()) }
+
+// Added returns a channel that signals a new rule.
+func (t *Rules) Added() <-chan struct{} { return t.added }
+
+// PrefixOf returns the prefix in the key of a rule. It is empty if the key has no text.
+func PrefixOf(key attune.Key) []byte { return key.Text[min(secretLen, len(key.Text)):] }

@@ -1,4 +1,4 @@
-package replica
+package index
 
 import "iter"
 
@@ -18,8 +18,8 @@ type rehashing struct {
 	left uint32
 }
 
-// candidates yields the positions that may have hash. It may yield one twice.
-func (s *segment) candidates(hash uint64) iter.Seq[uint32] {
+// Candidates yields the positions that may have hash. It may yield one twice.
+func (s *Segment) Candidates(hash uint64) iter.Seq[uint32] {
 	return func(yield func(uint32) bool) {
 		for i := range s.table.candidates(hash) {
 			if !yield(i) {
@@ -38,7 +38,7 @@ func (s *segment) candidates(hash uint64) iter.Seq[uint32] {
 }
 
 // rehash takes a step in replacing the table by one of the right size. It reads the entries in the order of their memory.
-func (s *segment) rehash() {
+func (s *Segment) rehash() {
 	if s.rehashing == nil {
 		s.rehashing = &rehashing{old: s.table, left: s.n}
 		s.table = newTable(s.staggeredLen())
@@ -46,7 +46,7 @@ func (s *segment) rehash() {
 	end := min(s.rehashing.left, s.n)
 	start := end - min(end, rehashStep)
 	for i := start; i < end; i++ {
-		s.prefetch(i + pageLen)
+		s.prefetch(i + PageLen)
 		s.table.add(s.hashAt(i), i)
 	}
 	s.rehashing.left = start
@@ -56,7 +56,7 @@ func (s *segment) rehash() {
 }
 
 // staggeredLen returns the number of entries, for a large segment up to a seventh more or less.
-func (s *segment) staggeredLen() uint32 {
+func (s *Segment) staggeredLen() uint32 {
 	if s.n < staggerFrom {
 		return s.n
 	}

@@ -1,4 +1,4 @@
-package replica
+package index
 
 import (
 	"sync"
@@ -7,19 +7,19 @@ import (
 	"github.com/attunekv/attune"
 )
 
-// keySet is a bounded set of keys, with their texts, for which work is pending.
-type keySet struct {
-	limit int          // more keys are not added
+// KeySet is a bounded set of keys, with their texts, for which work is pending.
+type KeySet struct {
+	Limit int          // more keys are not added
 	n     atomic.Int64 // len(keys)
 	mu    sync.Mutex   // taken under the lock of a segment
 	keys  map[attune.KeyHash][]byte
 }
 
-// add adds a key, unless its text is nil. It reports whether the set has the key afterwards.
-func (k *keySet) add(key attune.Key) bool {
+// Add adds a key, unless its text is nil. It reports whether the set has the key afterwards.
+func (k *KeySet) Add(key attune.Key) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if has := k.keys[key.Hash] != nil; has || key.Text == nil || len(k.keys) == k.limit {
+	if has := k.keys[key.Hash] != nil; has || key.Text == nil || len(k.keys) == k.Limit {
 		return has
 	}
 	if k.keys == nil {
@@ -30,8 +30,8 @@ func (k *keySet) add(key attune.Key) bool {
 	return true
 }
 
-// take removes a key, and reports whether it was there.
-func (k *keySet) take(h attune.KeyHash) bool {
+// Take removes a key, and reports whether it was there.
+func (k *KeySet) Take(h attune.KeyHash) bool {
 	if k.n.Load() == 0 {
 		return false
 	}
@@ -43,8 +43,8 @@ func (k *keySet) take(h attune.KeyHash) bool {
 	return ok
 }
 
-// takeAll empties the set, and returns its keys.
-func (k *keySet) takeAll() []attune.Key {
+// TakeAll empties the set, and returns its keys.
+func (k *KeySet) TakeAll() []attune.Key {
 	if k.n.Load() == 0 {
 		return nil
 	}
