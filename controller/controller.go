@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/controller/sharding"
 	"github.com/attunekv/attune/controller/top"
 	"github.com/attunekv/attune/controller/warmfrom"
+	"github.com/attunekv/attune/internal/diskspace"
 )
 
 // Node is one controller: a memcache server over an engine, a replica and a backend. It connects the
@@ -59,17 +60,29 @@ func newNode(e *env.Env, l *sharding.Layout) *Node {
 }
 
 // Open starts a node, and returns when the node serves clients. In a cluster, Open first waits until the node is a full
-// member, or ctx ends. On error nothing is left running.
+// member, or ctx ends. It also waits while its disk has no room at all. On error nothing is left running.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	l, err := sharding.ReadLayout(&cfg)
-	if err != nil {
-		return nil, err
+	for {
+		l, err := sharding.ReadLayout(&cfg)
+		if err != nil {
+			return nil, err
+		}
+		n, err := open(ctx, cfg, l)
+		if !diskspace.LacksSpace(err) {
+			return n, err
+		}
+		cfg.Log.Error("disk is full: this controller starts when there is room; also check quotas and inodes", zap.Error(err))
+		if !env.Sleep(ctx, reopenEvery) {
+			return nil, err
+		}
 	}
-	return open(ctx, cfg, l)
 }
+
+// reopenEvery is the pause between attempts to start on a disk that has no room at all.
+const reopenEvery = 3 * time.Second
 
 // open starts a node with the layout l. It starts over if it finds that the cluster has several shards.
 func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) {

@@ -169,7 +169,7 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		diskSpace: o.disk.WithReserve(diskspace.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
 		closing:   make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
-	s.blocks.FS = &watchedFS{vfs.OnDiskFull(o.fs, s.awaitFreeSpace), o.disk, o.dir}
+	s.blocks.FS = &watchedFS{o.fs, o.disk, o.dir, s.untilSpace}
 	opts := &pebble.Options{
 		FS:                 &s.blocks,
 		FormatMajorVersion: pebbleFiles,

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -16,13 +15,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/diskspace"
 )
 
 // Handling of disk faults.
 //
 // Full disk: Pebble retries a flush or compaction at once and for ever, and exits if it cannot
 // write the manifest. So Put rejects writes while a reserve is left. If the disk still fills up,
-// all of Pebble's writes wait in awaitFreeSpace for free space. Reads continue.
+// Pebble's writes wait in untilSpace. Reads continue.
 //
 // I/O errors: a flush would be retried for ever, and the content after a failed sync is unknown.
 // The process logs the reason and exits.
@@ -46,10 +47,9 @@ func (s *pebbleStore) events() *pebble.EventListener {
 				s.log.Debug("a damaged file blocks background work", zap.Error(err))
 			case s.isClosing():
 				s.log.Warn("closing the backend failed", zap.Error(err))
-			case errors.Is(err, syscall.ENOSPC):
-				// Another writer used up the free space before the retry. Pebble starts over, and
-				// waits again.
-				s.log.Warn("the disk is full again", zap.String("dir", s.dir), zap.Error(err))
+			case diskspace.LacksSpace(err):
+				// A sync has failed, which cannot be repeated. Pebble writes the file anew.
+				s.log.Warn("the disk is full", zap.String("dir", s.dir), zap.Error(err))
 			default:
 				s.log.Fatal("the backend's directory cannot be written or read; this controller stops, as the state of the disk is unknown. Repair the disk and restart it",
 					zap.String("dir", s.dir), zap.Error(err))
@@ -85,22 +85,16 @@ func (s *pebbleStore) isClosing() bool {
 	}
 }
 
-// awaitFreeSpace returns when the disk has free space again, or the store closes: all writes
-// wait for it, and the one that found the disk full is then tried once more.
-func (s *pebbleStore) awaitFreeSpace() {
-	s.log.Error("disk is full: the backend waits for free space", zap.String("dir", s.dir))
-	const every = 100 * time.Millisecond
-	for {
-		select {
-		case <-time.After(every):
-			if s.diskSpace.Err() == nil {
-				s.log.Info("the disk has free space again", zap.String("dir", s.dir))
-				return
-			}
-		case <-s.closing:
-			return
-		}
+// untilSpace calls write again for as long as that lacks space, unless the store closes. It returns the last result.
+func (s *pebbleStore) untilSpace(write func() error) error {
+	err := write()
+	if diskspace.LacksSpace(err) {
+		s.log.Error("disk is full: the backend waits for free space", zap.String("dir", s.dir), zap.Error(err))
 	}
+	for !s.isClosing() && s.diskSpace.AwaitSpace(err) {
+		err = write()
+	}
+	return err
 }
 
 // repair replaces damaged files, one after the other, until Close.

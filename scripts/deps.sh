@@ -22,9 +22,9 @@ if [ "${1-}" != servers ]; then
 	packages+=(
 		gcc libc6-dev libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
 		php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli haproxy chromium rpm
-		nutcracker libspymemcached-java default-jdk-headless
+		nutcracker libspymemcached-java default-jdk-headless btrfs-progs
 	)
-	for program in cc memccapable haproxy php ruby rpm nutcracker javap; do
+	for program in cc memccapable haproxy php ruby rpm nutcracker javap mkfs.btrfs; do
 		need "$program"
 	done
 	need chromium chromium-browser google-chrome

@@ -29,6 +29,8 @@ var ErrFull = failure.DiskFull
 type Watch struct {
 	Simulation Simulation // nil for real disks; set before the first use
 
+	parent  *Watch                  // that has made this one by WithReserve, or nil
+	refused atomic.Pointer[refusal] // the last one
 	dirs    []Reserved
 	report  func(err error) // only check calls it
 	full    atomic.Pointer[error]
@@ -55,7 +57,7 @@ func (w *Watch) Start(report func(err error), dirs ...Reserved) {
 
 // WithReserve returns a new Watch for the free space of one directory on the disks of w. The caller closes it.
 func (w *Watch) WithReserve(dir Reserved) *Watch {
-	other := new(Watch)
+	other := &Watch{parent: w}
 	if w != nil {
 		other.Simulation = w.Simulation
 	}
@@ -88,7 +90,7 @@ func (w *Watch) Disks() (all []Disk) {
 		return nil
 	}
 	for _, d := range w.dirs {
-		if free, total, err := w.usage(d.Dir); err == nil {
+		if free, total, known := w.usage(d.Dir); known {
 			all = append(all, Disk{Dir: d.Dir, Free: free, Total: total, Reserve: d.Reserve})
 		}
 	}
@@ -97,8 +99,8 @@ func (w *Watch) Disks() (all []Disk) {
 
 // Free returns the free bytes on the file system of dir, if that reports them.
 func Free(dir string) (bytes uint64, known bool) {
-	bytes, _, err := usage(dir)
-	return bytes, err == nil
+	bytes, _, known = new(Watch).usage(dir)
+	return bytes, known
 }
 
 // Close stops the checks.
@@ -126,22 +128,30 @@ func (w *Watch) every(fn func()) {
 	})
 }
 
-// check checks all directories once. A file system that does not report its space counts as having enough: a write will
-// fail if it is full.
+// check updates Err.
 func (w *Watch) check() {
-	for _, d := range w.dirs {
-		free, _, err := w.usage(d.Dir)
-		if err != nil || free >= d.Reserve {
-			continue
-		}
-		err = fmt.Errorf("%w: %s has %s left, and writes need %s: make room there", ErrFull, d.Dir,
-			humanize.IBytes(free), humanize.IBytes(d.Reserve))
+	if err := w.shortage(); err != nil {
 		if w.full.Swap(&err) == nil {
 			w.report(err)
 		}
-		return
-	}
-	if w.full.Swap(nil) != nil {
+	} else if w.full.Swap(nil) != nil {
 		w.report(nil)
 	}
+}
+
+// shortage returns why a disk is full, or nil.
+func (w *Watch) shortage() error {
+	for _, d := range w.Disks() {
+		if d.Free < d.Reserve {
+			return fmt.Errorf("%w: %s has %s left, and writes need %s: make room there", ErrFull, d.Dir,
+				humanize.IBytes(d.Free), humanize.IBytes(d.Reserve))
+		}
+		if lacksInodes(d.Dir) {
+			return fmt.Errorf("%w: %s has too few inodes left: remove files there", ErrFull, d.Dir)
+		}
+	}
+	if r := w.refused.Load(); r != nil && time.Since(r.at) < refusalLasts {
+		return r.err
+	}
+	return nil
 }

@@ -1,11 +1,9 @@
 package diskspace
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/attunekv/attune/internal/failure"
@@ -115,14 +113,4 @@ func (w *Watch) checkWrites() {
 		err = new(fmt.Errorf("%w: a write to %s has not ended for seconds: check its file system and its device", failure.DiskHangs, dir))
 	}
 	w.stalled.Store(err)
-}
-
-// AwaitSpace reports whether a write that has returned err should be repeated, because it has only lacked space. If so,
-// it pauses first. The write thus becomes overdue, like one that hangs.
-func (w *Watch) AwaitSpace(err error) bool {
-	if w == nil || !errors.Is(err, syscall.ENOSPC) {
-		return false
-	}
-	time.Sleep(checkInterval)
-	return true
 }

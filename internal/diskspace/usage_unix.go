@@ -9,3 +9,5 @@ func usage(dir string) (free, total uint64, err error) {
 	err = unix.Statfs(dir, &s)
 	return uint64(s.Bavail) * uint64(s.Bsize), s.Blocks * uint64(s.Bsize), err
 }
+
+func lacksInodes(string) bool { return false }

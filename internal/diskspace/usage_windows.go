@@ -10,3 +10,5 @@ func usage(dir string) (free, total uint64, err error) {
 	err = windows.GetDiskFreeSpaceEx(path, &free, &total, nil)
 	return free, total, err
 }
+
+func lacksInodes(string) bool { return false }

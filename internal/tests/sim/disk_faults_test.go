@@ -26,6 +26,7 @@ var (
 	hungDisk       = diskFault{(*world).hangDisk, "disk hangs", 6 * time.Second}
 	nearlyFullDisk = diskFault{func(w *world, m *machine) { w.fillDisk(m, belowReserve) }, "disk is full", 0}
 	fullDisk       = diskFault{func(w *world, m *machine) { w.fillDisk(m, noSpace) }, "disk is full", 6 * time.Second}
+	overQuota      = diskFault{func(_ *world, m *machine) { m.disk.overQuota.Store(true) }, "disk is full", 6 * time.Second}
 )
 
 func usePebble(c *controller.Config) { c.Backend = "pebble://" + c.DataDir + "/pebble" }
@@ -81,7 +82,7 @@ func (w *world) reports(m *machine, reason string) {
 }
 
 func TestSimOneBadDiskStaysOne(t *testing.T) {
-	for name, fault := range map[string]diskFault{"hung": hungDisk, "nearly full": nearlyFullDisk, "full": fullDisk} {
+	for name, fault := range map[string]diskFault{"hung": hungDisk, "nearly full": nearlyFullDisk, "full": fullDisk, "quota": overQuota} {
 		t.Run(name, func(t *testing.T) {
 			everyDiskShape(t, func(w *world) {
 				kept, bad := w.fill(w.n(1), "before", 30, "v"), w.mostNeeded()
@@ -307,5 +308,21 @@ func TestSimFullDiskBlocksNoReplacement(t *testing.T) {
 		if held(dead) > 0 || held(full) > before {
 			w.t.Errorf("the dead controller holds %d shards, and the full one %d instead of %d", held(dead), held(full), before)
 		}
+	})
+}
+
+func TestSimStartWaitsForItsQuota(t *testing.T) {
+	twoLayouts(t, shape{controllers: 3, durable: true}, func(w *world) {
+		kept, m := w.fill(w.n(1), "k", 10, "v"), w.n(3)
+		w.must(w.stop(m))
+		overQuota.begin(w, m)
+		w.start(m)
+		time.Sleep(10 * time.Second)
+		if exited, err := m.exited(); exited {
+			w.t.Fatal("the controller has exited:", err)
+		}
+		w.mendDisk(m)
+		w.awaitHealthy()
+		w.must(w.have(kept, "v"))
 	})
 }

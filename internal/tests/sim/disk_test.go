@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/attunekv/attune/internal/diskspace"
@@ -10,8 +11,9 @@ import (
 
 // disk is the condition of a machine's disk, which outlasts its controller. The zero value is healthy.
 type disk struct {
-	hangs atomic.Bool
-	free  atomic.Pointer[uint64] // nil: plenty
+	hangs     atomic.Bool
+	overQuota atomic.Bool            // writes fail, whatever is free
+	free      atomic.Pointer[uint64] // nil: plenty
 }
 
 // Amounts of free space for fillDisk.
@@ -33,10 +35,11 @@ func (w *world) fillDisk(m *machine, free uint64) {
 	m.disk.free.Store(&free)
 }
 
-// mendDisk ends hangDisk and fillDisk.
+// mendDisk ends all faults of a disk.
 func (w *world) mendDisk(m *machine) {
 	w.journal.note("the disk of %v is healthy", m)
 	m.disk.hangs.Store(false)
+	m.disk.overQuota.Store(false)
 	m.disk.free.Store(nil)
 }
 
@@ -49,7 +52,7 @@ type mount struct {
 
 var _ diskspace.Simulation = mount{}
 
-func (d mount) Await() {
+func (d mount) Write() error {
 	for stop := d.stopping.Done(); d.hangs.Load() && !d.killed.Load(); {
 		select {
 		case <-stop: // the clock may stand still until a killed process has ended
@@ -57,6 +60,13 @@ func (d mount) Await() {
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
+	if free, _ := d.Free(); free == noSpace {
+		return syscall.ENOSPC
+	}
+	if d.overQuota.Load() && !d.killed.Load() {
+		return syscall.EDQUOT
+	}
+	return nil
 }
 
 func (d mount) Free() (uint64, bool) {
