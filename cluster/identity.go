@@ -23,6 +23,7 @@ type identity struct {
 	hash        atomic.Uint64 // Hash of this controller's cluster, 0 for none
 	ready       atomic.Bool
 	standing    atomic.Uint32 // a Standing
+	diskSlow    atomic.Bool
 	sharded     atomic.Bool
 	whenSharded chan struct{}
 	adoptedFrom atomic.Uint64           // hash of the cluster from which sharded was adopted
@@ -92,7 +93,7 @@ func (s *identity) SetZone(zone string) {
 func (s *identity) meta() meta {
 	m := meta{
 		id: s.o.ID, cluster: s.hash.Load(), expect: uint16(s.o.Expect),
-		ready: s.ready.Load() && s.Standing() < Unready, diskFull: s.Standing() >= ReadOnly,
+		ready: s.ready.Load() && s.Standing() < Unready, diskFull: s.Standing() >= ReadOnly, diskSlow: s.diskSlow.Load(),
 		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, release: s.o.Release,
 		kind: s.kind(), peer: s.advertised.Load().peer, listen: s.o.Listen, also: s.o.ListenAlso, admin: s.o.Admin,
 	}

@@ -39,7 +39,8 @@ type Member struct {
 	Died     time.Time // when gossip last reported its failure here; zero if it never has
 	Self     bool
 	Ready    bool // it announces that it serves clients
-	DiskFull bool // it announces that it rejects writes
+	DiskFull bool // it leaves writes to its peers, as its disk is full, or slower than theirs
+	DiskSlow bool // its disk is slow, whatever those of its peers are
 	Servers  Servers
 	Release  string // version of its program; empty if it announces none
 }
@@ -186,7 +187,7 @@ func (m *meta) member(name string, alive, self bool) Member {
 	return Member{
 		Name: name, ID: m.id, Peer: m.peer, Listen: Reachable(m.listen, m.peer), ListenAlso: Reachable(m.also, m.peer), Admin: Reachable(m.admin, m.peer), AdminTLS: m.adminTLS, Cluster: m.cluster,
 		Kind: m.kind, Expect: int(m.expect), Alive: alive, Self: self, Ready: m.ready && alive, Servers: m.servers, Release: m.release,
-		DiskFull: m.diskFull,
+		DiskFull: m.diskFull, DiskSlow: m.diskSlow,
 	}
 }
 

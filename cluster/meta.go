@@ -27,17 +27,18 @@ const (
 	metaAdopts
 	metaPrefixes
 	metaTunnels
-	metaDiskFull // it rejects writes
+	metaDiskFull // see Member.DiskFull
 )
 
 // meta is the metadata that a controller announces by gossip.
 //
-//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64 | release | zone
+//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64 | release | zone | slow u8
 //
 // also is present if metaAlso is set.
 // servers is omitted if it does not fit, or if its version is 0 and nothing follows.
 // release is omitted if it does not fit, or if it is empty and nothing follows.
-// zone is omitted if it is empty or does not fit.
+// zone is omitted if it does not fit, or if it is empty and nothing follows.
+// slow is 1, and is omitted if it does not fit or the disk is not slow.
 type meta struct {
 	id, cluster               uint64
 	expect                    uint16
@@ -45,6 +46,7 @@ type meta struct {
 	diskFull                  bool
 	expired                   bool // its release is too old for a peer
 	kind, peer, listen, admin string
+	diskSlow                  bool
 	also                      string
 	servers                   Servers
 	release, zone             string
@@ -74,7 +76,9 @@ func (m *meta) append(b []byte) []byte {
 		b = appendText(b, m.also)
 	}
 	free := memberlist.MetaMaxSize - len(b) - serversSize
-	hasZone := m.zone != "" && len(m.release)+1+len(m.zone) < min(free, math.MaxUint8)
+	spare := min(free, math.MaxUint8) - len(m.release) - 1 - len(m.zone)
+	hasSlow := m.diskSlow && spare > 1
+	hasZone := hasSlow || (m.zone != "" && spare > 0)
 	hasRelease := hasZone || (m.release != "" && len(m.release) < min(free, math.MaxUint8))
 	if hasRelease || (m.servers.Version > 0 && free >= 0) {
 		b = binary.LittleEndian.AppendUint64(b, m.servers.Hash)
@@ -85,6 +89,9 @@ func (m *meta) append(b []byte) []byte {
 	}
 	if hasZone {
 		b = appendText(b, m.zone)
+	}
+	if hasSlow {
+		b = append(b, 1)
 	}
 	return b
 }
@@ -125,6 +132,7 @@ func parseMeta(b []byte) (meta, error) {
 	if len(c.Rest) >= serversSize {
 		m.servers = Servers{Hash: c.U64(), Version: c.U64()}
 		m.release, m.zone = readText(&c), readText(&c) // empty if there is none
+		m.diskSlow = c.U8() == 1
 	}
 	return m, nil
 }

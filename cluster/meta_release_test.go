@@ -15,6 +15,7 @@ func TestMetaHasTheRelease(t *testing.T) {
 	}{
 		{meta{id: 1}, ""},
 		{meta{id: 1, release: "v2"}, "v2"},
+		{meta{id: 1, release: "v2", diskSlow: true}, "v2"},
 		{meta{id: 1, release: "v2", servers: Servers{7, 8}}, "v2"},
 		{meta{id: 1, release: long, servers: Servers{7, 8}, peer: long, admin: long}, ""},
 		{meta{id: 1, release: long + long}, ""},

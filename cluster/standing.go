@@ -33,6 +33,17 @@ func (c *Cluster) SetStanding(s Standing) {
 	c.members.changed()
 }
 
+// SetDiskSlow announces [Member.DiskSlow].
+func (c *Cluster) SetDiskSlow(slow bool) {
+	if c.diskSlow.Swap(slow) != slow {
+		signal(c.metaChanged)
+	}
+}
+
+// SlowerThanPeers reports whether this controller leaves writes to peers because its disk is slow. Unlike with a full disk,
+// it still executes those that no peer can.
+func (s *identity) SlowerThanPeers() bool { return s.diskSlow.Load() && s.Standing() >= ReadOnly }
+
 // isolation is the Kind of the partition that implements Isolated. It is the first of the active faults. Operators
 // neither see nor clear it.
 const isolation = "isolation"

@@ -14,9 +14,12 @@ const standingEvery = 100 * time.Millisecond
 
 // followDisks keeps a controller that cannot write from harming its peers, until the controller ends.
 func (n *Node) followDisks(c *cluster.Cluster) {
+	var slow slowness
 	for env.Sleep(n.env.Ctx, standingEvery) {
+		slow.update(n.storage.DiskSpace.Slow(), n.env.Log)
+		c.SetDiskSlow(slow.why != nil)
 		was := c.Standing()
-		is, why := n.standing(c)
+		is, why := n.standing(c, slow)
 		if is >= cluster.Unready {
 			n.unwritable.Store(&why)
 		} else {
@@ -34,15 +37,15 @@ func (n *Node) followDisks(c *cluster.Cluster) {
 }
 
 // standing returns the standing that the disks allow, and the reason unless that is Writable.
-func (n *Node) standing(c *cluster.Cluster) (cluster.Standing, error) {
+func (n *Node) standing(c *cluster.Cluster, slow slowness) (cluster.Standing, error) {
 	if err := n.storage.DiskSpace.Stalled(); err != nil {
 		return cluster.Isolated, err
 	}
 	full := n.storage.DiskSpace.Err()
 	if full == nil {
-		return cluster.Writable, nil
+		return slow.standing(c)
 	}
-	live, writable := countWriters(c)
+	live, writable, _ := countWriters(c)
 	peersMayWrite := writable > 0 || c.Standing() == cluster.Isolated // an isolated controller cannot know
 	switch {
 	case peersMayWrite && n.dropsUpdates():
@@ -54,17 +57,55 @@ func (n *Node) standing(c *cluster.Cluster) (cluster.Standing, error) {
 	return cluster.ReadOnly, full
 }
 
-// countWriters returns the number of live controllers, and that of the peers which take writes.
-func countWriters(c *cluster.Cluster) (live, writable int) {
+// yieldAfter is the time that peers get to announce that their disks have become slow, too.
+const yieldAfter = 2 * time.Second
+
+// slowness says since when the disk is slow.
+type slowness struct {
+	why   error // nil if it is not
+	since time.Time
+}
+
+func (s *slowness) update(why error, log *zap.Logger) {
+	switch {
+	case why != nil && s.why == nil:
+		s.since = time.Now()
+		log.Warn("the disk is slow: peers with faster disks take over as leaders and owners", zap.Error(why))
+	case why == nil && s.why != nil:
+		log.Info("the disk is fast again")
+	}
+	s.why = why
+}
+
+// standing is Node.standing for a disk that has space.
+func (s *slowness) standing(c *cluster.Cluster) (cluster.Standing, error) {
+	if s.why == nil || time.Since(s.since) < yieldAfter {
+		return cluster.Writable, nil
+	}
+	switch live, _, fast := countWriters(c); {
+	case fast == 0:
+		return cluster.Writable, nil
+	case 2*fast >= live:
+		return cluster.Unready, s.why
+	}
+	return cluster.ReadOnly, s.why
+}
+
+// countWriters returns the number of live controllers, that of the peers which take writes, and how many of these
+// have fast disks.
+func countWriters(c *cluster.Cluster) (live, writable, fast int) {
 	for _, m := range c.Members() {
 		if m.Alive {
 			live++
 		}
 		if m.Ready && !m.DiskFull && !m.Self {
 			writable++
+			if !m.DiskSlow {
+				fast++
+			}
 		}
 	}
-	return live, writable
+	return live, writable, fast
 }
 
 // dropsUpdates reports whether a backend keeps a replica that gossips from following its peers. These can collect no

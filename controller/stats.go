@@ -86,6 +86,9 @@ func (n *Node) attuneStats(emit func(string, any)) {
 	if err := cmp.Or(n.storage.DiskSpace.Stalled(), n.storage.DiskSpace.Err()); err != nil {
 		emit("writes_refused", err)
 	}
+	if err := n.storage.DiskSpace.Slow(); err != nil {
+		emit("disk_slow", err)
+	}
 	if c := n.env.Cluster.Load(); c != nil && c.Standing() == cluster.Isolated {
 		emit("isolated", "yes")
 	}

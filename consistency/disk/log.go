@@ -8,6 +8,7 @@ import (
 	"iter"
 	"os"
 	"sync/atomic"
+	"time"
 
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
@@ -258,6 +259,7 @@ func (l *Log) appendLocked(size int, end uint64, write func() error) error {
 		return fmt.Errorf("a record of %d bytes: at most %d", size, MaxRecord)
 	}
 	defer l.Disk.Begin(l.Dir, diskspace.Awaited).End()
+	defer l.Disk.Measure(l.Dir, time.Now())
 	if l.active.size >= l.SegmentBytes {
 		if err := l.roll(); err != nil {
 			return l.fail(fmt.Errorf("begin another segment: %w", err))

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -364,6 +365,7 @@ func (e *Engine) tickLoop() {
 		select {
 		case <-tick.C:
 			e.core.SetIsolated(e.cluster.Cluster().Standing() == cluster.Isolated)
+			e.core.SetSlow(e.hasFasterOwner())
 			e.core.Tick()
 			e.owners.Tick()
 			e.cluster.SetReady(e.core.Unfit() == nil)
@@ -379,6 +381,14 @@ func (e *Engine) tickLoop() {
 			return
 		}
 	}
+}
+
+// hasFasterOwner reports whether the disk is slow, and another member can own the keys instead.
+func (e *Engine) hasFasterOwner() bool {
+	return e.cluster.Cluster().SlowerThanPeers() && slices.ContainsFunc(e.owners.Live(), func(id uint64) bool {
+		m, _ := e.cluster.Member(id)
+		return id != e.ident.ID && m.Alive && !m.DiskFull && !m.DiskSlow
+	})
 }
 
 // memberList is the other members of this cluster, including absent ones.

@@ -184,12 +184,14 @@ func (e *Engine) config(complete bool) group.Config {
 	if cfg.Durable {
 		cfg.Writing = (&deputy{act: e.whileWriting}).setWriting
 	}
-	if !e.cluster.IsMetadata() { // the map of shards fits into the reserve of a disk, and all controllers depend on it
+	needsSpace := !e.cluster.IsMetadata() // the map of shards fits into the reserve of a disk, and all controllers depend on it
+	if needsSpace {
 		cfg.DiskFull = e.o.Full
-		cfg.PeerFull = func(id uint64) bool {
-			m, _ := e.cluster.Member(id)
-			return m.DiskFull
-		}
+	}
+	cfg.DiskSlow = e.cluster.Cluster().SlowerThanPeers
+	cfg.PeerFull = func(id uint64) bool {
+		m, _ := e.cluster.Member(id)
+		return m.DiskFull && (needsSpace || m.DiskSlow)
 	}
 	return cfg
 }

@@ -93,9 +93,10 @@ func (rt *Router) accept(ctx context.Context, table *Table, batch *Batch, q *sha
 	return shardResponse{sub: sub}
 }
 
-// leavesToPeer reports whether a request has writes for which this disk is too full, and another holder can execute them.
+// leavesToPeer reports whether a request has writes for which this disk is too full or too slow, and another holder can
+// execute them.
 func (rt *Router) leavesToPeer(table *Table, q *shardRequest) bool {
-	if table.Here(q.number).Disk.Err() == nil {
+	if table.Here(q.number).Disk.Err() == nil && !rt.c.SlowerThanPeers() {
 		return false
 	}
 	writes := func(op attune.Op) bool { return !shard.OnlyReads(&op) }

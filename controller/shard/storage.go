@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,7 @@ type Storage struct {
 func NewStorage(e *env.Env) *Storage {
 	st := &Storage{env: e, sweepTurns: replica.NewSweepTurns()}
 	if e.Config.StateDir() != "" {
-		st.DiskSpace = &diskspace.Watch{Simulation: e.Config.Hooks.Disk}
+		st.DiskSpace = &diskspace.Watch{Simulation: e.Config.Hooks.Disk, SlowAfter: st.slowAfter}
 	}
 	return st
 }
@@ -202,6 +203,12 @@ func (st *Storage) observe(sh *Shard, of *Options) {
 		closing()
 		return release()
 	}
+}
+
+// slowAfter is a quarter of op-timeout, as a command may wait for two writes of a leader, and two of a follower.
+func (st *Storage) slowAfter() time.Duration {
+	const least = 50 * time.Millisecond // a healthy hard disk may take that long
+	return max(cmp.Or(st.env.InUse().OpTimeout, time.Second)/4, least)
 }
 
 // MonitorDisk creates the data directory, if one is configured, and starts to watch the disks that

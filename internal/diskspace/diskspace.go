@@ -1,6 +1,6 @@
 // Package diskspace judges whether the disks of a controller can be written. A disk is full if it has less free space than
 // a reserve, so that writes can be rejected in time, instead of failing halfway. It is stalled while a write to it is
-// overdue, because it hangs or has no space at all.
+// overdue, because it hangs or has no space at all. It is slow while its writes end, but take long.
 package diskspace
 
 import (
@@ -28,6 +28,8 @@ var ErrFull = failure.DiskFull
 // Watch monitors some directories; a nil Watch monitors none. Its methods may be called concurrently.
 type Watch struct {
 	Simulation Simulation // nil for real disks; set before the first use
+	// SlowAfter returns how long a write may take on a disk that is not slow. It is set before the first use; nil is no limit.
+	SlowAfter func() time.Duration
 
 	parent  *Watch                  // that has made this one by WithReserve, or nil
 	refused atomic.Pointer[refusal] // the last one
@@ -36,6 +38,7 @@ type Watch struct {
 	full    atomic.Pointer[error]
 	stalled atomic.Pointer[error]
 	writes  writes
+	speed   speed
 	stop    chan struct{}
 	once    sync.Once
 	running sync.WaitGroup
@@ -47,7 +50,7 @@ type Reserved struct {
 	Reserve uint64
 }
 
-// Start makes a zero Watch monitor existing directories. report is called when Err becomes an error, and when it is nil
+// Start makes a zero Watch monitor existing directories, the first of which has the logs. report is called when Err becomes an error, and when it is nil
 // again. The caller closes the Watch.
 func (w *Watch) Start(report func(err error), dirs ...Reserved) {
 	w.dirs, w.report, w.stop = dirs, report, make(chan struct{})

@@ -86,9 +86,10 @@ func (w *Watch) Stalled() error {
 	return nil
 }
 
-// DetectStalls makes a started Watch update Stalled.
+// DetectStalls makes a started Watch update Stalled and Slow.
 func (w *Watch) DetectStalls() {
 	w.every(w.probe)
+	w.every(w.probeSpeed)
 	w.every(w.checkWrites)
 }
 

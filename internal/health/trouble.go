@@ -16,6 +16,7 @@ type Trouble struct {
 const (
 	backendDown   = "backend_down"    // the address of the server
 	fillBlocked   = "fill_blocked"    // the reason
+	diskSlow      = "disk_slow"       // how long a write takes
 	writesRefused = "writes_refused"  // the reason
 	full          = "full"            // the name of a keyspace without eviction
 	backfilling   = "backfilling"     // the peer that sends the values; this ends by itself, and is no problem
@@ -55,6 +56,7 @@ func (s *State) OwnTroubles() (all []Trouble) {
 	if s.number("refused_changes") > 0 {
 		add(diverged, s.Stats["refused_changes"])
 	}
+	add(diskSlow, s.Stats["disk_slow"])
 	add(writesRefused, s.Stats["writes_refused"])
 	for name := range strings.FieldsSeq(s.Stats["full_keyspaces"]) {
 		add(full, name)
@@ -94,6 +96,11 @@ func (s *State) diagnoseTroubles() {
 		d.Data = append(d.Data, "Values that such a backend loses come back only when they are read.")
 		s.advise("When you remove the cause", "fill-blocked",
 			"Remove the cause: "+reasons[0])
+	}
+	if at, reasons := s.troubled(diskSlow); len(at) > 0 {
+		d.Problems = append(d.Problems, subject(at, "has a slow disk", "have slow disks"))
+		s.advise("When you remove the cause", "slow-commands",
+			"Peers with faster disks, if there are any, lead and own keys meanwhile. Remove the cause: "+reasons[0])
 	}
 	if at, reasons := s.troubled(writesRefused); len(at) > 0 {
 		d.Problems = append(d.Problems, subject(at, "rejects", "reject")+" writes")

@@ -35,6 +35,7 @@ type absence struct {
 	net   wire.Network
 
 	diskFull func() error // may be nil
+	slow     atomic.Bool  // see Core.SetSlow
 
 	ticked atomic.Int64 // when tick was last called; 0 if never
 	// until is when ops may be decided here again: 0 if they may, forEver while since is set.
@@ -43,7 +44,7 @@ type absence struct {
 	// Guarded by Core.mu.
 	since      time.Duration // when the absence ended, while catching up; else 0
 	lastDigest time.Duration // when the last digest of a serving peer arrived; 0 if none has
-	wasFull    bool          // the last result of lacksSpace
+	yielded    bool          // the last result of yields
 }
 
 // absent reports whether this member must not execute read-modify-write commands yet. It needs
@@ -59,15 +60,16 @@ func (a *absence) missedTicks(now time.Duration) bool {
 	return ticked != 0 && now-ticked > absentAfter
 }
 
-// lacksSpace reports whether the disk is full. The ops of peers are then rejected, and go to the next owners of their
+// yields reports whether the disk is full or slow. The ops of peers are then rejected, and go to the next owners of their
 // keys. When that ends, ops wait until the last writes of those owners have arrived.
-func (a *absence) lacksSpace(now time.Duration) bool {
+func (a *absence) yields(now time.Duration) bool {
 	full := a.diskFull != nil && a.diskFull() != nil
-	if a.wasFull && !full && a.since == 0 {
+	yields := full || a.slow.Load()
+	if a.yielded && !yields && a.since == 0 {
 		a.until.Store(int64(now + rejoinDelay))
 	}
-	a.wasFull = full
-	return full
+	a.yielded = yields
+	return yields
 }
 
 // onDigest detects an absence of this member when a digest of a serving peer arrives. The member was absent if no
@@ -112,7 +114,7 @@ func (a *absence) askAll() {
 // tick makes this member an owner again when it has caught up with its peers. The caller then sends
 // them a digest at once.
 func (a *absence) tick(now time.Duration) (rejoined bool) {
-	a.lacksSpace(now)
+	a.yields(now)
 	last := time.Duration(a.ticked.Swap(int64(max(now, 1))))
 	if last != 0 && now-last > absentAfter && len(a.peers.Near) > 0 {
 		a.beginCatchUp(now)

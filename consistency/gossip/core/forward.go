@@ -34,6 +34,12 @@ func (k *Core) Owners() []uint64 {
 // Absent reports whether this member must not execute read-modify-write commands yet. It takes no mutex.
 func (k *Core) Absent() bool { return k.away.absent() }
 
+// SetSlow sets whether this member leaves its keys to their next owners, which have faster disks.
+func (k *Core) SetSlow(slow bool) { k.away.slow.Store(slow) }
+
+// Slow returns the last argument of SetSlow. It takes no mutex.
+func (k *Core) Slow() bool { return k.away.slow.Load() }
+
 // ServesForwarded reports whether this member may execute ops that a peer has just sent.
 func (k *Core) ServesForwarded() bool {
 	k.mu.Lock()
@@ -42,7 +48,7 @@ func (k *Core) ServesForwarded() bool {
 	if k.away.isolated(now) {
 		k.away.beginCatchUp(now) // the partition has ended, and the peer's frame arrived before any digest
 	}
-	return k.serves() && !k.away.lacksSpace(now)
+	return k.serves() && !k.away.yields(now)
 }
 
 // Bars reports whether tombstone collection requires that a member's ops and results be dropped.

@@ -196,6 +196,9 @@ func (r *Router) Prefer(ids []uint64) { r.preferred.Store(&ids) }
 
 // ownerAmong is [Of], unless a preferred member is live.
 func (r *Router) ownerAmong(live []uint64, key attune.KeyHash, not []uint64) uint64 {
+	if r.Core.Slow() { // it rejects the ops of its peers, so its own must go to the same next owner
+		not = append(slices.Clip(not), r.ID)
+	}
 	if preferred := r.preferred.Load(); preferred != nil {
 		for _, id := range slices.Backward(*preferred) {
 			if slices.Contains(live, id) && !slices.Contains(not, id) {

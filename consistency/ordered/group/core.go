@@ -38,7 +38,7 @@ type Backpressure interface {
 	Full() bool
 }
 
-// Config holds the settings and dependencies of a Core. Only DiskFull, PeerFull, Writing and Trace may be nil.
+// Config holds the settings and dependencies of a Core. Only DiskFull, DiskSlow, PeerFull, Writing and Trace may be nil.
 type Config struct {
 	ID     uint64
 	Name   string
@@ -63,7 +63,8 @@ type Config struct {
 	LogMemory *budget.Claim  // the memory budget for entries that are kept for followers
 	Spill     *spill.File    // takes the entries beyond that budget that are kept for a state transfer
 	DiskFull  func() error   // returns an error if the disk is full
-	// PeerFull reports whether a peer announces that its disk is full.
+	DiskSlow  func() bool    // reports whether the disk is slower than that of some peer
+	// PeerFull reports whether a peer announces that its disk is too full or too slow for a leader.
 	PeerFull func(id uint64) bool
 	// Writing is called before and after each write of the log: see [Core.WhileWriting].
 	Writing func(bool)
@@ -229,7 +230,7 @@ func (c *Core) Tick(now time.Duration) {
 	c.resendOverdue()
 	if c.leads() {
 		c.manage()
-		c.yieldIfFull()
+		c.yieldForDisk()
 	}
 	c.retryMembership()
 	c.tendSnapshots()

@@ -35,13 +35,15 @@ func (c *Core) diskFull() error {
 	return c.cfg.DiskFull()
 }
 
-// hasSpace reports whether the disk of a peer is not known to be full.
+// hasSpace reports whether the disk of a peer is not known to be full or slow.
 func (c *Core) hasSpace(id uint64) bool { return c.cfg.PeerFull == nil || !c.cfg.PeerFull(id) }
 
-// yieldIfFull transfers leadership if this disk is full, and that of another voter is not. It reports whether such a
+// yieldForDisk transfers leadership if this disk is full or slow, and that of another voter is not. It reports whether such a
 // transfer is in progress.
-func (c *Core) yieldIfFull() bool {
-	if !c.isLeader() || c.diskFull() == nil {
+func (c *Core) yieldForDisk() bool {
+	slow := c.cfg.DiskSlow != nil && c.cfg.DiskSlow()
+	unfit := slow || c.diskFull() != nil
+	if !c.isLeader() || !unfit {
 		return false
 	}
 	to := c.bestSuccessorAmong(c.hasSpace)

@@ -113,7 +113,7 @@ func (c *Core) successor(to string) (uint64, error) {
 	case found == 0:
 		return 0, fmt.Errorf("%s cannot lead: it does not answer, or is not a voter yet", to)
 	case found != c.cfg.ID && !c.hasSpace(found):
-		return 0, fmt.Errorf("%s cannot lead: its disk is full", to)
+		return 0, fmt.Errorf("%s cannot lead: its disk is full or slow", to)
 	}
 	return found, nil
 }

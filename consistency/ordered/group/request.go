@@ -174,7 +174,7 @@ func (c *Core) refusal(r *request) error {
 	// This check runs on the controller that received r, and on the leader. Entries that a peer decided cannot be
 	// rejected: this controller must write them. A peer's request waits for a leader that has space, if there can be one.
 	if err := c.diskFull(); err != nil && slices.ContainsFunc(r.ops, needsSpace) {
-		if r.Call != nil || !c.yieldIfFull() {
+		if r.Call != nil || !c.yieldForDisk() {
 			return fmt.Errorf("%w: %w", ErrFull, err)
 		}
 	}

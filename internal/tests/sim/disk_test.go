@@ -11,6 +11,7 @@ import (
 
 // disk is the condition of a machine's disk, which outlasts its controller. The zero value is healthy.
 type disk struct {
+	delay     atomic.Int64 // of each write, in nanoseconds
 	hangs     atomic.Bool
 	overQuota atomic.Bool            // writes fail, whatever is free
 	free      atomic.Pointer[uint64] // nil: plenty
@@ -38,6 +39,7 @@ func (w *world) fillDisk(m *machine, free uint64) {
 // mendDisk ends all faults of a disk.
 func (w *world) mendDisk(m *machine) {
 	w.journal.note("the disk of %v is healthy", m)
+	m.disk.delay.Store(0)
 	m.disk.hangs.Store(false)
 	m.disk.overQuota.Store(false)
 	m.disk.free.Store(nil)
@@ -53,6 +55,9 @@ type mount struct {
 var _ diskspace.Simulation = mount{}
 
 func (d mount) Write() error {
+	if !d.killed.Load() {
+		time.Sleep(time.Duration(d.delay.Load()))
+	}
 	for stop := d.stopping.Done(); d.hangs.Load() && !d.killed.Load(); {
 		select {
 		case <-stop: // the clock may stand still until a killed process has ended

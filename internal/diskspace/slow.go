@@ -1,0 +1,78 @@
+package diskspace
+
+import (
+	"fmt"
+	"os"
+	"sync"
+	"time"
+)
+
+const (
+	// slowWrites is how many appends in a row must be slow. A single one may have met a checkpoint, or a pause.
+	slowWrites = 3
+	// recoverAfter is for how long no write must be slow until the disk counts as fast again.
+	recoverAfter = 10 * time.Second
+	// idleAfter is the time without an append after which a slow disk is probed.
+	idleAfter = 2 * time.Second
+)
+
+// speed judges a disk by the durations of its writes.
+type speed struct {
+	mu       sync.Mutex // guards the rest
+	streak   int        // slow writes in a row, each of which began after the one before had ended
+	last     time.Time  // when the last write ended
+	lastSlow time.Time  // when the last slow one did
+	why      error      // nil while the disk is fast
+}
+
+// Measure records that a write to dir for which clients wait has just ended.
+func (w *Watch) Measure(dir string, began time.Time) {
+	if w == nil || w.SlowAfter == nil {
+		return
+	}
+	s, took := &w.speed, time.Since(began)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.last = began.Add(took)
+	switch {
+	case took <= w.SlowAfter():
+		s.streak = 0
+		if s.why != nil && s.last.Sub(s.lastSlow) > recoverAfter {
+			s.why = nil
+		}
+	case !began.Before(s.lastSlow): // one delay holds up the writes of all shards, and counts once
+		s.streak++
+		s.lastSlow = s.last
+		if s.streak >= slowWrites {
+			s.why = fmt.Errorf("the disk is slow: a write to %s takes %v", dir, took.Round(10*time.Millisecond))
+		}
+	}
+}
+
+// Slow returns an error while writes take longer than SlowAfter.
+func (w *Watch) Slow() error {
+	if w == nil {
+		return nil
+	}
+	w.speed.mu.Lock()
+	defer w.speed.mu.Unlock()
+	return w.speed.why
+}
+
+// probeSpeed measures a slow disk to which nothing is written, so that its recovery is noticed. probe keeps changing the
+// directory, so the sync has something to write.
+func (w *Watch) probeSpeed() {
+	w.speed.mu.Lock()
+	due := w.speed.why != nil && time.Since(w.speed.last) > idleAfter
+	w.speed.mu.Unlock()
+	if !due {
+		return
+	}
+	dir := w.dirs[0].Dir
+	defer w.Measure(dir, time.Now())
+	_ = w.SimulateWrite()
+	if f, err := os.Open(dir); err == nil {
+		_ = f.Sync() // only the duration matters
+		f.Close()
+	}
+}
