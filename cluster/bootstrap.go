@@ -15,9 +15,10 @@ import (
 const (
 	// promiseFor is how long a promise lasts. A founder is a controller that bootstraps a cluster. A controller that
 	// has promised to support one founder supports no other for that time, itself included.
-	promiseFor        = 5 * time.Second
-	promiseTimeout    = 2 * time.Second
-	bootstrapInterval = 250 * time.Millisecond
+	promiseFor         = 5 * time.Second
+	promiseTimeout     = 2 * time.Second
+	bootstrapInterval  = 250 * time.Millisecond
+	bootstrapWarnEvery = 15 * time.Second
 
 	// Kinds of the calls within this package.
 	callPromise = 1
@@ -102,7 +103,8 @@ func (c *Cluster) bootstrapState() bootstrapState {
 	known := strings.Join(names, ", ")
 	switch {
 	case len(free) < c.o.Expect:
-		return bootstrapState{waiting: fmt.Sprintf("%d of %d controllers found each other: %s", len(free), c.o.Expect, known)}
+		const text = "%d of %d controllers found each other: %s; start the others or, if they are lost, begin an empty cluster: start this one once with --expect 1 --join %s"
+		return bootstrapState{waiting: fmt.Sprintf(text, len(free), c.o.Expect, known, c.GossipAddr())}
 	case c.discovery.seeds.pending():
 		return bootstrapState{waiting: fmt.Sprintf("no controller at a --join address (%s) has responded yet", strings.Join(c.o.Join, ", "))}
 	case !free[0].Self:
@@ -136,6 +138,7 @@ func (c *Cluster) AwaitBootstrap(ctx context.Context) (founder bool, err error) 
 	c.bootstrap.end() // reset the state of an earlier call
 	tick := time.NewTicker(bootstrapInterval)
 	defer tick.Stop()
+	warned := time.Now()
 	for {
 		changed := c.members.nextChange()
 		o := c.bootstrapState()
@@ -143,7 +146,14 @@ func (c *Cluster) AwaitBootstrap(ctx context.Context) (founder bool, err error) 
 			return false, nil
 		}
 		if o.ready && c.requestPromises(ctx, o.others) {
+			if len(o.others) == 0 {
+				c.discovery.stranger.noteFounded()
+			}
 			return true, nil
+		}
+		if time.Since(warned) > bootstrapWarnEvery {
+			warned = time.Now()
+			c.log.Warn("clients are refused until there is a cluster", zap.String("status", o.waiting))
 		}
 		if o.ready {
 			changed = nil // all were asked just now: wait before the next attempt

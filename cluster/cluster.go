@@ -122,6 +122,7 @@ func Open(o Options) (*Cluster, error) {
 	}
 	c.streams = &streams{life: life, conns: c.conns, faults: &c.faults, stats: &c.stats[Bulk]}
 	c.discovery = &discovery{self: self, life: life, members: c.members, faults: &c.faults, links: c.links, peerPort: listener.Addr().(*net.TCPAddr)}
+	c.links.foreign = c.contactSuccessor
 	c.discovery.keys.open(o.GossipKeys)
 	c.Port = newPort(c, 0, 0)
 	c.callees[callPromise].Store(&callHandler{DefaultLimit, c.handlePromise})

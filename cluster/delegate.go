@@ -70,6 +70,9 @@ const mergeRefused = "rejected the exchange of members: "
 
 // NotifyMerge prevents two clusters from exchanging their members.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
+	if len(nodes) == 1 { // the sender itself, so this is no old rumour
+		d.noteSuccessor(nodes[0])
+	}
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive || n.Name == d.self.o.Name {
 			continue
@@ -99,7 +102,8 @@ func (d *discovery) checkNode(n *memberlist.Node) error {
 	switch own := d.self.hash.Load(); {
 	case foreign(info.cluster, own):
 		d.members.clusterChanged(n.Name, info)
-		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", n.Name, info.cluster, own)
+		d.meetStranger(n.Name, n.Address(), info)
+		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: "+neverMerged, n.Name, info.cluster, own)
 	case info.id == d.self.o.ID:
 		return fmt.Errorf("%s has the id of this controller, %016x: one of them has a copy of the other's data directory", n.Name, info.id)
 	}

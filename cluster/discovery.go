@@ -35,6 +35,7 @@ type discovery struct {
 	transport *transport                            // the transport of list
 	bound     net.TCPAddr                           // the gossip listener
 	seeds     seeds
+	stranger  stranger
 	keys      gossipKeys
 }
 

@@ -99,6 +99,9 @@ const (
 	notMemberYet = "not a member of a cluster yet"
 )
 
+// neverMerged ends the rejection of a controller of another cluster.
+const neverMerged = "they are never merged; correct --join"
+
 // logRejection logs a rejection after a prefix, as a warning unless it ends by itself.
 func (w *warner) logRejection(peer, prefix string, r *rejection) {
 	text := prefix + r.reason
@@ -120,7 +123,7 @@ func (s *identity) checkHello(h *hello) string {
 	}
 	switch own := s.hash.Load(); {
 	case foreign(h.cluster, own):
-		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: they are never merged; correct --join", h.name, h.cluster, own)
+		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: "+neverMerged, h.name, h.cluster, own)
 	case h.to != s.o.ID:
 		return fmt.Sprintf("id %016x"+obsoleteID+"%s has id %016x", h.to, s.o.Name, s.o.ID)
 	case (h.cluster == 0 || own == 0) && h.class.needsMembership():

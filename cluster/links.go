@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ type links struct {
 	calls   *calls // a call fails when its frame is lost
 	stats   *[classes]classCounters
 	down    func(id uint64, class Class) // see [Port.OnDown]
+	foreign func(id uint64)              // is called if a controller of another cluster has the address of a peer
 
 	paths paths
 
@@ -215,6 +217,9 @@ func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.
 		return conn, nil
 	case errors.As(err, &refused):
 		ls.self.warnings.logRejection(at.addr, "a peer rejects this controller: ", refused)
+		if strings.Contains(refused.reason, neverMerged) {
+			ls.foreign(id)
+		}
 	case errors.As(err, &untrusted):
 		ls.self.warnings.warn(at.addr, "no connection to a peer: "+untrusted.Error())
 	case ctx.Err() == nil:

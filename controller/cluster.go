@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/wire"
 )
@@ -65,4 +68,23 @@ func (n *Node) openingError() error {
 		}
 	}
 	return env.ErrOpening
+}
+
+// secondCluster returns an error if this node has founded a cluster beside the one that it belongs to. Its clients would
+// see other values than those of its former peers.
+func (n *Node) secondCluster() error {
+	if c := n.env.Cluster.Load(); c != nil {
+		if peer, second := c.OtherCluster(); second {
+			return fmt.Errorf("this controller has founded a second cluster beside that of %s: restart it with the expect and join of its peers, and without data", peer)
+		}
+	}
+	return nil
+}
+
+// outage is a [server.OutageFunc].
+func (n *Node) outage(rule *readrule.Rule, lasted time.Duration) error {
+	if err := n.secondCluster(); err != nil {
+		return fmt.Errorf("%w: %w", failure.NotMember, err)
+	}
+	return n.shards.Outage(rule, lasted)
 }

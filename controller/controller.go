@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,7 +129,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 	n.env.Background.Go(func() { shard.MeasureAges(n.env, n.shards.Serving) })
 	if c := n.env.Cluster.Load(); c != nil {
 		n.env.Background.Go(func() { n.reportFailedPeers(c) })
-		n.env.Background.Go(func() { n.server.WatchOutages(n.shards.Outage) })
+		n.env.Background.Go(func() { n.server.WatchOutages(n.outage) })
 	}
 	n.env.Opened.Store(true)
 	n.env.Log.Info("serving",
@@ -162,7 +163,7 @@ func (n *Node) Ready() error {
 	if n.serversDown.Load() {
 		return n.serversError()
 	}
-	return n.shards.Health()
+	return cmp.Or(n.secondCluster(), n.shards.Health())
 }
 
 // Addrs lists the client addresses, as bound.

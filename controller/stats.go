@@ -89,8 +89,13 @@ func (n *Node) attuneStats(emit func(string, any)) {
 	if err := n.storage.DiskSpace.Slow(); err != nil {
 		emit("disk_slow", err)
 	}
-	if c := n.env.Cluster.Load(); c != nil && c.Standing() == cluster.Isolated {
-		emit("isolated", "yes")
+	if c := n.env.Cluster.Load(); c != nil {
+		if c.Standing() == cluster.Isolated {
+			emit("isolated", "yes")
+		}
+		if stranger, _ := c.OtherCluster(); stranger != "" {
+			emit("other_cluster", stranger)
+		}
 	}
 	if full := n.shards.FullKeyspaces(); len(full) > 0 {
 		emit("full_keyspaces", strings.Join(full, " "))

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -104,6 +105,9 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 	var before rates
 	for {
 		s, err := queryStats(ctx, c)
+		if errors.Is(err, client.ErrUnreachable) {
+			err = fmt.Errorf("%w; if the controller runs, attune ready says what it waits for", err)
+		}
 		if err != nil {
 			return ignoreInterrupt(ctx, every, err)
 		}

@@ -16,6 +16,7 @@ type Trouble struct {
 const (
 	backendDown   = "backend_down"    // the address of the server
 	fillBlocked   = "fill_blocked"    // the reason
+	otherCluster  = "other_cluster"   // the name and the address of a controller of it
 	diskSlow      = "disk_slow"       // how long a write takes
 	writesRefused = "writes_refused"  // the reason
 	full          = "full"            // the name of a keyspace without eviction
@@ -56,6 +57,7 @@ func (s *State) OwnTroubles() (all []Trouble) {
 	if s.number("refused_changes") > 0 {
 		add(diverged, s.Stats["refused_changes"])
 	}
+	add(otherCluster, s.Stats["other_cluster"])
 	add(diskSlow, s.Stats["disk_slow"])
 	add(writesRefused, s.Stats["writes_refused"])
 	for name := range strings.FieldsSeq(s.Stats["full_keyspaces"]) {
@@ -96,6 +98,12 @@ func (s *State) diagnoseTroubles() {
 		d.Data = append(d.Data, "Values that such a backend loses come back only when they are read.")
 		s.advise("When you remove the cause", "fill-blocked",
 			"Remove the cause: "+reasons[0])
+	}
+	if at, strangers := s.troubled(otherCluster); len(at) > 0 {
+		d.Problems = append(d.Problems, subject(strangers, "belongs", "belong")+" to another cluster")
+		d.Data = append(d.Data, "Two clusters are never merged, so their clients see different values.")
+		s.advise("Not by itself", "peers-refused",
+			"Restart the controllers of the wrong cluster without data, and with the expect and join of the right one. If both are meant to exist, correct join.")
 	}
 	if at, reasons := s.troubled(diskSlow); len(at) > 0 {
 		d.Problems = append(d.Problems, subject(at, "has a slow disk", "have slow disks"))

@@ -1,0 +1,80 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// Two clusters are never merged. If they keep meeting, one has an address of the other to join or to search for, and
+// clients probably use both.
+
+const (
+	// strangerFor is how long a meeting counts. It is repeated within searchEvery while its cause lasts.
+	strangerFor = 3 * searchEvery
+	// A cluster that reaches this address within soughtWithin of a start was searching for it before.
+	soughtWithin = 2 * searchEvery
+)
+
+// stranger is the last controller of another cluster that gossip has met.
+type stranger struct {
+	mu           sync.Mutex // guards the rest
+	name, gossip string
+	met          time.Time
+	founded      bool // this process has bootstrapped its cluster by itself
+	rightful     bool // this controller should have joined the stranger's cluster instead
+}
+
+func (s *stranger) noteFounded() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.founded = true
+}
+
+// meetStranger records a controller of another cluster. A wrong address in its settings must not stop this cluster, so
+// it is rightful only if this one has just been founded, and has no other member.
+func (d *discovery) meetStranger(name, gossip string, info meta) {
+	peers, _, _ := d.members.countAlive()
+	s := &d.stranger
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isNew := s.founded && peers == 0 && time.Since(d.self.opened) < soughtWithin
+	if isNew && info.expect > 1 {
+		s.rightful = true
+	}
+	s.name, s.gossip, s.met = name, gossip, time.Now()
+}
+
+// contactSuccessor makes gossip meet the controller of another cluster that has the address of a live member.
+func (c *Cluster) contactSuccessor(id uint64) {
+	if m, _ := c.Member(id); m.Alive {
+		c.life.start(func() { c.discovery.contact(m.Gossip, false) })
+	}
+}
+
+// noteSuccessor marks a member as failed if a new controller of another cluster runs under its name and at its address.
+// That one answers the probes of gossip, which would therefore never notice the failure.
+func (d *discovery) noteSuccessor(n *memberlist.Node) {
+	info, err := parseMeta(n.Meta)
+	replaced := func(m Member) bool { return m.Name == n.Name && m.Gossip == n.Address() && m.ID != info.id }
+	if err == nil && foreign(info.cluster, d.self.hash.Load()) && slices.ContainsFunc(d.members.all(), replaced) {
+		d.members.markDead(n.Name)
+	}
+}
+
+// OtherCluster names a controller of another cluster that this one has lately met, or returns "". second reports that
+// this controller has founded its cluster while the other one was searching for it.
+func (c *Cluster) OtherCluster() (controller string, second bool) {
+	s := &c.discovery.stranger
+	s.mu.Lock()
+	name, gossip, met, rightful := s.name, s.gossip, s.met, s.rightful
+	s.mu.Unlock()
+	hasJoined := func(m Member) bool { return m.Name == name && m.Gossip == gossip && m.Alive }
+	if time.Since(met) > strangerFor || slices.ContainsFunc(c.Members(), hasJoined) {
+		return "", false
+	}
+	return fmt.Sprintf("%s at %s", printable([]byte(name)), gossip), rightful
+}
