@@ -258,7 +258,7 @@ func TestLimitsOfKeyspaces(t *testing.T) {
 			c.set(fmt.Sprint("m:", i), make([]byte, 100_000))
 		}
 		attunetest.Eventually(t, "m: leaves room for the others", func() bool {
-			return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Usage() <= cfg.MemoryLimit/16*15
+			return n.gate.Table().Route(&attune.Key{Text: []byte("m:")}).Replica.Room.Usage() <= cfg.MemoryLimit/16*15
 		})
 		c.ask("mg other\r\nflush_all\r\nmg other\r\nmg r:k\r\n", "HD\r\nOK\r\nEN\r\nEN\r\n")
 	})

@@ -29,7 +29,7 @@ func (n *Node) ownRooms(context.Context, struct{}) ([]health.Room, error) {
 	memory := health.Room{Controller: n.env.Config.Name, Limit: health.MemoryLimit, Size: n.env.InUse().MemoryLimit}
 	var backends []health.Room
 	for sh := range n.shards.Serving() {
-		memory.Used += sh.Replica.Usage()
+		memory.Used += sh.Replica.Room.Usage()
 		memory.Evicts = memory.Evicts || sh.Replica.EvictsFor(room.Memory)
 		if !sh.Remote {
 			memory.Shards = append(memory.Shards, sh.Number)
@@ -48,7 +48,7 @@ func (n *Node) ownRooms(context.Context, struct{}) ([]health.Room, error) {
 func (n *Node) emptyRoom(sh *shard.Shard) health.Room {
 	r := health.Room{Controller: n.env.Config.Name, Limit: room.Disk.String(), Backend: sh.BackendName}
 	if fleet := n.storage.Backends[sh.BackendName].Fleet(); fleet != nil {
-		r.Limit, r.Reported, r.Overflows = room.Servers.String(), sh.Replica.ServersSize(), sh.Replica.ServersEvicting()
+		r.Limit, r.Reported, r.Overflows = room.Servers.String(), sh.Replica.Room.ServersSize(), sh.Replica.Room.ServersEvicting()
 		for _, s := range fleet.Servers() {
 			r.Servers = append(r.Servers, health.Server{Addr: s.Addr, Fields: strings.Fields(admin.ServerLine(&s))})
 		}
@@ -57,8 +57,8 @@ func (n *Node) emptyRoom(sh *shard.Shard) health.Room {
 }
 
 func addShard(r *health.Room, sh *shard.Shard) {
-	kind, _ := sh.Replica.BackendKind()
-	used, size := sh.Replica.Index.BackendBytes(), sh.Replica.BackendPart()
+	kind, _ := sh.Replica.Room.BackendKind()
+	used, size := sh.Replica.Index.BackendBytes(), sh.Replica.Room.BackendPart()
 	r.Shards = append(r.Shards, sh.Number)
 	r.Used += used
 	r.Size += size
@@ -76,7 +76,9 @@ func (n *Node) followRooms() {
 	var changed, asked time.Time
 	var known []health.Room
 	for env.Sleep(n.env.Ctx, newShardsEvery) {
-		evicts := func(sh *shard.Shard) bool { return !sh.Replica.Managed() || sh.Replica.Eviction() != replica.None }
+		evicts := func(sh *shard.Shard) bool {
+			return !sh.Replica.Values.Promises().Forgets || sh.Replica.Eviction() != replica.None
+		}
 		if now := slices.DeleteFunc(slices.Collect(n.shards.Serving()), evicts); !slices.Equal(now, lasting) {
 			lasting, changed = now, time.Now()
 		}
@@ -98,7 +100,7 @@ func (n *Node) followRooms() {
 // serversError returns why the controller is not ready while all servers are down, with the error of one of them.
 func (n *Node) serversError() error {
 	for sh := range n.shards.Serving() {
-		if _, why := sh.Replica.Completeness(); why != nil {
+		if _, why := sh.Replica.Missing.Completeness(); why != nil {
 			return fmt.Errorf("%s: %w", health.ServersAreDown, why)
 		}
 	}
@@ -129,7 +131,7 @@ func (n *Node) boundByPeers(shards []*shard.Shard, members []cluster.Member, fre
 		}
 	}
 	for _, sh := range shards {
-		sh.Replica.SetPeersSize(smallest[sh.Number])
+		sh.Replica.Room.SetPeersSize(smallest[sh.Number])
 	}
 	return used
 }

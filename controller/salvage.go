@@ -44,7 +44,7 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 			}
 			// The index is authoritative: values that it does not refer to were deleted or replaced.
 			it := attune.Item{Stored: rec.Stamp.Version, Value: rec.Value}
-			return s.Replica.Restore(ctx, attune.Key{Text: text, Hash: s.Replica.Hash(text)}, it)
+			return s.Replica.Values.Restore(ctx, attune.Key{Text: text, Hash: s.Replica.Hash(text)}, it)
 		})
 		if err != nil {
 			return err

@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/top"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // newTop returns the monitor of attune top, which does not sample yet.
@@ -61,11 +62,11 @@ func keyspacesOf(table *route.Table, memoryLimit int64, alive int) (all []top.Ke
 		for _, number := range space.Numbers() {
 			if sh := table.Here(number); sh != nil {
 				k.Replicas[number] = sh.Replica
-				used += sh.Replica.Usage()
+				used += sh.Replica.Room.Usage()
 			}
 		}
 		k.Limit = max(k.Limit, min(used, memoryLimit)) // it may have borrowed
-		k.Usable = replica.PoolCapacity(k.Limit, len(k.Replicas))
+		k.Usable = room.PoolCapacity(k.Limit, len(k.Replicas))
 		all = append(all, k)
 	}
 	return all

@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"context"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // Apply applies a stamped change if its Prior still holds and its version is newer than the key's; applied reports
@@ -31,7 +33,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		}
 		guarded = &under
 	}
-	if !holds(guarded, e, r.Index.Floor()) || (e == nil && r.superseded(c)) {
+	if !holds(guarded, e, r.Index.Floor()) || (e == nil && r.Values.Superseded(c.Key.Hash, c.Item.Version)) {
 		return false, nil
 	}
 	if index.IsRule(&c.Item) {
@@ -45,8 +47,8 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		if e != nil {
 			r.drop(s, c, e, i)
 		}
-		if r.memory == nil && c.Key.Text != nil {
-			r.put(c)
+		if c.Key.Text != nil {
+			r.Values.Delete(c.Key, c.Item.Version)
 		}
 		return true, nil
 	}
@@ -58,7 +60,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 	var footprint int64 // of the item before the change
 	var edit index.Edit
 	if e != nil {
-		footprint = r.footprint(e)
+		footprint = r.Room.EntryFootprint(e)
 		edit = r.Index.Change(s, e, i)
 	}
 	switch {
@@ -71,27 +73,30 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		e.ClearFetched()
 	default:
 		keyLen = e.KeyLen()
-		kept = keptUntil(e)
+		kept = values.KeptUntil(e)
 		if s.StoredOf(e) != c.Item.Stored { // the change keeps bytes that this replica has never had
-			r.release(e)
+			r.Values.Release(e)
 		}
 	}
 	r.Index.Set(s, e, &c.Item, keyLen)
 	r.noteWrite(s, e, footprint, now)
 	r.Index.Commit(s, e, edit)
 	if !moves {
-		if keptUntil(e) > kept {
-			r.renewer.renew(c.Key)
+		if values.KeptUntil(e) > kept {
+			r.Values.Renew(e, c.Key)
 		}
 		return true, nil
 	}
+	return true, r.put(s, e, c)
+}
+
+// put stores the value of c, which e names.
+func (r *Replica) put(s *index.Segment, e *index.Entry, c *attune.Change) error {
 	s.Stored++
-	if r.memory == nil {
-		r.keepKey(e, c.Key)
-		r.put(c)
-		return true, nil
+	if r.memory != nil {
+		return r.memory.Put(s, e, c.Key, c.Item.Value)
 	}
-	return true, r.store(s, e, c.Key, c.Item.Value)
+	return r.Values.Put(s, e, c.Key, c.Item.Value)
 }
 
 // holds reports whether c may be applied over e, which may be nil. A flushed entry counts as absent, except to a
@@ -127,8 +132,8 @@ func (r *Replica) drop(s *index.Segment, c *attune.Change, e *index.Entry, i uin
 	dead := r.Index.IsDead(e, now) || r.Index.Rules.Hides(s, e, c.Key.Text)
 	s.CountRemoval(e, dead, c.Key.Text == nil)
 	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
-	if r.memory == nil && c.Key.Text == nil { // else the caller queues the deletion
-		r.cleaner.discard(s, e)
+	if c.Key.Text == nil { // else the caller queues the deletion
+		r.Values.Discard(s, e)
 	}
 	r.remove(s, i)
 }
@@ -159,8 +164,64 @@ func (r *Replica) FlushPrefixNow(c *attune.Change, next func() attune.Version) {
 
 // setRule makes the rule of a flushed prefix take effect.
 func (r *Replica) setRule(s *index.Segment, c *attune.Change) {
-	r.release(r.Index.SetRule(s, c))
+	r.Values.Release(r.Index.SetRule(s, c))
 	if r.watchers.active() {
 		r.notifyRule(c)
 	}
+}
+
+// bytesWith returns the bytes that s would have if c replaced nothing.
+func bytesWith(s *index.Segment, c *attune.Change) int64 {
+	return s.Bytes + int64(len(c.Key.Text)+c.Item.Size)
+}
+
+// unlockAndCompact ends a change of s, which would have the given bytes if the change had freed none.
+func (r *Replica) unlockAndCompact(s *index.Segment, bytes int64) {
+	freed := max(bytes-s.Bytes, 0) + values.LeastFreed
+	s.Unlock()
+	r.Values.CompactFor(freed)
+}
+
+// remove removes the entry at position i, and frees its record.
+func (r *Replica) remove(s *index.Segment, i uint32) {
+	s.BeforeChange(i) // an open Save may have to copy the record
+	r.Values.Release(s.At(i))
+	r.Index.Remove(s, i)
+}
+
+// AwaitStored returns once the backend has the bytes of an applied change, or newer ones of its key, or has deleted
+// the key. It returns at once if the change moves no bytes or the backend is in this process. Errors: the
+// backend's, or the cause of ctx; the backend may then have the bytes or not. Unless the caller evicts exactly that
+// version, the bytes are sent again. After a failed deletion there is nothing to do: the index has no entry, and no
+// stamp will match.
+func (r *Replica) AwaitStored(ctx context.Context, c *attune.Change) error {
+	if !r.Enqueues(c) {
+		return nil
+	}
+	return r.queue.Wait(ctx, c.Key.Hash, c.Item.Version)
+}
+
+// Enqueues reports whether applying c queues a write for an external backend.
+func (r *Replica) Enqueues(c *attune.Change) bool { return r.memory == nil && r.goesToBackend(c) }
+
+// goesToBackend reports whether c is sent to an external backend. An eviction is not: the cleaner
+// deletes its record.
+func (r *Replica) goesToBackend(c *attune.Change) bool {
+	switch {
+	case c.Key.Text == nil:
+		return false
+	case c.Item.Deleted:
+		return !index.Evicts(c)
+	default:
+		return r.carries(&c.Item)
+	}
+}
+
+// carries reports whether the item of a Change includes its value.
+func (r *Replica) carries(it *attune.Item) bool {
+	if !r.Index.KeepsTombstones() {
+		return it.Stored == it.Version
+	}
+	// A peer may have the entry without the bytes; and it may send the bytes along with a touch.
+	return it.Value != nil || (it.Size == 0 && it.Stored == it.Version)
 }

@@ -3,22 +3,7 @@ package replica
 import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/room"
 )
-
-// ChargeTombstones makes all but free tombstones count against the memory limit until its next call, so that
-// items are evicted for them. They take at most half of the limit, or in a pool of an equal share of it. The result
-// reports whether that is enough. Over an external backend nothing is charged, and they may take only
-// the memory that the items leave.
-func (r *Replica) ChargeTombstones(free int64) (fit bool) {
-	excess, limit := max(r.Index.Tombstones()-free, 0)*TombstoneBytes, int64(r.Granted(room.Memory).Share)
-	most := limit / 2
-	if r.memory == nil {
-		most = min(most, r.Index.Items()*r.tombstoneReserve()+max(r.full.Load()-r.Usage(), 0))
-	}
-	r.charged.Store(min(excess, most))
-	return limit == 0 || excess <= most
-}
 
 // Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon
 // c that are deleted, evicted, or had expired by the timestamp of c. done reports the end of the pass. A different
@@ -40,7 +25,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 				return
 			}
 			if !e.Bare() {
-				freed += r.footprint(e)
+				freed += r.Room.EntryFootprint(e)
 			}
 			h := e.Hash()
 			r.discard(s, e, i)
@@ -49,7 +34,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 			}
 		})
 		if freed > 0 {
-			r.compactFor(freed)
+			r.Values.CompactFor(freed)
 		}
 	}
 	return p.Done()
@@ -59,7 +44,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 // milliseconds), and drops flushed entries. An expired item's entry stays: no replicated state changes. It returns
 // the number of items freed, and ends early after one round.
 func (r *Replica) Free(now int64, n int) (met int) {
-	defer r.compactAll()
+	defer r.Values.CompactAll()
 	at := index.Time(now)
 	r.Index.FreeUpTo(at)
 	r.Index.Cycle(&r.sweep, n, func(s *index.Segment, e *index.Entry, i uint32) {
@@ -84,11 +69,9 @@ func (r *Replica) free(s *index.Segment, e *index.Entry, i uint32) {
 	}
 	s.CountExpiry(e)
 	r.noteRemoval(s, e, false, r.Index.Now())
-	if r.memory == nil {
-		r.cleaner.discard(s, e)
-	}
+	r.Values.Discard(s, e)
 	r.Index.SetFreed(s, e, i)
-	r.release(e)
+	r.Values.Release(e)
 }
 
 // discard removes the entry at position i, and its bytes if there are any.

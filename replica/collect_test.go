@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // A freed item reads as expired by any clock, and peers receive its original entry.
@@ -21,7 +22,7 @@ func TestFreedIsExpired(t *testing.T) {
 			c.Item.Expires, c.Item.Flags = since2020(100), 5
 			mustMerge(t, r, c)
 			mustMerge(t, r, *put(keyOf(r, "other"), at(10, 1), "value"))
-			used, digest := r.Usage(), r.Index.Digest()
+			used, digest := r.Room.Usage(), r.Index.Digest()
 			if n := r.Free(since2020(99), 1000); n != 0 {
 				t.Errorf("freed %d before its time", n)
 			}
@@ -32,8 +33,8 @@ func TestFreedIsExpired(t *testing.T) {
 				t.Errorf("freed %d again", n)
 			}
 			st := r.Stats()
-			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Index.Digest() != digest || (r.memory != nil && r.Usage() >= used) {
-				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Index.Digest(), r.Usage(), digest, used)
+			if st.Items != 1 || st.Tombstones != 1 || st.Expired != 1 || r.Index.Digest() != digest || (r.memory != nil && r.Room.Usage() >= used) {
+				t.Errorf("%+v, digest %x, used %d; before %x, %d", st, r.Index.Digest(), r.Room.Usage(), digest, used)
 			}
 			items, errs := make([]attune.Item, 2), make([]error, 2)
 			r.getMulti(context.Background(), []attune.Key{key, keyOf(r, "other")}, items, errs, true)
@@ -53,7 +54,7 @@ func TestFreedIsExpired(t *testing.T) {
 					t.Errorf("held is %+v, want %+v", h.Item, want)
 				}
 			})
-			if err := r.Restore(context.Background(), key, c.Item); err != nil || (r.memory != nil && r.Usage() >= used) {
+			if err := r.Values.Restore(context.Background(), key, c.Item); err != nil || (r.memory != nil && r.Room.Usage() >= used) {
 				t.Error("freed bytes were restored:", err)
 			}
 			// This touch was decided before the bytes were freed, and would keep missing bytes.
@@ -72,7 +73,7 @@ func TestFreedIsExpired(t *testing.T) {
 			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
 				t.Error(err)
 			}
-			if err := r.Restore(context.Background(), key, c.Item); err != nil {
+			if err := r.Values.Restore(context.Background(), key, c.Item); err != nil {
 				t.Fatal(err)
 			}
 			mustGet(t, r, key, "value")
@@ -123,7 +124,7 @@ func TestRestoreOfAnEntryWithoutKey(t *testing.T) {
 			if r.Index.Digest() != peer.Index.Digest() {
 				t.Error("it is not equal to its peer")
 			}
-			if err := r.Restore(context.Background(), key, full.Item); err != nil {
+			if err := r.Values.Restore(context.Background(), key, full.Item); err != nil {
 				t.Fatal(err)
 			}
 			mustGet(t, r, key, string(full.Item.Value))
@@ -183,7 +184,7 @@ func TestRestoredBytesFollowTheChange(t *testing.T) {
 	<-b.begin
 	mustMerge(t, r, three)
 	go func() {
-		second <- r.Restore(context.Background(), key, attune.Item{Stored: 1, Value: []byte("one")})
+		second <- r.Values.Restore(context.Background(), key, attune.Item{Stored: 1, Value: []byte("one")})
 	}()
 	eventually(func() bool { return r.queue.Version(key.Hash) == 3 })
 	b.end <- nil
@@ -265,7 +266,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 		if len(told) != 0 {
 			t.Errorf("%d flushed entries were reported", len(told))
 		}
-		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.Usage() > empty+index.Segments*(8<<10)+1<<20 {
+		if st := r.Stats(); st.Items != 0 || st.Tombstones != 0 || r.Room.Usage() > empty+index.Segments*(8<<10)+1<<20 {
 			t.Errorf("%+v is left; at first %d", st, empty)
 		}
 		audit(t, r)
@@ -274,7 +275,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 
 // Over an external backend an eviction frees no memory, so items must not be evicted for tombstones.
 func TestTombstonesAreChargedOnlyBesideValuesInMemory(t *testing.T) {
-	for kind, want := range map[string]int64{"embedded": 100 * TombstoneBytes, "remote": 0} {
+	for kind, want := range map[string]int64{"embedded": 100 * room.TombstoneBytes, "remote": 0} {
 		r := gossiping(kinds[kind]())
 		r.Resize(1<<20, 0)
 		for i := range 100 {
@@ -282,9 +283,9 @@ func TestTombstonesAreChargedOnlyBesideValuesInMemory(t *testing.T) {
 			tombstone.Stamp(at(1, 0))
 			mustMerge(t, r, tombstone)
 		}
-		before := r.Usage()
-		r.ChargeTombstones(0)
-		if charged := r.Usage() - before; charged != want {
+		before := r.Room.Usage()
+		r.Room.ChargeTombstones(0)
+		if charged := r.Room.Usage() - before; charged != want {
 			t.Errorf("%s: %d bytes are charged, want %d", kind, charged, want)
 		}
 	}
@@ -296,16 +297,16 @@ func TestTombstonesAndAFullIndexShareTheLimitOverAnExternalBackend(t *testing.T)
 	t.Cleanup(r.Queue().Close)
 	r.Resize(limit, 0)
 	n := 0
-	for ; !r.Over(); n++ {
+	for ; !r.Room.Over(); n++ {
 		mustMerge(t, r, whole(r, fmt.Sprint(n), at(1, 0), at(1, 0)))
 	}
 	if released := (limit - int(index.Slack)) / 72; n < released {
 		t.Errorf("%d items fit, and %d did in the first releases", n, released)
 	}
-	for ; r.ChargeTombstones(0); n++ {
+	for ; r.Room.ChargeTombstones(0); n++ {
 		mustMerge(t, r, lost(r, fmt.Sprint(n), at(1, 0)))
 	}
-	if size := r.Index.Memory(); size > limit+limit/20 || r.Index.Tombstones()*TombstoneBytes < limit/12 {
+	if size := r.Index.Memory(); size > limit+limit/20 || r.Index.Tombstones()*room.TombstoneBytes < limit/12 {
 		t.Errorf("%d items and %d tombstones take %d bytes", r.Len(), r.Index.Tombstones(), size)
 	}
 }

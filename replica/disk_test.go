@@ -46,7 +46,7 @@ func openSmallDisk(t *testing.T, o Options, capacity int64) (*Replica, *smallDis
 
 // fillUntilOver returns how many items make r exceed a limit.
 func fillUntilOver(t *testing.T, r *Replica) (n int) {
-	for ; !r.Over(); n++ {
+	for ; !r.Room.Over(); n++ {
 		applyTo(t, r, changeOf(r, fmt.Sprintf("%04x", n), attune.Version(n+1), thousand))
 	}
 	return n
@@ -55,24 +55,24 @@ func fillUntilOver(t *testing.T, r *Replica) (n int) {
 func TestTheTighterLimitCounts(t *testing.T) {
 	for _, memory := range []int64{0, 1 << 30} {
 		r, _ := openSmallDisk(t, Options{MemoryLimit: memory}, 100_000)
-		if n := fillUntilOver(t, r); n != 101 || r.Excess() != 1000 || !r.use.underPressure() {
-			t.Errorf("memory %d: over by %d with %d items; reads are shared: %v", memory, r.Excess(), n, r.use.underPressure())
+		if n := fillUntilOver(t, r); n != 101 || r.Room.Excess() != 1000 || !r.use.underPressure() {
+			t.Errorf("memory %d: over by %d with %d items; reads are shared: %v", memory, r.Room.Excess(), n, r.use.underPressure())
 		}
 		victim, _ := r.Victim(attune.KeyHash{})
 		victim.Stamp(1000)
 		applyTo(t, r, victim)
-		if r.Over() || r.Excess() != 0 {
-			t.Errorf("memory %d: over by %d after an eviction", memory, r.Excess())
+		if r.Room.Over() || r.Room.Excess() != 0 {
+			t.Errorf("memory %d: over by %d after an eviction", memory, r.Room.Excess())
 		}
 		more := changeOf(r, "more", 1001, "v")
-		if r.HasCapacity(&attune.Op{Verb: attune.Set}, &more, &attune.Item{}, 0) || r.Fits(100_000) || !r.Fits(99_000) {
+		if r.Room.HasCapacity(&attune.Op{Verb: attune.Set}, &more, &attune.Item{}, 0) || r.Values.Fits(100_000) || !r.Values.Fits(99_000) {
 			t.Errorf("memory %d: the room is misjudged", memory)
 		}
 	}
 	r, _ := openSmallDisk(t, Options{MemoryLimit: 1 << 20}, 1<<40)
 	fillUntilOver(t, r)
-	if r.Excess() != r.Usage()-1<<20 {
-		t.Errorf("over by %d with an index of %d bytes", r.Excess(), r.Usage())
+	if r.Room.Excess() != r.Room.Usage()-1<<20 {
+		t.Errorf("over by %d with an index of %d bytes", r.Room.Excess(), r.Room.Usage())
 	}
 }
 
@@ -89,8 +89,8 @@ func TestInstalledItemsCountAgainstTheDisk(t *testing.T) {
 	if _, err := snapshot.WriteTo(&sent); err != nil {
 		t.Fatal(err)
 	}
-	if err := to.Install(strings.NewReader(sent.String())); err != nil || to.Excess() != 1000 {
-		t.Errorf("over by %d: %v", to.Excess(), err)
+	if err := to.Install(strings.NewReader(sent.String())); err != nil || to.Room.Excess() != 1000 {
+		t.Errorf("over by %d: %v", to.Room.Excess(), err)
 	}
 }
 
@@ -98,7 +98,7 @@ func TestInstalledItemsCountAgainstTheDisk(t *testing.T) {
 func TestEvictedRecordsAreDeletedWhilePutWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, d := openSmallDisk(t, Options{}, 100_000)
-		go r.Reclaim(t.Context(), zap.NewNop(), func(context.Context) error { return nil })
+		go r.Values.Reclaim(t.Context(), zap.NewNop(), func(context.Context) error { return nil })
 		evict := func(c *attune.Change) {
 			eviction := index.Removal(c.Key.Hash, c.Item.Version)
 			eviction.Stamp(c.Item.Version + 10)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -129,12 +130,12 @@ func TestPersistedValueStaysHot(t *testing.T) {
 				}
 			}
 		}
-		if rec, ok := r.hot.Load().get(key.Hash); !ok || string(rec.Value) != value {
+		if rec, ok := r.Values.Hot().Get(key.Hash); !ok || string(rec.Value) != value {
 			t.Errorf("hot is %q (%v), want %q", rec.Value, ok, value)
 		}
 	}
 	write(4, "")
-	if rec, ok := r.hot.Load().get(key.Hash); ok {
+	if rec, ok := r.Values.Hot().Get(key.Hash); ok {
 		t.Errorf("deleted, and %q takes its room", rec.Value)
 	}
 }
@@ -194,7 +195,7 @@ func TestReclaimDeletesWhatTheIndexDoesNotName(t *testing.T) {
 	core, logs := observer.New(zap.WarnLevel)
 	go func() {
 		defer close(done)
-		r.Reclaim(ctx, zap.New(core), func(context.Context) error { asked.Add(1); return nil })
+		r.Values.Reclaim(ctx, zap.New(core), func(context.Context) error { asked.Add(1); return nil })
 	}()
 	has := func(text string) bool {
 		_, _, ok := f.Load(r.Hash([]byte(text)), nil)
@@ -234,12 +235,13 @@ func TestSaveOfWhatIsReclaimed(t *testing.T) {
 	evict := attune.Change{Key: attune.Key{Hash: r.Hash([]byte("evicted"))}, Item: attune.Item{Deleted: true}, Prior: 1}
 	evict.Stamp(9)
 	applyTo(t, r, evict)
-	if err := r.SweepStore(t.Context(), func(context.Context) error { return nil }); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, ok := f.Load(evict.Key.Hash, nil); ok {
-		t.Fatal("its bytes were not reclaimed")
-	}
+	var running sync.WaitGroup
+	running.Go(func() { r.Values.Reclaim(t.Context(), zap.NewNop(), func(context.Context) error { return nil }) })
+	t.Cleanup(running.Wait)
+	attunetest.Eventually(t, "its bytes are reclaimed", func() bool {
+		_, _, ok := f.Load(evict.Key.Hash, nil)
+		return !ok
+	})
 	got := make(map[string]string)
 	if err := save.Each(t.Context(), func(key []byte, it attune.Item) error {
 		got[string(key)] = string(it.Value)

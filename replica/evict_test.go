@@ -137,13 +137,13 @@ func TestSweepMeetsEverything(t *testing.T) {
 
 func TestFits(t *testing.T) {
 	limited := Open(Options{Backend: fakestore.NewMemory(), MemoryLimit: 1000})
-	if limited.Fits(1001) || !limited.Fits(900) {
+	if limited.Values.Fits(1001) || !limited.Values.Fits(900) {
 		t.Error("the limit is 1000")
 	}
-	if !Open(Options{Backend: fakestore.NewMemory()}).Fits(1 << 40) {
+	if !Open(Options{Backend: fakestore.NewMemory()}).Values.Fits(1 << 40) {
 		t.Error("there is no limit")
 	}
-	if !Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}, MemoryLimit: 1000}).Fits(1 << 40) {
+	if !Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}, MemoryLimit: 1000}).Values.Fits(1 << 40) {
 		t.Error("the bytes are in an external backend")
 	}
 }
@@ -237,10 +237,10 @@ func (b *bounded) Takes(_ attune.Key, size int) error {
 
 func TestTakes(t *testing.T) {
 	r := Open(Options{Backend: &bounded{Expirer: fakestore.NewExpirer(nil), most: 10}})
-	if err := r.Takes(attune.Key{}, 11); !errors.Is(err, kvadapter.ErrTooLarge) {
+	if err := r.Values.Takes(attune.Key{}, 11); !errors.Is(err, kvadapter.ErrTooLarge) {
 		t.Error(err)
 	}
-	if err := errors.Join(r.Takes(attune.Key{}, 10), Open(Options{Backend: fakestore.NewMemory()}).Takes(attune.Key{}, 1<<40)); err != nil {
+	if err := errors.Join(r.Values.Takes(attune.Key{}, 10), Open(Options{Backend: fakestore.NewMemory()}).Values.Takes(attune.Key{}, 1<<40)); err != nil {
 		t.Error(err)
 	}
 }

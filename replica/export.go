@@ -8,8 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/writebehind"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // Export writes, for [Replica.Import], the value of every item whose bytes this replica has. It goes key by key
@@ -19,50 +18,9 @@ import (
 // lock is held while w writes. Errors: [ErrNoScan], the backend's, w's.
 func (r *Replica) Export(ctx context.Context, w io.Writer) error {
 	if r.memory != nil {
-		return r.exportMemory(ctx, w)
+		return r.exportLocal(ctx, w)
 	}
-	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Keys(ctx, each) })
-}
-
-// exportMemory is Export for a backend in this process. It needs no lookups.
-func (r *Replica) exportMemory(ctx context.Context, w io.Writer) error {
-	var recs []content
-	memory := make([]byte, 0, index.StepBytes+kvadapter.Large+index.WalkChunk*index.MaxKey) // backs recs
-	copyRecords := func(s *index.Segment, entries []*index.Entry) {
-		for _, e := range entries {
-			if e.Record != 0 {
-				r.recordsOf(e).Prefetch(e.Record)
-			}
-		}
-		free := memory
-		for _, e := range entries {
-			text, value := r.copyOut(e, &free)
-			if text == nil || e.Version() <= r.Index.Floor() {
-				continue
-			}
-			recs = append(recs, content{key: attune.Key{Text: text}, stored: s.StoredOf(e), value: value})
-			used := len(text)
-			if len(value) < kvadapter.Large {
-				used += len(value)
-			}
-			free = free[used:used]
-		}
-	}
-	out, cursor := newRecordWriter(w), r.Index.Cursor(0, index.Segments)
-	defer cursor.Close()
-	for ; !cursor.Done(); recs = recs[:0] {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		cursor.Step(index.WalkChunk, copyRecords)
-		r.Index.NoteWork(int64(len(recs)))
-		for i := range recs {
-			if err := out.write(recs[i].key.Text, recs[i].stored, recs[i].value); err != nil {
-				return err
-			}
-		}
-	}
-	return out.end()
+	return r.export(ctx, w, func(each func(text []byte) bool) error { return r.Values.Keys(ctx, each) })
 }
 
 // WriteState writes the state for a restart, for [Replica.ReadState]: the index as of the IndexSnapshot, followed by the
@@ -71,50 +29,21 @@ func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	if _, err := c.WriteTo(w); err != nil {
 		return err
 	}
-	switch r := c.replica; {
-	case r.Immediate():
-		return r.Export(ctx, w)
-	case r.Managed():
-		return r.exportQueued(w)
-	default:
+	if c.replica.Values.Promises().Durable {
 		return nil // the engine syncs a disk
 	}
+	return c.replica.exportLocal(ctx, w)
 }
 
-// exportQueued writes the values that cache servers have not stored yet. A state replaces the log, which has the only
-// other copy of these. Peers are no help if all are killed: their logs grow alike, so they write their states at the same
-// moment.
-func (r *Replica) exportQueued(w io.Writer) error {
+// exportLocal writes the values that only this process has. Over cache servers these are the queued ones: a state replaces
+// the log, which has their only other copy. Peers are no help if all are killed: their logs grow alike, so they write their
+// states at the same moment.
+func (r *Replica) exportLocal(ctx context.Context, w io.Writer) error {
 	out := newRecordWriter(w)
-	var failed error
-	r.eachQueued(false, func(text []byte) bool {
-		if e, queued := r.queue.Find(r.Hash(text)); queued && !e.Delete {
-			failed = out.write(text, e.Record.Stamp.Version, e.Record.Value)
-		}
-		return failed == nil
-	})
-	if failed != nil {
-		return failed
+	if err := r.Values.Local(ctx, out.write); err != nil {
+		return err
 	}
 	return out.end()
-}
-
-// Keys calls fn, until it returns false, for the keys of which this replica has current or stale bytes, in no
-// order. Some keys may be listed twice. Keys added or removed meanwhile may be missed. The text is valid during the
-// call. Errors: [ErrNoScan], the backend's.
-func (r *Replica) Keys(ctx context.Context, fn func(text []byte) bool) error {
-	// Records that leave the queue meanwhile are found by the scan.
-	if !r.eachQueued(false, fn) {
-		return nil
-	}
-	each := func(text []byte, _ attune.Item) bool { return fn(text) }
-	if r.servers == nil {
-		return r.scan(ctx, each)
-	}
-	if r.indexKeys(ctx, func(key attune.Key) bool { return fn(key.Text) }) {
-		return r.scanServers(ctx, each)
-	}
-	return context.Cause(ctx)
 }
 
 // ExportKeys is [Replica.Export] for the given keys, so the backend need not list its keys. Keys whose bytes this
@@ -148,12 +77,8 @@ func (r *Replica) export(ctx context.Context, w io.Writer, list func(each func(t
 	return x.out.end()
 }
 
-const (
-	// recordBatch and recordBytes limit the records read from or written to an external backend in
-	// one round trip.
-	recordBatch = 256
-	recordBytes = 1 << 20
-)
+// recordBatch limits the records that are read from or written to an external backend in one round trip.
+const recordBatch = 256
 
 // exporter writes records, and asks a backend outside this process for many at a time.
 type exporter struct {
@@ -181,7 +106,7 @@ func (x *exporter) add(text []byte) error {
 	var got Got
 	x.r.Lacks(attune.Key{Hash: key.Hash}, &got)
 	x.keys, x.got, x.size = append(x.keys, key), append(x.got, got), x.size+got.Size
-	if len(x.keys) < recordBatch && x.size < recordBytes {
+	if len(x.keys) < recordBatch && x.size < values.BatchBytes {
 		return nil
 	}
 	return x.flush()
@@ -226,23 +151,4 @@ func (x *exporter) write(text []byte, it *attune.Item, err error) error {
 		x.value = it.Value
 	}
 	return x.out.write(text, it.Stored, it.Value)
-}
-
-// eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue, and on request for those
-// with deletions. If fn returns false, eachQueued stops and returns false.
-func (r *Replica) eachQueued(deletions bool, fn func(text []byte) bool) bool {
-	for i := range index.Segments {
-		var texts [][]byte
-		r.queue.Each(uint8(i), func(e *writebehind.Entry) {
-			if (deletions || !e.Delete) && e.Key.Text != nil {
-				texts = append(texts, e.Key.Text) // it is never modified
-			}
-		})
-		for _, text := range texts {
-			if !fn(text) {
-				return false
-			}
-		}
-	}
-	return true
 }

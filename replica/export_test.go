@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 func embedded(t testing.TB) kvadapter.Backend {
@@ -199,7 +200,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 			}
 		})
 	}
-	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Export(ctx, io.Discard); !errors.Is(err, ErrNoScan) {
+	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Export(ctx, io.Discard); !errors.Is(err, values.ErrNoScan) {
 		t.Error(err)
 	}
 	full := errors.New("disk full")
@@ -327,25 +328,25 @@ func TestRestore(t *testing.T) {
 			touch(t, r, key, 11)
 			forget()
 			for _, it := range []attune.Item{item(9, "older"), item(11, "value"), item(10, "of another size")} {
-				if err := r.Restore(ctx, key, it); err != nil {
+				if err := r.Values.Restore(ctx, key, it); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := r.Get(ctx, key, nil, false); !errors.Is(err, ErrGone) {
 					t.Fatalf("%q of version %d was kept: %v", it.Value, it.Stored, err)
 				}
 			}
-			if err := r.Restore(ctx, key, item(10, "value")); err != nil {
+			if err := r.Values.Restore(ctx, key, item(10, "value")); err != nil {
 				t.Fatal(err)
 			}
 			mustGet(t, r, key, "value")
 			mustApply(t, r, put(key, 12, "newer"))
-			if err := r.Restore(ctx, key, item(10, "value")); err != nil {
+			if err := r.Values.Restore(ctx, key, item(10, "value")); err != nil {
 				t.Fatal(err)
 			}
 			mustGet(t, r, key, "newer")
 			r.Flush(12)
 			forget()
-			if err := r.Restore(ctx, key, item(12, "newer")); err != nil {
+			if err := r.Values.Restore(ctx, key, item(12, "newer")); err != nil {
 				t.Fatal(err)
 			}
 			mustMiss(t, r, key)
@@ -366,7 +367,7 @@ func TestRestoreNeverOvertakes(t *testing.T) {
 	mustApply(t, r, put(key, 10, "lost"))
 	b.Forget(key.Hash)
 	restored := make(chan error)
-	go func() { restored <- r.Restore(ctx, key, attune.Item{Stored: 10, Value: []byte("lost")}) }()
+	go func() { restored <- r.Values.Restore(ctx, key, attune.Item{Stored: 10, Value: []byte("lost")}) }()
 	<-b.begin
 	mustGet(t, r, key, "lost")
 	c := put(key, 20, "new")

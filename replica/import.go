@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,8 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/writebehind"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // Import reads what [Replica.Export] wrote and keeps, as Restore does, those bytes that the index names by then and
@@ -46,14 +44,14 @@ func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {
 	case r.Immediate():
 		_, err := r.Import(ctx, rd)
 		return err
-	case r.Managed():
+	case !r.Values.Promises().Durable:
 		return r.importQueued(rd)
 	default:
 		return nil
 	}
 }
 
-// importQueued queues what exportQueued has written. Unlike Import, it does not wait for the servers, which may be down.
+// importQueued queues what exportLocal has written. Unlike Import, it does not wait for the servers, which may be down.
 func (r *Replica) importQueued(rd io.Reader) error {
 	buffered := bufio.NewReaderSize(rd, recordBuffer)
 	if _, err := buffered.Peek(1); errors.Is(err, io.EOF) { // the states of releases up to 9097e16 end with the index
@@ -71,15 +69,12 @@ func (r *Replica) importQueued(rd io.Reader) error {
 		if text == nil {
 			return src.end()
 		}
-		rec := content{key: attune.Key{Text: text, Hash: r.Hash(text)}, stored: stored, size: size}
-		record := kvadapter.Record{Stamp: r.Index.Stamp(stored), Value: make([]byte, size)}
-		if err := src.value(record.Value); err != nil {
+		rec := values.Content{Key: attune.Key{Text: text, Hash: r.Hash(text)}, Stored: stored, Size: size}
+		rec.Value = make([]byte, size)
+		if err := src.value(rec.Value); err != nil {
 			return err
 		}
-		r.withEntry(&rec, func(s *index.Segment, e *index.Entry, at uint32) {
-			r.learnKey(s, e, at, rec.key)
-			r.queue.Put(writebehind.Entry{Key: rec.key, Version: e.Version(), Record: record}, nil)
-		})
+		r.Values.Requeue(&rec)
 	}
 }
 
@@ -91,7 +86,7 @@ type importer struct {
 	src *recordReader
 	n   int64 // records kept
 
-	recs   []content
+	recs   []values.Content
 	memory []byte // backs the keys of recs, and their values that are not large
 	size   int    // bytes of the values of recs
 }
@@ -121,7 +116,7 @@ func (in *importer) record() (more bool, err error) {
 	if err := in.take(text, stored, size); err != nil {
 		return false, err
 	}
-	if len(in.recs) == recordBatch || in.size >= recordBytes {
+	if len(in.recs) == recordBatch || in.size >= values.BatchBytes {
 		return true, in.flush()
 	}
 	return true, nil
@@ -130,24 +125,24 @@ func (in *importer) record() (more bool, err error) {
 // take reads a value, and adds it to the batch if the index names it and it is not queued already. Only then does
 // it allocate.
 func (in *importer) take(text []byte, stored attune.Version, size int) error {
-	rec := content{key: attune.Key{Text: text, Hash: in.r.Hash(text)}, stored: stored, size: size}
-	s := in.r.Index.Segment(rec.key.Hash)
+	rec := values.Content{Key: attune.Key{Text: text, Hash: in.r.Hash(text)}, Stored: stored, Size: size}
+	s := in.r.Index.Segment(rec.Key.Hash)
 	s.Lock()
-	named := in.r.Index.Names(s, rec.key, stored, size)
-	queued := named && in.r.queue.Value(rec.key.Hash, stored) != nil
+	named := in.r.Index.Names(s, rec.Key, stored, size)
+	queued := named && in.r.queue.Value(rec.Key.Hash, stored) != nil
 	s.Unlock()
 	if !named || queued {
 		return in.src.skip(size)
 	}
 	in.memory = append(in.memory, text...)
-	rec.key.Text = in.memory[len(in.memory)-len(text):]
+	rec.Key.Text = in.memory[len(in.memory)-len(text):]
 	if size < kvadapter.Large {
 		in.memory = slices.Grow(in.memory, size)[:len(in.memory)+size]
-		rec.value = in.memory[len(in.memory)-size:]
+		rec.Value = in.memory[len(in.memory)-size:]
 	} else { // the backend will keep this slice
-		rec.value = make([]byte, size)
+		rec.Value = make([]byte, size)
 	}
-	if err := in.src.value(rec.value); err != nil {
+	if err := in.src.value(rec.Value); err != nil {
 		return err
 	}
 	in.recs, in.size = append(in.recs, rec), in.size+size
@@ -155,53 +150,10 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 }
 
 // flush stores the batch.
-func (in *importer) flush() (err error) {
-	if in.r.memory != nil {
-		for i := 0; i < len(in.recs) && err == nil; i++ {
-			err = in.storeInMemory(&in.recs[i])
-		}
-	} else {
-		err = in.send()
-	}
+func (in *importer) flush() error {
+	n, err := in.r.Values.RestoreAll(in.ctx, in.recs)
+	in.n += n
 	clear(in.recs) // release large values
 	in.recs, in.memory, in.size = in.recs[:0], in.memory[:0], 0
 	return err
-}
-
-// storeInMemory stores a record in the in-process backend, unless the backend has it already.
-func (in *importer) storeInMemory(rec *content) error {
-	if err := context.Cause(in.ctx); err != nil {
-		return err
-	}
-	if in.r.hasRecord(rec.key.Hash) {
-		return nil
-	}
-	kept, err := in.r.restore(rec, nil)
-	if kept && err == nil {
-		in.n++
-	}
-	if errors.Is(err, kvadapter.ErrTooLarge) {
-		return nil
-	}
-	return err
-}
-
-// send writes the records that an external backend lacks.
-func (in *importer) send() error {
-	lacking, failed := in.r.lacking(in.ctx, in.recs)
-	all := newOutcomes(len(lacking))
-	for i := range lacking {
-		if kept, _ := in.r.restore(&lacking[i], all.next()); !kept {
-			all.pending--
-		}
-	}
-	err := all.wait(in.ctx, func(err error) {
-		switch {
-		case err == nil:
-			in.n++
-		case !errors.Is(err, kvadapter.ErrTooLarge) && !errors.Is(err, kvadapter.ErrFull):
-			failed = cmp.Or(failed, err)
-		}
-	})
-	return cmp.Or(err, failed)
 }

@@ -103,7 +103,7 @@ func (r *Replica) InspectIndex(key attune.Key) KeyInfo {
 	switch {
 	case r.queue.Value(key.Hash, l.Item.Stored) != nil:
 		l.Bytes = Queued
-	case r.loadHot(&l.Item, key.Hash):
+	case r.Values.Hot().Load(&r.Index, &l.Item, key.Hash):
 		l.Bytes = InHot
 	}
 	l.Item.Value = nil

@@ -181,7 +181,7 @@ func TestInstallIsOneMoment(t *testing.T) {
 				it, err := r.Get(ctx, key, nil, true)
 				if errors.Is(err, ErrGone) {
 					it.Value = fmt.Append(nil, "value", it.Stored)
-					err = r.Restore(ctx, key, it)
+					err = r.Values.Restore(ctx, key, it)
 				}
 				if err != nil || string(it.Value) != fmt.Sprint("value", it.Stored) {
 					t.Errorf("%q, %v at %d", it.Value, err, it.Stored)
@@ -273,7 +273,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 					t.Fatal(it, err)
 				}
 				it.Value = []byte("newer")
-				go func() { restored <- r.Restore(ctx, key, it) }()
+				go func() { restored <- r.Values.Restore(ctx, key, it) }()
 				eventually(func() bool { // queued behind the write in flight
 					got, err := r.Get(ctx, key, nil, false)
 					return err == nil && string(got.Value) == "newer"
@@ -316,10 +316,13 @@ func TestAwaitStoredEndsAfterAnOlderIndex(t *testing.T) {
 	c := put(key, 20, "staged")
 	_, _ = r.Apply(c)
 	mustInstall(t, r, snapshot(t, peer))
-	// This is Restore without its wait. It must meet the queued write: after that it would be a write of its own.
-	restored := make(chan error, 1)
-	if kept, err := r.restore(&content{key, 10, len("older"), []byte("older")}, func(err error) { restored <- err }); !kept || err != nil {
-		t.Fatal(kept, err)
+	// Restore must meet the queued write: after that it would be a write of its own.
+	restored, waiting := make(chan error, 1), watchedContext{ctx, make(chan struct{})}
+	go func() { restored <- r.Values.Restore(waiting, key, attune.Item{Stored: 10, Value: []byte("older")}) }()
+	select {
+	case <-waiting.waits:
+	case err := <-restored:
+		t.Fatal("it has not waited for the queued write:", err)
 	}
 	if rec := <-b.begin; rec.Stamp.Version != 20 {
 		t.Error("the queued record went back to", rec.Stamp)
@@ -492,4 +495,15 @@ func encodedEntries(stream []byte) map[string]int {
 		}
 	}
 	return all
+}
+
+// watchedContext closes waits when its user begins to wait.
+type watchedContext struct {
+	context.Context
+	waits chan struct{}
+}
+
+func (c watchedContext) Done() <-chan struct{} {
+	close(c.waits)
+	return c.Context.Done()
 }

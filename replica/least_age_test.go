@@ -75,7 +75,7 @@ func TestLeastRecentlyUsedGoesIfNoItemIsOld(t *testing.T) {
 			c.setAll(fmt.Sprint(round, "-"), 200, 1000)
 		}
 		c.requireAll(t, "18-", 200)
-		if c.r.Over() {
+		if c.r.Room.Over() {
 			t.Error("the cache exceeds its limit")
 		}
 	})

@@ -142,11 +142,11 @@ func TestRecordsOfOtherVersionsAreFreed(t *testing.T) {
 func TestMemoryOfAnItem(t *testing.T) {
 	const n = 100_000
 	r := openEmbedded(t)
-	empty := r.Usage()
+	empty := r.Room.Usage()
 	requireOverhead := func(what string, most int64) {
 		t.Helper()
 		audit(t, r)
-		if each := (r.Usage()-empty)/n - 12 - 100; each > most {
+		if each := (r.Room.Usage()-empty)/n - 12 - 100; each > most {
 			t.Errorf("%s: %d bytes besides key and value, want at most %d", what, each, most)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // Merge is Apply for an engine whose replicas see changes in different orders, and needs
@@ -43,7 +44,7 @@ func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is
 // An eviction of a version up to horizon leaves no tombstone, as the other replicas have collected theirs. A replica that
 // has missed the eviction of all its items would otherwise need its memory twice.
 func (r *Replica) MergeAll(cs iter.Seq[attune.Change], horizon attune.Version, out func(c *attune.Change, was, is index.Mark, applied bool, err error)) {
-	defer r.compact() // the caller holds a lock, so the rest is left to Free
+	defer r.Values.Compact() // the caller holds a lock, so the rest is left to Free
 	now := r.Index.Now()
 	g := r.Index.CloseGate()
 	defer r.Index.OpenGate(g)
@@ -52,7 +53,7 @@ func (r *Replica) MergeAll(cs iter.Seq[attune.Change], horizon attune.Version, o
 		s := r.Index.Segment(c.Key.Hash)
 		was, is, applied, err := r.merge(s, &c, false, now)
 		if applied && !c.Item.Deleted && !r.carries(&c.Item) {
-			r.withoutValues.Add(1) // there may be too many to fetch them key by key
+			r.Missing.Add(1) // there may be too many to fetch them key by key
 		}
 		if applied && is.Evicted() && is.Version() <= horizon {
 			_, i := s.Find(c.Key.Hash)
@@ -75,11 +76,9 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 		}
 		guarded = &under
 	}
-	if !r.wins(guarded, is, e, was, guard) || (e == nil && r.superseded(c)) {
-		hasValue := was != 0 && c.Item.Value != nil && r.memory != nil
-		if hasValue && r.Index.Names(s, c.Key, c.Item.Stored, c.Item.Size) && r.awaited.Take(c.Key.Hash) {
-			// A touch of this value arrived earlier and has won, but the entry still lacks the bytes.
-			_, err = r.restoreLocked(s, &content{c.Key, c.Item.Stored, c.Item.Size, c.Item.Value}, nil)
+	if !r.wins(guarded, is, e, was, guard) || (e == nil && r.Values.Superseded(c.Key.Hash, c.Item.Version)) {
+		if was != 0 && c.Item.Value != nil {
+			err = r.Values.Offer(s, values.Content{Key: c.Key, Stored: c.Item.Stored, Size: c.Item.Size, Value: c.Item.Value})
 		}
 		return was, was, false, err
 	}
@@ -112,7 +111,7 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 			s.CountRemoval(e, r.Index.IsDead(e, now) || (ruled && r.Index.Rules.Hides(s, e, c.Key.Text)), is.Evicted())
 		}
 		if had {
-			footprint = r.footprint(e)
+			footprint = r.Room.EntryFootprint(e)
 		}
 		if had && c.Item.Deleted {
 			r.noteRemoval(s, e, is.Evicted() && !r.Index.IsDead(e, now), now)
@@ -120,9 +119,9 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 		if c.Key.Text == nil {
 			keyLen = e.KeyLen()
 		}
-		kept = keptUntil(e)
-		if had && !keeps && r.memory == nil && !r.goesToBackend(c) {
-			r.cleaner.discard(s, e)
+		kept = values.KeptUntil(e)
+		if had && !keeps && !r.goesToBackend(c) {
+			r.Values.Discard(s, e)
 		}
 	}
 
@@ -135,36 +134,22 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 		r.Index.Set(s, e, &c.Item, keyLen)
 		r.noteWrite(s, e, footprint, now)
 	}
-	if keeps && keptUntil(e) > kept {
-		r.renewer.renew(r.withText(c.Key, e))
+	if keeps && values.KeptUntil(e) > kept {
+		r.Values.Renew(e, c.Key)
 	}
 	r.Index.Commit(s, e, edit)
 
 	switch {
 	case carries:
-		s.Stored++
-		if r.memory == nil {
-			r.keepKey(e, c.Key)
-			r.put(c)
-			break
-		}
-		err = r.store(s, e, c.Key, c.Item.Value)
-	case r.memory == nil:
-		if !keeps {
-			r.release(e)
-		}
+		err = r.put(s, e, c)
+	case c.Item.Deleted:
+		r.Values.Release(e)
 		if had && r.goesToBackend(c) { // the delete of an absent key has no record to remove
-			r.put(c)
-			break
-		}
-		if !c.Item.Deleted && !keeps {
-			r.noteWithoutValue(e, c.Key)
+			r.Values.Delete(c.Key, c.Item.Version)
 		}
 	case !keeps:
-		r.release(e)
-		if !c.Item.Deleted {
-			r.noteWithoutValue(e, c.Key)
-		}
+		r.Values.Release(e)
+		r.Values.Expect(e, c.Key)
 	}
 	return was, is, true, err
 }
@@ -239,7 +224,9 @@ func (r *Replica) Fetch(key uint64, buf []byte, fn func(h Held)) []byte {
 		}
 		held.Item = s.Full(e)
 		held.Item.Fetched, held.Item.Accessed = false, 0
-		held.Key.Text, held.Item.Value = r.copyOut(e, &buf)
+		if r.memory != nil { // a direct call keeps buf on the stack
+			held.Key.Text, held.Item.Value = r.memory.Copy(e, &buf)
+		}
 		fn(held)
 	}
 	return buf

@@ -1,9 +1,13 @@
 package replica
 
 import (
+	"slices"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/replica/index"
 )
 
@@ -69,4 +73,17 @@ func (r *Replica) LastUse(h attune.KeyHash) time.Time {
 		return time.Time{}
 	}
 	return time.UnixMilli(int64(e.UsedAt()) + index.Epoch)
+}
+
+// ReportLoss logs, at most once a minute, that the engine is about to evict items because their values are lost.
+// byMajority means that some members have not answered.
+func (r *Replica) ReportLoss(removals []attune.Change, byMajority bool) {
+	r.observeLoss(removals, byMajority)
+	if !slices.ContainsFunc(removals, func(c attune.Change) bool { return r.Missing.Matters(c.Key.Hash) }) {
+		return
+	}
+	if minute := time.Now().Unix() / 60; r.lossReported.Swap(minute) != minute {
+		r.log.Warn("items are evicted, as no backend has their values", loss.Backend.Field(),
+			zap.Int("items", len(removals)), zap.Bool("by_majority", byMajority))
+	}
 }

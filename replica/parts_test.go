@@ -2,7 +2,6 @@ package replica
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -11,7 +10,6 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // An index keeps its totals through an install and a removal.
@@ -74,33 +72,5 @@ func TestRecordsAreReadAsWritten(t *testing.T) {
 		if text, _, _, err := r.head(); text != nil || errors.Join(err, r.end()) != nil {
 			t.Errorf("after the last record: %q, %v", text, err)
 		}
-	}
-}
-
-// A sweep of an Expirer deletes nothing while a Save is open.
-func TestCleanerWaitsForASave(t *testing.T) {
-	var (
-		x index.Index
-		c cleaner
-	)
-	x.Init(index.Options{Seed: 1})
-	x.Flush(1)
-	k, saving := fakestore.NewExpirer(nil), true
-	q := writebehind.New(writebehind.Options{Backend: k, Sending: func(context.Context, []kvadapter.Write) {}, Sent: func(*kvadapter.Write, bool, error) {}})
-	defer q.Close()
-	c.init(k, &handles{Index: &x}, &x.Clock, q, func() bool { return saving })
-	key := attune.Key{Text: []byte("k"), Hash: x.Hash([]byte("k"))}
-	if err := k.Put(t.Context(), key, kvadapter.Record{Stamp: kvadapter.Stamp{Version: 1}}); err != nil {
-		t.Fatal(err)
-	}
-	if n, err := c.sweepExpirer(t.Context()); n != 0 || !errors.Is(err, ErrSaving) {
-		t.Errorf("during a Save: %d deleted, %v", n, err)
-	}
-	if n, err := c.sweep(t.Context(), anyStamp, c.noSave); n != 0 || !errors.Is(err, ErrSaving) {
-		t.Errorf("if it began during the sweep: %d deleted, %v", n, err)
-	}
-	saving = false
-	if n, err := c.sweepExpirer(t.Context()); n != 1 || err != nil || len(k.Recs) != 0 {
-		t.Errorf("after the Save: %d deleted, %v", n, err)
 	}
 }

@@ -57,7 +57,7 @@ func (c *cache) setUntil(text string, size int, expires int64) {
 	change := put(keyOf(c.r, text), c.v, filler[:size])
 	change.Item.Expires = expires
 	_, _ = c.r.Apply(change)
-	for c.r.Over() {
+	for c.r.Room.Over() {
 		victim, ok := c.r.Victim(change.Key.Hash)
 		if !ok {
 			return

@@ -19,24 +19,25 @@ type poolOptions struct {
 type shards struct {
 	pool    room.Pool
 	options poolOptions
-	members []Member
+	members []*Replica
+	granted map[*Replica]int64
 	stuck   *Replica // cannot evict
 	v       attune.Version
 }
 
 func newShards(t *testing.T, n int, o poolOptions) *shards {
-	s := &shards{options: o}
+	s := &shards{options: o, granted: make(map[*Replica]int64)}
 	for range n {
-		s.members = append(s.members, Member{Replica: Open(Options{Backend: embedded(t), Eviction: o.Eviction})})
+		s.members = append(s.members, Open(Options{Backend: embedded(t), Eviction: o.Eviction}))
 	}
 	s.tick()
 	return s
 }
 
-func (s *shards) at(i int) *Replica { return s.members[i].Replica }
+func (s *shards) at(i int) *Replica { return s.members[i] }
 
 func (s *shards) evict(r *Replica, spare attune.KeyHash) {
-	for r.Over() && r != s.stuck {
+	for r.Room.Over() && r != s.stuck {
 		victim, ok := r.Victim(spare)
 		if !ok {
 			return
@@ -52,16 +53,16 @@ func (s *shards) tick() {
 	time.Sleep(time.Millisecond)
 	o := s.options
 	k := room.Keyspace{Lasting: o.Eviction == None, MaxItem: float64(o.MaxItem)}
-	var replicas []*Replica
+	var accounts []*room.Account
 	for _, m := range s.members {
-		m.Pool, m.Size = &s.pool, o.Limit
-		k.Shards = append(k.Shards, room.Shard{Member: &m, Share: float64(o.Limit) / float64(len(s.members))})
-		replicas = append(replicas, m.Replica)
+		holder := &room.Holder{Account: &m.Room, Pool: &s.pool, Size: o.Limit, Granted: s.granted[m]}
+		k.Shards = append(k.Shards, room.Shard{Member: holder, Share: float64(o.Limit) / float64(len(s.members))})
+		accounts = append(accounts, &m.Room)
 	}
-	k.Overhead = float64(Overhead(o.Limit, replicas))
+	k.Overhead = float64(room.Overhead(o.Limit, accounts))
 	s.pool.Set(room.Resource{Size: float64(o.Limit)}, []room.Keyspace{k})
 	for _, m := range s.members {
-		s.evict(m.Replica, attune.KeyHash{})
+		s.evict(m, attune.KeyHash{})
 	}
 }
 
@@ -70,7 +71,7 @@ func (s *shards) write(t *testing.T, first, last, n, size int) (peak int64) {
 	t.Helper()
 	for i := range n {
 		r := s.at(first + i%(last-first+1))
-		if !r.Fits(size) {
+		if !r.Values.Fits(size) {
 			t.Fatalf("item %d of %d bytes is refused", i, size)
 		}
 		s.v++
@@ -88,7 +89,7 @@ func (s *shards) write(t *testing.T, first, last, n, size int) (peak int64) {
 
 func (s *shards) usage() (bytes int64) {
 	for _, m := range s.members {
-		bytes += m.Replica.Usage()
+		bytes += m.Room.Usage()
 	}
 	return bytes
 }
@@ -106,7 +107,7 @@ func TestPoolLendsAndTakesBack(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		s := newShards(t, 4, poolOptions{Limit: poolLimit, MaxItem: 64 << 10})
 		within(t, "peak", s.write(t, 0, 0, 2500, 8000), poolLimit, 90, 101)
-		within(t, "the only one in use", s.at(0).Usage(), poolLimit, 90, 94)
+		within(t, "the only one in use", s.at(0).Room.Usage(), poolLimit, 90, 94)
 
 		within(t, "peak", s.write(t, 1, 1, 500, 8000), poolLimit, 90, 101)
 		if n := s.at(1).Len(); n != 500 {
@@ -115,7 +116,7 @@ func TestPoolLendsAndTakesBack(t *testing.T) {
 
 		within(t, "peak", s.write(t, 0, 3, 4000, 8000), poolLimit, 99, 101)
 		for i := range 4 {
-			within(t, "one of four", s.at(i).Usage(), poolLimit, 24, 25)
+			within(t, "one of four", s.at(i).Room.Usage(), poolLimit, 24, 25)
 		}
 	})
 }
@@ -138,7 +139,7 @@ func TestPoolWithItemsLargerThanAShare(t *testing.T) {
 		s.write(t, 0, 63, 3000, 8000)
 		within(t, "small items", s.usage(), forItems, 90, 100)
 		s.write(t, 7, 7, 1, size)
-		within(t, "a replica with a large item", s.at(7).Usage(), size, 100, 200)
+		within(t, "a replica with a large item", s.at(7).Room.Usage(), size, 100, 200)
 		for i := range 200 {
 			s.write(t, i*37%64, i*37%64, 1, size)
 		}
@@ -152,7 +153,7 @@ func TestPoolWithoutEvictionLendsAll(t *testing.T) {
 		for {
 			s.v++
 			c := put(keyOf(r, fmt.Sprint(s.v)), s.v, filler[:8000])
-			if !r.HasCapacity(&attune.Op{Verb: attune.Set}, c, new(attune.Item), 0) {
+			if !r.Room.HasCapacity(&attune.Op{Verb: attune.Set}, c, new(attune.Item), 0) {
 				break
 			}
 			mustApply(t, r, c)
@@ -163,16 +164,16 @@ func TestPoolWithoutEvictionLendsAll(t *testing.T) {
 
 func TestPoolHeedsOtherReplicas(t *testing.T) {
 	s := newShards(t, 3, poolOptions{Limit: poolLimit, MaxItem: 1 << 20})
-	s.members[0].Granted = 1 << 20
+	s.granted[s.at(0)] = 1 << 20
 	s.tick()
-	if r := s.at(0); r.Stats().Limit != 1<<20 || !r.Fits(2<<20) {
-		t.Errorf("the limit is %d, and 2 MiB fit: %v", r.Stats().Limit, r.Fits(2<<20))
+	if r := s.at(0); r.Stats().Limit != 1<<20 || !r.Values.Fits(2<<20) {
+		t.Errorf("the limit is %d, and 2 MiB fit: %v", r.Stats().Limit, r.Values.Fits(2<<20))
 	}
-	within(t, "its own offer", s.at(0).Offer(), poolLimit, 90, 94)
+	within(t, "its own offer", s.at(0).Room.Offer(), poolLimit, 90, 94)
 	s.options.Limit = 0
 	s.tick()
-	if r := s.at(2); r.Stats().Limit != 0 || r.Offer() != 0 {
-		t.Errorf("without a limit: %d, and the offer %d", r.Stats().Limit, r.Offer())
+	if r := s.at(2); r.Stats().Limit != 0 || r.Room.Offer() != 0 {
+		t.Errorf("without a limit: %d, and the offer %d", r.Stats().Limit, r.Room.Offer())
 	}
 }
 
@@ -188,21 +189,13 @@ func TestPoolCountsThePagesThatManyBackendsLeaveUnused(t *testing.T) {
 		}
 		taken := s.usage()
 		for _, m := range s.members {
-			taken += m.Replica.memory.Unused()
+			taken += m.memory.Unused()
 		}
+		const freeMembers, memberCost, leastUnused, unusedEach = 4, 768 << 10, 4 << 20, 160 << 10 // as in package room
 		const left = limit - (members-freeMembers)*memberCost
 		within(t, "items", s.usage(), left, 75, 90)
 		within(t, "items and unused memory", taken, left+leastUnused+members*unusedEach, 97, 101)
 	})
-}
-
-// The figures are those of docs/design/capacity.md.
-func TestSmallShardsPayForTheirStructures(t *testing.T) {
-	for _, c := range []struct{ limit, members, want int }{{32, 4, 32}, {32, 16, 24}, {384, 16, 384}, {256, 16, 252}, {256, 64, 216}} {
-		if got := usable(int64(c.limit)<<20, c.members, 0); got != int64(c.want)<<20 {
-			t.Errorf("%+v: %d bytes", c, got)
-		}
-	}
 }
 
 func TestSmallIndexTakesNoPages(t *testing.T) {

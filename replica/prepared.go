@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // A replica and its Prepared may exceed the memory limit by 1/preparedExcess of it before it makes room.
@@ -104,11 +105,11 @@ func (in *Prepared) heir(s *index.Segment, e *index.Entry) *index.Entry {
 // makeRoom frees memory of a segment, if memory is short. The snapshot's part of that segment must have been read.
 func (in *Prepared) makeRoom(number int) {
 	r := in.replica
-	limit := r.full.Load()
-	needed := r.Usage() + int64(in.resident)*index.Overhead
+	limit := r.Room.Own()
+	needed := r.Room.Usage() + int64(in.resident)*index.Overhead
 	switch {
 	case limit == 0 || r.Len() == 0 || needed <= limit+limit/preparedExcess:
-	case r.memory == nil:
+	case !r.Room.CountsValues():
 		in.spill(number)
 	default:
 		in.freeSuperseded(number)
@@ -159,13 +160,13 @@ func (in *Prepared) unspill(number int) {
 // freeSuperseded frees the records of a segment that Swap would free.
 func (in *Prepared) freeSuperseded(number int) {
 	r := in.replica
-	defer r.compactAll()
+	defer r.Values.CompactAll()
 	free := func(s *index.Segment, e *index.Entry, i uint32) {
 		// An entry may also differ because the replica has overtaken the snapshot meanwhile.
 		superseded := !in.shared[number].Pending(i) && e.Version() < in.newest
-		if superseded && e.Record != 0 && in.heir(s, e) == nil {
+		if superseded && values.HasState(e) && in.heir(s, e) == nil {
 			s.BeforeChange(i)
-			r.release(e)
+			r.Values.Release(e)
 		}
 	}
 	var p index.Pass
@@ -195,13 +196,10 @@ func (r *Replica) swap(in *Prepared, g *index.Gate) {
 		in.unspill(i)
 	}
 	r.Index.TakeTotals(&in.own)
-	if r.servers != nil {
-		r.withoutValues.Add(in.own.Items())
-	}
+	r.Values.Installed(in.own.Items())
 	r.Index.OpenGate(g)
-	r.compactAll()
+	r.Values.CompactAll()
 	r.watchers.lose()
-	r.cleaner.indexReplaced()
 	r.use.nearlyFull.Store(false) // the new entries have no use counts: request them from peers again
 	r.checkFull()
 }
@@ -219,10 +217,10 @@ func (in *Prepared) removeUnshared(number int) {
 		if shared.Pending(i) {
 			continue
 		}
-		if e := s.At(i); e.Record != 0 {
+		if e := s.At(i); values.HasState(e) {
 			if heir := in.heir(s, e); heir != nil {
 				s.BeforeChange(i)
-				heir.Record, e.Record = e.Record, 0
+				values.Inherit(heir, e)
 			}
 		}
 		in.replica.remove(s, i)

@@ -41,11 +41,11 @@ func TestFullReplicaStaysWithinItsLimitDuringAnInstall(t *testing.T) {
 		r, peer := openEmbedded(t), openEmbedded(t)
 		setRange(t, r, 0, n)
 		setRange(t, peer, missed, n+missed)
-		limit := r.Usage()
+		limit := r.Room.Usage()
 		r.Resize(limit, 0)
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
-		if own := in.own.Len(); own != missed || r.Usage()+int64(own)*index.Overhead > limit+limit/32 {
-			t.Errorf("%d items missed: %d entries are prepared beside %d bytes, with a limit of %d", missed, own, r.Usage(), limit)
+		if own := in.own.Len(); own != missed || r.Room.Usage()+int64(own)*index.Overhead > limit+limit/32 {
+			t.Errorf("%d items missed: %d entries are prepared beside %d bytes, with a limit of %d", missed, own, r.Room.Usage(), limit)
 		}
 		if missed <= 100 {
 			mustHaveRange(t, r, 0, n) // there was no need to free anything
@@ -65,7 +65,7 @@ func TestPrepareFreesNoNewerBytes(t *testing.T) {
 	r, peer := openEmbedded(t), openEmbedded(t)
 	setRange(t, peer, 0, n)
 	setRange(t, r, n/2, n+n/2)
-	r.Resize(r.Usage(), 0)
+	r.Resize(r.Room.Usage(), 0)
 	stream := snapshot(t, peer)
 	mustPrepare(t, r, bytes.NewReader(stream)).Close()
 	if _, err := r.Prepare(bytes.NewReader(stream[:len(stream)/2])); !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -151,7 +151,7 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 			mustApply(t, peer, &rule)
 			touch(t, peer, keyOf(peer, fmt.Sprint(n+i)), attune.Version(3*n+i))
 		}
-		r.Resize(r.Usage(), 0)
+		r.Resize(r.Room.Usage(), 0)
 		if !hasFile {
 			r.Spill().Dir = "/missing"
 		}

@@ -139,7 +139,7 @@ func (p *Purge) removeItems(ctx context.Context, listed *[index.Segments]index.V
 	for _, key := range unlisted {
 		visit(key.Text)
 	}
-	err = r.Keys(ctx, visit)
+	err = r.Values.Keys(ctx, visit)
 	p.remove(ctx, batch)
 	for _, key := range unlisted {
 		if r.InspectIndex(key).State == Flushed { // its removal has failed

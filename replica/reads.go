@@ -89,7 +89,7 @@ func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
 // WriteUse writes how often and how recently the items were used. Errors: w's.
 func (r *Replica) WriteUse(w io.Writer) error {
 	var b []byte
-	for _, span := range r.use.history.Spans(r.content()) {
+	for _, span := range r.use.history.Spans(r.Room.Content()) {
 		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, r.Index.Now(), spanTag)
 	}
 	for p := new(index.Pass); !p.Done(); {
@@ -130,7 +130,7 @@ func (r *Replica) MergeUse(rd io.Reader) error {
 		now := r.Index.Now()
 		used := now - min(uint64(le.Uint32(b[8:])), now)
 		if b[12] == spanTag {
-			r.use.history.Extend(policy.Span{Since: used, Turnovers: math.Float64frombits(le.Uint64(b[:]))}, r.content())
+			r.use.history.Extend(policy.Span{Since: used, Turnovers: math.Float64frombits(le.Uint64(b[:]))}, r.Room.Content())
 			continue
 		}
 		r.Index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {

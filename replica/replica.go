@@ -13,9 +13,11 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/values"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -54,7 +56,7 @@ type Options struct {
 	// Eviction is the policy of Victim.
 	Eviction Eviction
 	// Gen is the generation of the cluster's data, part of every stamp. Bytes of
-	// another generation count as lost.
+	// another generation count as missing.
 	Gen uint32
 	// Seed keys the hash. It must be secret if untrusted clients choose keys, and
 	// equal on all controllers of a cluster.
@@ -72,9 +74,9 @@ type Options struct {
 	// Taps receive evictions. Replicas may share them.
 	Taps []*Tap
 	// SweepTurns is shared by the replicas of a controller. It may be nil.
-	SweepTurns SweepTurns
+	SweepTurns values.SweepTurns
 	// Capacity is shared by the replicas that use the same cache servers. It may be nil.
-	Capacity *Capacity
+	Capacity *room.Capacity
 	// Shared reports whether peers use the same cache servers, and so the same records. If it is nil, none does.
 	Shared func() bool
 	// Log may be nil.
@@ -83,34 +85,20 @@ type Options struct {
 
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
-	backend kvadapter.Backend
-	servers kvadapter.Managed   // backend if it is on cache servers; else nil
-	disk    kvadapter.Bounded   // backend if it is on disk, and its size is bounded; else nil
-	syncer  kvadapter.Syncer    // backend if it is a Syncer; else nil
-	queue   *writebehind.Queue  // stays empty if the backend is in this process
-	held    atomic.Bool         // see HoldBytes
-	hot     atomic.Pointer[hot] // nil if there is no hot cache
-	budget  *budget.Budget
-	renewer renewer
-	cleaner cleaner
-	bound   bound   // in a backend with a capacity
-	auditor auditor // this and the next are for cache servers
-	gaps    gaps
-	// awaited holds the keys whose values are not in memory or on disk, though the index names them: a touch may
-	// arrive before the value that it keeps. Both replicas then have the same entry, so that reconciliation does
-	// not find the difference.
-	awaited index.KeySet
-	// withoutValues is the result of WithoutValues.
-	withoutValues atomic.Int64
-	lossReported  atomic.Int64 // the unix minute of the last line of ReportLoss
-	log           *zap.Logger
+	// The parts are safe for concurrent use. Callers use them directly, but change entries only through the Replica.
+	Values  values.Store
+	Missing *values.Missing // of Values
+	Room    room.Account
+
+	memory       *values.Memory     // Values if it is in this process, for the direct calls of gets and sets; else nil
+	queue        *writebehind.Queue // of Values
+	backend      kvadapter.Backend
+	budget       *budget.Budget
+	lossReported atomic.Int64 // the unix minute of the last line of ReportLoss
+	log          *zap.Logger
 
 	watchers watchers
 	taps     []*Tap
-	limit    atomic.Int64                              // the memory limit, in bytes
-	full     atomic.Int64                              // the size that it can have without taking memory from other replicas; at most limit
-	pools    [room.Disk + 1]atomic.Pointer[membership] // by the kind of resource; nil before the first grant
-	charged  atomic.Int64                              // bytes of tombstones that count against the limit
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open Save, or nil
@@ -126,7 +114,6 @@ type Replica struct {
 		horizon attune.Version // of this pass
 	}
 
-	handles
 	Index index.Index
 }
 
@@ -134,37 +121,22 @@ type Replica struct {
 func Open(o Options) *Replica {
 	o.Budget = budget.OrDefault(o.Budget)
 	r := &Replica{backend: o.Backend, budget: o.Budget, taps: o.Taps}
-	r.servers, _ = o.Backend.(kvadapter.Managed)
-	r.syncer, _ = o.Backend.(kvadapter.Syncer)
-	r.disk = kvadapter.BoundOf(o.Backend)
-	var cost kvadapter.Cost
-	if r.disk != nil {
-		cost = diskCost
-	}
-	if r.servers != nil {
-		cost = r.servers.Cost()
-	}
-	r.Index.Init(index.Options{Seed: o.Seed, Gen: o.Gen, Tombstones: o.Tombstones, Cost: cost, Start: o.Start, Fixed: int64(unsafe.Sizeof(*r))})
-	r.handles.Index = &r.Index
-	if m, ok := o.Backend.(kvadapter.Memory); ok {
-		r.memory = m.Attach(&r.handles)
-		r.records = r.memory
-	}
-	r.bound.of = cmp.Or(o.Capacity, new(Capacity))
 	r.log = cmp.Or(o.Log, zap.NewNop())
-	if r.servers != nil {
-		r.manageServers(r.log)
-	}
+	r.Index.Init(index.Options{
+		Seed: o.Seed, Gen: o.Gen, Tombstones: o.Tombstones, Start: o.Start,
+		Cost: values.CostOf(o.Backend), Fixed: int64(unsafe.Sizeof(*r)),
+	})
+	r.Room.Init(&r.Index, o.Capacity, func() bool { return r.Eviction() != None }, r.checkFull)
+	r.Values = values.Open(values.Options{
+		Backend: o.Backend, Index: &r.Index, Room: &r.Room, Budget: o.Budget, Log: r.log, SweepTurns: o.SweepTurns, Shared: o.Shared,
+		Saving: func() bool { return r.save.Load() != nil }, BeforeWrites: r.beforeWrites,
+	})
+	r.memory, _ = r.Values.(*values.Memory)
+	r.Missing, r.queue = r.Values.Missing(), r.Values.Queue()
 	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.use.outdated = make(chan struct{}, 1)
 	r.SetEviction(o.Eviction)
 	r.Resize(o.MemoryLimit, o.HotCache)
-	r.awaited.Limit = maxAwaited
-	r.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: r.sending, Sent: r.sent, Needs: r.needs})
-	r.renewer.init(o.Backend, &r.Index, &r.Index.Clock, r.queue)
-	r.cleaner.init(o.Backend, &r.handles, &r.Index.Clock, r.queue, func() bool { return r.save.Load() != nil })
-	r.cleaner.turns, r.cleaner.sharing, r.cleaner.madeRoom = o.SweepTurns, o.Shared, r.bound.of.reset
-	r.cleaner.horizon, r.renewer.sharing = r.Index.Collected, o.Shared
 	return r
 }
 
@@ -260,14 +232,9 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	if !used.IsZero() {
 		r.noteRead(e, r.Index.At(used))
 	}
-	h := e.Record
-	if h == 0 {
-		s.CountMissing(false)
-		return ErrGone
-	}
-	value := r.recordsOf(e).Read(h, buf)
-	if len(value) != it.Size {
-		s.CountMissing(true)
+	value, found := r.memory.Read(e, buf)
+	if !found || len(value) != it.Size {
+		s.CountMissing(found)
 		return ErrGone
 	}
 	it.Value = notNil(value)
@@ -280,7 +247,7 @@ type Got = writebehind.Got
 
 // TryGet is Get without waiting for an external backend. ok reports that the result is final: the
 // key is absent; its bytes are in the write-behind queue, the hot cache or got; or got shows that
-// they are lost, or has the error of reading them. A Value is shared and must not be modified. If
+// they are missing, or has the error of reading them. A Value is shared and must not be modified. If
 // not ok, the item does not count as read yet. The caller fetches the bytes and calls TryGet again
 // with the result, which is then final unless the key was written meanwhile.
 //
@@ -297,16 +264,16 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	it = s.Item(e)
 	it.Value = r.queue.Value(key.Hash, it.Stored)
 	switch {
-	case e.Bare(), r.renewer.forgotten(e):
+	case e.Bare(), r.Values.Forgotten(e):
 		it.Value, it.Size, it.Expires = []byte{}, 0, 1 // see segment.item
 	case it.Value != nil:
-	case r.loadHot(&it, key.Hash):
+	case r.Values.Hot().Load(&r.Index, &it, key.Hash):
 		s.HotHits++
 	case got.Stored != 0 && got.Err == nil && r.Index.MatchesItem(&it, &got.Record):
 		it.Value = notNil(got.Record.Value)
 		s.HotMisses++
-		if h := r.hot.Load(); bump && (it.Fetched || h.hasCapacity()) {
-			h.add(key.Hash, got.Record)
+		if h := r.Values.Hot(); bump && (it.Fetched || h.HasCapacity()) {
+			h.Add(key.Hash, got.Record)
 		}
 	case got.Stored != it.Stored:
 		return it, false, nil
@@ -322,16 +289,6 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	return it, true, err
 }
 
-// loadHot sets it.Value from the hot cache, and reports whether the cache has that version.
-func (r *Replica) loadHot(it *attune.Item, h attune.KeyHash) bool {
-	rec, ok := r.hot.Load().get(h)
-	ok = ok && r.Index.MatchesItem(it, &rec)
-	if ok {
-		it.Value = notNil(rec.Value)
-	}
-	return ok
-}
-
 // Lacks reports whether the bytes of a key must be fetched before it can be read,
 // and records their version and size in got.
 func (r *Replica) Lacks(key attune.Key, got *Got) bool {
@@ -339,11 +296,11 @@ func (r *Replica) Lacks(key attune.Key, got *Got) bool {
 	s.Lock()
 	defer s.Unlock()
 	e := r.Index.Visible(s, &key)
-	if e == nil || e.Bare() || r.renewer.forgotten(e) {
+	if e == nil || e.Bare() || r.Values.Forgotten(e) {
 		return false
 	}
 	it := s.Item(e)
-	if r.queue.Value(key.Hash, it.Stored) != nil || r.loadHot(&it, key.Hash) {
+	if r.queue.Value(key.Hash, it.Stored) != nil || r.Values.Hot().Load(&r.Index, &it, key.Hash) {
 		return false
 	}
 	*got = Got{Stored: it.Stored, Size: it.Size}
@@ -366,10 +323,21 @@ func wake(c chan struct{}) {
 	}
 }
 
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
+// Prefetch is [index.Index.Prefetch].
+func (r *Replica) Prefetch(key attune.KeyHash, step int) {
+	r.Index.Prefetch(key, step, func(e *index.Entry) {
+		if r.memory != nil {
+			r.memory.Prefetch(e)
+		}
+	})
 }
+
+// Queue returns the write-behind queue of the backend. It stays empty if the backend is in this process.
+func (r *Replica) Queue() *writebehind.Queue { return r.queue }
+
+// Spill returns the temporary file of the controller.
+func (r *Replica) Spill() *spill.File { return &r.budget.Spill }
+
+// Immediate reports whether the backend is in this process: then AwaitStored never
+// waits, and Get never fails because a server is unavailable.
+func (r *Replica) Immediate() bool { return r.memory != nil }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -319,7 +321,7 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 	gone := index.Removal(key.Hash, 10)
 	gone.Key.Text = key.Text
 	gone.Stamp(30)
-	r.HoldBytes()
+	r.Values.HoldBytes()
 	if applied, _ := r.Apply(&gone); !applied {
 		t.Fatal("not deleted")
 	}
@@ -333,7 +335,7 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 		t.Fatal("a newer version was refused")
 	}
 	r.queue.Release(key.Hash, 31)
-	r.held.Store(false)
+	inside[atomic.Bool](r.Values, "held").Store(false)
 	for _, c := range []*attune.Change{&gone, newer} {
 		if err := r.AwaitStored(ctx, c); err != nil {
 			t.Fatal(err)
@@ -370,7 +372,7 @@ func TestScan(t *testing.T) {
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
-	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Scan(context.Background(), nil); !errors.Is(err, ErrNoScan) {
+	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Scan(context.Background(), nil); !errors.Is(err, values.ErrNoScan) {
 		t.Error(err)
 	}
 }
@@ -453,3 +455,11 @@ const (
 	keyShift, timeShift              = 4, 22
 	evicted                          = 1
 )
+
+// choosy makes the hot cache of r act as after its first eviction.
+func choosy(r *Replica) *Replica {
+	if h := r.Values.Hot(); h != nil {
+		(*atomic.Bool)(private(h, "evicted").FieldByName("full").Addr().UnsafePointer()).Store(true)
+	}
+	return r
+}

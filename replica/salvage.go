@@ -6,8 +6,6 @@ import (
 	"errors"
 	"io"
 
-	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 )
 
@@ -75,31 +73,6 @@ func valuesFollow(x *index.Index, buf *bufio.Reader) bool {
 	const rest = 8 + 4
 	b, _ := buf.Peek(rest + recordHead + index.MaxKey)
 	return len(b) == rest || (len(b) > rest && recordAt(x, b[rest:]))
-}
-
-// RemoveLost removes items whose bytes are not here from the index, when no peer can have them.
-// It is for a backend that is memory in this process, or Durable, before the replica is used.
-// Errors: the backend's.
-func (r *Replica) RemoveLost(ctx context.Context) (failed error) {
-	buf := make([]byte, 0, kvadapter.Large)
-	r.Index.WalkAll(func(s *index.Segment, e *index.Entry, i uint32) {
-		if failed != nil || e.Bare() || r.queue.Value(e.Hash(), s.StoredOf(e)) != nil {
-			return
-		}
-		_, has := r.textOf(e)
-		if r.memory == nil {
-			it := s.Full(e)
-			found, err := r.backend.Get(ctx, attune.Key{Hash: e.Hash()}, buf)
-			has = err == nil && r.Index.MatchesItem(&it, &found)
-			if !errors.Is(err, kvadapter.ErrNotFound) {
-				failed = err
-			}
-		}
-		if !has && failed == nil {
-			r.remove(s, i)
-		}
-	})
-	return failed
 }
 
 // missing reports whether err comes from a gap, or from misidentified data.

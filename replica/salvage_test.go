@@ -59,7 +59,7 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
-		if err := b.RemoveLost(t.Context()); err != nil {
+		if err := b.Values.RemoveLost(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		there := 0

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
@@ -45,7 +46,6 @@ const (
 // Until it is read, an item is in exactly one place: pending in a view, in changed, or in copies.
 type Save struct {
 	replica *Replica
-	scanner kvadapter.Scanner
 	now     uint64 // an entry's time: items that expired by then are skipped
 	floor   attune.Version
 	rules   *index.RuleSet
@@ -83,9 +83,8 @@ type itemFunc = func(key []byte, it attune.Item) error
 // that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
 func (r *Replica) Save(now, limit int64) (*Save, error) {
 	sv := &Save{replica: r, now: index.Time(now), limit: limit}
-	sv.scanner, _ = r.backend.(kvadapter.Scanner)
-	if r.memory == nil && sv.scanner == nil {
-		return nil, ErrNoScan
+	if !r.Values.CanList() {
+		return nil, values.ErrNoScan
 	}
 	r.Index.LockAll()
 	defer r.Index.UnlockAll()
@@ -126,10 +125,8 @@ func (sv *Save) Missing() int64 { return sv.unread.Load() }
 // until fn returns. Each stops at the first error of fn, and may be called only once. Errors: [ErrSaveBehind],
 // [ErrSaveReplaced], the backend's, fn's.
 func (sv *Save) Each(ctx context.Context, fn itemFunc) error {
-	if sv.replica.memory == nil {
-		if err := sv.scanBackend(ctx, fn); err != nil {
-			return err
-		}
+	if err := sv.scanBackend(ctx, fn); err != nil {
+		return err
 	}
 	if err := sv.scanIndex(fn); err != nil {
 		return err
@@ -203,7 +200,7 @@ func (sv *Save) flushed(text []byte, it *attune.Item) bool {
 // dead reports whether an item was expired or flushed at the snapshot, or may have expired in the
 // backend since.
 func (sv *Save) dead(e *index.Entry) bool {
-	return e.Expired(sv.now) || e.Version() <= sv.floor || sv.replica.renewer.forgotten(e)
+	return e.Expired(sv.now) || e.Version() <= sv.floor || sv.replica.Values.Forgotten(e)
 }
 
 // emitCopies emits the copied items, or returns why the Save has failed.
@@ -225,7 +222,7 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 	var keys []attune.Key
 	var items []attune.Item
 	var failed error
-	err := sv.listKeys(ctx, func(text []byte) bool {
+	err := sv.replica.Values.ExternalKeys(ctx, func(text []byte) bool {
 		key := attune.Key{Text: text, Hash: sv.replica.Hash(text)}
 		if it, ok := sv.Lacks(key); ok {
 			key.Text = bytes.Clone(text)
@@ -242,25 +239,6 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 		failed = sv.emitFetched(ctx, keys, items, fn)
 	}
 	return cmp.Or(failed, err)
-}
-
-// listKeys lists the keys of the backend, without reading their records if it can.
-func (sv *Save) listKeys(ctx context.Context, each func(text []byte) bool) error {
-	if r := sv.replica; r.servers != nil && r.hasAllKeys() {
-		more := true
-		r.indexKeys(ctx, func(key attune.Key) bool {
-			more = each(key.Text)
-			return more
-		})
-		if more {
-			r.eachQueued(true, each) // these items may have left the index since the snapshot
-		}
-		return context.Cause(ctx)
-	}
-	if lister, ok := sv.scanner.(kvadapter.Lister); ok {
-		return lister.Keys(ctx, each)
-	}
-	return sv.scanner.Scan(ctx, func(text []byte, _ kvadapter.Stamp, _ int) bool { return each(text) })
 }
 
 // emitFetched fetches the bytes of items, many in a round trip, and emits them.
@@ -333,10 +311,12 @@ func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
 // load copies an item, and reports whether its bytes are in this process: in the backend or its queue.
 func (sv *Save) load(s *index.Segment, e *index.Entry, to *saved) bool {
 	r := sv.replica
-	to.text, to.item = nil, s.Full(e)
-	if r.memory != nil {
-		to.text, to.item.Value = r.copyOut(e, &to.buf)
-	} else if q, ok := r.queue.Find(e.Hash()); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
+	to.item = s.Full(e)
+	to.text, to.item.Value = r.Values.Copy(e, &to.buf)
+	if to.text != nil {
+		return true
+	}
+	if q, ok := r.queue.Find(e.Hash()); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
 		to.text, to.item.Value = q.Key.Text, notNil(q.Record.Value)
 	}
 	return to.text != nil
@@ -409,4 +389,11 @@ func (sv *Save) fail(err error) {
 	defer sv.mu.Unlock()
 	sv.err, sv.copies, sv.ended = cmp.Or(sv.err, err), nil, true
 	sv.failed.Store(true)
+}
+
+// beforeWrites lets an open Save copy the records that writes will replace.
+func (r *Replica) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
+	if sv := r.save.Load(); sv != nil {
+		sv.beforeWrites(ctx, writes)
+	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // listing is an external backend that lists its records as of the start of the scan, so most stamps
@@ -336,7 +337,7 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 		}
 	})
 	r := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}})
-	if _, err := r.Save(0, 1); !errors.Is(err, ErrNoScan) {
+	if _, err := r.Save(0, 1); !errors.Is(err, values.ErrNoScan) {
 		t.Errorf("of a backend that does not list: %v", err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 func TestMarksAreThoseOfOneMoment(t *testing.T) {
@@ -75,7 +76,7 @@ func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
 		t.Errorf("one eviction has freed %d items", freed)
 	}
 	r.Collect(at(2, 0), 1, func(attune.KeyHash, index.Mark) {})
-	if !r.compact() {
+	if !r.Values.Compact() {
 		t.Error("nothing is left to compact")
 	}
 }
@@ -96,7 +97,7 @@ func (c *countedSteps) Compact() bool {
 
 // A frame of updates or a pipeline does not compact what a pass has freed.
 func TestBulkChangesCompactOnlyForThemselves(t *testing.T) {
-	const items, changes = 16 * deadReach, 1000
+	const items, changes, compactEvery = 16 * deadReach, 1000, 20 << 10
 	for name, change := range map[string]func(*Replica, *attune.Change){
 		"merge": func(r *Replica, c *attune.Change) { mustMerge(t, r, *c) },
 		"apply": func(r *Replica, c *attune.Change) { mustApply(t, r, c) },
@@ -114,12 +115,13 @@ func TestBulkChangesCompactOnlyForThemselves(t *testing.T) {
 				r.free(s, e, i)
 			}
 		})
-		counted := &countedSteps{Records: r.records}
-		r.records = counted
+		records := inside[kvadapter.Records](r.Values, "records")
+		counted := &countedSteps{Records: *records}
+		*records = counted
 		for i := range changes {
 			change(r, put(keyOf(r, fmt.Sprint("new", i)), at(2, i), "v"))
 		}
-		if counted.steps == 0 || counted.steps > 1+changes*leastFreed/compactEvery {
+		if counted.steps == 0 || counted.steps > 1+changes*values.LeastFreed/compactEvery {
 			t.Errorf("%s: %d changes took %d steps", name, changes, counted.steps)
 		}
 	}

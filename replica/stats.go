@@ -33,16 +33,14 @@ type Stats struct {
 
 // Stats sums the counters, not atomically. It does not wait for an install.
 func (r *Replica) Stats() Stats {
-	st := Stats{Items: r.Index.Items(), Tombstones: r.Index.Tombstones(), IndexBytes: r.Index.Memory(), UsedBytes: r.Usage(), Limit: r.limit.Load(), Queued: r.queue.Len()}
+	st := Stats{Items: r.Index.Items(), Tombstones: r.Index.Tombstones(), IndexBytes: r.Index.Memory(), UsedBytes: r.Room.Usage(), Limit: r.Room.Limit(), Queued: r.queue.Len()}
 	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
 		st.Damages = m.Damages()
 	}
-	if r.servers != nil {
-		st.IndexBytes += r.records.Used()
-	}
-	st.BackendBytes, st.Capacity = r.Index.BackendBytes(), r.BackendPart()
+	st.IndexBytes += r.Values.KeyMemory()
+	st.BackendBytes, st.Capacity = r.Index.BackendBytes(), r.Room.BackendPart()
 	st.Prefixes = int64(r.Index.Prefixes())
-	st.HotBytes, st.HotEvicted = r.hot.Load().size(), r.hot.Load().evictions()
+	st.HotBytes, st.HotEvicted = r.Values.Hot().Size(), r.Values.Hot().Evictions()
 	sum := r.Index.SumCounters()
 	st.Bytes, st.Stored, st.Flushed = sum.Bytes, sum.Stored, sum.Flushed
 	st.Evicted, st.EvictedUnfetched = sum.Evicted, sum.EvictedUnfetched

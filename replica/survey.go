@@ -7,10 +7,12 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // ItemOverhead is the approximate memory of an item besides its key and value, in bytes.
-const ItemOverhead = index.Overhead + recordOverhead
+const ItemOverhead = index.Overhead + values.RecordOverhead
 
 // Surveyed describes a live item.
 type Surveyed struct {
@@ -26,8 +28,8 @@ type Surveyed struct {
 // and the wanted keys. Errors: those of [Replica.Scan].
 func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take func(key []byte, it Surveyed)) error {
 	now := r.Index.Now()
-	visit := func(e *index.Entry, key []byte) {
-		if e == nil || e.Bare() || r.Index.IsDead(e, now) {
+	return r.Values.Walk(ctx, func(e *index.Entry, key []byte) {
+		if e.Bare() || r.Index.IsDead(e, now) {
 			return
 		}
 		it := Surveyed{Hash: e.Hash(), Size: e.Size(), Memory: e.Bytes() + ItemOverhead, Fetched: e.Fetched()}
@@ -39,24 +41,9 @@ func (r *Replica) Survey(ctx context.Context, wants func(Surveyed) bool, take fu
 			return
 		}
 		if key == nil {
-			key = r.keyOf(e)
+			key = r.Values.Key(e)
 		}
 		take(key, it)
-	}
-	if r.records != nil {
-		for p := new(index.Pass); !p.Done() && ctx.Err() == nil; {
-			r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) { visit(e, nil) })
-		}
-		return context.Cause(ctx)
-	}
-	return r.Scan(ctx, func(key []byte, _ attune.Item) bool {
-		h := r.Hash(key)
-		s := r.Index.Segment(h)
-		s.Lock()
-		defer s.Unlock()
-		e, _ := s.Find(h)
-		visit(e, key)
-		return true
 	})
 }
 
@@ -74,13 +61,26 @@ type Occupancy struct {
 // Occupancy returns the current occupancy.
 func (r *Replica) Occupancy() Occupancy {
 	st := r.Stats()
-	o := Occupancy{Items: st.Bytes + st.Items*ItemOverhead, Used: st.UsedBytes, Values: r.memory != nil, Evicted: st.Evicted}
-	if r.tighterCapacity() > 0 {
+	o := Occupancy{Items: st.Bytes + st.Items*ItemOverhead, Used: st.UsedBytes, Values: r.Room.CountsValues(), Evicted: st.Evicted}
+	if r.Room.TighterCapacity() > 0 {
+		kind, _ := r.Room.BackendKind()
 		o.Capacity = st.Capacity
-		o.Used, o.Disk, o.Values = r.Index.BackendBytes(), r.disk != nil, true
+		o.Used, o.Disk, o.Values = r.Index.BackendBytes(), kind == room.Disk, true
 		return o
 	}
 	const fixed = int64(unsafe.Sizeof(*r)) + index.Slack/2
 	o.Fixed = min(max(o.Used-o.Items, 0), fixed)
 	return o
+}
+
+// Scan calls fn for all items, without their Value, in no order and without a snapshot, until fn
+// returns false. Expired items that were not removed yet are among them. The key is valid during
+// the call of fn. Errors: [ErrNoScan], the backend's.
+func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
+	return r.Values.Scan(ctx, func(text []byte, it attune.Item) bool {
+		if r.Index.HasPrefixes() && r.Peek(attune.Key{Text: text, Hash: r.Hash(text)}, false).Version == 0 {
+			return true
+		}
+		return fn(text, it)
+	})
 }

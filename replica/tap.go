@@ -42,7 +42,7 @@ func (r *Replica) tapEviction(e *index.Entry, now uint64) {
 			continue
 		}
 		v := Victim{Size: e.Size(), Idle: time.Duration(e.Idle(now)) * time.Millisecond, Fetched: e.Fetched()}
-		v.Key = r.keyOf(e)
+		v.Key = r.Values.Key(e)
 		if e.Expires() != 0 {
 			v.TTL = time.Duration(max(int64(e.Expires()-r.Index.ExpiryClock(now)), 1)) * time.Millisecond
 		}

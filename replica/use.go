@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"github.com/attunekv/attune/replica/index"
@@ -86,8 +87,8 @@ func (r *Replica) noteWrite(s *index.Segment, e *index.Entry, before int64, now 
 	} else {
 		r.use.note(e, now)
 	}
-	growth := r.footprint(e) - before
-	if growth <= 0 || r.tighterLimit() == 0 {
+	growth := r.Room.EntryFootprint(e) - before
+	if growth <= 0 || r.Room.TighterLimit() == 0 {
 		return
 	}
 	written := growth
@@ -95,31 +96,17 @@ func (r *Replica) noteWrite(s *index.Segment, e *index.Entry, before int64, now 
 		written = r.Index.Cost()(e.KeyLen(), e.Size())
 	}
 	if r.use.history.Add(written) {
-		r.use.history.Mark(now, r.content())
+		r.use.history.Mark(now, r.Room.Content())
 	}
-	r.checkOverfull()
-	r.growPools(growth)
+	r.Room.Grow(growth)
 	added := r.use.added.Add(growth)
 	if added >= r.roundBytes() && r.use.added.CompareAndSwap(added, 0) {
 		r.beginRound(now)
 	}
 }
 
-// content returns the bytes of all items, by which the least age is measured. Over a backend with a capacity these are
-// the bytes there, whichever limit is tighter: that may change at any time, and the history needs one unit.
-func (r *Replica) content() int64 {
-	if r.Index.Cost() != nil {
-		return r.Index.BackendBytes()
-	}
-	held := r.Index.Items() * (index.Overhead + r.tombstoneReserve())
-	if r.records != nil {
-		held += r.records.Used()
-	}
-	return held
-}
-
 // cutoff returns the time of last use before which an item is past the least age.
-func (r *Replica) cutoff() policy.Cutoff { return r.use.history.Cutoff(r.content()) }
+func (r *Replica) cutoff() policy.Cutoff { return r.use.history.Cutoff(r.Room.Content()) }
 
 // Loaded tells the replica that it has its initial items, from its disk or from peers. Clients wrote these long
 // before they arrived here, so their arrival must not count towards the least age.
@@ -149,7 +136,7 @@ func (r *Replica) sizeGhosts(s *index.Segment, e *index.Entry) {
 	}
 	credit := &r.use.ghostCredit
 	if credit.Load() < 0 {
-		credit.Add(r.footprint(e) / 2)
+		credit.Add(r.Room.EntryFootprint(e) / 2)
 		return
 	}
 	if grown := r.Index.SizeGhosts(s); grown > 0 {
@@ -172,7 +159,7 @@ func (r *Replica) beginRound(now uint64) {
 // leaves time to get the reads of peers before the first eviction. It is cleared below half.
 func (r *Replica) checkFull() {
 	u := &r.use
-	switch percent := r.percentFull(); {
+	switch percent := r.Room.PercentFull(); {
 	case percent < 50 || r.Eviction() == None:
 		u.nearlyFull.Store(false)
 	case percent >= 75 && u.nearlyFull.CompareAndSwap(false, true):
@@ -180,10 +167,13 @@ func (r *Replica) checkFull() {
 	}
 }
 
-func (r *Replica) percentFull() int64 {
-	usage, limit := r.fill()
-	if limit == 0 {
-		return 0
-	}
-	return max(usage*100/limit, int64(100*r.Granted(room.Memory).Full))
+// roundBytes is how many bytes are added in a round of [use], as [Replica.Footprint] counts them now.
+func (r *Replica) roundBytes() int64 {
+	return cmp.Or(r.Room.TighterCapacity(), r.Room.Own()) / roundsPerLimit
+}
+
+// EvictsFor reports whether items are being evicted, and the replica is at its limit in a resource of this controller.
+func (r *Replica) EvictsFor(kind room.Kind) bool {
+	evicting := r.use.evicts.Load() || r.use.evicted.Load()
+	return evicting && r.Eviction() != None && r.Room.AtLimit(kind)
 }

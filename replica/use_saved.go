@@ -36,7 +36,7 @@ func (r *Replica) UseOutdated() <-chan struct{} { return r.use.outdated }
 // HasUnsavedUse reports whether items were used since SaveUse, and that matters. In a replica that is less than half
 // full, they would be past their least age before the first eviction.
 func (r *Replica) HasUnsavedUse() bool {
-	matters := r.use.underPressure() || r.percentFull() >= 50
+	matters := r.use.underPressure() || r.Room.PercentFull() >= 50
 	return matters && r.Eviction() != None && r.use.unsaved.Load()
 }
 

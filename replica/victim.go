@@ -88,8 +88,8 @@ func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash
 	v := &r.victims
 	v.Lock()
 	defer v.Unlock()
-	now, wasOver := r.Index.Now(), r.Over()
-	satisfied := func() bool { return wasOver && !r.Over() }
+	now, wasOver := r.Index.Now(), r.Room.Over()
+	satisfied := func() bool { return wasOver && !r.Room.Over() }
 	evicts := r.Eviction() != None
 	if hasFew(&r.Index) && evicts {
 		v.live = v.live[:0] // all items are compared anew, the expired ones included
@@ -230,7 +230,7 @@ type selection struct {
 // selectLive fills victims.live, which is empty. It stays empty if a bounded search finds no live item but spare.
 func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
 	v, items := &r.victims, r.Index.Items()
-	usage, _ := r.fill()
+	usage, _ := r.Room.Fill()
 	sel := selection{
 		r: r, spare: spare, eligible: eligible, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
 		forecast: r.use.forecast.Load(), meanSize: float32(usage) / float32(max(items, 1)), cutoff: r.cutoff(),
@@ -316,7 +316,7 @@ func (sel *selection) worth(e *index.Entry) float32 {
 	if sel.cutoff.Young(e.UsedAt()) {
 		return policy.YoungWorth(e.Idle(sel.now))
 	}
-	return adaptiveWorth(e, sel.now, sel.forecast, float32(sel.r.footprint(e))/sel.meanSize)
+	return adaptiveWorth(e, sel.now, sel.forecast, float32(sel.r.Room.EntryFootprint(e))/sel.meanSize)
 }
 
 // recency is the worth of an item under LRU.

@@ -156,7 +156,7 @@ func (r *Replica) notifyChange(s *index.Segment, c *attune.Change, e *index.Entr
 		ev.Verb = VerbSet
 	}
 	if ev.Key == "" && e != nil {
-		text := r.keyOf(e)
+		text := r.Values.Key(e)
 		ev.Key = string(text)
 	}
 	r.notify(ev)
@@ -178,7 +178,7 @@ func (r *Replica) notifyRemoval(e *index.Entry) {
 	if e.Version() <= r.Index.Floor() {
 		return
 	}
-	text := r.keyOf(e)
+	text := r.Values.Key(e)
 	ev := Event{
 		Verb: VerbEvict, Key: string(text), Hash: e.Hash(), Version: e.Version(),
 		Size: e.Size(),

@@ -196,7 +196,7 @@ func TestInspect(t *testing.T) {
 				if l := r.Inspect(t.Context(), k); l.Bytes != InHot {
 					t.Errorf("%+v, want it hot", l)
 				}
-				r.hot.Load().drop(k.Hash)
+				r.Values.Hot().Drop(k.Hash)
 				f.Store.Forget(k.Hash)
 				if l := r.Inspect(t.Context(), k); l.Bytes != Lost {
 					t.Errorf("%+v, want its bytes missing", l)

@@ -3,8 +3,6 @@ package gossip
 import (
 	"bytes"
 	"context"
-	"errors"
-	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -18,7 +16,7 @@ import (
 )
 
 // reclaim deletes the records of a durable backend that the index does not refer to.
-func (e *Engine) reclaim() { e.replica.Reclaim(e.ctx, e.log, e.core.Journaled) }
+func (e *Engine) reclaim() { e.replica.Values.Reclaim(e.ctx, e.log, e.core.Journaled) }
 
 // backfill fetches the values that a joining member needs before it serves.
 func (e *Engine) backfill() {
@@ -142,30 +140,13 @@ func (p keyProgress) Behind(_ uint64, key attune.Key, v attune.Version) bool {
 	return !owner.Passed(p.r, key.Hash, index.MarkOf(v, false))
 }
 
-// awaitEvery is the interval at which values are fetched that did not arrive with their changes. awaitWorkers is how
-// many are fetched at a time.
-const (
-	awaitEvery   = time.Second
-	awaitWorkers = 16
-)
+// namedEvery is the interval of fetchNamed.
+const namedEvery = time.Second
 
-// fetchAwaited fetches the values that this controller should have but lacks: see
-// [replica.Replica.Awaited]. Otherwise they would be lost with the last peer that has them.
-func (e *Engine) fetchAwaited() {
-	keys := e.replica.Awaited()
-	var wait sync.WaitGroup
-	for worker := range min(awaitWorkers, len(keys)) {
-		wait.Go(func() {
-			for i := worker; i < len(keys) && e.ctx.Err() == nil; i += awaitWorkers {
-				it, err := e.replica.Get(e.ctx, keys[i], nil, false)
-				if !errors.Is(err, replica.ErrGone) {
-					continue // the value has arrived, or the item no longer exists
-				}
-				if _, err := e.readRepair(e.ctx, keys[i], it, true); err != nil || e.replica.Wants(keys[i].Hash) {
-					e.replica.Await(keys[i])
-				}
-			}
-		})
-	}
-	wait.Wait()
+// fetchNamed fetches the values that did not arrive with their changes.
+func (e *Engine) fetchNamed() {
+	e.backfiller.FetchNamed(e.ctx, func(key attune.Key, it attune.Item) error {
+		_, err := e.readRepair(e.ctx, key, it, true)
+		return err
+	})
 }

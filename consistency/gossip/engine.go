@@ -131,11 +131,10 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		}
 		e.clock = hlc.System(xxh3.HashString(o.Node), start)
 		close(e.ready)
-		refill := replica.Refill{Replica: e.replica, Remove: e.removeAll}
-		e.running.Go(func() { refill.Run(e.ctx) })
+		e.running.Go(func() { repair.RunAlone(e.ctx, e.replica, e.removeAll) })
 	}
 	e.running.Go(e.sweep)
-	e.running.Go(func() { e.replica.Maintain(e.ctx) })
+	e.running.Go(func() { e.replica.Values.Maintain(e.ctx) })
 	e.running.Go(e.purge)
 	return e, nil
 }
@@ -292,7 +291,7 @@ func (e *Engine) sweep() {
 			return
 		case <-tick.C:
 			dead = e.sweepTick(dead)
-		case <-e.replica.Overfull():
+		case <-e.replica.Room.Overfull():
 			if !e.alone() && !e.uninformed.Load() {
 				e.trimShare()
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // hasCapacity reports whether the change of op may be stored. Only the eviction policy None rejects a change, and
@@ -17,7 +18,7 @@ func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
 	}
 	fits := func() bool {
 		old := e.replica.Peek(c.Key, false)
-		return e.replica.HasCapacity(op, c, &old, 0)
+		return e.replica.Room.HasCapacity(op, c, &old, 0)
 	}
 	rest := e.excessToLeave(c)
 	for !fits() {
@@ -26,7 +27,7 @@ func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
 			return fits() // the search may have freed items itself
 		}
 		e.remove(&victim, now)
-		if rest > 0 && e.replica.Excess() <= rest {
+		if rest > 0 && e.replica.Room.Excess() <= rest {
 			break
 		}
 	}
@@ -39,7 +40,7 @@ const smallExcess = 64 << 10
 // excessToLeave returns how many bytes of the excess the write of c leaves to trim. If the excess is large, as after
 // the limit was lowered, a write frees twice its own size, which is an estimate.
 func (e *Engine) excessToLeave(c *attune.Change) int64 {
-	rest := e.replica.Excess() - 2*e.replica.Footprint(len(c.Key.Text), c.Item.Size)
+	rest := e.replica.Room.Excess() - 2*e.replica.Room.Footprint(len(c.Key.Text), c.Item.Size)
 	if rest <= smallExcess {
 		return 0
 	}
@@ -49,19 +50,19 @@ func (e *Engine) excessToLeave(c *attune.Change) int64 {
 // evictFor evicts other items for the one that c has just written. It reports false if only that item is left and is
 // too large.
 func (e *Engine) evictFor(c *attune.Change, now int64) bool {
-	if !e.replica.Over() || e.evictDownTo(e.excessToLeave(c), c.Key.Hash, now) {
+	if !e.replica.Room.Over() || e.evictDownTo(e.excessToLeave(c), c.Key.Hash, now) {
 		return true
 	}
 	// If other items are left, a concurrent eviction has made room for a moment. In a pool the limit may be low
 	// only until other replicas have evicted.
-	return e.replica.Len() > 1 || e.replica.Fits(int(e.replica.Usage())) || e.replica.Eviction() == replica.None
+	return e.replica.Len() > 1 || e.replica.Values.Fits(int(e.replica.Room.Usage())) || e.replica.Eviction() == replica.None
 }
 
 // evictDownTo evicts items other than keep until the excess is at most rest bytes. The excess may grow meanwhile, so it
 // stops after as many victims as would suffice at the beginning. It reports false if it has found no victim.
 func (e *Engine) evictDownTo(rest int64, keep attune.KeyHash, now int64) bool {
-	left := (e.replica.Excess() - rest + smallExcess) / replica.TombstoneBytes // no item is smaller
-	for ; left > 0 && e.replica.OverWith(-rest); left-- {
+	left := (e.replica.Room.Excess() - rest + smallExcess) / room.TombstoneBytes // no item is smaller
+	for ; left > 0 && e.replica.Room.OverWith(-rest); left-- {
 		victim, ok := e.replica.Victim(keep)
 		if !ok {
 			return false
@@ -76,7 +77,7 @@ func (e *Engine) evictDownTo(rest int64, keep attune.KeyHash, now int64) bool {
 // select different items, so each evicts only its share, and checks again in the next tick. A new member leaves
 // trimming to its peers until it knows which items are in use.
 func (e *Engine) trim() {
-	over := e.replica.Over() && !e.uninformed.Load()
+	over := e.replica.Room.Over() && !e.uninformed.Load()
 	if over && e.over {
 		e.trimShare()
 	}
@@ -93,13 +94,13 @@ func (e *Engine) trimShare() {
 	if !e.alone() {
 		members = max(len(e.owners.Live()), 1)
 	}
-	excess, began := e.replica.Excess(), time.Now()
+	excess, began := e.replica.Room.Excess(), time.Now()
 	rest := max(excess-max(excess/int64(members), smallExcess), 0)
-	for step := 0; e.replica.OverWith(-rest) && time.Since(began) < sweepEvery; step++ {
+	for step := 0; e.replica.Room.OverWith(-rest) && time.Since(began) < sweepEvery; step++ {
 		if step >= trimSteps && e.Room().Bytes <= 0 {
 			return
 		}
-		if !e.evictDownTo(max(e.replica.Excess()-smallExcess, rest), attune.KeyHash{}, e.Now()) {
+		if !e.evictDownTo(max(e.replica.Room.Excess()-smallExcess, rest), attune.KeyHash{}, e.Now()) {
 			return
 		}
 		runtime.Gosched()

@@ -187,9 +187,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.running.Go(e.sendLoop)
 	e.running.Go(func() { e.initialSync(exchange) })
 	e.running.Go(e.keepFilled)
-	if !e.replica.Managed() {
-		e.every(awaitEvery, e.fetchAwaited)
-	}
+	e.every(namedEvery, e.fetchNamed)
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, func() { e.renew() })
 		e.running.Go(e.checkpointLoop)
@@ -198,7 +196,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if e.journal != nil && e.o.Shard == nil {
 		e.every(time.Second, e.saveSize)
 	}
-	if e.journal != nil && e.replica.Durable() {
+	if e.journal != nil {
 		e.running.Go(e.reclaim)
 	}
 	return nil

@@ -41,7 +41,7 @@ func (e *Engine) initialSync(exchange *usage.Exchange) {
 				case err := <-done:
 					if err == nil {
 						e.backfill()
-						e.fetchAwaited()
+						e.fetchNamed()
 						e.endSync()
 						continue
 					}

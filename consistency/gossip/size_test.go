@@ -30,15 +30,15 @@ func TestBulkSetEvictsOnlyForItself(t *testing.T) {
 			set(i)
 		}
 		n.replica.Resize(limit/4*3, 0)
-		usage := n.replica.Usage()
+		usage := n.replica.Room.Usage()
 		for i := range 10_000 {
 			set(-1 - i)
 		}
-		if grown := n.replica.Usage() - usage; grown > 0 {
+		if grown := n.replica.Room.Usage() - usage; grown > 0 {
 			t.Errorf("over its limit, the replica has grown by %d bytes", grown)
 		}
 		time.Sleep(3 * sweepEvery)
-		if excess := n.replica.Excess(); excess > 0 || excess < -smallExcess {
+		if excess := n.replica.Room.Excess(); excess > 0 || excess < -smallExcess {
 			t.Errorf("without further writes, the excess has become %d bytes", excess)
 		}
 	})

@@ -311,7 +311,7 @@ func (e *Engine) commitAlone(ctx context.Context, c *attune.Change, at moment) (
 // admit returns why the backend would not store the bytes of c. A member checks that before it
 // commits, as it does not wait for its backend.
 func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
-	if err := e.replica.Takes(c.Key, c.Item.Size); err != nil {
+	if err := e.replica.Values.Takes(c.Key, c.Item.Size); err != nil {
 		if op.Verb == attune.Set && errors.Is(err, kvadapter.ErrTooLarge) {
 			e.evict(c.Key.Hash, attune.AnyVersion, now)
 		}
@@ -328,7 +328,7 @@ func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
 func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res *attune.Result, at moment) bool {
 	h, now := c.Key.Hash, at.unix
 	stores := !c.Item.Deleted && c.Item.Stored == 0 // new bytes, not stamped yet
-	outOfMemory := stores && (!e.replica.Fits(len(c.Key.Text)+c.Item.Size) || !e.hasCapacity(op, c, now))
+	outOfMemory := stores && (!e.replica.Values.Fits(len(c.Key.Text)+c.Item.Size) || !e.hasCapacity(op, c, now))
 	if outOfMemory {
 		if op.Verb == attune.Set && !op.Mode.Has(attune.IfCAS) {
 			// As in memcached, a failed set removes the old value, and a cas leaves it.

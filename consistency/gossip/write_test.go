@@ -316,7 +316,7 @@ func TestBulkMemoryLimitHolds(t *testing.T) {
 		for i := range 3 * limit / (size + 400) {
 			text := fmt.Sprint(size, " ", i)
 			n.wantStatus(n.set(text, value), attune.Stored)
-			if usage := n.replica.Usage(); usage > int64(limit) {
+			if usage := n.replica.Room.Usage(); usage > int64(limit) {
 				t.Fatalf("%d bytes used of %d", usage, limit)
 			}
 			if i%100 == 0 {
@@ -344,7 +344,7 @@ func TestBulkMemoryLimitHoldsUnderTouches(t *testing.T) {
 		touch.Exptime = 1000
 		n.do(touch)
 	}
-	if used := n.replica.Usage(); used > limit {
+	if used := n.replica.Room.Usage(); used > limit {
 		t.Errorf("%d bytes used of %d", used, limit)
 	}
 }

@@ -133,11 +133,9 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	}
 	if !e.replica.Immediate() {
 		e.tasks.Go(e.keepFilled)
-		e.tasks.Go(func() { e.replica.Maintain(e.ctx) })
+		e.tasks.Go(func() { e.replica.Values.Maintain(e.ctx) })
 	}
-	if e.replica.Durable() {
-		e.tasks.Go(func() { e.replica.Reclaim(e.ctx, e.log, e.mayReclaim) })
-	}
+	e.tasks.Go(func() { e.replica.Values.Reclaim(e.ctx, e.log, e.mayReclaim) })
 	return nil
 }
 

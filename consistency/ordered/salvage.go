@@ -38,9 +38,7 @@ func (e *Engine) salvageable() *raftlog.Salvage {
 // loadSalvage loads the salvaged data in rest into the machine.
 func (e *Engine) loadSalvage(rest *raftlog.Salvage) error {
 	err := readSalvage(e.ctx, rest, e.machine)
-	if !e.replica.Forgets() {
-		err = errors.Join(err, e.replica.RemoveLost(e.ctx))
-	}
+	err = errors.Join(err, e.replica.Values.RemoveLost(e.ctx))
 	// Exceed all issued versions, including those of unreadable entries.
 	st := &e.machine.State
 	st.Version = max(st.Version, machine.VersionAt(e.wall()))

@@ -21,7 +21,7 @@ func (e *Engine) keepFilled() {
 	case <-e.ctx.Done():
 		return
 	}
-	if _, bounded := e.replica.BackendKind(); bounded {
+	if _, bounded := e.replica.Room.BackendKind(); bounded {
 		e.tasks.Go(e.trim)
 	}
 	e.backfiller.Run(e.ctx, e.fetcher, func(_ context.Context, removals []attune.Change) {
@@ -37,11 +37,11 @@ func (e *Engine) trim() {
 	for {
 		select {
 		case <-tick.C:
-		case <-e.replica.Overfull():
+		case <-e.replica.Room.Overfull():
 		case <-e.ctx.Done():
 			return
 		}
-		for e.replica.BackendExcess() > 0 && e.Status().Role != "leader" {
+		for e.replica.Room.BackendExcess() > 0 && e.Status().Role != "leader" {
 			victims := e.victims()
 			if len(victims) == 0 || e.removeAll(time.Now().Add(purgeTimeout), victims) != nil {
 				break
@@ -54,7 +54,7 @@ func (e *Engine) trim() {
 func (e *Engine) victims() (removals []attune.Change) {
 	selected := make(map[attune.KeyHash]bool)
 	eligible := func(h attune.KeyHash) bool { return !selected[h] }
-	excess := e.replica.BackendExcess() / int64(max(e.Status().Voters, 1))
+	excess := e.replica.Room.BackendExcess() / int64(max(e.Status().Voters, 1))
 	for excess >= 0 && len(removals) < trimBatch {
 		victim, ok := e.replica.VictimAmong(attune.KeyHash{}, eligible)
 		if !ok || selected[victim.Key.Hash] {
@@ -62,7 +62,7 @@ func (e *Engine) victims() (removals []attune.Change) {
 		}
 		selected[victim.Key.Hash] = true
 		removals = append(removals, victim)
-		excess -= e.replica.FootprintOf(victim.Key.Hash)
+		excess -= e.replica.Room.FootprintOf(victim.Key.Hash)
 	}
 	return removals
 }

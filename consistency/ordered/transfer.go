@@ -171,13 +171,10 @@ func (e *Engine) save(s *group.Save) error {
 		if err == nil {
 			err = s.Index.WriteState(e.ctx, w)
 		}
-		if err != nil || !e.replica.Durable() {
+		if err != nil {
 			return err
 		}
 		// The log may be truncated only after the backend has stored its changes.
-		if err := e.replica.Queue().Drain(e.ctx); err != nil {
-			return err
-		}
-		return e.replica.Sync(e.ctx)
+		return e.replica.Values.Persist(e.ctx)
 	})
 }

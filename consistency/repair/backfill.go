@@ -18,21 +18,21 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // backfillBatch is how many keys are looked up in the backend at a time.
 const backfillBatch = 2048
 
-// Backfiller refills a backend that started empty, lost values, or was replaced. It copies all missing values from
+// Backfiller refills a backend that started empty, dropped values, or was replaced. It copies all missing values from
 // peers, before clients read them, and before the backend of a peer is replaced, too.
 type Backfiller struct {
 	cluster *cluster.Port
 	replica *replica.Replica
+	missing *values.Missing // of the replica
 	peers   func() []cluster.Member
 	rate    *Limiter
 	log     *zap.Logger
-	// checked is [replica.Replica.WithoutValues] as it was when the last complete search began.
-	checked atomic.Int64
 	served  atomic.Uint64 // see Served
 
 	mu     sync.Mutex
@@ -60,7 +60,7 @@ type BackfillStatus struct {
 // NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
 // local backend. rate limits the transfers.
 func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
-	f := &Backfiller{cluster: c, replica: r, peers: peers, rate: rate, log: log}
+	f := &Backfiller{cluster: c, replica: r, missing: r.Missing, peers: peers, rate: rate, log: log}
 	c.HandleStream(wire.StreamKeys, f.serveKeys)
 	c.HandleStream(wire.StreamValues, f.serveValues)
 	return f
@@ -71,10 +71,10 @@ func (f *Backfiller) Status() BackfillStatus {
 	f.mu.Lock()
 	st := f.status
 	f.mu.Unlock()
-	complete, blocked := f.replica.Completeness()
-	st.Pending = !complete || (!f.replica.Managed() && f.Unchecked() > 0)
+	complete, blocked := f.missing.Completeness()
+	st.Pending = !complete
 	if blocked != nil {
-		st.Blocked, st.NoStats = blocked.Error(), errors.Is(blocked, replica.ErrUnlisted)
+		st.Blocked, st.NoStats = blocked.Error(), errors.Is(blocked, values.ErrUnlisted)
 	}
 	return st
 }
@@ -84,36 +84,31 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	if ctx.Err() != nil {
 		return // the shutdown caused the failure
 	}
-	f.mu.Lock()
-	was := f.status.Blocked != ""
-	f.status.Blocked = ""
-	if why != nil {
-		f.status.Blocked = why.Error()
-	}
-	f.mu.Unlock()
+	_, was := f.missing.Completeness()
+	f.missing.SetBlocked(why)
 	switch {
-	case why != nil && !was:
-		f.log.Warn("the backfill is blocked: values that the backend loses are fetched only when they are read", zap.Error(why))
-	case why == nil && was:
+	case why != nil && was == nil:
+		f.log.Warn("the backfill is blocked: missing values are fetched only when they are read", zap.Error(why))
+	case why == nil && was != nil:
 		f.log.Info("the backfill is not blocked any more")
 	}
 }
 
 // selection says for which keys of a peer the backend is checked.
 type selection struct {
-	all    bool             // if it is false, only for the [replica.Replica.Wanted] items
+	all    bool             // if it is false, only for the items in the record of missing values
 	hashes []attune.KeyHash // of these items, if they are few
 }
 
 // pass lists m's keys, and fetches those values of a selection that the index names and the local backend lacks.
-func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted selection) error {
+func (f *Backfiller) pass(ctx context.Context, m cluster.Member, sel selection) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
 	f.status.From, f.status.Looked, f.status.Lacking, f.status.Of = m.Name, 0, 0, int64(f.replica.Len())
 	f.mu.Unlock()
 	began := time.Now()
-	err := f.backfill(ctx, m.ID, wanted)
+	err := f.backfill(ctx, m.ID, sel)
 	f.mu.Lock()
 	st := f.status
 	f.status.From = ""
@@ -122,34 +117,34 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, wanted selectio
 	}
 	f.mu.Unlock()
 	if err == nil && st.Lacking > 0 {
-		f.log.Info("fetched values that the backend lacked", zap.String("from", m.Name),
-			zap.Int64("looked", st.Looked), zap.Int64("lacking", st.Lacking), zap.Duration("took", time.Since(began)))
+		f.log.Info("fetched missing values", zap.String("from", m.Name),
+			zap.Int64("looked", st.Looked), zap.Int64("missing", st.Lacking), zap.Duration("took", time.Since(began)))
 	}
 	return err
 }
 
-func (f *Backfiller) backfill(ctx context.Context, from uint64, wanted selection) error {
-	f.replica.CaughtUp()
-	skips := func(key attune.Key) bool { return !wanted.all && !f.replica.Wants(key.Hash) }
-	return eachKeys(ctx, f.cluster, f.replica, from, wanted.hashes, func(keys []attune.Key) error {
-		lacking, err := f.replica.Lacking(ctx, slices.DeleteFunc(keys, skips))
+func (f *Backfiller) backfill(ctx context.Context, from uint64, sel selection) error {
+	f.replica.Values.CaughtUp()
+	skips := func(key attune.Key) bool { return !sel.all && !f.missing.Has(key.Hash) }
+	return eachKeys(ctx, f.cluster, f.replica, from, sel.hashes, func(keys []attune.Key) error {
+		missing, err := f.missing.Among(ctx, slices.DeleteFunc(keys, skips))
 		if err != nil {
 			return err
 		}
-		n, err := f.importValues(ctx, from, lacking)
+		n, err := f.importValues(ctx, from, missing)
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.status.Looked += int64(len(keys))
-		f.status.Lacking += int64(len(lacking))
+		f.status.Lacking += int64(len(missing))
 		f.status.Fetched += n
 		return err
 	})
 }
 
 // eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns. If
-// wanted has hashes, the peer may leave out other keys; a peer of release 5a419e6 does not.
-func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, wanted []attune.KeyHash, fn func(keys []attune.Key) error) error {
-	request, err := binary.Append(nil, binary.LittleEndian, wanted)
+// there are hashes, the peer may leave out other keys; a peer of release 5a419e6 does not.
+func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, hashes []attune.KeyHash, fn func(keys []attune.Key) error) error {
+	request, err := binary.Append(nil, binary.LittleEndian, hashes)
 	if err != nil {
 		return err
 	}
@@ -203,14 +198,14 @@ func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, r
 
 // serveKeys streams the keys of this replica to a peer, for eachKeys.
 func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
-	wanted := make([]attune.KeyHash, len(request)/binary.Size(attune.KeyHash{}))
-	if n, err := binary.Decode(request, binary.LittleEndian, wanted); err != nil || n != len(request) {
+	hashes := make([]attune.KeyHash, len(request)/binary.Size(attune.KeyHash{}))
+	if n, err := binary.Decode(request, binary.LittleEndian, hashes); err != nil || n != len(request) {
 		return errRequest
 	}
 	out := bufio.NewWriter(countingWriter{w, &f.served})
 	var buf []byte
 	var failed error
-	err := f.replica.KeysOf(ctx, wanted, func(text []byte) bool {
+	err := f.replica.Values.KeysOf(ctx, hashes, func(text []byte) bool {
 		buf = appendText(buf[:0], text)
 		_, failed = out.Write(buf)
 		return failed == nil
@@ -272,4 +267,28 @@ func noEOF(err error) error {
 		return io.ErrUnexpectedEOF
 	}
 	return err
+}
+
+// namedWorkers is how many values FetchNamed fetches at a time.
+const namedWorkers = 16
+
+// FetchNamed fetches the missing values whose keys the record has, by the read repair of the engine. Otherwise they
+// would be lost with the last peer that has them.
+func (f *Backfiller) FetchNamed(ctx context.Context, readRepair func(attune.Key, attune.Item) error) {
+	keys := f.missing.TakeNamed()
+	var wait sync.WaitGroup
+	for worker := range min(namedWorkers, len(keys)) {
+		wait.Go(func() {
+			for i := worker; i < len(keys) && ctx.Err() == nil; i += namedWorkers {
+				it, err := f.replica.Get(ctx, keys[i], nil, false)
+				if !errors.Is(err, replica.ErrGone) {
+					continue // the value has arrived, or the item no longer exists
+				}
+				if readRepair(keys[i], it) != nil || f.missing.Has(keys[i].Hash) {
+					f.missing.Retry(keys[i])
+				}
+			}
+		})
+	}
+	wait.Wait()
 }

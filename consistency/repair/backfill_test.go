@@ -216,7 +216,7 @@ func TestItemsThatCameWithoutValuesAreChecked(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		a, _, keys := withOutdatedRecords(t)
 		a.runBackfill(t)
-		attunetest.Eventually(t, "the check has ended", func() bool { return a.filler.Unchecked() == 0 })
+		attunetest.Eventually(t, "the check has ended", func() bool { return !a.filler.Status().Pending })
 		for i, key := range keys {
 			if has := a.store.has(key); has != attune.Version(1000+i) {
 				t.Errorf("the backend has version %d of %s", has, key)
@@ -238,7 +238,7 @@ func TestCheckEndsIfNoPeerCanList(t *testing.T) {
 			return kvadapter.ErrUnavailable
 		}
 		a.runBackfill(t)
-		attunetest.Eventually(t, "the check is given up", func() bool { return a.filler.Unchecked() == 0 })
+		attunetest.Eventually(t, "the check is given up", func() bool { return !a.filler.Status().Pending })
 		attunetest.Eventually(t, "the backfill is not blocked", func() bool { return a.filler.Status().Blocked == "" })
 		if n := listings.Load(); n != 2 {
 			t.Errorf("the peer was asked %d times, want 2", n)

@@ -1,9 +1,11 @@
-// Package repair moves values between replicas and external backends: read repair of one
-// value (read.go, round.go, fetch.go), backfill of all that a backend lacks (backfill.go, refill.go, takeover.go), and the missing
-// values of a snapshot (missing.go). verdict.go decides that a value is lost, from the votes of a round or of poll.go.
-// policy.go chooses how a new replica gets its values. limiter.go limits the rate; status.go has the metrics.
+// Package repair fetches the values that are missing on a replica from its peers, and decides which are lost: missing
+// everywhere. The index may name a value that the backend does not have, as that may be slow, restart empty, or evict.
 //
-// The index of a controller may name versions whose bytes its backend does not have: the backend may be slow,
-// restart empty, or evict. A read notices that, as the record is missing or has another stamp, and fetches exactly
-// that version from a peer.
+// A read that finds its value missing asks the peers for exactly that version (read.go, round.go, fetch.go). All other
+// missing values are in the replica's record, [values.Missing]. The search (search.go) follows that record: it makes a
+// pass over the keys of one peer after the other (backfill.go), and then polls all members about the values that none has
+// sent (poll.go). For both, verdict.go decides from the votes whether a value is lost, so that its item is evicted.
+//
+// A replica that is new, or takes over from a peer, makes such a pass at once (policy.go). A user's snapshot needs the
+// versions of its own moment (missing.go). limiter.go limits the rate, and status.go has the metrics.
 package repair

@@ -148,7 +148,7 @@ func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byt
 			keys, stored, of = append(keys, key), append(stored, v), append(of, len(answer)-1)
 		}
 	}
-	in, err := f.replica.InBackend(ctx, keys, stored)
+	in, err := f.replica.Values.InBackend(ctx, keys, stored)
 	if err != nil && !slices.Contains(in, true) {
 		return nil, err
 	}

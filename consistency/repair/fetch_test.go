@@ -252,7 +252,7 @@ func TestNotSureIfAPeerDoesNotRespond(t *testing.T) {
 				t.Errorf("fetched %q, found %v, sure %v", value, found, sure)
 			}
 			// The next peer has them, so the result is sure.
-			if err := c.Restore(t.Context(), c.key("k"), attune.Item{Stored: 7, Value: []byte("seven")}); err != nil {
+			if err := c.Values.Restore(t.Context(), c.key("k"), attune.Item{Stored: 7, Value: []byte("seven")}); err != nil {
 				t.Fatal(err)
 			}
 			if value, found, sure := a.fetch(t, "k", it); !found || !sure || value != "seven" {

@@ -70,7 +70,8 @@ func choose(a *Arrival, inMemory, onDisk bool) plan {
 // Fill returns when the replica has the values that it needs before it serves. It logs the failures of peers, and
 // returns only the cause of ctx.
 func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
-	p := choose(&a, f.replica.Immediate(), f.replica.Durable())
+	store := f.replica.Values.Promises()
+	p := choose(&a, store.Immediate, store.Durable)
 	for p.method != later {
 		sources := a.Sources()
 		if p.method == missingValues && !a.Reconciled {
@@ -81,7 +82,7 @@ func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
 		}
 		orphaned := a.Reconciled && len(sources) == 0 // the gossip levels serve without peers
 		if !p.insists || orphaned {
-			f.log.Warn("values that the backend lacks could not be fetched in advance; each is fetched when it is read")
+			f.log.Warn("missing values could not be fetched in advance; each is fetched when it is read")
 			break
 		}
 		select {
@@ -98,9 +99,7 @@ func (f *Backfiller) fillFromAny(ctx context.Context, sources []cluster.Member, 
 	failed := errors.New("no peer has sent its values")
 	for _, m := range sources {
 		err := f.fillFrom(ctx, m, a, how)
-		if f.replica.Durable() {
-			err = errors.Join(err, f.replica.Sync(ctx))
-		}
+		err = errors.Join(err, f.replica.Values.Sync(ctx))
 		if err == nil {
 			return nil
 		}
@@ -131,4 +130,26 @@ func (f *Backfiller) fillFrom(ctx context.Context, m cluster.Member, a *Arrival,
 		f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
 	}
 	return err
+}
+
+// TakeOver returns when the backend has all values that the index names and a peer has. It may run beside a backfill.
+// final means that the peer will delete its copy. A backend on disk is then checked for all keys, as the index does
+// not know what it lacked before a restart. Errors: those of both backends, and of the connection.
+func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) error {
+	f.replica.Values.Check(ctx, 0)
+	if err := f.missing.AwaitAudit(ctx); err != nil {
+		return err
+	}
+	n, hashes := f.missing.List()
+	keys := selection{hashes: hashes}
+	if final && f.missing.Outlook().Partial {
+		keys = selection{all: true}
+	}
+	if n == 0 && !keys.all {
+		return nil
+	}
+	if err := f.backfill(ctx, from, keys); err != nil {
+		return err
+	}
+	return f.replica.Values.Persist(ctx) // the queue may hold values of a read repair
 }

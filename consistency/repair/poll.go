@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // A wire.CallVotes request has the position that the sender has reached, followed by [replica.ValueID] records, in little
@@ -22,15 +22,15 @@ import (
 const pollTimeout = 5 * time.Second
 
 // poll returns the votes of some peers and of this member on each value.
-func (f *Fetcher) poll(ctx context.Context, peers []uint64, values []replica.ValueID) []tally {
-	votes := make([][]replica.Vote, len(peers))
+func (f *Fetcher) poll(ctx context.Context, peers []uint64, ids []values.ID) []tally {
+	votes := make([][]values.Vote, len(peers))
 	var asking sync.WaitGroup
 	for i, id := range peers {
-		asking.Go(func() { votes[i] = f.votesOf(ctx, id, values) })
+		asking.Go(func() { votes[i] = f.votesOf(ctx, id, ids) })
 	}
 	asking.Wait()
-	votes = append(votes, f.replica.Votes(ctx, values)) // last, as a value may have arrived meanwhile
-	tallies := make([]tally, len(values))
+	votes = append(votes, f.replica.Values.Votes(ctx, ids)) // last, as a value may have arrived meanwhile
+	tallies := make([]tally, len(ids))
 	for _, ofMember := range votes {
 		for i, vote := range ofMember {
 			tallies[i].votes[vote]++
@@ -40,20 +40,20 @@ func (f *Fetcher) poll(ctx context.Context, peers []uint64, values []replica.Val
 }
 
 // votesOf returns the votes of a peer. All are [replica.VoteUnknown] if the call fails.
-func (f *Fetcher) votesOf(ctx context.Context, peer uint64, values []replica.ValueID) []replica.Vote {
+func (f *Fetcher) votesOf(ctx context.Context, peer uint64, ids []values.ID) []values.Vote {
 	request := binary.LittleEndian.AppendUint64(nil, f.progress.Begun())
-	request, _ = binary.Append(request, binary.LittleEndian, values) // it fails only for types without a fixed size
+	request, _ = binary.Append(request, binary.LittleEndian, ids) // it fails only for types without a fixed size
 	response, err := f.cluster.Call(ctx, peer, wire.CallVotes, request)
 	if errors.Is(err, cluster.ErrNoHandler) { // releases up to 9097e16 do not list the keys of their hot caches
-		return slices.Repeat([]replica.Vote{replica.VoteByKey}, len(values))
+		return slices.Repeat([]values.Vote{values.VoteByKey}, len(ids))
 	}
-	votes := make([]replica.Vote, len(values))
-	if err != nil || len(response) != len(values) {
+	votes := make([]values.Vote, len(ids))
+	if err != nil || len(response) != len(ids) {
 		return votes
 	}
 	for i, b := range response {
-		if replica.Vote(b) < replica.NumVotes {
-			votes[i] = replica.Vote(b)
+		if values.Vote(b) < values.NumVotes {
+			votes[i] = values.Vote(b)
 		}
 	}
 	return votes
@@ -65,18 +65,18 @@ func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]b
 		return nil, errRequest
 	}
 	position, records := binary.LittleEndian.Uint64(request), request[8:]
-	values := make([]replica.ValueID, len(records)/binary.Size(replica.ValueID{}))
-	if n, err := binary.Decode(records, binary.LittleEndian, values); err != nil || n != len(records) {
+	ids := make([]values.ID, len(records)/binary.Size(values.ID{}))
+	if n, err := binary.Decode(records, binary.LittleEndian, ids); err != nil || n != len(records) {
 		return nil, errRequest
 	}
-	behind := make([]bool, len(values)) // must be read before the index
-	for i, v := range values {
+	behind := make([]bool, len(ids)) // must be read before the index
+	for i, v := range ids {
 		behind[i] = f.progress.Behind(position, attune.Key{Hash: v.Hash}, v.Stored)
 	}
-	response := make([]byte, len(values))
-	for i, vote := range f.replica.Votes(ctx, values) {
-		if vote == replica.VoteSuperseded && behind[i] {
-			vote = replica.VoteUnknown
+	response := make([]byte, len(ids))
+	for i, vote := range f.replica.Values.Votes(ctx, ids) {
+		if vote == values.VoteSuperseded && behind[i] {
+			vote = values.VoteUnknown
 		}
 		response[i] = byte(vote)
 	}
@@ -90,7 +90,7 @@ const formerFor = 10 * time.Minute
 // awaitsFormerMember reports whether a replica of the shard has failed recently. A Raft group of two replaces a silent
 // member within seconds, as both have the whole log. But their cache servers need not have the same values.
 func (f *Fetcher) awaitsFormerMember() bool {
-	if !f.ordered || !f.replica.Forgets() || f.cluster.Shard() == 0 {
+	if !f.ordered || !f.replica.Values.Promises().Forgets || f.cluster.Shard() == 0 {
 		return false
 	}
 	return slices.ContainsFunc(f.cluster.Members(), func(m cluster.Member) bool {
@@ -101,21 +101,22 @@ func (f *Fetcher) awaitsFormerMember() bool {
 // errAbsent is why items stay in the index whose values no live peer has.
 var errAbsent = errors.New("a controller that may have the missing values is absent")
 
-// judgeAll implements [replica.Refill.Judge]. No client waits for these verdicts, so no majority decides.
-func (f *Fetcher) judgeAll(ctx context.Context, values []replica.ValueID) (lost []int, err error) {
+// judgeAll returns the positions of the values that are lost, with errUndecided if another round may decide others.
+// No client waits for these verdicts, so no majority decides.
+func (f *Fetcher) judgeAll(ctx context.Context, ids []values.ID) (lost []int, err error) {
 	live, absent := f.peers()
 	if absent > 0 || f.awaitsFormerMember() {
 		return nil, errAbsent
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	for i, t := range f.poll(ctx, idsOf(live), values) {
+	for i, t := range f.poll(ctx, idsOf(live), ids) {
 		switch (rules{}).judge(t) {
 		case Lost:
 			lost = append(lost, i)
 		case Unreachable: // only a read can ask for it, so another round would not help
 		default:
-			err = replica.ErrUndecided
+			err = errUndecided
 		}
 	}
 	f.evicted.Add(int64(len(lost)))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 const (
@@ -65,7 +66,7 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 }
 
 func (f *Fetcher) rules() rules {
-	return rules{ordered: f.ordered, servers: f.replica.Forgets(), evicts: f.replica.Eviction() != replica.None}
+	return rules{ordered: f.ordered, servers: f.replica.Values.Promises().Forgets, evicts: f.replica.Eviction() != replica.None}
 }
 
 // open reports whether the answer of a silent member could still change what commands get.
@@ -76,15 +77,15 @@ func (r *round) conclude(ctx context.Context, rules rules, gone bool) (Verdict, 
 	t := r.tally
 	t.former = r.f.awaitsFormerMember()
 	if gone {
-		t.recount(1, replica.VoteUnknown, replica.VoteMissing)
+		t.recount(1, values.VoteUnknown, values.VoteMissing)
 	}
 	if rules.judge(t).open() && rules.majorityDecides() && t.isMajority(t.lacking()) {
 		// The members must check their servers to tell an eviction from a restart, so they are asked only now.
 		ctx, cancel := context.WithTimeout(ctx, r.f.timeout)
 		defer cancel()
-		why := r.f.poll(ctx, r.lacking, []replica.ValueID{{Hash: r.key.Hash, Stored: r.item.Stored}})[0]
-		if why.votes[replica.VoteHas] == 0 {
-			t.recount(min(why.votes[replica.VoteEvicted], t.lacking()), replica.VoteMissing, replica.VoteEvicted)
+		why := r.f.poll(ctx, r.lacking, []values.ID{{Hash: r.key.Hash, Stored: r.item.Stored}})[0]
+		if why.votes[values.VoteHas] == 0 {
+			t.recount(min(why.votes[values.VoteEvicted], t.lacking()), values.VoteMissing, values.VoteEvicted)
 		}
 	}
 	return rules.judge(t), t

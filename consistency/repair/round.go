@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 const (
@@ -51,7 +51,7 @@ func (r *round) run(ctx context.Context) error {
 	unasked, absent := r.f.peers()
 	preferPeer(unasked, r.f.lastSource.Load())
 	r.began = time.Now()
-	r.tally.votes[replica.VoteUnknown] = len(unasked) + 1
+	r.tally.votes[values.VoteUnknown] = len(unasked) + 1
 	r.tally.absent = absent
 
 	calls, cancel := context.WithCancel(context.WithoutCancel(ctx)) // each call has a timeout
@@ -121,7 +121,7 @@ func (r *round) gather(ctx context.Context, unasked []cluster.Member, replies <-
 // only small values are requested from all at once.
 func (r *round) stagger() time.Duration {
 	switch {
-	case !r.f.replica.Forgets(): // there is no server that could be slow
+	case !r.f.replica.Values.Promises().Forgets: // there is no server that could be slow
 		return scaled(r.f.timeout, r.item.Size)
 	case r.item.Size >= kvadapter.Large:
 		return scaled(headStart, r.item.Size)
@@ -139,9 +139,9 @@ func (r *round) receive(got reply) {
 	switch {
 	case got.err != nil:
 	case len(got.body) > 0 && got.body[0] == answerOther:
-		r.tally.recount(1, replica.VoteUnknown, replica.VoteSuperseded)
+		r.tally.recount(1, values.VoteUnknown, values.VoteSuperseded)
 	case len(got.body)-1 != r.item.Size: // also if the item has expired by the peer's clock, which has freed its bytes
-		r.tally.recount(1, replica.VoteUnknown, replica.VoteMissing)
+		r.tally.recount(1, values.VoteUnknown, values.VoteMissing)
 		r.lacking = append(r.lacking, got.from)
 	default:
 		r.value = got.body[1:]
@@ -150,7 +150,7 @@ func (r *round) receive(got reply) {
 		r.f.lastSource.Store(got.from)
 		found := r.item
 		found.Value = r.value
-		r.f.replica.RestoreLater(r.key, found) // do not wait: the local backend may be slow
+		r.f.replica.Values.RestoreLater(r.key, found) // do not wait: the local backend may be slow
 	}
 	if r.hasty {
 		r.f.slow.note(got.from, r.began, r.overdue && r.value == nil)

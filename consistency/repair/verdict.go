@@ -1,6 +1,6 @@
 package repair
 
-import "github.com/attunekv/attune/replica"
+import "github.com/attunekv/attune/replica/values"
 
 // Verdict says what becomes of an item whose value is missing here. Only [Lost] removes it.
 type Verdict int
@@ -23,8 +23,8 @@ const (
 
 // tally counts the votes of all members of a shard on one value, this member included.
 type tally struct {
-	votes  [replica.NumVotes]int // of the live members; silence is [replica.VoteUnknown]
-	absent int                   // members that cannot be asked
+	votes  [values.NumVotes]int // of the live members; silence is [replica.VoteUnknown]
+	absent int                  // members that cannot be asked
 	// former is set if a replica that is no member any more may return with the value.
 	former bool
 }
@@ -38,12 +38,12 @@ func (t tally) members() int {
 }
 
 // lacking returns how many members have answered without the value.
-func (t tally) lacking() int { return t.votes[replica.VoteMissing] + t.votes[replica.VoteEvicted] }
+func (t tally) lacking() int { return t.votes[values.VoteMissing] + t.votes[values.VoteEvicted] }
 
 func (t tally) isMajority(n int) bool { return 2*n > t.members() }
 
 // recount changes the votes of n members.
-func (t *tally) recount(n int, from, to replica.Vote) {
+func (t *tally) recount(n int, from, to values.Vote) {
 	t.votes[from] -= n
 	t.votes[to] += n
 }
@@ -62,12 +62,12 @@ func (r rules) majorityDecides() bool { return r.servers && r.evicts }
 // judge decides whether a value is lost, for reads and for the backfill, in both engines. That a member has not received
 // the value, or has restarted, says nothing about its peers. So it counts only if all members lack the value.
 func (r rules) judge(t tally) Verdict {
-	outvoted := r.majorityDecides() && t.isMajority(t.votes[replica.VoteEvicted])
-	worthWaiting := t.former && (!r.majorityDecides() || t.votes[replica.VoteEvicted] == 0)
+	outvoted := r.majorityDecides() && t.isMajority(t.votes[values.VoteEvicted])
+	worthWaiting := t.former && (!r.majorityDecides() || t.votes[values.VoteEvicted] == 0)
 	switch {
-	case t.votes[replica.VoteHas] > 0:
+	case t.votes[values.VoteHas] > 0:
 		return Found
-	case t.votes[replica.VoteSuperseded] > 0:
+	case t.votes[values.VoteSuperseded] > 0:
 		return Superseded
 	case t.lacking() == t.members() && !worthWaiting:
 		return Lost
@@ -75,7 +75,7 @@ func (r rules) judge(t tally) Verdict {
 		return Lost
 	case r.ordered:
 		return Unknown
-	case outvoted, t.votes[replica.VoteUnknown] == 0:
+	case outvoted, t.votes[values.VoteUnknown] == 0:
 		return Unreachable
 	case r.servers && t.lacking() > 0:
 		return Late

@@ -7,12 +7,13 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 func tallyOf(answers string) (t tally) {
-	votes := map[string]replica.Vote{
-		"silent": replica.VoteUnknown, "has": replica.VoteHas, "by-key": replica.VoteByKey,
-		"newer": replica.VoteSuperseded, "missing": replica.VoteMissing, "evicted": replica.VoteEvicted,
+	votes := map[string]values.Vote{
+		"silent": values.VoteUnknown, "has": values.VoteHas, "by-key": values.VoteByKey,
+		"newer": values.VoteSuperseded, "missing": values.VoteMissing, "evicted": values.VoteEvicted,
 	}
 	for _, answer := range strings.Fields(answers) {
 		switch answer {

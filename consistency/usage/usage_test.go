@@ -93,7 +93,7 @@ func (m *member) run() {
 }
 
 // fill lowers the memory limit until the replica is full.
-func (m *member) fill() { m.Resize(m.Usage(), 0) }
+func (m *member) fill() { m.Resize(m.Room.Usage(), 0) }
 
 func (m *member) read(i int) {
 	if _, err := m.Get(m.t.Context(), m.key(i), nil, true); err != nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 var (
@@ -19,7 +20,7 @@ func (a *Server) buffers(r *replica.Stats) (all []web.Buffer) {
 	a.o.Budget.Each(func(name string, account *budget.Account) {
 		all = append(all, web.Buffer{Name: name, Bytes: account.Used(), Limit: account.Limit()})
 	})
-	return append(all, web.Buffer{Name: "tombstones", Bytes: r.Tombstones * replica.TombstoneBytes, Limit: a.o.Budget.Tombstones()})
+	return append(all, web.Buffer{Name: "tombstones", Bytes: r.Tombstones * room.TombstoneBytes, Limit: a.o.Budget.Tombstones()})
 }
 
 func (a *Server) collectBuffers(s *Scrape, r *replica.Stats) {

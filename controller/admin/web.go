@@ -46,7 +46,7 @@ func (a *Server) checkReplicas(ctx context.Context) (behind bool) {
 			if g, ok := sh.Engine.(consistency.Gossiping); ok && g.LacksChanges(ctx) {
 				lacks.Store(true)
 			}
-			sh.Replica.CheckServers(ctx, time.Since(began))
+			sh.Replica.Values.Check(ctx, time.Since(began))
 		})
 	}
 	checking.Wait()
@@ -109,7 +109,7 @@ func (a *Server) view() web.View {
 	v.BackendUsed, v.BackendCapacity = r.BackendBytes, r.Capacity
 	v.UnusedStay = unusedStay(shards).Milliseconds()
 	for _, sh := range shards {
-		complete, _ := sh.Replica.Completeness()
+		complete, _ := sh.Replica.Missing.Completeness()
 		if r, ok := sh.Engine.(consistency.Repairing); ok {
 			complete = !r.Repairs().Fill.Pending
 		}

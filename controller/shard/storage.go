@@ -25,6 +25,8 @@ import (
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // Storage holds the resources that the shards of a controller share: its backends and its data directory.
@@ -34,8 +36,8 @@ type Storage struct {
 	Backends   map[string]*kvadapter.Shards // by name; "" is the default backend
 	RepairRate consistency.Limiter          // limits background transfers of all shards together
 	rounds     consistency.Rounds
-	capacities map[string]*replica.Capacity // by the name of the backend
-	sweepTurns replica.SweepTurns
+	capacities map[string]*room.Capacity // by the name of the backend
+	sweepTurns values.SweepTurns
 	DiskSpace  *diskspace.Watch // judges whether the disks can be written; nil if no disk is written to
 
 	repairsAhead atomic.Int64 // see maxRepairsAhead
@@ -48,7 +50,7 @@ type Storage struct {
 
 // NewStorage returns a storage whose backends are not open yet.
 func NewStorage(e *env.Env) *Storage {
-	st := &Storage{env: e, sweepTurns: replica.NewSweepTurns()}
+	st := &Storage{env: e, sweepTurns: values.NewSweepTurns()}
 	if e.Config.StateDir() != "" {
 		st.DiskSpace = &diskspace.Watch{Simulation: e.Config.Hooks.Disk, SlowAfter: st.slowAfter}
 	}
@@ -63,13 +65,13 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 	if dial := st.env.Config.Hooks.Dialer(); dial != nil {
 		options = append(options, kvadapter.Dial(dial))
 	}
-	st.capacities = make(map[string]*replica.Capacity)
+	st.capacities = make(map[string]*room.Capacity)
 	for name, spec := range st.env.Config.Backends() {
 		b, err := kvadapter.OpenShards(spec, options...)
 		if err != nil {
 			return err
 		}
-		st.Backends[name], st.capacities[name] = b, new(replica.Capacity)
+		st.Backends[name], st.capacities[name] = b, new(room.Capacity)
 		st.watchFleet(b.Fleet())
 		if servers, ok := b.Fleet().(kvadapter.Managed); ok {
 			// The first write needs their size and limits. A server that is down now is asked again every second.

@@ -100,15 +100,15 @@ func (c *copier) catchUp() error {
 // copyAll is the first pass: it copies all selected keys, at a limited rate. A listing skips the values that go missing
 // during it, so it is repeated for these.
 func (c *copier) copyAll() error {
-	list := func(each func([]byte) bool) error { return c.old.Replica.Keys(c.ctx, each) }
+	list := func(each func([]byte) bool) error { return c.old.Replica.Values.Keys(c.ctx, each) }
 	for range maxPasses {
-		gaps := c.old.Replica.Gaps()
-		for end := time.Now().Add(fillTimeout); c.lacksValues(); gaps = c.old.Replica.Gaps() {
+		gaps := c.old.Replica.Missing.Count()
+		for end := time.Now().Add(fillTimeout); c.lacksValues(); gaps = c.old.Replica.Missing.Count() {
 			if time.Now().After(end) || !env.Sleep(c.ctx, time.Second) {
 				return errMissingValues
 			}
 		}
-		if err := c.pass(c.rate, list); err != nil || c.old.Replica.Gaps() == gaps {
+		if err := c.pass(c.rate, list); err != nil || c.old.Replica.Missing.Count() == gaps {
 			return err
 		}
 		list = c.listUncopied
@@ -118,7 +118,7 @@ func (c *copier) copyAll() error {
 
 // listUncopied lists the selected keys that no pass has copied.
 func (c *copier) listUncopied(each func([]byte) bool) error {
-	return c.old.Replica.Keys(c.ctx, func(text []byte) bool {
+	return c.old.Replica.Values.Keys(c.ctx, func(text []byte) bool {
 		return !c.selects(text) || c.texts.find(c.old.Replica.Hash(text)) != nil || each(text)
 	})
 }
@@ -133,7 +133,7 @@ func (c *copier) lacksValues() bool {
 	if fill.From != "" || !fill.Pending {
 		return fill.From != ""
 	}
-	wanted, _ := c.old.Replica.Wanted()
+	wanted, _ := c.old.Replica.Missing.List()
 	return wanted > 0
 }
 

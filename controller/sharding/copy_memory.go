@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // During a resharding or a migration the items exist twice. Only the source knows which of them are in use, so it makes
@@ -38,7 +39,9 @@ func (set replicaSet) sum(of func(*replica.Replica) int64) (sum int64) {
 	return sum
 }
 
-func (set replicaSet) memory() int64 { return set.sum((*replica.Replica).Usage) }
+func (set replicaSet) memory() int64 {
+	return set.sum(func(r *replica.Replica) int64 { return r.Room.Usage() })
+}
 func (set replicaSet) backend() int64 {
 	return set.sum(func(r *replica.Replica) int64 { return r.Index.BackendBytes() })
 }
@@ -118,7 +121,7 @@ func (c *copyRoom) serversCapacity() int64 {
 	if !c.sameBackend || len(c.source) == 0 {
 		return 0
 	}
-	return c.source[0].ServersCapacity()
+	return c.source[0].Room.ServersCapacity()
 }
 
 // check returns an error if the source does not evict, and has no room for its copies.
@@ -169,7 +172,7 @@ func (c *copyRoom) stepTowards(goal, used int64) (limit, excess int64) {
 	}
 	step := used / shrinkStep
 	// Tombstones beyond their buffer would displace further items, so their collection gets time.
-	if c.source.sum(func(r *replica.Replica) int64 { return r.Index.Tombstones() })*replica.TombstoneBytes > c.env.Budget.Tombstones()/4 {
+	if c.source.sum(func(r *replica.Replica) int64 { return r.Index.Tombstones() })*room.TombstoneBytes > c.env.Budget.Tombstones()/4 {
 		step /= 8
 	}
 	return max(goal, used-step), max(used-goal-goal/roomTolerance, 0)

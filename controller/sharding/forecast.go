@@ -107,7 +107,7 @@ func (f *forecast) divide(controller string, of resource, size int64) (all []*de
 		k, share := room.Keyspace{Lasting: f.lasting(space)}, config.DiskShare(table, &space.Keyspace)
 		if of.kind == room.Memory {
 			share = float64(table.Share(&space.Keyspace)) / 100
-			k.Overhead = share - float64(replica.PoolCapacity(int64(share*d.size), held))/d.size
+			k.Overhead = share - float64(room.PoolCapacity(int64(share*d.size), held))/d.size
 		}
 		if space == f.to && f.adds() { // as in expectCopies
 			k.Expected = min(copiesAhead*f.local(f.stocks[f.from.Prefix], f.before, f.from, controller, of)/d.size, share)

@@ -163,7 +163,7 @@ func (mgr *Manager) refilling(shardMap *placement.Map) error {
 		if rep.served && !rep.reassigned {
 			lacks--
 		} else if rep.sh != nil {
-			progress += rep.sh.Replica.Usage() + rep.sh.Replica.Index.Received()
+			progress += rep.sh.Replica.Room.Usage() + rep.sh.Replica.Index.Received()
 		}
 	}
 	progress += int64(lacks)

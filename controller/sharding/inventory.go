@@ -90,7 +90,7 @@ func (t stocktaker) serve(ctx context.Context, q inventoryRequest) (inventory, e
 	defer cancel()
 	for _, sh := range shards {
 		r, number := sh.Replica, max(sh.Number, 1)
-		own.Shards[number] = stock{Items: float64(r.Len()), Data: float64(r.Stats().Bytes), Memory: float64(r.Usage()), Backend: float64(r.Index.BackendBytes())}
+		own.Shards[number] = stock{Items: float64(r.Len()), Data: float64(r.Stats().Bytes), Memory: float64(r.Room.Usage()), Backend: float64(r.Index.BackendBytes())}
 		if target := t.storage.Backends[q.Backend]; target != nil && slices.Contains(q.Source, number) {
 			if copies, known := sampleCopies(ctx, r, q, target); known {
 				own.Copies[number] = copies

@@ -41,7 +41,7 @@ func (set *Set) FullKeyspaces() (names []string) {
 		if table.Map != nil {
 			space = table.Map.Spaces.OfShard(sh.Number)
 		}
-		if space != nil && sh.Replica.Eviction() == replica.None && sh.Replica.PercentFull() >= fullPercent {
+		if space != nil && sh.Replica.Eviction() == replica.None && sh.Replica.Room.PercentFull() >= fullPercent {
 			names = append(names, space.Name())
 		}
 	}

@@ -35,7 +35,7 @@ func (mgr *Manager) divide(m *placement.Map) {
 			continue
 		}
 		users[memory] = append(users[memory], mgr.userOf(memory, m, space))
-		if kind, bounded := held[0].BackendKind(); bounded {
+		if kind, bounded := held[0].Room.BackendKind(); bounded {
 			backend := resource{kind, space.Backend}
 			users[backend] = append(users[backend], mgr.userOf(backend, m, space))
 		}
@@ -63,11 +63,13 @@ func (mgr *Manager) openOf(space *placement.Space) (local []*localReplica, set r
 // userOf describes a keyspace as the user of a resource. mgr.mu is held.
 func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space) room.Keyspace {
 	mgr.pools[of] = cmp.Or(mgr.pools[of], new(room.Pool))
-	local, set := mgr.openOf(space)
+	local, _ := mgr.openOf(space)
+	var accounts []*room.Account
 	k := room.Keyspace{Lasting: mgr.conf.EvictionOf(&space.Keyspace) == replica.None}
 	memory, limits, share := mgr.memoryShare(m, space), mgr.migration.limitsOf(space), 0.0
 	for _, rep := range local {
-		member := &replica.Member{Replica: rep.sh.Replica, Pool: mgr.pools[of], Kind: of.kind}
+		member := &room.Holder{Account: &rep.sh.Replica.Room, Pool: mgr.pools[of], Kind: of.kind}
+		accounts = append(accounts, member.Account)
 		s := room.Shard{Member: member, Share: rep.fraction, Filling: !rep.served}
 		switch of.kind {
 		case room.Memory:
@@ -82,7 +84,7 @@ func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space
 	switch {
 	case of.kind == room.Memory:
 		k.Most, k.MaxItem = float64(limits.memory), float64(mgr.conf.MaxItemOf(&space.Keyspace))
-		k.Overhead = float64(replica.Overhead(memory, set))
+		k.Overhead = float64(room.Overhead(memory, accounts))
 	case of.kind == room.Servers && limits.share > 0:
 		k.Most = limits.share * float64(len(local))
 	case len(m.Spaces) == 1 && m.Migration == nil: // the other holders of these shards may have no more room than that
@@ -106,7 +108,7 @@ func (mgr *Manager) expectCopies(of resource, space *placement.Space, share floa
 		return 0, false
 	}
 	for _, r := range source {
-		expected += copiesAhead * r.UsedShare()
+		expected += copiesAhead * r.Room.UsedShare()
 	}
 	if m.adds() { // it gets an unknown part of the source
 		return min(expected, share), false

@@ -191,7 +191,7 @@ func (mgr *Manager) confirm() {
 func (mgr *Manager) hasManyTombstones() bool {
 	for sh := range mgr.table().Serving() {
 		buffer := mgr.env.Budget.TombstonesOfShard()
-		if sh.Replica.Index.Tombstones()*replica.TombstoneBytes >= buffer/4 {
+		if sh.Replica.Index.Tombstones()*room.TombstoneBytes >= buffer/4 {
 			return true
 		}
 	}

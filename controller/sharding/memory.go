@@ -41,7 +41,7 @@ type peerOffer struct {
 func (mgr *Manager) serveOffers(context.Context, struct{}) (offers, error) {
 	all := make(offers)
 	for _, sh := range (*mgr.published.Load())[1:] {
-		all[sh.Number] = sh.Replica.Offer()
+		all[sh.Number] = sh.Replica.Room.Offer()
 	}
 	return all, nil
 }
@@ -144,6 +144,6 @@ func (mgr *Manager) tune(m *placement.Map) {
 		rep.share = memoryOf(mgr.conf, m, space) / int64(m.MostHeld(number))
 		rep.fraction = backendShareOf(m, number)
 		rep.sh.Tune(mgr.conf, &space.Keyspace)
-		rep.sh.Replica.ResizeHot(mgr.hotCache / int64(len(mgr.replicas)))
+		rep.sh.Replica.Values.ResizeHot(mgr.hotCache / int64(len(mgr.replicas)))
 	}
 }

@@ -96,7 +96,7 @@ func (set *Set) collectKeyspaces(s *telemetry.Scrape) {
 			if spaces.OfShard(sh.Number) != space {
 				continue
 			}
-			items, bytes = items+float64(sh.Replica.Len()), bytes+float64(sh.Replica.Usage())
+			items, bytes = items+float64(sh.Replica.Len()), bytes+float64(sh.Replica.Room.Usage())
 			if of, known := sh.Age(); known {
 				age = max(age, of)
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // sourceEvicts reports whether items may be evicted so that their copies fit. They are not for a keyspace that is new, or
@@ -27,35 +28,35 @@ func external(conf *config.Config, s *placement.Space) bool {
 // the limits from the beginning, so its room has no source.
 func (m *migration) newRoom() *copyRoom {
 	mgr, conf := m.manager, m.manager.env.InUse()
-	room := &copyRoom{env: mgr.env, counts: &m.counts, limits: &m.limits, evicts: m.evicts()}
-	room.sameBackend = m.from.Backend == m.to.Backend && !m.merges() // the target of a merge stays within its share
+	copies := &copyRoom{env: mgr.env, counts: &m.counts, limits: &m.limits, evicts: m.evicts()}
+	copies.sameBackend = m.from.Backend == m.to.Backend && !m.merges() // the target of a merge stays within its share
 	for sh := range mgr.table().Serving() {
 		switch s := m.shardMap.Space(sh.Number); {
 		case s == m.from && !m.adds():
-			room.source = append(room.source, sh.Replica)
+			copies.source = append(copies.source, sh.Replica)
 		case s == m.to: // never true for a merge, whose target shards map to another Space
-			room.target = append(room.target, sh.Replica)
+			copies.target = append(copies.target, sh.Replica)
 		default:
-			room.others = append(room.others, sh.Replica)
+			copies.others = append(copies.others, sh.Replica)
 			if s != nil && s.Backend == m.from.Backend {
-				room.neighbours = append(room.neighbours, sh.Replica)
+				copies.neighbours = append(copies.neighbours, sh.Replica)
 			}
 		}
 	}
-	held, mostTargets := float64(max(len(room.source), 1)), 0
+	held, mostTargets := float64(max(len(copies.source), 1)), 0
 	targetSize := float64(m.from.ShardCount()) / float64(m.to.ShardCount()) // in shards of the source
 	for _, c := range m.shardMap.Controllers() {
 		sources, targets := m.shardMap.HeldOf(m.from, c.Name), m.shardMap.HeldOf(m.to, c.Name)
-		room.loads = append(room.loads, copyLoad{float64(sources) / held, float64(targets) * targetSize / held})
+		copies.loads = append(copies.loads, copyLoad{float64(sources) / held, float64(targets) * targetSize / held})
 		mostTargets = max(mostTargets, targets)
 	}
-	room.shards = len(room.target)
-	room.ownMemory = memoryOf(conf, m.shardMap, m.from)
+	copies.shards = len(copies.target)
+	copies.ownMemory = memoryOf(conf, m.shardMap, m.from)
 	if conf.EvictionOf(&m.to.Keyspace) == replica.None { // any other may borrow
-		room.targetMemory = replica.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
+		copies.targetMemory = room.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
 	}
-	room.measure(!external(conf, m.from) && external(conf, m.to))
-	return room
+	copies.measure(!external(conf, m.from) && external(conf, m.to))
+	return copies
 }
 
 // makeRoom returns when the copies have room on this controller, or why they have none. From then on it fails the
@@ -88,10 +89,10 @@ func (m *migration) makeRoom() error {
 
 // pendingEvictions returns the bytes that r has yet to evict after its limit was lowered.
 func pendingEvictions(r *replica.Replica) int64 {
-	if !r.Over() || r.Eviction() == replica.None {
+	if !r.Room.Over() || r.Eviction() == replica.None {
 		return 0
 	}
-	return max(r.Excess()-max(r.Usage(), r.Index.BackendBytes())/roomTolerance, 0)
+	return max(r.Room.Excess()-max(r.Room.Usage(), r.Index.BackendBytes())/roomTolerance, 0)
 }
 
 // limitsOf returns the bounds of a keyspace if it is the source of m, and m is in progress. m may be nil.

@@ -76,14 +76,14 @@ func (r report) stateIn(m *placement.Map, shard int, s placement.Assignment) pla
 
 // describe returns the report of an open replica, with the state Filling or Stalled. The caller sets the other states.
 func describe(sh *shard.Shard) replicaReport {
-	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Usage(), Fallback: sh.Degraded()}
+	h := replicaReport{State: placement.Filling, Items: int64(sh.Replica.Len()), Bytes: sh.Replica.Room.Usage(), Fallback: sh.Degraded()}
 	h.Received = sh.Replica.Index.Received()
-	h.BackendBytes, h.Full = sh.Replica.Index.BackendBytes(), sh.Replica.PercentFull()
-	if _, bounded := sh.Replica.BackendKind(); sh.Remote && !bounded {
+	h.BackendBytes, h.Full = sh.Replica.Index.BackendBytes(), sh.Replica.Room.PercentFull()
+	if _, bounded := sh.Replica.Room.BackendKind(); sh.Remote && !bounded {
 		h.Values = sh.Replica.Stats().Bytes
 	}
 	if sh.Replica.Eviction() == replica.None {
-		h.Bound = sh.Replica.Granted(room.Servers).Most
+		h.Bound = sh.Replica.Room.Granted(room.Servers).Most
 	}
 	if sh.Group != nil {
 		st := sh.Group.Status()

@@ -73,7 +73,7 @@ func (r *resharder) resizeLocked(c *config.Config) {
 	}
 	old := r.shards.root().Replica
 	old.Resize(bounded(c.MemoryLimit, limits.memory), hotCache)
-	old.SetShare(bounded(1, limits.share))
+	old.Values.SetShare(bounded(1, limits.share))
 }
 
 // setCurrent begins the participation in an attempt, or ends it if p is nil. r.mu is held.

@@ -85,7 +85,7 @@ func (c *cache) do(op attune.Op, key string) attune.Status {
 	if !change.None() {
 		c.apply(&change, now)
 	}
-	for c.replica.Over() {
+	for c.replica.Room.Over() {
 		victim, ok := c.replica.Victim(op.Key.Hash)
 		if !ok {
 			break

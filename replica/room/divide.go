@@ -207,7 +207,7 @@ func (r Resource) divideKeyspace(c *claim, free float64) {
 }
 
 // lesser returns the lesser of two limits, of which the second may be 0 for none.
-func lesser(limit, other float64) float64 { return min(limit, cmp.Or(other, limit)) }
+func lesser[T int64 | float64](limit, other T) T { return min(limit, cmp.Or(other, limit)) }
 
 // shrinkFullest gives shards a limit, and lowers it for some until all fit into room. It is for items that may be larger
 // than a share, as lend would evict all of these at once. Keys are spread evenly, so the shards with the most items have

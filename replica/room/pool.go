@@ -5,6 +5,10 @@
 // what its owner keeps when the resource is full. Until then free room is lent. When there is none, those that are
 // furthest above their shares must shrink. Only a keyspace without eviction has a fixed bound, as it gives nothing back.
 //
+// Each replica has an [Account]. A set adds its footprint there with Grow, which lets the Pool divide anew from time to
+// time. The Pool passes the new limits to each Account through a [Holder]. The engine then asks [Account.Over] whether it
+// must evict. The accounts over the same cache servers share a [Capacity], which falls when the servers lose records.
+//
 // The package only sets limits; the engines evict. Memory is divided in bytes, and a backend in fractions of its capacity.
 package room
 

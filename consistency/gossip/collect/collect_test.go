@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 func newReplica(t testing.TB) *replica.Replica {
@@ -252,12 +253,12 @@ func TestTombstonesBeyondTheirShareCountAgainstTheLimit(t *testing.T) {
 	r.Resize(limit, 0)
 	for _, tombstones := range []int64{100, 1000, 20_000} {
 		addTombstones(c, tombstones)
-		r.ChargeTombstones(math.MaxInt64)
-		before := r.Usage()
+		r.Room.ChargeTombstones(math.MaxInt64)
+		before := r.Room.Usage()
 		c.Share = share
 		c.Tick(time.Minute)
-		excess := (tombstones - share) * replica.TombstoneBytes
-		if charged := r.Usage() - before; charged != min(excess, limit/2) || c.tooMany() != (excess > limit/2) {
+		excess := (tombstones - share) * room.TombstoneBytes
+		if charged := r.Room.Usage() - before; charged != min(excess, limit/2) || c.tooMany() != (excess > limit/2) {
 			t.Errorf("%d tombstones: %d bytes are charged; too many: %v", tombstones, charged, c.tooMany())
 		}
 	}

@@ -44,7 +44,7 @@ func (c *Collector) chargeTombstones(now time.Duration) {
 		return
 	}
 	p := &c.pressure
-	p.overflows = !c.state.Replica.ChargeTombstones(c.Share)
+	p.overflows = !c.state.Replica.Room.ChargeTombstones(c.Share)
 	if p.overflows && now >= p.warnAfter {
 		p.warnAfter = now + warnEvery
 		c.state.Log.Warn("writes are slowed down until tombstones are collected, as these have used up their part of memory-limit",

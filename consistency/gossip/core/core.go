@@ -48,6 +48,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // correctEvery is how often the clock is corrected.
@@ -287,7 +288,7 @@ func (k *Core) tick() {
 	k.acks.expire(time.Now())
 	k.rec.Tick(now)
 	if k.budget != nil {
-		k.gc.Share = max(k.tombstoneBuffer()/replica.TombstoneBytes, 1) // it follows reloads, and the number of shards
+		k.gc.Share = max(k.tombstoneBuffer()/room.TombstoneBytes, 1) // it follows reloads, and the number of shards
 	}
 	k.gc.Tick(now)
 	k.fitMemory()

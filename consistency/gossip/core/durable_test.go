@@ -2,11 +2,16 @@ package core_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"testing"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+	"go.uber.org/zap/zaptest/observer"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sim"
@@ -18,6 +23,8 @@ import (
 // filed simulates a backend on disk: a crash may lose any suffix of the puts and deletes since the
 // last Sync.
 type filed struct {
+	scanErr error // the result of Scan
+
 	mu     sync.Mutex
 	ops    []filedOp
 	synced int // so many of ops
@@ -86,7 +93,22 @@ func (f *filed) Scan(_ context.Context, fn func(key []byte, stamp kvadapter.Stam
 		}
 		seen[o.hash] = true
 	}
-	return nil
+	return f.scanErr
+}
+
+// sweep runs Reclaim for one pass over f. An error after the last key shows the end of the pass, as Reclaim logs it.
+func (f *filed) sweep(t *testing.T, r *replica.Replica, persist func()) {
+	f.scanErr = errors.New("all keys are listed")
+	defer func() { f.scanErr = nil }()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	sink, logs := observer.New(zap.WarnLevel)
+	log := zap.New(sink, zap.Hooks(func(zapcore.Entry) error { cancel(); return nil }))
+	r.Values.Installed(0) // makes a pass due
+	r.Values.Reclaim(ctx, log, func(context.Context) error { persist(); return nil })
+	if err := logs.All()[0].ContextMap()["error"]; err != f.scanErr.Error() {
+		t.Fatal(err)
+	}
 }
 
 func (f *filed) Sync(context.Context) error { f.synced = len(f.ops); return nil }
@@ -171,10 +193,7 @@ func TestStoreFollowsTheJournal(t *testing.T) {
 					case 2:
 						checkpoint()
 					case 3:
-						err := l.replica.SweepStore(t.Context(), func(context.Context) error { persist(); return nil })
-						if err != nil {
-							t.Fatal(err)
-						}
+						store.sweep(t, l.replica, persist)
 					default:
 						write()
 					}
@@ -219,7 +238,7 @@ func (q *sending) send(n int) {
 
 func liveOverFiles(t *testing.T, dir string, store *filed) (*life, *sending) {
 	r := replica.Open(replica.Options{Backend: store, Seed: 1, Gen: 1, Tombstones: true})
-	r.HoldBytes() // the test decides when the backend gets those of the journal, too
+	r.Values.HoldBytes() // the test decides when the backend gets those of the journal, too
 	queue := &sending{replica: r}
 	replayed := func(c *attune.Change) {
 		if r.Enqueues(c) {

@@ -74,9 +74,7 @@ func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue, rest *
 // salvage loads rest, and saves it as a checkpoint.
 func (k *Core) salvage(ctx context.Context, rest *disk.Salvage) error {
 	err := k.state.Salvage(ctx, rest)
-	if !k.replica.Forgets() {
-		err = errors.Join(err, k.replica.RemoveLost(ctx))
-	}
+	err = errors.Join(err, k.replica.Values.RemoveLost(ctx))
 	k.state.Rescan()
 	k.AdoptVersions()
 	if err == nil {
@@ -163,7 +161,7 @@ func (k *Core) Checkpoint(ctx context.Context) error {
 		}
 		// An item overwritten meanwhile was saved without its bytes: the newer write must be in
 		// the journal before this state is valid.
-		if err := k.Journaled(ctx); err != nil || !k.replica.Durable() {
+		if err := k.Journaled(ctx); err != nil || !k.replica.Values.Promises().Durable {
 			return err
 		}
 		if err := d.queue.Drain(ctx); err != nil {
@@ -173,7 +171,7 @@ func (k *Core) Checkpoint(ctx context.Context) error {
 		if err := k.Journaled(ctx); err != nil {
 			return err
 		}
-		return k.replica.Sync(ctx)
+		return k.replica.Values.Sync(ctx)
 	})
 }
 

@@ -27,9 +27,9 @@ func mustFlushPrefix(t *testing.T, n *sim.Node, prefix string) {
 
 // fetchAwaited stands in for that of the engine.
 func fetchAwaited(n *sim.Node) {
-	for _, key := range n.Replica.Awaited() {
+	for _, key := range n.Replica.Missing.TakeNamed() {
 		if _, err := n.Replica.Get(context.Background(), key, nil, false); err != nil {
-			n.Replica.RestoreLater(key, attune.Item{Stored: n.Replica.Peek(key, false).Stored, Value: []byte("v")})
+			n.Replica.Values.RestoreLater(key, attune.Item{Stored: n.Replica.Peek(key, false).Stored, Value: []byte("v")})
 		}
 	}
 }

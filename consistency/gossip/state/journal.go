@@ -68,9 +68,9 @@ func (s *State) Durable() bool { return s.backlog != nil }
 // write could overwrite a value that the index refers to after a crash, and both the new change and the old value
 // would be lost.
 func (s *State) HoldBytes() {
-	s.holdsBytes = s.Replica.Durable()
+	s.holdsBytes = s.Replica.Values.Promises().Durable
 	if s.holdsBytes {
-		s.Replica.HoldBytes()
+		s.Replica.Values.HoldBytes()
 	}
 }
 

@@ -183,7 +183,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 		return
 	}
 	stores := !ch.Item.Deleted && ch.Item.Stored == 0
-	tooLarge := stores && !d.replica.Fits(len(ch.Key.Text)+ch.Item.Size)
+	tooLarge := stores && !d.replica.Values.Fits(len(ch.Key.Text)+ch.Item.Size)
 	if tooLarge || !d.reserve(op, &ch) {
 		if op.Verb == attune.Set && !op.Mode.Has(attune.IfCAS) {
 			// As in memcached, the old value must not be served any more. A cas keeps the old value.
@@ -206,7 +206,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 // backendAccepts reports whether the local backend would accept the value of ch, and sets res if not. The value is
 // written to the backend after the decision, so a value that all backends reject would be lost.
 func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.Result) bool {
-	err := d.replica.Takes(ch.Key, ch.Item.Size)
+	err := d.replica.Values.Takes(ch.Key, ch.Item.Size)
 	switch {
 	case err == nil:
 		return true

@@ -18,7 +18,7 @@ func (d *Decider) Evict(key attune.Key, version attune.Version) {
 // evicted for that room, too.
 func (d *Decider) remove(ch attune.Change) {
 	d.add(ch, -1)
-	d.batch.evicted += d.replica.FootprintOf(ch.Key.Hash)
+	d.batch.evicted += d.replica.Room.FootprintOf(ch.Key.Hash)
 }
 
 // A sweep scans 1/sweepShare of the index, but at least sweepMin and at most sweepMax entries. At ten sweeps a
@@ -94,8 +94,8 @@ func (d *Decider) evictToFit() {
 	if d.replica.Eviction() != replica.None {
 		pending = d.growing + d.batch.grown
 	}
-	if d.replica.OverWith(pending) {
-		excess := d.replica.Excess() + pending - d.evicting
+	if d.replica.Room.OverWith(pending) {
+		excess := d.replica.Room.Excess() + pending - d.evicting
 		d.evictUntil(attune.KeyHash{}, func() bool { return d.batch.evicted >= excess })
 	}
 }
@@ -128,19 +128,19 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 // growth matters only in a backend with a capacity: servers and followers evict unless the room is made along with the write.
 func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
 	evicts := d.replica.Eviction() != replica.None
-	if _, bounded := d.replica.BackendKind(); evicts && !bounded {
+	if _, bounded := d.replica.Room.BackendKind(); evicts && !bounded {
 		return true
 	}
 	b := &d.batch
 	old, _ := d.current(op.Key, false)
 	hasCapacity := func() bool {
 		flushing := d.floor != 0 // the replica does not offer the flushed items as victims yet
-		return flushing || d.replica.HasCapacity(op, ch, &old, d.growing+b.grown-d.evicting-b.evicted)
+		return flushing || d.replica.Room.HasCapacity(op, ch, &old, d.growing+b.grown-d.evicting-b.evicted)
 	}
 	if !evicts && !d.evictUntil(op.Key.Hash, hasCapacity) {
 		return false
 	}
-	b.grown += d.replica.Growth(ch, &old)
+	b.grown += d.replica.Room.Growth(ch, &old)
 	return true
 }
 

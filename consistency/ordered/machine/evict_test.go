@@ -56,7 +56,7 @@ func TestBulkEvictionKeepsUpWithLargeBatches(t *testing.T) {
 			}
 			l.decide(true, ops...)
 			l.apply()
-			if used := l.replica.Usage(); used > int64(limit+2*c.batch*(c.size+150)) {
+			if used := l.replica.Room.Usage(); used > int64(limit+2*c.batch*(c.size+150)) {
 				t.Fatalf("%d bytes are used after %d batches of %d", used, round+1, c.batch)
 			}
 		}
@@ -77,7 +77,7 @@ func TestBulkEvictionBoundsTheIndexAlone(t *testing.T) {
 		l.decide(true, ops...)
 		l.apply()
 	}
-	if used := l.replica.Usage(); used > limit+limit/8 {
+	if used := l.replica.Room.Usage(); used > limit+limit/8 {
 		t.Errorf("the index takes %d bytes, with a limit of %d", used, limit)
 	}
 }
@@ -93,7 +93,7 @@ func TestSweptItemsMakeRoom(t *testing.T) {
 		l.decide(true, l.op(attune.Set, string(rune('A'+i)), "v"))
 	}
 	l.apply()
-	l.replica.Resize(l.replica.Usage()-1, 0)
+	l.replica.Resize(l.replica.Room.Usage()-1, 0)
 	l.Begin(testTime)
 	l.Sweep()
 	l.Propose(true, func(entries []*Entry) bool {

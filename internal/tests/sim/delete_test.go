@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // At causal and eventual a delete is a write, also of a key that is absent at its controller.
@@ -85,7 +86,7 @@ func TestSimDeletesOfAbsentKeysKeepTheCache(t *testing.T) {
 					if took := time.Since(began); took > 10*time.Millisecond {
 						w.t.Fatalf("batch %d took %v", batch, took)
 					}
-					if batch%10 == 0 && int64(w.tombstones(w.n(1)))*replica.TombstoneBytes > budget.New(limit).Tombstones() {
+					if batch%10 == 0 && int64(w.tombstones(w.n(1)))*room.TombstoneBytes > budget.New(limit).Tombstones() {
 						w.t.Fatalf("at batch %d, tombstones count against the limit", batch)
 					}
 					time.Sleep(time.Until(began.Add(10 * time.Millisecond)))

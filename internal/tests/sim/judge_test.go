@@ -201,13 +201,13 @@ func (h *holder) serversEvict() bool {
 }
 
 // bytes returns what the items of the replica take of the resource that a flood fills.
-func (h *holder) bytes() int64 { return max(h.replica.Index.BackendBytes(), h.replica.Usage()) }
+func (h *holder) bytes() int64 { return max(h.replica.Index.BackendBytes(), h.replica.Room.Usage()) }
 
 func (w witness) requireFull(v *versionLedger) {
 	flooded := w.plan.keyspaces == "" || strings.HasPrefix(string(v.key.Text), floodPrefix)
 	mayEvict := w.plan.capacity > 0 && w.plan.policy != replica.None && flooded
 	if !mayEvict || !slices.ContainsFunc(w.replicasOf(w.holder), w.nearlyFull) {
-		w.object(w.objection(notFull, v, "the replica has %d bytes, and an excess of %d", w.bytes(), w.replica.Excess()))
+		w.object(w.objection(notFull, v, "the replica has %d bytes, and an excess of %d", w.bytes(), w.replica.Room.Excess()))
 	}
 }
 
@@ -226,7 +226,7 @@ func (j *judge) nearlyFull(h *holder) bool {
 // the oldest. The bounds allow for the policy's samples, and for what a backend adds to the size of a value.
 func (w witness) requireLeastAge(v *versionLedger) {
 	used := w.replica.LastUse(v.key.Hash)
-	size := w.bytes() - max(w.replica.Excess(), 0)
+	size := w.bytes() - max(w.replica.Room.Excess(), 0)
 	w.mu.Lock()
 	written := max(w.writes.since(used), w.shard.writes.since(used))
 	w.mu.Unlock()
@@ -268,7 +268,7 @@ func (h *holder) has(v *versionLedger) bool {
 		return false
 	case info.Bytes != replica.Nowhere:
 		return true
-	case h.replica.Managed():
+	case h.replica.Values.Promises().Forgets:
 		return v.serverWith(h.servers) != nil
 	}
 	return h.replica.Inspect(context.Background(), v.key).Bytes != replica.Lost

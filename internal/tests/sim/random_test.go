@@ -49,7 +49,7 @@ var milestones = []struct {
 	{"another controller relays", quickSeeds},
 	{"handing over the last copy", 1000},
 	{"kill all", 200},
-	{"fetched values that the backend lacked", quickSeeds},
+	{"fetched missing values", quickSeeds},
 	{"locks are exclusive", 200},
 	{"aimed at a step", 200},
 	{"evicted, as " + string(replica.CacheFull), quickSeeds},

@@ -127,7 +127,7 @@ func (s *story) relapse(source *machine) bool {
 // awaitLackingValues returns a ready controller other than source that lacks values, or nil if none does for some seconds.
 func (s *story) awaitLackingValues(source *machine) *machine {
 	lacks := func(h *holder) bool {
-		wanted, _ := h.replica.Wanted()
+		wanted, _ := h.replica.Missing.List()
 		return wanted > 0 && s.ready(h.machine) == nil
 	}
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {

@@ -1,0 +1,173 @@
+package values
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/writebehind"
+)
+
+// BatchBytes limits the values that are read from or written to an external backend in one round trip.
+const BatchBytes = 1 << 20
+
+// external is what the stores outside this process share. Their writes go through the queue, under the lock of the
+// segment, so that readers find the bytes as soon as the index names them.
+type external struct {
+	common
+	cleaner cleaner
+}
+
+// open creates the queue, with the store's hooks around each write.
+func (st *external) open(o Options, sending func(context.Context, []kvadapter.Write), sent func(*kvadapter.Write, bool, error)) {
+	st.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: sending, Sent: sent, Needs: st.needs})
+	st.cleaner.init(o, st.queue)
+}
+
+// put queues the value that e names.
+func (st *external) put(s *index.Segment, e *index.Entry, key attune.Key, value []byte) {
+	record := kvadapter.Record{Stamp: st.index.Stamp(s.StoredOf(e)), Value: value}
+	st.enqueue(writebehind.Entry{Key: key, Version: e.Version(), Record: record})
+}
+
+func (st *external) Delete(key attune.Key, v attune.Version) {
+	st.enqueue(writebehind.Entry{Key: key, Version: v, Record: kvadapter.Record{Stamp: st.index.Stamp(v)}, Delete: true})
+}
+
+func (st *external) enqueue(e writebehind.Entry) {
+	if st.held.Load() {
+		st.queue.Hold(e)
+	} else {
+		st.queue.Put(e, nil)
+	}
+}
+
+func (st *external) Discard(s *index.Segment, e *index.Entry) {
+	st.cleaner.orphan(attune.Key{Text: st.Key(e), Hash: e.Hash()}, st.index.Stamp(s.StoredOf(e)))
+}
+
+func (st *external) Superseded(h attune.KeyHash, v attune.Version) bool {
+	return v <= st.queue.Version(h)
+}
+
+func (st *external) Installed(int64) { st.cleaner.missed.Store(true) }
+
+func (*external) Offer(*index.Segment, Content) error             { return nil }
+func (*external) Copy(*index.Entry, *[]byte) (text, value []byte) { return nil, nil }
+func (*external) Unused() int64                                   { return 0 }
+
+func (st *external) ResizeHot(hotCache int64) {
+	switch h := st.hot.Load(); {
+	case h == nil || hotCache <= 0:
+		st.hot.Store(newHot(hotCache))
+	default:
+		h.resize(hotCache)
+	}
+}
+
+// needs reports whether the index names a record that the backend rejected.
+func (st *external) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool {
+	s := st.index.Segment(key.Hash)
+	s.Lock()
+	defer s.Unlock()
+	return st.index.Names(s, key, stamp.Version, size)
+}
+
+// sent records the outcome of a write. The newest stored value updates the hot cache.
+func (st *external) sent(w *kvadapter.Write, last bool, err error) {
+	switch {
+	case errors.Is(err, kvadapter.ErrFull):
+		st.cleaner.backendFull()
+	case err != nil && w.Delete:
+		st.cleaner.count()
+	case err != nil, !last:
+	case w.Delete:
+		st.hot.Load().Drop(w.Key.Hash)
+	default:
+		st.hot.Load().replace(w.Key.Hash, w.Record)
+		st.cleaner.stored(w)
+	}
+}
+
+func (st *external) write(_ *index.Segment, e *index.Entry, rec *Content, done func(error)) {
+	record := kvadapter.Record{Stamp: st.index.Stamp(rec.Stored), Value: rec.Value}
+	// Queue it under the entry's current version, or the bytes of a superseded version in between would count as newer.
+	st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record, Spare: true}, done)
+}
+
+func (st *external) RestoreAll(ctx context.Context, recs []Content) (n int64, err error) {
+	missing, failed := st.self.missingAmong(ctx, recs)
+	all := newOutcomes(len(missing))
+	for i := range missing {
+		if !st.restore(&missing[i], all.next()) {
+			all.pending--
+		}
+	}
+	err = all.wait(ctx, func(err error) {
+		switch {
+		case err == nil:
+			n++
+		case !errors.Is(err, kvadapter.ErrTooLarge) && !errors.Is(err, kvadapter.ErrFull):
+			failed = cmp.Or(failed, err)
+		}
+	})
+	return n, cmp.Or(err, failed)
+}
+
+func (st *external) Local(_ context.Context, fn func(text []byte, stored attune.Version, value []byte) error) (failed error) {
+	st.eachQueued(false, func(text []byte) bool {
+		if e, queued := st.queue.Find(st.Hash(text)); queued && !e.Delete {
+			failed = fn(text, e.Record.Stamp.Version, e.Record.Value)
+		}
+		return failed == nil
+	})
+	return failed
+}
+
+func (st *external) CanList() bool {
+	_, ok := st.backend.(kvadapter.Scanner)
+	return ok
+}
+
+// itemOf returns the item of a listed key, also if its prefix was flushed, or the zero Item.
+func (st *external) itemOf(text []byte) attune.Item {
+	h := st.Hash(text)
+	s := st.index.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	if e := st.index.Lookup(s, h); e != nil {
+		return s.Item(e)
+	}
+	return attune.Item{}
+}
+
+// outcomes collects the results of writes in flight.
+type outcomes struct {
+	results chan error
+	pending int
+}
+
+// newOutcomes returns a collector for up to most writes.
+func newOutcomes(most int) *outcomes { return &outcomes{results: make(chan error, most)} }
+
+// next returns the callback for the next write.
+func (o *outcomes) next() func(error) {
+	o.pending++
+	return func(err error) { o.results <- err }
+}
+
+// wait calls fn with the outcome of each write, in any order, until ctx ends.
+func (o *outcomes) wait(ctx context.Context, fn func(error)) error {
+	for ; o.pending > 0; o.pending-- {
+		select {
+		case err := <-o.results:
+			fn(err)
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package values_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
+)
+
+// overServers returns a replica with n items over fake cache servers.
+func overServers(t *testing.T, o replica.Options, n int) (*replica.Replica, *fakestore.Expirer) {
+	k := fakestore.NewExpirer(func() int64 { return 0 })
+	o.Backend = k
+	r := replica.Open(o)
+	t.Cleanup(r.Queue().Close)
+	for i := range n {
+		mustApply(t, r, put(keyOf(r, fmt.Sprint("k", i)), attune.Version(10+i), "value"))
+	}
+	return r, k
+}
+
+// evictAll applies removals as an engine does.
+func evictAll(r *replica.Replica, removals []attune.Change) {
+	for _, c := range removals {
+		c.Stamp(c.Prior + 1)
+		_, _ = r.Apply(&c)
+	}
+}
+
+func TestEvictionDeletesTheRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, k := overServers(t, replica.Options{}, 0)
+		stored, queued := put(keyOf(r, "stored"), 10, "value"), put(keyOf(r, "queued"), 20, "value")
+		mustApply(t, r, stored)
+		_, _ = r.Apply(queued)
+		evictAll(r, []attune.Change{index.Removal(stored.Key.Hash, 10), index.Removal(queued.Key.Hash, 20)})
+		if err := r.AwaitStored(t.Context(), stored); err != nil { // it must not wait for a later write of the key
+			t.Error(err)
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if len(k.Recs) != 0 || r.Index.BackendBytes() != 0 || r.Values.Used() != 0 {
+			t.Errorf("left: %d records that cost %d bytes, and %d bytes of keys", len(k.Recs), r.Index.BackendBytes(), r.Values.Used())
+		}
+	})
+}
+
+func TestEvictionSparesTheRecordOfAPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, k := overServers(t, replica.Options{Shared: func() bool { return true }}, 2)
+		own, rewritten := keyOf(r, "k0"), keyOf(r, "k1")
+		_ = k.Put(t.Context(), rewritten, kvadapter.Record{Stamp: kvadapter.Stamp{Version: 99}})
+		evictAll(r, []attune.Change{index.Removal(own.Hash, 10), index.Removal(rewritten.Hash, 11)})
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if len(k.Recs) != 1 || k.Recs[rewritten.Hash].Stamp.Version != 99 {
+			t.Errorf("the servers have %v", k.Recs)
+		}
+	})
+}
+
+// The replica may be cut off, so the age of a record proves nothing.
+func TestSweepSparesRecordsWhoseChangesHaveNotArrived(t *testing.T) {
+	r, k := overServers(t, replica.Options{Shared: func() bool { return true }}, 0)
+	_ = k.Put(t.Context(), keyOf(r, "k"), kvadapter.Record{Stamp: kvadapter.Stamp{Version: 99}})
+	for want, horizon := range []attune.Version{98, 99} {
+		r.Index.SetCollected(horizon)
+		if n, err := values.Sweep(t.Context(), r.Values); n != int64(want) || err != nil {
+			t.Errorf("with the horizon %d, %d records are deleted: %v", horizon, n, err)
+		}
+	}
+}
+
+// A backend under load is always behind the index.
+func TestQueuedRecordsAreNotLost(t *testing.T) {
+	r, _ := overServers(t, replica.Options{}, 0)
+	r.Values.HoldBytes()
+	_, _ = r.Apply(put(keyOf(r, "k"), 10, "value"))
+	r.Values.Check(t.Context(), 0)
+	err := values.Audit(t.Context(), r.Values)
+	if complete, _ := r.Missing.Completeness(); !complete || err != nil {
+		t.Errorf("complete: %t, %v", complete, err)
+	}
+}
