@@ -3,6 +3,8 @@ package sim
 import (
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,13 +18,21 @@ func slowShapes(t *testing.T, test func(w *world)) {
 }
 
 // addFor adds new keys at some controllers for a while, and returns how many commands have failed.
-func (w *world) addFor(period time.Duration, at ...*machine) (failed int) {
+// They overlap, so that a command also waits for the write of an earlier one.
+func (w *world) addFor(period time.Duration, at ...*machine) int64 {
+	var failed atomic.Int64
+	var adding sync.WaitGroup
 	for i, end := 0, time.Now().Add(period); time.Now().Before(end); i++ {
-		added := keys(fmt.Sprint(time.Now().UnixNano(), "-"), 8)
-		failed += len(added) - len(having(history.Stored, w.doAll(at[i%len(at)], history.Add, added, "v")))
-		time.Sleep(200 * time.Millisecond)
+		add := history.Op{Kind: history.Add, Key: fmt.Sprint(time.Now().UnixNano()), Value: "v"}
+		adding.Go(func() {
+			if w.do(at[i%len(at)], add).Status != history.Stored {
+				failed.Add(1)
+			}
+		})
+		time.Sleep(50 * time.Millisecond)
 	}
-	return failed
+	adding.Wait()
+	return failed.Load()
 }
 
 func TestSimSlowDiskYieldsToItsPeers(t *testing.T) {
@@ -32,7 +42,9 @@ func TestSimSlowDiskYieldsToItsPeers(t *testing.T) {
 		if w.gossips() {
 			slow.disk.delay.Store(int64(1200 * time.Millisecond))
 		}
-		w.addFor(12*time.Second, w.except(slow)...)
+		if w.addFor(12*time.Second, w.except(slow)...) == 0 {
+			w.t.Error("no add has failed at first, so nothing was tested")
+		}
 		for _, when := range []string{"under load", "after an idle time"} {
 			if failed := w.addFor(12*time.Second, w.except(slow)...); failed > 0 {
 				w.t.Errorf("%s, %d adds fail at healthy controllers", when, failed)
