@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Without eviction, writes are rejected once the server is full;
@@ -17,7 +17,7 @@ func TestValkeyWithoutSpace(t *testing.T) {
 	server := attunetest.StartValkey(t, "--maxmemory", "4mb", "--maxmemory-policy", "noeviction")
 	cfg := testConfig(t)
 	cfg.Backend, cfg.HotCache = "valkey://"+server.Addr+patient, 0
-	cfg.Eviction = replica.None
+	cfg.Eviction = policy.None
 	c := dial(t, start(t, cfg))
 	value := strings.Repeat("x", 30_000)
 	set := func(i int) string {

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // sized is the URL of a backend of the smallest size, which has room for about 200 largeValues.
@@ -107,7 +107,7 @@ func TestBulkPebbleReplaysBeyondItsSize(t *testing.T) {
 func TestBulkPebbleWithASizeAndNoEviction(t *testing.T) {
 	t.Parallel()
 	cfg := clusterConfig(t, consistency.Linearizable)
-	cfg.Backend, cfg.Eviction = sized(t.TempDir()), replica.None
+	cfg.Backend, cfg.Eviction = sized(t.TempDir()), policy.None
 	c := dial(t, start(t, cfg))
 	for i := range 200 {
 		c.set(fmt.Sprint("k", i), largeValue)
@@ -137,7 +137,7 @@ func TestOnlyASetWithoutSpaceDeletes(t *testing.T) {
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Eventual, consistency.Linearizable} {
 		cfg := clusterConfig(t, level)
-		cfg.MemoryLimit, cfg.MaxItemSize, cfg.Eviction = 8<<20, 4<<20, replica.None
+		cfg.MemoryLimit, cfg.MaxItemSize, cfg.Eviction = 8<<20, 4<<20, policy.None
 		c, value := dial(t, start(t, cfg)), make([]byte, 3<<20)
 		c.set("first", value)
 		c.set("second", value)

@@ -16,7 +16,6 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/wire"
-	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -30,7 +29,7 @@ func (n *Node) ownRooms(context.Context, struct{}) ([]health.Room, error) {
 	var backends []health.Room
 	for sh := range n.shards.Serving() {
 		memory.Used += sh.Replica.Room.Usage()
-		memory.Evicts = memory.Evicts || sh.Replica.EvictsFor(room.Memory)
+		memory.Evicts = memory.Evicts || sh.Replica.Policy.EvictsFor(room.Memory)
 		if !sh.Remote {
 			memory.Shards = append(memory.Shards, sh.Number)
 			continue
@@ -62,11 +61,11 @@ func addShard(r *health.Room, sh *shard.Shard) {
 	r.Shards = append(r.Shards, sh.Number)
 	r.Used += used
 	r.Size += size
-	if sh.Replica.Eviction() == replica.None {
+	if !sh.Replica.Policy.Evicts() {
 		r.Reserved += max(size-used, 0)
 	}
-	r.Evicts = r.Evicts || sh.Replica.EvictsFor(kind)
-	r.Starved = r.Starved || sh.Replica.EvictsFor(room.Memory)
+	r.Evicts = r.Evicts || sh.Replica.Policy.EvictsFor(kind)
+	r.Starved = r.Starved || sh.Replica.Policy.EvictsFor(room.Memory)
 }
 
 // followRooms acts on the state of the peers' cache servers, until the controller ends. It asks for that only if a shard
@@ -77,7 +76,7 @@ func (n *Node) followRooms() {
 	var known []health.Room
 	for env.Sleep(n.env.Ctx, newShardsEvery) {
 		evicts := func(sh *shard.Shard) bool {
-			return !sh.Replica.Values.Promises().Forgets || sh.Replica.Eviction() != replica.None
+			return !sh.Replica.Values.Promises().Forgets || sh.Replica.Policy.Evicts()
 		}
 		if now := slices.DeleteFunc(slices.Collect(n.shards.Serving()), evicts); !slices.Equal(now, lasting) {
 			lasting, changed = now, time.Now()

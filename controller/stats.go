@@ -197,7 +197,7 @@ func (n *Node) itemStats(emit func(string, any)) {
 	}
 	var age, evictedAge time.Duration
 	for sh := range n.shards.Serving() {
-		oldest, evicted := sh.Replica.Ages()
+		oldest, evicted := sh.Replica.Policy.Ages()
 		age, evictedAge = max(age, oldest), max(evictedAge, evicted)
 	}
 	for _, st := range []struct {

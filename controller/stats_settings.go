@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 func (n *Node) settingStats(emit func(string, any)) {
@@ -32,7 +32,7 @@ func (n *Node) settingStats(emit func(string, any)) {
 		}
 	}
 	emit("verbosity", 0)
-	if n.env.InUse().Eviction == replica.None {
+	if n.env.InUse().Eviction == policy.None {
 		emit("evictions", "off")
 	} else {
 		emit("evictions", "on")

@@ -79,7 +79,7 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		}
 	}
 	r.Index.Set(s, e, &c.Item, keyLen)
-	r.noteWrite(s, e, footprint, now)
+	r.Policy.NoteWrite(s, e, footprint, now)
 	r.Index.Commit(s, e, edit)
 	if !moves {
 		if values.KeptUntil(e) > kept {
@@ -131,7 +131,7 @@ func (r *Replica) drop(s *index.Segment, c *attune.Change, e *index.Entry, i uin
 	now := r.Index.Now()
 	dead := r.Index.IsDead(e, now) || r.Index.Rules.Hides(s, e, c.Key.Text)
 	s.CountRemoval(e, dead, c.Key.Text == nil)
-	r.noteRemoval(s, e, !dead && c.Key.Text == nil, now)
+	r.Policy.NoteRemoval(s, e, !dead && c.Key.Text == nil, now)
 	if c.Key.Text == nil { // else the caller queues the deletion
 		r.Values.Discard(s, e)
 	}

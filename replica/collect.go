@@ -68,7 +68,7 @@ func (r *Replica) free(s *index.Segment, e *index.Entry, i uint32) {
 		r.notifyRemoval(e)
 	}
 	s.CountExpiry(e)
-	r.noteRemoval(s, e, false, r.Index.Now())
+	r.Policy.NoteRemoval(s, e, false, r.Index.Now())
 	r.Values.Discard(s, e)
 	r.Index.SetFreed(s, e, i)
 	r.Values.Release(e)

@@ -55,10 +55,10 @@ func fillUntilOver(t *testing.T, r *Replica) (n int) {
 func TestTheTighterLimitCounts(t *testing.T) {
 	for _, memory := range []int64{0, 1 << 30} {
 		r, _ := openSmallDisk(t, Options{MemoryLimit: memory}, 100_000)
-		if n := fillUntilOver(t, r); n != 101 || r.Room.Excess() != 1000 || !r.use.underPressure() {
-			t.Errorf("memory %d: over by %d with %d items; reads are shared: %v", memory, r.Room.Excess(), n, r.use.underPressure())
+		if n := fillUntilOver(t, r); n != 101 || r.Room.Excess() != 1000 || len(r.Policy.Filled()) == 0 {
+			t.Errorf("memory %d: over by %d with %d items; reads are shared: %v", memory, r.Room.Excess(), n, len(r.Policy.Filled()) > 0)
 		}
-		victim, _ := r.Victim(attune.KeyHash{})
+		victim, _ := r.Policy.Victim(attune.KeyHash{})
 		victim.Stamp(1000)
 		applyTo(t, r, victim)
 		if r.Room.Over() || r.Room.Excess() != 0 {

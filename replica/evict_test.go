@@ -21,14 +21,14 @@ func TestFewItemsAreEvictedInOrder(t *testing.T) {
 	}
 	r.Peek(keyOf(r, "0"), true)
 	for _, want := range []int{1, 2, 3, 4, 5, 6, 7, 0} {
-		c, ok := r.Victim(attune.KeyHash{})
+		c, ok := r.Policy.Victim(attune.KeyHash{})
 		if !ok || c.Key.Hash != r.Hash(fmt.Append(nil, want)) {
 			t.Fatalf("item %d was not next", want)
 		}
 		c.Stamp(100)
 		mustApply(t, r, &c)
 	}
-	if _, ok := r.Victim(attune.KeyHash{}); ok {
+	if _, ok := r.Policy.Victim(attune.KeyHash{}); ok {
 		t.Error("a victim in an empty replica")
 	}
 }
@@ -43,7 +43,7 @@ func TestVictimPrefersExpiredAndFlushed(t *testing.T) {
 		}
 		mustApply(t, r, c)
 	}
-	victim, _ := r.Victim(attune.KeyHash{})
+	victim, _ := r.Policy.Victim(attune.KeyHash{})
 	if victim.Key.Hash != r.Hash([]byte("7")) || victim.Prior != 8 {
 		t.Errorf("%+v", victim)
 	}
@@ -73,7 +73,7 @@ func TestMemoryIsGivenBack(t *testing.T) {
 		t.Errorf("%d bytes of index per item", per)
 	}
 	for {
-		c, ok := r.Victim(attune.KeyHash{})
+		c, ok := r.Policy.Victim(attune.KeyHash{})
 		if !ok {
 			break
 		}
@@ -202,7 +202,7 @@ func BenchmarkVictim(b *testing.B) {
 	r, keys := benchmarkKeys(b, 1_000_000)
 	v := attune.Version(len(keys))
 	for b.Loop() {
-		victim, _ := r.Victim(attune.KeyHash{})
+		victim, _ := r.Policy.Victim(attune.KeyHash{})
 		key := attune.Key{Hash: victim.Key.Hash, Text: keys[0].Text}
 		v++
 		victim.Stamp(v)
@@ -248,6 +248,7 @@ func TestTakes(t *testing.T) {
 // Victim finds every live item among any number of tombstones, and reports when there is none. It
 // frees expired items itself.
 func TestVictimAmongTombstones(t *testing.T) {
+	const fewEntries = 32 * index.Segments // a smaller index is searched whole
 	for _, dead := range []int{0, 500, 2 * fewEntries} {
 		for _, live := range []int{0, 3, 300, 2000} {
 			r := gossiping(fakestore.NewMemory())
@@ -264,7 +265,7 @@ func TestVictimAmongTombstones(t *testing.T) {
 			r.Free(since2020(20), 0) // the time is known, no more
 			seen := map[attune.KeyHash]bool{}
 			for {
-				c, ok := r.Victim(keyOf(r, "0").Hash)
+				c, ok := r.Policy.Victim(keyOf(r, "0").Hash)
 				if !ok {
 					break
 				}
@@ -300,7 +301,7 @@ func TestFewAmongTombstonesGoInOrder(t *testing.T) {
 		r.Peek(keyOf(r, fmt.Sprint(i)), true)
 	}
 	for _, i := range []int{3, 0, 4, 1, 2} {
-		c, _ := r.Victim(attune.KeyHash{})
+		c, _ := r.Policy.Victim(attune.KeyHash{})
 		if c.Key.Hash != keyOf(r, fmt.Sprint(i)).Hash {
 			t.Fatalf("%d was not the next victim", i)
 		}

@@ -55,7 +55,7 @@ func TestInstallHoldsNoLock(t *testing.T) {
 					}
 					r.Index.SegmentAt(i).Unlock()
 				}
-				r.Ages()
+				r.Policy.Ages()
 				r.Prefetch(last.Hash, 0)
 				if stored := r.Stats().Stored; stored != 1 {
 					t.Errorf("%s: %d items were stored before, want 1", name, stored)

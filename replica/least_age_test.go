@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 func (c *cache) setAll(prefix string, n, size int) {
@@ -56,7 +56,7 @@ func TestUnreadItemsStayForTheLeastAge(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
-				c := newCache(Adaptive)
+				c := newCache(policy.Adaptive)
 				load.before(c)
 				c.setAll("token", 100, 1000)
 				load.meanwhile(c)
@@ -68,7 +68,7 @@ func TestUnreadItemsStayForTheLeastAge(t *testing.T) {
 
 func TestLeastRecentlyUsedGoesIfNoItemIsOld(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(Adaptive)
+		c := newCache(policy.Adaptive)
 		c.setAll("hot", 2200, 1000)
 		for round := range 20 {
 			c.requireAll(t, "hot", 2200)
@@ -84,7 +84,7 @@ func TestLeastRecentlyUsedGoesIfNoItemIsOld(t *testing.T) {
 // The items are past the least age for most of the flood.
 func TestItemsInUseOutliveAFlood(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(Adaptive)
+		c := newCache(policy.Adaptive)
 		c.setAll("session", 500, 1000)
 		for round := range 10 {
 			c.setAll(fmt.Sprint(round, "-"), 500, 1000)
@@ -95,40 +95,21 @@ func TestItemsInUseOutliveAFlood(t *testing.T) {
 	})
 }
 
-func TestMiniatureHasTheLeastAge(t *testing.T) {
-	const holds, tokens = 1000, 100_000
-	var m Miniature
-	m.Configure(Adaptive, holds*100)
-	p := player{rand: rand.New(rand.NewPCG(1, 2))}
-	for written, now := 0, int64(index.Epoch); written < 5*holds; now++ {
-		key := p.skewed()
-		if m.Read(key, now) {
-			continue
-		}
-		m.Store(key, uint64(key), 100, 0, now)
-		m.Store(tokens+written, uint64(tokens+written), 100, 0, now)
-		written += 2
-		if due := written - holds*48/100; due >= 0 && !m.Has(tokens+due, now) {
-			t.Fatalf("token %d is evicted", due)
-		}
-	}
-}
-
 func TestRestoredUseCorrectsTheReplay(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		before := newCache(Adaptive)
+		before := newCache(policy.Adaptive)
 		before.setAll("item", 3, 10)
 		time.Sleep(time.Minute)
 		before.get("item1")
 		var saved bytes.Buffer
-		if err := before.r.SaveUse(t.Context(), &saved); err != nil {
+		if err := before.r.Policy.SaveUse(t.Context(), &saved); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		after := newCache(Adaptive)
+		after := newCache(policy.Adaptive)
 		after.setAll("item", 3, 10)
 		after.set("item2", 10) // it was overwritten after the save
-		if err := after.r.RestoreUse(&saved); err != nil {
+		if err := after.r.Policy.RestoreUse(&saved); err != nil {
 			t.Fatal(err)
 		}
 		for i, want := range []time.Duration{2 * time.Minute, time.Minute, 0} {

@@ -114,7 +114,7 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 			footprint = r.Room.EntryFootprint(e)
 		}
 		if had && c.Item.Deleted {
-			r.noteRemoval(s, e, is.Evicted() && !r.Index.IsDead(e, now), now)
+			r.Policy.NoteRemoval(s, e, is.Evicted() && !r.Index.IsDead(e, now), now)
 		}
 		if c.Key.Text == nil {
 			keyLen = e.KeyLen()
@@ -132,7 +132,7 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 			e.ClearFetched()
 		}
 		r.Index.Set(s, e, &c.Item, keyLen)
-		r.noteWrite(s, e, footprint, now)
+		r.Policy.NoteWrite(s, e, footprint, now)
 	}
 	if keeps && values.KeptUntil(e) > kept {
 		r.Values.Renew(e, c.Key)

@@ -316,7 +316,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 				case 3:
 					c, guard = lost(r, string(key.Text), r.Peek(key, false).Version), true
 				case 4:
-					if victim, ok := r.Victim(attune.KeyHash{}); ok {
+					if victim, ok := r.Policy.Victim(attune.KeyHash{}); ok {
 						_, _, _, _ = r.Merge(&victim, true, 0)
 					}
 				}

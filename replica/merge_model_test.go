@@ -241,7 +241,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			}
 		},
 		"evict": func(t *rapid.T) {
-			c, ok := r.Victim(attune.KeyHash{})
+			c, ok := r.Policy.Victim(attune.KeyHash{})
 			live := map[attune.KeyHash]*known{}
 			for text := range g.keys {
 				k := g.live(text)

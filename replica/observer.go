@@ -8,7 +8,6 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/replica/index"
 )
 
 // Cause is the reason for an eviction.
@@ -61,18 +60,6 @@ func (r *Replica) ObserveMiss(h attune.KeyHash, v attune.Version) {
 	if o := r.watchers.observer; o != nil {
 		o.Missed(h, v)
 	}
-}
-
-// LastUse returns when an item was last used, or the zero time if there is no item. It is for an Observer.
-func (r *Replica) LastUse(h attune.KeyHash) time.Time {
-	s := r.Index.Segment(h)
-	s.Lock()
-	defer s.Unlock()
-	e, _ := s.Find(h)
-	if e == nil || e.Bare() {
-		return time.Time{}
-	}
-	return time.UnixMilli(int64(e.UsedAt()) + index.Epoch)
 }
 
 // ReportLoss logs, at most once a minute, that the engine is about to evict items because their values are lost.

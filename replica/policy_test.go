@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"bytes"
 	"container/list"
 	"fmt"
 	"math"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const cacheLimit = 4 << 20
@@ -31,7 +31,7 @@ func inBubble(t *testing.T, test func(t *testing.T)) {
 	})
 }
 
-func newCache(e Eviction) *cache {
+func newCache(e policy.Eviction) *cache {
 	return &cache{r: Open(Options{Backend: fakestore.NewMemory(), MemoryLimit: cacheLimit, Eviction: e})}
 }
 
@@ -49,16 +49,13 @@ func (c *cache) get(text string) bool {
 
 var filler = strings.Repeat("x", 256<<10)
 
-func (c *cache) set(text string, size int) { c.setUntil(text, size, 0) }
-
-func (c *cache) setUntil(text string, size int, expires int64) {
+func (c *cache) set(text string, size int) {
 	c.tick()
 	c.v++
 	change := put(keyOf(c.r, text), c.v, filler[:size])
-	change.Item.Expires = expires
 	_, _ = c.r.Apply(change)
 	for c.r.Room.Over() {
-		victim, ok := c.r.Victim(change.Key.Hash)
+		victim, ok := c.r.Policy.Victim(change.Key.Hash)
 		if !ok {
 			return
 		}
@@ -179,12 +176,12 @@ func TestMissesAgainstExactLRU(t *testing.T) {
 			}
 			inBubble(t, func(t *testing.T) {
 				exact := play(&player{store: &lru{at: map[string]*list.Element{}}})
-				for policy, most := range map[Eviction]float64{Adaptive: load.most, LRU: 1.25} {
-					p := play(&player{store: newCache(policy)})
+				for eviction, most := range map[policy.Eviction]float64{policy.Adaptive: load.most, policy.LRU: 1.25} {
+					p := play(&player{store: newCache(eviction)})
 					misses, bytes := float64(p.misses)/float64(exact.misses), float64(p.bytes)/float64(exact.bytes)
-					t.Logf("%v: misses %.3f, missed bytes %.3f", policy, misses, bytes)
+					t.Logf("%v: misses %.3f, missed bytes %.3f", eviction, misses, bytes)
 					if misses > most || bytes > most+0.1 {
-						t.Errorf("%v: want at most %.2f", policy, most)
+						t.Errorf("%v: want at most %.2f", eviction, most)
 					}
 				}
 			})
@@ -194,7 +191,7 @@ func TestMissesAgainstExactLRU(t *testing.T) {
 
 func TestLargeItemsInUseStay(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(Adaptive)
+		c := newCache(policy.Adaptive)
 		p := player{store: c, rand: rand.New(rand.NewPCG(1, 2))}
 		c.set("large", len(filler))
 		for i := range 100_000 {
@@ -206,104 +203,14 @@ func TestLargeItemsInUseStay(t *testing.T) {
 	})
 }
 
-// One item in a hundred has expired, too few for a sample to have one.
-func TestExpiredItemsGoBeforeAnyLiveOne(t *testing.T) {
-	for _, policy := range []Eviction{Adaptive, LRU, None} {
-		inBubble(t, func(t *testing.T) {
-			c := newCache(policy)
-			const items = 3000
-			for i := range items {
-				var expires int64
-				if i%100 == 99 {
-					expires = time.Now().Add(time.Second).UnixMilli()
-				}
-				c.setUntil(fmt.Sprint(i), 500, expires)
-			}
-			time.Sleep(2 * time.Second)
-			c.r.Flush(10)
-			for range items/100 + 10 {
-				victim, ok := c.r.Victim(attune.KeyHash{})
-				if !ok {
-					t.Fatalf("%v: no victim", policy)
-				}
-				c.v++
-				victim.Stamp(c.v)
-				mustApply(t, c.r, &victim)
-			}
-			if st := c.r.Stats(); st.Evicted != 0 {
-				t.Errorf("%v: %d live items were evicted", policy, st.Evicted)
-			}
-			if _, ok := c.r.Victim(attune.KeyHash{}); ok != (policy != None) {
-				t.Errorf("%v: a live victim: %v", policy, ok)
-			}
-		})
-	}
-}
-
-func TestReportedReadsFollowEvictions(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		c := newCache(Adaptive)
-		c.r.LogReads()
-		written := 0
-		reported := func(writes, reads int) int {
-			for range writes {
-				written++
-				c.set(fmt.Sprint(written), 1000)
-			}
-			time.Sleep(time.Millisecond)
-			for i := range reads {
-				c.get(fmt.Sprint(written - i%100))
-			}
-			return len(c.r.TakeReads()) / readLen
-		}
-		if n := reported(1000, 1000); n != 0 {
-			t.Errorf("%d reads are reported while there is room", n)
-		}
-		if n := reported(5000, 10_000); n != 100 {
-			t.Errorf("%d reads of 100 keys are reported", n)
-		}
-		if n := reported(0, 10_000); n != 0 {
-			t.Errorf("%d reads are reported without evictions", n)
-		}
-		if n := testing.AllocsPerRun(100, func() { c.r.reads.add(attune.KeyHash{}) }); n != 0 {
-			t.Errorf("reporting a read allocates %v times", n)
-		}
-	})
-}
-
-// Whatever a peer sends about use, the replicated state stays.
-func FuzzMergeUse(f *testing.F) {
-	c := newCache(Adaptive)
-	for i := range 20 {
-		c.set(fmt.Sprint(i), 10)
-		c.get(fmt.Sprint(i))
-	}
-	var use bytes.Buffer
-	if err := c.r.WriteUse(&use); err != nil || use.Len() < 20*useLen {
-		f.Fatal(use.Len(), err)
-	}
-	f.Add(use.Bytes())
-	f.Add(append(use.Bytes()[:readLen:readLen], 0xff, 0xff, 0xff, 0xff, 0xff, 0))
-	digest := c.r.Index.Digest()
-	f.Fuzz(func(t *testing.T, b []byte) {
-		c.r.MergeReads(b)
-		if err := c.r.MergeUse(bytes.NewReader(b)); (err != nil) != (len(b)%useLen != 0) {
-			t.Errorf("%d bytes: %v", len(b), err)
-		}
-		if c.r.Index.Digest() != digest {
-			t.Error("the state has changed")
-		}
-	})
-}
-
 func TestAges(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(LRU)
+		c := newCache(policy.LRU)
 		for i := range 17 { // 15 fit
 			c.set(fmt.Sprint(i), len(filler))
 			time.Sleep(time.Second)
 		}
-		if oldest, evicted := c.r.Ages(); oldest != 15*time.Second || evicted != 15*time.Second {
+		if oldest, evicted := c.r.Policy.Ages(); oldest != 15*time.Second || evicted != 15*time.Second {
 			t.Errorf("the oldest item: %v, the last evicted one: %v", oldest, evicted)
 		}
 	})

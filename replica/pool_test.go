@@ -7,12 +7,13 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
 type poolOptions struct {
 	Limit, MaxItem int64
-	Eviction       Eviction
+	Eviction       policy.Eviction
 }
 
 // shards drives the members of a pool as their engines do.
@@ -38,7 +39,7 @@ func (s *shards) at(i int) *Replica { return s.members[i] }
 
 func (s *shards) evict(r *Replica, spare attune.KeyHash) {
 	for r.Room.Over() && r != s.stuck {
-		victim, ok := r.Victim(spare)
+		victim, ok := r.Policy.Victim(spare)
 		if !ok {
 			return
 		}
@@ -52,7 +53,7 @@ func (s *shards) evict(r *Replica, spare attune.KeyHash) {
 func (s *shards) tick() {
 	time.Sleep(time.Millisecond)
 	o := s.options
-	k := room.Keyspace{Lasting: o.Eviction == None, MaxItem: float64(o.MaxItem)}
+	k := room.Keyspace{Lasting: o.Eviction == policy.None, MaxItem: float64(o.MaxItem)}
 	var accounts []*room.Account
 	for _, m := range s.members {
 		holder := &room.Holder{Account: &m.Room, Pool: &s.pool, Size: o.Limit, Granted: s.granted[m]}
@@ -148,7 +149,7 @@ func TestPoolWithItemsLargerThanAShare(t *testing.T) {
 }
 
 func TestPoolWithoutEvictionLendsAll(t *testing.T) {
-	s := newShards(t, 4, poolOptions{Limit: poolLimit, MaxItem: 64 << 10, Eviction: None})
+	s := newShards(t, 4, poolOptions{Limit: poolLimit, MaxItem: 64 << 10, Eviction: policy.None})
 	for _, r := range []*Replica{s.at(0), s.at(1)} {
 		for {
 			s.v++

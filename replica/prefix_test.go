@@ -263,7 +263,7 @@ func TestRulesAreNotEvicted(t *testing.T) {
 			p.flush(fmt.Sprint(i))
 			p.set(fmt.Sprint(i))
 		}
-		for c, ok := p.Victim(attune.KeyHash{}); ok; c, ok = p.Victim(attune.KeyHash{}) {
+		for c, ok := p.Policy.Victim(attune.KeyHash{}); ok; c, ok = p.Policy.Victim(attune.KeyHash{}) {
 			p.commit(c)
 		}
 		if p.Len() != 0 || p.Index.Prefixes() != 500 {

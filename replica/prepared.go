@@ -200,8 +200,7 @@ func (r *Replica) swap(in *Prepared, g *index.Gate) {
 	r.Index.OpenGate(g)
 	r.Values.CompactAll()
 	r.watchers.lose()
-	r.use.nearlyFull.Store(false) // the new entries have no use counts: request them from peers again
-	r.checkFull()
+	r.Policy.IndexReplaced()
 }
 
 // removeUnshared removes the entries that are not shared from a segment of the replica, whose gate is closed.

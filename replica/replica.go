@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 	"github.com/attunekv/attune/replica/values"
 	"github.com/attunekv/attune/replica/writebehind"
@@ -53,8 +54,8 @@ type Options struct {
 	// MemoryLimit is the threshold of Over, in bytes, for the index plus the memory used by a
 	// [kvadapter.Memory], or by the keys of cache servers; 0 is no limit.
 	MemoryLimit int64
-	// Eviction is the policy of Victim.
-	Eviction Eviction
+	// Eviction is the initial policy.
+	Eviction policy.Eviction
 	// Gen is the generation of the cluster's data, part of every stamp. Bytes of
 	// another generation count as missing.
 	Gen uint32
@@ -72,7 +73,7 @@ type Options struct {
 	// Start is the origin of the times passed to Merge and ApplyAt; zero means now.
 	Start time.Time
 	// Taps receive evictions. Replicas may share them.
-	Taps []*Tap
+	Taps []*policy.Tap
 	// SweepTurns is shared by the replicas of a controller. It may be nil.
 	SweepTurns values.SweepTurns
 	// Capacity is shared by the replicas that use the same cache servers. It may be nil.
@@ -89,6 +90,7 @@ type Replica struct {
 	Values  values.Store
 	Missing *values.Missing // of Values
 	Room    room.Account
+	Policy  policy.Policy
 
 	memory       *values.Memory     // Values if it is in this process, for the direct calls of gets and sets; else nil
 	queue        *writebehind.Queue // of Values
@@ -98,15 +100,9 @@ type Replica struct {
 	log          *zap.Logger
 
 	watchers watchers
-	taps     []*Tap
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open Save, or nil
-
-	eviction atomic.Uint32 // an Eviction
-	use      use
-	reads    readLog
-	victims  victims
 
 	sweep   index.Pass // the position of Dead and Free
 	collect struct {
@@ -120,22 +116,23 @@ type Replica struct {
 // Open returns an empty Replica over o.Backend. It starts nothing.
 func Open(o Options) *Replica {
 	o.Budget = budget.OrDefault(o.Budget)
-	r := &Replica{backend: o.Backend, budget: o.Budget, taps: o.Taps}
+	r := &Replica{backend: o.Backend, budget: o.Budget}
 	r.log = cmp.Or(o.Log, zap.NewNop())
 	r.Index.Init(index.Options{
 		Seed: o.Seed, Gen: o.Gen, Tombstones: o.Tombstones, Start: o.Start,
 		Cost: values.CostOf(o.Backend), Fixed: int64(unsafe.Sizeof(*r)),
 	})
-	r.Room.Init(&r.Index, o.Capacity, func() bool { return r.Eviction() != None }, r.checkFull)
+	r.Room.Init(&r.Index, o.Capacity, r.Policy.Evicts, r.Policy.CheckFull)
 	r.Values = values.Open(values.Options{
 		Backend: o.Backend, Index: &r.Index, Room: &r.Room, Budget: o.Budget, Log: r.log, SweepTurns: o.SweepTurns, Shared: o.Shared,
 		Saving: func() bool { return r.save.Load() != nil }, BeforeWrites: r.beforeWrites,
 	})
 	r.memory, _ = r.Values.(*values.Memory)
 	r.Missing, r.queue = r.Values.Missing(), r.Values.Queue()
-	r.reads.added, r.use.filled = make(chan struct{}, 1), make(chan struct{}, 1)
-	r.use.outdated = make(chan struct{}, 1)
-	r.SetEviction(o.Eviction)
+	r.Policy.Init(policy.Options{
+		Index: &r.Index, Room: &r.Room, Eviction: o.Eviction, Taps: o.Taps, Key: r.Values.Key, Free: r.free,
+		Proposing: func(c attune.Change) { r.observeEvictions(CacheFull, c) },
+	})
 	r.Resize(o.MemoryLimit, o.HotCache)
 	return r
 }
@@ -159,7 +156,7 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 	}
 	it := s.Item(e)
 	if bump {
-		r.noteRead(e, r.Index.Now())
+		r.Policy.NoteRead(e, r.Index.Now())
 	}
 	return it
 }
@@ -230,7 +227,7 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	}
 	s.Fill(e, it)
 	if !used.IsZero() {
-		r.noteRead(e, r.Index.At(used))
+		r.Policy.NoteRead(e, r.Index.At(used))
 	}
 	value, found := r.memory.Read(e, buf)
 	if !found || len(value) != it.Size {
@@ -284,7 +281,7 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 		err = ErrGone
 	}
 	if bump {
-		r.noteRead(e, r.Index.Now())
+		r.Policy.NoteRead(e, r.Index.Now())
 	}
 	return it, true, err
 }
@@ -313,14 +310,6 @@ func notNil(v []byte) []byte {
 		return []byte{}
 	}
 	return v
-}
-
-// wake signals c without blocking.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Prefetch is [index.Index.Prefetch].

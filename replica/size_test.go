@@ -5,8 +5,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
@@ -14,6 +12,9 @@ import (
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
 )
+
+// deadReach is how many entries one call of Victim searches for flushed items.
+const deadReach = 16 << 10
 
 func TestMarksAreThoseOfOneMoment(t *testing.T) {
 	const items, step = 5000, 7
@@ -38,26 +39,6 @@ func TestMarksAreThoseOfOneMoment(t *testing.T) {
 	}
 }
 
-// An item that has expired and is gone makes the evictions of a pipeline search in vain.
-func TestEvictionsShareOneSearchForExpiredItems(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const items, evictions = 3 * deadReach, 10
-		time.Sleep(30 * 365 * 24 * time.Hour) // to after the epoch of entries
-		r := Open(Options{Backend: fakestore.NewMemory()})
-		for i := range items {
-			mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v"))
-		}
-		r.Index.LowerSoonest(1)
-		for range evictions {
-			r.Victim(attune.KeyHash{})
-		}
-		searched := int(r.victims.dead.Segment()) * items / index.Segments
-		if searched == 0 || searched > deadReach+2*evictions*index.WalkChunk {
-			t.Errorf("%d entries were searched", searched)
-		}
-	})
-}
-
 // Evictions after a flush free records all over the pages. Collect runs under the engine's mutex, and must not
 // compact them all.
 func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
@@ -71,7 +52,7 @@ func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
 		mustMerge(t, r, *put(keyOf(r, fmt.Sprint(i)), at(1, i), "v"))
 	}
 	r.Flush(at(2, 0))
-	r.Victim(attune.KeyHash{})
+	r.Policy.Victim(attune.KeyHash{})
 	if freed := items - r.Len(); freed == 0 || freed > 2*deadReach {
 		t.Errorf("one eviction has freed %d items", freed)
 	}

@@ -6,14 +6,13 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/room"
 )
 
 // hasCapacity reports whether the change of op may be stored. Only the eviction policy None rejects a change, and
 // only after the expired and flushed items have been removed.
 func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
-	if e.replica.Eviction() != replica.None {
+	if e.replica.Policy.Evicts() {
 		return true
 	}
 	fits := func() bool {
@@ -22,7 +21,7 @@ func (e *Engine) hasCapacity(op *attune.Op, c *attune.Change, now int64) bool {
 	}
 	rest := e.excessToLeave(c)
 	for !fits() {
-		victim, ok := e.replica.Victim(c.Key.Hash)
+		victim, ok := e.replica.Policy.Victim(c.Key.Hash)
 		if !ok {
 			return fits() // the search may have freed items itself
 		}
@@ -55,7 +54,7 @@ func (e *Engine) evictFor(c *attune.Change, now int64) bool {
 	}
 	// If other items are left, a concurrent eviction has made room for a moment. In a pool the limit may be low
 	// only until other replicas have evicted.
-	return e.replica.Len() > 1 || e.replica.Values.Fits(int(e.replica.Room.Usage())) || e.replica.Eviction() == replica.None
+	return e.replica.Len() > 1 || e.replica.Values.Fits(int(e.replica.Room.Usage())) || !e.replica.Policy.Evicts()
 }
 
 // evictDownTo evicts items other than keep until the excess is at most rest bytes. The excess may grow meanwhile, so it
@@ -63,7 +62,7 @@ func (e *Engine) evictFor(c *attune.Change, now int64) bool {
 func (e *Engine) evictDownTo(rest int64, keep attune.KeyHash, now int64) bool {
 	left := (e.replica.Room.Excess() - rest + smallExcess) / room.TombstoneBytes // no item is smaller
 	for ; left > 0 && e.replica.Room.OverWith(-rest); left-- {
-		victim, ok := e.replica.Victim(keep)
+		victim, ok := e.replica.Policy.Victim(keep)
 		if !ok {
 			return false
 		}

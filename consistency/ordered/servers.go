@@ -56,7 +56,7 @@ func (e *Engine) victims() (removals []attune.Change) {
 	eligible := func(h attune.KeyHash) bool { return !selected[h] }
 	excess := e.replica.Room.BackendExcess() / int64(max(e.Status().Voters, 1))
 	for excess >= 0 && len(removals) < trimBatch {
-		victim, ok := e.replica.VictimAmong(attune.KeyHash{}, eligible)
+		victim, ok := e.replica.Policy.VictimAmong(attune.KeyHash{}, eligible)
 		if !ok || selected[victim.Key.Hash] {
 			break
 		}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
 )
 
@@ -66,7 +65,7 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 }
 
 func (f *Fetcher) rules() rules {
-	return rules{ordered: f.ordered, servers: f.replica.Values.Promises().Forgets, evicts: f.replica.Eviction() != replica.None}
+	return rules{ordered: f.ordered, servers: f.replica.Values.Promises().Forgets, evicts: f.replica.Policy.Evicts()}
 }
 
 // open reports whether the answer of a silent member could still change what commands get.

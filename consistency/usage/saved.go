@@ -27,8 +27,8 @@ type Disk interface {
 
 // Restore gives a replica that has replayed its log the use that [KeepSaved] has saved.
 func Restore(rep *replica.Replica, disk Disk, log *zap.Logger) {
-	rep.Loaded()
-	if err := disk.LoadUse(rep.RestoreUse); err != nil {
+	rep.Policy.Loaded()
+	if err := disk.LoadUse(rep.Policy.RestoreUse); err != nil {
 		log.Warn("cannot read the use of items from data-dir; items in use may be evicted first", zap.Error(err))
 	}
 }
@@ -40,11 +40,11 @@ func KeepSaved(ctx context.Context, ready <-chan struct{}, rep *replica.Replica,
 		return
 	}
 	save := func(ctx context.Context) {
-		if !rep.HasUnsavedUse() {
+		if !rep.Policy.HasUnsavedUse() {
 			return
 		}
 		// The engine reports a disk that is full or has failed.
-		if err := disk.SaveUse(func(w io.Writer) error { return rep.SaveUse(ctx, w) }); err != nil {
+		if err := disk.SaveUse(func(w io.Writer) error { return rep.Policy.SaveUse(ctx, w) }); err != nil {
 			log.Debug("cannot save the use of items", zap.Error(err))
 		}
 	}
@@ -59,7 +59,7 @@ func KeepSaved(ctx context.Context, ready <-chan struct{}, rep *replica.Replica,
 // awaitSave waits until the next save is due. It returns false if ctx ends first.
 func awaitSave(ctx context.Context, rep *replica.Replica) bool {
 	select {
-	case <-rep.UseOutdated():
+	case <-rep.Policy.UseOutdated():
 	case <-time.After(savePause + time.Duration(rep.Len())*savePausePerItem):
 	case <-ctx.Done():
 	}

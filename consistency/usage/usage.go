@@ -45,12 +45,12 @@ type Exchange struct {
 // New registers the handlers of an Exchange.
 func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
 	x := &Exchange{port: port, replica: rep, log: log}
-	port.Handle(wire.FrameReads, func(_ uint64, reads []byte) { rep.MergeReads(reads) })
+	port.Handle(wire.FrameReads, func(_ uint64, reads []byte) { rep.Policy.MergeReads(reads) })
 	port.HandleStream(wire.StreamUse, func(_ context.Context, _ uint64, _ []byte, w io.Writer) error {
 		if !x.loaded.Load() {
 			return nil // its times would be those of the replay or the transfer
 		}
-		return rep.WriteUse(w)
+		return rep.Policy.WriteUse(w)
 	})
 	return x
 }
@@ -58,18 +58,18 @@ func New(port *cluster.Port, rep *replica.Replica, log *zap.Logger) *Exchange {
 // Run sends and requests usage data until ctx ends. Call it when the replica has its initial items. If the replica is
 // nearly full then, Run first requests their usage data from the peers. In either case it then calls informed.
 func (x *Exchange) Run(ctx context.Context, informed func()) {
-	x.replica.Loaded()
+	x.replica.Policy.Loaded()
 	x.loaded.Store(true)
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	sending.Go(func() { x.sendReads(ctx) })
 	select {
-	case <-x.replica.Filled():
+	case <-x.replica.Policy.Filled():
 		x.catchUp(ctx)
 	default:
 	}
 	informed()
-	for await(ctx, x.replica.Filled()) {
+	for await(ctx, x.replica.Policy.Filled()) {
 		x.catchUp(ctx)
 	}
 }
@@ -85,9 +85,9 @@ func (x *Exchange) peers() (peers []cluster.Member) {
 }
 
 func (x *Exchange) sendReads(ctx context.Context) {
-	logged := x.replica.LogReads()
+	logged := x.replica.Policy.LogReads()
 	for await(ctx, logged) {
-		reads := x.replica.TakeReads()
+		reads := x.replica.Policy.TakeReads()
 		for _, peer := range x.peers() {
 			if x.port.Backlog(peer.ID, cluster.Calls) < maxBacklog {
 				x.port.Send(peer.ID, cluster.Calls, wire.FrameReads, reads)
@@ -126,7 +126,7 @@ func Fetch(ctx context.Context, port *cluster.Port, rep *replica.Replica, peer u
 		return err
 	}
 	defer stream.Close()
-	return rep.MergeUse(stream)
+	return rep.Policy.MergeUse(stream)
 }
 
 // await waits to receive from c. It returns false if ctx ends first.

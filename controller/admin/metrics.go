@@ -75,7 +75,7 @@ func (a *Server) collectShards(s *Scrape, shards []Shard) {
 	s.Gauge(storedDesc, float64(r.BackendBytes))
 	s.Gauge(capacityDesc, float64(r.Capacity))
 	for _, kind := range []room.Kind{room.Memory, room.Servers, room.Disk} {
-		s.Flag(evictingDesc, slices.ContainsFunc(shards, func(sh Shard) bool { return sh.Replica.EvictsFor(kind) }), kind.String())
+		s.Flag(evictingDesc, slices.ContainsFunc(shards, func(sh Shard) bool { return sh.Replica.Policy.EvictsFor(kind) }), kind.String())
 	}
 	s.Count(goneDesc, float64(r.Evicted), "evicted")
 	s.Count(goneDesc, float64(r.Expired), "expired")

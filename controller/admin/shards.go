@@ -77,13 +77,13 @@ func (a *Server) gossipStatus() (sum consistency.GossipStatus, ok bool) {
 	return sum, ok
 }
 
-// unusedStay returns the shortest [replica.Replica.UnusedStay] of the shards that evict, or 0 if none does.
+// unusedStay returns the shortest [policy.Policy.UnusedStay] of the shards that evict, or 0 if none does.
 func unusedStay(shards []Shard) (shortest time.Duration) {
 	for _, sh := range shards {
 		if sh.Common != nil {
 			continue
 		}
-		if stay := sh.Replica.UnusedStay(); stay > 0 && (shortest == 0 || stay < shortest) {
+		if stay := sh.Replica.Policy.UnusedStay(); stay > 0 && (shortest == 0 || stay < shortest) {
 			shortest = stay
 		}
 	}

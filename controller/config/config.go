@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/clienthash"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // MemcachedVersion is the response to `version`: three bare numbers, which libmemcached and node
@@ -255,10 +255,10 @@ func (c *Config) EventLoops() int {
 }
 
 // Eviction is a policy for a full cache. The zero value is the default.
-type Eviction = replica.Eviction
+type Eviction = policy.Eviction
 
 // ParseEviction reads the name of a policy: adaptive, lru or none.
-func ParseEviction(name string) (Eviction, error) { return replica.ParseEviction(name) }
+func ParseEviction(name string) (Eviction, error) { return policy.ParseEviction(name) }
 
 // Alone reports whether this controller runs without a cluster. That is the case at the levels causal and eventual if
 // it is not sharded, expects no peers, joins none, and stores nothing on disk. Such a controller opens no peer port,

@@ -15,7 +15,7 @@ import (
 	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Env is what all parts of a controller share: settings, log, lifetime, cluster, the budget,
@@ -47,7 +47,7 @@ type Env struct {
 	FallbackReads, ExpiredReads atomic.Uint64
 	// SampledEvictions and WatchedEvictions receive the evictions of all replicas here: the first for attune top, the
 	// second for the memcache command watch.
-	SampledEvictions, WatchedEvictions replica.Tap
+	SampledEvictions, WatchedEvictions policy.Tap
 
 	conf          atomic.Pointer[config.Config]
 	reconfiguring sync.Mutex // held while conf is replaced

@@ -7,14 +7,14 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/protocol"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Options connect a [Log] to its controller.
 type Options struct {
 	// Delimiter is the byte that ends a prefix. If it is set, counting begins at once. Empty means a colon.
 	Delimiter string
-	Evictions *replica.Tap          // delivers the evictions of all local replicas
+	Evictions *policy.Tap           // delivers the evictions of all local replicas
 	Internal  func(key []byte) bool // reports whether an item belongs to the controllers themselves
 	Account   *budget.Account       // the account that the watchers' buffers are charged to
 	// Changed is called after the result of Active may have changed.

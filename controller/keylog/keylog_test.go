@@ -9,11 +9,11 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/protocol"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 func newLog(delimiter string) *Log {
-	return New(Options{Delimiter: delimiter, Evictions: new(replica.Tap), Account: new(budget.Account), Changed: func() {}})
+	return New(Options{Delimiter: delimiter, Evictions: new(policy.Tap), Account: new(budget.Account), Changed: func() {}})
 }
 
 func (l *Log) miss(key string) {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/protocol"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // The functions below format the part of a `watch` line that follows its time and number. All items are in slab class
@@ -43,7 +43,7 @@ func appendStore(b []byte, r *protocol.Request, res *attune.Result, connection u
 	return fmt.Appendf(b, " status=%s cmd=%s ttl=%d clsid=1 cfd=%d size=%d\n", status, command, ttl, connection, size)
 }
 
-func appendEviction(b []byte, v *replica.Victim) []byte {
+func appendEviction(b []byte, v *policy.Victim) []byte {
 	fetch, ttl := "no", int64(-1)
 	if v.Fetched {
 		fetch = "yes"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/protocol"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -90,7 +90,7 @@ func (l *Log) subscribeLocked() {
 		l.o.Evictions.Close()
 		return
 	}
-	l.o.Evictions.Open(1, func(v replica.Victim) {
+	l.o.Evictions.Open(1, func(v policy.Victim) {
 		if !l.o.Internal(v.Key) {
 			l.publish(protocol.Evictions, v.Key, func(b []byte) []byte { return appendEviction(b, &v) })
 		}

@@ -218,7 +218,7 @@ func (sh *Shard) SetReads(r keyspace.Reads) { sh.fresh.configure(r) }
 // Tune applies the settings of c and of the shard's keyspace k to the shard, except the memory limits.
 func (sh *Shard) Tune(c *config.Config, k *keyspace.Keyspace) {
 	sh.SetReads(k.Reads.Or(c.Reads))
-	sh.Replica.SetEviction(c.EvictionOf(k))
+	sh.Replica.Policy.SetEviction(c.EvictionOf(k))
 	consistency.Tune(sh.Engine, consistency.Tuning{
 		MaxItem: c.MaxItemOf(k), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 	})

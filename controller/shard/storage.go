@@ -25,6 +25,7 @@ import (
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 	"github.com/attunekv/attune/replica/values"
 )
@@ -160,7 +161,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		OpenReplica: func(o replica.Options) (*replica.Replica, error) {
 			o.Backend, o.MemoryLimit, o.HotCache = sh.Backend, c.MemoryLimit, c.HotCache
 			o.Eviction, o.Budget, o.SweepTurns = c.Eviction, st.env.Budget, st.sweepTurns
-			o.Taps = []*replica.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
+			o.Taps = []*policy.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
 			o.Log = log
 			if _, servers := sh.Backend.(kvadapter.Managed); servers && sh.peers {
 				o.Shared = st.Sharing.Possible(of.BackendName)

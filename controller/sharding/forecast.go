@@ -8,7 +8,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -69,7 +69,7 @@ func (d *demand) Usage() room.Usage  { return room.Usage{Used: d.bytes() / d.siz
 func (d *demand) Grant(g room.Grant) { d.limit = g.Most * d.size }
 
 func (f *forecast) lasting(s *placement.Space) bool {
-	return f.conf.EvictionOf(&s.Keyspace) == replica.None
+	return f.conf.EvictionOf(&s.Keyspace) == policy.None
 }
 
 // demands returns those of all keyspaces on all limited resources.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
-	"github.com/attunekv/attune/replica"
 )
 
 // KeyspaceStats emits the keyspaces' part of `stats attune`.
@@ -41,7 +40,7 @@ func (set *Set) FullKeyspaces() (names []string) {
 		if table.Map != nil {
 			space = table.Map.Spaces.OfShard(sh.Number)
 		}
-		if space != nil && sh.Replica.Eviction() == replica.None && sh.Replica.Room.PercentFull() >= fullPercent {
+		if space != nil && !sh.Replica.Policy.Evicts() && sh.Replica.Room.PercentFull() >= fullPercent {
 			names = append(names, space.Name())
 		}
 	}

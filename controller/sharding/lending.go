@@ -7,7 +7,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -65,7 +65,7 @@ func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space
 	mgr.pools[of] = cmp.Or(mgr.pools[of], new(room.Pool))
 	local, _ := mgr.openOf(space)
 	var accounts []*room.Account
-	k := room.Keyspace{Lasting: mgr.conf.EvictionOf(&space.Keyspace) == replica.None}
+	k := room.Keyspace{Lasting: mgr.conf.EvictionOf(&space.Keyspace) == policy.None}
 	memory, limits, share := mgr.memoryShare(m, space), mgr.migration.limitsOf(space), 0.0
 	for _, rep := range local {
 		member := &room.Holder{Account: &rep.sh.Replica.Room, Pool: mgr.pools[of], Kind: of.kind}

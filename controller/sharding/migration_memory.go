@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -15,7 +16,7 @@ import (
 // whose values move into the memory: it may be far too small, by mistake.
 func sourceEvicts(conf *config.Config, from, to *placement.Space) bool {
 	isNew, intoMemory := len(to.Prefix) > len(from.Prefix), external(conf, from) && !external(conf, to)
-	return !isNew && !intoMemory && conf.EvictionOf(&from.Keyspace) != replica.None
+	return !isNew && !intoMemory && conf.EvictionOf(&from.Keyspace) != policy.None
 }
 
 func (m *migration) evicts() bool { return sourceEvicts(m.manager.env.InUse(), m.from, m.to) }
@@ -52,7 +53,7 @@ func (m *migration) newRoom() *copyRoom {
 	}
 	copies.shards = len(copies.target)
 	copies.ownMemory = memoryOf(conf, m.shardMap, m.from)
-	if conf.EvictionOf(&m.to.Keyspace) == replica.None { // any other may borrow
+	if conf.EvictionOf(&m.to.Keyspace) == policy.None { // any other may borrow
 		copies.targetMemory = room.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
 	}
 	copies.measure(!external(conf, m.from) && external(conf, m.to))
@@ -89,7 +90,7 @@ func (m *migration) makeRoom() error {
 
 // pendingEvictions returns the bytes that r has yet to evict after its limit was lowered.
 func pendingEvictions(r *replica.Replica) int64 {
-	if !r.Room.Over() || r.Eviction() == replica.None {
+	if !r.Room.Over() || !r.Policy.Evicts() {
 		return 0
 	}
 	return max(r.Room.Excess()-max(r.Room.Usage(), r.Index.BackendBytes())/roomTolerance, 0)

@@ -11,7 +11,6 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -82,7 +81,7 @@ func describe(sh *shard.Shard) replicaReport {
 	if _, bounded := sh.Replica.Room.BackendKind(); sh.Remote && !bounded {
 		h.Values = sh.Replica.Stats().Bytes
 	}
-	if sh.Replica.Eviction() == replica.None {
+	if !sh.Replica.Policy.Evicts() {
 		h.Bound = sh.Replica.Room.Granted(room.Servers).Most
 	}
 	if sh.Group != nil {

@@ -13,7 +13,7 @@ import (
 func (r *resharder) roomFor(a *attempt, old *replica.Replica) *copyRoom {
 	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
 	room := &copyRoom{
-		env: r.env, evicts: old.Eviction() != replica.None, source: replicaSet{old}, sameBackend: true,
+		env: r.env, evicts: old.Policy.Evicts(), source: replicaSet{old}, sameBackend: true,
 		loads: []copyLoad{{1, float64(held) / float64(a.Shards)}}, shards: held,
 	}
 	room.measure(false)

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // A keyspace without eviction cannot make room for another replica: its controller would outgrow the memory limit, or
@@ -31,7 +31,7 @@ func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]size {
 	limits := make(map[int]size)
 	for i := range m.Spaces {
 		space := &m.Spaces[i]
-		if mgr.conf.EvictionOf(&space.Keyspace) != replica.None {
+		if mgr.conf.EvictionOf(&space.Keyspace) != policy.None {
 			continue
 		}
 		limit := size{Memory: memoryOf(mgr.conf, m, space)}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // A load returns the function that makes its next request to a cache. Its argument is the same for all caches.
@@ -81,23 +81,23 @@ var loads = map[string]load{
 // both policies and N hash functions.
 func TestBulkCurveIsWithinTwoPointsOfRealCaches(t *testing.T) {
 	seeds, _ := strconv.Atoi(os.Getenv("ATTUNE_CURVE_SEEDS"))
-	short := map[string]replica.Eviction{"expiry and deletes": replica.Adaptive, "sets that ignore misses": replica.LRU}
+	short := map[string]policy.Eviction{"expiry and deletes": policy.Adaptive, "sets that ignore misses": policy.LRU}
 	for name, l := range loads {
-		for _, policy := range []replica.Eviction{replica.Adaptive, replica.LRU} {
-			if chosen, ok := short[name]; seeds > 0 || (ok && chosen == policy) {
-				t.Run(fmt.Sprint(name, "/", policy), func(t *testing.T) {
+		for _, eviction := range []policy.Eviction{policy.Adaptive, policy.LRU} {
+			if chosen, ok := short[name]; seeds > 0 || (ok && chosen == eviction) {
+				t.Run(fmt.Sprint(name, "/", eviction), func(t *testing.T) {
 					tolerance := 0.02
 					if name == "a few large values" { // the limit that docs/design/top.md describes
 						tolerance = 0.03
 					}
-					inBubble(t, func(t *testing.T) { compareCurve(t, l, policy, max(seeds, 1), tolerance) })
+					inBubble(t, func(t *testing.T) { compareCurve(t, l, eviction, max(seeds, 1), tolerance) })
 				})
 			}
 		}
 	}
 }
 
-func compareCurve(t *testing.T, l load, policy replica.Eviction, seeds int, tolerance float64) {
+func compareCurve(t *testing.T, l load, eviction policy.Eviction, seeds int, tolerance float64) {
 	const limit, requests, rate = 16 << 20, 300_000, 40_000
 	request := l()
 	run := func(c *cache) (missRatio float64) {
@@ -110,10 +110,10 @@ func compareCurve(t *testing.T, l load, policy replica.Eviction, seeds int, tole
 	}
 	var real []float64
 	for _, factor := range []float64{0.25, 0.5, 1, 2, 4} {
-		real = append(real, run(newCache(t, int64(factor*limit), policy, 0)))
+		real = append(real, run(newCache(t, int64(factor*limit), eviction, 0)))
 	}
 	for seed := range uint64(seeds) {
-		c := newCache(t, limit, policy, seed).observed()
+		c := newCache(t, limit, eviction, seed).observed()
 		run(c)
 		curve := c.report().Curve
 		if len(curve.Points) != len(real) {
@@ -134,7 +134,7 @@ func compareCurve(t *testing.T, l load, policy replica.Eviction, seeds int, tole
 
 func TestMissesAreToldApart(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 8<<20, replica.LRU, 1).observed()
+		c := newCache(t, 8<<20, policy.LRU, 1).observed()
 		each := func(n int, prefix string, do func(key string)) {
 			repeat(n, 1000, func(i int) { do(key(prefix, i)) })
 		}
@@ -157,7 +157,7 @@ func TestMissesAreToldApart(t *testing.T) {
 
 func TestCurveWaitsForTheItemsOfACacheThatWasFull(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 8<<20, replica.LRU, 1)
+		c := newCache(t, 8<<20, policy.LRU, 1)
 		random := rand.New(rand.NewPCG(1, 1))
 		request := func(int) { c.lookAside(key("k:", random.IntN(3000)), 4000, 0) }
 		repeat(10_000, 10_000, request)

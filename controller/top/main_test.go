@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // inBubble runs a test in simulated time, at a date that index entries can hold.
@@ -30,7 +31,7 @@ type cache struct {
 	t       *testing.T
 	replica *replica.Replica
 	limit   int64
-	tap     replica.Tap
+	tap     policy.Tap
 	budget  *budget.Budget
 	monitor *Monitor // nil unless it is observed
 	probe   Probe
@@ -39,13 +40,13 @@ type cache struct {
 	gets, misses int
 }
 
-func newCache(t *testing.T, limit int64, policy replica.Eviction, seed uint64) *cache {
+func newCache(t *testing.T, limit int64, eviction policy.Eviction, seed uint64) *cache {
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := &cache{t: t, limit: limit, budget: budget.New(limit)}
-	c.replica = replica.Open(replica.Options{Backend: backend, MemoryLimit: limit, Eviction: policy, Seed: seed, Taps: []*replica.Tap{&c.tap}})
+	c.replica = replica.Open(replica.Options{Backend: backend, MemoryLimit: limit, Eviction: eviction, Seed: seed, Taps: []*policy.Tap{&c.tap}})
 	return c
 }
 
@@ -86,7 +87,7 @@ func (c *cache) do(op attune.Op, key string) attune.Status {
 		c.apply(&change, now)
 	}
 	for c.replica.Room.Over() {
-		victim, ok := c.replica.Victim(op.Key.Hash)
+		victim, ok := c.replica.Policy.Victim(op.Key.Hash)
 		if !ok {
 			break
 		}

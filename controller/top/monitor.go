@@ -8,6 +8,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Options connect a [Monitor] to its controller.
@@ -16,7 +17,7 @@ type Options struct {
 	Layout    func() Layout           // called about once a second while sampling is on
 	Cluster   func() *cluster.Cluster // returns nil for a controller that is alone
 	Account   *budget.Account         // counts the memory of the samples, and bounds it
-	Evictions *replica.Tap            // of all local replicas
+	Evictions *policy.Tap             // of all local replicas
 	Internal  func(key []byte) bool   // reports whether an item belongs to the controllers themselves
 }
 

@@ -14,13 +14,14 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // The commands are sampled at random. The tolerances of these tests are more than six standard deviations.
 
 func TestHottestKeysAreTheTrueOnes(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 64<<20, replica.Adaptive, 1).observed()
+		c := newCache(t, 64<<20, policy.Adaptive, 1).observed()
 		c.set("huge", 500_000, 0)
 		random := rand.New(rand.NewPCG(1, 1))
 		const rate = 20_000
@@ -77,7 +78,7 @@ func (r *Report) prefix(t *testing.T, name string) Prefix {
 
 func TestPrefixesHaveTheirShares(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 256<<20, replica.Adaptive, 1)
+		c := newCache(t, 256<<20, policy.Adaptive, 1)
 		groups := []struct {
 			prefix, format string
 			items, size    int
@@ -128,7 +129,7 @@ func TestPrefixesHaveTheirShares(t *testing.T) {
 
 func TestEvictionsCountForThePrefixThatLosesItems(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 8<<20, replica.LRU, 1).observed()
+		c := newCache(t, 8<<20, policy.LRU, 1).observed()
 		repeat(1500, 1000, func(i int) { c.set(key("old:", i), 4000, 0) })
 		repeat(700, 1000, func(i int) {
 			c.set(key("new:", i), 4000, 0)
@@ -142,7 +143,7 @@ func TestEvictionsCountForThePrefixThatLosesItems(t *testing.T) {
 
 func TestSlowestCommandsTellWhereTheirTimeWent(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 8<<20, replica.LRU, 1).observed()
+		c := newCache(t, 8<<20, policy.LRU, 1).observed()
 		p, now := &c.probe, time.Now()
 		op := func(verb attune.Verb, key string) *attune.Op {
 			return &attune.Op{Verb: verb, Key: attune.Key{Text: []byte(key)}}
@@ -171,7 +172,7 @@ func TestSlowestCommandsTellWhereTheirTimeWent(t *testing.T) {
 
 func TestOffKeepsNothing(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 8<<20, replica.LRU, 1).observed()
+		c := newCache(t, 8<<20, policy.LRU, 1).observed()
 		c.lookAside("k", 1, 0)
 		time.Sleep(2 * measureEvery)
 		used := c.budget.Top.Used()
@@ -189,7 +190,7 @@ func TestOffKeepsNothing(t *testing.T) {
 
 func TestHTTPRejectsBadQueries(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c := newCache(t, 8<<20, replica.LRU, 1).observed()
+		c := newCache(t, 8<<20, policy.LRU, 1).observed()
 		for query, want := range map[string]int{"": 200, "of=n1&limit=100": 200, "of=n2": 404, "limit=0": 400, "limit=101": 400, "limit=x": 400} {
 			w := httptest.NewRecorder()
 			c.monitor.ServeHTTP(w, httptest.NewRequest("GET", "/top?"+query, nil))

@@ -115,7 +115,7 @@ func (s *sampler) measure(now time.Time) {
 				sp.evictedAt = now
 			}
 			addReplica(&sp.footprint, &k, &o)
-			sp.footprint.Policy = r.Eviction().String()
+			sp.footprint.Policy = r.Policy.Eviction().String()
 		}
 		sp.footprint.Evicting = now.Sub(sp.evictedAt) < time.Minute
 		all = append(all, sp)

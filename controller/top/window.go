@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/top/sketch"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -55,7 +55,7 @@ func (c *counts) times(n float64) *counts {
 // window counts the sampled commands and evictions of the last 20 to 30 seconds. Its lock is taken while the
 // lock of a replica is held.
 type window struct {
-	tap    *replica.Tap
+	tap    *policy.Tap
 	copies func(key []byte) float64 // how many replicas evict an item
 
 	commands, evictions pace
@@ -80,7 +80,7 @@ type slice struct {
 	slowest             []Slow                // the slowest first
 }
 
-func newWindow(tap *replica.Tap, copies func(key []byte) float64) *window {
+func newWindow(tap *policy.Tap, copies func(key []byte) float64) *window {
 	w := &window{tap: tap, copies: copies}
 	w.commands.perSecond, w.evictions.perSecond = commandSamples, evictionSamples
 	w.commands.began, w.evictions.began = time.Now(), time.Now()
@@ -93,7 +93,7 @@ func newWindow(tap *replica.Tap, copies func(key []byte) float64) *window {
 func (w *window) openTapLocked() {
 	oneIn := w.evictions.oneIn.Load()
 	if !w.closed {
-		w.tap.Open(oneIn, func(v replica.Victim) { w.addEviction(v.Key, float64(oneIn)/w.copies(v.Key)) })
+		w.tap.Open(oneIn, func(v policy.Victim) { w.addEviction(v.Key, float64(oneIn)/w.copies(v.Key)) })
 	}
 }
 

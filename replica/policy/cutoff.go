@@ -11,8 +11,8 @@ func (c Cutoff) Young(used uint64) bool { return used >= uint64(c) }
 // number of hits per millisecond.
 const youngScale = 1 << 64
 
-// YoungWorth ranks a young item by its idle time: above all old items, and the least recently used one lowest.
-func YoungWorth(idle uint64) float32 { return youngScale / float32(idle+1) }
+// youngWorth ranks a young item by its idle time: above all old items, and the least recently used one lowest.
+func youngWorth(idle uint64) float32 { return youngScale / float32(idle+1) }
 
-// IsYoungWorth reports whether worth is a result of YoungWorth.
-func IsYoungWorth(worth float32) bool { return worth >= youngScale>>48 }
+// isYoungWorth reports whether worth is a result of youngWorth.
+func isYoungWorth(worth float32) bool { return worth >= youngScale>>48 }

@@ -1,10 +1,3 @@
-// Package policy has the least age of eviction: an item stays until half as many bytes as the cache holds have been
-// written since its last use, unless no older item is left.
-//
-// An entry of the index has only the time of its last use. So a [History] records how much had been written at which
-// time, and turns the least age into a [Cutoff]. The cutoff ranks the young items above all old ones.
-//
-// Times are milliseconds on the caller's clock.
 package policy
 
 import (
@@ -20,9 +13,9 @@ const (
 	maxMarks = 2 * marksPerTurnover
 )
 
-// History records when bytes were written to a cache. The zero value knows of no writes. Its methods may be called
+// history records when bytes were written to a cache. The zero value knows of no writes. Its methods may be called
 // concurrently.
-type History struct {
+type history struct {
 	written atomic.Int64 // bytes, in total
 	due     atomic.Int64 // the value of written at which the next mark is set
 
@@ -30,17 +23,17 @@ type History struct {
 	marks []mark // the oldest is first
 }
 
-// mark is the value of History.written at a time.
+// mark is the value of history.written at a time.
 type mark struct {
 	at      uint64
 	written int64
 }
 
 // Add counts written bytes, and reports whether the caller has to call Mark.
-func (h *History) Add(bytes int64) (due bool) { return h.written.Add(bytes) >= h.due.Load() }
+func (h *history) Add(bytes int64) (due bool) { return h.written.Add(bytes) >= h.due.Load() }
 
 // Mark records the time of the writes so far, for a cache that holds the given bytes.
-func (h *History) Mark(now uint64, held int64) {
+func (h *history) Mark(now uint64, held int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	written := h.written.Load()
@@ -54,7 +47,7 @@ func (h *History) Mark(now uint64, held int64) {
 
 // Cutoff returns the latest known time since which half of held bytes have been written. If the history is too
 // short for that, all items are young.
-func (h *History) Cutoff(held int64) Cutoff {
+func (h *history) Cutoff(held int64) Cutoff {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	written := h.written.Load()
@@ -70,21 +63,21 @@ func (h *History) Cutoff(held int64) Cutoff {
 }
 
 // Forget drops the times of all writes so far.
-func (h *History) Forget() {
+func (h *history) Forget() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.marks = h.marks[:0]
 	h.due.Store(0)
 }
 
-// Span is how much has been written since a time. It is the form in which a History is passed to a peer.
+// Span is how much has been written since a time. It is the form in which a history is passed to a peer.
 type Span struct {
 	Since     uint64
 	Turnovers float64 // in relation to the bytes that the cache holds, as backends count bytes differently
 }
 
 // Spans returns the history of a cache that holds the given bytes, the shortest span first.
-func (h *History) Spans(held int64) (spans []Span) {
+func (h *history) Spans(held int64) (spans []Span) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, m := range slices.Backward(h.marks) {
@@ -94,7 +87,7 @@ func (h *History) Spans(held int64) (spans []Span) {
 }
 
 // Extend adds a span of another replica of the same items, if it reaches further back than h does.
-func (h *History) Extend(s Span, held int64) {
+func (h *history) Extend(s Span, held int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	reachesFurther := len(h.marks) == 0 || s.Since < h.marks[0].at

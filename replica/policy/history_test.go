@@ -3,7 +3,7 @@ package policy
 import "testing"
 
 // write adds a byte in each millisecond from first to last.
-func write(h *History, first, last uint64, held int64) {
+func write(h *history, first, last uint64, held int64) {
 	for now := first; now <= last; now++ {
 		if h.Add(1) {
 			h.Mark(now, held)
@@ -12,7 +12,7 @@ func write(h *History, first, last uint64, held int64) {
 }
 
 // wantAge checks that the least age at now is half of held bytes, and less than a mark more.
-func wantAge(t *testing.T, h *History, now uint64, held int64) {
+func wantAge(t *testing.T, h *history, now uint64, held int64) {
 	t.Helper()
 	if age := int64(now) - int64(h.Cutoff(held)); age < held/2 || age > held/2+held/marksPerTurnover {
 		t.Fatalf("at %d, the least age in a cache of %d is %d", now, held, age)
@@ -20,7 +20,7 @@ func wantAge(t *testing.T, h *History, now uint64, held int64) {
 }
 
 func TestCutoffFollowsTheSizeOfTheCache(t *testing.T) {
-	var h History
+	var h history
 	write(&h, 1, 1000, 3200)
 	if !h.Cutoff(3200).Young(1) {
 		t.Error("an item is old before half of the cache is written")
@@ -36,7 +36,7 @@ func TestCutoffFollowsTheSizeOfTheCache(t *testing.T) {
 }
 
 func TestWritesOfTheSameMillisecondAgeNothing(t *testing.T) {
-	var h History
+	var h history
 	for range 1000 {
 		write(&h, 5, 5, 100)
 	}
@@ -46,7 +46,7 @@ func TestWritesOfTheSameMillisecondAgeNothing(t *testing.T) {
 }
 
 func TestHistoryOfAPeerReplacesThatOfATransfer(t *testing.T) {
-	var peer, h History
+	var peer, h history
 	write(&peer, 1, 10_000, 3200)
 	for range 6400 { // its backend counts twice the bytes
 		write(&h, 10_000, 10_000, 6400)
@@ -64,7 +64,7 @@ func TestHistoryOfAPeerReplacesThatOfATransfer(t *testing.T) {
 
 func TestYoungItemsRankAboveOldOnes(t *testing.T) {
 	const longestIdle, highestOldWorth = 1 << 42, 100
-	if !IsYoungWorth(YoungWorth(longestIdle)) || IsYoungWorth(highestOldWorth) || YoungWorth(1) <= YoungWorth(2) {
+	if !isYoungWorth(youngWorth(longestIdle)) || isYoungWorth(highestOldWorth) || youngWorth(1) <= youngWorth(2) {
 		t.Error("the ranks overlap, or are not in the order of use")
 	}
 }

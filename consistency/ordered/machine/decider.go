@@ -149,7 +149,7 @@ func (d *Decider) Due(now int64) bool {
 	if d.unswept > 0 {
 		return true
 	}
-	if d.replica.Room.Over() && d.evicting == 0 && d.replica.Eviction() != replica.None {
+	if d.replica.Room.Over() && d.evicting == 0 && d.replica.Policy.Evicts() {
 		return true
 	}
 	// Items expire by the log clock, and the next leader counts the delay of a flush by it. Flushed items, too, are

@@ -1,9 +1,6 @@
 package machine
 
-import (
-	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/replica"
-)
+import "github.com/attunekv/attune"
 
 // Evict removes exactly one version of a key, if that version is still the newest. If key includes its text, the
 // change includes it too, and backends delete the value.
@@ -91,7 +88,7 @@ const maxEvictions = 256
 // same items, so this limits their memory too.
 func (d *Decider) evictToFit() {
 	var pending int64
-	if d.replica.Eviction() != replica.None {
+	if d.replica.Policy.Evicts() {
 		pending = d.growing + d.batch.grown
 	}
 	if d.replica.Room.OverWith(pending) {
@@ -109,7 +106,7 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 		if left == 0 || misses == maxEvictions {
 			return false
 		}
-		victim, ok := d.replica.VictimAmong(spare, d.untouched)
+		victim, ok := d.replica.Policy.VictimAmong(spare, d.untouched)
 		if !ok {
 			return false
 		}
@@ -127,7 +124,7 @@ func (d *Decider) evictUntil(spare attune.KeyHash, enough func() bool) bool {
 // the eviction policy None rejects a change, and only after expired and flushed items are removed. Otherwise the
 // growth matters only in a backend with a capacity: servers and followers evict unless the room is made along with the write.
 func (d *Decider) reserve(op *attune.Op, ch *attune.Change) bool {
-	evicts := d.replica.Eviction() != replica.None
+	evicts := d.replica.Policy.Evicts()
 	if _, bounded := d.replica.Room.BackendKind(); evicts && !bounded {
 		return true
 	}

@@ -5,7 +5,7 @@
 // of the memory and the same policy then misses that share of the gets.
 //
 // Each controller has a [Recorder] for the accesses of its own clients. One controller has the [Simulator], and gets
-// the [Batch] of every recorder. It replays the accesses in the order of their times, on five [replica.Miniature]
+// the [Batch] of every recorder. It replays the accesses in the order of their times, on five [policy.Miniature]
 // caches for each keyspace, and responds with a [Selection]. It lowers a threshold if the sample has too many keys or
 // accesses.
 //

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Estimate is the result for a keyspace, or for all of them.
@@ -91,7 +91,7 @@ func estimate(s *simulation, footprints []Footprint, now int64) Estimate {
 		c.Summary = noValues
 	case c.Limit == 0:
 		c.Summary = noLimit
-	case c.Policy == replica.None.String():
+	case c.Policy == policy.None.String():
 		c.Summary = noEviction
 	case total.gets == 0:
 		c.Summary = noGets

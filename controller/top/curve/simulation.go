@@ -4,7 +4,7 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // factors are the simulated sizes, relative to the current size. factors[present] is the current size.
@@ -21,7 +21,7 @@ type simulation struct {
 	pace        pace
 	farFromFull bool        // even the smallest cache was far from full at the last batch
 	footprints  []Footprint // of the controllers that hold a shard
-	caches      [len(factors)]replica.Miniature
+	caches      [len(factors)]policy.Miniature
 
 	maxKeys int
 	numbers map[uint64]int32 // by hash: the index in keys
@@ -50,9 +50,9 @@ type key struct {
 const (
 	// ownKeyBytes is the most memory that a simulation needs for a key, and keyBytes includes its caches.
 	ownKeyBytes = int64(unsafe.Sizeof(key{}))*5/4 + 44
-	keyBytes    = ownKeyBytes + int64(len(factors))*replica.MiniatureKeyBytes
+	keyBytes    = ownKeyBytes + int64(len(factors))*policy.MiniatureKeyBytes
 	// simulationBytes is the fixed memory of a simulation, apart from its keys.
-	simulationBytes = int64(len(factors)) * replica.MiniatureBytes
+	simulationBytes = int64(len(factors)) * policy.MiniatureBytes
 )
 
 func (s *simulation) memory() int64 {
@@ -68,9 +68,9 @@ func (s *simulation) resize() {
 	if len(s.footprints) == 0 {
 		return
 	}
-	policy, _ := replica.ParseEviction(s.footprints[0].Policy) // an unknown one is simulated as the default
+	eviction, _ := policy.ParseEviction(s.footprints[0].Policy) // an unknown one is simulated as the default
 	for i, factor := range factors {
-		s.caches[i].Configure(policy, int64(capacity(s.footprints, factor)*s.threshold.share()))
+		s.caches[i].Configure(eviction, int64(capacity(s.footprints, factor)*s.threshold.share()))
 	}
 }
 

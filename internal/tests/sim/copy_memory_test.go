@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // replicaCensus tells how many replicas of a cluster the garbage collector cannot free.
@@ -78,7 +79,7 @@ func TestSimCopiesStayWithinTheMemoryLimit(t *testing.T) {
 		t.Run(level.String(), func(t *testing.T) {
 			var census replicaCensus
 			tune := func(c *controller.Config) {
-				c.MemoryLimit, c.Eviction, c.Hooks.Wrap = 32<<20, replica.None, census.note
+				c.MemoryLimit, c.Eviction, c.Hooks.Wrap = 32<<20, policy.None, census.note
 			}
 			simulate(t, shape{level: level, controllers: 3, tune: tune}, func(w *world) {
 				kept := w.fill(w.n(1), "kept", 400, "v")

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // What a resharding or a migration does to items when nothing fails.
@@ -59,7 +59,7 @@ func TestSimReshardingKeepsItems(t *testing.T) {
 // Without eviction, a resharding that lacks room is refused, and a flush during the copy holds for the copies, too.
 func TestSimReshardingRefusesAndFlushes(t *testing.T) {
 	limit := func(bytes int64) func(*controller.Config) {
-		return func(c *controller.Config) { c.MemoryLimit, c.Eviction = bytes, replica.None }
+		return func(c *controller.Config) { c.MemoryLimit, c.Eviction = bytes, policy.None }
 	}
 	simulate(t, shape{level: linearizable, controllers: 1, durable: true, tune: limit(8 << 20)}, func(w *world) {
 		m := w.n(1)
@@ -95,7 +95,7 @@ func TestSimReshardingCountsKeysAndCaches(t *testing.T) {
 	limit := func(bytes int64) func(*controller.Config) {
 		return func(c *controller.Config) {
 			c.Backend = "pebble://" + c.DataDir + "/pebble"
-			c.MemoryLimit, c.Eviction = bytes, replica.None
+			c.MemoryLimit, c.Eviction = bytes, policy.None
 		}
 	}
 	simulate(t, shape{level: linearizable, controllers: 1, durable: true, tune: limit(8 << 20)}, func(w *world) {

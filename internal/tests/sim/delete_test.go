@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -102,7 +102,7 @@ func TestSimDeletesOfAbsentKeysKeepTheCache(t *testing.T) {
 
 // While a controller is absent, the tombstones of all shards together take no more than half of the memory.
 func TestSimTombstonesLeaveRoomWithoutEviction(t *testing.T) {
-	keepAll := func(c *controller.Config) { c.MemoryLimit, c.Eviction = 8<<20, replica.None }
+	keepAll := func(c *controller.Config) { c.MemoryLimit, c.Eviction = 8<<20, policy.None }
 	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 4, tune: keepAll}, func(w *world) {
 		w.kill(w.n(3))
 		for batch := range 3000 {

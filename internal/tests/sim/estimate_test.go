@@ -10,7 +10,7 @@ import (
 
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // estimated asks for the estimate of a change. The result checks it against the items that are gone since.
@@ -34,7 +34,7 @@ func (w *world) estimated(form ...string) (check func()) {
 // fullCaches runs a test over memory and over servers. fill overfills the cache, with two fifths of sessions.
 func fullCaches(t *testing.T, test func(w *world, fill func())) {
 	t.Run("memory", func(t *testing.T) {
-		twoLayouts(t, shape{controllers: 3, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+		twoLayouts(t, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 			test(w, func() { w.pourAll(w.n(1), withSessions(1100)) })
 		})
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // smallCache has room for about 1,800 items of fillerValue.
@@ -95,19 +95,19 @@ func TestSimReadsCountWhereverTheyAreServed(t *testing.T) {
 		s.requireEvictions()
 	}
 	t.Run("one shard", func(t *testing.T) {
-		everyLevel(t, allLevels, shape{controllers: 3, tune: smallCache(replica.Adaptive)}, test)
+		everyLevel(t, allLevels, shape{controllers: 3, tune: smallCache(policy.Adaptive)}, test)
 	})
 	t.Run("shards", func(t *testing.T) {
-		everyLevel(t, allLevels, shape{controllers: 3, shards: 2, tune: smallCache(replica.Adaptive)}, test)
+		everyLevel(t, allLevels, shape{controllers: 3, shards: 2, tune: smallCache(policy.Adaptive)}, test)
 	})
 	t.Run("lru", func(t *testing.T) {
-		everyLevel(t, outerLevels, shape{controllers: 3, tune: smallCache(replica.LRU)}, test)
+		everyLevel(t, outerLevels, shape{controllers: 3, tune: smallCache(policy.LRU)}, test)
 	})
 }
 
 // Reads are not sent while there is room, and are requested when it runs out.
 func TestSimReadsBeforeTheCacheIsFullCount(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, tune: smallCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, tune: smallCache(policy.Adaptive)}, func(w *world) {
 		s := w.openSessions(w.n(1), w.n(2), w.n(3))
 		s.flood(w.n(1), 1000)
 		s.read()
@@ -118,7 +118,7 @@ func TestSimReadsBeforeTheCacheIsFullCount(t *testing.T) {
 
 // n1 restarts, loses the lead if it had it, and then takes the writes.
 func TestSimUseSurvivesARestart(t *testing.T) {
-	bothStorages(t, outerLevels, shape{controllers: 3, tune: smallCache(replica.Adaptive)}, func(w *world) {
+	bothStorages(t, outerLevels, shape{controllers: 3, tune: smallCache(policy.Adaptive)}, func(w *world) {
 		s := w.openSessions(w.n(2), w.n(3))
 		s.endure(w.n(1))
 		w.restart(w.n(1))
@@ -129,7 +129,7 @@ func TestSimUseSurvivesARestart(t *testing.T) {
 }
 
 func TestSimUseSurvivesAMove(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, shards: 3, replicas: 2, tune: smallCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 3, replicas: 2, tune: smallCache(policy.Adaptive)}, func(w *world) {
 		s := w.openSessions(w.n(2), w.n(3))
 		s.endure(w.n(1))
 		w.must(w.setReplicas(w.n(1), 3))
@@ -161,7 +161,7 @@ func (w *world) fillUp(m *machine, prefix string) (stored []string) {
 }
 
 func TestSimEvictionNone(t *testing.T) {
-	everyLevel(t, allLevels, shape{controllers: 3, tune: smallCache(replica.None)}, func(w *world) {
+	everyLevel(t, allLevels, shape{controllers: 3, tune: smallCache(policy.None)}, func(w *world) {
 		w.fill(w.n(1), "counter", 1, "9")
 		stored := w.fillUp(w.n(2), "item")
 		if n := len(stored); n < 1500 || n > 2100 {
@@ -180,7 +180,7 @@ func TestSimEvictionNone(t *testing.T) {
 }
 
 func TestSimKeyspaceWithoutEviction(t *testing.T) {
-	s := shape{controllers: 3, keyspaces: "lock: eviction=none memory=30%", tune: smallCache(replica.Adaptive)}
+	s := shape{controllers: 3, keyspaces: "lock: eviction=none memory=30%", tune: smallCache(policy.Adaptive)}
 	everyLevel(t, outerLevels, s, func(w *world) {
 		locks := w.fillUp(w.n(1), "lock:")
 		other := sessions{w: w}
@@ -194,7 +194,7 @@ func TestSimKeyspaceWithoutEviction(t *testing.T) {
 
 // Both sides of a partition evict, and a controller is killed while it does.
 func TestSimFullReplicasStayEqual(t *testing.T) {
-	bothStorages(t, outerLevels, shape{controllers: 3, tune: smallCache(replica.Adaptive)}, func(w *world) {
+	bothStorages(t, outerLevels, shape{controllers: 3, tune: smallCache(policy.Adaptive)}, func(w *world) {
 		var all []string
 		write := func(m *machine, batches int) {
 			for range batches {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -39,8 +39,8 @@ func (s *story) beginFlood(m *machine) {
 		}
 		written = max(written, distinct)
 	}
-	f := &flood{keys: keys(floodPrefix, distinct/size), reads: s.plan.capacity > 0 && s.plan.policy == replica.Adaptive}
-	mustGo := s.plan.capacity > 0 && s.plan.policy == replica.None
+	f := &flood{keys: keys(floodPrefix, distinct/size), reads: s.plan.capacity > 0 && s.plan.policy == policy.Adaptive}
+	mustGo := s.plan.capacity > 0 && s.plan.policy == policy.None
 	switch choice := s.rand.IntN(4); {
 	case choice == 0:
 		f.ttl = floodTTL

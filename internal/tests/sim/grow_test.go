@@ -9,7 +9,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Reshardings and migrations of caches that are full.
@@ -84,7 +84,7 @@ func (w *world) useAll(keys []string) {
 }
 
 func TestSimFullCacheGetsAnotherServer(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, hash: "ketama", tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, hash: "ketama", tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.start(w.addMachine())
 		w.awaitHealthy()
 		w.changeFull("a", 40, func() int64 { return w.migrate("", "client-hashing="+w.hashing(w.hash, w.machines...).String()) })
@@ -93,7 +93,7 @@ func TestSimFullCacheGetsAnotherServer(t *testing.T) {
 }
 
 func TestSimFullCacheIsDivided(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.changeFull("a", 40, func() int64 { return w.divide(3, 2) })
 		w.changeFull("b", 30, func() int64 { return w.migrate("", "shards=1") })
 		w.changeFull("c", 40, func() int64 { return w.migrate("", "level=causal") })
@@ -101,7 +101,7 @@ func TestSimFullCacheIsDivided(t *testing.T) {
 }
 
 func TestSimFullKeyspaceIsRemoved(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 2, replicas: 2, keyspaces: "img: memory=50%", tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 2, replicas: 2, keyspaces: "img: memory=50%", tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.pourAll(w.n(1), keys("other", 600))
 		w.changeFull("img:", 65, func() int64 {
 			w.must(w.changeKeyspace(w.n(1), "action", "remove", "prefix", "img:"))
@@ -112,7 +112,7 @@ func TestSimFullKeyspaceIsRemoved(t *testing.T) {
 
 // The shard gets its whole limit back if the change fails.
 func TestSimFailedChangeRestoresTheLimit(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.pourAll(w.n(1), keys("a", 1100))
 		full, hasRoom := w.items(), w.atStep(config.Resharding, 0)
 		w.must(w.reshard(w.n(1), 2, 3))
@@ -151,7 +151,7 @@ func TestSimFullServersAreDivided(t *testing.T) {
 
 func TestSimFullServersWithoutEvictionAreNotDivided(t *testing.T) {
 	s := trio()
-	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, policy.None }
 	twoLayouts(t, s, func(w *world) {
 		all := w.stream(w.n(1), "item", serverItems*3/4, 0)
 		var err error
@@ -169,7 +169,7 @@ func TestSimFullServersWithoutEvictionAreNotDivided(t *testing.T) {
 
 // A keyspace has its share only on the controllers that hold it.
 func TestSimKeyspaceStrandsNoMemory(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 6, shards: 6, replicas: 2, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 6, shards: 6, replicas: 2, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.changeFull("a", 78, func() int64 { return w.migrate("img:", "level=eventual", "memory=50%") })
 		w.pourAll(w.n(1), keys("img:", 600))
 		time.Sleep(time.Second)

@@ -14,6 +14,8 @@ import (
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // judge compares the cause of each eviction with the state of the whole world, at the moment of the decision. Only a full
@@ -135,7 +137,7 @@ func (w witness) evictedLocked(ev *replica.Event) {
 	}
 	v.evicted = true
 	// As in memcached, a set that finds no room removes the stale value. The checkers match that with the client's error.
-	rejectsSets := w.plan.capacity > 0 && w.plan.policy == replica.None
+	rejectsSets := w.plan.capacity > 0 && w.plan.policy == policy.None
 	switch {
 	case !v.proposed.IsZero():
 		w.evictions = append(w.evictions, eviction{string(v.key.Text), v.proposed})
@@ -178,7 +180,7 @@ func (w witness) Evicting(hash attune.KeyHash, version attune.Version, cause rep
 		w.requireFull(v)
 		w.requireLeastAge(v)
 	case replica.ServersCrowded:
-		if w.plan.policy == replica.None || !w.serversEvict() {
+		if w.plan.policy == policy.None || !w.serversEvict() {
 			w.object(w.objection(notCrowded, v, "the policy is %v", w.plan.policy))
 		}
 	case replica.LostEverywhere:
@@ -205,7 +207,7 @@ func (h *holder) bytes() int64 { return max(h.replica.Index.BackendBytes(), h.re
 
 func (w witness) requireFull(v *versionLedger) {
 	flooded := w.plan.keyspaces == "" || strings.HasPrefix(string(v.key.Text), floodPrefix)
-	mayEvict := w.plan.capacity > 0 && w.plan.policy != replica.None && flooded
+	mayEvict := w.plan.capacity > 0 && w.plan.policy != policy.None && flooded
 	if !mayEvict || !slices.ContainsFunc(w.replicasOf(w.holder), w.nearlyFull) {
 		w.object(w.objection(notFull, v, "the replica has %d bytes, and an excess of %d", w.bytes(), w.replica.Room.Excess()))
 	}
@@ -225,7 +227,7 @@ func (j *judge) nearlyFull(h *holder) bool {
 // requireLeastAge objects if less than half of the replica was written since the last use of an item, unless that is among
 // the oldest. The bounds allow for the policy's samples, and for what a backend adds to the size of a value.
 func (w witness) requireLeastAge(v *versionLedger) {
-	used := w.replica.LastUse(v.key.Hash)
+	used := lastUse(w.replica, v.key.Hash)
 	size := w.bytes() - max(w.replica.Room.Excess(), 0)
 	w.mu.Lock()
 	written := max(w.writes.since(used), w.shard.writes.since(used))
@@ -248,7 +250,7 @@ func (w witness) countOlder(than time.Time) (older, all int) {
 	})
 	w.mu.Unlock()
 	for _, it := range items {
-		used := w.replica.LastUse(it.key.Hash)
+		used := lastUse(w.replica, it.key.Hash)
 		if used.IsZero() {
 			continue
 		}
@@ -336,7 +338,7 @@ func (w witness) requireMajority(v *versionLedger) {
 			lost++
 		}
 	}
-	mayDecide := w.level < causal && w.plan.policy != replica.None
+	mayDecide := w.level < causal && w.plan.policy != policy.None
 	if !mayDecide || lost <= keep {
 		w.object(w.objection(noMajority, v, "at %v with the policy %v, %d have lost it and %d have it", w.level, w.plan.policy, lost, keep))
 	}
@@ -358,4 +360,16 @@ func (w witness) Missed(hash attune.KeyHash, version attune.Version) {
 	if key := string(v.key.Text); disturbed || len(v.lostBy) > 0 {
 		w.misses[key] = append(w.misses[key], time.Now())
 	}
+}
+
+// lastUse returns when an item was last used, or the zero time if there is no item.
+func lastUse(r *replica.Replica, h attune.KeyHash) time.Time {
+	s := r.Index.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(h)
+	if e == nil || e.Bare() {
+		return time.Time{}
+	}
+	return time.UnixMilli(int64(e.UsedAt()) + index.Epoch)
 }

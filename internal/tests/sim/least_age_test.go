@@ -10,7 +10,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // A full cache of a site holds about sitePages pages. In each step of its traffic stepPages of them are written.
@@ -171,7 +171,7 @@ func TestSimItemsInUseOutliveARestartOfAll(t *testing.T) {
 
 // A new member receives all items at once. It must learn which are in use before its own clients make it evict.
 func TestSimNewMemberKnowsTheUseBeforeItServes(t *testing.T) {
-	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 2, tune: smallCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 2, tune: smallCache(policy.Adaptive)}, func(w *world) {
 		s := w.openSessions(w.n(2), w.n(3))
 		s.flood(w.n(1), 950)
 		s.read()

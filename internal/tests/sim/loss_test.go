@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // lossReports returns how often the running controllers have reported a cause, by their metrics.
@@ -23,7 +23,7 @@ func TestSimLossesAreReported(t *testing.T) {
 			time.Sleep(5 * time.Millisecond)
 		}
 	}
-	small := shape{level: eventual, controllers: 3, tune: smallCache(replica.LRU)}
+	small := shape{level: eventual, controllers: 3, tune: smallCache(policy.LRU)}
 	for _, c := range []struct {
 		cause   loss.Cause
 		message string

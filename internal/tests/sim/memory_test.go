@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const sharedLimit = 16 << 20
@@ -128,7 +128,7 @@ func TestSimOneShardTakesTheMemoryOfAll(t *testing.T) {
 
 // With five controllers and two replicas, no two controllers have the same shards.
 func TestSimShardsShareMemoryByNeed(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 5, shards: 10, replicas: 2, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 5, shards: 10, replicas: 2, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		few := keys("few", 500)
 		w.pour(w.n(1), few, "v", 100, time.Second)
 		hot := w.pourAll(w.n(1), keys("{hot}", 1200))
@@ -158,7 +158,7 @@ func TestSimShardsShareMemoryByNeed(t *testing.T) {
 
 // Each of three controllers follows in one shard, and leads another that has a different follower.
 func TestSimFollowerLimitsItsLeader(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, shards: 3, replicas: 2, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 3, replicas: 2, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		var all []string
 		for tag := range 6 {
 			all = append(all, w.pourAll(w.n(1), keys(fmt.Sprint("{", tag, "}"), 1000))...)
@@ -168,7 +168,7 @@ func TestSimFollowerLimitsItsLeader(t *testing.T) {
 }
 
 func TestSimBorrowedMemorySurvivesFaults(t *testing.T) {
-	bothStorages(t, outerLevels, shape{controllers: 3, shards: 4, tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	bothStorages(t, outerLevels, shape{controllers: 3, shards: 4, tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		hot := w.pourAll(w.n(1), keys("{hot}", 800))
 		time.Sleep(history.ReplicationDelay)
 		w.kill(w.n(3))
@@ -191,7 +191,7 @@ func TestSimBorrowedMemorySurvivesFaults(t *testing.T) {
 }
 
 func TestSimShardsWithoutEvictionShareMemory(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, shards: 4, tune: sharedCache(replica.None)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, shards: 4, tune: sharedCache(policy.None)}, func(w *world) {
 		hot := keys("{hot}", 1100)
 		stored := w.pour(w.n(1), hot, largeFiller, 10, 20*time.Millisecond)
 		time.Sleep(time.Second)
@@ -249,7 +249,7 @@ func TestSimHashTagsOff(t *testing.T) {
 }
 
 func TestSimKeyspacesBorrowFreeMemory(t *testing.T) {
-	s := shape{controllers: 3, keyspaces: "img: level=sequential memory=10%", tune: sharedCache(replica.Adaptive)}
+	s := shape{controllers: 3, keyspaces: "img: level=sequential memory=10%", tune: sharedCache(policy.Adaptive)}
 	twoLayouts(t, s, func(w *world) {
 		borrowed := w.pourAll(w.n(1), keys("img:", 350))
 		w.migrate("img:", "level=causal")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // coldTrio reads every value from a server.
@@ -127,7 +127,7 @@ func TestSimRepairAwaitsTheOnlyCopy(t *testing.T) {
 
 func TestSimRepairEvictsNothingWithoutAPolicy(t *testing.T) {
 	s := coldTrio
-	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, policy.None }
 	everyLevel(t, outerLevels, s, func(w *world) {
 		lost := w.fill(w.n(1), "k", 10, "v")
 		w.n(3).servers[0].SetLag(2 * time.Second)

@@ -8,14 +8,14 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // Without eviction, a replica that does not fit is not made.
 func TestSimFailureKeepsSurvivorsWithinTheirLimit(t *testing.T) {
 	overServers := trio()
-	overServers.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
-	for name, s := range map[string]shape{"embedded": {controllers: 3, tune: smallCache(replica.None)}, "memcached": overServers} {
+	overServers.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, policy.None }
+	for name, s := range map[string]shape{"embedded": {controllers: 3, tune: smallCache(policy.None)}, "memcached": overServers} {
 		s.shards, s.replicas, s.replaceAfter = 3, 2, 4*time.Second
 		t.Run(name, func(t *testing.T) {
 			everyLevel(t, allLevels, s, func(w *world) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // plan is what a seed chooses before its cluster starts.
@@ -16,7 +16,7 @@ type plan struct {
 	pebble      bool
 	hotCache    int64
 	memoryLimit int64
-	policy      replica.Eviction
+	policy      policy.Eviction
 	valueSize   int  // of registers, in bytes
 	floodSize   int  // of the values of a flood; 0: there is no flood
 	capacity    int  // how many bytes of a flood fill a controller; 0: the flood fills none
@@ -39,7 +39,7 @@ func planOf(seed uint64) plan {
 	p.pebble = p.durable && p.serversEach == 0 && r.IntN(2) == 0
 	p.hotCache = oneOf[int64](r, 0, 1<<20)
 	p.memoryLimit = 64 << 20
-	p.policy = oneOf(r, replica.Adaptive, replica.LRU, replica.None)
+	p.policy = oneOf(r, policy.Adaptive, policy.LRU, policy.None)
 	p.valueSize = oneOf(r, 0, 0, 0, 300, 3000, 40_000)
 	p.floodSize = oneOf(r, 0, 0, 4000, 20_000, 50_000, 200_000)
 	if p.floodSize > 0 && r.IntN(2) == 0 {

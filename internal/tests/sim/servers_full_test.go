@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -235,7 +235,7 @@ func TestSimServersKeyspaceWithoutEviction(t *testing.T) {
 // With fewer replicas each shard gets more of the servers. It must leave room for the records of the shards that have gone.
 func TestSimServersWithoutEvictionAwaitTheSweep(t *testing.T) {
 	s := trio()
-	s.shards, s.tune = 3, func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	s.shards, s.tune = 3, func(c *controller.Config) { c.HotCache, c.Eviction = 0, policy.None }
 	everyLevel(t, outerLevels, s, func(w *world) {
 		kept := w.stream(w.n(1), "kept", serverItems*2/3, 0)
 		w.must(w.setReplicas(w.n(1), 1))

@@ -8,7 +8,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tests/simcache"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 func TestSimKeyspacesBorrowFreeRoomOfServers(t *testing.T) {
@@ -81,7 +81,7 @@ func TestSimRestartEvictsNothingForKeys(t *testing.T) {
 // The controller that takes the writes does not learn from its own server when those of its peers are full.
 func TestSimPeersBoundAShardWithoutEviction(t *testing.T) {
 	s := trio()
-	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, policy.None }
 	overfill := func(w *world) {
 		if !w.gossips() && !w.sharded() && w.leader(w.machines...) != w.n(1) {
 			_, err := w.request(w.leader(w.machines...), "/leader/transfer", url.Values{"to": {"n1"}}, clientTimeout)

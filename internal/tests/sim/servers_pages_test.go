@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tools/history"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // A page has 19 chunks for a value of smallerSize bytes, and 10 for one of largerSize.
@@ -126,7 +126,7 @@ func TestSimServersWithPagesThatCannotMove(t *testing.T) {
 // The new cluster has one shard more, so none of its replicas lists the records of an unsharded one.
 func TestSimServersFullOfAnEarlierCluster(t *testing.T) {
 	s := pagedTrio(simcache.Options{Memory: 16 << 20})
-	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, replica.None }
+	s.tune = func(c *controller.Config) { c.HotCache, c.Eviction = 0, policy.None }
 	twoLayouts(t, s, func(w *world) {
 		hashed := strings.Repeat("k", 246) // with the mark of a shard, most are too long for memcached
 		w.pour(w.n(1), keys(hashed, 130), strings.Repeat("v", largerSize), 1, 20*time.Millisecond)

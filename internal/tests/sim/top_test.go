@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/top"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // topClient sends pipelines to one controller.
@@ -135,7 +135,7 @@ func (w *world) wantMetric(m *machine, line string) {
 // stores that follow them use different controllers.
 func TestSimTopEstimatesTheCurveOfAShardedCluster(t *testing.T) {
 	const items, size = 4000, 16_000
-	tune := func(c *controller.Config) { c.MemoryLimit, c.Eviction = 16<<20, replica.LRU }
+	tune := func(c *controller.Config) { c.MemoryLimit, c.Eviction = 16<<20, policy.LRU }
 	everyLevel(t, []consistency.Level{linearizable}, shape{controllers: 3, shards: 3, replicas: 2, tune: tune}, func(w *world) {
 		clients, all := w.topClients(w.machines), keys("k:", items)
 		read := func(rounds int) (stored int) {

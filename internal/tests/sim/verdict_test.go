@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/tests/simcache"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // awaitProblems waits until attune show, attune ready and the page name these problems, at every controller.
@@ -102,7 +102,7 @@ func TestSimServersOfPeersAreJudged(t *testing.T) {
 }
 
 func TestSimFullKeyspaceIsJudged(t *testing.T) {
-	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, keyspaces: "session: eviction=none", tune: sharedCache(replica.Adaptive)}, func(w *world) {
+	everyLevel(t, outerLevels, shape{controllers: 3, replicas: 2, keyspaces: "session: eviction=none", tune: sharedCache(policy.Adaptive)}, func(w *world) {
 		w.pourAll(w.n(1), keys("cached", 1100))
 		w.awaitProblems("")
 		w.pour(w.n(1), keys("session:", 1200), fillerValue, 10, 100*time.Millisecond)

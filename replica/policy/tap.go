@@ -1,4 +1,4 @@
-package replica
+package policy
 
 import (
 	"math/rand/v2"
@@ -35,16 +35,16 @@ func (t *Tap) Open(oneIn uint32, receive func(Victim)) { t.receiver.Store(&recei
 func (t *Tap) Close() { t.receiver.Store(nil) }
 
 // tapEviction passes an item that is about to be evicted to the taps.
-func (r *Replica) tapEviction(e *index.Entry, now uint64) {
-	for _, t := range r.taps {
+func (p *Policy) tapEviction(e *index.Entry, now uint64) {
+	for _, t := range p.taps {
 		to := t.receiver.Load()
 		if to == nil || rand.Uint32N(to.oneIn) != 0 {
 			continue
 		}
 		v := Victim{Size: e.Size(), Idle: time.Duration(e.Idle(now)) * time.Millisecond, Fetched: e.Fetched()}
-		v.Key = r.Values.Key(e)
+		v.Key = p.key(e)
 		if e.Expires() != 0 {
-			v.TTL = time.Duration(max(int64(e.Expires()-r.Index.ExpiryClock(now)), 1)) * time.Millisecond
+			v.TTL = time.Duration(max(int64(e.Expires()-p.index.ExpiryClock(now)), 1)) * time.Millisecond
 		}
 		to.receive(v)
 	}

@@ -1,4 +1,4 @@
-package replica
+package policy
 
 import (
 	"bufio"
@@ -14,7 +14,7 @@ import (
 // longest, because they were in use, would look the oldest after a restart. The use of the items is therefore saved
 // beside the log, in little endian:
 //
-//	8  the key, as key64 returns it
+//	8  the key, as [index.Key64] returns it
 //	8  from the highest bit: the time of last use (42 bits), a hash of the version (19 bits), the uses (3 bits)
 const (
 	savedUseLen      = 16
@@ -31,29 +31,29 @@ func savedVersion(v attune.Version) uint64 {
 }
 
 // UseOutdated returns a channel that signals that so much has been written that SaveUse is due.
-func (r *Replica) UseOutdated() <-chan struct{} { return r.use.outdated }
+func (p *Policy) UseOutdated() <-chan struct{} { return p.use.outdated }
 
 // HasUnsavedUse reports whether items were used since SaveUse, and that matters. In a replica that is less than half
 // full, they would be past their least age before the first eviction.
-func (r *Replica) HasUnsavedUse() bool {
-	matters := r.use.underPressure() || r.Room.PercentFull() >= 50
-	return matters && r.Eviction() != None && r.use.unsaved.Load()
+func (p *Policy) HasUnsavedUse() bool {
+	matters := p.use.underPressure() || p.room.PercentFull() >= 50
+	return matters && p.Evicts() && p.use.unsaved.Load()
 }
 
 // SaveUse writes the use of all items, for RestoreUse. Errors: w's, ctx's.
-func (r *Replica) SaveUse(ctx context.Context, w io.Writer) error {
-	r.use.unsaved.Store(false)
+func (p *Policy) SaveUse(ctx context.Context, w io.Writer) error {
+	p.use.unsaved.Store(false)
 	var b []byte
-	for p := new(index.Pass); !p.Done(); {
+	for pass := new(index.Pass); !pass.Done(); {
 		b = b[:0]
-		r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
+		p.index.Walk(pass, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
 			if !e.Bare() {
 				b = le.AppendUint64(b, index.Key64(e.Hash()))
 				b = le.AppendUint64(b, e.UsedAt()<<savedTimeShift|savedVersion(e.Version())|uint64(e.Uses()))
 			}
 		})
 		if _, err := w.Write(b); err != nil || ctx.Err() != nil {
-			r.use.unsaved.Store(true)
+			p.use.unsaved.Store(true)
 			return errors.Join(err, ctx.Err())
 		}
 	}
@@ -62,8 +62,8 @@ func (r *Replica) SaveUse(ctx context.Context, w io.Writer) error {
 
 // RestoreUse reads what SaveUse wrote before a restart. Call it after the replay of the log, and before clients are
 // served. Damaged data merely misjudges items. Errors: rd's; [io.ErrUnexpectedEOF] if it ends within a record.
-func (r *Replica) RestoreUse(rd io.Reader) error {
-	src, opened := bufio.NewReader(rd), r.Index.After(0)
+func (p *Policy) RestoreUse(rd io.Reader) error {
+	src, opened := bufio.NewReader(rd), p.index.After(0)
 	var b [savedUseLen]byte
 	for {
 		_, err := io.ReadFull(src, b[:])
@@ -75,7 +75,7 @@ func (r *Replica) RestoreUse(rd io.Reader) error {
 		}
 		saved := le.Uint64(b[8:])
 		used := min(saved>>savedTimeShift, opened)
-		r.Index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {
+		p.index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {
 			replayed := e.UsedAt() >= opened
 			writtenSince := saved&savedVersionMask != savedVersion(e.Version())
 			if used > e.UsedAt() || (replayed && !writtenSince) {

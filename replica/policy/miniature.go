@@ -1,4 +1,4 @@
-package replica
+package policy
 
 import (
 	"slices"
@@ -6,10 +6,9 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/policy"
 )
 
-// Miniature is a cache without values that evicts as a [Replica] does, for simulations with a sample of the keys.
+// Miniature is a cache without values that evicts as a [Policy] does, for simulations with a sample of the keys.
 // The caller gives its keys small numbers, and passes the time in unix milliseconds. The zero value has a limit of
 // 0, and stores nothing. It is used by one goroutine at a time.
 type Miniature struct {
@@ -187,7 +186,7 @@ func (m *Miniature) removeExpired(at uint64) {
 	}
 }
 
-// selectVictims fills victims with the worst items of a sample, as [Replica.selectLive] does.
+// selectVictims fills victims with the worst items of a sample, as [Policy.selectLive] does.
 func (m *Miniature) selectVictims(spare int, at uint64) {
 	f := m.use.forecast.Load()
 	if m.policy == Adaptive && f != nil {
@@ -213,7 +212,7 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 			continue
 		case e.Expired(at):
 		case m.policy == Adaptive && cutoff.Young(v.used):
-			v.worth = policy.YoungWorth(e.Idle(at))
+			v.worth = youngWorth(e.Idle(at))
 		case m.policy == Adaptive:
 			v.worth = adaptiveWorth(e, at, f, float32(e.Size())/meanSize)
 		default:
@@ -221,7 +220,7 @@ func (m *Miniature) selectVictims(spare int, at uint64) {
 		}
 		m.rank(v, deserved)
 	}
-	if firstOld := slices.IndexFunc(m.victims, func(v miniVictim) bool { return !policy.IsYoungWorth(v.worth) }); firstOld > 0 {
+	if firstOld := slices.IndexFunc(m.victims, func(v miniVictim) bool { return !isYoungWorth(v.worth) }); firstOld > 0 {
 		m.victims = slices.Delete(m.victims, 0, firstOld)
 	}
 }

@@ -1,4 +1,4 @@
-package replica
+package policy
 
 import (
 	"math/bits"
@@ -7,7 +7,6 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/policy"
 )
 
 const (
@@ -76,30 +75,30 @@ type deadSearch struct {
 // the policy selects; but not spare, for which space is being freed. ok is false when it finds none.
 // The change names the version it saw, so an item that was written meanwhile stays.
 //
-// With tombstones it is an eviction as in [Replica.Merge], not to be stamped. The bytes of expired and flushed
+// With tombstones it is an eviction of exactly that version, not to be stamped. The bytes of expired and flushed
 // items are then freed without a change, and ok is also false if that brought the usage within the limit.
-func (r *Replica) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
-	return r.VictimAmong(spare, nil)
+func (p *Policy) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
+	return p.VictimAmong(spare, nil)
 }
 
 // VictimAmong is Victim for a caller whose removals take effect later. The policy compares only items for which
-// eligible, unless it is nil, reports true; else it would select the same ones again. eligible must not use r.
-func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash) bool) (c attune.Change, ok bool) {
-	v := &r.victims
+// eligible, unless it is nil, reports true; else it would select the same ones again. eligible must not use p.
+func (p *Policy) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash) bool) (c attune.Change, ok bool) {
+	v := &p.victims
 	v.Lock()
 	defer v.Unlock()
-	now, wasOver := r.Index.Now(), r.Room.Over()
-	satisfied := func() bool { return wasOver && !r.Room.Over() }
-	evicts := r.Eviction() != None
-	if hasFew(&r.Index) && evicts {
+	now, wasOver := p.index.Now(), p.room.Over()
+	satisfied := func() bool { return wasOver && !p.room.Over() }
+	evicts := p.Evicts()
+	if hasFew(p.index) && evicts {
 		v.live = v.live[:0] // all items are compared anew, the expired ones included
 	} else {
-		c, ok = r.takeCandidate(&v.dead.found, spare)
+		c, ok = p.takeCandidate(&v.dead.found, spare)
 		if ok {
 			return c, true
 		}
-		r.searchDead(now, satisfied)
-		c, ok = r.takeCandidate(&v.dead.found, spare)
+		p.searchDead(now, satisfied)
+		c, ok = p.takeCandidate(&v.dead.found, spare)
 		if ok || !evicts {
 			return c, ok
 		}
@@ -107,15 +106,15 @@ func (r *Replica) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash
 	if satisfied() {
 		return c, false
 	}
-	c, ok = r.takeCandidate(&v.live, spare)
+	c, ok = p.takeCandidate(&v.live, spare)
 	if ok {
 		return c, true
 	}
-	r.selectLive(spare, eligible, now)
+	p.selectLive(spare, eligible, now)
 	if len(v.live) == 0 || satisfied() {
 		return c, false
 	}
-	return r.evictionOf(pop(&v.live)), true
+	return p.evictionOf(pop(&v.live)), true
 }
 
 // hasFew reports whether there are too few items to sample, and few enough entries to compare all.
@@ -131,73 +130,73 @@ func pop(list *[]candidate) candidate {
 	return c
 }
 
-func (r *Replica) evictionOf(victim candidate) attune.Change {
+func (p *Policy) evictionOf(victim candidate) attune.Change {
 	c := index.Removal(victim.hash, victim.version)
-	if r.Index.KeepsTombstones() {
+	if p.index.KeepsTombstones() {
 		c.Item.Version = victim.version
 	}
-	r.observeEvictions(CacheFull, c)
+	p.proposing(c)
 	return c
 }
 
 // takeCandidate removes candidates from the end of a list, up to one that was neither used nor written
 // since it was selected.
-func (r *Replica) takeCandidate(list *[]candidate, spare attune.KeyHash) (attune.Change, bool) {
+func (p *Policy) takeCandidate(list *[]candidate, spare attune.KeyHash) (attune.Change, bool) {
 	for len(*list) > 0 {
 		victim := pop(list)
-		if victim.hash != spare && r.unchanged(victim) {
-			return r.evictionOf(victim), true
+		if victim.hash != spare && p.unchanged(victim) {
+			return p.evictionOf(victim), true
 		}
 	}
 	return attune.Change{}, false
 }
 
-func (r *Replica) unchanged(c candidate) bool {
-	s := r.Index.Segment(c.hash)
+func (p *Policy) unchanged(c candidate) bool {
+	s := p.index.Segment(c.hash)
 	s.Lock()
 	defer s.Unlock()
 	e, _ := s.Find(c.hash)
-	return e != nil && !e.Bare() && !r.freeable(e) && e.Version() == c.version && e.UsedAt() == c.used
+	return e != nil && !e.Bare() && !p.freeable(e) && e.Version() == c.version && e.UsedAt() == c.used
 }
 
 // freeable reports whether the bytes of e can be freed without a change.
-func (r *Replica) freeable(e *index.Entry) bool {
-	return r.Index.KeepsTombstones() && (e.Version() <= r.Index.Floor() || e.Expired(r.Index.Freed()))
+func (p *Policy) freeable(e *index.Entry) bool {
+	return p.index.KeepsTombstones() && (e.Version() <= p.index.Floor() || e.Expired(p.index.Freed()))
 }
 
 // searchDead begins or continues a deadSearch, until it has found candidates or satisfied reports true.
-func (r *Replica) searchDead(now uint64, satisfied func() bool) {
-	d := &r.victims.dead
-	at := r.Index.ExpiryClock(now)
+func (p *Policy) searchDead(now uint64, satisfied func() bool) {
+	d := &p.victims.dead
+	at := p.index.ExpiryClock(now)
 	if !d.running {
-		mayHaveExpired := r.Index.Soonest() <= max(at, r.Index.Freed()) && now >= d.resume
-		if !mayHaveExpired && r.Index.Floor() == d.floor {
+		mayHaveExpired := p.index.Soonest() <= max(at, p.index.Freed()) && now >= d.resume
+		if !mayHaveExpired && p.index.Floor() == d.floor {
 			return
 		}
-		d.running, d.floor = true, r.Index.Floor()
+		d.running, d.floor = true, p.index.Floor()
 		d.Seek(0)
 		d.wasted = 0
-		d.resume = now + uint64(r.Index.Items()+r.Index.Tombstones())/deadPace
-		r.Index.ResetSoonest()
+		d.resume = now + uint64(p.index.Items()+p.index.Tombstones())/deadPace
+		p.index.ResetSoonest()
 	}
 	freed := 0
 	visit := func(s *index.Segment, e *index.Entry, i uint32) {
 		switch {
 		case e.Bare():
 			return
-		case r.freeable(e):
-			r.free(s, e, i)
+		case p.freeable(e):
+			p.free(s, e, i)
 			freed++
 			return
-		case r.Index.IsDead(e, now) && !e.Claims(at):
+		case p.index.IsDead(e, now) && !e.Claims(at):
 			d.found = append(d.found, candidateOf(e, 0))
 		}
 		if e.Expires() != 0 {
-			r.Index.LowerSoonest(e.Expires()) // also for a candidate, which the engine may not remove
+			p.index.LowerSoonest(e.Expires()) // also for a candidate, which the engine may not remove
 		}
 	}
 	for left := d.reach(now); left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
-		n := r.Index.Walk(&d.Pass, index.WalkChunk, visit)
+		n := p.index.Walk(&d.Pass, index.WalkChunk, visit)
 		left -= n
 		d.wasted = min(d.wasted+n, deadReach)
 		d.running = !d.Done()
@@ -214,42 +213,42 @@ func (d *deadSearch) reach(now uint64) int {
 
 // selection collects the items of least worth among those that it is offered.
 type selection struct {
-	r        *Replica
+	p        *Policy
 	spare    attune.KeyHash
 	eligible func(attune.KeyHash) bool // nil if all items are eligible
 	now      uint64
 	offered  int
 	worst    []candidate // at most batch, by descending worth
 	adaptive bool
-	cutoff   policy.Cutoff
+	cutoff   Cutoff
 
 	forecast *forecast // nil if there is none yet
 	meanSize float32
 }
 
 // selectLive fills victims.live, which is empty. It stays empty if a bounded search finds no live item but spare.
-func (r *Replica) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
-	v, items := &r.victims, r.Index.Items()
-	usage, _ := r.Room.Fill()
+func (p *Policy) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) bool, now uint64) {
+	v, items := &p.victims, p.index.Items()
+	usage, _ := p.room.Fill()
 	sel := selection{
-		r: r, spare: spare, eligible: eligible, now: now, worst: v.live, adaptive: r.Eviction() == Adaptive,
-		forecast: r.use.forecast.Load(), meanSize: float32(usage) / float32(max(items, 1)), cutoff: r.cutoff(),
+		p: p, spare: spare, eligible: eligible, now: now, worst: v.live, adaptive: p.Eviction() == Adaptive,
+		forecast: p.use.forecast.Load(), meanSize: float32(usage) / float32(max(items, 1)), cutoff: p.Cutoff(),
 	}
 	if sel.adaptive && sel.forecast != nil {
-		sel.forecast.update(r.use.rounds.Load())
+		sel.forecast.update(p.use.rounds.Load())
 	}
-	few := hasFew(&r.Index)
+	few := hasFew(p.index)
 	for n := 0; !few && n < sampleReach && sel.offered < batch*samples; n++ {
 		v.sampled++
 		number := v.sampled % index.Segments
 		offset := uint32(uint64(number) * hashSpread >> 32) // the same positions of all segments may be of one age
-		sel.sample(r.Index.SegmentAt(int(number)), offset+v.sampled/index.Segments)
+		sel.sample(p.index.SegmentAt(int(number)), offset+v.sampled/index.Segments)
 	}
 	// If live items are sparse, resume the last search, so that finding all of them costs one round.
 	// After a flush it frees items instead, and one call must not free them all.
-	searches := func() bool { return few || (sel.offered == 0 && r.Index.Items() > items-index.WalkChunk) }
-	for passed, left := 0, sparseReach; searches() && passed <= index.Segments && left > 0 && r.Index.Items() > 0; {
-		left -= r.Index.Walk(&v.sparse, index.WalkChunk, sel.offer)
+	searches := func() bool { return few || (sel.offered == 0 && p.index.Items() > items-index.WalkChunk) }
+	for passed, left := 0, sparseReach; searches() && passed <= index.Segments && left > 0 && p.index.Items() > 0; {
+		left -= p.index.Walk(&v.sparse, index.WalkChunk, sel.offer)
 		if v.sparse.Wrap() {
 			passed++
 		}
@@ -282,8 +281,8 @@ func (sel *selection) offer(s *index.Segment, e *index.Entry, i uint32) {
 	if e.Bare() || e.Hash() == sel.spare {
 		return
 	}
-	if sel.r.freeable(e) {
-		sel.r.free(s, e, i)
+	if sel.p.freeable(e) {
+		sel.p.free(s, e, i)
 		return
 	}
 	worth := sel.worth(e)
@@ -307,16 +306,16 @@ func (sel *selection) offer(s *index.Segment, e *index.Entry, i uint32) {
 
 // worth ranks an item: the least is evicted first.
 func (sel *selection) worth(e *index.Entry) float32 {
-	if sel.r.Index.IsDead(e, sel.now) {
+	if sel.p.index.IsDead(e, sel.now) {
 		return 0
 	}
 	if !sel.adaptive {
 		return recency(e, sel.now)
 	}
 	if sel.cutoff.Young(e.UsedAt()) {
-		return policy.YoungWorth(e.Idle(sel.now))
+		return youngWorth(e.Idle(sel.now))
 	}
-	return adaptiveWorth(e, sel.now, sel.forecast, float32(sel.r.Room.EntryFootprint(e))/sel.meanSize)
+	return adaptiveWorth(e, sel.now, sel.forecast, float32(sel.p.room.EntryFootprint(e))/sel.meanSize)
 }
 
 // recency is the worth of an item under LRU.

@@ -1,7 +1,8 @@
-package replica
+package policy
 
 import (
 	"bufio"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,11 +12,10 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/policy"
 )
 
 // Any replica may decide an eviction for all replicas, so each needs the reads of its peers. Two formats carry
-// them, in little endian. A key is sent as key64 returns it.
+// them, in little endian. A key is sent as [index.Key64] returns it.
 //
 //	reads, as they happen:   8 key
 //	the use of all items:    8 key  4 idle milliseconds  1 uses
@@ -33,6 +33,8 @@ const (
 	// reported again if it is read in a later round.
 	maxReadLog = 512 << 10
 )
+
+var le = binary.LittleEndian
 
 // readLog holds the counted reads that peers do not have yet. Its lock is taken after that of a segment.
 type readLog struct {
@@ -59,14 +61,14 @@ func (l *readLog) add(h attune.KeyHash) {
 
 // LogReads makes the replica collect reads for its peers while it is nearly full. The returned channel signals that
 // TakeReads has reads to return.
-func (r *Replica) LogReads() <-chan struct{} {
-	r.reads.enabled.Store(true)
-	return r.reads.added
+func (p *Policy) LogReads() <-chan struct{} {
+	p.reads.enabled.Store(true)
+	return p.reads.added
 }
 
 // TakeReads returns the reads since the last call, for the MergeReads of peers. The caller may keep them.
-func (r *Replica) TakeReads() []byte {
-	l := &r.reads
+func (p *Policy) TakeReads() []byte {
+	l := &p.reads
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	taken := append([]byte(nil), l.keys...)
@@ -75,26 +77,26 @@ func (r *Replica) TakeReads() []byte {
 }
 
 // MergeReads counts the reads of a peer as uses. It ignores unknown keys.
-func (r *Replica) MergeReads(reads []byte) {
-	now := r.Index.Now()
+func (p *Policy) MergeReads(reads []byte) {
+	now := p.index.Now()
 	for ; len(reads) >= readLen; reads = reads[readLen:] {
-		r.Index.WithItem(le.Uint64(reads), func(e *index.Entry) { r.use.note(e, now) })
+		p.index.WithItem(le.Uint64(reads), func(e *index.Entry) { p.use.note(e, now) })
 	}
 }
 
 // Filled returns a channel that signals that the replica has become nearly full, or has installed a nearly full
 // index. The replica has missed the earlier reads of its peers, and needs the output of their WriteUse.
-func (r *Replica) Filled() <-chan struct{} { return r.use.filled }
+func (p *Policy) Filled() <-chan struct{} { return p.use.filled }
 
 // WriteUse writes how often and how recently the items were used. Errors: w's.
-func (r *Replica) WriteUse(w io.Writer) error {
+func (p *Policy) WriteUse(w io.Writer) error {
 	var b []byte
-	for _, span := range r.use.history.Spans(r.Room.Content()) {
-		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, r.Index.Now(), spanTag)
+	for _, span := range p.use.history.Spans(p.room.Content()) {
+		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, p.index.Now(), spanTag)
 	}
-	for p := new(index.Pass); !p.Done(); {
-		now := r.Index.Now()
-		r.Index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
+	for pass := new(index.Pass); !pass.Done(); {
+		now := p.index.Now()
+		p.index.Walk(pass, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
 			if !e.Bare() {
 				b = appendUse(b, index.Key64(e.Hash()), e.UsedAt(), now, byte(e.Uses()))
 			}
@@ -116,7 +118,7 @@ func appendUse(b []byte, key, at, now uint64, uses byte) []byte {
 
 // MergeUse reads what WriteUse wrote on a peer. Each item keeps the higher use count, and the later time of use.
 // Errors: rd's; [io.ErrUnexpectedEOF] if it ends within a record.
-func (r *Replica) MergeUse(rd io.Reader) error {
+func (p *Policy) MergeUse(rd io.Reader) error {
 	src := bufio.NewReader(rd)
 	var b [useLen]byte
 	for {
@@ -127,13 +129,13 @@ func (r *Replica) MergeUse(rd io.Reader) error {
 		if err != nil {
 			return fmt.Errorf("use of items: %w", err)
 		}
-		now := r.Index.Now()
+		now := p.index.Now()
 		used := now - min(uint64(le.Uint32(b[8:])), now)
 		if b[12] == spanTag {
-			r.use.history.Extend(policy.Span{Since: used, Turnovers: math.Float64frombits(le.Uint64(b[:]))}, r.Room.Content())
+			p.use.history.Extend(Span{Since: used, Turnovers: math.Float64frombits(le.Uint64(b[:]))}, p.room.Content())
 			continue
 		}
-		r.Index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {
+		p.index.WithItem(le.Uint64(b[:]), func(e *index.Entry) {
 			// Where the item was never used, its time of use may merely be the time of a state transfer.
 			switch usedHere, usedThere := e.Uses() > 0, b[12] > 0; {
 			case usedHere && usedThere:

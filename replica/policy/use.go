@@ -1,11 +1,10 @@
-package replica
+package policy
 
 import (
 	"cmp"
 	"sync/atomic"
 
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -25,13 +24,13 @@ type use struct {
 	unsaved atomic.Bool   // a use was counted, or a round has begun, since SaveUse
 	_       [64]byte      // so it does not share a cache line with the counters
 
-	history     policy.History // in the unit of Replica.content
-	added       atomic.Int64   // bytes added in this round
-	ghostCredit atomic.Int64   // bytes that new ghosts may take; negative after an allocation
+	history     history      // in the unit of room.Account.Content
+	added       atomic.Int64 // bytes added in this round
+	ghostCredit atomic.Int64 // bytes that new ghosts may take; negative after an allocation
 	rounds      atomic.Uint64
 	forecast    atomic.Pointer[forecast] // nil before the first round ends
 
-	outdated chan struct{} // see Replica.UseOutdated
+	outdated chan struct{} // see Policy.UseOutdated
 
 	nearlyFull atomic.Bool
 	filled     chan struct{} // signals that nearlyFull has become true
@@ -69,111 +68,118 @@ func (u *use) nextRound(now uint64) {
 	u.rounds.Add(1)
 }
 
-// noteRead records a read by a client of this controller.
-func (r *Replica) noteRead(e *index.Entry, now uint64) {
+// NoteRead records a read by a client of this controller.
+func (p *Policy) NoteRead(e *index.Entry, now uint64) {
 	e.SetFetched()
-	if r.use.note(e, now) && r.use.underPressure() {
-		r.reads.add(e.Hash())
+	if p.use.note(e, now) && p.use.underPressure() {
+		p.reads.add(e.Hash())
 	}
 }
 
-// noteWrite records that e was written. before is its former footprint, 0 if it is a new item. All
+// NoteWrite records that e was written. before is its former footprint, 0 if it is a new item. All
 // replicas apply writes, so these are not reported.
-func (r *Replica) noteWrite(s *index.Segment, e *index.Entry, before int64, now uint64) {
+func (p *Policy) NoteWrite(s *index.Segment, e *index.Entry, before int64, now uint64) {
 	if before == 0 {
 		s.TakeGhost(e)
 		e.Use(now)
-		r.sizeGhosts(s, e)
+		p.sizeGhosts(s, e)
 	} else {
-		r.use.note(e, now)
+		p.use.note(e, now)
 	}
-	growth := r.Room.EntryFootprint(e) - before
-	if growth <= 0 || r.Room.TighterLimit() == 0 {
+	growth := p.room.EntryFootprint(e) - before
+	if growth <= 0 || p.room.TighterLimit() == 0 {
 		return
 	}
 	written := growth
-	if before == 0 && r.Index.Cost() != nil {
-		written = r.Index.Cost()(e.KeyLen(), e.Size())
+	if before == 0 && p.index.Cost() != nil {
+		written = p.index.Cost()(e.KeyLen(), e.Size())
 	}
-	if r.use.history.Add(written) {
-		r.use.history.Mark(now, r.Room.Content())
+	if p.use.history.Add(written) {
+		p.use.history.Mark(now, p.room.Content())
 	}
-	r.Room.Grow(growth)
-	added := r.use.added.Add(growth)
-	if added >= r.roundBytes() && r.use.added.CompareAndSwap(added, 0) {
-		r.beginRound(now)
+	p.room.Grow(growth)
+	added := p.use.added.Add(growth)
+	if added >= p.roundBytes() && p.use.added.CompareAndSwap(added, 0) {
+		p.beginRound(now)
 	}
 }
 
-// cutoff returns the time of last use before which an item is past the least age.
-func (r *Replica) cutoff() policy.Cutoff { return r.use.history.Cutoff(r.Room.Content()) }
+// Cutoff returns the time of last use before which an item is past the least age.
+func (p *Policy) Cutoff() Cutoff { return p.use.history.Cutoff(p.room.Content()) }
 
-// Loaded tells the replica that it has its initial items, from its disk or from peers. Clients wrote these long
+// Loaded notes that the replica has its initial items, from its disk or from peers. Clients wrote these long
 // before they arrived here, so their arrival must not count towards the least age.
-func (r *Replica) Loaded() { r.use.history.Forget() }
+func (p *Policy) Loaded() { p.use.history.Forget() }
 
-// noteRemoval records that the item of e is removed.
-func (r *Replica) noteRemoval(s *index.Segment, e *index.Entry, evicted bool, now uint64) {
-	u := &r.use
+// NoteRemoval records that the item of e is removed.
+func (p *Policy) NoteRemoval(s *index.Segment, e *index.Entry, evicted bool, now uint64) {
+	u := &p.use
 	if f := u.forecast.Load(); f != nil {
 		f.cell(e, now).removals.Add(1)
 	}
 	if evicted {
 		u.evicts.Store(true)
 		u.evictedIdle.Store(e.Idle(now))
-		r.tapEviction(e, now)
+		p.tapEviction(e, now)
 	}
-	if u.underPressure() && r.Eviction() == Adaptive {
+	if u.underPressure() && p.Eviction() == Adaptive {
 		s.LeaveGhost(e)
 	}
 }
 
 // sizeGhosts gives a segment the ghosts that removals have asked for, when it gets the new item e. Their memory causes
 // evictions, and all segments ask for it when the cache first fills. So they grow at most half as fast as items are added.
-func (r *Replica) sizeGhosts(s *index.Segment, e *index.Entry) {
+func (p *Policy) sizeGhosts(s *index.Segment, e *index.Entry) {
 	if !s.WantsGhosts() {
 		return
 	}
-	credit := &r.use.ghostCredit
+	credit := &p.use.ghostCredit
 	if credit.Load() < 0 {
-		credit.Add(r.Room.EntryFootprint(e) / 2)
+		credit.Add(p.room.EntryFootprint(e) / 2)
 		return
 	}
-	if grown := r.Index.SizeGhosts(s); grown > 0 {
+	if grown := p.index.SizeGhosts(s); grown > 0 {
 		credit.Add(-grown)
 	}
 }
 
-func (r *Replica) beginRound(now uint64) {
-	u := &r.use
+func (p *Policy) beginRound(now uint64) {
+	u := &p.use
 	u.nextRound(now)
 	u.evicted.Store(u.evicts.Swap(false))
 	u.unsaved.Store(true)
 	if u.rounds.Load()%saveRounds == 0 {
 		wake(u.outdated)
 	}
-	r.checkFull()
+	p.CheckFull()
 }
 
-// checkFull updates nearlyFull. The flag is set at three quarters of the replica's limit or of the pool's, which
-// leaves time to get the reads of peers before the first eviction. It is cleared below half.
-func (r *Replica) checkFull() {
-	u := &r.use
-	switch percent := r.Room.PercentFull(); {
-	case percent < 50 || r.Eviction() == None:
+// CheckFull must follow a change of the limit. A replica counts as nearly full from three quarters of its limit or of
+// the pool's, which leaves time to get the reads of peers before the first eviction. That ends below half.
+func (p *Policy) CheckFull() {
+	u := &p.use
+	switch percent := p.room.PercentFull(); {
+	case percent < 50 || !p.Evicts():
 		u.nearlyFull.Store(false)
 	case percent >= 75 && u.nearlyFull.CompareAndSwap(false, true):
 		wake(u.filled)
 	}
 }
 
-// roundBytes is how many bytes are added in a round of [use], as [Replica.Footprint] counts them now.
-func (r *Replica) roundBytes() int64 {
-	return cmp.Or(r.Room.TighterCapacity(), r.Room.Own()) / roundsPerLimit
+// roundBytes is how many bytes are added in a round of [use], as [room.Account.Footprint] counts them now.
+func (p *Policy) roundBytes() int64 {
+	return cmp.Or(p.room.TighterCapacity(), p.room.Own()) / roundsPerLimit
 }
 
 // EvictsFor reports whether items are being evicted, and the replica is at its limit in a resource of this controller.
-func (r *Replica) EvictsFor(kind room.Kind) bool {
-	evicting := r.use.evicts.Load() || r.use.evicted.Load()
-	return evicting && r.Eviction() != None && r.Room.AtLimit(kind)
+func (p *Policy) EvictsFor(kind room.Kind) bool {
+	evicting := p.use.evicts.Load() || p.use.evicted.Load()
+	return evicting && p.Evicts() && p.room.AtLimit(kind)
+}
+
+// IndexReplaced notes that an install has brought entries without use counts. If the replica is nearly full, Filled
+// signals again, so that the counts are requested from peers.
+func (p *Policy) IndexReplaced() {
+	p.use.nearlyFull.Store(false)
+	p.CheckFull()
 }

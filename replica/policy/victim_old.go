@@ -1,11 +1,10 @@
-package replica
+package policy
 
 import (
 	"cmp"
 	"slices"
 
 	"github.com/attunekv/attune/replica/index"
-	"github.com/attunekv/attune/replica/policy"
 )
 
 // oldReach is how many entries one selection searches for old items.
@@ -23,7 +22,7 @@ type oldSearch struct {
 // spareYoung returns the victims of a sample without the young ones, unless no old item is left.
 func (sel *selection) spareYoung(sampled []candidate) []candidate {
 	young := 0
-	for young < len(sampled) && policy.IsYoungWorth(sampled[young].worth) {
+	for young < len(sampled) && isYoungWorth(sampled[young].worth) {
 		young++
 	}
 	victims := sampled
@@ -38,7 +37,7 @@ func (sel *selection) spareYoung(sampled []candidate) []candidate {
 
 // searchOld continues the oldSearch, and appends about a batch of old items to victims.
 func (sel *selection) searchOld(victims []candidate) []candidate {
-	search := &sel.r.victims.old
+	search := &sel.p.victims.old
 	if !sel.cutoff.Young(search.oldest) {
 		search.oldest = sel.now
 		search.left = index.Segments + 1 // the first one may have been begun
@@ -51,7 +50,7 @@ func (sel *selection) searchOld(victims []candidate) []candidate {
 		case sel.cutoff.Young(used):
 			search.oldest = min(search.oldest, used)
 			return
-		case e.Hash() == sel.spare || sel.r.freeable(e):
+		case e.Hash() == sel.spare || sel.p.freeable(e):
 			return
 		}
 		known := slices.ContainsFunc(victims[:sampled], func(c candidate) bool { return c.hash == e.Hash() })
@@ -60,7 +59,7 @@ func (sel *selection) searchOld(victims []candidate) []candidate {
 		}
 	}
 	for reach := oldReach; reach > 0 && search.left > 0 && len(victims) < sampled+batch; {
-		reach -= sel.r.Index.Walk(&search.Pass, index.WalkChunk, visit)
+		reach -= sel.p.index.Walk(&search.Pass, index.WalkChunk, visit)
 		if search.Wrap() {
 			search.left--
 		}
