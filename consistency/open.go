@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/pressure"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // Options configure an engine.
@@ -124,7 +125,7 @@ type Repairing interface {
 	Repairs() RepairStatus
 	// FetchMissing fetches the items that save lacks from peers, passes them to fn, and returns their number. Only
 	// ctx limits its duration. Errors: an error of fn, which ends the call; the cause of ctx; failures of peers.
-	FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error)
+	FetchMissing(ctx context.Context, save *transfer.Save, fn func(key []byte, it attune.Item) error) (found int64, err error)
 }
 
 // Status and MemberStatus describe a Group.

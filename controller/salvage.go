@@ -52,7 +52,7 @@ func Salvage(ctx context.Context, dir, spec, version string, w io.Writer, report
 		s.Missing = append(s.Missing, damages...)
 	}
 	report(s.Missing)
-	save, err := s.Replica.Save(s.Clock, 0)
+	save, err := s.Replica.Transfer.Save(s.Clock, 0)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func TestTransferShowsItsProgress(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	snapshot, err := r.IndexSnapshot()
+	snapshot, err := r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestTransferShowsItsProgress(t *testing.T) {
 	if err := snapshot.WriteState(t.Context(), &state); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.ReadState(t.Context(), &state); err != nil || r.Index.Received() != 2*n {
+	if err := r.Transfer.ReadState(t.Context(), &state); err != nil || r.Index.Received() != 2*n {
 		t.Errorf("received %d entries and records, want %d: %v", r.Index.Received(), 2*n, err)
 	}
 }

@@ -81,7 +81,7 @@ func TestInstalledItemsCountAgainstTheDisk(t *testing.T) {
 	fillUntilOver(t, from)
 	to, _ := openSmallDisk(t, Options{}, 100_000)
 	applyTo(t, to, changeOf(to, "replaced", 1, "v"))
-	snapshot, err := from.IndexSnapshot()
+	snapshot, err := from.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestInstalledItemsCountAgainstTheDisk(t *testing.T) {
 	if _, err := snapshot.WriteTo(&sent); err != nil {
 		t.Fatal(err)
 	}
-	if err := to.Install(strings.NewReader(sent.String())); err != nil || to.Room.Excess() != 1000 {
+	if err := to.Transfer.Install(strings.NewReader(sent.String())); err != nil || to.Room.Excess() != 1000 {
 		t.Errorf("over by %d: %v", to.Room.Excess(), err)
 	}
 }

@@ -7,33 +7,19 @@
 //
 // # Parts
 //
-// Each part has its own state, and uses only the parts listed above it:
+// Each part is a package with its own state, and imports only parts that are listed above it:
 //
-//	clock     the times for recency and expiry (clock.go)
-//	watchers  subscriptions to events (watch.go)
-//	hot       a cache of frequently read values of an external backend (hot.go)
-//	rules     the flushed prefixes (prefix.go)
-//	index     256 segments of entries, and their totals (index.go, entry.go, origin.go, segment.go,
-//	          table.go, rehash.go); scans while it changes (pass.go, cursor.go); copy-on-write (view.go); the records of
-//	          a backend in this process (memory.go), or the keys of cache servers (keys.go)
-//	renewer   the expiry of records on cache servers (renew.go)
-//	cleaner   deletes records that the index does not name (orphans.go), and frees their
-//	          disk space (shrink.go)
-//	bound     the capacity in cache servers (bound.go)
-//	auditor   finds the records that cache servers have lost (audit.go, verify.go)
+//	index     the entries of all keys
+//	room      the limits, and how full the replica is
+//	policy    the use of the items, and which one is evicted
+//	values    the bytes, in this process, on disk or on cache servers; and which of them are missing
+//	transfer  copies of the state, for a peer, a restart or a user's file
 //
-// A [Replica] has one of each, and the [writebehind.Queue] of its backend. Its operations:
+// A [Replica] has one of each, and keeps the operations that need several:
 //
-//	reading         Peek, Get, TryGet (replica.go); scan.go, inspect.go, stats.go, ages.go, survey.go
-//	writing         Apply (apply.go), Merge (merge.go); queueing the bytes (backend.go)
-//	eviction        the limits (evict.go, capacity.go), also shared ([Pool]); the use of items (use.go, ghosts.go),
-//	                also on peers (reads.go); what follows from it (forecast.go); Victim (victim.go);
-//	                reporting evictions ([Tap]); the policies without a replica ([Miniature])
-//	removing        Dead (evict.go); Collect, Free (collect.go); [Purge] (purge.go)
-//	read repair     Restore, Lacking (restore.go); [Refill] (refill.go)
-//	state transfer  the index (snapshot.go, install.go, prepared.go, gate.go); the values (export.go, import.go, stream.go);
-//	                both from a damaged state (salvage.go)
-//	snapshot        [Save]: the items of one moment, for a user's file (save.go)
+//	reading   Peek, Get, TryGet (replica.go); batch.go, inspect.go, stats.go, survey.go
+//	writing   Apply (apply.go), Merge (merge.go); their events (watch.go)
+//	removing  Dead (evict.go); Collect, Free (collect.go); [Purge] (purge.go)
 //
 // # Requests
 //
@@ -44,15 +30,9 @@
 // them.
 //
 // A get: Get finds the entry, takes the bytes from the queue, the cache or the backend, and
-// compares stamps. If they differ and the index has not changed meanwhile, the bytes are lost and
+// compares stamps. If they differ and the index has not changed meanwhile, the bytes are missing and
 // the result is [ErrGone]: the engine gets them from a peer, or removes exactly that version and
 // reports a miss.
-//
-// A new replica of an engine with peers: an existing replica snapshots its index at a position of its log and sends
-// it; the new replica Installs it and applies the log from there. The bytes follow, by Export and Import, or one by
-// one with Restore. They may be newer than the IndexSnapshot: versions that the index does not name yet are
-// skipped, as the log delivers them. Once the new replica has imported a whole Export, and applied the log up to
-// the exporter's position at the end of that Export, it has all bytes that the exporter had.
 //
 // A replica drops an entry only by a Change, also for expiry and eviction: Victim and Dead merely
 // propose. Without [Options.Tombstones] a delete removes the entry. With a single controller no
@@ -64,7 +44,7 @@
 //
 // With [Options.Tombstones] deletions are kept in the index, and Merge replaces Apply. Replicas
 // receive changes in different orders, more than once, and some only by reconciliation. So the
-// state of a key must follow from the set of its changes alone: every entry has a [Mark], and the
+// state of a key must follow from the set of its changes alone: every entry has a [index.Mark], and the
 // newest wins. There are four ways to remove an item:
 //
 //   - A delete has a version of its own, and leaves a tombstone.

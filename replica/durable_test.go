@@ -95,7 +95,7 @@ func TestImportWaitsForSpaceInADurableStore(t *testing.T) {
 	mustInstall(t, r, snapshot(t, a))
 	stream := export(t, a)
 	store.refuse.Store(3)
-	if n, err := r.Import(t.Context(), bytes.NewReader(stream)); n != 10 || err != nil || store.refuse.Load() >= 0 {
+	if n, err := r.Transfer.Import(t.Context(), bytes.NewReader(stream)); n != 10 || err != nil || store.refuse.Load() >= 0 {
 		t.Errorf("%d of 10 are there: %v", n, err)
 	}
 	for i := range 10 {
@@ -109,7 +109,7 @@ func TestImportWaitsForSpaceInADurableStore(t *testing.T) {
 	enough := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	time.AfterFunc(200*time.Millisecond, func() { cancel(enough) })
-	if _, err := r.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, enough) {
+	if _, err := r.Transfer.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, enough) {
 		t.Error(err)
 	}
 }
@@ -149,7 +149,7 @@ func TestExportHasQueuedRecords(t *testing.T) {
 		}
 	}
 	var index, data bytes.Buffer
-	snap, err := r.IndexSnapshot()
+	snap, err := r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -157,15 +157,15 @@ func TestExportHasQueuedRecords(t *testing.T) {
 	if _, err := snap.WriteTo(&index); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Export(t.Context(), &data); err != nil {
+	if err := r.Transfer.Export(t.Context(), &data); err != nil {
 		t.Fatal(err)
 	}
 	to, f := durableReplica()
-	if err := to.Install(&index); err != nil {
+	if err := to.Transfer.Install(&index); err != nil {
 		t.Fatal(err)
 	}
 	// A record that leaves the queue during Export is in it twice.
-	if n, err := to.Import(t.Context(), &data); n < 10 || err != nil || len(f.Recs) != 10 {
+	if n, err := to.Transfer.Import(t.Context(), &data); n < 10 || err != nil || len(f.Recs) != 10 {
 		t.Errorf("%d of 10 were imported, %d are in the backend: %v", n, len(f.Recs), err)
 	}
 }
@@ -227,7 +227,7 @@ func TestSaveOfWhatIsReclaimed(t *testing.T) {
 		c := applyTo(t, r, changeOf(r, text, attune.Version(v+1), "value"))
 		persist(t, r, c)
 	}
-	save, err := r.Save(index.Epoch, 1<<20)
+	save, err := r.Transfer.Save(index.Epoch, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,10 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"math/rand/v2"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,7 +15,6 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/values"
 )
 
@@ -33,7 +30,7 @@ func embedded(t testing.TB) kvadapter.Backend {
 func export(t testing.TB, r *Replica) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	if err := r.Export(context.Background(), &b); err != nil {
+	if err := r.Transfer.Export(context.Background(), &b); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()
@@ -79,7 +76,7 @@ func join(t *testing.T, backend kvadapter.Backend) {
 	for range 3 * keys {
 		mustApply(t, a, change())
 	}
-	snap, err := a.IndexSnapshot()
+	snap, err := a.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +97,7 @@ func join(t *testing.T, backend kvadapter.Backend) {
 		_, err := snap.WriteTo(entries)
 		_ = entries.CloseWithError(err)
 	}()
-	if err := b.Install(indexes); err != nil {
+	if err := b.Transfer.Install(indexes); err != nil {
 		t.Fatal(err)
 	}
 	go func() {
@@ -111,10 +108,10 @@ func join(t *testing.T, backend kvadapter.Backend) {
 	}()
 	rd, w := io.Pipe()
 	go func() {
-		_ = w.CloseWithError(a.Export(ctx, w))
+		_ = w.CloseWithError(a.Transfer.Export(ctx, w))
 		close(exported)
 	}()
-	n, err := b.Import(ctx, rd)
+	n, err := b.Transfer.Import(ctx, rd)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,8 +174,8 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 			gone.Stamp(101)
 			mustApply(t, b, &gone)
 
-			rd := bufio.NewReaderSize(io.MultiReader(bytes.NewReader(export(t, a)), bytes.NewReader([]byte("what follows"))), recordBuffer)
-			n, err := b.Import(ctx, rd)
+			rd := bufio.NewReaderSize(io.MultiReader(bytes.NewReader(export(t, a)), bytes.NewReader([]byte("what follows"))), 64<<10)
+			n, err := b.Transfer.Import(ctx, rd)
 			if err != nil || n != 5 {
 				t.Errorf("Import = %d, %v, want 5", n, err)
 			}
@@ -192,7 +189,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 					mustGet(t, b, key, v)
 				}
 			}
-			if n, err := b.Import(ctx, bytes.NewReader(export(t, a))); n != 0 || err != nil {
+			if n, err := b.Transfer.Import(ctx, bytes.NewReader(export(t, a))); n != 0 || err != nil {
 				t.Errorf("again: %d, %v", n, err)
 			}
 			if b.Stats().Gone != 0 {
@@ -200,11 +197,11 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 			}
 		})
 	}
-	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Export(ctx, io.Discard); !errors.Is(err, values.ErrNoScan) {
+	if err := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}}).Transfer.Export(ctx, io.Discard); !errors.Is(err, values.ErrNoScan) {
 		t.Error(err)
 	}
 	full := errors.New("disk full")
-	if err := a.Export(ctx, failing{full}); !errors.Is(err, full) {
+	if err := a.Transfer.Export(ctx, failing{full}); !errors.Is(err, full) {
 		t.Error(err)
 	}
 }
@@ -220,52 +217,11 @@ func TestImportHandsLargeValuesOver(t *testing.T) {
 	}
 	b := Open(Options{Backend: embedded(t)})
 	mustInstall(t, b, snapshot(t, a))
-	if n, err := b.Import(context.Background(), bytes.NewReader(export(t, a))); n != 20 || err != nil {
+	if n, err := b.Transfer.Import(context.Background(), bytes.NewReader(export(t, a))); n != 20 || err != nil {
 		t.Fatal(n, err)
 	}
 	for i := range 20 {
 		mustGet(t, b, keyOf(b, fmt.Sprint(i)), string(bytes.Repeat([]byte{byte(i)}, sizes[i%4])))
-	}
-}
-
-// Any byte that changes, and any that is missing, is an error, and nothing wrong
-// was kept.
-func TestSimImportOfCorruptStreams(t *testing.T) {
-	ctx := context.Background()
-	a := Open(Options{Backend: fakestore.NewMemory()})
-	for i := range 20 {
-		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
-	}
-	entries, stream := snapshot(t, a), export(t, a)
-	rng := rand.New(rand.NewPCG(1, 1))
-	check := func(what string, i int, bad []byte) {
-		t.Helper()
-		b := Open(Options{Backend: fakestore.NewMemory()})
-		mustInstall(t, b, entries)
-		n, err := b.Import(ctx, bytes.NewReader(bad))
-		if !errors.Is(err, index.ErrCorrupt) && !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Fatalf("%s %d: %v", what, i, err)
-		}
-		found := int64(0)
-		for i := range 20 {
-			it, err := b.Get(ctx, keyOf(b, fmt.Sprint("key", i)), nil, false)
-			if errors.Is(err, ErrGone) {
-				continue
-			}
-			found++
-			if err != nil || string(it.Value) != fmt.Sprint("value", i) {
-				t.Fatalf("%s %d: key %d is %q, %v", what, i, i, it.Value, err)
-			}
-		}
-		if found != n {
-			t.Fatalf("%s %d: %d records were kept, of %d", what, i, found, n)
-		}
-	}
-	for i := range stream {
-		bad := bytes.Clone(stream)
-		bad[i] ^= byte(1 + rng.IntN(255))
-		check("a change of byte", i, bad)
-		check("an end before byte", i, stream[:i])
 	}
 }
 
@@ -279,11 +235,11 @@ func TestImportFails(t *testing.T) {
 	b := Open(Options{Backend: mem})
 	mustInstall(t, b, snapshot(t, a))
 	mem.Refuse = kvadapter.ErrTooLarge
-	if n, err := b.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
+	if n, err := b.Transfer.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
 		t.Errorf("one record too large: %d, %v; the others are still of use", n, err)
 	}
 	mem.Refuse = kvadapter.ErrFull
-	if n, err := b.Import(context.Background(), bytes.NewReader(stream)); n != 0 || !errors.Is(err, kvadapter.ErrFull) {
+	if n, err := b.Transfer.Import(context.Background(), bytes.NewReader(stream)); n != 0 || !errors.Is(err, kvadapter.ErrFull) {
 		t.Errorf("full: %d, %v", n, err)
 	}
 	// A backend outside this process that has no room for one may have some for another.
@@ -291,19 +247,19 @@ func TestImportFails(t *testing.T) {
 	some.Refuse = kvadapter.ErrFull
 	c := Open(Options{Backend: some})
 	mustInstall(t, c, snapshot(t, a))
-	if n, err := c.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
+	if n, err := c.Transfer.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
 		t.Errorf("full external backend: %d, %v", n, err)
 	}
 	late := errors.New("late")
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(late)
-	if _, err := b.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, late) {
+	if _, err := b.Transfer.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, late) {
 		t.Error(err)
 	}
 	down := &fakestore.Remote{Store: fakestore.NewStore(), FailOnce: 1}
 	b = Open(Options{Backend: down})
 	mustInstall(t, b, snapshot(t, a))
-	if _, err := b.Import(context.Background(), bytes.NewReader(stream)); !errors.Is(err, kvadapter.ErrUnavailable) {
+	if _, err := b.Transfer.Import(context.Background(), bytes.NewReader(stream)); !errors.Is(err, kvadapter.ErrUnavailable) {
 		t.Error(err)
 	}
 }
@@ -404,7 +360,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 		for i := range 100 {
 			mustApply(t, a, put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1), fmt.Sprint("value ", i)))
 		}
-		snap, err := a.IndexSnapshot()
+		snap, err := a.Transfer.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -412,7 +368,7 @@ func TestStateIsReadAsItWasWritten(t *testing.T) {
 		err = snap.WriteState(t.Context(), &state)
 		snap.Close()
 		b := Open(Options{Backend: backend(), Gen: 1})
-		err = errors.Join(err, b.ReadState(t.Context(), &state))
+		err = errors.Join(err, b.Transfer.ReadState(t.Context(), &state))
 		if err != nil || state.Len() > 0 {
 			t.Fatal(name, err, state.Len())
 		}
@@ -438,10 +394,10 @@ func TestExportDoesNotAllocatePerRecord(t *testing.T) {
 		stream.Grow(n * 100)
 		out = testing.AllocsPerRun(3, func() {
 			stream.Reset()
-			_ = a.Export(context.Background(), &stream)
+			_ = a.Transfer.Export(context.Background(), &stream)
 		})
 		in = testing.AllocsPerRun(3, func() {
-			_, _ = a.Import(context.Background(), bytes.NewReader(stream.Bytes()))
+			_, _ = a.Transfer.Import(context.Background(), bytes.NewReader(stream.Bytes()))
 		})
 		return out, in
 	}
@@ -449,136 +405,6 @@ func TestExportDoesNotAllocatePerRecord(t *testing.T) {
 	if out > 100 || in > 100 {
 		t.Errorf("of 5000 records Export allocates %v times, Import %v", out, in)
 	}
-}
-
-// cutRecords splits a stream into header, records and trailer, without their checksums.
-func cutRecords(b []byte) (head []byte, recs [][]byte, end []byte) {
-	head, b = b[:min(1, len(b))], b[min(1, len(b)):]
-	for len(b) >= 13 && b[0] != 0 {
-		n := 13 + int(b[0]) + int(le.Uint32(b[9:]))
-		if n+4 > len(b) {
-			break
-		}
-		recs, b = append(recs, b[:n]), b[n+4:]
-	}
-	if len(b) >= 13 && b[0] == 0 {
-		b = b[:9]
-	}
-	return head, recs, b
-}
-
-// joinRecords is the reverse, with all sums and the count right.
-func joinRecords(head []byte, recs [][]byte, end []byte) []byte {
-	var out bytes.Buffer
-	w := sumWriter{w: &out}
-	own := len(head) == 1 && head[0] == recordFormatOwn
-	add := func(b []byte) {
-		_ = w.write(b)
-		sum := w.crc
-		_ = w.sum()
-		if own {
-			w.crc = crc32.Update(sum, castagnoli, le.AppendUint32(nil, sum))
-		}
-	}
-	_ = w.write(head)
-	for _, rec := range recs {
-		add(rec)
-	}
-	if len(end) == 9 {
-		end = le.AppendUint64([]byte{0}, uint64(len(recs)))
-		add(end)
-	} else {
-		out.Write(end)
-	}
-	return out.Bytes()
-}
-
-// records is a stream as it would be if all its sums were right: of damaged
-// records that is what gets furthest.
-func records(b []byte) []byte { return joinRecords(cutRecords(b)) }
-
-// raw is the records of a stream with the sums that they have.
-func raw(b []byte) (recs [][]byte) {
-	at := 1
-	_, all, _ := cutRecords(b)
-	for _, rec := range all {
-		recs = append(recs, b[at:at+len(rec)+4])
-		at += len(rec) + 4
-	}
-	return recs
-}
-
-// TestImportNoticesRecordsThatAreNotInTheirPlace, at the record after them, though
-// their own bytes and their number are right.
-func TestImportNoticesRecordsThatAreNotInTheirPlace(t *testing.T) {
-	a := Open(Options{Backend: fakestore.NewMemory()})
-	for i := range 20 {
-		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
-	}
-	entries, stream := snapshot(t, a), export(t, a)
-	if whole := records(stream); !bytes.Equal(whole, stream) {
-		t.Fatal("the test cannot read what Export writes")
-	}
-	for what, change := range map[string]func(recs [][]byte) [][]byte{
-		"one is lost and another there twice": func(recs [][]byte) [][]byte { recs[5] = recs[6]; return recs },
-		"two are exchanged":                   func(recs [][]byte) [][]byte { recs[5], recs[9] = recs[9], recs[5]; return recs },
-		"the last two are exchanged":          func(recs [][]byte) [][]byte { recs[18], recs[19] = recs[19], recs[18]; return recs },
-		"one is lost":                         func(recs [][]byte) [][]byte { return slices.Delete(recs, 5, 6) },
-		"the last is lost":                    func(recs [][]byte) [][]byte { return recs[:19] },
-	} {
-		recs := change(raw(stream))
-		bad := slices.Concat(stream[:1], slices.Concat(recs...))
-		bad = le.AppendUint64(append(bad, 0), uint64(len(recs)))
-		bad = append(bad, stream[len(stream)-4:]...)
-		b := Open(Options{Backend: fakestore.NewMemory()})
-		mustInstall(t, b, entries)
-		if _, err := b.Import(context.Background(), bytes.NewReader(bad)); !errors.Is(err, index.ErrCorrupt) {
-			t.Errorf("%s: %v", what, err)
-		}
-	}
-}
-
-// TestImportReadsFormat1, which states on disk may have.
-func TestImportReadsFormat1(t *testing.T) {
-	a := Open(Options{Backend: fakestore.NewMemory()})
-	for i := range 20 {
-		mustApply(t, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), fmt.Sprint("value", i)))
-	}
-	_, recs, end := cutRecords(export(t, a))
-	old := joinRecords([]byte{recordFormatOwn}, recs, end)
-	b := Open(Options{Backend: fakestore.NewMemory()})
-	mustInstall(t, b, snapshot(t, a))
-	if n, err := b.Import(context.Background(), bytes.NewReader(old)); n != 20 || err != nil {
-		t.Errorf("%d of 20 records: %v", n, err)
-	}
-}
-
-func FuzzImport(f *testing.F) {
-	a := Open(Options{Backend: fakestore.NewMemory()})
-	f.Add(export(f, a))
-	for i, v := range []string{"", "value", "long value"} {
-		mustApply(f, a, put(keyOf(a, fmt.Sprint("key", i)), attune.Version(i+1), v))
-		f.Add(export(f, a))
-	}
-	entries := snapshot(f, a)
-	f.Fuzz(func(t *testing.T, stream []byte) {
-		ctx := context.Background()
-		b := Open(Options{Backend: fakestore.NewMemory()})
-		mustInstall(t, b, entries)
-		n, err := b.Import(ctx, bytes.NewReader(records(stream)))
-		found := int64(0)
-		for i := range 3 {
-			it, e := b.Get(ctx, keyOf(b, fmt.Sprint("key", i)), nil, false)
-			if e == nil && len(it.Value) == it.Size {
-				found++
-			} else if !errors.Is(e, ErrGone) {
-				t.Fatal(it, e)
-			}
-		}
-		if found != n {
-			t.Fatalf("%d records are there, kept were %d (%v)", found, n, err)
-		}
-	})
 }
 
 func BenchmarkExport(b *testing.B) {
@@ -589,7 +415,7 @@ func BenchmarkExport(b *testing.B) {
 	}
 	b.ResetTimer()
 	for b.Loop() {
-		if err := src.Export(context.Background(), io.Discard); err != nil {
+		if err := src.Transfer.Export(context.Background(), io.Discard); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -609,7 +435,7 @@ func BenchmarkImport(b *testing.B) {
 		r := Open(Options{Backend: embedded(b)})
 		mustInstall(b, r, entries)
 		b.StartTimer()
-		if kept, err := r.Import(context.Background(), bytes.NewReader(stream)); kept != n || err != nil {
+		if kept, err := r.Transfer.Import(context.Background(), bytes.NewReader(stream)); kept != n || err != nil {
 			b.Fatal(kept, err)
 		}
 	}
@@ -647,19 +473,19 @@ func TestTransfersTakeFewRoundTrips(t *testing.T) {
 		texts = append(texts, fmt.Append(nil, "key", i))
 	}
 	var stream bytes.Buffer
-	if err := a.ExportKeys(ctx, &stream, texts); err != nil {
+	if err := a.Transfer.ExportKeys(ctx, &stream, texts); err != nil {
 		t.Fatal(err)
 	}
-	if from.Gets.Load() > 0 || from.Multis.Load() > n/recordBatch+4 {
+	if from.Gets.Load() > 0 || from.Multis.Load() > n/values.BatchLen+4 {
 		t.Errorf("export took %d gets and %d of many", from.Gets.Load(), from.Multis.Load())
 	}
 	to := &batched{Remote: &fakestore.Remote{Store: fakestore.NewStore()}}
 	b := Open(Options{Backend: to, Gen: 1})
 	mustInstall(t, b, snapshot(t, a))
-	if kept, err := b.Import(ctx, &stream); kept != n+8 || err != nil {
+	if kept, err := b.Transfer.Import(ctx, &stream); kept != n+8 || err != nil {
 		t.Fatal(kept, err)
 	}
-	if to.Gets.Load() > 0 || to.Multis.Load() > n/recordBatch+4 || to.batches.Load() > n/8 {
+	if to.Gets.Load() > 0 || to.Multis.Load() > n/values.BatchLen+4 || to.batches.Load() > n/8 {
 		t.Errorf("import took %d gets and %d of many, and %d batches of writes", to.Gets.Load(), to.Multis.Load(), to.batches.Load())
 	}
 	for i := range n {

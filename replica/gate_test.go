@@ -30,15 +30,15 @@ func TestInstallHoldsNoLock(t *testing.T) {
 		"Swap": func(t *testing.T, r *Replica, meanwhile func()) {
 			source := gossiping(fakestore.NewMemory())
 			source.MergeAll(slices.Values(changes(r)), 0, func(*attune.Change, index.Mark, index.Mark, bool, error) {})
-			snapshot, _ := source.IndexSnapshot()
+			snapshot, _ := source.Transfer.IndexSnapshot()
 			defer snapshot.Close()
 			var stream bytes.Buffer
 			_, _ = snapshot.WriteTo(&stream) // Prepare would fail, too
-			in, err := r.Prepare(&stream)
+			in, err := r.Transfer.Prepare(&stream)
 			if err != nil {
 				t.Fatal(err)
 			}
-			finish := r.BeginSwap(in)
+			finish := r.Transfer.BeginSwap(in)
 			meanwhile()
 			finish()
 		},

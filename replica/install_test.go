@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -16,6 +17,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // small is a history of a few dozen entries, of all kinds.
@@ -47,15 +49,15 @@ func TestSimInstallTakesAllOrNothing(t *testing.T) {
 	for i := range stream {
 		bad := bytes.Clone(stream)
 		bad[i] ^= byte(1 + rng.IntN(255))
-		check("a change of byte", i, r.Install(bytes.NewReader(bad)))
-		err := r.Install(iotest.OneByteReader(bytes.NewReader(stream[:i])))
+		check("a change of byte", i, r.Transfer.Install(bytes.NewReader(bad)))
+		err := r.Transfer.Install(iotest.OneByteReader(bytes.NewReader(stream[:i])))
 		check("an end before byte", i, err)
 		if !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatal(err)
 		}
 	}
 	broken := errors.New("connection reset")
-	if err := r.Install(io.MultiReader(bytes.NewReader(stream[:len(stream)-1]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
+	if err := r.Transfer.Install(io.MultiReader(bytes.NewReader(stream[:len(stream)-1]), iotest.ErrReader(broken))); !errors.Is(err, broken) {
 		t.Error(err)
 	}
 	if !maps.Equal(dump(r), want) {
@@ -65,9 +67,12 @@ func TestSimInstallTakesAllOrNothing(t *testing.T) {
 	mustInstall(t, r, stream)
 }
 
+var le = binary.LittleEndian
+
 // indexOf is a stream of entries as they come, whose sums are right.
 func indexOf(floor uint64, entries ...index.FlatEntry) []byte {
-	b := le.AppendUint64([]byte{indexFormat}, floor)
+	const format = 1
+	b := le.AppendUint64([]byte{format}, floor)
 	for _, e := range entries {
 		var enc [index.FlatLen]byte
 		e.Encode(&enc)
@@ -80,7 +85,7 @@ func indexOf(floor uint64, entries ...index.FlatEntry) []byte {
 // summed makes the last four bytes the checksum of the rest.
 func summed(b []byte) []byte {
 	end := len(b) - 4
-	return le.AppendUint32(b[:end:end], crc32.Checksum(b[:end], castagnoli))
+	return le.AppendUint32(b[:end:end], crc32.Checksum(b[:end], crc32.MakeTable(crc32.Castagnoli)))
 }
 
 func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
@@ -107,7 +112,7 @@ func TestInstallRefusesWhatNoIndexHolds(t *testing.T) {
 		"entries past last": summed(append(indexOf(5)[:9], count[9:]...)),
 	} {
 		r := Open(Options{Backend: fakestore.NewMemory()})
-		if err := r.Install(bytes.NewReader(stream)); !errors.Is(err, index.ErrCorrupt) {
+		if err := r.Transfer.Install(bytes.NewReader(stream)); !errors.Is(err, index.ErrCorrupt) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if r.Len() != 0 || r.Index.Floor() != 0 {
@@ -134,7 +139,7 @@ func FuzzInstall(f *testing.F) {
 		}
 		r := Open(Options{Backend: fakestore.NewMemory()})
 		mustApply(t, r, put(keyOf(r, "k"), 1, "v"))
-		if err := r.Install(bytes.NewReader(summed(stream))); err != nil {
+		if err := r.Transfer.Install(bytes.NewReader(summed(stream))); err != nil {
 			if r.Len() != 1 || r.Index.Floor() != 0 {
 				t.Fatal("a failed Install left something:", err)
 			}
@@ -197,7 +202,7 @@ func TestInstallIsOneMoment(t *testing.T) {
 		}()
 	}
 	for _, stream := range streams[1:] {
-		if err := r.Install(bytes.NewReader(stream)); err != nil {
+		if err := r.Transfer.Install(bytes.NewReader(stream)); err != nil {
 			t.Error(err)
 		}
 	}
@@ -363,7 +368,7 @@ func BenchmarkInstall(b *testing.B) {
 		b.StopTimer()
 		r := Open(Options{Backend: nothing{fakestore.NewMemory()}})
 		b.StartTimer()
-		if err := r.Install(bytes.NewReader(stream)); err != nil {
+		if err := r.Transfer.Install(bytes.NewReader(stream)); err != nil {
 			b.Fatal(err)
 		}
 	}
@@ -376,13 +381,13 @@ func BenchmarkApplyUnderSnapshot(b *testing.B) {
 	v := attune.Version(len(keys))
 	c := attune.Change{Prior: attune.AnyVersion}
 	i := 0
-	var snap *IndexSnapshot
+	var snap *transfer.IndexSnapshot
 	for n := 0; b.Loop(); n++ {
 		if n%8000 == 0 {
 			if snap != nil {
 				snap.Close()
 			}
-			snap, _ = r.IndexSnapshot()
+			snap, _ = r.Transfer.IndexSnapshot()
 		}
 		v++
 		c.Key, c.Item = keys[i], attune.Item{}
@@ -412,7 +417,7 @@ func TestInstallOfTombstones(t *testing.T) {
 		}
 	}
 	before := snapshot(t, r)
-	snap, err := r.IndexSnapshot()
+	snap, err := r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -435,7 +440,7 @@ func TestInstallOfTombstones(t *testing.T) {
 	mustMiss(t, peer, keyOf(peer, "0"))
 
 	plain := Open(Options{Backend: fakestore.NewMemory()})
-	if err := plain.Install(bytes.NewReader(before)); !errors.Is(err, index.ErrCorrupt) {
+	if err := plain.Transfer.Install(bytes.NewReader(before)); !errors.Is(err, index.ErrCorrupt) {
 		t.Errorf("a replica without tombstones took them: %v", err)
 	}
 	grave := index.FlatEntry{Hash: attune.KeyHash{1, 2}, Version: 9, Meta: metaBare, Flags: evicted}
@@ -453,7 +458,7 @@ func TestInstallOfTombstones(t *testing.T) {
 	} {
 		e := grave
 		change(&e)
-		if err := peer.Install(bytes.NewReader(indexOf(5, e))); !errors.Is(err, index.ErrCorrupt) {
+		if err := peer.Transfer.Install(bytes.NewReader(indexOf(5, e))); !errors.Is(err, index.ErrCorrupt) {
 			t.Errorf("%s of a tombstone: %v", name, err)
 		}
 	}
@@ -470,7 +475,7 @@ func FuzzInstallOfTombstones(f *testing.F) {
 			return
 		}
 		r := gossiping(fakestore.NewMemory())
-		if err := r.Install(bytes.NewReader(summed(stream))); err != nil {
+		if err := r.Transfer.Install(bytes.NewReader(summed(stream))); err != nil {
 			if r.Stats().Tombstones != 0 || r.Len() != 0 {
 				t.Fatal("a failed Install left something:", err)
 			}

@@ -14,7 +14,7 @@ import (
 // once they have all changes, even with duplicates. A removed item leaves a tombstone with the
 // version of its removal; c.Item.Deleted with c.Item.Version == c.Prior is the eviction of that
 // version, and leaves a tombstone. Nothing that a flush or the horizon of
-// [Replica.SetCollected] deleted comes back.
+// [index.Index.SetCollected] deleted comes back.
 //
 // guard is set for changes decided on this replica. Then c.Prior must also hold, as for Apply: a tombstone counts
 // as no item, an expired item counts with its version, and an eviction applies only to a live version. A change
@@ -28,7 +28,7 @@ import (
 // has none.
 //
 // An item without a Value whose bytes are not here either (see [Held.Change]) is still accepted: reading it returns
-// [ErrGone], and [Replica.Restore] adds the bytes. The handling of bytes, err and AwaitStored are the same as with
+// [ErrGone], and [values.Store.Restore] adds the bytes. The handling of bytes, err and AwaitStored are the same as with
 // Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is index.Mark, applied bool, err error) {
 	s := r.Index.Segment(c.Key.Hash)

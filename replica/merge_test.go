@@ -263,7 +263,7 @@ func TestSnapshotWhileMerging(t *testing.T) {
 	}
 	fill(10)
 	before := snapshot(t, r)
-	snap, err := r.IndexSnapshot()
+	snap, err := r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}

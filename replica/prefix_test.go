@@ -93,14 +93,14 @@ func (p *prefixed) step() {
 }
 
 func (p *prefixed) restarted() *prefixed {
-	snap, err := p.IndexSnapshot()
+	snap, err := p.Transfer.IndexSnapshot()
 	p.must(err)
 	defer snap.Close()
 	var state bytes.Buffer
 	p.must(snap.WriteState(context.Background(), &state))
 	q := newPrefixed(p.t, fakestore.NewMemory(), p.Index.KeepsTombstones())
 	q.ticks = p.ticks
-	p.must(q.ReadState(context.Background(), &state))
+	p.must(q.Transfer.ReadState(context.Background(), &state))
 	if q.Index.Digest() != p.Index.Digest() {
 		p.t.Fatal("a restart has changed the digest")
 	}
@@ -110,7 +110,7 @@ func (p *prefixed) restarted() *prefixed {
 // lists compares the listing and a snapshot with want.
 func (p *prefixed) lists(want map[string]string) {
 	saved, listed := make(map[string]string), make(map[string]string)
-	sv, err := p.Save(index.Epoch, 1<<20)
+	sv, err := p.Transfer.Save(index.Epoch, 1<<20)
 	p.must(err)
 	defer sv.Close()
 	p.must(sv.Each(context.Background(), func(key []byte, it attune.Item) error {

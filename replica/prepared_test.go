@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // setRange sets the keys from first to end, without end. Each gets a version above those of all lower keys.
@@ -26,9 +27,9 @@ func mustHaveRange(t *testing.T, r *Replica, first, end int) {
 	}
 }
 
-func mustPrepare(t *testing.T, r *Replica, rd io.Reader) *Prepared {
+func mustPrepare(t *testing.T, r *Replica, rd io.Reader) *transfer.Prepared {
 	t.Helper()
-	in, err := r.Prepare(rd)
+	in, err := r.Transfer.Prepare(rd)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,13 +45,13 @@ func TestFullReplicaStaysWithinItsLimitDuringAnInstall(t *testing.T) {
 		limit := r.Room.Usage()
 		r.Resize(limit, 0)
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
-		if own := in.own.Len(); own != missed || r.Room.Usage()+int64(own)*index.Overhead > limit+limit/32 {
+		if own := inside[index.Index](in, "own").Len(); own != missed || r.Room.Usage()+int64(own)*index.Overhead > limit+limit/32 {
 			t.Errorf("%d items missed: %d entries are prepared beside %d bytes, with a limit of %d", missed, own, r.Room.Usage(), limit)
 		}
 		if missed <= 100 {
 			mustHaveRange(t, r, 0, n) // there was no need to free anything
 		}
-		r.Swap(in)
+		r.Transfer.Swap(in)
 		audit(t, r)
 		mustHaveRange(t, r, missed, n)
 		if r.Index.Digest() != peer.Index.Digest() {
@@ -68,7 +69,7 @@ func TestPrepareFreesNoNewerBytes(t *testing.T) {
 	r.Resize(r.Room.Usage(), 0)
 	stream := snapshot(t, peer)
 	mustPrepare(t, r, bytes.NewReader(stream)).Close()
-	if _, err := r.Prepare(bytes.NewReader(stream[:len(stream)/2])); !errors.Is(err, io.ErrUnexpectedEOF) {
+	if _, err := r.Transfer.Prepare(bytes.NewReader(stream[:len(stream)/2])); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Fatal(err)
 	}
 	mustHaveRange(t, r, n/2, n+n/2)
@@ -120,7 +121,7 @@ func TestChangesDoNotReachAPreparedIndex(t *testing.T) {
 		for range n / 4 {
 			change(r)
 		}
-		r.Swap(in)
+		r.Transfer.Swap(in)
 		audit(t, r)
 		if r.Index.Digest() != peer.Index.Digest() {
 			t.Fatalf("seed %d: the replicas differ", seed)
@@ -159,7 +160,7 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
 		resident := 0
 		for i := range index.Segments {
-			resident += int(in.own.SegmentAt(i).Len())
+			resident += int(inside[index.Index](in, "own").SegmentAt(i).Len())
 		}
 		if fits := resident < n/16; fits != hasFile {
 			t.Errorf("file %t: %d entries are in memory", hasFile, resident)
@@ -168,7 +169,7 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		for i := n - 100; i < n; i++ { // these entries are shared, and their segments are spilled
 			touch(t, r, keyOf(r, fmt.Sprint(i)), attune.Version(4*n+i))
 		}
-		r.Swap(in)
+		r.Transfer.Swap(in)
 		audit(t, r)
 		mustHaveRange(t, r, n*3/4, n)
 		if r.Index.Digest() != peer.Index.Digest() || r.Index.Prefixes() != 20 || r.Spill().Used() != 0 {
@@ -192,11 +193,11 @@ func BenchmarkSwap(b *testing.B) {
 	mustInstall(b, r, streams[1])
 	for i := 0; b.Loop(); i++ {
 		b.StopTimer()
-		in, err := r.Prepare(bytes.NewReader(streams[i%2]))
+		in, err := r.Transfer.Prepare(bytes.NewReader(streams[i%2]))
 		if err != nil {
 			b.Fatal(err)
 		}
 		b.StartTimer()
-		r.Swap(in)
+		r.Transfer.Swap(in)
 	}
 }

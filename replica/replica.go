@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/transfer"
 	"github.com/attunekv/attune/replica/values"
 	"github.com/attunekv/attune/replica/writebehind"
 )
@@ -31,16 +32,6 @@ var (
 	// ErrBusy is returned by Get when the key was overwritten faster than its
 	// bytes could be fetched, several times in a row. The item is intact.
 	ErrBusy = failure.Contended
-)
-
-// Sentinel errors of state transfer.
-var (
-	// ErrSnapshotOpen is returned by IndexSnapshot while an earlier one is open. Close that first,
-	// or retry later.
-	ErrSnapshotOpen = errors.New("an index snapshot is already open")
-	// ErrSnapshotDone is returned by WriteTo when the IndexSnapshot was closed or already written.
-	// Take a new one.
-	ErrSnapshotDone = errors.New("index snapshot is closed or already written")
 )
 
 // maxReads limits how often Get fetches bytes that turn out not to match the version that is in the
@@ -87,10 +78,11 @@ type Options struct {
 // Replica is one controller's copy of a shard. Its methods may be called concurrently.
 type Replica struct {
 	// The parts are safe for concurrent use. Callers use them directly, but change entries only through the Replica.
-	Values  values.Store
-	Missing *values.Missing // of Values
-	Room    room.Account
-	Policy  policy.Policy
+	Values   values.Store
+	Missing  *values.Missing // of Values
+	Room     room.Account
+	Policy   policy.Policy
+	Transfer transfer.Transfer
 
 	memory       *values.Memory     // Values if it is in this process, for the direct calls of gets and sets; else nil
 	queue        *writebehind.Queue // of Values
@@ -100,9 +92,6 @@ type Replica struct {
 	log          *zap.Logger
 
 	watchers watchers
-
-	snapshotOpen atomic.Bool          // an IndexSnapshot is open
-	save         atomic.Pointer[Save] // the open Save, or nil
 
 	sweep   index.Pass // the position of Dead and Free
 	collect struct {
@@ -125,7 +114,7 @@ func Open(o Options) *Replica {
 	r.Room.Init(&r.Index, o.Capacity, r.Policy.Evicts, r.Policy.CheckFull)
 	r.Values = values.Open(values.Options{
 		Backend: o.Backend, Index: &r.Index, Room: &r.Room, Budget: o.Budget, Log: r.log, SweepTurns: o.SweepTurns, Shared: o.Shared,
-		Saving: func() bool { return r.save.Load() != nil }, BeforeWrites: r.beforeWrites,
+		Saving: r.Transfer.Saving, BeforeWrites: r.Transfer.BeforeWrites,
 	})
 	r.memory, _ = r.Values.(*values.Memory)
 	r.Missing, r.queue = r.Values.Missing(), r.Values.Queue()
@@ -133,8 +122,17 @@ func Open(o Options) *Replica {
 		Index: &r.Index, Room: &r.Room, Eviction: o.Eviction, Taps: o.Taps, Key: r.Values.Key, Free: r.free,
 		Proposing: func(c attune.Change) { r.observeEvictions(CacheFull, c) },
 	})
+	r.Transfer.Init(transfer.Options{
+		Index: &r.Index, Room: &r.Room, Values: r.Values, Budget: o.Budget, Read: r.readMany, Replaced: r.indexReplaced,
+	})
 	r.Resize(o.MemoryLimit, o.HotCache)
 	return r
+}
+
+// indexReplaced tells the parts that follow single changes of an install.
+func (r *Replica) indexReplaced() {
+	r.watchers.lose()
+	r.Policy.IndexReplaced()
 }
 
 // Hash returns the hash that identifies a key in this shard.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/transfer"
 	"github.com/attunekv/attune/replica/values"
 )
 
@@ -174,7 +174,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 			}
 			now := since2020(int64(m.ms))
 			want := m.content(now)
-			sv, err := m.r.Save(now, 64<<20)
+			sv, err := m.r.Transfer.Save(now, 64<<20)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -217,7 +217,7 @@ func TestSaveIsOneMoment(t *testing.T) {
 				t.Fatalf("seed %d: %d items are reported as missing", seed, n)
 			}
 			sv.Close()
-			if held := sv.held.Load(); held != 0 {
+			if held := inside[atomic.Int64](sv, "held").Load(); held != 0 {
 				t.Fatalf("seed %d: %d bytes are still counted", seed, held)
 			}
 			m.step()
@@ -260,11 +260,11 @@ func TestSaveWhileOthersWrite(t *testing.T) {
 			}
 		})
 		for range 5 {
-			sv, err := r.Save(since2020(1), 64<<20)
+			sv, err := r.Transfer.Save(since2020(1), 64<<20)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := r.Save(0, 1); !errors.Is(err, ErrSaving) {
+			if _, err := r.Transfer.Save(0, 1); !errors.Is(err, transfer.ErrSaving) {
 				t.Errorf("a second one: %v", err)
 			}
 			saved := make(map[string]int)
@@ -297,7 +297,7 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 			m.set(text)
 		}
 		each := func(limit int64, during func()) error {
-			sv, err := m.r.Save(0, limit)
+			sv, err := m.r.Transfer.Save(0, limit)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -312,11 +312,11 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 				m.set(text)
 			}
 		}
-		if err := each(2000, overwrite); !errors.Is(err, ErrSaveBehind) {
+		if err := each(2000, overwrite); !errors.Is(err, transfer.ErrSaveBehind) {
 			t.Errorf("with all that is written and no room for it: %v", err)
 		}
 		var index bytes.Buffer
-		snap, err := m.r.IndexSnapshot()
+		snap, err := m.r.Transfer.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -325,11 +325,11 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 		}
 		snap.Close()
 		install := sync.OnceFunc(func() {
-			if err := m.r.Install(&index); err != nil {
+			if err := m.r.Transfer.Install(&index); err != nil {
 				t.Fatal(err)
 			}
 		})
-		if err := each(1<<20, func() { install(); m.step() }); !errors.Is(err, ErrSaveReplaced) {
+		if err := each(1<<20, func() { install(); m.step() }); !errors.Is(err, transfer.ErrSaveReplaced) {
 			t.Errorf("with another index: %v", err)
 		}
 		if err := each(1<<20, func() {}); err != nil {
@@ -337,7 +337,7 @@ func TestSaveEndsWhenItCannotGoOn(t *testing.T) {
 		}
 	})
 	r := Open(Options{Backend: &fakestore.Remote{Store: fakestore.NewStore()}})
-	if _, err := r.Save(0, 1); !errors.Is(err, values.ErrNoScan) {
+	if _, err := r.Transfer.Save(0, 1); !errors.Is(err, values.ErrNoScan) {
 		t.Errorf("of a backend that does not list: %v", err)
 	}
 }
@@ -352,7 +352,7 @@ func TestSaveReportsMissingItems(t *testing.T) {
 		if err := m.r.backend.Delete(t.Context(), keyOf(m.r, m.keys[3])); err != nil {
 			t.Fatal(err)
 		}
-		sv, err := m.r.Save(0, 1<<20)
+		sv, err := m.r.Transfer.Save(0, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -400,7 +400,7 @@ func TestSaveCountsEachItemOnce(t *testing.T) {
 		if err := m.r.backend.Delete(t.Context(), keyOf(m.r, m.keys[3])); err != nil {
 			t.Fatal(err)
 		}
-		sv, err := m.r.Save(0, 1<<20)
+		sv, err := m.r.Transfer.Save(0, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -415,73 +415,4 @@ func TestSaveCountsEachItemOnce(t *testing.T) {
 			t.Errorf("%d saved, %d missing, %v; want 9 and 1", n, sv.Missing(), err)
 		}
 	})
-}
-
-// roundTrips is a backend that counts its reads.
-type roundTrips struct {
-	listing
-	reads *int
-}
-
-func (b roundTrips) Get(ctx context.Context, key attune.Key, buf []byte) (kvadapter.Record, error) {
-	*b.reads++
-	return b.listing.Get(ctx, key, buf)
-}
-
-func (b roundTrips) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []kvadapter.Record, errs []error) {
-	*b.reads++
-	for i, key := range keys {
-		recs[i], errs[i] = b.listing.Get(ctx, key, nil)
-	}
-}
-
-func (b roundTrips) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
-	for i := range writes {
-		errs[i] = writes[i].To(ctx, b.listing)
-	}
-}
-
-func (roundTrips) Server(attune.Key) int { return 0 }
-
-// A round trip for each item would be slower than the writes of a busy cache.
-func TestSaveFetchesManyItemsAtATime(t *testing.T) {
-	backend := roundTrips{listing{&fakestore.Remote{Store: fakestore.NewStore()}}, new(int)}
-	r := Open(Options{Backend: backend, Gen: 7})
-	defer r.Queue().Close()
-	for i := range recordBatch + 10 {
-		do(t, r, *put(keyOf(r, fmt.Sprint(i)), attune.Version(i+1), "v"))
-	}
-	sv, err := r.Save(0, 1<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer sv.Close()
-	err = sv.Each(t.Context(), func([]byte, attune.Item) error { return nil })
-	if err != nil || sv.Missing() != 0 || *backend.reads != 2 {
-		t.Errorf("%d round trips, %d items are missing: %v", *backend.reads, sv.Missing(), err)
-	}
-}
-
-// Changed items count little until their bytes are fetched, just before the backend overwrites them.
-func TestSaveBoundsTheValuesThatItFetches(t *testing.T) {
-	const size, limit = 100_000, 300_000
-	r := Open(Options{Backend: listing{&fakestore.Remote{Store: fakestore.NewStore()}}, Gen: 7})
-	defer r.Queue().Close()
-	var writes []kvadapter.Write
-	for i := range 20 {
-		writes = append(writes, kvadapter.Write{Key: keyOf(r, fmt.Sprint(i)), Delete: true})
-		do(t, r, *put(writes[i].Key, attune.Version(i+1), strings.Repeat("v", size)))
-	}
-	sv, err := r.Save(0, limit)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer sv.Close()
-	for i := range writes {
-		touch(t, r, writes[i].Key, attune.Version(100+i))
-	}
-	sv.beforeWrites(t.Context(), writes)
-	if held := sv.held.Load(); held > limit+2*size || !errors.Is(sv.err, ErrSaveBehind) {
-		t.Errorf("%d bytes were copied: %v", held, sv.err)
-	}
 }

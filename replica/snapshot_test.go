@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // dump is the index as far as it is replicated.
@@ -107,7 +108,7 @@ func audit(t rapid.TB, r *Replica) {
 
 func snapshot(t rapid.TB, r *Replica) []byte {
 	t.Helper()
-	c, err := r.IndexSnapshot()
+	c, err := r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +123,7 @@ func snapshot(t rapid.TB, r *Replica) []byte {
 func mustInstall(t rapid.TB, r *Replica, stream []byte) {
 	t.Helper()
 	rd := bytes.NewReader(append(stream[:len(stream):len(stream)], "what follows"...))
-	if err := r.Install(rd); err != nil {
+	if err := r.Transfer.Install(rd); err != nil {
 		t.Fatal(err)
 	}
 	if rd.Len() != len("what follows") {
@@ -241,7 +242,7 @@ func TestBulkCutIsOneMoment(t *testing.T) {
 		h.grow = rapid.IntRange(1, 10).Draw(t, "grow")
 
 		want, digest, floor, position := dump(h.r), h.r.Index.Digest(), h.r.Index.Floor(), len(h.log)
-		c, err := h.r.IndexSnapshot()
+		c, err := h.r.Transfer.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -293,7 +294,7 @@ func TestSnapshotWhileApplying(t *testing.T) {
 		h.steps(t, 20_000)
 		h.grow = 6
 		want := dump(h.r)
-		c, err := h.r.IndexSnapshot()
+		c, err := h.r.Transfer.IndexSnapshot()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -381,29 +382,29 @@ func TestSnapshotLifecycle(t *testing.T) {
 	h := newHistory(1, 3000)
 	h.grow = 10
 	h.steps(t, 5000)
-	c, err := h.r.IndexSnapshot()
+	c, err := h.r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
+	if _, err := h.r.Transfer.IndexSnapshot(); !errors.Is(err, transfer.ErrSnapshotOpen) {
 		t.Error("a second snapshot:", err)
 	}
 	if _, err := c.WriteTo(io.Discard); err != nil {
 		t.Error(err)
 	}
-	if n, err := c.WriteTo(io.Discard); n != 0 || !errors.Is(err, ErrSnapshotDone) {
+	if n, err := c.WriteTo(io.Discard); n != 0 || !errors.Is(err, transfer.ErrSnapshotDone) {
 		t.Error("written twice:", n, err)
 	}
-	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
+	if _, err := h.r.Transfer.IndexSnapshot(); !errors.Is(err, transfer.ErrSnapshotOpen) {
 		t.Error("a snapshot that was written and not closed:", err)
 	}
 	c.Close()
 
-	c, err = h.r.IndexSnapshot()
+	c, err = h.r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var later *IndexSnapshot
+	var later *transfer.IndexSnapshot
 	out := &meanwhile{}
 	writes := 0
 	out.do = func() {
@@ -411,7 +412,7 @@ func TestSnapshotLifecycle(t *testing.T) {
 		if writes == 2 {
 			h.steps(t, 100)
 			c.Close()
-			later, err = h.r.IndexSnapshot()
+			later, err = h.r.Transfer.IndexSnapshot()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -419,11 +420,11 @@ func TestSnapshotLifecycle(t *testing.T) {
 		}
 	}
 	want := errors.New("disk full")
-	if _, err := c.WriteTo(out); !errors.Is(err, ErrSnapshotDone) {
+	if _, err := c.WriteTo(out); !errors.Is(err, transfer.ErrSnapshotDone) {
 		t.Error("closed meanwhile:", err)
 	}
 	c.Close() // again: the later one stays open
-	if _, err := h.r.IndexSnapshot(); !errors.Is(err, ErrSnapshotOpen) {
+	if _, err := h.r.Transfer.IndexSnapshot(); !errors.Is(err, transfer.ErrSnapshotOpen) {
 		t.Error(err)
 	}
 	if _, err := later.WriteTo(failing{want}); !errors.Is(err, want) {
@@ -431,7 +432,7 @@ func TestSnapshotLifecycle(t *testing.T) {
 	}
 	later.Close()
 	for i := range index.Segments {
-		if private(h.r.Index.SegmentAt(i), "views").Len() != 0 || later.copies[i].pages != nil {
+		if private(h.r.Index.SegmentAt(i), "views").Len() != 0 || !private(later, "copies").Index(i).FieldByName("pages").IsNil() {
 			t.Fatal("a closed snapshot keeps pages")
 		}
 	}
@@ -449,7 +450,7 @@ func TestSnapshotKeepsPagesGivenBack(t *testing.T) {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
 	}
 	want := dump(h.r)
-	c, err := h.r.IndexSnapshot()
+	c, err := h.r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -478,14 +479,14 @@ func TestSnapshotCopiesWhatChanges(t *testing.T) {
 	for i := range h.keys {
 		mustApply(t, h.r, put(h.key(i), attune.Version(i+1), ""))
 	}
-	c, err := h.r.IndexSnapshot()
+	c, err := h.r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	copies := func() (n int) {
-		for i := range c.copies {
-			n += c.copies[i].n
+		for _, segment := range private(c, "copies").Seq2() {
+			n += int(segment.FieldByName("n").Int())
 		}
 		return n
 	}
@@ -560,7 +561,7 @@ func TestDigestIsOfWhatIsReplicated(t *testing.T) {
 func BenchmarkSnapshot(b *testing.B) {
 	r, _ := benchmarkKeys(b, 1_000_000)
 	for b.Loop() {
-		c, err := r.IndexSnapshot()
+		c, err := r.Transfer.IndexSnapshot()
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -572,7 +573,7 @@ func BenchmarkWriteTo(b *testing.B) {
 	const n = 1_000_000
 	r, _ := benchmarkKeys(b, n)
 	for b.Loop() {
-		c, _ := r.IndexSnapshot()
+		c, _ := r.Transfer.IndexSnapshot()
 		if _, err := c.WriteTo(io.Discard); err != nil {
 			b.Fatal(err)
 		}

@@ -49,7 +49,7 @@ type Watch struct {
 //
 // Evictions and expiries know only the hash of a key. Its text is known if the bytes are in this
 // process; else the event is sent only if prefix is empty, without the key. An index that is
-// received from a peer ([Replica.Swap]) counts as one lost event, and so does the flush of a prefix
+// received from a peer ([transfer.Transfer.Swap]) counts as one lost event, and so does the flush of a prefix
 // that is received by reconciliation, which knows only its hash.
 func NewWatch(prefix string, capacity int, rs ...*Replica) *Watch {
 	w := &Watch{rs: rs, prefix: prefix, events: make(chan Event, capacity)}

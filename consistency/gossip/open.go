@@ -159,7 +159,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		e.loadSize()
 	}
 	e.cluster.HandleStream(wire.StreamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
-		return e.replica.Export(ctx, w)
+		return e.replica.Transfer.Export(ctx, w)
 	})
 	e.owners = owner.New(owner.Options{
 		Options: self, Core: e.core, Network: e.cluster, Nonce: disk.NewID(), Budget: e.o.Budget,

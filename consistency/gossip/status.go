@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/repair"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // Status is one member's view of its cluster.
@@ -106,7 +106,7 @@ func (e *Engine) Repairs() repair.Status {
 }
 
 // FetchMissing fetches the items that save lacks from peers: see [repair.Fetcher.FetchMissing].
-func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
+func (e *Engine) FetchMissing(ctx context.Context, save *transfer.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
 	return e.fetcher.FetchMissing(ctx, save, fn)
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 const (
@@ -97,9 +98,9 @@ type Engine struct {
 	sharer     *sharer // nil without Options.Rounds
 	fetcher    *repair.Fetcher
 	backfiller *repair.Backfiller
-	fetches    atomic.Int64                     // see maxFetches
-	stopCopy   func()                           // see startCopy; only the loop uses it
-	fetched    atomic.Pointer[replica.Prepared] // an index that the core has not received yet
+	fetches    atomic.Int64                      // see maxFetches
+	stopCopy   func()                            // see startCopy; only the loop uses it
+	fetched    atomic.Pointer[transfer.Prepared] // an index that the core has not received yet
 
 	replayed chan struct{} // closed by the loop after the replay of the log
 	ready    chan struct{} // closed by the loop when the level is first served

@@ -245,7 +245,7 @@ func (e *Engine) bootstrap(founders map[uint64]string, rest *raftlog.Salvage) er
 	}
 	if e.o.DataDir != "" {
 		// The data directory must be complete before any write is acknowledged.
-		index, err := e.replica.IndexSnapshot()
+		index, err := e.replica.Transfer.IndexSnapshot()
 		if err == nil {
 			err = e.save(&group.Save{Meta: meta, State: st.Encode(nil), Index: index})
 		}
@@ -267,7 +267,7 @@ func (e *Engine) load() error {
 			return err
 		}
 		e.store.SetConfState(meta.GetConfState())
-		return e.replica.ReadState(e.ctx, r)
+		return e.replica.Transfer.ReadState(e.ctx, r)
 	})
 	if err != nil {
 		return fmt.Errorf("data-dir %s: %w", e.o.DataDir, err)

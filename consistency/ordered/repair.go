@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/machine"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // Repairs reports read repair and backfill.
@@ -21,7 +22,7 @@ func (e *Engine) Repairs() repair.Status {
 }
 
 // FetchMissing calls fn with the peers' copies of the items that save lacks: see [repair.Fetcher.FetchMissing].
-func (e *Engine) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
+func (e *Engine) FetchMissing(ctx context.Context, save *transfer.Save, fn func(key []byte, it attune.Item) error) (found int64, err error) {
 	return e.fetcher.FetchMissing(ctx, save, fn)
 }
 

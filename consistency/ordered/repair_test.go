@@ -194,7 +194,7 @@ func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
 			stream, err := g.members[0].cluster.Stream(t.Context(), id, wire.StreamData, nil)
 			if err == nil {
 				defer stream.Close()
-				_, err = g.members[0].replica.Import(t.Context(), stream)
+				_, err = g.members[0].replica.Transfer.Import(t.Context(), stream)
 			}
 			if _, told := errors.AsType[*cluster.RemoteError](err); !told {
 				return fmt.Errorf("got %v, want an error from the peer", err)

@@ -53,7 +53,7 @@ func readSalvage(ctx context.Context, rest *raftlog.Salvage, m *machine.Machine)
 	err := rest.State(func(meta *pb.SnapshotMetadata, in *disk.StateReader) error {
 		err := restore(m, meta, in)
 		if err == nil {
-			err = m.Replica.InstallSalvaged(ctx, in)
+			err = m.Replica.Transfer.InstallSalvaged(ctx, in)
 		}
 		if err == nil {
 			last = meta.GetIndex()

@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/wire"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // checkTimeout bounds wire.CallApplied.
@@ -31,7 +31,7 @@ func (e *Engine) serve() {
 		if e.o.Shard != nil && !e.core.Serving() {
 			return group.ErrNotReady
 		}
-		return e.replica.Export(ctx, w)
+		return e.replica.Transfer.Export(ctx, w)
 	})
 	e.cluster.HandleStream(wire.StreamRelay, e.relayStream)
 	e.cluster.HandleCall(wire.CallTakeOver, e.serveTakeOver)
@@ -58,10 +58,10 @@ func (e *Engine) checkSource(ctx context.Context, peer cluster.Member, index uin
 
 // fetchIndex fetches the index of a peer's snapshot for the core.
 func (e *Engine) fetchIndex(f *group.IndexFetch) {
-	var index *replica.Prepared
+	var index *transfer.Prepared
 	r, err := e.stream(f.From, wire.StreamIndex, f.Request)
 	if err == nil {
-		index, err = e.replica.Prepare(r)
+		index, err = e.replica.Transfer.Prepare(r)
 		r.Close()
 	}
 	e.fetched.Store(index)

@@ -193,7 +193,7 @@ func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, r
 		return 0, err
 	}
 	defer stream.Close()
-	return f.replica.Import(ctx, rate.Reader(ctx, stream))
+	return f.replica.Transfer.Import(ctx, rate.Reader(ctx, stream))
 }
 
 // serveKeys streams the keys of this replica to a peer, for eachKeys.
@@ -230,7 +230,7 @@ func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, 
 		}
 		keys, request = append(keys, request[1:1+n]), request[1+n:]
 	}
-	return f.replica.ExportKeys(ctx, countingWriter{w, &f.served}, keys)
+	return f.replica.Transfer.ExportKeys(ctx, countingWriter{w, &f.served}, keys)
 }
 
 // Served returns the bytes of the keys and values that the backfills of peers have requested.

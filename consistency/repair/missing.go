@@ -6,14 +6,14 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // FetchMissing fetches the exact versions that save lacks from peers, and passes them to fn. It lists all keys of
 // each peer, as the index has only hashes, and requests the values one by one; so it may take long, and ends with
 // ctx. found is the number of fetched items. Errors: an error of fn, which ends the call; the cause of ctx;
 // failures of peers.
-func (f *Fetcher) FetchMissing(ctx context.Context, save *replica.Save, fn func(key []byte, it attune.Item) error) (found int64, failed error) {
+func (f *Fetcher) FetchMissing(ctx context.Context, save *transfer.Save, fn func(key []byte, it attune.Item) error) (found int64, failed error) {
 	ms, _ := f.peers()
 	for _, m := range ms {
 		if save.Missing() == 0 {

@@ -31,7 +31,7 @@ func TestFetchMissingCompletesASave(t *testing.T) {
 				c.store.forget(key)
 			}
 		}
-		save, err := a.Save(0, 1<<20)
+		save, err := a.Transfer.Save(0, 1<<20)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ type Arrival struct {
 	// replica serves.
 	Sharded bool
 
-	// Stream is the kind of the stream that peers serve with [replica.Replica.Export].
+	// Stream is the kind of the stream that peers serve with [transfer.Transfer.Export].
 	Stream byte
 	// Sources returns the peers that probably have all values, the best first.
 	Sources func() []cluster.Member

@@ -42,14 +42,14 @@ func newServers() *fakestore.Expirer { return fakestore.NewExpirer(func() int64 
 // restarted returns a replica with the index of old, which has no keys.
 func restarted(t *testing.T, old node, k kvadapter.Backend) node {
 	r := filledNode(t, k, 0)
-	snapshot, err := old.IndexSnapshot()
+	snapshot, err := old.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer snapshot.Close()
 	var state bytes.Buffer
 	_, err = snapshot.WriteTo(&state)
-	if err := errors.Join(err, r.Install(&state)); err != nil {
+	if err := errors.Join(err, r.Transfer.Install(&state)); err != nil {
 		t.Fatal(err)
 	}
 	return r

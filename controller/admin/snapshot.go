@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/snapshot"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 const (
@@ -53,7 +53,7 @@ func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !began.IsZero():
 		a.o.Log.Info("sent a snapshot", zap.Int64("bytes", out.n), zap.Duration("took", time.Since(began)), zap.Error(err))
-	case errors.Is(err, replica.ErrSaving):
+	case errors.Is(err, transfer.ErrSaving):
 		http.Error(w, "this controller is already sending a snapshot; retry later, or use another controller", http.StatusConflict)
 	default:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -106,7 +106,7 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 	}
 	header := a.header()
 	header.Clock = sh.Engine.Now()
-	save, err := sh.Replica.Save(header.Clock, a.o.Budget.Copies())
+	save, err := sh.Replica.Transfer.Save(header.Clock, a.o.Budget.Copies())
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (a *Server) saveShard(ctx context.Context, sh *Shard, begin func() io.Write
 
 // repair fetches missing values from peers, for at most repairTimeout. It returns the error of add;
 // values that peers lack, too, are counted as missing.
-func (a *Server) repair(ctx context.Context, engine consistency.Engine, save *replica.Save, add func(key []byte, it attune.Item) error) (failed error) {
+func (a *Server) repair(ctx context.Context, engine consistency.Engine, save *transfer.Save, add func(key []byte, it attune.Item) error) (failed error) {
 	missing := save.Missing()
 	peers, ok := engine.(consistency.Repairing)
 	if missing == 0 || !ok || a.c.Cluster() == nil {

@@ -43,7 +43,7 @@ type replicaReport struct {
 	Leaves       bool            `json:"leaves,omitempty"` // the replica is outgoing
 	Items        int64           `json:"items"`
 	Bytes        int64           `json:"bytes"`
-	Received     int64           `json:"received,omitempty"` // see [replica.Replica.Received]
+	Received     int64           `json:"received,omitempty"` // see [index.Index.Received]
 	BackendBytes int64           `json:"backend_bytes,omitempty"`
 	Values       int64           `json:"values,omitempty"`   // bytes of keys and values in a backend without a capacity
 	Bound        float64         `json:"bound,omitempty"`    // the fraction of its servers that it may take without eviction

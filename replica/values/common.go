@@ -170,3 +170,10 @@ func sleep(ctx context.Context, d time.Duration) {
 	case <-ctx.Done():
 	}
 }
+
+func (st *common) Load(h attune.KeyHash) (text []byte, rec kvadapter.Record) {
+	if loader, ok := st.backend.(kvadapter.Loader); ok {
+		text, rec, _ = loader.Load(h, nil)
+	}
+	return text, rec
+}

@@ -11,8 +11,11 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// BatchBytes limits the values that are read from or written to an external backend in one round trip.
-const BatchBytes = 1 << 20
+// These limit the values that are read from or written to an external backend in one round trip.
+const (
+	BatchLen   = 256
+	BatchBytes = 1 << 20
+)
 
 // external is what the stores outside this process share. Their writes go through the queue, under the lock of the
 // segment, so that readers find the bytes as soon as the index names them.

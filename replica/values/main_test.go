@@ -64,7 +64,7 @@ func mustMiss(t testing.TB, r *replica.Replica, key attune.Key) {
 
 func snapshot(t testing.TB, r *replica.Replica) []byte {
 	t.Helper()
-	c, err := r.IndexSnapshot()
+	c, err := r.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func snapshot(t testing.TB, r *replica.Replica) []byte {
 func mustInstall(t testing.TB, r *replica.Replica, stream []byte) {
 	t.Helper()
 	rd := bytes.NewReader(append(stream[:len(stream):len(stream)], "what follows"...))
-	if err := r.Install(rd); err != nil {
+	if err := r.Transfer.Install(rd); err != nil {
 		t.Fatal(err)
 	}
 	if rd.Len() != len("what follows") {

@@ -92,7 +92,7 @@ func TestSaveOfWhatTheBackendForgot(t *testing.T) {
 	}
 	now += 1500
 	r.Index.SetTime(now)
-	sv, err := r.Save(now, 1<<20)
+	sv, err := r.Transfer.Save(now, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,6 +37,8 @@ type Store interface {
 	// Takes checks that the backend would accept a value of size bytes, before the write is decided.
 	// Errors: those of [kvadapter.Expirer.Takes] and of [writebehind.Queue.Rejects].
 	Takes(key attune.Key, size int) error
+	// Load reads the key and the record of a hash, for a queued write that has no text. Both are zero if it fails.
+	Load(h attune.KeyHash) (text []byte, rec kvadapter.Record)
 	// HoldBytes makes the bytes of later changes wait in the queue until [writebehind.Queue.Release] releases them.
 	HoldBytes()
 

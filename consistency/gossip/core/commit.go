@@ -81,7 +81,7 @@ func (k *Core) FlushAll() error {
 	return nil
 }
 
-// FlushPrefix commits a change that [replica.Replica.PrefixRule] returned. Its version is newer than all local items,
+// FlushPrefix commits a change that [index.Index.PrefixRule] returned. Its version is newer than all local items,
 // whichever clock stamped them. The error may be [ErrBound].
 func (k *Core) FlushPrefix(c *attune.Change) error {
 	k.lockWhole()

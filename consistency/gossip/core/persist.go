@@ -142,7 +142,7 @@ func (k *Core) Renew() error {
 func (k *Core) Checkpoint(ctx context.Context) error {
 	d := &k.disk
 	k.lockWhole()
-	snapshot, err := k.replica.IndexSnapshot()
+	snapshot, err := k.replica.Transfer.IndexSnapshot()
 	if err != nil {
 		k.mu.Unlock()
 		return err

@@ -213,7 +213,7 @@ func (s *State) Load(ctx context.Context, j *journal.Journal) error {
 		for _, d := range vector {
 			s.skipTo(d, 0)
 		}
-		return s.Replica.ReadState(ctx, in)
+		return s.Replica.Transfer.ReadState(ctx, in)
 	})
 	if err == nil {
 		err = j.Replay(func(record []byte) error { return s.replay(record, true) })
@@ -234,7 +234,7 @@ func (s *State) Salvage(ctx context.Context, rest *disk.Salvage) error {
 		if _, err := s.readHead(in); err != nil {
 			return err
 		}
-		return s.Replica.InstallSalvaged(ctx, in)
+		return s.Replica.Transfer.InstallSalvaged(ctx, in)
 	})
 	if err != nil {
 		return err

@@ -142,7 +142,7 @@ type Core struct {
 
 	members   membership
 	self      departure
-	snaps     transfer
+	snaps     snapshots
 	offer     offer
 	retention retention
 	counts    Counts

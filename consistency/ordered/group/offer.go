@@ -12,7 +12,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // snapshotTimeout is how long a snapshot may be announced and not fetched. Once it is fetched, the follower has that
@@ -26,8 +26,8 @@ type offer struct {
 
 	mu     sync.Mutex // guards the rest
 	number uint64
-	index  uint64                 // the log index of the snapshot
-	snap   *replica.IndexSnapshot // nil if no snapshot is offered
+	index  uint64                  // the log index of the snapshot
+	snap   *transfer.IndexSnapshot // nil if no snapshot is offered
 	made   time.Duration
 	taken  bool // a stream is sending the snapshot, and will close it
 }
@@ -45,7 +45,7 @@ func (a announcement) names(number uint64) bool {
 }
 
 // open offers a snapshot, and returns its number.
-func (o *offer) open(snap *replica.IndexSnapshot, index uint64, now time.Duration) uint64 {
+func (o *offer) open(snap *transfer.IndexSnapshot, index uint64, now time.Duration) uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.number++

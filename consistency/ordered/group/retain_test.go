@@ -122,7 +122,7 @@ func TestSimSlowStateTransferNeedsOneSnapshot(t *testing.T) {
 		n.paused = true
 		write()
 		n.paused = false
-		index, err := n.rep.Prepare(stream)
+		index, err := n.rep.Transfer.Prepare(stream)
 		n.post(func() { n.core.IndexFetched(fetches[0], index, err) })
 		s.run(s.now + 2*group.SnapshotTimeout)
 		// A follower may ask again for a snapshot that was withdrawn, as the leader has repeated its announcement.

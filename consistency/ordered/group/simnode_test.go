@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/internal/wire"
-
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
@@ -27,8 +25,10 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/rounds"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // simNode is a controller and its disk.
@@ -105,7 +105,7 @@ func (n *simNode) boot(found bool) {
 		meta, err := group.Found(n.store, n.m, map[uint64]string{n.id: n.name()})
 		s.must(err)
 		if n.durable {
-			index, err := n.rep.IndexSnapshot()
+			index, err := n.rep.Transfer.IndexSnapshot()
 			s.must(err)
 			n.disk = n.write(&group.Save{Meta: meta, State: n.m.State.Encode(nil), Index: index})()
 		}
@@ -359,10 +359,10 @@ func (n *simNode) restart() {
 	n.s.must(n.m.Restore(n.disk.meta.GetIndex(), n.disk.meta.GetTerm(), n.disk.header))
 	n.store.SetConfState(n.disk.meta.GetConfState())
 	rd := bytes.NewReader(n.disk.data)
-	index, err := n.rep.Prepare(rd)
+	index, err := n.rep.Transfer.Prepare(rd)
 	n.s.must(err)
-	n.rep.Swap(index)
-	_, err = n.rep.Import(context.Background(), rd)
+	n.rep.Transfer.Swap(index)
+	_, err = n.rep.Transfer.Import(context.Background(), rd)
 	n.s.must(err)
 	n.start(true)
 }
@@ -394,9 +394,9 @@ func (n *simNode) transfer(from uint64, get func(o *simNode, w io.Writer) error,
 
 func (n *simNode) fetchIndex(f *group.IndexFetch) {
 	n.transfer(f.From, func(o *simNode, w io.Writer) error { return o.core.WriteIndex(f.Request, w) }, func(data []byte, err error) {
-		var index *replica.Prepared
+		var index *transfer.Prepared
 		if err == nil {
-			index, err = n.rep.Prepare(bytes.NewReader(data))
+			index, err = n.rep.Transfer.Prepare(bytes.NewReader(data))
 		}
 		n.core.IndexFetched(f, index, err)
 	})
@@ -404,10 +404,10 @@ func (n *simNode) fetchIndex(f *group.IndexFetch) {
 
 func (n *simNode) copyValues(index uint64) {
 	n.transfer(n.core.Leader(), func(o *simNode, w io.Writer) error {
-		return o.rep.Export(context.Background(), w)
+		return o.rep.Transfer.Export(context.Background(), w)
 	}, func(data []byte, err error) {
 		if err == nil && !n.starved {
-			_, err = n.rep.Import(context.Background(), bytes.NewReader(data))
+			_, err = n.rep.Transfer.Import(context.Background(), bytes.NewReader(data))
 		}
 		if err != nil || n.starved {
 			n.copyValues(index)
@@ -424,7 +424,7 @@ func (n *simNode) write(save *group.Save) func() *simState {
 	n.s.must(err)
 	save.Index.Close()
 	return func() *simState {
-		n.s.must(n.rep.Export(context.Background(), &buf))
+		n.s.must(n.rep.Transfer.Export(context.Background(), &buf))
 		return &simState{meta: save.Meta, header: save.State, data: buf.Bytes()}
 	}
 }

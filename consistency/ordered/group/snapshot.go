@@ -8,16 +8,14 @@ import (
 	"time"
 
 	"go.etcd.io/raft/v3"
-
-	"github.com/attunekv/attune/internal/wire"
-
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/replica/transfer"
 )
 
 // A member whose next entries were compacted gets a state transfer. Raft's snapshot is only a few bytes:
@@ -26,13 +24,13 @@ import (
 // saveRetry is the delay after a failed state write.
 const saveRetry = 10 * time.Second
 
-// transfer tracks the states that this member receives, and those that it writes to disk.
-type transfer struct {
-	fetching  bool              // the index of a snapshot is being fetched
-	prepared  *replica.Prepared // the fetched index, while its snapshot passes through Raft
-	announced uint64            // the log index of the snapshot that is being fetched or is prepared
-	installed uint64            // the log index of the newest installed snapshot
-	complete  bool              // this member has all values that its peers have
+// snapshots tracks the states that this member receives, and those that it writes to disk.
+type snapshots struct {
+	fetching  bool               // the index of a snapshot is being fetched
+	prepared  *transfer.Prepared // the fetched index, while its snapshot passes through Raft
+	announced uint64             // the log index of the snapshot that is being fetched or is prepared
+	installed uint64             // the log index of the newest installed snapshot
+	complete  bool               // this member has all values that its peers have
 
 	swapping chan struct{} // nil unless an index is being installed; closed when the replica has it
 	// acks wait for the end of that. Until the leader has them, it keeps the log after the snapshot.
@@ -55,7 +53,7 @@ type IndexFetch struct {
 type Save struct {
 	Meta  *pb.SnapshotMetadata
 	State []byte // for [machine.Machine.Restore]
-	Index *replica.IndexSnapshot
+	Index *transfer.IndexSnapshot
 }
 
 // snapshot returns the snapshot that Raft sends to a follower. While one snapshot is offered, a second follower must
@@ -64,7 +62,7 @@ func (c *Core) snapshot() (*pb.Snapshot, error) {
 	if _, open := c.offer.pinned(); open || c.snaps.saving {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
-	index, err := c.cfg.Machine.Replica.IndexSnapshot()
+	index, err := c.cfg.Machine.Replica.Transfer.IndexSnapshot()
 	if err != nil {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
@@ -99,7 +97,7 @@ func (c *Core) snapshotAnnounced(m *pb.Message) {
 }
 
 // IndexFetched passes the result of f to the Core.
-func (c *Core) IndexFetched(f *IndexFetch, index *replica.Prepared, err error) {
+func (c *Core) IndexFetched(f *IndexFetch, index *transfer.Prepared, err error) {
 	c.snaps.fetching = false
 	if err != nil {
 		c.cfg.Log.Warn("a snapshot could not be fetched; it will be tried again", zap.String("from", c.nameOf(f.From)), zap.Error(err))
@@ -144,12 +142,12 @@ func (c *Core) install(snap *pb.Snapshot) {
 }
 
 // installing reports whether a fetched index is on its way into the replica.
-func (t *transfer) installing() bool { return t.prepared != nil || t.swapping != nil }
+func (t *snapshots) installing() bool { return t.prepared != nil || t.swapping != nil }
 
 // beginSwap has the prepared index installed outside the turns, which go on answering heartbeats and votes.
 func (c *Core) beginSwap() {
 	rep, ended := c.cfg.Machine.Replica, make(chan struct{})
-	finish := rep.BeginSwap(c.snaps.prepared)
+	finish := rep.Transfer.BeginSwap(c.snaps.prepared)
 	c.snaps.swapping = ended
 	c.cfg.Swap(func() {
 		finish()
@@ -203,7 +201,7 @@ func (c *Core) tendSnapshots() {
 	if !c.cfg.Durable || !due || c.snaps.saving || c.snaps.installing() || c.now < c.snaps.saveWhen {
 		return
 	}
-	if index, err := c.cfg.Machine.Replica.IndexSnapshot(); err == nil { // an error means that another snapshot is open
+	if index, err := c.cfg.Machine.Replica.Transfer.IndexSnapshot(); err == nil { // an error means that another snapshot is open
 		c.snaps.saving, c.snaps.wanted = true, false
 		c.work.Save = &Save{c.position(), c.st.Encode(nil), index}
 	}

@@ -33,7 +33,7 @@ func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
 	})
 	s.ask(leader, simInput{verb: attune.Set, key: "k", value: "v"})
 	var stream bytes.Buffer
-	snap, err := leader.rep.IndexSnapshot()
+	snap, err := leader.rep.Transfer.IndexSnapshot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestSimUnusedFetchedIndexIsReleased(t *testing.T) {
 	if _, err := snap.WriteTo(&stream); err != nil {
 		t.Fatal(err)
 	}
-	index, err := n.rep.Prepare(&stream)
+	index, err := n.rep.Transfer.Prepare(&stream)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +127,7 @@ func TestSimTheLogAfterASnapshotIsKept(t *testing.T) {
 	if leader.store.Bytes() > 2*simLogBudget {
 		t.Errorf("%d bytes of log are kept", leader.store.Bytes())
 	}
-	index, err := leader.rep.IndexSnapshot() // one can be open at a time
+	index, err := leader.rep.Transfer.IndexSnapshot() // one can be open at a time
 	s.must(err)
 	index.Close()
 }

@@ -31,7 +31,7 @@ func (d *Decider) decidePrefix(prefix []byte) attune.Result {
 // hasPrefixes reports whether items may be flushed by prefix when everything pending is applied.
 func (d *Decider) hasPrefixes() bool { return len(d.prefixes) > 0 || d.replica.Index.HasPrefixes() }
 
-// prefixFloor is [replica.Replica.PrefixFloor] as it will be when everything pending is applied.
+// prefixFloor is [index.Index.PrefixFloor] as it will be when everything pending is applied.
 func (d *Decider) prefixFloor(text []byte) attune.Version {
 	for _, p := range slices.Backward(d.prefixes) {
 		if bytes.HasPrefix(text, p.prefix) {

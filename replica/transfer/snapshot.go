@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"errors"
@@ -9,10 +9,20 @@ import (
 	"github.com/attunekv/attune/replica/index"
 )
 
+// Sentinel errors of an IndexSnapshot.
+var (
+	// ErrSnapshotOpen is returned by IndexSnapshot while an earlier one is open. Close that first,
+	// or retry later.
+	ErrSnapshotOpen = errors.New("an index snapshot is already open")
+	// ErrSnapshotDone is returned by WriteTo when the IndexSnapshot was closed or already written.
+	// Take a new one.
+	ErrSnapshotDone = errors.New("index snapshot is closed or already written")
+)
+
 // IndexSnapshot is a snapshot of the index, to be written out while it changes. An entry that is
 // about to change, and was not written out yet, is copied first.
 type IndexSnapshot struct {
-	replica  *Replica
+	t        *Transfer
 	floor    attune.Version
 	views    [index.Segments]index.View
 	copies   [index.Segments]entryCopies // guarded by the lock of the segment
@@ -24,22 +34,22 @@ type IndexSnapshot struct {
 // IndexSnapshot takes a snapshot: every Apply and Flush that returned is in the IndexSnapshot, none
 // that begins later is. It takes some ten microseconds, whatever the index holds. The caller must
 // Close it. Errors: [ErrSnapshotOpen].
-func (r *Replica) IndexSnapshot() (*IndexSnapshot, error) {
-	if !r.snapshotOpen.CompareAndSwap(false, true) {
+func (t *Transfer) IndexSnapshot() (*IndexSnapshot, error) {
+	if !t.snapshotOpen.CompareAndSwap(false, true) {
 		return nil, ErrSnapshotOpen
 	}
-	c := &IndexSnapshot{replica: r}
-	r.Index.LockAll()
-	defer r.Index.UnlockAll()
-	c.floor = r.Index.Floor()
+	c := &IndexSnapshot{t: t}
+	t.index.LockAll()
+	defer t.index.UnlockAll()
+	c.floor = t.index.Floor()
 	preserve := c.preserve
 	for i := range index.Segments {
-		r.Index.SegmentAt(i).Open(&c.views[i], preserve)
+		t.index.SegmentAt(i).Open(&c.views[i], preserve)
 	}
 	return c, nil
 }
 
-// WriteTo writes the index as [Replica.Install] reads it, once, from any goroutine, while the
+// WriteTo writes the index as [Transfer.Install] reads it, once, from any goroutine, while the
 // replica is used. It implements [io.WriterTo]. Of the local state it includes the access time, so
 // that a new replica knows what to evict first. Errors: [ErrSnapshotDone], w's, those of the temporary file.
 func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
@@ -66,7 +76,7 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 				break
 			}
 			total += uint64(n)
-			c.replica.Index.NoteWork(int64(n))
+			c.t.index.NoteWork(int64(n))
 			if err := out.write(b[:4+n*index.FlatLen]); err != nil {
 				return out.n, err
 			}
@@ -80,7 +90,7 @@ func (c *IndexSnapshot) WriteTo(w io.Writer) (int64, error) {
 // block encodes the next entries of segment i into b as one block of the snapshot format, count included. It
 // returns the number of entries: 0 if there are no more in memory.
 func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
-	s, v := c.replica.Index.SegmentAt(i), &c.views[i]
+	s, v := c.t.index.SegmentAt(i), &c.views[i]
 	s.Lock()
 	defer s.Unlock()
 	if c.closed.Load() {
@@ -93,7 +103,7 @@ func (c *IndexSnapshot) block(i int, b []byte) (int, error) {
 			v.Take(at)
 			flat := v.Segment().Flatten(e)
 			flat.Encode(to)
-		} else if copied := c.copies[i].pop(&c.replica.budget.Index); copied != nil {
+		} else if copied := c.copies[i].pop(&c.t.budget.Index); copied != nil {
 			copied.Encode(to)
 		} else {
 			break
@@ -110,13 +120,13 @@ func (c *IndexSnapshot) Close() {
 		return
 	}
 	for i := range c.views {
-		s := c.replica.Index.SegmentAt(i)
+		s := c.t.index.SegmentAt(i)
 		s.Lock()
 		s.Close(&c.views[i])
 		left := c.copies[i]
 		c.copies[i] = entryCopies{}
 		s.Unlock()
-		left.free(&c.replica.budget.Index)
+		left.free(&c.t.budget.Index)
 	}
-	c.replica.snapshotOpen.Store(false)
+	c.t.snapshotOpen.Store(false)
 }

@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"bytes"
@@ -31,7 +31,7 @@ func (p *parts) Next() bool {
 // Wherever something is missing from a state, all items around it are there, and right.
 func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 	const keys, sizes = 3000, 300
-	a := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
+	a := open(fakestore.NewMemory())
 	value := func(i int) string { return string(bytes.Repeat([]byte{byte(i)}, i%sizes)) }
 	for i := range keys {
 		c := put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1)<<20, value(i))
@@ -55,16 +55,16 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 		}
 		p.rest = append(p.rest, all[from:])
 		p.Next()
-		b := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
+		b := open(fakestore.NewMemory())
 		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
-		if err := b.Values.RemoveLost(t.Context()); err != nil {
+		if err := b.values.RemoveLost(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		there := 0
 		for i := range keys {
-			it, err := b.Get(t.Context(), keyOf(b, fmt.Sprint(i)), nil, false)
+			it, err := b.get(keyOf(b, fmt.Sprint(i)))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -76,8 +76,8 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 				t.Fatalf("%d is %q with flags %d", i, it.Value, it.Flags)
 			}
 		}
-		if there < keys-int(lost) || there != b.Len() {
-			t.Fatalf("%d of %d items are there, and %d in the index; at most %.0f are damaged", there, keys, b.Len(), lost)
+		if there < keys-int(lost) || there != b.index.Len() {
+			t.Fatalf("%d of %d items are there, and %d in the index; at most %.0f are damaged", there, keys, b.index.Len(), lost)
 		}
 	})
 }
@@ -86,7 +86,7 @@ func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
 // a damaged length of a block costs that block and nothing else.
 func TestSimInstallSalvagedWithoutTheFirstLength(t *testing.T) {
 	const keys = 2000
-	a := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
+	a := open(fakestore.NewMemory())
 	for i := range keys {
 		c := put(keyOf(a, fmt.Sprint(i)), attune.Version(i+1)<<20, strings.Repeat("v", i%7))
 		c.Item.Flags = uint32(i)
@@ -94,17 +94,17 @@ func TestSimInstallSalvagedWithoutTheFirstLength(t *testing.T) {
 	}
 	for used := range uint64(256) {
 		for i := range index.Segments {
-			for at := range a.Index.SegmentAt(i).Len() {
-				a.Index.SegmentAt(i).At(at).Use(used << 2)
+			for at := range a.index.SegmentAt(i).Len() {
+				a.index.SegmentAt(i).At(at).Use(used << 2)
 			}
 		}
 		index := snapshot(t, a)
 		p := &parts{Reader: bytes.NewReader(index[:9]), rest: [][]byte{index[10:]}}
-		b := Open(Options{Backend: fakestore.NewMemory(), Gen: 1})
+		b := open(fakestore.NewMemory())
 		if err := b.InstallSalvaged(t.Context(), p); err != nil {
 			t.Fatal(err)
 		}
-		if lost := keys - b.Len(); lost > blockLen {
+		if lost := keys - b.index.Len(); lost > blockLen {
 			t.Errorf("used at %d: %d of %d items are lost", used<<2, lost, keys)
 		}
 	}

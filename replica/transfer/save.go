@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"bytes"
@@ -45,11 +45,11 @@ const (
 //
 // Until it is read, an item is in exactly one place: pending in a view, in changed, or in copies.
 type Save struct {
-	replica *Replica
-	now     uint64 // an entry's time: items that expired by then are skipped
-	floor   attune.Version
-	rules   *index.RuleSet
-	limit   int64
+	t     *Transfer
+	now   uint64 // an entry's time: items that expired by then are skipped
+	floor attune.Version
+	rules *index.RuleSet
+	limit int64
 
 	views [index.Segments]index.View
 	// changed has the items that have changed and whose bytes could not be copied then: they are in
@@ -80,25 +80,25 @@ type itemFunc = func(key []byte, it attune.Item) error
 
 // Save takes a snapshot: every change that was applied before is in the Save, none that comes later
 // is. now, in unix milliseconds, determines expiry. limit, in bytes, bounds the copies of items
-// that change before they are read. The caller must Close it. Errors: [ErrSaving], [ErrNoScan].
-func (r *Replica) Save(now, limit int64) (*Save, error) {
-	sv := &Save{replica: r, now: index.Time(now), limit: limit}
-	if !r.Values.CanList() {
+// that change before they are read. The caller must Close it. Errors: [ErrSaving], [values.ErrNoScan].
+func (t *Transfer) Save(now, limit int64) (*Save, error) {
+	sv := &Save{t: t, now: index.Time(now), limit: limit}
+	if !t.values.CanList() {
 		return nil, values.ErrNoScan
 	}
-	r.Index.LockAll()
-	defer r.Index.UnlockAll()
-	if !r.save.CompareAndSwap(nil, sv) {
+	t.index.LockAll()
+	defer t.index.UnlockAll()
+	if !t.save.CompareAndSwap(nil, sv) {
 		return nil, ErrSaving
 	}
-	sv.floor, sv.rules = r.Index.Floor(), r.Index.Rules.Clone()
-	sv.unread.Store(r.Index.Items())
+	sv.floor, sv.rules = t.index.Floor(), t.index.Rules.Clone()
+	sv.unread.Store(t.index.Items())
 	for i := range index.Segments {
-		s := r.Index.SegmentAt(i)
+		s := t.index.SegmentAt(i)
 		s.Open(&sv.views[i], sv.preserve)
 		// A scan may miss queued records that reach the backend meanwhile.
 		var queued []uint32
-		r.queue.Each(uint8(i), func(q *writebehind.Entry) {
+		t.queue.Each(uint8(i), func(q *writebehind.Entry) {
 			if e, at := s.Find(q.Key.Hash); e != nil && !q.Delete && q.Record.Stamp.Version == s.StoredOf(e) {
 				queued = append(queued, at)
 			}
@@ -112,8 +112,8 @@ func (r *Replica) Save(now, limit int64) (*Save, error) {
 
 // Close ends the Save: nothing is copied for it any more.
 func (sv *Save) Close() {
-	sv.replica.Index.CloseViews(&sv.views)
-	sv.replica.save.CompareAndSwap(sv, nil)
+	sv.t.index.CloseViews(&sv.views)
+	sv.t.save.CompareAndSwap(sv, nil)
 }
 
 // Missing is the number of items of the snapshot that were not given to fn, as this replica does
@@ -140,7 +140,7 @@ func (sv *Save) Each(ctx context.Context, fn itemFunc) error {
 // Lacks returns the item of a key, without its bytes, if it is still to be read. After Each has
 // returned, a caller that gets the bytes of version Stored elsewhere passes them to [Save.Emit].
 func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
-	s := sv.replica.Index.Segment(key.Hash)
+	s := sv.t.index.Segment(key.Hash)
 	s.Lock()
 	defer s.Unlock()
 	it, ok = sv.changed[key.Hash[0]>>56].get(key.Hash)
@@ -159,7 +159,7 @@ func (sv *Save) Lacks(key attune.Key) (it attune.Item, ok bool) {
 // Emit calls fn with an item of [Save.Lacks] and its bytes, unless it was read or copied
 // meanwhile. Errors: fn's.
 func (sv *Save) Emit(key attune.Key, it attune.Item, fn itemFunc) error {
-	s := sv.replica.Index.Segment(key.Hash)
+	s := sv.t.index.Segment(key.Hash)
 	s.Lock()
 	ok := sv.takeLocked(key.Hash)
 	s.Unlock()
@@ -200,7 +200,7 @@ func (sv *Save) flushed(text []byte, it *attune.Item) bool {
 // dead reports whether an item was expired or flushed at the snapshot, or may have expired in the
 // backend since.
 func (sv *Save) dead(e *index.Entry) bool {
-	return e.Expired(sv.now) || e.Version() <= sv.floor || sv.replica.Values.Forgotten(e)
+	return e.Expired(sv.now) || e.Version() <= sv.floor || sv.t.values.Forgotten(e)
 }
 
 // emitCopies emits the copied items, or returns why the Save has failed.
@@ -222,14 +222,14 @@ func (sv *Save) scanBackend(ctx context.Context, fn itemFunc) error {
 	var keys []attune.Key
 	var items []attune.Item
 	var failed error
-	err := sv.replica.Values.ExternalKeys(ctx, func(text []byte) bool {
-		key := attune.Key{Text: text, Hash: sv.replica.Hash(text)}
+	err := sv.t.values.ExternalKeys(ctx, func(text []byte) bool {
+		key := attune.Key{Text: text, Hash: sv.t.index.Hash(text)}
 		if it, ok := sv.Lacks(key); ok {
 			key.Text = bytes.Clone(text)
 			keys, items = append(keys, key), append(items, it)
 		}
 		failed = sv.emitCopies(fn)
-		if failed == nil && len(keys) == recordBatch {
+		if failed == nil && len(keys) == values.BatchLen {
 			failed = sv.emitFetched(ctx, keys, items, fn)
 			keys, items = keys[:0], items[:0]
 		}
@@ -247,13 +247,13 @@ func (sv *Save) emitFetched(ctx context.Context, keys []attune.Key, items []attu
 	for i := range items {
 		sizes[i] = items[i].Size
 	}
-	for i, found := range sv.replica.queue.Fetch(ctx, keys, sizes) {
+	for i, found := range sv.t.queue.Fetch(ctx, keys, sizes) {
 		it := items[i]
 		switch {
 		case errors.Is(found.Err, kvadapter.ErrNotFound):
 		case found.Err != nil:
 			return found.Err
-		case sv.replica.Index.MatchesItem(&it, &found.Record): // else it was copied and overwritten, or is missing
+		case sv.t.index.MatchesItem(&it, &found.Record): // else it was copied and overwritten, or is missing
 			it.Value = notNil(found.Record.Value)
 			if err := sv.Emit(keys[i], it, fn); err != nil {
 				return err
@@ -288,7 +288,7 @@ func (sv *Save) scanIndex(fn itemFunc) error {
 
 // nextBatch copies the next n items of segment i.
 func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
-	s, v := sv.replica.Index.SegmentAt(i), &sv.views[i]
+	s, v := sv.t.index.SegmentAt(i), &sv.views[i]
 	s.Lock()
 	defer s.Unlock()
 	for size, looked := 0, 0; n < saveItems && size < saveBytes && looked < 4*saveItems; looked++ {
@@ -310,13 +310,13 @@ func (sv *Save) nextBatch(i int, batch *[saveItems]saved) (n int, more bool) {
 
 // load copies an item, and reports whether its bytes are in this process: in the backend or its queue.
 func (sv *Save) load(s *index.Segment, e *index.Entry, to *saved) bool {
-	r := sv.replica
+	t := sv.t
 	to.item = s.Full(e)
-	to.text, to.item.Value = r.Values.Copy(e, &to.buf)
+	to.text, to.item.Value = t.values.Copy(e, &to.buf)
 	if to.text != nil {
 		return true
 	}
-	if q, ok := r.queue.Find(e.Hash()); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
+	if q, ok := t.queue.Find(e.Hash()); ok && !q.Delete && q.Record.Stamp.Version == to.item.Stored {
 		to.text, to.item.Value = q.Key.Text, notNil(q.Record.Value)
 	}
 	return to.text != nil
@@ -341,26 +341,26 @@ func (sv *Save) preserve(s *index.Segment, e *index.Entry) {
 // beforeWrites copies the bytes of changed items that writes will replace in an external backend. If
 // it does not have them, or does not respond, they are missing.
 func (sv *Save) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
-	r := sv.replica
+	t := sv.t
 	var keys []attune.Key
 	var sizes []int
 	for _, w := range writes {
-		s := r.Index.Segment(w.Key.Hash)
+		s := t.index.Segment(w.Key.Hash)
 		s.Lock()
 		if it, ok := sv.changed[w.Key.Hash[0]>>56].get(w.Key.Hash); ok && (w.Delete || w.Record.Stamp.Version != it.Stored) {
 			keys, sizes = append(keys, w.Key), append(sizes, it.Size)
 		}
 		s.Unlock()
 	}
-	for i, found := range r.queue.Fetch(ctx, keys, sizes) {
-		key, s := keys[i], r.Index.Segment(keys[i].Hash)
-		if loader, ok := r.backend.(kvadapter.Loader); ok && key.Text == nil {
-			key.Text, found.Record, _ = loader.Load(key.Hash, nil)
+	for i, found := range t.queue.Fetch(ctx, keys, sizes) {
+		key, s := keys[i], t.index.Segment(keys[i].Hash)
+		if key.Text == nil {
+			key.Text, found.Record = t.values.Load(key.Hash)
 		}
 		s.Lock()
 		it, ok := sv.changed[key.Hash[0]>>56].get(key.Hash)
 		it.Value = notNil(found.Record.Value)
-		if ok && found.Err == nil && r.Index.MatchesItem(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
+		if ok && found.Err == nil && t.index.MatchesItem(&it, &found.Record) && sv.addCopy(saved{text: key.Text, item: it}) {
 			sv.takeLocked(key.Hash)
 		}
 		s.Unlock()
@@ -391,9 +391,10 @@ func (sv *Save) fail(err error) {
 	sv.failed.Store(true)
 }
 
-// beforeWrites lets an open Save copy the records that writes will replace.
-func (r *Replica) beforeWrites(ctx context.Context, writes []kvadapter.Write) {
-	if sv := r.save.Load(); sv != nil {
-		sv.beforeWrites(ctx, writes)
+// notNil returns v, or an empty slice if v is nil, as a nil Value means that the bytes were not found.
+func notNil(v []byte) []byte {
+	if v == nil {
+		return []byte{}
 	}
+	return v
 }

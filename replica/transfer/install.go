@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"fmt"
@@ -26,18 +26,18 @@ const (
 
 // Install replaces the whole index, and the floor, by what [IndexSnapshot.WriteTo] wrote, and reads nothing beyond
 // it. Readers see the replacement atomically, after the whole snapshot was read and verified; until then, and if
-// Install fails, the index stays as it is. But see [Replica.Prepare] for the bytes of a full replica.
+// Install fails, the index stays as it is. But see [Transfer.Prepare] for the bytes of a full replica.
 //
 // The new index must be newer than every change applied here, as a log's snapshot is. Bytes stay in the backend and
 // its queue, and are served if the new index names their version; pending calls of AwaitStored are not affected. A
 // [kvadapter.Memory] frees all other bytes, as nothing else would ever remove them. An open IndexSnapshot is not
 // affected.
 //
-// Errors: [ErrCorrupt], rd's; [io.ErrUnexpectedEOF] if the stream ends early.
-func (r *Replica) Install(rd io.Reader) error {
-	in, err := r.Prepare(rd)
+// Errors: [index.ErrCorrupt], rd's; [io.ErrUnexpectedEOF] if the stream ends early.
+func (t *Transfer) Install(rd io.Reader) error {
+	in, err := t.Prepare(rd)
 	if err == nil {
-		r.Swap(in)
+		t.Swap(in)
 	}
 	return err
 }
@@ -91,8 +91,8 @@ func (in *Prepared) readBlock(src *sumReader, b []byte) (n uint32, err error) {
 	if err := src.read(b[:n*index.FlatLen]); err != nil {
 		return 0, err
 	}
-	in.replica.Index.NoteReceived(int64(n))
-	now := in.replica.Index.Now()
+	in.t.index.NoteReceived(int64(n))
+	now := in.t.index.Now()
 	for i := range n {
 		var flat index.FlatEntry
 		if err := flat.Decode((*[index.FlatLen]byte)(b[i*index.FlatLen:]), in.own.KeepsTombstones()); err != nil {

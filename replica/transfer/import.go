@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"bufio"
@@ -13,17 +13,17 @@ import (
 	"github.com/attunekv/attune/replica/values"
 )
 
-// Import reads what [Replica.Export] wrote and keeps, as Restore does, those bytes that the index names by then and
+// Import reads what [Transfer.Export] wrote and keeps, as Restore does, those bytes that the index names by then and
 // the backend does not have; n is their number. It may be called while the replica is used. A record that the
 // backend rejects as too large is skipped: a read will find it missing. A record for which an external backend has
 // no space is skipped too, as others may fit. A durable backend must store all records, so Import waits until it
 // has space. Records stored before an error remain valid.
 //
 // Import may read past the end of the stream, unless rd is a [bufio.Reader] of at least 64 KiB, which is left
-// exactly at the end. Errors: [ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a read
+// exactly at the end. Errors: [index.ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a read
 // of rd; [io.ErrUnexpectedEOF] if the stream ends early.
-func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
-	in := importer{r: r, ctx: ctx, src: newRecordReader(rd)}
+func (t *Transfer) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
+	in := importer{t: t, ctx: ctx, src: newRecordReader(rd)}
 	err = in.read()
 	if kept := in.flush(); err == nil {
 		err = kept // the last batch is stored even after a read error
@@ -36,23 +36,23 @@ func (r *Replica) Import(ctx context.Context, rd io.Reader) (n int64, err error)
 
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.
-func (r *Replica) ReadState(ctx context.Context, rd io.Reader) error {
-	if err := r.Install(rd); err != nil {
+func (t *Transfer) ReadState(ctx context.Context, rd io.Reader) error {
+	if err := t.Install(rd); err != nil {
 		return err
 	}
 	switch {
-	case r.Immediate():
-		_, err := r.Import(ctx, rd)
+	case t.values.Promises().Immediate:
+		_, err := t.Import(ctx, rd)
 		return err
-	case !r.Values.Promises().Durable:
-		return r.importQueued(rd)
+	case !t.values.Promises().Durable:
+		return t.importQueued(rd)
 	default:
 		return nil
 	}
 }
 
 // importQueued queues what exportLocal has written. Unlike Import, it does not wait for the servers, which may be down.
-func (r *Replica) importQueued(rd io.Reader) error {
+func (t *Transfer) importQueued(rd io.Reader) error {
 	buffered := bufio.NewReaderSize(rd, recordBuffer)
 	if _, err := buffered.Peek(1); errors.Is(err, io.EOF) { // the states of releases up to 9097e16 end with the index
 		return nil
@@ -69,19 +69,19 @@ func (r *Replica) importQueued(rd io.Reader) error {
 		if text == nil {
 			return src.end()
 		}
-		rec := values.Content{Key: attune.Key{Text: text, Hash: r.Hash(text)}, Stored: stored, Size: size}
+		rec := values.Content{Key: attune.Key{Text: text, Hash: t.index.Hash(text)}, Stored: stored, Size: size}
 		rec.Value = make([]byte, size)
 		if err := src.value(rec.Value); err != nil {
 			return err
 		}
-		r.Values.Requeue(&rec)
+		t.values.Requeue(&rec)
 	}
 }
 
 // importer stores records in batches, as a round trip to an external backend for each would take
 // far longer than receiving them.
 type importer struct {
-	r   *Replica
+	t   *Transfer
 	ctx context.Context
 	src *recordReader
 	n   int64 // records kept
@@ -112,11 +112,11 @@ func (in *importer) record() (more bool, err error) {
 	if text == nil {
 		return false, err
 	}
-	in.r.Index.NoteReceived(1)
+	in.t.index.NoteReceived(1)
 	if err := in.take(text, stored, size); err != nil {
 		return false, err
 	}
-	if len(in.recs) == recordBatch || in.size >= values.BatchBytes {
+	if len(in.recs) == values.BatchLen || in.size >= values.BatchBytes {
 		return true, in.flush()
 	}
 	return true, nil
@@ -125,11 +125,11 @@ func (in *importer) record() (more bool, err error) {
 // take reads a value, and adds it to the batch if the index names it and it is not queued already. Only then does
 // it allocate.
 func (in *importer) take(text []byte, stored attune.Version, size int) error {
-	rec := values.Content{Key: attune.Key{Text: text, Hash: in.r.Hash(text)}, Stored: stored, Size: size}
-	s := in.r.Index.Segment(rec.Key.Hash)
+	rec := values.Content{Key: attune.Key{Text: text, Hash: in.t.index.Hash(text)}, Stored: stored, Size: size}
+	s := in.t.index.Segment(rec.Key.Hash)
 	s.Lock()
-	named := in.r.Index.Names(s, rec.Key, stored, size)
-	queued := named && in.r.queue.Value(rec.Key.Hash, stored) != nil
+	named := in.t.index.Names(s, rec.Key, stored, size)
+	queued := named && in.t.queue.Value(rec.Key.Hash, stored) != nil
 	s.Unlock()
 	if !named || queued {
 		return in.src.skip(size)
@@ -151,7 +151,7 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 
 // flush stores the batch.
 func (in *importer) flush() error {
-	n, err := in.r.Values.RestoreAll(in.ctx, in.recs)
+	n, err := in.t.values.RestoreAll(in.ctx, in.recs)
 	in.n += n
 	clear(in.recs) // release large values
 	in.recs, in.memory, in.size = in.recs[:0], in.memory[:0], 0

@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"bytes"
@@ -17,17 +17,17 @@ func TestCopiesOfASnapshotAreBounded(t *testing.T) {
 	const n = 120_000
 	for _, how := range []string{"read", "read at once", "closed", "no file"} {
 		synctest.Test(t, func(t *testing.T) {
-			r := Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
+			r := open(embedded(t))
 			setAll := func(from int) {
 				for i := range n {
 					mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), attune.Version(from+i), ""))
 				}
 			}
 			setAll(1)
-			want, account := r.Index.Digest(), &r.budget.Index
+			want, account := r.index.Digest(), &r.budget.Index
 			account.SetLimit(1 << 20)
 			if how == "no file" {
-				r.Spill().Dir = "/missing"
+				r.budget.Spill.Dir = "/missing"
 			}
 			c, err := r.IndexSnapshot()
 			if err != nil {
@@ -45,8 +45,8 @@ func TestCopiesOfASnapshotAreBounded(t *testing.T) {
 			}
 			c.Close()
 			synctest.Wait()
-			if account.Used() != 0 || r.Spill().Used() != 0 {
-				t.Errorf("%s: %d bytes are left in memory, and %d in the file", how, account.Used(), r.Spill().Used())
+			if account.Used() != 0 || r.budget.Spill.Used() != 0 {
+				t.Errorf("%s: %d bytes are left in memory, and %d in the file", how, account.Used(), r.budget.Spill.Used())
 			}
 		})
 	}
@@ -57,7 +57,7 @@ func digestOf(t *testing.T, snapshot io.WriterTo) uint64 {
 	if _, err := snapshot.WriteTo(&stream); err != nil {
 		t.Fatal(err)
 	}
-	peer := Open(Options{Backend: embedded(t), Gen: 1, Seed: 1})
+	peer := open(embedded(t))
 	mustInstall(t, peer, stream.Bytes())
-	return peer.Index.Digest()
+	return peer.index.Digest()
 }

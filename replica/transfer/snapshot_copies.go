@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"slices"
@@ -32,7 +32,7 @@ type entryCopies struct {
 
 // preserve copies an entry of s, which is locked.
 func (c *IndexSnapshot) preserve(s *index.Segment, e *index.Entry) {
-	copies, account := &c.copies[e.Hash()[0]>>56], &c.replica.budget.Index
+	copies, account := &c.copies[e.Hash()[0]>>56], &c.t.budget.Index
 	if copies.n == len(copies.pages)*index.PageLen {
 		copies.pages = append(copies.pages, new(flatPage))
 		account.Add(flatPageBytes)
@@ -80,9 +80,9 @@ func (cs *entryCopies) spillable() int {
 // spill moves the copies of all segments to the temporary file, until they fit the budget or no more can be moved.
 func (c *IndexSnapshot) spill() {
 	defer c.spilling.Store(false)
-	for moved := true; moved && c.replica.budget.Index.Free() < 0; {
+	for moved := true; moved && c.t.budget.Index.Free() < 0; {
 		moved = false
-		for i := 0; i < index.Segments && c.replica.Spill().Usable(); i++ {
+		for i := 0; i < index.Segments && c.t.budget.Spill.Usable(); i++ {
 			if c.spillChunk(i) {
 				moved = true
 			}
@@ -92,7 +92,7 @@ func (c *IndexSnapshot) spill() {
 
 // spillChunk moves the oldest copies of segment i, and reports whether it did.
 func (c *IndexSnapshot) spillChunk(i int) bool {
-	s, copies := c.replica.Index.SegmentAt(i), &c.copies[i]
+	s, copies := c.t.index.SegmentAt(i), &c.copies[i]
 	s.Lock()
 	pages := slices.Clone(copies.pages[:copies.spillable()]) // full pages do not change
 	s.Unlock()
@@ -100,7 +100,7 @@ func (c *IndexSnapshot) spillChunk(i int) bool {
 	for n := range len(pages) * index.PageLen {
 		pages[n/index.PageLen][n%index.PageLen].Encode((*[index.FlatLen]byte)(encoded[n*index.FlatLen:]))
 	}
-	chunk := c.replica.Spill().Put(encoded)
+	chunk := c.t.budget.Spill.Put(encoded)
 	if chunk == nil {
 		return false
 	}
@@ -108,7 +108,7 @@ func (c *IndexSnapshot) spillChunk(i int) bool {
 	needed := !copies.reading && !c.closed.Load()
 	if needed {
 		copies.spilled = append(copies.spilled, chunk)
-		copies.dropPages(len(pages), &c.replica.budget.Index)
+		copies.dropPages(len(pages), &c.t.budget.Index)
 	}
 	s.Unlock()
 	if !needed {
@@ -132,7 +132,7 @@ func (c *IndexSnapshot) spilledBlock(i int, b []byte) (int, error) {
 
 // takeSpilled returns a chunk of segment i, which the caller frees, or nil if there is none.
 func (c *IndexSnapshot) takeSpilled(i int) (*spill.Chunk, error) {
-	s, copies := c.replica.Index.SegmentAt(i), &c.copies[i]
+	s, copies := c.t.index.SegmentAt(i), &c.copies[i]
 	s.Lock()
 	defer s.Unlock()
 	if c.closed.Load() {

@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"bufio"
@@ -16,7 +16,7 @@ type Torn interface {
 	Next() bool
 }
 
-// InstallSalvaged is [Replica.Install] for the intact parts of an index, and [Replica.Import] for what
+// InstallSalvaged is [Transfer.Install] for the intact parts of an index, and [Transfer.Import] for what
 // follows it, if the backend is memory in this process. Errors: those of reading,
 // [io.ErrUnexpectedEOF] if the beginning is missing.
 //
@@ -25,11 +25,11 @@ type Torn interface {
 // A gap is usually followed by the start of an index block or of a value record. In a state of an earlier release
 // that start may be anywhere, so it is searched for. A misidentified entry does no harm, as no client has a key
 // with its hash; and bytes count only if an entry names them.
-func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
-	t := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*index.FlatLen))}
-	prepared := r.prepared()
+func (t *Transfer) InstallSalvaged(ctx context.Context, rd Torn) error {
+	gaps := torn{rd, bufio.NewReaderSize(rd, 2*(4+blockLen*index.FlatLen))}
+	prepared := t.prepared()
 	defer prepared.Close()
-	in, src := &prepared.own, &sumReader{r: t.buf}
+	in, src := &prepared.own, &sumReader{r: gaps.buf}
 	if err := readFloor(in, src); err != nil {
 		return err
 	}
@@ -38,10 +38,10 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 		n, err := prepared.readBlock(src, b)
 		more = n > 0
 		// After damage, a count of 0 need not be the end of the index.
-		damaged = damaged || missing(err)
-		falseEnd := damaged && n == 0 && err == nil && !valuesFollow(in, t.buf)
-		if missing(err) || falseEnd {
-			_, err = t.seek(2*(4+len(b)), func(b []byte) bool {
+		damaged = damaged || isDamage(err)
+		falseEnd := damaged && n == 0 && err == nil && !valuesFollow(in, gaps.buf)
+		if isDamage(err) || falseEnd {
+			_, err = gaps.seek(2*(4+len(b)), func(b []byte) bool {
 				more = blockAt(in, b)
 				return more || recordAt(in, b)
 			})
@@ -50,18 +50,18 @@ func (r *Replica) InstallSalvaged(ctx context.Context, rd Torn) error {
 			return err
 		}
 	}
-	r.Swap(prepared)
-	if r.memory == nil {
+	t.Swap(prepared)
+	if !t.values.Promises().Immediate {
 		return nil
 	}
-	im := importer{r: r, ctx: ctx, src: newRecordReader(t.buf)}
+	im := importer{t: t, ctx: ctx, src: newRecordReader(gaps.buf)}
 	im.src.trusted = true
 	for {
-		more, err := t.seek(recordHead+index.MaxKey, func(b []byte) bool { return recordAt(&r.Index, b) })
+		more, err := gaps.seek(recordHead+index.MaxKey, func(b []byte) bool { return recordAt(t.index, b) })
 		for more && err == nil {
 			more, err = im.record()
 		}
-		if !missing(err) {
+		if !isDamage(err) {
 			return errors.Join(err, im.flush())
 		}
 	}
@@ -75,8 +75,8 @@ func valuesFollow(x *index.Index, buf *bufio.Reader) bool {
 	return len(b) == rest || (len(b) > rest && recordAt(x, b[rest:]))
 }
 
-// missing reports whether err comes from a gap, or from misidentified data.
-func missing(err error) bool {
+// isDamage reports whether err comes from a gap, or from misidentified data.
+func isDamage(err error) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, index.ErrCorrupt)
 }
 

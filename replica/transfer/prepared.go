@@ -1,4 +1,4 @@
-package replica
+package transfer
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ const preparedExcess = 64
 // index already, and a second copy of them would take up to half of its memory. So a Prepared shares those with the
 // replica, by copy-on-write.
 type Prepared struct {
-	replica *Replica
+	t *Transfer
 	// The lock of each segment of the replica guards the same segment of these two.
 	own    index.Index                // the entries that differ from those of the replica
 	shared [index.Segments]index.View // the other entries are pending here
@@ -35,10 +35,10 @@ type Prepared struct {
 // Prepare is the slow part of Install, and changes no entry. The caller must pass the result to Swap, or Close it.
 //
 // The replica may have no room for the entries that differ. Over an external backend they then go to the temporary
-// file. A backend in this process frees bytes that the snapshot has superseded: reading these returns [ErrGone], even
+// file. A backend in this process frees bytes that the snapshot has superseded: these are missing from then on, even
 // if Prepare fails.
-func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
-	in := r.prepared()
+func (t *Transfer) Prepare(rd io.Reader) (*Prepared, error) {
+	in := t.prepared()
 	if err := in.read(rd); err != nil {
 		in.Close()
 		return nil, fmt.Errorf("index of a snapshot: %w", err)
@@ -46,17 +46,17 @@ func (r *Replica) Prepare(rd io.Reader) (*Prepared, error) {
 	return in, nil
 }
 
-func (r *Replica) prepared() *Prepared {
-	in := &Prepared{replica: r}
-	in.own.InitLike(&r.Index)
+func (t *Transfer) prepared() *Prepared {
+	in := &Prepared{t: t}
+	in.own.InitLike(t.index)
 	unshare := func(s *index.Segment, e *index.Entry) { in.own.AddFlat(new(s.Flatten(e))) }
-	r.Index.OpenEmptyViews(&in.shared, unshare)
+	t.index.OpenEmptyViews(&in.shared, unshare)
 	return in
 }
 
 // Close discards an index that is not installed. After Swap it does nothing.
 func (in *Prepared) Close() {
-	in.replica.Index.CloseViews(&in.shared)
+	in.t.index.CloseViews(&in.shared)
 	for _, chunk := range in.spilled {
 		chunk.Free()
 	}
@@ -72,7 +72,7 @@ func (in *Prepared) add(flat *index.FlatEntry, now uint64) error {
 	if in.spilled[number] != nil {
 		return fmt.Errorf("%w: the entry of hash %x is out of order", index.ErrCorrupt, flat.Hash)
 	}
-	s, shared := in.replica.Index.SegmentAt(number), &in.shared[number]
+	s, shared := in.t.index.SegmentAt(number), &in.shared[number]
 	s.Lock()
 	defer s.Unlock()
 	e, at := s.Find(flat.Hash)
@@ -104,12 +104,12 @@ func (in *Prepared) heir(s *index.Segment, e *index.Entry) *index.Entry {
 
 // makeRoom frees memory of a segment, if memory is short. The snapshot's part of that segment must have been read.
 func (in *Prepared) makeRoom(number int) {
-	r := in.replica
-	limit := r.Room.Own()
-	needed := r.Room.Usage() + int64(in.resident)*index.Overhead
+	t := in.t
+	limit := t.room.Own()
+	needed := t.room.Usage() + int64(in.resident)*index.Overhead
 	switch {
-	case limit == 0 || r.Len() == 0 || needed <= limit+limit/preparedExcess:
-	case !r.Room.CountsValues():
+	case limit == 0 || t.index.Len() == 0 || needed <= limit+limit/preparedExcess:
+	case !t.room.CountsValues():
 		in.spill(number)
 	default:
 		in.freeSuperseded(number)
@@ -118,8 +118,8 @@ func (in *Prepared) makeRoom(number int) {
 
 // spill moves the entries of a segment of own to the temporary file.
 func (in *Prepared) spill(number int) {
-	s, own := in.replica.Index.SegmentAt(number), in.own.SegmentAt(number)
-	if !in.replica.Spill().Usable() {
+	s, own := in.t.index.SegmentAt(number), in.own.SegmentAt(number)
+	if !in.t.budget.Spill.Usable() {
 		return
 	}
 	s.Lock()
@@ -130,7 +130,7 @@ func (in *Prepared) spill(number int) {
 		flat.Encode((*[index.FlatLen]byte)(in.encoded[i*index.FlatLen:]))
 	}
 	s.Unlock()
-	chunk := in.replica.Spill().Put(in.encoded)
+	chunk := in.t.budget.Spill.Put(in.encoded)
 	s.Lock()
 	defer s.Unlock()
 	if chunk == nil || own.Len() != n { // a change of the replica may have added an entry
@@ -144,7 +144,7 @@ func (in *Prepared) spill(number int) {
 
 // unspill adds the spilled entries of a segment to the replica, whose gate is closed.
 func (in *Prepared) unspill(number int) {
-	chunk, s := in.spilled[number], in.replica.Index.SegmentAt(number)
+	chunk, s := in.spilled[number], in.t.index.SegmentAt(number)
 	if chunk == nil {
 		return
 	}
@@ -154,58 +154,57 @@ func (in *Prepared) unspill(number int) {
 		_ = flat.Decode((*[index.FlatLen]byte)(encoded), in.own.KeepsTombstones()) // it was valid when it was read
 		s.InsertFlat(&flat)
 	}
-	in.replica.Index.Account(s)
+	in.t.index.Account(s)
 }
 
 // freeSuperseded frees the records of a segment that Swap would free.
 func (in *Prepared) freeSuperseded(number int) {
-	r := in.replica
-	defer r.Values.CompactAll()
+	t := in.t
+	defer t.values.CompactAll()
 	free := func(s *index.Segment, e *index.Entry, i uint32) {
 		// An entry may also differ because the replica has overtaken the snapshot meanwhile.
 		superseded := !in.shared[number].Pending(i) && e.Version() < in.newest
 		if superseded && values.HasState(e) && in.heir(s, e) == nil {
 			s.BeforeChange(i)
-			r.Values.Release(e)
+			t.values.Release(e)
 		}
 	}
 	var p index.Pass
 	for p.Seek(number); p.Segment() == number; {
-		r.Index.Walk(&p, index.WalkChunk, free)
+		t.index.Walk(&p, index.WalkChunk, free)
 	}
 }
 
 // Swap completes Install, and may be called only once for each Prepared. It takes time for each entry that differs,
 // unless the replica is empty, and calls that need an entry wait meanwhile.
-func (r *Replica) Swap(in *Prepared) { r.swap(in, r.Index.CloseGate()) }
+func (t *Transfer) Swap(in *Prepared) { t.swap(in, t.index.CloseGate()) }
 
 // BeginSwap is Swap in two parts. It returns at once, and no later call sees the old entries. Some goroutine must then
 // call finish, once.
-func (r *Replica) BeginSwap(in *Prepared) (finish func()) {
-	g := r.Index.CloseGate()
-	return func() { r.swap(in, g) }
+func (t *Transfer) BeginSwap(in *Prepared) (finish func()) {
+	g := t.index.CloseGate()
+	return func() { t.swap(in, g) }
 }
 
-func (r *Replica) swap(in *Prepared, g *index.Gate) {
-	if sv := r.save.Load(); sv != nil {
+func (t *Transfer) swap(in *Prepared, g *index.Gate) {
+	if sv := t.save.Load(); sv != nil {
 		sv.fail(ErrSaveReplaced)
 	}
 	for i := range index.Segments {
 		in.removeUnshared(i)
-		r.Index.TakeEntries(r.Index.SegmentAt(i), in.own.SegmentAt(i))
+		t.index.TakeEntries(t.index.SegmentAt(i), in.own.SegmentAt(i))
 		in.unspill(i)
 	}
-	r.Index.TakeTotals(&in.own)
-	r.Values.Installed(in.own.Items())
-	r.Index.OpenGate(g)
-	r.Values.CompactAll()
-	r.watchers.lose()
-	r.Policy.IndexReplaced()
+	t.index.TakeTotals(&in.own)
+	t.values.Installed(in.own.Items())
+	t.index.OpenGate(g)
+	t.values.CompactAll()
+	t.replaced()
 }
 
 // removeUnshared removes the entries that are not shared from a segment of the replica, whose gate is closed.
 func (in *Prepared) removeUnshared(number int) {
-	s, shared := in.replica.Index.SegmentAt(number), &in.shared[number]
+	s, shared := in.t.index.SegmentAt(number), &in.shared[number]
 	defer s.Close(shared)
 	for i := s.Len(); i > 0; { // downwards, as the last entry takes the place of a removed one
 		if shared.AllPendingBelow(i) {
@@ -216,12 +215,14 @@ func (in *Prepared) removeUnshared(number int) {
 		if shared.Pending(i) {
 			continue
 		}
-		if e := s.At(i); values.HasState(e) {
+		s.BeforeChange(i) // an open view may have to copy the entry
+		e := s.At(i)
+		if values.HasState(e) {
 			if heir := in.heir(s, e); heir != nil {
-				s.BeforeChange(i)
 				values.Inherit(heir, e)
 			}
 		}
-		in.replica.remove(s, i)
+		in.t.values.Release(e)
+		in.t.index.Remove(s, i)
 	}
 }
