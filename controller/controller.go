@@ -160,10 +160,11 @@ func (n *Node) Ready() error {
 	if !n.env.Opened.Load() {
 		return n.openingError()
 	}
-	if n.serversDown.Load() {
+	err := cmp.Or(n.secondCluster(), n.shards.Health())
+	if err == nil && n.serversDown.Load() {
 		return n.serversError()
 	}
-	return cmp.Or(n.secondCluster(), n.shards.Health())
+	return err
 }
 
 // Addrs lists the client addresses, as bound.

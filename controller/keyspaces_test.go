@@ -187,7 +187,7 @@ func TestMigrationNeedsMemory(t *testing.T) {
 		}
 		change(t, n, "", "eviction=none")
 		fails("raise memory-limit", "", "level=sequential")
-		fails("raise its share", "k", "memory=10%")
+		fails("add the option memory=", "k", "memory=10%")
 		cfg.MemoryLimit *= 2
 		if err := n.Reconfigure(cfg); err != nil {
 			t.Fatal(err)

@@ -3,7 +3,6 @@ package controller
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -100,10 +99,10 @@ func (n *Node) followRooms() {
 func (n *Node) serversError() error {
 	for sh := range n.shards.Serving() {
 		if _, why := sh.Replica.Missing.Completeness(); why != nil {
-			return fmt.Errorf("%s: %w", health.ServersAreDown, why)
+			return fmt.Errorf("%w: %w", health.ErrServersDown, why)
 		}
 	}
-	return errors.New(health.ServersAreDown)
+	return health.ErrServersDown
 }
 
 // boundByPeers limits shards to the smallest servers of their holders. Any holder may accept a write, and without eviction

@@ -179,6 +179,10 @@ func TestSaveOfAStoreThatLostSome(t *testing.T) {
 		}
 	}
 	m.Kill()
+	attunetest.Eventually(t, "the controller has noticed", func() bool {
+		_, _, code := run(t, "", "ready", "--admin", from.admin)
+		return code != 0
+	})
 	out, errs, code := run(t, "", "snapshot", "save", "-", "--admin", from.admin)
 	if code != 2 || !strings.Contains(errs, "was not completed") {
 		t.Errorf("save without the store: %d %q", code, errs)

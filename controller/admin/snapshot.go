@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/snapshot"
 	"github.com/attunekv/attune/replica/transfer"
 )
@@ -33,7 +34,8 @@ func (a *Server) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 		cancel(context.Cause(a.ctx))
 		_ = out.control.SetWriteDeadline(time.Now().Add(time.Second)) // for the error response
 	})()
-	if err := a.c.Ready(); err != nil {
+	// Without servers, the values may still be in the queue or in the hot cache.
+	if err := a.c.Ready(); err != nil && !errors.Is(err, health.ErrServersDown) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}

@@ -34,7 +34,7 @@ func (s *State) served() Answer {
 	name, unavailable := s.Stats["name"], s.number("shards_unavailable")
 	peerServes := slices.ContainsFunc(s.InState("ready"), func(member string) bool { return member != name })
 	switch {
-	case strings.HasPrefix(s.Stats["health"], ServersAreDown):
+	case strings.HasPrefix(s.Stats["health"], ErrServersDown.Error()):
 		return Answer{"bad", "No value is served", "store-down"}
 	case !s.serves() && peerServes:
 		return Answer{"bad", name + " does not serve", "not-ready"}

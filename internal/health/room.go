@@ -1,6 +1,7 @@
 package health
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -46,8 +47,8 @@ func (r Room) name() string {
 	return strings.TrimSpace("the backend " + r.Backend)
 }
 
-// ServersAreDown begins the status of a cluster for which [AllDown] holds.
-const ServersAreDown = "all backend servers of the cluster are down"
+// ErrServersDown begins the status of a cluster for which [AllDown] holds.
+var ErrServersDown = errors.New("all backend servers of the cluster are down")
 
 // AllDown reports whether the rooms have shards, and keep all of their values in servers that are down.
 func AllDown(rooms []Room) (down bool) {
