@@ -151,7 +151,7 @@ func TestFits(t *testing.T) {
 // nothing is a memory that costs nothing, to measure the index alone.
 type nothing struct{ *fakestore.Memory }
 
-func (n nothing) Attach(kvadapter.Index, uint32) kvadapter.Records { return n }
+func (n nothing) Attach(kvadapter.Index) kvadapter.Records { return n }
 
 func (nothing) Write(*kvadapter.Handle, attune.Key, kvadapter.Record) error { return nil }
 
