@@ -87,16 +87,8 @@ func (r *Replica) ApplyAt(c *attune.Change, at time.Duration) (applied bool, err
 		}
 		return true, nil
 	}
-	return true, r.put(s, e, c)
-}
-
-// put stores the value of c, which e names.
-func (r *Replica) put(s *index.Segment, e *index.Entry, c *attune.Change) error {
 	s.Stored++
-	if r.memory != nil {
-		return r.memory.Put(s, e, c.Key, c.Item.Value)
-	}
-	return r.Values.Put(s, e, c.Key, c.Item.Value)
+	return true, r.Values.Put(s, e, c.Key, c.Item.Value)
 }
 
 // holds reports whether c may be applied over e, which may be nil. A flushed entry counts as absent, except to a

@@ -141,7 +141,8 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 
 	switch {
 	case carries:
-		err = r.put(s, e, c)
+		s.Stored++
+		err = r.Values.Put(s, e, c.Key, c.Item.Value)
 	case c.Item.Deleted:
 		r.Values.Release(e)
 		if had && r.goesToBackend(c) { // the delete of an absent key has no record to remove

@@ -84,7 +84,7 @@ type Replica struct {
 	Policy   policy.Policy
 	Transfer transfer.Transfer
 
-	memory       *values.Memory     // Values if it is in this process, for the direct calls of gets and sets; else nil
+	memory       *values.Memory     // Values if it is in this process, for the direct calls of gets; else nil
 	queue        *writebehind.Queue // of Values
 	backend      kvadapter.Backend
 	budget       *budget.Budget

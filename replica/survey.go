@@ -8,11 +8,10 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
-	"github.com/attunekv/attune/replica/values"
 )
 
 // ItemOverhead is the approximate memory of an item besides its key and value, in bytes.
-const ItemOverhead = index.Overhead + values.RecordOverhead
+const ItemOverhead = index.Overhead + room.RecordOverhead
 
 // Surveyed describes a live item.
 type Surveyed struct {

@@ -21,7 +21,8 @@ func (x *Index) Add(s *Segment, h attune.KeyHash) (*Entry, Edit) {
 // Change begins an Edit of e, the entry at position i.
 func (x *Index) Change(s *Segment, e *Entry, i uint32) Edit {
 	s.BeforeChange(i)
-	x.countSize(s, e, -1)
+	x.countBytes(s, e, -1)
+	x.countExpiring(e, -1)
 	return Edit{wasBare: e.Bare()}
 }
 
@@ -42,7 +43,8 @@ func (x *Index) SetTombstone(s *Segment, e *Entry, m Mark) {
 
 // Commit ends an Edit of e.
 func (x *Index) Commit(s *Segment, e *Entry, edit Edit) {
-	x.countSize(s, e, 1)
+	x.countBytes(s, e, 1)
+	x.countExpiring(e, 1)
 	switch bare := e.Bare(); {
 	case edit.added:
 		x.number(bare).Add(1)
@@ -78,14 +80,9 @@ func (x *Index) Remove(s *Segment, i uint32) {
 
 // count adds (1) or subtracts (-1) e in the totals.
 func (x *Index) count(s *Segment, e *Entry, by int64) {
-	x.countSize(s, e, by)
-	x.number(e.Bare()).Add(by)
-}
-
-// countSize is count without updating the number of entries.
-func (x *Index) countSize(s *Segment, e *Entry, by int64) {
 	x.countBytes(s, e, by)
 	x.countExpiring(e, by)
+	x.number(e.Bare()).Add(by)
 }
 
 // countBytes adds (1) or subtracts (-1) the key and the value of e in the totals.

@@ -8,6 +8,9 @@ import (
 	"github.com/attunekv/attune/replica/index"
 )
 
+// RecordOverhead is the approximate memory of a record in this process besides its key and value, in bytes.
+const RecordOverhead = 8
+
 // TombstoneBytes is the memory of a tombstone. The limit counts it only after [Account.ChargeTombstones].
 const TombstoneBytes = index.Overhead
 
@@ -17,8 +20,8 @@ type Store interface {
 	Used() int64
 	// Unused is the memory that it holds besides, in partly filled pages.
 	Unused() int64
-	// Footprint estimates what one item adds to Used, by the lengths of its key and value.
-	Footprint(key, value int) int64
+	// KeyFootprint estimates what a key of some length adds to Used, if its value is outside this process.
+	KeyFootprint(length int) int64
 	// Capacity is the limit of the index's BackendBytes; 0 means no limit.
 	Capacity() int64
 	// SetShare sets the fraction of the backend's capacity that this replica may use. The initial share is 1.
@@ -136,6 +139,11 @@ func (a *Account) TighterCapacity() int64 {
 	if a.index.Cost() == nil {
 		return 0
 	}
+	return a.capacityIfTighter()
+}
+
+// capacityIfTighter is a function of its own, so that TighterCapacity is inlined.
+func (a *Account) capacityIfTighter() int64 {
 	capacity, memory := a.store.Capacity(), a.limit.Load()
 	if memory == 0 || float64(a.index.BackendBytes())*float64(memory) > float64(a.firmUsage())*float64(capacity) {
 		return capacity
@@ -238,10 +246,13 @@ func (a *Account) Content() int64 {
 
 // Footprint estimates what an item counts against the tighter limit, by the lengths of its key and value.
 func (a *Account) Footprint(key, value int) int64 {
+	if a.CountsValues() { // each embedded set comes here twice, so it makes no call
+		return index.Overhead + RecordOverhead + int64(key) + int64(value)
+	}
 	if a.TighterCapacity() > 0 {
 		return a.index.Cost()(key, value)
 	}
-	return index.Overhead + a.tombstoneReserve() + a.store.Footprint(key, value)
+	return index.Overhead + a.tombstoneReserve() + a.store.KeyFootprint(key)
 }
 
 // EntryFootprint is the Footprint of the item of e.

@@ -66,8 +66,7 @@ func (st *disk) Reclaim(ctx context.Context, log *zap.Logger, persisted func(con
 // diskCost is the [kvadapter.Cost] of a Bounded backend.
 func diskCost(key, value int) int64 { return kvadapter.DiskOverhead + int64(key) + int64(value) }
 
-func (*disk) Used() int64              { return 0 }
-func (*disk) Footprint(_, _ int) int64 { return 0 }
+func (*disk) Used() int64 { return 0 }
 
 func (st *disk) Capacity() int64 {
 	if st.bounded == nil {

@@ -8,9 +8,6 @@ import (
 	"github.com/attunekv/attune/replica/index"
 )
 
-// RecordOverhead is the approximate memory of a record in this process besides its key and value, in bytes.
-const RecordOverhead = 8
-
 // A step of compaction moves hundreds of records. Passes over the index free memory much faster than that, so changes
 // that each took a step would do the work of the pass: a pipeline or a frame of updates, for tenths of a second.
 const (
@@ -41,9 +38,15 @@ func (st *common) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle, kvad
 // recordsOf returns the records that the handle of e refers to.
 func (st *common) recordsOf(e *index.Entry) kvadapter.Records {
 	if e.Record >= kvadapter.FirstOverflowHandle {
-		if large, ok := st.records.(kvadapter.Overflowing); ok {
-			return large.Overflow(e.Hash())
-		}
+		return st.overflowOf(e)
+	}
+	return st.records
+}
+
+// overflowOf is a function of its own, so that recordsOf is inlined.
+func (st *common) overflowOf(e *index.Entry) kvadapter.Records {
+	if large, ok := st.records.(kvadapter.Overflowing); ok {
+		return large.Overflow(e.Hash())
 	}
 	return st.records
 }

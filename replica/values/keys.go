@@ -7,6 +7,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/room"
 )
 
 // Cache servers find a record by the text of its key. So the index keeps that text for as long as the servers, or
@@ -34,7 +35,7 @@ func isMissing(e *index.Entry) bool { return e.Record == recordMissing || e.Reco
 func (*servers) needsListing(e *index.Entry) bool { return !hasHandle(e) && !isMissing(e) }
 
 // keyMemory is about the memory that the text of a key takes, in bytes, by its length.
-func keyMemory(length int) int64 { return max(int64(length)+RecordOverhead, 40) }
+func keyMemory(length int) int64 { return max(int64(length)+room.RecordOverhead, 40) }
 
 // setState replaces the text of e, if it has one, by a state.
 func (st *servers) setState(e *index.Entry, state kvadapter.Handle) {

@@ -12,7 +12,7 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// Memory is the Store in this process. It is exported so that gets and sets can call it directly.
+// Memory is the Store in this process. It is exported so that gets can call it directly.
 //
 // An entry has the handle of its record, or 0 if it is bare or its value is missing. The lock of the segment guards both.
 // A record has no stamp, and is never stale: it is freed when its entry names other bytes.
@@ -98,9 +98,8 @@ func (st *Memory) Copy(e *index.Entry, buf *[]byte) (text, value []byte) {
 	return text, st.recordsOf(e).Read(e.Record, text[len(text):])
 }
 
-func (st *Memory) Used() int64                 { return st.records.Used() }
-func (st *Memory) Unused() int64               { return st.records.Unused() }
-func (*Memory) Footprint(key, value int) int64 { return RecordOverhead + int64(key) + int64(value) }
+func (st *Memory) Used() int64   { return st.records.Used() }
+func (st *Memory) Unused() int64 { return st.records.Unused() }
 
 func (st *Memory) Fits(n int) bool {
 	most := int64(st.room.Granted(room.Memory).Most)

@@ -148,7 +148,7 @@ func (st *servers) write(s *index.Segment, e *index.Entry, rec *Content, done fu
 
 func (st *servers) Used() int64                   { return st.records.Used() }
 func (st *servers) KeyMemory() int64              { return st.records.Used() }
-func (*servers) Footprint(key, _ int) int64       { return keyMemory(key) }
+func (*servers) KeyFootprint(length int) int64    { return keyMemory(length) }
 func (*servers) Fits(int) bool                    { return true }
 func (st *servers) SetShare(share float64)        { st.room.SetServersShare(share) }
 func (*servers) RemoveLost(context.Context) error { return nil }
