@@ -21,7 +21,7 @@
 // decides each op on the item in the replica, or has another controller decide it, stamps the
 // change with a version, applies it, and stores the results. A read: Engine.Barrier, then the
 // replica itself. A read that may change the item goes through Write, and one that finds its bytes
-// lost (replica.ErrGone) through ReadRepair. An engine that waits for other controllers completes the
+// dropped (replica.ErrMissing) through ReadRepair. An engine that waits for other controllers completes the
 // Call later, so that a waiting connection costs no goroutine: see [Engine].
 //
 // [Group] is the additional interface of quorum-based engines: the leader, the position in the log,

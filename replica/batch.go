@@ -49,7 +49,7 @@ func (x *batchReader) add(text []byte) error {
 	x.texts = append(x.texts, text...)
 	key.Text = x.texts[len(x.texts)-len(text):]
 	var got Got
-	x.r.Lacks(attune.Key{Hash: key.Hash}, &got)
+	x.r.NeedsFetch(attune.Key{Hash: key.Hash}, &got)
 	x.keys, x.got, x.size = append(x.keys, key), append(x.got, got), x.size+got.Size
 	if len(x.keys) < values.BatchLen && x.size < values.BatchBytes {
 		return nil
@@ -87,7 +87,7 @@ func (x *batchReader) flush() error {
 // emit passes on the result of a read.
 func (x *batchReader) emit(text []byte, it *attune.Item, err error) error {
 	switch {
-	case errors.Is(err, ErrGone), errors.Is(err, ErrBusy), err == nil && it.Version == 0:
+	case errors.Is(err, ErrMissing), errors.Is(err, ErrBusy), err == nil && it.Version == 0:
 		return nil // evicted or overwritten since it was listed
 	case err != nil:
 		return err

@@ -70,7 +70,7 @@ func TestFreedIsExpired(t *testing.T) {
 				mustGet(t, r, key, "value")
 				return
 			}
-			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
+			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrMissing) {
 				t.Error(err)
 			}
 			if err := r.Values.Restore(context.Background(), key, c.Item); err != nil {
@@ -118,7 +118,7 @@ func TestRestoreOfAnEntryWithoutKey(t *testing.T) {
 			c := full
 			c.Key.Text, c.Item.Value = nil, nil
 			mustMerge(t, r, c)
-			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
+			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrMissing) {
 				t.Error(err)
 			}
 			if r.Index.Digest() != peer.Index.Digest() {

@@ -31,7 +31,7 @@
 //
 // A get: Get finds the entry, takes the bytes from the queue, the cache or the backend, and
 // compares stamps. If they differ and the index has not changed meanwhile, the bytes are missing and
-// the result is [ErrGone]: the engine gets them from a peer, or removes exactly that version and
+// the result is [ErrMissing]: the engine gets them from a peer, or removes exactly that version and
 // reports a miss.
 //
 // A replica drops an entry only by a Change, also for expiry and eviction: Victim and Dead merely
@@ -63,5 +63,5 @@
 // deleted. Until then a tombstone costs an entry, so evicting items frees their bytes only.
 //
 // The index may name items without bytes here: it received only their hash, or a touch of a version that has not
-// arrived. Reading such an item returns ErrGone, and Restore adds the bytes.
+// arrived. Reading such an item returns ErrMissing, and Restore adds the bytes.
 package replica

@@ -287,7 +287,7 @@ func TestRestore(t *testing.T) {
 				if err := r.Values.Restore(ctx, key, it); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := r.Get(ctx, key, nil, false); !errors.Is(err, ErrGone) {
+				if _, err := r.Get(ctx, key, nil, false); !errors.Is(err, ErrMissing) {
 					t.Fatalf("%q of version %d was kept: %v", it.Value, it.Stored, err)
 				}
 			}

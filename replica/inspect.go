@@ -31,7 +31,7 @@ const (
 	Queued   Where = "staged"   // in the write-behind queue
 	InHot    Where = "hot"      // in the hot cache
 	InStore  Where = "store"    // in the external backend, which was queried
-	Lost     Where = "missing"  // the backend has none, or another version
+	Missing  Where = "missing"  // the backend has none, or another version
 	Unknown  Where = "no reply" // the backend failed
 )
 
@@ -53,10 +53,10 @@ func (r *Replica) Inspect(ctx context.Context, key attune.Key) KeyInfo {
 			break
 		}
 		l.Bytes, l.Err = r.inspectBackend(ctx, key, &l.Item)
-		if l.Bytes != Lost {
+		if l.Bytes != Missing {
 			break
 		}
-		// A write or a delete may have replaced the bytes since the lookup. They are lost only if the index still names them.
+		// A write or a delete may have replaced the bytes since the lookup. They are missing only if the index still names them.
 		again := r.InspectIndex(key)
 		if again.State != Present || again.Item.Stored != l.Item.Stored {
 			l = again
@@ -72,7 +72,7 @@ func (r *Replica) inspectBackend(ctx context.Context, key attune.Key, it *attune
 	case err != nil && !errors.Is(err, kvadapter.ErrNotFound):
 		return Unknown, err
 	case err != nil || !r.Index.MatchesItem(it, &rec):
-		return Lost, nil
+		return Missing, nil
 	case r.memory != nil:
 		return InMemory, nil
 	}

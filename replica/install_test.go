@@ -184,7 +184,7 @@ func TestInstallIsOneMoment(t *testing.T) {
 				}
 				key := keyOf(r, fmt.Sprint("key", rng.IntN(keys)))
 				it, err := r.Get(ctx, key, nil, true)
-				if errors.Is(err, ErrGone) {
+				if errors.Is(err, ErrMissing) {
 					it.Value = fmt.Append(nil, "value", it.Stored)
 					err = r.Values.Restore(ctx, key, it)
 				}
@@ -230,7 +230,7 @@ func TestInstallForgetsBytesOfNoKey(t *testing.T) {
 		t.Errorf("%d records for %d items, want 249 for 250", n, r.Len())
 	}
 	mustGet(t, r, keyOf(r, "key0"), "value")
-	if _, err := r.Get(context.Background(), keyOf(r, "key4"), nil, false); !errors.Is(err, ErrGone) {
+	if _, err := r.Get(context.Background(), keyOf(r, "key4"), nil, false); !errors.Is(err, ErrMissing) {
 		t.Error("older bytes:", err)
 	}
 	mustInstall(t, r, snapshot(t, Open(Options{Backend: fakestore.NewMemory()})))
@@ -274,7 +274,7 @@ func TestInstallWhileBytesAreOnTheirWay(t *testing.T) {
 				mustMiss(t, r, key)
 			case "newer":
 				it, err := r.Get(ctx, key, nil, false)
-				if !errors.Is(err, ErrGone) || it.Stored != 20 {
+				if !errors.Is(err, ErrMissing) || it.Stored != 20 {
 					t.Fatal(it, err)
 				}
 				it.Value = []byte("newer")

@@ -133,7 +133,7 @@ func TestRecordsOfOtherVersionsAreFreed(t *testing.T) {
 		r := openEmbedded(t)
 		mustApply(t, r, put(keyOf(r, "k"), 1, "old"))
 		supersede(r)
-		if it, err := r.Get(t.Context(), keyOf(r, "k"), nil, false); !errors.Is(err, ErrGone) || backendStat(r, "records") != 0 {
+		if it, err := r.Get(t.Context(), keyOf(r, "k"), nil, false); !errors.Is(err, ErrMissing) || backendStat(r, "records") != 0 {
 			t.Errorf("%s: %q, %v, %d records", name, it.Value, err, backendStat(r, "records"))
 		}
 	}

@@ -28,7 +28,7 @@ import (
 // has none.
 //
 // An item without a Value whose bytes are not here either (see [Held.Change]) is still accepted: reading it returns
-// [ErrGone], and [values.Store.Restore] adds the bytes. The handling of bytes, err and AwaitStored are the same as with
+// [ErrMissing], and [values.Repairer.Restore] adds the bytes. The handling of bytes, err and AwaitStored are the same as with
 // Apply.
 func (r *Replica) Merge(c *attune.Change, guard bool, at time.Duration) (was, is index.Mark, applied bool, err error) {
 	s := r.Index.Segment(c.Key.Hash)

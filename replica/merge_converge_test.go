@@ -278,7 +278,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 	}
 	check := func(key attune.Key, it attune.Item, err error) {
 		switch {
-		case errors.Is(err, ErrGone), errors.Is(err, ErrBusy), errors.Is(err, kvadapter.ErrUnavailable):
+		case errors.Is(err, ErrMissing), errors.Is(err, ErrBusy), errors.Is(err, kvadapter.ErrUnavailable):
 		case err != nil:
 			t.Error(err)
 		case it.Expires != 1 && it.Version != 0 && !bytes.Equal(it.Value, value(key, it.Stored)):

@@ -321,7 +321,7 @@ func (g *grave) check(t *rapid.T, r *Replica, text string) {
 		if !bytes.Equal(got.Value, valueOf(text, want.Stored)) || (g.memory && !k.bytes) {
 			t.Fatalf("%q: got %q of %+v", text, got.Value, k)
 		}
-	case !errors.Is(err, ErrGone) || k.bytes:
+	case !errors.Is(err, ErrMissing) || k.bytes:
 		t.Fatalf("%q: %v of %+v", text, err, k)
 	}
 	n := 0

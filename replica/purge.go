@@ -82,7 +82,7 @@ func (p *Purge) Run(ctx context.Context, log *zap.Logger) {
 }
 
 // Step makes a pass if rules may match entries, and removes the rules that are not needed any more.
-// Errors: those of [values.Store.Keys].
+// Errors: those of [values.Lister.Keys].
 func (p *Purge) Step(ctx context.Context) (err error) {
 	r := p.Replica
 	horizon := r.Index.Collected() // read first: all changes up to it have arrived by the time of recheck

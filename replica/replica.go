@@ -25,10 +25,10 @@ import (
 
 // Sentinel errors of reads.
 var (
-	// ErrGone is returned by Get when the index has the item and the backend does not have its
-	// bytes. The engine removes exactly the version of the Item returned with the error, and the
-	// read is a miss.
-	ErrGone = errors.New("bytes lost by the backend")
+	// ErrMissing is returned by Get when the index has the item and the backend does not have its
+	// bytes. The engine fetches them from a peer. If they are lost, it removes exactly the version of the Item
+	// returned with the error, and the read is a miss.
+	ErrMissing = errors.New("the value is missing in the backend")
 	// ErrBusy is returned by Get when the key was overwritten faster than its
 	// bytes could be fetched, several times in a row. The item is intact.
 	ErrBusy = failure.Contended
@@ -161,7 +161,7 @@ func (r *Replica) Peek(key attune.Key, bump bool) attune.Item {
 
 // Get is Peek with the Value. One shorter than [kvadapter.Large] is appended to
 // buf[:0], growing it if it must; a larger one is shared and must not be
-// modified. An absent key is the zero Item and no error. Errors: [ErrGone], and
+// modified. An absent key is the zero Item and no error. Errors: [ErrMissing], and
 // those of the backend, with the Item as indexed; [ErrBusy].
 func (r *Replica) Get(ctx context.Context, key attune.Key, buf []byte, bump bool) (attune.Item, error) {
 	if r.memory != nil {
@@ -230,7 +230,7 @@ func (r *Replica) Load(key *attune.Key, buf []byte, used time.Time, it *attune.I
 	value, found := r.memory.Read(e, buf)
 	if !found || len(value) != it.Size {
 		s.CountMissing(found)
-		return ErrGone
+		return ErrMissing
 	}
 	it.Value = notNil(value)
 	return nil
@@ -276,7 +276,7 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 		return it, true, got.Err
 	default:
 		s.CountMissing(got.Err == nil)
-		err = ErrGone
+		err = ErrMissing
 	}
 	if bump {
 		r.Policy.NoteRead(e, r.Index.Now())
@@ -284,9 +284,9 @@ func (r *Replica) TryGet(key attune.Key, got *Got, bump bool) (it attune.Item, o
 	return it, true, err
 }
 
-// Lacks reports whether the bytes of a key must be fetched before it can be read,
+// NeedsFetch reports whether the bytes of a key must be fetched before it can be read,
 // and records their version and size in got.
-func (r *Replica) Lacks(key attune.Key, got *Got) bool {
+func (r *Replica) NeedsFetch(key attune.Key, got *Got) bool {
 	s := r.Index.Segment(key.Hash)
 	s.Lock()
 	defer s.Unlock()

@@ -191,19 +191,19 @@ func TestLostBytesAreGone(t *testing.T) {
 		mustApply(t, r, put(key, 10, "v"))
 		_ = backend.Delete(context.Background(), key)
 		it, err := r.Get(context.Background(), key, nil, false)
-		if !errors.Is(err, ErrGone) || it.Version != 10 || it.Value != nil {
+		if !errors.Is(err, ErrMissing) || it.Version != 10 || it.Value != nil {
 			t.Fatalf("%+v, %v", it, err)
 		}
 		// A record of another version, or of another generation, is no better.
 		for _, stamp := range []kvadapter.Stamp{{Gen: 1, Version: 9}, {Gen: 2, Version: 10}} {
 			_ = backend.Put(context.Background(), key, kvadapter.Record{Stamp: stamp, Value: []byte("s")})
-			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
+			if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrMissing) {
 				t.Fatalf("bytes stamped %v: %v", stamp, err)
 			}
 			var items [2]attune.Item
 			var errs [2]error
 			r.getMulti(context.Background(), []attune.Key{key, key}, items[:], errs[:], false)
-			if !errors.Is(errs[0], ErrGone) || !errors.Is(errs[1], ErrGone) {
+			if !errors.Is(errs[0], ErrMissing) || !errors.Is(errs[1], ErrMissing) {
 				t.Fatal(errs)
 			}
 		}
@@ -231,7 +231,7 @@ func TestMemoryThatRefuses(t *testing.T) {
 	if applied, err := r.Apply(put(key, 2, "new")); !applied || !errors.Is(err, kvadapter.ErrTooLarge) {
 		t.Fatal(applied, err)
 	}
-	if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
+	if _, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrMissing) {
 		t.Fatal("the old bytes were served for the new version:", err)
 	}
 }
@@ -289,7 +289,7 @@ func TestLostBytesOfManyAreAskedForOnce(t *testing.T) {
 	items, errs := make([]attune.Item, len(keys)), make([]error, len(keys))
 	r.getMulti(context.Background(), keys, items, errs, false)
 	for i := range keys {
-		if !errors.Is(errs[i], ErrGone) || items[i].Version != attune.Version(i+1) {
+		if !errors.Is(errs[i], ErrMissing) || items[i].Version != attune.Version(i+1) {
 			t.Errorf("key %d: %+v, %v", i, items[i], errs[i])
 		}
 	}
@@ -306,7 +306,7 @@ func TestBytesOfAnotherSizeAreGone(t *testing.T) {
 	mustApply(t, r, put(key, 10, "value"))
 	longer := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1, Version: 10}, Value: []byte("value and more")}
 	_ = f.Put(context.Background(), key, longer)
-	if it, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrGone) {
+	if it, err := r.Get(context.Background(), key, nil, false); !errors.Is(err, ErrMissing) {
 		t.Errorf("got %q, %v", it.Value, err)
 	}
 }
@@ -425,7 +425,7 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 	var missing []attune.Key
 	var ask []*Got
 	for i, key := range keys {
-		if r.Lacks(key, &got[i]) {
+		if r.NeedsFetch(key, &got[i]) {
 			missing, ask = append(missing, key), append(ask, &got[i])
 		}
 	}

@@ -104,7 +104,7 @@ func stress(t *testing.T, o Options) {
 				switch {
 				case err == nil && it.Version != 0:
 					check(key, it)
-				case err != nil && !errors.Is(err, ErrGone) && !errors.Is(err, ErrBusy) && !errors.Is(err, kvadapter.ErrUnavailable):
+				case err != nil && !errors.Is(err, ErrMissing) && !errors.Is(err, ErrBusy) && !errors.Is(err, kvadapter.ErrUnavailable):
 					t.Error(err)
 				}
 				if it, here, err := r.TryGet(key, new(Got), true); here && err == nil && it.Version != 0 {
@@ -134,7 +134,7 @@ func stress(t *testing.T, o Options) {
 		it, err := r.Get(ctx, key, nil, false)
 		// An item that was touched before the Put of its bytes failed is not evicted
 		// by that failure, which names the version it put.
-		if errors.Is(err, ErrGone) && it.Version == it.Stored {
+		if errors.Is(err, ErrMissing) && it.Version == it.Stored {
 			t.Errorf("%s: version %d is indexed and its bytes are lost", key.Text, it.Version)
 		}
 		if err == nil && it.Version != 0 {

@@ -74,7 +74,7 @@ func (r *Replica) Occupancy() Occupancy {
 
 // Scan calls fn for all items, without their Value, in no order and without a snapshot, until fn
 // returns false. Expired items that were not removed yet are among them. The key is valid during
-// the call of fn. Errors: [ErrNoScan], the backend's.
+// the call of fn. Errors: [values.ErrNoScan], the backend's.
 func (r *Replica) Scan(ctx context.Context, fn func(key []byte, it attune.Item) bool) error {
 	return r.Values.Scan(ctx, func(text []byte, it attune.Item) bool {
 		if r.Index.HasPrefixes() && r.Peek(attune.Key{Text: text, Hash: r.Hash(text)}, false).Version == 0 {

@@ -198,7 +198,7 @@ func TestInspect(t *testing.T) {
 				}
 				r.Values.Hot().Drop(k.Hash)
 				f.Store.Forget(k.Hash)
-				if l := r.Inspect(t.Context(), k); l.Bytes != Lost {
+				if l := r.Inspect(t.Context(), k); l.Bytes != Missing {
 					t.Errorf("%+v, want its bytes missing", l)
 				}
 				f.FailOnce = 1

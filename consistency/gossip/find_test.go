@@ -53,7 +53,7 @@ func lostBytesOfWhichAPeerIsNotSure(t *testing.T, forgets bool) {
 	find := func(deadline time.Time) (attune.Item, error) {
 		t.Helper()
 		lost, err := a.replica.Get(context.Background(), a.key("k"), nil, false)
-		if !errors.Is(err, replica.ErrGone) {
+		if !errors.Is(err, replica.ErrMissing) {
 			t.Fatalf("the bytes are not lost: %+v, %v", lost, err)
 		}
 		done := make(chan struct{})
@@ -93,7 +93,7 @@ func TestLostBytesThatWereOverwritten(t *testing.T) {
 			b.keeps("k", "v")
 			a.loses("k")
 			lost, err := a.replica.Get(context.Background(), a.key("k"), nil, false)
-			if !errors.Is(err, replica.ErrGone) {
+			if !errors.Is(err, replica.ErrMissing) {
 				t.Fatalf("the bytes are not lost: %+v, %v", lost, err)
 			}
 			f := a.backend.(*remote)

@@ -229,7 +229,7 @@ func (s *site) must(want attune.Status, ops ...attune.Op) {
 // get reads as a controller does.
 func (s *site) get(key string) (attune.Item, error) {
 	it, err := s.replica.Get(context.Background(), s.key(key), nil, true)
-	if errors.Is(err, replica.ErrGone) {
+	if errors.Is(err, replica.ErrMissing) {
 		ctx, cancel := context.WithTimeout(context.Background(), opTimeout)
 		defer cancel()
 		it, err = s.recoverItem(ctx, s.key(key), it, true)
@@ -305,7 +305,7 @@ func (s *site) loses(keys ...string) {
 	for _, key := range keys {
 		soon(s.t, func() error {
 			err := s.backend.Delete(context.Background(), s.key(key))
-			if it, gone := s.replica.Get(context.Background(), s.key(key), nil, false); !errors.Is(gone, replica.ErrGone) {
+			if it, gone := s.replica.Get(context.Background(), s.key(key), nil, false); !errors.Is(gone, replica.ErrMissing) {
 				err = fmt.Errorf("%s of %s is not lost: %+v, %w", key, s.o.Node, it, cmp.Or(gone, err))
 			}
 			return err

@@ -163,7 +163,7 @@ func (c *soaker) run() {
 			got := make([]replica.Got, len(c.keys))
 			start := time.Since(c.began)
 			for i, text := range c.keys {
-				if !c.replica.Immediate() && c.replica.Lacks(c.key(text), &got[i]) {
+				if !c.replica.Immediate() && c.replica.NeedsFetch(c.key(text), &got[i]) {
 					keys, ask = append(keys, c.key(text)), append(ask, &got[i])
 				}
 			}
@@ -216,7 +216,7 @@ func (c *soaker) write(ctx context.Context, keys []string, op attune.Op, in aske
 
 // read ends a read of the replica as a session does.
 func (c *soaker) read(ctx context.Context, start time.Duration, key string, it attune.Item, err error) {
-	if errors.Is(err, replica.ErrGone) {
+	if errors.Is(err, replica.ErrMissing) {
 		it, err = c.recoverItem(ctx, c.key(key), it, true)
 	}
 	res := attune.Result{Status: attune.Failed, Err: err}

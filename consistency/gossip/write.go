@@ -265,7 +265,7 @@ func (e *Engine) read(ctx context.Context, op *attune.Op, bump bool, s *scratch)
 		buf = nil
 	}
 	it, err := e.replica.Get(ctx, op.Key, buf, bump)
-	if missing, gone := repair.Missing(err); gone || (missing && !e.alone()) {
+	if repairable, missing := repair.Repairable(err); missing || (repairable && !e.alone()) {
 		key := attune.Key{Text: append([]byte(nil), op.Key.Text...), Hash: op.Key.Hash}
 		return e.recoverItem(ctx, key, it, true)
 	}
@@ -290,7 +290,7 @@ func (e *Engine) recoverItem(ctx context.Context, key attune.Key, lost attune.It
 		e.replica.ReportLoss([]attune.Change{{Key: key, Prior: lost.Version}}, false)
 		e.evict(key.Hash, lost.Version, e.Now())
 		it, err := e.replica.Get(ctx, key, nil, false)
-		if !errors.Is(err, replica.ErrGone) {
+		if !errors.Is(err, replica.ErrMissing) {
 			return it, err
 		}
 		lost = it

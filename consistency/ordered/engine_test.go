@@ -180,7 +180,7 @@ func (m *member) get(key string) (attune.Item, error) {
 		return attune.Item{}, c.Err
 	}
 	it, err := m.replica.Get(context.Background(), m.key(key), nil, true)
-	if errors.Is(err, replica.ErrGone) {
+	if errors.Is(err, replica.ErrMissing) {
 		c.Res = make([]attune.Result, 1)
 		wait(c, func(c *attune.Call) bool { return m.ReadRepair(c, m.key(key), it) })
 		it, err = c.Res[0].Item, c.Err

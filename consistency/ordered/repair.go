@@ -94,7 +94,7 @@ func (e *Engine) fetchTogether(ctx context.Context, wanted []machine.Wanted) []m
 
 func (e *Engine) fetchValue(ctx context.Context, w machine.Wanted) machine.Value {
 	it, here := e.replica.Get(ctx, w.Key, nil, false)
-	if missing, _ := repair.Missing(here); !missing {
+	if repairable, _ := repair.Repairable(here); !repairable {
 		return machine.Value{Stored: it.Stored, Value: it.Value, Err: here}
 	}
 	if it.Stored != w.Stored {
@@ -131,7 +131,7 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 	defer cancel()
 	if e.Due(item.Expires) {
 		it, err := e.expire(ctx, c.Deadline, key, item)
-		if missing, _ := repair.Missing(err); !missing {
+		if repairable, _ := repair.Repairable(err); !repairable {
 			return it, err
 		}
 		item = it
@@ -154,7 +154,7 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 			}
 		}
 		it, err = e.replica.Get(ctx, key, nil, false)
-		if missing, _ := repair.Missing(err); !missing {
+		if repairable, _ := repair.Repairable(err); !repairable {
 			return it, err
 		}
 		item = it

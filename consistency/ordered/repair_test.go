@@ -135,7 +135,7 @@ func TestReadRepairEndsAtTheDeadline(t *testing.T) {
 			})
 		}
 		it, err := m.replica.Get(t.Context(), m.key("n"), nil, false)
-		if !errors.Is(err, replica.ErrGone) {
+		if !errors.Is(err, replica.ErrMissing) {
 			t.Fatalf("not lost: %v", err)
 		}
 		// Shorter than the timeout for one peer.

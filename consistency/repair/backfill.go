@@ -281,7 +281,7 @@ func (f *Backfiller) FetchNamed(ctx context.Context, readRepair func(attune.Key,
 		wait.Go(func() {
 			for i := worker; i < len(keys) && ctx.Err() == nil; i += namedWorkers {
 				it, err := f.replica.Get(ctx, keys[i], nil, false)
-				if !errors.Is(err, replica.ErrGone) {
+				if !errors.Is(err, replica.ErrMissing) {
 					continue // the value has arrived, or the item no longer exists
 				}
 				if readRepair(keys[i], it) != nil || f.missing.Has(keys[i].Hash) {

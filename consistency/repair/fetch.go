@@ -30,7 +30,7 @@ const (
 	fetchPoll = time.Millisecond
 )
 
-// ErrSilent means that the local backend has lost a value, and the item can be neither served nor evicted.
+// ErrSilent means that a value is missing here, and the item can be neither served nor evicted.
 var ErrSilent = failure.ValueLost
 
 var errRequest = errors.New("malformed request for values")
@@ -75,11 +75,11 @@ func NewFetcher(c *cluster.Port, r *replica.Replica, peers Peers, progress Progr
 	return f
 }
 
-// Missing reports whether a read error only means that the local backend does not return the bytes, which peers may
-// have. gone reports that the backend has lost them, and is not just unavailable.
-func Missing(err error) (missing, gone bool) {
-	gone = errors.Is(err, replica.ErrGone)
-	return gone || errors.Is(err, kvadapter.ErrUnavailable), gone
+// Repairable reports whether the error of a read means that a peer may be asked for the value. missing reports that
+// the backend has answered without it, and is not just unavailable.
+func Repairable(err error) (repairable, missing bool) {
+	missing = errors.Is(err, replica.ErrMissing)
+	return missing || errors.Is(err, kvadapter.ErrUnavailable), missing
 }
 
 // call sends a wire.CallFetch request to one controller. The timeout allows for a transfer of size bytes.
@@ -196,7 +196,7 @@ func (f *Fetcher) answer(ctx context.Context, key attune.Key, stored attune.Vers
 	answer := append(make([]byte, 0, 4<<10), answerValue)
 	it, err := f.replica.GetAsOfNow(ctx, key, answer[1:])
 	switch {
-	case errors.Is(err, replica.ErrGone):
+	case errors.Is(err, replica.ErrMissing):
 		return nil, nil
 	case err != nil:
 		return nil, err // the backend may still have it

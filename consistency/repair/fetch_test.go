@@ -105,7 +105,7 @@ func (p *peer) lost(t testing.TB, text string, v attune.Version, value string) a
 	p.put(t, text, v, value)
 	p.store.forget(text)
 	it, err := p.Get(t.Context(), p.key(text), nil, false)
-	if !errors.Is(err, replica.ErrGone) {
+	if !errors.Is(err, replica.ErrMissing) {
 		t.Fatalf("the bytes of %s are not lost: %v", text, err)
 	}
 	return it

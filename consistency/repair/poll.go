@@ -15,8 +15,8 @@ import (
 	"github.com/attunekv/attune/replica/values"
 )
 
-// A wire.CallVotes request has the position that the sender has reached, followed by [replica.ValueID] records, in little
-// endian. The response has one byte for each, a [replica.Vote].
+// A wire.CallVotes request has the position that the sender has reached, followed by [values.ID] records, in little
+// endian. The response has one byte for each, a [values.Vote].
 
 // pollTimeout is how long the backfill waits for the votes on a batch of values.
 const pollTimeout = 5 * time.Second
@@ -39,7 +39,7 @@ func (f *Fetcher) poll(ctx context.Context, peers []uint64, ids []values.ID) []t
 	return tallies
 }
 
-// votesOf returns the votes of a peer. All are [replica.VoteUnknown] if the call fails.
+// votesOf returns the votes of a peer. All are [values.VoteUnknown] if the call fails.
 func (f *Fetcher) votesOf(ctx context.Context, peer uint64, ids []values.ID) []values.Vote {
 	request := binary.LittleEndian.AppendUint64(nil, f.progress.Begun())
 	request, _ = binary.Append(request, binary.LittleEndian, ids) // it fails only for types without a fixed size

@@ -34,23 +34,23 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 			return it, Found, nil
 		}
 		current, here := f.replica.Get(ctx, key, nil, false)
-		missing, gone := Missing(here)
+		repairable, missing := Repairable(here)
 		switch {
 		case here == nil:
 			f.unserved.remove(key.Hash)
 			return current, Found, nil
-		case !missing:
+		case !repairable:
 			return attune.Item{}, Unknown, here
 		case current.Stored != it.Stored:
 			return current, Superseded, nil
 		}
 
-		verdict, votes := r.conclude(ctx, rules, gone)
+		verdict, votes := r.conclude(ctx, rules, missing)
 		worthRepeating := r.cutShort() || (patient && r.timedOut())
 		switch {
 		case verdict.open() && worthRepeating && n < maxRounds && r.repeatsInTime(ctx):
 			continue
-		case verdict == Unknown && gone:
+		case verdict == Unknown && missing:
 			return attune.Item{}, Unknown, ErrSilent
 		case verdict == Unknown:
 			return attune.Item{}, Unknown, here
@@ -71,18 +71,18 @@ func (f *Fetcher) rules() rules {
 // open reports whether the answer of a silent member could still change what commands get.
 func (v Verdict) open() bool { return v == Unknown || v == Late }
 
-// conclude judges a round that has brought no value. gone reports that the local backend has answered without it, too.
-func (r *round) conclude(ctx context.Context, rules rules, gone bool) (Verdict, tally) {
+// conclude judges a round that has brought no value. missing reports that the local backend has answered without it, too.
+func (r *round) conclude(ctx context.Context, rules rules, missing bool) (Verdict, tally) {
 	t := r.tally
 	t.former = r.f.awaitsFormerMember()
-	if gone {
+	if missing {
 		t.recount(1, values.VoteUnknown, values.VoteMissing)
 	}
 	if rules.judge(t).open() && rules.majorityDecides() && t.isMajority(t.lacking()) {
 		// The members must check their servers to tell an eviction from a restart, so they are asked only now.
 		ctx, cancel := context.WithTimeout(ctx, r.f.timeout)
 		defer cancel()
-		why := r.f.poll(ctx, r.lacking, []values.ID{{Hash: r.key.Hash, Stored: r.item.Stored}})[0]
+		why := r.f.poll(ctx, r.without, []values.ID{{Hash: r.key.Hash, Stored: r.item.Stored}})[0]
 		if why.votes[values.VoteHas] == 0 {
 			t.recount(min(why.votes[values.VoteEvicted], t.lacking()), values.VoteMissing, values.VoteEvicted)
 		}

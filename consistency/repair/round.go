@@ -33,7 +33,7 @@ type round struct {
 	tally   tally  // this member's own vote is unknown
 	began   time.Time
 	waiting []uint64 // the peers that were asked, and have not responded
-	lacking []uint64 // the peers that have responded without the value
+	without []uint64 // the peers that have responded without the value
 	overdue bool     // the peers in waiting are late
 }
 
@@ -59,7 +59,7 @@ func (r *round) run(ctx context.Context) error {
 	r.gather(ctx, unasked, replies, func(id uint64) { replies <- r.ask(calls, id) })
 	if r.value == nil && ctx.Err() == nil && len(r.waiting) > 0 {
 		rest := *r
-		rest.waiting, rest.lacking = slices.Clone(r.waiting), nil
+		rest.waiting, rest.without = slices.Clone(r.waiting), nil
 		go rest.followUp(replies, cancel)
 		return nil
 	}
@@ -142,7 +142,7 @@ func (r *round) receive(got reply) {
 		r.tally.recount(1, values.VoteUnknown, values.VoteSuperseded)
 	case len(got.body)-1 != r.item.Size: // also if the item has expired by the peer's clock, which has freed its bytes
 		r.tally.recount(1, values.VoteUnknown, values.VoteMissing)
-		r.lacking = append(r.lacking, got.from)
+		r.without = append(r.without, got.from)
 	default:
 		r.value = got.body[1:]
 		r.f.unserved.remove(r.key.Hash)

@@ -253,12 +253,12 @@ func (s *search) ask(ctx context.Context, m cluster.Member, keys selection) erro
 
 // fullCheck schedules the passes over all keys that a partial record needs when there are signs of further missing values.
 type fullCheck struct {
-	gone, damages int64 // of the last [replica.Stats]
-	passesDue     int
-	turn          int // counts the passes: each uses another peer, which may have other values
-	pause         time.Duration
-	notBefore     time.Time
-	failed        error // of the last pass
+	missingReads, damages int64 // of the last [replica.Stats]
+	passesDue             int
+	turn                  int // counts the passes: each uses another peer, which may have other values
+	pause                 time.Duration
+	notBefore             time.Time
+	failed                error // of the last pass
 }
 
 // note makes a pass with each peer due after damage, and one after many reads of missing values.
@@ -268,10 +268,10 @@ func (d *fullCheck) note(st replica.Stats, peers int) {
 	}
 	if st.Damages > d.damages {
 		d.passesDue, d.notBefore = peers, time.Time{}
-	} else if st.Gone-d.gone >= backfillSlack {
+	} else if st.Gone-d.missingReads >= backfillSlack {
 		d.passesDue = max(d.passesDue, 1)
 	}
-	d.gone, d.damages = st.Gone, st.Damages
+	d.missingReads, d.damages = st.Gone, st.Damages
 	if d.passesDue == 0 {
 		d.pause = 0
 	}
@@ -290,7 +290,7 @@ func (s *search) checkDisk(ctx context.Context, peers []cluster.Member) error {
 	d.turn++
 	if d.failed == nil {
 		d.passesDue--
-		d.gone = s.replica.Stats().Gone // the reads during the pass are no reason for another
+		d.missingReads = s.replica.Stats().Gone // the reads during the pass are no reason for another
 	}
 	d.pause = min(max(2*d.pause, minCheckPause), maxCheckPause)
 	d.notBefore = time.Now().Add(max(d.pause, 2*time.Since(began)))

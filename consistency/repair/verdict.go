@@ -23,7 +23,7 @@ const (
 
 // tally counts the votes of all members of a shard on one value, this member included.
 type tally struct {
-	votes  [values.NumVotes]int // of the live members; silence is [replica.VoteUnknown]
+	votes  [values.NumVotes]int // of the live members; silence is [values.VoteUnknown]
 	absent int                  // members that cannot be asked
 	// former is set if a replica that is no member any more may return with the value.
 	former bool

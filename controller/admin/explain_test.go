@@ -10,7 +10,7 @@ import (
 
 func TestJudge(t *testing.T) {
 	expired := Copy{State: replica.Present, Bytes: replica.InMemory, Version: 9, Expires: 1, TTL: -1500}
-	lacking := Copy{State: replica.Present, Bytes: replica.Lost, Version: 9, Stored: 9}
+	lacking := Copy{State: replica.Present, Bytes: replica.Missing, Version: 9, Stored: 9}
 	silent := Copy{State: replica.Present, Bytes: replica.Unknown, Version: 9, Stored: 9, StoreError: "down"}
 	has := Copy{State: replica.Present, Bytes: replica.InHot, Version: 9, Stored: 9}
 	newer := Copy{State: replica.Present, Bytes: replica.InMemory, Version: 10, Stored: 10}

@@ -78,7 +78,7 @@ func (x *Executor) fetchAhead(index int) bool {
 		}
 		x.shard.SetHash(&op.Key)
 		var got replica.Got
-		if op.NeedsValue() && x.shard.Replica.Lacks(op.Key, &got) {
+		if op.NeedsValue() && x.shard.Replica.NeedsFetch(op.Key, &got) {
 			size += got.Size
 			a.slots[i-index] = len(a.Keys)
 			a.Keys, a.Got = append(a.Keys, op.Key), append(a.Got, got)

@@ -135,7 +135,7 @@ func (x *Executor) loadLocal(op *attune.Op, bump bool, item *attune.Item) error 
 
 // repairable reports whether peers may have a value that could not be read here.
 func (x *Executor) repairable(err error) bool {
-	return errors.Is(err, replica.ErrGone) || (x.shard.peers && errors.Is(err, kvadapter.ErrUnavailable))
+	return errors.Is(err, replica.ErrMissing) || (x.shard.peers && errors.Is(err, kvadapter.ErrUnavailable))
 }
 
 // overdue reports whether an item that is live by the clock of the engine should have expired.

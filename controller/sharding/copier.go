@@ -261,7 +261,7 @@ func (c *copier) write(ctx context.Context, ops []attune.Op) error {
 // live item.
 func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	it, err := c.old.Replica.Get(ctx, key, nil, false)
-	if errors.Is(err, replica.ErrGone) {
+	if errors.Is(err, replica.ErrMissing) {
 		call := &attune.Call{Res: make([]attune.Result, 1)}
 		err = shard.Await(ctx, copyTimeout, call, func(call *attune.Call) bool { return c.old.Engine.ReadRepair(call, key, it) })
 		if err == nil {

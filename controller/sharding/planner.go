@@ -89,7 +89,7 @@ func (pl *planner) firstTable(b bootstrap) keyspace.Table {
 func (pl *planner) readMap() (m *placement.Map, it attune.Item, err error) {
 	key := pl.meta.Key(mapKey)
 	it, err = pl.meta.Replica.Get(pl.env.Ctx, key, nil, false)
-	if errors.Is(err, replica.ErrGone) {
+	if errors.Is(err, replica.ErrMissing) {
 		return nil, attune.Item{}, nil // this controller is still copying the metadata group
 	}
 	if err != nil || it.Version == 0 || it.Deleted {

@@ -27,7 +27,7 @@ const (
 	lossySeconds = 3
 )
 
-// Capacity is what the cache servers of a backend hold: what they report, or less if they have lost records. They may
+// Capacity is what the cache servers of a backend hold: what they report, or less if they have dropped records. They may
 // be shared with other programs, or be behind a proxy that reports nothing. The replicas that use the same servers
 // share one Capacity, as the records of one displace those of another. The zero value is ready for use.
 type Capacity struct {
@@ -137,9 +137,9 @@ func (c *Capacity) Measured(m kvadapter.Measurement) {
 	c.updateLocked(c.members...)
 }
 
-// Lower lowers the capacity because the servers had no room for lost bytes. One call takes at most half. first reports
+// Lower lowers the capacity because the servers had no room for missing bytes. One call takes at most half. first reports
 // that it was not lowered before.
-func (c *Capacity) Lower(lost int64) (first bool) {
+func (c *Capacity) Lower(missing int64) (first bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.loweredAt) > lossPause {
@@ -160,7 +160,7 @@ func (c *Capacity) Lower(lost int64) (first bool) {
 		// little until it has, and would go on until the cache is empty.
 		floor = max(floor, min(c.reported/4*3, current))
 	}
-	held := max(1-float64(lost)/float64(max(usage, 1)), 0.5)
+	held := max(1-float64(missing)/float64(max(usage, 1)), 0.5)
 	c.lowered = max(int64(held*float64(lesser(inUse, current))), floor)
 	c.loweredAt = time.Now()
 	c.updateLocked(c.members...)

@@ -117,7 +117,7 @@ func (sv *Save) Close() {
 }
 
 // Missing is the number of items of the snapshot that were not given to fn, as this replica does
-// not have their bytes: they have not arrived yet, or the backend has lost them. It is valid after
+// not have their bytes: they have not arrived yet, or the backend has dropped them. It is valid after
 // Each has returned, and changes as they are fetched.
 func (sv *Save) Missing() int64 { return sv.unread.Load() }
 

@@ -66,12 +66,12 @@ type auditor struct {
 	unlisted error // why the last listing has failed
 }
 
-// signs are counters that grow when records may have been lost.
-type signs struct{ resets, evictions, queueLost, gone int64 }
+// signs are counters that grow when records may be missing.
+type signs struct{ resets, evictions, queueDrops, missingReads int64 }
 
 // reasons are why an audit is made.
 type reasons struct {
-	reset   bool // a server has lost everything, or has other keys now; the audit begins at once
+	reset   bool // a server has dropped everything, or has other keys now; the audit begins at once
 	missing bool // some records are missing
 	dropped bool // some records have never reached their server
 	evicted bool // a server has evicted items, though perhaps only those of others
@@ -121,12 +121,12 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	if a.refused.Swap(false) {
 		a.lowerBound(st.queue.Bytes())
 	}
-	gone := st.index.SumCounters().Gone
+	missingReads := st.index.SumCounters().Gone
 
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// Polls may overlap, and end in any order.
-	now := signs{max(m.Resets, a.seen.resets), max(m.Evictions, a.seen.evictions), st.queue.Lost(), max(gone, a.seen.gone)}
+	now := signs{max(m.Resets, a.seen.resets), max(m.Evictions, a.seen.evictions), st.queue.Lost(), max(missingReads, a.seen.missingReads)}
 	evicted := now.evictions > a.seen.evictions
 	news := missing > 0 && !a.current.certain()
 	emptiedBehindProxy := news && 4*missing >= probed && a.lossy == 0 && m.Capacity == 0
@@ -136,11 +136,11 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	if news || (evicted && a.restored.Load()) {
 		a.next.missing = true
 	}
-	if a.dropped.Swap(false) || now.queueLost > a.seen.queueLost {
+	if a.dropped.Swap(false) || now.queueDrops > a.seen.queueDrops {
 		a.next.dropped = true
 	}
 	a.next.evicted = a.next.evicted || evicted
-	a.next.routine = a.next.routine || now.gone > a.seen.gone
+	a.next.routine = a.next.routine || now.missingReads > a.seen.missingReads
 	a.seen, a.down = now, down
 	wake(a.wakeup)
 }
@@ -247,7 +247,7 @@ func (a *auditor) end(ctx context.Context, failed error) {
 		a.next.missing = true
 	}
 	explained := why.fault() || since.fault()
-	// A record that a peer has replaced with a newer one seems lost, too.
+	// A record that a peer has replaced with a newer one seems missing, too.
 	perhapsReplaced := a.st.cleaner.shared() && !unmeasured && !why.evicted && !since.evicted
 	recurs := unmeasured && !why.dropped && a.losses.note(missing, a.st.index)
 	a.lossy++
@@ -334,9 +334,9 @@ func (a *auditor) auditByListing(ctx context.Context, v *verifier) error {
 		s := st.index.Segment(h)
 		s.Lock()
 		e := st.index.Lookup(s, h)
-		wanted := e != nil && e.Record == recordUnknown
+		unknownKey := e != nil && e.Record == recordUnknown
 		s.Unlock()
-		return !wanted || v.add(attune.Key{Text: bytes.Clone(text), Hash: h})
+		return !unknownKey || v.add(attune.Key{Text: bytes.Clone(text), Hash: h})
 	})
 	v.flush()
 	if err != nil {
@@ -365,7 +365,7 @@ func (st *servers) onlyEvicts(ctx context.Context) bool {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	sinceThePoll := m.Resets > a.seen.resets || a.dropped.Load() || st.queue.Lost() > a.seen.queueLost
+	sinceThePoll := m.Resets > a.seen.resets || a.dropped.Load() || st.queue.Lost() > a.seen.queueDrops
 	return !sinceThePoll && !a.next.fault() && !a.current.fault()
 }
 

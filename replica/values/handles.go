@@ -43,7 +43,7 @@ func (st *common) recordsOf(e *index.Entry) kvadapter.Records {
 	return st.records
 }
 
-// overflowOf is a function of its own, so that recordsOf is inlined.
+// overflowOf is recordsOf for a handle that is unique only within its segment.
 func (st *common) overflowOf(e *index.Entry) kvadapter.Records {
 	if large, ok := st.records.(kvadapter.Overflowing); ok {
 		return large.Overflow(e.Hash())

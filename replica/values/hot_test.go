@@ -321,7 +321,7 @@ func TestTryGetReturnsTheIndexedVersion(t *testing.T) {
 	bring := func() *replica.Got {
 		t.Helper()
 		got := new(replica.Got)
-		if !r.Lacks(key, got) {
+		if !r.NeedsFetch(key, got) {
 			t.Fatal("nothing to fetch")
 		}
 		for _, found := range r.Queue().Fetch(ctx, []attune.Key{key}, []int{got.Size}) {
@@ -344,16 +344,16 @@ func TestTryGetReturnsTheIndexedVersion(t *testing.T) {
 	two := bring()
 	here(two, true, "two", nil)
 	here(two, true, "two", nil)
-	if r.Lacks(key, new(replica.Got)) {
+	if r.NeedsFetch(key, new(replica.Got)) {
 		t.Error("read twice and not hot")
 	}
 	mustApply(t, r, put(key, 3, "new")) // replaces the cached value
 	here(two, true, "new", nil)
 	r.Values.Hot().Drop(key.Hash)
 	b.Forget(key.Hash)
-	here(bring(), true, "", replica.ErrGone)
+	here(bring(), true, "", replica.ErrMissing)
 	failed := new(replica.Got)
-	r.Lacks(key, failed)
+	r.NeedsFetch(key, failed)
 	failed.Err = kvadapter.ErrUnavailable
 	here(failed, true, "", kvadapter.ErrUnavailable)
 	// Queued bytes are here at once.

@@ -55,13 +55,6 @@ func mustGet(t testing.TB, r *replica.Replica, key attune.Key, want string) attu
 	return it
 }
 
-func mustMiss(t testing.TB, r *replica.Replica, key attune.Key) {
-	t.Helper()
-	if it, err := r.Get(context.Background(), key, nil, false); err != nil || it.Version != 0 {
-		t.Fatalf("%s = %+v, %v, want absent", key.Text, it, err)
-	}
-}
-
 func snapshot(t testing.TB, r *replica.Replica) []byte {
 	t.Helper()
 	c, err := r.Transfer.IndexSnapshot()

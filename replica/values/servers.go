@@ -38,7 +38,7 @@ func openServers(o Options, fleet kvadapter.Managed) *servers {
 	return st
 }
 
-// Maintain looks after cache servers until ctx ends: it follows their size, finds lost records, deletes orphaned ones,
+// Maintain looks after cache servers until ctx ends: it follows their size, finds missing records, deletes orphaned ones,
 // and renews extended TTLs.
 func (st *servers) Maintain(ctx context.Context) {
 	defer st.room.Servers().Join(st.room, st.queue.Bytes)()
@@ -164,8 +164,8 @@ func (st *servers) Capacity() int64 {
 // left eviction to them. The policy would evict cached items along with the others, so the first search removes those others.
 func (st *servers) namesTooMany() bool {
 	capacity := st.room.Bound()
-	unchecked := !st.missing.searched.Load() && st.arrivals.Load() > 0
-	return unchecked && capacity > 0 && st.index.BackendBytes() > capacity+capacity/16
+	initial := !st.missing.searched.Load() && st.arrivals.Load() > 0
+	return initial && capacity > 0 && st.index.BackendBytes() > capacity+capacity/16
 }
 
 func (st *servers) Takes(key attune.Key, size int) error {

@@ -172,7 +172,7 @@ func TestSimPullKeepsLittleAside(t *testing.T) {
 		key.Hash = b.Replica.Hash(key.Text)
 		it, err := b.Replica.Get(t.Context(), key, nil, false)
 		switch {
-		case errors.Is(err, replica.ErrGone) && it.Size == 100:
+		case errors.Is(err, replica.ErrMissing) && it.Size == 100:
 			gone++
 		case err == nil && len(it.Value) == 100:
 			there++

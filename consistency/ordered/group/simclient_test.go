@@ -131,7 +131,7 @@ func (n *simNode) do(in simInput, then func(simOutput)) {
 		case in.read:
 			it, err := n.rep.Get(context.Background(), key, nil, false)
 			switch {
-			case errors.Is(err, replica.ErrGone):
+			case errors.Is(err, replica.ErrMissing):
 				out.unknown = true // the engine would fetch it
 			case err != nil:
 				s.t.Fatal(err)

@@ -273,7 +273,7 @@ func (h *holder) has(v *versionLedger) bool {
 	case h.replica.Values.Promises().Forgets:
 		return v.serverWith(h.servers) != nil
 	}
-	return h.replica.Inspect(context.Background(), v.key).Bytes != replica.Lost
+	return h.replica.Inspect(context.Background(), v.key).Bytes != replica.Missing
 }
 
 // mayBeReplaced reports whether a replica may be no member any more, as it was out of reach for too long.
