@@ -33,6 +33,7 @@ var notRun = []struct{ command, why string }{
 	{"SECS=6 internal/tools/bench/peers/memory.sh", "fills the caches of many clusters, for minutes"},
 	{"SHARE=10 ROUNDS=3 internal/tools/bench/peers/hashing.sh", "needs to create control groups"},
 	{"SHARE=35 RATIOS=0:1 internal/tools/bench/peers/alone.sh", "needs to create control groups"},
+	{"go test ./internal/tools/bench ", "fills the caches of many clusters, for minutes"},
 	{"SHARE=15 ", "needs to create control groups"},
 	{"make test", "make test-all runs this test"},
 	{"go test ./internal/tests/sim", "part of make test-all"},

@@ -1,0 +1,308 @@
+package bench
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/tools/testbed"
+)
+
+// BenchmarkProxy compares three controllers with three of memcached's own proxies, each side over three full
+// memcacheds. An iteration is a round for each side. An op is a key that is read, or a set. With -short the caches
+// and rounds are small.
+func BenchmarkProxy(b *testing.B) {
+	for _, load := range []lookAside{
+		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64},
+		{name: "4kB", meanSize: 4000, keysPerGet: 1, cacheMiB: 256},
+		{name: "100kB", meanSize: 100_000, keysPerGet: 1, cacheMiB: 256},
+	} {
+		load.round = 3 * time.Second
+		if testing.Short() {
+			load.cacheMiB /= 4
+			load.round /= 6
+		}
+		b.Run(load.name, func(b *testing.B) {
+			for _, level := range []string{"eventual", "linearizable"} {
+				o := testbed.Options{Level: level, Backend: "memcached", Memcached: serverArgs(load.cacheMiB), MemoryLimit: "1GiB"}
+				b.Run(level, func(b *testing.B) { compareProxies(b, load, o) })
+			}
+			o := testbed.Options{Level: "eventual", MemoryLimit: fmt.Sprint(load.cacheMiB, "MiB")}
+			b.Run("embedded", func(b *testing.B) { compareProxies(b, load, o) })
+		})
+	}
+}
+
+func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
+	_, controllers := startControllers(b, o)
+	ours := load.fill(b, controllers)
+	var theirs *fullSystem
+	if path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY"); path != "" {
+		theirs = load.fill(b, startProxies(b, path, load.cacheMiB))
+	} else {
+		b.Log("attune runs alone: ATTUNE_TEST_MEMCACHED_PROXY names no memcached that was built with --enable-proxy")
+	}
+	var rounds []figures
+	for b.Loop() {
+		f := ours.measure(b)
+		if theirs != nil {
+			for unit, figure := range theirs.measure(b) {
+				f["their-"+unit] = figure
+			}
+			if copies := f["their-copies/set"]; copies != 3 {
+				b.Fatalf("the proxies wrote %v copies of a set, want 3", copies)
+			}
+			f["cpu-ratio"] = f["cpu-us/op"] / f["their-cpu-us/op"]
+			f["p99-ratio"] = f["p99-us"] / f["their-p99-us"]
+			b.Logf("CPU ratio %.2f, p99 ratio %.2f", f["cpu-ratio"], f["p99-ratio"])
+		}
+		rounds = append(rounds, f)
+	}
+	reportMedians(b, rounds)
+}
+
+// proxyRoutes configures a proxy, given the addresses of all servers and the number of its own. It reads from its own
+// server, as a controller does. A set waits for all servers.
+const proxyRoutes = `
+local addresses, own = %q, %d
+
+function mcp_config_pools()
+	mcp.backend_read_timeout(60)
+	local pools = {}
+	for host, port in addresses:gmatch("([^ :]+):([0-9]+)") do
+		table.insert(pools, mcp.pool({mcp.backend(port, host, tonumber(port))}))
+	end
+	return pools
+end
+
+function mcp_config_routes(pools)
+	local get = mcp.funcgen_new()
+	local one = get:new_handle(pools[own])
+	get:ready({f = function(context)
+		return function(request) return context:enqueue_and_wait(request, one) end
+	end})
+	mcp.attach(mcp.CMD_GET, get)
+
+	local set, all = mcp.funcgen_new(), {}
+	for i, pool in ipairs(pools) do all[i] = set:new_handle(pool) end
+	set:ready({f = function(context)
+		return function(request)
+			context:enqueue(request, all)
+			context:wait_cond(#all, mcp.WAIT_ANY)
+			return context:res_any(all[own])
+		end
+	end})
+	mcp.attach(mcp.CMD_SET, set)
+end
+`
+
+// startProxies runs the memcached at proxy as the proxies. The servers are the same program as those of the controllers.
+func startProxies(b *testing.B, proxy string, cacheMiB int) (s system) {
+	start := func(path string, args ...string) string {
+		m, err := testbed.StartMemcached(path, "", args...)
+		must(b, err)
+		b.Cleanup(func() { must(b, m.Kill()) })
+		return m.Addr
+	}
+	server, err := testbed.FindMemcached()
+	must(b, err)
+	for range 3 {
+		s.servers = append(s.servers, start(server, serverArgs(cacheMiB)...))
+	}
+	for i := range s.servers {
+		routes := filepath.Join(b.TempDir(), "routes.lua")
+		must(b, os.WriteFile(routes, fmt.Appendf(nil, proxyRoutes, strings.Join(s.servers, " "), i+1), 0o644))
+		s.fronts = append(s.fronts, start(proxy, "-t", "1", "-o", "proxy_config="+routes))
+	}
+	return s
+}
+
+// lookAside is a load that gets zipf keys, and sets those that miss. All values would take four times the cache.
+type lookAside struct {
+	name                           string
+	meanSize, keysPerGet, cacheMiB int
+	round                          time.Duration
+}
+
+// fullSystem is a system whose caches are full, and its clients.
+type fullSystem struct {
+	system
+	lookAside
+	law     *zipf
+	sizes   []int // of the values, by key
+	filler  []byte
+	clients []*plainClient
+}
+
+// fill connects the clients, and plays the load until they have set twice as much as fits.
+func (l lookAside) fill(b *testing.B, to system) *fullSystem {
+	const conns, exponent, sigma, largest = 48, 0.9, 0.5, 1_000_000
+	fit := l.cacheMiB << 20 / l.meanSize
+	s := &fullSystem{system: to, lookAside: l, law: newZipf(int64(4*fit), exponent), filler: filler(largest)}
+	rng := rand.New(rand.NewPCG(0, 0))
+	for range 4 * fit {
+		logNormal := math.Exp(sigma*rng.NormFloat64() - sigma*sigma/2) // its mean is 1
+		s.sizes = append(s.sizes, min(int(float64(l.meanSize)*logNormal), largest))
+	}
+	for i := range conns {
+		conn, err := net.Dial("tcp", s.fronts[i%len(s.fronts)])
+		must(b, err)
+		b.Cleanup(func() { conn.Close() })
+		s.clients = append(s.clients, &plainClient{conn: conn, in: bufio.NewReaderSize(conn, 256<<10), rng: rand.New(rand.NewPCG(1, uint64(i)))})
+	}
+	for sets := 0; sets < 2*fit; {
+		sets += s.play(b).sets
+	}
+	for i, front := range s.fronts {
+		evictions := statistic(b, front, "evictions") // a controller evicts before its server has to
+		if s.servers != nil {
+			evictions += statistic(b, s.servers[i], "evictions")
+		}
+		if evictions == 0 {
+			b.Fatalf("the cache of %s is not full: it has evicted nothing", front)
+		}
+	}
+	return s
+}
+
+// played is what clients have done in a round.
+type played struct {
+	gets           []time.Duration
+	sets, rejected int
+}
+
+func (s *fullSystem) play(b *testing.B) (all played) {
+	end := time.Now().Add(s.round)
+	each, errs := make([]played, len(s.clients)), make([]error, len(s.clients))
+	var wg sync.WaitGroup
+	for i, c := range s.clients {
+		wg.Go(func() {
+			errs[i] = c.conn.SetDeadline(end.Add(testbed.Patience))
+			for errs[i] == nil && time.Now().Before(end) {
+				errs[i] = c.lookUp(s, &each[i])
+			}
+		})
+	}
+	wg.Wait()
+	must(b, errors.Join(errs...))
+	for _, p := range each {
+		all.gets = append(all.gets, p.gets...)
+		all.sets += p.sets
+		all.rejected += p.rejected
+	}
+	return all
+}
+
+func (s *fullSystem) measure(b *testing.B) figures {
+	copiesBefore, cpuBefore := s.sumOfServers(b, "cmd_set"), s.cpu(b)
+	p := s.play(b)
+	cpu := s.cpu(b) - cpuBefore
+	if p.rejected > 0 {
+		b.Logf("%v rejected %d of %d sets", s.fronts, p.rejected, p.sets)
+	}
+	slices.Sort(p.gets)
+	reads, sets := float64(len(p.gets)*s.keysPerGet), float64(p.sets)
+	f := figures{
+		"cpu-us/op": float64(cpu.Microseconds()) / (reads + sets),
+		"p99-us":    float64(p.gets[len(p.gets)*99/100].Microseconds()),
+		"MiB":       residentMiB(b, s.fronts),
+		"%missed":   100 * sets / reads,
+	}
+	if s.servers != nil {
+		f["copies/set"] = (s.sumOfServers(b, "cmd_set") - copiesBefore) / sets
+		f["%full"] = 100 * s.sumOfServers(b, "bytes") / s.sumOfServers(b, "limit_maxbytes")
+	}
+	return f
+}
+
+func (s system) cpu(b *testing.B) (sum time.Duration) {
+	for _, addr := range slices.Concat(s.fronts, s.servers) {
+		used, err := serverCPU(statistic(b, addr, "pid"))
+		must(b, err)
+		sum += used
+	}
+	return sum
+}
+
+func (s system) sumOfServers(b *testing.B, name string) (sum float64) {
+	for _, addr := range s.servers {
+		sum += float64(statistic(b, addr, name))
+	}
+	return sum
+}
+
+// A plainClient has one request in flight, and makes its own socket calls, as an application does.
+type plainClient struct {
+	conn net.Conn
+	in   *bufio.Reader
+	out  []byte
+	rng  *rand.Rand
+}
+
+// lookUp sends one get, and then a set for each of its misses.
+func (c *plainClient) lookUp(s *fullSystem, p *played) error {
+	sizes := make(map[string]int, s.keysPerGet)
+	for len(sizes) < s.keysPerGet {
+		n := s.law.draw(c.rng) - 1
+		sizes[fmt.Sprintf("%s%014d", keyPrefix, n)] = s.sizes[n]
+	}
+	began := time.Now()
+	if err := c.get(sizes); err != nil {
+		return err
+	}
+	p.gets = append(p.gets, time.Since(began))
+	for key, size := range sizes {
+		c.out = text{}.set(c.out[:0], []byte(key), value{fill: s.filler, size: size}, 0)
+		line, err := c.send()
+		switch {
+		case err != nil:
+			return err
+		case strings.HasPrefix(line, "SERVER_ERROR"):
+			p.rejected++
+		case line != "STORED\r\n":
+			return unexpected("set", []byte(line))
+		}
+		p.sets++
+	}
+	return nil
+}
+
+// get reads the keys of sizes, and deletes those that hit.
+func (c *plainClient) get(sizes map[string]int) error {
+	c.out = append(c.out[:0], "get"...)
+	for key := range sizes {
+		c.out = append(append(c.out, ' '), key...)
+	}
+	c.out = append(c.out, crlf...)
+	line, err := c.send()
+	for err == nil && line != "END\r\n" {
+		key, rest, _ := strings.Cut(strings.TrimPrefix(line, "VALUE "), " ")
+		if rest != fmt.Sprintf("0 %d\r\n", sizes[key]) {
+			return unexpected("get", []byte(line))
+		}
+		if _, err := c.in.Discard(sizes[key] + len(crlf)); err != nil {
+			return err
+		}
+		delete(sizes, key)
+		line, err = c.in.ReadString('\n')
+	}
+	return err
+}
+
+// send writes the request in out, and returns the first line of the response.
+func (c *plainClient) send() (string, error) {
+	if _, err := c.conn.Write(c.out); err != nil {
+		return "", err
+	}
+	return c.in.ReadString('\n')
+}
