@@ -91,7 +91,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	}
 	e.machine = machine.New(e.replica, e.log)
 	e.replica.Queue().Log(e.log)
-	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.census, e.machine, true)
+	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.census, progress{e.machine, e}, true)
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		err = e.load()

@@ -46,6 +46,23 @@ func (e *Engine) census() (live []cluster.Member, absent int) {
 	return live, absent
 }
 
+// progress is the [repair.Progress] of an engine.
+type progress struct {
+	*machine.Machine
+	engine *Engine
+}
+
+// SaveCommit writes the commit index. Only a shard replaces a member that may return with its log.
+func (p progress) SaveCommit(ctx context.Context) error {
+	if p.engine.o.Shard == nil {
+		return nil
+	}
+	return p.engine.do(ctx, func(c *group.Core) error {
+		c.SaveCommit()
+		return nil
+	})
+}
+
 // maxFetches is how many values the engines of a controller fetch for writes at a time, besides one for each request.
 // Peers reject calls beyond their memory budget.
 const maxFetches = 256

@@ -45,6 +45,12 @@ type Progress interface {
 	Behind(position uint64, key attune.Key, v attune.Version) bool
 }
 
+// committer is a Progress that may have applied more changes than it would apply by itself after a crash.
+type committer interface {
+	// SaveCommit returns when the replica would apply all of them again. Errors: the engine is closed, or ctx has ended.
+	SaveCommit(ctx context.Context) error
+}
+
 // Peers returns the other live members, best first, and the number of absent members that may have values.
 type Peers func() (live []cluster.Member, absent int)
 
@@ -151,6 +157,12 @@ func (f *Fetcher) serveHeld(ctx context.Context, position uint64, question []byt
 	in, err := f.replica.Values.InBackend(ctx, keys, stored)
 	if err != nil && !slices.Contains(in, true) {
 		return nil, err
+	}
+	// The peer is about to drop its copies, so this replica must know the values even if it crashes and is replaced.
+	if c, ok := f.progress.(committer); ok {
+		if err := c.SaveCommit(ctx); err != nil {
+			return nil, err
+		}
 	}
 	for n, i := range of {
 		if in[n] {

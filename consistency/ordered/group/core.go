@@ -339,7 +339,7 @@ func (c *Core) advance() {
 		c.noteLogged()
 	}
 	if changesMembers || (c.cfg.SavesCommit && len(rd.CommittedEntries) > 0) {
-		c.writeLog(c.cfg.Store.SaveCommit)
+		c.SaveCommit()
 	}
 	for _, m := range rd.Messages {
 		if !early || !isLeaderMessage(m) {

@@ -52,3 +52,6 @@ func (c *Core) yieldForDisk() bool {
 	}
 	return to != 0
 }
+
+// SaveCommit writes the commit index, which otherwise waits for the next entry.
+func (c *Core) SaveCommit() { c.writeLog(c.cfg.Store.SaveCommit) }

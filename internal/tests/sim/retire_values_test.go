@@ -95,3 +95,24 @@ func TestSimReplacedReplicaBringsItsValuesBack(t *testing.T) {
 		})
 	})
 }
+
+// The leader drops a value that its server does not take, as the follower has it. That is killed before another entry
+// records the commit on its disk, and is replaced. So no leader will ever tell it of the commit again.
+func TestSimReplacedReplicaKnowsItsLastValue(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas, s.keyspaces, s.durable = 2, 2, "k: shards=1", true
+	everyLevel(t, orderedLevels, s, func(w *world) {
+		holders := w.holdersOfLastShard()
+		holders[0].servers[0].Kill()
+		items := w.fill(holders[0], "k:", 1, "v")
+		time.Sleep(300 * time.Millisecond)
+		w.kill(holders[1])
+		time.Sleep(10 * time.Second)
+		holders[0].servers[0].Restart()
+		time.Sleep(5 * time.Second)
+		w.start(holders[1])
+		w.awaitHealthy()
+		w.awaitFilled()
+		w.must(w.have(items, "v"))
+	})
+}
