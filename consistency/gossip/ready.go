@@ -54,7 +54,9 @@ func (e *Engine) initialSync(exchange *usage.Exchange) {
 				}
 				began = time.Now()
 			} else if e.core.Orphaned(time.Since(began)) {
-				e.log.Warn("no controller of this cluster serves: continuing with local data", zap.Int("items", e.replica.Len()))
+				if e.ClusterSize() != 1 { // the only member misses no peer
+					e.log.Warn("no controller of this cluster serves: continuing with local data", zap.Int("items", e.replica.Len()))
+				}
 				e.orphaned.Store(true)
 				e.endSync()
 				continue

@@ -48,3 +48,15 @@ func (w *world) liveHealthily() {
 		w.t.Error(line)
 	}
 }
+
+func TestSimRestartOfTheOnlyControllerLogsNoWarning(t *testing.T) {
+	everyLevel(t, outerLevels, shape{controllers: 1, serversEach: 1, durable: true}, func(w *world) {
+		items := w.fill(w.n(1), "item", 20, "v")
+		w.restart(w.n(1))
+		w.awaitHealthy()
+		w.must(w.have(items, "v"))
+		for _, line := range w.journal.firstWarnings() {
+			w.t.Error(line)
+		}
+	})
+}
