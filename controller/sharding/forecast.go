@@ -232,8 +232,11 @@ func (f *forecast) check() error {
 		return nil
 	}
 	where, remedy := "memory", "raise memory-limit"
-	if d.kind != room.Memory {
-		where, remedy = "backend", "enlarge the backend"
+	switch d.kind {
+	case room.Servers:
+		where, remedy = "backend", "give the servers of the backend more memory"
+	case room.Disk:
+		where, remedy = "backend", "raise the size of the backend"
 	}
 	if share := f.shareThatFits(); share > 0 {
 		remedy = fmt.Sprintf("add the option memory=%d%%, or %s", share, remedy)
