@@ -199,8 +199,10 @@ func (r Resource) divideKeyspace(c *claim, free float64) {
 		case r.Kind != Memory || k.Shards[i].Filling:
 		case left >= 0: // memory must not run out while a borrower lacks the quorum to evict
 			g.Limit = min(g.Limit, s.used+left)
-		default: // the usage alone would rise with every write that has not evicted yet
-			g.Limit = min(g.Limit, lesser(s.used, s.last.Limit))
+		case s.last.Frozen: // a limit that followed the usage would fall with every eviction
+			g.Limit, g.Frozen = min(g.Limit, s.last.Limit), true
+		default:
+			g.Limit, g.Frozen = min(g.Limit, lesser(s.used, s.last.Limit)), true
 		}
 		k.Shards[i].Grant(g)
 	}

@@ -12,7 +12,7 @@ type member struct {
 	got  Grant
 }
 
-func (m *member) Usage() Usage  { return Usage{Used: m.used, Occupied: m.used, Limit: m.got.Limit} }
+func (m *member) Usage() Usage  { return Usage{Used: m.used, Occupied: m.used, Grant: m.got} }
 func (m *member) Grant(g Grant) { m.got = g }
 
 // space returns a keyspace with a shard for each size. All figures are percentages.
@@ -65,6 +65,23 @@ func TestLimits(t *testing.T) {
 		if !slices.Equal(have, c.want) {
 			t.Errorf("%s: %v, want %v", name, have, c.want)
 		}
+	}
+}
+
+// A replica that is about to leave its controller stays above its limit. The others evict only for their own writes.
+func TestShardKeepsItsSizeBesideABorrowerThatDoesNotEvict(t *testing.T) {
+	const item = 0.01
+	k := space(100, 80, 30)
+	entitled := members(k)[1]
+	for range 20 {
+		new(Pool).Set(Resource{Kind: Memory, Size: 1}, []Keyspace{k})
+		entitled.used += item / 2
+		for entitled.used > entitled.got.Limit {
+			entitled.used -= item
+		}
+	}
+	if entitled.used < 0.3-item || entitled.used > 0.3 {
+		t.Errorf("the shard had 30 %% of the memory, and has %.1f %%", 100*entitled.used)
 	}
 }
 

@@ -72,7 +72,7 @@ func (a *Account) owned() float64 {
 // Usage implements [Member].
 func (m *Holder) Usage() Usage {
 	a := m.Account
-	u := Usage{Limit: a.Granted(m.Kind).Limit, Items: a.index.Len()}
+	u := Usage{Grant: a.Granted(m.Kind), Items: a.index.Len()}
 	switch {
 	case m.Kind == Memory:
 		u.Used = float64(a.Usage())

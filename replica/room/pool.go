@@ -66,8 +66,8 @@ type Member interface {
 type Usage struct {
 	Used     float64 // what counts against its limit
 	Occupied float64 // what lasting keyspaces cannot have; it is less than Used while servers hold less than they report
-	Limit    float64 // of its last Grant; 0 before the first
 	Items    int
+	Grant    // its last one; zero before the first
 }
 
 // Grant is what a division gives to a [Member].
@@ -78,6 +78,8 @@ type Grant struct {
 	// Part is its size and some of the free room. The parts of all members add up to the resource, unlike the limits.
 	Part float64
 	Full float64 // the fraction of its keyspace's limit that is in use
+	// Frozen means that the memory has run out, so that Limit is at most the size that the member had at that time.
+	Frozen bool
 }
 
 // A pool is divided anew whenever its members have grown by 1/steps of the resource.
