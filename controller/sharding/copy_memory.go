@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -15,8 +17,8 @@ import (
 
 // During a resharding or a migration the items exist twice. Only the source knows which of them are in use, so it makes
 // the room: each controller lowers the limits of its source replicas until they fit beside their copies, and the copy
-// begins when they have evicted that far. If the source does not evict, the change is refused unless an estimate fits.
-// In both cases it is given up if the items outgrow the limits all the same.
+// begins when they have evicted that far. The forecast says how far that is. If the source does not evict, the change is
+// refused unless the forecast fits. In both cases it is given up if the items outgrow the limits all the same.
 
 const (
 	// copyMemoryEvery is how often the memory is checked during a copy.
@@ -25,8 +27,6 @@ const (
 	// evict much, and a change that another controller refuses costs few items.
 	shrinkStep  = 32
 	shrinkEvery = 100 * time.Millisecond
-	// A source that evicts leaves 1/copyMargin of the room free, as shards differ in size.
-	copyMargin = 16
 )
 
 // replicaSet is some replicas of this controller.
@@ -54,29 +54,21 @@ func (set replicaSet) evicted() int64 {
 	return set.sum(func(r *replica.Replica) int64 { return r.Stats().Evicted })
 }
 
-// copyLoad is how many items a controller has in the source, and will have in the target. The unit is the items that
-// this controller has in the source.
-type copyLoad struct{ source, copies float64 }
-
 // copyRoom fits a resharding or a migration into the limits of this controller. Only limits may be used concurrently.
 type copyRoom struct {
-	env    *env.Env
+	stocktaker
+	change
 	counts *copyCounts
-	evicts bool       // the source may evict for the copies
-	loads  []copyLoad // of all controllers
-	shards int        // how many new replicas this controller gets
+	limits *atomic.Pointer[sourceLimits] // where the result goes; it is set only if the source evicts
 
-	source, target replicaSet // target is empty if clients use it already
-	others         replicaSet // they share the memory limit
-	neighbours     replicaSet // those of others that share the backend, too
-	sameBackend    bool       // of source and target
-	// ownMemory is what the source is entitled to, and targetMemory the most that the target holds, in bytes; 0 if
-	// they have no share of their own.
-	ownMemory, targetMemory int64
-	// keyBytes is the mean memory of a key in a copier, and extraBytes by how much a copy is larger than its item.
-	keyBytes, extraBytes float64
+	source     replicaSet // empty if the keys go to a new keyspace, which has its own share of the limits
+	target     replicaSet // empty if clients use it already
+	all        replicaSet // they share the memory limit
+	neighbours replicaSet // those of all that share the backend of the source
+	keyBytes   float64    // the mean length of the keys of the source
 
-	limits *atomic.Pointer[sourceLimits] // where the result goes; it is never set unless evicts is
+	goal   size // at which the source fits beside its copies
+	goalAt time.Time
 }
 
 // sourceLimits bound the source on this controller. 0 means no bound.
@@ -85,84 +77,77 @@ type sourceLimits struct {
 	share  float64 // the fraction of the cache servers, for each replica
 }
 
-// measure sets keyBytes and extraBytes. dropsValues says that the copies have their values outside the memory, unlike the
-// source. It scans the index.
-func (c *copyRoom) measure(dropsValues bool) {
-	items, keys := float64(max(c.source.items(), 1)), c.source.sum(func(r *replica.Replica) int64 { return r.Index.KeyBytes() })
-	c.keyBytes = keyOverhead + float64(keys)/items
-	c.extraBytes = float64(index.OriginBytes) // a copy keeps the cas of its item
-	if dropsValues {
-		values := c.source.sum(func(r *replica.Replica) int64 { return r.Stats().Bytes }) - keys
-		c.extraBytes -= float64(values) / items
-	}
+// measureKeys sets keyBytes. It scans the index.
+func (c *copyRoom) measureKeys() {
+	keys := c.source.sum(func(r *replica.Replica) int64 { return r.Index.KeyBytes() })
+	c.keyBytes = float64(keys) / float64(max(c.source.items(), 1))
 }
 
-// heaviest returns the bytes on the fullest controller, given what the items of the local source take there, and as copies.
-func (c *copyRoom) heaviest(source, copies float64) (bytes float64) {
-	for _, load := range c.loads {
-		bytes = max(bytes, load.source*source+load.copies*copies)
-	}
-	return bytes
-}
+func (c *copyRoom) evicts() bool { return sourceEvicts(c.env.InUse(), c.from, c.to) }
 
-// copiesMemory estimates the memory of the copies of the local source, and peakMemory that of source, keys and copies on
-// the fullest controller.
-func (c *copyRoom) copiesMemory() float64 {
-	return max(float64(c.source.memory())+c.extraBytes*float64(c.source.items()), 1)
-}
-
-func (c *copyRoom) peakMemory() float64 {
-	return c.heaviest(float64(c.source.memory())+c.keyBytes*float64(c.source.items()), c.copiesMemory())
-}
-
-// serversCapacity returns the bytes of the cache servers that source and target share; 0 if there are none, or if their
-// size is unknown.
+// serversCapacity returns the bytes of the cache servers that the source shares with new shards; 0 if there are none, or
+// if their size is unknown. Shards that clients use already stay within their share.
 func (c *copyRoom) serversCapacity() int64 {
-	if !c.sameBackend || len(c.source) == 0 {
+	if len(c.source) == 0 || !c.replaces() || c.from.Backend != c.to.Backend {
 		return 0
 	}
 	return c.source[0].Room.ServersCapacity()
 }
 
+// localForecast returns the forecast for a cluster whose controllers and shards are all like the local ones.
+func (c *copyRoom) localForecast() *forecast {
+	conf := c.env.InUse()
+	f := &forecast{change: c.change, conf: conf, controllers: make(map[string]inventory)}
+	limits := inventory{MemoryLimit: conf.MemoryLimit, Capacities: map[string]int64{c.from.Backend: c.serversCapacity()}}
+	for _, holder := range slices.Concat(c.before.Controllers(), c.after.Controllers()) {
+		f.controllers[holder.Name] = limits
+	}
+	f.setStocks(c.stocks())
+	f.copies = f.stocks[c.from.Prefix]
+	f.copies.Keys = c.keyBytes * f.copies.Items
+	f.copies.Memory = f.copies.memoryIn(external(conf, c.to), c.storage.Backends[c.to.Backend].Fleet() != nil)
+	return f
+}
+
 // check returns an error if the source does not evict, and has no room for its copies.
 func (c *copyRoom) check() error {
-	if c.evicts || len(c.source) == 0 {
+	if c.evicts() || len(c.source) == 0 {
 		return nil
 	}
-	const refusal = "its items cannot be evicted for their copies, and both need %d MiB until the change is complete: %s for that time"
-	need := c.others.memory() + int64(c.peakMemory()) + int64(c.shards)*index.Slack
-	if limit := c.env.InUse().MemoryLimit; limit > 0 && need > limit {
-		return fmt.Errorf(refusal, need>>20+1, "raise memory-limit")
-	}
-	need = c.neighbours.backend() + int64(c.heaviest(1, 1)*float64(c.source.backend()))
-	if limit := c.serversCapacity(); limit > 0 && need > limit {
-		return fmt.Errorf(refusal, need>>20+1, "give the servers of the backend more memory")
-	}
-	return nil
+	return c.localForecast().check()
 }
 
-// sourceGoal returns the bytes that the source may take of some room, if each of them needs factor bytes in the end.
-// taken is what the copy takes already, which counts if it exceeds the estimate.
-func sourceGoal(room int64, factor float64, taken int64) int64 {
-	estimate := int64(float64(room-room/copyMargin) / factor)
-	return max(min(estimate, room-taken), estimate/2, 1)
-}
-
-// goal returns the size at which the source fits beside its copies.
-func (c *copyRoom) goal() (goal size) {
-	if limit := c.env.InUse().MemoryLimit; limit > 0 {
-		room, used := max(limit-c.others.memory(), c.ownMemory), float64(c.source.memory())
-		slack := min(int64(c.shards)*index.Slack, room/4)
-		goal.Memory = sourceGoal(room-slack, c.peakMemory()/used, c.target.memory()+c.counts.keyBytes.Load()-slack)
-		if c.targetMemory > 0 {
-			goal.Memory = min(goal.Memory, sourceGoal(c.targetMemory, c.heaviest(0, c.copiesMemory())/used, 0))
+// goalIn returns the bytes of a kind of resource that the source may take, or 0 if that has no limit. The source takes
+// used bytes now, and the copy taken bytes, which count if they exceed the forecast.
+func (c *copyRoom) goalIn(demands []*demand, kind room.Kind, used, taken int64) int64 {
+	estimate, left := math.Inf(1), math.Inf(1)
+	for _, d := range demands {
+		if d.space != c.to || d.kind != kind || d.source == 0 {
+			continue
 		}
-		goal.Memory = max(goal.Memory, int64(len(c.source))*index.Slack) // no eviction frees that
+		estimate = min(estimate, d.keptBesideCopies()*float64(used))
+		if d.controller == c.env.Config.Name {
+			left = d.roomForCopy() + d.slack - float64(taken)
+		}
 	}
-	if capacity := c.serversCapacity(); capacity > 0 {
-		goal.Backend = sourceGoal(capacity-c.neighbours.backend(), c.heaviest(1, 1), c.target.backend())
+	if math.IsInf(estimate, 1) {
+		return 0
 	}
-	return goal
+	return int64(max(min(estimate, left), estimate/2, 1))
+}
+
+// updateGoal makes a new forecast every shrinkEvery, as that takes long in a large cluster.
+func (c *copyRoom) updateGoal() {
+	if time.Since(c.goalAt) < shrinkEvery {
+		return
+	}
+	demands := c.localForecast().demands()
+	c.goalAt = time.Now()
+	c.goal.Backend = c.goalIn(demands, room.Servers, c.source.backend(), c.target.backend())
+	c.goal.Memory = c.goalIn(demands, room.Memory, c.source.memory(), c.target.memory()+c.counts.keyBytes.Load())
+	if c.goal.Memory > 0 {
+		c.goal.Memory = max(c.goal.Memory, int64(len(c.source))*index.Slack) // no eviction frees that
+	}
 }
 
 // stepTowards returns the next limit on the way to a goal, and by how much used exceeds that goal and its tolerance.
@@ -180,12 +165,12 @@ func (c *copyRoom) stepTowards(goal, used int64) (limit, excess int64) {
 
 // adjust sets the next limits, and returns the bytes that the source has yet to evict.
 func (c *copyRoom) adjust() int64 {
-	if !c.evicts || len(c.source) == 0 {
+	if !c.evicts() || len(c.source) == 0 {
 		return 0
 	}
-	goal := c.goal()
-	memory, memoryExcess := c.stepTowards(goal.Memory, c.source.memory())
-	backend, backendExcess := c.stepTowards(goal.Backend, c.source.backend())
+	c.updateGoal()
+	memory, memoryExcess := c.stepTowards(c.goal.Memory, c.source.memory())
+	backend, backendExcess := c.stepTowards(c.goal.Backend, c.source.backend())
 	next := sourceLimits{memory: memory}
 	if capacity := c.serversCapacity(); capacity > 0 {
 		next.share = float64(backend) / float64(capacity) / float64(len(c.source))
@@ -194,27 +179,21 @@ func (c *copyRoom) adjust() int64 {
 	return memoryExcess + backendExcess
 }
 
-// checkGrowth returns an error if the replicas have outgrown the memory limit by more than margin bytes. Without
-// eviction it also does if they have outgrown the servers, which would lose items.
-func (c *copyRoom) checkGrowth(margin int64) error {
+// checkGrowth returns an error if the replicas have outgrown the memory limit. Without eviction it also does if they have
+// outgrown the servers, which would lose items.
+func (c *copyRoom) checkGrowth() error {
 	const failure = "the items and their copies have outgrown %d MiB: %s until the change is complete"
-	used := c.others.memory() + c.source.memory() + c.target.memory() + c.counts.keyBytes.Load()
-	if limit := c.env.InUse().MemoryLimit; limit > 0 && used > limit+margin {
+	used := c.all.memory() + c.counts.keyBytes.Load()
+	if c.evicts() || c.adds() { // evictions follow the writes that need them
+		used -= c.env.Budget.Copies()
+	}
+	if limit := c.env.InUse().MemoryLimit; limit > 0 && used > limit {
 		return fmt.Errorf(failure, limit>>20, "raise memory-limit")
 	}
-	used = c.neighbours.backend() + c.source.backend() + c.target.backend()
-	if limit := c.serversCapacity(); limit > 0 && used > limit && !c.evicts {
+	if limit := c.serversCapacity(); limit > 0 && c.neighbours.backend() > limit && !c.evicts() {
 		return fmt.Errorf(failure, limit>>20, "give the servers of the backend more memory")
 	}
 	return nil
-}
-
-// margin returns the argument of checkGrowth. Evictions follow the writes that need them, so a full cache needs one.
-func (c *copyRoom) margin() int64 {
-	if c.evicts {
-		return c.env.Budget.Copies()
-	}
-	return 0
 }
 
 // awaitEvictions calls excess every shrinkEvery until that returns 0. It fails if the result has not fallen for

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
@@ -72,24 +71,19 @@ func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q ad
 	if err != nil {
 		return e, err
 	}
-	var cs []placement.Controller
-	for _, m := range a.Members {
-		cs = append(cs, placement.Controller{Name: m.Name, ID: m.ID, Alive: true, AcceptsReplicas: true})
-	}
-	whole := placement.New(keyspace.Table{}.Complete(conf.Level.String(), 1), len(cs), false, cs, 0)
-	divided := placement.New(conf.Table(), conf.Replicas, false, cs, 0)
-	first, err := set.stocktaker().forecast(ctx, copying(whole, divided, ""))
+	first, err := set.stocktaker().forecast(ctx, a.change())
 	if err != nil {
 		return e, err
 	}
 	if q.Shards > 0 {
 		return first.estimate(ctx), nil
 	}
+	divided := first.after
 	t, err := edit.apply(conf, divided)
 	if err != nil {
 		return e, err
 	}
-	next, err := divided.Change(t, q.Prefix, cs, 0)
+	next, err := divided.Change(t, q.Prefix, a.controllers(), 0)
 	if err != nil {
 		return e, err
 	}

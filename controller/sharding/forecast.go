@@ -8,12 +8,16 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
 	"github.com/attunekv/attune/replica/room"
 )
 
 // An eviction cannot be undone, so a change is first made on figures alone: package room divides each resource of each
 // controller as it would at the end of the copy. Keys are taken to be spread evenly over the shards of a keyspace.
+
+// A source that evicts leaves 1/copyMargin of the room free, as shards differ in size.
+const copyMargin = 16
 
 // change is a step from one map to another.
 type change struct {
@@ -54,16 +58,33 @@ type demand struct {
 	space      *placement.Space
 	controller string
 	kind       room.Kind
+	lasting    bool // the keyspace evicts nothing
 
 	items  float64 // those that it has now and keeps
 	copies float64
 	source float64 // the originals of the copies, if their shards end with the change
+	slack  float64 // what the indexes of new shards may take besides their items
 	limit  float64 // what the division gives it
 	size   float64 // of the resource
 	free   float64 // what all demands leave of that; it may be negative
 }
 
 func (d *demand) bytes() float64 { return d.items + d.copies + d.source }
+
+// roomForCopy returns the bytes that the source and its copies can have together.
+func (d *demand) roomForCopy() float64 {
+	all := max(d.limit-d.items, d.source+d.copies+d.free)
+	return all - min(d.slack, all/4)
+}
+
+// keptBesideCopies returns the fraction of its items that a source keeps if it evicts for its copies.
+func (d *demand) keptBesideCopies() float64 {
+	kept := d.roomForCopy() / max(d.source+d.copies, 1)
+	if d.lasting { // it borrows nothing
+		kept = min(kept, (d.limit-d.items)/max(d.copies, 1))
+	}
+	return kept * (1 - 1.0/copyMargin)
+}
 
 func (d *demand) Usage() room.Usage  { return room.Usage{Used: d.bytes() / d.size} }
 func (d *demand) Grant(g room.Grant) { d.limit = g.Most * d.size }
@@ -104,7 +125,7 @@ func (f *forecast) divide(controller string, of resource, size int64) (all []*de
 		}
 		d.size = float64(size)
 		free -= d.bytes()
-		k, share := room.Keyspace{Lasting: f.lasting(space)}, config.DiskShare(table, &space.Keyspace)
+		k, share := room.Keyspace{Lasting: d.lasting}, config.DiskShare(table, &space.Keyspace)
 		if of.kind == room.Memory {
 			share = float64(table.Share(&space.Keyspace)) / 100
 			k.Overhead = share - float64(room.PoolCapacity(int64(share*d.size), held))/d.size
@@ -123,7 +144,7 @@ func (f *forecast) divide(controller string, of resource, size int64) (all []*de
 }
 
 func (f *forecast) demandOf(space *placement.Space, controller string, of resource) *demand {
-	d := &demand{space: space, controller: controller, kind: of.kind}
+	d := &demand{space: space, controller: controller, kind: of.kind, lasting: f.lasting(space)}
 	if space != f.to || !f.replaces() {
 		d.items = f.local(f.stocks[space.Prefix], f.after, space, controller, of)
 	}
@@ -131,6 +152,9 @@ func (f *forecast) demandOf(space *placement.Space, controller string, of resour
 		return d
 	}
 	d.copies = f.local(f.copies, f.after, space, controller, of)
+	if f.replaces() && of.kind == room.Memory {
+		d.slack = float64(index.Slack) * float64(f.after.HeldOf(space, controller))
+	}
 	if !f.adds() && of.kind != room.Disk { // a disk may exceed its size during a migration
 		keys := stock{Memory: f.copies.Keys + keyOverhead*f.copies.Items} // in the copier
 		d.source = f.local(f.stocks[f.from.Prefix].plus(keys), f.before, f.from, controller, of)
@@ -169,11 +193,10 @@ func (f *forecast) kept() map[string]float64 {
 func (f *forecast) keptIn(d *demand) float64 {
 	replaced := d.space == f.to && f.replaces()
 	switch {
-	case d.bytes() == 0, replaced && !sourceEvicts(f.conf, f.from, f.to), !replaced && f.lasting(d.space):
+	case d.bytes() == 0, replaced && !sourceEvicts(f.conf, f.from, f.to), !replaced && d.lasting:
 		return 1
-	case replaced: // as in copyRoom.goal
-		beside := max(d.limit, d.bytes()+d.free) / d.bytes()
-		return min(beside, d.limit/max(d.copies, 1)) * (1 - 1.0/copyMargin)
+	case replaced:
+		return d.keptBesideCopies()
 	case d.kind == room.Servers: // a keyspace that is removed keeps its room there until the end
 		return max(d.limit-d.source, 0) / max(d.items+d.copies, 1)
 	}
@@ -218,8 +241,8 @@ func (f *forecast) misfit() (_ *demand, need float64) {
 		case d.space != f.to || d.copies == 0:
 		case d.items+copied*d.copies > d.limit:
 			return d, d.items + copied*d.copies
-		case f.replaces() && !evicts && d.free < 0 && d.bytes() > d.limit:
-			return d, d.bytes()
+		case f.replaces() && !evicts && d.bytes() > d.roomForCopy():
+			return d, d.bytes() + d.slack
 		}
 	}
 	return nil, 0

@@ -43,6 +43,18 @@ func (s stock) times(f float64) stock {
 	return stock{s.Items * f, s.Data * f, s.Keys * f, s.Memory * f, s.Backend * f}
 }
 
+// memoryIn returns the memory that copies of the items take, with their values in a backend. Each keeps the cas of its item.
+func (s stock) memoryIn(external, servers bool) float64 {
+	entries := s.Items * float64(replica.ItemOverhead+index.OriginBytes)
+	switch {
+	case servers:
+		return entries + s.Keys
+	case external:
+		return entries
+	}
+	return entries + s.Data
+}
+
 // inventoryRequest is the request of wire.CallInventory. It describes the copy of a change, if there is one.
 type inventoryRequest struct {
 	Source  []int  `json:"source"` // numbers of shards; the only shard of a cluster is 1
@@ -66,14 +78,33 @@ type stocktaker struct {
 	storage *shardStorage
 }
 
+// shards returns the local shards that have the keys of clients.
+func (t stocktaker) shards() []*shard.Shard {
+	table := t.gate.Table()
+	if table.Map == nil {
+		return []*shard.Shard{table.Root}
+	}
+	return slices.Collect(table.Serving())
+}
+
+// stocks returns [inventory.Shards].
+func (t stocktaker) stocks() map[int]stock {
+	all := make(map[int]stock)
+	for _, sh := range t.shards() {
+		st := sh.Replica.Stats()
+		all[max(sh.Number, 1)] = stock{Items: float64(st.Items), Data: float64(st.Bytes), Memory: float64(st.UsedBytes), Backend: float64(st.BackendBytes)}
+	}
+	return all
+}
+
 // serve returns the inventory of this controller.
 func (t stocktaker) serve(ctx context.Context, q inventoryRequest) (inventory, error) {
 	if !t.env.Opened.Load() {
 		return inventory{}, env.ErrOpening
 	}
-	conf, table := t.env.InUse(), t.gate.Table()
+	conf := t.env.InUse()
 	own := inventory{
-		MemoryLimit: conf.MemoryLimit, Capacities: make(map[string]int64), Shards: make(map[int]stock), Copies: make(map[int]stock),
+		MemoryLimit: conf.MemoryLimit, Capacities: make(map[string]int64), Shards: t.stocks(), Copies: make(map[int]stock),
 		Listen: clientAddrs(conf.Listen, t.env.Cluster.Load().PeerAddr()),
 	}
 	for name, b := range t.storage.Backends {
@@ -82,17 +113,12 @@ func (t stocktaker) serve(ctx context.Context, q inventoryRequest) (inventory, e
 			own.Capacities[name] = servers.Measured().Capacity
 		}
 	}
-	shards := slices.Collect(table.Serving())
-	if table.Map == nil {
-		shards = []*shard.Shard{table.Root}
-	}
 	ctx, cancel := context.WithTimeout(ctx, sampleTime)
 	defer cancel()
-	for _, sh := range shards {
-		r, number := sh.Replica, max(sh.Number, 1)
-		own.Shards[number] = stock{Items: float64(r.Len()), Data: float64(r.Stats().Bytes), Memory: float64(r.Room.Usage()), Backend: float64(r.Index.BackendBytes())}
+	for _, sh := range t.shards() {
+		number := max(sh.Number, 1)
 		if target := t.storage.Backends[q.Backend]; target != nil && slices.Contains(q.Source, number) {
-			if copies, known := sampleCopies(ctx, r, q, target); known {
+			if copies, known := sampleCopies(ctx, sh.Replica, q, target); known {
 				own.Copies[number] = copies
 			}
 		}
@@ -114,13 +140,7 @@ func sampleCopies(ctx context.Context, r *replica.Replica, q inventoryRequest, t
 		}
 		return seen < sampleKeys/len(q.Source)
 	})
-	copies.Memory = copies.Items * float64(replica.ItemOverhead+index.OriginBytes)
-	switch {
-	case !target.External():
-		copies.Memory += copies.Data
-	case target.Fleet() != nil:
-		copies.Memory += copies.Keys
-	}
+	copies.Memory = copies.memoryIn(target.External(), target.Fleet() != nil)
 	return copies.times(float64(r.Len()) / float64(max(seen, 1))), seen > 0 || err == nil
 }
 
@@ -139,7 +159,7 @@ func (t stocktaker) forecast(ctx context.Context, ch change) (*forecast, error) 
 	if _, ok := all[c.ID()]; !ok {
 		return nil, cmp.Or(err, env.ErrOpening)
 	}
-	f := &forecast{change: ch, conf: t.env.InUse(), controllers: make(map[string]inventory), stocks: make(map[string]stock), partial: err != nil}
+	f := &forecast{change: ch, conf: t.env.InUse(), controllers: make(map[string]inventory), partial: err != nil}
 	shards, copies := make(map[int]stock), make(map[int]stock)
 	for _, m := range members {
 		of, responds := all[m.ID]
@@ -150,13 +170,19 @@ func (t stocktaker) forecast(ctx context.Context, ch change) (*forecast, error) 
 		maps.Copy(shards, of.Shards)
 		maps.Copy(copies, of.Copies)
 	}
-	for _, space := range ch.before.Spaces {
-		f.stocks[space.Prefix] = f.total(&space, shards)
-	}
+	f.setStocks(shards)
 	if ch.from != nil {
 		f.copies = f.total(ch.from, copies)
 	}
 	return f, nil
+}
+
+// setStocks sets the stocks of the keyspaces from those of their shards.
+func (f *forecast) setStocks(shards map[int]stock) {
+	f.stocks = make(map[string]stock)
+	for _, space := range f.before.Spaces {
+		f.stocks[space.Prefix] = f.total(&space, shards)
+	}
 }
 
 // total adds up the shards of a keyspace. Those that are not known count like the others, and make the forecast partial.

@@ -9,7 +9,6 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
-	"github.com/attunekv/attune/replica/room"
 )
 
 // sourceEvicts reports whether items may be evicted so that their copies fit. They are not for a keyspace that is new, or
@@ -25,38 +24,24 @@ func external(conf *config.Config, s *placement.Space) bool {
 	return strings.TrimSpace(conf.Backends()[s.Backend]) != "embedded"
 }
 
-// newRoom returns the copyRoom of the migration. All local replicas must be served. A new keyspace has its own share of
-// the limits from the beginning, so its room has no source.
+// newRoom returns the copyRoom of the migration. All local replicas must be served.
 func (m *migration) newRoom() *copyRoom {
-	mgr, conf := m.manager, m.manager.env.InUse()
-	copies := &copyRoom{env: mgr.env, counts: &m.counts, limits: &m.limits, evicts: m.evicts()}
-	copies.sameBackend = m.from.Backend == m.to.Backend && !m.merges() // the target of a merge stays within its share
+	mgr := m.manager
+	copies := &copyRoom{stocktaker: stocktaker{mgr.env, mgr.gate, mgr.storage}, change: changeTo(m.shardMap, m.shardMap), counts: &m.counts, limits: &m.limits}
 	for sh := range mgr.table().Serving() {
-		switch s := m.shardMap.Space(sh.Number); {
+		s := m.shardMap.Space(sh.Number)
+		copies.all = append(copies.all, sh.Replica)
+		if s != nil && s.Backend == m.from.Backend {
+			copies.neighbours = append(copies.neighbours, sh.Replica)
+		}
+		switch {
 		case s == m.from && !m.adds():
 			copies.source = append(copies.source, sh.Replica)
 		case s == m.to: // never true for a merge, whose target shards map to another Space
 			copies.target = append(copies.target, sh.Replica)
-		default:
-			copies.others = append(copies.others, sh.Replica)
-			if s != nil && s.Backend == m.from.Backend {
-				copies.neighbours = append(copies.neighbours, sh.Replica)
-			}
 		}
 	}
-	held, mostTargets := float64(max(len(copies.source), 1)), 0
-	targetSize := float64(m.from.ShardCount()) / float64(m.to.ShardCount()) // in shards of the source
-	for _, c := range m.shardMap.Controllers() {
-		sources, targets := m.shardMap.HeldOf(m.from, c.Name), m.shardMap.HeldOf(m.to, c.Name)
-		copies.loads = append(copies.loads, copyLoad{float64(sources) / held, float64(targets) * targetSize / held})
-		mostTargets = max(mostTargets, targets)
-	}
-	copies.shards = len(copies.target)
-	copies.ownMemory = memoryOf(conf, m.shardMap, m.from)
-	if conf.EvictionOf(&m.to.Keyspace) == policy.None { // any other may borrow
-		copies.targetMemory = room.PoolCapacity(memoryOf(conf, m.shardMap, m.to), mostTargets)
-	}
-	copies.measure(!external(conf, m.from) && external(conf, m.to))
+	copies.measureKeys()
 	return copies
 }
 
@@ -64,14 +49,10 @@ func (m *migration) newRoom() *copyRoom {
 // migration if that outgrows the limits.
 func (m *migration) makeRoom() error {
 	room := m.newRoom()
-	excess, margin := room.adjust, room.margin()
-	if m.adds() {
-		excess = func() int64 { return room.others.sum(pendingEvictions) }
-		margin = m.manager.env.Budget.Copies()
-	}
 	if err := room.check(); err != nil {
 		return err
 	}
+	excess := func() int64 { return room.adjust() + room.all.sum(pendingEvictions) } // borrowers give way, too
 	if err := awaitEvictions(m.ctx, excess); err != nil {
 		return err
 	}
@@ -81,7 +62,7 @@ func (m *migration) makeRoom() error {
 			if !m.merges() { // there the copies would count as the items of others
 				room.adjust()
 			}
-			err = room.checkGrowth(margin)
+			err = room.checkGrowth()
 		}
 		m.locked(func() { m.err = cmp.Or(m.err, err) })
 	})

@@ -3,20 +3,33 @@ package sharding
 import (
 	"cmp"
 
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
 
+// change returns the attempt as a step from a map with one shard, which all controllers hold.
+func (a *attempt) change() change {
+	cs := a.controllers()
+	whole := placement.New(keyspace.Table{}.Complete(a.Level.String(), 1), len(cs), false, cs, 0)
+	divided := placement.New(keyspace.Table{}.Complete(a.Level.String(), a.Shards), a.Replicas, false, cs, 0)
+	return copying(whole, divided, "")
+}
+
+func (a *attempt) controllers() (cs []placement.Controller) {
+	for _, m := range a.Members {
+		cs = append(cs, placement.Controller{Name: m.Name, ID: m.ID, Alive: true, AcceptsReplicas: true})
+	}
+	return cs
+}
+
 // roomFor returns the copyRoom of an attempt, as far as its method check needs it.
 func (r *resharder) roomFor(a *attempt, old *replica.Replica) *copyRoom {
-	held := min((a.Shards*a.Replicas+len(a.Members)-1)/len(a.Members), a.Shards)
-	room := &copyRoom{
-		env: r.env, evicts: old.Policy.Evicts(), source: replicaSet{old}, sameBackend: true,
-		loads: []copyLoad{{1, float64(held) / float64(a.Shards)}}, shards: held,
-	}
-	room.measure(false)
+	room := &copyRoom{stocktaker: r.shards.stocktaker(), change: a.change(), source: replicaSet{old}}
+	room.measureKeys()
 	return room
 }
 
@@ -36,6 +49,8 @@ func (r *resharder) watchMemory(p *participation, old *replica.Replica) {
 	for sh := range p.manager.table().Serving() {
 		room.target = append(room.target, sh.Replica)
 	}
+	room.all = append(replicaSet{old}, room.target...)
+	room.neighbours = room.all
 	adjust := func() int64 {
 		excess := room.adjust()
 		r.resize(r.env.InUse())
@@ -45,7 +60,7 @@ func (r *resharder) watchMemory(p *participation, old *replica.Replica) {
 	p.hasRoom.Store(err == nil)
 	for err == nil && env.Sleep(p.ctx, copyMemoryEvery) && p.held.Load() == nil {
 		adjust()
-		err = room.checkGrowth(room.margin())
+		err = room.checkGrowth()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
