@@ -122,6 +122,7 @@ var allowed = map[string][]string{
 	"internal/tools/testbed":        {},
 	"internal/tests/simnet":         {"internal/network", "internal/tests/attunetest"}, // for tests only
 	"internal/tests/fakestore":      {"", "kvadapter"},
+	"internal/tests/indexaudit":     {"replica/index"},
 	"internal/tests/simcache":       {"internal/tests/simnet"},
 	"internal/tests/sim":            {},
 	"internal/tests/sim/overlay":    {},

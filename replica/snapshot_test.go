@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/internal/tests/indexaudit"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/transfer"
 )
@@ -41,68 +42,10 @@ func dump(r *Replica) map[attune.KeyHash]index.FlatEntry {
 // audit compares every maintained figure with the index itself.
 func audit(t rapid.TB, r *Replica) {
 	t.Helper()
-	total := int64(unsafe.Sizeof(*r))
-	var items, bare, size, expiring int64
-	for i := range index.Segments {
-		s := r.Index.SegmentAt(i)
-		s.Lock()
-		var bytes int64
-		var owners []uint64
-		for _, chunk := range private(s, "origins").Seq2() {
-			for _, origin := range chunk.Seq2() {
-				owners = append(owners, origin.FieldByName("owner").Uint())
-			}
-		}
-		linked, origins := 0, 0
-		for _, slot := range *inside[[]uint32](s, "table") {
-			if slot != 0 {
-				linked++
-			}
-		}
-		if linked != int(s.Len()) {
-			t.Errorf("segment %d: %d entries are linked, of %d", i, linked, s.Len())
-		}
-		for j := range s.Len() {
-			e := s.At(j)
-			bytes += e.Bytes()
-			if e.Bare() {
-				bare++
-				if e.Record != 0 {
-					t.Errorf("segment %d: bare entry %d has a record", i, j)
-				}
-			}
-			if hasOrigin := *inside[uint32](e, "sized")&(index.MaxSize+1) != 0; hasOrigin {
-				origins++
-				if owner := owners[*inside[uint32](e, "flagsOrOrigin")]; owner != uint64(j) {
-					t.Errorf("segment %d: entry %d has the origin of %d", i, j, owner)
-				}
-			}
-			if e.Expires() != 0 {
-				expiring++
-			}
-			if found, at := s.Find(e.Hash()); found != e || at != j || r.Index.Segment(e.Hash()) != s {
-				t.Errorf("segment %d: entry %d is not found", i, j)
-			}
-		}
-		if origins != len(owners) {
-			t.Errorf("segment %d: %d entries have an origin, of %d", i, origins, len(owners))
-		}
-		if bytes != s.Counters.Bytes {
-			t.Errorf("segment %d: %d bytes, want %d", i, s.Counters.Bytes, bytes)
-		}
-		size += bytes
-		items += int64(s.Len())
-		total += s.Memory()
-		s.Unlock()
-	}
-	st := r.Stats()
-	items -= bare
-	if st.Tombstones != bare {
-		t.Errorf("%d tombstones, want %d", st.Tombstones, bare)
-	}
-	if st.Items != items || st.Bytes != size || st.IndexBytes != total || r.Index.Expiring() != expiring {
-		t.Errorf("%d items of %d bytes, %d expiring, index %d; want %d of %d, %d, %d",
-			st.Items, st.Bytes, r.Index.Expiring(), st.IndexBytes, items, size, expiring, total)
+	want, st := indexaudit.Run(t, &r.Index), r.Stats()
+	have := indexaudit.Totals{Items: st.Items, Tombstones: st.Tombstones, Bytes: st.Bytes, Memory: st.IndexBytes - int64(unsafe.Sizeof(*r))}
+	if have != want {
+		t.Errorf("the statistics are %+v, want %+v", have, want)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
+	"github.com/attunekv/attune/internal/tests/indexaudit"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
@@ -125,5 +126,8 @@ func mustInstall(t testing.TB, r *rig, stream []byte) {
 	t.Helper()
 	if err := r.Install(bytes.NewReader(stream)); err != nil {
 		t.Fatal(err)
+	}
+	if entries := indexaudit.Run(t, r.index); r.index.Memory() != entries.Memory {
+		t.Errorf("the index counts %d bytes, and its segments take %d", r.index.Memory(), entries.Memory)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"testing"
+	"unsafe"
 
 	"go.uber.org/goleak"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/indexaudit"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -77,5 +79,8 @@ func mustInstall(t testing.TB, r *replica.Replica, stream []byte) {
 	}
 	if rd.Len() != len("what follows") {
 		t.Fatalf("%d bytes were left, want those that follow", rd.Len())
+	}
+	if entries, segments := indexaudit.Run(t, &r.Index), r.Index.Memory()-int64(unsafe.Sizeof(*r)); segments != entries.Memory {
+		t.Errorf("the index counts %d bytes, and its segments take %d", segments, entries.Memory)
 	}
 }
