@@ -136,8 +136,7 @@ func (s *sampler) offerToPeers(ctx context.Context, d delivery) (r receipt, err 
 		if m.Name >= s.o.Name || r.Accepted {
 			break
 		}
-		err := call(ctx, c, m.ID, wire.CallAccesses, d, &r)
-		if err != nil && !errors.Is(err, cluster.ErrNoHandler) {
+		if err := call(ctx, c, m.ID, wire.CallAccesses, d, &r); err != nil {
 			return r, err
 		}
 	}
