@@ -75,7 +75,7 @@ func (n *Node) followRooms() {
 	var known []health.Room
 	for env.Sleep(n.env.Ctx, newShardsEvery) {
 		evicts := func(sh *shard.Shard) bool {
-			return !sh.Replica.Values.Promises().Forgets || sh.Replica.Policy.Evicts()
+			return !sh.Replica.Values.Forgets() || sh.Replica.Policy.Evicts()
 		}
 		if now := slices.DeleteFunc(slices.Collect(n.shards.Serving()), evicts); !slices.Equal(now, lasting) {
 			lasting, changed = now, time.Now()

@@ -7,12 +7,11 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica/transfer"
 	"github.com/attunekv/attune/replica/values"
 )
 
-// readMany implements [transfer.Options.Read].
-func (r *Replica) readMany(ctx context.Context, list transfer.Listing, fn transfer.ValueFunc) error {
+// readMany is a [values.Reader].
+func (r *Replica) readMany(ctx context.Context, list values.Listing, fn values.ValueFunc) error {
 	x := batchReader{r: r, ctx: ctx, fn: fn}
 	var failed error
 	err := list(func(text []byte) bool {
@@ -29,7 +28,7 @@ func (r *Replica) readMany(ctx context.Context, list transfer.Listing, fn transf
 type batchReader struct {
 	r   *Replica
 	ctx context.Context
-	fn  transfer.ValueFunc
+	fn  values.ValueFunc
 
 	value []byte // reused
 

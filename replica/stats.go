@@ -1,7 +1,5 @@
 package replica
 
-import "github.com/attunekv/attune/kvadapter"
-
 // Stats are metrics of a Replica. Those named in the past tense count since Open.
 type Stats struct {
 	Items        int64 // in the index, expired and flushed ones until removed
@@ -34,9 +32,7 @@ type Stats struct {
 // Stats sums the counters, not atomically. It does not wait for an install.
 func (r *Replica) Stats() Stats {
 	st := Stats{Items: r.Index.Items(), Tombstones: r.Index.Tombstones(), IndexBytes: r.Index.Memory(), UsedBytes: r.Room.Usage(), Limit: r.Room.Limit(), Queued: r.queue.Len()}
-	if m, ok := r.backend.(kvadapter.SelfRepairer); ok {
-		st.Damages = m.Damages()
-	}
+	st.Damages = r.Missing.Outlook().Damages
 	st.IndexBytes += r.Values.KeyMemory()
 	st.BackendBytes, st.Capacity = r.Index.BackendBytes(), r.Room.BackendPart()
 	st.Prefixes = int64(r.Index.Prefixes())

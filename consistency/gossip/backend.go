@@ -139,14 +139,3 @@ func (keyProgress) Begun() uint64 { return 0 }
 func (p keyProgress) Behind(_ uint64, key attune.Key, v attune.Version) bool {
 	return !owner.Passed(p.r, key.Hash, index.MarkOf(v, false))
 }
-
-// namedEvery is the interval of fetchNamed.
-const namedEvery = time.Second
-
-// fetchNamed fetches the values that did not arrive with their changes.
-func (e *Engine) fetchNamed() {
-	e.backfiller.FetchNamed(e.ctx, func(key attune.Key, it attune.Item) error {
-		_, err := e.readRepair(e.ctx, key, it, true)
-		return err
-	})
-}

@@ -187,7 +187,6 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	e.running.Go(e.sendLoop)
 	e.running.Go(func() { e.initialSync(exchange) })
 	e.running.Go(e.keepFilled)
-	e.every(namedEvery, e.fetchNamed)
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, func() { e.renew() })
 		e.running.Go(e.checkpointLoop)

@@ -41,7 +41,6 @@ func (e *Engine) initialSync(exchange *usage.Exchange) {
 				case err := <-done:
 					if err == nil {
 						e.backfill()
-						e.fetchNamed()
 						e.endSync()
 						continue
 					}

@@ -131,10 +131,8 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if e.o.DataDir != "" {
 		e.tasks.Go(func() { usage.KeepSaved(e.ctx, e.ready, e.replica, e.store, e.log) })
 	}
-	if !e.replica.Immediate() {
-		e.tasks.Go(e.keepFilled)
-		e.tasks.Go(func() { e.replica.Values.Maintain(e.ctx) })
-	}
+	e.tasks.Go(e.keepFilled)
+	e.tasks.Go(func() { e.replica.Values.Maintain(e.ctx) })
 	e.tasks.Go(func() { e.replica.Values.Reclaim(e.ctx, e.log, e.mayReclaim) })
 	return nil
 }

@@ -6,7 +6,7 @@ import "github.com/attunekv/attune/internal/pressure"
 // notices overload by their latency. A limit at the leader would delay only its own clients, and those of the followers
 // would take their place.
 func (e *Engine) Room() pressure.Room {
-	if !e.replica.Immediate() && e.replica.Queue().Slow() {
+	if e.replica.Queue().Slow() {
 		return pressure.Room{Bytes: pressure.Unlimited, Reason: pressure.Backend}
 	}
 	return pressure.Room{Bytes: pressure.Unlimited, Reason: pressure.Quorum}

@@ -14,7 +14,7 @@ const (
 	trimBatch = 1024
 )
 
-// keepFilled runs the backfill of an external backend until the engine is closed.
+// keepFilled runs the search for missing values until the engine is closed.
 func (e *Engine) keepFilled() {
 	select {
 	case <-e.ready:

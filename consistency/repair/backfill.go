@@ -94,21 +94,28 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	}
 }
 
-// selection says for which keys of a peer the backend is checked.
-type selection struct {
-	all    bool             // if it is false, only for the items in the record of missing values
-	hashes []attune.KeyHash // of these items, if they are few
-}
-
-// pass lists m's keys, and fetches those values of a selection that the index names and the local backend lacks.
-func (f *Backfiller) pass(ctx context.Context, m cluster.Member, sel selection) error {
+// pass lists m's keys, and fetches the values of a query that the index names and the local backend lacks.
+func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	f.mu.Lock()
 	f.status.From, f.status.Looked, f.status.Lacking, f.status.Of = m.Name, 0, 0, int64(f.replica.Len())
 	f.mu.Unlock()
+	f.replica.Values.CaughtUp()
 	began := time.Now()
-	err := f.backfill(ctx, m.ID, sel)
+	skips := func(key attune.Key) bool { return q.scope == recorded && !f.missing.Has(key.Hash) }
+	err := eachKeys(ctx, f.cluster, f.replica, m.ID, hashes, func(keys []attune.Key) error {
+		looked := int64(len(keys))
+		keys = slices.DeleteFunc(keys, skips)
+		f.replica.Index.NoteReceived(int64(len(keys)))
+		lacking, err := f.importMissing(ctx, m.ID, keys, q.rate)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.status.From = m.Name // another pass may have ended meanwhile
+		f.status.Looked += looked
+		f.status.Lacking += lacking
+		return err
+	})
 	f.mu.Lock()
 	st := f.status
 	f.status.From = ""
@@ -123,22 +130,26 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, sel selection) 
 	return err
 }
 
-func (f *Backfiller) backfill(ctx context.Context, from uint64, sel selection) error {
-	f.replica.Values.CaughtUp()
-	skips := func(key attune.Key) bool { return !sel.all && !f.missing.Has(key.Hash) }
-	return eachKeys(ctx, f.cluster, f.replica, from, sel.hashes, func(keys []attune.Key) error {
-		missing, err := f.missing.Among(ctx, slices.DeleteFunc(keys, skips))
+// fetchNamed requests the values of the keys of a query from m.
+func (f *Backfiller) fetchNamed(ctx context.Context, m cluster.Member, q *query) error {
+	for keys := range slices.Chunk(q.keys, backfillBatch) {
+		ctx, cancel := context.WithTimeout(ctx, namedTimeout)
+		_, err := f.importMissing(ctx, m.ID, keys, q.rate)
+		cancel()
 		if err != nil {
 			return err
 		}
-		n, err := f.importValues(ctx, from, missing)
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.status.Looked += int64(len(keys))
-		f.status.Lacking += int64(len(missing))
-		f.status.Fetched += n
-		return err
-	})
+	}
+	return nil
+}
+
+// fetchEverything copies all values of m.
+func (f *Backfiller) fetchEverything(ctx context.Context, m cluster.Member, q *query) error {
+	n, err := f.importStream(ctx, m.ID, q.stream, nil, q.rate)
+	if err == nil {
+		f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
+	}
+	return err
 }
 
 // eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns. If
@@ -175,16 +186,21 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 	return nil
 }
 
-// importValues copies the values of keys.
-func (f *Backfiller) importValues(ctx context.Context, from uint64, keys []attune.Key) (n int64, err error) {
-	if len(keys) == 0 {
-		return 0, nil
+// importMissing copies the values of those keys that the backend lacks, and returns how many these are.
+func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attune.Key, rate *Limiter) (lacking int64, err error) {
+	keys, err = f.missing.Among(ctx, keys)
+	if err != nil || len(keys) == 0 {
+		return 0, err
 	}
 	var request []byte
 	for _, key := range keys {
 		request = appendText(request, key.Text)
 	}
-	return f.importStream(ctx, from, wire.StreamValues, request, f.rate)
+	fetched, err := f.importStream(ctx, from, wire.StreamValues, request, rate)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.Fetched += fetched
+	return int64(len(keys)), err
 }
 
 func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, request []byte, rate *Limiter) (n int64, err error) {
@@ -220,7 +236,7 @@ func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, request []byte, w 
 	return out.Flush()
 }
 
-// serveValues streams the values of the requested keys to a peer, for importValues.
+// serveValues streams the values of the requested keys to a peer, for importMissing.
 func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, w io.Writer) error {
 	var keys [][]byte
 	for len(request) > 0 {
@@ -267,28 +283,4 @@ func noEOF(err error) error {
 		return io.ErrUnexpectedEOF
 	}
 	return err
-}
-
-// namedWorkers is how many values FetchNamed fetches at a time.
-const namedWorkers = 16
-
-// FetchNamed fetches the missing values whose keys the record has, by the read repair of the engine. Otherwise they
-// would be lost with the last peer that has them.
-func (f *Backfiller) FetchNamed(ctx context.Context, readRepair func(attune.Key, attune.Item) error) {
-	keys := f.missing.TakeNamed()
-	var wait sync.WaitGroup
-	for worker := range min(namedWorkers, len(keys)) {
-		wait.Go(func() {
-			for i := worker; i < len(keys) && ctx.Err() == nil; i += namedWorkers {
-				it, err := f.replica.Get(ctx, keys[i], nil, false)
-				if !errors.Is(err, replica.ErrMissing) {
-					continue // the value has arrived, or the item no longer exists
-				}
-				if readRepair(keys[i], it) != nil || f.missing.Has(keys[i].Hash) {
-					f.missing.Retry(keys[i])
-				}
-			}
-		})
-	}
-	wait.Wait()
 }

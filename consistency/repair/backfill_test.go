@@ -245,3 +245,58 @@ func TestCheckEndsIfNoPeerCanList(t *testing.T) {
 		}
 	})
 }
+
+// Touches have overtaken their sets. Their keys are known, so no peer lists any, however long a value stays missing.
+func TestValuesWithKnownKeysNeedNoListing(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		all := peersOf(t, func() node {
+			s := newStore()
+			return node{replica.Open(replica.Options{Backend: durable{s}, Tombstones: true}), s}
+		}, 3)
+		a, without, holder := all[0], all[1], all[2]
+		merge := func(p *peer, text string, value []byte) {
+			touch := attune.Change{Key: p.key(text), Prior: attune.AnyVersion, Item: attune.Item{Version: 2, Stored: 1, CAS: 1, Size: 5, Value: value}}
+			_, _, applied, err := p.Merge(&touch, false, 0)
+			if err := errors.Join(err, p.AwaitStored(t.Context(), &touch)); !applied || err != nil {
+				t.Fatalf("the touch of %s was not merged: %v", text, err)
+			}
+		}
+		var listings atomic.Int64
+		diskRecovers := time.Now().Add(time.Minute)
+		holder.store.before = func(_ context.Context, verb, _ string) error {
+			if verb == "scan" {
+				listings.Add(1)
+			}
+			if verb == "get" && time.Now().Before(diskRecovers) {
+				return kvadapter.ErrUnavailable
+			}
+			return nil
+		}
+		var running sync.WaitGroup
+		t.Cleanup(running.Wait)
+		running.Go(func() {
+			a.filler.Run(t.Context(), a.fetcher, func(_ context.Context, removals []attune.Change) {
+				for _, c := range removals {
+					c.Item.Version = c.Prior
+					_, _, _, _ = a.Merge(&c, true, 0) // the number of items shows a failure
+				}
+			})
+		})
+		time.Sleep(10 * time.Second) // its first round finds nothing missing
+		merge(holder, "kept", []byte("value"))
+		merge(holder, "lost", nil)
+		for _, p := range []*peer{a, without} {
+			merge(p, "kept", nil)
+			merge(p, "lost", nil)
+		}
+		time.Sleep(30 * time.Second)
+		if a.Len() != 2 {
+			t.Errorf("%d of 2 items are left while the disk of a peer fails", a.Len())
+		}
+		time.Sleep(time.Minute)
+		a.mustHave(t, "kept")
+		if a.Len() != 1 || listings.Load() != 0 {
+			t.Errorf("%d items are left, want 1, after %d listings", a.Len(), listings.Load())
+		}
+	})
+}

@@ -2,10 +2,14 @@
 // everywhere. The index may name a value that the backend does not have, as that may be slow, restart empty, or evict.
 //
 // A read that finds its value missing asks the peers for exactly that version (read.go, round.go, fetch.go). All other
-// missing values are in the replica's record, [values.Missing]. The search (search.go) follows that record: it makes a
-// pass over the keys of one peer after the other (backfill.go), and then polls all members about the values that none has
-// sent (poll.go). For both, verdict.go decides from the votes whether a value is lost, so that its item is evicted.
+// missing values are in the replica's record, [values.Missing], and one search fetches them (search.go): it asks one peer
+// after the other, over the streams of backfill.go. Its callers differ in their scope and their patience:
 //
-// A replica that is new, or takes over from a peer, makes such a pass at once (policy.go). A user's snapshot needs the
-// versions of its own moment (missing.go). limiter.go limits the rate, and status.go has the metrics.
+//	Run       follows the record while the replica serves, and polls all members about what none has sent (follow.go, poll.go)
+//	Fill      searches before a new replica serves (policy.go)
+//	TakeOver  searches one peer, before that deletes its copy
+//
+// For reads and for Run, verdict.go decides from the votes whether a value is lost, so that its item is evicted. A user's
+// snapshot needs the versions of its own moment, which the index may not name any more, so it asks as reads do (save.go).
+// limiter.go limits the rate, and status.go has the metrics.
 package repair

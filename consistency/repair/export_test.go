@@ -1,13 +1,18 @@
 package repair
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 )
 
 // Pass fetches the missing values from the first peer that can list its keys.
 func (f *Backfiller) Pass(ctx context.Context) error {
-	return f.fillFromAny(ctx, f.peers(), new(Arrival), missingValues)
+	if o := f.search(ctx, query{scope: checked, sources: f.peers(), rate: f.rate}); !o.complete {
+		return cmp.Or(o.failed, errors.New("there is no peer"))
+	}
+	return nil
 }
 
 // Timeout returns how long a peer may take.

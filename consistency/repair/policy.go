@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
@@ -33,54 +32,51 @@ type Arrival struct {
 	Check func(context.Context, cluster.Member) error
 }
 
-// method is a way to get the values of an index.
-type method int
-
-const (
-	// later leaves them to the backfill in the background, and to a single fetch for each one that is read before that.
-	later method = iota
-	// missingValues lists the keys of a peer, and fetches the values that the backend lacks.
-	missingValues
-	// allValues copies them in one stream. For an empty backend that saves the round trips of missingValues.
-	allValues
-)
-
-// plan says how a replica gets its values before it serves.
+// plan says which values a replica fetches before it serves. The others are left to the search in the background, and to
+// a single fetch for each one that is read before that.
 type plan struct {
-	method  method
-	insists bool // a failure is retried; otherwise the method becomes later
+	scope   scope
+	insists bool // a failure is retried
 }
 
-// choose is the policy of both engines. A backend that is neither in memory nor on disk is on cache servers, which may
-// still have the values, and may lose them at any time.
-func choose(a *Arrival, inMemory, onDisk bool) plan {
+// choose is the policy of both engines. A store that forgets may still have the values, and may lose them at any time.
+func choose(a *Arrival, inMemory, forgets bool) plan {
 	switch {
-	case !a.Reconciled && (inMemory || onDisk):
-		return plan{allValues, true}
+	case !a.Reconciled && !forgets:
+		return plan{everything, true}
 	case !a.Reconciled:
-		return plan{missingValues, a.Sharded}
-	case a.Sharded && !inMemory:
-		return plan{missingValues, !a.Returned}
-	case onDisk && !a.Returned:
-		return plan{allValues, false}
+		return plan{checked, a.Sharded}
+	case inMemory: // the reconciliation has brought the values
+	case a.Sharded:
+		return plan{checked, !a.Returned}
+	case !forgets && !a.Returned:
+		return plan{everything, false}
 	}
-	return plan{later, false}
+	return plan{none, false}
 }
 
 // Fill returns when the replica has the values that it needs before it serves. It logs the failures of peers, and
 // returns only the cause of ctx.
 func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
-	store := f.replica.Values.Promises()
-	p := choose(&a, store.Immediate, store.Durable)
-	for p.method != later {
-		sources := a.Sources()
-		if p.method == missingValues && !a.Reconciled {
-			sources = f.peers() // the servers of a peer that is not ready may have the values, too
+	p := choose(&a, f.replica.Immediate(), f.replica.Values.Forgets())
+	q := query{scope: p.scope, rate: f.rate, stream: a.Stream, check: a.Check}
+	if p.scope == everything && !a.Sharded { // no client is served yet
+		q.rate = nil
+	}
+	for p.scope != none {
+		q.sources = a.Sources()
+		if p.scope == checked && !a.Reconciled {
+			q.sources = f.peers() // the servers of a peer that is not ready may have the values, too
 		}
-		if f.fillFromAny(ctx, sources, &a, p.method) == nil || ctx.Err() != nil {
+		o := f.search(ctx, q)
+		unsynced := f.replica.Values.Sync(ctx) // the log does not have these values
+		if err := errors.Join(o.failed, unsynced); err != nil && ctx.Err() == nil {
+			f.log.Warn("values could not be fetched from a controller", zap.Error(err))
+		}
+		if (o.complete && unsynced == nil) || ctx.Err() != nil {
 			break
 		}
-		orphaned := a.Reconciled && len(sources) == 0 // the gossip levels serve without peers
+		orphaned := a.Reconciled && len(q.sources) == 0 // the gossip levels serve without peers
 		if !p.insists || orphaned {
 			f.log.Warn("missing values could not be fetched in advance; each is fetched when it is read")
 			break
@@ -90,46 +86,8 @@ func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
 		case <-ctx.Done():
 		}
 	}
+	f.searchNamed(ctx)
 	return context.Cause(ctx)
-}
-
-// fillFromAny tries the sources until one has sent its values. A durable backend is synced, as the log does not have
-// these values.
-func (f *Backfiller) fillFromAny(ctx context.Context, sources []cluster.Member, a *Arrival, how method) error {
-	failed := errors.New("no peer has sent its values")
-	for _, m := range sources {
-		err := f.fillFrom(ctx, m, a, how)
-		err = errors.Join(err, f.replica.Values.Sync(ctx))
-		if err == nil {
-			return nil
-		}
-		failed = errors.Join(failed, fmt.Errorf("%s: %w", m.Name, err))
-		if ctx.Err() != nil {
-			break
-		}
-		f.log.Warn("values could not be fetched from a controller", zap.String("from", m.Name), zap.Error(err))
-	}
-	return failed
-}
-
-func (f *Backfiller) fillFrom(ctx context.Context, m cluster.Member, a *Arrival, how method) error {
-	if a.Check != nil {
-		if err := a.Check(ctx, m); err != nil {
-			return err
-		}
-	}
-	if how == missingValues {
-		return f.pass(ctx, m, selection{all: true})
-	}
-	var rate *Limiter // without shards no client is served yet
-	if a.Sharded {
-		rate = f.rate
-	}
-	n, err := f.importStream(ctx, m.ID, a.Stream, nil, rate)
-	if err == nil {
-		f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
-	}
-	return err
 }
 
 // TakeOver returns when the backend has all values that the index names and a peer has. It may run beside a backfill.
@@ -140,16 +98,18 @@ func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) erro
 	if err := f.missing.AwaitAudit(ctx); err != nil {
 		return err
 	}
-	n, hashes := f.missing.List()
-	keys := selection{hashes: hashes}
+	source := cluster.Member{ID: from, Name: "a departing replica"}
+	for _, m := range f.cluster.Members() {
+		if m.ID == from {
+			source = m
+		}
+	}
+	q := query{scope: recorded, sources: []cluster.Member{source}, rate: f.rate}
 	if final && f.missing.Outlook().Partial {
-		keys = selection{all: true}
+		q.scope = checked
 	}
-	if n == 0 && !keys.all {
-		return nil
-	}
-	if err := f.backfill(ctx, from, keys); err != nil {
-		return err
+	if o := f.search(ctx, q); len(o.answered) == 0 {
+		return o.failed
 	}
 	return f.replica.Values.Persist(ctx) // the queue may hold values of a read repair
 }

@@ -4,8 +4,8 @@ import "testing"
 
 // The cases are the table in docs/design/backends.md.
 func TestPolicy(t *testing.T) {
-	none, all, missing := plan{later, false}, plan{allValues, true}, plan{missingValues, true}
-	tryAll, tryMissing := plan{allValues, false}, plan{missingValues, false}
+	none, all, missing := plan{none, false}, plan{everything, true}, plan{checked, true}
+	tryAll, tryMissing := plan{everything, false}, plan{checked, false}
 	for _, c := range []struct {
 		Arrival
 		want [3]plan // in memory, on disk, on cache servers
@@ -18,7 +18,7 @@ func TestPolicy(t *testing.T) {
 		{Arrival{Reconciled: true, Sharded: true, Returned: true}, [3]plan{none, tryMissing, tryMissing}},
 	} {
 		a := &c.Arrival
-		if got := [3]plan{choose(a, true, false), choose(a, false, true), choose(a, false, false)}; got != c.want {
+		if got := [3]plan{choose(a, true, false), choose(a, false, false), choose(a, false, true)}; got != c.want {
 			t.Errorf("%+v: %v, want %v", *a, got, c.want)
 		}
 	}

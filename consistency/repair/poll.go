@@ -90,7 +90,7 @@ const formerFor = 10 * time.Minute
 // awaitsFormerMember reports whether a replica of the shard has failed recently. A Raft group of two replaces a silent
 // member within seconds, as both have the whole log. But their cache servers need not have the same values.
 func (f *Fetcher) awaitsFormerMember() bool {
-	if !f.ordered || !f.replica.Values.Promises().Forgets || f.cluster.Shard() == 0 {
+	if !f.ordered || !f.replica.Values.Forgets() || f.cluster.Shard() == 0 {
 		return false
 	}
 	return slices.ContainsFunc(f.cluster.Members(), func(m cluster.Member) bool {

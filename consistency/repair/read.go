@@ -65,7 +65,7 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 }
 
 func (f *Fetcher) rules() rules {
-	return rules{ordered: f.ordered, servers: f.replica.Values.Promises().Forgets, evicts: f.replica.Policy.Evicts()}
+	return rules{ordered: f.ordered, servers: f.replica.Values.Forgets(), evicts: f.replica.Policy.Evicts()}
 }
 
 // open reports whether the answer of a silent member could still change what commands get.

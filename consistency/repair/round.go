@@ -121,7 +121,7 @@ func (r *round) gather(ctx context.Context, unasked []cluster.Member, replies <-
 // only small values are requested from all at once.
 func (r *round) stagger() time.Duration {
 	switch {
-	case !r.f.replica.Values.Promises().Forgets: // there is no server that could be slow
+	case !r.f.replica.Values.Forgets(): // there is no server that could be slow
 		return scaled(r.f.timeout, r.item.Size)
 	case r.item.Size >= kvadapter.Large:
 		return scaled(headStart, r.item.Size)

@@ -163,8 +163,7 @@ func (sh *Shard) remote() bool {
 	if sh.Common != nil {
 		return sh.Common.External
 	}
-	_, memory := sh.Backend.(kvadapter.Memory)
-	return !memory
+	return !sh.Replica.Immediate()
 }
 
 // Settings are the current settings that this package needs.

@@ -87,7 +87,7 @@ func (a *Server) explain(ctx context.Context, text []byte) *Explanation {
 		if g, ok := sh.Engine.(consistency.Group); ok {
 			x.Leader = g.Status().Leader
 		} else if g, ok := sh.Engine.(consistency.Gossiping); ok {
-			x.Home, x.forgets = g.Owner(key.Hash), sh.Replica.Values.Promises().Forgets
+			x.Home, x.forgets = g.Owner(key.Hash), sh.Replica.Values.Forgets()
 		}
 		barred, cancel := context.WithTimeoutCause(ctx, explainTimeout, errors.New("consistency level unavailable: the read barrier timed out"))
 		refused = consistency.Barrier(barred, sh.Engine, attune.Session{}, a.c.Settings().OpTimeout)

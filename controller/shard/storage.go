@@ -163,7 +163,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 			o.Eviction, o.Budget, o.SweepTurns = c.Eviction, st.env.Budget, st.sweepTurns
 			o.Taps = []*policy.Tap{&st.env.SampledEvictions, &st.env.WatchedEvictions}
 			o.Log = log
-			if _, servers := sh.Backend.(kvadapter.Managed); servers && sh.peers {
+			if sh.peers {
 				o.Shared = st.Sharing.Possible(of.BackendName)
 			}
 			o.Capacity = st.capacities[of.BackendName]

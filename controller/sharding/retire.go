@@ -116,7 +116,7 @@ func (mgr *Manager) leftGroup(rep *localReplica) bool {
 		g.Resign()
 		return mgr.passedValues(rep)
 	}
-	if !rep.sh.Replica.Values.Promises().Forgets { // every member has the values of its log
+	if !rep.sh.Replica.Values.Forgets() { // every member has the values of its log
 		return mgr.withdrew(rep)
 	}
 	// A former member deletes its files when its controller stops, so the values are passed before the withdrawal. The

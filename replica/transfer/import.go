@@ -23,14 +23,8 @@ import (
 // exactly at the end. Errors: [index.ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a read
 // of rd; [io.ErrUnexpectedEOF] if the stream ends early.
 func (t *Transfer) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
-	in := importer{t: t, ctx: ctx, src: newRecordReader(rd)}
-	err = in.read()
-	if kept := in.flush(); err == nil {
-		err = kept // the last batch is stored even after a read error
-	}
-	if err != nil {
-		err = fmt.Errorf("records from a peer: %w", err)
-	}
+	in := importer{t: t, ctx: ctx, src: newRecordReader(rd), keep: t.values.RestoreAll}
+	err = in.run()
 	return in.n, err
 }
 
@@ -40,55 +34,38 @@ func (t *Transfer) ReadState(ctx context.Context, rd io.Reader) error {
 	if err := t.Install(rd); err != nil {
 		return err
 	}
-	switch {
-	case t.values.Promises().Immediate:
-		_, err := t.Import(ctx, rd)
-		return err
-	case !t.values.Promises().Durable:
-		return t.importQueued(rd)
-	default:
-		return nil
-	}
-}
-
-// importQueued queues what exportLocal has written. Unlike Import, it does not wait for the servers, which may be down.
-func (t *Transfer) importQueued(rd io.Reader) error {
 	buffered := bufio.NewReaderSize(rd, recordBuffer)
-	if _, err := buffered.Peek(1); errors.Is(err, io.EOF) { // the states of releases up to 9097e16 end with the index
+	if _, err := buffered.Peek(1); errors.Is(err, io.EOF) { // as in releases up to 9097e16, over an external backend
 		return nil
 	}
-	src := newRecordReader(buffered)
-	if err := src.begin(); err != nil {
-		return err
-	}
-	for {
-		text, stored, size, err := src.head()
-		if err != nil {
-			return err
-		}
-		if text == nil {
-			return src.end()
-		}
-		rec := values.Content{Key: attune.Key{Text: text, Hash: t.index.Hash(text)}, Stored: stored, Size: size}
-		rec.Value = make([]byte, size)
-		if err := src.value(rec.Value); err != nil {
-			return err
-		}
-		t.values.Requeue(&rec)
-	}
+	in := importer{t: t, ctx: ctx, src: newRecordReader(buffered), keep: t.values.Reload}
+	return in.run()
 }
 
 // importer stores records in batches, as a round trip to an external backend for each would take
 // far longer than receiving them.
 type importer struct {
-	t   *Transfer
-	ctx context.Context
-	src *recordReader
-	n   int64 // records kept
+	t    *Transfer
+	ctx  context.Context
+	src  *recordReader
+	keep func(context.Context, []values.Content) (int64, error) // stores a batch
+	n    int64                                                  // records kept
 
 	recs   []values.Content
 	memory []byte // backs the keys of recs, and their values that are not large
 	size   int    // bytes of the values of recs
+}
+
+// run reads and stores all records.
+func (in *importer) run() error {
+	err := in.read()
+	if kept := in.flush(); err == nil {
+		err = kept // the last batch is stored even after a read error
+	}
+	if err != nil {
+		return fmt.Errorf("records from a peer: %w", err)
+	}
+	return nil
 }
 
 // read reads all records, and stores all but the last batch.
@@ -151,7 +128,7 @@ func (in *importer) take(text []byte, stored attune.Version, size int) error {
 
 // flush stores the batch.
 func (in *importer) flush() error {
-	n, err := in.t.values.RestoreAll(in.ctx, in.recs)
+	n, err := in.keep(in.ctx, in.recs)
 	in.n += n
 	clear(in.recs) // release large values
 	in.recs, in.memory, in.size = in.recs[:0], in.memory[:0], 0

@@ -51,10 +51,7 @@ func (t *Transfer) InstallSalvaged(ctx context.Context, rd Torn) error {
 		}
 	}
 	t.Swap(prepared)
-	if !t.values.Promises().Immediate {
-		return nil
-	}
-	im := importer{t: t, ctx: ctx, src: newRecordReader(gaps.buf)}
+	im := importer{t: t, ctx: ctx, src: newRecordReader(gaps.buf), keep: t.values.Reload}
 	im.src.trusted = true
 	for {
 		more, err := gaps.seek(recordHead+index.MaxKey, func(b []byte) bool { return recordAt(t.index, b) })

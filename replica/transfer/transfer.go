@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -13,20 +12,13 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// Listing calls each for some keys, until it returns false.
-type Listing = func(each func(text []byte) bool) error
-
-// ValueFunc receives the value that version stored of a key has written. The slices are valid during the call.
-type ValueFunc = func(text []byte, stored attune.Version, value []byte) error
-
 // Options configure a Transfer.
 type Options struct {
 	Index  *index.Index
 	Room   *room.Account  // of the Index
 	Values values.Store   // of the Index
 	Budget *budget.Budget // bounds the copies of entries, and has the temporary file
-	// Read passes the values of the listed keys to fn, until that fails. It skips those that are missing.
-	Read func(ctx context.Context, list Listing, fn ValueFunc) error
+	Read   values.Reader
 	// Replaced is called after each install.
 	Replaced func()
 }
@@ -38,7 +30,7 @@ type Transfer struct {
 	values   values.Store
 	queue    *writebehind.Queue // of values
 	budget   *budget.Budget
-	read     func(context.Context, Listing, ValueFunc) error
+	read     values.Reader
 	replaced func()
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open

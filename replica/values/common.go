@@ -43,19 +43,18 @@ type implementation interface {
 
 // common is the state that all stores have, with the methods that most of them share.
 type common struct {
-	self     implementation
-	index    *index.Index
-	room     *room.Account
-	backend  kvadapter.Backend
-	queue    *writebehind.Queue
-	log      *zap.Logger
-	promises Promises
-	held     atomic.Bool         // see HoldBytes
-	hot      atomic.Pointer[Hot] // nil if there is no hot cache
+	self    implementation
+	index   *index.Index
+	room    *room.Account
+	backend kvadapter.Backend
+	queue   *writebehind.Queue
+	log     *zap.Logger
+	hot     atomic.Pointer[Hot] // nil if there is no hot cache
 
 	// records is the memory that the handles of entries refer to, or nil. A Record below firstHandle is a state.
 	records     kvadapter.Records
 	firstHandle kvadapter.Handle
+	hasValues   bool // records has the values, and not only the keys
 	missing     Missing
 	compacted   atomic.Int64 // how many bytes changes may still free before they compact again
 }
@@ -67,11 +66,9 @@ func (st *common) init(self implementation, o Options, kind room.Kind) {
 	o.Room.Attach(self, kind)
 }
 
-func (st *common) Promises() Promises        { return st.promises }
 func (st *common) Queue() *writebehind.Queue { return st.queue }
 func (st *common) Hot() *Hot                 { return st.hot.Load() }
 func (st *common) Missing() *Missing         { return &st.missing }
-func (st *common) HoldBytes()                { st.held.Store(true) }
 
 func (st *common) Takes(key attune.Key, _ int) error { return st.queue.Rejects(key) }
 
@@ -81,6 +78,7 @@ func (st *common) needsRecord(e *index.Entry) bool {
 
 // Only a disk has work to do for these.
 
+func (*common) HoldBytes() bool                                                   { return false }
 func (*common) Sync(context.Context) error                                        { return nil }
 func (*common) Persist(context.Context) error                                     { return nil }
 func (*common) Reclaim(context.Context, *zap.Logger, func(context.Context) error) {}

@@ -27,7 +27,6 @@ func openDisk(o Options) *disk {
 	st := &disk{bounded: kvadapter.BoundOf(o.Backend)}
 	st.syncer, _ = o.Backend.(kvadapter.Syncer)
 	st.init(st, o, room.Disk)
-	st.promises = Promises{Durable: st.syncer != nil, Forgets: st.syncer == nil}
 	st.open(o, o.BeforeWrites, st.sent)
 	return st
 }
@@ -42,6 +41,16 @@ func (st *disk) Expect(e *index.Entry, key attune.Key) {
 	e.Record = recordExpected
 	st.missing.addNamed(key)
 }
+
+func (st *disk) Forgets() bool { return st.syncer == nil }
+
+func (st *disk) HoldBytes() bool {
+	st.held.Store(st.syncer != nil)
+	return st.held.Load()
+}
+
+// Unsaved lists nothing, as the engine persists the store before it relies on a state.
+func (*disk) Unsaved(context.Context, ValueFunc) error { return nil }
 
 func (st *disk) Sync(ctx context.Context) error {
 	if st.syncer == nil {
@@ -160,4 +169,10 @@ func (st *disk) missingAmong(ctx context.Context, recs []Content) (missing []Con
 	return missing, nil
 }
 
-func (*disk) outlook() Outlook { return Outlook{Partial: true} }
+func (st *disk) outlook() Outlook {
+	o := Outlook{Partial: true}
+	if repairer, ok := st.backend.(kvadapter.SelfRepairer); ok {
+		o.Damages = repairer.Damages()
+	}
+	return o
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
@@ -22,6 +23,7 @@ const (
 type external struct {
 	common
 	cleaner cleaner
+	held    atomic.Bool // see HoldBytes
 }
 
 // open creates the queue, with the store's hooks around each write.
@@ -120,14 +122,20 @@ func (st *external) RestoreAll(ctx context.Context, recs []Content) (n int64, er
 	return n, cmp.Or(err, failed)
 }
 
-func (st *external) Local(_ context.Context, fn func(text []byte, stored attune.Version, value []byte) error) (failed error) {
-	st.eachQueued(false, func(text []byte) bool {
-		if e, queued := st.queue.Find(st.Hash(text)); queued && !e.Delete {
-			failed = fn(text, e.Record.Stamp.Version, e.Record.Value)
-		}
-		return failed == nil
-	})
-	return failed
+func (st *external) Reload(_ context.Context, recs []Content) (n int64, _ error) {
+	for _, rec := range recs {
+		st.withEntry(&rec, func(s *index.Segment, e *index.Entry, i uint32) {
+			st.learnKey(s, e, i, rec.Key)
+			record := kvadapter.Record{Stamp: st.index.Stamp(rec.Stored), Value: rec.Value}
+			st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record}, nil)
+			n++
+		})
+	}
+	return n, nil
+}
+
+func (st *external) All(ctx context.Context, read Reader, fn ValueFunc) error {
+	return read(ctx, func(each func(text []byte) bool) error { return st.self.Keys(ctx, each) }, fn)
 }
 
 func (st *external) CanList() bool {

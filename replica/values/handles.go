@@ -30,7 +30,7 @@ func (st *common) WithHandle(key attune.KeyHash, fn func(*kvadapter.Handle, kvad
 	if e == nil || e.Bare() {
 		return
 	}
-	if st.promises.Immediate || hasHandle(e) {
+	if st.hasValues || hasHandle(e) {
 		fn(&e.Record, st.index.Stamp(s.StoredOf(e)))
 	}
 }

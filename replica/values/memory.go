@@ -21,9 +21,9 @@ type Memory struct{ common }
 func openMemory(o Options, b kvadapter.Memory) *Memory {
 	st := new(Memory)
 	st.init(st, o, room.Memory)
-	st.promises.Immediate = true
 	st.records, st.firstHandle = b.Attach(&st.common), 1
-	st.queue = writebehind.New(writebehind.Options{Backend: b, Budget: o.Budget})
+	st.hasValues = true
+	st.queue = writebehind.Unused(b)
 	return st
 }
 
@@ -55,10 +55,11 @@ func (st *Memory) Put(s *index.Segment, e *index.Entry, key attune.Key, value []
 func (st *Memory) Expect(_ *index.Entry, key attune.Key) { st.missing.addNamed(key) }
 
 func (st *Memory) Offer(s *index.Segment, rec Content) error {
-	if !st.index.Names(s, rec.Key, rec.Stored, rec.Size) || !st.missing.named.Take(rec.Key.Hash) {
+	e, i := s.Find(rec.Key.Hash)
+	if !st.index.Names(s, rec.Key, rec.Stored, rec.Size) || e.Record != 0 || rec.Key.Text == nil {
 		return nil
 	}
-	e, i := s.Find(rec.Key.Hash)
+	st.missing.named.Take(rec.Key.Hash)
 	st.learnKey(s, e, i, rec.Key)
 	return st.Put(s, e, rec.Key, rec.Value)
 }
@@ -112,7 +113,9 @@ func (st *Memory) Scan(ctx context.Context, fn func(text []byte, it attune.Item)
 	return st.scanIndex(ctx, fn)
 }
 
-func (st *Memory) Local(ctx context.Context, fn func(text []byte, stored attune.Version, value []byte) error) error {
+func (st *Memory) All(ctx context.Context, _ Reader, fn ValueFunc) error { return st.Unsaved(ctx, fn) }
+
+func (st *Memory) Unsaved(ctx context.Context, fn ValueFunc) error {
 	var recs []Content
 	memory := make([]byte, 0, index.StepBytes+kvadapter.Large+index.WalkChunk*index.MaxKey) // backs recs
 	copyRecords := func(s *index.Segment, entries []*index.Entry) {
@@ -173,6 +176,10 @@ func (st *Memory) RestoreAll(ctx context.Context, recs []Content) (n int64, fail
 	return n, failed
 }
 
+func (st *Memory) Reload(ctx context.Context, recs []Content) (int64, error) {
+	return st.RestoreAll(ctx, recs)
+}
+
 func (st *Memory) RemoveLost(context.Context) error {
 	st.index.WalkAll(func(s *index.Segment, e *index.Entry, i uint32) {
 		if _, has := st.textOf(e); !has && !e.Bare() {
@@ -203,6 +210,7 @@ func (*Memory) vote(e *index.Entry) (Vote, bool) {
 
 // These have no work to do, as nothing is outside this process.
 
+func (*Memory) Forgets() bool                                         { return false }
 func (*Memory) Delete(attune.Key, attune.Version)                     {}
 func (*Memory) Discard(*index.Segment, *index.Entry)                  {}
 func (*Memory) Superseded(attune.KeyHash, attune.Version) bool        { return false }

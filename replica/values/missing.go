@@ -15,7 +15,7 @@ import (
 const (
 	// MaxListed is the largest number of hashes that [Missing.List] returns.
 	MaxListed = 4096
-	// maxNamed bounds the keys that wait to be fetched one by one. The values of further keys are left to the search.
+	// maxNamed bounds the keys that wait to be requested by name. Peers must list further ones.
 	maxNamed = 1 << 20
 	// removalBatch is about how many items [Missing.Items] yields at a time.
 	removalBatch = 256
@@ -41,8 +41,8 @@ const (
 type Missing struct {
 	store *common
 	count atomic.Int64 // see Count
-	// named has those keys whose texts are known and that are not counted. They are fetched one by one, as a search
-	// would make a peer over a disk list all its keys.
+	// named has those keys whose texts are known and that are not counted. They are requested by name, as a peer
+	// over a disk would otherwise list all its keys.
 	named index.KeySet
 
 	settled  atomic.Int64 // the count when the last complete round of the search began
@@ -56,6 +56,7 @@ type Missing struct {
 type Outlook struct {
 	// Partial means that the record has only the items that have arrived since Open. Others are found by checking all keys.
 	Partial bool
+	Damages int64 // how often the backend has dropped damaged data, whose values the record lacks
 
 	// Audited means that any value may go missing and return at any time, and that audits find out which.
 	Audited  bool
@@ -87,7 +88,7 @@ func (m *Missing) addNamed(key attune.Key) {
 	}
 }
 
-// TakeNamed returns the keys whose values are to be fetched one by one, and forgets them.
+// TakeNamed returns the keys whose values are to be requested by name, and forgets them.
 func (m *Missing) TakeNamed() []attune.Key {
 	keys, x := m.named.TakeAll(), m.store.index
 	for _, key := range keys {
@@ -149,7 +150,6 @@ func (m *Missing) List() (n int, hashes []attune.KeyHash) {
 // Among returns those keys whose values are missing. It asks the backend where the record may not know. Nothing counts
 // as read. Errors: the backend's, the cause of ctx.
 func (m *Missing) Among(ctx context.Context, keys []attune.Key) (missing []attune.Key, err error) {
-	m.store.index.NoteReceived(int64(len(keys)))
 	recs, err := m.store.self.missingAmong(ctx, m.store.expected(keys))
 	for _, rec := range recs {
 		missing = append(missing, rec.Key)

@@ -116,14 +116,6 @@ func (st *common) restore(rec *Content, done func(error)) (kept bool) {
 	return kept
 }
 
-func (st *common) Requeue(rec *Content) {
-	st.withEntry(rec, func(s *index.Segment, e *index.Entry, i uint32) {
-		st.learnKey(s, e, i, rec.Key)
-		record := kvadapter.Record{Stamp: st.index.Stamp(rec.Stored), Value: rec.Value}
-		st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record}, nil)
-	})
-}
-
 // learnKey notes that the record of the item at position i was found, or is about to be written.
 func (st *common) learnKey(s *index.Segment, e *index.Entry, i uint32, key attune.Key) {
 	st.index.SetKeyLen(s, e, i, len(key.Text))

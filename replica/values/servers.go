@@ -27,7 +27,6 @@ type servers struct {
 func openServers(o Options, fleet kvadapter.Managed) *servers {
 	st := &servers{fleet: fleet, beforeWrites: o.BeforeWrites, needsRoom: make(chan struct{}, 1), overflowed: make(chan struct{}, 1)}
 	st.init(st, o, room.Servers)
-	st.promises.Forgets = true
 	keys, _ := kvadapter.Open("embedded") // it cannot fail, and has nothing to close
 	st.records = keys.(kvadapter.Memory).Attach(&st.common)
 	st.room.Servers().Measured(fleet.Measured())
@@ -146,6 +145,7 @@ func (st *servers) write(s *index.Segment, e *index.Entry, rec *Content, done fu
 	st.external.write(s, e, rec, done)
 }
 
+func (*servers) Forgets() bool                    { return true }
 func (st *servers) Used() int64                   { return st.records.Used() }
 func (st *servers) KeyMemory() int64              { return st.records.Used() }
 func (*servers) KeyFootprint(length int) int64    { return keyMemory(length) }
@@ -173,6 +173,18 @@ func (st *servers) Takes(key attune.Key, size int) error {
 		return err
 	}
 	return st.fleet.Takes(key, size)
+}
+
+// Unsaved lists the queued values, as a state replaces the log, which has their only other copy. Peers are no help if all
+// are killed: their logs grow alike, so they write their states at the same moment.
+func (st *servers) Unsaved(_ context.Context, fn ValueFunc) (failed error) {
+	st.eachQueued(false, func(text []byte) bool {
+		if e, queued := st.queue.Find(st.Hash(text)); queued && !e.Delete {
+			failed = fn(text, e.Record.Stamp.Version, e.Record.Value)
+		}
+		return failed == nil
+	})
+	return failed
 }
 
 func (st *servers) Scan(ctx context.Context, fn func(text []byte, it attune.Item) bool) error {

@@ -22,9 +22,10 @@ type Store interface {
 	Repairer
 	room.Store
 
-	// Promises returns what an engine can rely on.
-	Promises() Promises
-	// Queue returns the write-behind queue. It stays empty if the store is Immediate.
+	// Forgets reports whether the store may drop values in normal operation. Otherwise a missing one is damaged, or still
+	// in transit.
+	Forgets() bool
+	// Queue returns the write-behind queue. That of a store in this process stays empty, and always has room.
 	Queue() *writebehind.Queue
 	// Hot returns the cache of frequently read values, or nil.
 	Hot() *Hot
@@ -39,15 +40,16 @@ type Store interface {
 	Takes(key attune.Key, size int) error
 	// Load reads the key and the record of a hash, for a queued write that has no text. Both are zero if it fails.
 	Load(h attune.KeyHash) (text []byte, rec kvadapter.Record)
-	// HoldBytes makes the bytes of later changes wait in the queue until [writebehind.Queue.Release] releases them.
-	HoldBytes()
+	// HoldBytes makes the bytes of later changes wait in the queue until [writebehind.Queue.Release] releases them, and
+	// reports whether it does. Only a durable backend needs that.
+	HoldBytes() bool
 
-	// Sync returns once the bytes that a Durable backend has now would survive a loss of power. Other stores return
+	// Sync returns once the bytes that a durable backend has now would survive a loss of power. Other stores return
 	// at once. Errors: the backend's, the cause of ctx.
 	Sync(ctx context.Context) error
 	// Persist is Sync that includes the queued bytes.
 	Persist(ctx context.Context) error
-	// Reclaim deletes the records that a Durable backend would keep for ever, until ctx ends: those of expired or
+	// Reclaim deletes the records that a durable backend would keep for ever, until ctx ends: those of expired or
 	// evicted items, and those left by a crash or another generation. persisted returns once the current index would
 	// survive a crash: until then, the bytes may be needed again. Other stores return at once.
 	Reclaim(ctx context.Context, log *zap.Logger, persisted func(context.Context) error)
@@ -61,13 +63,6 @@ type Store interface {
 	CompactFor(freed int64)
 	// CompactAll leaves nothing to compact. Call it after many changes.
 	CompactAll()
-}
-
-// Promises are the properties of a Store on which the protocols of the engines depend.
-type Promises struct {
-	Immediate bool // no read or write waits, or fails because a server is unavailable
-	Durable   bool // the bytes outlive this process
-	Forgets   bool // it may drop values in normal operation; otherwise a missing one is damaged, or still in transit
 }
 
 // Entries is the part of a Store that follows single entries. The caller holds the lock of their segment.
@@ -96,7 +91,7 @@ type Entries interface {
 	// Key returns the text of the key of e, which is valid while the segment is locked, or nil if it is not at hand.
 	Key(e *index.Entry) []byte
 	// Copy copies the key and the value of e into *buf, which grows if it must; a value of [kvadapter.Large] or more
-	// is shared. Both are nil if the value is missing, or the store is not Immediate.
+	// is shared. Both are nil if the value is missing, or not in this process.
 	Copy(e *index.Entry, buf *[]byte) (text, value []byte)
 	// Forgotten reports whether the backend may have dropped the value of e, as it has expired.
 	Forgotten(e *index.Entry) bool
@@ -118,9 +113,20 @@ type Lister interface {
 	ExternalKeys(ctx context.Context, fn func(text []byte) bool) error
 	// Walk lists the entries, under their locks. If the text is nil, Key may have it.
 	Walk(ctx context.Context, fn func(e *index.Entry, text []byte)) error
-	// Local lists the values that only this process has: all of an Immediate store, and otherwise the queued ones.
-	Local(ctx context.Context, fn func(text []byte, stored attune.Version, value []byte) error) error
+	// All lists the values. It uses read for those that are not in this process.
+	All(ctx context.Context, read Reader, fn ValueFunc) error
+	// Unsaved lists the values that a saved state must include, as they would end with this process.
+	Unsaved(ctx context.Context, fn ValueFunc) error
 }
+
+// Listing calls each for some keys, until it returns false.
+type Listing = func(each func(text []byte) bool) error
+
+// ValueFunc receives the value that version stored of a key has written. The slices are valid during the call.
+type ValueFunc = func(text []byte, stored attune.Version, value []byte) error
+
+// Reader passes the values of the listed keys to fn, until that fails. It skips those that are missing.
+type Reader = func(ctx context.Context, list Listing, fn ValueFunc) error
 
 // Repairer is the part of a Store that deals with missing values. Errors: the backend's, the cause of ctx.
 type Repairer interface {
@@ -134,8 +140,8 @@ type Repairer interface {
 	// RestoreAll restores those values that are missing, and returns their number. It skips those for which the
 	// backend has no room.
 	RestoreAll(ctx context.Context, recs []Content) (n int64, err error)
-	// Requeue queues a value that was queued before a restart, if the index names it.
-	Requeue(rec *Content)
+	// Reload is RestoreAll for the values of Unsaved, after a restart. It does not wait for a backend, which may be down.
+	Reload(ctx context.Context, recs []Content) (n int64, err error)
 	// InBackend reports for each key whether the backend has the bytes of version stored[i], or need not have them, as
 	// the index names other bytes or none. Queued bytes do not count, nor do those for which the backend has failed.
 	InBackend(ctx context.Context, keys []attune.Key, stored []attune.Version) (in []bool, failed error)

@@ -124,6 +124,14 @@ func New(o Options) *Queue {
 	return q
 }
 
+// Unused returns the Queue of a backend that is written at once. It stays empty, and the queues of other backends take
+// none of its room.
+func Unused(b kvadapter.Backend) *Queue {
+	q := New(Options{Backend: b})
+	q.account.SetLimit(noCeiling)
+	return q
+}
+
 // SetPeerCheck sets the function that queries the backends of peers, before the first Put. Without it
 // nothing is dropped.
 func (q *Queue) SetPeerCheck(elsewhere PeerCheck) { q.peerCheck = elsewhere }
@@ -359,6 +367,14 @@ func (q *Queue) Drain(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// DrainDurable is Drain if the backend is durable, and otherwise returns at once.
+func (q *Queue) DrainDurable(ctx context.Context) error {
+	if !q.durable {
+		return nil
+	}
+	return q.Drain(ctx)
 }
 
 func (q *Queue) isPending(h attune.KeyHash, v attune.Version) bool {

@@ -223,7 +223,7 @@ func (q *sending) Release(h attune.KeyHash, v attune.Version) {
 	q.changes = append(q.changes, state.Unsent{Hash: h, Version: v})
 }
 
-func (q *sending) Drain(context.Context) error {
+func (q *sending) DrainDurable(context.Context) error {
 	q.drain()
 	return nil
 }

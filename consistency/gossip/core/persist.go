@@ -34,8 +34,8 @@ var ErrBound = failure.Suspended
 type Queue interface {
 	// Release sends the bytes of a change to a durable backend.
 	Release(attune.KeyHash, attune.Version)
-	// Drain waits until the backend has stored the released bytes.
-	Drain(context.Context) error
+	// DrainDurable waits until such a backend has stored the released bytes.
+	DrainDurable(context.Context) error
 }
 
 // storage is the part of a member that deals with the data directory.
@@ -161,10 +161,10 @@ func (k *Core) Checkpoint(ctx context.Context) error {
 		}
 		// An item overwritten meanwhile was saved without its bytes: the newer write must be in
 		// the journal before this state is valid.
-		if err := k.Journaled(ctx); err != nil || !k.replica.Values.Promises().Durable {
+		if err := k.Journaled(ctx); err != nil {
 			return err
 		}
-		if err := d.queue.Drain(ctx); err != nil {
+		if err := d.queue.DrainDurable(ctx); err != nil {
 			return err
 		}
 		// For a key written meanwhile, the backend may have newer bytes than this state names.

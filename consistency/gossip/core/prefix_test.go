@@ -25,7 +25,7 @@ func mustFlushPrefix(t *testing.T, n *sim.Node, prefix string) {
 	}
 }
 
-// fetchAwaited stands in for that of the engine.
+// fetchAwaited stands in for the search for named values.
 func fetchAwaited(n *sim.Node) {
 	for _, key := range n.Replica.Missing.TakeNamed() {
 		if _, err := n.Replica.Get(context.Background(), key, nil, false); err != nil {

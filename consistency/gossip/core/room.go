@@ -25,11 +25,7 @@ func (r *roomReport) relieve() {
 
 // Room returns how many more writes this member can take. It takes no mutex.
 func (k *Core) Room() pressure.Room {
-	backend := int64(pressure.Unlimited)
-	if !k.replica.Immediate() {
-		backend = k.replica.Queue().Room()
-	}
-	window := k.windowRoom()
+	backend, window := k.replica.Queue().Room(), k.windowRoom()
 	switch {
 	case backend <= 0:
 		return pressure.Room{Reason: pressure.Backend, Critical: k.replica.Queue().Full()}

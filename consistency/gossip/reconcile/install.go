@@ -51,6 +51,7 @@ func (r *Reconciler) onRecords(q *request, rd *wire.Reader, horizon attune.Versi
 		if c.Key.Text != nil {
 			c.Key.Hash = r.state.Replica.Hash(c.Key.Text)
 		}
+		p.hasValues = p.hasValues || len(c.Item.Value) > 0
 		r.state.Observe(c.Item.Version, now)
 		if p.apart && !r.evictsItem(c) {
 			p.aside.add(c, p.parts)

@@ -158,12 +158,13 @@ type pull struct {
 	parts   int // how many parts the index has; 0 until the first response
 	fitting int // how many records are asked for at once: about those that fit into a response
 
-	window   window
-	paused   bool // see mustPause
-	round    int
-	waiting  time.Duration // when the wait for intermediate updates began, or last made progress; 0: none
-	lacking  uint64        // how many updates were not applied at that time
-	finished bool          // the records of this round are installed
+	window    window
+	paused    bool // see mustPause
+	hasValues bool // the source has sent values along with its records
+	round     int
+	waiting   time.Duration // when the wait for intermediate updates began, or last made progress; 0: none
+	lacking   uint64        // how many updates were not applied at that time
+	finished  bool          // the records of this round are installed
 
 	// Progress of the round.
 	cells         int
@@ -429,7 +430,7 @@ func (r *Reconciler) nextWant() (q request, ok bool) {
 // because values pile up before the journal.
 func (r *Reconciler) mustPause(bytes int) bool {
 	tooFast := r.pull.done != nil && r.rate.Take(bytes) > peers.DigestEvery
-	return tooFast || (r.state.Replica.Immediate() && r.state.DiskBehind())
+	return tooFast || (r.pull.hasValues && r.state.DiskBehind())
 }
 
 // askAgain repeats the open requests.

@@ -67,12 +67,7 @@ func (s *State) Durable() bool { return s.backlog != nil }
 // HoldBytes delays, from now on, each write to a durable backend until its change is in the journal. Otherwise the
 // write could overwrite a value that the index refers to after a crash, and both the new change and the old value
 // would be lost.
-func (s *State) HoldBytes() {
-	s.holdsBytes = s.Replica.Values.Promises().Durable
-	if s.holdsBytes {
-		s.Replica.Values.HoldBytes()
-	}
-}
+func (s *State) HoldBytes() { s.holdsBytes = s.Replica.Values.HoldBytes() }
 
 // deferBackendWrite records that the value of c must be released to the backend once c is in the journal.
 func (s *State) deferBackendWrite(c *attune.Change) {

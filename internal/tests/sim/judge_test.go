@@ -270,7 +270,7 @@ func (h *holder) has(v *versionLedger) bool {
 		return false
 	case info.Bytes != replica.Nowhere:
 		return true
-	case h.replica.Values.Promises().Forgets:
+	case h.replica.Values.Forgets():
 		return v.serverWith(h.servers) != nil
 	}
 	return h.replica.Inspect(context.Background(), v.key).Bytes != replica.Missing
