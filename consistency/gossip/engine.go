@@ -231,6 +231,10 @@ func (e *Engine) callContext(c *attune.Call) (context.Context, context.CancelFun
 // ReadRepair recovers an item whose value the backend has lost, as recoverItem describes, and stores the results in
 // c.Res[0].Item and c.Err. It returns true if c is complete, and otherwise calls c.Done when it is.
 func (e *Engine) ReadRepair(c *attune.Call, key attune.Key, lost attune.Item) bool {
+	if e.alone() && e.replica.Immediate() { // such a get is never parked
+		c.Res[0].Item, c.Err = e.recoverItem(c.Ctx, key, lost, false)
+		return true
+	}
 	key.Text = append([]byte(nil), key.Text...)
 	e.running.Go(func() { // waits for peers, or for the backend
 		ctx, cancel := context.WithCancelCause(c.Ctx)
