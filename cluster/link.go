@@ -10,6 +10,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/rawio"
 )
 
 const (
@@ -452,14 +454,12 @@ func (l *link) write(batch []frame) error {
 	if from < len(b) {
 		parts = append(parts, b[from:])
 	}
-	l.parts = parts // WriteTo consumes its receiver, not the array behind it
-	rest := parts
-	var err error
-	if len(parts) == 1 {
-		_, err = l.conn.Write(parts[0])
-	} else {
-		_, err = rest.WriteTo(underlyingConn(l.conn)) // uses writev
+	l.parts = parts
+	conn := l.conn
+	if s, ok := conn.(*socket); ok {
+		conn = s.Conn
 	}
+	_, err := rawio.WriteAll(conn, parts)
 	clear(l.parts)
 	l.scratch = b
 	if cap(b) > keepScratch {

@@ -79,9 +79,8 @@ func (c *memcachedConn) writeStride(parts [][]byte) (n int, rest [][]byte, err e
 		size += len(p)
 	}
 	if len(parts) > 1 && size <= memcachedStride {
-		all := net.Buffers(slices.Clone(parts))
-		wrote, err := all.WriteTo(rawio.Unwrap(c.Conn))
-		return int(wrote), nil, err
+		n, err = rawio.WriteAll(c.Conn, slices.Clone(parts))
+		return n, nil, err
 	}
 	n, err = c.Conn.Write(parts[0][:min(len(parts[0]), memcachedStride)])
 	parts[0] = parts[0][n:]

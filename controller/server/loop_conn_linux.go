@@ -209,7 +209,7 @@ func (l *loop) send(lc *loopConn) bool {
 			return false
 		}
 		lc.s.tally.add(BytesWritten, n)
-		lc.dropSent(n)
+		lc.unsent = rawio.Skip(lc.unsent, n)
 		if !lc.unspill() {
 			l.close(lc)
 			return false
@@ -218,18 +218,6 @@ func (l *loop) send(lc *loopConn) bool {
 	lc.unsent = nil
 	lc.s.out.release()
 	return true
-}
-
-// dropSent removes the first n bytes from lc.unsent, and the empty segments that follow them.
-func (lc *loopConn) dropSent(n int) {
-	for len(lc.unsent) > 0 && n >= len(lc.unsent[0]) {
-		n -= len(lc.unsent[0])
-		lc.unsent[0] = nil // or an idle TLS connection would keep its last ciphertext
-		lc.unsent = lc.unsent[1:]
-	}
-	if n > 0 {
-		lc.unsent[0] = lc.unsent[0][n:]
-	}
 }
 
 func (l *loop) close(lc *loopConn) {

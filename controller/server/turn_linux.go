@@ -227,7 +227,7 @@ func (l *loop) flush() {
 		case send.N == send.Len():
 		case send.Errno == 0 || send.Errno == unix.EAGAIN || send.Errno == unix.EINTR:
 			lc.unsent = [][]byte{bytes.Clone(send.B), send.Value, bytes.Clone(send.Tail)}
-			lc.dropSent(max(send.N, 0))
+			lc.unsent = rawio.Skip(lc.unsent, max(send.N, 0))
 			lc.holdUnsent(send.Len())
 			l.register(lc, unix.EPOLLOUT)
 		default:

@@ -31,11 +31,49 @@ func result(n uintptr, errno syscall.Errno) (int, syscall.Errno) {
 type conn struct {
 	net.Conn
 	raw         syscall.RawConn
-	reads, sent transfer
+	reads       transfer
+	sent        sending
 	read, write func(fd uintptr) bool // callbacks for raw, allocated once
 }
 
-// transfer is a Read or a Write in progress.
+// sending is a write in progress.
+type sending struct {
+	rest  [][]byte
+	one   [1][]byte // backs rest for a Write
+	n     int
+	errno syscall.Errno
+}
+
+// next makes one system call for the rest.
+func (s *sending) next(fd int) (errno syscall.Errno) {
+	var n int
+	if len(s.rest) == 1 {
+		n, errno = Write(fd, s.rest[0])
+	} else {
+		n, errno = WriteSegments(fd, s.rest)
+	}
+	if errno == 0 {
+		s.n += n
+		s.rest = Skip(s.rest, n)
+	}
+	return errno
+}
+
+// Skip returns segments without their first n bytes, and without the empty segments that follow these. It clears what
+// it skips.
+func Skip(segments [][]byte, n int) [][]byte {
+	for len(segments) > 0 && n >= len(segments[0]) {
+		n -= len(segments[0])
+		segments[0] = nil
+		segments = segments[1:]
+	}
+	if n > 0 {
+		segments[0] = segments[0][n:]
+	}
+	return segments
+}
+
+// transfer is a Read in progress.
 type transfer struct {
 	b     []byte
 	n     int
@@ -64,12 +102,9 @@ func Conn(c net.Conn) net.Conn {
 	}
 	q.write = func(fd uintptr) bool {
 		t := &q.sent
-		for t.n < len(t.b) {
-			n, errno := Write(int(fd), t.b[t.n:])
-			switch errno {
-			case 0:
-				t.n += n
-			case unix.EINTR:
+		for len(t.rest) > 0 {
+			switch errno := t.next(int(fd)); errno {
+			case 0, unix.EINTR:
 			case unix.EAGAIN:
 				return false
 			default:
@@ -104,10 +139,24 @@ func (c *conn) Read(b []byte) (int, error) {
 
 // Write implements net.Conn.
 func (c *conn) Write(b []byte) (int, error) {
-	c.sent = transfer{b: b}
+	c.sent.one[0] = b
+	return c.send(c.sent.one[:])
+}
+
+// WriteAll writes segments to c with few system calls, and may modify the slice. Errors: those of c.Write.
+func WriteAll(c net.Conn, segments [][]byte) (int, error) {
+	if q, ok := c.(*conn); ok {
+		return q.send(segments)
+	}
+	n, err := (*net.Buffers)(&segments).WriteTo(c)
+	return int(n), err
+}
+
+func (c *conn) send(segments [][]byte) (int, error) {
+	c.sent.rest = Skip(segments, 0)
 	err := c.raw.Write(c.write)
 	t := c.sent
-	c.sent.b = nil
+	c.sent = sending{}
 	if err == nil && t.errno != 0 {
 		err = os.NewSyscallError("write", t.errno)
 	}

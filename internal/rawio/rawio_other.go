@@ -7,5 +7,11 @@ import "net"
 // Conn returns c: on other systems system calls must go through a library.
 func Conn(c net.Conn) net.Conn { return c }
 
+// WriteAll writes segments to c with few system calls, and may modify the slice. Errors: those of c.Write.
+func WriteAll(c net.Conn, segments [][]byte) (int, error) {
+	n, err := (*net.Buffers)(&segments).WriteTo(c)
+	return int(n), err
+}
+
 // Unwrap returns c.
 func Unwrap(c net.Conn) net.Conn { return c }

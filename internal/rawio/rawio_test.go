@@ -66,6 +66,27 @@ func TestWhatIsWrittenIsRead(t *testing.T) {
 	}
 }
 
+// There are more segments than one call takes, and more bytes than the socket holds.
+func TestAllSegmentsArrive(t *testing.T) {
+	a, b := pair(t)
+	var segments [][]byte
+	for i := range 300 {
+		segments = append(segments, bytes.Repeat([]byte{byte(i)}, i%5*20_000))
+	}
+	sent, failed := bytes.Join(segments, nil), make(chan error, 1)
+	go func() {
+		n, err := rawio.WriteAll(a, segments)
+		if err == nil && n != len(sent) {
+			err = io.ErrShortWrite
+		}
+		failed <- errors.Join(err, a.Close())
+	}()
+	got, err := io.ReadAll(b)
+	if err := errors.Join(err, <-failed); err != nil || !bytes.Equal(got, sent) {
+		t.Errorf("%d bytes arrived, as sent: %v, of %d; %v", len(got), bytes.Equal(got, sent), len(sent), err)
+	}
+}
+
 // TestEnds: the end of a connection has the same errors as with package net.
 func TestEnds(t *testing.T) {
 	b := make([]byte, 8)
