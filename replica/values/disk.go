@@ -33,7 +33,7 @@ func openDisk(o Options) *disk {
 
 func (st *disk) Put(s *index.Segment, e *index.Entry, key attune.Key, value []byte) error {
 	st.found(e, key)
-	st.put(s, e, key, value)
+	st.put(s, e, key, value, false)
 	return nil
 }
 

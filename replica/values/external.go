@@ -27,15 +27,15 @@ type external struct {
 }
 
 // open creates the queue, with the store's hooks around each write.
-func (st *external) open(o Options, sending func(context.Context, []kvadapter.Write), sent func(*kvadapter.Write, bool, error)) {
+func (st *external) open(o Options, sending func(context.Context, []kvadapter.Write), sent func(*kvadapter.Write, writebehind.Outcome)) {
 	st.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: sending, Sent: sent, Needs: st.needs})
 	st.cleaner.init(o, st.queue)
 }
 
-// put queues the value that e names.
-func (st *external) put(s *index.Segment, e *index.Entry, key attune.Key, value []byte) {
+// put queues the value that e names. cold is as in [writebehind.Entry].
+func (st *external) put(s *index.Segment, e *index.Entry, key attune.Key, value []byte, cold bool) {
 	record := kvadapter.Record{Stamp: st.index.Stamp(s.StoredOf(e)), Value: value}
-	st.enqueue(writebehind.Entry{Key: key, Version: e.Version(), Record: record})
+	st.enqueue(writebehind.Entry{Key: key, Version: e.Version(), Record: record, Cold: cold})
 }
 
 func (st *external) Delete(key attune.Key, v attune.Version) {
@@ -51,7 +51,7 @@ func (st *external) enqueue(e writebehind.Entry) {
 }
 
 func (st *external) Discard(s *index.Segment, e *index.Entry) {
-	st.cleaner.orphan(attune.Key{Text: st.Key(e), Hash: e.Hash()}, st.index.Stamp(s.StoredOf(e)))
+	st.cleaner.orphan(attune.Key{Text: st.Key(e), Hash: e.Hash()}, st.index.Stamp(s.StoredOf(e)), st.Hot().isCold(e))
 }
 
 func (st *external) Superseded(h attune.KeyHash, v attune.Version) bool {
@@ -82,17 +82,21 @@ func (st *external) needs(key attune.Key, stamp kvadapter.Stamp, size int) bool 
 }
 
 // sent records the outcome of a write. The newest stored value updates the hot cache.
-func (st *external) sent(w *kvadapter.Write, last bool, err error) {
+func (st *external) sent(w *kvadapter.Write, o writebehind.Outcome) {
+	hot := st.hot.Load()
+	if o.Cold && !hot.HasCapacity() { // if it has the key after all, that value is outdated, and never served
+		hot = nil
+	}
 	switch {
-	case errors.Is(err, kvadapter.ErrFull):
+	case errors.Is(o.Err, kvadapter.ErrFull):
 		st.cleaner.backendFull()
-	case err != nil && w.Delete:
+	case o.Err != nil && w.Delete:
 		st.cleaner.count()
-	case err != nil, !last:
+	case o.Err != nil, !o.Last:
 	case w.Delete:
-		st.hot.Load().Drop(w.Key.Hash)
+		hot.Drop(w.Key.Hash)
 	default:
-		st.hot.Load().replace(w.Key.Hash, w.Record)
+		hot.replace(w.Key.Hash, w.Record)
 		st.cleaner.stored(w)
 	}
 }
@@ -100,7 +104,7 @@ func (st *external) sent(w *kvadapter.Write, last bool, err error) {
 func (st *external) write(_ *index.Segment, e *index.Entry, rec *Content, done func(error)) {
 	record := kvadapter.Record{Stamp: st.index.Stamp(rec.Stored), Value: rec.Value}
 	// Queue it under the entry's current version, or the bytes of a superseded version in between would count as newer.
-	st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record, Spare: true}, done)
+	st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record, Spare: true, Cold: !e.Fetched()}, done)
 }
 
 func (st *external) RestoreAll(ctx context.Context, recs []Content) (n int64, err error) {

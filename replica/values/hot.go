@@ -2,6 +2,7 @@ package values
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/maypok86/otter/v2"
 	"github.com/maypok86/otter/v2/stats"
@@ -37,14 +38,18 @@ type Hot struct {
 // evictions records only the cache's evictions.
 type evictions struct {
 	stats.NoopRecorder
-	n    atomic.Int64
-	full atomic.Bool // a value was evicted since the last resize
+	n      atomic.Int64
+	full   atomic.Bool   // a value was evicted since the last resize
+	fullAt atomic.Uint64 // when full was set, as an [index.Time]
 }
 
 // RecordEviction implements stats.Recorder.
 func (e *evictions) RecordEviction(uint32) {
 	e.n.Add(1)
-	e.full.Store(true)
+	if !e.full.Load() {
+		e.fullAt.Store(index.Time(time.Now().UnixMilli()))
+		e.full.Store(true)
+	}
 }
 
 // newHot returns a cache of the given size in bytes, or nil for 0.
@@ -106,6 +111,12 @@ func (h *Hot) Add(key attune.KeyHash, rec kvadapter.Record) {
 
 // HasCapacity reports whether nothing was evicted since the last resize.
 func (h *Hot) HasCapacity() bool { return h != nil && !h.evicted.full.Load() }
+
+// isCold reports whether the value of e is unlikely to be cached: no client has read it, and it was written after the
+// cache had stopped taking all values. That spares the lookup of most items that are evicted.
+func (h *Hot) isCold(e *index.Entry) bool {
+	return h != nil && !e.Fetched() && index.TimeOf(e.Version()) > h.evicted.fullAt.Load()
+}
 
 // replace caches rec, whose Value is never modified, if the key is cached already or there is
 // space.

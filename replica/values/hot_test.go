@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
@@ -108,6 +109,40 @@ func TestValueReadAgainIsHot(t *testing.T) {
 	}
 	if st := r.Stats(); st.HotHits != 3 || st.HotMisses != 6 || st.HotBytes == 0 || st.HotEvicted != 0 {
 		t.Errorf("%+v", st)
+	}
+}
+
+// Evictions skip the lookup of items that are not cached, but not of those that were read, or written while there was space.
+func TestEvictedItemsLeaveAFullHotCache(t *testing.T) {
+	const items = 200
+	servers := fakestore.NewExpirer(func() int64 { return 0 })
+	r := replica.Open(replica.Options{Backend: servers, Gen: 1, HotCache: items / 2 * (100 + values.HotOverhead)})
+	defer r.Queue().Close()
+	now := func() attune.Version {
+		time.Sleep(time.Millisecond)
+		return index.VersionAt(index.Time(time.Now().UnixMilli()))
+	}
+	for i := range items {
+		mustApply(t, r, put(keyOf(r, fmt.Sprint(i)), now(), strings.Repeat("v", 100)))
+	}
+	for range 3 {
+		if _, err := r.Get(t.Context(), keyOf(r, fmt.Sprint(items-1)), nil, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	full := r.Stats()
+	for i := range items {
+		key := keyOf(r, fmt.Sprint(i))
+		eviction := index.Removal(key.Hash, r.Peek(key, false).Version)
+		eviction.Stamp(now())
+		mustApply(t, r, &eviction)
+	}
+	if err := r.Queue().Drain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r.Queue().Close() // waits for the last batch to end
+	if left := r.Stats().HotBytes; full.HotEvicted == 0 || full.HotBytes == 0 || left != 0 {
+		t.Errorf("%d of %d bytes are left in a cache that has evicted %d values", left, full.HotBytes, full.HotEvicted)
 	}
 }
 

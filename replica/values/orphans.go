@@ -83,8 +83,8 @@ func (c *cleaner) init(o Options, q *writebehind.Queue) {
 // shared reports whether peers use the same cache servers.
 func (c *cleaner) shared() bool { return c.sharing != nil && c.sharing() }
 
-// orphan has a record deleted. The caller holds the lock of its segment.
-func (c *cleaner) orphan(key attune.Key, stamp kvadapter.Stamp) {
+// orphan has a record deleted. The caller holds the lock of its segment. cold is as in [writebehind.Entry].
+func (c *cleaner) orphan(key attune.Key, stamp kvadapter.Stamp, cold bool) {
 	switch {
 	case c.dropped != nil:
 		if !c.dropped.add(key.Hash) {
@@ -93,7 +93,7 @@ func (c *cleaner) orphan(key attune.Key, stamp kvadapter.Stamp) {
 	case key.Text == nil || c.queue.FullOfDeletions():
 		c.count()
 	case c.queue.Version(key.Hash) == 0: // a queued record is not sent, or else stored deletes it
-		c.queue.Put(writebehind.Entry{Key: key, Version: 1, Record: kvadapter.Record{Stamp: stamp}, Delete: true}, nil)
+		c.queue.Put(writebehind.Entry{Key: key, Version: 1, Record: kvadapter.Record{Stamp: stamp}, Delete: true, Cold: cold}, nil)
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *cleaner) stored(w *kvadapter.Write) {
 	s.Lock()
 	defer s.Unlock()
 	if c.unnamed(s, w.Key.Hash) {
-		c.orphan(w.Key, w.Record.Stamp)
+		c.orphan(w.Key, w.Record.Stamp, false)
 	}
 }
 

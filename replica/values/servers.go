@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // servers is the Store on cache servers, which may evict any record, or restart empty.
@@ -62,8 +63,9 @@ func (st *servers) CaughtUp() {
 }
 
 func (st *servers) Put(s *index.Segment, e *index.Entry, key attune.Key, value []byte) error {
+	isNew := e.Record == recordUnknown
 	st.keepKey(e, key)
-	st.put(s, e, key, value)
+	st.put(s, e, key, value, isNew)
 	return nil
 }
 
@@ -129,13 +131,13 @@ func replaceable(s *index.Segment, e *index.Entry, stamp attune.Version) attune.
 }
 
 // sent tells the auditor of a write that has failed.
-func (st *servers) sent(w *kvadapter.Write, last bool, err error) {
-	st.external.sent(w, last, err)
-	full := errors.Is(err, kvadapter.ErrFull)
+func (st *servers) sent(w *kvadapter.Write, o writebehind.Outcome) {
+	st.external.sent(w, o)
+	full := errors.Is(o.Err, kvadapter.ErrFull)
 	if full {
 		st.auditor.refused.Store(true)
 	}
-	if full || (err != nil && !w.Delete) {
+	if full || (o.Err != nil && !w.Delete) {
 		st.auditor.dropped.Store(true)
 	}
 }

@@ -49,10 +49,17 @@ type Options struct {
 	// Sending is called before a batch is sent. It sets how long each record is needed, and may read the records
 	// that the batch will replace.
 	Sending func(ctx context.Context, writes []kvadapter.Write)
-	// Sent is called with the outcome of each write; last is false if a newer write of the key is queued.
-	Sent func(w *kvadapter.Write, last bool, err error)
+	// Sent is called with the outcome of each write.
+	Sent func(w *kvadapter.Write, o Outcome)
 	// Needs reports whether the index names the bytes of a record.
 	Needs func(key attune.Key, stamp kvadapter.Stamp, size int) bool
+}
+
+// Outcome is how a write has ended.
+type Outcome struct {
+	Err  error
+	Last bool // no newer write of the key is queued
+	Cold bool // that of the Entry
 }
 
 // PeerCheck reports for each keys[i] whether the backend of another controller has version stored[i]. It returns
@@ -68,6 +75,7 @@ type Entry struct {
 	// Spare marks a record that a peer has: it is dropped if the backend rejects it.
 	Spare bool
 	Move  bool // see [kvadapter.Write]
+	Cold  bool // the hot cache is unlikely to have the key; the queue only passes that on
 }
 
 type shard struct {

@@ -103,7 +103,7 @@ func open(b kvadapter.Backend) *Queue {
 	return New(Options{
 		Backend: b,
 		Sending: func(context.Context, []kvadapter.Write) {},
-		Sent:    func(*kvadapter.Write, bool, error) {},
+		Sent:    func(*kvadapter.Write, Outcome) {},
 		Needs:   func(attune.Key, kvadapter.Stamp, int) bool { return true },
 	})
 }

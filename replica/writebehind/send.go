@@ -250,7 +250,7 @@ func (q *Queue) end(l *serverQueue, e *entry, w *kvadapter.Write, v attune.Versi
 	s := q.shard(e.hash)
 	s.mu.Lock()
 	var waiters []waiter
-	last := e.Version == v
+	last, cold := e.Version == v, e.Cold
 	e.sending = false
 	if err == nil {
 		e.stored = v
@@ -274,7 +274,7 @@ func (q *Queue) end(l *serverQueue, e *entry, w *kvadapter.Write, v attune.Versi
 		l.mu.Unlock()
 	}
 	s.mu.Unlock()
-	q.o.Sent(w, last, err)
+	q.o.Sent(w, Outcome{Err: err, Last: last, Cold: cold})
 	notify(waiters, err)
 }
 
