@@ -171,6 +171,11 @@ func (s *follower) auditedRound(ctx context.Context, count int64, lasting bool) 
 	}
 	s.restart()
 	err := s.askPeers(ctx, s.peers())
+	if latest := s.missing.Count(); latest > count { // the probes of the round itself add to the record
+		if n, _ := s.missing.List(); n == 0 {
+			count = latest
+		}
+	}
 	if err == nil {
 		err = s.evictLost(ctx)
 	}

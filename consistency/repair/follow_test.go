@@ -148,3 +148,32 @@ func TestItemsStayIfServersCannotList(t *testing.T) {
 		r.mustHave(t, "k0")
 	})
 }
+
+// The probes of a round find values missing, and the same round fetches them. A second one would wait as long as the first took.
+func TestRestartedReplicaIsCompleteAfterOneRound(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		k, disk := newServers(), newStore()
+		r := restarted(t, filledNode(t, k, 100), k)
+		for i := range 10 {
+			k.Forget(r.key(fmt.Sprint("k", i)).Hash)
+		}
+		next, stop := iter.Pull(slices.Values([]node{r, filledNode(t, durable{disk}, 100)}))
+		defer stop()
+		a := peersOf(t, func() node { n, _ := next(); return n }, 2)[0]
+		const listing = 10 * time.Second
+		disk.before = func(_ context.Context, verb, _ string) error {
+			if verb == "scan" {
+				time.Sleep(listing)
+			}
+			return nil
+		}
+		r.maintain(t, func(ctx context.Context, _ *replica.Replica, remove repair.Remove) {
+			a.filler.Run(ctx, a.fetcher, remove)
+		})
+		time.Sleep(listing + listing/2)
+		if complete, blocked := r.Missing.Completeness(); !complete {
+			t.Errorf("it is not complete: %v", blocked)
+		}
+		r.mustHave(t, "k0")
+	})
+}
