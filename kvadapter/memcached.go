@@ -240,7 +240,7 @@ func (f *memcachedFleet) GetMulti(ctx context.Context, keys []attune.Key, large 
 		names[i] = memcachedKey(key)
 	}
 	f.each(names, func(s *memcachedServer, idx []int) {
-		if large {
+		if large || len(idx) > memcachedBatch {
 			s.getLarge(ctx, names, idx, recs, errs)
 		} else {
 			s.getMulti(ctx, names, idx, recs, errs)

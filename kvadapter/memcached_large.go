@@ -4,8 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/attunekv/attune/internal/budget"
@@ -13,6 +15,7 @@ import (
 
 // gomemcache reads each value into new memory, which it clears first, and needs stamp and value of a write in one
 // slice. For values of Large or more that costs up to a tenth of the CPU time, so they have connections of their own.
+// These also read many keys in one round trip, where gomemcache needs one for each line.
 
 // callLarge is call for an exchange on such a connection.
 func (s *memcachedServer) callLarge(ctx context.Context, exchange func(*ownConn) error) error {
@@ -40,27 +43,19 @@ func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) e
 	return err
 }
 
-// largeBatch is the number of gets that are sent together. With the longest keys they fit into pipeTLSBuffer.
-const largeBatch = 24
-
-// getLarge is getMulti for keys of which some have large values.
+// getLarge is getMulti for keys of which some have large values, or for more than memcachedBatch keys.
 func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
 	s.gets.Add(int64(len(idx)))
 	batch := func(c *ownConn) error {
-		part := idx[:min(len(idx), largeBatch)]
-		if err := c.sendGets(names, part); err != nil {
+		part := s.pipelined(names, idx)
+		if err := c.sendGets(names, part, memcachedBatch); err != nil {
 			return err
 		}
-		for _, i := range part {
-			item, _, err := readValue(c.in, names[i])
-			if err != nil {
+		for line := range slices.Chunk(part, memcachedBatch) {
+			if err := s.readRecords(c.in, names, line, recs, errs); err != nil {
 				return err
 			}
-			recs[i], errs[i] = Record{}, ErrNotFound
-			if item != nil {
-				recs[i], errs[i] = s.record(item)
-			}
-			idx = idx[1:]
+			idx = idx[len(line):]
 		}
 		return nil
 	}
@@ -73,11 +68,47 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 	}
 }
 
-// sendGets asks for names[i] for each i of batch. Each key has its own command, so that each has a response.
-func (c *ownConn) sendGets(names []string, batch []int) error {
+// readRecords reads the response to a get of names[i] for each i of line. A proxy may send the values in any order.
+func (s *memcachedServer) readRecords(in *bufio.Reader, names []string, line []int, recs []Record, errs []error) error {
+	for _, i := range line {
+		recs[i], errs[i] = Record{}, ErrNotFound
+	}
+	for range len(line) + 1 {
+		head, err := in.ReadSlice('\n')
+		if err != nil || string(head) == valuesEnd {
+			return err
+		}
+		var buf [memcachedBatch]int
+		asked := buf[:0]
+		name, size, _ := parseValueLine(head)
+		for _, i := range line {
+			if names[i] == string(name) {
+				asked = append(asked, i)
+			}
+		}
+		if len(asked) == 0 {
+			return unexpectedLine(head)
+		}
+		item, err := readItem(in, size, lineEnd)
+		if err != nil {
+			return err
+		}
+		for _, i := range asked {
+			recs[i], errs[i] = s.record(item)
+		}
+	}
+	return errors.New("it answered with more values than were requested")
+}
+
+// sendGets asks for names[i] for each i of batch, with a command for each perLine keys.
+func (c *ownConn) sendGets(names []string, batch []int, perLine int) error {
 	c.request = c.request[:0]
-	for _, i := range batch {
-		c.request = append(append(append(c.request, "gets "...), names[i]...), lineEnd...)
+	for line := range slices.Chunk(batch, perLine) {
+		c.request = append(c.request, "gets"...)
+		for _, i := range line {
+			c.request = append(append(c.request, ' '), names[i]...)
+		}
+		c.request = append(c.request, lineEnd...)
 	}
 	_, err := c.Write(c.request)
 	return err
@@ -86,36 +117,49 @@ func (c *ownConn) sendGets(names []string, batch []int) error {
 // maxItemBytes is above the size of every record.
 const maxItemBytes = 129 << 20
 
+const valuesEnd = "END" + lineEnd
+
 // readValue reads the response to a get of one key. It returns nil for a miss.
 func readValue(in *bufio.Reader, name string) (item []byte, cas uint64, err error) {
-	const end, trailer = "END" + lineEnd, lineEnd + "END" + lineEnd
 	line, err := in.ReadSlice('\n')
-	if err != nil || string(line) == end {
+	if err != nil || string(line) == valuesEnd {
 		return nil, 0, err
 	}
-	size, cas, ok := parseValueLine(line, name)
-	if !ok {
-		return nil, 0, fmt.Errorf("it answered %.80q", bytes.TrimRight(line, lineEnd))
+	found, size, cas := parseValueLine(line)
+	if string(found) != name {
+		return nil, 0, unexpectedLine(line)
 	}
-	buf := budget.Uncleared(size + len(trailer))
-	if _, err := io.ReadFull(in, buf); err != nil {
-		return nil, 0, err
-	}
-	if string(buf[size:]) != trailer {
-		return nil, 0, fmt.Errorf("it answered %q after a value", buf[size:])
-	}
-	return buf[:size], cas, nil
+	item, err = readItem(in, size, lineEnd+valuesEnd)
+	return item, cas, err
 }
 
-// parseValueLine returns the size and the cas in a line "VALUE name flags size cas".
-func parseValueLine(line []byte, name string) (size int, cas uint64, ok bool) {
-	words := bytes.Split(bytes.TrimRight(line, lineEnd), []byte{' '})
-	if len(words) < 4 || string(words[0]) != "VALUE" || string(words[1]) != name {
-		return 0, 0, false
+// readItem reads the bytes of an item, and the text that must follow them.
+func readItem(in *bufio.Reader, size int, trailer string) ([]byte, error) {
+	buf := budget.Uncleared(size + len(trailer))
+	if _, err := io.ReadFull(in, buf); err != nil {
+		return nil, err
 	}
-	if len(words) > 4 {
-		cas, _ = strconv.ParseUint(string(words[4]), 10, 64) // 0 means that there is none
+	if string(buf[size:]) != trailer {
+		return nil, fmt.Errorf("it answered %q after a value", buf[size:])
+	}
+	return buf[:size], nil
+}
+
+func unexpectedLine(line []byte) error {
+	return fmt.Errorf("it answered %.80q", bytes.TrimRight(line, lineEnd))
+}
+
+// parseValueLine parses a line "VALUE name flags size cas". For any other line, name is nil.
+func parseValueLine(line []byte) (name []byte, size int, cas uint64) {
+	var words [5][]byte
+	rest := bytes.TrimRight(line, lineEnd)
+	for i := range words {
+		words[i], rest, _ = bytes.Cut(rest, []byte{' '})
 	}
 	size, err := strconv.Atoi(string(words[3]))
-	return size, cas, err == nil && size >= 0 && size <= maxItemBytes
+	if string(words[0]) != "VALUE" || err != nil || size < 0 || size > maxItemBytes {
+		return nil, 0, 0
+	}
+	cas, _ = strconv.ParseUint(string(words[4]), 10, 64) // 0 means that there is none
+	return words[1], size, cas
 }

@@ -23,12 +23,15 @@ var errChanged = errors.New("other controllers keep changing the record")
 // conditionalTries is how often a write is tried. Each time that it fails, the write of another controller has succeeded.
 const conditionalTries = 16
 
+// renewBatch is how many records are renewed together, as their values are held in memory meanwhile.
+const renewBatch = 24
+
 // writeSparingNewer is writeMulti for writes of which some have UpTo.
 func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string, idx []int, writes []Write, errs []error) {
 	for len(idx) > 0 {
-		batch := probeBatch(names, idx)
-		if writes[idx[0]].Renew { // their values are held in memory
-			batch = batch[:min(len(batch), largeBatch)]
+		batch := s.pipelined(names, idx)
+		if writes[idx[0]].Renew {
+			batch = batch[:min(len(batch), renewBatch)]
 		}
 		idx = idx[len(batch):]
 		for try := 0; try < conditionalTries && len(batch) > 0; try++ {
@@ -46,7 +49,7 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 	var due []int
 	err := s.callLarge(ctx, func(c *ownConn) error {
 		due = nil
-		if err := c.sendGets(names, batch); err != nil {
+		if err := c.sendGets(names, batch, 1); err != nil {
 			return err
 		}
 		for _, i := range batch {

@@ -190,3 +190,51 @@ func FuzzMemcachedValue(f *testing.F) {
 		}
 	})
 }
+
+// FuzzMemcachedValues checks that the response to a get of several keys gives each key only a record of its own.
+func FuzzMemcachedValues(f *testing.F) {
+	for _, response := range []string{"END\r\n", valueOf("a") + valueOf("b") + "END\r\n", valueOf("c") + "END\r\n", valueOf("a")} {
+		f.Add(response)
+	}
+	f.Fuzz(func(t *testing.T, response string) {
+		recs, errs, err := readResponse(response, "a", "b")
+		for i, name := range []string{"a", "b"} {
+			sent := strings.Contains(response, "VALUE "+name+" ") && strings.Contains(response, string(recs[i].Value)+"\r\n")
+			if err == nil && errs[i] == nil && !sent {
+				t.Errorf("%q is read as %q for %s", response, recs[i].Value, name)
+			}
+		}
+		if err == nil && !strings.Contains(response, "END\r\n") {
+			t.Errorf("%q counts as complete", response)
+		}
+	})
+}
+
+// valueOf returns the part of a response with a record whose value is its key.
+func valueOf(name string) string {
+	record := appendMemcachedRecord(nil, []byte(name), Record{Value: []byte(name)})
+	return fmt.Sprintf("VALUE %s 0 %d 1\r\n%s\r\n", name, len(record), record)
+}
+
+func readResponse(response string, names ...string) (recs []Record, errs []error, err error) {
+	var line []int
+	for i := range names {
+		line = append(line, i)
+	}
+	recs, errs = make([]Record, len(names)), make([]error, len(names))
+	return recs, errs, new(memcachedServer).readRecords(bufio.NewReader(strings.NewReader(response)), names, line, recs, errs)
+}
+
+func TestMemcachedValuesComeInAnyOrder(t *testing.T) {
+	recs, errs, err := readResponse(valueOf("c")+valueOf("a")+"END\r\n", "a", "b", "c", "a")
+	for i, want := range []string{"a", "", "c", "a"} {
+		if err != nil || string(recs[i].Value) != want || (errs[i] == ErrNotFound) != (want == "") {
+			t.Errorf("key %d has %q, %v, %v; want %q", i, recs[i].Value, errs[i], err, want)
+		}
+	}
+	for _, wrong := range []string{valueOf("other"), valueOf("a") + valueOf("a"), "SERVER_ERROR busy\r\n"} {
+		if _, _, err := readResponse(wrong+"END\r\n", "a"); err == nil {
+			t.Errorf("%q is accepted", wrong)
+		}
+	}
+}

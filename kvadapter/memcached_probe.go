@@ -18,7 +18,7 @@ func (f *memcachedFleet) Probe(ctx context.Context, wanted []Expected, errs []er
 	}
 	f.each(names, func(s *memcachedServer, idx []int) {
 		for len(idx) > 0 {
-			batch := probeBatch(names, idx)
+			batch := s.pipelined(names, idx)
 			if err := s.explainAside(ctx, s.probeRecords(ctx, names, batch, wanted, errs)); err != nil {
 				for _, i := range idx {
 					errs[i] = err
@@ -30,13 +30,13 @@ func (f *memcachedFleet) Probe(ctx context.Context, wanted []Expected, errs []er
 	})
 }
 
-// probeBatch returns the first keys of idx, as many as fit into a request of pipeTLSBuffer in either protocol. Such a
-// request also fits the buffers of the connection, so it can be written before a response is read.
-func probeBatch(names []string, idx []int) []int {
+// pipelined returns the first keys of idx, as many as one request may have a command for, in either protocol. Such a
+// request fits the buffers of the connection, so it can be written before a response is read.
+func (s *memcachedServer) pipelined(names []string, idx []int) []int {
 	size := 0
 	for n, i := range idx {
 		size += len(names[i]) + binaryHead
-		if size > pipeTLSBuffer {
+		if size > s.pipe.out.Size() || n == pipeBatch {
 			return idx[:n]
 		}
 	}
@@ -149,7 +149,7 @@ func (s *memcachedServer) readStamps(ctx context.Context, names []string, idx []
 
 // compareStamps is one request of readStamps. It holds one value at a time.
 func (c *ownConn) compareStamps(names []string, batch []int, wanted []Expected, errs []error) error {
-	if err := c.sendGets(names, batch); err != nil {
+	if err := c.sendGets(names, batch, 1); err != nil {
 		return err
 	}
 	for _, i := range batch {

@@ -1,6 +1,7 @@
 package kvadapter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,7 +65,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.client.MaxIdleConns = maxIdle
 	s.client.DialContext = s.dialClient
 	s.pipe.open(s)
-	s.large = connPool{server: s, dial: s.dialLarge, buffer: 1 << 10} // values bypass so small a buffer
+	s.large = connPool{server: s, dial: s.dialLarge, buffer: 8 << 10} // most of a large value bypasses it
 	s.side.connPool = connPool{server: s, dial: s.dialAside, buffer: 16 << 10}
 	s.open(addr, s.ping)
 	return s
@@ -210,43 +211,26 @@ func (s *memcachedServer) dropIdle() {
 	s.side.closeIdle()
 }
 
-// getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. After a batch has failed, the remaining
-// batches are not sent.
+// getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. These are at most memcachedBatch.
 func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
-	var failed error
-	batch := make([]string, 0, min(len(idx), memcachedBatch))
-	for len(idx) > 0 {
-		part := idx[:min(len(idx), memcachedBatch)]
-		idx = idx[len(part):]
-		batch = batch[:0]
-		for _, i := range part {
-			batch = append(batch, names[i])
+	batch := pickAll(names, idx)
+	s.gets.Add(int64(len(idx)))
+	var items map[string]*memcache.Item
+	failed := s.call(ctx, func() (err error) {
+		if len(batch) > 1 {
+			items, err = s.client.GetMulti(batch)
+			return err
 		}
-		s.gets.Add(int64(len(part)))
-		var items map[string]*memcache.Item
-		if failed == nil {
-			failed = s.call(ctx, func() (err error) {
-				if len(batch) > 1 {
-					items, err = s.client.GetMulti(batch)
-					return err
-				}
-				item, err := s.client.Get(batch[0])
-				if err == nil {
-					items = map[string]*memcache.Item{batch[0]: item}
-				}
-				return err
-			})
+		item, err := s.client.Get(batch[0])
+		if err == nil {
+			items = map[string]*memcache.Item{batch[0]: item}
 		}
-		// A failed call returns the items received so far.
-		for _, i := range part {
-			switch item := items[names[i]]; {
-			case item != nil:
-				recs[i], errs[i] = s.record(item.Value)
-			case failed != nil:
-				recs[i], errs[i] = Record{}, failed
-			default:
-				recs[i], errs[i] = Record{}, ErrNotFound
-			}
+		return err
+	})
+	for _, i := range idx { // a failed call returns the items received so far
+		recs[i], errs[i] = Record{}, cmp.Or(failed, ErrNotFound)
+		if item := items[names[i]]; item != nil {
+			recs[i], errs[i] = s.record(item.Value)
 		}
 	}
 }
