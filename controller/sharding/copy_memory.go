@@ -109,9 +109,9 @@ func (c *copyRoom) localForecast() *forecast {
 	return f
 }
 
-// check returns an error if the source does not evict, and has no room for its copies.
+// check returns an error if the copies can be seen not to fit. A peer of release 0.4.0 begins a change without a forecast.
 func (c *copyRoom) check() error {
-	if c.evicts() || len(c.source) == 0 {
+	if len(c.source) == 0 {
 		return nil
 	}
 	return c.localForecast().check()

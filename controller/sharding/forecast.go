@@ -3,6 +3,7 @@ package sharding
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
@@ -239,7 +240,7 @@ func (f *forecast) misfit() (_ *demand, need float64) {
 	for _, d := range demands {
 		switch {
 		case d.space != f.to || d.copies == 0:
-		case d.items+copied*d.copies > d.limit:
+		case math.Floor(d.items+copied*d.copies) > d.limit: // copies that are evicted to the limit may be rounded up
 			return d, d.items + copied*d.copies
 		case f.replaces() && !evicts && d.bytes() > d.roomForCopy():
 			return d, d.bytes() + d.slack
