@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // A seed chooses a cluster and its story: a few episodes, in each of which an operator may begin a change,
@@ -280,6 +281,9 @@ func (s *story) mendAll() {
 // restartInTurn is an orderly rolling restart. It is no fault, so it must lose nothing and raise no alarm.
 func (s *story) restartInTurn() {
 	time.Sleep(noticeWithin)
+	if s.plan.policy == policy.None && s.flood != nil {
+		time.Sleep(time.Duration(s.flood.ttl) * time.Second) // full peers rightly refuse the only replica of a shard
+	}
 	s.journal.note("rolling restart")
 	began := s.load.now()
 	for _, m := range s.machines {
