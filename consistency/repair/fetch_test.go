@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -342,4 +344,37 @@ func TestARequestThatCannotBeReadIsAnError(t *testing.T) {
 			}
 		}
 	})
+}
+
+// One peer answers without the value, and gets it while the read waits for a silent one.
+func TestValueThatReachesAPeerDuringAReadIsFound(t *testing.T) {
+	for _, silent := range []int{1, 2} { // with two, those without the value are no majority
+		simnet.Test(t, func(t *testing.T) {
+			var nodes []node
+			for range 2 {
+				k := newServers()
+				nodes = append(nodes, filledNode(t, k, 1))
+				k.Forget(nodes[0].key("k0").Hash)
+			}
+			for range silent {
+				hung := newStore()
+				nodes = append(nodes, filledNode(t, hung, 1))
+				hung.before = func(ctx context.Context, _, _ string) error {
+					<-ctx.Done()
+					return ctx.Err()
+				}
+			}
+			next, stop := iter.Pull(slices.Values(nodes))
+			defer stop()
+			all := peersOf(t, func() node { n, _ := next(); return n }, len(nodes))
+			a, receiver, key := all[0], all[1], all[0].key("k0")
+			it := a.Peek(key, false)
+			time.AfterFunc(a.fetcher.Timeout()/2, func() {
+				receiver.Values.RestoreLater(key, attune.Item{Stored: it.Stored, Value: []byte("value")})
+			})
+			if value, found, _ := a.fetch(t, "k0", it); !found || value != "value" {
+				t.Errorf("with %d silent peers the read has found %q", silent, value)
+			}
+		})
+	}
 }

@@ -48,6 +48,8 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 		verdict, votes := r.conclude(ctx, rules, missing)
 		worthRepeating := r.cutShort() || (patient && r.timedOut())
 		switch {
+		case verdict.open() && r.arrived && n < maxRounds:
+			continue
 		case verdict.open() && worthRepeating && n < maxRounds && r.repeatsInTime(ctx):
 			continue
 		case verdict == Unknown && missing:
@@ -78,12 +80,15 @@ func (r *round) conclude(ctx context.Context, rules rules, missing bool) (Verdic
 	if missing {
 		t.recount(1, values.VoteUnknown, values.VoteMissing)
 	}
-	if rules.judge(t).open() && rules.majorityDecides() && t.isMajority(t.lacking()) {
-		// The members must check their servers to tell an eviction from a restart, so they are asked only now.
+	// The members must check their servers to tell an eviction from a restart, so they are asked only if that may decide.
+	mayOutvote := rules.majorityDecides() && t.isMajority(t.lacking())
+	mayHaveArrived := r.timedOut() && len(r.without) > 0 // they have answered long ago
+	if rules.judge(t).open() && (mayOutvote || mayHaveArrived) {
 		ctx, cancel := context.WithTimeout(ctx, r.f.timeout)
 		defer cancel()
 		why := r.f.poll(ctx, r.without, []values.ID{{Hash: r.key.Hash, Stored: r.item.Stored}})[0]
-		if why.votes[values.VoteHas] == 0 {
+		r.arrived = why.votes[values.VoteHas] > 0
+		if mayOutvote && !r.arrived {
 			t.recount(min(why.votes[values.VoteEvicted], t.lacking()), values.VoteMissing, values.VoteEvicted)
 		}
 	}

@@ -35,6 +35,7 @@ type round struct {
 	waiting []uint64 // the peers that were asked, and have not responded
 	without []uint64 // the peers that have responded without the value
 	overdue bool     // the peers in waiting are late
+	arrived bool     // a member that lacked the value has it by now
 }
 
 // reply is the result of the call to one peer.
