@@ -190,10 +190,14 @@ func (r Resource) divideKeyspace(c *claim, free float64) {
 		}
 		apportion(c.shards, c.part)
 	}
+	left := min(free, room-used)
+	if !k.Lasting { // its borrowers will evict the overdraft
+		left = min(free, room-used+r.Overdraft)
+	}
 	for i, s := range c.shards {
 		g := Grant{Limit: s.limit, Most: max(s.limit, forItem), Part: s.part, Full: used / room}
 		g.Share = s.share * min((c.share-k.Overhead)/room, 1)
-		switch left := min(free, room-used); {
+		switch {
 		case r.Kind != Memory && k.Lasting:
 			g.Limit = min(g.Limit, max(s.used+free, least))
 		case r.Kind != Memory || k.Shards[i].Filling:

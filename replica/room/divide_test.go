@@ -68,6 +68,19 @@ func TestLimits(t *testing.T) {
 	}
 }
 
+// Replicas have arrived, and exceed their shares until their leaders learn of that.
+func TestShardWithinItsShareMayOverdraw(t *testing.T) {
+	for _, c := range []struct {
+		keyspace Keyspace
+		want     float64
+	}{{space(100, 10, 55, 40), 25}, {lasting(space(100, 10, 55, 40)), 10}} {
+		new(Pool).Set(Resource{Kind: Memory, Size: 1, Overdraft: 0.2}, []Keyspace{c.keyspace})
+		if limit := math.Round(100 * members(c.keyspace)[0].got.Limit); limit != c.want {
+			t.Errorf("lasting %t: a shard with 10 %% of the memory has a limit of %v %%, want %v", c.keyspace.Lasting, limit, c.want)
+		}
+	}
+}
+
 // A replica that is about to leave its controller stays above its limit. The others evict only for their own writes.
 func TestShardKeepsItsSizeBesideABorrowerThatDoesNotEvict(t *testing.T) {
 	const item = 0.01

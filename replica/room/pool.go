@@ -34,7 +34,7 @@ func (k Kind) String() string { return [...]string{"memory-limit", "servers", "d
 type Resource struct {
 	Kind Kind
 	Size float64 // Memory of size 0 has no limit, and all its grants are zero
-	// Overdraft is how far keyspaces within their shares may take Memory beyond Size while borrowers evict.
+	// Overdraft is how far shards within their shares may take Memory beyond Size while borrowers evict.
 	Overdraft float64
 }
 
