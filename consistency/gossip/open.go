@@ -140,6 +140,9 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		o.Rate = e.o.RepairRate
 	}
 	e.core = core.New(o)
+	if known { // the list of replicas may be from the disk, too
+		e.confirmed.Store(-int64(membersKnownFor))
+	}
 	queue := e.replica.Queue()
 	queue.Log(e.log)
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.census, keyProgress{e.replica}, false)

@@ -116,3 +116,28 @@ func TestSimReplacedReplicaKnowsItsLastValue(t *testing.T) {
 		w.must(w.have(items, "v"))
 	})
 }
+
+// Nor can a replica whose map is from its disk.
+func TestSimRestartedReplicaGivesUpNoValueByItsOldMap(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas, s.durable = 3, 1, true
+	everyLevel(t, gossipLevels[1:], s, func(w *world) {
+		w.fill(w.n(1), "item", w.forEveryShard(), "v")
+		time.Sleep(time.Second)
+		w.must(w.stop(w.n(1)))
+		w.partition(w.n(1))
+		w.start(w.n(1))
+		time.Sleep(time.Second) // it writes the values of its journal again
+		w.n(1).servers[0].Flush()
+		time.Sleep(10 * time.Second)
+		if w.lossReports(loss.Backend) > 0 {
+			w.t.Error("items were evicted during the partition")
+		}
+		w.heal()
+		w.awaitHealthy()
+		w.awaitFilled()
+		if w.lossReports(loss.Backend) == 0 {
+			w.t.Error("the loss is not reported afterwards")
+		}
+	})
+}
