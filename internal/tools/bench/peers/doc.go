@@ -16,8 +16,6 @@
 //
 // run.sh starts the servers and three controllers on loopback, and loads them in turns. overload.sh
 // loads attune and etcd with more and more connections. memory.sh measures the peak memory of full controllers.
-// twemproxy.sh and alone.sh are independent of this command: they compare attune over
-// memcacheds with twemproxy over memcacheds, and three controllers with one, by `attune bench`
-// alone. So does hashing.sh, for shards that follow the clients' hashing. full.sh has a look-aside load over
-// full memcacheds, and size.py caches of millions of items. common.sh and proxies.sh have shared functions.
+// The other scripts are independent of this command. alone.sh compares three controllers with one, hashing.sh has shards
+// that follow the clients' hashing, and size.py caches of millions of items. common.sh has shared functions.
 package main

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares attune with memcached and twemproxy under memcaslap, the load generator of libmemcached: on loopback, in
+# Compares attune with memcached under memcaslap, the load generator of libmemcached: on loopback, in
 # turns, 9 gets to 1 set. Each connection stays with one server. It prints a table: CPU is that of all processes of a
 # system, and ratios are medians over neighbouring rounds. Linux only.
 #
@@ -12,12 +12,23 @@ OPS=${OPS:-120000} # of a round
 CONNS=${CONNS:-48} # a multiple of 3
 # shellcheck source-path=SCRIPTDIR
 source "$(dirname "$0")/common.sh" "$@"
-source "$here/proxies.sh"
-needs memcaslap nutcracker memcached curl python3
+needs memcaslap memcached curl python3
 
 directory "${TMPDIR:-/tmp}"
 logs=$dir
 build "$dir"
+
+listens() { (exec 3<>"/dev/tcp/${1%:*}/${1#*:}"); }
+
+memcacheds() { # starts MEMBERS of them; sets theirs and their_pids
+	theirs=() their_pids=()
+	for _ in $(seq "$MEMBERS"); do
+		freeport
+		memcached -l 127.0.0.1 -p "$free" -U 0 -u nobody -m 1024 -t 1 >/dev/null 2>&1 &
+		servers+=($!) their_pids+=($!) theirs+=("127.0.0.1:$free")
+		await listens "127.0.0.1:$free"
+	done
+}
 
 ticks() { # PID...; prints their CPU time so far
 	local pid
@@ -53,13 +64,6 @@ print("| %s | %s | %.1f / %.1f | **%.2f** (%.2f-%.2f) |" % (
 	stop
 }
 
-embedded() { # LEVEL; starts MEMBERS controllers, and as many memcacheds to compare them with
-	own=()
-	controllers --consistency "$1"
-	memcacheds
-	theirs=("${stores[@]}") their_pids=("${store_pids[@]}")
-}
-
 echo "$(nproc) cores, $CONNS connections, $ROUNDS rounds of $OPS commands each"
 echo
 echo "| attune | compared with | us CPU per op, attune / theirs | ops per CPU second, to theirs |"
@@ -70,14 +74,11 @@ freeport
 servers+=($!) our_pids=($!) ours=("127.0.0.1:$free")
 await listens "${ours[0]}"
 memcacheds
-theirs=("${stores[@]}") their_pids=("${store_pids[@]}")
 compare "one controller" "one memcached"
 
 MEMBERS=3
 for level in $LEVELS; do
-	embedded "$level"
+	controllers --consistency "$level"
+	memcacheds
 	compare "three $level controllers" "three memcacheds"
-	attune "$level" 64MiB
-	twemproxies
-	compare "three $level controllers over memcached" "three twemproxies over memcached"
 done
