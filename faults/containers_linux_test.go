@@ -20,8 +20,10 @@ import (
 // TestContainers starts the cluster of docker-compose.yml and injects the faults of containers.
 // Its clients know all controllers. Graceful stops and memcacheds that restart empty fail no
 // command; a kill or a partition fails at most the writes in flight at that controller.
+//
+// It runs beside no other test: Docker changes the addresses of the host, and Chromium then aborts its requests, also
+// those over loopback (ERR_NETWORK_CHANGED).
 func TestContainers(t *testing.T) {
-	beside(t)
 	images := buildImages(t)
 	upgraded := func(f *fleet) {
 		f.upgrade()

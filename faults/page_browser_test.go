@@ -101,6 +101,7 @@ func (b *browser) shows(expression string) {
 	defer cancel()
 	if _, err := chromedp.Run(ctx, chromedp.Poll[bool](expression, chromedp.WithPollingInterval(100*time.Millisecond), chromedp.WithPollingTimeout(attunetest.Patience))); err != nil {
 		have, _ := chromedp.Run(b.ctx, chromedp.Evaluate[string]("document.body.innerText"))
+		b.clean() // the browser may know why
 		b.t.Fatalf("the page does not come to %s: %v\n%s", expression, err, have)
 	}
 }
