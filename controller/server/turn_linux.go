@@ -24,10 +24,12 @@ const (
 	// maxCalls bounds the socket calls made together: meanwhile the thread runs nothing else, and
 	// the garbage collector waits for it.
 	maxCalls = 32
-	// smallRead and smallSend bound the sizes of commands and responses that share a call. They are not powers of two,
-	// so that neighbouring buffers do not compete for cache lines.
+	// smallRead bounds the size of the commands that share a call. It is not a power of two, so that neighbouring
+	// buffers do not compete for cache lines.
 	smallRead = 4<<10 - 64
-	smallSend = 4<<10 - 64
+	// smallSend bounds the bytes of a response that are copied to share a call, and maxCopied those of all responses.
+	smallSend = 16 << 10
+	maxCopied = 256 << 10
 	// maxValues is the bytes of large values after which the gathered responses are sent, for the same reason as maxCalls.
 	maxValues = 1 << 20
 )
@@ -58,7 +60,7 @@ func (srv *Server) newTurn() turn {
 	}
 	srv.batched.CompareAndSwap(0, batched)
 	return turn{
-		batch: batch, in: make([]byte, maxTurn*smallRead), out: make([]byte, 0, maxTurn*smallSend),
+		batch: batch, in: make([]byte, maxTurn*smallRead), out: make([]byte, 0, maxCopied),
 		reads: make([]rawio.Transfer, 0, maxTurn), readers: make([]*loopConn, 0, maxTurn),
 		sends: make([]rawio.Transfer, 0, maxTurn), senders: make([]*loopConn, 0, maxTurn),
 	}
@@ -190,10 +192,11 @@ func (l *loop) gather(lc *loopConn) bool {
 	var parts [3][]byte // as output.refer leaves them
 	copy(parts[:], lc.unsent)
 	head, value, tail := parts[0], parts[1], parts[2]
-	if len(lc.unsent) > len(parts) || len(head)+len(tail) > smallSend {
+	copied := len(head) + len(tail)
+	if len(lc.unsent) > len(parts) || copied > smallSend {
 		return false
 	}
-	if len(t.sends) == maxTurn || t.values >= maxValues {
+	if len(t.sends) == maxTurn || t.values >= maxValues || len(t.out)+copied > maxCopied {
 		l.flush()
 	}
 	t.sends = append(t.sends, rawio.Transfer{FD: lc.fd, B: t.copy(head), Value: value, Tail: t.copy(tail)})

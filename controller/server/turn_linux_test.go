@@ -178,6 +178,31 @@ func TestAFullSocketInATurn(t *testing.T) {
 	}
 }
 
+// Responses of some kilobytes share the writes of a turn, also if together they exceed its buffer.
+func TestMediumValuesInATurn(t *testing.T) {
+	const size = 12_000
+	w := newTurning(t, 50)
+	valueOf := func(client int) string { return strings.Repeat(fmt.Sprintf("%04d", client), size/4) }
+	for i := range w.clients {
+		w.send(i, fmt.Sprintf("set k%d 0 0 %d\r\n%s\r\n", i, size, valueOf(i)))
+		for range 3 {
+			w.turnOnce()
+		}
+		w.want(i, "STORED\r\n")
+	}
+	for i := range w.clients {
+		w.send(i, fmt.Sprintf("get k%d\r\n", i))
+	}
+	w.turnOnce()
+	for i := range w.clients {
+		w.want(i, fmt.Sprintf("VALUE k%d 0 %d\r\n%s\r\nEND\r\n", i, size, valueOf(i)))
+	}
+	buffer := string(w.turn.out[:cap(w.turn.out)])
+	if len(buffer) != maxCopied || !strings.HasPrefix(buffer, "VALUE ") {
+		t.Errorf("the buffer has %d bytes and begins with %.20q, want %d and a response", len(buffer), buffer, maxCopied)
+	}
+}
+
 // Large values share the write of a turn, whether or not their sockets take them at once. What is left counts against
 // the budget until it is sent.
 func TestLargeValuesInATurn(t *testing.T) {
