@@ -169,10 +169,12 @@ func (q *Queue) retry(l *serverQueue) {
 // send sends entries in batches; again is set for a retry of rejected entries. It returns how many the backend
 // stored, and why the rest failed.
 func (q *Queue) send(l *serverQueue, all []*entry, again bool) (stored int, why error) {
+	most := min(len(all), batchLen)
+	batch := make([]*entry, 0, most)
+	writes := make([]kvadapter.Write, 0, most)
+	versions := make([]attune.Version, 0, most)
 	for len(all) > 0 && q.ctx.Err() == nil {
-		var batch []*entry
-		var writes []kvadapter.Write
-		var versions []attune.Version
+		batch, writes, versions = batch[:0], writes[:0], versions[:0]
 		for bytes := 0; len(all) > 0 && len(batch) < batchLen && bytes < batchBytes; all = all[1:] {
 			if w, v, ok := q.begin(all[0], again); ok {
 				batch, writes, versions = append(batch, all[0]), append(writes, w), append(versions, v)

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"go.uber.org/zap"
@@ -157,7 +158,7 @@ func (m *Machine) applyRecord(rec *codec.Record, entrySize int) {
 func (m *Machine) applyChange(ch *attune.Change, entrySize int) {
 	if len(ch.Item.Value) >= large && entrySize > len(ch.Item.Value)+len(ch.Item.Value)/32 {
 		// The replica retains a large value, which would pin the whole entry in memory.
-		ch.Item.Value = append(make([]byte, 0, len(ch.Item.Value)), ch.Item.Value...)
+		ch.Item.Value = slices.Clip(slices.Clone(ch.Item.Value)) // make would clear the memory first
 	}
 	switch applied, err := m.Replica.Apply(ch); {
 	case !applied:
