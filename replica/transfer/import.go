@@ -63,7 +63,7 @@ func (in *importer) run() error {
 		err = kept // the last batch is stored even after a read error
 	}
 	if err != nil {
-		return fmt.Errorf("records from a peer: %w", err)
+		return fmt.Errorf("importing values: %w", err)
 	}
 	return nil
 }
