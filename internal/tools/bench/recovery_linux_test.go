@@ -10,7 +10,11 @@ import (
 	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
-const recoveryTimeout = 20 * time.Minute
+const (
+	recoveryTimeout = 20 * time.Minute
+	// calmTime is how long latencies are measured before a failure. They show what the machine itself adds.
+	calmTime = 5 * time.Second
+)
 
 // BenchmarkRecovery kills and restarts a memcached, or a controller without a data directory, in an eventual cluster
 // under a light load. An iteration lasts until that controller is ready and filled. With -short there is a 20th of the items.
@@ -57,6 +61,11 @@ func timeRecovery(b *testing.B, n *testbed.Controller, load Options, restart fun
 	for b.Loop() {
 		load.Seed++
 		stop := startLoad(b, load)
+		time.Sleep(calmTime)
+		calm := stop()
+
+		load.Seed++
+		stop = startLoad(b, load)
 		began := time.Now()
 		restart()
 		writesBefore := statistic(b, n.Memcached.Addr, "cmd_set")
@@ -71,6 +80,7 @@ func timeRecovery(b *testing.B, n *testbed.Controller, load Options, restart fun
 			"writes/item":    float64(statistic(b, n.Memcached.Addr, "cmd_set")-writesBefore) / float64(load.Keys),
 			"ops/s":          clients.OpsPerSecond,
 			"p99-us":         clients.Get.P99,
+			"calm-p99-us":    calm.Get.P99,
 			"misses":         float64(clients.Misses),
 			"controller-MiB": residentMiB(b, []string{n.Listen}),
 			"memcached-MiB":  residentMiB(b, []string{n.Memcached.Addr}),
