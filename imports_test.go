@@ -32,11 +32,11 @@ var allowed = map[string][]string{
 	"protocol":            {""},
 	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget"},
 	"kvadapter/storetest": {"", "kvadapter"},
-	"replica":             {"", "kvadapter", "replica/policy", "replica/room", "replica/writebehind", "internal/failure", "internal/budget", "internal/spill", "internal/loss", "replica/index", "replica/values", "replica/transfer"},
+	"replica":             {"", "kvadapter", "replica/policy", "replica/room", "replica/writebehind", "internal/failure", "internal/budget", "internal/spill", "internal/loss", "replica/index", "replica/values", "replica/transfer", "internal/timeslice"},
 	"replica/room":        {"", "kvadapter", "replica/index"},
 	"replica/policy":      {"", "replica/index", "replica/room"},
-	"replica/index":       {"", "internal/failure", "internal/prefetch", "kvadapter"},
-	"replica/values":      {"", "internal/budget", "kvadapter", "replica/index", "replica/room", "replica/writebehind"},
+	"replica/index":       {"", "internal/failure", "internal/prefetch", "kvadapter", "internal/timeslice"},
+	"replica/values":      {"", "internal/budget", "kvadapter", "replica/index", "replica/room", "replica/writebehind", "internal/timeslice"},
 	"replica/transfer":    {"", "internal/budget", "internal/spill", "kvadapter", "replica/index", "replica/room", "replica/values", "replica/writebehind"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget", "internal/workers"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers", "internal/network"}, // it does not depend on the content of its frames
@@ -44,7 +44,7 @@ var allowed = map[string][]string{
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
 	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "replica/room", "controller/keylog", "controller/peers", "controller/readrule", "internal/failure", "controller/top", "internal/loss", "internal/health", "internal/wire", "replica/policy"},
-	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys", "controller/admission", "cluster"},
+	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys", "controller/admission", "cluster", "internal/timeslice"},
 	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "replica/room", "internal/clienthash", "internal/loss", "controller/telemetry", "replica/index", "replica/policy"},
 	"controller/warmfrom":     {"", "controller/env", "controller/shard", "internal/oldfleet", "consistency/keyspace", "controller/telemetry"},
 	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers", "controller/admission"},
@@ -68,7 +68,7 @@ var allowed = map[string][]string{
 	"consistency/codec":         {"", "internal/budget", "internal/wire"},
 	"consistency/forward":       {"", "internal/budget"},
 	"consistency/usage":         {"cluster", "replica", "internal/wire"},
-	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/failure", "internal/wire", "replica/index", "replica/values", "replica/transfer"},
+	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/failure", "internal/wire", "replica/index", "replica/values", "replica/transfer", "internal/timeslice"},
 	"consistency/keyspace":      {"internal/userinput", "internal/clienthash"},
 	"consistency/placement":     {"consistency/keyspace", "internal/clienthash"},
 	"consistency/disk":          {"internal/budget", "internal/diskspace", "internal/loss"},
@@ -83,7 +83,7 @@ var allowed = map[string][]string{
 
 	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget", "internal/diskspace", "internal/loss", "internal/pressure", "replica/index", "replica/room", "replica/transfer"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "internal/loss", "replica/index"},
-	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/pressure", "replica/room"},
+	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/pressure", "replica/room", "internal/timeslice"},
 	"consistency/gossip/hlc":       {""},
 	"consistency/gossip/journal":   {"consistency/disk", "internal/wire", "internal/spill"},
 	"consistency/gossip/owner":     {"", "cluster", "consistency/codec", "consistency/forward", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica", "internal/failure", "internal/budget", "replica/index"},
@@ -116,6 +116,7 @@ var allowed = map[string][]string{
 	"internal/workers":              {},
 	"internal/clienthash":           {},
 	"internal/oldfleet":             {"kvadapter", "internal/clienthash"},
+	"internal/timeslice":            {"internal/rawio"},
 	"internal/rawio":                {},
 	"internal/tools/history":        {},
 	"internal/tools/history/broken": {"internal/tools/history"},
@@ -131,7 +132,7 @@ var allowed = map[string][]string{
 	"internal/tools/release":        {"internal/version"},
 	"internal/version":              {},
 
-	"cmd/attune": {"internal/version", "client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch"},
+	"cmd/attune": {"internal/version", "client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch", "internal/timeslice"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
 )
@@ -58,9 +59,10 @@ func (x *batchReader) add(text []byte) error {
 
 // flush reads the values of the batch.
 func (x *batchReader) flush() error {
-	var keys []attune.Key
-	var sizes []int
-	var ask []*Got
+	timeslice.Yield()
+	keys := make([]attune.Key, 0, len(x.got))
+	sizes := make([]int, 0, len(x.got))
+	ask := make([]*Got, 0, len(x.got))
 	for i := range x.got {
 		if got := &x.got[i]; got.Stored != 0 {
 			keys, sizes, ask = append(keys, x.keys[i]), append(sizes, got.Size), append(ask, got)

@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/internal/filewatch"
 	"github.com/attunekv/attune/internal/heaplimit"
 	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/timeslice"
 )
 
 func newServeCommand() *cobra.Command {
@@ -119,6 +120,9 @@ func serve(s settings, read func() (settings, error)) error {
 
 	if procs := s.MaxProcs(runtime.GOMAXPROCS(0)); procs > 0 {
 		runtime.GOMAXPROCS(procs)
+	}
+	if err := timeslice.Enable(); err != nil {
+		return err
 	}
 	if why := controller.LeftMessage(&s.Config); why != "" {
 		return exitAfterLeave(s, why, signals)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/values"
@@ -167,6 +168,7 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 	in := bufio.NewReader(stream)
 	keys := make([]attune.Key, 0, backfillBatch)
 	for done := false; !done; {
+		timeslice.Yield()
 		text, err := readText(in)
 		if err != nil {
 			return errors.Join(fmt.Errorf("keys of a peer: %w", err), fn(keys))

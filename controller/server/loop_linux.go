@@ -14,10 +14,8 @@ import (
 
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/timeslice"
 )
-
-// timeSlice is how long a loop works before it yields its thread.
-const timeSlice = 500 * time.Microsecond
 
 // loop serves many connections on one goroutine: it waits in epoll, and reads, executes and responds in place. Compared
 // with a goroutine per connection this saves a handoff per request, which is about a quarter of the cost of requests
@@ -196,7 +194,7 @@ func (l *loop) wakeLocked() {
 func (l *loop) run() {
 	defer close(l.done)
 	poll := func(fd uintptr) bool {
-		if !l.yielded && l.now.Sub(l.lastYield) > timeSlice {
+		if !l.yielded && l.now.Sub(l.lastYield) > timeslice.Length {
 			// The runtime polls the network when a thread has nothing to run, which does not happen while loops are
 			// busy: frames from peers would wait for 10 ms. So the loop arranges its own wakeup, and sleeps.
 			l.yielded = true

@@ -1,6 +1,10 @@
 package index
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/attunekv/attune/internal/timeslice"
+)
 
 // WalkChunk is how many entries a pass visits under one hold of a segment's lock: each may cost a
 // deletion of bytes.
@@ -19,6 +23,12 @@ func (p *Pass) Segment() int { return int(p.segment) }
 
 // Done reports whether the pass has reached the end of the index.
 func (p *Pass) Done() bool { return p.segment == Segments }
+
+// Continue reports whether entries are left. It first calls [timeslice.Yield], so that a whole pass holds up no client.
+func (p *Pass) Continue() bool {
+	timeslice.Yield()
+	return !p.Done()
+}
 
 // Seek moves the pass to the beginning of a segment.
 func (p *Pass) Seek(number int) { p.segment, p.pos = uint32(number), 0 }
@@ -54,9 +64,9 @@ func (x *Index) Walk(p *Pass, n int, visit Visitor) int {
 	return int(from - p.pos)
 }
 
-// WalkAll makes a whole pass.
+// WalkAll makes a whole pass, in time slices.
 func (x *Index) WalkAll(visit Visitor) {
-	for p := new(Pass); !p.Done(); {
+	for p := new(Pass); p.Continue(); {
 		x.Walk(p, WalkChunk, visit)
 	}
 }

@@ -94,7 +94,7 @@ func (p *Policy) WriteUse(w io.Writer) error {
 	for _, span := range p.use.history.Spans(p.room.Content()) {
 		b = appendUse(b, math.Float64bits(span.Turnovers), span.Since, p.index.Now(), spanTag)
 	}
-	for pass := new(index.Pass); !pass.Done(); {
+	for pass := new(index.Pass); pass.Continue(); {
 		now := p.index.Now()
 		p.index.Walk(pass, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
 			if !e.Bare() {

@@ -44,7 +44,7 @@ func (p *Policy) HasUnsavedUse() bool {
 func (p *Policy) SaveUse(ctx context.Context, w io.Writer) error {
 	p.use.unsaved.Store(false)
 	var b []byte
-	for pass := new(index.Pass); !pass.Done(); {
+	for pass := new(index.Pass); pass.Continue(); {
 		b = b[:0]
 		p.index.Walk(pass, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
 			if !e.Bare() {

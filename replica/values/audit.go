@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
@@ -330,6 +331,7 @@ func (a *auditor) auditByListing(ctx context.Context, v *verifier) error {
 	})
 	before := st.arrivals.Load()
 	err := st.fleet.Keys(ctx, func(text []byte) bool {
+		timeslice.Yield()
 		h := st.Hash(text)
 		s := st.index.Segment(h)
 		s.Lock()

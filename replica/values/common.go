@@ -29,7 +29,7 @@ type implementation interface {
 	write(s *index.Segment, e *index.Entry, rec *Content, done func(error))
 	// probe returns nil for each value that the backend has, and otherwise [kvadapter.ErrNotFound] or its error.
 	probe(ctx context.Context, recs []Content) []error
-	// missingAmong returns those of recs that are missing. After an error, more may be.
+	// missingAmong returns those of recs that are missing. After an error, more may be. It may overwrite recs.
 	missingAmong(ctx context.Context, recs []Content) ([]Content, error)
 	// vote returns the vote on a value that is neither queued nor cached, or asks for a probe.
 	vote(e *index.Entry) (v Vote, probe bool)

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
@@ -108,6 +109,7 @@ func (st *external) write(_ *index.Segment, e *index.Entry, rec *Content, done f
 }
 
 func (st *external) RestoreAll(ctx context.Context, recs []Content) (n int64, err error) {
+	timeslice.Yield()
 	missing, failed := st.self.missingAmong(ctx, recs)
 	all := newOutcomes(len(missing))
 	for i := range missing {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 )
@@ -95,6 +96,7 @@ func (st *common) scanIndex(ctx context.Context, fn func(key []byte, it attune.I
 	cursor := st.index.Cursor(0, index.Segments)
 	defer cursor.Close()
 	for !cursor.Done() {
+		timeslice.Yield()
 		hashes = hashes[:0]
 		cursor.Marks(index.WalkChunk, func(h attune.KeyHash, _ index.Mark) { hashes = append(hashes, h) })
 		for _, h := range hashes {
@@ -119,7 +121,7 @@ func (st *common) scanIndex(ctx context.Context, fn func(key []byte, it attune.I
 }
 
 func (st *common) Walk(ctx context.Context, fn func(e *index.Entry, text []byte)) error {
-	for p := new(index.Pass); !p.Done() && ctx.Err() == nil; {
+	for p := new(index.Pass); p.Continue() && ctx.Err() == nil; {
 		st.index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) { fn(e, nil) })
 	}
 	return context.Cause(ctx)

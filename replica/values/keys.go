@@ -80,11 +80,23 @@ func (st *servers) needsRecord(e *index.Entry) bool {
 	return !e.Bare() && e.Version() > st.index.Floor() && !st.renewer.lapsed(e)
 }
 
+// keysAhead is by how many entries a pass prefetches the texts of keys, which lie in another order than the entries.
+const keysAhead = 16
+
+func (st *servers) prefetchKey(e *index.Entry) {
+	if hasHandle(e) {
+		st.recordsOf(e).Prefetch(e.Record)
+	}
+}
+
 // indexKeys calls fn, with no lock held, for the keys that the index has, until fn returns false. fn may keep the
 // key. A key may be listed twice. unlisted reports that fn wants more keys, and that the servers may have some.
 func (st *servers) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unlisted bool) {
 	var keys []attune.Key
-	collect := func(_ *index.Segment, e *index.Entry, _ uint32) {
+	collect := func(s *index.Segment, e *index.Entry, i uint32) {
+		if i >= keysAhead {
+			st.prefetchKey(s.At(i - keysAhead))
+		}
 		switch {
 		case !st.needsRecord(e):
 		case hasHandle(e):
@@ -93,7 +105,7 @@ func (st *servers) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unl
 			unlisted = true
 		}
 	}
-	for p := new(index.Pass); !p.Done() && ctx.Err() == nil; keys = keys[:0] {
+	for p := new(index.Pass); p.Continue() && ctx.Err() == nil; keys = keys[:0] {
 		st.index.Walk(p, index.WalkChunk, collect)
 		for _, key := range keys {
 			if !fn(key) {

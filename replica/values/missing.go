@@ -138,7 +138,7 @@ func (m *Missing) List() (n int, hashes []attune.KeyHash) {
 			hashes = append(hashes, e.Hash())
 		}
 	}
-	for x, p := m.store.index, new(index.Pass); !p.Done(); {
+	for x, p := m.store.index, new(index.Pass); p.Continue(); {
 		x.NoteWork(int64(x.Walk(p, index.WalkChunk, note)))
 	}
 	if n > MaxListed {
@@ -151,6 +151,7 @@ func (m *Missing) List() (n int, hashes []attune.KeyHash) {
 // as read. Errors: the backend's, the cause of ctx.
 func (m *Missing) Among(ctx context.Context, keys []attune.Key) (missing []attune.Key, err error) {
 	recs, err := m.store.self.missingAmong(ctx, m.store.expected(keys))
+	missing = make([]attune.Key, 0, len(recs))
 	for _, rec := range recs {
 		missing = append(missing, rec.Key)
 	}
@@ -169,7 +170,7 @@ func (m *Missing) Items(ctx context.Context, selected func(*index.Entry) bool) i
 				values = append(values, ID{e.Hash(), s.StoredOf(e)})
 			}
 		}
-		for p := new(index.Pass); !p.Done() && ctx.Err() == nil; {
+		for p := new(index.Pass); p.Continue() && ctx.Err() == nil; {
 			m.store.index.Walk(p, index.WalkChunk, collect)
 			if len(removals) >= removalBatch || (len(removals) > 0 && p.Done()) {
 				if !yield(removals, values) {

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
@@ -283,6 +284,7 @@ func (c *cleaner) sweep(ctx context.Context, isOrphan func(attune.KeyHash, kvada
 		failed error
 	)
 	unnamed := func(text []byte) bool {
+		timeslice.Yield()
 		h := c.index.Hash(text)
 		s := c.index.Segment(h)
 		s.Lock()

@@ -138,7 +138,7 @@ type Repairer interface {
 	// RestoreLater is Restore that does not wait for the backend.
 	RestoreLater(key attune.Key, it attune.Item)
 	// RestoreAll restores those values that are missing, and returns their number. It skips those for which the
-	// backend has no room.
+	// backend has no room. It may overwrite recs.
 	RestoreAll(ctx context.Context, recs []Content) (n int64, err error)
 	// Reload is RestoreAll for the values of Unsaved, after a restart. It does not wait for a backend, which may be down.
 	Reload(ctx context.Context, recs []Content) (n int64, err error)

@@ -6,6 +6,7 @@ import (
 	"errors"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/writebehind"
@@ -13,14 +14,14 @@ import (
 
 // verify probes cache servers for the records of recs, and notes the results in the index. A missing record is
 // written again if the hot cache or a former server of its key has the value. verify returns the other missing ones,
-// and the first error, if some records could not be probed or written.
+// in the memory of recs, and the first error, if some records could not be probed or written.
 func (st *servers) verify(ctx context.Context, recs []Content) (left []Content, failed error) {
-	defer st.CompactAll()
 	if st.auditor.running.Load() { // the samples of each second would look like progress for ever
 		st.index.NoteWork(int64(len(recs)))
 	}
-	var missing []Content
+	missing := recs[:0]
 	for i, err := range st.probe(ctx, recs) {
+		timeslice.Yield()
 		switch {
 		case err == nil:
 			st.withEntry(&recs[i], func(s *index.Segment, e *index.Entry, at uint32) { st.learnKey(s, e, at, recs[i].Key) })
@@ -35,19 +36,25 @@ func (st *servers) verify(ctx context.Context, recs []Content) (left []Content, 
 		missing, err = st.move(ctx, missing)
 		failed = cmp.Or(failed, err)
 	}
+	left = missing[:0]
 	for _, rec := range missing {
+timeslice.Yield()
 		st.withEntry(&rec, func(s *index.Segment, e *index.Entry, i uint32) {
 			if st.noteMissing(s, e, i, rec) {
 				left = append(left, rec)
 			}
 		})
 	}
+	for st.Compact() {
+		timeslice.Yield()
+	}
 	return left, failed
 }
 
 // missingAmong probes only for the records of which the index knows nothing.
 func (st *servers) missingAmong(ctx context.Context, recs []Content) (missing []Content, err error) {
-	var unprobed []Content
+	missing = make([]Content, 0, len(recs))
+	unprobed := recs[:0]
 	for _, rec := range recs {
 		st.withEntry(&rec, func(_ *index.Segment, e *index.Entry, _ uint32) {
 			if isMissing(e) {

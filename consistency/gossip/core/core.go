@@ -47,6 +47,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/room"
 )
@@ -206,6 +207,7 @@ func (k *Core) ConfirmMembers(ago time.Duration) {
 // members, are dropped.
 func (k *Core) Step(from uint64, kind byte, body []byte) {
 	if reconcile.Handles(kind) {
+		timeslice.Yield() // such frames follow each other without a pause
 		k.reconciling.Lock()
 		defer k.reconciling.Unlock()
 	}
