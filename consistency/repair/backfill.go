@@ -224,6 +224,7 @@ func (f *Backfiller) serveKeys(ctx context.Context, _ uint64, request []byte, w 
 	var buf []byte
 	var failed error
 	err := f.replica.Values.KeysOf(ctx, hashes, func(text []byte) bool {
+		timeslice.Yield()
 		buf = appendText(buf[:0], text)
 		_, failed = out.Write(buf)
 		return failed == nil

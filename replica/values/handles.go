@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 )
@@ -96,7 +95,6 @@ func (st *common) scanIndex(ctx context.Context, fn func(key []byte, it attune.I
 	cursor := st.index.Cursor(0, index.Segments)
 	defer cursor.Close()
 	for !cursor.Done() {
-		timeslice.Yield()
 		hashes = hashes[:0]
 		cursor.Marks(index.WalkChunk, func(h attune.KeyHash, _ index.Mark) { hashes = append(hashes, h) })
 		for _, h := range hashes {

@@ -105,7 +105,7 @@ func (st *servers) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unl
 			unlisted = true
 		}
 	}
-	for p := new(index.Pass); p.Continue() && ctx.Err() == nil; keys = keys[:0] {
+	for p := new(index.Pass); !p.Done() && ctx.Err() == nil; keys = keys[:0] {
 		st.index.Walk(p, index.WalkChunk, collect)
 		for _, key := range keys {
 			if !fn(key) {

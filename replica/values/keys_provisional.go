@@ -52,7 +52,7 @@ func (st *servers) dropKeys() (effective bool) {
 	}
 	defer st.CompactAll()
 	dropped := false
-	for p := new(index.Pass); p.Continue() && due(); {
+	for p := new(index.Pass); !p.Done() && due(); {
 		st.index.Walk(p, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
 			if hasHandle(e) && !e.Bare() && st.predatesStart(e) {
 				st.setState(e, recordKeyless)

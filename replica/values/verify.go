@@ -38,7 +38,7 @@ func (st *servers) verify(ctx context.Context, recs []Content) (left []Content, 
 	}
 	left = missing[:0]
 	for _, rec := range missing {
-timeslice.Yield()
+		timeslice.Yield()
 		st.withEntry(&rec, func(s *index.Segment, e *index.Entry, i uint32) {
 			if st.noteMissing(s, e, i, rec) {
 				left = append(left, rec)
