@@ -70,6 +70,7 @@ type Manager struct {
 	replicas   map[int]*localReplica // by number of the shard
 	changed    bool                  // replicas has changed since the last reconcile
 	cleaned    map[int]bool          // shards that are not local, and whose directories were cleaned up
+	removing   map[int]bool          // shards whose files cleanUp is removing
 	checked    bool                  // the settings were compared with a current map
 	refused    error                 // why the settings do not fit the map
 	migration  *migration            // the newest; nil before the first
@@ -112,7 +113,8 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 		sweeper: sweeper{deleting: make(chan struct{}, 1)},
 		common:  common{env: e, c: c, id: c.ID(), gate: g, storage: st},
 		meta:    sh, admission: sh.Group.Admission(),
-		replicas: make(map[int]*localReplica), cleaned: make(map[int]bool), unswept: make(map[string]float64),
+		replicas: make(map[int]*localReplica), unswept: make(map[string]float64),
+		cleaned: make(map[int]bool), removing: make(map[int]bool),
 		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}), pools: make(map[resource]*room.Pool),
 	}
 	mgr.ctx, mgr.cancel = context.WithCancel(e.Ctx)
@@ -361,5 +363,5 @@ func (mgr *Manager) markLeaving() (over bool, err error) {
 	}
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	return m.Held(mgr.env.Config.Name) == 0 && len(mgr.replicas) == 0, nil
+	return m.Held(mgr.env.Config.Name) == 0 && len(mgr.replicas) == 0 && len(mgr.removing) == 0, nil
 }

@@ -83,6 +83,7 @@ func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 	i := slices.IndexFunc(all, func(s placement.Assignment) bool { return s.ID == mgr.id })
 	rep := mgr.replicas[number]
 	switch {
+	case mgr.removing[number]: // a replica that opened now would lose its files
 	case rep == nil && i >= 0 && mgr.shouldOpen(number, all[i], i >= len(sh.Assignments)):
 		mgr.open(number, m, all[i])
 	case rep == nil && !mgr.cleaned[number] && current: // an older map may not list the files yet

@@ -119,8 +119,6 @@ func (mgr *Manager) report() report {
 		switch {
 		case h.lost:
 			held.State = placement.Lost
-		case h.assignment == placement.Assignment{}:
-			continue // only its files are here
 		case h.sh == nil:
 		case h.reassigned && h.sh.Group != nil && h.sh.Group.Status().MayBeRemoved:
 			held.State = placement.Withdrawn

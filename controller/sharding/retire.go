@@ -185,9 +185,9 @@ func (mgr *Manager) cleanUp(number int) {
 		}
 	}
 	mgr.mu.Lock()
-	free := mgr.replicas[number] == nil
+	free := mgr.replicas[number] == nil && !mgr.removing[number]
 	if free {
-		mgr.replicas[number] = &localReplica{number: number} // a placeholder, so that no replica is opened meanwhile
+		mgr.removing[number] = true
 	}
 	mgr.mu.Unlock()
 	if !free {
@@ -197,7 +197,7 @@ func (mgr *Manager) cleanUp(number int) {
 	mgr.env.Log.Info("removed the files of a shard that others hold now", zap.Int("shard", number), zap.Error(err))
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	delete(mgr.replicas, number)
+	delete(mgr.removing, number)
 }
 
 // successors returns the reports of the assigned replicas of a shard that serve, by replica id. complete is true if all

@@ -34,6 +34,7 @@ type journal struct {
 	alarms     []alarm
 	warnings   []string                  // the first warning or error with each text
 	removals   map[groupMember]time.Time // the last one of each
+	delays     map[string]time.Duration  // by message
 }
 
 // survivor has the fields of the message of a replica that continues alone.
@@ -46,7 +47,7 @@ type survivor struct {
 
 func newJournal(t *testing.T) *journal {
 	j := &journal{
-		t: t, began: time.Now(), out: io.Discard, removals: make(map[groupMember]time.Time),
+		t: t, began: time.Now(), out: io.Discard, removals: make(map[groupMember]time.Time), delays: make(map[string]time.Duration),
 		messages: make(map[string]int), authors: make(map[string]*machine), times: make(map[string]time.Time),
 	}
 	if os.Getenv("ATTUNE_SIM_LOG") != "" {
@@ -108,6 +109,19 @@ func (j *journal) last(message string) time.Time {
 	return j.times[message]
 }
 
+// delayAt delays each goroutine that logs a message. That prolongs a step which takes no simulated time by itself.
+func (j *journal) delayAt(message string, delay time.Duration) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.delays[message] = delay
+}
+
+func (j *journal) delayOf(message string) time.Duration {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.delays[message]
+}
+
 // logger returns the log of a controller, which ends when that is killed.
 func (j *journal) logger(m *machine, killed *atomic.Bool) *zap.Logger {
 	format := zap.NewDevelopmentEncoderConfig()
@@ -116,6 +130,7 @@ func (j *journal) logger(m *machine, killed *atomic.Bool) *zap.Logger {
 	core := zapcore.NewCore(zapcore.NewConsoleEncoder(format), zapcore.AddSync(j), enabled)
 	return zap.New(core, zap.Hooks(func(e zapcore.Entry) error {
 		j.observe(m, e)
+		time.Sleep(j.delayOf(e.Message))
 		return nil
 	}))
 }
