@@ -99,6 +99,9 @@ func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 		mgr.maintain(rep, sh)
 	case rep.lost && !slices.Contains(all, rep.assignment), !rep.lost && !rep.failed.IsZero() && time.Since(rep.failed) > reopenAfter:
 		delete(mgr.replicas, number)
+		if movedAway := i < 0 || i >= len(sh.Assignments); movedAway {
+			mgr.sweeper.done.Store(false) // sweeps have spared the records of an earlier run
+		}
 	}
 }
 

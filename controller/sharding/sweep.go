@@ -39,8 +39,12 @@ func (mgr *Manager) sweep() {
 	retry := sweepEvery
 	for pause := sweepEvery; env.Sleep(mgr.ctx, pause); {
 		pause = sweepEvery
-		shardMap := mgr.table().Map
-		if shardMap == nil || mgr.Health() != nil || mgr.moving(shardMap) || mgr.sweeper.done.Swap(true) {
+		if mgr.Health() != nil || mgr.sweeper.done.Swap(true) {
+			continue
+		}
+		shardMap := mgr.table().Map // a map from before the swap may lack the move that made this sweep due
+		if shardMap == nil || mgr.moving(shardMap) {
+			mgr.sweeper.done.Store(false)
 			continue
 		}
 		var err error
