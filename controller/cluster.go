@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -87,4 +88,9 @@ func (n *Node) outage(rule *readrule.Rule, lasted time.Duration) error {
 		return fmt.Errorf("%w: %w", failure.NotMember, err)
 	}
 	return n.shards.Outage(rule, lasted)
+}
+
+// reachesMajority reports whether most controllers of the cluster that this node belongs to respond before ctx ends.
+func (n *Node) reachesMajority(ctx context.Context) bool {
+	return n.secondCluster() == nil && n.shards.ReachesMajority(ctx)
 }

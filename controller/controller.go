@@ -129,7 +129,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 	n.env.Background.Go(func() { shard.MeasureAges(n.env, n.shards.Serving) })
 	if c := n.env.Cluster.Load(); c != nil {
 		n.env.Background.Go(func() { n.reportFailedPeers(c) })
-		n.env.Background.Go(func() { n.server.WatchOutages(n.outage) })
+		n.env.Background.Go(func() { n.server.WatchOutages(n.outage, n.reachesMajority) })
 	}
 	n.env.Opened.Store(true)
 	n.env.Log.Info("serving",
@@ -189,8 +189,8 @@ func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
 
 // Close drains the node and stops it. The drain ends after DrainTimeout or when ctx ends, at the latest: the node
-// accepts no more connections, finishes the commands it has received, rejects further commands and closes their
-// connections. Then it stops the admin API, the engine and the backend. Before the drain, a node without a data
+// accepts no more connections, finishes the commands it has received, serves its clients for a moment, and
+// dismisses them. Then it stops the admin API, the engine and the backend. Before the drain, a node without a data
 // directory hands over the shards of which it has the last copy, for as long as the handover makes progress and ctx
 // lasts. The error reports what was interrupted or lost.
 func (n *Node) Close(ctx context.Context) error {

@@ -70,6 +70,7 @@ func resumeAfterFailover(t *testing.T, o attunetest.ClusterOptions) {
 		return c
 	}
 	idle, waiting, streaming := established(), established(), established()
+	staying := established()
 	commands := []string{"set K 0 0 3\r\nold\r\n", "set K 0 0 3 noreply\r\nold\r\n", "delete K\r\n", "get a b c\r\ndelete K\r\n"}
 	var clients []*rawClient
 	for range commands {
@@ -84,7 +85,8 @@ func resumeAfterFailover(t *testing.T, o attunetest.ClusterOptions) {
 	for i, c := range clients {
 		c.send(strings.ReplaceAll(commands[i%len(commands)], "K", fmt.Sprint("k", i))).Close()
 	}
-	waiting.send("delete k0\r\n")
+	waiting.send("delete k0\r\nm") // its input never ends with a whole command
+	staying.send("set staying 0 0 1 noreply\r\nv\r\n")
 	streaming.SetWriteDeadline(time.Now().Add(time.Second))
 	io.WriteString(streaming, strings.Repeat("delete k1 noreply\r\n", 50_000)) // more than the controller's socket takes
 	streaming.Close()
@@ -99,10 +101,17 @@ func resumeAfterFailover(t *testing.T, o attunetest.ClusterOptions) {
 		t.Errorf("the write that has waited gets %q", line)
 	}
 	attunetest.Eventually(t, "the controller serves again", func() bool { return ask(stopped, set("again", "v")).Status == history.Stored })
-	for _, c := range []*rawClient{idle, waiting} {
-		if line := c.send("set fresh 0 0 1\r\nv\r\n").line(); line == refusal {
-			t.Errorf("a write after the pause gets %q", line)
-		}
+	if line := idle.send("set fresh 0 0 1\r\nv\r\n").line(); line == refusal {
+		t.Errorf("a write after the pause gets %q", line)
+	}
+	waiting.send("n\r\nset fresh 0 0 1\r\nv\r\nm").line()
+	if line := waiting.line(); line == refusal {
+		t.Errorf("a write behind those that have waited gets %q", line)
+	}
+	// At linearizable the write may time out while the controller catches up, which ends the connection.
+	reply, err := staying.send("mg staying\r\n").in.ReadString('\n')
+	if reply == "EN\r\n" || (err != nil && o.Level == eventual) {
+		t.Errorf("a client that has stayed connected reads its write with noreply as %q, %v", reply, err)
 	}
 	dialRaw(t, stopped).send("set closed 0 0 1 noreply\r\nv\r\n").Close()
 	attunetest.Eventually(t, "the write of a client that closes at once arrives", func() bool { return ask(other, get("closed")).Status == history.Hit })

@@ -126,6 +126,15 @@ func (r *Request) OfRead() bool {
 	return r.dialect == text && r.Kind == Op && r.Op.Verb == attune.Get
 }
 
+// PlainGet reports whether r is a key of the text command get.
+func (r *Request) PlainGet() bool { return r.OfRead() && !r.withCAS && !r.Op.Mode.Has(attune.Retime) }
+
+// NoReply reports whether r gets no response, not even an error. Quiet meta and binary commands do get errors.
+func (r *Request) NoReply() bool { return r.dialect == text && r.quiet }
+
+// Binary reports whether r is of the binary protocol.
+func (r *Request) Binary() bool { return r.dialect == binary }
+
 // AppendHead appends the response to a Kind Op up to its value, and returns the value to send next.
 // If that is nil, the response is complete; otherwise, even if it is empty, AppendTail must follow.
 // It may append nothing (noreply, q, a miss of get). now, in Unix milliseconds, is the reference for

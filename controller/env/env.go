@@ -35,7 +35,7 @@ type Env struct {
 	Cancel     context.CancelCauseFunc // ends Ctx
 	Background sync.WaitGroup          // goroutines that end with Ctx
 	Opened     atomic.Bool             // controller.Open has finished; until then only the admin address responds
-	Draining   atomic.Bool             // new commands are rejected
+	Draining   atomic.Bool             // connections are being ended
 	abortOpen  context.CancelCauseFunc // aborts controller.Open
 
 	Certificates *Certificates

@@ -52,9 +52,11 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 	if t, ok := l.(*tlsListener); ok {
 		secure = t.conf
 	}
-	backlog := freshness{pauses: &srv.pauses}
+	var emptied uint64 // the number of pauses when the backlog was last seen empty
 	for {
-		backlog.renew(func() bool { return backlogIsEmpty(l) })
+		if n := srv.pauses.n.Load(); n != emptied && backlogIsEmpty(l) {
+			emptied = n
+		}
 		c, err := l.Accept()
 		if errors.Is(err, os.ErrDeadlineExceeded) { // see onResume
 			setAcceptDeadline(l, time.Time{})
@@ -75,17 +77,17 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 		// Once a new connection is served, as that of a health check, the idle ones must take writes again, too.
 		pauses := srv.pauses.count()
 		for _, loop := range srv.loops {
-			loop.awaitRenewal(pauses)
+			loop.awaitNotice(pauses)
 		}
 		if secure != nil { // a client sends no command before the handshake
-			backlog.after = pauses
+			emptied = pauses
 		}
-		srv.admit(c, secure, rule, backlog)
+		srv.admit(c, secure, rule, emptied)
 	}
 }
 
 // admit serves a connection, unless there are too many. If secure is not nil, the connection uses TLS.
-func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule, fresh freshness) {
+func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule, pauses uint64) {
 	host := connHost(c.RemoteAddr())
 	srv.mu.Lock()
 	srv.hosts[host]++
@@ -103,7 +105,7 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule, fre
 	}
 	srv.counts.accepted.Add(1)
 	id := srv.counts.lastID.Add(1)
-	info := &connInfo{id: id, rule: rule, fresh: fresh, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
+	info := &connInfo{id: id, rule: rule, pauses: pauses, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
 	if host == "" { // clients of a unix socket have no address
 		info.remote = info.local
 	}

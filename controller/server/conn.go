@@ -12,12 +12,13 @@ import (
 const firstRead = smallIn
 
 // serveConn does the I/O of a session on its own goroutine. It is used where there are no event loops: see [loop].
-func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
+func (srv *Server) serveConn(conn net.Conn, info *connInfo, stripe int) {
+	c := &lookaheadConn{Conn: conn}
 	s := srv.newSession(stripe)
-	s.setClient(c, info)
+	s.setClient(conn, info)
 	s.client.port = info.rule
-	s.fresh = info.fresh
-	_, s.client.secure = c.(*tlsConn)
+	s.late.socket, s.late.noticed = c, info.pauses
+	_, s.client.secure = conn.(*tlsConn)
 	answered := make(chan struct{}, 1) // buffered: the engine may respond after the connection was closed
 	s.exec.Call.Done = func() { answered <- struct{}{} }
 	s.interrupt = func() { c.SetReadDeadline(time.Now()) }
@@ -54,9 +55,12 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 		srv.env.AwaitResume()
 		start := time.Now()
 		if got > 0 {
-			s.fresh.renew(func() bool { return waited && srv.pauses.settled() == srv.pauses.count() })
+			if waited { // input that had waited through an earlier pause would have ended the read then
+				s.late.noticed = max(s.late.noticed, srv.pauses.settled())
+			}
 			s.received(got)
 			s.unread = s.unread || (waited && got == firstRead)
+			s.noticePauses(start)
 			info.active.Store(start.Unix())
 			s.tally.add(BytesRead, got)
 			if !s.pump(c, answered) {
@@ -90,7 +94,7 @@ func (srv *Server) serveConn(c net.Conn, info *connInfo, stripe int) {
 
 // pump steps the session until it wants input, and writes its responses. It reports whether the
 // connection stays open.
-func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
+func (s *session) pump(c *lookaheadConn, answered <-chan struct{}) bool {
 	for {
 		w := s.step(time.Now())
 		if w == wantMore {
@@ -102,7 +106,7 @@ func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 				c.SetWriteDeadline(time.Now().Add(d))
 			}
 			s.awaitClient(s.out.size)
-			wrote, err := writeAll(c, s.out.take())
+			wrote, err := writeAll(c.Conn, s.out.take())
 			s.tally.add(BytesWritten, int(wrote))
 			if err != nil {
 				return false
@@ -115,12 +119,13 @@ func (s *session) pump(c net.Conn, answered <-chan struct{}) bool {
 		case wantAnswer:
 			select {
 			case <-answered:
+				s.noticePauses(time.Now())
 			case <-s.env.Ctx.Done(): // the drain has ended, even if the engine has not responded
 				return false
 			}
 		case wantClose:
-			if s.dismissed {
-				reset(c)
+			if s.dismissal != nil {
+				s.dismissal.reset(c.Conn)
 			}
 			return false
 		case wantDetach:

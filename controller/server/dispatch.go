@@ -108,27 +108,13 @@ func (d *dispatcher) next() waitKind {
 	if !table.Sharded() {
 		return waitNothing
 	}
-	timely := d.timelyEnd()
+	timely := d.commands.timelyEnd()
 	if timely == d.commands.next {
 		d.rejection = failure.Suspended
 		d.pass.Exit()
 		return waitNothing
 	}
 	return d.place(rt, table, min(end, timely))
-}
-
-// timelyEnd returns the index of the first write that may have waited through a pause, or else the end of the batch.
-func (d *dispatcher) timelyEnd() int {
-	c := d.commands
-	for i := c.next; i < c.n; i++ {
-		if r := &c.work.batch[i]; r.Kind == protocol.Op && !shard.OnlyReads(&r.Op) {
-			if c.fresh.late() {
-				return i
-			}
-			break
-		}
-	}
-	return c.n
 }
 
 // heldTooLong reports whether the gate has held the batch for longer than op-timeout. The client may have given up

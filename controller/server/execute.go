@@ -30,6 +30,9 @@ func (s *session) run() want {
 			s.prefetch()
 		}
 		r := &s.work.batch[s.next]
+		if s.dropped && !r.NoReply() {
+			return wantClose
+		}
 		if r.First {
 			s.reply = s.out.mark()
 		}
@@ -72,7 +75,7 @@ func (s *session) answersEarlierWrites() bool {
 
 // mustDispatch reports whether the current op has yet to pass the gate, and is not refused anyway.
 func (s *session) mustDispatch() bool {
-	return s.unanswered == 0 && !s.dispatch.hasCurrent() && !s.leaving && !s.ticket.Refused()
+	return s.unanswered == 0 && !s.dispatch.hasCurrent() && !s.ticket.Refused()
 }
 
 // endBatch prepares the session for the next batch.
@@ -80,6 +83,7 @@ func (s *session) endBatch() {
 	s.dispatch.unplace()
 	s.ticket.EndBatch(s.exec.Turn)
 	s.n, s.next, s.sampler.sampled = 0, 0, 0
+	s.late.commands = 0
 	s.exec.DropFetched()
 	s.work.old, s.work.held = oldReads{}, time.Time{}
 }
@@ -87,9 +91,6 @@ func (s *session) endBatch() {
 // executeOp responds to the current command. It returns false if the session must wait, and is then called again.
 func (s *session) executeOp(r *protocol.Request) bool {
 	switch {
-	case s.leaving:
-		s.refused = true
-		s.refuse(r, failure.Draining)
 	case s.ticket.Refused() && !s.dispatch.routedBatch.Has(s.next):
 		s.refuse(r, failure.Busy)
 	case s.dispatch.rejection != nil && !s.dispatch.routedBatch.Has(s.next):
@@ -112,7 +113,7 @@ func (s *session) refuse(r *protocol.Request, err error) {
 
 // read implements executeOp for a read of a local shard.
 func (s *session) read(r *protocol.Request) bool {
-	if !shard.OnlyReads(&r.Op) && !s.exec.HasResult() && s.fresh.late() {
+	if !shard.OnlyReads(&r.Op) && !s.exec.HasResult() && s.tooLateNow(s.next) {
 		s.refuse(r, failure.Suspended)
 		return true
 	}
@@ -149,13 +150,14 @@ func (s *session) write(r *protocol.Request) bool {
 // Commands that need no engine may lie between these writes.
 func (s *session) executeWrites() bool {
 	sh := s.dispatch.current()
+	tooLate := s.tooLateNow(s.next)
 	s.exec.BeginWrites(sh, shard.MaxWriteResults)
 	for i := s.next; i < cmp.Or(s.dispatch.placed, s.n); i++ {
 		r := &s.work.batch[i]
 		if r.Kind == protocol.Reply || r.Kind == protocol.Noop || r.Kind == protocol.End {
 			continue
 		}
-		if r.Kind != protocol.Op || !s.exec.AddWrite(&r.Op) {
+		if r.Kind != protocol.Op || s.tooLate(i) != tooLate || !s.exec.AddWrite(&r.Op) {
 			break
 		}
 	}
@@ -172,7 +174,7 @@ func (s *session) executeWrites() bool {
 	switch {
 	case old.err != nil:
 		s.exec.FailWrites(old.err)
-	case s.fresh.late():
+	case tooLate:
 		s.exec.FailWrites(failure.Suspended)
 	case !s.exec.Write():
 		s.pending = waitWrites

@@ -159,7 +159,7 @@ func (s *session) login(r *protocol.Request) {
 	s.detached = func(emit func([]byte) error) error {
 		user, err := l.check(s.client.remote, r.User, r.Password, s.env.Draining.Load)
 		if err != nil {
-			return emit(r.AppendError(nil, err.Error()))
+			return err // this ends the connection; clients would take an error for a wrong password
 		}
 		return emit(r.AppendLogin(nil, entered(user)))
 	}

@@ -125,7 +125,6 @@ func (l *loop) pump(lc *loopConn) bool {
 			lc.readMore()
 			continue
 		}
-		lc.s.fresh.renew(lc.hasNoInput) // before the responses are sent, which the next command may follow at once
 		if size := lc.s.out.size; size > 0 {
 			lc.unsent = lc.s.out.take()
 			if lc.tls != nil {
@@ -224,7 +223,10 @@ func (l *loop) close(lc *loopConn) {
 	l.conns[lc.fd] = nil
 	l.live--
 	lc.parked = false // a late response must not use the descriptor, which another connection may have by then
-	if lc.s.dismissed {
+	if d := lc.s.dismissal; d != nil {
+		if lc.tls != nil && d.alert {
+			rawio.Write(lc.fd, fatalAlert)
+		}
 		_ = unix.SetsockoptLinger(lc.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // see reset
 	} else if lc.tls != nil {
 		lc.closeNotify()

@@ -48,7 +48,7 @@ type loop struct {
 	served    []*loopConn   // connections served in this turn, for flushTallies
 	spare     []*loopConn   // the previous answers slice, kept for reuse
 	turn      turn
-	pauses    atomic.Uint64 // how many renewIdle has handled
+	pauses    atomic.Uint64 // how many noticePauses has handled
 	// Buffers for received ciphertext and for ciphertext to send.
 	cipherIn, cipherOut []byte
 
@@ -137,7 +137,7 @@ func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error
 	lc.s.setClient(c, info)
 	lc.s.client.secure = t != nil
 	lc.s.client.port = info.rule
-	lc.s.fresh = info.fresh
+	lc.s.late.socket, lc.s.late.noticed = lc, info.pauses
 	lc.s.exec.Call.Done = func() { l.answered(lc) }
 	lc.s.interrupt = func() {
 		lc.interrupted.Store(true)
@@ -223,7 +223,7 @@ func (l *loop) run() {
 		if l.yielded {
 			l.lastYield = l.now
 		}
-		l.renewIdle()
+		l.noticePauses()
 		l.serve(l.events[:l.numEvents])
 		l.flushTallies()
 		if l.now.Sub(lastSweep) > 100*time.Millisecond || l.env.Draining.Load() {
@@ -291,7 +291,7 @@ func (l *loop) handleWake() {
 			l.live++
 		}
 		if lc.tls == nil { // else the handshake may have read a command, which only decrypt finds
-			lc.s.fresh.renew(lc.hasNoInput)
+			lc.s.noticePauses(l.now)
 		}
 		if lc.streamFailed {
 			l.close(lc)
@@ -346,7 +346,7 @@ func (l *loop) sweep() (over bool) {
 				lc.s.leave(time.Now()) // l.now may be old
 			}
 		case l.now.After(lc.s.until):
-			// Commands received meanwhile are rejected: this loop may not have run for a while.
+			// A client that has sent a command meanwhile is dismissed: this loop may not have run for a while.
 			if l.read(lc) && lc.idle() {
 				l.close(lc)
 			}

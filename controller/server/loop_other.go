@@ -10,7 +10,7 @@ type loop struct{ done chan struct{} }
 func newLoops(*Server, bool) ([]*loop, error) { return nil, nil }
 
 func (*loop) add(net.Conn, *tlsConn, *connInfo, func()) error { panic("no event loop on this system") }
-func (*loop) awaitRenewal(uint64)                             {}
+func (*loop) awaitNotice(uint64)                              {}
 func (*loop) wake()                                           {}
 
 func backlogIsEmpty(net.Listener) bool { return false }

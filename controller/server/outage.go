@@ -1,12 +1,11 @@
 package server
 
 import (
-	"net"
+	"context"
 	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/readrule"
@@ -14,14 +13,15 @@ import (
 	"github.com/attunekv/attune/protocol"
 )
 
-// Clients turn to another server when a connection fails, and not when a command does. So a port that can serve nothing
-// dismisses its clients: it resets their connections at the next command that it cannot execute. That includes version,
-// with which load balancers and Dalli test a new connection; Dalli would otherwise connect again for ever.
+// A port that can serve nothing dismisses its clients, as other controllers may serve them. It does not if it reaches a
+// majority: the others are then no better off, and some clients stay away long after a reset.
 
 const (
 	outageEvery = 250 * time.Millisecond
 	// dismissAfter is longer than an election, during which commands had better wait.
 	dismissAfter = 3 * time.Second
+	// reachTimeout is how long peers may take to respond.
+	reachTimeout = time.Second
 )
 
 // OutageFunc returns why neither a write nor a read with a rule can be executed, whatever its key; or else nil.
@@ -32,25 +32,33 @@ type OutageFunc func(rule *readrule.Rule, lasted time.Duration) error
 type outage struct {
 	check OutageFunc
 	since atomic.Pointer[time.Time] // nil while some writes can
+	apart atomic.Bool               // no majority has responded in this outage, when last asked
 }
 
-// WatchOutages makes the server dismiss clients as check says. It returns when the controller ends.
-func (srv *Server) WatchOutages(check OutageFunc) {
+// WatchOutages makes the server dismiss clients as check says, unless reachesMajority returns true. It returns when
+// the controller ends.
+func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.Context) bool) {
 	o := &srv.outage
 	o.check = check // sessions read it only after since is set
 	strictest := readrule.Rule{Level: consistency.Linearizable, HasLevel: true}
 	for env.Sleep(srv.env.Ctx, outageEvery) {
-		if check(&strictest, 0) == nil {
+		switch since := o.since.Load(); {
+		case check(&strictest, 0) == nil:
 			o.since.Store(nil)
-		} else if o.since.Load() == nil {
+			o.apart.Store(false)
+		case since == nil:
 			o.since.Store(new(time.Now()))
+		case time.Since(*since) >= dismissAfter-reachTimeout:
+			ctx, cancel := context.WithTimeout(srv.env.Ctx, reachTimeout)
+			o.apart.Store(!reachesMajority(ctx))
+			cancel()
 		}
 	}
 }
 
-// dismiss makes the session end at the first command of a new batch that an outage keeps from being executed.
-func (s *session) dismiss(lasted time.Duration) {
-	if lasted < dismissAfter || s.client.http || s.client.operator {
+// dismissForOutage dismisses the client at the first command of a new batch that an outage keeps from being executed.
+func (s *session) dismissForOutage(lasted time.Duration) {
+	if lasted < dismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
 		return
 	}
 	why := s.outage.check(&s.client.port, lasted) // asked again, so that a controller which is ready dismisses no client
@@ -61,26 +69,9 @@ func (s *session) dismiss(lasted time.Duration) {
 		if r.Kind == protocol.Op && r.Hint != nil && shard.IsRead(&r.Op) {
 			return s.outage.check(s.client.rule(&r), lasted) != nil
 		}
-		return r.Kind == protocol.Op || r.Kind == protocol.Version
+		return dismissible(&r)
 	})
-	if last < 0 {
-		return
-	}
-	r := &s.work.batch[last]
-	if r.Kind == protocol.Op {
-		s.tally.op(r, &attune.Result{Status: attune.Failed, Err: why})
-	}
-	s.n, s.dismissed = last, true
-	s.dismissal = r.AppendDismissal(nil, why)
-}
-
-// reset closes a TCP connection so that its client gets an error, and not the end of its input.
-func reset(c net.Conn) {
-	if secure, ok := c.(*tlsConn); ok {
-		c = secure.at.Conn
-	}
-	if tcp, ok := c.(*net.TCPConn); ok {
-		_ = tcp.SetLinger(0) // it fails only if the connection is closed
-		tcp.Close()
+	if last >= 0 {
+		s.dismissAt(last, why)
 	}
 }

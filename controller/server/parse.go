@@ -27,6 +27,7 @@ func (s *session) parse() (more bool, err error) {
 		if s.start == s.end {
 			return false, nil
 		}
+		s.countIfLate()
 		r := &s.work.batch[s.n]
 		r.Kind = protocol.Quit
 		buf := s.work.in[s.start:s.end]

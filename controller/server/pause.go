@@ -9,19 +9,15 @@ import (
 	"github.com/attunekv/attune/controller/env"
 )
 
-// While the process is stopped, the kernel still accepts connections and commands. Their clients give up and continue
-// at other controllers, so these commands would undo newer writes. That a client has closed its connection proves
-// nothing: some close as soon as they have sent.
-//
-// So the server counts its pauses, and each connection and listener has the count at which it was last seen without
-// input. While the two differ, writes are rejected.
+// While the process is stopped, the kernel still accepts connections and commands. So the server counts its pauses, and
+// each connection and listener compares that count with the one it has last seen: see [lateness].
 
 const (
 	// beatEvery is how often the server notes that it runs.
 	beatEvery = 100 * time.Millisecond
 	// leastPause is the shortest pause that counts, whatever op-timeout is. A busy machine causes shorter ones.
 	leastPause = time.Second
-	// settleTime is how long after a pause all input counts as late, where the socket cannot be inspected.
+	// settleTime is how long after a pause a goroutine that wakes with input takes it for late.
 	settleTime = 500 * time.Millisecond
 )
 
@@ -47,8 +43,13 @@ func (p *pauses) watch(onResume func()) {
 }
 
 // count returns the number of pauses so far. It reads the clock, as the caller may be the first to run after one.
-func (p *pauses) count() uint64 {
-	if gap := p.gapUntil(time.Since(p.env.Started)); gap > leastPause && p.isPause(gap) {
+func (p *pauses) count() uint64 { return p.countAfter(time.Since(p.env.Started)) }
+
+// countAt is like count, for a caller that has read the clock.
+func (p *pauses) countAt(now time.Time) uint64 { return p.countAfter(now.Sub(p.env.Started)) }
+
+func (p *pauses) countAfter(uptime time.Duration) uint64 {
+	if gap := p.gapUntil(uptime); gap > leastPause && p.isPause(gap) {
 		return p.note()
 	}
 	return p.n.Load()
@@ -94,19 +95,10 @@ func (p *pauses) settled() uint64 {
 	return p.n.Load()
 }
 
-// freshness tells whether the input of a connection, or the backlog of a listener, may have waited through a pause.
-type freshness struct {
-	pauses *pauses
-	after  uint64 // all input has arrived after this many pauses
-}
-
-func (f *freshness) late() bool { return f.after != f.pauses.count() }
-
-// renew makes the input count as fresh, if a pause was noticed and isEmpty reports that none is left.
-func (f *freshness) renew(isEmpty func() bool) {
-	if n := f.pauses.n.Load(); n != f.after && isEmpty() {
-		f.after = n
-	}
+// hasPeers reports whether clients may have continued at another controller.
+func (p *pauses) hasPeers() bool {
+	c := p.env.Cluster.Load()
+	return c != nil && c.HasPeers()
 }
 
 // onResume makes the loops and the listeners look for input at once, or they would take later input for late.

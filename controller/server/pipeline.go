@@ -15,7 +15,8 @@ type pipeline struct {
 	work   *workspace        // nil while idle
 	input
 	batchState
-	out output
+	late lateness
+	out  output
 }
 
 // input tracks the bytes that a session has received and not parsed yet.
@@ -23,8 +24,8 @@ type input struct {
 	start, end int   // the unparsed part of work.in
 	skip       int64 // bytes to drop before the next command
 	unread     bool  // the last read has filled its buffer, so the socket may have more
-	fresh      freshness
-	gathering  bool // the batch is not complete yet: see wantMore
+	total      int64 // how many bytes were received
+	gathering  bool  // the batch is not complete yet: see wantMore
 
 	// big receives a data block directly, if the block is Large or does not fit into work.in. Meanwhile the command's
 	// line stays in the input buffer, because work.batch[0] points into it.
@@ -75,6 +76,7 @@ func (p *pipeline) expectsUpload() bool {
 
 // filled is called when n bytes were read into space.
 func (p *pipeline) filled(n int) {
+	p.total += int64(n)
 	if p.big != nil {
 		p.bigFilled += n
 		return

@@ -24,6 +24,9 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	if res.Status == attune.Failed {
 		s.ticket.Fail()
 	}
+	if r.NoReply() && mayBeDropped(res) {
+		s.dropped = true
+	}
 	s.tally.op(r, res)
 	if s.probe.On() {
 		s.probe.Observe(&r.Op, res, s.exec.Now)
@@ -65,6 +68,14 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	sh := s.dispatch.gate.Table().Route(&r.Op.Key)
 	s.out.copied = sh == nil || sh.Remote || !shard.IsRead(&r.Op)
 	s.out.grew(r.AppendTail(s.out.buf))
+}
+
+// mayBeDropped reports whether a valid write may not have been executed.
+func mayBeDropped(res *attune.Result) bool {
+	if res.Status == attune.Failed {
+		return !failure.TookEffect(res.Err)
+	}
+	return res.Status == attune.OutOfMemory
 }
 
 // control executes a command that is not an Op.

@@ -70,7 +70,7 @@ type connInfo struct {
 	id            uint64 // its number in `stats conns`
 	remote, local string
 	rule          readrule.Rule // the read rule of the listen address
-	fresh         freshness     // that of the backlog, when the connection was accepted
+	pauses        uint64        // all its input has arrived after this many pauses
 	active        atomic.Int64  // unix seconds of the last input
 	conn          net.Conn      // nil if an event loop serves it
 }
@@ -134,13 +134,13 @@ func (srv *Server) SetIdleTimeout(idle time.Duration) {
 const (
 	// lastRead is how long a drain waits for commands in transit to an idle session.
 	lastRead = 10 * time.Millisecond
-	// DrainGrace is how long after lastRead a session rejects commands before it is closed. If it were closed at once,
-	// a client that has just sent a command would not know whether the command was executed.
+	// DrainGrace is how long a drain still serves a session, and how long it waits for the next command of an idle one. If
+	// that were closed at once, a client that has just sent a command would not know whether the command was executed.
 	DrainGrace = 200 * time.Millisecond
 )
 
-// Drain waits until all connections have ended, and then calls finish with the time at which it began to reject
-// commands. When DrainTimeout has passed or ctx ends, Drain cancels the context of all commands, and finish must then
+// Drain waits until all connections have ended, and then calls finish with the time at which the drain
+// began. When DrainTimeout has passed or ctx ends, Drain cancels the context of all commands, and finish must then
 // return as well. Drain returns an error if connections were closed with commands unanswered.
 func (srv *Server) Drain(ctx context.Context, finish func(began time.Time)) error {
 	srv.drainUntil.Store(time.Now().Add(srv.env.InUse().DrainTimeout).UnixNano())

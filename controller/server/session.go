@@ -53,16 +53,14 @@ type session struct {
 
 	interrupt func() // closes the connection; any goroutine may call it
 	closing   bool
-	// dismissed is set if the connection is to be reset after this batch, and dismissal is its last output.
-	dismissed bool
-	dismissal []byte
-	// overrun is set if a long input has waited through a pause. More of it may wait at the client's end, and would seem
-	// fresh when it arrives, so the session is closed once it has answered what it has.
-	overrun bool
-	// leaving is set when a drain makes the session reject new commands; earlier commands are still answered. refused
-	// is set once it has rejected one. The session is closed after that, or if it is still idle at the time until.
-	leaving, refused bool
-	until            time.Time
+	dismissal *dismissal // nil unless the client is dismissed
+	// dropped is set if a write with noreply has failed. Only the end of the connection can tell the client that, so the
+	// session is closed before its next response, or when it has executed its input.
+	dropped bool
+	// leaving is set when a drain has found the session idle; it is closed if it is still so at the time until. Input
+	// before servesUntil is served, and clears leaving. Later input dismisses the client.
+	leaving            bool
+	until, servesUntil time.Time
 	// detached produces the long response for which step has returned wantDetach.
 	detached func(emit func(line []byte) error) error
 	follows  bool // the detached response is endless: see Inspection.Follow
@@ -91,7 +89,7 @@ func (srv *Server) newSession(stripe int) *session {
 		counts: srv.stripes.at(stripe), exec: shard.NewExecutor(srv.env),
 		observing: observing{monitor: srv.monitor, stripe: stripe, keylog: srv.keylog},
 	}
-	s.fresh = freshness{&srv.pauses, srv.pauses.settled()}
+	s.late = lateness{pauses: &srv.pauses, noticed: srv.pauses.settled()}
 	s.ticket = srv.env.Admission.NewTicket(func() { s.exec.Call.Done() })
 	s.memory, s.maxBatch = &s.ticket, shard.BatchSize
 	s.sampler = sampler{env: srv.env, gate: srv.gate, call: &s.exec.Call}
@@ -140,8 +138,11 @@ func (s *session) configure() {
 func (s *session) received(n int) {
 	s.exec.ExpireBarriers()
 	s.filled(n)
-	if s.unread && s.fresh.late() {
-		s.overrun = true
+	if s.unread { // further reads would hide that the socket was full
+		s.noticePauses(time.Now())
+	}
+	if s.leaving && time.Now().Before(s.servesUntil) {
+		s.leaving = false
 	}
 }
 
@@ -152,9 +153,6 @@ func (s *session) release() {
 	}
 	s.compact()
 }
-
-// leave makes an idle session reject further commands, and starts its grace period.
-func (s *session) leave(now time.Time) { s.leaving, s.until = true, now.Add(DrainGrace) }
 
 // step parses and executes what was received. now is the approximate time. It returns wantInput
 // only when no complete command is left.
@@ -210,8 +208,8 @@ func (s *session) advance(now time.Time) want {
 			if w := s.run(); w != wantInput {
 				return w
 			}
-			if s.dismissed {
-				s.out.grew(append(s.out.buf, s.dismissal...))
+			if s.dismissal != nil {
+				s.out.grew(append(s.out.buf, s.dismissal.line...))
 				return wantClose
 			}
 			if s.closing || s.dispatch.disconnect {
@@ -245,14 +243,17 @@ func (s *session) advance(now time.Time) want {
 		s.client.restrict(s.work.batch[:s.n])
 		s.client.enforce(s.work.batch[:s.n], s.dispatch.gate.Table(), now)
 		if s.n == 0 && !more && err == nil {
-			if (s.refused || s.overrun) && s.drained() {
+			if (s.dropped || s.late.overrun) && s.drained() {
 				return wantClose
 			}
 			s.ticket.ForgetRefusal()
 			return wantInput
 		}
+		if s.leaving {
+			s.dismissForStop()
+		}
 		if since := s.outage.since.Load(); since != nil {
-			s.dismiss(now.Sub(*since))
+			s.dismissForOutage(now.Sub(*since))
 		}
 		if !s.enterWrites() {
 			return wantAnswer

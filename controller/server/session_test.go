@@ -135,22 +135,25 @@ func TestLargeValueAndItsEndAreOneWrite(t *testing.T) {
 	}
 }
 
-// A session that leaves refuses all it is sent, to the end, and closes.
-func TestLeavingSessionRefuses(t *testing.T) {
+func TestLeavingSessionServesAndThenDismisses(t *testing.T) {
 	t.Parallel()
-	const refusal = "SERVER_ERROR not ready: this controller is stopping\r\n"
+	const refusal = "SERVER_ERROR not ready: this controller is stopping\n"
 	large := strings.Repeat("v", 100_000)
 	for _, c := range []struct{ name, in, reply string }{
 		{"set", "set k 0 0 1\r\n1\r\n", refusal},
-		{"meta", "ms k 1\r\n1\r\nmg k v\r\n", refusal + refusal},
-		{"read", "get k l m\r\n", refusal},
-		{"pipeline", strings.Repeat("incr n 1\r\n", 3*shard.BatchSize), strings.Repeat(refusal, 3*shard.BatchSize)},
+		{"meta", "ms k 1\r\n1\r\nmg k v\r\n", refusal},
+		{"get", "get k l m\r\n", ""},
+		{"gat", "gat 1 k\r\n", refusal},
+		{"pipeline", strings.Repeat("incr n 1\r\n", 3*shard.BatchSize), refusal},
 		{"large", "set k 0 0 100000\r\n" + large + "\r\n", refusal},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, testConfig())
-			b.feed("set k 0 0 3\r\nold\r\nset n 0 0 1\r\n0\r\n")
+			b.s.leave(b.now.Add(time.Hour))
+			b.feed("set k 0 0 3\r\nold\r\n")
+			b.s.servesUntil = b.now
 			b.s.leave(b.now)
+			b.feed("set n 0 0 1 noreply\r\n0\r\n")
 			var out []byte
 			w := wantInput
 			for in := c.in; len(in) > 0; {

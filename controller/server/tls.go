@@ -44,8 +44,9 @@ type tlsConn struct {
 	at *tlsTransport
 
 	// more is set if received data may remain to be decrypted, and ended after EOF or a TLS error.
-	more, ended bool
-	reply       [1][]byte // becomes loopConn.unsent
+	more, ended  bool
+	lateInSocket int       // how many unread bytes of the socket have waited through a pause
+	reply        [1][]byte // becomes loopConn.unsent
 }
 
 // tlsTransport is the transport below TLS: the connection or, once buffered is set, two buffers that the event loop

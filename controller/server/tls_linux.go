@@ -39,6 +39,7 @@ func (l *loop) handleReadTLS(lc *loopConn, b []byte, n int, errno syscall.Errno)
 	lc.since = l.now
 	lc.s.tally.add(BytesRead, n)
 	lc.tls.at.in = b[:n:n]
+	lc.tls.lateInSocket = max(lc.tls.lateInSocket-n, 0)
 	if !l.decrypt(lc) {
 		return false
 	}
@@ -53,14 +54,15 @@ func (lc *loopConn) keepCipherIn() { lc.tls.at.in = bytes.Clone(lc.tls.at.in) }
 // decrypt passes the received plaintext to the session, and steps it. It reports whether the
 // connection is still open.
 func (l *loop) decrypt(lc *loopConn) bool {
+	got := lc.readPlaintext()
+	lc.s.noticePauses(l.now) // the connection may be new to the loop
 	switch {
-	case lc.readPlaintext() > 0:
+	case got > 0:
 		return l.pump(lc) // pump calls decrypt again if more input remains
 	case lc.tls.ended:
 		l.close(lc)
 		return false
 	}
-	lc.s.fresh.renew(lc.hasNoInput)
 	lc.s.release()
 	return true
 }
@@ -79,6 +81,9 @@ func (lc *loopConn) readPlaintext() (got int) {
 			got += n
 		}
 		t.more, t.ended = err == nil, err != nil && err != errWouldBlock
+	}
+	if !t.more && t.lateInSocket == 0 {
+		lc.s.endLateInput()
 	}
 	return got
 }

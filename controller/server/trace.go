@@ -39,7 +39,7 @@ func (srv *Server) Trace(commands []byte) (reply string, t *attune.Trace, err er
 			begun.End("")
 		}
 	}()
-	if !s.pump(c, answered) && c.Len() == 0 {
+	if !s.pump(&lookaheadConn{Conn: c}, answered) && c.Len() == 0 {
 		return "", nil, errors.New("the command ends the connection, and has no answer")
 	}
 	begun.Note("answered")

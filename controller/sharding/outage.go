@@ -2,8 +2,11 @@ package sharding
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune/controller/config"
@@ -53,4 +56,48 @@ func (set *Set) Outage(rule *readrule.Rule, lasted time.Duration) error {
 		}
 	}
 	return why
+}
+
+// ReachesMajority reports whether more than half of the cluster's voters respond before ctx ends.
+func (set *Set) ReachesMajority(ctx context.Context) bool {
+	c, voters := set.env.Cluster.Load(), set.voters()
+	if len(voters) == 0 {
+		return false
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var missing atomic.Int64
+	missing.Store(int64(len(voters)/2 + 1))
+	var pings sync.WaitGroup
+	for _, m := range c.Members() {
+		if !slices.Contains(voters, m.Name) {
+			continue
+		}
+		pings.Go(func() {
+			responds := m.Self || c.Ping(ctx, m.ID) == nil
+			if responds && missing.Add(-1) == 0 {
+				cancel()
+			}
+		})
+	}
+	pings.Wait()
+	return missing.Load() <= 0
+}
+
+// voters returns the names of the voters for the only shard, or else for the map of shards.
+func (set *Set) voters() (names []string) {
+	table := set.gate.Table()
+	sh := table.Root
+	if table.Sharded() {
+		sh = set.manager.Load().meta
+	}
+	if sh.Group == nil {
+		return nil
+	}
+	for _, m := range sh.Group.Status().Members {
+		if m.Voter {
+			names = append(names, m.Name)
+		}
+	}
+	return names
 }

@@ -104,6 +104,15 @@ func OfRead(err error) error {
 	return err
 }
 
+// TookEffect reports whether a write that has failed with err was executed all the same.
+func TookEffect(err error) bool {
+	if err == nil {
+		return false
+	}
+	f := Find(err.Error()) // the error of a peer is only a text
+	return f == Unseen || f == TooFewAcks || f == SlowDisk
+}
+
 // classes are the prefixes that mean NotExecuted in every release, including later ones.
 var classes = []string{"no quorum", "not ready", "clock skew"}
 

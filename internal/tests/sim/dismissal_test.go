@@ -78,3 +78,21 @@ func TestSimPortThatServesNothingDismissesClients(t *testing.T) {
 		})
 	}
 }
+
+// Two of three controllers restart without their data, so the third reaches them, and has no quorum all the same.
+func TestSimControllerThatReachesAMajorityDismissesNoClient(t *testing.T) {
+	linearizableLayouts(t, func(w *world) {
+		w.kill(w.n(1))
+		w.kill(w.n(2))
+		time.Sleep(10 * time.Second)
+		if !w.dismisses(w.n(3).addr(clientPort), "version\r\n") {
+			w.t.Error("it keeps its clients while it is alone")
+		}
+		w.start(w.n(1))
+		w.start(w.n(2))
+		time.Sleep(5 * time.Second)
+		if w.dismisses(w.n(3).addr(clientPort), "version\r\n") {
+			w.t.Error("it dismisses its clients while its peers respond")
+		}
+	})
+}

@@ -1,0 +1,76 @@
+package server
+
+import (
+	"cmp"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/protocol"
+)
+
+// Clients turn to another server when a connection fails, and not when a command does. So a controller that stops, or has
+// an outage, dismisses its clients: it resets their connections at the next command that it will not execute.
+
+// dismissal ends a connection after the current batch.
+type dismissal struct {
+	line []byte // the last output; it may be empty
+	// alert is set if a TLS connection gets fatalAlert. Binary ones do not: Dalli 3.0 raises it to the application.
+	alert bool
+}
+
+// fatalAlert is a TLS record with the alert internal_error. Python takes a reset alone for the end of its input, after
+// which pymemcache stays. crypto/tls cannot be asked for an alert, so this one is not encrypted: it is an error either way.
+var fatalAlert = []byte{21, 3, 3, 0, 2, 2, 80}
+
+// dismissible reports whether a command shows a client that the server works. Load balancers and Dalli test a new
+// connection with version; Dalli would connect again for ever if only the command after it failed.
+func dismissible(r *protocol.Request) bool {
+	return r.Kind == protocol.Op || r.Kind == protocol.Version
+}
+
+// dismissAt ends a new batch before the command at index i, and makes the session reset its connection then.
+func (s *session) dismissAt(i int, why error) {
+	r := &s.work.batch[i]
+	if r.Kind == protocol.Op {
+		s.tally.op(r, &attune.Result{Status: attune.Failed, Err: why})
+	}
+	s.n = i
+	s.dismissal = &dismissal{line: r.AppendDismissal(nil, why), alert: !r.Binary()}
+}
+
+// leave is called during a drain, when the session is idle. The session is closed if it stays so for DrainGrace.
+func (s *session) leave(now time.Time) {
+	s.leaving, s.until = true, now.Add(DrainGrace)
+	s.servesUntil = cmp.Or(s.servesUntil, s.until)
+}
+
+// dismissForStop dismisses the client at the first command of a new batch for which it awaits a response. Earlier
+// writes are executed, as the client takes them for done.
+func (s *session) dismissForStop() {
+	i := slices.IndexFunc(s.work.batch[:s.n], func(r protocol.Request) bool { return dismissible(&r) && !r.NoReply() })
+	if i < 0 {
+		return
+	}
+	s.dismissAt(i, failure.Draining)
+	if s.work.batch[i].PlainGet() {
+		s.dismissal.line = nil // nginx tries no other server after a line, and a get is always safe to repeat
+	}
+}
+
+// reset closes a TCP connection so that its client gets an error, and not the end of its input.
+func (d *dismissal) reset(c net.Conn) {
+	if secure, ok := c.(*tlsConn); ok {
+		c = secure.at.Conn
+		if d.alert {
+			c.SetWriteDeadline(time.Now().Add(time.Second))
+			_, _ = c.Write(fatalAlert) // the connection ends in any case
+		}
+	}
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0) // it fails only if the connection is closed
+		tcp.Close()
+	}
+}

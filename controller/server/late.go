@@ -1,0 +1,114 @@
+package server
+
+import (
+	"math"
+	"time"
+
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/protocol"
+)
+
+// The input that a connection has when a pause ends is late. Its clients may have given up and continued at other
+// controllers, so a late write could undo newer ones, and is rejected. But a client does not give up a write with
+// noreply, nor would it learn of the rejection. Such a write is executed if the client is still connected.
+
+// socket is a connection, as far as a session looks at it after a pause.
+type socket interface {
+	// queued returns how many bytes have reached this machine and not the session, and whether the input goes on after
+	// them. It may stop counting at InputSize.
+	queued() (bytes int, connected bool)
+}
+
+// lateness tracks which part of a connection's input is late.
+type lateness struct {
+	pauses  *pauses
+	socket  socket // nil for a session without a connection
+	noticed uint64 // the number of pauses that the other fields account for
+
+	until    int64 // a command is late if it begins before this position of the input
+	commands int   // so many commands at the beginning of the batch are late
+	// keepsNoReply is set if late writes with noreply are executed.
+	keepsNoReply bool
+	// overrun is set if the socket may have been full. More input, or its end, may then wait at the client's machine. So
+	// all input is late, and the session is closed once it has answered what it has.
+	overrun bool
+}
+
+// noticePauses makes all present input late if the process was paused since the last call. It may be called while the
+// session waits for an engine.
+func (p *pipeline) noticePauses(now time.Time) { p.markLate(p.late.pauses.countAt(now)) }
+
+// markLate implements noticePauses, given the number of pauses so far.
+func (p *pipeline) markLate(pauses uint64) {
+	late := &p.late
+	if pauses == late.noticed {
+		return
+	}
+	late.noticed, late.commands = pauses, p.n
+	buffered := p.end - p.start
+	if p.big != nil {
+		late.commands, buffered = 1, p.bigFilled
+	}
+	late.until = p.total
+	if late.socket == nil {
+		return
+	}
+	queued, connected := late.socket.queued()
+	late.until += int64(queued)
+	switch {
+	case !late.pauses.hasPeers():
+		late.keepsNoReply = true
+	case late.overrun || buffered+queued >= InputSize:
+		late.overrun, late.keepsNoReply, late.until = true, false, math.MaxInt64
+	default:
+		late.keepsNoReply = connected
+	}
+}
+
+// endLateInput makes all further input timely. It is for a socket that could give only an upper bound of its bytes.
+func (p *pipeline) endLateInput() {
+	if !p.late.overrun {
+		p.late.until = min(p.late.until, p.total)
+	}
+}
+
+// countIfLate is called before a command is parsed.
+func (p *pipeline) countIfLate() {
+	if p.total-int64(p.end-p.start) < p.late.until {
+		p.late.commands = p.n + 1
+	}
+}
+
+// tooLate reports whether the command at index i of the batch is rejected for a pause that was noticed.
+func (p *pipeline) tooLate(i int) bool {
+	if i >= p.late.commands {
+		return false
+	}
+	r := &p.work.batch[i]
+	kept := r.NoReply() && p.late.keepsNoReply
+	return mayWrite(r) && !kept
+}
+
+// tooLateNow is like tooLate, but reads the clock, and so notices a pause that has ended just now.
+func (p *pipeline) tooLateNow(i int) bool {
+	p.markLate(p.late.pauses.count())
+	return p.tooLate(i)
+}
+
+// timelyEnd returns the index of the next command that is too late, or else the end of the batch.
+func (p *pipeline) timelyEnd() int {
+	for i := p.next; i < p.n; i++ {
+		if mayWrite(&p.work.batch[i]) {
+			p.markLate(p.late.pauses.count())
+			break
+		}
+	}
+	for i := p.next; i < min(p.late.commands, p.n); i++ {
+		if p.tooLate(i) {
+			return i
+		}
+	}
+	return p.n
+}
+
+func mayWrite(r *protocol.Request) bool { return r.Kind == protocol.Op && !shard.OnlyReads(&r.Op) }
