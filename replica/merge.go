@@ -107,14 +107,15 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 		e, edit = r.Index.Add(s, c.Key.Hash)
 	} else {
 		edit = r.Index.Change(s, e, i)
+		evicted := is.Evicted() && c.Key.Text == nil // with the text, it completes a client's delete or flush
 		if had && !keeps {
-			s.CountRemoval(e, r.Index.IsDead(e, now) || (ruled && r.Index.Rules.Hides(s, e, c.Key.Text)), is.Evicted())
+			s.CountRemoval(e, r.Index.IsDead(e, now) || (ruled && r.Index.Rules.Hides(s, e, c.Key.Text)), evicted)
 		}
 		if had {
 			footprint = r.Room.EntryFootprint(e)
 		}
 		if had && c.Item.Deleted {
-			r.Policy.NoteRemoval(s, e, is.Evicted() && !r.Index.IsDead(e, now), now)
+			r.Policy.NoteRemoval(s, e, evicted && !r.Index.IsDead(e, now), now)
 		}
 		if c.Key.Text == nil {
 			keyLen = e.KeyLen()

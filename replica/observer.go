@@ -19,6 +19,8 @@ const (
 	ServersCrowded Cause = "the servers have no room for the value"
 	LostEverywhere Cause = "all members have lost the value"
 	LostByMajority Cause = "a majority has lost the value"
+	MissedRemoval  Cause = "a conditional change has missed its removal"
+	BelowHorizon   Cause = "the horizon has passed a write that a conditional change may have missed"
 )
 
 // Observer lets a simulation judge the decisions of a replica. A real controller has none.
@@ -53,6 +55,13 @@ func (r *Replica) observeLoss(removals []attune.Change, byMajority bool) {
 		cause = LostByMajority
 	}
 	r.observeEvictions(cause, removals...)
+}
+
+// ObserveEviction calls [Observer.Evicting].
+func (r *Replica) ObserveEviction(h attune.KeyHash, v attune.Version, cause Cause) {
+	if o := r.watchers.observer; o != nil {
+		o.Evicting(h, v, cause)
+	}
 }
 
 // ObserveMiss calls [Observer.Missed].

@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
+	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -208,7 +209,7 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 			*res = attune.Result{Status: attune.NotStored}
 			return
 		}
-		if e.apply(ctx, op, &c, res, at) {
+		if e.apply(ctx, op, &c, state.DecisionOf(op, cur.Live(at.unix)), res, at) {
 			if op.Verb == attune.Get && res.Absent && !op.Mode.Has(attune.NoBump) {
 				e.replica.Peek(op.Key, true) // an item created by a read counts as read
 			}
@@ -244,7 +245,7 @@ func (e *Engine) fillIn(ctx context.Context, op *attune.Op, res *attune.Result, 
 	}
 	*res = attune.Result{Status: attune.Stored, Item: c.Item}
 	// As an Add, so that a lack of space does not evict the current item.
-	if !e.apply(ctx, &attune.Op{Verb: attune.Add}, &c, res, at) {
+	if !e.apply(ctx, &attune.Op{Verb: attune.Add}, &c, state.Blind, res, at) {
 		*res = attune.Result{Status: attune.NotFound}
 	}
 }
@@ -325,7 +326,7 @@ func (e *Engine) admit(op *attune.Op, c *attune.Change, now int64) error {
 
 // apply makes a change take effect and finishes its result. It reports
 // false if the change must be decided again.
-func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res *attune.Result, at moment) bool {
+func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, d state.Decision, res *attune.Result, at moment) bool {
 	h, now := c.Key.Hash, at.unix
 	stores := !c.Item.Deleted && c.Item.Stored == 0 // new bytes, not stamped yet
 	outOfMemory := stores && (!e.replica.Values.Fits(len(c.Key.Text)+c.Item.Size) || !e.hasCapacity(op, c, now))
@@ -347,7 +348,7 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, res
 		}
 		if err == nil {
 			err = e.withinBound(func() (err error) {
-				applied, err = e.core.Commit(c, e.owners.After(h))
+				applied, err = e.core.Commit(c, d, e.owners.After(h))
 				return err
 			})
 		}

@@ -40,6 +40,20 @@ func (e *Entry) Mark(floor attune.Version) Mark {
 	return MarkOf(e.version, e.IsTombstone() && e.flagsOrOrigin == evicted)
 }
 
+// VersionsOf returns the mark of a key, and the version that wrote its value. stored is 0 for a tombstone, and if the
+// mark is 0.
+func (x *Index) VersionsOf(h attune.KeyHash) (m Mark, stored attune.Version) {
+	s := x.Segment(h)
+	s.Lock()
+	defer s.Unlock()
+	e, _ := s.Find(h)
+	m = e.Mark(x.Floor())
+	if m == 0 || e.IsTombstone() {
+		return m, 0
+	}
+	return m, s.StoredOf(e)
+}
+
 // Key64 identifies a key between peers: the byte that picks its segment here, and 7 bytes of the
 // word that picks the slot.
 func Key64(h attune.KeyHash) uint64 { return h[0]&(0xff<<56) | h[1]&(1<<56-1) }

@@ -9,14 +9,14 @@ import (
 // does so atomically, so that a write by a client that has read the change is ordered after the change on every
 // member. applied is false if the item has changed since the decision; the op must then be decided again. A change
 // that already has a version keeps it. The error may be [ErrBound].
-func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err error) {
+func (k *Core) Commit(c *attune.Change, d state.Decision, after attune.Version) (applied bool, err error) {
 	k.lockWhole()
 	defer k.mu.Unlock()
 	v, now := c.Item.Version, k.clock.Mono()
+	was := k.replica.Index.MarkOf(c.Key.Hash).Version()
 	if v == 0 {
 		// A floor may be ahead of this clock, and nothing below it ever takes effect.
-		newest := max(after, k.replica.Index.MarkOf(c.Key.Hash).Version(), k.replica.Index.Floor(), k.replica.Index.Collected(),
-			k.replica.Index.PrefixFloor(c.Key.Text))
+		newest := max(after, was, k.replica.Index.Floor(), k.replica.Index.Collected(), k.replica.Index.PrefixFloor(c.Key.Text))
 		v = k.clock.Stamp(now, newest)
 		if k.disk.beyond(v) {
 			return false, ErrBound
@@ -30,6 +30,9 @@ func (k *Core) Commit(c *attune.Change, after attune.Version) (applied bool, err
 		defer k.fitMemory() // charges the value before the next one is admitted
 	}
 	applied, err = k.state.Publish(c, now)
+	if applied {
+		k.state.Decided(c, was, d)
+	}
 	k.reportWindow()
 	return applied, err
 }

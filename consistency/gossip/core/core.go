@@ -17,6 +17,7 @@
 //
 //	core.go     the inputs above, and correcting the clock
 //	commit.go   local changes: their versions
+//	correct.go  when a set that a conditional change has missed is issued again
 //	window.go   the unacknowledged updates; room.go: how many more writes this member can take
 //	digest.go   acknowledging updates, and reporting this member's condition
 //	acks.go     writes that wait for other members, or for the disk
@@ -141,6 +142,7 @@ func New(o Options) *Core {
 		away:   absence{state: st, peers: table, net: o.Network, diskFull: o.DiskFull},
 	}
 	st.Pause, k.yield = k.pauseInstall, runtime.Gosched
+	st.MayIssue = k.mayIssue
 	k.spread.Busy, k.room.relieved = o.Busy, o.Relieved
 	k.reportWindow()
 	if o.Budget != nil {
@@ -286,6 +288,7 @@ func (k *Core) tick() {
 	}
 	k.reportPressure(now)
 	k.askNonNeighbours()
+	k.finishCorrections(now)
 	k.spread.Tick(now, k.acks.waiting())
 	k.acks.expire(time.Now())
 	k.rec.Tick(now)
@@ -316,7 +319,7 @@ func (k *Core) Ready() <-chan struct{} { return k.state.Ready() }
 func (k *Core) Flush() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	fresh := k.spread.Flush(k.acks.waiting() || k.fillsWindow(4))
+	fresh := k.spread.Flush(k.acks.waiting() || k.fillsWindow(4) || k.state.Correcting())
 	k.fitMemory()
 	return fresh
 }

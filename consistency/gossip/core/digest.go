@@ -12,7 +12,12 @@ import (
 
 // onUpdates receives an UPDATES frame, and acknowledges it at once if the sender asks for that.
 func (k *Core) onUpdates(p *peers.Peer, body []byte) {
-	switch flags, progress := k.state.Receive(body); {
+	wasCorrecting := k.state.Correcting()
+	flags, progress := k.state.Receive(body)
+	if !wasCorrecting && k.state.Correcting() {
+		k.hastenCorrections()
+	}
+	switch {
 	case flags&wire.WantDigest == 0:
 	case k.state.Durable() && progress:
 		p.DigestDue = true // the digest follows the journal write
@@ -54,6 +59,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 		k.fitMemory()
 	}
 	k.covered.update(p)
+	k.finishCorrections(now)
 	if !k.state.HalfInstalled() {
 		k.rec.OnDigest(p, now)
 		k.gc.OnDigest(p, now)

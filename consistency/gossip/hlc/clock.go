@@ -107,6 +107,11 @@ func (c *Clock) Before(d time.Duration) attune.Version {
 	return VersionAt(c.At(mono)-d.Milliseconds()) | attune.Version(fraction(mono)<<NodeBits|c.Node)
 }
 
+// Above returns this clock's version one tick above v, without issuing it.
+func (c *Clock) Above(v attune.Version) attune.Version {
+	return (v>>NodeBits+1)<<NodeBits | attune.Version(c.Node)
+}
+
 // Next issues a version that is newer than prior and than all earlier versions, and not older than now.
 func (c *Clock) Next(now int64, prior attune.Version) attune.Version {
 	if prior == attune.AnyVersion {

@@ -61,6 +61,27 @@ type Peer struct {
 	// Answered: the peer sent a full digest since this member was last absent; CaughtUp:
 	// all changes that the digest named have arrived here.
 	Answered, CaughtUp bool
+
+	complete uint64  // the last result of CompleteBefore
+	awaited  receipt // the digest that CompleteBefore waits for
+}
+
+// receipt is the part of a digest that says how much its sender had written when it had some updates of the receiver.
+type receipt struct{ written, acknowledged uint64 }
+
+// CompleteBefore returns the seq of an update of the member self: all that p wrote before it had that update has
+// arrived. arrived is how many updates of p have taken effect. It needs no clock.
+func (p *Peer) CompleteBefore(self, arrived uint64) uint64 {
+	// Under load the newest digest may always be ahead of the updates, so an earlier one is kept until they have arrived.
+	for arrived >= p.awaited.written {
+		p.complete = p.awaited.acknowledged
+		newest := receipt{written: p.Has(p.ID), acknowledged: p.Has(self)}
+		if newest == p.awaited || p.Hash != p.ReportedHash {
+			break
+		}
+		p.awaited = newest
+	}
+	return p.complete
 }
 
 // Ack is how many updates of an origin a peer has acknowledged.

@@ -53,6 +53,7 @@ func (r *Reconciler) onRecords(q *request, rd *wire.Reader, horizon attune.Versi
 		}
 		p.hasValues = p.hasValues || len(c.Item.Value) > 0
 		r.state.Observe(c.Item.Version, now)
+		r.state.PreventRevival(c, now)
 		if p.apart && !r.evictsItem(c) {
 			p.aside.add(c, p.parts)
 		} else if r.state.Merge(c, now) {

@@ -56,7 +56,7 @@ func (r *Ring) writesAbove(v attune.Version, origin, seq uint64) bool {
 }
 
 // versionOfWrite returns the version of an update. Those of an origin grow, except that an eviction has the version of its
-// item, so ok is false for that.
+// item, so ok is false for that. A set that was issued again is old, too, but newer than the local write that it replaces.
 func versionOfWrite(update wire.Update) (v attune.Version, ok bool) {
 	u := wire.Decoded{Update: update}
 	rd := wire.NewReader(u.Data)

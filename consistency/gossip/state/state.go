@@ -4,7 +4,8 @@
 //   - the version vector: how many updates of each origin have taken effect (vector.go);
 //   - the ring: the newest of those updates, to be sent to peers (ring.go);
 //   - the sketch of the index, by which two members compare their entries;
-//   - the records that wait for the journal (journal.go).
+//   - the records that wait for the journal (journal.go);
+//   - the notes on conditional changes (notes.go), by which those that missed a write are corrected (correct.go).
 //
 // A change is local ([State.Publish]), an update of another origin ([State.Receive], deliver.go), or
 // copied by a reconciliation (transfer.go). A State sends nothing, knows no peers, and has no lock.
@@ -58,6 +59,8 @@ type State struct {
 	Aside int
 	// Pause is called between the steps of an announced install: see [State.HalfInstalled]. It may be nil.
 	Pause func()
+	// MayIssue reports whether a correction may have a version that is older than the clock.
+	MayIssue func(attune.Version) bool
 
 	vector          map[uint64]*progress
 	own             *progress // vector[ID]
@@ -69,6 +72,8 @@ type State struct {
 	lateFor         attune.Version // the horizon for which noteRejected has logged
 	expectedHorizon attune.Version // see ExpectHorizon
 	held            held
+	notes           notes
+	missed          missedSets
 	backlog         *backlog // nil without a journal
 	holdsBytes      bool     // backend writes wait for the journal
 	paused          bool     // Pause is running
@@ -98,6 +103,7 @@ func New(o Options) *State {
 		held:  held{origin: make(map[uint64]map[uint64][]byte)},
 		batch: make([]heldUpdate, 0, lookahead), deps: make([]wire.Dependency, 0, 8*lookahead),
 	}
+	s.notes.limit = RingBytes / 2
 	s.own = s.progressOf(o.ID)
 	s.Rescan()
 	return s
@@ -113,14 +119,17 @@ func (s *State) Stats() Stats {
 // Resize sets the memory limits, in bytes: s may keep share permanently, and up to most at present. Even if most is
 // less, the ring may keep share and extra of the updates that peers need.
 func (s *State) Resize(share, most, extra int) {
-	s.Ring.Limit, s.Ring.Most = share, max(most-s.held.bytes, share+extra)
+	s.Ring.Limit, s.Ring.Most = share, max(most-s.besidesRing(), share+extra)
+	s.notes.limit = share / 2
 	s.Aside = max(most-share, share)
 	s.Ring.trim()
 	s.sketch.Limit(share / 4) // without a limit, many shards would cost tens of bytes per key
 }
 
-// Bytes returns the memory of the updates that are kept.
-func (s *State) Bytes() int { return s.Ring.bytes + s.held.bytes }
+// Bytes returns the memory of the updates and notes that are kept.
+func (s *State) Bytes() int { return s.Ring.bytes + s.besidesRing() }
+
+func (s *State) besidesRing() int { return s.held.bytes + s.notes.bytes() + s.missed.bytes }
 
 // Ready returns a channel that is signalled when there are updates to journal or to send. It needs no lock.
 func (s *State) Ready() <-chan struct{} { return s.ready }
@@ -136,7 +145,12 @@ func (s *State) Wake() {
 // Publish merges a local change, which is already stamped, into the replica. If the change is applied, it becomes the
 // next update of this origin.
 func (s *State) Publish(c *attune.Change, now time.Duration) (applied bool, err error) {
-	was, is, applied, err := s.Replica.Merge(c, true, now)
+	return s.publish(c, true, now)
+}
+
+// publish is Publish. guard is as for [replica.Replica.Merge].
+func (s *State) publish(c *attune.Change, guard bool, now time.Duration) (applied bool, err error) {
+	was, is, applied, err := s.Replica.Merge(c, guard, now)
 	if !applied {
 		return false, err
 	}
@@ -181,18 +195,39 @@ func (s *State) appendOwn(value []byte, now time.Duration) {
 	s.Wake()
 }
 
-// apply applies a remote change. The key arrives as text, and is hashed here; an
-// eviction may carry only the hash. It reports whether an entry has changed.
+// changeOf returns the change of a record. Its key arrives as text, and is hashed here; an eviction may carry only the
+// hash.
+func (s *State) changeOf(rec *codec.Record) *attune.Change {
+	c := &rec.Change
+	if c.Key.Hash == (attune.KeyHash{}) {
+		c.Key.Hash = s.Replica.Hash(c.Key.Text)
+	}
+	return c
+}
+
+// applyAndCorrect is apply for an update that has just arrived. A replay must not use it, as the journal has the
+// corrections, too.
+func (s *State) applyAndCorrect(rec *codec.Record, now time.Duration) bool {
+	if rec.Kind == codec.KindFlush {
+		return s.apply(rec, now)
+	}
+	c := s.changeOf(rec)
+	s.PreventRevival(c, now)
+	applied := s.apply(rec, now)
+	if !applied {
+		s.correct(c, now)
+	}
+	return applied
+}
+
+// apply applies a remote change. It reports whether an entry has changed.
 func (s *State) apply(rec *codec.Record, now time.Duration) bool {
 	s.Observe(rec.Version, now)
 	if rec.Kind == codec.KindFlush {
 		s.RaiseFloor(rec.Version)
 		return false
 	}
-	c := &rec.Change
-	if c.Key.Hash == (attune.KeyHash{}) {
-		c.Key.Hash = s.Replica.Hash(c.Key.Text)
-	}
+	c := s.changeOf(rec)
 	was, is, applied, _ := s.Replica.Merge(c, false, now) // bytes that do not fit are left to read repair
 	if !applied {
 		s.stats.Duplicates++
@@ -251,6 +286,9 @@ func (s *State) RaiseFloor(v attune.Version) {
 func (s *State) SetHorizon(v attune.Version) {
 	s.Replica.Index.SetCollected(v)
 	s.queueVersion(recordGC, v)
+	if !s.Correcting() {
+		s.notes.dropUpTo(v)
+	}
 }
 
 // Collect is [replica.Replica.Collect], and returns how many entries it dropped.

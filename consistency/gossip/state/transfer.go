@@ -69,6 +69,11 @@ func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (m
 		s.advance(s.progressOf(u.Origin), u.Seq, now)
 		s.Ring.add(u.Update)
 	}
+	for i := range between { // only now, as a correction depends on all of them
+		if rec := &between[i].Record; rec.Kind == codec.KindChange {
+			s.correct(s.changeOf(rec), now)
+		}
+	}
 	if t.Horizon > s.Replica.Index.Collected() {
 		s.SetHorizon(t.Horizon)
 	}
@@ -122,6 +127,8 @@ func (s *State) Install(t *Transfer, entries iter.Seq[attune.Change], between []
 		s.Observe(rec.Version, now)
 		if rec.Kind == codec.KindFlush {
 			floor = max(floor, rec.Version)
+		} else {
+			s.PreventRevival(s.changeOf(rec), now)
 		}
 	}
 	// Flush first: it invalidates older versions of any origin, and no local write can
@@ -196,11 +203,7 @@ func (s *State) withUpdates(entries iter.Seq[attune.Change], updates []wire.Deco
 			if updates[i].Record.Kind == codec.KindFlush {
 				continue
 			}
-			c := updates[i].Record.Change
-			if c.Key.Text != nil {
-				c.Key.Hash = s.Replica.Hash(c.Key.Text)
-			}
-			if !yield(c) {
+			if !yield(*s.changeOf(&updates[i].Record)) {
 				return
 			}
 		}
