@@ -30,6 +30,7 @@ type Event struct {
 	Key     string // empty where only the hash is known: see [NewWatch]
 	Hash    attune.KeyHash
 	Version attune.Version // of the change; of the evicted or expired item
+	Stored  attune.Version // with VerbSet and VerbTouch: the version that wrote the value
 	Size    int            // of the value, in bytes
 	Expires int64          // unix milliseconds; 0 is never
 	Time    int64          // when it took effect here, unix milliseconds
@@ -142,7 +143,7 @@ func (r *Replica) notifyChange(s *index.Segment, c *attune.Change, e *index.Entr
 	}
 	ev := Event{
 		Verb: VerbTouch, Key: string(c.Key.Text), Hash: c.Key.Hash, Version: c.Item.Version,
-		Size: c.Item.Size, Expires: c.Item.Expires,
+		Stored: c.Item.Stored, Size: c.Item.Size, Expires: c.Item.Expires,
 	}
 	switch {
 	case c.Item.Deleted && (c.Key.Text == nil || index.Evicts(c)):

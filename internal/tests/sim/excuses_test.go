@@ -131,6 +131,10 @@ func (s *story) amend(t *history.Trial) {
 	switch t.Workload.Name {
 	case history.Expiring.Name:
 		return
+	case history.Bursts.Name:
+		t.Connected = func(from, to int64) bool { return !s.inEpisode(from, to) }
+		t.History = append(t.History, evictions...)
+		return
 	case history.UniqueSets.Name: // each key has one command
 		evicted := evictions.Keys()
 		t.Rules.MayLose = func(e history.Event) bool { return s.mayLose(e) || slices.Contains(evicted, e.Op.Key) }

@@ -53,6 +53,7 @@ const (
 	notLost       = "an item is evicted as lost, while a member has its value"
 	notDestroyed  = "an item is evicted as lost, although no fault has destroyed a copy"
 	noMajority    = "an item is evicted by a majority that may not decide"
+	notMissed     = "an item is evicted by a correction, although it can have missed nothing"
 	needlessMiss  = "an item is missed, while a peer can serve it"
 	needlessAlarm = "data_loss is logged, although nothing can be lost"
 )
@@ -171,6 +172,10 @@ func (w witness) find(hash attune.KeyHash, version attune.Version) *versionLedge
 }
 
 func (w witness) Evicting(hash attune.KeyHash, version attune.Version, cause replica.Cause) {
+	if cause == replica.MissedRemoval || cause == replica.BelowHorizon {
+		w.correcting(hash, version, cause)
+		return
+	}
 	v := w.find(hash, version)
 	if v == nil {
 		return
@@ -194,6 +199,27 @@ func (w witness) Evicting(hash attune.KeyHash, version attune.Version, cause rep
 	w.causes[cause] = append(w.causes[cause], time.Now())
 	if v.proposed.IsZero() {
 		v.proposed = time.Now()
+	}
+}
+
+// correcting judges the eviction of a conditional change, which the replica need not have applied. If that has missed a
+// delete, the checkers get no excuse for it.
+func (w witness) correcting(hash attune.KeyHash, version attune.Version, cause replica.Cause) {
+	disturbed := w.outages.recent(func(outage) bool { return true })
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	v := w.shard.wantedLocked(hash, version)
+	if v == nil || w.process.killed.Load() {
+		return
+	}
+	w.causes[cause] = append(w.causes[cause], time.Now())
+	switch {
+	case cause == replica.MissedRemoval && len(v.deleted) > 0 && slices.Min(v.deleted) < version:
+		v.evicted = true
+	case cause == replica.BelowHorizon && (disturbed || w.plan.capacity > 0):
+		v.proposed = time.Now()
+	default:
+		w.objections = append(w.objections, w.objection(notMissed, v, "it says that %s", cause))
 	}
 }
 

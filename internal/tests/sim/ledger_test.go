@@ -36,9 +36,10 @@ type shardLedger struct {
 // itemLedger has the versions of a key in one shard.
 type itemLedger struct {
 	key      attune.Key
-	name     string         // on cache servers
-	newest   attune.Version // of a write or a delete
-	changed  time.Time      // when newest was written
+	name     string           // on cache servers
+	newest   attune.Version   // of a write or a delete
+	changed  time.Time        // when newest was written
+	deleted  []attune.Version // of all deletes
 	versions map[attune.Version]*versionLedger
 }
 
@@ -46,6 +47,7 @@ type itemLedger struct {
 type versionLedger struct {
 	*itemLedger
 	version  attune.Version
+	stored   attune.Version // of its record; older than version after a touch
 	written  time.Time
 	lostBy   []*simcache.Server // in a restart, a flush or an eviction of their own
 	proposed time.Time          // when its eviction was first proposed with a cause; zero if it was not
@@ -148,11 +150,16 @@ func (l *ledger) recordLocked(h *holder, ev *replica.Event) {
 		it.newest, it.changed = ev.Version, time.Now()
 	}
 	if ev.Verb == replica.VerbDelete {
+		it.deleted = append(it.deleted, ev.Version)
 		return
 	}
 	h.writes.add(ev.Size + itemOverhead)
 	if it.versions[ev.Version] == nil {
-		it.versions[ev.Version] = &versionLedger{itemLedger: it, version: ev.Version, written: time.Now()}
+		v := &versionLedger{itemLedger: it, version: ev.Version, stored: ev.Stored, written: time.Now()}
+		if touched := it.versions[ev.Stored]; touched != nil {
+			v.lostBy = slices.Clone(touched.lostBy)
+		}
+		it.versions[ev.Version] = v
 		h.shard.writes.add(ev.Size + itemOverhead)
 	}
 }
@@ -183,8 +190,12 @@ func versionOfRecord(record []byte) attune.Version {
 func (l *ledger) noteLostRecord(s *simcache.Server, name string, record []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if it := l.byName[name]; it != nil {
-		if v := it.versions[versionOfRecord(record)]; v != nil {
+	it := l.byName[name]
+	if it == nil {
+		return
+	}
+	for _, v := range it.versions {
+		if v.stored == versionOfRecord(record) {
 			v.lostBy = append(v.lostBy, s)
 			l.firstLoss = cmp.Or(l.firstLoss, time.Now())
 		}
@@ -200,7 +211,7 @@ func (l *ledger) serversLostBefore(t time.Time) bool {
 // serverWith returns the one of some servers that has the value, or nil.
 func (v *versionLedger) serverWith(servers []*simcache.Server) *simcache.Server {
 	for _, s := range servers {
-		if versionOfRecord(s.Value(v.name)) == v.version {
+		if versionOfRecord(s.Value(v.name)) == v.stored {
 			return s
 		}
 	}

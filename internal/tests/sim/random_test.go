@@ -55,6 +55,7 @@ var milestones = []struct {
 	{"aimed at a step", 200},
 	{"evicted, as " + string(replica.CacheFull), quickSeeds},
 	{"evicted, as " + string(replica.LostEverywhere), 200},
+	{"evicted, as " + string(replica.MissedRemoval), quickSeeds},
 	{"missed a value that was out of reach", 200},
 	{"lacks values", 200},
 	{"rolling restart", 200},
@@ -151,7 +152,7 @@ func (p plan) play(w *world) {
 	}
 	workloads = append(workloads, history.UniqueSets)
 	if w.gossips() {
-		workloads = append(workloads, history.Invalidations)
+		workloads = append(workloads, history.Invalidations, history.Bursts)
 	}
 	if w.rand.IntN(3) == 0 {
 		workloads = append(workloads, history.Expiring)

@@ -42,6 +42,8 @@ type Rules struct {
 //   - a miss depends on no write of the key, or there is a delete that can be newer
 //     than all of them.
 //
+// A set or delete that a conditional write may have missed can take effect again later: see corrected.go.
+//
 // For histories of sets and gets whose versions are all known this is exact. Information that
 // clients do not receive makes it one-sided: it may miss violations, and never reports a
 // correct store. The version of a delete is above those that it depends on and below those of
@@ -98,8 +100,9 @@ type graph struct {
 	state    []byte // by node: unseen, in progress, done
 	sessions int
 
-	logs    map[string]*keyLog
-	absents []absent
+	logs     map[string]*keyLog
+	absents  []absent
+	oldReads []oldRead
 }
 
 // keyLog has the events of a key.
@@ -108,6 +111,9 @@ type keyLog struct {
 	entries  map[int][]entry // by connection, in its order
 	removals []int
 	highs    []uint64 // by removal, once they are sorted: its version is below this
+
+	conditional []int // the events that may have written a value under a condition
+	hasSets     bool
 }
 
 // entry summarizes the first pos events of a connection for a key. An event index of -1 means no event.
@@ -242,6 +248,11 @@ func (w *graph) walk() error {
 	for i := range w.h {
 		if err := w.visit(i); err != nil {
 			return err
+		}
+	}
+	for _, r := range w.oldReads {
+		if !w.readsRepeated(r.event) {
+			return w.violation(r.what, r.known, r.event)
 		}
 	}
 	if w.rules.Lossy {
@@ -390,20 +401,20 @@ func (w *graph) check(i int) error {
 	switch {
 	case e.Out.Status == Hit && v != 0:
 		if v < w.shown(p) {
-			return w.violation("a read is older than a version it depends on", p.newest, i)
+			w.oldReads = append(w.oldReads, oldRead{"a read is older than a version it depends on", p.newest, i})
 		}
 		if p.killer >= 0 && v <= p.below {
-			return w.violation("a read returns a version whose removal it depends on", p.killer, i)
+			w.oldReads = append(w.oldReads, oldRead{"a read returns a version whose removal it depends on", p.killer, i})
 		}
 	case e.puts() && v != 0:
 		if v <= w.shown(p) {
 			return w.violation("a write is older than a version it depends on", p.newest, i)
 		}
 		if e.Op.Kind == CAS && e.Op.Compare < w.shown(p) {
-			return w.violation("a cas compares with an older version than one it depends on", p.newest, i)
+			w.oldReads = append(w.oldReads, oldRead{"a cas compares with an older version than one it depends on", p.newest, i})
 		}
 		if e.Op.Kind == CAS && p.killer >= 0 && e.Op.Compare <= p.below {
-			return w.violation("a cas compares with a version whose removal it depends on", p.killer, i)
+			w.oldReads = append(w.oldReads, oldRead{"a cas compares with a version whose removal it depends on", p.killer, i})
 		}
 	case e.removes(), e.deletes():
 		w.logs[key].removals = append(w.logs[key].removals, i)
@@ -453,6 +464,10 @@ func (w *graph) note(i int, key string, p entry) {
 	if ev.puts() {
 		e.write = i
 	}
+	if ev.putsConditionally() {
+		log.conditional = append(log.conditional, i)
+	}
+	log.hasSets = log.hasSets || ev.Op.Kind == Set
 	log.entries[s] = append(log.entries[s], e)
 }
 
@@ -484,8 +499,12 @@ func (w *graph) removed(key string, newest uint64, writes []int, until int64, fi
 	n := sort.Search(len(log.removals), func(n int) bool { return w.h[log.removals[n]].Call > until })
 	for n--; n >= 0; n-- {
 		removal := log.removals[n]
-		if log.highs[n] > newest && fits(removal) &&
-			!slices.ContainsFunc(writes, func(write int) bool { return w.dependsOn(write, removal) }) {
+		if !fits(removal) {
+			continue
+		}
+		follows := func(write int) bool { return w.dependsOn(write, removal) }
+		mayBeNewest := log.highs[n] > newest && !slices.ContainsFunc(writes, follows)
+		if mayBeNewest || w.mayBeRepeated(removal, until) {
 			return true
 		}
 	}
@@ -498,7 +517,7 @@ func (w *graph) removed(key string, newest uint64, writes []int, until int64, fi
 func (w *graph) highs(key string) []uint64 {
 	sessions := make(map[int][]int)
 	for _, i := range w.of[key] {
-		if w.version[i] != 0 {
+		if w.version[i] != 0 && !w.readsRepeated(i) {
 			sessions[w.session[i]] = append(sessions[w.session[i]], i)
 		}
 	}

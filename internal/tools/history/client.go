@@ -56,7 +56,8 @@ func (c *Client) Close() { c.conn.Close() }
 // Broken the connection cannot be used any more.
 func (c *Client) Do(op Op, size int) Outcome {
 	_ = c.conn.SetDeadline(time.Now().Add(c.timeout))
-	if c.text {
+	text := c.text || op.touches()
+	if text {
 		c.out = appendText(c.out[:0], op, size)
 	} else {
 		c.out = appendMeta(c.out[:0], op, size)
@@ -73,7 +74,7 @@ func (c *Client) Do(op Op, size int) Outcome {
 	}
 	var out Outcome
 	var ok bool
-	if c.text {
+	if text {
 		out, ok, err = c.textAnswer(op, line)
 	} else {
 		out, ok, err = c.metaAnswer(op, line)
@@ -170,6 +171,10 @@ func appendText(b []byte, op Op, size int) []byte {
 		return fmt.Appendf(b, "gets %s\r\n", op.Key)
 	case Delete:
 		return fmt.Appendf(b, "delete %s\r\n", op.Key)
+	case Touch:
+		return fmt.Appendf(b, "touch %s %d\r\n", op.Key, op.TTL)
+	case Gat:
+		return fmt.Appendf(b, "gats %d %s\r\n", op.TTL, op.Key)
 	case Incr, Decr:
 		return fmt.Appendf(b, "%v %s %d\r\n", op.Kind, op.Key, op.Delta)
 	case Flush:
@@ -255,11 +260,12 @@ func (c *Client) textAnswer(op Op, line string) (out Outcome, ok bool, err error
 	if len(fields) == 0 {
 		return out, false, nil
 	}
+	reads := op.Kind == Get || op.Kind == Gat
 	conditional := op.Kind == Add || op.Kind == Replace || op.Kind == Append || op.Kind == Prepend
 	counts := op.Kind == Incr || op.Kind == Decr
 	switch fields[0] {
 	case "VALUE":
-		if op.Kind != Get || len(fields) != 5 || fields[1] != op.Key {
+		if !reads || len(fields) != 5 || fields[1] != op.Key {
 			return out, false, nil
 		}
 		out.Status = Hit
@@ -274,7 +280,9 @@ func (c *Client) textAnswer(op Op, line string) (out Outcome, ok bool, err error
 		end, err := c.line()
 		return out, end == "END", err
 	case "END":
-		return Outcome{Status: Miss}, op.Kind == Get, nil
+		return Outcome{Status: Miss}, reads, nil
+	case "TOUCHED":
+		return Outcome{Status: Touched}, op.Kind == Touch, nil
 	case "STORED":
 		return Outcome{Status: Stored}, conditional || op.Kind == Set || op.Kind == CAS, nil
 	case "NOT_STORED":
@@ -282,7 +290,7 @@ func (c *Client) textAnswer(op Op, line string) (out Outcome, ok bool, err error
 	case "EXISTS":
 		return Outcome{Status: Exists}, op.Kind == CAS, nil
 	case "NOT_FOUND":
-		return Outcome{Status: NotFound}, op.Kind == CAS || op.Kind == Delete || counts, nil
+		return Outcome{Status: NotFound}, op.Kind == CAS || op.Kind == Delete || op.Kind == Touch || counts, nil
 	case "DELETED":
 		return Outcome{Status: Deleted}, op.Kind == Delete, nil
 	case "OK":

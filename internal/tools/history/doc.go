@@ -24,6 +24,8 @@
 //	ExactCounter   no increment is lost or executed twice, and all results differ
 //	BoundedCounter no increment is executed twice
 //	OneWinner      no two cas of one version are stored
+//	SomeOrder      concurrent commands leave a key as some order of them does on one memcached
+//	NotRevived     no touch brings a deleted item back
 //
 // The first four check the levels at which one leader orders all writes. The next five check
 // those at which replicas execute commands independently and the last writer wins. A [Survey]

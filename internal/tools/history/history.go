@@ -24,10 +24,12 @@ const (
 	Decr
 	Delete
 	Flush // removes all keys
+	Touch // only in Bursts, as is Gat
+	Gat
 )
 
 func (k Kind) String() string {
-	return [...]string{"get", "set", "add", "replace", "cas", "append", "prepend", "incr", "decr", "delete", "flush_all"}[k]
+	return [...]string{"get", "set", "add", "replace", "cas", "append", "prepend", "incr", "decr", "delete", "flush_all", "touch", "gat"}[k]
 }
 
 // Op is one command. Values consist of tokens that no other command writes, so that a value identifies its
@@ -44,7 +46,7 @@ type Op struct {
 
 func (o Op) String() string {
 	switch o.Kind {
-	case Get, Delete:
+	case Get, Delete, Touch, Gat:
 		return fmt.Sprintf("%v %s%s", o.Kind, o.Key, o.Read.flag())
 	case CAS:
 		return fmt.Sprintf("cas %s %s if %d", o.Key, o.Value, o.Compare)
@@ -75,12 +77,13 @@ const (
 	Deleted
 	Counted
 	Flushed
+	Touched
 	// Broken is an invalid response to the command, which is in Value.
 	Broken
 )
 
 func (s Status) String() string {
-	return [...]string{"?", "HIT", "MISS", "STORED", "NOT_STORED", "EXISTS", "NOT_FOUND", "DELETED", "COUNTED", "OK", "BROKEN"}[s]
+	return [...]string{"?", "HIT", "MISS", "STORED", "NOT_STORED", "EXISTS", "NOT_FOUND", "DELETED", "COUNTED", "OK", "TOUCHED", "BROKEN"}[s]
 }
 
 // Outcome is the response to a command.

@@ -31,6 +31,8 @@ type Trial struct {
 	// StableMembers: no controller was partitioned, started or stopped during the history. Then only
 	// one of several cas of one version succeeds, and no increment is lost, at any level.
 	StableMembers bool
+	// Connected reports whether that holds for a period, although StableMembers is not set; nil means never.
+	Connected func(from, to int64) bool
 	// Begin is the initial value of the counter of Increments.
 	Begin uint64
 	// Unsearched skips the search of [Linearizable], for histories with too much concurrency.
@@ -53,6 +55,9 @@ func Leaderless(level string) bool { return level == "causal" || level == "event
 
 // Judge runs all checkers for the level and the workload.
 func (t *Trial) Judge() []Finding {
+	if t.Workload.Name == Bursts.Name {
+		return t.judgeBursts()
+	}
 	var all []Finding
 	find := func(check string, err error) { all = append(all, Finding{check, err}) }
 	h, rules := t.History, t.Rules
@@ -116,6 +121,19 @@ func (t *Trial) Judge() []Finding {
 	}
 	if t.Workload.Name == UniqueSets.Name && !t.Rules.Lossy {
 		find("kept sets", t.kept())
+	}
+	return all
+}
+
+// judgeBursts checks the final states of the workload Bursts. The checks are the same at all levels.
+func (t *Trial) judgeBursts() []Finding {
+	if t.Final == nil {
+		return nil
+	}
+	all := []Finding{{"not revived", NotRevived(t.History, *t.Final, t.Rules)}}
+	if t.StableMembers || t.Connected != nil {
+		connected := func(from, to int64) bool { return t.StableMembers || t.Connected(from, to) }
+		all = append(all, Finding{"some order", SomeOrder(t.History, *t.Final, t.Rules, connected)})
 	}
 	return all
 }

@@ -62,6 +62,10 @@ const afterUnknown = 50 * time.Millisecond
 // Run records until ctx ends. It must be called only once.
 func (r *Recorder) Run(ctx context.Context) History {
 	r.Begin()
+	if r.Workload.Name == Bursts.Name {
+		r.bursts(ctx)
+		return r.History()
+	}
 	var wg sync.WaitGroup
 	for i := range r.Clients {
 		wg.Go(func() { r.client(ctx, i) })
@@ -148,9 +152,9 @@ func (r *Recorder) Answered() int64 { return r.progress.Load() }
 // worker is a sequence of clients: after a command of unknown outcome, a new client continues.
 type worker struct {
 	*Recorder
-	gen     *Gen
 	rand    *rand.Rand
 	text    bool
+	wary    bool // its last command had no valid response
 	client  int
 	session int
 	target  int
@@ -158,41 +162,54 @@ type worker struct {
 	events  History
 }
 
-func (r *Recorder) client(ctx context.Context, n int) {
+func (r *Recorder) newWorker(n int) *worker {
 	// Every fourth client uses the dialect that does not return the versions of writes.
 	w := &worker{Recorder: r, rand: rand.New(rand.NewPCG(r.Seed, uint64(n))), text: n%4 == 3 && r.Workload.Name != MixedLevelsName, target: n}
-	w.gen = NewGen(&r.Workload, n, w.rand, &r.progress)
 	w.client = int(r.clients.Add(1))
-	defer func() {
-		w.disconnect()
-		r.mu.Lock()
-		r.events = append(r.events, w.events...)
-		r.mu.Unlock()
-	}()
-	wary := false
+	return w
+}
+
+// finish adds the events of w to the history.
+func (w *worker) finish() {
+	w.disconnect()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.Recorder.events = append(w.Recorder.events, w.events...)
+}
+
+func (r *Recorder) client(ctx context.Context, n int) {
+	w := r.newWorker(n)
+	defer w.finish()
+	gen := NewGen(&r.Workload, n, w.rand, &r.progress)
 	for ctx.Err() == nil {
-		op := w.gen.Next(wary)
-		out, asked := w.do(ctx, op)
-		if !asked {
-			w.moveOn()
-			pause(ctx, afterUnknown)
+		op := gen.Next(w.wary)
+		out, answered := w.attempt(ctx, op)
+		if !answered {
 			continue
 		}
-		if out.Status == Unknown || out.Status == Broken {
-			w.disconnect()
-			w.client = int(r.clients.Add(1))
-			w.moveOn()
-			wary = true
-			pause(ctx, afterUnknown)
-			continue
-		}
-		wary = false
-		r.progress.Add(1)
-		w.gen.Observe(op, out)
+		gen.Observe(op, out)
 		if r.Pause > 0 {
 			pause(ctx, time.Duration(w.rand.Int64N(int64(2*r.Pause))))
 		}
 	}
+}
+
+// attempt executes op, and reports whether it got a valid response. If not, it prepares the next connection.
+func (w *worker) attempt(ctx context.Context, op Op) (out Outcome, answered bool) {
+	out, asked := w.do(ctx, op)
+	if out.Status != Unknown && out.Status != Broken {
+		w.wary = false
+		w.progress.Add(1)
+		return out, true
+	}
+	if asked {
+		w.disconnect()
+		w.client = int(w.clients.Add(1))
+		w.wary = true
+	}
+	w.moveOn()
+	pause(ctx, afterUnknown)
+	return out, false
 }
 
 // moveOn chooses the controller for the next connection, after a failure.

@@ -170,6 +170,9 @@ func (w *graph) checkFinal(key string, s Survey) error {
 			all = append(all, removal)
 		}
 	}
+	if slices.ContainsFunc(all, func(i int) bool { return w.h[i].Call >= s.Begin && w.readsRepeated(i) }) {
+		return nil // the version of the final item is unknown
+	}
 	for _, i := range all {
 		e := &w.h[i]
 		unobserved := e.Out.Status == Unknown && w.version[i] == 0

@@ -131,7 +131,7 @@ func all(prefix string) []history.Workload {
 	list := []history.Workload{
 		history.Registers, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed,
 		history.Removals, history.UniqueSets, history.Chained, history.Expiring, history.Large, history.Increments(prefix + "incr"),
-		history.MixedLevels(),
+		history.Bursts, history.MixedLevels(),
 	}
 	for i := range list {
 		list[i].Prefix = prefix
@@ -221,7 +221,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	r.survey(ctx)
 	r.progress("judging", 1)
 	lossy := r.evictions() > evicted
-	r.judge(lossy, faults)
+	r.judge(ctx, lossy, faults)
 	report := r.report(faults, problems, lossy)
 	if left := r.remove(ctx); left != nil {
 		report.Notes = append(report.Notes, fmt.Sprintf("keys that contain %s may be left: %v", r.prefix, left))
@@ -418,8 +418,23 @@ func (r *run) survey(ctx context.Context) {
 	}
 }
 
+// awaitCorrections surveys the keys of a job again while a check fails. If conditional commands race with sets and
+// deletes, all controllers may agree on an item that its owner is about to correct.
+func (r *run) awaitCorrections(ctx context.Context, j *job, trial history.Trial) {
+	wait, cancel := context.WithTimeout(ctx, min(r.Settle, history.CorrectionDelay))
+	defer cancel()
+	violated := func(f history.Finding) bool { return f.Err != nil }
+	for wait.Err() == nil && slices.ContainsFunc(j.findings, violated) {
+		time.Sleep(100 * time.Millisecond)
+		if s, err := j.rec.Settle(wait, r.Targets, j.h.Keys()); err == nil {
+			trial.Final, trial.Again = cmp.Or(trial.Again, &s), &s
+			j.findings = trial.Judge()
+		}
+	}
+}
+
 // judge runs the checkers for every workload.
-func (r *run) judge(lossy bool, faults []Fault) {
+func (r *run) judge(ctx context.Context, lossy bool, faults []Fault) {
 	deadline := r.Deadline
 	if r.Local != nil {
 		deadline = opTimeout + r.Slack
@@ -440,6 +455,10 @@ func (r *run) judge(lossy bool, faults []Fault) {
 				Deadline:   deadline, Overdue: overdue(level, faults, deadline), Losses: lost.all,
 			}
 			j.findings = trial.Judge()
+			races := j.rec.Workload.Name == history.Bursts.Name || j.rec.Workload.Name == history.Mixed.Name
+			if races && history.Leaderless(level) {
+				r.awaitCorrections(ctx, j, trial)
+			}
 			if lost.err != nil {
 				j.findings = append(j.findings, history.Finding{Check: "lost writes", Err: lost.err})
 			}

@@ -54,6 +54,8 @@ func Defects() []Defect {
 		{Name: "wandering", About: "the reads of a connection are served by any replica", Level: "eventual", Gossip: Wandering, Workload: "register", Check: "eventual"},
 		{Name: "blind-cas-eventual", About: "cas does not compare, and two succeed", Level: "eventual", Gossip: CarelessCAS, Workload: "cas", Check: "one winner"},
 		{Name: "twice-eventual", About: "some increments are executed twice", Level: "eventual", Gossip: Twofold, Workload: "incr", Check: "counter"},
+		{Name: "undone", About: "conditional commands undo concurrent sets and deletes", Level: "eventual", Gossip: Undoing, Workload: "burst", Check: "some order"},
+		{Name: "revived", About: "a touch brings a deleted item back", Level: "causal", Gossip: Undoing, Workload: "burst", Check: "not revived"},
 		{Name: "no-level", About: "reads that ask for linearizable are sequential", Level: "sequential", Log: Lagging, Read: NoLevel, Workload: "levels", Check: "reads as asked"},
 		{Name: "no-level-eventual", About: "reads that ask for linearizable are eventual", Level: "eventual", Gossip: AnyOrder, Read: NoLevel, Workload: "levels", Check: "reads as asked"},
 		{Name: "no-session", About: "reads that ask for sequential are eventual", Level: "linearizable", Read: NoSession, Workload: "levels", Check: "sequential"},

@@ -24,6 +24,7 @@ const (
 	CarelessCAS                    // cas does not compare
 	Twofold                        // some increments are executed twice
 	IdleDelete                     // a delete that finds no item does nothing
+	Undoing                        // a conditional command undoes the sets and deletes that it has not seen
 )
 
 // entry is the entry of a replica for a key.
@@ -217,6 +218,23 @@ func (c *Gossip) join(a, b int) {
 	}
 }
 
+// gather gives a replica the newest entry of a key. With advanceClocks, it keeps conditional commands from undoing
+// other writes.
+func (c *Gossip) gather(at int, key string) {
+	for other := range c.nodes {
+		if c.nodes[other].items[key].version > c.nodes[at].items[key].version {
+			c.join(at, other)
+		}
+	}
+}
+
+// advanceClocks makes all later writes newer than those of a replica.
+func (c *Gossip) advanceClocks(to int) {
+	for i := range c.nodes {
+		c.nodes[i].clock = max(c.nodes[i].clock, c.nodes[to].clock)
+	}
+}
+
 // Do executes op at a replica.
 func (c *Gossip) Do(at int, op history.Op) history.Outcome {
 	const home = 0
@@ -249,6 +267,10 @@ func (c *Gossip) Do(at int, op history.Op) history.Outcome {
 		c.join(home, at)
 		defer c.join(at, home)
 	}
+	if c.Fault != Undoing {
+		c.gather(home, op.Key)
+		defer c.advanceClocks(home)
+	}
 	cur, live := c.nodes[home].item(op.Key)
 	to := func(value string) history.Outcome {
 		return history.Outcome{Status: history.Stored, Version: c.write(home, op.Key, value, false)}
@@ -258,6 +280,11 @@ func (c *Gossip) Do(at int, op history.Op) history.Outcome {
 		return to(op.Value)
 	case op.Kind == history.Add, op.Kind == history.Replace, (op.Kind == history.Append || op.Kind == history.Prepend) && !live:
 		return history.Outcome{Status: history.NotStored}
+	case op.Kind == history.Touch, op.Kind == history.Gat:
+		if live && c.Fault == Undoing {
+			to(cur.value)
+		}
+		return touched(op, item{present: live, value: cur.value, version: cur.version})
 	case !live:
 		return history.Outcome{Status: history.NotFound}
 	case op.Kind == history.CAS && cur.version != op.Compare && c.Fault != CarelessCAS:

@@ -119,6 +119,8 @@ func (s *Log) Do(session int, op history.Op) history.Outcome {
 		return history.Outcome{Status: history.Flushed}
 	case op.Kind == history.Add, !cur.present && needsItem(op.Kind):
 		return history.Outcome{Status: history.NotStored}
+	case op.Kind == history.Touch, op.Kind == history.Gat:
+		return touched(op, cur)
 	case !cur.present:
 		return history.Outcome{Status: history.NotFound}
 	case op.Kind == history.CAS && cur.version != op.Compare && s.Fault != Careless:
@@ -144,6 +146,19 @@ func (s *Log) Do(session int, op history.Op) history.Outcome {
 		out.Status, out.Number = history.Counted, n
 		return out
 	})
+}
+
+// touched returns the response to a touch or gat.
+func touched(op history.Op, it item) history.Outcome {
+	switch {
+	case op.Kind == history.Gat && it.present:
+		return history.Outcome{Status: history.Hit, Value: it.value, Version: it.version}
+	case op.Kind == history.Gat:
+		return history.Outcome{Status: history.Miss}
+	case it.present:
+		return history.Outcome{Status: history.Touched}
+	}
+	return history.Outcome{Status: history.NotFound}
 }
 
 // needsItem reports whether a command answers NOT_STORED if its key has no item.

@@ -228,6 +228,7 @@ var (
 		"get": history.Get, "gets": history.Get, "mg": history.Get, "set": history.Set, "add": history.Add, "replace": history.Replace,
 		"append": history.Append, "prepend": history.Prepend, "cas": history.CAS, "ms": history.Set, "delete": history.Delete,
 		"md": history.Delete, "incr": history.Incr, "decr": history.Decr, "ma": history.Incr, "flush_all": history.Flush,
+		"touch": history.Touch, "gats": history.Gat,
 	}
 	modes = map[string]history.Kind{"ME": history.Add, "MR": history.Replace, "MA": history.Append, "MP": history.Prepend, "MD": history.Decr}
 )
@@ -258,6 +259,8 @@ func parse(r *bufio.Reader, fields []string) (op history.Op, err error) {
 	}
 	size := -1
 	switch fields[0] {
+	case "gats":
+		op.Key = fields[len(fields)-1]
 	case "mg":
 		op.Read = parseRead(args)
 	case "ms", "ma":
@@ -304,7 +307,7 @@ func parse(r *bufio.Reader, fields []string) (op history.Op, err error) {
 var (
 	text = map[history.Status]string{
 		history.Miss: "END", history.Stored: "STORED", history.NotStored: "NOT_STORED", history.Exists: "EXISTS",
-		history.NotFound: "NOT_FOUND", history.Deleted: "DELETED", history.Flushed: "OK",
+		history.NotFound: "NOT_FOUND", history.Deleted: "DELETED", history.Touched: "TOUCHED", history.Flushed: "OK",
 	}
 	meta = map[history.Status]string{
 		history.Miss: "EN", history.NotStored: "NS", history.Exists: "EX", history.NotFound: "NF", history.Deleted: "HD", history.Flushed: "OK",

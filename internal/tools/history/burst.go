@@ -1,0 +1,113 @@
+package history
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// SomeOrder checks a history of [Bursts]. It returns an error unless each key has, in s, a state that some order of its
+// burst gives on one memcached. Responses are not checked. It skips keys with a command of unknown outcome, and those
+// for whose period connected returns false.
+func SomeOrder(h History, s Survey, r Rules, connected func(from, to int64) bool) error {
+	return eachBurst(h, s, func(b *keyBurst, final Outcome) error {
+		unknown := slices.ContainsFunc(b.all, func(e Event) bool { return e.Out.Status == Unknown })
+		evicted := r.Lossy && final.Status == Miss
+		if unknown || evicted || len(b.commands) == 0 || !connected(b.period()) {
+			return nil
+		}
+		begin, commands := item{}, b.commands
+		if b.first != nil {
+			if r.MayLose != nil && r.MayLose(*b.first) {
+				return nil
+			}
+			if b.allSawFirst {
+				begin = item{present: true, value: burstFirst}
+			} else {
+				commands = append(History{*b.first}, commands...)
+			}
+		}
+		if reaches(begin, commands, item{present: final.Status == Hit, value: final.Value}) {
+			return nil
+		}
+		return fmt.Errorf("no order of these commands ends with %v:\n%s", final, story(b.all, 20))
+	})
+}
+
+// reaches reports whether some order of commands leads from one state to another.
+func reaches(from item, commands History, to item) bool {
+	if len(commands) == 0 {
+		return from == to
+	}
+	for i, e := range commands {
+		next := from
+		if !e.Op.touches() {
+			next, _ = step(from, e.Op, Outcome{}, map[uint64]string{e.Op.Compare: burstFirst})
+		}
+		if reaches(next, slices.Concat(commands[:i], commands[i+1:]), to) {
+			return true
+		}
+	}
+	return false
+}
+
+// NotRevived checks a history of [Bursts], whatever its faults. It returns an error if s has an item that a client has
+// deleted, and that nothing but touches can have brought back.
+func NotRevived(h History, s Survey, r Rules) error {
+	return eachBurst(h, s, func(b *keyBurst, final Outcome) error {
+		stores := func(e Event) bool { return e.puts() && !e.Op.touches() }
+		deletes := func(e Event) bool { return e.Out.Status == Deleted && (r.MayLose == nil || !r.MayLose(e)) }
+		if final.Status == Hit && slices.ContainsFunc(b.commands, deletes) && !slices.ContainsFunc(b.commands, stores) {
+			return fmt.Errorf("a deleted item has returned as %v:\n%s", final, story(b.all, 20))
+		}
+		return nil
+	})
+}
+
+// touches reports whether o changes only the expiry of an item.
+func (o Op) touches() bool { return o.Kind == Touch || o.Kind == Gat }
+
+// keyBurst is the history of one key of [Bursts].
+type keyBurst struct {
+	all         History
+	first       *Event  // the set before the burst; nil if there was none
+	allSawFirst bool    // otherwise it is concurrent with the burst
+	commands    History // the burst, in the order of calls
+}
+
+// period returns when the burst began and ended.
+func (b *keyBurst) period() (from, to int64) {
+	for _, e := range b.commands {
+		to = max(to, e.Return)
+	}
+	return b.commands[0].Call, to
+}
+
+// eachBurst calls check with the final state of each key, and returns the first error.
+func eachBurst(h History, s Survey, check func(b *keyBurst, final Outcome) error) error {
+	if err := sane(h); err != nil {
+		return err
+	}
+	if err := s.Agree(); err != nil {
+		return err
+	}
+	keys := h.perKey()
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		b := &keyBurst{all: keys[key], allSawFirst: true}
+		for _, e := range b.all {
+			switch {
+			case e.Op.Kind == Get:
+				b.allSawFirst = b.allSawFirst && e.Out.Status == Hit
+			case e.Op.Value == burstFirst:
+				b.first = &e
+			default:
+				b.commands = append(b.commands, e)
+			}
+		}
+		final, _ := s.final(key)
+		if err := check(b, final); err != nil {
+			return err
+		}
+	}
+	return nil
+}
