@@ -15,7 +15,10 @@ import (
 
 // Leave announces that this controller leaves on purpose, so that peers do not wait for failure detection. Only Close
 // should follow. It returns when all reachable peers have received the announcement, or with an error when ctx ends.
-func (c *Cluster) Leave(ctx context.Context) error {
+func (c *Cluster) Leave(ctx context.Context) error { return c.leave(ctx, false) }
+
+// leave implements Leave. keepsData becomes [Member.Stopped].
+func (c *Cluster) leave(ctx context.Context, keepsData bool) error {
 	ctx, cancel := context.WithTimeout(ctx, tcpTimeout)
 	defer cancel()
 	end, _ := ctx.Deadline()
@@ -27,7 +30,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	for _, m := range c.Members() {
 		if m.Alive && !m.Self {
 			// If the call fails, the peer considers this member failed until another member passes the announcement on.
-			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, nil) })
+			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, wire.AppendFlag(nil, keepsData)) })
 		}
 	}
 	wg.Wait()
@@ -35,20 +38,34 @@ func (c *Cluster) Leave(ctx context.Context) error {
 }
 
 // handleLeave handles the call of a peer that leaves.
-func (c *Cluster) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, error) {
-	c.members.markLeft(from, time.Now())
+func (c *Cluster) handleLeave(_ context.Context, from uint64, request []byte) ([]byte, error) {
+	c.members.markLeft(from, announced(request))
 	return nil, nil
 }
 
-// markLeft records that a member announced its leaving at a certain time.
-func (m *members) markLeft(id uint64, at time.Time) {
+// departure is the announcement of a member or a replica that leaves.
+type departure struct {
+	at        time.Time
+	keepsData bool
+}
+
+// announced returns the departure in a callLeave that has just arrived. Earlier releases send an empty request.
+func announced(request []byte) departure {
+	r := wire.Reader{Rest: request}
+	return departure{at: time.Now(), keepsData: r.Flag()}
+}
+
+// markLeft records that a member announced its leaving.
+func (m *members) markLeft(id uint64, d departure) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.byID[id]
-	if r == nil || r.left() || !at.After(r.leftAt) {
+	if r == nil || r.left() || !d.at.After(r.leftAt) {
 		return
 	}
-	r.leftAt = at
+	// A peer may pass on an announcement that has arrived here, too, and does so without keepsData.
+	r.keepsData = d.keepsData || (r.keepsData && r.leaves())
+	r.leftAt = d.at
 	if r.left() {
 		m.changedLocked()
 	}
@@ -95,6 +112,6 @@ func (m *members) mergeLeft(b []byte) {
 		if c.Bad || ago > uint64(forgetAfter.Milliseconds()) {
 			return
 		}
-		m.markLeft(id, time.Now().Add(-time.Duration(ago)*time.Millisecond))
+		m.markLeft(id, departure{at: time.Now().Add(-time.Duration(ago) * time.Millisecond)})
 	}
 }

@@ -95,7 +95,7 @@ func TestLateUpdateAfterLeave(t *testing.T) {
 		ready := func() bool { m, _ := a.Member(b.o.ID); return m.Ready }
 		b.SetReady(true)
 		attunetest.Eventually(t, "it is ready", ready)
-		a.members.markLeft(b.o.ID, time.Now())
+		a.members.markLeft(b.o.ID, departure{at: time.Now()})
 		b.SetReady(false)
 		attunetest.Eventually(t, "it is not ready", func() bool { return !ready() })
 		b.Close()

@@ -36,6 +36,7 @@ type Member struct {
 	Expect   int
 	Alive    bool      // according to gossip, and not in a foreign cluster
 	Left     bool      // it left on purpose: see [Cluster.Leave]
+	Stopped  bool      // it has Left by [Port.Stop], and its announcement has arrived here
 	Died     time.Time // when gossip last reported its failure here; zero if it never has
 	Self     bool
 	Ready    bool // it announces that it serves clients
@@ -69,6 +70,7 @@ type record struct {
 	aliveSince time.Time // start of the latest period in which it was alive
 	diedAt     time.Time // end of that period
 	leftAt     time.Time // when it announced that it leaves
+	keepsData  bool      // by that announcement
 	formerLeft uint64    // the id of the last replaced instance that had announced its leaving
 }
 
@@ -179,6 +181,7 @@ func (m *members) isAlive(r *record) bool { return r.alive && !foreign(r.cluster
 func (m *members) memberLocked(r *record) Member {
 	out := r.member(r.name, m.isAlive(r), false)
 	out.Gossip, out.Left = r.gossip, r.left()
+	out.Stopped = out.Left && r.keepsData
 	out.Died = r.diedAt
 	return out
 }

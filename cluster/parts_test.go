@@ -119,7 +119,7 @@ func TestLeavingOutlastsAQuickRestart(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		start(2)
-		c.members.markLeft(2, time.Now())
+		c.members.markLeft(2, departure{at: time.Now()})
 		start(3)
 		start(4)
 		if left, crashed := c.ReplacedAfterLeaving("b", 2), c.ReplacedAfterLeaving("b", 3); !left || crashed {

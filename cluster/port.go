@@ -12,6 +12,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/internal/wire"
 )
 
 // Port connects the replicas of one shard: their frames, calls and streams have handlers of
@@ -26,7 +28,7 @@ type Port struct {
 	replicas           atomic.Pointer[map[uint64]uint16] // incarnations by controller; nil if incarnation is 0
 	attempt            uint16                            // see Cluster.OpenMetadata
 	retired            atomic.Bool
-	left               sync.Map // by replica id, the time.Time when it announced that it leaves
+	left               sync.Map // by replica id, its departure
 
 	frames    [256]atomic.Pointer[frameHandler]
 	callees   [256]atomic.Pointer[callHandler]
@@ -153,17 +155,22 @@ func (p *Port) Retire() { p.retired.Store(true) }
 
 // Leave announces a departure. In a cluster with one shard it calls [Cluster.Leave]. Otherwise it notifies the other
 // replicas that this one leaves, while its controller stays.
-func (p *Port) Leave(ctx context.Context) error {
+func (p *Port) Leave(ctx context.Context) error { return p.leave(ctx, false) }
+
+// Stop is Leave for a member that keeps its data, and may return with it.
+func (p *Port) Stop(ctx context.Context) error { return p.leave(ctx, true) }
+
+func (p *Port) leave(ctx context.Context, keepsData bool) error {
 	switch {
 	case p.isOnlyShard():
-		return p.cluster.Leave(ctx)
+		return p.cluster.leave(ctx, keepsData)
 	case p.incarnation == 0:
 		return nil // its members are the controllers
 	}
 	var notifying sync.WaitGroup
 	for _, m := range p.Members() {
 		if m.Alive && !m.Self {
-			notifying.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, nil) }) // not retried if a peer misses it
+			notifying.Go(func() { _, _ = p.call(ctx, m.ID, callLeave, wire.AppendFlag(nil, keepsData)) }) // not retried if a peer misses it
 		}
 	}
 	notifying.Wait()
@@ -171,8 +178,8 @@ func (p *Port) Leave(ctx context.Context) error {
 }
 
 // handleLeave handles the call of a replica that leaves.
-func (p *Port) handleLeave(_ context.Context, from uint64, _ []byte) ([]byte, error) {
-	p.left.Store(from, time.Now())
+func (p *Port) handleLeave(_ context.Context, from uint64, request []byte) ([]byte, error) {
+	p.left.Store(from, announced(request))
 	p.cluster.members.changed()
 	return nil, nil
 }
@@ -269,9 +276,10 @@ func (p *Port) Members() []Member {
 			m.ID = ReplicaID(m.ID, incarnation)
 			// A controller's leaving does not mean that a peer has the data of its replica: only the replica's own
 			// announcement means that. A replica that keeps its data rejoins when its controller restarts.
-			m.Left = false
-			if at, left := p.left.Load(m.ID); left && at.(time.Time).After(since) {
+			m.Left, m.Stopped = false, false
+			if d, left := p.left.Load(m.ID); left && d.(departure).at.After(since) {
 				m.Alive, m.Ready, m.Left = false, false, true
+				m.Stopped = d.(departure).keepsData
 			}
 			held = append(held, m)
 		}

@@ -50,7 +50,7 @@ func (e *Engine) leave() error {
 	err := e.handOver()
 	last := e.o.Shard == nil && len(e.others()) == 0
 	if err != nil && e.returns() && !last {
-		// Peers collect tombstones and evict lost items without a member that has left, but wait for an absent one.
+		// Peers soon collect tombstones and evict lost items without a stopped member, but wait for an absent one.
 		return nil
 	}
 	replicated := e.core.Unreplicated() == 0
@@ -61,7 +61,11 @@ func (e *Engine) leave() error {
 	others := e.core.Status().Peers
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = e.cluster.Leave(ctx) // a member that misses it considers this one absent
+	announce := e.cluster.Leave
+	if e.returns() && !e.passed.Load() {
+		announce = e.cluster.Stop
+	}
+	_ = announce(ctx) // a member that misses it considers this one absent
 	switch {
 	case err == nil || e.returns():
 	case e.forGood.Load() || !errors.Is(err, errNoSuccessor):

@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/collect"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
@@ -48,6 +49,7 @@ type members struct {
 	renewal    renewal
 	ident      disk.Identity
 	size       clusterSize // unused with shards
+	stopped    stopList
 	fatal      chan error
 	died       atomic.Bool // the journal has failed: local changes are no longer replicated
 	blocked    atomic.Bool // the last flush has left updates for a busy link
@@ -175,6 +177,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		}
 		handle(kind, func(from uint64, body []byte) { e.owners.Step(from, kind, body) }, cluster.Limit(cluster.MaxFrame))
 	}
+	e.cluster.Handle(wire.FrameStopped, e.learnStops)
 	e.cluster.HandleCall(wire.CallTakeOver, e.serveTakeOver)
 	e.cluster.HandleCall(wire.CallProgress, e.serveProgress)
 	e.cluster.HandleCall(wire.CallOwners, e.serveOwners)
@@ -361,6 +364,8 @@ func (e *Engine) every(d time.Duration, fn func()) {
 func (e *Engine) tickLoop() {
 	tick := time.NewTicker(peers.DigestEvery)
 	defer tick.Stop()
+	var stopped []collect.Stopped
+	var repeated time.Time
 	for {
 		select {
 		case <-tick.C:
@@ -369,13 +374,21 @@ func (e *Engine) tickLoop() {
 			e.core.Tick()
 			e.owners.Tick()
 			e.cluster.SetReady(e.core.Unfit() == nil)
+			if len(stopped) > 0 && time.Since(repeated) >= repeatStopsEvery {
+				repeated = time.Now()
+				e.repeatStops(stopped)
+				wake(e.changed) // a stop also ends by its age
+			}
 		case <-e.replica.Queue().Relieved():
 			e.core.BackendRelieved()
 		case <-e.changed:
+			all := e.cluster.Members()
+			stopped = e.stoppedMembers(all)
+			e.core.SetStopped(stopped)
 			if e.o.Shard == nil {
-				e.core.SetSize(e.size.count(e.cluster.Members(), e.cluster.Cluster().Hash()))
+				e.core.SetSize(e.size.count(all, stopped, e.cluster.Cluster().Hash()))
 			}
-			e.core.SetMembers(e.memberList(), nil)
+			e.core.SetMembers(e.memberList(all, stopped), nil)
 			e.owners.Refresh()
 		case <-e.ctx.Done():
 			return
@@ -391,12 +404,12 @@ func (e *Engine) hasFasterOwner() bool {
 	})
 }
 
-// memberList is the other members of this cluster, including absent ones.
-func (e *Engine) memberList() []peers.Member {
+// memberList is the other members of this cluster, including absent ones, but not stopped ones.
+func (e *Engine) memberList(all []cluster.Member, stopped []collect.Stopped) []peers.Member {
 	var ms []peers.Member
 	hash := e.cluster.Cluster().Hash()
-	for _, m := range e.cluster.Members() {
-		if !m.Self && !m.Left && m.Cluster == hash {
+	for _, m := range all {
+		if !m.Self && !m.Left && m.Cluster == hash && !hasStopped(stopped, m.ID) {
 			ms = append(ms, peers.Member{ID: m.ID, Name: m.Name, Alive: m.Alive})
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/collect"
 )
 
 // sizeFile is the file in the data directory that has the number of members. It is no record of the journal, which
@@ -33,23 +34,29 @@ type clusterSize struct {
 }
 
 // count returns how many members the cluster with the given hash has, including absent ones and this one.
-func (s *clusterSize) count(all []cluster.Member, hash uint64) int {
+func (s *clusterSize) count(all []cluster.Member, stopped []collect.Stopped, hash uint64) int {
 	if s.left == nil {
 		s.left = make(map[string]bool)
 	}
-	listed, expected := 1, s.former
+	listed, expect := 1, 0
 	for _, m := range all {
 		switch {
 		case m.Self:
-			expected = max(expected, m.Expect)
+			expect = m.Expect
 		case m.Cluster != hash:
-		case m.Left:
+		case m.Left, hasStopped(stopped, m.ID):
 			s.left[m.Name] = true
 		default:
 			delete(s.left, m.Name)
 			listed++
 		}
 	}
+	for _, m := range stopped {
+		if !s.left[m.Name] {
+			expect-- // it stopped before the restart, so former may leave it out already
+		}
+	}
+	expected := max(s.former, expect)
 	if listed >= expected {
 		clear(s.left) // they were replaced
 	}

@@ -38,7 +38,7 @@ const (
 
 // Between replicas that gossip. The number 74 is retired.
 const (
-	GossipUpdates byte = 64 // this and the kinds through GossipMissing are frames
+	GossipUpdates byte = 64 // this and the kinds through GossipStopped are frames
 	GossipDigest  byte = 65
 	GossipCells   byte = 66 // a reconciliation requests cells of the sketch
 	GossipCellsOf byte = 67 // the requested cells
@@ -50,6 +50,7 @@ const (
 	GossipFull    byte = 73 // requests a whole digest
 	GossipTrace   byte = 75 // the next GossipForward has ops that are traced
 	GossipMissing byte = 76 // requests the updates in gaps
+	GossipStopped byte = 89 // the members that have stopped with their data
 
 	CallHello    byte = 77 // which cluster a member belongs to
 	StreamBytes  byte = 77 // the values of a replica

@@ -39,8 +39,8 @@
 // was last confirmed.
 //
 // collect.go has what every member does, coordinate.go the coordinator, pass.go the dropping of tombstones, pressure.go
-// what changes when they are many, minority.go which members may agree, and frame.go the frames. A Collector has no
-// lock.
+// what changes when they are many, minority.go which members may agree, stopped.go the wait for members that have
+// stopped, and frame.go the frames. A Collector has no lock.
 package collect
 
 import (
@@ -126,6 +126,7 @@ type Collector struct {
 	pass     pass
 	pressure pressure
 	presence presence
+	stops    stops
 
 	behind   bool          // peers collected tombstones without this member: it must reconcile
 	pulling  bool          // a reconciliation is in progress
@@ -193,7 +194,7 @@ func New(st *state.State, table *peers.Table, net wire.Network, syncer Syncer, o
 	return &Collector{
 		Options: o, state: st, peers: table, net: net, syncer: syncer,
 		absent: make(map[uint64]time.Duration), expelled: make(map[uint64]bool), matched: make(map[uint64]bool),
-		covered: make(map[uint64]uint64),
+		covered: make(map[uint64]uint64), stops: stops{reported: make(map[Stopped]bool)},
 	}
 }
 
@@ -413,6 +414,8 @@ func (c *Collector) Step(from uint64, body []byte) {
 	case StepRequest:
 		c.requested = true
 		c.learnExpelled(f.expelled, now)
+	case StepWaive:
+		c.stops.waived = len(c.stops.members) > 0
 	case StepPrepare:
 		c.send(from, c.prepare(from, &f, now))
 	case StepCover:
@@ -485,7 +488,7 @@ func (c *Collector) refuses(from uint64, f *frame, now time.Duration) refusal {
 		return refuseBehind
 	case c.collecting(), v != nil && (v.coordinator != from || f.horizon < v.horizon):
 		return refuseBusy
-	case party != f.participants:
+	case party != f.participants, c.waitsForStopped(now) != "":
 		return refuseMembers
 	case hlc.Millis(f.horizon) > c.latestHorizon(now):
 		return refuseClock
@@ -563,6 +566,7 @@ func (c *Collector) adopt(now time.Duration) {
 		}
 	}
 	c.noteExpelled(v, now)
+	c.noteStoppedExpelled(v, now)
 	c.presence.lastAgreed = now
 	c.stats.Runs++
 	c.stats.LastRun, c.stats.Waits = now, ""

@@ -148,6 +148,7 @@ func TestGCFrames(t *testing.T) {
 		{step: StepCommit, horizon: 9},
 		{step: StepRefuse, horizon: 9, why: refuseClock},
 		{step: StepAbort, horizon: 9},
+		{step: StepWaive},
 	} {
 		b := f.append(nil)
 		got, ok := parseFrame(b)

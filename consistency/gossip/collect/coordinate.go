@@ -1,6 +1,7 @@
 package collect
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -33,6 +34,9 @@ func (c *Collector) begin(now time.Duration) {
 	st := c.state.Replica.Stats()
 	worth := st.Tombstones > 0 && (st.Tombstones*fewTombstones >= st.Items || now-c.stats.LastRun >= gcRare*c.Every)
 	if first != c.state.ID {
+		if worth && c.waives(now) {
+			c.send(first, frame{step: StepWaive})
+		}
 		if worth || len(c.expelled) > 0 {
 			c.send(first, frame{step: StepRequest, expelled: slices.Sorted(maps.Keys(c.expelled))})
 		}
@@ -55,6 +59,9 @@ func (c *Collector) begin(now time.Duration) {
 		return
 	}
 	c.run = &agreement{promise: c.promise, step: StepPrepare, answers: make(map[uint64]frame), moved: now, sentAt: now}
+	if c.waives(now) {
+		c.toAll(frame{step: StepWaive})
+	}
 	c.toAll(f)
 	c.answered(c.state.ID, &reply, now)
 }
@@ -111,7 +118,7 @@ func (c *Collector) proposal(now time.Duration) (f frame, why string) {
 			return f, p.Name + " is away, and may have the only copy of older items"
 		}
 	}
-	if why := c.waitsForUnlisted(now); why != "" {
+	if why := cmp.Or(c.waitsForUnlisted(now), c.waitsForStopped(now)); why != "" {
 		return f, why
 	}
 	horizon := upTo - c.usualAge().Milliseconds()

@@ -26,6 +26,8 @@ const (
 	// StepRefuse, to the coordinator, and StepAbort, from it: the agreement has failed.
 	StepRefuse
 	StepAbort
+	// StepWaive, to the coordinator or from it: the next agreement does not wait for stopped members.
+	StepWaive
 	stepsEnd
 )
 
@@ -50,7 +52,7 @@ func (r refusal) String() string {
 	}[r]
 }
 
-// frame is the message of one step. Every frame except a request names the horizon of its agreement.
+// frame is the message of one step. Every frame except a request and a waiver names the horizon of its agreement.
 //
 //	step u8
 //	request             expelled
@@ -61,6 +63,7 @@ func (r refusal) String() string {
 //	commit   horizon u64
 //	refuse   horizon u64    why u8
 //	abort    horizon u64
+//	waive
 //
 // where expelled is uvarint count; each: id u64. Lists are in ascending order.
 type frame struct {
@@ -82,6 +85,9 @@ type frame struct {
 func (f *frame) append(b []byte) []byte {
 	le := binary.LittleEndian
 	b = append(b, f.step)
+	if f.step == StepWaive {
+		return b
+	}
 	if f.step == StepRequest {
 		return wire.AppendIDs(b, f.expelled)
 	}
@@ -110,6 +116,9 @@ func (f *frame) append(b []byte) []byte {
 func parseFrame(b []byte) (f frame, ok bool) {
 	r := wire.NewReader(b)
 	f.step = r.U8()
+	if f.step == StepWaive {
+		return f, r.End()
+	}
 	if f.step == StepRequest {
 		f.expelled = r.IDs()
 		return f, r.End()

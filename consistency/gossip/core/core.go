@@ -190,6 +190,20 @@ func (k *Core) SetSize(members int) {
 	k.gc.Size = members
 }
 
+// SetStopped calls [collect.Collector.SetStopped].
+func (k *Core) SetStopped(members []collect.Stopped) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.gc.SetStopped(members)
+}
+
+// TombstoneMaxAge returns that field of the Tuning in use.
+func (k *Core) TombstoneMaxAge() time.Duration {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.gc.MaxAge
+}
+
 // SetIsolated sets [collect.Collector.Isolated].
 func (k *Core) SetIsolated(isolated bool) {
 	k.mu.Lock()

@@ -25,8 +25,10 @@ const (
 	FrameFull    = peerwire.GossipFull
 	FrameTrace   = peerwire.GossipTrace
 	FrameMissing = peerwire.GossipMissing
-	// FramesEnd follows the last kind of frame.
+	// FramesEnd follows the last kind of frame for the core and the owners.
 	FramesEnd = FrameMissing + 1
+
+	FrameStopped = peerwire.GossipStopped
 
 	CallHello    = peerwire.CallHello
 	CallOwners   = peerwire.CallOwners

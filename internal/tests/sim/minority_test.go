@@ -139,7 +139,11 @@ func TestSimOverflowWhileCutOffDropsNothing(t *testing.T) {
 func TestSimShrunkClusterCollects(t *testing.T) {
 	bothStorages(t, gossipLevels, shape{controllers: 3}, func(w *world) {
 		for _, leaver := range w.except(w.n(1)) {
-			w.must(w.stop(leaver))
+			if w.durable {
+				w.leave(leaver)
+			} else {
+				w.must(w.stop(leaver))
+			}
 			w.bury(w.n(1), leaver.name, 20)
 			w.awaitCollected()
 		}

@@ -17,7 +17,7 @@ func TestSimOrderlyRestartReportsNoLoss(t *testing.T) {
 		w.must(w.stop(w.n(3)))
 		w.doAll(w.n(1), history.Delete, deleted, "")
 		w.displaceUpdates(w.n(1))
-		w.awaitCollected()
+		w.endWait()
 		writers := w.startWriters(w.n(1), w.n(2))
 		w.net.SetQuality(20*time.Millisecond, 0)
 		w.start(w.n(3))
@@ -31,7 +31,7 @@ func TestSimOrderlyRestartReportsNoLoss(t *testing.T) {
 			w.t.Errorf("items were dropped %d times, with %d reports of a loss", drops, reports)
 		}
 	}
-	s := shape{controllers: 3, durable: true}
+	s := modestTrio
 	t.Run("one shard", func(t *testing.T) { everyLevel(t, gossipLevels, s, test) })
 	s.level, s.shards = eventual, 4
 	t.Run("shards", func(t *testing.T) { simulate(t, s, test) })
@@ -40,7 +40,7 @@ func TestSimOrderlyRestartReportsNoLoss(t *testing.T) {
 // displaceUpdates writes so much that earlier updates cannot be retransmitted.
 func (w *world) displaceUpdates(m *machine) { w.fill(m, "large", 40, strings.Repeat("v", 500_000)) }
 
-// Peers do not wait for a controller that has left, so they report no expulsion if it returns in a partition.
+// Peers raise no alarm when tombstones end their wait for a stopped controller. So they must if that has cost writes.
 func TestSimWritesBehindTheHorizonAreReported(t *testing.T) {
 	test := func(w *world, displaced bool) {
 		w.fill(w.n(3), "before", 1, "v")
@@ -53,8 +53,7 @@ func TestSimWritesBehindTheHorizonAreReported(t *testing.T) {
 			w.displaceUpdates(w.n(3))
 		}
 		time.Sleep(30 * time.Second)
-		w.bury(w.n(1), "deleted", 20)
-		time.Sleep(30 * time.Second)
+		w.endWait()
 		w.heal()
 		w.awaitHealthy()
 		time.Sleep(30 * time.Second)
@@ -62,7 +61,7 @@ func TestSimWritesBehindTheHorizonAreReported(t *testing.T) {
 			w.t.Errorf("no loss is reported, but %v", err)
 		}
 	}
-	s := shape{controllers: 3, durable: true}
+	s := modestTrio
 	t.Run("retransmitted", func(t *testing.T) { everyLevel(t, gossipLevels, s, func(w *world) { test(w, false) }) })
 	t.Run("reconciled", func(t *testing.T) { everyLevel(t, gossipLevels, s, func(w *world) { test(w, true) }) })
 }
