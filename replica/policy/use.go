@@ -86,7 +86,9 @@ func (p *Policy) NoteWrite(s *index.Segment, e *index.Entry, before int64, now u
 	} else {
 		p.use.note(e, now)
 	}
-	growth := p.room.EntryFootprint(e) - before
+	footprint := p.room.EntryFootprint(e)
+	p.room.NoteItem(footprint)
+	growth := footprint - before
 	if growth <= 0 || p.room.TighterLimit() == 0 {
 		return
 	}

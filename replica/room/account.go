@@ -42,6 +42,7 @@ type Account struct {
 	limit   atomic.Int64                         // see Limit
 	full    atomic.Int64                         // see Own
 	charged atomic.Int64                         // bytes of tombstones that count against the limit
+	largest atomic.Int64                         // see Usage.Largest
 	pools   [Disk + 1]atomic.Pointer[membership] // by the kind of resource; nil before the first grant
 	bound   bound                                // in a backend with a capacity
 

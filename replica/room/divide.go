@@ -217,21 +217,28 @@ func lesser[T int64 | float64](limit, other T) T { return min(limit, cmp.Or(othe
 
 // shrinkFullest gives shards a limit, and lowers it for some until all fit into room. It is for items that may be larger
 // than a share, as lend would evict all of these at once. Keys are spread evenly, so the shards with the most items have
-// the oldest items.
+// the oldest items. Hash tags and client-hashing may spread them unevenly, so no shard gives up more of its share than the
+// largest item needs.
 func shrinkFullest(shards []*claim, limit, room float64) {
-	excess := -room
+	excess, largest := -room, 0.0
 	for _, s := range shards {
 		s.limit = limit
 		excess += min(s.used, limit)
+		largest = max(largest, s.last.Largest)
 	}
+	share := room / float64(len(shards))
+	kept := share - largest
 	byItems := func(a, b *claim) int { return cmp.Compare(b.last.Items, a.last.Items) }
 	for _, s := range slices.SortedStableFunc(slices.Values(shards), byItems) {
 		if excess <= 0 || s.last.Items == 0 {
 			return
 		}
 		size := min(s.used, limit)
+		if size <= kept {
+			continue
+		}
 		// A quarter of a shard that has just got a large item may be more than all of its older items.
-		cut := min(excess, size/4, room/float64(len(shards))/4)
+		cut := min(excess, size/4, share/4, size-kept)
 		s.limit = size - cut
 		excess -= max(cut, size/float64(s.last.Items)) // the shard evicts at least one item
 	}

@@ -75,7 +75,7 @@ func (m *Holder) Usage() Usage {
 	u := Usage{Grant: a.Granted(m.Kind), Items: a.index.Len()}
 	switch {
 	case m.Kind == Memory:
-		u.Used = float64(a.Usage())
+		u.Used, u.Largest = float64(a.Usage()), float64(a.largest.Load())
 	case m.Kind == Disk:
 		u.Used = float64(a.index.BackendBytes()) / float64(m.Size)
 	case !a.evicts():
@@ -104,6 +104,13 @@ func (m *Holder) Grant(g Grant) {
 		a.bound.bytes.Store(int64(math.Ceil(g.Limit * float64(m.Size))))
 	case Servers:
 		a.store.SetShare(g.Limit)
+	}
+}
+
+// NoteItem records the footprint of an item that was written.
+func (a *Account) NoteItem(bytes int64) {
+	for largest := a.largest.Load(); bytes > largest; largest = a.largest.Load() {
+		a.largest.CompareAndSwap(largest, bytes)
 	}
 }
 

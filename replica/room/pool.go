@@ -66,6 +66,7 @@ type Member interface {
 type Usage struct {
 	Used     float64 // what counts against its limit
 	Occupied float64 // what lasting keyspaces cannot have; it is less than Used while servers hold less than they report
+	Largest  float64 // of Memory: the largest item that it has ever had
 	Items    int
 	Grant    // its last one; zero before the first
 }
