@@ -50,7 +50,13 @@ type Missing struct {
 	hurry    atomic.Bool  // a server was reset
 	wakeup   chan struct{}
 	blocked  atomic.Pointer[error] // why the last round has failed
+
+	wantsHorizon atomic.Bool // see TakeWantsHorizon
 }
+
+// TakeWantsHorizon reports whether a value was restored to shared servers since the last call. If the record of a lost
+// write is in its way, that succeeds only after the horizon of tombstone collection has passed that write.
+func (m *Missing) TakeWantsHorizon() bool { return m.wantsHorizon.Swap(false) }
 
 // Outlook says how far the record can be trusted at present.
 type Outlook struct {

@@ -114,7 +114,7 @@ func (st *servers) sending(ctx context.Context, writes []kvadapter.Write) {
 		}
 		w.Keep = st.renewer.keepOf(s, w)
 		if shared {
-			w.UpTo = replaceable(s, e, w.Record.Stamp.Version)
+			w.UpTo = st.replaceable(s, e, w.Record.Stamp.Version)
 		}
 		s.Unlock()
 	}
@@ -123,9 +123,11 @@ func (st *servers) sending(ctx context.Context, writes []kvadapter.Write) {
 
 // replaceable returns the newest version that a write with a stamp may replace on shared servers. A newer record is that
 // of a peer whose change has not arrived here. e is the entry of the key, or nil.
-func replaceable(s *index.Segment, e *index.Entry, stamp attune.Version) attune.Version {
+func (st *servers) replaceable(s *index.Segment, e *index.Entry, stamp attune.Version) attune.Version {
 	if e != nil && !e.Bare() && s.StoredOf(e) == stamp {
-		return e.Version() // a touch of these bytes may have won over a concurrent write of newer ones
+		// A touch of these bytes may have won over a concurrent write of newer ones. And a change up to the horizon that
+		// has not arrived was lost with its controller, whose record would block this one for ever.
+		return max(e.Version(), st.index.Collected())
 	}
 	return stamp
 }
@@ -144,6 +146,9 @@ func (st *servers) sent(w *kvadapter.Write, o writebehind.Outcome) {
 
 func (st *servers) write(s *index.Segment, e *index.Entry, rec *Content, done func(error)) {
 	st.auditor.restored.Store(true)
+	if st.cleaner.shared() {
+		st.missing.wantsHorizon.Store(true)
+	}
 	st.external.write(s, e, rec, done)
 }
 

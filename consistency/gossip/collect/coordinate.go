@@ -27,12 +27,13 @@ type agreement struct {
 	commitsSent int              // how often the commit was sent
 }
 
-// begin starts an agreement, if there are tombstones to collect and it can succeed.
+// begin starts an agreement, if tombstones or a repair need one and it can succeed.
 func (c *Collector) begin(now time.Duration) {
 	c.CheckMembers(now)
 	first := c.coordinator()
 	st := c.state.Replica.Stats()
 	worth := st.Tombstones > 0 && (st.Tombstones*fewTombstones >= st.Items || now-c.stats.LastRun >= gcRare*c.Every)
+	worth = c.state.Replica.Missing.TakeWantsHorizon() || worth
 	if first != c.state.ID {
 		if worth && c.waives(now) {
 			c.send(first, frame{step: StepWaive})
