@@ -97,7 +97,7 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 		defer mgr.mu.Unlock()
 		retired := shard <= len(shardMap.Shards) && shardMap.Space(shard) == nil
 		unused := retired || !shared
-		return shard > 0 && mgr.replicas[shard] == nil && unused
+		return shard > 0 && unused && mgr.hasLeftLocked(shard, mgr.table().Map)
 	}
 	return mgr.storage.Backends[backend].Sweep(mgr.ctx, mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
 		mgr.sweeper.deleting <- struct{}{}
@@ -107,6 +107,20 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 		}
 		return remove()
 	})
+}
+
+// hasLeftLocked reports whether this controller has no replica of a shard, and the newest map gives it none. Between two
+// attempts to open a replica, only the map shows it.
+func (mgr *Manager) hasLeftLocked(number int, newest *placement.Map) bool {
+	if mgr.replicas[number] != nil {
+		return false
+	}
+	isOwn := func(a placement.Assignment) bool { return a.ID == mgr.id }
+	listed := number <= len(newest.Shards) && slices.ContainsFunc(newest.Shards[number-1].All(), isOwn)
+	if listed {
+		mgr.sweeper.done.Store(false) // if the map drops it now, no replica closes that would ask for a sweep
+	}
+	return !listed
 }
 
 // errUnprobed postpones a sweep.
