@@ -7,5 +7,6 @@
 //
 //	fleet.go    requests to the old servers, and retiring them
 //	shard.go    reading through, and invalidation
+//	modify.go   taking over the items of read-modify-write commands
 //	metrics.go  metrics and stats
 package warmfrom

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/network"
 	"github.com/attunekv/attune/internal/oldfleet"
 )
 
@@ -30,6 +31,9 @@ import (
 //  3. If the delete fails, the whole cluster retires that server before the write is acknowledged. A marker item
 //     records this (see retirement), and every read of the old fleet checks for the marker afterwards. With several
 //     shards the marker is in the metadata group, so that it outlasts migrations, and the check needs a quorum there.
+//
+// A read-modify-write command must find the item in one of the two places. So it deletes the key in the old fleet only
+// when the replica that decides such commands has the item.
 //
 // Sessions are parked while they wait for the old fleet, as for an external backend.
 type Fleet struct {
@@ -76,6 +80,7 @@ func Open(ctx context.Context, e *env.Env, root *shard.Shard) (_ *Fleet, err err
 	if err != nil {
 		return nil, err
 	}
+	o.fleet.SetDialer(network.Dialer(e.Config.Hooks.Net))
 	for _, s := range o.fleet.Servers {
 		o.retirements[s] = &retirement{mark: root.Key(shard.Reserved + s.Addr)}
 	}
@@ -238,8 +243,9 @@ func (o *Fleet) retire(s *oldfleet.Server, why error) error {
 var errRetireTimeout = errors.New("timed out telling the other controllers that this server of the old fleet is outdated")
 
 // send sends each request to the servers that may have its key and are not retired, and merges the responses. If a
-// server fails, send sets Err and Server of the request; another server may still have found the key.
-func (o *Fleet) send(requests []oldfleet.Request) {
+// server fails, send sets Err and Server of the request; another server may still have found the key. It returns an
+// error if it has withheld values, as their servers may have been retired.
+func (o *Fleet) send(requests []oldfleet.Request) (withheld error) {
 	asked, of := make([]oldfleet.Request, 0, len(requests)), make([]int, 0, len(requests))
 	for i := range requests {
 		r := &requests[i]
@@ -253,9 +259,9 @@ func (o *Fleet) send(requests []oldfleet.Request) {
 	oldfleet.Do(asked)
 	hasValue := func(a oldfleet.Request) bool { return a.Found && a.Verb == oldfleet.Get }
 	if slices.ContainsFunc(asked, hasValue) {
-		err := o.awaitMarkers()
+		withheld = o.awaitMarkers()
 		for i := range asked {
-			asked[i].Err = cmp.Or(asked[i].Err, err)
+			asked[i].Err = cmp.Or(asked[i].Err, withheld)
 		}
 	}
 	for i := range asked {
@@ -268,6 +274,7 @@ func (o *Fleet) send(requests []oldfleet.Request) {
 			r.Found, r.Item = true, a.Item
 		}
 	}
+	return withheld
 }
 
 // awaitMarkers waits until this controller has all markers that were stored before the call. Only the metadata group

@@ -28,7 +28,7 @@ func (o Shard) Has(key attune.Key) bool { return o.sh.Has(key, false) }
 // Warm fetches missing items from the old fleet in the background, stores them, and calls done.
 func (o Shard) Warm(keys []attune.Key, done func()) {
 	o.background(func() {
-		o.warm(keys)
+		_ = o.warm(keys) // the reads miss
 		done()
 	})
 }
@@ -56,26 +56,30 @@ func MergeDelete(op *attune.Op, res *attune.Result) {
 	}
 }
 
-// warm fetches missing items from the old fleet, and stores them.
-func (o Shard) warm(keys []attune.Key) {
+// gossiper is an engine at causal or eventual that has peers.
+type gossiper interface{ Before() attune.Version }
+
+// warm fetches missing items from the old fleet, and stores them. An error means that an item was found, and may not
+// have been stored. An old server that fails only causes misses.
+func (o Shard) warm(keys []attune.Key) error {
 	for i := range keys {
 		o.sh.SetHash(&keys[i])
 	}
-	if engine, ok := o.sh.Engine.(interface{ Before() attune.Version }); ok {
-		o.fill(keys, uint64(engine.Before()), nil)
-		return
+	if engine, ok := o.sh.Engine.(gossiper); ok {
+		_, err := o.fill(keys, uint64(engine.Before()), nil)
+		return err
 	}
-	o.warmClaimed(keys)
+	return o.warmClaimed(keys)
 }
 
 // warmClaimed implements warm for engines that cannot issue an old version, as at the ordered levels: it claims each
 // key before it reads the value. Only keys that exist in the old fleet are claimed, so that a miss there costs no
 // write.
-func (o Shard) warmClaimed(keys []attune.Key) {
+func (o Shard) warmClaimed(keys []attune.Key) (failed error) {
 	start, most := time.Now(), o.env.InUse().OpTimeout
 	for round := 0; len(keys) > 0 && round < fillRounds; round++ {
 		if round > 0 && most > 0 && time.Since(start) >= most {
-			return
+			break
 		}
 		looks := make([]oldfleet.Request, len(keys))
 		for i, key := range keys {
@@ -99,11 +103,11 @@ func (o Shard) warmClaimed(keys []attune.Key) {
 			}
 		}
 		if len(claims) == 0 {
-			return
+			return failed
 		}
 		res, err := o.write(o.env.Ctx, o.sh, claims)
 		if err != nil {
-			return
+			return err
 		}
 		keys = keys[:0:0]
 		var uniques []uint64
@@ -112,19 +116,31 @@ func (o Shard) warmClaimed(keys []attune.Key) {
 				keys, uniques = append(keys, claims[i].Key), append(uniques, res[i].Item.CAS)
 			}
 		}
-		keys = o.fill(keys, 0, uniques)
+		keys, err = o.fill(keys, 0, uniques)
+		failed = cmp.Or(failed, firstFailure(res), err)
 	}
+	return failed
+}
+
+// firstFailure returns the error of the first op that has failed, or nil.
+func firstFailure(results []attune.Result) error {
+	for i := range results {
+		if results[i].Status == attune.Failed {
+			return results[i].Err
+		}
+	}
+	return nil
 }
 
 // fill fetches values from the old fleet and stores them. uniques, unless nil, are the cas values of the claims on the
 // keys, and a value is stored only if its claim still holds. If uniques is nil, the values are stored with before as
-// their version. fill returns the keys to retry.
-func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key) {
+// their version. fill returns the keys to retry, and an error as warm does.
+func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again []attune.Key, err error) {
 	gets := make([]oldfleet.Request, len(keys))
 	for i, key := range keys {
 		gets[i] = oldfleet.Request{Verb: oldfleet.Get, Key: key.Text}
 	}
-	o.send(gets)
+	withheld := o.send(gets)
 	var fills []attune.Op
 	for i := range gets {
 		r := &gets[i]
@@ -146,11 +162,11 @@ func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again [
 		fills = append(fills, op)
 	}
 	if len(fills) == 0 {
-		return nil
+		return nil, withheld
 	}
 	res, err := o.write(o.env.Ctx, o.sh, fills)
 	if err != nil {
-		return nil
+		return nil, err
 	}
 	for i := range fills {
 		switch {
@@ -161,7 +177,7 @@ func (o Shard) fill(keys []attune.Key, before uint64, uniques []uint64) (again [
 			again = append(again, fills[i].Key) // the key may have an item now, or just another claim
 		}
 	}
-	return again
+	return again, cmp.Or(withheld, firstFailure(res))
 }
 
 // count counts a lookup by its outcome.
@@ -208,23 +224,16 @@ func (o Shard) prepare(ops []attune.Op) (removed uint32, err error) {
 	if ops[0].Verb == attune.Flush {
 		return 0, o.flush()
 	}
-	var needed []attune.Key
-	for i := range ops {
-		op := &ops[i]
-		plainDelete := op.Verb == attune.Delete && op.Mode&(attune.IfCAS|attune.Invalidate|attune.Clear) == 0
-		if op.Blind() || op.Mode.Has(attune.Copy) || plainDelete {
-			continue
-		}
-		if !o.sh.Has(op.Key, false) {
-			needed = append(needed, op.Key)
-		}
+	absent, err := o.takeOver(ops)
+	if err != nil {
+		return 0, err
 	}
-	if len(needed) > 0 {
-		o.warm(needed)
-	}
-	requests, of := make([]oldfleet.Request, len(ops)), make([]int, len(ops))
+	requests, of := make([]oldfleet.Request, 0, len(ops)), make([]int, 0, len(ops))
 	for i := range ops {
-		requests[i], of[i] = oldfleet.Request{Verb: oldfleet.Delete, Key: ops[i].Key.Text}, i
+		if absent&(1<<i) == 0 {
+			requests = append(requests, oldfleet.Request{Verb: oldfleet.Delete, Key: ops[i].Key.Text})
+			of = append(of, i)
+		}
 	}
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		o.send(requests)

@@ -211,7 +211,11 @@ func network(addr string) string {
 	return "tcp"
 }
 
-func dial(ctx context.Context, addr string) (net.Conn, error) {
-	var d net.Dialer
-	return d.DialContext(ctx, network(addr), addr)
+type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)
+
+// SetDialer makes requests use another network. Call it before the first one.
+func (f *Fleet) SetDialer(dial dialFunc) {
+	for _, s := range f.Servers {
+		s.dial = dial
+	}
 }

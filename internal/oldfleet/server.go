@@ -38,6 +38,7 @@ const (
 type Server struct {
 	Addr string
 
+	dial     dialFunc
 	timeout  time.Duration
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -54,7 +55,7 @@ type Server struct {
 }
 
 func newServer(addr string, timeout time.Duration) *Server {
-	s := &Server{Addr: addr, timeout: timeout}
+	s := &Server{Addr: addr, dial: new(net.Dialer).DialContext, timeout: timeout}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -268,7 +269,7 @@ func (s *Server) put(c *conn) {
 func (s *Server) connect() (*conn, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, s.timeout)
 	defer cancel()
-	nc, err := dial(ctx, s.Addr)
+	nc, err := s.dial(ctx, network(s.Addr), s.Addr)
 	if err != nil {
 		return nil, err
 	}

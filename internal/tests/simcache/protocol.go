@@ -128,6 +128,8 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 			return "EN"
 		}
 		return fmt.Sprintf("HD f%d s%d", it.flags, len(it.value))
+	case command == "mg" && len(args) == 1, command == "mg" && len(args) == 4, command == "md" && len(args) == 1:
+		return c.asOldServerLocked(command, args[0], args[1:])
 	case command == "slabs" && c.server.options.NoModern:
 		return "CLIENT_ERROR slab reassignment disabled"
 	case command == "slabs" && len(args) == 3 && args[0] == "reassign" && args[2] == "0":
