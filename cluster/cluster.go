@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -122,6 +123,7 @@ func Open(o Options) (*Cluster, error) {
 	}
 	c.streams = &streams{life: life, conns: c.conns, faults: &c.faults, stats: &c.stats[Bulk]}
 	c.discovery = &discovery{self: self, life: life, members: c.members, faults: &c.faults, links: c.links, peerPort: listener.Addr().(*net.TCPAddr)}
+	c.discovery.publishing = make(chan struct{}, 1)
 	c.links.foreign = c.contactSuccessor
 	c.discovery.keys.open(o.GossipKeys)
 	c.Port = newPort(c, 0, 0)
@@ -209,6 +211,11 @@ func (c *Cluster) Member(id uint64) (Member, bool) { return c.members.find(id) }
 // none did, or why a controller there cannot become a member, and what to correct.
 func (c *Cluster) AddSeed(ctx context.Context, addr string) (answered []string, err error) {
 	return c.discovery.addSeed(ctx, addr)
+}
+
+// AddedSeed returns the last address that AddSeed has led to, whether it was called here or there, or "".
+func (c *Cluster) AddedSeed() string {
+	return *cmp.Or(c.discovery.seeds.added.Load(), new(string))
 }
 
 // Reconnect makes the next frames to a peer use new connections, because the existing ones may take seconds to notice

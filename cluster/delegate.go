@@ -37,13 +37,14 @@ func (d delegate) NotifyJoin(n *memberlist.Node)   { d.update(n) }
 func (d delegate) NotifyUpdate(n *memberlist.Node) { d.update(n) }
 
 func (d delegate) update(n *memberlist.Node) {
-	if n.Name == d.self.o.Name || d.obsolete() {
+	info, err := parseMeta(n.Meta)
+	if err != nil || d.obsolete() {
 		return
 	}
-	if info, err := parseMeta(n.Meta); err == nil { // else NotifyAlive rejected it
-		if oldID := d.members.update(n.Name, n.Address(), info); oldID != 0 {
-			d.links.remove(oldID)
-		}
+	if n.Name == d.self.o.Name {
+		d.published.Store(info.heading())
+	} else if oldID := d.members.update(n.Name, n.Address(), info); oldID != 0 {
+		d.links.remove(oldID)
 	}
 }
 
@@ -55,8 +56,18 @@ func (d delegate) NotifyLeave(n *memberlist.Node) {
 
 // NotifyAlive rejects controllers that cannot be members of this cluster.
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
-	if n.Name == d.self.o.Name {
-		return nil // an echo, or a name conflict, for which memberlist calls NotifyConflict
+	if info, err := parseMeta(n.Meta); err == nil {
+		if d.isEcho(n, info) {
+			return nil
+		}
+		d.followPeer(info)
+		if err := d.checkGoal(info); err != nil {
+			d.contactNamesake(n)
+			return err
+		}
+		if n.Name == d.self.o.Name && !foreign(info.cluster, d.self.hash.Load()) {
+			return nil // memberlist calls NotifyConflict
+		}
 	}
 	why := d.checkNode(n)
 	if why != nil {
@@ -73,6 +84,10 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	if len(nodes) == 1 { // the sender itself, so this is no old rumour
 		d.noteSuccessor(nodes[0])
 	}
+	unrelated := d.checkGoals(nodes)
+	if unrelated != nil && d.self.hash.Load() == 0 { // checkNode would adopt the shards of strangers
+		return errors.New(mergeRefused + unrelated.Error())
+	}
 	for _, n := range nodes {
 		if n.State != memberlist.StateAlive || n.Name == d.self.o.Name {
 			continue
@@ -81,6 +96,9 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 			d.self.warnings.error(n.Address(), mergeRefused+why.Error())
 			return errors.New(mergeRefused + why.Error())
 		}
+	}
+	if unrelated != nil {
+		return errors.New(mergeRefused + unrelated.Error())
 	}
 	return nil
 }
@@ -102,7 +120,9 @@ func (d *discovery) checkNode(n *memberlist.Node) error {
 	switch own := d.self.hash.Load(); {
 	case foreign(info.cluster, own):
 		d.members.clusterChanged(n.Name, info)
-		d.meetStranger(n.Name, n.Address(), info)
+		if !info.knocks { // else a knock tells whether the meeting matters
+			d.meetStranger(n.Name, n.Address(), info)
+		}
 		return fmt.Errorf("%s belongs to cluster %016x, this controller to %016x: "+neverMerged, n.Name, info.cluster, own)
 	case info.id == d.self.o.ID:
 		return fmt.Errorf("%s has the id of this controller, %016x: one of them has a copy of the other's data directory", n.Name, info.id)
@@ -110,7 +130,12 @@ func (d *discovery) checkNode(n *memberlist.Node) error {
 	return nil
 }
 
-func (d delegate) NotifyMsg([]byte)                {}
+func (d delegate) NotifyMsg(b []byte) {
+	if k, ok := parseKnock(b); ok {
+		d.answerKnock(k)
+	}
+}
+
 func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
 // LocalState and MergeRemoteState exchange which members left. memberlist itself does not

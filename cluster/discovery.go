@@ -37,6 +37,9 @@ type discovery struct {
 	seeds     seeds
 	stranger  stranger
 	keys      gossipKeys
+
+	publishing chan struct{} // capacity 1; full during an UpdateNode, of which only one may run
+	published  atomic.Uint64 // the heading that memberlist announces
 }
 
 // linkCloser ends the connections that discovery finds obsolete.
@@ -174,7 +177,7 @@ func (d *discovery) announce() {
 		}
 		for left := 2; left > 0; left-- {
 			// The error is a timeout: the broadcast is not finished yet.
-			if err := d.list.Load().UpdateNode(time.Second); err != nil {
+			if err := d.publish(time.Second); err != nil {
 				d.self.log.Debug("gossip is slow", zap.Error(err))
 				left = 2
 			}

@@ -27,7 +27,8 @@
 //	paths      silent peers, and detours to them        path.go, tunnel.go
 //	streams    long responses                           stream.go
 //	discovery  memberlist, and the search for peers     discovery.go, delegate.go, transport.go, keys.go,
-//	                                                    join.go, seed.go, address.go, conflict.go
+//	                                                    join.go, seed.go, address.go, conflict.go,
+//	                                                    goal.go, knock.go, stranger.go
 //
 // The Cluster itself accepts connections and reads their frames (accept.go), and hands each to the
 // [Port] of its shard (port.go), which has the handlers. admission.go joins a cluster or founds one.

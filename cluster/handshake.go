@@ -118,15 +118,18 @@ func (s *identity) checkHello(h *hello) string {
 	if h.to == 0 && h.class == Calls {
 		return "" // asks for the identity only
 	}
-	if err := s.checkPeerKind(h.name, h.kind, h.cluster); err != nil {
-		return err.Error()
-	}
-	switch own := s.hash.Load(); {
+	own := s.hash.Load()
+	switch {
 	case foreign(h.cluster, own):
 		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: "+neverMerged, h.name, h.cluster, own)
 	case h.to != s.o.ID:
 		return fmt.Sprintf("id %016x"+obsoleteID+"%s has id %016x", h.to, s.o.Name, s.o.ID)
-	case (h.cluster == 0 || own == 0) && h.class.needsMembership():
+	}
+	// This may adopt the shards of the sender, so the sender must have meant this controller.
+	if err := s.checkPeerKind(h.name, h.kind, h.cluster); err != nil {
+		return err.Error()
+	}
+	if (h.cluster == 0 || own == 0) && h.class.needsMembership() {
 		return notMemberYet
 	}
 	return ""

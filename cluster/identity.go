@@ -21,6 +21,7 @@ type identity struct {
 	advertised atomic.Pointer[advertised]
 
 	hash        atomic.Uint64 // Hash of this controller's cluster, 0 for none
+	goal        atomic.Uint64 // Hash of the cluster that it is to join: see goal.go
 	ready       atomic.Bool
 	standing    atomic.Uint32 // a Standing
 	diskSlow    atomic.Bool
@@ -92,7 +93,7 @@ func (s *identity) SetZone(zone string) {
 // meta returns the metadata of this controller.
 func (s *identity) meta() meta {
 	m := meta{
-		id: s.o.ID, cluster: s.hash.Load(), expect: uint16(s.o.Expect),
+		id: s.o.ID, cluster: s.hash.Load(), goal: s.goal.Load(), knocks: true, expect: uint16(s.o.Expect),
 		ready: s.ready.Load() && s.Standing() < Unready, diskFull: s.Standing() >= ReadOnly, diskSlow: s.diskSlow.Load(),
 		tls: s.o.TLS.Files != nil, adminTLS: s.o.AdminTLS, release: s.o.Release,
 		kind: s.kind(), peer: s.advertised.Load().peer, listen: s.o.Listen, also: s.o.ListenAlso, admin: s.o.Admin,

@@ -3,12 +3,15 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -31,21 +34,32 @@ const (
 	// maxSearched is how many failed members are contacted at a time. One that responds knows
 	// the other members.
 	maxSearched = 3
+	// maxContacts bounds the concurrent exchanges that knocks can cause.
+	maxContacts = 1024
 
 	resolveTimeout = 2 * time.Second
 )
 
 // seeds is the state of the search for the controllers in Join.
 type seeds struct {
+	following atomic.Int32           // exchanges that are repeated, as they have revealed a cluster
+	added     atomic.Pointer[string] // see [Cluster.AddedSeed]
+
 	mu             sync.Mutex
-	resolved       bool            // Join was resolved at least once
-	hasPeers       bool            // Join has a peer, or a name that does not resolve
-	reached        bool            // one of the seeds has responded
-	contacting     map[string]bool // addresses being contacted
-	searchAllUntil time.Time       // live members are contacted too until then, after a name conflict or a move
-	resolving      bool            // resolveConflict is running
-	conflicts      int             // number of name conflicts found
-	conflict       string          // description of the last one
+	resolved       bool                // Join was resolved at least once
+	hasPeers       bool                // Join has a peer, or a name that does not resolve
+	reasons        map[string]reason   // the addresses of Join at the last search
+	reached        bool                // one of the seeds has responded
+	contacting     map[contactKey]bool // exchanges in progress
+	searchAllUntil time.Time           // live members are contacted too until then, after a name conflict or a move
+	resolving      bool                // resolveConflict is running
+	conflicts      int                 // number of name conflicts found
+	conflict       string              // description of the last one
+}
+
+type contactKey struct {
+	addr string
+	why  reason
 }
 
 // addConflict records that two controllers have the same name.
@@ -60,7 +74,22 @@ func (s *seeds) addConflict(one, other *memberlist.Node) {
 func (s *seeds) pending() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.resolved || (s.hasPeers && !s.reached)
+	unreached := s.hasPeers && !s.reached
+	return !s.resolved || unreached || s.following.Load() > 0
+}
+
+// reasonAt returns the reason for contacting the address of a member, which may be a seed too.
+func (s *seeds) reasonAt(addr string) reason {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return max(forMember, s.reasons[addr])
+}
+
+// leadNowhere reports whether Join is empty, or names only this controller.
+func (s *seeds) leadNowhere() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.resolved && !s.hasPeers
 }
 
 // join searches for peers until Close: the seeds, and members that died. memberlist does not contact either again after
@@ -89,6 +118,7 @@ func (d *discovery) join() {
 		case <-d.life.ctx.Done():
 			return
 		}
+		d.dropLostGoal()
 		all := d.search()
 		for _, id := range d.members.dropDead() {
 			d.links.remove(id)
@@ -105,7 +135,7 @@ func (d *discovery) join() {
 // searchInterval returns the time until the next search.
 func (d *discovery) searchInterval() time.Duration {
 	alive, failed, ago := d.members.countAlive()
-	if d.self.hash.Load() == 0 && alive+1 < d.self.o.Expect {
+	if d.self.hash.Load() == 0 && (alive+1 < d.self.o.Expect || d.self.goal.Load() != 0) {
 		return searchSoon
 	}
 	if !failed {
@@ -122,12 +152,14 @@ func (d *discovery) searchInterval() time.Duration {
 // search contacts every address that may have an unknown controller, without waiting for the responses. all reports
 // whether it has contacted the live members too.
 func (d *discovery) search() (all bool) {
-	seedAddrs, unresolved := d.resolve()
+	reasons, unresolved := d.resolve()
+	seedAddrs := slices.Sorted(maps.Keys(reasons))
 	alive, dead := d.members.addresses()
 	s := &d.seeds
 	s.mu.Lock()
 	all = time.Now().Before(s.searchAllUntil)
 	first := !s.resolved
+	s.reasons = reasons
 	s.resolved, s.hasPeers = true, unresolved || len(seedAddrs) > 0
 	if slices.ContainsFunc(seedAddrs, func(a string) bool { return slices.Contains(alive, a) }) {
 		s.reached = true
@@ -138,18 +170,18 @@ func (d *discovery) search() (all bool) {
 	}
 	for _, addr := range seedAddrs {
 		if all || !slices.Contains(alive, addr) {
-			d.contact(addr, true)
+			d.contact(addr, reasons[addr])
 		}
 	}
 	dead = slices.DeleteFunc(dead, func(a string) bool { return slices.Contains(seedAddrs, a) || d.isSelf(a) })
 	rand.Shuffle(len(dead), func(i, j int) { dead[i], dead[j] = dead[j], dead[i] })
 	for _, addr := range dead[:min(len(dead), maxSearched)] {
-		d.contact(addr, false)
+		d.contact(addr, forMember)
 	}
 	if all {
 		for _, addr := range alive {
 			if !slices.Contains(seedAddrs, addr) {
-				d.contact(addr, false)
+				d.contact(addr, forMember)
 			}
 		}
 	}
@@ -157,25 +189,26 @@ func (d *discovery) search() (all bool) {
 }
 
 // contact exchanges members with the controller at an address, in the background.
-func (d *discovery) contact(addr string, isSeed bool) {
-	s := &d.seeds
+func (d *discovery) contact(addr string, why reason) {
+	s, c := &d.seeds, contactKey{addr, why}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.contacting[addr] {
+	starting := d.list.Load() == nil // memberlist receives messages before its constructor returns
+	flooded := why == forKnock && len(s.contacting) >= maxContacts
+	if s.contacting[c] || starting || flooded {
 		return
 	}
 	if s.contacting == nil {
-		s.contacting = make(map[string]bool)
+		s.contacting = make(map[contactKey]bool)
 	}
-	s.contacting[addr] = true
-	d.life.wg.Go(func() {
-		err := d.exchange(addr, isSeed)
+	s.contacting[c] = d.life.start(func() {
+		err := d.exchange(addr, why)
 		s.mu.Lock()
-		delete(s.contacting, addr)
+		delete(s.contacting, c)
 		s.mu.Unlock()
 		if err != nil && d.life.ctx.Err() == nil {
 			d.self.log.Debug("no controller at a gossip address", zap.String("gossip", addr), zap.Error(err))
-			if isSeed {
+			if why == forSeed || why == forPool {
 				d.warnUnreachable(addr, err)
 			}
 		}
@@ -184,8 +217,12 @@ func (d *discovery) contact(addr string, isSeed bool) {
 
 // exchange exchanges members with the controller at an address, and waits for the result. A
 // seed that responds may be what bootstrap waits for.
-func (d *discovery) exchange(addr string, isSeed bool) error {
-	_, err := d.list.Load().Join([]string{addr})
+func (d *discovery) exchange(addr string, why reason) error {
+	isSeed := why != forMember
+	err := d.swapMembers(addr, isSeed)
+	if err != nil && strings.Contains(err.Error(), mergeRefused) {
+		d.knockAt(addr, why)
+	}
 	// The address may belong to this controller without isSelf recognizing it. So a seed counts as reached only if
 	// there is a live peer.
 	alive, _ := d.members.addresses()
@@ -202,7 +239,8 @@ func (d *discovery) exchange(addr string, isSeed bool) error {
 
 // resolve returns all addresses of the seeds without those of this controller, and whether a
 // name does not resolve at present.
-func (d *discovery) resolve() (addrs []string, unresolved bool) {
+func (d *discovery) resolve() (addrs map[string]reason, unresolved bool) {
+	addrs = make(map[string]reason)
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithTimeout(d.life.ctx, resolveTimeout)
@@ -219,8 +257,8 @@ func (d *discovery) resolve() (addrs []string, unresolved bool) {
 				}
 			}
 			for _, a := range found {
-				if !d.isSelf(a) && !slices.Contains(addrs, a) {
-					addrs = append(addrs, a)
+				if !d.isSelf(a) {
+					addrs[a] = max(addrs[a], reasonFor(a, found))
 				}
 			}
 		})

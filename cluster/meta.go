@@ -32,13 +32,14 @@ const (
 
 // meta is the metadata that a controller announces by gossip.
 //
-//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64 | release | zone | slow u8
+//	version u8 | flags u8 | id u64 | cluster u64 | expect u16 | kind | peer | listen | admin | also | servers u64 u64 | release | zone | slow u8 | goal u64
 //
 // also is present if metaAlso is set.
 // servers is omitted if it does not fit, or if its version is 0 and nothing follows.
 // release is omitted if it does not fit, or if it is empty and nothing follows.
 // zone is omitted if it does not fit, or if it is empty and nothing follows.
-// slow is 1, and is omitted if it does not fit or the disk is not slow.
+// slow is omitted if it does not fit, or if it is 0 and nothing follows.
+// goal is omitted if it does not fit.
 type meta struct {
 	id, cluster               uint64
 	expect                    uint16
@@ -50,6 +51,8 @@ type meta struct {
 	also                      string
 	servers                   Servers
 	release, zone             string
+	goal                      uint64 // see goal.go
+	knocks                    bool   // it announces a goal, even if that is 0, and sends knocks
 }
 
 // Servers identifies the list of servers that a controller gives to its clients, by hash and
@@ -77,7 +80,8 @@ func (m *meta) append(b []byte) []byte {
 	}
 	free := memberlist.MetaMaxSize - len(b) - serversSize
 	spare := min(free, math.MaxUint8) - len(m.release) - 1 - len(m.zone)
-	hasSlow := m.diskSlow && spare > 1
+	hasGoal := m.knocks && spare > 1+8
+	hasSlow := hasGoal || (m.diskSlow && spare > 1)
 	hasZone := hasSlow || (m.zone != "" && spare > 0)
 	hasRelease := hasZone || (m.release != "" && len(m.release) < min(free, math.MaxUint8))
 	if hasRelease || (m.servers.Version > 0 && free >= 0) {
@@ -90,8 +94,14 @@ func (m *meta) append(b []byte) []byte {
 	if hasZone {
 		b = appendText(b, m.zone)
 	}
-	if hasSlow {
+	switch {
+	case hasSlow && m.diskSlow:
 		b = append(b, 1)
+	case hasSlow:
+		b = append(b, 0)
+	}
+	if hasGoal {
+		b = binary.LittleEndian.AppendUint64(b, m.goal)
 	}
 	return b
 }
@@ -132,7 +142,11 @@ func parseMeta(b []byte) (meta, error) {
 	if len(c.Rest) >= serversSize {
 		m.servers = Servers{Hash: c.U64(), Version: c.U64()}
 		m.release, m.zone = readText(&c), readText(&c) // empty if there is none
-		m.diskSlow = c.U8() == 1
+		slow := c.U8()
+		m.diskSlow = slow == 1
+		if !c.Bad && slow <= 1 && len(c.Rest) >= 8 {
+			m.goal, m.knocks = c.U64(), true
+		}
 	}
 	return m, nil
 }

@@ -75,7 +75,15 @@ func (d *discovery) addSeed(ctx context.Context, addr string) (answered []string
 
 // addSeedAt is addSeed for one address, ip:port.
 func (d *discovery) addSeedAt(ctx context.Context, addr string) error {
-	if err := d.exchange(addr, true); err != nil {
+	d.seeds.added.Store(&addr)
+	err := d.exchange(addr, forOperator)
+	if lacksGoal(err) { // it gets one from the knock, and reopens its ports if it finds shards
+		for end := time.Now().Add(2 * tcpTimeout); err != nil && time.Now().Before(end) && d.life.ctx.Err() == nil; {
+			d.life.sleep(searchFailed)
+			err = d.exchange(addr, forOperator)
+		}
+	}
+	if err != nil {
 		return d.explain(ctx, addr, err)
 	}
 	return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// Two clusters are never merged. If they keep meeting, one has an address of the other to join or to search for, and
-// clients probably use both.
+// Two clusters are never merged. If they keep meeting, one has an address of the other to join, or searches for one of
+// its controllers, and clients probably use both. That one merely has a former address of the other is no meeting.
 
 const (
 	// strangerFor is how long a meeting counts. It is repeated within searchEvery while its cause lasts.
@@ -51,7 +51,15 @@ func (d *discovery) meetStranger(name, gossip string, info meta) {
 // contactSuccessor makes gossip meet the controller of another cluster that has the address of a live member.
 func (c *Cluster) contactSuccessor(id uint64) {
 	if m, _ := c.Member(id); m.Alive {
-		c.life.start(func() { c.discovery.contact(m.Gossip, false) })
+		c.discovery.contact(m.Gossip, c.discovery.seeds.reasonAt(m.Gossip))
+	}
+}
+
+// contactNamesake knocks at a controller without a goal that has the name and the address of a member. It answers the
+// probes of gossip, so no search would begin.
+func (d *discovery) contactNamesake(n *memberlist.Node) {
+	if m, _ := d.members.find(d.members.idOf(n.Name)); m.Gossip == n.Address() {
+		d.contact(m.Gossip, d.seeds.reasonAt(m.Gossip))
 	}
 }
 

@@ -120,7 +120,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 					return nil, fmt.Errorf("data-dir %s belongs to a cluster with one shard, and join leads to another with several: they are never merged", cfg.StateDir())
 				}
 				n.env.Log.Info("the cluster has several shards; joining it again with them")
-				cfg.FoundShards = true
+				cfg.FoundShards, cfg.FoundAt = true, c.AddedSeed()
 				return open(outer, cfg, l)
 			}
 			return nil, fmt.Errorf("%s: %w", part.name, err)

@@ -190,6 +190,8 @@ type Config struct {
 
 	// FoundShards is set if the data directory or the cluster turned out to be sharded.
 	FoundShards bool
+	// FoundAt is the address at which attune join has found a sharded cluster, or "". It is used like those in Join.
+	FoundAt string
 	// Hooks is zero in a real controller.
 	Hooks Hooks
 }

@@ -1,0 +1,140 @@
+package cluster
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// A cluster keeps sending gossip to the addresses of its former members, where a stranger may run by now. So a
+// controller without a cluster announces its goal: the cluster that a seed has led it to. It accepts members of that
+// cluster only, and they accept it only then.
+
+// heading returns the cluster that a controller belongs to or is about to join, 0 for none.
+func (m *meta) heading() uint64 { return cmp.Or(m.cluster, m.goal) }
+
+func (s *identity) heading() uint64 { return cmp.Or(s.hash.Load(), s.goal.Load()) }
+
+// notLedTo is followed by the hash of a cluster. memberlist tells its callbacks nothing about an exchange, so only this
+// text, which it returns from the exchange, links a cluster to the seed that has led there.
+const notLedTo = "the join of this controller does not lead to its cluster "
+
+var errNoGoal = errors.New("its join does not lead to this cluster")
+
+// checkGoal returns an error if a controller and this one are not bound for the same cluster. It does not judge two
+// controllers that both belong to a cluster.
+func (d *discovery) checkGoal(info meta) error {
+	isMember := d.self.hash.Load() != 0
+	_, known := d.members.find(info.id)
+	switch {
+	case known, info.heading() == d.self.heading():
+		return nil
+	case isMember && info.cluster != 0:
+		return nil
+	case info.cluster == 0 && !info.knocks:
+		return nil // its release announces no goal
+	case isMember, info.heading() == 0:
+		return errNoGoal
+	}
+	return fmt.Errorf(notLedTo+"%016x", info.heading())
+}
+
+// checkGoals is checkGoal for the members that another controller knows. One that is bound for the cluster of this
+// controller is enough, as the news of the others may be late.
+func (d *discovery) checkGoals(nodes []*memberlist.Node) (refusal error) {
+	for _, n := range nodes {
+		info, err := parseMeta(n.Meta)
+		if err != nil || n.State != memberlist.StateAlive || d.isEcho(n, info) {
+			continue
+		}
+		d.followPeer(info)
+		if info.heading() != 0 && info.heading() == d.self.heading() {
+			return nil
+		}
+		refusal = cmp.Or(refusal, d.checkGoal(info))
+	}
+	return refusal
+}
+
+// isEcho reports whether gossip is about this controller, or about an earlier one of its name at its address.
+func (d *discovery) isEcho(n *memberlist.Node, info meta) bool {
+	return n.Name == d.self.o.Name && (info.id == d.self.o.ID || n.Address() == d.self.GossipAddr())
+}
+
+// followPeer makes the cluster of a known peer the goal. So those that have waited together follow their founder.
+func (d *discovery) followPeer(info meta) {
+	if d.self.hash.Load() != 0 || info.cluster == 0 {
+		return
+	}
+	_, known := d.members.find(info.id)
+	cannotKnock := !info.knocks && d.self.goal.Load() == 0 && d.seeds.leadNowhere()
+	if !known && !cannotKnock {
+		return
+	}
+	if d.self.goal.Swap(info.cluster) != info.cluster {
+		signal(d.self.metaChanged)
+	}
+}
+
+// clusterOffered returns the cluster that checkGoal has refused in an exchange that ended with err, or 0.
+func clusterOffered(err error) (hash uint64) {
+	if _, rest, ok := strings.Cut(fmt.Sprint(err), mergeRefused+notLedTo); ok {
+		_, _ = fmt.Sscanf(rest, "%16x", &hash)
+	}
+	return hash
+}
+
+// lacksGoal reports whether an exchange has ended with errNoGoal.
+func lacksGoal(err error) bool {
+	return strings.Contains(fmt.Sprint(err), mergeRefused+errNoGoal.Error())
+}
+
+// dropLostGoal gives up a goal that has no live member, so that this controller can take part in a new cluster.
+func (d *discovery) dropLostGoal() {
+	goal := d.self.goal.Load()
+	isMember := func(m Member) bool { return m.Alive && m.Cluster == goal }
+	if goal == 0 || d.seeds.following.Load() > 0 || slices.ContainsFunc(d.members.all(), isMember) {
+		return
+	}
+	if d.self.goal.CompareAndSwap(goal, 0) {
+		signal(d.self.metaChanged)
+	}
+}
+
+// swapMembers exchanges members with the controller at an address. The first exchange with a seed only reveals its
+// cluster, so a second one follows, which announces that cluster as the goal.
+func (d *discovery) swapMembers(addr string, isSeed bool) error {
+	announced := d.publishHeading()
+	_, err := d.list.Load().Join([]string{addr})
+	offered := clusterOffered(err)
+	if isSeed && offered != 0 {
+		d.seeds.following.Add(1)
+		defer d.seeds.following.Add(-1)
+		d.self.goal.CompareAndSwap(0, offered)
+	}
+	if d.publishHeading() != announced {
+		_, err = d.list.Load().Join([]string{addr})
+	}
+	return err
+}
+
+// publishHeading returns the heading of this controller, once memberlist has it.
+func (d *discovery) publishHeading() uint64 {
+	heading := d.self.heading()
+	if d.published.Load() != heading {
+		_ = d.publish(time.Nanosecond) // the exchange carries it, so the broadcast is not waited for
+	}
+	return heading
+}
+
+// publish hands the metadata to memberlist, and waits some time for its broadcast.
+func (d *discovery) publish(wait time.Duration) error {
+	d.publishing <- struct{}{}
+	defer func() { <-d.publishing }()
+	return d.list.Load().UpdateNode(wait)
+}

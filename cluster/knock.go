@@ -1,0 +1,115 @@
+package cluster
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/internal/wire"
+)
+
+// A knock follows a refused exchange of members. It says why the sender has contacted the address, so that the receiver
+// can tell whether it was meant. It is a user message of memberlist, which releases without goals ignore:
+//
+//	reason u8 | sought id u64 | sought name | name | gossip | meta
+type knock struct {
+	reason       reason
+	soughtID     uint64 // the member that the sender has known at the address; 0 for none
+	soughtName   string
+	name, gossip string // of the sender
+	sender       meta
+}
+
+// reason is why an address is contacted.
+type reason byte
+
+const (
+	forMember   reason = iota // a member has or had the address
+	forPool                   // a name in Join has it, among those of other machines
+	forSeed                   // Join names its machine
+	forOperator               // attune join names it
+	forKnock                  // the controller there has knocked, and meant this one
+)
+
+func (k *knock) append(b []byte) []byte {
+	b = binary.LittleEndian.AppendUint64(append(b, byte(k.reason)), k.soughtID)
+	for _, s := range [...]string{k.soughtName, k.name, k.gossip} {
+		b = appendText(b, s)
+	}
+	return append(b, k.sender.append(nil)...)
+}
+
+func parseKnock(b []byte) (k knock, ok bool) {
+	r := wire.Reader{Rest: b}
+	k = knock{reason: reason(r.U8()), soughtID: r.U64(), soughtName: readText(&r), name: readText(&r), gossip: readText(&r)}
+	_, err := netip.ParseAddrPort(k.gossip)
+	if r.Bad || err != nil {
+		return k, false
+	}
+	k.sender, err = parseMeta(r.Rest)
+	return k, err == nil
+}
+
+// knockAt sends a knock. The next search repeats one that is lost.
+func (d *discovery) knockAt(addr string, why reason) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return
+	}
+	k := knock{reason: why, name: d.self.o.Name, gossip: d.self.GossipAddr(), sender: d.self.meta()}
+	k.soughtName = d.members.nameAt(func(_, gossip string) bool { return gossip == addr })
+	k.soughtID = d.members.idOf(k.soughtName)
+	_ = d.list.Load().SendReliable(&memberlist.Node{Addr: to.Addr().AsSlice(), Port: to.Port()}, k.append(nil))
+}
+
+// answerKnock contacts a sender that has meant this controller. If the two belong to different clusters, both report that.
+func (d *discovery) answerKnock(k knock) {
+	meant := d.isMeant(k)
+	sameCluster := k.sender.cluster != 0 && k.sender.cluster == d.self.hash.Load() // its data was read since the exchange
+	switch {
+	case foreign(k.sender.cluster, d.self.hash.Load()):
+		joinLeadsHere := k.reason != forMember && k.soughtID == 0
+		if !meant && !joinLeadsHere && k.reason != forKnock {
+			return
+		}
+		d.meetStranger(k.name, k.gossip, k.sender)
+	case k.reason == forOperator:
+		d.seeds.added.Store(&k.gossip)
+	case !meant && !sameCluster:
+		return
+	}
+	if k.reason != forKnock {
+		d.contact(k.gossip, forKnock)
+	}
+}
+
+// isMeant reports whether a knock is for this controller. One whose Join names no peer can only wait to be found.
+func (d *discovery) isMeant(k knock) bool {
+	switch {
+	case k.reason == forOperator, k.soughtID == d.self.o.ID:
+		return true
+	case !d.seeds.leadNowhere():
+		return false
+	case k.reason == forSeed:
+		return k.soughtID == 0 || k.soughtName == d.self.o.Name
+	}
+	// The name of a pool has only this address at first. And pods in two namespaces may have the same name.
+	return k.soughtName == d.self.o.Name && !slices.ContainsFunc(d.self.o.Join, hasHostName)
+}
+
+func hasHostName(seed string) bool {
+	host, _, _ := net.SplitHostPort(seed)
+	return net.ParseIP(host) == nil
+}
+
+// reasonFor returns the reason for contacting one of the addresses of a seed. A machine has at most one of each family.
+func reasonFor(addr string, all []string) reason {
+	isOtherMachine := func(other string) bool { return other != addr && (other[0] == '[') == (addr[0] == '[') }
+	if slices.ContainsFunc(all, isOtherMachine) {
+		return forPool
+	}
+	return forSeed
+}
