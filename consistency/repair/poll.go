@@ -83,8 +83,8 @@ func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]b
 	return response, nil
 }
 
-// formerFor is how long verdicts wait for a replica that its shard has replaced. Reads of the values in question fail
-// meanwhile, so a machine that never returns must not count for ever.
+// formerFor is how long verdicts wait for a replica that its shard has replaced. With eviction = none, reads of the
+// values in question fail meanwhile, so a machine that never returns must not count for ever.
 const formerFor = 10 * time.Minute
 
 // awaitsFormerMember reports whether a replica of the shard has failed recently. A Raft group of two replaces a silent

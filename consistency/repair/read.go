@@ -14,6 +14,9 @@ const (
 	// At causal and eventual, silent peers are asked again only if the command has more time than patientAbove. With less,
 	// a quick miss is worth more.
 	patientAbove = 2 * time.Second
+	// absentFor is how long reads fail, rather than evict an item whose value only an absent member may have. It begins
+	// anew when any member returns: after a partition or a power failure, the others are about to follow.
+	absentFor = 10 * time.Second
 )
 
 // Repair is read repair for an item whose value the local backend has not returned. It retains key. With [Found] it
@@ -58,7 +61,8 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 			return attune.Item{}, Unknown, here
 		case verdict == Lost:
 			f.evicted.Add(1)
-			f.replica.ReportLoss([]attune.Change{{Key: key, Prior: current.Version}}, votes.lacking() < votes.members())
+			byMajority := votes.lacking() < votes.members() || (votes.former && votes.lasting)
+			f.replica.ReportLoss([]attune.Change{{Key: key, Prior: current.Version}}, byMajority)
 		case verdict == Unreachable, verdict == Late:
 			f.unserved.add(key.Hash)
 		}
@@ -77,6 +81,7 @@ func (v Verdict) open() bool { return v == Unknown || v == Late }
 func (r *round) conclude(ctx context.Context, rules rules, missing bool) (Verdict, tally) {
 	t := r.tally
 	t.former = r.f.awaitsFormerMember()
+	t.lasting = rules.ordered && r.f.cluster.Steady() >= absentFor
 	if missing {
 		t.recount(1, values.VoteUnknown, values.VoteMissing)
 	}

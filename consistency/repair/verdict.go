@@ -27,6 +27,8 @@ type tally struct {
 	absent int                  // members that cannot be asked
 	// former is set if a replica that is no member any more may return with the value.
 	former bool
+	// lasting is set if a client waits, and the absent and former members have been away for absentFor.
+	lasting bool
 }
 
 func (t tally) members() int {
@@ -60,10 +62,13 @@ type rules struct {
 func (r rules) majorityDecides() bool { return r.servers && r.evicts }
 
 // judge decides whether a value is lost, for reads and for the backfill, in both engines. That a member has not received
-// the value, or has restarted, says nothing about its peers. So it counts only if all members lack the value.
+// the value, or has restarted, says nothing about its peers. So it counts only if all members lack the value,
+// or if a cache would otherwise fail reads for as long as a machine is down.
 func (r rules) judge(t tally) Verdict {
 	outvoted := r.majorityDecides() && t.isMajority(t.votes[values.VoteEvicted])
 	worthWaiting := t.former && (!r.majorityDecides() || t.votes[values.VoteEvicted] == 0)
+	onlyAbsentMayHave := t.isMajority(t.lacking()) && t.lacking()+t.absent == t.members()
+	givenUp := r.evicts && t.lasting && onlyAbsentMayHave
 	switch {
 	case t.votes[values.VoteHas] > 0:
 		return Found
@@ -71,7 +76,7 @@ func (r rules) judge(t tally) Verdict {
 		return Superseded
 	case t.lacking() == t.members() && !worthWaiting:
 		return Lost
-	case r.ordered && outvoted:
+	case r.ordered && (outvoted || givenUp):
 		return Lost
 	case r.ordered:
 		return Unknown

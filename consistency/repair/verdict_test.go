@@ -21,6 +21,8 @@ func tallyOf(answers string) (t tally) {
 			t.absent++
 		case "former":
 			t.former = true
+		case "lasting":
+			t.lasting = true
 		default:
 			t.votes[votes[answer]]++
 		}
@@ -45,6 +47,10 @@ func TestVerdicts(t *testing.T) {
 		{"evicted evicted newer", always(Superseded), always(Superseded)},
 		{"missing absent newer", always(Superseded), always(Superseded)},
 		{"missing missing absent", always(Unreachable), always(Unknown)},
+		{"missing missing absent lasting", always(Unreachable), byBackend{Lost, Unknown, Lost}},
+		{"missing former lasting", always(Unreachable), byBackend{Lost, Unknown, Lost}},
+		{"missing absent lasting", always(Unreachable), always(Unknown)},
+		{"missing missing missing silent absent lasting", byBackend{Unknown, Late, Late}, always(Unknown)},
 		{"missing evicted absent", always(Unreachable), always(Unknown)},
 		{"evicted absent absent", always(Unreachable), always(Unknown)},
 		{"evicted absent", always(Unreachable), always(Unknown)},

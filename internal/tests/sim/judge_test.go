@@ -358,6 +358,7 @@ func (w witness) requireMajority(v *versionLedger) {
 		switch has := h.has(v); {
 		case has && !w.outages.between(w.holder, h):
 			w.object(w.objection(notLost, v, "%v can serve it", h.machine))
+		case has && w.outages.lasting(w.machine, h.machine): // reads do not wait for it
 		case has:
 			keep++
 		case slices.ContainsFunc(h.servers, func(s *simcache.Server) bool { return slices.Contains(lostBy, s) }):
@@ -365,7 +366,8 @@ func (w witness) requireMajority(v *versionLedger) {
 		}
 	}
 	mayDecide := w.level < causal && w.plan.policy != policy.None
-	if !mayDecide || lost <= keep {
+	onlyAbsentHaveIt := keep == 0 && w.outages.lasting()
+	if !mayDecide || (lost <= keep && !onlyAbsentHaveIt) {
 		w.object(w.objection(noMajority, v, "at %v with the policy %v, %d have lost it and %d have it", w.level, w.plan.policy, lost, keep))
 	}
 }

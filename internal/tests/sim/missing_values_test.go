@@ -125,7 +125,7 @@ func TestSimMissingWhileAControllerIsAway(t *testing.T) {
 }
 
 // With one dead machine, what the other servers evict is an ordinary miss, also after audits have found it. What they have
-// lost in an earlier restart is not.
+// lost in an earlier restart is not, in the first ten seconds.
 func TestSimMissingByEvictionBesideADeadMachine(t *testing.T) {
 	s := trio()
 	s.durable = true
@@ -134,7 +134,7 @@ func TestSimMissingByEvictionBesideADeadMachine(t *testing.T) {
 		w.kill(w.n(3))
 		w.n(1).servers[0].Restart()
 		w.n(2).servers[0].Restart()
-		time.Sleep(10 * time.Second)
+		time.Sleep(4 * time.Second)
 		evicted := w.fill(w.n(1), "evicted", 20, "v")
 		loseValues(w.n(1), w.n(2))
 		time.Sleep(5 * time.Second)

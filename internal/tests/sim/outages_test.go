@@ -60,6 +60,14 @@ func (o *outages) recent(selected func(outage) bool) bool {
 	return slices.ContainsFunc(o.all, func(x outage) bool { return x.matters(time.Now()) && selected(x) })
 }
 
+// lasting reports whether one of some machines, or any if none is given, has an outage that began at least 10 s ago.
+func (o *outages) lasting(of ...*machine) bool {
+	return o.recent(func(x outage) bool {
+		selected := len(of) == 0 || slices.Contains(of, x.machine)
+		return x.machine != nil && selected && time.Since(x.from) >= 10*time.Second
+	})
+}
+
 // between reports whether one replica may be unable to get values from another.
 func (o *outages) between(a, b *holder) bool {
 	return o.recent(func(x outage) bool {

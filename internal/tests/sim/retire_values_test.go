@@ -65,7 +65,7 @@ func TestSimSweepSparesAPeerThatWasReplaced(t *testing.T) {
 // One of two Raft replicas is replaced after a few seconds of silence. It may still have the only copy of a value.
 func TestSimReplacedReplicaBringsItsValuesBack(t *testing.T) {
 	s := coldTrio
-	s.shards, s.replicas, s.keyspaces = 2, 2, "k: shards=1"
+	s.shards, s.replicas, s.keyspaces = 2, 2, "k: shards=1 eviction=none"
 	lose := func(w *world) (items []string, survivor *machine) {
 		items = w.fill(w.n(1), "k:", 20, "v")
 		time.Sleep(time.Second)
@@ -74,12 +74,12 @@ func TestSimReplacedReplicaBringsItsValuesBack(t *testing.T) {
 		holders[0].servers[0].Flush()
 		time.Sleep(20 * time.Second)
 		w.fill(holders[0], "k:new", 1, "v")
-		w.must(noKeys("missed", having(history.Miss, w.doAll(holders[0], history.Get, items, ""))))
 		return items, holders[0]
 	}
 	t.Run("it returns", func(t *testing.T) {
 		everyLevel(t, orderedLevels, s, func(w *world) {
-			items, _ := lose(w)
+			items, survivor := lose(w)
+			w.getsAre(history.Unknown, survivor, items)
 			w.heal()
 			w.awaitHealthy()
 			w.awaitFilled()
@@ -90,8 +90,21 @@ func TestSimReplacedReplicaBringsItsValuesBack(t *testing.T) {
 	t.Run("it stays away", func(t *testing.T) {
 		everyLevel(t, orderedLevels[:1], s, func(w *world) {
 			items, survivor := lose(w)
+			w.getsAre(history.Unknown, survivor, items)
 			time.Sleep(10 * time.Minute)
 			w.readsWithin(time.Second, survivor, items, history.Miss)
+		})
+	})
+	t.Run("a cache gives up what is read", func(t *testing.T) {
+		cache := s
+		cache.keyspaces = "k: shards=1"
+		everyLevel(t, orderedLevels[:1], cache, func(w *world) {
+			items, survivor := lose(w)
+			w.getsAre(history.Miss, survivor, items[:10])
+			w.heal()
+			w.awaitHealthy()
+			w.awaitFilled()
+			w.must(w.have(items[10:], "v"))
 		})
 	})
 }
