@@ -16,7 +16,8 @@ import (
 // announce advertises whether this controller serves clients.
 func (mgr *Manager) announce() {
 	err := mgr.health()
-	if err == nil {
+	mgr.wasReady = mgr.wasReady || err == nil
+	if mgr.wasReady || mgr.servesWithoutQuorum() {
 		select {
 		case <-mgr.ready:
 		default:
@@ -26,6 +27,20 @@ func (mgr *Manager) announce() {
 	if mgr.live.Load() {
 		mgr.c.SetReady(err == nil && !mgr.env.Draining.Load())
 	}
+}
+
+// servesWithoutQuorum reports whether a starting controller has waited for a quorum in vain, and serves a shard that needs
+// none. It accepts clients then, like one that is cut off while it runs. mgr.mu is held.
+func (mgr *Manager) servesWithoutQuorum() bool {
+	if mgr.table().Map == nil || mgr.meta.Group.Status().Leaderless < startTimeout {
+		return false
+	}
+	for sh := range mgr.table().Serving() {
+		if sh.Gossips() {
+			return true
+		}
+	}
+	return false
 }
 
 // mayServe reports whether the map is recent enough for a replica to serve. At causal and eventual, a map from disk
@@ -41,9 +56,7 @@ func (mgr *Manager) health() error {
 	if !mgr.checked && !slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
 		return errNoMap
 	}
-	select {
-	case <-mgr.ready:
-	default:
+	if !mgr.wasReady {
 		if err := mgr.starting(shardMap); err != nil {
 			return err
 		}

@@ -72,6 +72,7 @@ type Manager struct {
 	cleaned    map[int]bool          // shards that are not local, and whose directories were cleaned up
 	removing   map[int]bool          // shards whose files cleanUp is removing
 	checked    bool                  // the settings were compared with a current map
+	wasReady   bool                  // health has returned nil
 	refused    error                 // why the settings do not fit the map
 	migration  *migration            // the newest; nil before the first
 	refilled   int64                 // the last measure of progress in refilling; refilledAt is when it changed
@@ -84,7 +85,7 @@ type Manager struct {
 	sweeper sweeper
 	leaving sync.Once
 	opening chan struct{}      // semaphore of capacity maxOpening
-	ready   chan struct{}      // closed when this controller first serves its assigned replicas
+	ready   chan struct{}      // see Ready
 	cancel  context.CancelFunc // ends ctx
 	loops   sync.WaitGroup
 }
@@ -200,7 +201,8 @@ func (mgr *Manager) hasManyTombstones() bool {
 	return false
 }
 
-// Ready returns a channel that is closed when this controller first serves the replicas that the map assigns to it.
+// Ready returns a channel that is closed when this controller first serves the replicas that the map assigns to it,
+// or those of them that need no quorum, if there is none.
 func (mgr *Manager) Ready() <-chan struct{} { return mgr.ready }
 
 // reconcile brings the local replicas in line with the shard map.
