@@ -8,21 +8,26 @@ import (
 )
 
 const (
-	// slowWrites is how many appends in a row must be slow. A single one may have met a checkpoint, or a pause.
+	// slowWrites is how many appends of one period must be slow. A single one may have met a checkpoint, or a pause.
 	slowWrites = 3
+	// A slow period lasts while slow writes take more than one part of the time for each fastParts of the others.
+	fastParts = 2
+	// maxExcess limits what a period remembers, in multiples of SlowAfter: a pause may have stretched one write to hours.
+	maxExcess = 8
 	// recoverAfter is for how long no write must be slow until the disk counts as fast again.
 	recoverAfter = 10 * time.Second
 	// idleAfter is the time without an append after which a slow disk is probed.
 	idleAfter = 2 * time.Second
 )
 
-// speed judges a disk by the durations of its writes.
+// speed judges a disk by the share of the time that slow writes take.
 type speed struct {
-	mu       sync.Mutex // guards the rest
-	streak   int        // slow writes in a row, each of which began after the one before had ended
-	last     time.Time  // when the last write ended
-	lastSlow time.Time  // when the last slow one did
-	why      error      // nil while the disk is fast
+	mu       sync.Mutex    // guards the rest
+	streak   int           // slow writes in this period, each of which began after the one before had ended
+	excess   time.Duration // by how much they exceed their share of the time
+	last     time.Time     // when the last write ended
+	lastSlow time.Time     // when the last slow one did
+	why      error         // nil while the disk is fast
 }
 
 // Measure records that a write to dir for which clients wait has just ended.
@@ -33,15 +38,20 @@ func (w *Watch) Measure(dir string, began time.Time) {
 	s, took := &w.speed, time.Since(began)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	limit, sinceLast := w.SlowAfter(), time.Since(s.last)
 	s.last = began.Add(took)
 	switch {
-	case took <= w.SlowAfter():
-		s.streak = 0
+	case took <= limit:
+		s.excess = max(s.excess-min(sinceLast, limit)/fastParts, 0) // a long idle time says nothing about the disk
+		if s.excess == 0 {
+			s.streak = 0
+		}
 		if s.why != nil && s.last.Sub(s.lastSlow) > recoverAfter {
-			s.why = nil
+			s.why, s.streak, s.excess = nil, 0, 0
 		}
 	case !began.Before(s.lastSlow): // one delay holds up the writes of all shards, and counts once
 		s.streak++
+		s.excess = min(s.excess+took, maxExcess*limit)
 		s.lastSlow = s.last
 		if s.streak >= slowWrites {
 			s.why = fmt.Errorf("the disk is slow: a write to %s takes %v", dir, took.Round(10*time.Millisecond))

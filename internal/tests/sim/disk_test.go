@@ -12,6 +12,8 @@ import (
 // disk is the condition of a machine's disk, which outlasts its controller. The zero value is healthy.
 type disk struct {
 	delay     atomic.Int64 // of each write, in nanoseconds
+	uneven    atomic.Bool  // only every second write has the delay
+	writes    atomic.Int64
 	hangs     atomic.Bool
 	overQuota atomic.Bool            // writes fail, whatever is free
 	free      atomic.Pointer[uint64] // nil: plenty
@@ -55,7 +57,8 @@ type mount struct {
 var _ diskspace.Simulation = mount{}
 
 func (d mount) Write() error {
-	if !d.killed.Load() {
+	spared := d.uneven.Load() && d.writes.Add(1)%2 == 0
+	if !spared && !d.killed.Load() {
 		time.Sleep(time.Duration(d.delay.Load()))
 	}
 	for stop := d.stopping.Done(); d.hangs.Load() && !d.killed.Load(); {
