@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/zeebo/xxh3"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
@@ -129,7 +128,7 @@ func Open(ctx context.Context, o Options) (*Engine, error) {
 		if err != nil {
 			return nil, err
 		}
-		e.clock = hlc.System(xxh3.HashString(o.Node), start)
+		e.clock = hlc.System(0, start) // without node bits, a version is exact as a float
 		close(e.ready)
 		e.running.Go(func() { repair.RunAlone(e.ctx, e.replica, e.removeAll) })
 	}

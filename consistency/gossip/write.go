@@ -188,6 +188,9 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 			}
 			bump = false // a retry must not count as another use
 		}
+		if op.Mode.Has(attune.IfCAS) && !e.alone() {
+			op = e.core.Unrounded(op, &cur)
+		}
 		built := s.built
 		if op.Mode.Has(attune.WantValue) {
 			built = nil // the result may refer to the value long after s is reused

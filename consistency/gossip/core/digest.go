@@ -38,7 +38,7 @@ func (k *Core) onDigest(p *peers.Peer, body []byte) {
 	}
 	grown := p.Update(&d, k.clock, now)
 	k.reportPressure(now)
-	if k.state.Synced && p.ID < k.id && uint64(p.Node) == k.clock.Node {
+	if k.state.Synced && p.ID < k.id && k.roundsLike(uint64(p.Node)) {
 		k.pickNode() // both joined at the same time
 	}
 	if k.state.Durable() && p.Has(k.id) > k.state.Written() {

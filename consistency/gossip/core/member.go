@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 )
 
@@ -36,7 +37,7 @@ func (k *Core) EndSync() {
 
 // pickNode gives the clock node bits that no peer uses, if any are left.
 func (k *Core) pickNode() {
-	if node, ok := k.peers.FreeNode(); ok {
+	if node, ok := k.peers.FreeNode(hlc.VersionAt(k.clock.Now())); ok {
 		k.clock.Node = node
 	}
 }

@@ -186,20 +186,36 @@ func (t *Table) Adjacent(a, b uint64) bool {
 	return bits.OnesCount(d) == 1 || bits.OnesCount(uint(n)-d) == 1
 }
 
+// FitsFloats reports whether the live members are so few that each can have its own [hlc.RoundedNode].
+func (t *Table) FitsFloats(now attune.Version) bool {
+	live := 1
+	for _, p := range t.Near {
+		if p.Alive {
+			live++
+		}
+	}
+	return len(t.Order) <= FullMesh && live <= hlc.RoundedNodes(now)
+}
+
 // FreeNode returns node bits for the clock that no peer has announced, if any are left. The bits must be unique,
-// because of two changes with the same version neither would win.
-func (t *Table) FreeNode() (node uint64, ok bool) {
-	var taken [hlc.Nodes]bool
+// because of two changes with the same version neither would win. If FitsFloats, they are also rounded unlike those of
+// any live peer.
+func (t *Table) FreeNode(now attune.Version) (node uint64, ok bool) {
+	var taken, rounded [hlc.Nodes]bool
+	fits := t.FitsFloats(now)
 	for _, p := range t.ByID {
 		if p.LastDigest != 0 {
 			taken[p.Node%hlc.Nodes] = true
+		}
+		if fits && p.Reporting() {
+			rounded[hlc.RoundedNode(now, uint64(p.Node))] = true
 		}
 	}
 	// Members that start from the same bits probe with different step sizes. The step is odd, so that the probe
 	// visits all values.
 	step := t.Self>>hlc.NodeBits | 1
 	for i := range uint64(hlc.Nodes) {
-		if n := (t.Self + i*step) % hlc.Nodes; !taken[n] {
+		if n := (t.Self + i*step) % hlc.Nodes; !taken[n] && !rounded[hlc.RoundedNode(now, n)] {
 			return n, true
 		}
 	}

@@ -78,7 +78,7 @@ func TestAllNodeBits(t *testing.T) {
 	for id, p := range table.ByID {
 		p.LastDigest, p.Node = 1, uint16(id-2)
 	}
-	if node, ok := table.FreeNode(); !ok || node != hlc.Nodes-1 {
+	if node, ok := table.FreeNode(1 << 60); !ok || node != hlc.Nodes-1 {
 		t.Errorf("picked %d, %v", node, ok)
 	}
 }

@@ -21,6 +21,8 @@ const (
 	// bits, and a counter in the lower 22.
 	Epoch        = 1577836800000
 	versionShift = 22
+	// Versions are multiples of versionStep, so that clients may keep a cas unique in a 64-bit float.
+	versionStep = 1 << 10
 )
 
 // VersionAt returns the oldest version of a time in unix milliseconds.
@@ -197,7 +199,8 @@ func (d *Decider) Form() {
 
 // nextVersion issues a version that is greater than all earlier ones.
 func (d *Decider) nextVersion(now int64) attune.Version {
-	d.issued = max(VersionAt(now), d.issued+1, d.machine.State.Version+1)
+	newest := max(d.issued, d.machine.State.Version)
+	d.issued = max(VersionAt(now), newest-newest%versionStep+versionStep)
 	return d.issued
 }
 

@@ -99,12 +99,12 @@ func TestVersionsGrowRegardlessOfTheClock(t *testing.T) {
 	if v := l.nextVersion(testTime); v != 1000<<versionShift {
 		t.Errorf("%d by the clock", v)
 	}
-	l.machine.State.Version = 1 << 60
-	if v := l.nextVersion(testTime); v != 1<<60+1 {
+	l.machine.State.Version = 1<<60 + 7 // of an earlier release
+	if v := l.nextVersion(testTime); v != 1<<60+versionStep {
 		t.Errorf("%d after one that is applied", v)
 	}
 	l.machine.State.Version = 5
-	if v := l.nextVersion(testTime); v != 1<<60+2 {
+	if v := l.nextVersion(testTime); v != 1<<60+2*versionStep {
 		t.Errorf("%d after one that was issued", v)
 	}
 }
