@@ -102,11 +102,12 @@ type Engine struct {
 	stopCopy   func()                            // see startCopy; only the loop uses it
 	fetched    atomic.Pointer[transfer.Prepared] // an index that the core has not received yet
 
-	replayed chan struct{} // closed by the loop after the replay of the log
-	ready    chan struct{} // closed by the loop when the level is first served
-	status   atomic.Pointer[Status]
-	advice   atomic.Pointer[string] // see Advice
-	fatal    chan error
+	replayed  chan struct{} // closed by the loop after the replay of the log
+	ready     chan struct{} // closed by the loop when the level is first served
+	returning atomic.Bool   // it has restarted with its log, and has not caught up yet
+	status    atomic.Pointer[Status]
+	advice    atomic.Pointer[string] // see Advice
+	fatal     chan error
 	// forGood makes Close remove this member from the group, as it does without a data-dir.
 	forGood atomic.Bool
 	gone    bool           // peers have confirmed the removal; set by Close
@@ -267,6 +268,7 @@ func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
 // Health returns why the level is not served now, or nil. The result is at most a tick old.
 func (e *Engine) Health() error {
+	returning := e.returning.Load() // first, as catchUp renews the status before it
 	st := e.status.Load()
 	switch {
 	case st == nil:
@@ -279,6 +281,8 @@ func (e *Engine) Health() error {
 		return errors.New("waiting to become a voter")
 	case st.Leader == "":
 		return e.withAdvice(group.ErrNoQuorum)
+	case returning, st.Fetching:
+		return errors.New("catching up with the other controllers")
 	}
 	return e.replica.Queue().Stuck()
 }

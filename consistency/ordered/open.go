@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
@@ -94,6 +95,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.fetcher = repair.NewFetcher(e.cluster, e.replica, e.census, progress{e.machine, e}, true)
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
+		e.replica.Index.ResumeAfter(attune.AnyVersion) // until catchUp knows better
 		err = e.load()
 	} else if founders != nil {
 		err = e.bootstrap(founders, rest)
@@ -116,6 +118,10 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	}
 	if e.o.Shard != nil && e.o.Rounds != nil {
 		e.share(e.o.Rounds)
+	}
+	if known {
+		e.returning.Store(true)
+		e.tasks.Go(e.catchUp)
 	}
 	e.tasks.Go(func() { e.loop.run(e.core, e.start, e.afterTurn) })
 	e.tasks.Go(e.join)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune"
 )
 
 // Clock provides the times of a replica, in the format of an entry: see [Time].
@@ -15,6 +17,7 @@ type Clock struct {
 	expiryTime atomic.Uint64 // set by SetTime; 0 if unset
 	setAt      atomic.Uint64 // when expiryTime last changed, by this replica's own clock
 	freed      atomic.Uint64 // see Freed
+	resumed    atomic.Uint64 // the version of ResumeAfter
 }
 
 func (c *Clock) init(start time.Time) {
@@ -52,6 +55,16 @@ func (c *Clock) Extrapolated() uint64 {
 		return reached + c.Now() - setAt
 	}
 	return reached
+}
+
+// ResumeAfter records that the clock of SetTime may have lost time since the versions up to v were written, as it does
+// while all controllers are down.
+func (c *Clock) ResumeAfter(v attune.Version) { c.resumed.Store(uint64(v)) }
+
+// MayHaveOutlived reports whether e is from before ResumeAfter, and has expired by the clock of this machine. A cache
+// server may then have expired its record.
+func (c *Clock) MayHaveOutlived(e *Entry) bool {
+	return uint64(e.Version()) <= c.resumed.Load() && e.Expired(c.Now())
 }
 
 // ExpiryClock returns the time set by SetTime, or now if none was set.

@@ -121,7 +121,12 @@ func (m *Missing) Has(h attune.KeyHash) bool {
 }
 
 // Matters reports whether the backend should still have the value of a key.
-func (m *Missing) Matters(h attune.KeyHash) bool { return m.holds(h, m.store.self.needsRecord) }
+func (m *Missing) Matters(h attune.KeyHash) bool {
+	return m.holds(h, func(e *index.Entry) bool {
+		mayHaveExpired := m.store.self.Forgets() && m.store.index.MayHaveOutlived(e)
+		return m.store.self.needsRecord(e) && !mayHaveExpired
+	})
+}
 
 // holds reports whether a key has an entry that meets a condition.
 func (m *Missing) holds(h attune.KeyHash, condition func(*index.Entry) bool) bool {

@@ -73,7 +73,7 @@ func (st *servers) noteMissing(s *index.Segment, e *index.Entry, i uint32, rec C
 	if !st.needsRecord(e) || st.queue.Value(e.Hash(), rec.Stored) != nil {
 		return false
 	}
-	if hasHandle(e) {
+	if hasHandle(e) && !st.index.MayHaveOutlived(e) {
 		st.auditor.missingBytes.Add(st.index.Cost()(e.KeyLen(), e.Size()))
 	}
 	if it := s.Full(e); !st.queue.Behind() && st.Hot().Load(st.index, &it, e.Hash()) {

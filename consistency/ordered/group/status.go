@@ -22,6 +22,7 @@ type Status struct {
 	Voters   int
 	Formed   bool // bootstrap is complete
 	Serving  bool // this replica is complete
+	Fetching bool // a snapshot is on its way, which will end Serving
 	Members  []MemberStatus
 
 	Pending    int           // requests not answered yet
@@ -89,7 +90,7 @@ func (c *Core) Status() *Status {
 	st := &Status{
 		Leader: c.nameOf(c.soft.Lead), Term: b.GetTerm(), Commit: b.GetCommit(), Applied: c.st.Applied, Last: c.lastIndex(),
 		LogBytes: c.cfg.Store.Resident(), Voters: len(c.conf.GetVoters()), Formed: c.st.Formed, Serving: c.serving(),
-		Pending: c.open.pending, Counts: c.counts,
+		Pending: c.open.pending, Counts: c.counts, Fetching: c.snaps.fetching || c.snaps.installing(),
 	}
 	st.Refused = c.cfg.Machine.Refused
 	st.LastTerm, _ = c.cfg.Store.Term(st.Last)
