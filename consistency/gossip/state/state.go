@@ -286,7 +286,7 @@ func (s *State) RaiseFloor(v attune.Version) {
 func (s *State) SetHorizon(v attune.Version) {
 	s.Replica.Index.SetCollected(v)
 	s.queueVersion(recordGC, v)
-	if !s.Correcting() {
+	if !s.Correcting() { // a set that waits needs its note
 		s.notes.dropUpTo(v)
 	}
 }

@@ -334,8 +334,8 @@ func (w witness) requireDestroyed(v *versionLedger) {
 	mayBeSwept := w.plan.sharers > 0 && w.outages.recent(func(o outage) bool { return o.machine != nil })
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	// A client's newer write or delete replaces the record on a shared server, even if a crash then loses that change.
-	replacedByItsClient := w.plan.sharers > 0 && v.newest > v.version
+	// A client's newer write or delete replaces the record on a server, which may be the only one, even if a crash then loses that change.
+	replacedByItsClient := w.plan.serversEach > 0 && v.newest > v.version
 	if len(v.lostBy) == 0 {
 		o := w.objection(notDestroyed, v, "the newest version is %d", v.newest)
 		o.written = v.written
