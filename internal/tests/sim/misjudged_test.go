@@ -67,6 +67,8 @@ func TestSimJudgeObjects(t *testing.T) {
 		expect(tooYoung)
 		n1.propose("old2", replica.ServersCrowded)
 		expect(notCrowded)
+		n1.propose("page0", replica.MissedRemoval)
+		expect(notMissed)
 
 		for _, cause := range []loss.Cause{loss.Backend, loss.Expelled, loss.Unreplicated, loss.Replicas} {
 			s.journal.logger(s.n(1), &n1.process.killed).Warn("writes may be lost", cause.Field())
