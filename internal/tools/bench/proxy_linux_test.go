@@ -18,11 +18,18 @@ import (
 	"github.com/attunekv/attune/internal/tools/testbed"
 )
 
-// BenchmarkProxy compares three controllers with three of memcached's own proxies, each side over three full
+// BenchmarkProxy compares three controllers with three of memcached's own proxies, each side over three
 // memcacheds. An iteration is a round for each side. An op is a key that is read, or a set. With -short the caches
 // and rounds are small.
 func BenchmarkProxy(b *testing.B) {
+	if proxy := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY"); proxy != "" {
+		b.Setenv("ATTUNE_TEST_MEMCACHED", proxy) // servers of an older release slow down only that proxy
+	}
 	for _, load := range []lookAside{
+		{name: "cold-paced", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, cold: true, rate: 5000},
+		{name: "cold-full", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, cold: true},
+		{name: "hot-paced", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, rate: 5000},
+		{name: "hot-full", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true},
 		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64},
 		{name: "4kB", meanSize: 4000, keysPerGet: 1, cacheMiB: 256},
 		{name: "100kB", meanSize: 100_000, keysPerGet: 1, cacheMiB: 256},
@@ -35,6 +42,9 @@ func BenchmarkProxy(b *testing.B) {
 		b.Run(load.name, func(b *testing.B) {
 			for _, level := range []string{"eventual", "linearizable"} {
 				o := testbed.Options{Level: level, Backend: "memcached", Memcached: serverArgs(load.cacheMiB), MemoryLimit: "1GiB"}
+				if load.cold {
+					o.Args = []string{"--hot-cache", "0"}
+				}
 				b.Run(level, func(b *testing.B) { compareProxies(b, load, o) })
 			}
 			o := testbed.Options{Level: "eventual", MemoryLimit: fmt.Sprint(load.cacheMiB, "MiB")}
@@ -59,12 +69,15 @@ func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
 			for unit, figure := range theirs.measure(b) {
 				f["their-"+unit] = figure
 			}
-			if copies := f["their-copies/set"]; copies != 3 {
+			if copies := f["their-copies/set"]; copies != 3 && !load.allFit {
 				b.Fatalf("the proxies wrote %v copies of a set, want 3", copies)
 			}
 			f["cpu-ratio"] = f["cpu-us/op"] / f["their-cpu-us/op"]
-			f["p99-ratio"] = f["p99-us"] / f["their-p99-us"]
-			b.Logf("CPU ratio %.2f, p99 ratio %.2f", f["cpu-ratio"], f["p99-ratio"])
+			if load.rate > 0 {
+				f["p50-ratio"] = f["p50-us"] / f["their-p50-us"]
+				f["p99-ratio"] = f["p99-us"] / f["their-p99-us"]
+			}
+			b.Logf("CPU ratio %.2f", f["cpu-ratio"])
 		}
 		rounds = append(rounds, f)
 	}
@@ -106,35 +119,37 @@ function mcp_config_routes(pools)
 end
 `
 
-// startProxies runs the memcached at proxy as the proxies. The servers are the same program as those of the controllers.
+// startProxies runs the memcached at proxy as the proxies, and as their servers.
 func startProxies(b *testing.B, proxy string, cacheMiB int) (s system) {
-	start := func(path string, args ...string) string {
-		m, err := testbed.StartMemcached(path, "", args...)
+	start := func(args ...string) string {
+		m, err := testbed.StartMemcached(proxy, "", args...)
 		must(b, err)
 		b.Cleanup(func() { must(b, m.Kill()) })
 		return m.Addr
 	}
-	server, err := testbed.FindMemcached()
-	must(b, err)
 	for range 3 {
-		s.servers = append(s.servers, start(server, serverArgs(cacheMiB)...))
+		s.servers = append(s.servers, start(serverArgs(cacheMiB)...))
 	}
 	for i := range s.servers {
 		routes := filepath.Join(b.TempDir(), "routes.lua")
 		must(b, os.WriteFile(routes, fmt.Appendf(nil, proxyRoutes, strings.Join(s.servers, " "), i+1), 0o644))
-		s.fronts = append(s.fronts, start(proxy, "-t", "1", "-o", "proxy_config="+routes))
+		s.fronts = append(s.fronts, start("-t", "1", "-o", "proxy_config="+routes))
 	}
 	return s
 }
 
-// lookAside is a load that gets zipf keys, and sets those that miss. All values would take four times the cache.
+// lookAside is a load that gets zipf keys, and sets those that miss.
 type lookAside struct {
 	name                           string
 	meanSize, keysPerGet, cacheMiB int
 	round                          time.Duration
+
+	allFit bool // all values take a 16th of the cache, so every get hits; otherwise they would take four times the cache
+	cold   bool // the controllers have no hot cache
+	rate   int  // gets a second, at random times; 0 is full speed
 }
 
-// fullSystem is a system whose caches are full, and its clients.
+// fullSystem is a system whose caches are filled, and its clients.
 type fullSystem struct {
 	system
 	lookAside
@@ -144,13 +159,17 @@ type fullSystem struct {
 	clients []*plainClient
 }
 
-// fill connects the clients, and plays the load until they have set twice as much as fits.
+// fill connects the clients, and sets all keys if they fit. Otherwise it plays the load until they have set twice as much as fits.
 func (l lookAside) fill(b *testing.B, to system) *fullSystem {
 	const conns, exponent, sigma, largest = 48, 0.9, 0.5, 1_000_000
 	fit := l.cacheMiB << 20 / l.meanSize
-	s := &fullSystem{system: to, lookAside: l, law: newZipf(int64(4*fit), exponent), filler: filler(largest)}
+	keys := 4 * fit
+	if l.allFit {
+		keys = fit / 16
+	}
+	s := &fullSystem{system: to, lookAside: l, law: newZipf(int64(keys), exponent), filler: filler(largest)}
 	rng := rand.New(rand.NewPCG(0, 0))
-	for range 4 * fit {
+	for range keys {
 		logNormal := math.Exp(sigma*rng.NormFloat64() - sigma*sigma/2) // its mean is 1
 		s.sizes = append(s.sizes, min(int(float64(l.meanSize)*logNormal), largest))
 	}
@@ -159,6 +178,13 @@ func (l lookAside) fill(b *testing.B, to system) *fullSystem {
 		must(b, err)
 		b.Cleanup(func() { conn.Close() })
 		s.clients = append(s.clients, &plainClient{conn: conn, in: bufio.NewReaderSize(conn, 256<<10), rng: rand.New(rand.NewPCG(1, uint64(i)))})
+	}
+	if l.allFit {
+		for n, size := range s.sizes {
+			must(b, s.clients[0].set(s, keyNumbered(int64(n)), size, new(played)))
+		}
+		s.play(b) // warms the hot caches
+		return s
 	}
 	for sets := 0; sets < 2*fit; {
 		sets += s.play(b).sets
@@ -188,7 +214,12 @@ func (s *fullSystem) play(b *testing.B) (all played) {
 	for i, c := range s.clients {
 		wg.Go(func() {
 			errs[i] = c.conn.SetDeadline(end.Add(testbed.Patience))
-			for errs[i] == nil && time.Now().Before(end) {
+			for due := time.Now(); errs[i] == nil && time.Now().Before(end); {
+				if s.rate > 0 {
+					meanPause := float64(time.Second) * float64(len(s.clients)) / float64(s.rate)
+					due = due.Add(time.Duration(c.rng.ExpFloat64() * meanPause))
+					time.Sleep(time.Until(due))
+				}
 				errs[i] = c.lookUp(s, &each[i])
 			}
 		})
@@ -214,11 +245,17 @@ func (s *fullSystem) measure(b *testing.B) figures {
 	reads, sets := float64(len(p.gets)*s.keysPerGet), float64(p.sets)
 	f := figures{
 		"cpu-us/op": float64(cpu.Microseconds()) / (reads + sets),
-		"p99-us":    float64(p.gets[len(p.gets)*99/100].Microseconds()),
 		"MiB":       residentMiB(b, s.fronts),
 		"%missed":   100 * sets / reads,
 	}
-	if s.servers != nil {
+	if s.allFit && sets > 0 {
+		b.Fatalf("%v missed %d keys, although all fit", s.fronts, p.sets)
+	}
+	if s.rate > 0 { // on saturated cores, latency would measure the kernel's scheduler
+		f["p50-us"] = float64(p.gets[len(p.gets)/2].Microseconds())
+		f["p99-us"] = float64(p.gets[len(p.gets)*99/100].Microseconds())
+	}
+	if s.servers != nil && sets > 0 {
 		f["copies/set"] = (s.sumOfServers(b, "cmd_set") - copiesBefore) / sets
 		f["%full"] = 100 * s.sumOfServers(b, "bytes") / s.sumOfServers(b, "limit_maxbytes")
 	}
@@ -254,7 +291,7 @@ func (c *plainClient) lookUp(s *fullSystem, p *played) error {
 	sizes := make(map[string]int, s.keysPerGet)
 	for len(sizes) < s.keysPerGet {
 		n := s.law.draw(c.rng) - 1
-		sizes[fmt.Sprintf("%s%014d", keyPrefix, n)] = s.sizes[n]
+		sizes[keyNumbered(n)] = s.sizes[n]
 	}
 	began := time.Now()
 	if err := c.get(sizes); err != nil {
@@ -262,18 +299,27 @@ func (c *plainClient) lookUp(s *fullSystem, p *played) error {
 	}
 	p.gets = append(p.gets, time.Since(began))
 	for key, size := range sizes {
-		c.out = text{}.set(c.out[:0], []byte(key), value{fill: s.filler, size: size}, 0)
-		line, err := c.send()
-		switch {
-		case err != nil:
+		if err := c.set(s, key, size, p); err != nil {
 			return err
-		case strings.HasPrefix(line, "SERVER_ERROR"):
-			p.rejected++
-		case line != "STORED\r\n":
-			return unexpected("set", []byte(line))
 		}
-		p.sets++
 	}
+	return nil
+}
+
+func keyNumbered(n int64) string { return fmt.Sprintf("%s%014d", keyPrefix, n) }
+
+func (c *plainClient) set(s *fullSystem, key string, size int, p *played) error {
+	c.out = text{}.set(c.out[:0], []byte(key), value{fill: s.filler, size: size}, 0)
+	line, err := c.send()
+	switch {
+	case err != nil:
+		return err
+	case strings.HasPrefix(line, "SERVER_ERROR"):
+		p.rejected++
+	case line != "STORED\r\n":
+		return unexpected("set", []byte(line))
+	}
+	p.sets++
 	return nil
 }
 
