@@ -8,8 +8,8 @@
 #
 #   CONSISTENCY=eventual    the level: linearizable, sequential, causal, or eventual
 #   SHARDS=12 REPLICAS=2    the keys in 12 parts, each on two controllers: docs/sharding.md
-#   VERSION=v2              the tag of the image attune: build and up -d one service
-#                           after the other for a rolling upgrade
+#   VERSION=v2              the tag of the image attune: build attune1, then up -d one
+#                           service after the other for a rolling upgrade
 #   PUBLISH=10.0.0.1        where the ports are, in place of 127.0.0.1
 #   MEMCACHED_IMAGE=...     another memcached, with a shell and nc, or bash
 #   BACKEND=valkey          values in Valkey instead; VALKEY_IMAGE=redis:7 is Redis:
@@ -42,10 +42,7 @@ x-valkey: &valkey
 x-attune: &attune
   profiles: ["attune"]
   image: attune:${VERSION:-latest}
-  build:
-    context: .
-    args:
-      VERSION: ${VERSION:-dev}
+  pull_policy: never # attune1 builds it for all, as concurrent builds of one tag can fail
   # One that is unhealthy is left alone: it has no quorum, say, and comes to it. One that
   # has left for good (attune leave) waits until it is stopped: docker-compose stop attune3.
   # It comes back by docker-compose restart attune3, and with docker-compose.data.yml when
@@ -82,6 +79,10 @@ services:
 
   attune1:
     <<: *attune
+    build:
+      context: .
+      args:
+        VERSION: ${VERSION:-dev}
     depends_on: ["${BACKEND:-memcached}1"]
     environment:
       <<: *cluster

@@ -57,7 +57,7 @@ var allowed = map[string][]string{
 	"controller/peers":        {"cluster"},
 	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "internal/loss", "controller/telemetry", "controller/admission", "replica/policy"},
 	"controller/admission":    {"", "controller/telemetry", "internal/budget", "internal/pressure"},
-	"controller/config":       {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit", "replica/index", "replica/policy"},
+	"controller/config":       {"cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit", "replica/index", "replica/policy"},
 	"controller/readrule":     {"consistency"},
 	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "replica/room", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry", "replica/transfer"},
 	"controller/admin/web":    {"cluster", "internal/network", "controller/telemetry"},

@@ -124,7 +124,7 @@ start() {
 # process_at NAME HOST:PORT: prints a server's statistics, which include its pid.
 process_at() {
 	case $1 in
-	valkey-*) (exec 3<>"/dev/tcp/${2/:/\/}" && printf 'INFO server\r\nQUIT\r\n' >&3 && tr -d '\r' <&3) ;;
+	valkey-*) (exec 3<>"/dev/tcp/${2%:*}/${2##*:}" && printf 'INFO server\r\nQUIT\r\n' >&3 && tr -d '\r' <&3) ;;
 	*) bin/attune cli -s "$2" stats ;;
 	esac
 }

@@ -171,8 +171,8 @@ var allSettings = []setting{
 		"Each controller needs its own. Allow for three times the size of the data. Linearizable and sequential controllers cannot use the directories of " +
 			"causal and eventual ones, and vice versa.",
 		func(s *settings, v string) error { s.DataDir = v; return nil }},
-	{"sync", "os", "durability of the data-dir: os survives a killed process, always (fsync) also a power failure",
-		"os also survives an orderly reboot, and needs Linux. After a power failure with os, a controller rejoins as a new member; if that happens to all of " +
+	{"sync", config.Default().Sync, "durability of the data-dir: os survives a killed process, always (fsync) also a power failure",
+		"os also survives an orderly reboot, and needs the boot id of Linux; without that, the default is always. After a power failure with os, a controller rejoins as a new member; if that happens to all of " +
 			"them, the cluster is empty.",
 		func(s *settings, v string) error { s.Sync = v; return nil }},
 	{"consistency", "eventual", "consistency level: linearizable, sequential, causal or eventual",

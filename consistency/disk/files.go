@@ -51,6 +51,14 @@ func ParseSync(name string) (Sync, error) {
 	return None, fmt.Errorf("sync is %q: want none, os or always", name)
 }
 
+// DefaultSync returns OS, or Always on a system without the boot id that OS needs.
+func DefaultSync() Sync {
+	if _, err := bootID(); err != nil {
+		return Always
+	}
+	return OS
+}
+
 // Options configure a Log.
 type Options struct {
 	// Dir is the directory, created if needed. Only one process can use it at a time.
@@ -196,9 +204,12 @@ func advise(err error) error {
 	return err
 }
 
+// bootIDFile exists only on Linux. Tests replace it.
+var bootIDFile = "/proc/sys/kernel/random/boot_id"
+
 // bootID names this boot of the machine.
 func bootID() (string, error) {
-	b, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	b, err := os.ReadFile(bootIDFile)
 	if err != nil {
 		return "", fmt.Errorf("this system has no boot id, so sync=os cannot detect lost writes: use sync=always: %w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/clienthash"
 	"github.com/attunekv/attune/internal/tlsfiles"
@@ -211,7 +212,7 @@ func Default() Config {
 		Replicas:        3,
 		ReplaceAfter:    10 * time.Minute,
 		Reads:           keyspace.Reads{WhenBehind: keyspace.Ask, Fallback: keyspace.Refuse},
-		Sync:            "os",
+		Sync:            disk.DefaultSync().String(),
 		WriteAcks:       1,
 		MaxSkew:         5 * time.Second,
 		TombstoneMaxAge: 24 * time.Hour,
