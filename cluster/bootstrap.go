@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -104,7 +105,7 @@ func (c *Cluster) bootstrapState() bootstrapState {
 	switch {
 	case len(free) < c.o.Expect:
 		const text = "%d of %d controllers found each other: %s; start the others or, if they are lost, begin an empty cluster: start this one once with --expect 1 --join %s"
-		return bootstrapState{waiting: fmt.Sprintf(text, len(free), c.o.Expect, known, c.GossipAddr())}
+		return bootstrapState{waiting: cmp.Or(c.Mismatch(), fmt.Sprintf(text, len(free), c.o.Expect, known, c.GossipAddr()))}
 	case c.discovery.seeds.pending():
 		return bootstrapState{waiting: fmt.Sprintf("no controller at a --join address (%s) has responded yet", strings.Join(c.o.Join, ", "))}
 	case !free[0].Self:

@@ -84,6 +84,9 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	if len(nodes) == 1 { // the sender itself, so this is no old rumour
 		d.noteSuccessor(nodes[0])
 	}
+	for _, n := range nodes {
+		d.noteMismatch(n)
+	}
 	unrelated := d.checkGoals(nodes)
 	if unrelated != nil && d.self.hash.Load() == 0 { // checkNode would adopt the shards of strangers
 		return errors.New(mergeRefused + unrelated.Error())

@@ -36,6 +36,7 @@ type discovery struct {
 	bound     net.TCPAddr                           // the gossip listener
 	seeds     seeds
 	stranger  stranger
+	mismatch  atomic.Pointer[mismatch] // the last one; nil if there was none
 	keys      gossipKeys
 
 	publishing chan struct{} // capacity 1; full during an UpdateNode, of which only one may run

@@ -96,6 +96,9 @@ func (n *Node) attuneStats(emit func(string, any)) {
 		if stranger, _ := c.OtherCluster(); stranger != "" {
 			emit("other_cluster", stranger)
 		}
+		if mismatch := c.Mismatch(); mismatch != "" {
+			emit("settings_differ", mismatch)
+		}
 	}
 	if full := n.shards.FullKeyspaces(); len(full) > 0 {
 		emit("full_keyspaces", strings.Join(full, " "))

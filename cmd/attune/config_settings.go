@@ -178,7 +178,8 @@ var allSettings = []setting{
 	{"consistency", "eventual", "consistency level: linearizable, sequential, causal or eventual",
 		"At linearizable the cluster behaves like one memcached, and a read costs a round trip to a quorum. At sequential all apply one order of writes, and " +
 			"reads are local and may lag. At causal, reads and writes are local, and no effect is visible before its cause. Eventual has no order between keys. " +
-			"Only linearizable and sequential controllers may share a cluster. Unless it is set, startup.sh starts a linearizable cluster.",
+			"Only linearizable and sequential controllers may share a cluster. Change the level of a running cluster with attune keyspace set '' level=LEVEL " +
+			"before you change this line. Unless it is set, startup.sh starts a linearizable cluster.",
 		func(s *settings, v string) (err error) { s.Level, err = consistency.ParseLevel(v); return }},
 	{"keyspaces", "", "prefixes with a level and limits of their own in a new cluster, such as lock: level=linearizable, img: memory=50%; attune keyspace changes them", "",
 		func(s *settings, v string) (err error) { s.Keyspaces, err = keyspace.ParseTable(v); return }},

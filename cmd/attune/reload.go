@@ -20,6 +20,16 @@ var reloadable = []string{
 	"eviction", "trace-endpoint", "trace-sample", "log-level", "log-sample", "max-staleness", "when-behind", "fallback", "disable-top",
 }
 
+// clusterWide has the settings that a restart cannot change in a cluster, each with the way to change it.
+var clusterWide = map[string]string{
+	"consistency":    "run attune keyspace set '' level=LEVEL, unless you change between linearizable and sequential with one shard",
+	"shards":         "run attune shards NUMBER",
+	"replicas":       "run attune shards --replicas NUMBER",
+	"client-hashing": "run attune shards --client-hashing LIST",
+	"keyspaces":      "run attune keyspace set",
+	"hash-tags":      "none, once the cluster has shards",
+}
+
 // reload reads the settings again and applies the reloadable ones to node. It returns the settings that are in
 // use from now on; after an error these are the previous ones. In either case, their field raw has the content
 // of the new file. whole is described at [settings.missing].
@@ -105,6 +115,10 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 		}
 		merged.values[st.key], merged.from[st.key] = before, inUse.from[st.key]
 		restart = append(restart, change)
+		if way, ok := clusterWide[st.key]; ok {
+			node.Log().Warn("all controllers of a cluster must agree on this setting: change it in the running cluster before you restart one, or the items may be lost",
+				zap.String("setting", change), zap.String("how", way))
+		}
 	}
 	merged.lines, merged.endsInNewline = next.lines, next.endsInNewline
 	merged.Settings = merged.shown(next)

@@ -138,7 +138,8 @@ func (c *Manifest) encode() []byte {
 }
 
 // ErrFormat means that the directory has another format. It is not damaged: another version or level can read it.
-var ErrFormat = errors.New("its data was written by another version of attune, or at another consistency level: use that, or another directory")
+var ErrFormat = errors.New("its data was written by another version of attune, or at another consistency level: use that, or another directory; " +
+	"attune keyspace set '' level=LEVEL changes the level of a running cluster, and keeps its items")
 
 // decode decodes the payload of the identity file's record, which must have the given format. Errors: ErrBad,
 // ErrFormat.

@@ -219,9 +219,9 @@ func (m *Map) Admits(t keyspace.Table, level string, shards int) error {
 		return fmt.Errorf("keyspaces: %s"+hint, own.Diff(m.Spaces.Table()))
 	case len(t) > 0:
 	case !m.had(level):
-		return fmt.Errorf("the level of the cluster is %s: set consistency to that", rest.Level)
+		return fmt.Errorf("the level of the cluster is %s: set consistency to that; attune keyspace set '' level=%s then changes it, and keeps the items", rest.Level, level)
 	case shards > 1 && !m.had(shards):
-		return fmt.Errorf("the cluster has %d shards: set shards to that", rest.Shards)
+		return fmt.Errorf("the cluster has %d shards: set shards to that; attune shards %d then changes it, and keeps the items", rest.Shards, shards)
 	}
 	return nil
 }

@@ -17,6 +17,7 @@ const (
 	backendDown   = "backend_down"    // the address of the server
 	fillBlocked   = "fill_blocked"    // the reason
 	otherCluster  = "other_cluster"   // the name and the address of a controller of it
+	mismatch      = "settings_differ" // which ones, and what to do
 	diskSlow      = "disk_slow"       // how long a write takes
 	writesRefused = "writes_refused"  // the reason
 	full          = "full"            // the name of a keyspace without eviction
@@ -58,6 +59,7 @@ func (s *State) OwnTroubles() (all []Trouble) {
 		add(diverged, s.Stats["refused_changes"])
 	}
 	add(otherCluster, s.Stats["other_cluster"])
+	add(mismatch, s.Stats["settings_differ"])
 	add(diskSlow, s.Stats["disk_slow"])
 	add(writesRefused, s.Stats["writes_refused"])
 	for name := range strings.FieldsSeq(s.Stats["full_keyspaces"]) {
@@ -104,6 +106,10 @@ func (s *State) diagnoseTroubles() {
 		d.Data = append(d.Data, "Two clusters are never merged, so their clients see different values.")
 		s.advise("Not by itself", "peers-refused",
 			"Restart the controllers of the wrong cluster without data, and with the expect and join of the right one. If both are meant to exist, correct join.")
+	}
+	if at, reasons := s.troubled(mismatch); len(at) > 0 {
+		d.Problems = append(d.Problems, "a controller is refused for its settings")
+		s.advise("Not by itself", "peers-refused", reasons[0]+".")
 	}
 	if at, reasons := s.troubled(diskSlow); len(at) > 0 {
 		d.Problems = append(d.Problems, subject(at, "has a slow disk", "have slow disks"))

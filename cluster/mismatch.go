@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// mismatch is a controller that is meant to be a peer, but has another kind. Usually its operator has changed a setting
+// on which all must agree, and would lose the items by restarting the others, too.
+type mismatch struct {
+	name, kind string
+	met        time.Time
+}
+
+// noteMismatch records a controller of another kind, if Join leads to it or it has taken the place of a member.
+func (d *discovery) noteMismatch(n *memberlist.Node) {
+	info, err := parseMeta(n.Meta)
+	if err != nil || n.State != memberlist.StateAlive || n.Name == d.self.o.Name || info.kind == d.self.kind() {
+		return
+	}
+	own := d.self.hash.Load()
+	offersShards := info.kind == shardedKind && info.cluster != 0
+	getsShards := d.self.Sharded() && own != 0
+	if offersShards || getsShards || foreign(info.cluster, own) {
+		return
+	}
+	former, known := d.members.find(d.members.idOf(n.Name))
+	meant := former.Gossip == n.Address()
+	if !known {
+		meant = d.seeds.reasonAt(n.Address()) != forMember
+	}
+	if meant {
+		d.mismatch.Store(&mismatch{name: n.Name, kind: info.kind, met: time.Now()})
+	}
+}
+
+// Mismatch says which settings have lately kept this controller and a peer apart, and what to do. It returns "" if none have.
+func (c *Cluster) Mismatch() string {
+	m := c.discovery.mismatch.Load()
+	if m == nil || time.Since(m.met) > strangerFor {
+		return ""
+	}
+	if slices.ContainsFunc(c.Members(), func(peer Member) bool { return peer.Name == m.name && peer.Alive }) {
+		return ""
+	}
+	way := "attune keyspace set '' level=LEVEL"
+	if m.kind == shardedKind || c.Sharded() {
+		way = "attune shards or attune keyspace"
+	}
+	const text = "%s has %s, and %s has %s: restart the changed controller with its former settings, and then run %s, which keeps the items"
+	return fmt.Sprintf(text, printable([]byte(m.name)), settingsOf(m.kind), c.o.Name, settingsOf(c.kind()), way)
+}
+
+// settingsOf describes the settings that lead to a kind.
+func settingsOf(kind string) string {
+	switch kind {
+	case shardedKind:
+		return "shards, keyspaces or client-hashing"
+	case "ordered":
+		return "consistency = linearizable or sequential"
+	}
+	return "consistency = " + printable([]byte(kind))
+}
