@@ -10,8 +10,8 @@ func (p *Port) Steady() time.Duration {
 			return 0
 		}
 		steady = min(steady, time.Since(m.Died), time.Since(p.cluster.members.aliveSince(p.controller(m.ID))))
-		if at, left := p.left.Load(m.ID); left {
-			steady = min(steady, time.Since(at.(time.Time)))
+		if d, left := p.left.Load(m.ID); left {
+			steady = min(steady, time.Since(d.(departure).at))
 		}
 	}
 	return steady
