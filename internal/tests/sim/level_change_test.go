@@ -39,7 +39,7 @@ func TestSimLevelChangesWithoutLoss(t *testing.T) {
 				w.awaitProblems("")
 				if c.shards == 0 { // the command begins with that
 					w.must(w.reshard(w.n(1), 1, 3))
-					w.awaitHealthy()
+					w.must(w.awaitResharding(w.n(1)))
 				}
 				w.must(w.setKeyspace(w.n(1), "", "level="+c.to.String()))
 				w.level = c.to
