@@ -126,9 +126,6 @@ func (r *Request) OfRead() bool {
 	return r.dialect == text && r.Kind == Op && r.Op.Verb == attune.Get
 }
 
-// PlainGet reports whether r is a key of the text command get.
-func (r *Request) PlainGet() bool { return r.OfRead() && !r.withCAS && !r.Op.Mode.Has(attune.Retime) }
-
 // NoReply reports whether r gets no response, not even an error. Quiet meta and binary commands do get errors.
 func (r *Request) NoReply() bool { return r.dialect == text && r.quiet }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
@@ -55,8 +56,9 @@ func (s *session) dismissForStop() {
 		return
 	}
 	s.dismissAt(i, failure.Draining)
-	if s.work.batch[i].PlainGet() {
-		s.dismissal.line = nil // nginx tries no other server after a line, and a get is always safe to repeat
+	if r := &s.work.batch[i]; r.OfRead() && shard.IsRead(&r.Op) {
+		// A read is always safe to repeat. The line would be a miss for libmemcached, and a 502 for nginx.
+		s.dismissal.line = nil
 	}
 }
 

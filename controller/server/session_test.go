@@ -143,6 +143,7 @@ func TestLeavingSessionServesAndThenDismisses(t *testing.T) {
 		{"set", "set k 0 0 1\r\n1\r\n", refusal},
 		{"meta", "ms k 1\r\n1\r\nmg k v\r\n", refusal},
 		{"get", "get k l m\r\n", ""},
+		{"gets", "gets k\r\n", ""},
 		{"gat", "gat 1 k\r\n", refusal},
 		{"pipeline", strings.Repeat("incr n 1\r\n", 3*shard.BatchSize), refusal},
 		{"large", "set k 0 0 100000\r\n" + large + "\r\n", refusal},
