@@ -95,7 +95,7 @@ compile-race: overlay
 race: compile-race
 	$(WITH_RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' $(CONCURRENT)
 	$(WITH_RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' ./controller
-	$(WITH_RACE) $(TEST) -race -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
+	$(WITH_RACE) $(TEST) -race -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 	$(STATIC) $(TEST) -run '^TestBulk' ./faults
 
 # FUZZTIME is the time for each target.

@@ -21,15 +21,17 @@ need redis-server valkey-server
 if [ "${1-}" != servers ]; then
 	packages+=(
 		gcc libc6-dev libmemcached-tools python3-pymemcache python3-pylibmc python3-binary-memcached
-		php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli haproxy chromium rpm
+		php-cli php-memcached php-memcache python3-memcache ruby ruby-dalli haproxy nginx chromium rpm
 		nutcracker libspymemcached-java default-jdk-headless btrfs-progs
 	)
-	for program in cc memccapable haproxy php ruby rpm nutcracker javap mkfs.btrfs; do
+	for program in cc memccapable haproxy nginx php ruby rpm nutcracker javap mkfs.btrfs; do
 		need "$program"
 	done
 	need chromium chromium-browser google-chrome
 	/usr/bin/python3 -c 'import pymemcache, pylibmc, memcache' 2>/dev/null || missing+=(pymemcache pylibmc python-memcached)
 	php -r 'exit(class_exists("Memcache") ? 0 : 1);' 2>/dev/null || missing+=(php-memcache)
+	php -r 'exit(class_exists("Memcached") ? 0 : 1);' 2>/dev/null || missing+=(php-memcached)
+	ruby -e 'require "dalli"' 2>/dev/null || missing+=(dalli)
 	[ -e /usr/share/java/spymemcached.jar ] || missing+=(spymemcached)
 fi
 

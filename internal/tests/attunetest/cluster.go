@@ -29,6 +29,8 @@ type ClusterOptions struct {
 	MemoryLimit string
 	// Args are appended to the command line of every controller.
 	Args []string
+	// AlsoListen, if set, has a second address for the clients of each controller.
+	AlsoListen []string
 	// Host returns the address of a controller, and a prefix for its command line (a program
 	// that runs it in a network namespace). If set, there is no Network between the
 	// controllers: the test uses a real one.
@@ -76,7 +78,7 @@ func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	}
 	bed, err := testbed.Start(t.Context(), testbed.Options{
 		Binary: o.Binary, Nodes: o.Nodes, Level: o.Level, Durable: o.Durable, Sync: o.Sync, Backend: backend,
-		MemoryLimit: o.MemoryLimit, Args: o.Args, Host: o.Host, Seed: o.Seed,
+		MemoryLimit: o.MemoryLimit, Args: o.Args, AlsoListen: o.AlsoListen, Host: o.Host, Seed: o.Seed,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -37,6 +37,8 @@ type Options struct {
 	MemoryLimit string
 	// Args are appended to the command line of every controller.
 	Args []string
+	// AlsoListen, if set, has a second address for the clients of each controller.
+	AlsoListen []string
 	// Host returns the address of a controller, and a prefix for its command line (a program
 	// that runs it in a network namespace). If set, there is no [Network] between the
 	// controllers, but a real one.
@@ -120,9 +122,12 @@ func start(ctx context.Context, o Options) (*Cluster, error) {
 		gossips = append(gossips, n.Gossip)
 		c.Nodes = append(c.Nodes, n)
 	}
-	for _, n := range c.Nodes {
+	for i, n := range c.Nodes {
 		if err := n.flags(&o, gossips); err != nil {
 			return c, err
+		}
+		if o.AlsoListen != nil {
+			n.args = append(n.args, "--listen", n.Listen+","+o.AlsoListen[i])
 		}
 	}
 	for _, n := range c.Nodes {

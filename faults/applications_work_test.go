@@ -1,0 +1,163 @@
+package faults
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+const (
+	// An application begins with sessions that all controllers have. Regulars stay logged in, and leavers log out one by one.
+	regulars, leavers = 40, 100
+	visitEvery        = 100 * time.Millisecond
+)
+
+// application keeps sessions, logs some out, and counts, during one event. It writes each session at most once, so the
+// right result of a read does not depend on when a failed write takes effect.
+type application struct {
+	library
+	site   *site
+	cache  cache
+	prefix string
+
+	// These may be used while it works.
+	streak   atomic.Int64 // how many commands in a row have succeeded
+	counting atomic.Bool  // the event has begun
+
+	// These belong to work until it has returned.
+	confirmed           map[string]string // the values of sessions; "" after a logout
+	increments, counted int               // how many were sent, and the highest result
+	failures            map[string]int    // by verb, since the event began
+	reasons             []string          // of these
+}
+
+func (a *application) key(kind string, i int) string { return fmt.Sprint(a.prefix, "-", kind, "-", i) }
+
+func (a *application) counter() string { return a.key("counter", 0) }
+
+// sessionOf returns the only value that a key ever has, in the format of PHP's sessions.
+func sessionOf(key string) string { return fmt.Sprintf("user|s:%d:%q;", len(key), key) }
+
+func (a *application) sessions(kind string, count int) map[string]string {
+	values := make(map[string]string)
+	for i := range count {
+		values[a.key(kind, i)] = sessionOf(a.key(kind, i))
+	}
+	return values
+}
+
+// firstItems returns the items that must exist before it works.
+func (a *application) firstItems() map[string]string {
+	items := a.sessions("regular", regulars)
+	maps.Copy(items, a.sessions("leaver", leavers))
+	items[a.counter()] = "0"
+	return items
+}
+
+func (a *application) work(ctx context.Context) {
+	a.confirmed = a.sessions("regular", regulars)
+	a.failures = make(map[string]int)
+	for i, left := 0, 0; ctx.Err() == nil; i++ {
+		a.read(a.key("regular", 2*i%regulars))
+		if key := a.key("newcomer", i); a.has("set") {
+			a.write("set", key, sessionOf(key))
+		}
+		a.read(a.key("regular", (2*i+1)%regulars))
+		if a.has("delete") && a.counting.Load() && left < leavers {
+			a.write("delete", a.key("leaver", left), "")
+			left++
+		}
+		if a.has("incr") {
+			a.increment()
+		}
+		time.Sleep(visitEvery)
+	}
+}
+
+// do executes a command, and counts its failure.
+func (a *application) do(verb, key, value string) reply {
+	counts := a.counting.Load()
+	r := a.cache(verb, key, value)
+	mayHideError := a.libmemcached && a.site.event.stops == 0
+	if mayHideError && verb == "get" && r.status == replyMiss && a.confirmed[key] != "" {
+		r = reply{replyFailed, "as a miss"}
+	}
+	if r.status != replyFailed {
+		a.streak.Add(1)
+		return r
+	}
+	a.streak.Store(0)
+	if counts {
+		a.failures[verb]++
+		a.reasons = append(a.reasons, verb+": "+r.text)
+	}
+	return r
+}
+
+func (a *application) read(key string) {
+	want := reply{replyOK, a.confirmed[key]}
+	if want.text == "" {
+		want.status = replyMiss
+	}
+	if got := a.do("get", key, ""); got.status != replyFailed && got != want {
+		a.site.t.Errorf("%s is read as %v, and is %v", key, got, want)
+	}
+}
+
+func (a *application) write(verb, key, value string) {
+	if a.do(verb, key, value).status != replyOK {
+		return
+	}
+	a.confirmed[key] = value
+	if a.site.level == linearizable { // at eventual, the read may reach another controller before the write does
+		a.read(key)
+	}
+}
+
+func (a *application) increment() {
+	a.increments++
+	r := a.do("incr", a.counter(), "")
+	if r.status == replyFailed {
+		return
+	}
+	a.checkCount(r.text, a.counted+1)
+}
+
+// checkCount judges a value of the counter. At eventual it may be below least, as two owners count side by side.
+func (a *application) checkCount(text string, least int) {
+	number, err := strconv.Atoi(text)
+	tooLow := number < least && a.site.level == linearizable
+	tooHigh := number > a.increments && !a.repeats
+	if err != nil || tooLow || tooHigh {
+		a.site.t.Errorf("%s is %q after %d increments, and has been %d", a.counter(), text, a.increments, a.counted)
+	}
+	a.counted = max(a.counted, number)
+}
+
+// checkKept requires that the items on which the controllers have agreed show all that was confirmed.
+func (a *application) checkKept(items map[string]history.Outcome) {
+	for key, want := range a.confirmed {
+		if got := items[key]; got.Value != want {
+			a.site.t.Errorf("%s ends as %v, and was confirmed as %q", key, got, want)
+		}
+	}
+	a.checkCount(items[a.counter()].Value, a.counted)
+}
+
+// checkNoWorseThanKills compares the failures of some orderly stops with what as many kills may cause. One real kill is no
+// measure, as its failures depend on the commands that happen to be in transit.
+func (a *application) checkNoWorseThanKills(stops int, took time.Duration) {
+	failures := len(a.reasons)
+	if a.site.level == eventual { // increments fail for seconds when the owner of their key is killed
+		failures -= a.failures["incr"]
+	}
+	limit := a.perKill*stops + a.perRetry*(1+int(took/deadTimeout))
+	if failures > limit || (a.seamless && a.failures["get"] > 0) {
+		a.site.t.Errorf("%s fares worse than with a kill: %q", a.name, a.reasons)
+	}
+}
