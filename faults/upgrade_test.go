@@ -91,3 +91,29 @@ func TestUpgradeWithShards(t *testing.T) {
 		})
 	}
 }
+
+// Only some owners correct their changes, while sets and deletes race with conditional commands. The replicas converge
+// all the same, and the older release opens a log that has corrections.
+func TestUpgradeAndRollbackWithCorrections(t *testing.T) {
+	released := attunetest.ReleasedWithoutCorrections(t)
+	beside(t)
+	levels(t, func(t *testing.T, level string) {
+		run(t, scenario{
+			ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true},
+			workload:       history.Mixed,
+			keeps:          50,
+			faults: func(s *stage) {
+				for i, binary := range []string{attunetest.Binary(t), attunetest.Binary(t), released} {
+					n := s.Nodes[i%2]
+					n.Stop()
+					n.Binary = binary
+					n.Start()
+					if !s.WaitReady(n) {
+						return
+					}
+					s.lastFor(500)
+				}
+			},
+		})
+	}, eventual, causal)
+}

@@ -17,7 +17,7 @@ type program struct {
 	err  error
 }
 
-var current, released, releasedLast, releasedWithoutShards program
+var current, released, releasedLast, releasedWithoutCorrections, releasedWithoutShards program
 
 // path returns the path of the program. The first call has create write it to a new directory.
 func (p *program) path(t testing.TB, create func(dir string) error) string {
@@ -78,7 +78,7 @@ func root() (string, error) {
 
 // RemoveBinary removes the builds of [Binary] and [Released]. Call it at the end of TestMain.
 func RemoveBinary() {
-	for _, dir := range []string{current.dir, released.dir, releasedLast.dir, releasedWithoutShards.dir} {
+	for _, dir := range []string{current.dir, released.dir, releasedLast.dir, releasedWithoutCorrections.dir, releasedWithoutShards.dir} {
 		if dir != "" {
 			_ = os.RemoveAll(dir) // the system cleans its temporary directory
 		}

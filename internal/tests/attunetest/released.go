@@ -19,6 +19,12 @@ func ReleasedLast(t testing.TB) string {
 	return buildRelease(t, &releasedLast, "9097e16")
 }
 
+// ReleasedWithoutCorrections is Released for the last release in which a conditional change undoes a set or delete.
+func ReleasedWithoutCorrections(t testing.TB) string {
+	t.Helper()
+	return buildRelease(t, &releasedWithoutCorrections, "c80b5aa")
+}
+
 // ReleasedWithoutShards is Released for the release that has neither shards nor flush_prefix.
 func ReleasedWithoutShards(t testing.TB) string {
 	t.Helper()
