@@ -49,7 +49,7 @@ func deletion(r *Replica, text string, v attune.Version) attune.Change {
 
 // lost is the eviction of exactly v.
 func lost(r *Replica, text string, v attune.Version) attune.Change {
-	return attune.Change{Key: keyOf(r, text), Prior: v, Item: attune.Item{Deleted: true, Version: v}}
+	return attune.Change{Key: attune.Key{Hash: keyOf(r, text).Hash}, Prior: v, Item: attune.Item{Deleted: true, Version: v}}
 }
 
 func gossiping(backend kvadapter.Backend) *Replica {
