@@ -194,8 +194,8 @@ func (s *site) awaitFilled(nodes ...*attunetest.Controller) {
 	}
 }
 
-// deadTimeout is the time after which most libraries try a failed controller again.
-const deadTimeout = 5 * time.Second
+// deadTimeout is the shortest time after which a library tries a failed controller again.
+const deadTimeout = 2 * time.Second
 
 func (s *site) judge(took time.Duration) {
 	var keys []string

@@ -5,7 +5,7 @@ $client->setOptions([
     Memcached::OPT_REMOVE_FAILED_SERVERS => true,
     Memcached::OPT_SERVER_FAILURE_LIMIT => 1,
     Memcached::OPT_RETRY_TIMEOUT => 1,
-    Memcached::OPT_DEAD_TIMEOUT => 5,
+    Memcached::OPT_DEAD_TIMEOUT => 2,
 ]);
 $client->setOption(Memcached::OPT_POLL_TIMEOUT, 1000 * $argv[1]);
 foreach (array_slice($argv, 2) as $server) {

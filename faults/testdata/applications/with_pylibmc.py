@@ -1,7 +1,7 @@
 import pylibmc
 from commands import found, serve, servers, timeout
 
-client = pylibmc.Client(servers, behaviors={"ketama": True, "remove_failed": 1, "failure_limit": 1, "retry_timeout": 1, "dead_timeout": 5})
+client = pylibmc.Client(servers, behaviors={"ketama": True, "remove_failed": 1, "failure_limit": 1, "retry_timeout": 1, "dead_timeout": 2})
 client.behaviors = {"_poll_timeout": timeout * 1000}
 
 serve(
