@@ -29,7 +29,7 @@ func (w *world) sayEach(m *machine, keys []string, commands, replies string) {
 }
 
 func TestSimBurstsEndInSomeOrder(t *testing.T) {
-	everyBackendAndLayout(t, func(w *world) {
+	test := func(w *world) {
 		for _, delay := range []time.Duration{simnet.LocalDelay, 20 * time.Millisecond} {
 			w.net.SetQuality(delay, 0)
 			workloads := []history.Workload{history.Bursts, history.Mixed, history.Locks}
@@ -44,7 +44,11 @@ func TestSimBurstsEndInSomeOrder(t *testing.T) {
 		if evicted := w.figure(w.n(1), "evictions"); evicted != 0 {
 			w.t.Errorf("%d corrections count as evictions", evicted)
 		}
-	})
+	}
+	everyBackendAndLayout(t, test)
+	shared := coldTrio
+	shared.sharers = 3
+	t.Run("shared servers", func(t *testing.T) { everyLevel(t, gossipLevels, shared, test) })
 }
 
 func TestSimPartitionUndoesNoSetOrDelete(t *testing.T) {

@@ -336,7 +336,7 @@ func (w witness) requireDestroyed(v *versionLedger) {
 	defer w.mu.Unlock()
 	// A client's newer write or delete replaces the record on a server, which may be the only one, even if a crash then loses that change.
 	replacedByItsClient := w.plan.serversEach > 0 && v.newest > v.version
-	if len(v.lostBy) == 0 {
+	if len(v.lostBy) == 0 && !v.keepsReplacedValue() {
 		o := w.objection(notDestroyed, v, "the newest version is %d", v.newest)
 		o.written = v.written
 		if replacedByItsClient {

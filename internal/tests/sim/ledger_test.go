@@ -56,6 +56,18 @@ type versionLedger struct {
 
 func (v *versionLedger) String() string { return fmt.Sprintf("%s@%d", v.name, v.version) }
 
+// keepsReplacedValue reports whether v is a touch that has missed a client's newer value or delete. That write has rightly
+// replaced the record.
+func (v *versionLedger) keepsReplacedValue() bool {
+	missed := func(write attune.Version) bool { return v.stored < write && write < v.version }
+	for _, other := range v.versions {
+		if missed(other.stored) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(v.deleted, missed)
+}
+
 // holder is one replica.
 type holder struct {
 	machine *machine
