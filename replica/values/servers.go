@@ -124,10 +124,14 @@ func (st *servers) sending(ctx context.Context, writes []kvadapter.Write) {
 // replaceable returns the newest version that a write with a stamp may replace on shared servers. A newer record is that
 // of a peer whose change has not arrived here. e is the entry of the key, or nil.
 func (st *servers) replaceable(s *index.Segment, e *index.Entry, stamp attune.Version) attune.Version {
-	if e != nil && !e.Bare() && s.StoredOf(e) == stamp {
+	hasItem := e != nil && !e.Bare()
+	if hasItem && s.StoredOf(e) == stamp {
 		// A touch of these bytes may have won over a concurrent write of newer ones. And a change up to the horizon that
 		// has not arrived was lost with its controller, whose record would block this one for ever.
 		return max(e.Version(), st.index.Collected())
+	}
+	if hasItem && s.StoredOf(e) < stamp && stamp < e.Version() {
+		return s.StoredOf(e) - 1 // a touch of older bytes has won over this write, and needs their record
 	}
 	return stamp
 }

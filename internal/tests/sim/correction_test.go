@@ -157,3 +157,21 @@ func TestSimCorrectionKeepsFlushesAndInvalidations(t *testing.T) {
 		w.sayEach(w.n(2), cleared, "mg KEY v\r\n", "VA 0\r\n\r\n")
 	})
 }
+
+// n3 issues the set again, and then learns of a newer touch, which needs the first record of that set.
+func TestSimCorrectionSparesASharedRecord(t *testing.T) {
+	shared := coldTrio
+	shared.sharers = 3
+	everyLevel(t, gossipLevels, shared, func(w *world) {
+		items := w.fill(w.n(1), "k", 20, "old")
+		w.partition(w.n(3))
+		time.Sleep(5 * time.Second)
+		w.fill(w.n(1), "k", len(items), "new")
+		w.sayEach(w.n(3), items, "touch KEY 900\r\n", "TOUCHED\r\n")
+		w.sayEach(w.n(1), items, "touch KEY 900\r\n", "TOUCHED\r\n")
+		w.heal()
+		w.awaitHealthy()
+		time.Sleep(settling)
+		w.must(w.have(items, "new"))
+	})
+}
