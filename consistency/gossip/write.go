@@ -204,6 +204,10 @@ func (e *Engine) decide(ctx context.Context, op *attune.Op, res *attune.Result, 
 				c.Prior = cur.Version
 			}
 		}
+		if op.Blind() && op.Mode.Has(attune.Copy) {
+			// The copy of a migration is no set of a client. If it looked like one, an owner could issue it again over a newer add.
+			c.Prior = e.replica.Peek(op.Key, false).Version
+		}
 		if c.None() {
 			return
 		}

@@ -175,3 +175,24 @@ func TestSimCorrectionSparesASharedRecord(t *testing.T) {
 		w.must(w.have(items, "new"))
 	})
 }
+
+// A shard begins anew, and later gets the updates by which a resharding had filled its former replica.
+func TestSimCorrectionRepeatsNoCopy(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3, shards: 1, replaceAfter: shortReplace}, func(w *world) {
+		locks := keys("lock", 90)
+		w.doAll(w.n(1), history.Add, locks, "first")
+		w.must(w.reshard(w.n(1), 3, 1))
+		w.must(w.awaitResharding(w.n(1)))
+		w.awaitHealthy()
+		w.partition(w.n(3))
+		time.Sleep(5 * shortReplace)
+		retaken := having(history.Stored, w.doAll(w.n(1), history.Add, locks, "second"))
+		if len(retaken) == 0 {
+			w.t.Fatal("no shard has begun anew")
+		}
+		w.heal()
+		w.awaitHealthy()
+		time.Sleep(settling)
+		w.must(w.have(retaken, "second"))
+	})
+}
