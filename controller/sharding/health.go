@@ -152,7 +152,7 @@ func (mgr *Manager) starting(shardMap *placement.Map) error {
 		err := errors.New("not open yet")
 		if rep := mgr.replicas[i+1]; rep != nil && rep.sh != nil && mgr.mayServe(rep.sh) {
 			err = rep.sh.Health()
-			if !rep.served && rep.joins {
+			if rep.joining() {
 				continue // the replica is being filled, and its commands are forwarded meanwhile
 			}
 		}
@@ -173,7 +173,7 @@ func (mgr *Manager) starting(shardMap *placement.Map) error {
 func (mgr *Manager) refilling(shardMap *placement.Map) error {
 	lacks, progress := shardMap.Held(mgr.env.Config.Name), int64(0)
 	for _, rep := range mgr.replicas {
-		if rep.served && !rep.reassigned {
+		if rep.served() && !rep.reassigned() {
 			lacks--
 		} else if rep.sh != nil {
 			progress += rep.sh.Replica.Room.Usage() + rep.sh.Replica.Index.Received()

@@ -70,7 +70,7 @@ func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space
 	for _, rep := range local {
 		member := &room.Holder{Account: &rep.sh.Replica.Room, Pool: mgr.pools[of], Kind: of.kind}
 		accounts = append(accounts, member.Account)
-		s := room.Shard{Member: member, Share: rep.fraction, Filling: !rep.served}
+		s := room.Shard{Member: member, Share: rep.fraction, Filling: !rep.served()}
 		switch of.kind {
 		case room.Memory:
 			member.Size, s.Share = mgr.conf.MemoryLimit, float64(memory)/float64(len(local))

@@ -20,7 +20,7 @@ func TestOffersOfOtherHolders(t *testing.T) {
 		"silent, and full": {&peerOffer{offers: offers{7: 50}, silent: true}, 100},
 	} {
 		p := peerOffers{of: map[uint64]*peerOffer{1: offering(900), 2: c.second, 3: offering(1)}}
-		h := &localReplica{number: 7, sh: new(shard.Shard), share: 100, served: true}
+		h := &localReplica{number: 7, sh: new(shard.Shard), share: 100, life: life{condition: filled}}
 		if have := p.lowest(h, []placement.Assignment{{ID: 1}, {ID: 2}}); have != c.want {
 			t.Errorf("%s: %+v, want %+v", name, have, c.want)
 		}

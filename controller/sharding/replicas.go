@@ -30,6 +30,7 @@ const (
 
 // localReplica is a replica of a shard on this controller, with its state in the Manager.
 type localReplica struct {
+	life       // guarded by Manager.mu
 	number     int
 	assignment placement.Assignment
 	port       *cluster.Port
@@ -38,14 +39,7 @@ type localReplica struct {
 	placed     *placement.Shard // as last passed to port and engine
 	share      int64            // memory in bytes, if the holder with the most replicas divided its memory equally
 	fraction   float64          // the same for the capacity of its backend, as a fraction
-	joins      bool             // the replica began empty, and joins an existing group
-	lost       bool             // its files are lost, so the map must give it a new incarnation
-	served     bool             // the replica has been ready at least once
-	routed     bool             // the shard has had keys of clients, and was not only the target of a migration
-	listed     bool             // the map lists the replica, at least as outgoing
-	reassigned bool             // the map has given the replica to another controller
-	closing    bool             // retire has begun, and closes the replica once its successor has caught up
-	withdrawn  bool             // the replica is closing, and clients no longer use it
+	grace      time.Duration    // see gracePeriod
 	failed     time.Time        // when opening the replica failed
 	forced     time.Time        // last attempt to continue alone
 	offered    time.Time        // last attempt at a leader transfer
@@ -69,10 +63,7 @@ func (rep *localReplica) otherVoters(members []consistency.MemberStatus) (ids []
 // serves reports whether clients use the replica. A reassigned replica may have been removed from its
 // group without notice, and would serve stale data for ever.
 func (rep *localReplica) serves() bool {
-	if !rep.served || rep.lost || !rep.listed || rep.withdrawn {
-		return false
-	}
-	return !rep.reassigned || rep.sh.Engine.Health() == nil
+	return rep.takesClients() && (!rep.reassigned() || rep.sh.Engine.Health() == nil)
 }
 
 // reconcileShard opens, maintains or closes the replica of a shard. current is the value of Manager.current. mgr.mu is
@@ -91,13 +82,14 @@ func (mgr *Manager) reconcileShard(number int, m *placement.Map, current bool) {
 		mgr.loops.Go(func() { mgr.cleanUp(number) })
 	case rep == nil:
 	case rep.sh != nil:
-		rep.listed, rep.reassigned = slices.Contains(all, rep.assignment), !slices.Contains(sh.Assignments, rep.assignment)
-		rep.routed = rep.routed || m.Spaces.OfShard(number) != nil
+		if m.Spaces.OfShard(number) != nil {
+			rep.grace = retireAfter
+		}
 		if m.Space(number) == nil {
 			rep.port.Retire()
 		}
 		mgr.maintain(rep, sh)
-	case rep.lost && !slices.Contains(all, rep.assignment), !rep.lost && !rep.failed.IsZero() && time.Since(rep.failed) > reopenAfter:
+	case rep.condition == missing && !slices.Contains(all, rep.assignment), rep.condition == unopened && time.Since(rep.failed) > reopenAfter:
 		delete(mgr.replicas, number)
 		if movedAway := i < 0 || i >= len(sh.Assignments); movedAway {
 			mgr.sweeper.done.Store(false) // sweeps have spared the records of an earlier run
@@ -120,7 +112,9 @@ func (mgr *Manager) shouldOpen(number int, assignment placement.Assignment, reas
 
 // maintain does the periodic work for an open replica.
 func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
-	if rep.placed != sh && rep.listed {
+	retiring := rep.tenure != kept
+	rep.on(listing(sh, rep.assignment))
+	if rep.placed != sh && rep.tenure != dropped {
 		rep.placed = sh
 		preferOwners(rep.sh, sh) // must come first: a new member must not become live before the owners are set
 		rep.port.SetReplicas(incarnations(sh))
@@ -130,28 +124,27 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 	}
 	select {
 	case <-rep.sh.Engine.Ready():
-		if !rep.served && rep.joins {
+		if rep.joining() {
 			mgr.env.Log.Info("a shard has moved to this controller", zap.Int("shard", rep.number), zap.Int("items", rep.sh.Replica.Len()))
 		}
-		rep.served = true
+		rep.on(engineReady)
 	default:
 	}
 	select {
 	case err := <-rep.sh.Fatal:
 		if rep.sh.Gossips() {
 			mgr.env.MustStop(err) // the journal cannot be written
-		} else if !rep.lost && !rep.reassigned {
-			rep.lost = true
+		} else if !rep.lost() && !rep.reassigned() {
+			rep.on(engineFailed)
 			mgr.env.Log.Error("a replica cannot continue, and is copied anew", zap.Int("shard", rep.number), zap.Error(err))
 		}
 	default:
 	}
 	switch {
-	case rep.closing:
-	case rep.reassigned:
-		rep.closing = true
+	case retiring:
+	case rep.reassigned():
 		mgr.loops.Go(func() { mgr.retire(rep) })
-	case rep.sh.Group == nil || rep.lost:
+	case rep.sh.Group == nil || rep.lost():
 	case mgr.survive(rep, sh):
 	case rep.sh.Group.Status().Role != "leader":
 		// A replica that is stopping transfers its leadership first, and must not get it back before it has left.
@@ -254,26 +247,29 @@ func (mgr *Manager) open(number int, m *placement.Map, assignment placement.Assi
 			return
 		}
 		defer func() { <-mgr.opening }()
-		sh, err := mgr.openReplica(rep, m)
+		as := mgr.membership(rep, &m.Shards[number-1])
+		sh, err := mgr.openReplica(rep, m, as)
 		mgr.mu.Lock()
 		defer mgr.mu.Unlock()
-		rep.sh, rep.lost, mgr.changed = sh, errors.Is(err, cluster.ErrForgotten), true
-		if rep.lost {
+		rep.sh, mgr.changed = sh, true
+		switch {
+		case err == nil && as.InitialMembers == nil && !as.Returns:
+			rep.on(openedEmpty)
+		case err == nil:
+			rep.on(opened)
+		case errors.Is(err, cluster.ErrForgotten):
+			rep.on(filesLost)
 			mgr.env.Log.Error("the files of a replica are missing or damaged: it is copied anew", zap.Int("shard", number))
-		} else if err != nil && mgr.ctx.Err() == nil {
+		case mgr.ctx.Err() == nil:
+			rep.on(openFailed)
 			rep.failed = time.Now()
 			mgr.env.Log.Error("a shard could not be opened; trying again", zap.Int("shard", number), zap.Error(err))
 		}
 	})
 }
 
-// openReplica opens the backend, the port and the engine of a replica, and records it in the layout.
-func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Shard, error) {
-	placed, space := &m.Shards[rep.number-1], m.Space(rep.number)
-	backend := mgr.storage.Backends[space.Backend]
-	if backend == nil {
-		return nil, fmt.Errorf("keyspace-backends has no backend called %q", space.Backend)
-	}
+// membership returns how a replica enters its group.
+func (mgr *Manager) membership(rep *localReplica, placed *placement.Shard) *consistency.Shard {
 	as := &consistency.Shard{
 		ID: rep.id(), Admission: mgr.admission, Founded: placed.Founded,
 		First: placed.Assignments[0] == rep.assignment, Returns: mgr.storage.layout.ran(rep.number, rep.assignment),
@@ -284,8 +280,17 @@ func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map) (*shard.Sha
 			as.InitialMembers[cluster.ReplicaID(s.ID, s.Incarnation)] = s.Name
 		}
 	}
+	return as
+}
+
+// openReplica opens the backend, the port and the engine of a replica, and records it in the layout.
+func (mgr *Manager) openReplica(rep *localReplica, m *placement.Map, as *consistency.Shard) (*shard.Shard, error) {
+	placed, space := &m.Shards[rep.number-1], m.Space(rep.number)
+	backend := mgr.storage.Backends[space.Backend]
+	if backend == nil {
+		return nil, fmt.Errorf("keyspace-backends has no backend called %q", space.Backend)
+	}
 	rep.backend = space.Backend
-	rep.joins = as.InitialMembers == nil && !as.Returns
 	mgr.sweeper.await()
 	count := max(len(m.Spaces.Numbers()), space.ShardCount())
 	shares := min(count, 1+count*len(placed.Assignments)/max(len(peers.LiveMembers(mgr.c)), 1))

@@ -13,8 +13,8 @@ func TestSweepAfterAReplicaThatDidNotOpen(t *testing.T) {
 	own := placement.Assignment{ID: 1, Incarnation: 1}
 	renewed := placement.Assignment{ID: 1, Incarnation: 2}
 	moved := placement.Assignment{ID: 2, Incarnation: 2}
-	failed := &localReplica{number: 1, assignment: own, failed: time.Now().Add(-2 * reopenAfter)}
-	lost := &localReplica{number: 1, assignment: own, lost: true}
+	failed := &localReplica{number: 1, assignment: own, life: life{condition: unopened}, failed: time.Now().Add(-2 * reopenAfter)}
+	lost := &localReplica{number: 1, assignment: own, life: life{condition: missing}}
 	for name, c := range map[string]struct {
 		replica  *localReplica
 		assigned placement.Assignment

@@ -117,17 +117,17 @@ func (mgr *Manager) report() report {
 			held = describe(h.sh)
 		}
 		switch {
-		case h.lost:
+		case h.lost():
 			held.State = placement.Lost
 		case h.sh == nil:
-		case h.reassigned && h.sh.Group != nil && h.sh.Group.Status().MayBeRemoved:
+		case h.reassigned() && h.sh.Group != nil && h.sh.Group.Status().MayBeRemoved:
 			held.State = placement.Withdrawn
-		case h.served && mgr.mayServe(h.sh) && h.sh.Engine.Health() == nil:
+		case h.served() && mgr.mayServe(h.sh) && h.sh.Engine.Health() == nil:
 			held.State = placement.Serving
-		case h.served:
+		case h.served():
 			held.State = placement.Stalled
 		}
-		held.Incarnation, held.Leaves = h.assignment.Incarnation, h.reassigned
+		held.Incarnation, held.Leaves = h.assignment.Incarnation, h.reassigned()
 		r.Replicas[number] = held
 	}
 	return r

@@ -33,7 +33,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	complete := mgr.await(rep, mgr.handedOver)
 	if complete {
 		mgr.mu.Lock()
-		rep.withdrawn = true
+		rep.on(successorsServe)
 		mgr.mu.Unlock()
 	}
 	if !env.Sleep(mgr.ctx, mgr.gracePeriod(rep)) {
@@ -65,10 +65,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 func (mgr *Manager) gracePeriod(rep *localReplica) time.Duration {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	if !rep.routed {
-		return 0
-	}
-	return retireAfter
+	return rep.grace
 }
 
 // handedOver reports whether the successors of a reassigned replica serve. At causal and eventual they must
@@ -158,7 +155,7 @@ func (mgr *Manager) await(rep *localReplica, holds func(*localReplica) bool) boo
 func (mgr *Manager) outgoing(rep *localReplica) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	return rep.listed && rep.reassigned
+	return rep.outgoing()
 }
 
 // reinstate reports whether a reassigned replica has its assignment again, as the survivor of its shard. If so, it
@@ -166,8 +163,8 @@ func (mgr *Manager) outgoing(rep *localReplica) bool {
 func (mgr *Manager) reinstate(rep *localReplica) bool {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
-	rep.closing, rep.withdrawn = rep.reassigned, rep.reassigned
-	return !rep.reassigned
+	rep.on(handoverEnded)
+	return rep.tenure == kept
 }
 
 // cleanUp removes the files of a shard that was reassigned while this controller was down, once the

@@ -36,7 +36,7 @@ func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]size {
 		}
 		limit := size{Memory: memoryOf(mgr.conf, m, space)}
 		for _, number := range space.Numbers() {
-			if rep := mgr.replicas[number]; rep != nil && rep.served {
+			if rep := mgr.replicas[number]; rep != nil && rep.served() {
 				limit.Backend = rep.sh.Replica.Stats().Capacity * int64(m.MostHeld(number))
 				break
 			}

@@ -75,7 +75,7 @@ func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied 
 	defer mgr.mu.Unlock()
 	shardMap := mgr.table().Map
 	for _, number := range slices.Sorted(maps.Keys(mgr.replicas)) {
-		if rep := mgr.replicas[number]; !rep.served || rep.lost || !rep.listed || shardMap.Spaces.OfShard(number) == nil {
+		if rep := mgr.replicas[number]; !rep.isCopy() || shardMap.Spaces.OfShard(number) == nil {
 			continue
 		}
 		served, progress := false, int64(0)
