@@ -274,8 +274,7 @@ func (c *copier) read(ctx context.Context, key attune.Key) (attune.Op, error) {
 	}
 	now := c.old.Engine.Now()
 	if err != nil || !it.Live(now) {
-		// With Vivify, release 5a419e6 also leaves a tombstone in a replica that an earlier copy has not reached yet.
-		return attune.Op{Verb: attune.Delete, Mode: attune.Copy | attune.Vivify, Key: key}, err
+		return attune.Op{Verb: attune.Delete, Mode: attune.Copy, Key: key}, err
 	}
 	op := attune.Op{Verb: attune.Set, Mode: attune.Copy | attune.ChooseCAS, Key: key, Value: it.Value, Flags: it.Flags, CAS: it.CAS}
 	op.Compare = uint64(it.Version) // a replica that joins later also continues above this version

@@ -1,7 +1,6 @@
 package sharding
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -70,23 +69,12 @@ func (pl *planner) planChange(ctx context.Context, m *placement.Map, prefix stri
 	}
 	reports := pl.reports(ctx, peers.LiveMembers(pl.c))
 	cs, unfit := pl.participants(m, reports)
-	unfit = cmp.Or(lacksClientHashing(t, cs, reports), unfit)
 	pl.matcher.setServers(ctx, slices.Concat(t, m.Spaces.Table()), cs, reports)
 	next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
 	if err == nil && next.Migration != nil {
 		err = unfit
 	}
 	return next, err
-}
-
-// lacksClientHashing returns an error if the release of a controller cannot read the client-hashing of t.
-func lacksClientHashing(t keyspace.Table, cs []placement.Controller, reports map[uint64]report) error {
-	for _, c := range cs {
-		if r, answers := reports[c.ID]; answers && !r.canRead(t) {
-			return fmt.Errorf("%s: its release lacks hash_tag: upgrade it first", c.Name)
-		}
-	}
-	return nil
 }
 
 // participants returns the controllers that would take part in a migration, and an error if no migration can begin now.

@@ -53,7 +53,6 @@ type planner struct {
 	ownReport  func(context.Context, struct{}) (report, error)
 	matcher    *matcher
 	stocktaker stocktaker
-	warned     time.Time // when dropOlder has last logged a warning
 }
 
 // bootstrap describes the first map of a cluster.
@@ -143,14 +142,6 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 		return err
 	}
 	reports := pl.reports(pl.ctx, peers.LiveMembers(pl.c))
-	switch {
-	case m == nil:
-		pl.dropOlder(reports, pl.firstTable(f))
-	case m.Migration == nil:
-		pl.dropOlder(reports, m.Spaces.Table())
-	default:
-		pl.dropOlder(reports, slices.Concat(m.Spaces.Table(), m.Migration.Spaces.Table()))
-	}
 	cs := pl.controllers(seen, m, reports)
 	if m == nil {
 		if pl.meta.Engine.Health() != nil || len(reports) < f.Controllers {
@@ -176,22 +167,6 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 	}
 	pl.logChanges(m, next)
 	return nil
-}
-
-// dropOlder removes the reports of controllers whose release cannot read the client-hashing of t, so that they count as
-// absent.
-func (pl *planner) dropOlder(reports map[uint64]report, t keyspace.Table) {
-	for id, r := range reports {
-		if r.canRead(t) {
-			continue
-		}
-		delete(reports, id)
-		if time.Since(pl.warned) > time.Minute {
-			pl.warned = time.Now()
-			member, _ := pl.c.Member(id)
-			pl.env.Log.Warn("the release of a controller lacks hash_tag, so it cannot serve: upgrade or stop it", zap.String("peer", member.Name))
-		}
-	}
 }
 
 // removeReplaced removes replaced controllers from the metadata group. As voters they would count as missing for ever,

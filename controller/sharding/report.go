@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/peers"
@@ -28,7 +27,7 @@ type report struct {
 	Advice    string                `json:"advice,omitempty"` // see Manager.advice
 
 	KnowsClientHashing bool     `json:"knows_client_hashing,omitempty"` // always set, as releases up to 0.4.0 require it
-	KnowsHashTag       bool     `json:"knows_hash_tag,omitempty"`       // its release has that option of client-hashing
+	KnowsHashTag       bool     `json:"knows_hash_tag,omitempty"`       // always set, as releases up to 0.5.0 require it
 	Listen             []string `json:"listen,omitempty"`               // host:port or path of each client address
 	// Commands counts the commands of the controller's clients since its start. Forwarded counts the commands among
 	// them that it has sent to a peer.
@@ -206,10 +205,4 @@ func (mgr *Manager) placement(ctx context.Context) (*admin.Placement, error) {
 	}
 	d.Keyspaces = describeKeyspaces(shardMap, reports)
 	return d, nil
-}
-
-// canRead reports whether the release of a controller knows all options of t. Release 0.3.0 lacks hash_tag.
-func (r report) canRead(t keyspace.Table) bool {
-	hasTag := func(k keyspace.Keyspace) bool { return k.ClientHashing != nil && k.ClientHashing.Tag != "" }
-	return r.KnowsHashTag || !slices.ContainsFunc(t, hasTag)
 }
