@@ -37,7 +37,7 @@ type Member struct {
 	Alive    bool      // according to gossip, and not in a foreign cluster
 	Left     bool      // it left on purpose: see [Cluster.Leave]
 	Stopped  bool      // it has Left by [Port.Stop], and its announcement has arrived here
-	Died     time.Time // when gossip last reported its failure here; zero if it never has
+	Died     time.Time // when its failure, or the leaving of its replica, was last reported here; zero if never
 	Self     bool
 	Ready    bool // it announces that it serves clients
 	DiskFull bool // it leaves writes to its peers, as its disk is full, or slower than theirs

@@ -279,7 +279,7 @@ func (p *Port) Members() []Member {
 			m.Left, m.Stopped = false, false
 			if d, left := p.left.Load(m.ID); left && d.(departure).at.After(since) {
 				m.Alive, m.Ready, m.Left = false, false, true
-				m.Stopped = d.(departure).keepsData
+				m.Stopped, m.Died = d.(departure).keepsData, d.(departure).at
 			}
 			held = append(held, m)
 		}

@@ -376,5 +376,9 @@ func (e *Engine) leave() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = e.cluster.Leave(ctx) // harmless if peers find out later
+	announce := e.cluster.Stop
+	if forget {
+		announce = e.cluster.Leave
+	}
+	_ = announce(ctx) // harmless if peers find out later
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/attunekv/attune/replica/values"
 )
 
 // Pass fetches the missing values from the first peer that can list its keys.
@@ -20,3 +22,8 @@ func (f *Fetcher) Timeout() time.Duration { return f.timeout }
 
 // Rounds returns how often the peers were asked.
 func (f *Fetcher) Rounds() int64 { return f.asked.Load() }
+
+// JudgeAll returns the positions of the values that the backfill would evict.
+func (f *Fetcher) JudgeAll(ctx context.Context, ids ...values.ID) ([]int, error) {
+	return f.judgeAll(ctx, ids)
+}

@@ -87,14 +87,15 @@ func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]b
 // values in question fail meanwhile, so a machine that never returns must not count for ever.
 const formerFor = 10 * time.Minute
 
-// awaitsFormerMember reports whether a replica of the shard has failed recently. A Raft group of two replaces a silent
-// member within seconds, as both have the whole log. But their cache servers need not have the same values.
+// awaitsFormerMember reports whether a replica of the shard has failed or stopped recently. A Raft group of two replaces a
+// silent member within seconds, as both have the whole log. But their cache servers need not have the same values.
 func (f *Fetcher) awaitsFormerMember() bool {
 	if !f.ordered || !f.replica.Values.Forgets() || f.cluster.Shard() == 0 {
 		return false
 	}
 	return slices.ContainsFunc(f.cluster.Members(), func(m cluster.Member) bool {
-		return !m.Alive && !m.Left && time.Since(cmp.Or(m.Died, f.began)) < formerFor
+		mayReturn := !m.Alive && (!m.Left || m.Stopped)
+		return mayReturn && time.Since(cmp.Or(m.Died, f.began)) < formerFor
 	})
 }
 
@@ -110,7 +111,11 @@ func (f *Fetcher) judgeAll(ctx context.Context, ids []values.ID) (lost []int, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	for i, t := range f.poll(ctx, idsOf(live), ids) {
+	tallies := f.poll(ctx, idsOf(live), ids)
+	if f.newcomers(live) > 0 {
+		return nil, errUndecided
+	}
+	for i, t := range tallies {
 		switch (rules{}).judge(t) {
 		case Lost:
 			lost = append(lost, i)
@@ -121,6 +126,18 @@ func (f *Fetcher) judgeAll(ctx context.Context, ids []values.ID) (lost []int, er
 	}
 	f.evicted.Add(int64(len(lost)))
 	return lost, err
+}
+
+// newcomers returns how many live peers are not among those that were asked. A replica that has joined since may have got a
+// value that no backend has, from the log or the updates of a peer.
+func (f *Fetcher) newcomers(asked []cluster.Member) (n int) {
+	live, _ := f.peers()
+	for _, m := range live {
+		if !slices.ContainsFunc(asked, func(a cluster.Member) bool { return a.ID == m.ID }) {
+			n++
+		}
+	}
+	return n
 }
 
 func idsOf(members []cluster.Member) []uint64 {

@@ -49,8 +49,13 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 		}
 
 		verdict, votes := r.conclude(ctx, rules, missing)
+		if f.replica.Peek(key, false).Stored != it.Stored { // conclude may have waited for peers
+			return f.successor(ctx, key)
+		}
 		worthRepeating := r.cutShort() || (patient && r.timedOut())
 		switch {
+		case verdict == Lost && f.newcomers(r.peers) > 0 && n < maxRounds:
+			continue
 		case verdict.open() && r.arrived && n < maxRounds:
 			continue
 		case verdict.open() && worthRepeating && n < maxRounds && r.repeatsInTime(ctx):
@@ -68,6 +73,18 @@ func (f *Fetcher) Repair(ctx context.Context, key attune.Key, it attune.Item) (a
 		}
 		return current, verdict, nil
 	}
+}
+
+// successor is the result of Repair for a key that was written meanwhile.
+func (f *Fetcher) successor(ctx context.Context, key attune.Key) (attune.Item, Verdict, error) {
+	it, err := f.replica.Get(ctx, key, nil, false)
+	if repairable, _ := Repairable(err); repairable {
+		return it, Superseded, nil
+	}
+	if err != nil {
+		return attune.Item{}, Unknown, err
+	}
+	return it, Found, nil
 }
 
 func (f *Fetcher) rules() rules {

@@ -29,8 +29,9 @@ type round struct {
 	// hasty ends the round when a majority lacks the value, and the other peers are known to be slow.
 	hasty bool
 
-	value   []byte // nil until a peer has sent it
-	tally   tally  // this member's own vote is unknown
+	peers   []cluster.Member // those that were live at the beginning
+	value   []byte           // nil until a peer has sent it
+	tally   tally            // this member's own vote is unknown
 	began   time.Time
 	waiting []uint64 // the peers that were asked, and have not responded
 	without []uint64 // the peers that have responded without the value
@@ -51,7 +52,7 @@ func (r *round) run(ctx context.Context) error {
 	r.f.asked.Add(1)
 	unasked, absent := r.f.peers()
 	preferPeer(unasked, r.f.lastSource.Load())
-	r.began = time.Now()
+	r.peers, r.began = unasked, time.Now()
 	r.tally.votes[values.VoteUnknown] = len(unasked) + 1
 	r.tally.absent = absent
 

@@ -109,6 +109,27 @@ func TestSimReplacedReplicaBringsItsValuesBack(t *testing.T) {
 	})
 }
 
+// One of two Raft replicas stops while the server of the other is dead. It announces that, but has the only copies.
+func TestSimStoppedReplicaBringsItsValuesBack(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas, s.keyspaces, s.durable = 2, 2, "k: shards=1 eviction=none", true
+	everyLevel(t, orderedLevels[1:], s, func(w *world) {
+		items := w.fill(w.n(1), "k:", 20, "v")
+		time.Sleep(10 * time.Minute) // the wait must count from the stop, and not from the start of the survivor
+		holders := w.holdersOfLastShard()
+		holders[0].servers[0].Kill()
+		w.must(w.stop(holders[1]))
+		time.Sleep(10 * time.Second)
+		holders[0].servers[0].Restart()
+		time.Sleep(10 * time.Second)
+		w.start(holders[1])
+		w.awaitHealthy()
+		w.awaitFilled()
+		w.must(w.have(items, "v"))
+		w.reportedNoLostValues()
+	})
+}
+
 // The leader drops a value that its server does not take, as the follower has it. That is killed before another entry
 // records the commit on its disk, and is replaced. So no leader will ever tell it of the commit again.
 func TestSimReplacedReplicaKnowsItsLastValue(t *testing.T) {
