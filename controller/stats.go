@@ -168,7 +168,8 @@ func (n *Node) generalStats(emit func(string, any)) {
 			emit("time_since_server_cert_refresh", int64(now.Sub(files.Read())/time.Second))
 		}
 	}
-	emit("limit_maxbytes", n.env.InUse().MemoryLimit)
+	used, limit := n.tightestLimit(r)
+	emit("limit_maxbytes", limit)
 	accepting := 1
 	if n.env.Draining.Load() {
 		accepting = 0
@@ -179,7 +180,7 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("threads", n.env.Config.EventLoops())
 	emit("conn_yields", 0)
 	emit("hash_bytes", r.IndexBytes)
-	emit("bytes", r.UsedBytes)
+	emit("bytes", used)
 	emit("curr_items", r.Items)
 	emit("total_items", r.Stored)
 	emit("expired_unfetched", r.ExpiredUnfetched)
@@ -188,6 +189,31 @@ func (n *Node) generalStats(emit func(string, any)) {
 	emit("reclaimed", r.Expired)
 	emit("malloc_fails", 0)
 	emit("consistency", n.shards.Level())
+}
+
+// tightestLimit returns the use and the size of the limit that evicts first: memory-limit, or the capacity of a backend.
+// Dashboards show their ratio as the fill of the cache.
+func (n *Node) tightestLimit(r *replica.Stats) (used, size int64) {
+	used, size = r.UsedBytes, n.env.InUse().MemoryLimit
+	rooms, _ := n.ownRooms(n.env.Ctx, struct{}{}) // it never fails
+	for _, backend := range rooms[1:] {
+		fuller := size == 0 || float64(backend.Used)*float64(size) > float64(used)*float64(backend.Size)
+		if backend.Size > 0 && fuller {
+			used, size = backend.Used, backend.Size
+		}
+	}
+	return used, size
+}
+
+// itemBytes returns the memory of the items, plus their keys and values in backends outside the process.
+func (n *Node) itemBytes(r *replica.Stats) int64 {
+	bytes := r.UsedBytes
+	for sh := range n.shards.Serving() {
+		if sh.Remote {
+			bytes += sh.Replica.Stats().Bytes
+		}
+	}
+	return bytes
 }
 
 // itemStats answers `stats items`. Like slabStats, it reports all items in one slab class, number 1, because the size
@@ -209,7 +235,7 @@ func (n *Node) itemStats(emit func(string, any)) {
 	}{
 		{"number", r.Items},
 		{"age", int64(age.Seconds())},
-		{"mem_requested", r.UsedBytes},
+		{"mem_requested", n.itemBytes(r)},
 		{"evicted", r.Evicted},
 		{"evicted_time", int64(evictedAge.Seconds())},
 		{"evicted_unfetched", r.EvictedUnfetched},
@@ -224,7 +250,7 @@ func (n *Node) itemStats(emit func(string, any)) {
 func (n *Node) slabStats(emit func(string, any)) {
 	f := n.sinceReset()
 	r := &f.replica
-	used := r.UsedBytes
+	used := n.itemBytes(r)
 	active := 0
 	if r.Items > 0 {
 		active = 1
