@@ -294,6 +294,22 @@ func TestDeployNamesWhatIsExported(t *testing.T) {
 	})
 }
 
+func TestLossesAndFullDisksAreWatched(t *testing.T) {
+	exprs := readDashboard(t)
+	for _, r := range readRules(t) {
+		exprs[r.Alert] = r.Expr
+	}
+	for name, metric := range map[string]string{
+		"AttuneDiskFull":               "attune_disk_full",
+		"AttuneDataLoss":               "attune_data_loss_events_total",
+		`panel "Possible data loss" A`: "attune_data_loss_events_total",
+	} {
+		if !strings.Contains(exprs[name], metric) {
+			t.Errorf("%s does not use %s: %q", name, metric, exprs[name])
+		}
+	}
+}
+
 // Each alert says how bad it is, what it is, and where to read on.
 func TestAlertsSayWhatToDo(t *testing.T) {
 	const prefix = "https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#"

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
@@ -45,6 +46,18 @@ func TestAFullDiskRefusesWritesAndIsReady(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Under a quota, or without inodes, a write fails although the disk reports free bytes.
+func TestAFullDiskWithFreeBytesIsExported(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		cfg := clusterConfig(t, consistency.Eventual)
+		cfg.DataDir, cfg.Admin = t.TempDir(), "127.0.0.1:0"
+		n := start(t, cfg)
+		gauge := func() float64 { return sample(t, metrics(t, n), "attune_disk_full").GetGauge().GetValue() }
+		attunetest.Eventually(t, "the disk counts as full", func() bool { return n.storage.DiskSpace.AwaitSpace(syscall.EDQUOT) && gauge() == 1 })
+		attunetest.Eventually(t, "it has room again", func() bool { return gauge() == 0 })
+	})
 }
 
 // TestAFollowerThatCannotFollowIsNotReady: its store takes nothing, and no more can be

@@ -28,6 +28,7 @@ var (
 	serverNoDesc = prometheus.NewDesc("attune_backend_errors_total", "Failed requests to a backend server.", []string{"server"}, nil)
 	serverDesc   = prometheus.NewDesc("attune_backend_duration_seconds", "Duration of requests to a backend server.", []string{"server"}, nil)
 	diskFreeDesc = prometheus.NewDesc("attune_disk_free_bytes", "Free space on the disk of a directory that this controller writes to.", []string{"dir"}, nil)
+	diskFullDesc = prometheus.NewDesc("attune_disk_full", "1 while writes are rejected because a disk lacks space or inodes, or a quota is used up.", nil, nil)
 	diskKeepDesc = prometheus.NewDesc("attune_disk_reserve_bytes", "Free space below which writes are rejected.", []string{"dir"}, nil)
 	readyDesc    = prometheus.NewDesc("attune_ready", "1 if the controller serves its consistency level.", nil, nil)
 	reloadDesc   = prometheus.NewDesc("attune_config_reload_ok", "1 if the last reload of the settings succeeded; 0 if the previous settings stay in use.", nil, nil)
@@ -57,6 +58,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	a.collectCluster(s)
 	if shards := a.c.Shards(); shards != nil {
 		a.collectShards(s, shards)
+		s.Flag(diskFullDesc, a.c.DiskSpace().Err() != nil)
 		for _, d := range a.c.DiskSpace().Disks() {
 			s.Gauge(diskFreeDesc, float64(d.Free), d.Dir)
 			s.Gauge(diskKeepDesc, float64(d.Reserve), d.Dir)

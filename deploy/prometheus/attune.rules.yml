@@ -273,6 +273,15 @@ groups:
           summary: 'Backend files of {{ $labels.instance }} were damaged'
           description: 'Their values were dropped, and are fetched from peers. Check the disk.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-store-damaged
+      - alert: AttuneDataLoss
+        # increase misses an event during the start, which comes before the first scrape.
+        expr: 'increase(attune_data_loss_events_total[1h]) > 0 or (attune_data_loss_events_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600)'
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} reports that acknowledged writes may be lost: {{ $labels.cause }}'
+          description: 'The lines of its log with the field data_loss say what has happened.'
+          runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-data-loss
       - alert: AttuneDiskNearlyFull
         expr: 'attune_disk_free_bytes < 4 * attune_disk_reserve_bytes'
         for: 1m
@@ -283,12 +292,12 @@ groups:
           description: 'Below attune_disk_reserve_bytes writes are rejected; deletes are not.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-disk-nearly-full
       - alert: AttuneDiskFull
-        expr: 'attune_disk_free_bytes < attune_disk_reserve_bytes'
+        expr: 'attune_disk_free_bytes < attune_disk_reserve_bytes or on (job, instance) attune_disk_full == 1'
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.dir }} of {{ $labels.instance }} is full: writes are rejected'
-          description: 'Free disk space; writes then resume by themselves.'
+          summary: '{{ or $labels.dir "A disk" }} of {{ $labels.instance }} is full: writes are rejected'
+          description: 'Free disk space or inodes, or raise the quota; writes then resume by themselves.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/operations.md#alert-disk-full
       - alert: AttuneNearMemoryLimit
         expr: 'sum by (job, instance) (attune_memory_bytes) > 0.95 * sum by (job, instance) (attune_memory_limit_bytes > 0)'
