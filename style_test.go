@@ -57,6 +57,10 @@ func compressed(t *testing.T, name string, source any) (findings []string) {
 			checkHeader(n.Init)
 		case *ast.SwitchStmt:
 			checkHeader(n.Init)
+		case *ast.CallExpr:
+			for _, field := range repeatedFields(n) {
+				report(n, "the line of the log already has a field "+field+": choose another name")
+			}
 		case *ast.BinaryExpr:
 			if n.Op == token.LOR && (isAnd(n.X) || isAnd(n.Y)) {
 				report(n, "&& is mixed with ||: name the parts, or add parentheses")

@@ -133,7 +133,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 	}
 	n.env.Opened.Store(true)
 	n.env.Log.Info("serving",
-		zap.Stringer("level", n.shards.Level()),
+		zap.Stringer("consistency", n.shards.Level()),
 		zap.Strings("listen", n.Addrs()),
 		zap.String("admin", n.AdminAddr()),
 		zap.String("backend", cfg.Backend))

@@ -46,7 +46,7 @@ func TestNodeView(t *testing.T) {
 	if v.Name != cfg.Name || v.Level != "eventual" || v.Health != "" || v.Items != 1 || v.MemoryLimit != cfg.MemoryLimit || v.Members != nil || v.Backend != "embedded" {
 		t.Errorf("%s", body)
 	}
-	if !slices.ContainsFunc(v.Events, func(e web.Event) bool { return strings.HasPrefix(e.Text, "serving; level eventual") }) {
+	if !slices.ContainsFunc(v.Events, func(e web.Event) bool { return strings.HasPrefix(e.Text, "serving; consistency eventual") }) {
 		t.Errorf("events %+v", v.Events)
 	}
 	_, body = get(t, n, "/api/cluster")

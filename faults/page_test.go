@@ -38,7 +38,7 @@ func TestPage(t *testing.T) {
 	b.types("#lines", "E") // Each controller
 	b.counts("#chart-reads path", 3)
 	b.does(`document.getElementById('older').click()`)
-	b.says("#events", "serving; level "+level)
+	b.says("#events", "serving; consistency "+level)
 	if stores {
 		b.shows(`[...document.querySelectorAll('#stores tbody tr')].filter((r) => r.cells[2].textContent === '✓\u00a0up').length === 3`)
 		b.shows(`document.querySelectorAll('#disks li').length === 3`)

@@ -159,6 +159,9 @@ func (j *journal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("its files were set aside")) && !bytes.Contains(line, []byte("was not on disk yet")) {
 		j.t.Errorf("a controller does not use its data-dir: %s", line)
 	}
+	if name := repeatedField(line); name != "" {
+		j.t.Errorf("a line of the log repeats the field %s: %s", name, line)
+	}
 	if bytes.Contains(line, []byte("breaks an invariant")) {
 		j.t.Errorf("%s", line)
 	}
