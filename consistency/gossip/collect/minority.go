@@ -29,6 +29,9 @@ type presence struct {
 // unlisted returns how many members the table of peers lacks.
 func (c *Collector) unlisted() int { return max(c.Size-len(c.peers.Order), 0) }
 
+// ListsAll reports whether the table of peers has all members, also those that have stopped with their data.
+func (c *Collector) ListsAll() bool { return c.unlisted() == 0 && len(c.stops.members) == 0 }
+
 // notePresence updates c.presence from c.absent.
 func (c *Collector) notePresence(now time.Duration) {
 	p := &c.presence

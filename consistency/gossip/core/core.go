@@ -267,6 +267,7 @@ func (k *Core) Tick() {
 	}
 	for slice := 0; slice < rescanSlices && k.continueRescan(); slice++ {
 		runtime.Gosched()
+		timeslice.Yield()
 	}
 }
 
@@ -310,6 +311,9 @@ func (k *Core) tick() {
 		k.gc.Share = max(k.tombstoneBuffer()/room.TombstoneBytes, 1) // it follows reloads, and the number of shards
 	}
 	k.gc.Tick(now)
+	if k.gc.ListsAll() { // another member may return, and lack any update
+		k.state.Ring.DropAcknowledged(k.peers.AllHave)
+	}
 	k.fitMemory()
 }
 

@@ -4,6 +4,7 @@ package peers
 
 import (
 	"cmp"
+	"math"
 	"math/bits"
 	"slices"
 	"time"
@@ -168,6 +169,15 @@ func (t *Table) Name(id uint64) string {
 		return p.Name
 	}
 	return ""
+}
+
+// AllHave returns how many updates of an origin all neighbours have acknowledged, the absent ones included.
+func (t *Table) AllHave(origin uint64) uint64 {
+	seq := uint64(math.MaxUint64)
+	for _, p := range t.Near {
+		seq = min(seq, p.Has(origin))
+	}
+	return seq
 }
 
 // Adjacent reports whether two members are neighbours, which exchange updates directly. In a cluster larger than

@@ -16,6 +16,10 @@ const (
 	// pagePlaces is how many places are allocated at a time. A ring may have millions, and to move them within one slice
 	// would stop all writes for a tenth of a second.
 	pagePlaces = 256
+	// A ring keeps 1/spareShare of its limit although all peers have these updates, for one that is just joining.
+	spareShare = 16
+	// maxDrops bounds the work of DropAcknowledged, in updates.
+	maxDrops = 32 << 10
 )
 
 // The released chunks and pages of all rings. A ring grows and shrinks by many at a time.
@@ -166,6 +170,20 @@ func (r *Ring) trim() {
 			return
 		}
 		r.Drop()
+	}
+}
+
+// DropAcknowledged drops the oldest updates for which no peer will ask. allHave returns the newest such seq of an origin.
+func (r *Ring) DropAcknowledged(allHave func(origin uint64) uint64) {
+	var origin, seq uint64 // the last result of allHave
+	for end := min(r.keep, r.next, r.first+maxDrops); r.first < end && r.bytes > r.Limit/spareShare; r.Drop() {
+		e := r.place(r.first)
+		if e.origin != origin {
+			origin, seq = e.origin, allHave(e.origin)
+		}
+		if e.seq > seq {
+			return
+		}
 	}
 }
 
