@@ -36,7 +36,7 @@ var allowed = map[string][]string{
 	"replica/room":        {"", "kvadapter", "replica/index"},
 	"replica/policy":      {"", "replica/index", "replica/room"},
 	"replica/index":       {"", "internal/failure", "internal/prefetch", "kvadapter", "internal/timeslice"},
-	"replica/values":      {"", "internal/budget", "kvadapter", "replica/index", "replica/room", "replica/writebehind", "internal/timeslice"},
+	"replica/values":      {"", "internal/budget", "kvadapter", "replica/index", "replica/room", "replica/writebehind", "internal/timeslice", "internal/spill"},
 	"replica/transfer":    {"", "internal/budget", "internal/spill", "kvadapter", "replica/index", "replica/room", "replica/values", "replica/writebehind"},
 	"replica/writebehind": {"", "kvadapter", "internal/failure", "internal/budget", "internal/workers"},
 	"cluster":             {"internal/rawio", "internal/tlsfiles", "internal/budget", "internal/wire", "internal/workers", "internal/network"}, // it does not depend on the content of its frames
@@ -81,7 +81,7 @@ var allowed = map[string][]string{
 	"consistency/ordered/relay":   {"cluster", "internal/wire"},
 	"consistency/ordered/rounds":  {"", "cluster", "internal/wire"},
 
-	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/collect", "internal/wire", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget", "internal/diskspace", "internal/loss", "internal/pressure", "replica/index", "replica/room", "replica/transfer"},
+	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/collect", "internal/wire", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget", "internal/diskspace", "internal/loss", "internal/pressure", "replica/index", "replica/room", "replica/transfer", "internal/timeslice"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "internal/loss", "replica/index"},
 	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/pressure", "replica/room", "internal/timeslice"},
 	"consistency/gossip/hlc":       {""},

@@ -8,7 +8,7 @@ import (
 // Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon
 // c that are deleted, evicted, or had expired by the timestamp of c. done reports the end of the pass. A different
 // c begins a new pass. fn is called for every dropped entry, and must not call r. Flushed entries already count as
-// absent, and are dropped without a call.
+// absent, and are dropped without a call, or left to Free if the backend is behind with their records.
 func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was index.Mark)) (done bool) {
 	p := &r.collect
 	p.Lock()
@@ -22,6 +22,9 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 		n -= r.Index.Walk(&p.Pass, n, func(s *index.Segment, e *index.Entry, i uint32) {
 			m := e.Mark(r.Index.Floor())
 			if m != 0 && !e.Collectable(c) {
+				return
+			}
+			if m == 0 && !e.Bare() && r.queue.BusyDeleting() {
 				return
 			}
 			if !e.Bare() {

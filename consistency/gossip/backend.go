@@ -41,7 +41,7 @@ func (e *Engine) sources() (ready []cluster.Member) {
 func (e *Engine) keepFilled() {
 	select {
 	case <-e.ready:
-		e.backfiller.Run(e.ctx, e.fetcher, e.removeAll)
+		e.backfiller.Run(e.ctx, wire.StreamBytes, e.fetcher, e.removeAll)
 	case <-e.ctx.Done():
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/pressure"
+	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -27,10 +28,10 @@ const (
 	// that a full pass takes sweepRound.
 	sweepEvery = 100 * time.Millisecond
 	sweepRound = 10 * time.Second
-	// sweepMin is the minimum number of entries scanned per tick. sweepBatch limits the removals that are buffered at
-	// a time.
+	// sweepMin is the minimum number of entries scanned per tick. sweepBatch is how many are scanned between two
+	// looks at the clock and at the queue of the backend.
 	sweepMin   = 64
-	sweepBatch = 1024
+	sweepBatch = 128
 	// sweepMost is how many entries all shards together scan per tick while few are dead. A pass over a larger index
 	// takes longer than sweepRound, and costs an idle controller no more CPU.
 	sweepMost = 16 << 10
@@ -304,12 +305,13 @@ func (e *Engine) sweep() {
 }
 
 // sweepTick scans this tick's share of the index, and continues while more than a tenth
-// is expired or flushed and time allows. buf is reused by the next tick.
+// is expired or flushed and time and the backend allow. buf is reused by the next tick.
 func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	e.trim()
 	share := max(min(e.replica.Len()/int(sweepRound/sweepEvery), sweepMost/e.o.Budget.Shards()), sweepMin)
 	began := time.Now()
-	for share > 0 && time.Since(began) < sweepMax {
+	for share > 0 && time.Since(began) < sweepMax && !e.replica.Queue().BusyDeleting() {
+		timeslice.Yield()
 		n := min(share, sweepBatch)
 		share -= n
 		now := e.Now()

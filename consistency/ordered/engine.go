@@ -344,6 +344,7 @@ func (e *Engine) release() error {
 		index.Close()
 	}
 	e.logMemory.Hold(0)
+	e.replica.Values.EndReplay() // the loop may have had no turn
 	e.replica.Queue().Close()
 	end := e.store.Close
 	if e.gone {

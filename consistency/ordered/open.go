@@ -53,6 +53,7 @@ func (e *Engine) abandon() error {
 		errs = append(errs, e.cluster.Close())
 	}
 	if e.replica != nil {
+		e.replica.Values.EndReplay()
 		e.replica.Queue().Close()
 	}
 	if e.store != nil {
@@ -96,6 +97,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	e.backfiller = repair.NewBackfiller(e.cluster, e.replica, e.peers, e.o.RepairRate, e.log)
 	if known {
 		e.replica.Index.ResumeAfter(attune.AnyVersion) // until catchUp knows better
+		e.replica.Values.BeginReplay()                 // until the machine has started
 		err = e.load()
 	} else if founders != nil {
 		err = e.bootstrap(founders, rest)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/wire"
 )
 
 const (
@@ -24,7 +25,7 @@ func (e *Engine) keepFilled() {
 	if _, bounded := e.replica.Room.BackendKind(); bounded {
 		e.tasks.Go(e.trim)
 	}
-	e.backfiller.Run(e.ctx, e.fetcher, func(_ context.Context, removals []attune.Change) {
+	e.backfiller.Run(e.ctx, wire.StreamData, e.fetcher, func(_ context.Context, removals []attune.Change) {
 		_ = e.removeAll(time.Now().Add(purgeTimeout), removals) // the next round repeats what has failed
 	})
 }

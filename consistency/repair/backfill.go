@@ -95,7 +95,7 @@ func (f *Backfiller) setBlocked(ctx context.Context, why error) {
 	}
 }
 
-// pass lists m's keys, and fetches the values of a query that the index names and the local backend lacks.
+// pass fetches from m the values of a query that the index names and the local backend lacks.
 func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -104,19 +104,7 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashe
 	f.mu.Unlock()
 	f.replica.Values.CaughtUp()
 	began := time.Now()
-	skips := func(key attune.Key) bool { return q.scope == recorded && !f.missing.Has(key.Hash) }
-	err := eachKeys(ctx, f.cluster, f.replica, m.ID, hashes, func(keys []attune.Key) error {
-		looked := int64(len(keys))
-		keys = slices.DeleteFunc(keys, skips)
-		f.replica.Index.NoteReceived(int64(len(keys)))
-		lacking, err := f.importMissing(ctx, m.ID, keys, q.rate)
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.status.From = m.Name // another pass may have ended meanwhile
-		f.status.Looked += looked
-		f.status.Lacking += lacking
-		return err
-	})
+	err := f.fetchLacking(ctx, m, q, hashes)
 	f.mu.Lock()
 	st := f.status
 	f.status.From = ""
@@ -129,6 +117,61 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashe
 			zap.Int64("looked", st.Looked), zap.Int64("missing", st.Lacking), zap.Duration("took", time.Since(began)))
 	}
 	return err
+}
+
+// fetchLacking does the work of pass. If most values are missing, it takes all of m's in one stream. Otherwise m lists
+// its keys, and is asked for the missing values among them.
+func (f *Backfiller) fetchLacking(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
+	if q.refills && len(hashes) == 0 && f.streamPays() {
+		err := f.refill(ctx, m, q)
+		if _, refused := errors.AsType[*cluster.RemoteError](err); !refused { // else m may still have some to send
+			return err
+		}
+	}
+	skips := func(key attune.Key) bool { return q.scope == recorded && !f.missing.Has(key.Hash) }
+	return eachKeys(ctx, f.cluster, f.replica, m.ID, hashes, func(keys []attune.Key) error {
+		looked := int64(len(keys))
+		keys = slices.DeleteFunc(keys, skips)
+		f.replica.Index.NoteReceived(int64(len(keys)))
+		lacking, err := f.importMissing(ctx, m.ID, keys, q.rate)
+		f.noteProgress(m, looked, lacking)
+		return err
+	})
+}
+
+// streamPays reports whether the values that a refill would bring in vain cost less than to request the missing ones.
+func (f *Backfiller) streamPays() bool {
+	const requestBytes = 256 // as many bytes of a stream take about as long as to list and request a key
+	missing, others, otherBytes := f.missing.Share()
+	return missing > others && otherBytes <= missing*requestBytes
+}
+
+// refill receives all values of m, and keeps the missing ones.
+func (f *Backfiller) refill(ctx context.Context, m cluster.Member, q *query) error {
+	stream, err := f.cluster.Stream(ctx, m.ID, q.stream, nil)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	_, err = f.replica.Transfer.ImportReporting(ctx, q.rate.Reader(ctx, stream), func(named, kept int64) {
+		f.noteProgress(m, named, kept)
+		f.noteFetched(kept)
+	})
+	return err
+}
+
+func (f *Backfiller) noteProgress(from cluster.Member, looked, lacking int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.From = from.Name // another pass may have ended meanwhile
+	f.status.Looked += looked
+	f.status.Lacking += lacking
+}
+
+func (f *Backfiller) noteFetched(n int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.Fetched += n
 }
 
 // fetchNamed requests the values of the keys of a query from m.
@@ -199,9 +242,7 @@ func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attu
 		request = appendText(request, key.Text)
 	}
 	fetched, err := f.importStream(ctx, from, wire.StreamValues, request, rate)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.status.Fetched += fetched
+	f.noteFetched(fetched)
 	return int64(len(keys)), err
 }
 

@@ -37,7 +37,7 @@ func same(t testing.TB, all []*peer, n int) (keys []string) {
 // runBackfill runs the backfill of p until the test ends.
 func (p *peer) runBackfill(t *testing.T) {
 	var running sync.WaitGroup
-	running.Go(func() { p.filler.Run(t.Context(), p.fetcher, nil) })
+	running.Go(func() { p.filler.Run(t.Context(), 0, p.fetcher, nil) })
 	t.Cleanup(running.Wait)
 }
 
@@ -275,7 +275,7 @@ func TestValuesWithKnownKeysNeedNoListing(t *testing.T) {
 		var running sync.WaitGroup
 		t.Cleanup(running.Wait)
 		running.Go(func() {
-			a.filler.Run(t.Context(), a.fetcher, func(_ context.Context, removals []attune.Change) {
+			a.filler.Run(t.Context(), 0, a.fetcher, func(_ context.Context, removals []attune.Change) {
 				for _, c := range removals {
 					c.Item.Version = c.Prior
 					_, _, _, _ = a.Merge(&c, true, 0) // the number of items shows a failure

@@ -39,7 +39,7 @@ func TestBlockedBackfillIsReported(t *testing.T) {
 			a.store.damages.Add(1)
 			ctx, stop := context.WithCancel(t.Context())
 			var running sync.WaitGroup
-			running.Go(func() { a.filler.Run(ctx, a.fetcher, nil) })
+			running.Go(func() { a.filler.Run(ctx, 0, a.fetcher, nil) })
 			defer running.Wait()
 			defer stop()
 			attunetest.Eventually(t, "the status has the cause", func() bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 const (
@@ -205,6 +206,9 @@ func (f *Fetcher) serve(ctx context.Context, _ uint64, body []byte) ([]byte, err
 // answer reads the requested value from the local backend. If that is slow, the peer may evict the item meanwhile. It
 // gets the value all the same, and so learns that waiting would have paid.
 func (f *Fetcher) answer(ctx context.Context, key attune.Key, stored attune.Version) ([]byte, error) {
+	if f.replica.Values.Replaying() {
+		return nil, values.ErrReplaying
+	}
 	answer := append(make([]byte, 0, 4<<10), answerValue)
 	it, err := f.replica.GetAsOfNow(ctx, key, answer[1:])
 	switch {

@@ -40,9 +40,9 @@ var errUndecided = errors.New("some missing values could be neither fetched nor 
 type Remove func(ctx context.Context, removals []attune.Change)
 
 // Run searches the peers for the missing values, and removes the items whose values judge finds to be lost, until ctx
-// ends. Call it once the replica serves.
-func (f *Backfiller) Run(ctx context.Context, judge *Fetcher, remove Remove) {
-	(&follower{Backfiller: f, judge: judge, remove: remove}).run(ctx)
+// ends. Call it once the replica serves. stream is as in [Arrival].
+func (f *Backfiller) Run(ctx context.Context, stream byte, judge *Fetcher, remove Remove) {
+	(&follower{Backfiller: f, stream: stream, judge: judge, remove: remove}).run(ctx)
 }
 
 // RunAlone is [Backfiller.Run] for a replica without peers, whose missing values are all lost. It returns at once if
@@ -50,13 +50,14 @@ func (f *Backfiller) Run(ctx context.Context, judge *Fetcher, remove Remove) {
 func RunAlone(ctx context.Context, r *replica.Replica, remove Remove) {
 	if r.Missing.Outlook().Audited {
 		alone := &Backfiller{replica: r, missing: r.Missing, peers: func() []cluster.Member { return nil }}
-		alone.Run(ctx, nil, remove)
+		alone.Run(ctx, 0, nil, remove)
 	}
 }
 
 // follower is the state of Run, which follows the record of missing values.
 type follower struct {
 	*Backfiller
+	stream byte
 	judge  *Fetcher // nil without peers
 	remove Remove
 
@@ -263,7 +264,7 @@ func (s *follower) askPeers(ctx context.Context, peers []cluster.Member) error {
 }
 
 func (s *follower) searchAndLog(ctx context.Context, of scope, sources []cluster.Member) outcome {
-	o := s.search(ctx, query{scope: of, sources: sources, rate: s.rate})
+	o := s.search(ctx, query{scope: of, sources: sources, rate: s.rate, stream: s.stream, refills: s.replica.Values.Forgets()})
 	if o.failed != nil && ctx.Err() == nil {
 		s.log.Warn("missing values could not be fetched; retrying", zap.Error(o.failed))
 	}

@@ -97,7 +97,7 @@ func TestLostItemsStayUntilAllPeersHaveAnswered(t *testing.T) {
 			return nil
 		}
 		r.maintain(t, func(ctx context.Context, _ *replica.Replica, remove repair.Remove) {
-			a.filler.Run(ctx, a.fetcher, remove)
+			a.filler.Run(ctx, 0, a.fetcher, remove)
 		})
 		for i := range 50 {
 			k.Forget(r.key(fmt.Sprint("k", i)).Hash)
@@ -168,7 +168,7 @@ func TestRestartedReplicaIsCompleteAfterOneRound(t *testing.T) {
 			return nil
 		}
 		r.maintain(t, func(ctx context.Context, _ *replica.Replica, remove repair.Remove) {
-			a.filler.Run(ctx, a.fetcher, remove)
+			a.filler.Run(ctx, 0, a.fetcher, remove)
 		})
 		time.Sleep(listing + listing/2)
 		if complete, blocked := r.Missing.Completeness(); !complete {

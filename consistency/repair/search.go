@@ -22,7 +22,7 @@ const (
 	none scope = iota
 	// named are the missing values whose keys the record has. The peer need not list any.
 	named
-	// recorded are all values in the record. The peer lists their keys.
+	// recorded are all values in the record. The peer lists their keys, unless most are missing.
 	recorded
 	// checked are those that the backend lacks, of all keys that the peer lists.
 	checked
@@ -36,7 +36,8 @@ type query struct {
 	sources []cluster.Member // they are asked in this order
 	rate    *Limiter         // may be nil
 	keys    []attune.Key     // for the scope named
-	stream  byte             // for the scope everything: see [Arrival.Stream]
+	stream  byte             // for the scope everything, and if refills: see [Arrival.Stream]
+	refills bool             // the scope recorded may take that stream
 	// check returns an error if a peer must not be a source. It may be nil.
 	check func(context.Context, cluster.Member) error
 }

@@ -23,7 +23,17 @@ import (
 // exactly at the end. Errors: [index.ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a read
 // of rd; [io.ErrUnexpectedEOF] if the stream ends early.
 func (t *Transfer) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
-	in := importer{t: t, ctx: ctx, src: newRecordReader(rd), keep: t.values.RestoreAll}
+	return t.ImportReporting(ctx, rd, func(int64, int64) {})
+}
+
+// ImportReporting is Import that reports, after each batch, how many of its records the index names, and how many were kept.
+func (t *Transfer) ImportReporting(ctx context.Context, rd io.Reader, report func(named, kept int64)) (n int64, err error) {
+	keep := func(ctx context.Context, recs []values.Content) (int64, error) {
+		kept, err := t.values.RestoreAll(ctx, recs)
+		report(int64(len(recs)), kept)
+		return kept, err
+	}
+	in := importer{t: t, ctx: ctx, src: newRecordReader(rd), keep: keep}
 	err = in.run()
 	return in.n, err
 }

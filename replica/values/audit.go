@@ -55,6 +55,8 @@ type auditor struct {
 	refused      atomic.Bool  // a server has refused a write for lack of memory since the last poll
 	running      atomic.Bool  // an audit is in progress
 	wakeup       chan struct{}
+	// stored has the keys that the servers may have, during auditEmptied; else it is nil.
+	stored atomic.Pointer[keyFilter]
 
 	mu       sync.Mutex // guards the rest
 	seen     signs      // at the last poll
@@ -309,6 +311,12 @@ func (a *auditor) finishMove(ctx context.Context) error {
 
 // audit verifies all records. It returns the first error of a probe or a move.
 func (a *auditor) audit(ctx context.Context) error {
+	a.mu.Lock()
+	reset := a.current.reset
+	a.mu.Unlock()
+	if reset {
+		a.auditEmptied(ctx)
+	}
 	v := verifier{st: a.st, ctx: ctx}
 	var unlisted error
 	if a.st.indexKeys(ctx, v.add) {

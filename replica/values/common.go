@@ -87,6 +87,9 @@ func (*common) Reclaim(context.Context, *zap.Logger, func(context.Context) error
 
 func (*common) Maintain(context.Context)             {}
 func (*common) Check(context.Context, time.Duration) {}
+func (*common) BeginReplay()                         {}
+func (*common) EndReplay()                           {}
+func (*common) Replaying() bool                      { return false }
 func (*common) CaughtUp()                            {}
 func (*common) Renew(*index.Entry, attune.Key)       {}
 func (*common) Forgotten(*index.Entry) bool          { return false }

@@ -19,3 +19,5 @@ func Sweep(ctx context.Context, st Store) (int64, error) {
 }
 func Audit(ctx context.Context, st Store) error   { return st.(*servers).auditor.audit(ctx) }
 func RenewAll(ctx context.Context, st Store) bool { return st.(*servers).renewer.renewAll(ctx) }
+
+func AuditEmptied(ctx context.Context, st Store) { st.(*servers).auditor.auditEmptied(ctx) }

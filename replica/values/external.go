@@ -25,6 +25,7 @@ type external struct {
 	common
 	cleaner cleaner
 	held    atomic.Bool // see HoldBytes
+	replay  replay      // it never runs over a disk
 }
 
 // open creates the queue, with the store's hooks around each write.
@@ -44,6 +45,9 @@ func (st *external) Delete(key attune.Key, v attune.Version) {
 }
 
 func (st *external) enqueue(e writebehind.Entry) {
+	if st.replay.hold(e) {
+		return
+	}
 	if st.held.Load() {
 		st.queue.Hold(e)
 	} else {
@@ -132,8 +136,7 @@ func (st *external) Reload(_ context.Context, recs []Content) (n int64, _ error)
 	for _, rec := range recs {
 		st.withEntry(&rec, func(s *index.Segment, e *index.Entry, i uint32) {
 			st.learnKey(s, e, i, rec.Key)
-			record := kvadapter.Record{Stamp: st.index.Stamp(rec.Stored), Value: rec.Value}
-			st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record}, nil)
+			st.put(s, e, rec.Key, rec.Value, false)
 			n++
 		})
 	}

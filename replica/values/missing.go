@@ -158,6 +158,19 @@ func (m *Missing) List() (n int, hashes []attune.KeyHash) {
 	return n, hashes
 }
 
+// Share counts the values that are known to be missing, and the others with their bytes. It scans the whole index.
+func (m *Missing) Share() (missing, others, otherBytes int64) {
+	m.store.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if m.presence(e) == absent {
+			missing++
+		} else if !e.Bare() {
+			others++
+			otherBytes += int64(e.KeyLen() + e.Size())
+		}
+	})
+	return missing, others, otherBytes
+}
+
 // Among returns those keys whose values are missing. It asks the backend where the record may not know. Nothing counts
 // as read. Errors: the backend's, the cause of ctx.
 func (m *Missing) Among(ctx context.Context, keys []attune.Key) (missing []attune.Key, err error) {

@@ -94,8 +94,15 @@ func (c *cleaner) orphan(key attune.Key, stamp kvadapter.Stamp, cold bool) {
 	case key.Text == nil || c.queue.FullOfDeletions():
 		c.count()
 	case c.queue.Version(key.Hash) == 0: // a queued record is not sent, or else stored deletes it
-		c.queue.Put(writebehind.Entry{Key: key, Version: 1, Record: kvadapter.Record{Stamp: stamp}, Delete: true, Cold: cold}, nil)
+		deletion := deletionOf(key, stamp)
+		deletion.Cold = cold
+		c.queue.Put(deletion, nil)
 	}
+}
+
+// deletionOf returns the deletion of an orphaned record. Any change of the key replaces it in the queue.
+func deletionOf(key attune.Key, stamp kvadapter.Stamp) writebehind.Entry {
+	return writebehind.Entry{Key: key, Version: 1, Record: kvadapter.Record{Stamp: stamp}, Delete: true}
 }
 
 // stored notes that the backend has stored a record. If the item was evicted while the record was on its way, it is an
@@ -340,8 +347,7 @@ func (c *cleaner) delete(ctx context.Context, keys []stampedKey, permit func(con
 		s := c.index.Segment(key.Hash)
 		s.Lock()
 		if c.unnamed(s, key.Hash) {
-			found := kvadapter.Record{Stamp: c.index.Stamp(key.stored)}
-			c.queue.Put(writebehind.Entry{Key: key.Key, Version: 1, Record: found, Delete: true}, all.next())
+			c.queue.Put(deletionOf(key.Key, c.index.Stamp(key.stored)), all.next())
 		}
 		s.Unlock()
 	}

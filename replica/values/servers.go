@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
@@ -33,6 +34,7 @@ func openServers(o Options, fleet kvadapter.Managed) *servers {
 	st.room.Servers().Measured(fleet.Measured())
 	st.SetShare(1)
 	st.open(o, st.sending, st.sent)
+	st.replay.file = &budget.OrDefault(o.Budget).Spill
 	st.auditor.init(st, o.Log)
 	st.renewer.init(fleet, o, st.queue)
 	return st
@@ -42,6 +44,7 @@ func openServers(o Options, fleet kvadapter.Managed) *servers {
 // and renews extended TTLs.
 func (st *servers) Maintain(ctx context.Context) {
 	defer st.room.Servers().Join(st.room, st.queue.Bytes)()
+	st.awaitReplay(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { st.auditor.watch(ctx) })
@@ -89,7 +92,11 @@ func (st *servers) Renew(e *index.Entry, key attune.Key) {
 }
 
 func (st *servers) Discard(s *index.Segment, e *index.Entry) {
-	if !isMissing(e) {
+	if isMissing(e) {
+		return
+	}
+	key := attune.Key{Text: st.Key(e), Hash: e.Hash()}
+	if key.Text == nil || !st.replay.hold(deletionOf(key, st.index.Stamp(s.StoredOf(e)))) {
 		st.external.Discard(s, e)
 	}
 }
@@ -104,6 +111,7 @@ func (st *servers) sending(ctx context.Context, writes []kvadapter.Write) {
 	shared := st.cleaner.shared()
 	for i := range writes {
 		w := &writes[i]
+		st.auditor.noteSending(w.Key.Hash)
 		s := st.index.Segment(w.Key.Hash)
 		s.Lock()
 		e, _ := s.Find(w.Key.Hash)
@@ -189,6 +197,9 @@ func (st *servers) Takes(key attune.Key, size int) error {
 // Unsaved lists the queued values, as a state replaces the log, which has their only other copy. Peers are no help if all
 // are killed: their logs grow alike, so they write their states at the same moment.
 func (st *servers) Unsaved(_ context.Context, fn ValueFunc) (failed error) {
+	if st.Replaying() {
+		return ErrReplaying
+	}
 	st.eachQueued(false, func(text []byte) bool {
 		if e, queued := st.queue.Find(st.Hash(text)); queued && !e.Delete {
 			failed = fn(text, e.Record.Stamp.Version, e.Record.Value)

@@ -43,6 +43,12 @@ type Store interface {
 	// HoldBytes makes the bytes of later changes wait in the queue until [writebehind.Queue.Release] releases them, and
 	// reports whether it does. Only a durable backend needs that.
 	HoldBytes() bool
+	// BeginReplay precedes the loading of a saved state and its log. Cache servers get no writes until EndReplay, which
+	// queues those that they need, and may wait for them for some seconds. No change may be applied during EndReplay.
+	BeginReplay()
+	EndReplay()
+	// Replaying reports whether writes wait for EndReplay. Reads do not find their values, though these are not missing.
+	Replaying() bool
 
 	// Sync returns once the bytes that a durable backend has now would survive a loss of power. Other stores return
 	// at once. Errors: the backend's, the cause of ctx.

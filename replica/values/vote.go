@@ -32,6 +32,9 @@ const (
 
 func (st *common) Votes(ctx context.Context, values []ID) []Vote {
 	votes := make([]Vote, len(values))
+	if st.self.Replaying() {
+		return votes
+	}
 	var unprobed []Content
 	var positions []int
 	for i, id := range values {

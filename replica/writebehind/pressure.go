@@ -1,6 +1,7 @@
 package writebehind
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -124,6 +125,17 @@ func (p *pressure) Full() bool { return p.exceeds(p.waiting.Load(), fullAt) }
 // FullOfDeletions reports whether deletions alone make the queue Full. Those that can be made later should then not
 // be queued.
 func (p *pressure) FullOfDeletions() bool { return p.exceeds(p.deleting.Load(), fullAt) }
+
+// BusyDeleting reports whether so many deletions wait for cache servers that a sweep of the index should pause. Twice
+// as many would make the writes of clients wait.
+func (q *Queue) BusyDeleting() bool { return !q.durable && q.exceeds(q.deleting.Load(), sendAt) }
+
+// AwaitShort paces writes in the background. It returns when the queue is far from making clients wait, or ctx ends.
+func (q *Queue) AwaitShort(ctx context.Context) {
+	for q.exceeds(q.waiting.Load(), sendAt) && ctx.Err() == nil && q.ctx.Err() == nil {
+		time.Sleep(poll)
+	}
+}
 
 // Overfull reports whether writes must be rejected. It bounds the queue of a backend that has stopped, as writes then
 // proceed without Room.

@@ -42,8 +42,12 @@ func (d *Decider) Sweep() {
 	d.ContinueSweep()
 }
 
-// ContinueSweep decides the next removals of the last Sweep, if it has any left.
+// ContinueSweep decides the next removals of the last Sweep, if it has any left. The Sweep ends early if the backend is
+// behind with deleting the records.
 func (d *Decider) ContinueSweep() {
+	if d.unswept > 0 && d.replica.Queue().BusyDeleting() {
+		d.unswept = 0
+	}
 	before := len(d.batch.changes)
 	for d.unswept > 0 && len(d.batch.changes)-before < sweepSlice/2 {
 		n := min(d.unswept, sweepSlice)

@@ -68,7 +68,12 @@ func (m *Machine) Publish() {
 
 // Started ends the replay of the previous run's log. Until then Apply waits for a durable backend, as
 // that log may be long and there are no clients yet.
-func (m *Machine) Started() { m.started = true }
+func (m *Machine) Started() {
+	if !m.started {
+		m.Replica.Values.EndReplay()
+	}
+	m.started = true
+}
 
 // Restore replaces the State with the state of a snapshot. The snapshot's index of items may be installed only
 // afterwards.
