@@ -168,9 +168,9 @@ func (c *Cluster) acceptHello(conn *socket) (h hello, err error) {
 	}
 	if h.to != 0 {
 		// This controller may join another cluster at any time: either setCluster finds this connection and closes it,
-		// or it has already changed the hash that is compared below.
+		// or it has already changed the hash that is compared below. The same holds for noteRelease.
 		c.conns.identify(conn, connPeer{h.cluster, h.from, h.class})
-		if foreign(h.cluster, c.hash.Load()) {
+		if foreign(h.cluster, c.hash.Load()) || c.checkRelease(h.name, h.from) != nil {
 			return h, &rejection{c.checkHello(&h)}
 		}
 	}

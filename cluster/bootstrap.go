@@ -107,7 +107,7 @@ func (c *Cluster) bootstrapState() bootstrapState {
 		const text = "%d of %d controllers found each other: %s; start the others or, if they are lost, begin an empty cluster: start this one once with --expect 1 --join %s"
 		return bootstrapState{waiting: cmp.Or(c.Mismatch(), fmt.Sprintf(text, len(free), c.o.Expect, known, c.GossipAddr()))}
 	case c.discovery.seeds.pending():
-		return bootstrapState{waiting: fmt.Sprintf("no controller at a --join address (%s) has responded yet", strings.Join(c.o.Join, ", "))}
+		return bootstrapState{waiting: cmp.Or(c.Mismatch(), fmt.Sprintf("no controller at a --join address (%s) has responded yet", strings.Join(c.o.Join, ", ")))}
 	case !free[0].Self:
 		return bootstrapState{waiting: fmt.Sprintf("waiting for %s to bootstrap the cluster of %s", free[0].Name, known)}
 	}

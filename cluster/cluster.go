@@ -122,7 +122,7 @@ func Open(o Options) (*Cluster, error) {
 		down: c.linkDown, byKey: make(map[linkKey]*link),
 	}
 	c.streams = &streams{life: life, conns: c.conns, faults: &c.faults, stats: &c.stats[Bulk]}
-	c.discovery = &discovery{self: self, life: life, members: c.members, faults: &c.faults, links: c.links, peerPort: listener.Addr().(*net.TCPAddr)}
+	c.discovery = &discovery{self: self, life: life, members: c.members, faults: &c.faults, links: c.links, conns: c.conns, peerPort: listener.Addr().(*net.TCPAddr)}
 	c.discovery.publishing = make(chan struct{}, 1)
 	c.links.foreign = c.contactSuccessor
 	c.discovery.keys.open(o.GossipKeys)

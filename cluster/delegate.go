@@ -60,6 +60,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 		if d.isEcho(n, info) {
 			return nil
 		}
+		d.noteRelease(n)
 		d.followPeer(info)
 		if err := d.checkGoal(info); err != nil {
 			d.contactNamesake(n)
@@ -85,6 +86,7 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 		d.noteSuccessor(nodes[0])
 	}
 	for _, n := range nodes {
+		d.noteRelease(n)
 		d.noteMismatch(n)
 	}
 	unrelated := d.checkGoals(nodes)
@@ -112,10 +114,8 @@ func (d *discovery) checkNode(n *memberlist.Node) error {
 	if err != nil {
 		return fmt.Errorf("%s cannot be identified: %w", printable([]byte(n.Name)), err)
 	}
-	if info.expired {
-		d.self.expired.Store(n.Name, true)
-	} else {
-		d.self.expired.Delete(n.Name)
+	if info.expired() {
+		return expiredError(n.Name)
 	}
 	if err := d.self.checkPeerKind(n.Name, info.kind, info.cluster); err != nil {
 		return err

@@ -29,6 +29,7 @@ type discovery struct {
 	members  *members
 	faults   *faults
 	links    linkCloser
+	conns    *conns
 	peerPort *net.TCPAddr // the listener for peers
 
 	list      atomic.Pointer[memberlist.Memberlist] // replaced together with self.advertised

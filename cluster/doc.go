@@ -28,7 +28,7 @@
 //	streams    long responses                           stream.go
 //	discovery  memberlist, and the search for peers     discovery.go, delegate.go, transport.go, keys.go,
 //	                                                    join.go, seed.go, address.go, conflict.go,
-//	                                                    goal.go, knock.go, stranger.go
+//	                                                    goal.go, knock.go, stranger.go, mismatch.go, release.go
 //
 // The Cluster itself accepts connections and reads their frames (accept.go), and hands each to the
 // [Port] of its shard (port.go), which has the handlers. admission.go joins a cluster or founds one.

@@ -90,6 +90,9 @@ func (s *identity) handshakeOver(ctx context.Context, at endpoint, id uint64, cl
 	if id != 0 && w.id != id {
 		return nil, w, fmt.Errorf("the controller at that address has id %016x, not %016x", w.id, id)
 	}
+	if err := s.checkRelease(w.name, id); err != nil {
+		return nil, w, err
+	}
 	return conn, w, conn.SetDeadline(time.Time{})
 }
 
@@ -124,6 +127,9 @@ func (s *identity) checkHello(h *hello) string {
 		return fmt.Sprintf("%s belongs to cluster %016x, this controller to %016x: "+neverMerged, h.name, h.cluster, own)
 	case h.to != s.o.ID:
 		return fmt.Sprintf("id %016x"+obsoleteID+"%s has id %016x", h.to, s.o.Name, s.o.ID)
+	}
+	if err := s.checkRelease(h.name, h.from); err != nil {
+		return err.Error()
 	}
 	// This may adopt the shards of the sender, so the sender must have meant this controller.
 	if err := s.checkPeerKind(h.name, h.kind, h.cluster); err != nil {

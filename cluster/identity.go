@@ -33,7 +33,7 @@ type identity struct {
 	metaChanged chan struct{}           // capacity 1: the metadata has changed
 	fatal       chan error              // capacity 1
 
-	expired sync.Map // the names of the controllers whose gossip was refused for their release
+	expired sync.Map // by name, the ids of the controllers whose release is too old for a peer
 }
 
 func newIdentity(o Options) *identity {

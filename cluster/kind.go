@@ -41,9 +41,6 @@ func (s *identity) kind() string {
 // checkPeerKind returns why a controller of a kind cannot be a peer, or nil. hash identifies its
 // cluster.
 func (s *identity) checkPeerKind(name, kind string, hash uint64) error {
-	if err := s.checkRelease(name); err != nil {
-		return err
-	}
 	own := s.hash.Load()
 	if kind == shardedKind && hash != 0 && !foreign(hash, own) {
 		s.adoptShards(hash)
@@ -53,12 +50,4 @@ func (s *identity) checkPeerKind(name, kind string, hash uint64) error {
 		return nil
 	}
 	return fmt.Errorf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", name, kind, s.kind())
-}
-
-// checkRelease returns an error if gossip has shown that the release of a controller is too old for a peer.
-func (s *identity) checkRelease(name string) error {
-	if _, expired := s.expired.Load(name); expired {
-		return fmt.Errorf("%s runs a release before 0.3.0: upgrade all controllers one release at a time, or stop all and upgrade them together; see docs/upgrading.md", name)
-	}
-	return nil
 }

@@ -45,7 +45,7 @@ type meta struct {
 	expect                    uint16
 	ready, tls, adminTLS      bool
 	diskFull                  bool
-	expired                   bool // its release is too old for a peer
+	noTunnels                 bool // its release is before 0.3.0
 	kind, peer, listen, admin string
 	diskSlow                  bool
 	also                      string
@@ -63,7 +63,7 @@ const serversSize = 16
 
 func (m *meta) append(b []byte) []byte {
 	var flags byte = metaAdopts | metaPrefixes
-	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaTunnels: !m.expired, metaDiskFull: m.diskFull} {
+	for bit, set := range map[byte]bool{metaReady: m.ready, metaTLS: m.tls, metaAdminTLS: m.adminTLS, metaAlso: m.also != "", metaTunnels: !m.noTunnels, metaDiskFull: m.diskFull} {
 		if set {
 			flags |= bit
 		}
@@ -129,7 +129,7 @@ func parseMeta(b []byte) (meta, error) {
 	flags := c.U8()
 	m := meta{
 		ready: flags&metaReady != 0, tls: flags&metaTLS != 0, adminTLS: flags&metaAdminTLS != 0,
-		expired: flags&metaTunnels == 0, diskFull: flags&metaDiskFull != 0,
+		noTunnels: flags&metaTunnels == 0, diskFull: flags&metaDiskFull != 0,
 		id: c.U64(), cluster: c.U64(), expect: c.U16(),
 	}
 	m.kind, m.peer, m.listen, m.admin = readText(&c), readText(&c), readText(&c), readText(&c)

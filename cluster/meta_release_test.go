@@ -42,18 +42,3 @@ func TestMetaHasTheZone(t *testing.T) {
 		}
 	}
 }
-
-// Each release has added flags for its abilities, from the fifth bit on.
-func TestPeersBeforeTheThirdReleaseHaveExpired(t *testing.T) {
-	t.Parallel()
-	for release, c := range map[string]struct {
-		flags   byte
-		expired bool
-	}{"0.1.0": {0, true}, "0.2.0": {0b0011_0000, true}, "0.3.0": {0b0111_0000, false}} {
-		sent := (&meta{id: 1}).append(nil)
-		sent[1] = c.flags
-		if got, err := parseMeta(sent); err != nil || got.expired != c.expired {
-			t.Errorf("%s: expired is %t, %v", release, got.expired, err)
-		}
-	}
-}

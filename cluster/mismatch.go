@@ -12,19 +12,22 @@ import (
 // on which all must agree, and would lose the items by restarting the others, too.
 type mismatch struct {
 	name, kind string
+	expired    bool // the reason is its release instead
 	met        time.Time
 }
 
-// noteMismatch records a controller of another kind, if Join leads to it or it has taken the place of a member.
+// noteMismatch records a controller of another kind or of an expired release, if Join leads to it or it has taken the
+// place of a member.
 func (d *discovery) noteMismatch(n *memberlist.Node) {
 	info, err := parseMeta(n.Meta)
-	if err != nil || n.State != memberlist.StateAlive || n.Name == d.self.o.Name || info.kind == d.self.kind() {
+	if err != nil || n.State != memberlist.StateAlive || n.Name == d.self.o.Name {
 		return
 	}
 	own := d.self.hash.Load()
 	offersShards := info.kind == shardedKind && info.cluster != 0
 	getsShards := d.self.Sharded() && own != 0
-	if offersShards || getsShards || foreign(info.cluster, own) {
+	kindFits := info.kind == d.self.kind() || offersShards || getsShards
+	if (kindFits && !info.expired()) || foreign(info.cluster, own) {
 		return
 	}
 	former, known := d.members.find(d.members.idOf(n.Name))
@@ -33,11 +36,12 @@ func (d *discovery) noteMismatch(n *memberlist.Node) {
 		meant = d.seeds.reasonAt(n.Address()) != forMember
 	}
 	if meant {
-		d.mismatch.Store(&mismatch{name: n.Name, kind: info.kind, met: time.Now()})
+		d.mismatch.Store(&mismatch{name: n.Name, kind: info.kind, expired: info.expired(), met: time.Now()})
 	}
 }
 
-// Mismatch says which settings have lately kept this controller and a peer apart, and what to do. It returns "" if none have.
+// Mismatch says which settings or releases have lately kept this controller and a peer apart, and what to do.
+// It returns "" if none have.
 func (c *Cluster) Mismatch() string {
 	m := c.discovery.mismatch.Load()
 	if m == nil || time.Since(m.met) > strangerFor {
@@ -45,6 +49,9 @@ func (c *Cluster) Mismatch() string {
 	}
 	if slices.ContainsFunc(c.Members(), func(peer Member) bool { return peer.Name == m.name && peer.Alive }) {
 		return ""
+	}
+	if m.expired {
+		return expiredError(m.name).Error()
 	}
 	way := "attune keyspace set '' level=LEVEL"
 	if m.kind == shardedKind || c.Sharded() {

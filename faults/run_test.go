@@ -325,7 +325,7 @@ func (s *stage) reads(n *attunetest.Controller, values map[string]string) {
 	for key, value := range values {
 		out := read[key]
 		if (value == "" && out.Status != history.Miss) || (value != "" && (out.Status != history.Hit || out.Value != value)) {
-			s.t.Errorf("%s at %s: %v; want %q", key, n.Name, out, value)
+			s.t.Errorf("%s at %s: %.100v; want %.100q", key, n.Name, out, value)
 			return
 		}
 	}

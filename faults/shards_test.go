@@ -106,22 +106,16 @@ func (s *stage) reshard(n *attunetest.Controller, shards, replicas int) {
 // The first release is refused as a peer, so its controllers are upgraded together. After a resharding it neither opens
 // their data directories nor joins them.
 func TestShardsRejectTheRelease(t *testing.T) {
-	released := attunetest.ReleasedWithoutShards(t)
+	released := attunetest.Released(t, attunetest.FirstRelease)
 	beside(t)
 	levels(t, func(t *testing.T, level string) {
 		s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: true})
 		values := s.fill(s.Nodes[0], "old", 50)
 		for _, some := range [][]*attunetest.Controller{s.Nodes[:1], s.Nodes} {
-			for _, n := range some {
-				n.Stop()
-				n.Binary = attunetest.Binary(t)
-			}
-			for _, n := range some {
-				n.Start()
-			}
+			restartAs(attunetest.Binary(t), some...)
 			attunetest.Eventually(t, "the old peers were refused", func() bool {
 				log, _ := s.Nodes[0].LogTail(1000)
-				return strings.Contains(log, "runs a release before 0.3.0")
+				return strings.Contains(log, "runs a release before 0.4.0")
 			})
 		}
 		s.WaitReady(s.Nodes...)

@@ -2,6 +2,7 @@ package faults
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -10,14 +11,23 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// Release 5a419e6 leaves eviction to the servers, so its index names items that no server has. The first upgraded
-// controller removes those from all indexes, and the records of the release are found to the end.
 func TestUpgradeOverFullServers(t *testing.T) {
-	released := attunetest.Released(t)
+	eachPeerRelease(t, func(t *testing.T, released string) { upgradeOverFullServers(t, released, 1, 6<<20) })
+}
+
+// Release 5a419e6 leaves eviction to the servers, so its data names items that no server has. Replaying its log overfills
+// the servers, which lowers their capacity for a while, at worst to its floor.
+func TestUpgradeTogetherOverFullServers(t *testing.T) {
+	released := attunetest.Released(t, attunetest.ExpiredRelease)
 	beside(t)
+	upgradeOverFullServers(t, released, 3, 3<<19)
+}
+
+// upgradeOverFullServers upgrades atOnce controllers at a time, and wants values of leastBytes to be left.
+func upgradeOverFullServers(t *testing.T, released string, atOnce, leastBytes int) {
 	for _, level := range []string{linearizable, eventual} {
 		t.Run(level, func(t *testing.T) {
-			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Args: []string{"--hot-cache", "0"}})
+			s := start(t, attunetest.ClusterOptions{Binary: released, Level: level, Durable: atOnce > 1, Args: []string{"--hot-cache", "0"}})
 			s.fleets(1, "-m", "16")
 			const keys, size = 500, 64_000
 			value := func(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), size/8) }
@@ -26,8 +36,8 @@ func TestUpgradeOverFullServers(t *testing.T) {
 					t.Fatalf("set k%d: %.100v", i, out)
 				}
 			}
-			for _, n := range s.Nodes {
-				s.upgradeAndFill(n)
+			for some := range slices.Chunk(s.Nodes, atOnce) {
+				s.upgradeAndFill(some...)
 				attunetest.Eventually(t, "the index of the last controller fits a server", func() bool {
 					stats, _ := s.Nodes[2].Stats("")
 					items, err := strconv.Atoi(stats["curr_items"])
@@ -43,23 +53,20 @@ func TestUpgradeOverFullServers(t *testing.T) {
 					t.Fatalf("get k%d: %.100v", i, out)
 				}
 			}
-			if hits*size < 6<<20 {
+			if hits*size < leastBytes {
 				t.Errorf("%d items are left", hits)
 			}
 		})
 	}
 }
 
-// The servers of release 5a419e6 never see the reads that its hot caches serve, and evict these items. The items must
-// outlast an upgrade, as must those that release 9097e16 has kept in its servers.
+// The servers never see the reads that hot caches serve. These items must outlast an upgrade all the same.
 func TestUpgradeKeepsSessionsInUse(t *testing.T) {
-	releases := map[string]string{"5a419e6": attunetest.Released(t), "9097e16": attunetest.ReleasedLast(t)}
-	beside(t)
-	for name, released := range releases {
+	eachPeerRelease(t, func(t *testing.T, released string) {
 		for _, level := range []string{linearizable, eventual} {
-			t.Run(name+"/"+level, func(t *testing.T) { upgradeWithSessions(t, released, level) })
+			t.Run(level, func(t *testing.T) { upgradeWithSessions(t, released, level) })
 		}
-	}
+	})
 }
 
 func upgradeWithSessions(t *testing.T, released, level string) {
@@ -92,47 +99,51 @@ func upgradeWithSessions(t *testing.T, released, level string) {
 	}
 }
 
-// Release 5a419e6 lets a keyspace fill the servers, whatever its share is. Release 9097e16 keeps it within its share.
 func TestUpgradeOverServersWithKeyspaces(t *testing.T) {
-	releases := map[string]string{"5a419e6": attunetest.Released(t), "9097e16": attunetest.ReleasedLast(t)}
-	items := map[string]map[string]int{
-		"5a419e6": {"img:": 400, "sess:": 100, "page:": 50},
-		"9097e16": {"img:": 50, "sess:": 100, "page:": 400},
-	}
+	eachPeerRelease(t, func(t *testing.T, released string) {
+		s, values := startWithKeyspaces(t, released, map[string]int{"img:": 50, "sess:": 100, "page:": 400})
+		for _, n := range s.Nodes {
+			s.upgradeAndFill(n)
+			s.reads(n, values)
+		}
+	})
+}
+
+// Release 5a419e6 lets a keyspace fill the servers, whatever its share is.
+func TestUpgradeKeepsAKeyspaceBeyondItsShare(t *testing.T) {
+	released := attunetest.Released(t, attunetest.ExpiredRelease)
 	beside(t)
-	for name, released := range releases {
-		t.Run(name, func(t *testing.T) {
-			args := []string{"--hot-cache", "0", "--keyspaces", "img: level=eventual, sess: eviction=none"}
-			s := start(t, attunetest.ClusterOptions{Binary: released, Level: linearizable, Durable: true, Memcached: true, Args: args})
-			var keys []string
-			value := strings.Repeat("v", 64_000)
-			for prefix, n := range items[name] {
-				for i := range n {
-					keys = append(keys, fmt.Sprint(prefix, i))
-					if out := ask(s.Nodes[0], set(keys[len(keys)-1], value)); out.Status != history.Stored {
-						t.Fatalf("set %s%d: %.100v", prefix, i, out)
-					}
-				}
-			}
-			for _, n := range s.Nodes {
-				s.upgradeAndFill(n)
-				for _, key := range keys {
-					if out := ask(n, get(key)); out.Value != value {
-						t.Fatalf("get %s at %s: %.100v", key, n.Name, out)
-					}
-				}
-			}
-		})
+	s, values := startWithKeyspaces(t, released, map[string]int{"img:": 400, "sess:": 100, "page:": 50})
+	s.upgradeAndFill(s.Nodes...)
+	for _, n := range s.Nodes {
+		s.reads(n, values)
 	}
 }
 
-// upgradeAndFill restarts a controller as this tree's, and waits until its servers have all values.
-func (s *stage) upgradeAndFill(n *attunetest.Controller) {
-	n.Stop()
-	n.Binary = attunetest.Binary(s.t)
-	n.Start()
-	attunetest.Eventually(s.t, n.Name+" is filled", func() bool {
-		_, err := s.attune(n, "ready", "--filled")
-		return err == nil
-	})
+// startWithKeyspaces starts a release over memcached, and stores a number of large items for each prefix.
+func startWithKeyspaces(t *testing.T, released string, items map[string]int) (*stage, map[string]string) {
+	args := []string{"--hot-cache", "0", "--keyspaces", "img: level=eventual, sess: eviction=none"}
+	s := start(t, attunetest.ClusterOptions{Binary: released, Level: linearizable, Durable: true, Memcached: true, Args: args})
+	values, value := make(map[string]string), strings.Repeat("v", 64_000)
+	for prefix, n := range items {
+		for i := range n {
+			key := fmt.Sprint(prefix, i)
+			values[key] = value
+			if out := ask(s.Nodes[0], set(key, value)); out.Status != history.Stored {
+				t.Fatalf("set %s: %.100v", key, out)
+			}
+		}
+	}
+	return s, values
+}
+
+// upgradeAndFill restarts some controllers together as this tree's, and waits until their servers have all values.
+func (s *stage) upgradeAndFill(nodes ...*attunetest.Controller) {
+	restartAs(attunetest.Binary(s.t), nodes...)
+	for _, n := range nodes {
+		attunetest.Eventually(s.t, n.Name+" is filled", func() bool {
+			_, err := s.attune(n, "ready", "--filled")
+			return err == nil
+		})
+	}
 }

@@ -8,12 +8,24 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// A cluster of the newest release becomes one of this tree, one controller after the
+// eachPeerRelease runs a test with the program of each release whose controllers are peers of this tree's.
+func eachPeerRelease(t *testing.T, test func(t *testing.T, released string)) {
+	programs := make(map[string]string)
+	for _, release := range []string{attunetest.ReleaseBeforeLast, attunetest.LastRelease} {
+		programs[release] = attunetest.Released(t, release)
+	}
+	beside(t)
+	for release, program := range programs {
+		t.Run(release, func(t *testing.T) { test(t, program) })
+	}
+}
+
+// A cluster of a release becomes one of this tree, one controller after the
 // other, while clients work. Between two of them both releases are in one cluster, and
 // each decides and forwards what the other asks.
-func TestUpgrade(t *testing.T) {
-	released := attunetest.Released(t)
-	beside(t)
+func TestUpgrade(t *testing.T) { eachPeerRelease(t, upgrade) }
+
+func upgrade(t *testing.T, released string) {
 	for _, level := range []string{linearizable, eventual, causal, sequential}[:pick(2, 4)] {
 		t.Run(level, func(t *testing.T) {
 			total := uint64(counterBegin)
@@ -61,9 +73,9 @@ func TestUpgrade(t *testing.T) {
 
 // The same with shards and a keyspace, so that commands are forwarded between the releases. While both run,
 // the number of replicas changes, whichever of them decides where shards move.
-func TestUpgradeWithShards(t *testing.T) {
-	released := attunetest.Released(t)
-	beside(t)
+func TestUpgradeWithShards(t *testing.T) { eachPeerRelease(t, upgradeWithShards) }
+
+func upgradeWithShards(t *testing.T, released string) {
 	for _, level := range []string{eventual, linearizable, causal, sequential}[:pick(2, 4)] {
 		t.Run(level, func(t *testing.T) {
 			args := sharded(4, 2, "--keyspaces", "before level=linearizable")
@@ -95,8 +107,10 @@ func TestUpgradeWithShards(t *testing.T) {
 // Only some owners correct their changes, while sets and deletes race with conditional commands. The replicas converge
 // all the same, and the older release opens a log that has corrections.
 func TestUpgradeAndRollbackWithCorrections(t *testing.T) {
-	released := attunetest.ReleasedWithoutCorrections(t)
-	beside(t)
+	eachPeerRelease(t, upgradeAndRollbackWithCorrections)
+}
+
+func upgradeAndRollbackWithCorrections(t *testing.T, released string) {
 	levels(t, func(t *testing.T, level string) {
 		run(t, scenario{
 			ClusterOptions: attunetest.ClusterOptions{Binary: released, Level: level, Durable: true},

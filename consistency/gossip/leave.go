@@ -10,7 +10,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/owner"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
@@ -174,10 +173,6 @@ func (e *Engine) PassValues(ctx context.Context, members []uint64) (failed error
 // passValues has a member fetch the values that it lacks from this one. final means that this copy goes afterwards.
 func (e *Engine) passValues(ctx context.Context, to uint64, final bool) error {
 	_, err := e.cluster.CallWhileResponding(ctx, to, wire.CallTakeOver, []byte{wire.Flag(final)}, time.Time{})
-	if errors.Is(err, cluster.ErrNoHandler) {
-		// The member is still starting, or its release cannot tell what it lacks. Only the latter answers this call.
-		_, err = e.cluster.CallWhileResponding(ctx, to, wire.CallVector, nil, time.Time{})
-	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", e.nameOf(to), err)
 	}

@@ -43,7 +43,7 @@ func (e *Engine) watchHandover(ctx context.Context) func() handoverProgress {
 	}
 }
 
-// countReports counts how often a peer reports further work, until ctx ends. A peer of release 5a419e6 reports none.
+// countReports counts how often a peer reports further work, until ctx ends.
 func (e *Engine) countReports(ctx context.Context, id uint64, reports *atomic.Uint64) {
 	var last []byte
 	for sleep(ctx, progressEvery) {

@@ -31,7 +31,7 @@ func (e *Engine) keepFilled() {
 }
 
 // trim requests evictions while this replica exceeds the capacity of its backend, until the engine is closed. The
-// leader evicts by its own, which may have more room, and a leader of release 5a419e6 leaves eviction to the servers.
+// leader evicts by its own, which may have more room.
 func (e *Engine) trim() {
 	tick := time.NewTicker(trimEvery)
 	defer tick.Stop()

@@ -197,7 +197,7 @@ func (f *Backfiller) fetchEverything(ctx context.Context, m cluster.Member, q *q
 }
 
 // eachKeys calls fn with all keys of a peer, backfillBatch at a time. The keys are valid until fn returns. If
-// there are hashes, the peer may leave out other keys; a peer of release 5a419e6 does not.
+// there are hashes, the peer may leave out other keys.
 func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uint64, hashes []attune.KeyHash, fn func(keys []attune.Key) error) error {
 	request, err := binary.Append(nil, binary.LittleEndian, hashes)
 	if err != nil {

@@ -144,8 +144,6 @@ func (b *backend) outdateLocked(name string) *peer {
 // AnswerPeers serves the probes of peers.
 func (s *Sharing) AnswerPeers(c *cluster.Cluster) {
 	peers.HandleJSON(c, wire.CallShares, s.serve)
-	// Release 5a419e6 asks before it deletes the records of shards that have moved. It keeps them until its upgrade.
-	peers.HandleJSON(c, wire.CallProbe, func(context.Context, uint64) (bool, error) { return len(s.backends) > 0, nil })
 }
 
 func (s *Sharing) serve(ctx context.Context, q request) (response, error) {

@@ -65,14 +65,13 @@ const (
 	StreamUse  byte = 96 // how much all keys are used
 )
 
-// Between controllers themselves, and not their replicas.
+// Between controllers themselves, and not their replicas. The number 132 is retired.
 const (
 	CallExplain   byte = 128 // a controller's state of a key, as JSON
 	StreamShards  byte = 128 // a listing of some shards
 	CallExecute   byte = 129 // commands for shards of the receiver
 	CallReport    byte = 130 // the state of the receiver's replicas
 	CallRename    byte = 131 // makes the receiver continue as a new cluster
-	CallProbe     byte = 132 // what release 5a419e6 sends instead of CallShares
 	CallReshard   byte = 133 // a step of a resharding
 	CallSwitch    byte = 134 // whether a client connection may switch to the receiver's replicas
 	CallOffers    byte = 135 // how much memory the receiver offers to each shard

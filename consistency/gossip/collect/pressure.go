@@ -107,8 +107,8 @@ func (c *Collector) latestHorizon(now time.Duration) int64 {
 	return c.state.Clock.Now()
 }
 
-// horizonRefused makes the agreements of the next intervals use the usual age. Members of earlier releases refuse all
-// recent horizons.
+// horizonRefused makes the agreements of the next intervals use the usual age. A member that issues old versions refuses
+// all recent horizons.
 func (c *Collector) horizonRefused(now time.Duration) {
 	c.pressure.keepAgeUntil = max(c.pressure.keepAgeUntil, now+refusedIntervals*c.interval())
 }

@@ -52,8 +52,8 @@ func TestSimTombstonesStayWithinTheirShare(t *testing.T) {
 	})
 }
 
-// Whichever member issues old versions, they stay above the horizon. A member of an earlier release refuses recent
-// horizons in the same way, and tombstones must still be collected at the usual age.
+// Whichever member issues old versions, they stay above the horizon. That member refuses recent horizons,
+// and tombstones must still be collected at the usual age.
 func TestSimPressureSparesOldVersions(t *testing.T) {
 	for slot := range 3 {
 		n := newPressedNet(t, false)

@@ -2,9 +2,11 @@ package attunetest
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -17,7 +19,7 @@ type program struct {
 	err  error
 }
 
-var current, released, releasedLast, releasedWithoutCorrections, releasedWithoutShards program
+var current program
 
 // path returns the path of the program. The first call has create write it to a new directory.
 func (p *program) path(t testing.TB, create func(dir string) error) string {
@@ -46,14 +48,14 @@ func Binary(t testing.TB) string {
 		if err != nil {
 			return err
 		}
-		return build(tree, dir, RaceDetector)
+		return build(tree, dir, "dev", RaceDetector)
 	})
 }
 
 // build compiles attune of tree into dir. To find compiled libraries in the cache, it uses the
 // flags of make build, or with the race detector those of the test (GOFLAGS).
-func build(tree, dir string, race bool) error {
-	cmd := exec.Command("go", "build", "-C", tree, "-buildvcs=false", "-ldflags=-w", "-o", filepath.Join(dir, "attune"))
+func build(tree, dir, version string, race bool) error {
+	cmd := exec.Command("go", "build", "-C", tree, "-buildvcs=false", "-ldflags=-w -X main.version="+version, "-o", filepath.Join(dir, "attune"))
 	if race {
 		cmd.Args = append(cmd.Args, "-race")
 	} else {
@@ -78,9 +80,9 @@ func root() (string, error) {
 
 // RemoveBinary removes the builds of [Binary] and [Released]. Call it at the end of TestMain.
 func RemoveBinary() {
-	for _, dir := range []string{current.dir, released.dir, releasedLast.dir, releasedWithoutCorrections.dir, releasedWithoutShards.dir} {
-		if dir != "" {
-			_ = os.RemoveAll(dir) // the system cleans its temporary directory
+	for _, p := range slices.AppendSeq([]*program{&current}, maps.Values(released)) {
+		if p.dir != "" {
+			_ = os.RemoveAll(p.dir) // the system cleans its temporary directory
 		}
 	}
 }
