@@ -24,7 +24,8 @@ var allowed = map[string][]string{
 	"internal/trace":    {},
 	"internal/failure":  {},
 	"internal/wire":     {},
-	"internal/health":   {},
+	"internal/health":   {"internal/status"},
+	"internal/status":   {},
 	"internal/loss":     {},
 	"internal/network":  {},
 	"internal/pressure": {},
@@ -43,10 +44,11 @@ var allowed = map[string][]string{
 	"consistency":         {"", "cluster", "consistency/disk", "consistency/gossip", "consistency/gossip/sim", "consistency/ordered", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/diskspace", "internal/pressure", "replica/transfer"},
 
 	// Each imports only those after it. The data path (server) and the control plane (sharding) meet only in route.
-	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "replica/room", "controller/keylog", "controller/peers", "controller/readrule", "internal/failure", "controller/top", "internal/loss", "internal/health", "internal/wire", "replica/policy"},
+	"controller":              {"", "cluster", "consistency", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/route", "controller/server", "controller/shard", "controller/sharding", "controller/warmfrom", "internal/diskspace", "internal/limits", "internal/snapshot", "internal/tlsfiles", "kvadapter", "protocol", "replica", "replica/room", "controller/keylog", "controller/peers", "controller/readrule", "internal/failure", "controller/top", "internal/loss", "internal/health", "replica/policy", "controller/describe", "internal/status"},
 	"controller/server":       {"", "consistency", "consistency/placement", "controller/config", "controller/env", "controller/readrule", "controller/route", "controller/shard", "controller/warmfrom", "internal/budget", "internal/failure", "internal/rawio", "internal/users", "kvadapter", "protocol", "controller/keylog", "controller/top", "internal/spill", "controller/telemetry", "controller/httpkeys", "controller/admission", "cluster", "internal/timeslice"},
-	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/admin", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "replica/room", "internal/clienthash", "internal/loss", "controller/telemetry", "replica/index", "replica/policy"},
-	"controller/warmfrom":     {"", "controller/env", "controller/shard", "internal/network", "internal/oldfleet", "consistency/keyspace", "controller/telemetry"},
+	"controller/sharding":     {"", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/route", "controller/shard", "internal/failure", "internal/wire", "kvadapter", "replica", "replica/room", "internal/clienthash", "internal/loss", "replica/index", "replica/policy", "internal/health", "internal/status"},
+	"controller/describe":     {"cluster", "consistency", "consistency/keyspace", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/route", "controller/shard", "controller/sharding", "controller/telemetry", "internal/budget", "internal/health", "internal/limits", "internal/status", "kvadapter", "replica/room"},
+	"controller/warmfrom":     {"", "controller/env", "controller/shard", "internal/network", "internal/oldfleet", "consistency/keyspace", "controller/telemetry", "internal/status"},
 	"controller/route":        {"", "cluster", "consistency", "consistency/codec", "consistency/placement", "controller/config", "controller/env", "controller/peers", "controller/readrule", "controller/shard", "internal/failure", "internal/prefetch", "internal/wire", "kvadapter", "consistency/keyspace", "controller/warmfrom", "internal/workers", "controller/admission"},
 	"controller/shard":        {"", "controller/backendcheck", "cluster", "consistency", "consistency/keyspace", "controller/config", "controller/env", "controller/readrule", "internal/diskspace", "internal/failure", "kvadapter", "replica", "replica/writebehind", "controller/admission", "replica/index", "replica/room", "replica/values", "replica/policy"},
 	"controller/keylog":       {"", "internal/budget", "protocol", "replica/policy"},
@@ -54,14 +56,14 @@ var allowed = map[string][]string{
 	"controller/top/curve":    {"internal/wire", "replica/policy"},
 	"controller/top/sketch":   {},
 	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/wire", "kvadapter"},
-	"controller/peers":        {"cluster"},
+	"controller/peers":        {"cluster", "internal/status", "internal/status/released", "internal/wire"},
 	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "internal/loss", "controller/telemetry", "controller/admission", "replica/policy"},
 	"controller/admission":    {"", "controller/telemetry", "internal/budget", "internal/pressure"},
 	"controller/config":       {"cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit", "replica/index", "replica/policy"},
 	"controller/readrule":     {"consistency"},
-	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "replica/room", "kvadapter", "cluster", "internal/userinput", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/network", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry", "replica/transfer"},
-	"controller/admin/web":    {"cluster", "internal/network", "controller/telemetry"},
-	"controller/telemetry":    {"kvadapter"},
+	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "replica", "cluster", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry", "replica/transfer", "controller/shard", "internal/status"},
+	"controller/admin/web":    {"internal/health", "internal/status"},
+	"controller/telemetry":    {"kvadapter", "internal/status"},
 	"controller/httpkeys":     {},
 	"controller/enginetest":   {"", "consistency", "controller/config", "internal/tests/attunetest"}, // for tests only
 
@@ -70,7 +72,7 @@ var allowed = map[string][]string{
 	"consistency/usage":         {"cluster", "replica", "internal/wire"},
 	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/failure", "internal/wire", "replica/index", "replica/values", "replica/transfer", "internal/timeslice"},
 	"consistency/keyspace":      {"internal/userinput", "internal/clienthash"},
-	"consistency/placement":     {"consistency/keyspace", "internal/clienthash"},
+	"consistency/placement":     {"consistency/keyspace", "internal/clienthash", "internal/status"},
 	"consistency/disk":          {"internal/budget", "internal/diskspace", "internal/loss"},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
@@ -117,6 +119,7 @@ var allowed = map[string][]string{
 	"internal/clienthash":           {},
 	"internal/oldfleet":             {"kvadapter", "internal/clienthash"},
 	"internal/timeslice":            {"internal/rawio"},
+	"internal/status/released":      {"internal/status", "internal/wire"},
 	"internal/rawio":                {},
 	"internal/tools/history":        {},
 	"internal/tools/history/broken": {"internal/tools/history"},
@@ -132,7 +135,7 @@ var allowed = map[string][]string{
 	"internal/tools/release":        {"internal/version"},
 	"internal/version":              {},
 
-	"cmd/attune": {"internal/version", "client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch", "internal/timeslice"},
+	"cmd/attune": {"internal/version", "client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch", "internal/timeslice", "internal/status", "internal/status/released"},
 	// Examples for users: they import only what users' programs can.
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},
@@ -142,7 +145,7 @@ var allowed = map[string][]string{
 
 // standardOnly are the packages that import only the standard library and packages of this
 // module.
-var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/tools/testbed", "internal/tests/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/failure", "internal/tools/release"}
+var standardOnly = []string{"", "protocol", "consistency/placement", "client/internal/memtest", "internal/tools/testbed", "internal/tests/attunetest", "internal/snapshot", "internal/otlp", "internal/trace", "internal/failure", "internal/tools/release", "internal/status", "internal/health"}
 
 // TestImportsGoDownOnly checks every file that is not a test, for all platforms.
 func TestImportsGoDownOnly(t *testing.T) {
@@ -210,13 +213,13 @@ func refuse(pkg, name string) string {
 	return ""
 }
 
-// The table must not lead from the data path to the admin API, not even through other packages.
+// The table must not lead from the data path or the shards to the admin API, not even through other packages.
 func TestDataPathDoesNotImportAdmin(t *testing.T) {
-	reached := []string{"controller/server", "controller/shard", "controller/route"}
+	reached := []string{"controller/server", "controller/shard", "controller/route", "controller/sharding", "controller/describe"}
 	for i := 0; i < len(reached); i++ {
 		for _, next := range allowed[reached[i]] {
 			if strings.HasPrefix(next+"/", "controller/admin/") {
-				t.Errorf("%s is on the data path, and may import %s", reached[i], next)
+				t.Errorf("%s is below the admin API, and may import %s", reached[i], next)
 			} else if !slices.Contains(reached, next) {
 				reached = append(reached, next)
 			}

@@ -92,7 +92,7 @@ func (s *identity) acceptTLS(ctx context.Context, conn *socket) error {
 
 // startTLS starts TLS on a connection that this controller dialed.
 func (s *identity) startTLS(ctx context.Context, conn *socket) error {
-	config := s.o.TLS.Files.ClientOf() // verifyCert checks the name, once WELCOME has arrived
+	config := s.o.TLS.Files.ClientOfAny() // verifyCert checks the name, once WELCOME has arrived
 	config.ClientSessionCache = nil
 	config.DynamicRecordSizingDisabled = true
 	client := tls.Client(conn.Conn, config)

@@ -2,7 +2,6 @@ package controller
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"os"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -32,27 +32,14 @@ var _ admin.Controller = adminAdapter{}
 // newAdmin returns the admin API, which is not served yet.
 func (n *Node) newAdmin() *admin.Server {
 	c := &n.env.Config
-	var addrs []string
-	for _, a := range c.Listen {
-		addrs = append(addrs, config.Announced(a))
-	}
 	machine, _ := os.Hostname() // on error the name is empty, and adds no host
 	o := admin.Options{
-		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin, Listen: addrs,
+		Name: c.Name, Version: c.Version, Level: c.Level, Address: c.Admin,
 		Hosts: append([]string{c.Name, c.PeerAdvertise, machine}, c.AdminHosts...),
-		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults, ReplaceAfter: c.ReplaceAfter,
-		Log: n.env.Log, LogLevel: c.LogLevel, Events: &n.env.Events, Budget: n.env.Budget,
-		RequireTLS: !c.AdminTLS.Plain(), MaxConns: config.AdminConns(limits.OpenFiles()), MaxTrace: server.InputSize, Internal: shard.IsReserved,
-		Top: n.top, Verdict: n.verdict, FullKeyspaces: func() []string { return n.shards.FullKeyspaces() }, Net: c.Hooks.Net,
-	}
-	if c.AdminTLS.Files.Or(c.TLS).CA != "" {
-		o.PeerTLS = func(name, host string) (*tls.Config, error) {
-			files, err := n.env.Certificates.OfPort(c.AdminTLS.Files)
-			if err != nil {
-				return nil, err
-			}
-			return files.ClientOf(name, host), nil
-		}
+		Alone: c.Alone(), Pprof: c.Pprof, EnableFaults: c.EnableFaults,
+		Log: n.env.Log, LogLevel: c.LogLevel, Budget: n.env.Budget,
+		MaxConns: config.AdminConns(limits.OpenFiles()), MaxTrace: server.InputSize, Internal: shard.IsReserved,
+		Top: n.top,
 	}
 	return admin.New(n.env.Ctx, o, adminAdapter{n, n.server.Keys()})
 }
@@ -77,40 +64,47 @@ func (n *Node) openAdmin(context.Context) error {
 
 func (n adminAdapter) Settings() admin.Settings {
 	c := n.env.InUse()
-	return admin.Settings{
-		TokenFile: c.AdminTokenFile, ReadTokenFile: c.AdminReadTokenFile, Backend: c.Backend,
-		MemoryLimit: c.MemoryLimit, MaxSkew: c.MaxSkew, OpTimeout: c.OpTimeout, Unprotected: n.unprotected(), All: c.Settings,
-		MemoryWarning: c.MemoryWarning(limits.Memory()), CopiesWarning: n.storage.CopiesWarning(),
-	}
+	return admin.Settings{TokenFile: c.AdminTokenFile, ReadTokenFile: c.AdminReadTokenFile, OpTimeout: c.OpTimeout, All: c.Settings}
 }
 
 func (n adminAdapter) Serving() bool { return n.env.Opened.Load() && !n.env.Draining.Load() }
 
 func (n adminAdapter) Cluster() *cluster.Cluster { return n.env.Cluster.Load() }
 
-func (n adminAdapter) Shards() []admin.Shard { return n.shards.List() }
+func (n adminAdapter) Shards() []*admin.Shard { return n.shards.Local().All() }
 
 func (n adminAdapter) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 	return n.shards.Route(key)
 }
 
-func (n adminAdapter) Sharding() admin.Sharding { return n.shards.Sharding() }
+func (n adminAdapter) Sharding() admin.Sharding {
+	if operations := n.shards.Sharding(); operations != nil {
+		return operations
+	}
+	return nil
+}
 
 func (n adminAdapter) Reshard(ctx context.Context, shards, replicas int) error {
 	return n.shards.Reshard(ctx, shards, replicas)
 }
 
-func (n adminAdapter) Estimate(ctx context.Context, q admin.Change) (admin.Estimate, error) {
+func (n adminAdapter) Estimate(ctx context.Context, q status.Change) (status.Estimate, error) {
 	return n.shards.Estimate(ctx, q)
 }
 
-func (n adminAdapter) Resharding() *admin.Resharding { return n.shards.Resharding() }
+func (n adminAdapter) Resharding() *status.Resharding { return n.shards.Resharding() }
 
 func (n adminAdapter) AbandonResharding() bool { return n.shards.AbandonResharding() }
 
 func (n adminAdapter) DiskSpace() *diskspace.Watch { return n.storage.DiskSpace }
 
-func (n adminAdapter) Counts() admin.Counts { return n.server.Counts() }
+func (n adminAdapter) Status(ctx context.Context, q status.Request) status.Controller {
+	return n.describer.Status(ctx, q)
+}
+
+func (n adminAdapter) Survey(ctx context.Context, sections status.Sections) *status.Survey {
+	return n.describer.Survey(ctx, sections)
+}
 
 func (n adminAdapter) Execute(commands []byte) (reply string, t *attune.Trace, err error) {
 	return n.server.Trace(commands)
@@ -126,21 +120,15 @@ func (n adminAdapter) Leave() {
 func (n adminAdapter) Collect(s *admin.Scrape) {
 	n.env.Collect(s)
 	n.server.Collect(s)
-	n.shards.Collect(s)
 	n.top.Collect(s)
 	if n.env.Opened.Load() && n.old != nil {
 		n.old.Collect(s)
 	}
 }
 
-// unprotected lists the ports that accept plain text from other machines; see [config.Config.Unprotected].
-func (n *Node) unprotected() string {
-	return n.env.Config.Unprotected(n.env.Certificates.PlainGossip.Load())
-}
-
 // warnUnprotected logs the unprotected ports, and an admin address that bypasses logins. It runs once, at startup.
 func (n *Node) warnUnprotected(context.Context) error {
-	if ports := n.unprotected(); ports != "" {
+	if ports := n.summary().Unprotected; ports != "" {
 		n.env.Log.Warn("other machines can reach ports without encryption: see docs/security.md", zap.String("ports", ports))
 	}
 	if n.adminBypassesLogin() {

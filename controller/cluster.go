@@ -15,7 +15,6 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/limits"
-	"github.com/attunekv/attune/internal/wire"
 )
 
 // openCluster opens the peer port for a cluster of the given kind. id identifies this controller in the cluster.
@@ -45,8 +44,7 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	n.admin.AnswerPeers(c)
-	peers.HandleJSON(c, wire.CallTroubles, n.ownTroubles)
-	peers.HandleJSON(c, wire.CallRooms, n.ownRooms)
+	peers.Describe(n.describer.Status).AnswerPeers(c)
 	n.top.AnswerPeers(c)
 	n.storage.Sharing.AnswerPeers(c)
 	n.env.Cluster.Store(c)

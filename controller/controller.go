@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/controller/describe"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/keylog"
 	"github.com/attunekv/attune/controller/route"
@@ -21,6 +22,8 @@ import (
 	"github.com/attunekv/attune/controller/top"
 	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // Node is one controller: a memcache server over an engine, a replica and a backend. It connects the
@@ -35,6 +38,7 @@ type Node struct {
 	keylog    *keylog.Log
 	server    *server.Server
 	discovery discovery
+	describer *describe.Describer
 	admin     *admin.Server
 	adminAddr string // as bound; empty without an admin address
 
@@ -44,18 +48,20 @@ type Node struct {
 	closing  sync.Once
 	left     atomic.Bool // an operator removed this node from its cluster
 
-	unwritable  atomic.Pointer[error] // why a disk keeps this node from being ready; nil if none does
-	serversDown atomic.Bool           // see followRooms
+	unwritable atomic.Pointer[error] // why a disk keeps this node from being ready; nil if none does
 }
 
 // newNode connects the parts of a node, but opens none of them.
 func newNode(e *env.Env, l *sharding.Layout) *Node {
 	n := &Node{env: e, storage: shard.NewStorage(e), gate: route.NewGate(), stop: make(chan struct{})}
 	n.resetAt.Store(new(figures))
-	n.shards = sharding.NewSet(e, n.storage, l, n.gate, n.Ready)
+	n.describer = &describe.Describer{Env: e, Storage: n.storage, Gate: n.gate, Ready: n.Ready, AdminAddr: n.AdminAddr}
+	n.shards = sharding.NewSet(e, n.storage, l, n.gate, n.Ready, n.describer.Status)
 	n.top, n.keylog = n.newTop(), n.newKeylog()
 	n.server = server.New(e, n.gate, n.inspect)
 	n.server.UseObservers(n.top, n.keylog)
+	n.describer.Shards, n.describer.Counts = n.shards, n.server.Counts
+	n.describer.OldFleet = func() *status.OldFleet { return n.old.Status() }
 	n.admin = n.newAdmin()
 	return n
 }
@@ -93,7 +99,8 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 	ctx, giveUp := context.WithCancelCause(outer)
 	defer giveUp(nil)
 	n := newNode(env.New(cfg, giveUp), l)
-	n.env.Background.Go(n.followRooms) // a shard needs its bound before clients come
+	n.env.Background.Go(n.shards.FollowRooms) // a shard needs its bound before clients come
+	n.env.Background.Go(n.describer.Observe)
 	for _, part := range []struct {
 		name string
 		open func(ctx context.Context) error
@@ -161,10 +168,20 @@ func (n *Node) Ready() error {
 		return n.openingError()
 	}
 	err := cmp.Or(n.secondCluster(), n.shards.Health())
-	if err == nil && n.serversDown.Load() {
+	if err == nil && n.shards.ServersDown() {
 		return n.serversError()
 	}
 	return err
+}
+
+// serversError returns why the controller is not ready while all servers are down, with the error of one of them.
+func (n *Node) serversError() error {
+	for sh := range n.shards.Serving() {
+		if _, why := sh.Replica.Missing.Completeness(); why != nil {
+			return fmt.Errorf("%w: %w", health.ErrServersDown, why)
+		}
+	}
+	return health.ErrServersDown
 }
 
 // Addrs lists the client addresses, as bound.
@@ -232,6 +249,7 @@ func (n *Node) closeNow(cause error) error {
 		n.old.Close()
 	}
 	err := n.admin.Close()
+	n.describer.Close()
 	n.closing.Do(func() { err = errors.Join(err, n.shards.Close(), n.storage.Close()) })
 	n.env.Close()
 	return err

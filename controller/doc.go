@@ -22,6 +22,8 @@
 //
 // Each package imports only packages that come after it in this list:
 //
+//	admin     the HTTP API and the web page for operators
+//	describe  fills the status of the controller
 //	server    listeners, event loops, TLS, logins, and the sessions of clients
 //	sharding  the control plane: the shard map, local replicas, migrations and resharding
 //	route     the gate, the routing table, batches for several shards, and forwarding to peers
@@ -29,11 +31,10 @@
 //	shard     an engine with its replica and backend, and an executor of ops that knows no protocol
 //	top       samples of commands and items, for attune top
 //	keylog    the commands watch and stats detail
-//	peers     JSON calls between controllers
+//	peers     JSON calls between controllers, among them the one for a status
 //	env       what all parts share: settings in use, log, lifetime, memory budget, certificates, traces
 //	config    the settings, and their validation
 //	readrule  what a port or a request demands of a read
-//	admin     the HTTP API and the web page for operators
 //
 // Packages server and sharding never import each other: sharding affects commands only by publishing routing tables
 // and by closing the gate. Package backendcheck, which shard uses, finds setups of servers with fewer copies than they

@@ -5,15 +5,15 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 // A migration reports how many items its source has, and how many of them stay there.
 func TestMigrationReportsItsTotal(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
-		nodes, reported := make(chan *Node, 1), make(chan admin.KeyspaceChange, 1)
+		nodes, reported := make(chan *Node, 1), make(chan status.KeyspaceChange, 1)
 		cfg := clusterConfig(t, consistency.Eventual)
 		cfg.Shards, cfg.Admin = 2, "127.0.0.1:0"
 		cfg.Hooks.AfterStep = func(_ config.Change, step int) {

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
@@ -44,7 +45,7 @@ func tryChange(t *testing.T, n *Node, prefix string, options ...string) string {
 	if err != nil {
 		return err.Error()
 	}
-	var d *admin.Placement
+	var d *status.Placement
 	attunetest.Eventually(t, "the change ends", func() bool {
 		time.Sleep(20 * time.Millisecond)
 		d, _ = k.Placement(t.Context())

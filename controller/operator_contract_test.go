@@ -8,8 +8,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/admin"
-	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
@@ -69,6 +68,7 @@ func TestOperatorContract(t *testing.T) {
 
 		const node = `{"health": "", "cluster": "*", "memory_used": -1, "memory_limit": 64000000,
 		"members": [{"name": "n1", "state": "ready", "role": "leader"}], "ordered": {"role": "leader"},
+		"fill": {"waits": "", "blocked": false},
 		"samples": {"reads": [], "read_p99": [], "hits": [], "evicted": []}}`
 		awaitJSON(t, n, "/api/node", node)
 		n.Reloaded(errors.New("invalid file"))
@@ -88,17 +88,15 @@ func TestOperatorContract(t *testing.T) {
 		}
 		awaitJSON(t, n, "/api/node", node)
 		awaitJSON(t, n, "/shards", `{"replicas": 1,
-		"shards": [{"shard": 1, "keyspace": "", "bytes": -1, "replicas": [{"controller": "n1", "state": "serving"}]}, {"shard": 2}],
+		"shards": [{"shard": 1, "keyspace": "", "bytes": -1, "wanted": 1, "replicas": [{"controller": "n1", "state": "serving"}]}, {"shard": 2}],
 		"controllers": [{"controller": "n1", "zone": "z", "replicas": 2}],
 		"keyspaces": {"all": [{"prefix": "", "shards": 2, "replicas": 1, "memory": 100}],
 			"last_change": {"id": 0, "copied": 0, "ended": true}}}`)
 
-		// A healthy cluster with the embedded backend omits these fields.
+		// A healthy cluster omits these fields.
 		for text, v := range map[string]any{
-			`{"repairs": {"fill_from": "n2"}}`:               new(web.View),
-			`{"repairs": {"fill_blocked": "e"}}`:             new(web.View),
-			`{"error": "e"}`:                                 new(admin.Resharding),
-			`{"keyspaces": {"last_change": {"error": "e"}}}`: new(admin.Placement),
+			`{"error": "e"}`: new(status.Resharding),
+			`{"keyspaces": {"last_change": {"error": "e"}}}`: new(status.Placement),
 		} {
 			d := json.NewDecoder(strings.NewReader(text))
 			d.DisallowUnknownFields()

@@ -16,9 +16,9 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/enginetest"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tests/simnet"
@@ -71,7 +71,7 @@ func TestAnyControllerTakesAnyKey(t *testing.T) {
 			clients[1].ask(commands.String(), replies.String())
 			held := 0
 			for _, n := range nodes {
-				for _, sh := range n.shards.List()[1:] {
+				for _, sh := range n.shards.Local().Shards {
 					held++
 					if sh.Replica.Len() == 0 {
 						t.Errorf("%s has an empty shard", n.env.Config.Name)
@@ -209,8 +209,8 @@ func awaitReplicas(t *testing.T, n *Node, replicas int) {
 	attunetest.Eventually(t, fmt.Sprint(replicas, " replicas serve"), func() bool {
 		time.Sleep(50 * time.Millisecond)
 		d, err := n.shards.Sharding().Placement(t.Context())
-		return err == nil && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool {
-			return len(sh.Replicas) != replicas || slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
+		return err == nil && !slices.ContainsFunc(d.Shards, func(sh status.ShardPlacement) bool {
+			return len(sh.Replicas) != replicas || slices.ContainsFunc(sh.Replicas, func(r status.Replica) bool { return r.State != status.CopyServing })
 		})
 	})
 }

@@ -1,19 +1,16 @@
 package controller
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"sort"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/server"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica"
 )
@@ -44,11 +41,8 @@ func (n *Node) stats(r server.Inspection) {
 		// A scan of all items would block other connections.
 		r.Stream(func(line func([]byte) error) error { return n.sizeStats(r.Request, line) })
 		return
-	case "shards":
-		r.Stream(func(send func([]byte) error) error { return sendStats(r.Request, send, n.shardStats) })
-		return
-	case "troubles":
-		r.Stream(func(send func([]byte) error) error { return sendStats(r.Request, send, n.troubleStats) })
+	case "shards", "troubles", "status":
+		r.Stream(func(send func([]byte) error) error { return n.sendClusterStats(r.Request, section, send) })
 		return
 	case "reset":
 		f := n.figures()
@@ -60,50 +54,12 @@ func (n *Node) stats(r server.Inspection) {
 		n.detailStats(r)
 		return
 	case "attune":
-		n.attuneStats(emit)
+		n.summary().Stats(emit)
 	default:
 		r.RespondText("ERROR")
 		return
 	}
 	r.Respond(r.AppendStatEnd)
-}
-
-// attuneStats emits `stats attune`.
-func (n *Node) attuneStats(emit func(string, any)) {
-	if n.old != nil {
-		n.old.Stats(emit)
-	}
-	emit("level", n.shards.Level())
-	emit("shards", n.shards.Count())
-	n.shards.KeyspaceStats(emit)
-	emit("name", n.env.Config.Name)
-	emit("attune_version", n.env.Config.Version)
-	emit("uptime", int64(time.Since(n.env.Started)/time.Second))
-	emit("admin", cmp.Or(n.adminAddr, "-"))
-	if ports := n.unprotected(); ports != "" {
-		emit("unprotected", ports)
-	}
-	if err := cmp.Or(n.storage.DiskSpace.Stalled(), n.storage.DiskSpace.Err()); err != nil {
-		emit("writes_refused", err)
-	}
-	if err := n.storage.DiskSpace.Slow(); err != nil {
-		emit("disk_slow", err)
-	}
-	if c := n.env.Cluster.Load(); c != nil {
-		if c.Standing() == cluster.Isolated {
-			emit("isolated", "yes")
-		}
-		if stranger, _ := c.OtherCluster(); stranger != "" {
-			emit("other_cluster", stranger)
-		}
-		if mismatch := c.Mismatch(); mismatch != "" {
-			emit("settings_differ", mismatch)
-		}
-	}
-	if full := n.shards.FullKeyspaces(); len(full) > 0 {
-		emit("full_keyspaces", strings.Join(full, " "))
-	}
-	n.admin.Stats(emit)
 }
 
 // figures are the counters of `stats`, which `stats reset` resets.
@@ -195,7 +151,7 @@ func (n *Node) generalStats(emit func(string, any)) {
 // Dashboards show their ratio as the fill of the cache.
 func (n *Node) tightestLimit(r *replica.Stats) (used, size int64) {
 	used, size = r.UsedBytes, n.env.InUse().MemoryLimit
-	rooms, _ := n.ownRooms(n.env.Ctx, struct{}{}) // it never fails
+	rooms := n.describer.Status(n.env.Ctx, status.Request{Sections: status.WithRooms}).Rooms
 	for _, backend := range rooms[1:] {
 		fuller := size == 0 || float64(backend.Used)*float64(size) > float64(used)*float64(backend.Size)
 		if backend.Size > 0 && fuller {
@@ -299,4 +255,4 @@ func (n *Node) sizeStats(r *protocol.Request, line func([]byte) error) error {
 }
 
 // replicaStats adds up the replicas of all shards.
-func (n *Node) replicaStats() replica.Stats { return admin.ReplicaStats(n.shards.List()) }
+func (n *Node) replicaStats() replica.Stats { return n.shards.Local().ReplicaStats() }

@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
@@ -46,7 +47,7 @@ func TestNodeView(t *testing.T) {
 	if v.Name != cfg.Name || v.Level != "eventual" || v.Health != "" || v.Items != 1 || v.MemoryLimit != cfg.MemoryLimit || v.Members != nil || v.Backend != "embedded" {
 		t.Errorf("%s", body)
 	}
-	if !slices.ContainsFunc(v.Events, func(e web.Event) bool { return strings.HasPrefix(e.Text, "serving; consistency eventual") }) {
+	if !slices.ContainsFunc(v.Events, func(e status.Event) bool { return strings.HasPrefix(e.Text, "serving; consistency eventual") }) {
 		t.Errorf("events %+v", v.Events)
 	}
 	_, body = get(t, n, "/api/cluster")
@@ -88,7 +89,11 @@ func TestNodeViewBeforeItServes(t *testing.T) {
 func TestClusterView(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		simnet.Run(t, level.String(), func(t *testing.T) {
-			nodes := startThree(t, level, func(_ int, cfg *Config) { cfg.Admin = simnet.FreeAddr(t) })
+			nodes := startThree(t, level, func(_ int, cfg *Config) {
+				if cfg.Name == "n1" { // peers need no admin address
+					cfg.Admin = simnet.FreeAddr(t)
+				}
+			})
 			ask := func() (all admin.ClusterView) {
 				_, body := get(t, nodes[0], "/api/cluster")
 				if err := json.Unmarshal([]byte(body), &all); err != nil {
@@ -106,7 +111,7 @@ func TestClusterView(t *testing.T) {
 				return all.Asked == "n1" && len(all.Nodes) == 3
 			})
 			for _, v := range ask().Nodes {
-				if (v.View.Ordered != nil) != (level == consistency.Linearizable) || (v.View.Gossip != nil) == (v.View.Ordered != nil) {
+				if (v.View.Raft != nil) != (level == consistency.Linearizable) || (v.View.Gossip != nil) == (v.View.Raft != nil) {
 					t.Errorf("%+v", v.View)
 				}
 			}
@@ -127,7 +132,7 @@ func TestClusterView(t *testing.T) {
 				return false
 			})
 			attunetest.Eventually(t, "that is an event", func() bool {
-				return slices.ContainsFunc(nodes[0].env.Events.List(), func(e web.Event) bool {
+				return slices.ContainsFunc(nodes[0].env.Events.List(), func(e status.Event) bool {
 					return strings.HasPrefix(e.Text, "a controller has left; name n3") && e.Level == "info"
 				})
 			})

@@ -3,7 +3,6 @@ package faults
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -15,33 +14,36 @@ import (
 
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/controller/telemetry"
 	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // scene is a cluster as n1 would describe it, in states that a real one passes too quickly, or needs many processes for.
 type scene struct {
 	admin.ClusterView
 	now      time.Time
-	troubles []health.Trouble
-	rooms    []health.Room
+	troubles []status.Trouble
+	rooms    []status.Room
 }
 
 // newScene returns n healthy controllers at linearizable, each with a full cache and a minute of samples.
 func newScene(n int) *scene {
 	s := &scene{now: time.Date(2026, 1, 31, 12, 0, 0, 0, time.UTC)}
 	s.Asked, s.KeysNeedToken = "n1", true
-	members := make([]web.Member, n) // all views share it
+	members := make([]status.Member, n) // all views share it
 	for i := range members {
 		name := fmt.Sprint("n", i+1)
-		members[i] = web.Member{Name: name, State: "ready", Role: "voter"}
-		v := &web.View{
-			Name: name, Level: linearizable, Backend: "embedded", Now: s.now.UnixMilli(), Members: members, Connections: 10,
-			Ordered: &web.Ordered{Role: "follower", Leader: "n2", Voters: n}, ReplaceAfter: (10 * time.Minute).Milliseconds(),
-			Items: 5000, MemoryUsed: 127 << 20, MemoryLimit: 128 << 20, Samples: make(map[string][]web.Figure),
-		}
-		for age := time.Minute; age >= 0; age -= web.SampleEvery {
+		members[i] = status.Member{Name: name, State: "ready", Role: "voter"}
+		v := &web.View{Summary: status.Summary{
+			Name: name, Level: linearizable, Now: s.now.UnixMilli(), Members: members, Connections: 10,
+			Raft: &status.Raft{Role: "follower", Leader: "n2", Voters: n}, Routing: status.Routing{ReplaceAfter: status.MillisOf(10 * time.Minute)},
+			Storage: status.Storage{Backend: "embedded", Items: 5000, MemoryUsed: 127 << 20, MemoryLimit: 128 << 20},
+		}}
+		v.Samples = make(map[string][]status.Figure)
+		for age := time.Minute; age >= 0; age -= telemetry.SampleEvery {
 			v.SampledAt = append(v.SampledAt, s.now.Add(-age).UnixMilli())
-			for name, f := range map[string]web.Figure{"reads": 900, "writes": 100, "keys_read": 900, "hits": .9, "evicted": 30, "memory": 127 << 20} {
+			for name, f := range map[string]status.Figure{"reads": 900, "writes": 100, "keys_read": 900, "hits": .9, "evicted": 30, "memory": 127 << 20} {
 				v.Samples[name] = append(v.Samples[name], f)
 			}
 		}
@@ -53,14 +55,14 @@ func newScene(n int) *scene {
 // addKeyspace adds shards of 1 MiB, whose replicas are on neighbouring controllers.
 func (s *scene) addKeyspace(prefix string, shards, replicas int) {
 	if s.Shards == nil {
-		s.Shards = new(admin.Placement)
+		s.Shards = new(status.Placement)
 	}
 	p := s.Shards
-	p.Keyspaces.All = append(p.Keyspaces.All, admin.Keyspace{Prefix: prefix, Level: linearizable, Shards: shards, Replicas: replicas})
+	p.Keyspaces.All = append(p.Keyspaces.All, status.Keyspace{Prefix: prefix, Level: linearizable, Shards: shards, Replicas: replicas})
 	for i := range shards {
-		sh := admin.ShardPlacement{Shard: len(p.Shards) + 1, Keyspace: prefix, Items: 100, Bytes: 1 << 20}
+		sh := status.ShardPlacement{Shard: len(p.Shards) + 1, Keyspace: prefix, Items: 100, Bytes: 1 << 20}
 		for r := range replicas {
-			sh.Replicas = append(sh.Replicas, admin.Replica{Controller: s.Nodes[(i+r)%len(s.Nodes)].Name, State: admin.Serving, Items: sh.Items, Bytes: sh.Bytes})
+			sh.Replicas = append(sh.Replicas, status.Replica{Controller: s.Nodes[(i+r)%len(s.Nodes)].Name, State: status.CopyServing, Items: sh.Items, Bytes: sh.Bytes})
 		}
 		p.Shards = append(p.Shards, sh)
 	}
@@ -71,39 +73,28 @@ func (s *scene) fail(n int, absent time.Duration) {
 	node, member := &s.Nodes[n-1], &s.Nodes[0].View.Members[n-1]
 	member.State, member.Since = "failed", s.now.Add(-absent).UnixMilli()
 	node.Last, node.View, node.Error = node.View, nil, "connection refused"
-	s.eachReplica(node.Name, func(r *admin.Replica) { *r = admin.Replica{Controller: r.Controller, State: admin.Unreachable} })
+	s.eachReplica(node.Name, func(r *status.Replica) { *r = status.Replica{Controller: r.Controller, State: status.CopyUnreachable} })
 }
 
-func (s *scene) eachReplica(controller string, change func(*admin.Replica)) {
+func (s *scene) eachReplica(controller string, change func(*status.Replica)) {
 	if s.Shards == nil {
 		return
 	}
 	for _, sh := range s.Shards.Shards {
-		if i := slices.IndexFunc(sh.Replicas, func(r admin.Replica) bool { return r.Controller == controller }); i >= 0 {
+		if i := slices.IndexFunc(sh.Replicas, func(r status.Replica) bool { return r.Controller == controller }); i >= 0 {
 			change(&sh.Replicas[i])
 		}
 	}
 }
 
-// judge sets the verdict from the statistics that n1 would have.
+// judge sets the verdicts as n1 would.
 func (s *scene) judge() {
-	own, state := s.Nodes[0].View, health.State{Troubles: s.troubles, Rooms: s.rooms}
-	stats := map[string]any{"name": own.Name, "health": own.Health, "voters": len(s.Nodes), "replace_after": "10m"}
+	c := status.Cluster{Own: s.Nodes[0].View.Summary, Troubles: s.troubles, Rooms: s.rooms}
 	if s.Shards != nil {
-		c := s.Shards.Copies(len(s.Nodes))
-		maps.Copy(stats, map[string]any{
-			"shards": c.Shards, "shards_unavailable": c.Unavailable, "shards_short": c.Short,
-			"shards_filling": c.Filling, "shards_waiting": c.Waiting, "replicas": c.Wanted,
-		})
+		s.Shards.Shards = health.JudgeShards(s.Shards, len(s.Nodes))
+		c.Shards = health.SumShards(s.Shards)
 	}
-	for name, value := range stats {
-		state.Add(name, fmt.Sprint(value))
-	}
-	for _, m := range own.Members {
-		state.Add("member_"+m.Name, m.State+" "+m.Role)
-	}
-	state.Diagnose()
-	s.Verdict = state.Verdict
+	s.Verdict = health.Judge(&c)
 }
 
 // viewer is a browser and a server of the page, with the scene that was set last.
@@ -125,7 +116,7 @@ func newViewer(t *testing.T) *viewer {
 		web.Answer(w, r, v.body)
 	})
 	mux.HandleFunc("GET /shards", func(w http.ResponseWriter, r *http.Request) {
-		if err := json.NewEncoder(w).Encode(admin.Placement{Fit: &admin.Fit{Summary: "It was asked for " + r.URL.RawQuery}}); err != nil {
+		if err := json.NewEncoder(w).Encode(status.Placement{Fit: &status.Fit{Summary: "It was asked for " + r.URL.RawQuery}}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -174,16 +165,16 @@ func checkStatus(v *viewer) {
 		want        []string
 	}{
 		{1, func(*scene) {}, []string{"✓ All data is served", "Each key has one copy", "✓ Nothing to repair"}},
-		{3, func(s *scene) { s.fail(3, time.Minute) }, []string{"✓ All data is served", "2 of 3 copies", "one more failure costs the quorum.", "When n3 runs again"}},
+		{3, func(s *scene) { s.fail(3, time.Minute) }, []string{"✓ All data is served", "2 of 3 copies", "one more failure costs the quorum.", "When n3 is back"}},
 		{3, func(s *scene) {
 			s.fail(2, time.Minute)
 			s.fail(3, time.Minute)
 			s.Nodes[0].View.Health = "no quorum"
-		}, []string{"✕ No controller is ready", "n1: no quorum", "1 of 3 copies", "When n2, n3 run again"}},
+		}, []string{"✕ No controller is ready", "n1: no quorum", "1 of 3 copies", "When n2, n3 are back"}},
 		{3, func(s *scene) { s.Nodes[0].View.Health = "clock skew" }, []string{"✕ n1 does not serve", "2 of 3 controllers are ready", "When n1 is ready"}},
-		{3, func(s *scene) { s.Nodes[2].View, s.Nodes[2].Error = nil, "it has no admin address" }, []string{"Each key has 3 copies", "charts lack n3", "no admin address"}},
+		{3, func(s *scene) { s.Nodes[2].View, s.Nodes[2].Error = nil, "it runs an earlier release" }, []string{"Each key has 3 copies", "charts lack n3", "earlier release"}},
 		{3, func(s *scene) {
-			s.troubles = []health.Trouble{{Controller: "n2", Kind: "backend_down"}, {Controller: "n3", Kind: "writes_refused"}}
+			s.troubles = []status.Trouble{{Controller: "n2", Kind: "backend_down"}, {Controller: "n3", Kind: "writes_refused"}}
 		}, []string{"A backend server of n2 is down", "n3 rejects writes"}},
 		{4, func(s *scene) {
 			s.addKeyspace("", 8, 3)
@@ -192,7 +183,7 @@ func checkStatus(v *viewer) {
 		{3, func(s *scene) {
 			s.addKeyspace("", 2, 3)
 			s.fail(3, time.Hour)
-		}, []string{"2 of 2 shards lack a copy", "When you start or add a controller"}},
+		}, []string{"2 of 2 shards lack a copy", "When a controller is back, or added"}},
 		{4, func(s *scene) {
 			s.addKeyspace("", 1, 3)
 			s.addKeyspace("img:", 4, 1)
@@ -201,7 +192,7 @@ func checkStatus(v *viewer) {
 		{4, func(s *scene) {
 			s.addKeyspace("", 1, 2)
 			s.fail(2, time.Second)
-			s.eachReplica("n1", func(r *admin.Replica) { r.State = admin.Failing })
+			s.eachReplica("n1", func(r *status.Replica) { r.State = status.CopyFailing })
 		}, []string{"✕ 1 of 1 shard is not served"}},
 	} {
 		s := newScene(c.controllers)
@@ -217,7 +208,7 @@ func checkFullKeyspace(v *viewer) {
 	s.addKeyspace("", 1, 1)
 	s.Nodes[0].View.MemoryUsed /= 10
 	s.Shards.Keyspaces.All[0].Full = 99
-	s.troubles = []health.Trouble{{Controller: "n1", Kind: "full", Detail: "session:"}}
+	s.troubles = []status.Trouble{{Controller: "n1", Kind: "full", Detail: "session:"}}
 	v.play(s)
 	v.says("#status[data-kind=fair]", "Degraded: keyspace session: is full.")
 	v.says("#figure-memory", "99 %", "session:")
@@ -228,8 +219,8 @@ func checkFullBackend(v *viewer) {
 	s := newScene(1)
 	own := s.Nodes[0].View
 	own.MemoryUsed, own.BackendUsed, own.BackendCapacity = 1<<20, 54<<20, 54<<20
-	own.Samples["backend"] = slices.Repeat([]web.Figure{54 << 20}, len(own.SampledAt))
-	s.rooms = []health.Room{{Controller: "n1", Limit: "servers", Evicts: true, Shards: []int{0}, Servers: []health.Server{{Fields: []string{"down"}}}}}
+	own.Samples["backend"] = slices.Repeat([]status.Figure{54 << 20}, len(own.SampledAt))
+	s.rooms = []status.Room{{Controller: "n1", Limit: "servers", Evicts: true, Shards: []int{0}, Servers: []status.Server{{Down: true}}}}
 	v.play(s)
 	v.says("#status[data-kind=bad]", "✕ Not all values are served", "evicted to fit the backend of n1")
 	v.says("#figure-memory", "100 %", "of 54 MiB")
@@ -241,11 +232,11 @@ func checkFullBackend(v *viewer) {
 func checkRepairTime(v *viewer) {
 	s := newScene(3)
 	s.addKeyspace("", 4, 3)
-	s.eachReplica("n3", func(r *admin.Replica) { r.State, r.Bytes = admin.Filling, 0 })
+	s.eachReplica("n3", func(r *status.Replica) { r.State, r.Bytes = status.CopyFilling, 0 })
 	v.play(s)
 	v.says("#repair", "Copying now", "4 shards are being copied", "Left to copy: 4 MiB.")
 	s.Nodes[0].View.Now += 10_000
-	s.eachReplica("n3", func(r *admin.Replica) { r.Bytes = 1 << 18 })
+	s.eachReplica("n3", func(r *status.Replica) { r.Bytes = 1 << 18 })
 	v.set(s)
 	v.says("#repair", "Left to copy: 3 MiB, about 30 s.")
 }
@@ -318,12 +309,12 @@ func checkHops(v *viewer) {
 	s.addKeyspace("", 4, 2)
 	s.Shards.Keyspaces.All[0].ClientHashing = "memcached://a:1,b:1?hash=ketama"
 	s.Shards.Shards[0].Server = "b:1"
-	s.Shards.Controllers = []admin.ControllerLoad{
+	s.Shards.Controllers = []status.ControllerLoad{
 		{Controller: "n1", Commands: 1000, Forwarded: 900}, {Controller: "n2", Commands: 1000}, {Controller: "n3", Commands: 1000}, {Controller: "n4"},
 	}
 	v.play(s)
 	v.says("#hops", "memcached://a:1,b:1?hash=ketama", "No controller matches b:1")
-	s.Shards.Controllers = []admin.ControllerLoad{
+	s.Shards.Controllers = []status.ControllerLoad{
 		{Controller: "n1", Commands: 1100, Forwarded: 910}, {Controller: "n2", Commands: 1300}, {Controller: "n3", Commands: 50, Forwarded: 50}, {Controller: "n4"},
 	}
 	v.set(s)
@@ -337,19 +328,19 @@ func checkEvents(v *viewer) {
 	s := newScene(3)
 	failed := s.now.Add(-time.Minute)
 	for _, n := range s.Nodes {
-		n.View.Events = []web.Event{{Time: failed, Level: "warn", Text: "a controller stopped responding; name <i>n4</i>", Times: 1}}
+		n.View.Events = []status.Event{{Time: failed, Level: "warn", Text: "a controller stopped responding; name <i>n4</i>", Times: 1}}
 	}
 	own, old := s.Nodes[0].View, s.Nodes[1].View
-	own.Events = append(own.Events, web.Event{Time: s.now, Since: failed, Level: "info", Text: "copying a shard; shard 64; to n3", Times: 2, Shards: []int{63, 64}})
+	own.Events = append(own.Events, status.Event{Time: s.now, Since: failed, Level: "info", Text: "copying a shard; shard 64; to n3", Times: 2, Shards: []int{63, 64}})
 	for shard := 1; shard <= 62; shard++ {
-		old.Events = append(old.Events, web.Event{Time: s.now, Level: "info", Text: fmt.Sprintf("copying a shard; shard %d; to n1", shard), Times: 1, Shards: []int{shard}})
+		old.Events = append(old.Events, status.Event{Time: s.now, Level: "info", Text: fmt.Sprintf("copying a shard; shard %d; to n1", shard), Times: 1, Shards: []int{shard}})
 	}
 	v.play(s)
 	v.counts("#events tbody tr", 2)
 	v.says("#events tbody tr:first-child", "n1 and n2", "copying a shard; 64 shards: 1–64")
 	v.says("#events tbody tr:last-child", "n1, n2 and n3", "name <i>n4</i>")
 	v.counts("#chart-reads line.event.fair", 1)
-	for range time.Minute / web.SampleEvery {
+	for range time.Minute / telemetry.SampleEvery {
 		v.types("#history", kb.ArrowLeft)
 	}
 	v.says("#moment", "a controller stopped responding")

@@ -64,7 +64,7 @@ func TestPage(t *testing.T) {
 	c.Nodes[2].Kill()
 	b.shows(state("n3", "failed"))
 	b.shows(state("n2", "ready"))
-	b.says("#status", "✓ All data is served", "n3: failed", "! Each key has 2 of 3 copies", "! When n3 runs again")
+	b.says("#status", "✓ All data is served", "n3: failed", "! Each key has 2 of 3 copies", "! When n3 is back")
 	b.says("#events", "a controller stopped responding; name n3")
 	b.shows(`document.querySelector('#chart-reads line.event') !== null`)
 	b.shows(`document.getElementById('legend').textContent.includes('n3 (failed)')`)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/internal/tools/testbed"
@@ -43,11 +43,11 @@ func (s *stage) attune(n *attunetest.Controller, args ...string) (string, error)
 }
 
 // placed waits until all shards, as n reports them, meet a condition.
-func (s *stage) placed(n *attunetest.Controller, what string, cond func(*admin.ShardPlacement) bool) (d admin.Placement) {
+func (s *stage) placed(n *attunetest.Controller, what string, cond func(*status.ShardPlacement) bool) (d status.Placement) {
 	s.t.Helper()
 	for began := time.Now(); time.Since(began) < 2*attunetest.Patience; time.Sleep(testbed.Backoff(began)) {
 		d = placementAt(n)
-		if len(d.Shards) > 0 && !slices.ContainsFunc(d.Shards, func(sh admin.ShardPlacement) bool { return !cond(&sh) }) {
+		if len(d.Shards) > 0 && !slices.ContainsFunc(d.Shards, func(sh status.ShardPlacement) bool { return !cond(&sh) }) {
 			return d
 		}
 	}
@@ -56,7 +56,7 @@ func (s *stage) placed(n *attunetest.Controller, what string, cond func(*admin.S
 }
 
 // placementAt is empty if n does not tell.
-func placementAt(n *attunetest.Controller) (d admin.Placement) {
+func placementAt(n *attunetest.Controller) (d status.Placement) {
 	if resp, err := http.Get("http://" + n.Admin + "/shards"); err == nil {
 		defer resp.Body.Close()
 		_ = json.NewDecoder(resp.Body).Decode(&d)
@@ -65,10 +65,10 @@ func placementAt(n *attunetest.Controller) (d admin.Placement) {
 }
 
 // replicated waits until each shard has so many replicas, which all serve.
-func (s *stage) replicated(n *attunetest.Controller, replicas int) admin.Placement {
+func (s *stage) replicated(n *attunetest.Controller, replicas int) status.Placement {
 	s.t.Helper()
-	return s.placed(n, fmt.Sprint(replicas, " replicas serve"), func(sh *admin.ShardPlacement) bool {
-		return len(sh.Replicas) == replicas && !slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
+	return s.placed(n, fmt.Sprint(replicas, " replicas serve"), func(sh *status.ShardPlacement) bool {
+		return len(sh.Replicas) == replicas && !slices.ContainsFunc(sh.Replicas, func(r status.Replica) bool { return r.State != status.CopyServing })
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // adminTimeout limits a request to a controller.
@@ -103,7 +104,7 @@ func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]str
 	defer cancel()
 	at := admin.Client{Addr: f.Lookup("admin").Value.String()}
 	at.TokenFile, at.TLS = access(f)
-	var node struct{ Listen []string }
+	var node status.Summary
 	if _, err := at.GetJSON(ctx, "/api/node", nil, &node); err != nil {
 		return nil, err
 	}

@@ -175,7 +175,7 @@ func members(cmd *cobra.Command) (names []string) {
 		return nil
 	}
 	for _, m := range v.Members {
-		if !gone(m.State, m.Role) {
+		if !gone(&m) {
 			names = append(names, m.Name)
 		}
 	}

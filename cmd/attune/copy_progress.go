@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
 // copyProgress is the progress of copying items from one set of shards to another.
@@ -11,6 +13,10 @@ type copyProgress struct {
 	Items   int64 // items in the source shards; 0 if the controller does not report the number
 	Copied  int64 // items copied so far; an item that changes is copied again
 	Skipped int64 // items that stay in the source shards
+}
+
+func progressOf(c *status.KeyspaceChange) copyProgress {
+	return copyProgress{c.Items, c.Copied, c.Skipped}
 }
 
 // reportEvictions prints how many items a change has cost, if any.

@@ -13,17 +13,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // graceTime is how long an operator at a terminal has to stop a change that evicts. Scripts could not answer a question.
 const graceTime = 10 * time.Second
 
-// estimate is the response to /estimate.
-type estimate struct {
-	Items, Evicted int64
-	Unmatched      []string
-	Partial        bool
-}
+// estimate prints the response to /estimate.
+type estimate status.Estimate
 
 const estimateHelp = `
 

@@ -17,29 +17,11 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/status"
 )
 
-// keyspaces is the response to /keyspaces.
-type keyspaces struct {
-	Version uint64
-	Setting string
-	All     []struct {
-		Prefix, Level, Backend   string
-		Shards, Replicas, Memory int
-		Holders, Bound           int
-		Full                     *int // percent; nil from a release that does not report it
-		Items, Bytes             int64
-		Failing, Fallback        bool
-		ClientHashing            string `json:"client_hashing"`
-	}
-	Last struct {
-		ID            uint64
-		Prefix, Error string
-		copyProgress
-		Evicted int64
-		Ended   bool
-	} `json:"last_change"`
-}
+// keyspaces prints the response to /keyspaces.
+type keyspaces status.Keyspaces
 
 // newKeyspaceCommand returns `attune keyspace`.
 func newKeyspaceCommand() *cobra.Command {
@@ -175,9 +157,9 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 			reportEvictions(progress, last.Evicted)
 			return now, nil
 		default:
-			meter.observe(last.copyProgress, time.Now())
+			meter.observe(progressOf(last), time.Now())
 			if i%20 == 0 {
-				fmt.Fprintln(progress, meter.line(last.copyProgress, time.Now()))
+				fmt.Fprintln(progress, meter.line(progressOf(last), time.Now()))
 			}
 		}
 	}
@@ -192,11 +174,7 @@ func (d keyspaces) print(out io.Writer) error {
 		} else if k.Failing {
 			k.Level += " (failing)"
 		}
-		full := "-"
-		if k.Full != nil {
-			full = fmt.Sprint(*k.Full, "%")
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\t%s\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)), full)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d%%\t%d\t%s\t%d%%\n", cmp.Or(k.Prefix, `""`), k.Level, cmp.Or(k.Backend, "-"), k.Shards, k.Replicas, k.Memory, k.Items, humanize.IBytes(uint64(k.Bytes)), k.Full)
 	}
 	for _, k := range d.All {
 		if k.Bound > 0 && k.Bound != k.Memory {
@@ -204,7 +182,7 @@ func (d keyspaces) print(out io.Writer) error {
 		}
 	}
 	if !d.Last.Ended && d.Last.Copied > 0 {
-		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, d.Last.done())
+		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, progressOf(&d.Last).done())
 	}
 	fmt.Fprintf(w, "\nVersion %d. Set this in config.ini, in place of any such line; it applies if the cluster bootstraps again:\nkeyspaces = %s\n", d.Version, d.Setting)
 	return w.Flush()

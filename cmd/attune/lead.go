@@ -28,12 +28,12 @@ eventual have none.`,
 			switch {
 			case err != nil:
 				return err
-			case asked.Ordered == nil && asked.Health == "":
+			case asked.Raft == nil && asked.Health == "":
 				return fmt.Errorf("level %s has no leader", asked.Level)
-			case asked.leader() == "":
+			case asked.Leader() == "":
 				return fmt.Errorf("%s has no leader: %s", asked.Name, asked.Health)
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is the leader\n", asked.leader())
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is the leader\n", asked.Leader())
 			return err
 		},
 	}
@@ -55,7 +55,7 @@ lost. It is not needed before a shutdown: a leader that stops transfers leadersh
 			if err != nil {
 				return err
 			}
-			if err := asked.redirect(&at, orDefault(asked.leader(), asked.Name)); err != nil {
+			if err := redirect(&at, asked, orDefault(asked.Leader(), asked.Name)); err != nil {
 				return err
 			}
 			var answer struct{ Leader string }

@@ -32,7 +32,7 @@ func TestShellOfACluster(t *testing.T) {
 	attunetest.Eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" && leads(cluster[0]) >= 0 })
 	attunetest.Eventually(t, "n2 knows that all are ready", func() bool {
 		s := fetch(t, cluster[1])
-		return len(s.InState("ready")) == 3
+		return len(s.Members) == 3 && !slices.ContainsFunc(s.Members, func(m memberRow) bool { return m.Fields[0] != "ready" })
 	})
 	if s := fetch(t, cluster[0]); len(s.Members) != 3 || s.Stats["admin"] != cluster[0].admin || len(s.Members[2].Fields) != 5 {
 		t.Errorf("%+v", s)

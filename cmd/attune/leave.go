@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/status"
 )
 
 const (
@@ -63,7 +64,7 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if len(args) > 0 {
 				name = args[0]
 			}
-			if err := asked.redirect(&at, name); err != nil {
+			if err := redirect(&at, asked, name); err != nil {
 				return err
 			}
 			if err := post(ctx, &at, "/leave", url.Values{"for-good": {"yes"}}, nil); err != nil {
@@ -87,9 +88,9 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 type leaving struct {
 	name    string
 	at      *admin.Client
-	first   *admin.Client // the controller that was queried first
-	others  *view         // the view of that first controller, with the members
-	access  client.Access // TLS and login for the members' client ports
+	first   *admin.Client   // the controller that was queried first
+	others  *status.Summary // the view of that first controller, with the members
+	access  client.Access   // TLS and login for the members' client ports
 	out     io.Writer
 	began   time.Time
 	printed time.Time // when the state was last printed
@@ -122,7 +123,7 @@ func (l *leaving) wait(ctx context.Context) error {
 // state describes what the command is still waiting for. It returns "" if the controller has left, and an error
 // if the controller was restarted.
 func (l *leaving) state(ctx context.Context) (waits string, err error) {
-	at := func(c *admin.Client) (*view, error) {
+	at := func(c *admin.Client) (*status.Summary, error) {
 		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
 		defer cancel()
 		return query(asking, c)
@@ -136,10 +137,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 	// containers.
 	if l.others.Name != l.name {
 		if v, err := at(l.first); err == nil {
-			if m := v.member(l.name); m != nil && !gone(m.State, m.Role) {
-				return fmt.Sprintf("%s reports it as %s, %s", v.Name, m.State, m.Role), nil
-			}
-			return "", nil
+			return l.reportedBy(v), nil
 		}
 	}
 	var unreachable []string
@@ -150,22 +148,24 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 		c := client.New(m.Listen)
 		c.Timeout, c.Access = trafficTimeout, l.access
 		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
-		s, err := queryStats(asking, c)
+		s, _, err := queryCluster(asking, c)
 		cancel()
 		c.Close()
 		if err != nil {
 			unreachable = append(unreachable, m.Name)
 			continue
 		}
-		for _, other := range s.Members {
-			if other.Name == l.name && len(other.Fields) > 1 && !gone(other.Fields[0], other.Fields[1]) {
-				return fmt.Sprintf("%s reports it as %s, %s", m.Name, other.Fields[0], other.Fields[1]), nil
-			}
-		}
-		return "", nil
+		return l.reportedBy(&s.Own), nil
 	}
 	return fmt.Sprintf("%s no longer responds, and no other member is reachable from here (%s)", l.name, strings.Join(unreachable, ", ")), nil
 }
 
-// gone reports whether a member with that state and role has left.
-func gone(state, role string) bool { return state == "left" || role == "outside" }
+// reportedBy says how a peer still lists the controller. It returns "" if for that peer the controller has left.
+func (l *leaving) reportedBy(peer *status.Summary) string {
+	if m := peer.Member(l.name); m != nil && !gone(m) {
+		return fmt.Sprintf("%s reports it as %s, %s", peer.Name, m.State, m.Role)
+	}
+	return ""
+}
+
+func gone(m *status.Member) bool { return m.State == status.Left || m.Role == status.Outside }

@@ -22,6 +22,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/snapshot"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // importer makes a cluster fetch all items from its old fleet, the memcached servers in the setting warm-from.
@@ -202,11 +203,10 @@ func (m *importer) watchEvictions(ctx context.Context) func() int64 {
 	c := client.New(m.servers...)
 	defer c.Close()
 	c.Access = m.access
-	s := new(clusterState)
-	if err := s.query(ctx, c, "attune"); err == nil && s.Stats["routed_commands"] != "" {
-		for _, member := range s.Members {
-			if len(member.Fields) > 2 && member.Fields[0] == "ready" {
-				all = append(all, watchEvictions(ctx, m.access, member.Fields[2]))
+	if s, _, err := queryCluster(ctx, c); err == nil && s.Own.Sharded {
+		for _, member := range s.Own.Members {
+			if member.State == status.Ready {
+				all = append(all, watchEvictions(ctx, m.access, member.Listen))
 			}
 		}
 	}

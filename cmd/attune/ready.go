@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // newReadyCommand returns `attune ready`, for health checks without curl.
@@ -104,60 +105,21 @@ func printVerdict(ctx context.Context, at *admin.Client, warnings io.Writer) {
 // filled returns an error while a serving controller is still receiving data from its peers, or while its
 // backend is down or cannot be backfilled.
 func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
-	var node struct {
-		Name    string
-		Pending bool `json:"fill_pending"`
-		Repairs struct {
-			From    string `json:"fill_from"`
-			Blocked string `json:"fill_blocked"`
-			NoStats bool   `json:"fill_no_stats"`
-		}
-		Stores []struct {
-			Server string
-			Down   bool
-		}
-	}
+	var node status.Summary
 	if _, err := at.GetJSON(ctx, "/api/node", url.Values{"check": {"1"}}, &node); err != nil {
 		return err
 	}
-	if node.Repairs.From != "" {
-		return fmt.Errorf("the backend of %s is being filled from %s", node.Name, node.Repairs.From)
+	fill := health.Filled(&node)
+	if fill.Warning != "" {
+		fmt.Fprintln(warnings, "attune: warning:", fill.Warning)
 	}
-	for _, s := range node.Stores {
-		if s.Down {
-			return fmt.Errorf("the backend of %s is down: %s", node.Name, cmp.Or(node.Repairs.Blocked, s.Server))
-		}
+	if fill.Waits != "" {
+		return errors.New(fill.Waits)
 	}
-	if node.Repairs.Blocked != "" {
-		blocked := fmt.Errorf("the backend of %s cannot be backfilled: %s", node.Name, node.Repairs.Blocked)
-		if !node.Repairs.NoStats {
-			return blocked
-		}
-		fmt.Fprintln(warnings, "attune: warning:", blocked) // after an error, a pod or a script would wait forever
-	}
-	if node.Pending {
-		return fmt.Errorf("the backend of %s lacks values, or is being checked for them", node.Name)
-	}
-	var placement struct {
-		Shards []struct {
-			Shard    int
-			Replicas []struct{ Controller, State string }
-		}
-	}
+	var placement status.Placement
 	_, err := at.GetJSON(ctx, "/shards", nil, &placement)
 	if refused, ok := errors.AsType[*admin.Refused](err); ok && refused.Status == http.StatusNotFound {
 		return nil // the cluster has only one shard
 	}
-	for _, shard := range placement.Shards {
-		// A shard that no replica can supply does not count: it must not keep clients from the other shards.
-		var lacks, source bool
-		for _, r := range shard.Replicas {
-			has := r.State == "serving" || r.State == "leaving"
-			lacks, source = lacks || (!has && r.Controller == node.Name), source || has
-		}
-		if lacks && source {
-			return fmt.Errorf("shard %d is being copied to %s", shard.Shard, node.Name)
-		}
-	}
-	return err
+	return cmp.Or(err, health.Receives(&placement, node.Name))
 }

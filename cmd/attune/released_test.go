@@ -26,8 +26,8 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-// released is the format of expected.json, see testdata/released/README.md.
-type released struct {
+// releasedData is the format of expected.json, see testdata/released/README.md.
+type releasedData struct {
 	Archives map[string]struct {
 		Snapshot    string
 		Controllers []struct {
@@ -85,7 +85,7 @@ func openReleased(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var r released
+	var r releasedData
 	if err := json.Unmarshal(raw, &r); err != nil {
 		t.Fatal(err)
 	}

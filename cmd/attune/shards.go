@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // newShardsCommand returns `attune shards`.
@@ -171,16 +172,12 @@ func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) 
 	var meter progressMeter
 	for i := 1; ; i++ {
 		time.Sleep(100 * time.Millisecond)
-		var st struct {
-			copyProgress
-			Evicted int64
-			Ended   bool
-			Error   string
-		}
+		var st status.Resharding
 		once, cancel := context.WithTimeout(ctx, adminTimeout)
 		_, err := at.GetJSON(once, "/shards/progress", nil, &st)
 		cancel()
-		meter.observe(st.copyProgress, time.Now())
+		copied := copyProgress{Items: st.Items, Copied: st.Copied}
+		meter.observe(copied, time.Now())
 		reportEvictions(progress, st.Evicted) // it is 0 until the end
 		switch {
 		case err != nil:
@@ -190,7 +187,7 @@ func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) 
 		case st.Ended:
 			return nil
 		case i%20 == 0:
-			fmt.Fprintln(progress, meter.line(st.copyProgress, time.Now()))
+			fmt.Fprintln(progress, meter.line(copied, time.Now()))
 		}
 	}
 }

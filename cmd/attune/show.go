@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"slices"
-	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -21,6 +20,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // newShowCommand returns `attune show`.
@@ -36,13 +36,13 @@ func newShowCommand() *cobra.Command {
 attune" and the metrics have the same figures.
 
 The first line ends in ok, in the reason why that controller does not serve, or in degraded: a
-member has failed or is not ready, a shard lacks a copy, the backend or disk of any controller is in
+member is missing or not ready, a shard lacks a copy, the backend or disk of any controller is in
 trouble, a keyspace without eviction is full, one limit evicts while most of another is unused, or
 commands fail. Then the next lines tell what that means for the data, and what happens next.
 
-STATE of a member is ready (serves its level), alive (runs but does not serve), failed, or left
-(shut down in order; quorums do not count it). A stopped member with a data-dir stays a voter
-and counts as failed, because quorums still include it.
+STATE of a member is ready (serves its level), alive (runs but does not serve), failed (dead, or
+cut off from that controller), or left (shut down in order; quorums do not count it). A stopped
+member with a data-dir stays a voter and counts as failed, because quorums still include it.
 
 At linearizable and sequential, show prints the leader, the term, the log position, and each
 member's role and replication lag in log entries. Only the leader knows the lag.
@@ -50,7 +50,7 @@ member's role and replication lag in log entries. Only the leader knows the lag.
 At causal and eventual, show compares each member's replica with that of the queried controller:
 equal or differs, the latter also briefly while there are writes. LACKS is the number of writes
 that the member does not have yet, AHEAD the number that only the member has, CLOCK how far the
-member's clock is ahead.
+member's clock is ahead. With shards or keyspaces, that covers the shards that both have.
 
 For the backend servers of all controllers it prints the failed calls and the mean latency since
 their controller started. FULL is for all servers of a backend together.
@@ -89,12 +89,45 @@ queries at the controllers' addresses for clients.`,
 	return cmd
 }
 
-// clusterState is the state of a cluster as reported by a controller.
+// clusterState is what attune show prints. Its exported fields are those of --json.
 type clusterState struct {
-	health.State
-	Traffic []traffic `json:"traffic,omitempty"` // with --watch
+	health.Verdict
+	Stats    map[string]string `json:"stats"` // without those that have a field of their own
+	Members  []memberRow       `json:"members,omitempty"`
+	Servers  []status.Server   `json:"servers,omitempty"`  // of the controller's backend
+	Faults   []string          `json:"faults,omitempty"`   // injected at the controller
+	Troubles []status.Trouble  `json:"troubles,omitempty"` // of all controllers
+	Rooms    []status.Room     `json:"rooms,omitempty"`    // likewise
+	Traffic  []traffic         `json:"traffic,omitempty"`  // with --watch
 
+	own        *status.Summary
 	loginFlags string // for a command that is advised: see accessFlags
+}
+
+// memberRow is a member with the columns of [status.Summary.ColumnsOf].
+type memberRow struct {
+	Name    string   `json:"name"`
+	Fields  []string `json:"fields"`
+	Version string   `json:"version,omitempty"`
+}
+
+func newClusterState(c *status.Cluster, stats []status.Line) *clusterState {
+	s := &clusterState{Verdict: health.Judge(c), Stats: make(map[string]string), Troubles: c.Troubles, Rooms: c.Rooms, own: &c.Own}
+	for _, st := range stats {
+		if kind, _, _ := strings.Cut(st.Name, "_"); !slices.Contains([]string{"member", "fleet", "fault", "trouble", "room"}, kind) {
+			s.Stats[withoutControls(st.Name)] = withoutControls(st.Value)
+		}
+	}
+	for _, m := range c.Own.Members {
+		s.Members = append(s.Members, memberRow{m.Name, c.Own.ColumnsOf(&m), m.Version})
+	}
+	for _, store := range c.Own.Stores {
+		s.Servers = append(s.Servers, store.Brief())
+	}
+	for _, f := range c.Own.Faults {
+		s.Faults = append(s.Faults, f.Text)
+	}
+	return s
 }
 
 // show prints the cluster once or, if every is not 0, at that interval until ctx ends.
@@ -104,16 +137,17 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 	c.Access = login
 	var before rates
 	for {
-		s, err := queryStats(ctx, c)
+		all, stats, err := queryCluster(ctx, c)
 		if errors.Is(err, client.ErrUnreachable) {
 			err = fmt.Errorf("%w; if the controller runs, attune ready says what it waits for", err)
 		}
 		if err != nil {
 			return ignoreInterrupt(ctx, every, err)
 		}
+		s := newClusterState(all, stats)
 		s.loginFlags = loginFlags
 		if every > 0 {
-			s.Traffic = before.since(ctx, s, c.Controller(), login)
+			s.Traffic = before.since(ctx, s.own, c.Controller(), login)
 		}
 		if err := s.print(out, asJSON, every > 0); err != nil || every == 0 {
 			return err
@@ -129,45 +163,6 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 // ignoreInterrupt returns err, or nil if err was caused by Ctrl-C, which is the normal end of --watch.
 func ignoreInterrupt(ctx context.Context, every time.Duration, err error) error {
 	if every > 0 && ctx.Err() != nil {
-		return nil
-	}
-	return err
-}
-
-// queryStats requests the statistics of a cluster, and judges it.
-func queryStats(ctx context.Context, c *client.Client) (*clusterState, error) {
-	s := new(clusterState)
-	if err := s.query(ctx, c, "attune"); err != nil {
-		return nil, err
-	}
-	if s.Stats["level"] == "" {
-		return nil, fmt.Errorf("%s is not an attune controller", c.Controller())
-	}
-	for _, section := range []string{"shards", "troubles"} {
-		if err := s.query(ctx, c, section); err != nil {
-			return nil, err
-		}
-	}
-	for i := range s.Members {
-		m := &s.Members[i]
-		m.Version = s.Stats["version_"+m.Name]
-	}
-	s.Diagnose()
-	return s, nil
-}
-
-// query adds a section of the stats to s. A server that does not have it adds nothing.
-func (s *clusterState) query(ctx context.Context, c *client.Client, section string) error {
-	err := c.Raw(ctx, []byte("stats "+section+"\r\n"), func(line, _ []byte) bool {
-		stat, isStat := strings.CutPrefix(withoutControls(string(line)), "STAT ")
-		if !isStat {
-			return false
-		}
-		name, value, _ := strings.Cut(stat, " ")
-		s.Add(name, value)
-		return true
-	})
-	if _, answered := client.ErrorLine(err); answered {
 		return nil
 	}
 	return err
@@ -198,77 +193,88 @@ func (s *clusterState) print(out io.Writer, asJSON, again bool) error {
 
 // text writes s as text.
 func (s *clusterState) text(out *strings.Builder) {
-	stats := s.Stats
-	fmt.Fprintf(out, "%s, as %s sees it: %s\n", stats["level"], stats["name"], s.Status)
+	own := s.own
+	fmt.Fprintf(out, "%s, as %s sees it: %s\n", own.Level, own.Name, s.Status)
 	s.Degraded.Text(out)
-	if stats["keyspace_1"] != "" {
+	if len(own.Keyspaces) > 1 {
 		fmt.Fprintln(out, "Keys with some prefixes have their own level: see attune keyspace.")
 	}
-	if n := orDefault(stats["shards"], "1"); n != "1" {
-		fmt.Fprintf(out, "%s shards: see attune show shards. Leader and roles below are those of the metadata group.\n", n)
+	if own.Shards > 1 {
+		fmt.Fprintf(out, "%d shards: see attune show shards. Leader and roles below are those of the metadata group.\n", own.Shards)
 	}
-	if forwarded, _ := strconv.ParseUint(stats["forwarded_commands"], 10, 64); forwarded > 0 {
-		commands, _ := strconv.ParseUint(stats["routed_commands"], 10, 64)
-		fmt.Fprintf(out, "%s of the commands at %s took a hop since its start: see attune show hashing.\n", hopShare(forwarded, commands), stats["name"])
+	if m := own.Map; m != nil && m.Forwarded > 0 {
+		fmt.Fprintf(out, "%s of the commands at %s took a hop since its start: see attune show hashing.\n", hopShare(m.Forwarded, m.Commands), own.Name)
 	}
 	for _, f := range s.Faults {
-		fmt.Fprintln(out, "FAULT injected at", stats["name"]+":", f)
+		fmt.Fprintln(out, "FAULT injected at", own.Name+":", f)
 	}
-	if why := stats["writes_refused"]; why != "" {
-		fmt.Fprintln(out, "WRITES ARE REJECTED at", stats["name"]+":", why)
+	if why := own.WritesRefused; why != "" {
+		fmt.Fprintln(out, "WRITES ARE REJECTED at", own.Name+":", why)
 	}
-	if why := stats["memory_warning"]; why != "" {
-		fmt.Fprintln(out, "TOO LITTLE MEMORY at", stats["name"]+":", why)
+	if why := own.MemoryWarning; why != "" {
+		fmt.Fprintln(out, "TOO LITTLE MEMORY at", own.Name+":", why)
 	}
-	if why := stats["copies_warning"]; why != "" {
-		fmt.Fprintln(out, "FEWER COPIES THAN IT SEEMS at", stats["name"]+":", why)
+	if why := own.CopiesWarning; why != "" {
+		fmt.Fprintln(out, "FEWER COPIES THAN IT SEEMS at", own.Name+":", why)
 	}
-	if ports := stats["unprotected"]; ports != "" {
-		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", stats["name"], ports)
+	if ports := own.Unprotected; ports != "" {
+		fmt.Fprintf(out, "NOT ENCRYPTED at %s, and reachable from other machines: %s\n", own.Name, ports)
 	}
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")
-		fmt.Fprintln(out, "version", orDefault(stats["attune_version"], "-"))
-		s.tables(out)
-		return
+		fmt.Fprintln(out, "version", orDefault(own.Version, "-"))
+	} else {
+		s.replication(out)
+		out.WriteByte('\n')
+		s.members(out)
 	}
-	if stats["store_repaired"] != "" {
-		fmt.Fprintf(out, "backend: %s bytes queued for writing, %s values repaired from peers, %s backfilled", stats["store_waiting_bytes"], stats["store_repaired"], stats["fill_fetched"])
-		if from := stats["fill_from"]; from != "-" {
-			fmt.Fprintf(out, "; backfilling from %s, %s of %s items", from, stats["fill_looked"], stats["fill_of"])
+	s.tables(out)
+}
+
+// replication writes the figures of the backfill and of the engines.
+func (s *clusterState) replication(out *strings.Builder) {
+	if r := s.own.Repairs; r != nil {
+		fmt.Fprintf(out, "backend: %d bytes queued for writing, %d values repaired from peers, %d backfilled", r.Waiting, r.Repaired, r.Filled)
+		if r.FillFrom != "" {
+			fmt.Fprintf(out, "; backfilling from %s, %d of %d items", r.FillFrom, r.Looked, r.Of)
 		}
 		fmt.Fprintln(out)
 	}
-	if stats["origin"] != "" {
+	if r := s.own.Raft; r != nil {
+		fmt.Fprintf(out, "leader %s, term %d, log committed to %d, applied to %d; requests pending %d, completed %d\n",
+			orDefault(r.Leader, "-"), r.Term, r.Commit, r.Applied, r.Pending, r.Completed)
+		if m := s.own.Member(r.Leader); m != nil && m.Name != s.own.Name {
+			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s%s\n", m.Name, m.Listen, s.loginFlags)
+		}
+	}
+	if g := s.own.Gossip; g != nil {
 		waits := ""
-		if why := stats["collection_waits"]; why != "" {
-			waits = " (waiting: " + why + ")"
+		if g.Waits != "" {
+			waits = " (waiting: " + g.Waits + ")"
 		}
-		fmt.Fprintf(out, "writes: local %s, from peers %s, held back %s; requests waiting for write-acks %s\ntombstones %s, collected up to %s%s; reconciliations %s, keys that differed in the last %s\n\n",
-			stats["changes"], stats["changes_applied"], stats["held_back"], stats["waiting_for_acks"],
-			stats["tombstones"], stats["collected_to"], waits, stats["reconciles"], stats["reconcile_differing"])
-		s.members(out, "NAME\tSTATE\tCOPY\tCLIENTS\tADMIN\tLACKS\tAHEAD\tCLOCK")
-		return
+		fmt.Fprintf(out, "writes: local %d, from peers %d, held back %d; requests waiting for write-acks %d\n", g.Changes, g.Applied, g.Held, g.Waiting)
+		fmt.Fprintf(out, "tombstones %d, collected up to %s%s; reconciliations %d, keys that differed in the last %d\n",
+			g.Tombstones, g.CollectedTo(), waits, g.Reconciles, g.Differing)
 	}
-	fmt.Fprintf(out, "leader %s, term %s, log committed to %s, applied to %s; requests pending %s, completed %s\n",
-		stats["leader"], stats["term"], stats["commit_index"], stats["applied_index"], stats["pending"], stats["completed"])
-	for _, m := range s.Members {
-		if m.Name == stats["leader"] && m.Name != stats["name"] && len(m.Fields) > 2 {
-			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s%s\n", m.Name, m.Fields[2], s.loginFlags)
-		}
-	}
-	out.WriteByte('\n')
-	s.members(out, "NAME\tSTATE\tROLE\tCLIENTS\tADMIN\tLAG")
 }
 
-// members writes the table of members under the column titles head, and then the remaining tables.
-func (s *clusterState) members(out *strings.Builder, head string) {
+// members writes the table of members.
+func (s *clusterState) members(out *strings.Builder) {
+	head, bothEngines := "NAME\tSTATE\tROLE\tCLIENTS\tADMIN\tLAG", s.own.Raft != nil && s.own.Gossip != nil
+	if bothEngines {
+		head += "\tCOPY\tLACKS\tAHEAD\tCLOCK"
+	} else if s.own.Raft == nil {
+		head = "NAME\tSTATE\tCOPY\tCLIENTS\tADMIN\tLACKS\tAHEAD\tCLOCK"
+	}
 	var rows [][]string
-	for _, m := range s.Members {
-		rows = append(rows, slices.Concat([]string{m.Name}, m.Fields, []string{orDefault(m.Version, "-")}))
+	for _, m := range s.own.Members {
+		row := append([]string{m.Name}, s.own.ColumnsOf(&m)...)
+		if bothEngines {
+			row = append(row, m.Comparison.Columns()...)
+		}
+		rows = append(rows, append(row, orDefault(m.Version, "-")))
 	}
 	table(out, head+"\tVERSION", rows)
-	s.tables(out)
 }
 
 // tables writes the tables that depend on backend and flags, and the use of memory.
@@ -285,10 +291,7 @@ func (s *clusterState) tables(out *strings.Builder) {
 		out.WriteByte('\n')
 		table(out, "NAME\tCOMMANDS/S\tHITS", rows)
 	}
-	if line := memoryLine(s.Stats); line != "" {
-		fmt.Fprint(out, "\n", line)
-	}
-	out.WriteString(stayLine(s.Stats))
+	fmt.Fprint(out, "\n", memoryLine(&s.own.Storage), stayLine(s.own.UnusedStay.Duration()))
 	if s.Evicting != "" {
 		fmt.Fprintf(out, "Items are evicted to fit %s.\n", s.Evicting)
 	}

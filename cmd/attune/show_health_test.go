@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -33,10 +34,12 @@ func TestShowAfterAFailure(t *testing.T) {
 		})
 	}
 	shows("as n1 sees it: ok\n")
+	shows("LACKS   AHEAD   CLOCK")
+	shows("\ntombstones 0, ")
 	if err := cluster[2].Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	shows("as n1 sees it: degraded\n  problem: n3 has failed; 2 of 2 shards lack a copy\n")
+	shows("as n1 sees it: degraded\n  problem: n3 cannot be reached from n1; 2 of 2 shards lack a copy\n")
 }
 
 func TestShowABackendThatIsDown(t *testing.T) {
@@ -71,8 +74,7 @@ func TestShowAnIdleValkeyThatIsDown(t *testing.T) {
 }
 
 func TestShowWarnsOfFewerCopies(t *testing.T) {
-	s := new(clusterState)
-	s.Stats = map[string]string{"name": "n1", "copies_warning": "the reason"}
+	s := &clusterState{own: &status.Summary{Name: "n1", Condition: status.Condition{CopiesWarning: "the reason"}}}
 	var out strings.Builder
 	s.text(&out)
 	if !strings.Contains(out.String(), "FEWER COPIES THAN IT SEEMS at n1: the reason\n") {

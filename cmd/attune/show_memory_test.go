@@ -1,26 +1,27 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/attunekv/attune/internal/status"
+)
 
 func TestMemoryLine(t *testing.T) {
-	stats := map[string]string{"hot_bytes": "1048576"}
-	if got := memoryLine(stats); got != "" {
-		t.Errorf("of a release without the figures: %q", got)
-	}
-	stats["item_memory_bytes"], stats["buffer_bytes_log"], stats["buffer_bytes_peers"] = "3145728", "524288", "100"
-	if got, want := memoryLine(stats), "memory in MiB: items 3.0, hot-cache 1.0, log 0.5\n"; got != want {
+	s := &status.Storage{MemoryUsed: 3 << 20, External: &status.External{HotBytes: 1 << 20}}
+	s.Buffers = []status.Buffer{{Name: "log", Bytes: 1 << 19}, {Name: "peers", Bytes: 100}}
+	if got, want := memoryLine(s), "memory in MiB: items 3.0, hot-cache 1.0, log 0.5\n"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 func TestStayLine(t *testing.T) {
-	for ms, want := range map[string]string{
-		"":       "",
-		"850":    "The cache is full: at present an unused item stays for about 850ms.\n",
-		"754321": "The cache is full: at present an unused item stays for about 12m34s.\n",
+	for ms, want := range map[status.Millis]string{
+		0:      "",
+		850:    "The cache is full: at present an unused item stays for about 850ms.\n",
+		754321: "The cache is full: at present an unused item stays for about 12m34s.\n",
 	} {
-		if got := stayLine(map[string]string{"unused_item_stay_ms": ms}); got != want {
-			t.Errorf("%q: got %q, want %q", ms, got, want)
+		if got := stayLine(ms.Duration()); got != want {
+			t.Errorf("%d: got %q, want %q", ms, got, want)
 		}
 	}
 }

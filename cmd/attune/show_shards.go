@@ -15,34 +15,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/status"
 )
 
-// placement is the response to /shards.
-type placement struct {
-	Replicas int
-	Shards   []struct {
-		Shard            int
-		Keyspace, Leader string
-		Server, Home     string
-		Items, Bytes     int64
-		NoRoom           bool `json:"no_room"`
-		Replicas         []struct {
-			Controller, State string
-			Bytes             int64
-		}
-	}
-	Controllers []struct {
-		Controller, Zone    string
-		Replicas, Leads     int
-		Bytes               int64
-		Commands, Forwarded uint64
-	}
-}
+// placement prints the response to /shards.
+type placement status.Placement
 
-// hashingFit is the part of the response to /shards?fit=1 that attune show hashing prints.
-type hashingFit struct {
-	Fit *struct{ Summary string }
-}
+// hashingFit prints the response to /shards?fit=1.
+type hashingFit status.Placement
 
 // newShowHashingCommand returns `attune show hashing`.
 func newShowHashingCommand() *cobra.Command {
@@ -118,10 +98,10 @@ func (d placement) print(out io.Writer) error {
 		var copies []string
 		for _, r := range sh.Replicas {
 			text := withoutControls(r.Controller)
-			if r.State == "filling" {
+			if r.State == status.CopyFilling {
 				text += fmt.Sprintf(" (filling, %d%%)", 100*r.Bytes/max(sh.Bytes, 1))
-			} else if r.State != "serving" {
-				text += " (" + r.State + ")"
+			} else if r.State != status.CopyServing {
+				text += " (" + string(r.State) + ")"
 			}
 			copies = append(copies, text)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // trafficTimeout limits a query of a controller's statistics.
@@ -47,16 +48,16 @@ type rates map[string]counters
 // since returns the traffic of each controller of s since the previous call, and stores the new counters in r.
 // It queries the controllers concurrently, at their client addresses. If s has no members, it queries the
 // single controller at addr.
-func (r *rates) since(ctx context.Context, s *clusterState, addr string, login client.Access) []traffic {
+func (r *rates) since(ctx context.Context, s *status.Summary, addr string, login client.Access) []traffic {
 	var all []traffic
 	var addrs []string
 	for _, m := range s.Members {
-		if len(m.Fields) > 2 && m.Fields[0] != "failed" && m.Fields[0] != "left" {
-			all, addrs = append(all, traffic{Name: m.Name}), append(addrs, m.Fields[2])
+		if m.State == status.Ready || m.State == status.Alive {
+			all, addrs = append(all, traffic{Name: m.Name}), append(addrs, m.Listen)
 		}
 	}
 	if len(s.Members) == 0 {
-		all, addrs = []traffic{{Name: s.Stats["name"]}}, []string{addr}
+		all, addrs = []traffic{{Name: s.Name}}, []string{addr}
 	}
 	now := make([]counters, len(all))
 	var wait sync.WaitGroup

@@ -93,8 +93,18 @@ func (st *Status) Add(o Status) {
 			continue
 		}
 		q := &st.Peers[i]
+		if q.Heard < 0 {
+			q.Heard, q.Offset = p.Heard, p.Offset
+		}
 		q.Lag, q.Behind, q.Equal = q.Lag+p.Lag, q.Behind+p.Behind, q.Equal && p.Equal
 	}
+}
+
+// Counters returns st without the fields that can fall.
+func (st Status) Counters() Status {
+	st.Tombstones, st.RingBytes, st.Held, st.HeldBytes, st.Waiting, st.Differing = 0, 0, 0, 0, 0, 0
+	st.Collected, st.Skew, st.Peers, st.Waits = time.Time{}, 0, nil, ""
+	return st
 }
 
 // PeerStatus is another member as this one sees it.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // Map assigns shards to controllers. It is stored as an item of the metadata group, so all controllers agree on it.
@@ -97,17 +98,17 @@ type Controller struct {
 }
 
 // State is the state of a replica, as its controller reports it.
-type State uint8
+type State = status.ReplicaState
 
-// The states of a replica.
+// The states of a replica, which package status explains.
 const (
-	Absent    State = iota // the replica is not running
-	Filling                // the replica does not have all data yet
-	Serving                // the replica serves clients
-	Stalled                // the replica has the data but does not serve, usually for lack of a quorum
-	Lost                   // the controller runs, but has lost the files of the replica
-	Released               // the assignment is outgoing, and the controller has seen that and deleted the replica
-	Withdrawn              // the assignment is outgoing, and its group may have removed the replica and gone on without it
+	Absent    = status.Absent
+	Filling   = status.Filling
+	Serving   = status.Serving
+	Stalled   = status.Stalled
+	Lost      = status.Lost
+	Released  = status.Released
+	Withdrawn = status.Withdrawn
 )
 
 const (

@@ -48,3 +48,10 @@ func (st *Status) Add(o Status) {
 	st.Fill.Fetched += o.Fill.Fetched
 	st.Fill.Passes += o.Fill.Passes
 }
+
+// Counters returns st without the fields that can fall.
+func (st Status) Counters() Status {
+	st.Waiting, st.Behind = 0, false
+	st.Fill = BackfillStatus{Fetched: st.Fill.Fetched, Passes: st.Fill.Passes}
+	return st
+}

@@ -12,8 +12,6 @@ import (
 type (
 	// Scrape receives the metrics of one scrape.
 	Scrape = telemetry.Scrape
-	// Counts are counters of client commands since the start.
-	Counts = telemetry.Counts
 	// Latencies is a histogram.
 	Latencies = telemetry.Latencies
 	// Setting is one setting of the controller, as /config shows it.

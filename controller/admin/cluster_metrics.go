@@ -1,12 +1,10 @@
 package admin
 
 import (
-	"slices"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/attunekv/attune/cluster"
-	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/status"
 )
 
 var (
@@ -65,46 +63,42 @@ var peerClasses = map[cluster.Class]string{
 	cluster.Control: "control", cluster.Log: "log", cluster.Calls: "calls", cluster.Bulk: "bulk",
 }
 
-// collectCluster collects the metrics of membership, of peer connections and of the engines, if there is a cluster.
-func (a *Server) collectCluster(s *Scrape) {
-	c := a.c.Cluster()
-	if c == nil {
-		return
+// collectCluster collects the metrics of the engines and of membership.
+func collectCluster(s *Scrape, own *status.Summary) {
+	if own.Raft != nil {
+		collectOrdered(s, own.Raft)
 	}
-	for name, lag := range memberLags(a.c.Shards()) {
-		s.Gauge(matchDesc, float64(lag), name)
+	if own.Gossip != nil {
+		collectGossip(s, own.Gossip)
 	}
-	if st, ok := a.orderedStatus(); ok {
-		collectOrdered(s, st)
-	}
-	if st, ok := a.gossipStatus(); ok {
-		collectGossip(s, st)
-		s.Gauge(maxSkewDesc, a.c.Settings().MaxSkew.Seconds())
-	}
-	if st, ok := a.repairs(); ok {
+	if st := own.Repairs; st != nil {
 		s.Gauge(stageDesc, float64(st.Waiting))
 		s.Flag(behindDesc, st.Behind)
-		s.Flag(fillingDesc, st.Fill.From != "")
-		s.Flag(blockedDesc, st.Fill.Blocked != "")
-		s.Gauge(fillDesc, float64(st.Fill.Looked), "looked")
-		s.Gauge(fillDesc, float64(st.Fill.Of), "of")
-		s.Gauge(fillDesc, float64(st.Fill.Lacking), "lacking")
-		s.Count(repairDesc, float64(st.Lost), "not_taken")
+		s.Flag(fillingDesc, st.FillFrom != "")
+		s.Flag(blockedDesc, st.Blocked != "")
+		s.Gauge(fillDesc, float64(st.Looked), "looked")
+		s.Gauge(fillDesc, float64(st.Of), "of")
+		s.Gauge(fillDesc, float64(st.Lacking), "lacking")
+		s.Count(repairDesc, float64(st.NotTaken), "not_taken")
 		s.Count(repairDesc, float64(st.Evicted), "evicted")
 		s.Count(repairDesc, float64(st.Asked), "asked")
-		s.Count(repairDesc, float64(st.Found), "repaired")
-		s.Count(repairDesc, float64(st.Fill.Fetched), "filled")
+		s.Count(repairDesc, float64(st.Repaired), "repaired")
+		s.Count(repairDesc, float64(st.Filled), "filled")
 	}
-	states := map[string]int{stateReady: 0, stateAlive: 0, stateFailed: 0, stateLeft: 0}
-	for _, m := range a.members() {
+	states := map[status.MemberState]int{status.Ready: 0, status.Alive: 0, status.Failed: own.Unseen, status.Left: 0}
+	for _, m := range own.Members {
 		states[m.State]++
-		if m.State != stateLeft {
-			s.Flag(aliveDesc, m.State != stateFailed, m.Name)
+		if m.State != status.Left {
+			s.Flag(aliveDesc, m.State != status.Failed, m.Name)
 		}
 	}
 	for state, count := range states {
-		s.Gauge(membersDesc, float64(count), state)
+		s.Gauge(membersDesc, float64(count), string(state))
 	}
+}
+
+// collectLinks collects the metrics of the connections to peers.
+func collectLinks(s *Scrape, c *cluster.Cluster) {
 	ps := c.Stats()
 	for class, name := range peerClasses {
 		p := ps.Class[class]
@@ -117,27 +111,18 @@ func (a *Server) collectCluster(s *Scrape) {
 	s.Count(peerBadDesc, float64(ps.Invalid), "garbage")
 }
 
-func collectGossip(s *Scrape, st consistency.GossipStatus) {
-	// Of two peers with one name, the live one is shown.
-	slices.SortStableFunc(st.Peers, func(a, b consistency.PeerStatus) int {
-		switch {
-		case a.Alive == b.Alive:
-			return 0
-		case a.Alive:
-			return -1
-		}
-		return 1
-	})
+func collectGossip(s *Scrape, st *status.Gossip) {
 	for _, p := range st.Peers {
-		s.Flag(equalDesc, p.Equal && p.Alive, p.Name)
-		if p.Heard < 0 {
+		s.Flag(equalDesc, p.Copy == status.Equal, p.Name)
+		if !p.Lacks.Known {
 			continue // no digest yet
 		}
-		s.Gauge(lagDesc, float64(p.Lag), p.Name, "there")
-		s.Gauge(lagDesc, float64(p.Behind), p.Name, "here")
-		s.Gauge(offsetDesc, p.Offset.Seconds(), p.Name)
+		s.Gauge(lagDesc, float64(p.Lacks.N), p.Name, "there")
+		s.Gauge(lagDesc, float64(p.Ahead.N), p.Name, "here")
+		s.Gauge(offsetDesc, p.Clock.Seconds(), p.Name)
 	}
-	s.Gauge(skewDesc, st.Skew.Seconds())
+	s.Gauge(skewDesc, st.Skew.Duration().Seconds())
+	s.Gauge(maxSkewDesc, st.MaxSkew.Duration().Seconds())
 	s.Gauge(tombstonesDesc, float64(st.Tombstones))
 	s.Gauge(ringDesc, float64(st.RingBytes))
 	s.Gauge(heldDesc, float64(st.HeldBytes))
@@ -150,7 +135,7 @@ func collectGossip(s *Scrape, st consistency.GossipStatus) {
 		what string
 		n    uint64
 	}{
-		{"made", st.Seq}, {"received", st.Received}, {"applied", st.Applied}, {"duplicate", st.Duplicates},
+		{"made", st.Changes}, {"received", st.Received}, {"applied", st.Applied}, {"duplicate", st.Duplicates},
 		{"held_back", st.HeldBack}, {"dropped", st.Overflowed}, {"repaired", st.Repaired}, {"too_far_ahead", st.TooFar},
 	} {
 		s.Count(gossipedDesc, float64(c.n), c.what)
@@ -168,7 +153,10 @@ func collectGossip(s *Scrape, st consistency.GossipStatus) {
 	s.Count(homeDesc, float64(st.Unknown), "unknown")
 }
 
-func collectOrdered(s *Scrape, st consistency.Status) {
+func collectOrdered(s *Scrape, st *status.Raft) {
+	for name, lag := range st.Lags {
+		s.Gauge(matchDesc, float64(lag), name)
+	}
 	s.Gauge(roleDesc, 1, st.Role)
 	s.Flag(leaderDesc, st.Leader != "")
 	s.Gauge(termDesc, float64(st.Term))
@@ -183,7 +171,7 @@ func collectOrdered(s *Scrape, st consistency.Status) {
 	s.Count(recordsDesc, float64(st.Records))
 	s.Count(forwardsDesc, float64(st.Forwards))
 	s.Count(roundsDesc, float64(st.Rounds))
-	s.Count(changesDesc, float64(st.Terms))
+	s.Count(changesDesc, float64(st.Changes))
 	s.Count(unanchoredDesc, float64(st.Unanchored))
 	s.Count(brokenDesc, float64(st.Refused))
 }

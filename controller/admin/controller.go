@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"crypto/tls"
 	"net/http"
 	"time"
 
@@ -12,13 +11,10 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
-	"github.com/attunekv/attune/internal/health"
-	"github.com/attunekv/attune/internal/network"
-	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // Options holds the properties of a controller that do not change while it runs.
@@ -27,7 +23,6 @@ type Options struct {
 	Level         consistency.Level
 	Address       string   // the admin address, as configured
 	Hosts         []string // further host names under which the admin address is reached
-	Listen        []string // the client addresses, as configured
 	Alone         bool     // the controller has no cluster, and opens no peer port
 	Pprof         bool     // serve /debug/pprof
 	EnableFaults  bool     // let /fault inject faults
@@ -36,17 +31,7 @@ type Options struct {
 
 	Log      *zap.Logger
 	LogLevel *zap.AtomicLevel // nil: /loglevel is not served
-	Events   *web.Events      // the recent lines of Log
 
-	// PeerTLS returns the TLS configuration for requests to the admin address of a peer; nil: this controller has no CA
-	// certificates to verify peers with.
-	PeerTLS func(name, host string) (*tls.Config, error)
-	// RequireTLS forbids requests to peers in plain text.
-	RequireTLS bool
-	// Net carries the plain-text requests to peers; nil means the network of the operating system.
-	Net network.Network
-	// ReplaceAfter is how long a controller may be absent before its replicas are rebuilt on peers.
-	ReplaceAfter time.Duration
 	// MaxConns bounds the connections to the admin address; 0 is no limit.
 	MaxConns int
 	// MaxTrace bounds the commands of a request to /trace, in bytes.
@@ -55,10 +40,6 @@ type Options struct {
 	Internal func(key []byte) bool
 	// Top responds to /top; nil: it is not served.
 	Top http.Handler
-	// Verdict judges the whole cluster, and FullKeyspaces names the keyspaces that reject writes here for lack of room.
-	// Both may be nil.
-	Verdict       func() health.Verdict
-	FullKeyspaces func() []string
 }
 
 // Controller is what this package needs of the controller that it shows and operates.
@@ -71,8 +52,8 @@ type Controller interface {
 	Serving() bool
 	// Cluster returns nil until the peer port is open, and always if the controller is alone.
 	Cluster() *cluster.Cluster
-	// Shards returns the local shards, or nil until there are engines. The shards are closed after the Server.
-	Shards() []Shard
+	// Shards returns the local shards, the metadata group first, or nil until there are engines. They are closed after the Server.
+	Shards() []*Shard
 	// Route sets the hash of key. It returns the local replica of the key's shard, or nil if there is none; the number
 	// of that shard, from 1; and the total number of shards.
 	Route(key *attune.Key) (sh *Shard, number, of int)
@@ -82,16 +63,17 @@ type Controller interface {
 	// number of replicas, unless replicas is 0.
 	Reshard(ctx context.Context, shards, replicas int) error
 	// Estimate returns what a change would evict, or why it would be refused. It changes nothing.
-	Estimate(ctx context.Context, q Change) (Estimate, error)
+	Estimate(ctx context.Context, q status.Change) (status.Estimate, error)
 	// Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
-	Resharding() *Resharding
+	Resharding() *status.Resharding
 	// AbandonResharding ends a resharding that waits for lost controllers, and reports whether there was one.
 	AbandonResharding() bool
 	// DiskSpace returns the monitor of free disk space, or nil if the controller writes to no disk.
 	DiskSpace() *diskspace.Watch
-	// Counts returns the counters of client commands.
-	Counts() Counts
-	// Collect adds the metrics of clients and of everything else that only the controller knows.
+	// Status describes the controller, and asks no peer. Survey asks all members, which may take a second.
+	Status(context.Context, status.Request) status.Controller
+	Survey(context.Context, status.Sections) *status.Survey
+	// Collect adds the metrics of the path of a command, which are no part of the status.
 	Collect(*Scrape)
 	// Execute executes memcache commands as if a client had sent them on a connection. It returns the replies and the
 	// Trace, which the caller must end.
@@ -101,21 +83,7 @@ type Controller interface {
 }
 
 // Shard is an engine with its replica and backend.
-type Shard struct {
-	Number  int // from 1 in a cluster with Sharding
-	Engine  consistency.Engine
-	Replica *replica.Replica
-	Backend kvadapter.Backend
-	// Common is set only for the metadata group, which is the first of several shards and holds only internal items.
-	Common *Common
-}
-
-// Common is what the shards of a controller have in common.
-type Common struct {
-	Past     replica.Stats     // counters of the replicas that have moved away
-	External bool              // a backend is outside this process
-	Fleets   []kvadapter.Fleet // the backends that have servers
-}
+type Shard = shard.Shard
 
 // Sharding is a cluster with several shards, which are numbered from 1.
 type Sharding interface {
@@ -128,7 +96,7 @@ type Sharding interface {
 	// Keyspace returns the keyspace of a key; nil until the shard map is loaded.
 	Keyspace(key []byte) *keyspace.Keyspace
 	// SetKeyspace adds or changes a keyspace. RemoveKeyspace removes one, and gives its keys to the keyspace with the
-	// next shorter prefix. Both return the id of a [KeyspaceChange], which may still be in progress.
+	// next shorter prefix. Both return the id of a [status.KeyspaceChange], which may still be in progress.
 	SetKeyspace(ctx context.Context, prefix string, options []string) (id uint64, err error)
 	RemoveKeyspace(ctx context.Context, prefix string) (id uint64, err error)
 	// CancelMigration aborts the change that is in progress, and leaves the keyspaces as they were.
@@ -138,44 +106,38 @@ type Sharding interface {
 	// Holders returns the ids of the controllers that may have a replica, the best first.
 	Holders(shard int) []uint64
 	// Placement asks the controllers which shards they hold.
-	Placement(ctx context.Context) (*Placement, error)
+	Placement(ctx context.Context) (*status.Placement, error)
+	// Fit asks them for samples of the keys of their clients, and compares these with all known hashings.
+	Fit(ctx context.Context) (*status.Fit, error)
 	// Recover drops the unresponsive replicas of groups that have no quorum without them, and returns
 	// its actions as lines of text.
 	Recover(ctx context.Context) (string, error)
-}
-
-// backends returns the backends that store client values.
-func backends(shards []Shard) (all []kvadapter.Backend) {
-	for _, sh := range shards {
-		if sh.Common == nil {
-			all = append(all, sh.Backend)
-			continue
-		}
-		for _, fleet := range sh.Common.Fleets {
-			all = append(all, fleet)
-		}
-	}
-	return all
-}
-
-// remote reports whether the backend is outside this process.
-func (sh *Shard) remote() bool {
-	if sh.Common != nil {
-		return sh.Common.External
-	}
-	return !sh.Replica.Immediate()
 }
 
 // Settings are the current settings that this package needs.
 type Settings struct {
 	TokenFile     string // required for changes, keys and values; empty: no authentication
 	ReadTokenFile string // required for all other requests; the token in TokenFile is accepted too
-	Backend       string
-	MemoryLimit   int64
-	MemoryWarning string // why the settings cannot fit the container; empty if they can
-	CopiesWarning string // why the backend servers keep fewer copies than they seem to; usually empty
-	MaxSkew       time.Duration
 	OpTimeout     time.Duration
-	Unprotected   string // ports that accept plain text from other machines
 	All           []Setting
+}
+
+// engine returns the engine of the first shard; nil before there is one.
+func (a *Server) engine() consistency.Engine {
+	if shards := a.c.Shards(); shards != nil {
+		return shards[0].Engine
+	}
+	return nil
+}
+
+// group returns the engine if its level needs a quorum.
+func (a *Server) group() (consistency.Group, bool) {
+	g, ok := a.engine().(consistency.Group)
+	return g, ok
+}
+
+// gossiping returns the engine if it is in a cluster whose replicas converge.
+func (a *Server) gossiping() (consistency.Gossiping, bool) {
+	g, ok := a.engine().(consistency.Gossiping)
+	return g, ok
 }

@@ -8,51 +8,34 @@ import (
 	"strconv"
 
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/status"
 )
 
-// Change is an operator's change of the shards if Shards or Replicas is set, and else of the keyspace with Prefix.
-type Change struct {
-	Shards, Replicas int
-	Prefix           string
-	Options          []string
-	Remove           bool
-}
-
-// Estimate is the cost of a [Change] that has not begun.
-type Estimate struct {
-	Items   int64 `json:"items"`   // in the cluster
-	Evicted int64 `json:"evicted"` // about how many of them the change evicts
-	// Unmatched has the servers of the client-hashing of the new shards that match no controller.
-	Unmatched []string `json:"unmatched,omitempty"`
-	// Partial is set if a controller has not sent its figures, or cannot list its keys.
-	Partial bool `json:"partial,omitempty"`
-}
-
 // shardsChange reads the form of POST /shards.
-func shardsChange(r *http.Request) (Change, error) {
+func shardsChange(r *http.Request) (status.Change, error) {
 	var numbers [2]int
 	for i, name := range []string{"shards", "replicas"} {
 		text := r.PostFormValue(name)
 		numbers[i], _ = strconv.Atoi(text)
 		if numbers[i] < 1 && text != "" {
-			return Change{}, fmt.Errorf("%s: want a number from 1, have %q", name, text)
+			return status.Change{}, fmt.Errorf("%s: want a number from 1, have %q", name, text)
 		}
 	}
-	return Change{Shards: numbers[0], Replicas: numbers[1]}, nil
+	return status.Change{Shards: numbers[0], Replicas: numbers[1]}, nil
 }
 
 // keyspaceChange reads the form of POST /keyspaces, for the actions set and remove.
-func (a *Server) keyspaceChange(r *http.Request) (Change, error) {
+func (a *Server) keyspaceChange(r *http.Request) (status.Change, error) {
 	k, err := keyspace.Named(r.PostFormValue("prefix"))
 	action := r.PostFormValue("action")
 	known := action == "set" || action == "remove"
 	if err != nil || !r.PostForm.Has("prefix") || !known {
-		return Change{}, cmp.Or(err, errors.New("want the action cancel, or set or remove and a prefix"))
+		return status.Change{}, cmp.Or(err, errors.New("want the action cancel, or set or remove and a prefix"))
 	}
 	if isNew := a.keyspace([]byte(k.Prefix)).Prefix != k.Prefix; isNew && action == "set" {
 		err = keyspace.PrefixMistake(r.PostFormValue("prefix"))
 	}
-	return Change{Prefix: k.Prefix, Options: r.PostForm["option"], Remove: action == "remove"}, err
+	return status.Change{Prefix: k.Prefix, Options: r.PostForm["option"], Remove: action == "remove"}, err
 }
 
 // postEstimate answers POST /estimate, which takes the form of POST /shards or of POST /keyspaces. It is a route of its

@@ -32,7 +32,7 @@ func (a *Server) serveTransfer(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		text := err.Error()
 		if st := g.Status(); st.Role != "leader" {
-			for _, m := range a.members() {
+			for _, m := range a.c.Cluster().Members() {
 				if m.Name == st.Leader && m.Admin != "" {
 					text += " (admin address " + m.Admin + ")"
 				}

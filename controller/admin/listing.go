@@ -38,7 +38,7 @@ func (a *Server) local(shard int) *Shard {
 	all, s := a.c.Shards(), a.c.Sharding()
 	switch {
 	case s == nil && shard == 0 && all != nil:
-		return &all[0]
+		return all[0]
 	case s == nil:
 		return nil
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
@@ -27,9 +27,9 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type fake struct {
 	settings Settings
 	ready    error
-	shards   []Shard
+	shards   []*Shard
 	cluster  *cluster.Cluster
-	counts   Counts
+	history  status.History
 	left     bool
 	stopping bool
 	stop     context.CancelCauseFunc // ends the context of the Server
@@ -39,21 +39,33 @@ func (f *fake) Settings() Settings          { return f.settings }
 func (f *fake) Ready() error                { return f.ready }
 func (f *fake) Serving() bool               { return f.shards != nil && !f.stopping }
 func (f *fake) Cluster() *cluster.Cluster   { return f.cluster }
-func (f *fake) Shards() []Shard             { return f.shards }
+func (f *fake) Shards() []*Shard            { return f.shards }
 func (f *fake) DiskSpace() *diskspace.Watch { return nil }
-func (f *fake) Counts() Counts              { return f.counts }
 func (f *fake) Collect(*Scrape)             {}
 func (f *fake) Leave()                      { f.left = true }
 
-func (f *fake) Sharding() Sharding      { return nil }
-func (f *fake) Resharding() *Resharding { return nil }
-func (f *fake) AbandonResharding() bool { return false }
+func (f *fake) Sharding() Sharding             { return nil }
+func (f *fake) Resharding() *status.Resharding { return nil }
+func (f *fake) AbandonResharding() bool        { return false }
+
+func (f *fake) Status(context.Context, status.Request) status.Controller {
+	own := &status.Summary{Name: "n1"}
+	if f.ready != nil {
+		own.Health = f.ready.Error()
+	}
+	return status.Controller{Summary: own, History: &f.history}
+}
+
+func (f *fake) Survey(ctx context.Context, sections status.Sections) *status.Survey {
+	own := f.Status(ctx, status.Request{Sections: sections})
+	return &status.Survey{Cluster: status.Cluster{Own: *own.Summary}, Responses: []status.Response{{Name: "n1", Controller: own}}}
+}
 
 func (f *fake) Reshard(context.Context, int, int) error { return errors.New("not here") }
 
 func (f *fake) Route(key *attune.Key) (sh *Shard, number, of int) {
 	key.Hash = f.shards[0].Replica.Hash(key.Text)
-	return &f.shards[0], 1, 1
+	return f.shards[0], 1, 1
 }
 
 func (f *fake) Execute(commands []byte) (string, *attune.Trace, error) {
@@ -96,12 +108,12 @@ func start(t testing.TB, level consistency.Level) (*Server, *fake) {
 		t.Fatal(err)
 	}
 	<-engine.Ready()
-	f.shards = []Shard{{Engine: engine, Replica: r, Backend: backend}}
+	f.shards = []*Shard{{Engine: engine, Replica: r, Backend: backend}}
 	var ctx context.Context
 	ctx, f.stop = context.WithCancelCause(context.Background())
 	a := New(ctx, Options{
-		Name: "n1", Level: level, Address: "127.0.0.1:0", Alone: alone, Log: zap.NewNop(), Events: new(web.Events),
-		Net: simnet.Loopback(t), MaxTrace: 100, Internal: func([]byte) bool { return false },
+		Name: "n1", Level: level, Address: "127.0.0.1:0", Alone: alone, Log: zap.NewNop(),
+		MaxTrace: 100, Internal: func([]byte) bool { return false },
 	}, f)
 	t.Cleanup(func() {
 		f.stop(errors.New("the test has ended"))
@@ -136,4 +148,6 @@ func get(t testing.TB, url string) (*http.Response, string) {
 	return resp, string(body)
 }
 
-func (*fake) Estimate(context.Context, Change) (Estimate, error) { return Estimate{}, nil }
+func (*fake) Estimate(context.Context, status.Change) (status.Estimate, error) {
+	return status.Estimate{}, nil
+}

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/attunekv/attune/controller/telemetry"
-	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/internal/status"
 )
 
 var (
@@ -35,6 +35,10 @@ var (
 	reloadAtDesc = prometheus.NewDesc("attune_config_reload_time_seconds", "Time of the last reload of the settings, or of the start, in unix time.", nil, nil)
 	faultDesc    = prometheus.NewDesc("attune_fault_active", "Injected faults that are active.", nil, nil)
 	infoDesc     = prometheus.NewDesc("attune_info", "Always 1; the labels describe the controller.", []string{"name", "version", "level"}, nil)
+
+	bufferDesc      = prometheus.NewDesc("attune_buffer_bytes", "Memory besides items and caches, by purpose.", []string{"part"}, nil)
+	bufferLimitDesc = prometheus.NewDesc("attune_buffer_limit_bytes", "Limit of that memory.", []string{"part"}, nil)
+	spillDesc       = prometheus.NewDesc("attune_spill_bytes", "Data in the temporary file, which does not fit that memory.", nil, nil)
 )
 
 // collector reports the current values of the counters to Prometheus at each scrape.
@@ -48,54 +52,68 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	a, s := c.a, telemetry.NewScrape(out)
 	a.c.Collect(s)
-	s.Flag(readyDesc, a.c.Ready() == nil)
 	last := a.reloaded.Load()
 	s.Flag(reloadDesc, last.Error == "")
 	s.Gauge(reloadAtDesc, float64(last.Time.UnixMilli())/1e3)
-	s.Gauge(faultDesc, float64(len(a.c.Cluster().Faults())))
-	s.Gauge(infoDesc, 1, a.o.Name, a.o.Version, a.keyspace(nil).Level)
-	s.Gauge(limitDesc, float64(a.c.Settings().MemoryLimit))
-	a.collectCluster(s)
-	if shards := a.c.Shards(); shards != nil {
-		a.collectShards(s, shards)
-		s.Flag(diskFullDesc, a.c.DiskSpace().Err() != nil)
-		for _, d := range a.c.DiskSpace().Disks() {
-			s.Gauge(diskFreeDesc, float64(d.Free), d.Dir)
-			s.Gauge(diskKeepDesc, float64(d.Reserve), d.Dir)
-		}
+	st := a.c.Status(a.ctx, status.Request{Sections: status.WithSummary | status.WithRooms | status.WithReport})
+	own := st.Summary
+	s.Flag(readyDesc, own.Health == "")
+	s.Gauge(faultDesc, float64(len(own.Faults)))
+	s.Gauge(infoDesc, 1, own.Name, own.Version, own.Level)
+	s.Gauge(limitDesc, float64(own.MemoryLimit))
+	collectRouting(s, &own.Routing)
+	if own.Sharded && st.Report != nil {
+		collectReplicas(s, st.Report)
+	}
+	if cluster := a.c.Cluster(); cluster != nil {
+		collectCluster(s, own)
+		collectLinks(s, cluster)
+	}
+	if own.Open {
+		collectStorage(s, &own.Storage, st.Rooms)
 	}
 }
 
-// collectShards collects the metrics of replicas and backends.
-func (a *Server) collectShards(s *Scrape, shards []Shard) {
-	r := ReplicaStats(shards)
-	a.collectBuffers(s, &r)
-	s.Gauge(prefixesDesc, float64(r.Prefixes))
-	s.Gauge(itemsDesc, float64(r.Items))
-	s.Gauge(memoryDesc, float64(r.IndexBytes), "index")
-	s.Gauge(memoryDesc, float64(r.UsedBytes-r.IndexBytes), "values")
-	s.Gauge(storedDesc, float64(r.BackendBytes))
-	s.Gauge(capacityDesc, float64(r.Capacity))
-	for _, kind := range []room.Kind{room.Memory, room.Servers, room.Disk} {
-		s.Flag(evictingDesc, slices.ContainsFunc(shards, func(sh Shard) bool { return sh.Replica.Policy.EvictsFor(kind) }), kind.String())
+// collectStorage collects the metrics of replicas, backends and disks.
+func collectStorage(s *Scrape, st *status.Storage, rooms []status.Room) {
+	s.Gauge(prefixesDesc, float64(st.Prefixes))
+	s.Gauge(itemsDesc, float64(st.Items))
+	s.Gauge(memoryDesc, float64(st.IndexUsed), "index")
+	s.Gauge(memoryDesc, float64(st.MemoryUsed-st.IndexUsed), "values")
+	s.Gauge(storedDesc, float64(st.BackendUsed))
+	s.Gauge(capacityDesc, float64(st.BackendCapacity))
+	for _, limit := range []status.Limit{status.MemoryLimit, status.ServersLimit, status.DiskLimit} {
+		s.Flag(evictingDesc, slices.ContainsFunc(rooms, func(r status.Room) bool { return r.Limit == limit && r.Evicts }), string(limit))
 	}
-	s.Count(goneDesc, float64(r.Evicted), "evicted")
-	s.Count(goneDesc, float64(r.Expired), "expired")
-	s.Count(lostDesc, float64(r.Gone-r.Mismatched), "missing")
-	s.Count(lostDesc, float64(r.Mismatched), "stale")
-	if shards[0].remote() {
-		s.Count(damageDesc, float64(r.Damages))
-		s.Gauge(hotDesc, float64(r.HotBytes))
-		s.Count(hotReadsDesc, float64(r.HotHits), "hit")
-		s.Count(hotReadsDesc, float64(r.HotMisses), "miss")
-		s.Count(hotGoneDesc, float64(r.HotEvicted))
+	s.Count(goneDesc, float64(st.Evicted), "evicted")
+	s.Count(goneDesc, float64(st.Expired), "expired")
+	s.Count(lostDesc, float64(st.Missing), "missing")
+	s.Count(lostDesc, float64(st.Stale), "stale")
+	if e := st.External; e != nil {
+		s.Count(damageDesc, float64(e.Damages))
+		s.Gauge(hotDesc, float64(e.HotBytes))
+		s.Count(hotReadsDesc, float64(e.HotHits), "hit")
+		s.Count(hotReadsDesc, float64(e.HotMisses), "miss")
+		s.Count(hotGoneDesc, float64(e.HotEvicted))
 	}
-	for _, st := range backendStats(shards) {
-		s.Gauge(backendDesc, float64(st.Value), st.Name)
+	s.Gauge(spillDesc, float64(st.Spilled))
+	for _, b := range st.Buffers {
+		s.Gauge(bufferDesc, float64(b.Bytes), b.Name)
+		if b.Limit > 0 {
+			s.Gauge(bufferLimitDesc, float64(b.Limit), b.Name)
+		}
 	}
-	for _, server := range backendServers(shards) {
-		s.Flag(serverUpDesc, !server.Down, server.Addr)
-		s.Count(serverNoDesc, float64(server.Errors), server.Addr)
-		s.Histogram(serverDesc, (*Latencies)(&server.Latency.Buckets), server.Latency.Sum.Seconds(), server.Addr)
+	for _, stat := range st.BackendStats {
+		s.Gauge(backendDesc, float64(stat.Value), stat.Name)
+	}
+	for _, store := range st.Stores {
+		s.Flag(serverUpDesc, !store.Down, store.Server)
+		s.Count(serverNoDesc, float64(store.Errors), store.Server)
+		s.Histogram(serverDesc, (*Latencies)(store.Calls), store.Took.Seconds(), store.Server)
+	}
+	s.Flag(diskFullDesc, st.DiskFull)
+	for _, d := range st.Disks {
+		s.Gauge(diskFreeDesc, float64(d.Free), d.Dir)
+		s.Gauge(diskKeepDesc, float64(d.Reserve), d.Dir)
 	}
 }

@@ -20,23 +20,19 @@ import (
 	"github.com/attunekv/attune/internal/budget"
 )
 
-// Server is the admin API of one controller. Even without an admin address it answers peers ([Server.AnswerPeers]) and
-// `stats attune` ([Server.Stats]).
+// Server is the admin API of one controller. Even without an admin address it answers peers: see [Server.AnswerPeers].
 type Server struct {
 	o           Options
 	c           Controller
 	ctx         context.Context // ends with the controller
-	started     time.Time
-	samples     samples
 	reloaded    atomic.Pointer[reload]
 	watches     atomic.Int64 // clients of /watch
 	peerWatches atomic.Int64
 	tracing     sync.Mutex // held while a command is traced
 
-	http      *http.Server // nil until Serve
-	peers     *peerViews
-	observing sync.WaitGroup
-	serving   chan struct{} // closed when http has ended
+	http    *http.Server // nil until Serve
+	peers   *peerViews
+	serving chan struct{} // closed when http has ended
 	// using is held for reading while a handler uses the replica; it guards closed.
 	using  sync.RWMutex
 	closed bool
@@ -45,14 +41,12 @@ type Server struct {
 // New returns the admin API of c, which runs until ctx ends.
 func New(ctx context.Context, o Options, c Controller) *Server {
 	o.Budget = budget.OrDefault(o.Budget)
-	a := &Server{o: o, c: c, ctx: ctx, started: time.Now()}
-	a.samples.full = make(map[string]time.Time)
+	a := &Server{o: o, c: c, ctx: ctx}
 	a.Reloaded(nil)
 	return a
 }
 
-// Serve answers HTTP requests at ln until Close, and begins to observe the controller and its
-// peers.
+// Serve answers HTTP requests at ln until Close.
 func (a *Server) Serve(ln net.Listener) {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collector{a},
@@ -70,7 +64,6 @@ func (a *Server) Serve(ln net.Listener) {
 			a.o.Log.Error("admin server stopped; health checks and metrics are unavailable until a restart", zap.Error(err))
 		}
 	}()
-	a.observing.Go(a.observe)
 }
 
 func (a *Server) routes(registry *prometheus.Registry) http.Handler {
@@ -174,7 +167,6 @@ func (a *Server) Close() error {
 	if a.http == nil {
 		return nil
 	}
-	a.observing.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	err := a.http.Shutdown(ctx)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -196,7 +197,7 @@ func (f *feed) servingAt(ctx context.Context, s Sharding) map[int]uint64 {
 		}
 	}
 	for _, sh := range d.Shards {
-		i := slices.IndexFunc(sh.Replicas, func(r Replica) bool { return r.State == Serving || r.State == Leaving })
+		i := slices.IndexFunc(sh.Replicas, func(r status.Replica) bool { return r.State == status.CopyServing || r.State == status.CopyLeaving })
 		if i >= 0 && s.Local(sh.Shard) == nil {
 			at[sh.Shard] = peers[sh.Replicas[i].Controller]
 		}

@@ -1,13 +1,15 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
-	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/admin/web"
 	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
 )
 
 const (
@@ -21,10 +23,10 @@ const (
 
 // ClusterView is the response to /api/cluster.
 type ClusterView struct {
-	Asked   string         `json:"asked"` // the controller that served the request
-	Nodes   []web.PeerView `json:"nodes"`
-	Shards  *Placement     `json:"shards,omitempty"` // if there are several
-	Verdict health.Verdict `json:"verdict"`
+	Asked   string            `json:"asked"` // the controller that served the request
+	Nodes   []web.PeerView    `json:"nodes"`
+	Shards  *status.Placement `json:"shards,omitempty"` // if there are several
+	Verdict health.Verdict    `json:"verdict"`
 	// KeysNeedToken tells the page to ask its user for the admin token before it requests keys.
 	KeysNeedToken bool `json:"keys_need_token,omitempty"`
 }
@@ -33,17 +35,17 @@ type ClusterView struct {
 type peerViews struct {
 	a *Server
 
-	mu    sync.Mutex // held while peers are asked; it guards what follows
-	peers *web.Peers
-	body  []byte
-	made  time.Time
+	mu   sync.Mutex           // held while peers are asked; it guards what follows
+	last map[string]*web.View // the last view of each member, by name
+	body []byte
+	made time.Time
 
 	stop     context.CancelFunc
 	remember sync.WaitGroup
 }
 
 func newPeerViews(a *Server) *peerViews {
-	p := &peerViews{a: a, peers: web.NewPeers(web.PeerOptions{TLS: a.o.PeerTLS, RequireTLS: a.o.RequireTLS, Net: a.o.Net, Token: a.readToken})}
+	p := &peerViews{a: a}
 	ctx, stop := context.WithCancel(context.Background())
 	p.stop = stop
 	p.remember.Go(func() {
@@ -63,21 +65,13 @@ func newPeerViews(a *Server) *peerViews {
 	return p
 }
 
-// readToken returns the token that peers require for reading; empty if there is none.
-func (a *Server) readToken() (string, error) {
-	file := a.c.Settings().ReadTokenFile
-	if file == "" {
-		return "", nil
-	}
-	return ReadToken(file)
-}
-
 // close must not be called concurrently with view.
 func (p *peerViews) close() {
 	p.stop()
 	p.remember.Wait()
-	p.peers.Close()
 }
+
+var errNoView = errors.New("it runs an earlier release, whose figures are on its own page")
 
 // view returns the encoded status of all members.
 func (p *peerViews) view() []byte {
@@ -86,24 +80,19 @@ func (p *peerViews) view() []byte {
 	if time.Since(p.made) < viewAge {
 		return p.body
 	}
-	members := []cluster.Member{{Name: p.a.o.Name, Self: true}}
-	if c := p.a.c.Cluster(); c != nil {
-		members = c.Members()
-	}
-	all := ClusterView{Asked: p.a.o.Name, KeysNeedToken: p.a.c.Settings().TokenFile != ""}
-	own := p.a.view()
 	// Several requests may wait for this view, so it does not use the context of any one request.
-	ctx, cancel := context.WithTimeout(p.a.ctx, web.PeerTimeout)
-	defer cancel()
-	var asking sync.WaitGroup
-	if s := p.a.c.Sharding(); s != nil {
-		asking.Go(func() { all.Shards, _ = s.Placement(ctx) }) // a missing map shows up in the health
+	s := p.a.c.Survey(p.a.ctx, viewSections|health.Needs)
+	all := ClusterView{Asked: p.a.o.Name, Shards: s.Placement, Verdict: health.Judge(&s.Cluster), KeysNeedToken: p.a.c.Settings().TokenFile != ""}
+	last := make(map[string]*web.View)
+	for _, r := range s.Responses {
+		v := web.PeerView{Name: r.Name, View: web.ViewOf(r.Controller)}
+		if v.View == nil {
+			v.Error, v.Last = status.Printable(cmp.Or(r.Err, errNoView).Error()), p.last[r.Name]
+		}
+		last[r.Name] = cmp.Or(v.View, v.Last)
+		all.Nodes = append(all.Nodes, v)
 	}
-	if verdict := p.a.o.Verdict; verdict != nil {
-		asking.Go(func() { all.Verdict = verdict() })
-	}
-	all.Nodes = p.peers.Views(ctx, members, &own)
-	asking.Wait()
+	p.last = last
 	p.body, p.made = encode(all), time.Now()
 	return p.body
 }

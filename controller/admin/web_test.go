@@ -4,30 +4,28 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"testing"
 	"time"
 
-	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
-
 	"github.com/attunekv/attune/consistency"
-	"github.com/attunekv/attune/controller/admin/web"
+	"github.com/attunekv/attune/controller/telemetry"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // A view is compressed to a fraction of its size, for clients that accept that.
 func TestViewsAreCompressed(t *testing.T) {
-	a, _ := start(t, consistency.Eventual)
-	url := serve(t, a)
-	log := zap.New(a.o.Events.Keep(zapcore.NewNopCore()))
+	a, f := start(t, consistency.Eventual)
+	var ring telemetry.Samples
 	for i := range 180 { // a page that has been up for long
 		at := time.Unix(int64(1_795_288_800+5*i), 0)
-		f := figuresOf(&counted{at: at}, &counted{at: at.Add(5 * time.Second)})
-		f[web.Reads], f[web.ReadP50] = web.Figure(1000+i*i%97), web.Figure(i%13)
-		a.samples.ring.Add(at, f)
-		log.Info("raft state changed", zap.Int("term", i))
+		ring.Add(at, telemetry.Sample{telemetry.Reads: status.Figure(1000 + i*i%97), telemetry.ReadP50: status.Figure(i % 13)})
+		f.history.Events = append(f.history.Events, status.Event{Time: at, Text: fmt.Sprint("raft state changed; term ", i)})
 	}
+	f.history.SampledAt, f.history.Samples = ring.Columns()
+	url := serve(t, a)
 	for _, path := range []string{"/api/node", "/api/cluster"} {
 		size := func(accepts string) (int, []byte) {
 			req, err := http.NewRequest(http.MethodGet, url+path, nil)

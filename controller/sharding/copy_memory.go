@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
@@ -67,7 +68,7 @@ type copyRoom struct {
 	neighbours replicaSet // those of all that share the backend of the source
 	keyBytes   float64    // the mean length of the keys of the source
 
-	goal   size // at which the source fits beside its copies
+	goal   status.Size // at which the source fits beside its copies
 	goalAt time.Time
 }
 
@@ -97,15 +98,15 @@ func (c *copyRoom) serversCapacity() int64 {
 // localForecast returns the forecast for a cluster whose controllers and shards are all like the local ones.
 func (c *copyRoom) localForecast() *forecast {
 	conf := c.env.InUse()
-	f := &forecast{change: c.change, conf: conf, controllers: make(map[string]inventory)}
-	limits := inventory{MemoryLimit: conf.MemoryLimit, Capacities: map[string]int64{c.from.Backend: c.serversCapacity()}}
+	f := &forecast{change: c.change, conf: conf, controllers: make(map[string]status.Inventory)}
+	limits := status.Inventory{MemoryLimit: conf.MemoryLimit, Capacities: map[string]int64{c.from.Backend: c.serversCapacity()}}
 	for _, holder := range slices.Concat(c.before.Controllers(), c.after.Controllers()) {
 		f.controllers[holder.Name] = limits
 	}
 	f.setStocks(c.stocks())
 	f.copies = f.stocks[c.from.Prefix]
 	f.copies.Keys = c.keyBytes * f.copies.Items
-	f.copies.Memory = f.copies.memoryIn(external(conf, c.to), c.storage.Backends[c.to.Backend].Fleet() != nil)
+	f.copies.Memory = memoryIn(f.copies, external(conf, c.to), c.storage.Backends[c.to.Backend].Fleet() != nil)
 	return f
 }
 

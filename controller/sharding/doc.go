@@ -27,14 +27,15 @@
 //
 // A [Set] holds the shards of a controller, whether the cluster has one shard or several:
 //
-//	set.go              opens the one shard, or the Manager of several
-//	common.go           the dependencies of the Manager
-//	stop.go             hands over last copies before a stop
-//	health.go           whether the controller is ready
-//	outage.go           whether it can serve nothing at all
-//	admin.go            the operations of the admin API
-//	metrics.go          the metrics
-//	keyspace_report.go  the reports by keyspace
+//	set.go         opens the one shard, or the Manager of several
+//	common.go      the dependencies of the Manager
+//	local.go       lists the open shards, and keeps the counters of closed ones
+//	peer_rooms.go  follows the memory and the servers that peers have
+//	stop.go        hands over last copies before a stop
+//	health.go      whether the controller is ready
+//	outage.go      whether it can serve nothing at all
+//	operations.go  what operators can do
+//	placement.go   the reports of all controllers, by shard and by keyspace
 //
 // The map also changes for other reasons than a move:
 //

@@ -7,12 +7,12 @@ import (
 	"net"
 
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // Estimate returns what a change would evict, or why it would be refused. It changes nothing.
-func (set *Set) Estimate(ctx context.Context, q admin.Change) (e admin.Estimate, err error) {
+func (set *Set) Estimate(ctx context.Context, q status.Change) (e status.Estimate, err error) {
 	conf, err := set.configWith(q.Shards, q.Replicas)
 	if err != nil {
 		return e, err
@@ -39,7 +39,7 @@ func (set *Set) Estimate(ctx context.Context, q admin.Change) (e admin.Estimate,
 		return e, err
 	}
 	next.Replicas = cmp.Or(q.Replicas, next.Replicas)
-	f, err := set.stocktaker().forecast(ctx, changeTo(m, next))
+	f, err := set.stocktaker().forecast(ctx, set.own, changeTo(m, next))
 	if err != nil {
 		return e, err
 	}
@@ -53,7 +53,7 @@ func (pl *planner) preview(ctx context.Context, prefix string, edit tableEdit) (
 	}
 	m, _, err = pl.readMap()
 	if err != nil || m == nil {
-		return nil, nil, cmp.Or(err, errNoMap)
+		return nil, nil, cmp.Or(err, ErrNoMap)
 	}
 	if edit == nil {
 		return m, new(*m), nil
@@ -63,7 +63,7 @@ func (pl *planner) preview(ctx context.Context, prefix string, edit tableEdit) (
 }
 
 // estimateUndivided is Estimate for a cluster without a map. A change of a keyspace needs a resharding first.
-func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q admin.Change, edit tableEdit) (e admin.Estimate, err error) {
+func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q status.Change, edit tableEdit) (e status.Estimate, err error) {
 	if edit == nil {
 		return e, errOneShard
 	}
@@ -71,7 +71,7 @@ func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q ad
 	if err != nil {
 		return e, err
 	}
-	first, err := set.stocktaker().forecast(ctx, a.change())
+	first, err := set.stocktaker().forecast(ctx, set.own, a.change())
 	if err != nil {
 		return e, err
 	}
@@ -87,7 +87,7 @@ func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q ad
 	if err != nil {
 		return e, err
 	}
-	second, err := set.stocktaker().forecast(ctx, changeTo(divided, next))
+	second, err := set.stocktaker().forecast(ctx, set.own, changeTo(divided, next))
 	if err != nil {
 		return e, err
 	}
@@ -97,16 +97,16 @@ func (set *Set) estimateUndivided(ctx context.Context, conf *config.Config, q ad
 	}
 	items, evicted := first.evictions()
 	kept := 1 - evicted/max(items, 1)
-	second.stocks[""], second.copies = second.stocks[""].times(kept), second.copies.times(kept)
+	second.stocks[""], second.copies = second.stocks[""].Times(kept), second.copies.Times(kept)
 	e = second.estimate(ctx)
 	e.Items, e.Evicted = int64(items), e.Evicted+int64(evicted)
 	return e, nil
 }
 
 // estimate describes the forecast for operators.
-func (f *forecast) estimate(ctx context.Context) admin.Estimate {
+func (f *forecast) estimate(ctx context.Context) status.Estimate {
 	items, evicted := f.evictions()
-	e := admin.Estimate{Items: int64(items), Evicted: int64(evicted), Partial: f.partial}
+	e := status.Estimate{Items: int64(items), Evicted: int64(evicted), Partial: f.partial}
 	if f.to == nil || f.to.ClientHashing == nil {
 		return e
 	}

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -24,7 +24,7 @@ const (
 
 // sample is the response to wire.CallSample.
 type sample struct {
-	Listen []string `json:"listen"` // the same as report.Listen
+	Listen []string `json:"listen"` // the same as [status.Report.Listen]
 	Keys   [][]byte `json:"keys"`
 }
 
@@ -33,10 +33,10 @@ func (mgr *Manager) serveSample(context.Context, struct{}) (sample, error) {
 }
 
 // fit collects the samples of all controllers that respond, and finds the hashing that fits them best.
-func (mgr *Manager) fit(ctx context.Context) (*admin.Fit, error) {
+func (mgr *Manager) fit(ctx context.Context) (*status.Fit, error) {
 	table := mgr.table()
 	if table.Map == nil {
-		return nil, errNoMap
+		return nil, ErrNoMap
 	}
 	members := peers.LiveMembers(mgr.c)
 	asking, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -152,9 +152,9 @@ func (f *fitting) best() (best *clienthash.Hashing, most int) {
 }
 
 // result describes the best hashing for operators. hasTag reports whether only a part of a key selects its shard.
-func (f *fitting) result(hasTag func(key []byte) bool) *admin.Fit {
+func (f *fitting) result(hasTag func(key []byte) bool) *status.Fit {
 	keys := slices.Concat(slices.Collect(maps.Values(f.keys))...)
-	fit := &admin.Fit{Keys: len(keys)}
+	fit := &status.Fit{Keys: len(keys)}
 	if fit.Keys < leastSample {
 		fit.Summary = fmt.Sprintf("Too few different keys have arrived to tell how clients hash: %d of at least %d.", fit.Keys, leastSample)
 		return fit

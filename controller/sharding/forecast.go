@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/policy"
@@ -48,9 +49,9 @@ func (ch *change) replaces() bool { return ch.from != nil && ch.from.Prefix == c
 type forecast struct {
 	change
 	conf        *config.Config
-	controllers map[string]inventory // by name
-	stocks      map[string]stock     // of the keyspaces before the change, by prefix
-	copies      stock
+	controllers map[string]status.Inventory // by name
+	stocks      map[string]status.Stock     // of the keyspaces before the change, by prefix
+	copies      status.Stock
 	partial     bool // some of this is a guess
 }
 
@@ -157,14 +158,14 @@ func (f *forecast) demandOf(space *placement.Space, controller string, of resour
 		d.slack = float64(index.Slack) * float64(f.after.HeldOf(space, controller))
 	}
 	if !f.adds() && of.kind != room.Disk { // a disk may exceed its size during a migration
-		keys := stock{Memory: f.copies.Keys + keyOverhead*f.copies.Items} // in the copier
-		d.source = f.local(f.stocks[f.from.Prefix].plus(keys), f.before, f.from, controller, of)
+		keys := status.Stock{Memory: f.copies.Keys + keyOverhead*f.copies.Items} // in the copier
+		d.source = f.local(f.stocks[f.from.Prefix].Plus(keys), f.before, f.from, controller, of)
 	}
 	return d
 }
 
 // local returns the bytes of a resource that a controller needs for its part of the stock of a keyspace.
-func (f *forecast) local(s stock, m *placement.Map, space *placement.Space, controller string, of resource) float64 {
+func (f *forecast) local(s status.Stock, m *placement.Map, space *placement.Space, controller string, of resource) float64 {
 	part := float64(m.HeldOf(space, controller)) / float64(space.ShardCount())
 	if wanted := m.Wanted(space.First); wanted > len(m.Shards[space.First-1].Assignments) { // the planner will add replicas
 		part = max(part, min(float64(wanted)/float64(len(f.controllers)), 1))
@@ -276,7 +277,7 @@ func (f *forecast) shareThatFits() int {
 	}
 	after, trial := *f.after, *f
 	after.Spaces = slices.Clone(after.Spaces)
-	trial.change, trial.copies = copying(f.before, &after, f.prefix), f.copies.times(1+1.0/copyMargin)
+	trial.change, trial.copies = copying(f.before, &after, f.prefix), f.copies.Times(1+1.0/copyMargin)
 	const step = 5
 	for trial.to.Memory = step; trial.to.Memory < 100 && after.Spaces.Table().Check() == nil; trial.to.Memory += step {
 		if d, _ := trial.misfit(); d == nil {

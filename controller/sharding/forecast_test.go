@@ -7,13 +7,14 @@ import (
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // The keyspace k: has half of 100 MiB of memory, and of 100 MiB of servers. The backend small has 30 MiB.
 func TestForecastRefusesCopiesThatCannotFit(t *testing.T) {
 	const mib = 1 << 20
 	conf := &config.Config{Backend: "memcached://a:1", KeyspaceBackends: map[string]string{"small": "memcached://b:1"}}
-	limits := inventory{MemoryLimit: 100 * mib, Capacities: map[string]int64{"": 100 * mib, "small": 30 * mib}}
+	limits := status.Inventory{MemoryLimit: 100 * mib, Capacities: map[string]int64{"": 100 * mib, "small": 30 * mib}}
 	cs := []placement.Controller{{Name: "n1", ID: 1, Alive: true, AcceptsReplicas: true}}
 	mapWith := func(options string) *placement.Map {
 		k := keyspace.Keyspace{Prefix: "k:", Memory: 50}
@@ -35,10 +36,10 @@ func TestForecastRefusesCopiesThatCannotFit(t *testing.T) {
 		{"", "backend=embedded eviction=none", 45, true},
 		{"", "backend=embedded eviction=none", 55, false},
 	} {
-		items := stock{Items: 1000, Data: c.mibs * mib, Memory: mib, Backend: c.mibs * mib}
+		items := status.Stock{Items: 1000, Data: c.mibs * mib, Memory: mib, Backend: c.mibs * mib}
 		f := forecast{
 			change: copying(mapWith(c.before), mapWith(c.after), "k:"), conf: conf,
-			controllers: map[string]inventory{"n1": limits}, stocks: map[string]stock{"k:": items}, copies: items,
+			controllers: map[string]status.Inventory{"n1": limits}, stocks: map[string]status.Stock{"k:": items}, copies: items,
 		}
 		if !external(conf, f.to) {
 			f.copies.Memory += items.Data

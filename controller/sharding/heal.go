@@ -10,7 +10,6 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
-	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
 )
 
@@ -96,18 +95,4 @@ func (mgr *Manager) advice() string {
 		}
 	}
 	return ""
-}
-
-// Advice returns what an operator must do if restarts have cost one of several shards, or their map, the quorum.
-// Otherwise it returns "". It asks the controllers that respond.
-func (set *Set) Advice(ctx context.Context) (advice string) {
-	mgr := set.manager.Load()
-	if mgr == nil {
-		return ""
-	}
-	silent := func(m cluster.Member) bool { return !m.Self && !mgr.c.Responds(m.ID) }
-	for _, r := range mgr.planner.reports(ctx, slices.DeleteFunc(peers.LiveMembers(mgr.c), silent)) {
-		advice = max(advice, r.Advice)
-	}
-	return advice
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/attunekv/attune/cluster"
@@ -51,10 +53,10 @@ func (mgr *Manager) mayServe(sh *shard.Shard) bool { return mgr.checked || sh.Go
 func (mgr *Manager) health() error {
 	shardMap := mgr.table().Map
 	if shardMap == nil || mgr.refused != nil {
-		return errNoMap
+		return ErrNoMap
 	}
 	if !mgr.checked && !slices.ContainsFunc(shardMap.Spaces, func(s placement.Space) bool { return s.Gossips() }) {
-		return errNoMap
+		return ErrNoMap
 	}
 	if !mgr.wasReady {
 		if err := mgr.starting(shardMap); err != nil {
@@ -97,6 +99,25 @@ func (mgr *Manager) unserved(shardMap *placement.Map) (bad int, err error) {
 		why = errors.New(advice)
 	}
 	return bad, fmt.Errorf("%d of the %d shards are not served: %w", bad, len(numbers), why)
+}
+
+// withKeyspaces adds to err the keyspaces that have a shard whose commands fail here.
+func (mgr *Manager) withKeyspaces(shardMap *placement.Map, err error) error {
+	members := mgr.membersByID()
+	fails := func(number int) bool { return mgr.reachShard(shardMap, number, members) != nil }
+	var names []string
+	for _, space := range shardMap.Spaces {
+		if slices.ContainsFunc(space.Numbers(), fails) {
+			names = append(names, strconv.Quote(space.Prefix))
+		}
+	}
+	switch len(names) {
+	case 0:
+		return err
+	case 1:
+		return fmt.Errorf("keyspace %s fails: %w", names[0], err)
+	}
+	return fmt.Errorf("keyspaces %s fail: %w", strings.Join(names, ", "), err)
 }
 
 func (mgr *Manager) membersByID() map[uint64]cluster.Member {

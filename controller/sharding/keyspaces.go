@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // This file applies an operator's changes to the keyspace table, and advances migrations.
@@ -49,7 +50,7 @@ func (pl *planner) tryChange(ctx context.Context, prefix string, edit tableEdit)
 		if err != nil || next.Migration == nil {
 			return next, err
 		}
-		f, err := pl.stocktaker.forecast(ctx, changeTo(m, next))
+		f, err := pl.stocktaker.forecast(ctx, pl.own, changeTo(m, next))
 		if err != nil {
 			return nil, err
 		}
@@ -78,11 +79,13 @@ func (pl *planner) planChange(ctx context.Context, m *placement.Map, prefix stri
 }
 
 // participants returns the controllers that would take part in a migration, and an error if no migration can begin now.
-func (pl *planner) participants(m *placement.Map, reports map[uint64]report) (cs []placement.Controller, err error) {
+func (pl *planner) participants(m *placement.Map, reports map[uint64]status.Report) (cs []placement.Controller, err error) {
 	complete := !m.Moving() && len(m.Leaving) == 0
 	for i, sh := range m.Shards { // no shard is repaired during a migration
 		complete = complete && len(sh.Assignments) >= min(m.Wanted(i+1), len(reports)) &&
-			!slices.ContainsFunc(sh.Assignments, func(s placement.Assignment) bool { return reports[s.ID].of(i+1, s).State != placement.Serving })
+			!slices.ContainsFunc(sh.Assignments, func(s placement.Assignment) bool {
+				return reports[s.ID].Of(i+1, s.Incarnation).State != placement.Serving
+			})
 	}
 	if !complete {
 		err = errShardsMoving
@@ -118,7 +121,7 @@ func (pl *planner) members(m *placement.Map) map[uint64]string {
 
 // advance moves the migration to its next step once all controllers have completed the current one. It ends the
 // migration after the last step, or after a failure. The item is the one from which m was read.
-func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]report, seen presences) error {
+func (pl *planner) advance(m *placement.Map, it attune.Item, reports map[uint64]status.Report, seen presences) error {
 	mig, allDone := m.Migration, true
 	var failed error
 	all := pl.members(m)

@@ -74,7 +74,7 @@ func (mgr *Manager) userOf(of resource, m *placement.Map, space *placement.Space
 		switch of.kind {
 		case room.Memory:
 			member.Size, s.Share = mgr.conf.MemoryLimit, float64(memory)/float64(len(local))
-			member.Granted = mgr.offers.lowest(rep, m.Shards[rep.number-1].Assignments)
+			member.Granted = mgr.rooms.lowestOffer(rep, m.Shards[rep.number-1].Assignments)
 		case room.Disk:
 			member.Size = kvadapter.PebbleCapacity(mgr.conf.Backends()[of.backend], s.Share)
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -17,7 +16,6 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
@@ -25,7 +23,6 @@ import (
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/kvadapter"
-	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/room"
 )
 
@@ -42,7 +39,8 @@ const (
 	mapKey = shard.Reserved + "shards"
 )
 
-var errNoMap = errors.New("waiting for the map of shards")
+// ErrNoMap is returned until a controller with several shards has their map. The caller may retry.
+var ErrNoMap = errors.New("waiting for the map of shards")
 
 // Manager manages this controller's replicas in a sharded cluster. A [placement.Map] assigns them. The
 // map is an item of the metadata group: a small shard without client keys, which every controller
@@ -52,7 +50,7 @@ type Manager struct {
 	planner   planner
 	meta      *shard.Shard
 	admission cluster.Admission
-	published atomic.Pointer[[]admin.Shard] // the local shards, for the admin API
+	published atomic.Pointer[Local]
 	// live is false during a resharding, while clients still use the old shard.
 	live atomic.Bool
 	// current is set once the local metadata group has caught up with its leader. A map from disk may list
@@ -77,11 +75,11 @@ type Manager struct {
 	migration  *migration            // the newest; nil before the first
 	refilled   int64                 // the last measure of progress in refilling; refilledAt is when it changed
 	refilledAt time.Time
-	past       replica.Stats      // counters of retired replicas
+	past       Counters           // of retired replicas
 	unswept    map[string]float64 // by the name of a backend: the fraction of its servers that closed replicas still take
 	pools      map[resource]*room.Pool
 
-	offers  peerOffers
+	rooms   *peerRooms
 	sweeper sweeper
 	leaving sync.Once
 	opening chan struct{}      // semaphore of capacity maxOpening
@@ -93,7 +91,8 @@ type Manager struct {
 // openManager opens the metadata group, and starts the loops that open the shards assigned to this controller. The
 // metadata group gets its port from openCluster. If this controller is already a member of the cluster, the parameter
 // as identifies its replica of the metadata group; otherwise that parameter is nil.
-func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gate, f bootstrap, as *cluster.Replica, openCluster shard.PortOpener) (*Manager, error) {
+func (set *Set) openManager(ctx context.Context, f bootstrap, as *cluster.Replica, openCluster shard.PortOpener) (*Manager, error) {
+	e, st, g := set.env, set.storage, set.gate
 	backend, err := kvadapter.Open("embedded")
 	if err != nil {
 		return nil, err
@@ -113,26 +112,19 @@ func openManager(ctx context.Context, e *env.Env, st *shardStorage, g *route.Gat
 	mgr := &Manager{
 		sweeper: sweeper{deleting: make(chan struct{}, 1)},
 		common:  common{env: e, c: c, id: c.ID(), gate: g, storage: st},
-		meta:    sh, admission: sh.Group.Admission(),
+		meta:    sh, admission: sh.Group.Admission(), rooms: &set.rooms,
 		replicas: make(map[int]*localReplica), unswept: make(map[string]float64),
 		cleaned: make(map[int]bool), removing: make(map[int]bool),
 		opening: make(chan struct{}, maxOpening), ready: make(chan struct{}), pools: make(map[resource]*room.Pool),
 	}
 	mgr.ctx, mgr.cancel = context.WithCancel(e.Ctx)
-	mgr.planner = planner{env: e, ctx: mgr.ctx, c: c, id: mgr.id, meta: sh, ownReport: mgr.serveReport, matcher: newMatcher(net.DefaultResolver.LookupHost)}
-	mgr.planner.stocktaker = stocktaker{e, g, st}
+	mgr.planner = planner{env: e, ctx: mgr.ctx, c: c, id: mgr.id, meta: sh, own: set.own, matcher: newMatcher(net.DefaultResolver.LookupHost)}
+	mgr.planner.stocktaker = set.stocktaker()
 	mgr.router = route.NewRouter(mgr.ctx, e, sh)
-	mgr.offers.of = make(map[uint64]*peerOffer)
 	mgr.publishShards()
-	peers.HandleJSON(c, wire.CallReport, mgr.serveReport)
+	set.newest.Store(mgr)
 	peers.HandleJSON(c, wire.CallRename, mgr.planner.serveRename)
-	peers.HandleJSON(c, wire.CallOffers, mgr.serveOffers)
 	peers.HandleJSON(c, wire.CallSample, mgr.serveSample)
-	mgr.loops.Go(func() {
-		for env.Sleep(mgr.ctx, offersEvery) {
-			mgr.requestOffers()
-		}
-	})
 	mgr.loops.Go(func() {
 		for env.Sleep(mgr.ctx, mgr.pace(reconcileEvery)) {
 			mgr.reconcile()
@@ -290,25 +282,6 @@ func (mgr *Manager) follow(shardMap *placement.Map) {
 
 func (mgr *Manager) pace(usual time.Duration) time.Duration {
 	return pace(mgr.table().Map, mgr.gate, usual)
-}
-
-// publishShards publishes the local shards to the admin API.
-func (mgr *Manager) publishShards() {
-	all := []admin.Shard{*adminView(mgr.meta)}
-	all[0].Common = &admin.Common{Past: mgr.past}
-	for _, name := range slices.Sorted(maps.Keys(mgr.storage.Backends)) {
-		d, b := all[0].Common, mgr.storage.Backends[name]
-		d.External = d.External || b.External()
-		if b.Fleet() != nil {
-			d.Fleets = append(d.Fleets, b.Fleet())
-		}
-	}
-	for _, number := range slices.Sorted(maps.Keys(mgr.replicas)) {
-		if rep := mgr.replicas[number]; rep.sh != nil {
-			all = append(all, *adminView(rep.sh))
-		}
-	}
-	mgr.published.Store(&all)
 }
 
 // close closes all replicas, and then the metadata group.

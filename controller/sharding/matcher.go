@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/status"
 )
 
 const (
@@ -72,7 +73,7 @@ func newMatcher(lookUp func(ctx context.Context, host string) ([]string, error))
 }
 
 // setServers sets the field Servers of each controller in cs, from the server lists of all keyspaces in t.
-func (m *matcher) setServers(ctx context.Context, t keyspace.Table, cs []placement.Controller, reports map[uint64]report) {
+func (m *matcher) setServers(ctx context.Context, t keyspace.Table, cs []placement.Controller, reports map[uint64]status.Report) {
 	all := make(listeners)
 	for _, c := range cs {
 		all[c.Name] = reports[c.ID].Listen

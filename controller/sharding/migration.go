@@ -19,6 +19,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // Keys migrate when a keyspace is added or removed, or gets another level, backend or number of
@@ -67,17 +68,6 @@ type migration struct {
 	err     error
 }
 
-// migrationReport is a controller's progress in a migration.
-type migrationReport struct {
-	ID        uint64        `json:"id"`
-	Done      int           `json:"done"` // the number of completed steps
-	Copied    int64         `json:"copied"`
-	Skipped   int64         `json:"skipped,omitempty"`
-	Evicted   int64         `json:"evicted,omitempty"`    // by the shards whose first holder it is; release 9097e16 knows only this
-	EvictedOf map[int]int64 `json:"evicted_of,omitempty"` // by shard
-	Error     string        `json:"error,omitempty"`
-}
-
 // newMigration prepares the migration of shardMap. If this process missed its beginning, it holds the
 // commands for the keys at once.
 func newMigration(mgr *common, shardMap *placement.Map) *migration {
@@ -118,7 +108,7 @@ func pace(shardMap *placement.Map, g *route.Gate, usual time.Duration) time.Dura
 	return reconcileEvery / 2
 }
 
-func (m *migration) report() (r migrationReport) {
+func (m *migration) report() (r status.MigrationReport) {
 	if m == nil {
 		return r
 	}

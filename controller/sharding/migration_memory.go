@@ -7,6 +7,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
 )
@@ -108,7 +109,7 @@ func (m *migration) countEvictions() {
 
 // evictedBy returns how many items a migration has evicted. Each holder counts those of a shard, as the migration may have
 // failed for the death of another.
-func evictedBy(id uint64, reports map[uint64]report) int64 {
+func evictedBy(id uint64, reports map[uint64]status.Report) int64 {
 	var byFirstHolders, byAny int64
 	shards := make(map[int]int64)
 	for _, r := range reports {

@@ -18,7 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/loss"
-	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -50,7 +50,7 @@ type planner struct {
 	c          *cluster.Cluster
 	id         uint64 // of this controller
 	meta       *shard.Shard
-	ownReport  func(context.Context, struct{}) (report, error)
+	own        peers.Describe
 	matcher    *matcher
 	stocktaker stocktaker
 }
@@ -105,7 +105,7 @@ func (pl *planner) newestMap(ctx context.Context) (*placement.Map, error) {
 	}
 	m, _, err := pl.readMap()
 	if m == nil {
-		return nil, cmp.Or(err, errNoMap)
+		return nil, cmp.Or(err, ErrNoMap)
 	}
 	return m, nil
 }
@@ -114,11 +114,10 @@ func (pl *planner) newestMap(ctx context.Context) (*placement.Map, error) {
 const reportTimeout = time.Second
 
 // reports requests a report from each of members, and returns the reports that arrive in time, by controller id.
-func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[uint64]report {
+func (pl *planner) reports(ctx context.Context, members []cluster.Member) map[uint64]status.Report {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	all, _ := peers.CallAll(ctx, pl.c, members, wire.CallReport, pl.ownReport, struct{}{})
-	return all
+	return reportsIn(pl.own.AskAll(ctx, pl.c, members, status.Request{Sections: status.WithReport}))
 }
 
 // decide updates the shard map on membership changes, if this controller leads the metadata group. live is the value of
@@ -158,7 +157,7 @@ func (pl *planner) rebalance(f bootstrap, seen presences, live bool) error {
 	}
 	pl.removeReplaced(cs)
 	pl.matcher.setServers(pl.ctx, m.Spaces.Table(), cs, reports)
-	next := m.Next(cs, func(shard int, s placement.Assignment) placement.State { return reports[s.ID].stateIn(m, shard, s) }, pl.c.WallClock().UnixMilli())
+	next := m.Next(cs, func(shard int, s placement.Assignment) placement.State { return stateIn(reports[s.ID], m, shard, s) }, pl.c.WallClock().UnixMilli())
 	if next == m {
 		return nil
 	}
@@ -207,7 +206,7 @@ func (pl *planner) logChanges(m, next *placement.Map) {
 
 // controllers lists, as input for placement, the controllers in gossip, the map or the metadata group.
 // Gossip alone is not enough: it drops absent members, and has no record of them after a restart.
-func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uint64]report) (cs []placement.Controller) {
+func (pl *planner) controllers(seen presences, m *placement.Map, reports map[uint64]status.Report) (cs []placement.Controller) {
 	patience := pl.env.Config.ReplaceAfter
 	add := func(name string, id uint64) {
 		if slices.ContainsFunc(cs, func(c placement.Controller) bool { return c.Name == name }) {
@@ -263,7 +262,7 @@ func (pl *planner) update(ctx context.Context, edit func(*placement.Map) (*place
 	for {
 		m, it, err := pl.readMap()
 		if err != nil || m == nil {
-			return cmp.Or(err, errNoMap)
+			return cmp.Or(err, ErrNoMap)
 		}
 		m, err = edit(m)
 		if err != nil {
@@ -286,8 +285,8 @@ func (pl *planner) store(ctx context.Context, m *placement.Map, was attune.Item)
 	if was.Version != 0 {
 		op.Verb, op.Mode, op.Compare = attune.Set, attune.IfCAS, was.CAS
 	}
-	status, err := pl.meta.Do(ctx, op)
-	if err == nil && status != attune.Stored {
+	result, err := pl.meta.Do(ctx, op)
+	if err == nil && result != attune.Stored {
 		return errMapChanged
 	}
 	return err

@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/wire"
 )
 
@@ -60,7 +61,7 @@ func (pl *planner) recover(ctx context.Context) (string, error) {
 
 // survivorOf returns the id of the controller that has the most complete replica of a group, or 0 if no replica has the
 // data. replicas is by controller id. lost is false if the group may have a quorum.
-func survivorOf(replicas map[uint64]replicaReport) (id uint64, lost bool) {
+func survivorOf(replicas map[uint64]status.ReplicaReport) (id uint64, lost bool) {
 	for _, of := range slices.Sorted(maps.Keys(replicas)) { // all controllers must choose the same one
 		h, best := replicas[of], replicas[id]
 		switch {
@@ -97,13 +98,14 @@ func (pl *planner) recoverMeta(ctx context.Context) (done []string, err error) {
 // group may have a quorum.
 func (pl *planner) metaSurvivor(ctx context.Context) (members []cluster.Member, survivor uint64, err error) {
 	members = peers.LiveMembers(pl.c)
-	reports, err := peers.CallAll(ctx, pl.c, members, wire.CallReport, pl.ownReport, struct{}{})
-	if err != nil {
-		return nil, 0, fmt.Errorf("not executed: a live controller does not respond: %w", err)
-	}
-	replicas := make(map[uint64]replicaReport)
-	for id, r := range reports {
-		replicas[id] = r.Meta
+	responses := pl.own.AskAll(ctx, pl.c, members, status.Request{Sections: status.WithReport})
+	replicas := make(map[uint64]status.ReplicaReport)
+	for _, m := range members {
+		r := responses[m.ID]
+		if r.Report == nil {
+			return nil, 0, fmt.Errorf("not executed: a live controller does not respond: %s: %w", m.Name, cmp.Or(r.Err, ErrNoMap))
+		}
+		replicas[m.ID] = r.Report.Meta
 	}
 	survivor, lost := survivorOf(replicas)
 	if lost && survivor == 0 {
@@ -150,7 +152,7 @@ func (pl *planner) recoverShards(ctx context.Context, recovered map[int]bool) (d
 	}
 	m, it, err := pl.readMap()
 	if err != nil || m == nil {
-		return nil, false, cmp.Or(err, errNoMap)
+		return nil, false, cmp.Or(err, ErrNoMap)
 	}
 	live := peers.LiveMembers(pl.c)
 	reports := pl.reports(ctx, live)
@@ -163,11 +165,11 @@ func (pl *planner) recoverShards(ctx context.Context, recovered map[int]bool) (d
 		if space == nil {
 			continue
 		}
-		replicas, assignments := make(map[uint64]replicaReport), make(map[uint64]placement.Assignment)
+		replicas, assignments := make(map[uint64]status.ReplicaReport), make(map[uint64]placement.Assignment)
 		opening, leads := false, false
 		for n, s := range m.Shards[i].All() {
 			r, answers := reports[s.ID]
-			replicas[s.ID], assignments[s.ID] = r.of(i+1, s), s
+			replicas[s.ID], assignments[s.ID] = r.Of(i+1, s.Incarnation), s
 			assigned := answers && n < len(m.Shards[i].Assignments)
 			opening = opening || (assigned && replicas[s.ID].State == placement.Absent)
 			leads = leads || replicas[s.ID].Leads
@@ -203,7 +205,7 @@ func (pl *planner) recoverShards(ctx context.Context, recovered map[int]bool) (d
 
 // replacedSilent returns the names of the controllers that have not responded, and whose replicas were
 // given to others.
-func replacedSilent(m *placement.Map, reports map[uint64]report) (names []string) {
+func replacedSilent(m *placement.Map, reports map[uint64]status.Report) (names []string) {
 	for _, sh := range m.Shards {
 		for _, s := range sh.Outgoing {
 			if _, answers := reports[s.ID]; !answers {

@@ -264,7 +264,7 @@ func (r *resharder) open(a *attempt, held bool) error {
 		}
 	}
 	openMetadata := func(uint64, string) (*cluster.Port, error) { return r.c.OpenMetadata(a.Attempt) }
-	mgr, err := openManager(r.env.Ctx, r.env, r.storage, r.shards.gate, a.bootstrap, as, openMetadata)
+	mgr, err := r.shards.openManager(r.env.Ctx, a.bootstrap, as, openMetadata)
 	if err != nil {
 		return errors.Join(err, r.storage.removeUnfinished())
 	}
@@ -406,6 +406,7 @@ func (r *resharder) finish(p *participation) {
 // cutOver switches clients to the new shards after a commit, and removes the old shard.
 func (r *resharder) cutOver(p *participation) {
 	old := r.shards.root()
+	p.manager.inherit(old)
 	r.mu.Lock()
 	r.shards.switchTo(p.manager)
 	r.shards.gate.Set(route.GateOpen, nil)

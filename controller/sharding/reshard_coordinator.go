@@ -13,17 +13,17 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // progress is the coordinator's progress in an attempt.
 type progress struct {
-	items, evicted atomic.Int64 // see [admin.Resharding]
+	items, evicted atomic.Int64 // see [status.Resharding]
 	counts         *copyCounts
 	ended          chan struct{}
 	err            error // set before ended is closed
@@ -122,12 +122,12 @@ func (r *resharder) checkAll(ctx context.Context, a *attempt) error {
 }
 
 // status returns the progress of the last attempt that this controller coordinated, nil for none.
-func (r *resharder) status() *admin.Resharding {
+func (r *resharder) status() *status.Resharding {
 	p := r.progress.Load()
 	if p == nil {
 		return nil
 	}
-	st := &admin.Resharding{Items: p.items.Load(), Copied: p.counts.copied.Load()}
+	st := &status.Resharding{Items: p.items.Load(), Copied: p.counts.copied.Load()}
 	select {
 	case <-p.ended:
 		st.Ended, st.Evicted = true, p.evicted.Load()

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // This file closes and deletes the replicas that the map has given to other controllers.
@@ -54,7 +55,7 @@ func (mgr *Manager) retire(rep *localReplica) {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	delete(mgr.replicas, rep.number)
-	mgr.past.Add(rep.sh.Replica.Stats().Counters())
+	mgr.past.add(rep.sh)
 	mgr.changed, mgr.cleaned[rep.number] = true, complete
 	mgr.unswept[rep.backend] += used
 	mgr.sweeper.done.Store(false)
@@ -199,7 +200,7 @@ func (mgr *Manager) cleanUp(number int) {
 
 // successors returns the reports of the assigned replicas of a shard that serve, by replica id. complete is true if all
 // assigned replicas on live controllers serve and at least one does. It is also true if the shard is retired.
-func (mgr *Manager) successors(number int) (serving map[uint64]replicaReport, complete bool) {
+func (mgr *Manager) successors(number int) (serving map[uint64]status.ReplicaReport, complete bool) {
 	mgr.mu.Lock() // wait until the reconcile that started the caller has published its map
 	assignments := mgr.table().Map.Shards[number-1].Assignments
 	mgr.mu.Unlock()
@@ -207,13 +208,13 @@ func (mgr *Manager) successors(number int) (serving map[uint64]replicaReport, co
 		return !slices.ContainsFunc(assignments, func(s placement.Assignment) bool { return s.ID == m.ID })
 	})
 	reports := mgr.planner.reports(mgr.ctx, members)
-	serving = make(map[uint64]replicaReport)
+	serving = make(map[uint64]status.ReplicaReport)
 	for _, s := range assignments {
 		r, answers := reports[s.ID]
 		switch m, ok := mgr.c.Member(s.ID); {
 		case r.Exiting: // an exiting controller counts as gone
-		case answers && r.of(number, s).State == placement.Serving:
-			serving[cluster.ReplicaID(s.ID, s.Incarnation)] = r.of(number, s)
+		case answers && r.Of(number, s.Incarnation).State == placement.Serving:
+			serving[cluster.ReplicaID(s.ID, s.Incarnation)] = r.Of(number, s.Incarnation)
 		case ok && m.Alive:
 			return nil, false
 		}

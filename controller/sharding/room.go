@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -14,27 +15,21 @@ import (
 // on a controller that replaces theirs.
 const roomTolerance = 32
 
-// size is an amount of data, or a limit on it, in bytes. A limit of 0 means none.
-type size struct {
-	Memory  int64 `json:"memory,omitempty"`
-	Backend int64 `json:"backend,omitempty"`
-}
-
-func (s size) within(limit size) bool {
+func within(s, limit status.Size) bool {
 	fits := func(n, most int64) bool { return most == 0 || n <= most+most/roomTolerance }
 	return fits(s.Memory, limit.Memory) && fits(s.Backend, limit.Backend)
 }
 
 // limitsWithoutEviction returns the limits of the keyspaces that never evict, by their first shards. The capacity of a
 // backend is known only if the keyspace has a replica here. mgr.mu is held.
-func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]size {
-	limits := make(map[int]size)
+func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]status.Size {
+	limits := make(map[int]status.Size)
 	for i := range m.Spaces {
 		space := &m.Spaces[i]
 		if mgr.conf.EvictionOf(&space.Keyspace) != policy.None {
 			continue
 		}
-		limit := size{Memory: memoryOf(mgr.conf, m, space)}
+		limit := status.Size{Memory: memoryOf(mgr.conf, m, space)}
 		for _, number := range space.Numbers() {
 			if rep := mgr.replicas[number]; rep != nil && rep.served() {
 				limit.Backend = rep.sh.Replica.Stats().Capacity * int64(m.MostHeld(number))
@@ -47,30 +42,30 @@ func (mgr *Manager) limitsWithoutEviction(m *placement.Map) map[int]size {
 }
 
 // sizeOf returns the size of the largest complete replica of a shard. It is zero if none has items.
-func sizeOf(number int, reports map[uint64]report) (s size) {
+func sizeOf(number int, reports map[uint64]status.Report) (s status.Size) {
 	for _, r := range reports {
 		if h := r.Replicas[number]; h.Items > 0 && h.State > placement.Filling {
-			s = size{max(s.Memory, h.Bytes), max(s.Backend, h.BackendBytes)}
+			s = status.Size{Memory: max(s.Memory, h.Bytes), Backend: max(s.Backend, h.BackendBytes)}
 		}
 	}
 	return s
 }
 
 // hasRoom reports whether a replica of a shard fits on a controller, beside those that m gives it.
-func hasRoom(controller uint64, m *placement.Map, shard int, reports map[uint64]report) bool {
+func hasRoom(controller uint64, m *placement.Map, shard int, reports map[uint64]status.Report) bool {
 	space := m.Space(shard)
 	limit, limited := reports[controller].Limits[space.First]
-	if !limited || sizeOf(shard, reports) == (size{}) {
+	if !limited || sizeOf(shard, reports) == (status.Size{}) {
 		return true
 	}
-	var total size
+	var total status.Size
 	for _, number := range space.Numbers() {
 		if number == shard || holds(controller, &m.Shards[number-1]) {
 			s := sizeOf(number, reports)
-			total = size{total.Memory + s.Memory, total.Backend + s.Backend}
+			total = status.Size{Memory: total.Memory + s.Memory, Backend: total.Backend + s.Backend}
 		}
 	}
-	return total.within(limit)
+	return within(total, limit)
 }
 
 func holds(controller uint64, sh *placement.Shard) bool {
@@ -78,7 +73,7 @@ func holds(controller uint64, sh *placement.Shard) bool {
 }
 
 // lacksRoom reports whether a shard needs another replica, and fits on none of the controllers that could take it.
-func lacksRoom(m *placement.Map, shard int, reports map[uint64]report) bool {
+func lacksRoom(m *placement.Map, shard int, reports map[uint64]status.Report) bool {
 	if m.Space(shard) == nil {
 		return false
 	}

@@ -13,13 +13,11 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/wire"
 )
 
 // Set holds the shards of a controller: one, or several under a [Manager]. It affects the data path only through the
@@ -28,15 +26,20 @@ type Set struct {
 	env     *env.Env
 	storage *shardStorage
 	gate    *route.Gate
+	own     peers.Describe
 
 	// manager is nil with one shard. If a running cluster is resharded, it is set before the gate gets its router.
-	manager   atomic.Pointer[Manager]
+	manager atomic.Pointer[Manager]
+	// newest is manager, or that of the last attempt to reshard, which may be closed.
+	newest    atomic.Pointer[Manager]
 	resharder resharder
+	rooms     peerRooms
 }
 
 // NewSet returns a Set in which no shard is open yet. ready returns why the controller does not serve clients, or nil.
-func NewSet(e *env.Env, st *shard.Storage, l *Layout, g *route.Gate, ready func() error) *Set {
-	set := &Set{env: e, storage: &shardStorage{st, l}, gate: g}
+func NewSet(e *env.Env, st *shard.Storage, l *Layout, g *route.Gate, ready func() error, own peers.Describe) *Set {
+	set := &Set{env: e, storage: &shardStorage{st, l}, gate: g, own: own}
+	set.rooms.of = make(map[uint64]*peerRoom)
 	set.resharder = resharder{env: e, shards: set, storage: set.storage, ready: ready}
 	return set
 }
@@ -49,7 +52,6 @@ func (set *Set) Open(ctx context.Context, openCluster func(id uint64, kind strin
 		if err != nil {
 			return nil, err
 		}
-		peers.HandleJSON(c, wire.CallInventory, set.stocktaker().serve)
 		if sharded {
 			return c.OpenMetadata(0)
 		}
@@ -90,7 +92,7 @@ func (set *Set) openSeveral(ctx context.Context, openPort shard.PortOpener) erro
 		return err
 	}
 	first := bootstrap{Shards: cfg.Shards, Replicas: cfg.Replicas, Controllers: cfg.Expect, NoTags: cfg.NoHashTags}
-	mgr, err := openManager(ctx, set.env, st, set.gate, first, nil, openPort)
+	mgr, err := set.openManager(ctx, first, nil, openPort)
 	if err != nil {
 		return err
 	}
@@ -180,10 +182,14 @@ func (set *Set) Health() error {
 	if set.gate.State() == route.GateRejecting {
 		return errUndecided
 	}
-	if err := set.service().Health(); err != nil {
-		return fmt.Errorf("level %v is not served: %w", set.Level(), err)
+	err := set.service().Health()
+	if err == nil {
+		return nil
 	}
-	return nil
+	if shardMap := set.shardMap(); shardMap != nil && len(shardMap.Spaces) > 1 {
+		return set.manager.Load().withKeyspaces(shardMap, err)
+	}
+	return fmt.Errorf("level %v is not served: %w", set.Level(), err)
 }
 
 // Starting returns an error that says what the shards of a starting controller are waiting for, or nil.
@@ -228,15 +234,3 @@ func (set *Set) shardMap() *placement.Map {
 
 // Serving returns the replicas that clients use.
 func (set *Set) Serving() iter.Seq[*shard.Shard] { return set.gate.Table().Serving() }
-
-// List returns the local shards for the admin API; nil until one is open.
-func (set *Set) List() []admin.Shard {
-	root := set.root()
-	if mgr := set.manager.Load(); mgr != nil {
-		return *mgr.published.Load()
-	}
-	if root == nil {
-		return nil
-	}
-	return []admin.Shard{*adminView(root)}
-}

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // A controller without a data directory loses its replicas when it exits. So it first reports that it is stopping, and
@@ -70,7 +71,7 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 
 // lastCopies returns the local shards that are served by no controller that keeps running. copied changes while such
 // controllers receive these shards.
-func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied int64) {
+func (mgr *Manager) lastCopies(reports map[uint64]status.Report) (shards []int, copied int64) {
 	mgr.mu.Lock()
 	defer mgr.mu.Unlock()
 	shardMap := mgr.table().Map
@@ -80,9 +81,9 @@ func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied 
 		}
 		served, progress := false, int64(0)
 		for _, s := range shardMap.Shards[number-1].Assignments {
-			if r := reports[s.ID]; !r.Stopping && !r.of(number, s).Leaves {
-				served = served || r.of(number, s).State == placement.Serving
-				progress += r.of(number, s).Bytes + r.of(number, s).Received
+			if r := reports[s.ID]; !r.Stopping && !r.Of(number, s.Incarnation).Leaves {
+				served = served || r.Of(number, s.Incarnation).State == placement.Serving
+				progress += r.Of(number, s.Incarnation).Bytes + r.Of(number, s.Incarnation).Received
 			}
 		}
 		if !served {
@@ -93,14 +94,14 @@ func (mgr *Manager) lastCopies(reports map[uint64]report) (shards []int, copied 
 }
 
 // allStop reports whether the whole cluster is being stopped.
-func (mgr *Manager) allStop(reports map[uint64]report) bool {
+func (mgr *Manager) allStop(reports map[uint64]status.Report) bool {
 	return !slices.ContainsFunc(mgr.c.Members(), func(m cluster.Member) bool {
 		return m.Cluster == mgr.c.Hash() && !m.Left && !m.Self && !reports[m.ID].Stopping
 	})
 }
 
 // cannotMove returns why the replica of none of some shards can move to a peer, or nil.
-func (mgr *Manager) cannotMove(shards []int, reports map[uint64]report) error {
+func (mgr *Manager) cannotMove(shards []int, reports map[uint64]status.Report) error {
 	if !slices.ContainsFunc(peers.LiveMembers(mgr.c), func(m cluster.Member) bool { return !m.Self && !reports[m.ID].Stopping }) {
 		return errors.New("no controller that stays can be reached")
 	}

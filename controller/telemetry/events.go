@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap/zapcore"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
 const (
@@ -21,17 +23,8 @@ const (
 	shardsWithin = 30 * time.Second
 )
 
-// Event is a line of the log, or several that are alike. Time and Text come from the newest line.
-type Event struct {
-	Time   time.Time `json:"time"`
-	Level  string    `json:"level"`
-	Text   string    `json:"text"`
-	Times  int       `json:"times"`            // how many lines
-	Since  time.Time `json:"since,omitzero"`   // the time of the first of several
-	Shards []int     `json:"shards,omitempty"` // the shards that the lines name, in ascending order
-
-	message string // Text without the fields
-}
+// Event is a line of the log, or several that are alike.
+type Event = status.Event
 
 // Events holds the newest log lines of level info and above, even if the logger does not write them. The web page
 // shows the events of all controllers. A line that is repeated, or logged for one shard after another, counts as
@@ -50,7 +43,7 @@ func (e *Events) add(ev Event) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if i := e.continuedLocked(&ev); i >= 0 {
-		ev.absorb(&e.all[i])
+		absorb(&ev, &e.all[i])
 		e.all = slices.Delete(e.all, i, i+1)
 	}
 	if len(e.all) == maxEvents {
@@ -65,7 +58,7 @@ func (e *Events) continuedLocked(ev *Event) int {
 		old := &e.all[i]
 		repeats := i == len(e.all)-1 && old.Text == ev.Text
 		ofShards := len(old.Shards) > 0 && len(ev.Shards) > 0
-		sameForShards := ofShards && old.message == ev.message && ev.Time.Sub(old.Time) <= shardsWithin
+		sameForShards := ofShards && old.Message == ev.Message && ev.Time.Sub(old.Time) <= shardsWithin
 		if old.Level == ev.Level && (repeats || sameForShards) {
 			return i
 		}
@@ -74,7 +67,7 @@ func (e *Events) continuedLocked(ev *Event) int {
 }
 
 // absorb makes ev count the lines of an older event, too. It does not change the slice old.Shards, which List has shared.
-func (ev *Event) absorb(old *Event) {
+func absorb(ev, old *Event) {
 	ev.Times += old.Times
 	ev.Since = old.Since
 	if ev.Since.IsZero() {
@@ -125,7 +118,7 @@ func (c eventCore) Check(line zapcore.Entry, to *zapcore.CheckedEntry) *zapcore.
 
 // Write adds an event with the fields after the message.
 func (c eventCore) Write(line zapcore.Entry, fields []zapcore.Field) error {
-	ev := Event{Time: line.Time, Level: line.Level.String(), Text: line.Message, message: line.Message}
+	ev := Event{Time: line.Time, Level: line.Level.String(), Text: line.Message, Message: line.Message}
 	for _, fs := range [][]zapcore.Field{c.with, fields} {
 		for _, f := range fs {
 			enc := zapcore.NewMapObjectEncoder()

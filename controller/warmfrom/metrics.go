@@ -4,6 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/attunekv/attune/controller/telemetry"
+	"github.com/attunekv/attune/internal/status"
 )
 
 var (
@@ -27,10 +28,10 @@ func (o *Fleet) Collect(s *telemetry.Scrape) {
 	}
 }
 
-// Stats emits the figures of the old fleet for `stats attune`.
-func (o *Fleet) Stats(emit func(string, any)) {
-	emit("old_fleet_found", o.found.Load())
-	emit("old_fleet_missing", o.missed.Load())
-	emit("old_fleet_failed", o.failed.Load())
-	emit("old_fleet_kept", o.kept.Load())
+// Status returns the counters of the reads from the old fleet. It returns nil if o is nil.
+func (o *Fleet) Status() *status.OldFleet {
+	if o == nil {
+		return nil
+	}
+	return &status.OldFleet{Found: o.found.Load(), Missing: o.missed.Load(), Failed: o.failed.Load(), Kept: o.kept.Load()}
 }

@@ -1,10 +1,10 @@
 package health
 
 import (
-	"cmp"
 	"fmt"
-	"strconv"
 	"strings"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
 // settleSeconds is how long a controller may take after its start to learn that its peers are ready.
@@ -17,94 +17,85 @@ type Diagnosis struct {
 	Next     []string `json:"next,omitempty"` // what happens next, or what the operator must do
 }
 
-// number returns a statistic as an integer, or 0 if the controller has not reported it.
-func (s *State) number(name string) int {
-	n, _ := strconv.Atoi(s.Stats[name])
-	return n
-}
-
-// InState returns the names of the members in a state.
-func (s *State) InState(state string) (names []string) {
-	for _, m := range s.Members {
-		if len(m.Fields) > 0 && m.Fields[0] == state {
-			names = append(names, m.Name)
-		}
-	}
-	return names
-}
-
-func (s *State) serves() bool { return cmp.Or(s.Stats["health"], "ok") == "ok" }
-
 // noteServed adds text, which states that keys are served, to the diagnosis. It does so only if that is known.
-func (s *State) noteServed(text string) {
-	if s.Served.Kind == "good" {
+func (s *judgement) noteServed(text string) {
+	if s.Served.Kind == Good {
 		s.Degraded.Data = append(s.Degraded.Data, text)
 	}
 }
 
-// Diagnose sets the Verdict.
-func (s *State) Diagnose() {
-	if percents := s.Stats["keyspaces_percent_full"]; s.Stats["keyspace_1"] != "" && percents != "" {
-		s.Fullness = "keyspaces, percent full: " + percents
-	}
-	s.Served, s.Copies, s.Repair = s.served(), s.copies(), Answer{"good", "Nothing to repair", ""}
-	if !s.serves() { // advice replaces these answers
-		s.Repair = Answer{"fair", "When " + s.Stats["name"] + " is ready", ""}
-	} else if s.Copies.Kind == "fair" {
-		s.Repair = Answer{"fair", "Catching up now", ""}
-	}
-	d, failed := &s.Degraded, s.InState("failed")
-	if name := s.Stats["name"]; s.Stats["isolated"] != "" { // to that controller, all peers seem to have failed
-		s.Status = s.Stats["health"]
-		d.Problems = append(d.Problems, name+" has disconnected from its peers, as its disk takes no writes")
+// diagnose finds the problems.
+func (s *judgement) diagnose() {
+	d, own, failed := &s.Degraded, &s.Own, s.Own.InState(status.Failed)
+	if own.Isolated { // to that controller, all peers seem to have failed
+		d.Problems = append(d.Problems, own.Name+" has disconnected from its peers, as its disk takes no writes")
 		s.advise("When the disk takes writes", "disk-full",
 			"It returns by itself when the disk does. Ask another controller about the cluster.")
 		return
 	}
 	if len(failed) > 0 {
-		d.Problems = append(d.Problems, subject(failed, "has", "have")+" failed")
+		d.Problems = append(d.Problems, strings.Join(failed, ", ")+" cannot be reached from "+own.Name)
 	}
-	if unready := s.InState("alive"); len(unready) > 0 && s.serves() && s.number("uptime") >= settleSeconds {
+	if unready := s.Own.InState(status.Alive); len(unready) > 0 && s.serves() && own.Uptime >= settleSeconds {
 		d.Problems = append(d.Problems, subject(unready, "is", "are")+" not ready")
 		s.advise("When "+subject(unready, "is", "are")+" ready", "not-ready",
 			"A controller is ready once it has caught up; attune ready --admin ADDRESS tells what it waits for.")
 	}
 	switch {
-	case s.Stats["advice"] != "":
+	case s.shards().Advice != "":
 		d.Problems = append(d.Problems, "a quorum is lost")
 		d.Next = nil // waiting does not help
-		s.advise("When you recover the cluster", "recover-needed", s.Stats["advice"])
-	case s.Stats["shards_short"] != "":
+		s.advise("When you recover the cluster", "recover-needed", s.Shards.Advice)
+	case s.Shards != nil:
 		s.diagnoseShards(failed)
-	case len(failed) > 0 && s.number("shards") <= 1:
-		s.diagnoseReplicas(failed)
+		s.adviseOnFailed(failed)
+	default:
+		s.adviseOnFailed(failed)
+		s.diagnoseUnseen()
+		if len(failed)+own.Unseen > 0 && !own.Sharded {
+			s.diagnoseReplicas()
+		}
 	}
 	s.diagnoseTroubles()
 	s.diagnoseRooms()
-
-	switch {
-	case !s.serves():
-		s.Status = s.Stats["health"]
-	case len(d.Problems) > 0:
-		s.Status = "degraded"
-	default:
-		s.Status = "ok"
-	}
 }
 
-// diagnoseReplicas explains failed controllers in a cluster in which every controller has all keys.
-func (s *State) diagnoseReplicas(failed []string) {
-	d := &s.Degraded
-	s.advise("When "+subject(failed, "runs", "run")+" again", "member-down",
-		fmt.Sprintf("Start %s again, or a replacement under the same name; a controller catches up by itself.", strings.Join(failed, ", ")))
-	if s.Stats["origin"] != "" {
-		s.noteServed("All keys are served. Writes that only a failed controller had are missing until it returns with its data-dir.")
+// adviseOnFailed names both remedies, as a controller cannot tell a dead peer from a broken link.
+func (s *judgement) adviseOnFailed(failed []string) {
+	if len(failed) == 0 {
 		return
 	}
-	voters, live := s.number("voters"), 0
-	for _, m := range s.Members {
-		votes := len(m.Fields) > 1 && (m.Fields[1] == "voter" || m.Fields[1] == "leader")
-		if votes && m.Fields[0] != "failed" {
+	const text = "If %s, repair the network to %s. If not, start %s under the same name; a controller catches up by itself."
+	s.advise("When "+subject(failed, "is", "are")+" back", "member-down",
+		fmt.Sprintf(text, subject(failed, "still runs", "still run"), s.Own.Name, plural(len(failed), "it again, or a replacement", "them again, or a replacement for each")))
+}
+
+// diagnoseUnseen explains the members of which the controller knows only the number.
+func (s *judgement) diagnoseUnseen() {
+	unseen := s.Own.Unseen
+	if unseen == 0 {
+		return
+	}
+	s.Degraded.Problems = append(s.Degraded.Problems, fmt.Sprintf("%d of %d members %s missing", unseen, s.members(), plural(unseen, "is", "are")))
+	s.advise("When all members are back", "member-down",
+		`Start the controllers that are not listed, or repair the network to them. If the cluster is meant to be smaller, see "Minorities" in docs/failures.md.`)
+}
+
+// members returns the size of the cluster.
+func (s *judgement) members() int {
+	return len(s.Own.Members) - len(s.Own.InState(status.Left)) + s.Own.Unseen
+}
+
+// diagnoseReplicas tells what absent controllers mean for a cluster in which every controller has all keys.
+func (s *judgement) diagnoseReplicas() {
+	d := &s.Degraded
+	if s.Own.Raft == nil {
+		s.noteServed("All keys are served. Writes that only an absent controller has are missing until it is back with its data.")
+		return
+	}
+	voters, live := s.Own.Raft.Voters, 0
+	for _, m := range s.Own.Members {
+		if m.Votes() && m.State != status.Failed {
 			live++
 		}
 	}
@@ -120,10 +111,10 @@ func (s *State) diagnoseReplicas(failed []string) {
 	}
 }
 
-// diagnoseShards explains the figures of "stats shards".
-func (s *State) diagnoseShards(failed []string) {
+// diagnoseShards explains the shards that lack copies.
+func (s *judgement) diagnoseShards(failed []string) {
 	d := &s.Degraded
-	unavailable, short := s.number("shards_unavailable"), s.number("shards_short")
+	unavailable, short := s.Shards.Unavailable, s.Shards.Short
 	if unavailable > 0 {
 		d.Problems = append(d.Problems, s.ofShards(unavailable, "is", "are")+" not served")
 		d.Data = append(d.Data, "Commands for the keys of a shard that is not served end in SERVER_ERROR.")
@@ -132,38 +123,36 @@ func (s *State) diagnoseShards(failed []string) {
 	} else if short > 0 {
 		s.noteServed("All keys are served.")
 	} else if len(failed) > 0 {
-		s.noteServed("All keys are served, and each shard has all of its copies.")
-		s.advise("Start or replace "+strings.Join(failed, ", "), "member-down",
-			"A failed controller may be started again; if not, it is forgotten after a day.")
+		s.noteServed("All keys are served, and each shard has all of its copies. A controller that stays away is forgotten after a day.")
 	}
 	if short == 0 {
 		return
 	}
 	d.Problems = append(d.Problems, s.ofShards(short, "lacks", "lack")+" a copy")
-	if single := s.number("shards_single"); single > 0 {
+	if single := s.Shards.Single; single > 0 {
 		d.Data = append(d.Data, fmt.Sprintf("%d %s only one copy, which another failure can take.", single, plural(single, "shard has", "shards have")))
 	} else {
 		d.Data = append(d.Data, "Another failure can stop a shard that lacks a copy, if its level needs a quorum.")
 	}
-	filling := s.number("shards_filling")
+	filling := s.Shards.Filling
 	if filling > 0 {
 		s.advise("Copying now", "",
 			fmt.Sprintf("%d %s being copied: see attune show shards.", filling, plural(filling, "shard is", "shards are")))
 	}
-	switch live, replicas := len(s.InState("ready"))+len(s.InState("alive")), s.number("replicas"); {
+	switch live, replicas := len(s.Own.InState(status.Ready))+len(s.Own.InState(status.Alive)), s.Shards.Wanted; {
 	case filling == short:
-	case s.Stats["leader"] == "-":
+	case s.Own.Leader() == "":
 		s.advise("Not before there is a quorum", "no-leader",
-			"No copies are made while the map of shards has no quorum: start the failed controllers.")
+			"No copies are made while the map of shards has no quorum.")
 	case live < replicas:
-		s.advise("When you start or add a controller", "shards-lack-replicas",
-			fmt.Sprintf("%d copies need as many controllers, and %d %s up: start or add one.", replicas, live, plural(live, "is", "are")))
-	case s.number("shards_no_room") > 0:
+		s.advise("When a controller is back, or added", "shards-lack-replicas",
+			fmt.Sprintf("%d copies need as many controllers, and %d can be reached: bring one back, or add one.", replicas, live))
+	case s.Shards.NoRoom > 0:
 		s.advise("When a controller has room", "shards-lack-replicas",
-			"No controller has room for the missing copies, as eviction is none: start or add a controller, delete items, or raise memory-limit or the size of the backend.")
-	case s.number("shards_waiting") > 0:
-		s.advise("Within "+s.Stats["replace_after"], "",
-			fmt.Sprintf("The copies of a controller that is absent for %s (replace-after) are made anew on the others.", s.Stats["replace_after"]))
+			"No controller has room for the missing copies, as eviction is none: bring back or add a controller, delete items, or raise memory-limit or the size of the backend.")
+	case s.Shards.Waiting > 0:
+		s.advise("Within "+s.Own.ReplaceAfter.Duration().String(), "",
+			fmt.Sprintf("The copies of a controller that is absent for %s (replace-after) are made anew on the others.", s.Own.ReplaceAfter.Duration().String()))
 	default:
 		s.advise("About to begin", "",
 			"The missing copies are made by themselves, a few at a time; a new controller begins to take its share within a minute.")

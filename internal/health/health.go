@@ -1,12 +1,16 @@
-// Package health judges a cluster by the statistics of one of its controllers: "stats attune", "stats shards" and
-// "stats troubles". attune show applies it to the responses, so that it also works with earlier releases. A controller
-// applies it to its own statistics, for the web page and attune ready.
+// Package health judges controllers and clusters by their status. Its functions are pure: they ask nothing, and read no
+// clock. So attune show, attune ready, the web page, the metrics and the operator cannot disagree.
+//
+//	health.go    [Judge]: is the data served, and what must an operator do?
+//	answers.go   the short answers; diagnose.go, trouble.go, room.go: the problems, and the advice
+//	copies.go    [JudgeShards]: has each shard its copies?
+//	filled.go    [Filled]: may the next controller restart?
 package health
 
 import (
-	"encoding/json"
-	"regexp"
-	"strings"
+	"cmp"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
 // Verdict is the judgement of a cluster.
@@ -22,55 +26,39 @@ type Verdict struct {
 	Fullness string `json:"fullness,omitempty"`
 }
 
-// State is a cluster as a controller reports it. The zero value has no statistics yet.
-type State struct {
+// judgement is a verdict in the making.
+type judgement struct {
+	*status.Cluster
 	Verdict
-	Stats    map[string]string `json:"stats"`
-	Members  []Member          `json:"members,omitempty"`
-	Servers  []Server          `json:"servers,omitempty"`  // servers of the controller's backend
-	Faults   []string          `json:"faults,omitempty"`   // faults injected at the controller
-	Troubles []Trouble         `json:"troubles,omitempty"` // of all controllers
-	Rooms    []Room            `json:"rooms,omitempty"`    // likewise
 }
 
-// Member is a controller as in "stats attune". Fields has the columns of the table.
-type Member struct {
-	Name    string   `json:"name"`
-	Fields  []string `json:"fields"` // state, role or copy, clients, admin, lag, and at some levels ahead and clock
-	Version string   `json:"version,omitempty"`
-}
+// Needs are the sections that [Judge] needs of each controller.
+const Needs = status.WithTroubles | status.WithRooms | status.WithReport
 
-// Server is a server of a backend. Fields has its state, its failed calls, and its mean latency in microseconds.
-type Server struct {
-	Addr   string   `json:"addr"`
-	Fields []string `json:"fields"`
-}
-
-func (s Server) down() bool { return len(s.Fields) > 0 && s.Fields[0] == "down" }
-
-var controlEscape = regexp.MustCompile(`\\(u00[01789].|[bfnrt])`)
-
-// Add adds a statistic.
-func (s *State) Add(name, value string) {
-	if s.Stats == nil {
-		s.Stats = make(map[string]string)
+// Judge returns the verdict on a cluster.
+func Judge(c *status.Cluster) Verdict {
+	if c.Own.Starting {
+		return starting(c.Own.Name, c.Own.Health)
 	}
-	switch kind, rest, _ := strings.Cut(name, "_"); kind {
-	case "member":
-		s.Members = append(s.Members, Member{Name: rest, Fields: strings.Fields(value)})
-	case "fleet":
-		s.Servers = append(s.Servers, Server{rest, strings.Fields(value)})
-	case "fault":
-		s.Faults = append(s.Faults, value)
-	case "trouble":
-		s.Troubles = append(s.Troubles, parseTrouble(value))
-	case "room":
-		var r Room
-		// Callers have removed the control characters, and an escape must not bring one back.
-		if json.Unmarshal([]byte(controlEscape.ReplaceAllString(value, "?")), &r) == nil {
-			s.Rooms = append(s.Rooms, r)
-		}
+	s := judgement{Cluster: c}
+	if c.Shards != nil && len(c.Own.Keyspaces) > 1 {
+		s.Fullness = "keyspaces, percent full: " + c.Shards.Fullness
+	}
+	s.Served, s.Copies = s.served(), s.copies()
+	s.Repair = s.repair()
+	s.diagnose()
+	switch {
+	case !s.serves():
+		s.Status = c.Own.Health
+	case len(s.Degraded.Problems) > 0:
+		s.Status = "degraded"
 	default:
-		s.Stats[name] = value
+		s.Status = "ok"
 	}
+	return s.Verdict
 }
+
+func (s *judgement) serves() bool { return s.Own.Health == "" }
+
+// shards returns the figures of the shards, which are zero without a map.
+func (s *judgement) shards() *status.Shards { return cmp.Or(s.Shards, new(status.Shards)) }

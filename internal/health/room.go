@@ -5,44 +5,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
-// MemoryLimit is the [Room.Limit] of a controller's memory.
-const MemoryLimit = "memory-limit"
+func mostlyUnused(r status.Room) bool { return r.Used+r.Reserved < r.Size/2 }
 
-// Room is the memory of a controller, or one of its backends outside the process.
-type Room struct {
-	Controller string   `json:"controller"`
-	Limit      string   `json:"limit"`             // MemoryLimit, servers or disk
-	Backend    string   `json:"backend,omitempty"` // its name in keyspace-backends
-	Servers    []Server `json:"servers,omitempty"`
-	Shards     []int    `json:"shards,omitempty"` // those that have their values here
-
-	Used     int64 `json:"used"`               // bytes
-	Size     int64 `json:"size"`               // bytes at which it is full; 0 if there is no limit, or it is unknown
-	Reserved int64 `json:"reserved,omitempty"` // the free bytes of a backend that belong to keyspaces without eviction
-	Reported int64 `json:"reported,omitempty"` // the bytes that its servers say they hold
-
-	Evicts  bool `json:"evicts,omitempty"`  // items are evicted because it is full
-	Starved bool `json:"starved,omitempty"` // the items of this backend are evicted because the memory is full
-	// Overflows is the cause and the remedy if its servers keep evicting by themselves.
-	Overflows string `json:"overflows,omitempty"`
-}
-
-// Percent returns how full the room is; 0 if it has no size.
-func (r Room) Percent() int64 {
-	if r.Size <= 0 {
-		return 0
-	}
-	return min((r.Used*100+r.Size/2)/r.Size, 100)
-}
-
-func (r Room) mostlyUnused() bool { return r.Used+r.Reserved < r.Size/2 }
-
-// name returns what operators call the room.
-func (r Room) name() string {
-	if r.Limit == MemoryLimit {
-		return "the " + MemoryLimit
+// nameOf returns what operators call the room.
+func nameOf(r status.Room) string {
+	if r.Limit == status.MemoryLimit {
+		return "the memory-limit"
 	}
 	return strings.TrimSpace("the backend " + r.Backend)
 }
@@ -51,12 +23,12 @@ func (r Room) name() string {
 var ErrServersDown = errors.New("all backend servers of the cluster are down")
 
 // AllDown reports whether the rooms have shards, and keep all of their values in servers that are down.
-func AllDown(rooms []Room) (down bool) {
+func AllDown(rooms []status.Room) (down bool) {
 	for _, r := range rooms {
 		if len(r.Shards) == 0 {
 			continue
 		}
-		if len(r.Servers) == 0 || slices.ContainsFunc(r.Servers, func(s Server) bool { return !s.down() }) {
+		if len(r.Servers) == 0 || slices.ContainsFunc(r.Servers, func(s status.Server) bool { return !s.Down }) {
 			return false
 		}
 		down = true
@@ -65,11 +37,11 @@ func AllDown(rooms []Room) (down bool) {
 }
 
 // lacksValues reports whether each holder of some shard has a backend server that is down.
-func (s *State) lacksValues() bool {
-	troubled, _ := s.troubled(backendDown)
-	for _, name := range s.InState("ready") {
-		described := slices.ContainsFunc(s.Rooms, func(r Room) bool { return r.Controller == name })
-		if !described && !slices.Contains(troubled, name) { // it runs an earlier release, and may have any value
+func (s *judgement) lacksValues() bool {
+	troubled, _ := s.troubled(status.BackendDown)
+	for _, name := range s.Own.InState(status.Ready) {
+		described := slices.ContainsFunc(s.Rooms, func(r status.Room) bool { return r.Controller == name })
+		if !described && !slices.Contains(troubled, name) { // its rooms are unknown, and it may have any value
 			return false
 		}
 	}
@@ -77,7 +49,7 @@ func (s *State) lacksValues() bool {
 	for _, r := range s.Rooms {
 		for _, shard := range r.Shards {
 			all[shard] = true
-			if !slices.ContainsFunc(r.Servers, Server.down) {
+			if !slices.ContainsFunc(r.Servers, func(s status.Server) bool { return s.Down }) {
 				whole[shard] = true
 			}
 		}
@@ -112,29 +84,29 @@ func (f *findings) lines() (all []string) {
 
 // diagnoseRooms tells which limits evict, and finds those that waste another resource. Unused memory beside a full backend
 // is no problem, as a controller takes only the memory that it needs.
-func (s *State) diagnoseRooms() {
+func (s *judgement) diagnoseRooms() {
 	var evicting, problems, remedies findings
 	var needed float64 // the memory-limit that would fill all backends
 	for _, r := range s.Rooms {
 		if r.Evicts {
-			evicting.add(r.name()+" of NAMES", r.Controller)
+			evicting.add(nameOf(r)+" of NAMES", r.Controller)
 		}
 		if r.Overflows != "" {
 			problems.add("the backend servers of NAMES keep evicting by themselves", r.Controller)
 			remedies.add("The servers of NAMES evict because "+r.Overflows+".", r.Controller)
 		}
 		for _, other := range s.Rooms {
-			if !r.Evicts || !other.mostlyUnused() {
+			if !r.Evicts || !mostlyUnused(other) {
 				continue
 			}
 			sameKind := other.Limit == r.Limit && other.Backend == r.Backend
 			switch {
-			case r.Limit == MemoryLimit && other.Starved && other.Controller == r.Controller:
-				problems.add("the memory-limit of NAMES evicts while "+other.name()+" is mostly empty", r.Controller)
+			case r.Limit == status.MemoryLimit && other.Starved && other.Controller == r.Controller:
+				problems.add("the memory-limit of NAMES evicts while "+nameOf(other)+" is mostly empty", r.Controller)
 				needed = max(needed, float64(r.Size)*float64(other.Size-other.Reserved)/float64(max(other.Used, 1)))
 			case sameKind && other.Size/2 > r.Size && r.Overflows == "":
-				problems.add(r.name()+" of NAMES evicts while that of a peer is mostly empty", r.Controller)
-				remedies.add("The smallest holder of a shard sets its size: make "+r.name()+" of NAMES as large as the others.", r.Controller)
+				problems.add(nameOf(r)+" of NAMES evicts while that of a peer is mostly empty", r.Controller)
+				remedies.add("The smallest holder of a shard sets its size: make "+nameOf(r)+" of NAMES as large as the others.", r.Controller)
 			}
 		}
 	}

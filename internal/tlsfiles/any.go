@@ -8,9 +8,8 @@ import (
 	"strings"
 )
 
-// ClientOf is like Client, for a server whose certificate must be for one of hosts. Without hosts any name is accepted,
-// and the caller checks it.
-func (f *Files) ClientOf(hosts ...string) *tls.Config {
+// ClientOfAny is like Client, but accepts a certificate for any name. The caller checks the name.
+func (f *Files) ClientOfAny() *tls.Config {
 	c := f.Client("")
 	c.InsecureSkipVerify = true // VerifyConnection verifies
 	c.VerifyConnection = func(state tls.ConnectionState) error {
@@ -20,9 +19,6 @@ func (f *Files) ClientOf(hosts ...string) *tls.Config {
 		}
 		cert := state.PeerCertificates[0]
 		_, err := cert.Verify(x509.VerifyOptions{Roots: c.RootCAs, Intermediates: intermediates})
-		if err == nil && len(hosts) > 0 {
-			err = For(cert, hosts...)
-		}
 		if err != nil {
 			return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
 		}

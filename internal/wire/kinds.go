@@ -82,4 +82,5 @@ const (
 	CallAccesses  byte = 141 // accesses to sampled keys, for the controller that estimates the miss ratio curves
 	CallRooms     byte = 142 // the memory and the backends of the receiver
 	CallInventory byte = 143 // the limits and the items of the receiver, for the estimate of a change
+	CallStatus    byte = 144 // sections of the receiver's status; package status/released has the five calls that it replaces
 )

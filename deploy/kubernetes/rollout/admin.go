@@ -44,12 +44,11 @@ func (a admin) call(ctx context.Context, method, path, token string, form url.Va
 	}
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, scheme+net.JoinHostPort(a.pod.Status.PodIP, "9090")+path, strings.NewReader(form.Encode()))
+	req, err := http.NewRequestWithContext(ctx, method, scheme+a.target(path), strings.NewReader(form.Encode()))
 	if err != nil {
 		return err
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	req.URL.RawQuery = "controller=" + a.name() // any other controller rejects the request
 	if token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
@@ -66,6 +65,15 @@ func (a admin) call(ctx context.Context, method, path, token string, form url.Va
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // on an error, the status code is enough
 	return fmt.Errorf("%s (%d)", strings.TrimSpace(string(text)), resp.StatusCode)
+}
+
+// target returns the address and the path of a request, which may have a query. Any other controller rejects it.
+func (a admin) target(path string) string {
+	separator := "?"
+	if strings.Contains(path, "?") {
+		separator = "&"
+	}
+	return net.JoinHostPort(a.pod.Status.PodIP, "9090") + path + separator + "controller=" + a.name()
 }
 
 // name returns the name that the chart gives the controller.

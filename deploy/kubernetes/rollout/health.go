@@ -17,14 +17,13 @@ func (s *State) unhealthy() string { return cmp.Or(s.missingMember(""), s.missin
 func (s *State) missingMember(except string) string {
 	pods := slices.DeleteFunc(slices.Clone(s.Pods), func(p Pod) bool { return p.Name == except })
 	for _, p := range pods {
+		// Do not wait for an outdated pod: replacing it may be what unblocks the backfill.
+		mayUnblock := p.View.Fill.Blocked && p.Outdated
 		switch {
 		case p.Problem != "":
 			return fmt.Sprintf("waiting for %s: %s", p.Name, p.Problem)
-		case p.View.Repairs.FillFrom != "", p.View.FillPending && p.View.Repairs.FillBlocked == "":
-			return fmt.Sprintf("waiting for the backfill of %s", p.Name)
-		// Do not wait for an outdated pod: replacing it may be what unblocks the backfill.
-		case p.View.Repairs.FillBlocked != "" && !p.Outdated:
-			return fmt.Sprintf("waiting for the backfill of %s, which cannot run: %s", p.Name, p.View.Repairs.FillBlocked)
+		case p.View.Fill.Waits != "" && !mayUnblock:
+			return fmt.Sprintf("waiting for the backfill of %s: %s", p.Name, p.View.Fill.Waits)
 		case p.View.Cluster != pods[0].View.Cluster:
 			return fmt.Sprintf("%s and %s belong to different clusters", pods[0].Name, p.Name)
 		}
@@ -69,7 +68,8 @@ func (s *State) missingReplica(except string) string {
 			}
 			serving++
 		}
-		if want := min(s.Layout.keyspace(shard.Keyspace).Replicas, len(s.Pods)); serving == 0 || (except == "" && serving != want) {
+		// Controllers count a member that has left for as long as their setting expect does.
+		if want := min(shard.Wanted, len(s.Pods)); serving == 0 || (except == "" && serving != want) {
 			return fmt.Sprintf("waiting for shard %d: it has %d copies instead of %d", shard.Shard, serving, want)
 		}
 	}

@@ -23,6 +23,7 @@ func healthy(pods, shards, replicas int) *State {
 		s.Layout.Keyspaces.All = []Keyspace{{"", shards, replicas, 100}}
 		for i := range shards * replicas {
 			sh := &s.Layout.Shards[i/replicas]
+			sh.Wanted = replicas
 			sh.Shard, sh.Bytes, sh.Replicas = i/replicas+1, 20<<20, append(sh.Replicas, Replica{s.Pods[i%pods].Name, "serving"})
 		}
 	}
@@ -54,7 +55,7 @@ func TestNext(t *testing.T) {
 	filling := func(s *State) { s.Layout.Shards[1].Replicas[0].State = "filling" }
 	withdrawn := func(s *State) { s.Pods[4].Withdrawn = true }
 	sidecar := func(s *State) { s.Volumes, s.Sidecar = true, true }
-	blocked := func(s *State) { s.Pods[2].View.Repairs.FillBlocked = "NOPERM" }
+	blocked := func(s *State) { s.Pods[2].View.Fill = Fill{"NOPERM", true} }
 	full := func(s *State) { s.Pods[1].View.MemoryUsed = 60 << 20 }
 	fullServers := func(s *State) { s.Pods[1].View.BackendUsed, s.Pods[1].View.BackendCapacity = 60, 100 }
 	roll := Goal{Replace: true}
@@ -71,7 +72,7 @@ func TestNext(t *testing.T) {
 		"one peer sees a learner":  {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Members[0].Role = "learner" }), roll, Wait, "2 of 3"},
 		"one peer sees a failure":  {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Members[0].State = "failed" }), roll, Wait, "failed"},
 		"two clusters":             {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Cluster = "b" }), roll, Wait, "different"},
-		"backfill":                 {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Repairs.FillFrom = "c-0" }), roll, Wait, "backfill"},
+		"backfill":                 {plain(3).outdated().with(func(s *State) { s.Pods[2].View.Fill.Waits = "c-0" }), roll, Wait, "backfill"},
 		"a copy is filled":         {healthy(4, 6, 3).outdated().with(filling), roll, Wait, "shard 2"},
 		"no quorum, or bootstrap":  {plain(3).outdated().down(0, true, "alive", "voter").down(1, true, "alive", "voter"), roll, Wait, "c-0"},
 		"the new pod fails":        {plain(3).outdated().down(1, false, "left", "outside").with(func(s *State) { s.Pods[1].Outdated = false }), roll, Wait, "c-1"},

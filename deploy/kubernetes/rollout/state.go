@@ -50,13 +50,15 @@ type View struct {
 	BackendUsed     int64 `json:"backend_used"`
 	BackendCapacity int64 `json:"backend_capacity"`
 	Backend         string
-	FillPending     bool `json:"fill_pending"`
-	Repairs         struct {
-		FillFrom    string `json:"fill_from"`
-		FillBlocked string `json:"fill_blocked"`
-	}
+	Fill            Fill
 	// Samples has a figure for every 5 s, oldest first; 0 if there is none.
 	Samples map[string][]float64
+}
+
+// Fill is a controller's verdict on whether its backend has all values. attune ready --filled has the same.
+type Fill struct {
+	Waits   string // why it has not; empty if it has
+	Blocked bool   // no backfill can run
 }
 
 // Member is a controller as a peer sees it.
@@ -105,6 +107,7 @@ type Shard struct {
 	Keyspace string
 	Bytes    int64
 	Replicas []Replica
+	Wanted   int // how many copies it should have, by the verdict of the controller
 }
 
 // Replica is a copy of a shard.

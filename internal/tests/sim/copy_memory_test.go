@@ -15,8 +15,8 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
 )
@@ -134,7 +134,7 @@ func (w *world) outgrow(change func() error) {
 
 // awaitResharding returns the outcome of the resharding that m coordinates.
 func (w *world) awaitResharding(m *machine) error {
-	var progress admin.Resharding
+	var progress status.Resharding
 	w.await("the resharding has ended", func() error {
 		if err := w.get(m, "/shards/progress", &progress); err != nil || progress.Ended {
 			return err

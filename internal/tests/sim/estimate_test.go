@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica/policy"
 )
 
@@ -18,7 +18,7 @@ func (w *world) estimated(form ...string) (check func()) {
 	w.t.Helper()
 	response, err := w.command(w.n(1), "/estimate", form...)
 	w.must(err)
-	var e admin.Estimate
+	var e status.Estimate
 	w.must(json.Unmarshal([]byte(response), &e))
 	return func() {
 		w.t.Helper()

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/replica/policy"
 )
 
 // Reshardings and migrations of caches that are full.
 
-func (w *world) keyspaceTable() (all admin.Keyspaces) {
+func (w *world) keyspaceTable() (all status.Keyspaces) {
 	w.t.Helper()
 	w.must(w.get(w.n(1), "/keyspaces", &all))
 	return all
@@ -37,7 +37,7 @@ func (w *world) items() (n int64) {
 func (w *world) divide(shards, replicas int) int64 {
 	w.t.Helper()
 	w.must(w.reshard(w.n(1), shards, replicas))
-	var progress admin.Resharding
+	var progress status.Resharding
 	w.must(cmp.Or(w.awaitResharding(w.n(1)), w.get(w.n(1), "/shards/progress", &progress)))
 	return progress.Evicted
 }

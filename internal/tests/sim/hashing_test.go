@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -55,7 +55,7 @@ func (w *world) awaitHomes() {
 			if home == nil || home.process == nil {
 				continue
 			}
-			space := p.Keyspaces.All[slices.IndexFunc(p.Keyspaces.All, func(k admin.Keyspace) bool { return k.Prefix == sh.Keyspace })]
+			space := p.Keyspaces.All[slices.IndexFunc(p.Keyspaces.All, func(k status.Keyspace) bool { return k.Prefix == sh.Keyspace })]
 			leads := sh.Leader == home.name || space.Level == causal.String() || space.Level == eventual.String()
 			if sh.Home != home.name || sh.Replicas[0].Controller != home.name || !leads {
 				return fmt.Errorf("the home is %v: %+v", home, sh)
@@ -164,7 +164,7 @@ func TestSimClientHashingChanges(t *testing.T) {
 		}
 		for _, h := range []*clienthash.Hashing{others, grown} {
 			w.hashed(h, history.Get, keys("absent", 6*256), history.Miss) // so many replace the samples
-			var p admin.Placement
+			var p status.Placement
 			w.must(w.get(w.n(2), "/shards?fit=1", &p))
 			if p.Fit.Hashing != h.String() || p.Fit.Share != 1 || strings.Contains(p.Fit.Summary, "does not follow") != (h == others) {
 				w.t.Errorf("clients have %v, and the fit is %+v", h, p.Fit)
@@ -185,7 +185,7 @@ func TestSimClientHashingKeepsTags(t *testing.T) {
 		w.hashed(w.hashing(w.hash, w.machines...), history.Set, keys("{user7}:", 30), history.Stored)
 		p, err := w.placement(w.n(1))
 		w.must(err)
-		if !slices.ContainsFunc(p.Shards, func(sh admin.ShardPlacement) bool { return sh.Items >= 30 }) {
+		if !slices.ContainsFunc(p.Shards, func(sh status.ShardPlacement) bool { return sh.Items >= 30 }) {
 			w.t.Errorf("no shard has all keys: %+v", p.Shards)
 		}
 	})

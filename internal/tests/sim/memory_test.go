@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica/policy"
 )
@@ -91,7 +91,7 @@ func (w *world) requireSettled(all []string) (kept []string) {
 	p, err := w.placement(w.running()[0])
 	w.must(err)
 	for _, sh := range p.Shards {
-		if slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.Items != sh.Items }) {
+		if slices.ContainsFunc(sh.Replicas, func(r status.Replica) bool { return r.Items != sh.Items }) {
 			w.t.Errorf("the replicas of a shard differ: %+v", sh)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -98,8 +98,8 @@ func TestSimFaultDuringAMove(t *testing.T) {
 	}
 	slowly := func(c *controller.Config) { c.RepairRate = 64 << 10 }
 	for name, fault := range faults {
-		for _, role := range []string{admin.Leaving, admin.Filling, admin.Serving} {
-			t.Run(name+"/"+role, func(t *testing.T) {
+		for _, role := range []status.CopyState{status.CopyLeaving, status.CopyFilling, status.CopyServing} {
+			t.Run(name+"/"+string(role), func(t *testing.T) {
 				s := shape{controllers: 3, shards: 2, replicas: 2, replaceAfter: 4 * time.Second, tune: slowly}
 				bothStorages(t, outerLevels, s, func(w *world) {
 					value := strings.Repeat("v", 4<<10)
@@ -144,16 +144,16 @@ func TestSimSourceOfAMoveOutlivesItsPeer(t *testing.T) {
 }
 
 // awaitMoving waits until a shard is being copied, and returns the controller whose replica of it has a state.
-func (w *world) awaitMoving(state string) (m *machine) {
+func (w *world) awaitMoving(state status.CopyState) (m *machine) {
 	w.t.Helper()
 	w.await("a replica is being copied", func() error {
 		p, err := w.placement(w.n(1))
 		for _, sh := range p.Shards {
-			by := make(map[string]string)
+			by := make(map[status.CopyState]string)
 			for _, r := range sh.Replicas {
 				by[r.State] = r.Controller
 			}
-			if len(by) == 3 && by[admin.Filling] != "" && by[state] != "" {
+			if len(by) == 3 && by[status.CopyFilling] != "" && by[state] != "" {
 				m = w.named(by[state])
 				return nil
 			}

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/attunekv/attune/controller/admin"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -102,15 +102,15 @@ func (w *world) leave(m *machine) {
 }
 
 // placement is attune show shards.
-func (w *world) placement(m *machine) (p admin.Placement, err error) {
+func (w *world) placement(m *machine) (p status.Placement, err error) {
 	err = w.get(m, "/shards", &p)
 	return p, err
 }
 
 // holders returns the controllers that hold a shard, and not one that is leaving.
-func (w *world) holders(sh admin.ShardPlacement) (all []*machine) {
+func (w *world) holders(sh status.ShardPlacement) (all []*machine) {
 	for _, r := range sh.Replicas {
-		if r.State != admin.Leaving {
+		if r.State != status.CopyLeaving {
 			all = append(all, w.named(r.Controller))
 		}
 	}
@@ -118,7 +118,7 @@ func (w *world) holders(sh admin.ShardPlacement) (all []*machine) {
 }
 
 // firstShard returns the first shard of a cluster, as n1 shows it.
-func (w *world) firstShard() admin.ShardPlacement {
+func (w *world) firstShard() status.ShardPlacement {
 	p, err := w.placement(w.n(1))
 	w.must(err)
 	return p.Shards[0]
@@ -163,7 +163,7 @@ func (w *world) changeKeyspace(m *machine, form ...string) error {
 		return err
 	}
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		var all admin.Keyspaces
+		var all status.Keyspaces
 		switch err := w.get(m, "/keyspaces", &all); {
 		case err != nil, all.Last.ID > began.Change:
 			return errors.Join(errUnknown, err)
@@ -222,17 +222,17 @@ func (w *world) supervise(m *machine) error {
 // replication returns why some shard is not as it should be, as any of the running controllers shows it.
 func (w *world) replication(running []*machine) error {
 	epochs := make(map[uint64]bool) // 0 is one shard
-	var p admin.Placement
+	var p status.Placement
 	for _, m := range running {
 		var err error
-		var status *statusError
+		var refused *statusError
 		p, err = w.placement(m)
-		if err != nil && !(errors.As(err, &status) && status.code == http.StatusNotFound) {
+		if err != nil && !(errors.As(err, &refused) && refused.code == http.StatusNotFound) {
 			return fmt.Errorf("%v: %w", m, err)
 		}
 		epochs[p.Epoch] = true
 		for _, sh := range p.Shards {
-			unfit := slices.ContainsFunc(sh.Replicas, func(r admin.Replica) bool { return r.State != admin.Serving })
+			unfit := slices.ContainsFunc(sh.Replicas, func(r status.Replica) bool { return r.State != status.CopyServing })
 			if unfit || len(sh.Replicas) != min(p.Replicas, len(running)) {
 				return fmt.Errorf("%v shows shard %d as %+v", m, sh.Shard, sh.Replicas)
 			}

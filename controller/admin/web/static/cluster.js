@@ -10,16 +10,14 @@ export const seenBy = (view, name) => view?.members?.find((m) => m.name === name
 // of the controller that saw the gossip state.
 function stateOf(node, now) {
   const seen = node.seen;
-  const failed = seen?.state === "failed";
   const since = seen?.since ? now - seen.since : 0;
   if (seen?.state === "left") return { kind: "faint", word: "left", why: "stopped by its operator", since };
   if (!node.view) {
-    if (failed) return { kind: "bad", word: "failed", why: node.error, since, help: "member-down" };
+    if (seen?.state === "failed") return { kind: "bad", word: "failed", why: node.error, since, help: "member-down" };
     if (seen?.state === "ready") return { kind: "fair", word: "ready, without figures", why: node.error, serves: true };
     return { kind: "fair", word: "not ready", why: node.error };
   }
   const { health, health_since: at, now: then } = node.view;
-  if (failed) return { kind: "bad", word: "cut off", why: "its admin address responds, but gossip does not reach it", since, help: "partition", serves: !health };
   if (health) return { kind: "bad", word: "not ready", why: health, since: at ? then - at : 0, help: "not-ready" };
   return { kind: "good", word: "ready", serves: true };
 }
@@ -31,19 +29,7 @@ function roleOf(node, best) {
   return own ?? (role === "self" ? "asked" : role) ?? "alone";
 }
 
-// judgeShard counts copies as "stats shards" does. A replica that leaves reports no more than that,
-// so at the levels with a leader it counts only while there is one.
-function judgeShard(shard, space, controllers) {
-  shard.replicas ??= [];
-  const inState = (state) => shard.replicas.filter((r) => r.state === state);
-  const needsLeader = space?.level === "linearizable" || space?.level === "sequential";
-  const leaving = needsLeader && !shard.leader ? 0 : inState("leaving").length;
-  shard.copies = inState("serving").length + leaving;
-  shard.wanted = Math.min(space?.replicas ?? shard.replicas.length, controllers);
-  shard.filling = inState("filling");
-  if (shard.copies === 0) shard.kind = "bad";
-  else shard.kind = shard.copies < shard.wanted ? "fair" : "good";
-}
+const kindOfCoverage = { all: "good", some: "fair", none: "bad" };
 
 // interpret returns the cluster as the rest of the page uses it.
 export function interpret(response) {
@@ -68,7 +54,9 @@ export function interpret(response) {
   const shards = placement?.shards ?? [];
   const keyspaces = placement?.keyspaces?.all ?? [];
   for (const shard of shards) {
-    judgeShard(shard, keyspaces.find((k) => k.prefix === shard.keyspace), Math.max(members.length, placement.controllers?.length ?? 0));
+    shard.replicas ??= [];
+    shard.filling = shard.replicas.filter((r) => r.state === "filling");
+    shard.kind = kindOfCoverage[shard.coverage];
   }
   const weight = (some) => sum(some.map((s) => s.items + 1)); // empty shards count, too
   for (const n of nodes) {

@@ -6,8 +6,8 @@ let shown = null;
 let chosen = null; // the number of a shard
 
 function copiesInWords(shard) {
-  if (shard.copies === 0) return "not served";
-  return shard.copies < shard.wanted ? `${shard.copies} of ${shard.wanted} copies` : counted(shard.copies, "copy", "copies");
+  if (shard.coverage === "none") return "not served";
+  return shard.coverage === "some" ? `${shard.copies} of ${shard.wanted} copies` : counted(shard.copies, "copy", "copies");
 }
 
 function replicaInWords(shard, replica) {

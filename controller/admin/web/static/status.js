@@ -83,8 +83,8 @@ export function drawStatus(cluster) {
   const shards = (selects) => shardsInWords(cluster.shards.filter(selects), cluster.keyspaces);
   const reason = !["ok", "degraded"].includes(status) && `${cluster.own.name}: ${status}.`;
   update("summary", marked(served.kind, served.text));
-  update("served", detail(served, reason, shards((s) => s.copies === 0), controllersInWords(cluster.members)));
-  drawAnswer("copies", "Copies", copies, shards((s) => s.copies < s.wanted), degraded?.data);
+  update("served", detail(served, reason, shards((s) => s.coverage === "none"), controllersInWords(cluster.members)));
+  drawAnswer("copies", "Copies", copies, shards((s) => s.coverage !== "all"), degraded?.data);
   drawAnswer("repair", "Repair", repair, degraded?.next, copyingInWords(cluster), backfillInWords(cluster));
   update("warnings", warnings(cluster).map((w) => element("li", {}, element("strong", { class: w.kind }, marks[w.kind]), " ", w.text)));
   const worst = ["bad", "fair"].find((kind) => [served, copies, repair].some((answer) => answer.kind === kind)) ?? "good";

@@ -1,10 +1,10 @@
-package web
+package telemetry
 
 import (
-	"encoding/json"
-	"strconv"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/status"
 )
 
 // SampleEvery is the time between samples.
@@ -12,37 +12,6 @@ const SampleEvery = 5 * time.Second
 
 // maxSamples is how many samples are kept.
 const maxSamples = int(15 * time.Minute / SampleEvery)
-
-// Figure is a number of a sample, or None if negative. It is encoded with four digits, as a page
-// has thousands of them.
-type Figure float32
-
-// None is a figure that is not known.
-const None Figure = -1
-
-var (
-	_ json.Marshaler   = None
-	_ json.Unmarshaler = (*Figure)(nil)
-)
-
-// MarshalJSON implements json.Marshaler.
-func (f Figure) MarshalJSON() ([]byte, error) {
-	if f < 0 {
-		return []byte("null"), nil
-	}
-	return strconv.AppendFloat(nil, float64(f), 'g', 4, 32), nil
-}
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (f *Figure) UnmarshalJSON(text []byte) error {
-	if string(text) == "null" {
-		*f = None
-		return nil
-	}
-	v, err := strconv.ParseFloat(string(text), 32)
-	*f = Figure(v)
-	return err
-}
 
 // The indexes of the figures in a [Sample]. A figure covers the time since the previous sample, or is a current value.
 const (
@@ -74,13 +43,13 @@ var figureNames = [numFigures]string{
 }
 
 // Sample has all figures of one moment.
-type Sample [numFigures]Figure
+type Sample [numFigures]status.Figure
 
 // Samples are the samples of the last 15 minutes, in memory of fixed size. The zero value is empty.
 type Samples struct {
 	mu      sync.Mutex // guards what follows
 	at      [maxSamples]int64
-	figures [numFigures][maxSamples]Figure
+	figures [numFigures][maxSamples]status.Figure
 	oldest  int
 	n       int
 }
@@ -103,12 +72,12 @@ func (s *Samples) Add(at time.Time, f Sample) {
 
 // Columns returns each figure's samples by name, the oldest first; at is when they were
 // taken, in unix milliseconds.
-func (s *Samples) Columns() (at []int64, figures map[string][]Figure) {
+func (s *Samples) Columns() (at []int64, figures map[string][]status.Figure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at, figures = make([]int64, s.n), make(map[string][]Figure, numFigures)
+	at, figures = make([]int64, s.n), make(map[string][]status.Figure, numFigures)
 	for k, name := range figureNames {
-		column := make([]Figure, s.n)
+		column := make([]status.Figure, s.n)
 		for i := range column {
 			column[i] = s.figures[k][(s.oldest+i)%maxSamples]
 		}

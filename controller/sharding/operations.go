@@ -11,18 +11,17 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/consistency/placement"
-	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/status"
 )
-
-// This file implements the operations on shards that package admin uses.
 
 // Route returns the local replica for a key, or nil if there is none. It also returns the number of the key's shard,
 // and the total number of shards.
-func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
+func (set *Set) Route(key *attune.Key) (sh *shard.Shard, number, of int) {
 	table := set.gate.Table()
-	sh = adminView(table.Route(key))
+	sh = table.Route(key)
 	if set.manager.Load() == nil {
 		return sh, 1, 1
 	}
@@ -30,9 +29,9 @@ func (set *Set) Route(key *attune.Key) (sh *admin.Shard, number, of int) {
 }
 
 // Sharding returns the operations of a cluster with several shards, or nil if the cluster has only one shard.
-func (set *Set) Sharding() admin.Sharding {
+func (set *Set) Sharding() *Operations {
 	if mgr := set.manager.Load(); mgr != nil {
-		return adminAdapter{mgr}
+		return &Operations{mgr}
 	}
 	return nil
 }
@@ -65,61 +64,58 @@ func (set *Set) configWith(shards, replicas int) (*config.Config, error) {
 }
 
 // Resharding returns the progress of the last resharding that this controller has coordinated, or nil.
-func (set *Set) Resharding() *admin.Resharding { return set.resharder.status() }
+func (set *Set) Resharding() *status.Resharding { return set.resharder.status() }
 
 // AbandonResharding ends a resharding whose outcome cannot be decided because controllers are lost, and reports whether
 // there was such a resharding.
 func (set *Set) AbandonResharding() bool { return set.resharder.abandon() }
 
-// adminView returns the shard in the form that package admin uses. It returns nil if sh is nil.
-func adminView(sh *shard.Shard) *admin.Shard {
-	if sh == nil {
-		return nil
-	}
-	return &admin.Shard{Number: sh.Number, Engine: sh.Engine, Replica: sh.Replica, Backend: sh.Backend}
-}
+// Operations are what operators can do with several shards. The interface Sharding of the admin API explains them.
+type Operations struct{ *Manager }
 
-// adminAdapter implements [admin.Sharding] for a Manager.
-type adminAdapter struct{ *Manager }
+func (mgr Operations) Numbers() []int { return mgr.numbers() }
 
-var _ admin.Fitter = adminAdapter{}
-
-func (mgr adminAdapter) Numbers() []int { return mgr.numbers() }
-
-func (mgr adminAdapter) Unserved() error {
+func (mgr Operations) Unserved() error {
 	shardMap := mgr.table().Map
 	if shardMap == nil {
-		return errNoMap
+		return ErrNoMap
 	}
 	_, err := mgr.unserved(shardMap)
 	if advice := mgr.advice(); err == nil && advice != "" {
 		return errors.New(advice)
 	}
+	if err != nil && len(shardMap.Spaces) > 1 {
+		return mgr.withKeyspaces(shardMap, err)
+	}
 	return err
 }
 
-func (mgr adminAdapter) Number(key []byte) int { return mgr.table().Number(&attune.Key{Text: key}) }
+func (mgr Operations) Number(key []byte) int { return mgr.table().Number(&attune.Key{Text: key}) }
 
-func (mgr adminAdapter) Keyspace(key []byte) *keyspace.Keyspace {
+func (mgr Operations) Keyspace(key []byte) *keyspace.Keyspace {
 	if shardMap := mgr.table().Map; shardMap != nil {
 		return &shardMap.Spaces.Of(key).Keyspace
 	}
 	return nil
 }
 
-func (mgr adminAdapter) Local(shard int) *admin.Shard { return adminView(mgr.table().Here(shard)) }
+func (mgr Operations) Local(number int) *shard.Shard { return mgr.table().Here(number) }
 
-func (mgr adminAdapter) Holders(shard int) []uint64 { return mgr.router.Holders(shard) }
+func (mgr Operations) Holders(shard int) []uint64 { return mgr.router.Holders(shard) }
 
-func (mgr adminAdapter) Placement(ctx context.Context) (*admin.Placement, error) {
-	return mgr.placement(ctx)
+func (mgr Operations) Placement(ctx context.Context) (*status.Placement, error) {
+	shardMap := mgr.table().Map
+	if shardMap == nil {
+		return nil, ErrNoMap
+	}
+	return mgr.placement(shardMap, mgr.planner.reports(ctx, peers.LiveMembers(mgr.c))), nil
 }
 
-func (mgr adminAdapter) Fit(ctx context.Context) (*admin.Fit, error) { return mgr.fit(ctx) }
+func (mgr Operations) Fit(ctx context.Context) (*status.Fit, error) { return mgr.fit(ctx) }
 
-func (mgr adminAdapter) Recover(ctx context.Context) (string, error) { return mgr.planner.recover(ctx) }
+func (mgr Operations) Recover(ctx context.Context) (string, error) { return mgr.planner.recover(ctx) }
 
-func (mgr adminAdapter) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
+func (mgr Operations) SetKeyspace(ctx context.Context, prefix string, options []string) (uint64, error) {
 	return mgr.planner.changeKeyspace(ctx, prefix, setting(mgr.env.InUse(), prefix, options))
 }
 
@@ -139,7 +135,7 @@ func setting(conf *config.Config, prefix string, options []string) tableEdit {
 	}
 }
 
-func (mgr adminAdapter) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
+func (mgr Operations) RemoveKeyspace(ctx context.Context, prefix string) (uint64, error) {
 	return mgr.planner.changeKeyspace(ctx, prefix, removing(prefix))
 }
 
@@ -155,7 +151,7 @@ func removing(prefix string) tableEdit {
 	}
 }
 
-func (mgr adminAdapter) CancelMigration(ctx context.Context) error {
+func (mgr Operations) CancelMigration(ctx context.Context) error {
 	return mgr.planner.update(ctx, func(m *placement.Map) (*placement.Map, error) {
 		if m.Migration == nil {
 			return nil, errors.New("no keyspace is being changed")

@@ -1,0 +1,71 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/status/released"
+)
+
+// queryCluster asks a controller about its cluster, at its address for clients. stats has the same as statistics.
+func queryCluster(ctx context.Context, c *client.Client) (all *status.Cluster, stats []status.Line, err error) {
+	parts, err := querySection(ctx, c, "status")
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(parts) == 0 || parts[0].Name != "part_1" {
+		return queryReleased(ctx, c)
+	}
+	var encoded []byte
+	for _, part := range parts {
+		encoded = append(encoded, part.Value...)
+	}
+	all = new(status.Cluster)
+	if err := status.Decode(encoded, all); err != nil {
+		return nil, nil, fmt.Errorf("the status of %s: %w", c.Controller(), err)
+	}
+	emit := func(name string, value any) { stats = append(stats, status.Line{Name: name, Value: fmt.Sprint(value)}) }
+	all.Own.Stats(emit)
+	all.ShardStats(emit)
+	return all, stats, nil
+}
+
+// queryReleased is queryCluster for a controller without `stats status`.
+func queryReleased(ctx context.Context, c *client.Client) (all *status.Cluster, stats []status.Line, err error) {
+	for _, section := range released.StatSections {
+		more, err := querySection(ctx, c, section)
+		if err != nil {
+			return nil, nil, err
+		}
+		stats = append(stats, more...)
+	}
+	all = released.Cluster(stats)
+	if all.Own.Level == "" {
+		return nil, nil, fmt.Errorf("%s is not an attune controller", c.Controller())
+	}
+	return all, stats, nil
+}
+
+// querySection returns a section of the statistics. It is empty if the server does not have it.
+func querySection(ctx context.Context, c *client.Client, section string) (stats []status.Line, err error) {
+	size := 0
+	err = c.Raw(ctx, []byte("stats "+section+"\r\n"), func(line, _ []byte) bool {
+		size += len(line)
+		stat, isStat := strings.CutPrefix(string(line), "STAT ")
+		if isStat {
+			name, value, _ := strings.Cut(stat, " ")
+			stats = append(stats, status.Line{Name: name, Value: value})
+		}
+		return isStat && size <= status.MaxEncoded
+	})
+	if size > status.MaxEncoded {
+		return nil, fmt.Errorf("%s sends more than %d bytes of statistics", c.Controller(), status.MaxEncoded)
+	}
+	if _, answered := client.ErrorLine(err); answered {
+		return nil, nil
+	}
+	return stats, err
+}

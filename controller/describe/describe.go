@@ -1,0 +1,129 @@
+// Package describe fills the status of a controller. [Describer.Status] is the only function that does, whether a peer,
+// an operator or the controller itself asks. A new fact gets a field in package status, and a line here.
+//
+//	describe.go  the sections of a status, and the survey of all controllers
+//	summary.go   the condition, the storage and the keyspaces
+//	engines.go   sums over the engines of the shards; members.go: the members
+//	rooms.go     the memory and the backends
+//	history.go   takes samples, and logs when states change
+package describe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/controller/route"
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/controller/sharding"
+	"github.com/attunekv/attune/controller/telemetry"
+	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
+)
+
+// Describer describes one controller. Its exported fields are set before the first use.
+type Describer struct {
+	Env     *env.Env
+	Storage *shard.Storage
+	Gate    *route.Gate
+	Shards  *sharding.Set
+
+	Ready     func() error // why the controller is not ready, or nil
+	Counts    func() telemetry.Counts
+	AdminAddr func() string
+	OldFleet  func() *status.OldFleet // called only after the start
+
+	history history
+	using   sync.RWMutex // held for reading while a summary reads the shards; it guards closed
+	closed  bool
+}
+
+// Status returns the sections that q names, as they are now. It asks no peer.
+func (d *Describer) Status(ctx context.Context, q status.Request) (c status.Controller) {
+	if q.Wants(status.WithSummary) {
+		c.Summary = d.summary()
+	}
+	if q.Wants(status.WithTroubles) && d.serving() { // otherwise its state as a member shows what is wrong
+		summary := c.Summary
+		if summary == nil {
+			summary = d.summary()
+		}
+		c.Troubles = health.Troubles(summary)
+	}
+	if q.Wants(status.WithHistory) {
+		c.History = &status.History{Events: d.Env.Events.List()}
+		c.History.SampledAt, c.History.Samples = d.history.ring.Columns()
+	}
+	if q.Wants(status.WithRooms) {
+		c.Rooms = d.rooms()
+	}
+	if q.Wants(status.WithOffers) {
+		c.Offers = d.Shards.Offers()
+	}
+	if q.Wants(status.WithReport) {
+		c.Report = d.Shards.Report()
+	}
+	if q.Wants(status.WithInventory) {
+		c.Inventory = d.Shards.Inventory(ctx, q.Copying)
+	}
+	return c
+}
+
+func (d *Describer) serving() bool { return d.Env.Opened.Load() && !d.Env.Draining.Load() }
+
+// Close must be called before the shards are closed. Peers may ask for longer, and then get summaries without them.
+func (d *Describer) Close() {
+	d.using.Lock()
+	defer d.using.Unlock()
+	d.closed = true
+}
+
+// surveyTimeout is how long a peer may take to respond to a survey.
+const surveyTimeout = time.Second
+
+// Survey asks each live member once for some sections. A verdict needs [health.Needs].
+func (d *Describer) Survey(ctx context.Context, sections status.Sections) *status.Survey {
+	ctx, cancel := context.WithTimeoutCause(ctx, surveyTimeout, fmt.Errorf("it did not answer within %v", surveyTimeout))
+	defer cancel()
+	c, members := d.Env.Cluster.Load(), []cluster.Member{{Name: d.Env.Config.Name, Self: true}}
+	if c != nil {
+		members = c.Members()
+	}
+	asked := slices.DeleteFunc(slices.Clone(members), func(m cluster.Member) bool { return absence(m) != nil })
+	responses := peers.Describe(d.Status).AskAll(ctx, c, asked, status.Request{Sections: sections})
+	s := &status.Survey{Cluster: status.Cluster{Own: *d.summary()}}
+	for _, m := range members {
+		r := cmp.Or(responses[m.ID], &status.Response{Name: m.Name, Err: absence(m)})
+		s.Responses = append(s.Responses, *r)
+		s.Troubles = append(s.Troubles, r.Troubles...)
+		s.Rooms = append(s.Rooms, r.Rooms...)
+	}
+	if sections&status.WithReport != 0 {
+		s.Placement = d.Shards.Placement(responses)
+	}
+	if s.Placement != nil {
+		s.Shards = health.SumShards(s.Placement)
+	}
+	return s
+}
+
+// absence returns why a member is not asked, or nil.
+func absence(m cluster.Member) error {
+	switch {
+	case m.Self:
+	case m.Left:
+		return errors.New("it left")
+	case !m.Alive:
+		return errors.New("it cannot be reached from here")
+	case m.Cluster == 0:
+		return errors.New("it has not joined the cluster yet")
+	}
+	return nil
+}

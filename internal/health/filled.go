@@ -1,0 +1,54 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/attunekv/attune/internal/status"
+)
+
+// Fill is the verdict on whether the backend of a controller has all values, so that the next controller may restart.
+type Fill struct {
+	Waits   string `json:"waits"`   // why it has not; empty if it has
+	Blocked bool   `json:"blocked"` // no backfill can run, so the wait may not end by itself
+	Warning string `json:"warning,omitempty"`
+}
+
+// Filled judges the backend of a controller.
+func Filled(own *status.Summary) Fill {
+	backend, repairs := "the backend of "+own.Name, cmp.Or(own.Repairs, new(status.Repairs))
+	if repairs.FillFrom != "" {
+		return Fill{Waits: backend + " is being filled from " + repairs.FillFrom}
+	}
+	for _, store := range own.Stores {
+		if store.Down {
+			return Fill{Waits: backend + " is down: " + cmp.Or(repairs.Blocked, store.Server), Blocked: true}
+		}
+	}
+	var f Fill
+	if repairs.Blocked != "" {
+		why := backend + " cannot be backfilled: " + repairs.Blocked
+		if !repairs.Unlisted {
+			return Fill{Waits: why, Blocked: true}
+		}
+		f = Fill{Warning: why, Blocked: true} // such servers will never list their keys, so a wait would have no end
+	}
+	if own.FillPending {
+		f.Waits = backend + " lacks values, or is being checked for them"
+	}
+	return f
+}
+
+// Receives returns an error while a shard is being copied to a controller. A shard that no replica can supply does not
+// count: it must not keep clients from the other shards.
+func Receives(p *status.Placement, controller string) error {
+	complete := func(r status.Replica) bool { return r.State == status.CopyServing || r.State == status.CopyLeaving }
+	lacks := func(r status.Replica) bool { return r.Controller == controller && !complete(r) }
+	for _, sh := range p.Shards {
+		if slices.ContainsFunc(sh.Replicas, lacks) && slices.ContainsFunc(sh.Replicas, complete) {
+			return fmt.Errorf("shard %d is being copied to %s", sh.Shard, controller)
+		}
+	}
+	return nil
+}

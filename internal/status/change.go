@@ -1,0 +1,41 @@
+package status
+
+// Change is an operator's change of the shards if Shards or Replicas is set, and else of the keyspace with Prefix.
+type Change struct {
+	Shards, Replicas int
+	Prefix           string
+	Options          []string
+	Remove           bool
+}
+
+// Estimate is the cost of a [Change] that has not begun.
+type Estimate struct {
+	Items   int64 `json:"items"`   // in the cluster
+	Evicted int64 `json:"evicted"` // about how many of them the change evicts
+	// Unmatched has the servers of the client-hashing of the new shards that match no controller.
+	Unmatched []string `json:"unmatched,omitempty"`
+	// Partial is set if a controller has not sent its figures, or cannot list its keys.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// KeyspaceChange is the progress of a change of the table.
+type KeyspaceChange struct {
+	ID      uint64 `json:"id"`               // later changes have higher ids; 0 if there was no change
+	Prefix  string `json:"prefix,omitempty"` // set while keys are copied
+	Copied  int64  `json:"copied"`           // an item that changes is copied again
+	Items   int64  `json:"items"`            // the items of the source keyspace, while keys are copied
+	Skipped int64  `json:"skipped"`          // the items among them that were found to stay in the source
+	Evicted int64  `json:"evicted"`          // the items that were evicted meanwhile
+	Ended   bool   `json:"ended"`            // the change has ended, and all responding controllers know that
+	Error   string `json:"error,omitempty"`  // why the table stays as it was
+}
+
+// Resharding is the progress of a change from one shard to several.
+type Resharding struct {
+	Items  int64  `json:"items"`  // the number of items when the copy began
+	Copied int64  `json:"copied"` // an item that changes is copied again
+	Ended  bool   `json:"ended"`
+	Error  string `json:"error,omitempty"` // why the cluster keeps its one shard
+	// Evicted is the number of items that were evicted meanwhile. It is set with Ended.
+	Evicted int64 `json:"evicted"`
+}

@@ -1,0 +1,85 @@
+package status
+
+import "slices"
+
+// Member is a controller as one of its cluster knows it.
+type Member struct {
+	Name    string      `json:"name"`
+	State   MemberState `json:"state"`
+	Since   int64       `json:"since,omitempty"`   // when that state was first seen, in unix milliseconds; 0 if it is not known
+	Version string      `json:"version,omitempty"` // of its program, if it announces one
+	Admin   string      `json:"admin"`
+	Listen  string      `json:"listen"`
+	// ListenAlso is a second address for clients: with TLS if Listen has none, or without.
+	ListenAlso string `json:"listen_also,omitempty"`
+	// Role and Lag concern the group of [Summary.Raft]. Only its leader knows how many log entries a member lacks.
+	// Without such a group they repeat Copy and Lacks.
+	Role Role  `json:"role"`
+	Lag  Count `json:"lag"`
+	Comparison
+}
+
+// Comparison compares the replicas of a member that gossip with the local ones, by the member's last digests.
+type Comparison struct {
+	Copy  Role  `json:"copy,omitempty"`
+	Lacks Count `json:"lacks"`  // changes that this controller has, and the member lacks
+	Ahead Count `json:"behind"` // changes that the member has, and this controller lacks
+	Clock Span  `json:"offset"` // how far the clock of the member is ahead
+}
+
+// MemberState is the state of a member by membership gossip.
+type MemberState string
+
+// The states of a member.
+const (
+	Ready  MemberState = "ready"
+	Alive  MemberState = "alive"  // it runs, and is not ready
+	Failed MemberState = "failed" // it is dead or cut off; that cannot be told apart
+	Left   MemberState = "left"   // it has stopped in order, and no quorum counts it
+)
+
+// Role is the place of a member in a group of replicas. It is empty before there is an engine.
+type Role string
+
+// The roles in a Raft group, and among replicas that gossip.
+const (
+	Outside Role = "outside"
+
+	Leader  Role = "leader"
+	Voter   Role = "voter"
+	Learner Role = "learner"
+
+	Self    Role = "self"
+	Equal   Role = "equal"
+	Differs Role = "differs" // also briefly while there are writes
+	Unknown Role = "unknown" // it has failed, or has sent no digest yet
+)
+
+// Votes reports whether m counts for the quorum.
+func (m *Member) Votes() bool { return m.Role == Voter || m.Role == Leader }
+
+// InState returns the names of the members in a state.
+func (s *Summary) InState(state MemberState) (names []string) {
+	for _, m := range s.Members {
+		if m.State == state {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
+// Member returns the member with a name, or nil.
+func (s *Summary) Member(name string) *Member {
+	if i := slices.IndexFunc(s.Members, func(m Member) bool { return m.Name == name }); i >= 0 {
+		return &s.Members[i]
+	}
+	return nil
+}
+
+// Leader returns the name of the leader, or "" if it is unknown or the level has none.
+func (s *Summary) Leader() string {
+	if s.Raft == nil {
+		return ""
+	}
+	return s.Raft.Leader
+}
