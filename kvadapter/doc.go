@@ -8,7 +8,8 @@
 // optional capability, such as listing keys. [Open] opens a backend by its URL:
 //
 //	embedded    the memory of this process: embedded*.go
-//	memcached   one or many memcached servers, through gomemcache: memcached*.go
+//	memcached   one or many memcached servers, through gomemcache: memcached*.go; an event loop
+//	            reads their small records with a [LoopReader]
 //	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels: valkey*.go
 //	pebble      files on this machine, through Pebble: pebble*.go; pebble_events.go for
 //	            full disks and damaged files; pebble_seal.go and pebble_salvage.go for a damaged

@@ -86,7 +86,7 @@ const (
 //
 // A server listed twice gets twice the keys. timeout bounds one request, from dial to response, for each MiB that
 // it transfers; max_idle is the number of connections that are kept, and of requests in progress, per server, not
-// counting the connections for small writes and for statistics. Names are resolved when a connection is made, not
+// counting the connections for small writes, statistics and event loops. Names are resolved when a connection is made, not
 // before: a server may start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
 	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill, dial: o.dial}

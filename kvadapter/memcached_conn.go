@@ -51,7 +51,7 @@ func (c *memcachedConn) Write(p []byte) (n int, err error) { return c.writeParts
 // writeParts is Write for bytes that are not in one slice. Up to memcachedStride of them share a system call.
 func (c *memcachedConn) writeParts(parts ...[]byte) (n int, err error) {
 	if c.answered {
-		if c.server.names.moved(c) {
+		if c.server.names.moved(c.RemoteAddr(), &c.known) {
 			return 0, &diedIdleError{errMoved}
 		}
 		c.answered, c.served = false, true

@@ -59,17 +59,18 @@ func (s *memcachedServer) lookUp(now time.Time) {
 	})
 }
 
-// moved reports whether the name no longer resolves to c's address.
-func (n *memcachedNames) moved(c *memcachedConn) bool {
+// moved reports whether the name no longer resolves to the remote address of a connection. It keeps the last
+// result that had this address in known.
+func (n *memcachedNames) moved(remote net.Addr, known **[]netip.Addr) bool {
 	addrs := n.addrs.Load()
-	if addrs == c.known {
+	if addrs == *known {
 		return false
 	}
-	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok {
+	if tcp, ok := remote.(*net.TCPAddr); ok {
 		if _, has := slices.BinarySearchFunc(*addrs, tcp.AddrPort().Addr().Unmap().WithZone(""), netip.Addr.Compare); !has {
 			return true
 		}
 	}
-	c.known = addrs
+	*known = addrs
 	return false
 }

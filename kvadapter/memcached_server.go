@@ -26,6 +26,7 @@ type memcachedServer struct {
 	large   connPool         // for writes of Large or more, and reads that expect that size
 	pipe    memcachedPipe    // for the other records, and deletions
 	side    sideConn         // for statistics, and probes of records
+	loops   loopSockets      // for the small records that event loops read
 	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
 	// sessions would dial a thousand connections, and close all but max_idle of them a moment
 	// later, again and again.
@@ -118,6 +119,7 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 			s.dropIdle()
 			continue
 		case errors.Is(err, errTooManyConns):
+			s.loops.hangUp()
 			s.side.closeIdle()
 			if s.slots.open.Load() == 0 {
 				s.pipe.closeIdle()
@@ -204,9 +206,10 @@ func (s *memcachedServer) acquire(ctx context.Context) error {
 	}
 }
 
-// dropIdle closes the connections that no call is using. The client dials anew.
+// dropIdle closes the connections that no call is using, and those of event loops. The client dials anew.
 func (s *memcachedServer) dropIdle() {
 	_ = s.client.Close()
+	s.loops.hangUp()
 	s.large.closeIdle()
 	s.side.closeIdle()
 }

@@ -39,6 +39,11 @@ func (r *connectionSlots) mayDial() bool {
 	return until == 0 || unused || time.Now().UnixNano() > until
 }
 
+// scarce reports whether the server has refused a connection within the last minute. Event loops then keep none of their own.
+func (r *connectionSlots) scarce() bool {
+	return time.Since(time.Unix(0, r.until.Load())) < time.Minute
+}
+
 // pause backs off exponentially before the next attempt to connect.
 func (r *connectionSlots) pause(tries int) {
 	time.Sleep(min(time.Millisecond<<min(tries, 10), slotPause))

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 const (
@@ -32,6 +33,7 @@ const (
 type Batch struct {
 	router    *Router
 	positions *Positions
+	reader    *kvadapter.LoopReader
 
 	subs    []*subBatch // the sub-batches of this round
 	earlier []*subBatch // sub-batches of earlier rounds that still hold results of later commands
@@ -52,9 +54,10 @@ type slot struct {
 	index int
 }
 
-// NewBatch returns an empty batch for a connection. done is called when Step should be called again.
-func (rt *Router) NewBatch(positions *Positions, done func()) *Batch {
-	b := &Batch{router: rt, positions: positions, done: done}
+// NewBatch returns an empty batch for a connection. done is called when Step should be called again. reader is that
+// of the event loop which calls Step, or nil.
+func (rt *Router) NewBatch(positions *Positions, reader *kvadapter.LoopReader, done func()) *Batch {
+	b := &Batch{router: rt, positions: positions, reader: reader, done: done}
 	b.slots = b.few[:0]
 	b.waiting.Store(1)
 	return b
@@ -90,6 +93,7 @@ func (b *Batch) subFor(number int) *subBatch {
 
 func (b *Batch) addSub(number int, at position) *subBatch {
 	sub := b.router.newSubBatch(number, at, b.answered)
+	sub.exec.Reader = b.reader
 	b.subs = append(b.subs, sub)
 	return sub
 }
@@ -160,7 +164,7 @@ type blockingBatch struct {
 
 func (rt *Router) newBlockingBatch() blockingBatch {
 	again := make(chan struct{}, 1)
-	return blockingBatch{rt.NewBatch(nil, func() { again <- struct{}{} }), again, rt.env.Admission.NewBlocking()}
+	return blockingBatch{rt.NewBatch(nil, nil, func() { again <- struct{}{} }), again, rt.env.Admission.NewBlocking()}
 }
 
 // admit waits until the local shards have room for the writes. deadline may be zero. The writes take no part of the

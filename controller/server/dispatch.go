@@ -128,7 +128,7 @@ func (d *dispatcher) heldTooLong() bool {
 func (d *dispatcher) place(rt *route.Router, table *route.Table, end int) waitKind {
 	if op := &d.commands.work.batch[d.commands.next].Op; op.Verb == attune.Flush {
 		d.client.logFlush(op)
-		d.routedBatch = rt.NewBatch(&d.positions, d.exec.Call.Done)
+		d.routedBatch = rt.NewBatch(&d.positions, d.exec.Reader, d.exec.Call.Done)
 		d.routedBatch.AddFlush(table.Map.Spaces.Under(op.Key.Text).Numbers(), op)
 		return d.startBatch(d.commands.next + 1)
 	}
@@ -162,7 +162,7 @@ func (d *dispatcher) place(rt *route.Router, table *route.Table, end int) waitKi
 		}
 	}
 	if d.routedBatch == nil {
-		d.routedBatch = rt.NewBatch(&d.positions, d.exec.Call.Done)
+		d.routedBatch = rt.NewBatch(&d.positions, d.exec.Reader, d.exec.Call.Done)
 	}
 	return d.startBatch(d.divide(table, values))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/internal/timeslice"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // loop serves many connections on one goroutine: it waits in epoll, and reads, executes and responds in place. Compared
@@ -48,6 +49,7 @@ type loop struct {
 	served    []*loopConn   // connections served in this turn, for flushTallies
 	spare     []*loopConn   // the previous answers slice, kept for reuse
 	turn      turn
+	reader    *kvadapter.LoopReader
 	pauses    atomic.Uint64 // how many noticePauses has handled
 	// Buffers for received ciphertext and for ciphertext to send.
 	cipherIn, cipherOut []byte
@@ -55,6 +57,7 @@ type loop struct {
 	mu      sync.Mutex
 	inbox   []*loopConn // connections to attach or reattach; guarded by mu
 	answers []*loopConn // connections whose engine has responded; guarded by mu
+	woken   bool        // handleWake is sure to run, so an answer need not wake the loop; guarded by mu
 	closed  bool        // run has ended, nothing may be added; guarded by mu
 }
 
@@ -83,6 +86,7 @@ func newLoops(srv *Server, alone bool) ([]*loop, error) {
 			unix.Close(l.epfd)
 			return loops, os.NewSyscallError("epoll", err)
 		}
+		l.reader = kvadapter.NewLoopReader(l.epfd)
 		loops = append(loops, l)
 		go l.run()
 	}
@@ -117,18 +121,9 @@ func (l *loop) ctl(op, fd int, events uint32) error {
 // once, when the connection is closed.
 func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error {
 	defer c.Close() // the duplicate stays open
-	raw, err := c.(syscall.Conn).SyscallConn()
+	fd, err := rawio.Duplicate(c.(syscall.Conn))
 	if err != nil {
 		return err
-	}
-	fd := -1
-	if cerr := raw.Control(func(h uintptr) {
-		fd, err = unix.FcntlInt(h, unix.F_DUPFD_CLOEXEC, 0)
-	}); cerr != nil {
-		return cerr
-	}
-	if err != nil {
-		return os.NewSyscallError("dup", err)
 	}
 	if t != nil {
 		t.at.buffered = true
@@ -139,6 +134,7 @@ func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error
 	lc.s.client.port = info.rule
 	lc.s.late.socket, lc.s.late.noticed = lc, info.pauses
 	lc.s.exec.Call.Done = func() { l.answered(lc) }
+	lc.s.exec.Reader = l.reader
 	lc.s.interrupt = func() {
 		lc.interrupted.Store(true)
 		l.answered(lc)
@@ -171,7 +167,8 @@ func (l *loop) answered(lc *loopConn) {
 		return
 	}
 	l.answers = append(l.answers, lc)
-	if len(l.answers) == 1 { // else the loop was woken already
+	if !l.woken {
+		l.woken = true
 		l.wakeLocked()
 	}
 }
@@ -193,6 +190,7 @@ func (l *loop) wakeLocked() {
 
 func (l *loop) run() {
 	defer close(l.done)
+	defer l.release()
 	poll := func(fd uintptr) bool {
 		if !l.yielded && l.now.Sub(l.lastYield) > timeslice.Length {
 			// The runtime polls the network when a thread has nothing to run, which does not happen while loops are
@@ -211,7 +209,8 @@ func (l *loop) run() {
 		l.yielded = l.yielded || l.numEvents == 0
 		return l.numEvents > 0
 	}
-	lastSweep := time.Now()
+	l.now = time.Now()
+	lastSweep := l.now
 	for {
 		l.setDeadline()
 		l.numEvents, l.yielded = 0, false
@@ -224,13 +223,14 @@ func (l *loop) run() {
 			l.lastYield = l.now
 		}
 		l.noticePauses()
-		l.serve(l.events[:l.numEvents])
+		l.serve(l.readServers(l.events[:l.numEvents]))
 		l.flushTallies()
 		if l.now.Sub(lastSweep) > 100*time.Millisecond || l.env.Draining.Load() {
 			lastSweep = l.now
 			if l.sweep() {
 				return
 			}
+			l.reader.Send()
 			l.flushTallies()
 		}
 	}
@@ -247,18 +247,44 @@ func (l *loop) pollTimeout() int {
 	return 1
 }
 
-// setDeadline sets a deadline for the next turn, if there may be connections to sweep.
+// setDeadline sets a deadline for the next turn, if a get may time out or there may be connections to sweep. An earlier
+// deadline stays, as an idle turn now and then is cheaper than a change of the timer for each get.
 func (l *loop) setDeadline() {
-	switch {
-	case l.env.InUse().IdleTimeout > 0 || l.env.Draining.Load():
-		if now := time.Now(); l.due.Sub(now) < 100*time.Millisecond {
-			l.due = now.Add(200 * time.Millisecond)
-			_ = l.poll.SetReadDeadline(l.due) // registerWithRuntime has checked that deadlines work
+	due := l.reader.Deadline()
+	if l.env.InUse().IdleTimeout > 0 || l.env.Draining.Load() {
+		if sweep := l.now.Add(200 * time.Millisecond); due.IsZero() || sweep.Before(due) {
+			due = sweep
 		}
-	case !l.due.IsZero():
-		l.due = time.Time{}
-		_ = l.poll.SetReadDeadline(l.due)
 	}
+	soonEnough := l.due.After(l.now) && (due.IsZero() || !due.Before(l.due))
+	if !soonEnough && !due.Equal(l.due) {
+		l.due = due
+		_ = l.poll.SetReadDeadline(due) // registerWithRuntime has checked that deadlines work
+	}
+}
+
+// readServers handles the events of the connections to cache servers, and returns the others. If sessions may have got
+// their values, these include one of wakefd, which saves the system calls of a real wakeup.
+func (l *loop) readServers(events []unix.EpollEvent) []unix.EpollEvent {
+	others, expected := events[:0], false
+	for _, ev := range events {
+		if !l.reader.Owns(int(ev.Fd)) {
+			others = append(others, ev)
+			continue
+		}
+		if !expected {
+			expected = true
+			l.mu.Lock()
+			l.woken = true
+			l.mu.Unlock()
+		}
+		l.reader.Receive(int(ev.Fd))
+	}
+	l.reader.Expire(l.now)
+	if expected {
+		others = append(others, unix.EpollEvent{Fd: int32(l.wakefd)})
+	}
+	return others
 }
 
 // flushTallies adds the tallies of this turn to the counters, as if all responses of the turn had been sent now. One
@@ -280,6 +306,7 @@ func (l *loop) handleWake() {
 	l.mu.Lock()
 	inbox, answers := l.inbox, l.answers
 	l.inbox, l.answers = nil, l.spare[:0]
+	l.woken = false
 	l.mu.Unlock()
 	for _, lc := range inbox {
 		for len(l.conns) <= lc.fd {
@@ -361,8 +388,13 @@ func (l *loop) sweep() (over bool) {
 		return false
 	}
 	l.closed = true
+	return true
+}
+
+// release closes the descriptors of a loop that has ended.
+func (l *loop) release() {
+	l.reader.Close()
 	l.turn.close()
 	l.poll.Close()
 	unix.Close(l.wakefd)
-	return true
 }

@@ -114,6 +114,7 @@ func (l *loop) serve(events []unix.EpollEvent) {
 		}
 	}
 	t.reads, t.readers = t.reads[:0], t.readers[:0]
+	l.reader.Send()
 	l.flush()
 	t.open = false
 }

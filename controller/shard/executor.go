@@ -5,6 +5,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 const (
@@ -34,6 +35,8 @@ type Executor struct {
 	Scratch *Scratch
 	// Pipeline gives access to the ops that follow a read, so that their values are fetched in the same round trip.
 	Pipeline Pipeline
+	// Reader is that of the event loop which calls the executor, or nil.
+	Reader *kvadapter.LoopReader
 	// Fill, if set, is called for a miss; claimed is true if a peer is about to store the item. If Fill returns true,
 	// it has begun to look for the item elsewhere, and calls Call.Done when it has finished.
 	Fill func(claimed bool) bool

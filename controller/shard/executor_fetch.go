@@ -87,6 +87,7 @@ func (x *Executor) fetchAhead(index int) bool {
 		}
 	}
 	a.Deadline, a.Timeout, a.Done = x.deadline(), consistency.ErrTimeout, x.Call.Done
+	a.Reader = x.Reader
 	x.pending = fetchRequest
 	x.shard.Replica.Queue().Get(&a.Read)
 	return true

@@ -170,3 +170,15 @@ func Unwrap(c net.Conn) net.Conn {
 	}
 	return c
 }
+
+// Duplicate returns another descriptor of a connection, which stays open when c is closed.
+func Duplicate(c syscall.Conn) (fd int, err error) {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return -1, err
+	}
+	if closed := raw.Control(func(own uintptr) { fd, err = unix.FcntlInt(own, unix.F_DUPFD_CLOEXEC, 0) }); closed != nil {
+		return -1, closed
+	}
+	return fd, os.NewSyscallError("dup", err)
+}

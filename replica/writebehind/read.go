@@ -40,8 +40,27 @@ type Read struct {
 	Deadline time.Time // zero means no deadline
 	Timeout  error     // the Err of values that were not fetched by Deadline
 	Done     func()
+	// Reader is that of the event loop which calls Get, or nil.
+	Reader *kvadapter.LoopReader
 
-	left atomic.Int32
+	queue *Queue
+	left  atomic.Int32
+}
+
+// loopRead is a Read as a [kvadapter.Receiver].
+type loopRead Read
+
+func (r *loopRead) Receive(i int, rec kvadapter.Record, err error) {
+	r.Got[i].Record, r.Got[i].Err = rec, err
+	wanted{(*Read)(r), i}.finish()
+}
+
+func (r *loopRead) Retry(i int) {
+	if closed := context.Cause(r.queue.ctx); closed != nil {
+		r.Receive(i, kvadapter.Record{}, closed)
+		return
+	}
+	r.queue.want(wanted{(*Read)(r), i})
 }
 
 // Load fetches one value as Get does, and waits for it. A backend that is not a [kvadapter.Batcher] may put the
@@ -84,6 +103,7 @@ type wanted struct {
 // finish counts the value as fetched, and ends the Read after its last one.
 func (w wanted) finish() {
 	if w.of.left.Add(-1) == 0 {
+		w.of.queue = nil // a Read is reused, and must not keep a replica alive
 		w.of.Done()
 	}
 }
@@ -96,18 +116,26 @@ func (q *Queue) Get(r *Read) {
 		q.getFromDisk(r)
 		return
 	}
+	r.queue = q
 	for i := range n { // r must not be used once its last key is added
-		l := q.serverQueue(r.Keys[i])
-		l.readers.Lock()
-		l.wanted = append(l.wanted, wanted{r, i})
-		start := l.inFlight == 0 || (l.inFlight < maxReadsInFlight && len(l.wanted) >= l.inFlight*readKeys)
-		if start {
-			l.inFlight++
+		if !r.Reader.Get(q.o.Backend, r.Keys[i], r.Got[i].Size, (*loopRead)(r), i) {
+			q.want(wanted{r, i})
 		}
-		l.readers.Unlock()
-		if start {
-			q.running.Go(func() { q.read(l) })
-		}
+	}
+}
+
+// want adds a value to the next round trip to its server.
+func (q *Queue) want(w wanted) {
+	l := q.serverQueue(w.of.Keys[w.i])
+	l.readers.Lock()
+	l.wanted = append(l.wanted, w)
+	start := l.inFlight == 0 || (l.inFlight < maxReadsInFlight && len(l.wanted) >= l.inFlight*readKeys)
+	if start {
+		l.inFlight++
+	}
+	l.readers.Unlock()
+	if start {
+		q.running.Go(func() { q.read(l) })
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 
 // BenchmarkProxy compares three controllers with three of memcached's own proxies, each side over three
 // memcacheds. An iteration is a round for each side. An op is a key that is read, or a set. With -short the caches
-// and rounds are small.
+// and rounds are small. ATTUNE_TEST_BASELINE may name another attune, which then takes turns with both.
 func BenchmarkProxy(b *testing.B) {
 	if proxy := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY"); proxy != "" {
 		b.Setenv("ATTUNE_TEST_MEMCACHED", proxy) // servers of an older release slow down only that proxy
@@ -30,8 +30,8 @@ func BenchmarkProxy(b *testing.B) {
 		{name: "cold-full", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, cold: true},
 		{name: "hot-paced", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, rate: 5000},
 		{name: "hot-full", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true},
-		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64},
-		{name: "4kB", meanSize: 4000, keysPerGet: 1, cacheMiB: 256},
+		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64, cold: true},
+		{name: "4kB", meanSize: 4000, keysPerGet: 1, cacheMiB: 256, rate: 6000},
 		{name: "100kB", meanSize: 100_000, keysPerGet: 1, cacheMiB: 256},
 	} {
 		load.round = 3 * time.Second
@@ -56,7 +56,12 @@ func BenchmarkProxy(b *testing.B) {
 func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
 	_, controllers := startControllers(b, o)
 	ours := load.fill(b, controllers)
-	var theirs *fullSystem
+	var baseline, theirs *fullSystem
+	o.Binary = os.Getenv("ATTUNE_TEST_BASELINE")
+	if o.Binary != "" {
+		_, older := startControllers(b, o)
+		baseline = load.fill(b, older)
+	}
 	if path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY"); path != "" {
 		theirs = load.fill(b, startProxies(b, path, load.cacheMiB))
 	} else {
@@ -66,22 +71,36 @@ func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
 	for b.Loop() {
 		f := ours.measure(b)
 		if theirs != nil {
-			for unit, figure := range theirs.measure(b) {
-				f["their-"+unit] = figure
-			}
+			f.include("their-", theirs.measure(b))
 			if copies := f["their-copies/set"]; copies != 3 && !load.allFit {
 				b.Fatalf("the proxies wrote %v copies of a set, want 3", copies)
 			}
-			f["cpu-ratio"] = f["cpu-us/op"] / f["their-cpu-us/op"]
-			if load.rate > 0 {
-				f["p50-ratio"] = f["p50-us"] / f["their-p50-us"]
-				f["p99-ratio"] = f["p99-us"] / f["their-p99-us"]
-			}
+			f.addRatios("")
 			b.Logf("CPU ratio %.2f", f["cpu-ratio"])
+		}
+		if baseline != nil {
+			f.include("baseline-", baseline.measure(b))
+			f.addRatios("baseline-")
 		}
 		rounds = append(rounds, f)
 	}
 	reportMedians(b, rounds)
+}
+
+// include adds the figures of another system, with a prefix.
+func (f figures) include(prefix string, other figures) {
+	for unit, figure := range other {
+		f[prefix+unit] = figure
+	}
+}
+
+// addRatios relates the figures with a prefix to those of memcached's proxy, as far as it has them.
+func (f figures) addRatios(prefix string) {
+	for ratio, unit := range map[string]string{"cpu-ratio": "cpu-us/op", "p50-ratio": "p50-us", "p99-ratio": "p99-us"} {
+		if theirs, ok := f["their-"+unit]; ok {
+			f[prefix+ratio] = f[prefix+unit] / theirs
+		}
+	}
 }
 
 // proxyRoutes configures a proxy, given the addresses of all servers and the number of its own. It reads from its own
@@ -186,8 +205,10 @@ func (l lookAside) fill(b *testing.B, to system) *fullSystem {
 		s.play(b) // warms the hot caches
 		return s
 	}
+	unpaced := *s
+	unpaced.rate = 0
 	for sets := 0; sets < 2*fit; {
-		sets += s.play(b).sets
+		sets += unpaced.play(b).sets
 	}
 	for i, front := range s.fronts {
 		evictions := statistic(b, front, "evictions") // a controller evicts before its server has to

@@ -37,7 +37,9 @@ func serverArgs(mib int) []string { return []string{"-t", "1", "-m", strconv.Ito
 
 // startControllers starts a cluster without the settings that the testbed has for faults.
 func startControllers(b *testing.B, o testbed.Options) (*testbed.Cluster, system) {
-	o.Binary = attuneBinary(b)
+	if o.Binary == "" {
+		o.Binary = attuneBinary(b)
+	}
 	o.Args = append([]string{"--threads", "1", "--hot-cache", "64MiB"}, o.Args...) // of two values, the later one holds
 	// Controllers with hosts of their own connect directly, not through the testbed's proxy.
 	subnet := fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))
