@@ -118,10 +118,12 @@ manifests: kubernetes-tools
 	$(KUBERNETES) && go test -vet=off -count 1 -run Generated . -rewrite
 
 # Clusters under load, in temporary namespaces of the Kubernetes that KUBECONFIG names. Needs kubectl,
-# helm, and an IMAGE with the operator that the nodes can get. RUN=Benchmark draws the graphs.
+# helm, and an IMAGE with the operator that the nodes can get. RUN=Benchmark draws the graphs. For upgrades,
+# RELEASED_TAG is the tag of that image with the last release, and RELEASED_SOURCE the absolute path of its source.
 kubernetes: build
 	@[ -n "$(IMAGE)" ] && [ -n "$$KUBECONFIG" ] || { echo "usage: KUBECONFIG=FILE make kubernetes IMAGE=NAME:TAG"; exit 1; }
-	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark)
+	$(KUBERNETES) && go test -vet=off -count 1 -timeout 90m -v ./e2e -image "$(IMAGE)" $(if $(RUN),-run '$(RUN)',-skip Benchmark) \
+		-released-tag "$(RELEASED_TAG)" -released-source "$(RELEASED_SOURCE)"
 
 # Thousands of simulated groups and clusters, and then the whole matrices of controller and faults and attune verify;
 # make race runs short ones.

@@ -26,13 +26,17 @@ const (
 type namespace struct {
 	*testing.T
 	name string
+	// What it installs: the name and the tag of the image, and the directory with the chart and the manifests.
+	image, tag, files string
 }
 
 func newNamespace(t *testing.T) namespace {
 	if *image == "" {
 		t.Skip("needs a Kubernetes: see make kubernetes")
 	}
-	n := namespace{t, "attune-test-" + strings.ToLower(rand.Text()[:6])}
+	n := namespace{T: t, name: "attune-test-" + strings.ToLower(rand.Text()[:6]), files: ".."}
+	colon := strings.LastIndexByte(*image, ':')
+	n.image, n.tag = (*image)[:colon], (*image)[colon+1:]
 	n.run("kubectl create namespace " + n.name)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -87,35 +91,39 @@ func (n namespace) awaitPods(count int) {
 	n.await(fmt.Sprintf(`^(\S+ +(1/1|2/2) +Running .*\n?){%d}$`, count), "kubectl get pods --no-headers "+pods)
 }
 
-// apply applies a file of ../manifests with the image under test.
+// apply applies a manifest with the image of n.
 func (n namespace) apply(file string) {
 	n.Helper()
-	raw, err := os.ReadFile("../manifests/" + file)
+	raw, err := os.ReadFile(n.files + "/manifests/" + file)
 	if err != nil {
 		n.Fatal(err)
 	}
-	n.pipe(strings.ReplaceAll(string(raw), "attune:latest", *image), "kubectl apply -f -")
+	n.pipe(strings.ReplaceAll(string(raw), "attune:latest", n.image+":"+n.tag), "kubectl apply -f -")
 }
 
-func values(more string) string {
-	colon := strings.LastIndexByte(*image, ':')
-	return fmt.Sprintf("{image: %q, version: %q, %s, %s}", (*image)[:colon], (*image)[colon+1:], small, more)
+func (n namespace) values(more string) string {
+	return fmt.Sprintf("{image: %q, version: %q, %s, %s}", n.image, n.tag, small, more)
 }
 
 // install starts a cluster with Helm.
 func (n namespace) install(controllers int, more string) {
 	n.Helper()
-	n.pipe(values(fmt.Sprintf("controllers: %d, %s", controllers, more)), "helm install cache ../chart -f -")
+	n.pipe(n.values(fmt.Sprintf("controllers: %d, %s", controllers, more)), "helm install cache -f -", n.files+"/chart")
 	n.awaitPods(controllers)
+}
+
+func (n namespace) startOperator() {
+	n.Helper()
+	n.await("created|configured|unchanged", "kubectl apply -f ../manifests/crd.yaml") // tests race to create it
+	n.await("True", "kubectl get crd attunes.attunekv.github.io -o jsonpath={.status.conditions[?(@.type=='Established')].status}")
+	n.apply("operator.yaml")
 }
 
 // create starts the operator and a cluster.
 func (n namespace) create(spec string) {
 	n.Helper()
-	n.await("created|configured|unchanged", "kubectl apply -f ../manifests/crd.yaml") // tests race to create it
-	n.await("True", "kubectl get crd attunes.attunekv.github.io -o jsonpath={.status.conditions[?(@.type=='Established')].status}")
-	n.apply("operator.yaml")
-	n.pipe("apiVersion: attunekv.github.io/v1alpha1\nkind: Attune\nmetadata: {name: cache}\nspec: "+values(spec), "kubectl apply -f -")
+	n.startOperator()
+	n.pipe("apiVersion: attunekv.github.io/v1alpha1\nkind: Attune\nmetadata: {name: cache}\nspec: "+n.values(spec), "kubectl apply -f -")
 	n.awaitStatus("Ready")
 }
 
