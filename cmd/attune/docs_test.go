@@ -52,24 +52,17 @@ func threeIn(t *testing.T, dir string, args ...string) (cluster []*process) {
 	return cluster
 }
 
-// TestTour runs the commands of README and docs/shell.md that are shown with their output, in
+// TestTour runs the commands of docs/shell.md that are shown with their output, in
 // their order, on three controllers, and compares the output.
 func TestTour(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("needs bash")
 	}
-	var pages []byte
-	for _, page := range []string{"../../README.md", "../../docs/shell.md"} {
-		raw, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		pages = append(pages, raw...)
-	}
+	page := textOf(t, "../../docs/shell.md")
 	addresses := tourCluster(t)
 	commands := 0
-	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(string(pages), -1) {
+	for _, block := range regexp.MustCompile("(?s)```console\n(.*?)```").FindAllStringSubmatch(page, -1) {
 		for _, step := range strings.Split("\n"+block[1], "\n$ ")[1:] {
 			line, want, _ := strings.Cut(step, "\n")
 			command := line

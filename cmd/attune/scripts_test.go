@@ -478,6 +478,21 @@ func fakeTools(t *testing.T) string {
 	return "PATH=" + bin + ":" + os.Getenv("PATH")
 }
 
+func TestKeyOfTheReadmeSurvivesAKill(t *testing.T) {
+	t.Parallel()
+	const python = "/usr/bin/python3" // that of the distribution, which has its packages
+	if exec.Command(python, "-c", "import pymemcache").Run() != nil {
+		t.Skip("needs the package python3-pymemcache")
+	}
+	dir, ports := clone(t), freePorts(t, 3)
+	started(t, dir, ports.environ()...)
+	local := strings.NewReplacer("python3", python, "127.0.0.1:8000", ports.listen(0), "127.0.0.1:8001", ports.listen(1))
+	attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte("set -e\n"+local.Replace(markedBlock(t, "README.md", "survives"))))
+	if out, code := script(t, dir, "readme.sh"); code != 0 || !strings.HasPrefix(out, "b'3 books'\n") || !strings.HasSuffix(out, "\n3 books\n") {
+		t.Errorf("exit %d:\n%s", code, out)
+	}
+}
+
 func TestStartupWithMemcached(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("memcached"); err != nil {
