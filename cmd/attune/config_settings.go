@@ -134,8 +134,10 @@ var allSettings = []setting{
 		"A key is 16, 24 or 32 random bytes (openssl rand -base64 32). A line with the word plain stands for no encryption. Without a file, gossip is not " +
 			"encrypted.",
 		func(s *settings, v string) error { s.GossipKeyFile = v; return nil }},
-	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one. All machines without ports: this one's is the default of name and of the hosts to listen on, and their number that of expect",
-		"So all can have the same file: see docs/install.md. With tls-dir, that default of listen has tls: in front. Names are resolved at every attempt, and " +
+	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one",
+		"If you list all machines without ports, they can share one file (see docs/install.md). Each controller then finds its own machine in the list. " +
+			"Unless you set otherwise, it takes that entry as its name, listens on that host (with TLS if tls-dir is set), and expects as many " +
+			"controllers as the list has. Names are resolved at every attempt, and " +
 			"all of their addresses are tried.",
 		func(s *settings, v string) error { s.Join = list(v); return nil }},
 	{"expect", "1", "number of controllers required to bootstrap a new cluster",
@@ -209,7 +211,8 @@ var allSettings = []setting{
 		"The last writer wins by these clocks. One that is behind is set forward. Use the same value, 10ms to 1h, on all controllers.",
 		func(s *settings, v string) (err error) { s.MaxSkew, err = userinput.Duration(v); return }},
 	{"tombstone-max-age", "24h", "at causal and eventual: how long tombstones are kept for an absent controller",
-		"One that returns later drops what only it has from before.",
+		"A tombstone records that a key was deleted. A controller that is away for longer cannot learn which keys were deleted. So when it " +
+			"returns, it drops the old items that its peers do not have, even if they were never deleted.",
 		func(s *settings, v string) (err error) { s.TombstoneMaxAge, err = userinput.Duration(v); return }},
 	{"backend", "embedded", "where values are kept: embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir",
 		"memcached takes ?timeout=500ms&max_idle=64: the timeout of a request, and idle connections per server. docs/backends.md has the other " +

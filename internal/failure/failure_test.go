@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -61,5 +62,25 @@ func TestListInTheDocs(t *testing.T) {
 		}
 	} else if string(text) != want {
 		t.Error("the list is out of date: run go test ./internal/failure -rewrite")
+	}
+}
+
+// Programs retry a write after the beginnings that the manual names.
+func TestRuleInTheDocs(t *testing.T) {
+	page, err := os.ReadFile("../../docs/levels.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rule := regexp.MustCompile(`- After .*a retry is safe`).FindString(string(page))
+	beginnings := regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(rule, -1)
+	if len(beginnings) == 0 {
+		t.Fatal("the manual has no rule")
+	}
+	for _, safe := range beginnings {
+		for _, f := range catalogue {
+			if strings.HasPrefix(f.Text, safe[1]) && f.Outcome == Unknown {
+				t.Errorf("%q begins with %s, but may have been executed", f.Text, safe[0])
+			}
+		}
 	}
 }
