@@ -79,6 +79,8 @@ func commands() []command {
 			short: "subtract DELTA (default 1), not below 0"},
 		{name: "touch", args: "KEY TTL", min: 2, max: 2, run: (*shell).touch,
 			short: "set a new time to live"},
+		{name: "exists", args: "KEY", min: 1, max: 1, local: true, run: (*shell).exists,
+			short: "print 1 if a key exists, else 0 with exit code 1"},
 		{name: "ttl", args: "KEY", min: 1, max: 1, local: true, run: (*shell).ttl,
 			short: "print the seconds until a key expires; -1 is never"},
 		{name: "keys", args: "[PREFIX]", min: 0, max: 1, local: true, run: (*shell).keys,

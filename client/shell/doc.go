@@ -4,7 +4,7 @@
 // # Parts
 //
 //   - commands.go is one table: a command's name, arguments, help and function.
-//   - words.go splits lines into words: quotes, escapes.
+//   - words.go splits lines into words: quotes, escapes. two_lines.go takes a value from the next line.
 //   - shell.go runs a command and reports its result: a value, a negative reply, an error, an
 //     exit code.
 //   - admin.go finds the admin address of the controller, for explain.go, watch.go and

@@ -17,6 +17,8 @@ Arguments:
   TTL is in seconds: 0 never expires, a negative one expires at once, more than 30 days
   (2592000) is a unix time. It may also be a duration, such as 10m or 7d.
   --ttl and --flags may be anywhere after the command.
+  In the shell and in scripts, storage commands also have memcached's own form, as in
+  set KEY FLAGS TTL LENGTH. The next line is then the value, exactly as typed.
 
 Output:
   Values that are not text are printed in hexadecimal. --raw prints the exact bytes and nothing

@@ -50,6 +50,10 @@ func (sh *shell) interact() int {
 	for _, line := range past.lines {
 		editor.AppendHistory(line)
 	}
+	sh.nextLine = func() (string, bool) {
+		line, err := prompt(session, editor, "value> ")
+		return line, err == nil
+	}
 
 	fmt.Println("Type help for the commands, Ctrl-D to quit.")
 	label := &label{}

@@ -18,6 +18,8 @@ func TestKeysAndTTL(t *testing.T) {
 		{"keys|user:*", ExitOK, "user:ä+1\n", ""},
 		{"ttl|user:ä+1", ExitOK, "-1\n", ""},
 		{"ttl|none", ExitNo, "", "NOT_FOUND\n"},
+		{"exists|page", ExitOK, "1\n", ""},
+		{"exists|none", ExitNo, "0\n", ""},
 		{"flush|1h", ExitOK, "OK\n", ""},
 	})
 	if left, _ := strconv.Atoi(strings.TrimSpace(run(t, server, "", false, "ttl", "page").out)); left <= 10 || left > 600 {

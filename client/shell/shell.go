@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net"
 	"os"
 	"slices"
@@ -98,6 +99,8 @@ type shell struct {
 	stdin  io.Reader // source of the value "-"; nil if standard input supplies the commands
 	out    *bufio.Writer
 	err    io.Writer
+	// nextLine reads a line of the script or the terminal. It is nil for a single command.
+	nextLine func() (line string, ok bool)
 
 	adminAddr, tokenFile string // as in Options
 	adminTLS             admin.TLS
@@ -185,8 +188,16 @@ func (sh *shell) report(err error, where string) error {
 // later lines may depend on the failed one.
 func (sh *shell) script(r io.Reader) int {
 	worst, n := ExitOK, 0
-	for line := range userinput.Lines(r) {
-		n++
+	next, stop := iter.Pull2(userinput.Lines(r))
+	defer stop()
+	sh.nextLine = func() (string, bool) {
+		line, _, ok := next()
+		if ok {
+			n++
+		}
+		return line, ok
+	}
+	for line, ok := sh.nextLine(); ok; line, ok = sh.nextLine() {
 		err := sh.runLine(line)
 		worst = max(worst, exitCode(sh.report(err, fmt.Sprintf("line %d: ", n))))
 		if worst > ExitNo || errors.Is(err, errQuit) {
@@ -287,6 +298,9 @@ func (sh *shell) run(words []word) error {
 	cmd, ok := lookup(words[0].text)
 	if !ok {
 		return unknown(words[0].text)
+	}
+	if line, ok := parseStorageLine(cmd, words[1:]); ok && sh.nextLine != nil {
+		return sh.storeNextLine(line)
 	}
 	in := input{verb: cmd.name, raw: sh.raw}
 	if err := in.parse(cmd, words[1:]); err != nil {

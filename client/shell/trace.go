@@ -37,6 +37,7 @@ func (sh *shell) trace(in input) error {
 	var results []traced
 	var raws []json.RawMessage
 	inner := &shell{raw: in.raw, ctx: sh.ctx, stdin: sh.stdin, out: sh.out, err: sh.err, colourOut: sh.colourOut, outIsTerminal: sh.outIsTerminal}
+	inner.nextLine = sh.nextLine
 	if in.json {
 		inner.out = bufio.NewWriter(io.Discard)
 	}

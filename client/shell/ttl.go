@@ -1,7 +1,6 @@
 package shell
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -34,18 +33,33 @@ func ttlOf(s string) (int32, error) {
 }
 
 func (sh *shell) ttl(in input) error {
+	seconds, found, err := sh.timeLeft(in)
+	if err == nil && !found {
+		return negativeReply("NOT_FOUND")
+	}
+	return sh.result(seconds, err)
+}
+
+func (sh *shell) exists(in input) error {
+	_, found, err := sh.timeLeft(in)
+	if err == nil && !found {
+		fmt.Fprintln(sh.out, 0)
+		return ErrNo
+	}
+	return sh.result("1", err)
+}
+
+// timeLeft asks when the key of a command expires. With the flag u, that does not count as a use of the item.
+func (sh *shell) timeLeft(in input) (seconds string, found bool, err error) {
 	keys, err := keysOf(in.args)
 	if err != nil {
-		return err
+		return "", false, err
 	}
-	var missing error = negativeReply("NOT_FOUND")
-	// With the flag u, this does not count as a use of the item.
 	err = sh.client.Raw(sh.ctx, []byte("mg "+keys[0]+" t u\r\n"), func(line, _ []byte) bool {
 		if fields := strings.Fields(string(line)); len(fields) > 1 && fields[0] != "EN" {
-			fmt.Fprintln(sh.out, strings.TrimPrefix(fields[1], "t"))
-			missing = nil
+			seconds, found = strings.TrimPrefix(fields[1], "t"), true
 		}
 		return false
 	})
-	return cmp.Or(err, missing)
+	return seconds, found, err
 }

@@ -73,7 +73,7 @@ var groups = []struct {
 }{
 	{"Get started", []string{"serve", "memcached", "cli", "show"}},
 	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "shards", "keyspace", "recover", "snapshot", "import", "export", "certs", "passwd", "operator"}},
-	{"Look into a cluster", []string{"top", "explain", "watch", "trace", "keys", "ttl"}},
+	{"Look into a cluster", []string{"top", "explain", "watch", "trace", "keys", "exists", "ttl"}},
 	{"Test and measure", []string{"fault", "verify", "bench", "simulate"}},
 	{"Other", []string{"completion", "man", "version"}},
 }
