@@ -6,6 +6,15 @@ import "github.com/attunekv/attune"
 // line end.
 func (r *Request) RejectHint(why string) { r.setReply("CLIENT_ERROR " + why) }
 
+// RejectDelay rejects a delayed flush_all that would cover only some prefixes.
+func (r *Request) RejectDelay() {
+	if r.dialect == binary {
+		r.rejectBinary(binInvalid, 0)
+	} else {
+		r.setReply(noFlushDelay)
+	}
+}
+
 // RejectValue rejects a command in the same way as if its value exceeded [Parser.MaxItem].
 func (r *Request) RejectValue() {
 	switch op := &r.Op; {

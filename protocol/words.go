@@ -42,6 +42,7 @@ const (
 
 	// These do not exist in memcached.
 	noFlushPrefix = "CLIENT_ERROR flush_prefix not allowed"
+	noFlushDelay  = "CLIENT_ERROR flush_all takes no delay where flush-prefix is set"
 	denied        = "CLIENT_ERROR permission denied"
 	noTLS         = "CLIENT_ERROR this address does not speak TLS"
 

@@ -35,7 +35,8 @@ subcommand this prints the keyspaces of the cluster.`,
 		Use:   "set PREFIX [OPTION=VALUE...]",
 		Short: "Add a keyspace, or change its options, while clients work",
 		Long: `The options are level, backend, shards, replicas, memory, eviction, ttl, max-ttl, max-item-size,
-read-only, client-hashing, max-staleness, when-behind and fallback; an empty value is the default.
+read-only, flush-all, client-hashing, max-staleness, when-behind and fallback; an empty value is
+the default.
 
 For a new keyspace, and for another level, backend, client-hashing or number of shards, the items
 are copied, at repair-rate. Then their commands wait for a moment, and go to the new shards. All

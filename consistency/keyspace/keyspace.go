@@ -35,6 +35,7 @@ type Keyspace struct {
 	MaxTTL      time.Duration `json:"max_ttl,omitempty"`
 	MaxItemSize int           `json:"max_item_size,omitempty"` // bytes
 	ReadOnly    string        `json:"read_only,omitempty"`     // comma-separated user names; * is all clients
+	FlushAll    string        `json:"flush_all,omitempty"`     // see [Keyspace.Exempt]
 	Reads
 	// ClientHashing, unless nil, divides the keys among the shards as clients divide them among their servers.
 	ClientHashing *clienthash.Hashing `json:"client_hashing,omitempty"`
@@ -73,6 +74,9 @@ var levels = []string{"linearizable", "sequential", "causal", "eventual"}
 
 // Gossips reports whether replicas answer without a quorum: at causal and eventual.
 func (k *Keyspace) Gossips() bool { return k.Level == "causal" || k.Level == "eventual" }
+
+// Exempt reports whether flush_all spares the keyspace. The flush of a prefix never does.
+func (k *Keyspace) Exempt() bool { return k.FlushAll != "" }
 
 // ShardCount returns the number of shards. With ClientHashing, Shards is rounded up so that all servers have equally many.
 func (k *Keyspace) ShardCount() int {
@@ -201,6 +205,7 @@ func (k *Keyspace) options() []option {
 		ttl("max-ttl", &k.MaxTTL),
 		field("max-item-size", &k.MaxItemSize, strconv.Itoa, size),
 		word("read-only", &k.ReadOnly),
+		word("flush-all", &k.FlushAll, "exempt"),
 		field("client-hashing", &k.ClientHashing, (*clienthash.Hashing).String, clienthash.Parse),
 	}, k.Reads.options()...)
 }

@@ -87,6 +87,11 @@ func (t Table) Complete(level string, shards int) Table {
 	return t
 }
 
+// HasExemption reports whether any keyspace is exempt from flush_all.
+func (t Table) HasExemption() bool {
+	return slices.ContainsFunc(t, func(k Keyspace) bool { return k.Exempt() })
+}
+
 // HasClientHashing reports whether any keyspace follows the hashing of clients.
 func (t Table) HasClientHashing() bool {
 	return slices.ContainsFunc(t, func(k Keyspace) bool { return k.ClientHashing != nil })

@@ -104,6 +104,11 @@ func (m *Map) Space(shard int) *Space {
 	return s
 }
 
+// hasExemption reports whether a keyspace is exempt from flush_all, or will be after the migration.
+func (m *Map) hasExemption() bool {
+	return m.Spaces.Table().HasExemption() || (m.Migration != nil && m.Migration.Spaces.Table().HasExemption())
+}
+
 // Wanted returns how many replicas a shard should have.
 func (m *Map) Wanted(shard int) int {
 	if s := m.Space(shard); s != nil {

@@ -266,10 +266,13 @@ func held(shards []Shard, name string) (n int) {
 
 // Encode returns m as a JSON object or, if m has client-hashing, as an array of that one object. Releases that do not
 // know client-hashing cannot read the array. If they could read the map, they would send keys to the wrong shards, and
-// drop the setting when they store the next map.
+// drop the setting when they store the next map. Likewise, an exemption from flush_all puts the array into another
+// one, which releases up to 0.5.0 cannot read.
 func (m *Map) Encode() []byte {
 	var value any = m
-	if m.HasClientHashing() {
+	if m.hasExemption() {
+		value = [][]*Map{{m}}
+	} else if m.HasClientHashing() {
 		value = []*Map{m}
 	}
 	b, err := json.Marshal(value)
@@ -283,7 +286,9 @@ func (m *Map) Encode() []byte {
 func Decode(b []byte, level string) (*Map, error) {
 	m := new(Map)
 	var into any = m
-	if bytes.HasPrefix(b, []byte("[")) {
+	if bytes.HasPrefix(b, []byte("[[")) {
+		into = &[1][1]*Map{{m}}
+	} else if bytes.HasPrefix(b, []byte("[")) {
 		into = &[1]*Map{m}
 	}
 	if err := json.Unmarshal(b, into); err != nil {

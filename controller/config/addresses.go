@@ -8,7 +8,28 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/internal/flushscope"
 )
+
+// Port has the options of an address of the setting listen.
+type Port struct {
+	Reads      readrule.Rule
+	FlushScope flushscope.Scope
+}
+
+// PortOf parses the options of an address of the setting listen.
+func PortOf(addr string) (p Port, err error) {
+	_, options := readrule.SplitOptions(addr)
+	for option := range strings.SplitSeq(options, "&") {
+		if name, value, _ := strings.Cut(option, "="); strings.EqualFold(name, flushscope.Option) {
+			if err := p.FlushScope.Add(value); err != nil {
+				return p, err
+			}
+		}
+	}
+	p.Reads, err = readrule.OfPort(addr)
+	return p, err
+}
 
 // SplitAddr returns the arguments of net.Listen for a.
 func SplitAddr(a string) (network, address string) {

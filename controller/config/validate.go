@@ -11,7 +11,6 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
-	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -32,7 +31,7 @@ func (c *Config) Validate() error {
 	}
 	for _, at := range c.Listen {
 		a, secure := SplitTLS(at)
-		_, err := readrule.OfPort(at)
+		_, err := PortOf(at)
 		if err := cmp.Or(checkAddr(a), err); err != nil {
 			return invalid("listen", "%v", err)
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/internal/flushscope"
 )
 
 // Rule is what a port or a request demands of a read, beyond its keyspace. The zero value demands nothing.
@@ -72,19 +73,21 @@ func SplitOptions(addr string) (bare, options string) {
 	return addr, ""
 }
 
-// OfPort returns the rule that the options of a listen address set. Options other than read and max-staleness, and
-// invalid values, are errors.
+// OfPort returns the rule that the options of a listen address set. Unknown options and invalid values are errors.
 func OfPort(addr string) (r Rule, err error) {
 	_, options := SplitOptions(addr)
 	for option := range strings.SplitSeq(options, "&") {
 		name, value, _ := strings.Cut(option, "=")
+		if strings.EqualFold(name, flushscope.Option) {
+			continue
+		}
 		known, err := r.set(name, value)
 		if err != nil {
 			return r, err
 		}
 		onlyForRequests := r.After != 0 || r.WantsAge
 		if onlyForRequests || (!known && option != "") {
-			return r, fmt.Errorf("an address has the options read and max-staleness, not %q", name)
+			return r, fmt.Errorf("an address has the options read, max-staleness and flush-prefix, not %q", name)
 		}
 	}
 	return r, nil

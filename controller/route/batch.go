@@ -74,7 +74,7 @@ func (b *Batch) Add(index, number int, op *attune.Op, rule readrule.Rule, bytes 
 	sub.add(op, rule)
 }
 
-// AddFlush adds a flush for the shards with the given numbers. It must be the only command of the batch.
+// AddFlush adds a flush for the shards with the given numbers. All ops of the batch must be parts of one command.
 func (b *Batch) AddFlush(numbers []int, op *attune.Op) {
 	for _, number := range numbers {
 		b.subFor(number).add(op, readrule.Rule{})
@@ -275,9 +275,12 @@ func (b *Batch) Result(index int) (res *attune.Result, now int64) {
 		return &at.sub.results[at.index], at.sub.time
 	}
 	// The command is a flush, which fails if it has failed in any shard.
-	failed := slices.IndexFunc(b.subs, func(sub *subBatch) bool { return sub.results[0].Status == attune.Failed })
-	sub := b.subs[max(failed, 0)]
-	return &sub.results[0], sub.time
+	for _, sub := range b.subs {
+		if i := slices.IndexFunc(sub.results, func(res attune.Result) bool { return res.Status != attune.Flushed }); i >= 0 {
+			return &sub.results[i], sub.time
+		}
+	}
+	return &attune.Result{Status: attune.Flushed}, b.router.Table().Root.Engine.Now()
 }
 
 // Bytes returns the size of the values in the results of all collected rounds.

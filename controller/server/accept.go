@@ -10,7 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/controller/config"
 )
 
 // TryListen checks that the client addresses are free before this node joins a cluster. The addresses are opened only
@@ -37,16 +37,16 @@ func (srv *Server) OpenListeners(context.Context) error {
 	}
 	srv.counts.lastID.Store(uint64(len(srv.listeners))) // `stats conns` gives the first ids to the listeners
 	for i, l := range srv.listeners {
-		rule, _ := readrule.OfPort(srv.env.Config.Listen[i]) // the address was validated with the settings
+		port, _ := config.PortOf(srv.env.Config.Listen[i]) // the address was validated with the settings
 		srv.accepting.Add(1)
-		go srv.accept(l, rule)
+		go srv.accept(l, port)
 	}
 	srv.env.Background.Go(func() { srv.pauses.watch(srv.onResume) })
 	return nil
 }
 
 // accept accepts connections until its listener is closed.
-func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
+func (srv *Server) accept(l net.Listener, port config.Port) {
 	defer srv.accepting.Done()
 	var secure *tls.Config
 	if t, ok := l.(*tlsListener); ok {
@@ -82,12 +82,12 @@ func (srv *Server) accept(l net.Listener, rule readrule.Rule) {
 		if secure != nil { // a client sends no command before the handshake
 			emptied = pauses
 		}
-		srv.admit(c, secure, rule, emptied)
+		srv.admit(c, secure, port, emptied)
 	}
 }
 
 // admit serves a connection, unless there are too many. If secure is not nil, the connection uses TLS.
-func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule, pauses uint64) {
+func (srv *Server) admit(c net.Conn, secure *tls.Config, port config.Port, pauses uint64) {
 	host := connHost(c.RemoteAddr())
 	srv.mu.Lock()
 	srv.hosts[host]++
@@ -105,7 +105,7 @@ func (srv *Server) admit(c net.Conn, secure *tls.Config, rule readrule.Rule, pau
 	}
 	srv.counts.accepted.Add(1)
 	id := srv.counts.lastID.Add(1)
-	info := &connInfo{id: id, rule: rule, pauses: pauses, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
+	info := &connInfo{id: id, port: port, pauses: pauses, remote: connAddr(c.RemoteAddr()), local: connAddr(c.LocalAddr())}
 	if host == "" { // clients of a unix socket have no address
 		info.remote = info.local
 	}

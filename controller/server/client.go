@@ -6,9 +6,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/controller/telemetry"
+	"github.com/attunekv/attune/internal/flushscope"
 	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
 )
@@ -20,22 +22,24 @@ type client struct {
 
 	local    string        // the address that the client has connected to
 	remote   string        // the address of the client
-	port     readrule.Rule // the read rule of that listen address
-	hinted   readrule.Rule // port, combined with the P token of the current command
+	port     config.Port   // the options of that listen address
+	hinted   readrule.Rule // port.Reads, combined with the P token of the current command
 	secure   bool          // the connection has TLS
 	http     bool          // its commands arrive through the HTTP gateway
 	operator bool          // it has called Server.Trace, and gets one trace for all commands
 
 	user    *users.User // the user that has logged in; nil without auth-file
 	limited bool        // not all commands are allowed to that user
+	// scope is what flush_all covers in the current batch. It stays if auth-file changes after the batch was checked.
+	scope flushscope.Scope
 }
 
 // rule returns the read rule of a command. The result is valid until the next call; this avoids a copy per read.
 func (c *client) rule(r *protocol.Request) *readrule.Rule {
-	rule := &c.port
+	rule := &c.port.Reads
 	if r.Hint != nil {
 		rule = &c.hinted
-		*rule, _ = c.port.WithHint(r.Hint) // checkHint has validated the hint
+		*rule, _ = c.port.Reads.WithHint(r.Hint) // checkHint has validated the hint
 	}
 	rule.Meta = r.Meta()
 	return rule
@@ -55,13 +59,17 @@ func (c *client) lostRights() bool {
 	}
 }
 
-// restrict refuses those commands of the batch that the user may not use.
+// restrict refuses those commands of the batch that the client may not use.
 func (c *client) restrict(batch []protocol.Request) {
-	if !c.limited {
-		return
-	}
 	for i := range batch {
 		r := &batch[i]
+		if r.Kind == protocol.Op && isFlushAll(&r.Op) {
+			c.restrictFlushAll(r)
+			continue
+		}
+		if !c.limited {
+			continue
+		}
 		switch r.Kind {
 		case protocol.Op:
 			if !mayExecute(c.user, &r.Op) {
@@ -94,7 +102,7 @@ func (c *client) deny(r *protocol.Request) {
 	switch {
 	case r.Kind == protocol.Shutdown:
 		c.audit("shutdown refused")
-	case r.Kind == protocol.Op && r.Op.Verb == attune.Flush && !r.Op.FlushesPrefix():
+	case r.Kind == protocol.Op && isFlushAll(&r.Op):
 		c.audit("flush_all refused")
 	}
 	r.Deny()
@@ -112,9 +120,6 @@ func (c *client) audit(message string, fields ...zap.Field) {
 // mayExecute reports whether user may execute the operation. Reads of a read-only user take no lease:
 // it would keep other clients from writing a value that this user cannot write.
 func mayExecute(user *users.User, op *attune.Op) bool {
-	if op.Verb == attune.Flush && !op.FlushesPrefix() {
-		return false
-	}
 	if user.ReadOnly {
 		if !shard.IsRead(op) || op.Mode.Has(attune.Vivify) || op.Mode.Has(attune.Recache) {
 			return false
@@ -122,11 +127,4 @@ func mayExecute(user *users.User, op *attune.Op) bool {
 		op.Mode &^= attune.Lease
 	}
 	return user.MayUse(op.Key.Text)
-}
-
-// logFlush writes flush_all to the audit log. It omits flushes of a prefix, which may be as frequent as deletes.
-func (c *client) logFlush(op *attune.Op) {
-	if !op.FlushesPrefix() {
-		c.audit("flush_all", zap.Int64("delay", op.Exptime))
-	}
 }

@@ -16,7 +16,7 @@ func (srv *Server) serveConn(conn net.Conn, info *connInfo, stripe int) {
 	c := &lookaheadConn{Conn: conn}
 	s := srv.newSession(stripe)
 	s.setClient(conn, info)
-	s.client.port = info.rule
+	s.client.port = info.port
 	s.late.socket, s.late.noticed = c, info.pauses
 	_, s.client.secure = conn.(*tlsConn)
 	answered := make(chan struct{}, 1) // buffered: the engine may respond after the connection was closed

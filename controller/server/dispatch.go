@@ -15,10 +15,10 @@ import (
 // shards they are then placed: if all are for one local shard, the session executes them itself. Otherwise a routed
 // batch executes them, and when it has finished, the session responds in the order of the commands.
 type dispatcher struct {
-	cluster      *cluster.Cluster // nil for a controller alone, whose shard never changes
-	gate         *route.Gate
-	pass         route.Pass
-	shortBatches bool // there is an old fleet, and oldReads can track only shard.BatchSize commands
+	cluster     *cluster.Cluster // nil for a controller alone, whose shard never changes
+	gate        *route.Gate
+	pass        route.Pass
+	hasOldFleet bool
 
 	// The other parts of the session.
 	commands *pipeline
@@ -127,10 +127,7 @@ func (d *dispatcher) heldTooLong() bool {
 // place routes the next commands of the batch, up to end or a flush.
 func (d *dispatcher) place(rt *route.Router, table *route.Table, end int) waitKind {
 	if op := &d.commands.work.batch[d.commands.next].Op; op.Verb == attune.Flush {
-		d.client.logFlush(op)
-		d.routedBatch = rt.NewBatch(&d.positions, d.exec.Reader, d.exec.Call.Done)
-		d.routedBatch.AddFlush(table.Map.Spaces.Under(op.Key.Text).Numbers(), op)
-		return d.startBatch(d.commands.next + 1)
+		return d.placeFlush(rt, table.Map.Spaces, op)
 	}
 	d.gate.Arrivals.Note(d.commands.work.batch[d.commands.next].Op.Key.Text, d.exec.Turn)
 	number, values := 0, 0
@@ -243,7 +240,7 @@ func (d *dispatcher) forgetShard() {
 
 // batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch must not be empty.
 func (d *dispatcher) batchesCostRoundTrips() bool {
-	if d.cluster == nil || d.shortBatches {
+	if d.cluster == nil || d.hasOldFleet { // oldReads can track only shard.BatchSize commands
 		return false
 	}
 	if table := d.gate.Table(); !table.Sharded() {

@@ -101,6 +101,8 @@ func (s *session) executeOp(r *protocol.Request) bool {
 		s.respond(r, res)
 	case shard.IsRead(&r.Op):
 		return s.read(r)
+	case r.Op.Verb == attune.Flush:
+		return s.flush(r)
 	default:
 		return s.write(r)
 	}
@@ -162,8 +164,11 @@ func (s *session) executeWrites() bool {
 		}
 	}
 	first, old := &s.work.Ops[0], &s.work.old
-	if first.Verb == attune.Flush && !old.prepared {
-		s.client.logFlush(first)
+	if first.Verb == attune.Flush {
+		if s.flushed == 0 && !old.prepared {
+			s.client.logFlush(first)
+		}
+		*first = s.client.flushParts(first)[s.flushed]
 	}
 	if s.sampler.tracer != nil {
 		s.sampler.sample(first, sh.Number, s.next, len(s.work.Ops))

@@ -2,7 +2,6 @@ package server
 
 import (
 	"cmp"
-	"slices"
 	"strings"
 	"time"
 
@@ -25,7 +24,7 @@ func (c *client) enforce(batch []protocol.Request, routes *route.Table, at time.
 		}
 		switch op, space := &r.Op, routes.Map.Spaces.Of(r.Op.Key.Text); {
 		case op.Verb == attune.Flush:
-			if slices.ContainsFunc(routes.Map.Spaces.Under(op.Key.Text), func(under placement.Space) bool { return !c.mayWrite(&under) }) {
+			if !c.mayFlush(op, routes.Map.Spaces) {
 				c.deny(r)
 			}
 		case !c.mayWrite(space) && !mayExecute(&users.User{ReadOnly: true}, op):

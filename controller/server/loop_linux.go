@@ -131,7 +131,7 @@ func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error
 	lc := &loopConn{fd: fd, tls: t, s: l.srv.newSession(l.stripe), active: time.Now(), info: info, onClose: onClose}
 	lc.s.setClient(c, info)
 	lc.s.client.secure = t != nil
-	lc.s.client.port = info.rule
+	lc.s.client.port = info.port
 	lc.s.late.socket, lc.s.late.noticed = lc, info.pauses
 	lc.s.exec.Call.Done = func() { l.answered(lc) }
 	lc.s.exec.Reader = l.reader

@@ -4,6 +4,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/keylog"
 	"github.com/attunekv/attune/controller/top"
 )
@@ -32,6 +33,17 @@ func (s *session) nameClient() {
 		user = s.client.user.Name
 	}
 	s.probe.SetClient(s.client.remote, user)
+}
+
+// observe reports an op to attune top.
+func (s *session) observe(op *attune.Op, res *attune.Result) {
+	if op.Verb != attune.Flush {
+		s.probe.Observe(op, res, s.exec.Now)
+		return
+	}
+	for _, part := range s.client.flushParts(op) {
+		s.probe.Observe(&part, res, s.exec.Now)
+	}
 }
 
 // waitsFor returns what the session is waiting for, in the terms of attune top.

@@ -61,7 +61,7 @@ func (s *session) dismissForOutage(lasted time.Duration) {
 	if lasted < dismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
 		return
 	}
-	why := s.outage.check(&s.client.port, lasted) // asked again, so that a controller which is ready dismisses no client
+	why := s.outage.check(&s.client.port.Reads, lasted) // asked again, so that a controller which is ready dismisses no client
 	if why == nil {
 		return
 	}

@@ -40,6 +40,7 @@ type batchState struct {
 	n, next    int  // how many commands are parsed, and how many are answered
 	maxBatch   int  // how many commands are parsed together; 1 until a required login, which changes the parser
 	unanswered int  // how many results of writes have no response yet
+	flushed    int  // how many parts of the current flush are executed
 	reply      mark // where the response to the current text read begins
 	failed     bool // the current text read was answered with an error
 }

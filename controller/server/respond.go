@@ -29,7 +29,7 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	}
 	s.tally.op(r, res)
 	if s.probe.On() {
-		s.probe.Observe(&r.Op, res, s.exec.Now)
+		s.observe(&r.Op, res)
 	}
 	if s.logs {
 		s.keylog.Command(r, res, s.connection, s.exec.Now)

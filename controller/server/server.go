@@ -11,9 +11,9 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/keylog"
-	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/top"
 	"github.com/attunekv/attune/controller/warmfrom"
@@ -69,10 +69,10 @@ type handshakeCounts struct {
 type connInfo struct {
 	id            uint64 // its number in `stats conns`
 	remote, local string
-	rule          readrule.Rule // the read rule of the listen address
-	pauses        uint64        // all its input has arrived after this many pauses
-	active        atomic.Int64  // unix seconds of the last input
-	conn          net.Conn      // nil if an event loop serves it
+	port          config.Port  // the options of the listen address
+	pauses        uint64       // all its input has arrived after this many pauses
+	active        atomic.Int64 // unix seconds of the last input
+	conn          net.Conn     // nil if an event loop serves it
 }
 
 // New returns a server that does not listen yet. The commands of its clients pass through the gate g.

@@ -94,7 +94,7 @@ func (srv *Server) newSession(stripe int) *session {
 	s.memory, s.maxBatch = &s.ticket, shard.BatchSize
 	s.sampler = sampler{env: srv.env, gate: srv.gate, call: &s.exec.Call}
 	s.dispatch = dispatcher{
-		cluster: srv.env.Cluster.Load(), gate: srv.gate, pass: srv.gate.NewPass(stripe), shortBatches: srv.old != nil,
+		cluster: srv.env.Cluster.Load(), gate: srv.gate, pass: srv.gate.NewPass(stripe), hasOldFleet: srv.old != nil,
 		commands: &s.pipeline, client: &s.client, exec: &s.exec, sampler: &s.sampler,
 	}
 	s.exec.Pipeline = &s.dispatch

@@ -69,6 +69,11 @@ func (pl *planner) planChange(ctx context.Context, m *placement.Map, prefix stri
 		return nil, err
 	}
 	reports := pl.reports(ctx, peers.LiveMembers(pl.c))
+	if exempts(t, prefix) && !exempts(m.Spaces.Table(), prefix) {
+		if err := checkExemption(pl.members(m), reports); err != nil {
+			return nil, err
+		}
+	}
 	cs, unfit := pl.participants(m, reports)
 	pl.matcher.setServers(ctx, slices.Concat(t, m.Spaces.Table()), cs, reports)
 	next, err := m.Change(t, prefix, cs, pl.c.WallClock().UnixMilli())
@@ -76,6 +81,25 @@ func (pl *planner) planChange(ctx context.Context, m *placement.Map, prefix stri
 		err = unfit
 	}
 	return next, err
+}
+
+// exempts reports whether t has a keyspace with prefix that is exempt from flush_all.
+func exempts(t keyspace.Table, prefix string) bool {
+	k := t.Find(prefix)
+	return k != nil && k.Exempt()
+}
+
+// checkExemption returns an error if one of the members would go on flushing a keyspace that is made exempt now.
+func checkExemption(members map[uint64]string, reports map[uint64]status.Report) error {
+	for id, name := range members {
+		switch r, answers := reports[id]; {
+		case !answers:
+			return fmt.Errorf("%s does not respond, and may still flush the keyspace: %w", name, errAllMustRun)
+		case !r.KnowsExemption:
+			return fmt.Errorf("%s runs a release without flush-all=exempt: upgrade all controllers first", name)
+		}
+	}
+	return nil
 }
 
 // participants returns the controllers that would take part in a migration, and an error if no migration can begin now.

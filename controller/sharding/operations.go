@@ -147,6 +147,9 @@ func removing(prefix string) tableEdit {
 		if t.Find(prefix) == nil {
 			return nil, fmt.Errorf("there is no keyspace %q to remove", prefix)
 		}
+		if exempts(t, prefix) { // a flush_all would remove the copies but not the originals, unnoticed by the migration
+			return nil, fmt.Errorf("keyspace %q is exempt from flush_all: end that first, with attune keyspace set %[1]q flush-all=", prefix)
+		}
 		return t.Without(prefix), nil
 	}
 }

@@ -17,6 +17,8 @@ type Report struct {
 	Migration MigrationReport       `json:"migration,omitzero"`
 	Limits    map[int]Size          `json:"limits,omitempty"` // of the keyspaces without eviction, by their first shards
 	Advice    string                `json:"advice,omitempty"` // what an operator must do, if restarts have cost a quorum
+	// KnowsExemption is set from release 0.6.0 on, which has the option flush-all of keyspaces.
+	KnowsExemption bool `json:"knows_exemption,omitempty"`
 
 	Listen []string `json:"listen,omitempty"` // host:port or path of each client address
 	// Commands counts the commands of the controller's clients since its start. Forwarded counts the commands among

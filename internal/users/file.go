@@ -10,11 +10,15 @@ import (
 	"unicode"
 
 	"golang.org/x/crypto/bcrypt"
+
+	"github.com/attunekv/attune/internal/flushscope"
 )
 
 // maxCost is the largest accepted cost of a hash. Each increment doubles the time of a login,
 // which is a second or two at this cost.
 const maxCost = 15
+
+const flushOption = flushscope.Option + "="
 
 var (
 	// bcryptHash matches a supported hash.
@@ -110,8 +114,12 @@ func (u *Users) parse(line string) (user *User, warning string, err error) {
 			if strings.ContainsAny(prefix, `*,"'“”‘’`) {
 				warning = "a prefix is taken literally, with its stars, commas and quotes: write prefix=a: prefix=b:"
 			}
+		case strings.HasPrefix(option, flushOption):
+			if err := user.FlushScope.Add(option[len(flushOption):]); err != nil {
+				return nil, "", err
+			}
 		default:
-			return nil, "", errors.New("want read-only or prefix=TEXT after the password")
+			return nil, "", errors.New("want read-only, prefix=TEXT or flush-prefix=TEXT after the password")
 		}
 	}
 	return user, warning, nil
@@ -139,11 +147,15 @@ func cutOptions(secret string) (password string, options []string) {
 			continue
 		}
 		rest := words(secret[i:])
-		if len(rest) > 0 && (rest[0] == "read-only" || strings.HasPrefix(rest[0], "prefix=")) {
+		if len(rest) > 0 && isOption(rest[0]) {
 			return secret[:i], rest
 		}
 	}
 	return secret, nil
+}
+
+func isOption(word string) bool {
+	return word == "read-only" || strings.HasPrefix(word, "prefix=") || strings.HasPrefix(word, flushOption)
 }
 
 // Line returns a line for the file, with a hashed password.

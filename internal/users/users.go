@@ -1,7 +1,7 @@
 // Package users checks the logins of memcache clients against a file with a line for each user:
 //
-//	name:password [read-only] [prefix=TEXT]...
-//	name:$2a$10$ri9z...cO [read-only] [prefix=TEXT]...
+//	name:password [read-only] [prefix=TEXT]... [flush-prefix=TEXT]...
+//	name:$2a$10$ri9z...cO [read-only] [prefix=TEXT]... [flush-prefix=TEXT]...
 //
 // The first form, without restrictions, is that of memcached. The second has a bcrypt hash, as made
 // by [Line] and htpasswd -B. A name may have several lines while its password is being replaced.
@@ -29,6 +29,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/attunekv/attune/internal/filewatch"
+	"github.com/attunekv/attune/internal/flushscope"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
@@ -72,6 +73,8 @@ type User struct {
 	Name     string
 	ReadOnly bool     // must not change anything
 	Prefixes []string // key prefixes that it may use; empty: all keys
+	// FlushScope is what its flush_all covers. It does not restrict other commands.
+	FlushScope flushscope.Scope
 
 	hash []byte // empty: the password is in plain text
 	// sum is the keyed hash of the correct password. For a bcrypt hash it is set at the first
@@ -100,16 +103,25 @@ func (u *User) covers(other *User) bool {
 	if u.ReadOnly && !other.ReadOnly {
 		return false
 	}
+	if len(u.FlushScope) > 0 && !slices.Equal(u.FlushScope, other.FlushScope) {
+		return false
+	}
 	if len(other.Prefixes) == 0 {
 		return len(u.Prefixes) == 0
 	}
 	return !slices.ContainsFunc(other.Prefixes, func(p string) bool { return !u.MayUse([]byte(p)) })
 }
 
-// limitedBy returns u with only those rights that other has, too; nil if they have no key in common.
+// limitedBy returns u with only those rights that other has, too; nil if they have no key in common to use, or to
+// flush.
 func (u *User) limitedBy(other *User) *User {
 	both := &User{Name: u.Name, ReadOnly: u.ReadOnly || other.ReadOnly, hash: u.hash}
 	both.sum.Store(u.sum.Load())
+	var overlap bool
+	both.FlushScope, overlap = u.FlushScope.Intersect(other.FlushScope)
+	if !overlap {
+		return nil
+	}
 	all := slices.Concat(u.Prefixes, other.Prefixes)
 	for _, p := range all {
 		if u.MayUse([]byte(p)) && other.MayUse([]byte(p)) && !slices.Contains(both.Prefixes, p) {

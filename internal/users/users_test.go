@@ -135,8 +135,8 @@ func TestDamagedFiles(t *testing.T) {
 		":b":                                     "line 1: want name:password",
 		hash[:len(hash)-1]:                       "damaged or not supported",
 		hash + "x":                               "damaged or not supported",
-		hash + " readonly":                       "want read-only or prefix=TEXT",
-		hash + " prefix=":                        "want read-only or prefix=TEXT",
+		hash + " readonly":                       "want read-only, prefix=TEXT or",
+		hash + " prefix=":                        "want read-only, prefix=TEXT or",
 		"a:$6$salt$secret":                       "damaged or not supported",
 		"a:$argon2id$v=19$m=":                    "damaged or not supported",
 		"a:{SHA}secret":                          "damaged or not supported",
@@ -192,4 +192,17 @@ func FuzzFile(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestFlushScopeOnlyNarrowsAfterAChangeOfPassword(t *testing.T) {
+	u, _ := open(t, "shop:old flush-prefix=a: flush-prefix=b:\n")
+	earlier := u.Slow([]byte("shop"), []byte("old"))
+	for options, want := range map[string]string{"": "a: b:", " read-only": "a: b:", " flush-prefix=b:1 flush-prefix=c:": "b:1"} {
+		if err := u.load("shop:new" + options); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(u.Now(earlier).FlushScope, " "); got != want {
+			t.Errorf("with %q the scope is %q, want %q", options, got, want)
+		}
+	}
 }

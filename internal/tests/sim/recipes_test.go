@@ -29,7 +29,7 @@ data-dir = /var/lib/attune`
 consistency = eventual
 data-dir = /var/lib/attune
 sync = always
-keyspaces = lock: level=linearizable eviction=none max-ttl=10m memory=5%, session: level=linearizable eviction=none max-ttl=24h memory=20%`
+keyspaces = lock: level=linearizable eviction=none max-ttl=10m memory=5% flush-all=exempt, session: level=linearizable eviction=none max-ttl=24h memory=20% flush-all=exempt`
 )
 
 func TestRecipesAreThoseOfTheManual(t *testing.T) {
@@ -158,6 +158,7 @@ func TestSimRecipeForSessionsAndLocks(t *testing.T) {
 		if w.figure(w.n(1), "evictions") == 0 {
 			w.t.Fatal("the cache is not full")
 		}
+		w.say(w.n(2), "flush_all\r\n", "OK\r\n")
 		w.must(w.have(kept, "v"))
 		w.partition(w.n(3))
 		time.Sleep(10 * time.Second)
