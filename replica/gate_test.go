@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -50,10 +49,9 @@ func TestInstallHoldsNoLock(t *testing.T) {
 			var waiting atomic.Int64
 			install(t, r, func() {
 				for i := range index.Segments {
-					if !inside[sync.Mutex](r.Index.SegmentAt(i), "inner").TryLock() {
+					if !private(r.Index.SegmentAt(i), "inner").IsZero() {
 						t.Fatalf("%s holds the lock of segment %d", name, i)
 					}
-					r.Index.SegmentAt(i).Unlock()
 				}
 				r.Policy.Ages()
 				r.Prefetch(last.Hash, 0)

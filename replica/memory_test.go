@@ -119,18 +119,15 @@ func TestRecordsOfOtherVersionsAreFreed(t *testing.T) {
 			mustApply(t, peer, put(keyOf(peer, "k"), 2, "new"))
 			mustInstall(t, r, snapshot(t, peer))
 		},
-		"touch": func(r *Replica) { mustApply(t, r, touch(r)) },
-		"merged touch": func(r *Replica) {
-			*inside[bool](&r.Index, "tombs") = true
-			mustMerge(t, r, *touch(r))
-		},
+		"touch":        func(r *Replica) { mustApply(t, r, touch(r)) },
+		"merged touch": func(r *Replica) { mustMerge(t, r, *touch(r)) },
 		"failed write": func(r *Replica) {
 			if _, err := r.Apply(put(attune.Key{Hash: keyOf(r, "k").Hash}, 2, "new")); err == nil {
 				t.Error("a record without a key was stored")
 			}
 		},
 	} {
-		r := openEmbedded(t)
+		r := Open(Options{Backend: embedded(t), Gen: 1, Tombstones: name == "merged touch"})
 		mustApply(t, r, put(keyOf(r, "k"), 1, "old"))
 		supersede(r)
 		if it, err := r.Get(t.Context(), keyOf(r, "k"), nil, false); !errors.Is(err, ErrMissing) || backendStat(r, "records") != 0 {

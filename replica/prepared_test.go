@@ -45,7 +45,7 @@ func TestFullReplicaStaysWithinItsLimitDuringAnInstall(t *testing.T) {
 		limit := r.Room.Usage()
 		r.Resize(limit, 0)
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
-		if own := inside[index.Index](in, "own").Len(); own != missed || r.Room.Usage()+int64(own)*index.Overhead > limit+limit/32 {
+		if own := private(in, "own").FieldByName("items").FieldByName("v").Int(); own != int64(missed) || r.Room.Usage()+own*index.Overhead > limit+limit/32 {
 			t.Errorf("%d items missed: %d entries are prepared beside %d bytes, with a limit of %d", missed, own, r.Room.Usage(), limit)
 		}
 		if missed <= 100 {
@@ -159,8 +159,8 @@ func TestEntriesThatDoNotFitWaitInTheTemporaryFile(t *testing.T) {
 		mustPrepare(t, r, bytes.NewReader(snapshot(t, peer))).Close()
 		in := mustPrepare(t, r, bytes.NewReader(snapshot(t, peer)))
 		resident := 0
-		for i := range index.Segments {
-			resident += int(inside[index.Index](in, "own").SegmentAt(i).Len())
+		for _, segment := range private(in, "own").FieldByName("segs").Seq2() {
+			resident += int(segment.FieldByName("n").Uint())
 		}
 		if fits := resident < n/16; fits != hasFile {
 			t.Errorf("file %t: %d entries are in memory", hasFile, resident)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -335,7 +334,6 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 		t.Fatal("a newer version was refused")
 	}
 	r.queue.Release(key.Hash, 31)
-	inside[atomic.Bool](r.Values, "held").Store(false)
 	for _, c := range []*attune.Change{&gone, newer} {
 		if err := r.AwaitStored(ctx, c); err != nil {
 			t.Fatal(err)
@@ -346,8 +344,15 @@ func TestQueuedRecordsOnlyGetNewer(t *testing.T) {
 	last := index.Removal(key.Hash, 31)
 	last.Key.Text = key.Text
 	last.Stamp(40)
-	mustApply(t, r, &last)
-	mustApply(t, r, put(key, 35, "late"))
+	for _, c := range []*attune.Change{&last, put(key, 35, "late")} {
+		if applied, _ := r.Apply(c); !applied {
+			t.Fatalf("version %d was refused", c.Item.Version)
+		}
+		r.queue.Release(key.Hash, c.Item.Version)
+		if err := r.AwaitStored(ctx, c); err != nil {
+			t.Fatal(err)
+		}
+	}
 	mustGet(t, r, key, "late")
 }
 
@@ -441,13 +446,10 @@ func (r *Replica) getMulti(ctx context.Context, keys []attune.Key, items []attun
 	}
 }
 
-// private returns an unexported field of a part, for the invariants that must hold after all operations of a replica.
+// private reads an unexported field of a part, for the invariants that must hold after all operations of a replica.
 func private(of any, field string) reflect.Value {
 	return reflect.ValueOf(of).Elem().FieldByName(field)
 }
-
-// inside is private for a field that a test uses.
-func inside[T any](of any, field string) *T { return (*T)(private(of, field).Addr().UnsafePointer()) }
 
 // The layout of FlatEntry.Meta and the flags of an evicted tombstone, as all releases store them.
 const (
@@ -456,10 +458,15 @@ const (
 	evicted                          = 1
 )
 
-// choosy makes the hot cache of r act as after its first eviction.
+// choosy fills the hot cache of r until it evicts, and empties it again. From then on it takes only values that are read.
 func choosy(r *Replica) *Replica {
-	if h := r.Values.Hot(); h != nil {
-		(*atomic.Bool)(private(h, "evicted").FieldByName("full").Addr().UnsafePointer()).Store(true)
+	hot := r.Values.Hot()
+	var added uint64
+	for ; hot.HasCapacity(); added++ {
+		hot.Add(attune.KeyHash{added}, kvadapter.Record{})
+	}
+	for i := range added {
+		hot.Drop(attune.KeyHash{i})
 	}
 	return r
 }

@@ -217,8 +217,8 @@ func TestSaveIsOneMoment(t *testing.T) {
 				t.Fatalf("seed %d: %d items are reported as missing", seed, n)
 			}
 			sv.Close()
-			if held := inside[atomic.Int64](sv, "held").Load(); held != 0 {
-				t.Fatalf("seed %d: %d bytes are still counted", seed, held)
+			if held := private(sv, "held"); !held.IsZero() {
+				t.Fatalf("seed %d: %v bytes are still counted", seed, held)
 			}
 			m.step()
 		}

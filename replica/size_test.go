@@ -62,7 +62,18 @@ func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
 	}
 }
 
-// countedSteps is an embedded backend that counts the steps of compaction which leave more to do.
+// countingBackend is an embedded backend whose records are countedSteps.
+type countingBackend struct {
+	kvadapter.Memory
+	records *countedSteps
+}
+
+func (b countingBackend) Attach(x kvadapter.Index) kvadapter.Records {
+	b.records.Records = b.Memory.Attach(x)
+	return b.records
+}
+
+// countedSteps counts the steps of compaction which leave more to do.
 type countedSteps struct {
 	kvadapter.Records
 	steps int
@@ -83,11 +94,8 @@ func TestBulkChangesCompactOnlyForThemselves(t *testing.T) {
 		"merge": func(r *Replica, c *attune.Change) { mustMerge(t, r, *c) },
 		"apply": func(r *Replica, c *attune.Change) { mustApply(t, r, c) },
 	} {
-		backend, err := kvadapter.Open("embedded")
-		if err != nil {
-			t.Fatal(err)
-		}
-		r := gossiping(backend)
+		counted := new(countedSteps)
+		r := gossiping(countingBackend{embedded(t).(kvadapter.Memory), counted})
 		for i := range items {
 			mustMerge(t, r, *put(keyOf(r, fmt.Sprint(i)), at(1, i), "v"))
 		}
@@ -96,9 +104,7 @@ func TestBulkChangesCompactOnlyForThemselves(t *testing.T) {
 				r.free(s, e, i)
 			}
 		})
-		records := inside[kvadapter.Records](r.Values, "records")
-		counted := &countedSteps{Records: *records}
-		*records = counted
+		counted.steps = 0
 		for i := range changes {
 			change(r, put(keyOf(r, fmt.Sprint("new", i)), at(2, i), "v"))
 		}
