@@ -9,6 +9,9 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"reflect"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -42,21 +45,56 @@ func TestReplies(t *testing.T) {
 	}
 }
 
-// Any input can be parsed without a panic or an endless loop.
+// replyGrammar matches a line, a number, or the length of a bulk string.
+var replyGrammar = regexp.MustCompile(`^(?:\+(.*)|:([+-]?\d+)|\$([+-]?\d+))\r\n`)
+
+// replyByGrammar returns the reply at the start of in and what follows it, if there is a valid one.
+func replyByGrammar(in string) (want reply, rest string, valid bool) {
+	parts := replyGrammar.FindStringSubmatch(in)
+	if parts == nil {
+		return reply{}, "", false
+	}
+	rest = in[len(parts[0]):]
+	n, err := strconv.Atoi(parts[2] + parts[3])
+	switch {
+	case in[0] == '+':
+		return reply{line: parts[1]}, rest, true
+	case in[0] == ':':
+		return reply{number: int64(n)}, rest, err == nil
+	case n < 0 || n > len(rest):
+		return reply{}, rest, n == -1
+	}
+	want.bulk = []byte(rest[:n])
+	rest, valid = strings.CutPrefix(rest[n:], "\r\n")
+	return want, rest, valid
+}
+
+// readReply accepts exactly what the grammar does, and reads no further.
 func TestRepliesOfRandomBytes(t *testing.T) {
-	const alphabet = "+-:$*0123459\r\n\r\n\r\nOK"
+	pieces := strings.Split("+ - : $ * 0 1 2 9 OK \r \n \r\n \r\n \r\n", " ")
 	rng := rand.New(rand.NewPCG(1, 2))
-	for range 20_000 {
-		b := make([]byte, rng.IntN(40))
-		for i := range b {
-			b[i] = alphabet[rng.IntN(len(alphabet))]
+	accepted := make(map[byte]int) // by the kind of reply
+	for range 50_000 {
+		text := ""
+		for range rng.IntN(20) {
+			text += pieces[rng.IntN(len(pieces))]
 		}
-		in := bufio.NewReader(bytes.NewReader(b))
-		for range len(b) + 1 {
-			if _, err := readReply(in); err != nil {
-				break
-			}
+		in := bufio.NewReader(strings.NewReader(text))
+		got, err := readReply(in)
+		want, rest, valid := replyByGrammar(text)
+		if valid != (err == nil) {
+			t.Fatalf("%q is valid: %t, but the error is %v", text, valid, err)
 		}
+		if !valid {
+			continue
+		}
+		accepted[text[0]]++
+		if !reflect.DeepEqual(got, want) || in.Buffered() != len(rest) {
+			t.Fatalf("%q is read as %+v with %d bytes left, want %+v and %d", text, got, in.Buffered(), want, len(rest))
+		}
+	}
+	if len(accepted) != 3 {
+		t.Errorf("the valid inputs are not of all three kinds: %v", accepted)
 	}
 }
 
