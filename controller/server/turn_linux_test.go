@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // turning is a loop that takes a turn when told, and its clients.
@@ -34,6 +35,8 @@ func newTurning(t *testing.T, clients int) *turning {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { unix.Close(w.epfd) })
+	w.reader = kvadapter.NewLoopReader(w.epfd)
+	t.Cleanup(w.reader.Close)
 	for i := range clients {
 		fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
