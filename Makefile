@@ -9,13 +9,15 @@ NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 VERIFY ?= --faults all --time 30s
 
 # Each set of flags compiles all libraries again, so checks and tests have as few sets as possible.
+# This one is also that of startup.sh.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
-# The runtime on which simulations repeat. It changes nothing for other tests: see docs/simulation.md.
-TEST_FLAGS = $(FLAGS) "-overlay=$(CURDIR)/bin/overlay/overlay.json"
-STATIC = CGO_ENABLED=0 GOFLAGS='$(TEST_FLAGS)'
+STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
+# The runtime on which simulations of whole clusters repeat: see docs/simulation.md.
+OVERLAY = "-overlay=$(CURDIR)/bin/overlay/overlay.json"
+REPEATABLE = CGO_ENABLED=0 GOFLAGS='$(FLAGS) $(OVERLAY)'
 # The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
 # the detector sleeps for a second at each exit. Tests that run make do not inherit the flags of this one.
-WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(TEST_FLAGS) -tags=pebblegozstd'
+WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For the compiler and for long simulations: a tenth less time, for more memory.
@@ -23,17 +25,20 @@ LAZY_GC = GOGC=400
 TEST = go test -vet=off -p $(AT_ONCE) -timeout 15m
 # Compiles tests in advance, so that no compiler runs beside those that depend on real time.
 COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
-# The packages whose tests start clusters of real processes, and all others but controller. The longest begin first,
-# so that none of them is left at the end.
+# The packages whose tests start clusters of real processes, and all others but controller and the simulation.
+# The longest begin first, so that none of them is left at the end.
 PROCESSES = faults internal/tools/release cmd/attune docs/examples
 SIMULATION = ./internal/tests/sim
-SEEDS = ^TestSimSeeds$$
-OTHERS = $(SIMULATION) ./kvadapter $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
-# Those of OTHERS that start goroutines or synchronize them. In the rest the race detector has nothing to find.
-CONCURRENT = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
-	grep -qE '^[[:space:]]+go |\.Go\(|"sync|synctest|attunetest' "$$dir"/*.go && echo $$name; done)
+OTHERS = ./kvadapter $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
+# Those of OTHERS whose source matches a pattern.
+OTHERS_WITH = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
+	grep -qE '$(1)' "$$dir"/*.go && echo $$name; done)
+# Packages that use goroutines, or have tests that -short leaves out. In the rest the race detector has nothing to find.
+CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|synctest|attunetest|testing\.Short)
+# The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
+NO_RACE = Test(Sim|Bulk)
 
-.PHONY: build operator overlay test compile lint test-all compile-race race fuzz lint-peers test-kubernetes lint-kubernetes
+.PHONY: build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
 .PHONY: bin/sim bin/sim-race replay search screenshots release bench scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
@@ -54,52 +59,58 @@ operator:
 	cd deploy/kubernetes && CGO_ENABLED=0 go build -trimpath -buildvcs=false -ldflags '-s -w' -o "$(abspath $(OPERATOR_BINARY))" ./attune-operator
 
 overlay:
-	@CGO_ENABLED=0 GOFLAGS='$(FLAGS)' $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
+	@$(STATIC) $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
 
-# The tests of all packages but those that start clusters of real processes. Of the simulation, only its first seeds.
+# The quick tests. Of those that it skips, each runs in race or in no-race.
 test:
 	@$(MAKE) -j 2 deps-servers compile
-	$(STATIC) $(TEST) ./controller $(filter-out $(SIMULATION),$(OTHERS))
-	$(STATIC) $(TEST) -run '$(SEEDS)' $(SIMULATION)
+	$(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
 
-compile: overlay
-	$(STATIC) $(COMPILE) ./...
+compile:
+	$(STATIC) $(COMPILE) ./controller $(OTHERS)
 
-$(STATICCHECK): Makefile | overlay
+$(STATICCHECK): Makefile
 	$(STATIC) $(LAZY_GC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
 	@touch $@
 
-lint: overlay $(STATICCHECK)
+lint: $(STATICCHECK)
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
 	$(STATIC) $(LAZY_GC) go vet ./...
 	$(STATIC) $(LAZY_GC) $(STATICCHECK) ./...
 
 # What make test leaves out. All that compiles comes first.
 test-all: deps
-	@$(MAKE) -j 2 lint lint-kubernetes compile-race lint-peers fuzz
-	@$(MAKE) -o lint-kubernetes -o compile-race scenarios race test-kubernetes
+	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim lint-peers fuzz
+	@$(MAKE) -o lint-kubernetes -o compile-race -o compile-sim scenarios no-race race test-kubernetes
 
-# The other two packages compare with clients that make test does not install. So does controller, which race runs again.
-scenarios: overlay
-	$(STATIC) $(TEST) -timeout 30m -count 1 -skip '$(SEEDS)|ForTheRaceDetector' $(SIMULATION) ./protocol ./internal/clienthash
+compile-sim: overlay
+	$(REPEATABLE) $(COMPILE) $(SIMULATION)
 
-lint-peers: overlay
+scenarios: compile-sim
+	$(REPEATABLE) $(TEST) -timeout 30m -count 1 -skip ForTheRaceDetector $(SIMULATION)
+
+# What race leaves out. protocol and clienthash compare with clients that make test does not install.
+no-race:
+	$(STATIC) $(TEST) -run '^$(NO_RACE)' ./controller $(call OTHERS_WITH,^func $(NO_RACE))
+	$(STATIC) $(TEST) -run '^TestBulk' ./faults
+	$(STATIC) $(TEST) -count 1 -skip '^$(NO_RACE)' ./protocol ./internal/clienthash
+	cd internal/tools/bench/peers && $(STATIC) $(TEST) ./...
+
+lint-peers:
 	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
-compile-race: overlay
+compile-race:
 	$(WITH_RACE) $(COMPILE) -race ./controller $(PROCESSES:%=./%) $(CONCURRENT)
 
-# The race detector would make simulations (TestSim...) ten times slower, and tests that move or measure
-# much memory (TestBulk...) meaningless. The packages with clusters in real time run one at a time: beside others, a
-# cluster would get a tenth of a core, and its commands would time out.
+# The packages with clusters in real time run one at a time: beside others, a cluster would get a tenth of a core,
+# and its commands would time out.
 race: compile-race
-	$(WITH_RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' $(CONCURRENT)
-	$(WITH_RACE) $(TEST) -race -skip '^Test(Sim|Bulk)' ./controller
+	$(WITH_RACE) $(TEST) -race -skip '^$(NO_RACE)' $(CONCURRENT)
+	$(WITH_RACE) $(TEST) -race -skip '^$(NO_RACE)' ./controller
 	$(WITH_RACE) $(TEST) -race -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
-	$(STATIC) $(TEST) -run '^TestBulk' ./faults
 
 # FUZZTIME is the time for each target.
-fuzz: overlay
+fuzz:
 	$(STATIC) scripts/fuzz.sh
 
 # helm, kube-apiserver and etcd, whose program is called server.
@@ -134,21 +145,21 @@ faults: deps build
 
 faults-simulated: overlay
 	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
-	$(STATIC) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/tests/sim
+	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/tests/sim
 
-faults-matrix: overlay
+faults-matrix:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
 
-faults-verify: overlay
+faults-verify:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
 	$(MAKE) -o build verify
 
 # The simulation of whole clusters: see docs/simulation.md.
 bin/sim: overlay
-	@$(STATIC) go test -vet=off -c -o $@ ./internal/tests/sim
+	@$(REPEATABLE) go test -vet=off -c -o $@ ./internal/tests/sim
 
 bin/sim-race: overlay
-	@$(WITH_RACE) go test -vet=off -race -c -o $@ ./internal/tests/sim
+	@$(WITH_RACE) go test -vet=off $(OVERLAY) -race -c -o $@ ./internal/tests/sim
 
 replay: bin/sim$(if $(RACE),-race)
 	@scripts/replay.sh $< "$(or $(RUN),TestSimSeeds)" $(or $(SEED),0)

@@ -95,6 +95,7 @@ func TestPartsThatStopEarly(t *testing.T) {
 
 // Beyond the budget, a client that does not read holds much less than a value.
 func TestSlowReadersOfShardsAreBounded(t *testing.T) {
+	attunetest.Slow(t)
 	const slow, size = 60, 1 << 20
 	nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
 		cfg.Shards, cfg.Replicas, cfg.MemoryLimit = 6, 1, 256<<20

@@ -158,6 +158,7 @@ func (tr *trio) read(keys []string, nodes ...*Node) {
 // Three times as much is written as the servers hold. All commands agree on which keys exist, and these survive
 // whatever happens to one server at a time.
 func TestFullServers(t *testing.T) {
+	attunetest.Slow(t)
 	short := []string{"allkeys-lru,linearizable,1", "noeviction,eventual,2", "memcached,linearizable,1"}
 	eachTrio(t, "", short, func(t *testing.T, tr *trio) {
 		written := tr.write("k", 2400, 0)

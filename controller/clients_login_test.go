@@ -8,10 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // TestClientsLogIn has clients that people use do so, and speak TLS if they can.
 func TestClientsLogIn(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	p := newPKI(t)
 	cfg := p.config()

@@ -160,6 +160,7 @@ func TestGomemcache(t *testing.T) {
 
 // libmemcached's own tests of a server: 27 in ASCII, 27 in binary.
 func TestMemcapable(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	need(t, "memccapable", "libmemcached-tools")
 	onEachBackend(t, func(t *testing.T, addr string) {
@@ -175,6 +176,7 @@ func TestMemcapable(t *testing.T) {
 
 // libmemcached's tools.
 func TestLibmemcachedTools(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	need(t, "memccp", "libmemcached-tools")
 	addr := startNode(t, nil).addr
@@ -216,6 +218,7 @@ func TestLibmemcachedTools(t *testing.T) {
 
 // Two Python clients, one of them libmemcached's.
 func TestPythonClients(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	const python = "/usr/bin/python3" // that of the distribution, which has its packages
 	for _, module := range []string{"pymemcache", "pylibmc"} {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // pair is a memcached and an attune that are told the same.
@@ -118,6 +119,7 @@ func firstSeed(t testing.TB) uint64 {
 // A client cannot tell attune from memcached by what it answers to commands,
 // nor by what it makes of broken ones.
 func TestLikeMemcached(t *testing.T) {
+	attunetest.Slow(t)
 	for _, kind := range []string{"classic", "meta", "mixed", "binary", "mixed later", "binary later"} {
 		dialect, _, later := strings.Cut(kind, " ")
 		for _, broken := range []bool{false, true} {

@@ -13,6 +13,7 @@ import (
 
 // The same bytes mean the same, whatever packets they come in.
 func TestSplitAnywhere(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for name, stream := range map[string]string{
 		"classic": "set a 7 0 5\r\n\r\nEND\r\nget a b a\r\nappend a 0 0 1 noreply\r\n!\r\ngets a\nincr a 1\r\nset n 0 100 2\r\n41\r\nincr n 1\r\n" +

@@ -78,6 +78,7 @@ func TestPebbleReturnsSpaceWithoutWrites(t *testing.T) {
 
 // The log repeats more values than the queue of the backend holds, some of them deleted since.
 func TestStartOnAFullDisk(t *testing.T) {
+	attunetest.Slow(t)
 	value := incompressible(500_000)
 	for _, row := range []struct {
 		level consistency.Level

@@ -113,8 +113,8 @@ func start(t testing.TB, cfg Config) *Node {
 
 // eachDriver runs a test on the event loop and on a goroutine per connection,
 // with an engine that answers at once and one that does not, with those of
-// clusters, and before a memcached if there is one. The short run has each of
-// these, the long run more of their combinations.
+// clusters, and before a memcached if there is one. The long run has more of their
+// combinations, and -short only each driver once.
 func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 	alone := func(t *testing.T) Config { return testConfig(t) }
 	later := func(t *testing.T) Config {
@@ -143,10 +143,10 @@ func eachDriver(t *testing.T, test func(t *testing.T, cfg Config)) {
 		{"loop later", later, false, long},
 		{"goroutine", alone, true, long},
 		{"goroutine later", later, true, true},
-		{"linearizable", clustered(consistency.Linearizable, 1), false, true},
-		{"eventual", clustered(consistency.Eventual, 1), false, true},
-		{"shards", clustered(consistency.Linearizable, 8), false, true},
-		{"memcached", memcached, false, true},
+		{"linearizable", clustered(consistency.Linearizable, 1), false, !testing.Short()},
+		{"eventual", clustered(consistency.Eventual, 1), false, !testing.Short()},
+		{"shards", clustered(consistency.Linearizable, 8), false, !testing.Short()},
+		{"memcached", memcached, false, !testing.Short()},
 		{"memcached goroutine", memcached, true, long},
 	} {
 		if c.runs {

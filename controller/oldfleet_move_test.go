@@ -227,6 +227,7 @@ func (o *oldServers) move(nodes []*Node, strict bool) *moved {
 // TestMoveUnderLoad: three controllers take the place of three memcacheds while clients read
 // and write, and one of the controllers restarts meanwhile.
 func TestMoveUnderLoad(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for _, level := range levels(consistency.Linearizable, consistency.Causal) {
 		t.Run(level.String(), func(t *testing.T) {
@@ -281,6 +282,7 @@ func TestMoveUnderLoad(t *testing.T) {
 // what is written. (At causal and eventual, old values lose to tombstones as long as there
 // are any.)
 func TestMoveWithoutDeletes(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	o := fillOldServers(t)
 	addrs := make([]string, len(o.addrs))

@@ -76,6 +76,7 @@ func TestOldFleetIsTakenOver(t *testing.T) {
 
 // TestOldValueLosesRaces: keys are deleted while others are bringing them over.
 func TestOldValueLosesRaces(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		level  consistency.Level
@@ -136,6 +137,7 @@ func TestOldValueLosesRaces(t *testing.T) {
 // An old server that hangs delays no client for long. Once it has missed a write, no controller
 // reads from it again, even after it recovers.
 func TestOldServerThatHangs(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Eventual} {
 		t.Run(level.String(), func(t *testing.T) {

@@ -30,6 +30,7 @@ func TestFlushedPrefixIsGoneForEveryCommand(t *testing.T) {
 }
 
 func TestFlushedPrefixIsPurgedOverEveryBackend(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for name, backend := range map[string]func(*testing.T) string{
 		"embedded":  func(*testing.T) string { return "embedded" },

@@ -178,6 +178,7 @@ func TestSnapshotIsOneMomentOfTheCluster(t *testing.T) {
 // One snapshot runs at a time; a client that disconnects, or never reads, does not block the next
 // one for ever.
 func TestSnapshotsInEachOthersWay(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	cfg := testConfig(t)
 	cfg.Admin = "127.0.0.1:0"

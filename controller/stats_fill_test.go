@@ -10,6 +10,7 @@ import (
 )
 
 func TestStatsShowTheLimitThatEvicts(t *testing.T) {
+	attunetest.Slow(t)
 	for name, c := range map[string]struct {
 		shards, valueSize int
 		server            string // its size in MiB

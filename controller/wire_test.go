@@ -55,6 +55,7 @@ const storyReplies = "OK\r\nSTORED\r\nNOT_STORED\r\nSTORED\r\nVALUE a 1 6\r\nhel
 	"VALUE a 1 6\r\nhello!\r\nEND\r\nNOT_FOUND\r\nDELETED\r\nERROR\r\nVERSION " + config.MemcachedVersion + "\r\n"
 
 func TestCommandsSplitAnywhere(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
 		c := dial(t, start(t, cfg))

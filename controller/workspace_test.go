@@ -22,6 +22,7 @@ func awaitRepaid(t *testing.T, n *Node) {
 
 // With room for one workspace and one upload, connections take turns, and get the same replies.
 func TestCrowdedConnections(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	p := newPKI(t)
 	eachDriver(t, func(t *testing.T, cfg Config) {

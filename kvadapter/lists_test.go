@@ -90,6 +90,7 @@ func (m managed) mustHold(want map[string]kvadapter.Record) {
 func anotherName(addr string) string { return strings.Replace(addr, ":", ":0", 1) }
 
 func TestChangesOfTheListLoseNothing(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	t.Run("memcached", func(t *testing.T) {
 		a, b, c := attunetest.StartMemcached(t).Addr, attunetest.StartMemcached(t).Addr, attunetest.StartMemcached(t).Addr

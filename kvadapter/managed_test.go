@@ -57,6 +57,7 @@ func (f *filler) fill(total, within int64) {
 
 // Servers evict nothing within the capacity, and they do evict at a third more.
 func TestCapacityIsWhatServersHold(t *testing.T) {
+	attunetest.Slow(t)
 	for name, start := range map[string]func(*testing.T) string{
 		"memcached": func(t *testing.T) string { return memcachedURL(t, "-m", "32") },
 		"valkey": func(t *testing.T) string {
@@ -99,6 +100,7 @@ func tell(t *testing.T, server *attunetest.Memcached, command string) (lines []s
 }
 
 func TestCostIsTheChunksThatMemcachedUses(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for _, args := range [][]string{nil, {"-C"}, {"-f", "1.08", "-n", "70"}, {"-f", "2"}} {
 		server := attunetest.StartMemcached(t, append(args, "-m", "256", "-I", "2m")...)

@@ -11,6 +11,7 @@ import (
 
 // Records of a new size get the pages that deletions have freed. With a window of an hour, memcached itself moves none.
 func TestFreePagesGoToOtherSizes(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	server := attunetest.StartMemcached(t, "-m", "32", "-o", "slab_automove_window=3600")
 	m := openManaged(t, "memcached://"+server.Addr)

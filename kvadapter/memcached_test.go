@@ -476,6 +476,7 @@ func TestMemcachedConcurrent(t *testing.T) {
 }
 
 func TestPartHoldsToBackend(t *testing.T) {
+	attunetest.Slow(t)
 	_, addr := startMemcached(t, "-m", "512")
 	shards, err := kvadapter.OpenShards("memcached://" + addr + "?timeout=2m")
 	if err != nil {

@@ -66,6 +66,7 @@ func startCluster(t *testing.T) (members []*testbed.Valkey) {
 }
 
 func TestValkeyCluster(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	members := startCluster(t)
 	spec := fmt.Sprintf("valkey://%s,%s", members[1].Addr, members[2].Addr)

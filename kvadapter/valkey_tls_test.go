@@ -77,6 +77,7 @@ func (s secureValkey) query(ca string) string {
 }
 
 func TestValkeyWithTLSHoldsToBackend(t *testing.T) {
+	attunetest.Slow(t)
 	s := startSecureValkey(t)
 	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
 		b, err := kvadapter.Open("rediss://" + s.addr + s.query(s.ca) + "&timeout=2m")

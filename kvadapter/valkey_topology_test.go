@@ -57,6 +57,7 @@ func startService(t *testing.T, target *atomic.Pointer[testbed.Valkey]) (addr st
 // A primary that has become a replica counts as down until its address leads to the new primary,
 // whether a write or a count notices it.
 func TestValkeyFailoverBehindOneAddress(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	for name, use := range map[string]func(*testing.T, kvadapter.Expirer) error{
 		"write": func(t *testing.T, b kvadapter.Expirer) error { return b.Put(t.Context(), mkey("k"), mrec(1, "v")) },
@@ -160,6 +161,7 @@ func (m slotMove) end(t *testing.T) {
 // A listing has the keys that move from a primary that is still to be listed to one that was, and those
 // on a primary that the client does not know yet. The documented user may follow redirections.
 func TestValkeyClusterIsListedWhileResharded(t *testing.T) {
+	attunetest.Slow(t)
 	t.Parallel()
 	members := startCluster(t)
 	var passwordFile string

@@ -15,6 +15,7 @@ import (
 	"testing/iotest"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/transfer"
@@ -31,6 +32,7 @@ func small() *history {
 // Any byte that changes, and any that is missing, is an error, after which
 // nothing has changed.
 func TestSimInstallTakesAllOrNothing(t *testing.T) {
+	attunetest.Slow(t)
 	stream := snapshot(t, small().r)
 	other := newHistory(2, 80)
 	other.steps(t, 300)

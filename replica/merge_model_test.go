@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 )
@@ -84,6 +85,7 @@ func (g *grave) merge(text string, c *attune.Change, guard bool) (was, is index.
 }
 
 func TestMergingReplicaIsAMap(t *testing.T) {
+	attunetest.Slow(t)
 	for kind, open := range kinds {
 		t.Run(kind, func(t *testing.T) { rapid.Check(t, func(t *rapid.T) { checkGrave(t, open()) }) })
 	}

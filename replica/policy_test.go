@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/policy"
 )
@@ -164,6 +165,7 @@ var loads = []struct {
 }
 
 func TestMissesAgainstExactLRU(t *testing.T) {
+	attunetest.Slow(t)
 	for _, load := range loads {
 		t.Run(load.name, func(t *testing.T) {
 			t.Parallel()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/disk/disktest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 var long = strings.Repeat("x", segmentBytes)
@@ -37,6 +38,7 @@ var story = []disktest.Step[*words]{
 }
 
 func TestSimDeathAtAnyMoment(t *testing.T) {
+	attunetest.Slow(t)
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		for i, v := range k.Death(t, s, story) {
 			if (v == disktest.NoIdentity) != (i == 0) {

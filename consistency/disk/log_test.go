@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/disk/disktest"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // An interrupted Append may or may not survive, and so may the newest segment.
@@ -24,6 +25,7 @@ func TestSimTornAppendIsDroppedWhereverItWasCut(t *testing.T) {
 }
 
 func TestSimDamageIsNoticed(t *testing.T) {
+	attunetest.Slow(t)
 	each(t, func(t *testing.T, k disktest.Memory[*words], s disk.Sync) {
 		for _, closed := range []bool{false, true} {
 			dir := disktest.NewDir(t)

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
 )
@@ -30,6 +31,7 @@ func (p *parts) Next() bool {
 
 // Wherever something is missing from a state, all items around it are there, and right.
 func TestSimInstallSalvagedKeepsItemsAroundAGap(t *testing.T) {
+	attunetest.Slow(t)
 	const keys, sizes = 3000, 300
 	a := open(fakestore.NewMemory())
 	value := func(i int) string { return string(bytes.Repeat([]byte{byte(i)}, i%sizes)) }

@@ -8,12 +8,14 @@ import (
 	"testing/synctest"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/replica/index"
 )
 
 // The whole index changes before a snapshot is read. The copies wait in the temporary file if there is one, and the
 // snapshot has the earlier state in any case, also if it is read while they are being moved.
 func TestCopiesOfASnapshotAreBounded(t *testing.T) {
+	attunetest.Slow(t)
 	const n = 120_000
 	for _, how := range []string{"read", "read at once", "closed", "no file"} {
 		synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -60,6 +61,7 @@ func TestRecordsAreReadAsWritten(t *testing.T) {
 // Any byte that changes, and any that is missing, is an error, and nothing wrong
 // was kept.
 func TestSimImportOfCorruptStreams(t *testing.T) {
+	attunetest.Slow(t)
 	ctx := context.Background()
 	a := open(fakestore.NewMemory())
 	for i := range 20 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // tombstoneShare is how many tombstones fill the share of a node of newPressedNet.
@@ -107,6 +108,7 @@ func TestSimTombstonesThatOverflowExpel(t *testing.T) {
 
 // The tombstones of two members of five overflow again and again, while the other three have nothing to collect.
 func TestSimMinorityShedsItsTombstones(t *testing.T) {
+	attunetest.Slow(t)
 	levels(t, func(t *testing.T, causal bool) {
 		const limit = 10_000
 		c := sim.Config{Seed: 5, Size: 5, Causal: causal, Delay: 2 * time.Millisecond}

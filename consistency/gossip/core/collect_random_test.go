@@ -17,6 +17,7 @@ import (
 
 // TestSimDeletedNeverComesBack does everything at random.
 func TestSimDeletedNeverComesBack(t *testing.T) {
+	attunetest.Slow(t)
 	seeds := 16
 	if attunetest.RaceDetector {
 		seeds = 4 // a simulation has one goroutine
@@ -40,6 +41,7 @@ func TestSimDeletedNeverComesBack(t *testing.T) {
 
 // The random runs also detect each injected bug soon.
 func TestSimRandomRunsShowWhatIsBroken(t *testing.T) {
+	attunetest.Slow(t)
 	if attunetest.RaceDetector {
 		t.Skip("it is about the checks, and slow")
 	}

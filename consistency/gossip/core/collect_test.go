@@ -18,6 +18,7 @@ import (
 )
 
 func TestSimAllCollectTombstones(t *testing.T) {
+	attunetest.Slow(t)
 	levels(t, func(t *testing.T, causal bool) {
 		for _, nodes := range []int{1, 2, 3, 7, 20} {
 			n := newGCNet(t, sim.Config{Seed: 1, Size: nodes, Causal: causal, Delay: 2 * time.Millisecond}, nil)
@@ -280,6 +281,7 @@ func TestSimWithoutGatheringUpdatesAreLost(t *testing.T) {
 // TestSimCollectsUnderLoad: with writes everywhere all the time no two members ever hold the same
 // data, and members join and leave.
 func TestSimCollectsUnderLoad(t *testing.T) {
+	attunetest.Slow(t)
 	for nodes, within := range map[int]time.Duration{
 		4:  10 * time.Second,
 		20: 45 * time.Second, // gathering is slow: all reconcile with one member, which serves few at a time

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/sim"
 	"github.com/attunekv/attune/consistency/gossip/state"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -117,6 +118,7 @@ func (f *filed) Close() error               { return nil }
 // TestStoreFollowsTheJournal: after a crash at any time, over a durable backend, each key has its
 // last version in the journal, with its bytes.
 func TestStoreFollowsTheJournal(t *testing.T) {
+	attunetest.Slow(t)
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()

@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/sim"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -61,6 +62,7 @@ func purge(t *testing.T, n *sim.Node) {
 // A member that has applied the flush of a prefix never shows an older value again, whatever its peers
 // have touched meanwhile. In the end all agree, have every later write, and no rule.
 func TestSimFlushedPrefixesStayFlushed(t *testing.T) {
+	attunetest.Slow(t)
 	for _, causal := range []bool{false, true} {
 		for _, seed := range simSeeds(t, 4) {
 			t.Run(fmt.Sprintf("causal=%v/%d", causal, seed), func(t *testing.T) { prefixStory(t, seed, causal) })

@@ -56,6 +56,7 @@ func sentOf(s *sim.Net, kind byte) (n uint64) {
 
 // TestSimPullCostsWhatDiffers: the traffic grows with the difference, not with the common items.
 func TestSimPullCostsWhatDiffers(t *testing.T) {
+	attunetest.Slow(t)
 	items, differ := 100_000, []int{0, 1, 10, 1000, 50_000}
 	if attunetest.RaceDetector {
 		items, differ = 10_000, differ[:4]
@@ -154,6 +155,7 @@ func checkSketches(t *testing.T, s *sim.Net) {
 // TestSimPullIsOneMoment: a client that reads y also reads the x that y depends on, although updates
 // are lost, and both change between the many responses of a pull.
 func TestSimPullIsOneMoment(t *testing.T) {
+	attunetest.Slow(t)
 	const pairs = 20
 	value := func(i int) []byte { return fmt.Appendf(nil, "%d %2000d", i, 0) }
 	number := func(v []byte) (n int) { _, _ = fmt.Sscan(string(v[:min(len(v), 10)]), &n); return n }

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/spread"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // arrives runs until nodes have version v of key, and returns how long that took.
@@ -200,6 +201,7 @@ func TestSimResendingIsCautious(t *testing.T) {
 // TestSimResendingWhereMostIsLost: the time to recover does not depend on how long the loss lasted,
 // although continuous writes prevent reconciliation.
 func TestSimResendingWhereMostIsLost(t *testing.T) {
+	attunetest.Slow(t)
 	levels(t, func(t *testing.T, causal bool) {
 		var worst time.Duration
 		for seed := range uint64(20) {

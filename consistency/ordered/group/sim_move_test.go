@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/cryptotest"
 	"time"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // keep simulates the placement of a shard: each controller receives the set of holders after its
@@ -46,6 +48,7 @@ func (s *sim) keep() {
 // A shard stays linearizable, and keeps its quorum, while its replicas move amid all faults. Each seed is
 // one shard: several share only the network and the frames of package rounds, which has tests for that.
 func TestSimulationOfMoves(t *testing.T) {
+	attunetest.Slow(t)
 	first, count := simSeeds(t, 16)
 	moved := 0
 	for seed := first; seed < first+count; seed++ {

@@ -21,6 +21,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 // The simulation runs the cores of a cluster with a fake network, clocks and
@@ -345,6 +346,7 @@ func simSeeds(t testing.TB, few int) (first, count uint64) {
 // linearizable, every replica ends up the same, and the cluster works when the
 // faults end. ATTUNE_TEST_SEED repeats one run.
 func TestSimulation(t *testing.T) {
+	attunetest.Slow(t)
 	first, count := simSeeds(t, 30)
 	for seed := first; seed < first+count; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {

@@ -25,6 +25,15 @@ func Eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
+// Slow skips a test with -short, and so moves it from make test to make test-all. There it has the race detector,
+// unless its name begins with TestSim.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow: make test-all runs it")
+	}
+}
+
 // SetParallel sets the default of go test -parallel, for a package whose tests mostly wait: the
 // default of Go, the number of cores, would leave the cores idle. Call it in TestMain.
 func SetParallel(perCore int) {

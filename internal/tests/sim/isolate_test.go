@@ -132,7 +132,7 @@ func requireRepeats(t *testing.T, test func(*testing.T)) {
 		t.Fatal("the run has no digest, although the tests have an overlay; make overlay says if it does not apply to this Go")
 	}
 	if first == "" {
-		t.Skip("runs repeat only on the runtime of make test")
+		t.Skip("runs repeat only on the runtime of make scenarios")
 	}
 	if again := digestLine.FindString(isolate(t, "ATTUNE_SIM_LOG=1", "GODEBUG=replay=2")); again != first {
 		t.Errorf("one run has the %s, and the next the %s", first, again)

@@ -12,7 +12,7 @@ func (w *world) sendOnly(c *pipeline, commands string) { w.must(c.ask(commands, 
 
 func TestSimOnlyAbandonedWritesAreDroppedAfterAPause(t *testing.T) {
 	if pauseGroup == nil {
-		t.Skip("timers stop only on the runtime of make test")
+		t.Skip("timers stop only on the runtime of make scenarios")
 	}
 	const refusal = "SERVER_ERROR this controller was stopped for some seconds; try again\r\n"
 	pause := func(w *world) {

@@ -128,7 +128,7 @@ func (f *failovers) finish() error {
 
 func TestSimResumedControllerUndoesNoWrite(t *testing.T) {
 	if pauseGroup == nil {
-		t.Skip("timers stop only on the runtime of make test")
+		t.Skip("timers stop only on the runtime of make scenarios")
 	}
 	pause := func(w *world, begin func(*machine)) error {
 		clients := w.startFailovers()

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
@@ -30,6 +31,7 @@ func open(t *testing.T, o simcache.Options) (*simcache.Server, kvadapter.Backend
 }
 
 func TestConformance(t *testing.T) {
+	attunetest.Slow(t)
 	storetest.Run(t, func(t *testing.T) kvadapter.Backend {
 		_, b := open(t, simcache.Options{Memory: 1 << 30})
 		return b

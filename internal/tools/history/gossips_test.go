@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/internal/tools/history/broken"
 )
@@ -15,6 +16,7 @@ var gossiping = []history.Workload{history.Registers, history.Removals, history.
 // A correct store passes all checks, with every workload; an eventually consistent one passes
 // those of its level.
 func TestSimRightGossipPasses(t *testing.T) {
+	attunetest.Slow(t)
 	for _, f := range []broken.GossipFault{broken.Causal, broken.AnyOrder, broken.ItemByItem} {
 		for _, w := range gossiping {
 			for seed := range uint64(5) {
@@ -49,6 +51,7 @@ func everywhereOf(s history.Survey) history.Survey {
 
 // Every defect is detected in most histories, by the expected checkers.
 func TestSimBrokenGossipIsFound(t *testing.T) {
+	attunetest.Slow(t)
 	for _, c := range []struct {
 		flaw  broken.GossipFault
 		w     history.Workload

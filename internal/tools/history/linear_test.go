@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
 func TestUndecided(t *testing.T) {
@@ -37,6 +39,7 @@ func TestManyOpenCommandsAreDecided(t *testing.T) {
 }
 
 func TestSimLinearizableAgainstAllOrders(t *testing.T) {
+	attunetest.Slow(t)
 	verdicts := make(map[bool]int)
 	for seed := range uint64(20_000) {
 		h := halfAnswered(rand.New(rand.NewPCG(seed, 0)))

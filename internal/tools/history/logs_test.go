@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/internal/tools/history/broken"
 )
@@ -13,6 +14,7 @@ import (
 var simulated = []history.Workload{history.Registers, history.CASRegisters, history.Counters, history.Appends, history.Locks, history.Mixed, history.Flushes}
 
 func TestSimCorrectStorePasses(t *testing.T) {
+	attunetest.Slow(t)
 	for _, w := range simulated {
 		for seed := range uint64(12) {
 			h := broken.Logged(w, broken.Sound, seed, 6, 1500)
@@ -33,6 +35,7 @@ func TestSimCorrectStorePasses(t *testing.T) {
 // A store whose replicas lag, and whose sessions do not read backwards, is sequentially
 // consistent, but not linearizable.
 func TestSimSequentialStore(t *testing.T) {
+	attunetest.Slow(t)
 	stale := 0
 	for _, w := range simulated {
 		for seed := range uint64(12) {
@@ -58,6 +61,7 @@ func TestSimSequentialStore(t *testing.T) {
 
 // Every defect is detected in most histories, by the expected checkers.
 func TestSimBrokenStoresAreFound(t *testing.T) {
+	attunetest.Slow(t)
 	linear := func(h history.History) error { return history.Linearizable(h, t.TempDir()) }
 	sequential := func(h history.History) error { return history.Sequential(h, history.BySession) }
 	for _, c := range []struct {

@@ -13,6 +13,7 @@ import (
 
 // A single memcached has all guarantees, so its histories pass every check.
 func TestMemcachedPasses(t *testing.T) {
+	attunetest.Slow(t)
 	m := attunetest.StartMemcached(t)
 	for _, w := range []history.Workload{
 		history.Registers, history.CASRegisters, history.Counters, history.Appends,

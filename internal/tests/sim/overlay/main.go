@@ -1,6 +1,6 @@
 // Command overlay writes a changed copy of a few files of the Go runtime, with which a run of the simulation repeats
 // exactly, and can pause a controller. The changes act only in a process that starts with GODEBUG=replay=1, or 2 to collect
-// garbage more often. So the Makefile can compile all tests with them, and need not compile the libraries once more for the simulation.
+// garbage more often.
 //
 //	go run ./internal/tests/sim/overlay DIR
 //	go test -overlay DIR/overlay.json ./internal/tests/sim
