@@ -83,7 +83,7 @@ func (s *judgement) diagnoseTroubles() {
 			"Restart the controllers of the wrong cluster without data, and with the expect and join of the right one. If both are meant to exist, correct join.")
 	}
 	if at, reasons := s.troubled(status.SettingsDiffer); len(at) > 0 {
-		d.Problems = append(d.Problems, "a controller is refused for its settings")
+		d.Problems = append(d.Problems, "a controller is refused for its settings or its release")
 		s.advise("Not by itself", "peers-refused", reasons[0]+".")
 	}
 	if at, reasons := s.troubled(status.DiskSlow); len(at) > 0 {
