@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -64,19 +65,30 @@ func (e *Engine) LeaveForGood() error {
 func (e *Engine) Withdraw(ctx context.Context) error {
 	err := e.do(ctx, func(c *group.Core) error { return c.MayLeave(e.cluster.Responds) })
 	for err == nil {
-		var removed bool
-		removed, err = ask(ctx, e, func(c *group.Core) bool {
-			_, removed := c.Leave(true)
-			return removed
-		})
-		if removed {
+		var step withdrawal
+		step, err = ask(ctx, e, e.requestRemoval)
+		if step.removed {
 			e.forGood.Store(true)
 			return nil
 		}
+		err = cmp.Or(err, step.needed)
 		time.Sleep(transferPoll)
 	}
 	e.loop.post((*group.Core).Stay)
 	return err
+}
+
+// withdrawal is the state of a request to be removed.
+type withdrawal struct {
+	removed bool
+	needed  error // why the group cannot spare this member any more
+}
+
+// requestRemoval checks anew whether this member is needed, as another may have failed since the first request. A leader
+// grants the request even if that leaves it without a quorum.
+func (e *Engine) requestRemoval(c *group.Core) withdrawal {
+	_, removed := c.Leave(true)
+	return withdrawal{removed: removed, needed: c.MayLeave(e.cluster.Responds)}
 }
 
 // ForceNewCluster makes this controller the only member of a new cluster with the data it has, for an operator who

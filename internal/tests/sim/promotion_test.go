@@ -89,3 +89,22 @@ func TestSimSurvivorKeepsTheTime(t *testing.T) {
 		}
 	})
 }
+
+// The leader of three replicas is cut off before it gets the request of one to be removed. If the next leader granted
+// that, the shard would have no quorum, and only one member with the last writes.
+func TestSimReplicaStaysIfAnotherFailsWhileItLeaves(t *testing.T) {
+	s := shape{controllers: 4, replicas: 3, keyspaces: `"" shards=1`}
+	everyLevel(t, orderedLevels, s, func(w *world) {
+		holders := w.holdersOfLastShard()
+		w.must(w.setReplicas(w.n(1), 2))
+		time.Sleep(600 * time.Millisecond)
+		w.partition(holders[0])
+		cut := time.Now()
+		time.Sleep(4 * time.Second)
+		if removed := w.journal.lastRemoval(1, holders[2]); !removed.IsZero() {
+			w.t.Errorf("%v was removed %v after the leader was cut off", holders[2], removed.Sub(cut))
+		}
+		w.heal()
+		w.awaitHealthy()
+	})
+}
