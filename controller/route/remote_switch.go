@@ -22,6 +22,8 @@ type switchRequest struct {
 	// From and Until are the fields holder and until of the connection's position.
 	From  uint64 `json:"from"`
 	Until int64  `json:"until"`
+	// Incarnations is how many replicas the shard has had, by the sender's map. Releases up to 0.5.0 send none.
+	Incarnations uint16 `json:"incarnations,omitempty"`
 }
 
 // switchVerdict is an element of the response to wire.CallSwitch.
@@ -30,7 +32,7 @@ type switchVerdict string
 const (
 	switchAllowed switchVerdict = "allowed"
 	switchRefused switchVerdict = "refused"
-	switchNotHere switchVerdict = "not here" // the controller has no serving replica of the shard
+	switchNotHere switchVerdict = "not here" // the controller has no serving replica of the shard, or its map is too old
 )
 
 // switchHolder prepares sub-batches for a holder. It returns the sub-batches that may be sent to that holder, and the
@@ -39,7 +41,8 @@ func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch)
 	var requests []switchRequest
 	for _, sub := range subs {
 		if sub.at.usedAnother(to) {
-			requests = append(requests, switchRequest{sub.number, sub.at.holder, sub.at.until})
+			incarnations := rt.Table().Map.Shards[sub.number-1].Incarnations
+			requests = append(requests, switchRequest{sub.number, sub.at.holder, sub.at.until, incarnations})
 		}
 	}
 	if requests == nil {
@@ -93,7 +96,7 @@ func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]
 	var catching sync.WaitGroup
 	for i, q := range requests {
 		sh := rt.Table().Here(q.Shard)
-		if sh == nil || !sh.Gossips() || rt.env.Draining.Load() {
+		if sh == nil || !sh.Gossips() || rt.env.Draining.Load() || rt.Table().predates(q) {
 			continue
 		}
 		catching.Go(func() {
@@ -105,6 +108,15 @@ func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]
 	}
 	catching.Wait()
 	return verdicts, nil
+}
+
+// predates reports whether the map may be older than the replica that a connection comes from. catchUp would take that
+// replica for a closed one, whose writes the others have.
+func (t *Table) predates(q switchRequest) bool {
+	if !t.Sharded() {
+		return false
+	}
+	return t.Map.Shards[q.Shard-1].Incarnations < q.Incarnations && !slices.Contains(t.Holders(q.Shard), q.From)
 }
 
 // catchUp reports whether a local replica has all writes that the replica of controller previous had at the time until,

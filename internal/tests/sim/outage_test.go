@@ -207,6 +207,33 @@ func TestSimHolderReturnsUnnoticed(t *testing.T) {
 	})
 }
 
+// A holder that was cut off has an old map. It must not conclude that the replica which has replaced it is closed.
+func TestSimHolderWithAnOldMap(t *testing.T) {
+	s := shape{controllers: 5, replicas: 1, keyspaces: `"" shards=1`, durable: true, replaceAfter: shortReplace}
+	everyLevel(t, gossipLevels, s, func(w *world) {
+		former, key := w.holders(w.firstShard())[0], w.fill(w.n(1), "k", 1, "old")[0]
+		w.partition(former)
+		time.Sleep(4 * shortReplace)
+		p, err := w.placement(w.except(former)[0])
+		w.must(err)
+		next := w.holders(p.Shards[0])[0]
+		at := w.except(former, next)[0]
+		c := w.connect(at)
+		if out := c.Do(history.Op{Kind: history.Set, Key: key, Value: "new"}, 0); out.Status != history.Stored {
+			w.t.Fatal(out)
+		}
+		w.kill(w.except(former, next, at)...)
+		w.resetConnections(former)
+		time.Sleep(3 * time.Second) // no leader is left to send the map
+		w.heal()
+		time.Sleep(10 * time.Second)
+		w.must(w.stop(next))
+		if out := c.Do(history.Op{Kind: history.Get, Key: key}, 0); out.Value == "old" {
+			w.t.Error("the connection misses its own write")
+		}
+	})
+}
+
 // Clients of the other controllers notice nothing of a rolling restart.
 func TestSimRollingRestart(t *testing.T) {
 	for name, s := range map[string]shape{"one shard": {controllers: 3}, "shards": {controllers: 4, shards: 4}} {
