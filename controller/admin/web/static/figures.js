@@ -1,7 +1,7 @@
 // The figures of the whole cluster: now, and as charts of the last minutes.
 import { dot, horizontal, label, line, lineClass, plot, roundUp, vertical } from "./charts.js";
 import { stored } from "./cluster.js";
-import { bar, byId, element, svg, update } from "./dom.js";
+import { bar, byId, element, keyspace, svg, update } from "./dom.js";
 import { bytes, clock, count, duration, latency, listed, percent, share, sum } from "./format.js";
 
 const minute = 60000;
@@ -83,7 +83,7 @@ function memoryTile(views, keyspaces) {
   const [fullest] = limitsOf(views);
   const space = keyspaces.length > 1 && keyspaces.reduce((a, b) => (b.full > a.full ? b : a));
   if (space && space.full / 100 > filled(fullest)) {
-    return tile("memory", "Memory", [share(space.full / 100), bar(space.full / 100)], `of the room of "${space.prefix}"`);
+    return tile("memory", "Memory", [share(space.full / 100), bar(space.full / 100)], ["of the room for ", keyspace(space.prefix)]);
   }
   const at = views.length > 1 ? ` at ${fullest.name}` : "";
   if (!fullest.limit) return tile("memory", "Memory", bytes(fullest.used), `no limit${at}`);
