@@ -70,7 +70,7 @@ var allowed = map[string][]string{
 	"consistency/codec":         {"", "internal/budget", "internal/wire"},
 	"consistency/forward":       {"", "internal/budget"},
 	"consistency/usage":         {"cluster", "replica", "internal/wire"},
-	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/failure", "internal/wire", "replica/index", "replica/values", "replica/transfer", "internal/timeslice"},
+	"consistency/repair":        {"", "kvadapter", "replica", "replica/writebehind", "cluster", "consistency/usage", "internal/failure", "internal/wire", "replica/index", "replica/values", "replica/transfer", "internal/timeslice", "internal/budget"},
 	"consistency/keyspace":      {"internal/userinput", "internal/clienthash"},
 	"consistency/placement":     {"consistency/keyspace", "internal/clienthash", "internal/status"},
 	"consistency/disk":          {"internal/budget", "internal/diskspace", "internal/loss"},

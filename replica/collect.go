@@ -8,7 +8,7 @@ import (
 // Collect advances a pass over the index by n entries. The pass drops the entries with a version up to the horizon
 // c that are deleted, evicted, or had expired by the timestamp of c. done reports the end of the pass. A different
 // c begins a new pass. fn is called for every dropped entry, and must not call r. Flushed entries already count as
-// absent, and are dropped without a call, or left to Free if the backend is behind with their records.
+// absent, and are dropped without a call, or left to Free if cache servers have their records.
 func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was index.Mark)) (done bool) {
 	p := &r.collect
 	p.Lock()
@@ -24,7 +24,7 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 			if m != 0 && !e.Collectable(c) {
 				return
 			}
-			if m == 0 && !e.Bare() && r.queue.BusyDeleting() {
+			if m == 0 && !e.Bare() && r.hasServers() {
 				return
 			}
 			if !e.Bare() {
@@ -50,8 +50,12 @@ func (r *Replica) Free(now int64, n int) (met int) {
 	defer r.Values.CompactAll()
 	at := index.Time(now)
 	r.Index.FreeUpTo(at)
-	r.Index.Cycle(&r.sweep, n, func(s *index.Segment, e *index.Entry, i uint32) {
+	flushedItems := 0
+	r.Index.Cycle(&r.sweep.Pass, n, func(s *index.Segment, e *index.Entry, i uint32) {
 		flushed := e.Mark(r.Index.Floor()) == 0
+		if flushed && !e.Bare() {
+			flushedItems++
+		}
 		if !e.Bare() && (flushed || e.Expired(at)) {
 			met++
 			r.free(s, e, i)
@@ -60,6 +64,7 @@ func (r *Replica) Free(now int64, n int) (met int) {
 			r.discard(s, e, i)
 		}
 	})
+	r.paceSweep(flushedItems)
 	return met
 }
 

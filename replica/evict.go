@@ -22,11 +22,17 @@ func (r *Replica) Dead(now int64, n int, out []attune.Change) []attune.Change {
 		return out
 	}
 	at, floor := index.Time(now), r.Index.Floor()
-	r.Index.Cycle(&r.sweep, n, func(_ *index.Segment, e *index.Entry, _ uint32) {
-		if (e.Expired(at) && !e.Claims(at)) || e.Version() <= floor {
+	flushedItems := 0
+	r.Index.Cycle(&r.sweep.Pass, n, func(_ *index.Segment, e *index.Entry, _ uint32) {
+		flushed := e.Version() <= floor
+		if flushed {
+			flushedItems++
+		}
+		if flushed || (e.Expired(at) && !e.Claims(at)) {
 			out = append(out, index.Removal(e.Hash(), e.Version()))
 		}
 	})
+	r.paceSweep(flushedItems)
 	return out
 }
 

@@ -93,7 +93,7 @@ type Replica struct {
 
 	watchers watchers
 
-	sweep   index.Pass // the position of Dead and Free
+	sweep   sweep
 	collect struct {
 		index.Pass
 		horizon attune.Version // of this pass

@@ -310,7 +310,7 @@ func (e *Engine) sweepTick(buf []attune.Change) []attune.Change {
 	e.trim()
 	share := max(min(e.replica.Len()/int(sweepRound/sweepEvery), sweepMost/e.o.Budget.Shards()), sweepMin)
 	began := time.Now()
-	for share > 0 && time.Since(began) < sweepMax && !e.replica.Queue().BusyDeleting() {
+	for share > 0 && time.Since(began) < sweepMax && !e.replica.SweepPaused() {
 		timeslice.Yield()
 		n := min(share, sweepBatch)
 		share -= n

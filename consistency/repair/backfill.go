@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/timeslice"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
@@ -24,6 +25,9 @@ import (
 
 // backfillBatch is how many keys are looked up in the backend at a time.
 const backfillBatch = 2048
+
+// Limiter limits the bytes per second of all background transfers to a controller.
+type Limiter = budget.Limiter
 
 // Backfiller refills a backend that started empty, dropped values, or was replaced. It copies all missing values from
 // peers, before clients read them, and before the backend of a peer is replaced, too.

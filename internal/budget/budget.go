@@ -1,6 +1,7 @@
 // Package budget divides the memory that a controller uses besides its items and caches. A [Budget] has an
 // [Account] for each purpose, and their limits follow memory-limit, also after a reload. The package only
-// counts: the user of an account decides whether to wait, to drop or to refuse when it is full.
+// counts: the user of an account decides whether to wait, to drop or to refuse when it is full. A [Limiter] does the same
+// for the rate of background work.
 package budget
 
 import (
@@ -40,16 +41,22 @@ type Budget struct {
 
 	// Spill takes the data of transfers and listings that does not fit in memory.
 	Spill spill.File
+	// Flushed paces the deletion of the records of flushed items from cache servers.
+	Flushed Limiter
 
 	unit   atomic.Int64
 	shards atomic.Int32 // see AddShard
 }
+
+// flushedRate is in records per second. It takes about a tenth of a core of the controller, and less of the servers.
+const flushedRate = 20_000
 
 // New returns the budget for a memory limit in bytes. A limit of 0, which means none, counts as 1 GiB.
 func New(memoryLimit int64) *Budget {
 	b := new(Budget)
 	b.Each(func(_ string, a *Account) { a.budget = b })
 	b.Windows.budget = b
+	b.Flushed.SetRate(flushedRate)
 	b.Resize(memoryLimit)
 	return b
 }

@@ -42,10 +42,10 @@ func (d *Decider) Sweep() {
 	d.ContinueSweep()
 }
 
-// ContinueSweep decides the next removals of the last Sweep, if it has any left. The Sweep ends early if the backend is
-// behind with deleting the records.
+// ContinueSweep decides the next removals of the last Sweep, if it has any left. The Sweep ends early if the replica
+// pauses it.
 func (d *Decider) ContinueSweep() {
-	if d.unswept > 0 && d.replica.Queue().BusyDeleting() {
+	if d.unswept > 0 && d.replica.SweepPaused() {
 		d.unswept = 0
 	}
 	before := len(d.batch.changes)

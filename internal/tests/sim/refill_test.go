@@ -124,6 +124,26 @@ func TestSimFlushKeepsThePaceOfTheServers(t *testing.T) {
 	})
 }
 
+// Fast servers must not be kept busy with the deletions, either.
+func TestSimFlushDeletesAtALimitedRate(t *testing.T) {
+	const items = 20_000
+	s := roomyTrio()
+	s.tune = func(c *controller.Config) { c.HotCache, c.MemoryLimit = 0, 1<<30 }
+	everyLevel(t, outerLevels, s, func(w *world) {
+		w.pourMany(items)
+		w.say(w.n(1), "flush_all\r\n", "OK\r\n")
+		for range 50 {
+			w.say(w.n(1), "set light 0 0 1\r\nv\r\n", "STORED\r\n")
+			time.Sleep(10 * time.Millisecond)
+		}
+		if left := w.n(1).records(); left < items/4 {
+			w.t.Errorf("%d of %d records are left after half a second", left, items)
+		}
+		time.Sleep(2 * time.Second)
+		w.must(w.allHold(1))
+	})
+}
+
 func TestSimRingKeepsWhatAPeerLacks(t *testing.T) {
 	const written = 4_000_000
 	value := strings.Repeat("v", written/200)

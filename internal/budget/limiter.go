@@ -1,4 +1,4 @@
-package repair
+package budget
 
 import (
 	"context"
@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// Limiter limits the bytes per second of all background transfers to a controller, so that they do
+// Limiter limits the rate of some background work of a controller, in units such as bytes, so that it does
 // not delay clients. A nil or zero Limiter limits nothing. Its methods may be called concurrently.
 type Limiter struct {
 	mu   sync.Mutex
 	rate int64
-	paid time.Time // when the rate will have allowed all bytes counted so far
+	paid time.Time // when the rate will have allowed all units counted so far
 }
 
-// SetRate sets the bytes per second from now on; 0 is no limit.
+// SetRate sets the units per second from now on; 0 is no limit.
 func (l *Limiter) SetRate(rate int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -24,7 +24,7 @@ func (l *Limiter) SetRate(rate int64) {
 	}
 }
 
-// Take counts n bytes that were received, and returns how long to wait before the next ones.
+// Take counts n units that were done, and returns how long to wait before the next ones.
 func (l *Limiter) Take(n int) time.Duration {
 	if l == nil {
 		return 0
@@ -43,8 +43,8 @@ func (l *Limiter) Take(n int) time.Duration {
 // minWait is the shortest time that a reader sleeps. Shorter delays accumulate until they exceed it.
 const minWait = 5 * time.Millisecond
 
-// Reader returns a reader of r that keeps to the rate. If ctx ends while a read waits, the read returns the cause
-// of ctx.
+// Reader returns a reader of r that keeps to the rate, in bytes. If ctx ends while a read waits, the read returns the
+// cause of ctx.
 func (l *Limiter) Reader(ctx context.Context, r io.Reader) io.Reader { return &limited{l, ctx, r} }
 
 type limited struct {
