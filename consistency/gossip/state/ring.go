@@ -18,6 +18,9 @@ const (
 	pagePlaces = 256
 	// A ring keeps 1/spareShare of its limit although all peers have these updates, for one that is just joining.
 	spareShare = 16
+	// A call of DropAcknowledged drops at most 1/dropShare of the updates. If a busy ring followed each acknowledgement,
+	// the heap would swing, and the runtime would return pages to the system only to fault them in again.
+	dropShare = 32
 	// maxDrops bounds the work of DropAcknowledged, in updates.
 	maxDrops = 32 << 10
 )
@@ -173,10 +176,12 @@ func (r *Ring) trim() {
 	}
 }
 
-// DropAcknowledged drops the oldest updates for which no peer will ask. allHave returns the newest such seq of an origin.
+// DropAcknowledged drops some of the oldest updates for which no peer will ask. allHave returns the newest such seq of an
+// origin.
 func (r *Ring) DropAcknowledged(allHave func(origin uint64) uint64) {
 	var origin, seq uint64 // the last result of allHave
-	for end := min(r.keep, r.next, r.first+maxDrops); r.first < end && r.bytes > r.Limit/spareShare; r.Drop() {
+	most := min((r.next-r.first)/dropShare+1, maxDrops)
+	for end := min(r.keep, r.next, r.first+most); r.first < end && r.bytes > r.Limit/spareShare; r.Drop() {
 		e := r.place(r.first)
 		if e.origin != origin {
 			origin, seq = e.origin, allHave(e.origin)

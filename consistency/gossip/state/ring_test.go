@@ -192,3 +192,22 @@ func TestRingFindsUpdates(t *testing.T) {
 		}
 	}
 }
+
+func TestRingShrinksGradually(t *testing.T) {
+	const limit = 1 << 20
+	r := newRing(1, limit)
+	for seq := uint64(1); seq <= 2000; seq++ {
+		r.add(wire.Update{Origin: 1, Seq: seq, Data: bytesOf(1000)})
+	}
+	all := func(uint64) uint64 { return math.MaxUint64 }
+	r.DropAcknowledged(all)
+	if r.bytes < limit*9/10 {
+		t.Errorf("%d bytes after one tick", r.bytes)
+	}
+	for range 100 {
+		r.DropAcknowledged(all)
+	}
+	if r.bytes > limit/spareShare {
+		t.Errorf("%d bytes after 100 more", r.bytes)
+	}
+}
