@@ -35,6 +35,36 @@ func TestSimNodeBitsAreDistinct(t *testing.T) {
 	}
 }
 
+// A member that starts during a partition gets no digest from the other side. With the node bits of a member there, two
+// writes could have the same version, and each side would keep its own.
+func TestSimNodeBitsDifferFromThoseOfAnUnreachableMember(t *testing.T) {
+	s := sim.New(sim.Config{Seed: 1, Size: 3})
+	far, peer, joiner := s.Nodes[0], s.Nodes[1], s.Nodes[2]
+	s.Run(2 * time.Second)
+	s.Restart(joiner.Slot)
+	s.Pause(joiner.Slot)
+	far.Clock.Node = joiner.Clock.Node
+	peer.Clock.Node = (far.Clock.Node + hlc.Nodes/2) % hlc.Nodes
+	s.Partition(func(from, to int) bool { return from == joiner.Slot || to == joiner.Slot })
+	far.Set("earlier", []byte("v"))
+	s.Run(2 * time.Second)
+
+	s.Partition(sim.Between(1))
+	s.Resume(joiner.Slot)
+	s.Run(5 * time.Second)
+	far.Set("k", []byte("far"))
+	joiner.Set("k", []byte("joiner"))
+	s.Partition(nil)
+	s.Run(20 * time.Second)
+
+	want, _ := far.Get("k")
+	for _, n := range s.Nodes {
+		if got, version := n.Get("k"); version == 0 || string(got) != string(want) {
+			t.Errorf("%s has %q, and %s has %q", n.Name, got, far.Name, want)
+		}
+	}
+}
+
 // TestSimSkewedMayNotWrite: a member whose clock is far ahead of the median rejects writes, and the
 // others accept them. A clock that is far behind is set to the median, and is right when the fault ends.
 func TestSimSkewedMayNotWrite(t *testing.T) {

@@ -35,9 +35,10 @@ func (k *Core) EndSync() {
 	k.state.Synced = true
 }
 
-// pickNode gives the clock node bits that no peer uses, if any are left.
+// pickNode gives the clock node bits that no peer uses, if any are left. Those of a member that is out of reach show
+// only in its versions.
 func (k *Core) pickNode() {
-	if node, ok := k.peers.FreeNode(hlc.VersionAt(k.clock.Now())); ok {
+	if node, ok := k.peers.FreeNode(hlc.VersionAt(k.clock.Now()), k.state.NodeUse()); ok {
 		k.clock.Node = node
 	}
 }

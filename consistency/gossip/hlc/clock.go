@@ -24,6 +24,12 @@ func VersionAt(ms int64) attune.Version { return attune.Version(max(ms-epoch, 0)
 // Millis is the time of a version, in unix milliseconds.
 func Millis(v attune.Version) int64 { return int64(v>>timeShift) + epoch }
 
+// LastUse has, for each value of the node bits, the newest version that is known to have it; 0 if there is none.
+type LastUse [Nodes]attune.Version
+
+// Add records a version.
+func (u *LastUse) Add(v attune.Version) { u[v%Nodes] = max(u[v%Nodes], v) }
+
 // Clock is a hybrid logical clock (Kulkarni et al., 2014, "Logical Physical Clocks").
 // Its physical part is the wall clock at start, plus the monotonic time since, plus an
 // offset. A step of the wall clock does not affect it, so it does not skip a TTL.

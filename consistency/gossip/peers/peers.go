@@ -209,8 +209,8 @@ func (t *Table) FitsFloats(now attune.Version) bool {
 
 // FreeNode returns node bits for the clock that no peer has announced, if any are left. The bits must be unique,
 // because of two changes with the same version neither would win. If FitsFloats, they are also rounded unlike those of
-// any live peer.
-func (t *Table) FreeNode(now attune.Version) (node uint64, ok bool) {
+// any live peer. Of such bits it chooses those whose last use is the oldest.
+func (t *Table) FreeNode(now attune.Version, used *hlc.LastUse) (node uint64, ok bool) {
 	var taken, rounded [hlc.Nodes]bool
 	fits := t.FitsFloats(now)
 	for _, p := range t.ByID {
@@ -225,9 +225,13 @@ func (t *Table) FreeNode(now attune.Version) (node uint64, ok bool) {
 	// visits all values.
 	step := t.Self>>hlc.NodeBits | 1
 	for i := range uint64(hlc.Nodes) {
-		if n := (t.Self + i*step) % hlc.Nodes; !taken[n] && !rounded[hlc.RoundedNode(now, n)] {
-			return n, true
+		n := (t.Self + i*step) % hlc.Nodes
+		if taken[n] || rounded[hlc.RoundedNode(now, n)] {
+			continue
+		}
+		if !ok || used[n] < used[node] {
+			node, ok = n, true
 		}
 	}
-	return 0, false
+	return node, ok
 }

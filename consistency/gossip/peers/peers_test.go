@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 )
@@ -78,7 +79,18 @@ func TestAllNodeBits(t *testing.T) {
 	for id, p := range table.ByID {
 		p.LastDigest, p.Node = 1, uint16(id-2)
 	}
-	if node, ok := table.FreeNode(1 << 60); !ok || node != hlc.Nodes-1 {
+	if node, ok := table.FreeNode(1<<60, new(hlc.LastUse)); !ok || node != hlc.Nodes-1 {
+		t.Errorf("picked %d, %v", node, ok)
+	}
+}
+
+func TestNodeBitsWithTheOldestUseAreTakenAgain(t *testing.T) {
+	const oldest = 700
+	var used hlc.LastUse
+	for v := range attune.Version(hlc.Nodes) {
+		used.Add(oldest + v)
+	}
+	if node, ok := table(2).FreeNode(1<<60, &used); !ok || node != oldest {
 		t.Errorf("picked %d, %v", node, ok)
 	}
 }

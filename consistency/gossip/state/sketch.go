@@ -60,7 +60,7 @@ func (s *State) beginRescan() {
 func (s *State) ContinueRescan() (more bool) {
 	add := func(h attune.KeyHash, m index.Mark) {
 		s.updateSketch(h, 0, m)
-		s.newest = max(s.newest, m.Version())
+		s.noteVersion(m.Version())
 	}
 	if !s.Rescanning() {
 		return false

@@ -79,6 +79,7 @@ type State struct {
 	paused          bool     // Pause is running
 	ready           chan struct{}
 	stats           Stats
+	nodes           hlc.LastUse // see NodeUse
 
 	build codec.Builder
 	data  []byte       // buffer of appendOwn
@@ -257,7 +258,7 @@ func (s *State) afterApply(c *attune.Change) {
 // Observe advances the clock to a version of another member, unless the version is more than MaxSkew ahead and would
 // make this clock wrong, too. The change is applied in either case, as replicas would diverge without it.
 func (s *State) Observe(v attune.Version, now time.Duration) {
-	s.newest = max(s.newest, v)
+	s.noteVersion(v)
 	if s.Clock.Reached(v) {
 		return
 	}
@@ -267,6 +268,15 @@ func (s *State) Observe(v attune.Version, now time.Duration) {
 	}
 	s.Clock.Observe(v)
 }
+
+// noteVersion records a version that was received or loaded.
+func (s *State) noteVersion(v attune.Version) {
+	s.newest = max(s.newest, v)
+	s.nodes.Add(v)
+}
+
+// NodeUse returns which node bits the versions have that were received or loaded. The caller must not modify the result.
+func (s *State) NodeUse() *hlc.LastUse { return &s.nodes }
 
 // Newest is the newest version that was received or loaded, even if the clock has not followed it.
 func (s *State) Newest() attune.Version { return s.newest }
