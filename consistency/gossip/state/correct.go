@@ -19,11 +19,14 @@ import (
 // This file corrects such a change afterwards, as if it had come first. A correction is an ordinary update that replaces
 // only the wrong version, so later writes still win. See "Corrections" in docs/design/gossip.md.
 
+func isDelete(c *attune.Change) bool { return c.Item.Deleted && !index.Evicts(c) }
+
+func isSet(c *attune.Change) bool { return c.Prior == attune.AnyVersion && !index.IsRule(&c.Item) }
+
 // correct is called for an update of a peer that may have lost against the entry of its key.
 func (s *State) correct(c *attune.Change, now time.Duration) {
-	deletes := c.Item.Deleted && !index.Evicts(c)
-	sets := c.Prior == attune.AnyVersion && !index.IsRule(&c.Item)
-	if !deletes && !sets {
+	deletes := isDelete(c)
+	if !deletes && !isSet(c) {
 		return
 	}
 	v := c.Item.Version

@@ -193,3 +193,27 @@ func TestNotesAndMissedSetsAreBounded(t *testing.T) {
 		t.Errorf("%d bytes are left after a collection", used)
 	}
 }
+
+// The first update of the writer is lost, so the others wait, or find the buffer full.
+func TestNewestSkippedUpdatesAreCorrected(t *testing.T) {
+	const share, keys = 64 << 10, 2000
+	ms := newMembers(t, true)
+	owner, writer := ms[0], ms[1]
+	owner.Synced = true
+	owner.Resize(share, share, 0)
+	for i := range keys {
+		writer.do(attune.Set, fmt.Sprint(i), 1)
+	}
+	writer.do(attune.Set, "k", 1)
+	writer.do(attune.Set, "k", 2)
+	owner.do(attune.Add, "k", 3)
+	owner.Receive(frameOf(owner.lacksOf(writer)[1:]...))
+	if owner.skipped.bytes > share/2 || owner.flags("k") != 3 {
+		t.Fatalf("before the transfer: %d bytes, item %d", owner.skipped.bytes, owner.flags("k"))
+	}
+	owner.Adopt(&Transfer{Vector: writer.Vector()}, 0)
+	owner.FinishCorrections(owner.Written(), 0)
+	if owner.skipped.bytes != 0 || owner.flags("k") != 2 {
+		t.Errorf("after the transfer: %d bytes, item %d", owner.skipped.bytes, owner.flags("k"))
+	}
+}

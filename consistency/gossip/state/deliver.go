@@ -195,9 +195,11 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 // hold holds u back, unless a transfer will replace it. It reports false if there is no room.
 func (s *State) hold(u *heldUpdate, p *progress) bool {
 	if u.Seq <= p.expected {
+		s.skip(&u.Decoded)
 		return true
 	}
 	if !s.held.add(*u, s.Aside) {
+		s.skip(&u.Decoded) // a transfer may come sooner than its retransmission
 		return false
 	}
 	p.lastHeld = max(p.lastHeld, u.Seq)
@@ -256,8 +258,8 @@ func (s *State) release(now time.Duration) {
 		return
 	}
 	s.held.passed = false
-	for origin := range s.held.origin {
-		s.DropHeld(origin, s.Seq(origin))
+	for _, origin := range s.HeldOrigins() {
+		s.skipHeld(origin, s.Seq(origin))
 	}
 }
 

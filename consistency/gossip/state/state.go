@@ -74,6 +74,7 @@ type State struct {
 	held            held
 	notes           notes
 	missed          missedSets
+	skipped         skipped
 	backlog         *backlog // nil without a journal
 	holdsBytes      bool     // backend writes wait for the journal
 	paused          bool     // Pause is running
@@ -130,7 +131,9 @@ func (s *State) Resize(share, most, extra int) {
 // Bytes returns the memory of the updates and notes that are kept.
 func (s *State) Bytes() int { return s.Ring.bytes + s.besidesRing() }
 
-func (s *State) besidesRing() int { return s.held.bytes + s.notes.bytes() + s.missed.bytes }
+func (s *State) besidesRing() int {
+	return s.held.bytes + s.notes.bytes() + s.missed.bytes + s.skipped.bytes
+}
 
 // Ready returns a channel that is signalled when there are updates to journal or to send. It needs no lock.
 func (s *State) Ready() <-chan struct{} { return s.ready }
@@ -296,6 +299,7 @@ func (s *State) RaiseFloor(v attune.Version) {
 func (s *State) SetHorizon(v attune.Version) {
 	s.Replica.Index.SetCollected(v)
 	s.queueVersion(recordGC, v)
+	s.skipped.dropUpTo(v)
 	if !s.Correcting() { // a set that waits needs its note
 		s.notes.dropUpTo(v)
 	}

@@ -21,7 +21,7 @@ type Transfer struct {
 // back nor missed, which leaves the buffer to the updates that follow them.
 func (s *State) Expect(d wire.Dependency) {
 	s.progressOf(d.Origin).expected = d.Seq
-	s.DropHeld(d.Origin, d.Seq)
+	s.skipHeld(d.Origin, d.Seq)
 }
 
 // ExpectHorizon says that a transfer will bring a newer horizon. Until ExpectNothing, expected updates up to it are ignored.
@@ -78,6 +78,7 @@ func (s *State) adopt(t *Transfer, between []wire.Decoded, now time.Duration) (m
 		s.SetHorizon(t.Horizon)
 	}
 	s.release(now)
+	s.correctSkipped(now)
 	s.Wake()
 	return moved
 }
