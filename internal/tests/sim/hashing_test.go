@@ -235,7 +235,7 @@ func anyHash(r *rand.Rand) string {
 }
 
 // rehash is operate for a change of client-hashing. The list may lack controllers, or have a server that is none.
-func (s *story) rehash(at *machine) (aim *machine) {
+func (s *story) rehash(at *machine, before status.Placement) (aim *machine) {
 	list := append(slices.Clone(s.machines), &machine{ip: s.n(1).ip.Prev()})
 	s.rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	list = list[:len(list)-s.rand.IntN(3)]
@@ -244,6 +244,7 @@ func (s *story) rehash(at *machine) (aim *machine) {
 		h = nil
 	}
 	prefix := []string{"", "", "k:"}[s.rand.IntN(3)]
+	s.judge.expectMigration(before, prefix)
 	return s.change(config.Migration, migrationSteps, func() {
 		if s.setKeyspace(at, prefix, "client-hashing="+h.String()) == nil {
 			s.journal.note("client-hashing is changed")

@@ -31,6 +31,7 @@ type judge struct {
 	evictions  []eviction
 	misses     map[string][]time.Time // by key: when its value was out of reach
 	causes     map[replica.Cause][]time.Time
+	migrations []migration
 }
 
 // objection is a decision that the state of the world does not justify.
@@ -243,8 +244,10 @@ func (w witness) requireFull(v *versionLedger) {
 // may set the size of its shard.
 func (j *judge) nearlyFull(h *holder) bool {
 	held, most := make(map[*process]int), 1
-	for _, other := range j.running(func(*holder) bool { return true }) {
-		held[other.process]++
+	running := j.running(func(*holder) bool { return true })
+	merged := j.mergedInto(h, running)
+	for _, other := range running {
+		held[other.process] += max(merged[other.number], 1)
 		most = max(most, held[other.process])
 	}
 	return h.bytes() > int64(j.plan.capacity/most)/2 || h.serversEvict()

@@ -329,7 +329,8 @@ func (s *story) operate() (aim *machine) {
 		return nil
 	}
 	choice := s.rand.IntN(6)
-	if _, err := s.placement(at); err != nil && choice < 4 && s.sharded() {
+	before, err := s.placement(at)
+	if err != nil && choice < 4 && s.sharded() {
 		replicas := 2 + s.rand.IntN(2)
 		s.divided, s.leastCopies = true, min(s.leastCopies, replicas)
 		return s.change(config.Resharding, reshardSteps, func() { _ = s.reshard(at, 3, replicas) })
@@ -337,11 +338,12 @@ func (s *story) operate() (aim *machine) {
 		return nil
 	}
 	if s.rehashes && s.rand.IntN(2) == 0 {
-		return s.rehash(at)
+		return s.rehash(at, before)
 	}
 	switch choice {
 	case 0:
 		option := fmt.Sprint("shards=", 1+s.rand.IntN(3))
+		s.judge.expectMigration(before, "k:")
 		return s.change(config.Migration, migrationSteps, func() { _ = s.setKeyspace(at, "k:", option) })
 	case 1:
 		return s.change(config.Migration, migrationSteps, func() { s.changeLevelOfLocks(at) })
