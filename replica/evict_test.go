@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -31,6 +32,28 @@ func TestFewItemsAreEvictedInOrder(t *testing.T) {
 	if _, ok := r.Policy.Victim(attune.KeyHash{}); ok {
 		t.Error("a victim in an empty replica")
 	}
+}
+
+// For one large value, a leader may select most of the small items before any of them is removed.
+func TestLastEligibleItemsAreEvictedInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const items, last = 1000, 60
+		r := Open(Options{Backend: fakestore.NewMemory()})
+		left := make(map[attune.KeyHash]bool)
+		for i := range items {
+			key := keyOf(r, fmt.Sprint(i))
+			mustApply(t, r, put(key, attune.Version(i+1), "v"))
+			left[key.Hash] = i >= items-last
+			time.Sleep(time.Millisecond)
+		}
+		for want := attune.Version(items - last + 1); want <= items; want++ {
+			c, ok := r.Policy.VictimAmong(attune.KeyHash{}, func(h attune.KeyHash) bool { return left[h] })
+			if !ok || c.Prior != want {
+				t.Fatalf("the victim has version %d, want %d", c.Prior, want)
+			}
+			left[c.Key.Hash] = false
+		}
+	})
 }
 
 func TestVictimPrefersExpiredAndFlushed(t *testing.T) {

@@ -238,7 +238,11 @@ func (p *Policy) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) 
 		sel.forecast.update(p.use.rounds.Load())
 	}
 	few := hasFew(p.index)
-	for n := 0; !few && n < sampleReach && sel.offered < batch*samples; n++ {
+	reach := sampleReach
+	if eligible != nil { // in some segments, earlier victims may have left only young items
+		reach = index.Segments
+	}
+	for n := 0; !few && n < reach && sel.offered < batch*samples; n++ {
 		v.sampled++
 		number := v.sampled % index.Segments
 		offset := uint32(uint64(number) * hashSpread >> 32) // the same positions of all segments may be of one age
