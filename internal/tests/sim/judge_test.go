@@ -242,13 +242,17 @@ func (w witness) requireFull(v *versionLedger) {
 	}
 }
 
+// offeredWithin is how long peers may take to use the memory of a closed replica. They ask for offers every 100 ms, and both
+// sides divide their memory every 50 ms; the rest is for the network.
+const offeredWithin = 300 * time.Millisecond
+
 // nearlyFull reports whether a replica has most of an equal share of the capacity. The controller with the most replicas
 // may set the size of its shard.
 func (j *judge) nearlyFull(h *holder) bool {
 	held, most := make(map[*process]int), 1
-	running := j.running(func(*holder) bool { return true })
-	merged := j.mergedInto(h, running)
-	for _, other := range running {
+	replicas := append(j.running(func(*holder) bool { return true }), j.closedWithin(offeredWithin)...)
+	merged := j.mergedInto(h, replicas)
+	for _, other := range replicas {
 		held[other.process] += max(merged[other.number], 1)
 		most = max(most, held[other.process])
 	}

@@ -89,7 +89,7 @@ type holder struct {
 	level   consistency.Level
 	replica *replica.Replica
 
-	closed bool // by a controller that was not killed
+	closed time.Time // by a controller that was not killed; zero while it is open
 	writes writeLog
 }
 
@@ -127,14 +127,23 @@ func (l *ledger) open(h *holder) {
 func (l *ledger) close(h *holder) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	h.closed = !h.process.killed.Load()
+	if !h.process.killed.Load() {
+		h.closed = time.Now()
+	}
 }
 
 // running returns the open replicas of the controllers that run, if they are selected.
 func (l *ledger) running(selected func(*holder) bool) []*holder {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(l.holders), func(h *holder) bool { return h.closed || h.process.killed.Load() || !selected(h) })
+	return slices.DeleteFunc(slices.Clone(l.holders), func(h *holder) bool { return !h.closed.IsZero() || h.process.killed.Load() || !selected(h) })
+}
+
+// closedWithin returns the replicas that were closed less than d ago.
+func (l *ledger) closedWithin(d time.Duration) []*holder {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(l.holders), func(h *holder) bool { return time.Since(h.closed) >= d })
 }
 
 // replicasOf returns the running replicas of the shard of h, including h.
@@ -148,7 +157,7 @@ func (l *ledger) resting(h *holder) (all []*holder) {
 	defer l.mu.Unlock()
 	for _, other := range l.holders {
 		all = slices.DeleteFunc(all, func(former *holder) bool { return former.machine == other.machine && former.process != other.process })
-		if other.shard == h.shard && !other.closed && other.process.killed.Load() {
+		if other.shard == h.shard && other.closed.IsZero() && other.process.killed.Load() {
 			all = append(all, other)
 		}
 	}

@@ -34,7 +34,7 @@ func (j *judge) expectMigration(before status.Placement, prefix string) {
 }
 
 // mergedInto returns, for each new shard that is about to replace the shard of h, how many such shards it takes.
-func (j *judge) mergedInto(h *holder, running []*holder) map[int]int {
+func (j *judge) mergedInto(h *holder, replicas []*holder) map[int]int {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	targets := make(map[int]int)
@@ -42,7 +42,7 @@ func (j *judge) mergedInto(h *holder, running []*holder) map[int]int {
 		if !slices.Contains(m.sources, h.number) {
 			continue
 		}
-		for _, other := range running {
+		for _, other := range replicas {
 			if !slices.Contains(m.all, other.number) {
 				targets[other.number] = 0
 			}
