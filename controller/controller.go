@@ -111,7 +111,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 		{"listen", n.server.TryListen},
 		{"store", n.storage.OpenBackends},
 		{"store", n.openShards},
-		{"store", n.storage.CheckServers},
+		{"store", n.checkServers},
 		{"shards", n.shards.Resume},
 		{"event loops", n.server.OpenLoops},
 		{"cluster", n.shards.AwaitReady},
@@ -145,6 +145,11 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 		zap.String("admin", n.AdminAddr()),
 		zap.String("backend", cfg.Backend))
 	return n, nil
+}
+
+func (n *Node) checkServers(context.Context) error {
+	n.storage.CheckServers(n.shards.ClusterSize)
+	return nil
 }
 
 func (n *Node) openShards(ctx context.Context) error { return n.shards.Open(ctx, n.openCluster) }

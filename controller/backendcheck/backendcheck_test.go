@@ -108,7 +108,7 @@ func TestAPeerMayShareUntilItDeniesThat(t *testing.T) {
 		})
 		a := sharings[0]
 		possible := func() bool {
-			a.check(t.Context(), members[0], "a", a.backends[""])
+			a.check(t.Context(), members[0], "a", len(members), a.backends[""])
 			return a.Possible("")()
 		}
 		if !possible() || a.Warning() != "" { // b has no handler, as in an older release

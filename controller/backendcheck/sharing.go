@@ -40,6 +40,7 @@ type backend struct {
 	*kvadapter.Shards
 	possible atomic.Bool      // see Sharing.Possible
 	peers    map[string]*peer // by name, so that a new instance replaces the former one
+	unseen   bool             // some member was out of reach ever since this controller has started
 }
 
 // peer is the state of the probes of one backend at one peer.
@@ -170,8 +171,9 @@ func (s *Sharing) servers() (all []kvadapter.Batcher) {
 	return all
 }
 
-// Run probes the peers, and logs each new warning, until ctx ends. self is the name of this controller.
-func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, self string) {
+// Run probes the peers, and logs each new warning, until ctx ends. self is the name of this controller. size returns
+// the number of controllers, including those that c does not know.
+func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, self string, size func() int) {
 	logged, servers := "", len(s.servers())
 	for ; ctx.Err() == nil; env.Sleep(ctx, membersEvery) {
 		if n := len(s.servers()); n != servers { // a removed server stays in use until its records have moved
@@ -179,7 +181,7 @@ func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, 
 			s.ServersChanged()
 		}
 		for _, b := range s.backends {
-			s.check(ctx, c, self, b)
+			s.check(ctx, c, self, size(), b)
 		}
 		warning := s.Warning()
 		if warning != logged && warning != "" {
@@ -190,11 +192,12 @@ func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, 
 }
 
 // check probes one backend at the peers for which that is due.
-func (s *Sharing) check(ctx context.Context, c *cluster.Cluster, self string, b *backend) {
+func (s *Sharing) check(ctx context.Context, c *cluster.Cluster, self string, size int, b *backend) {
 	members := c.Members()
 	s.mu.Lock()
 	q := request{self, s.setup, probe(rand.Uint64())}
 	due, entries := b.dueLocked(members)
+	b.unseen = b.countSeenLocked(members) < size
 	b.publishLocked()
 	s.mu.Unlock()
 	if len(due) == 0 {
@@ -244,8 +247,19 @@ func (b *backend) dueLocked(members []cluster.Member) (due []cluster.Member, ent
 	return due, entries
 }
 
+// countSeenLocked counts this controller, the peers that it has seen alive, and those that have left.
+func (b *backend) countSeenLocked(members []cluster.Member) int {
+	seen := 1 + len(b.peers)
+	for _, m := range members {
+		if m.Left && b.peers[m.Name] == nil {
+			seen++
+		}
+	}
+	return seen
+}
+
 func (b *backend) publishLocked() {
-	possible := false
+	possible := b.unseen
 	for _, p := range b.peers {
 		possible = possible || p.shares || !p.current
 	}

@@ -287,28 +287,24 @@ func (st *Storage) CheckForeignKeys(sh *Shard) {
 	})
 }
 
-// CheckServers starts the checks of package backendcheck, if a backend has servers. The cluster must be open.
-func (st *Storage) CheckServers(context.Context) error {
+// CheckServers starts the checks of package backendcheck, if a backend has servers. The cluster must be open. size is as
+// for [backendcheck.Sharing.Run].
+func (st *Storage) CheckServers(size func() int) {
 	e, servers := st.env, false
 	for _, b := range st.Backends {
 		servers = servers || b.Fleet() != nil
 	}
 	if !servers {
-		return nil
+		return
 	}
 	st.checking.Store(true)
 	e.Background.Go(func() { st.names.Run(e.Ctx, e.Log, net.DefaultResolver, st.serverNames) })
 	if c := e.Cluster.Load(); c != nil {
 		e.Background.Go(func() {
 			st.counting.Wait()
-			// After a restart in a partition no peer is known, and the servers must go on counting as shared.
-			for e.Config.Expect > 1 && !c.HasPeers() && e.Ctx.Err() == nil {
-				env.Sleep(e.Ctx, 100*time.Millisecond)
-			}
-			st.Sharing.Run(e.Ctx, e.Log, c, e.Config.Name)
+			st.Sharing.Run(e.Ctx, e.Log, c, e.Config.Name, size)
 		})
 	}
-	return nil
 }
 
 func (st *Storage) serverNames() (names []string) {

@@ -84,6 +84,22 @@ func (set *Set) ReachesMajority(ctx context.Context) bool {
 	return missing.Load() <= 0
 }
 
+// ClusterSize returns the number of controllers, including those that this one has not seen since its start.
+func (set *Set) ClusterSize() int {
+	root, size := set.root(), 1
+	if root.Group != nil {
+		size = len(root.Group.Status().Members)
+	} else if g, ok := root.Gossiping(); ok {
+		size = g.ClusterSize()
+	}
+	select {
+	case <-root.Engine.Ready():
+		return size
+	default: // the engine may not have counted them yet
+		return max(size, set.env.Config.Expect)
+	}
+}
+
 // voters returns the names of the voters for the only shard, or else for the map of shards.
 func (set *Set) voters() (names []string) {
 	table := set.gate.Table()

@@ -60,3 +60,30 @@ func TestSimRestartInAPartitionSparesNewerRecords(t *testing.T) {
 		w.readsWithin(time.Second, w.n(2), items, history.Hit)
 	})
 }
+
+// After their restart, n1 and n2 know only each other. That they share no server says nothing about the others.
+func TestSimRestartBesideOnePeerSparesNewerRecords(t *testing.T) {
+	test := func(w *world) {
+		w.setServers(w.n(1), w.n(3).servers...)
+		time.Sleep(settling)
+		items := w.fill(w.n(3), "k", 50, "old")
+		time.Sleep(time.Second)
+		w.kill(w.n(1), w.n(2))
+		w.partition(w.n(3))
+		time.Sleep(noticeWithin)
+		w.fill(w.n(3), "k", len(items), "new")
+		w.start(w.n(1), w.n(2))
+		w.await("all are ready", w.allReady)
+		time.Sleep(settling)
+		w.doAll(w.n(1), history.Get, items, "") // repairs them with the values of n2
+		time.Sleep(settling)
+		w.readsWithin(time.Second, w.n(3), items, history.Hit)
+		w.heal()
+		w.awaitValues(items, "new")
+	}
+	s := coldTrio
+	s.durable = true
+	t.Run("one shard", func(t *testing.T) { everyLevel(t, gossipLevels, s, test) })
+	s.shards = 2
+	t.Run("shards", func(t *testing.T) { everyLevel(t, gossipLevels, s, test) })
+}
