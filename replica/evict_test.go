@@ -331,25 +331,3 @@ func TestFewAmongTombstonesGoInOrder(t *testing.T) {
 		mustMerge(t, r, c)
 	}
 }
-
-// Earlier releases reject a snapshot with another kind of tombstone.
-func TestEvictedTouchIsSavedAsAnEviction(t *testing.T) {
-	r := gossiping(fakestore.NewMemory())
-	key := keyOf(r, "k")
-	touch := *put(key, at(10, 1), "v")
-	mustMerge(t, r, touch)
-	touch.Item.Version, touch.Item.Value = at(10, 2), nil
-	mustMerge(t, r, touch)
-	mustMerge(t, r, lost(r, "k", at(10, 2)))
-	if !r.Index.IsEvictedTouch(key.Hash) || !r.Index.MarkOf(key.Hash).Evicted() {
-		t.Fatal("the tombstone does not show the eviction of a touch")
-	}
-	s := r.Index.Segment(key.Hash)
-	e, _ := s.Find(key.Hash)
-	flat := s.Flatten(e)
-	var encoded [index.FlatLen]byte
-	flat.Encode(&encoded)
-	if err := flat.Decode(&encoded, true); err != nil || flat.Flags != 1 {
-		t.Errorf("the flags are %d: %v", flat.Flags, err)
-	}
-}

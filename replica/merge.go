@@ -99,7 +99,6 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 	carries := !c.Item.Deleted && r.carries(&c.Item)
 	had := e != nil && !e.Bare() // the old entry had bytes
 	keeps := had && !c.Item.Deleted && !carries && s.StoredOf(e) == c.Item.Stored && e.Size() == c.Item.Size
-	evicted := is.Evicted() && c.Key.Text == nil // with the text, it completes a client's delete or flush
 	keyLen := len(c.Key.Text)
 	var edit index.Edit
 	var kept uint64
@@ -108,6 +107,7 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 		e, edit = r.Index.Add(s, c.Key.Hash)
 	} else {
 		edit = r.Index.Change(s, e, i)
+		evicted := is.Evicted() && c.Key.Text == nil // with the text, it completes a client's delete or flush
 		if had && !keeps {
 			s.CountRemoval(e, r.Index.IsDead(e, now) || (ruled && r.Index.Rules.Hides(s, e, c.Key.Text)), evicted)
 		}
@@ -127,12 +127,7 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 	}
 
 	if c.Item.Deleted {
-		evictsEntry := evicted && was.Version() == is.Version()
-		evictsTouch := evictsEntry && !e.IsTombstone() && s.StoredOf(e) != e.Version()
 		r.Index.SetTombstone(s, e, is)
-		if evictsTouch {
-			e.SetEvictedTouch()
-		}
 	} else {
 		if !keeps {
 			e.ClearFetched()

@@ -176,7 +176,4 @@ func (e *Entry) makeFreed() {
 const (
 	deleted = 0
 	evicted = 1
-	// evictedTouch is evicted, for a touched item that this replica had, and that no client has removed. Peers and
-	// snapshots get evicted instead.
-	evictedTouch = 2
 )

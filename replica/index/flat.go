@@ -37,9 +37,7 @@ type FlatEntry struct {
 func (s *Segment) Flatten(e *Entry) FlatEntry {
 	o := s.originOf(e)
 	meta := e.meta &^ metaFetched
-	if e.IsTombstone() {
-		o.flags = min(o.flags, evicted)
-	} else {
+	if !e.IsTombstone() {
 		meta &^= metaBare // freeing is not replicated
 	}
 	return FlatEntry{e.hash, e.version, o.stored, o.cas, meta, o.flags, uint32(e.Size()), e.used}

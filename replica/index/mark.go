@@ -37,7 +37,7 @@ func (e *Entry) Mark(floor attune.Version) Mark {
 	if e == nil || e.version <= floor {
 		return 0
 	}
-	return MarkOf(e.version, e.IsTombstone() && e.flagsOrOrigin != deleted)
+	return MarkOf(e.version, e.IsTombstone() && e.flagsOrOrigin == evicted)
 }
 
 // VersionsOf returns the mark of a key, and the version that wrote its value. stored is 0 for a tombstone, and if the
@@ -52,18 +52,6 @@ func (x *Index) VersionsOf(h attune.KeyHash) (m Mark, stored attune.Version) {
 		return m, 0
 	}
 	return m, s.StoredOf(e)
-}
-
-// SetEvictedTouch notes that the tombstone e has replaced a touched item, which no client has removed.
-func (e *Entry) SetEvictedTouch() { e.flagsOrOrigin = evictedTouch }
-
-// IsEvictedTouch reports whether [Entry.SetEvictedTouch] was called for the tombstone of a key.
-func (x *Index) IsEvictedTouch(h attune.KeyHash) bool {
-	s := x.Segment(h)
-	s.Lock()
-	defer s.Unlock()
-	e, _ := s.Find(h)
-	return e != nil && e.IsTombstone() && e.flagsOrOrigin == evictedTouch
 }
 
 // Key64 identifies a key between peers: the byte that picks its segment here, and 7 bytes of the

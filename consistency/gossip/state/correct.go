@@ -42,7 +42,7 @@ func (s *State) correct(c *attune.Change, now time.Duration) {
 	}
 	switch {
 	case deletes && stored != 0 && stored < v:
-		s.evict(c.Key, n.last, replica.MissedRemoval, now)
+		s.evictTouched(c.Key, n.last, v, replica.MissedRemoval, now)
 	case !missed:
 	case deletes:
 		s.repeat(c, now)
@@ -105,6 +105,15 @@ func (s *State) evict(key attune.Key, v attune.Version, cause replica.Cause, now
 	_, _ = s.publish(&attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, false, now)
 }
 
+// evictTouched evicts version v, which has kept a value that is older than a delete. The eviction does not show the
+// version of that delete, so a note keeps it for further touches that are on their way.
+func (s *State) evictTouched(key attune.Key, v, deleted attune.Version, cause replica.Cause, now time.Duration) {
+	s.evict(key, v, cause, now)
+	n := s.notes.get(key.Hash, v)
+	n.outdated = max(n.outdated, deleted)
+	s.notes.put(key.Hash, n)
+}
+
 // PreventRevival must be called with each change of a peer before that is merged. If the change keeps a value that was
 // deleted here, as a touch does, it publishes the eviction of that change. This needs no note of an owner.
 func (s *State) PreventRevival(c *attune.Change, now time.Duration) {
@@ -116,16 +125,17 @@ func (s *State) PreventRevival(c *attune.Change, now time.Duration) {
 	if stored != 0 || mark.Version() >= it.Version {
 		return
 	}
-	deleted := s.Replica.Index.Floor()
-	if !s.Replica.Index.IsEvictedTouch(c.Key.Hash) { // any other eviction may have replaced the tombstone of a delete
-		deleted = max(deleted, mark.Version())
+	deleted := mark.Version()
+	if mark.Evicted() {
+		deleted = s.notes.get(c.Key.Hash, mark.Version()).outdated
 	}
+	deleted = max(deleted, s.Replica.Index.Floor())
 	switch {
 	case it.Version <= deleted:
 	case it.Stored < deleted:
-		s.evict(c.Key, it.Version, replica.MissedRemoval, now)
+		s.evictTouched(c.Key, it.Version, deleted, replica.MissedRemoval, now)
 	case mark == 0 && it.Stored <= s.Replica.Index.Collected(): // its tombstone was collected
-		s.evict(c.Key, it.Version, replica.BelowHorizon, now)
+		s.evictTouched(c.Key, it.Version, s.Replica.Index.Collected(), replica.BelowHorizon, now)
 	}
 }
 

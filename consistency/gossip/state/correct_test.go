@@ -155,12 +155,6 @@ func TestTouchesReviveNothingWithoutTheOwner(t *testing.T) {
 			m.SetHorizon(horizon)
 			m.Collect(horizon, 1<<20)
 		}, 0},
-		"evicted newer value": {func(m member, set attune.Change) {
-			m.evict(set.Key, m.do(attune.Set, "k", 2).Item.Version, "", 0)
-		}, 0},
-		"evicted touch": {func(m member, set attune.Change) {
-			m.evict(attune.Key{Hash: set.Key.Hash}, m.do(attune.Touch, "k", 0).Item.Version, "", 0)
-		}, 1},
 		"but a touch wins over an eviction": {func(m member, set attune.Change) { m.evict(set.Key, set.Item.Version, "", 0) }, 1},
 	} {
 		ms := newMembers(t, false)

@@ -40,7 +40,7 @@ type note struct {
 	base     attune.Version // the newest write from outside the run that it accounts for
 	born     attune.Version // the change of the run that created the item; 0 if none did
 	last     attune.Version // the note is void once the entry of the key has another version
-	outdated attune.Version // a client has invalidated all older values; 0 if none is known
+	outdated attune.Version // a client has deleted or invalidated all older values; 0 if none is known
 }
 
 // noteBytes is the memory of a note, with the free slots of a map that has just grown.
