@@ -158,6 +158,7 @@ func (s *session) release() {
 // only when no complete command is left.
 func (s *session) step(now time.Time) want {
 	w := s.advance(now)
+	s.tally.flushCounts(s.counts) // a client that has its response may ask for stats on another connection
 	if s.probe.On() {
 		s.probe.Flush()
 		if w == wantAnswer {

@@ -259,3 +259,12 @@ func TestIdleSessionHoldsNothing(t *testing.T) {
 		t.Error("idle in the middle of a command")
 	}
 }
+
+func TestCommandsCountBeforeTheirResponsesAreWritten(t *testing.T) {
+	b := newBench(t, testConfig())
+	b.s.received(copy(b.s.space(), "get k\r\n"))
+	b.s.step(b.now)
+	if got := b.srv.stripes.total(CmdGet); got != 1 {
+		t.Errorf("%d gets are counted", got)
+	}
+}
