@@ -3,7 +3,6 @@ package spread
 import (
 	"encoding/binary"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -160,7 +159,7 @@ func (s *Spreader) sourceOf(wanted *span, turn int, now time.Duration) *peers.Pe
 // never be applied, and would occupy the buffer for ever. If the origin was only
 // unreachable, it retransmits them all.
 func (s *Spreader) giveUp(origin uint64) {
-	n := s.state.DropHeld(origin, math.MaxUint64)
+	n := s.state.DropHeld(origin)
 	s.state.Log.Warn("dropped updates whose dependencies no reachable controller has: if their origin is gone, they are lost", loss.Unreplicated.Field(), zap.Int("updates", n))
 }
 

@@ -272,13 +272,11 @@ func (s *State) Holds(origin, seq uint64) bool { return s.held.has(origin, seq) 
 // Held yields the seqs of an origin's held updates, in no order.
 func (s *State) Held(origin uint64) iter.Seq[uint64] { return maps.Keys(s.held.origin[origin]) }
 
-// DropHeld drops an origin's held updates up to a seq, and returns how many there were.
-func (s *State) DropHeld(origin, upTo uint64) (n int) {
+// DropHeld drops an origin's held updates, and returns how many there were.
+func (s *State) DropHeld(origin uint64) (n int) {
 	for seq := range s.held.origin[origin] {
-		if seq <= upTo {
-			s.held.remove(origin, seq)
-			n++
-		}
+		s.held.remove(origin, seq)
+		n++
 	}
 	return n
 }
