@@ -106,9 +106,9 @@ func TestAPeerMayShareUntilItDeniesThat(t *testing.T) {
 			m, _ := members[0].Member(2)
 			return m.Alive && m.Cluster != 0
 		})
-		a := sharings[0]
+		a, size := sharings[0], len(members)
 		possible := func() bool {
-			a.check(t.Context(), members[0], "a", len(members), a.backends[""])
+			a.check(t.Context(), members[0], "a", size, a.backends[""])
 			return a.Possible("")()
 		}
 		if !possible() || a.Warning() != "" { // b has no handler, as in an older release
@@ -116,5 +116,13 @@ func TestAPeerMayShareUntilItDeniesThat(t *testing.T) {
 		}
 		sharings[1].AnswerPeers(members[1])
 		attunetest.Eventually(t, "b is ruled out", func() bool { return !possible() })
+		size++
+		if !possible() {
+			t.Error("a member that was never seen is ruled out")
+		}
+		size--
+		if possible() {
+			t.Error("the servers count as shared, although all members were seen")
+		}
 	})
 }
