@@ -161,6 +161,28 @@ func TestSimExpelledMemberBringsNothingBack(t *testing.T) {
 	})
 }
 
+// The peers apply the late removal, and reject the set that follows it. They then have an older entry for the key.
+func TestSimExpelledMemberDropsARejectedSet(t *testing.T) {
+	levels(t, func(t *testing.T, causal bool) {
+		for _, removal := range []attune.Op{{Verb: attune.Delete}, {Verb: attune.Set, Value: []byte("brief"), Exptime: 1}} {
+			n := newGCNet(t, sim.Config{Seed: 3, Size: 3, Causal: causal}, func(o *core.Options) { o.TombstoneMaxAge = 20 * time.Second })
+			n.set(0, "k", "old")
+			n.Run(time.Second)
+			n.Partition(sim.Between(2))
+			n.set(0, "something to collect", "v")
+			n.Nodes[0].Delete("something to collect")
+			removal.Key.Text = []byte("k")
+			n.Nodes[2].Do(removal)
+			n.set(2, "k", "rejected")
+			n.Run(50 * time.Second)
+			n.Partition(nil)
+			n.eventually(10*time.Second, "it has the horizon", func() bool { return n.Nodes[2].Replica.Index.Collected() != 0 })
+			n.Run(3 * time.Second)
+			n.wantShown("k", "", "", "")
+		}
+	})
+}
+
 // The checks detect a missing floor.
 func TestSimWithoutTheFloorTheDeletedComeBack(t *testing.T) {
 	levels(t, func(t *testing.T, causal bool) {

@@ -192,7 +192,9 @@ func (r *Reconciler) compare(theirs, ours []sketch.Item, horizon attune.Version)
 		if known {
 			newer = m.Newer(own)
 		}
-		if newer && m.Version() > floor {
+		// A mark does not show whether the source is about to collect its entry, and so rejects the one here.
+		mayBeObsolete := !own.Evicted() && m.Version() < own.Version() && own.Version() <= horizon
+		if (newer || mayBeObsolete) && m.Version() > floor {
 			p.wants = append(p.wants, it.Key)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/sketch"
 	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
@@ -30,9 +31,12 @@ func (r *Reconciler) onRecords(q *request, rd *wire.Reader, horizon attune.Versi
 				return false
 			}
 			received = append(received, c)
+			if collectable := c.Item.Version <= horizon && !c.Item.Live(hlc.Millis(horizon)); collectable && count == 1 {
+				r.missing(q.keys[n], c.Item.Version, horizon)
+			}
 		}
 		if count == 0 {
-			r.missing(q.keys[n], horizon)
+			r.missing(q.keys[n], 0, horizon)
 		}
 	}
 	if !rd.End() || (n == 0 && len(q.keys) > 0) {
@@ -70,10 +74,11 @@ func (r *Reconciler) evictsItem(c *attune.Change) bool {
 	return state.MarkOf(c).Evicted() && r.state.Replica.Index.HasItem(c.Key.Hash)
 }
 
-// missing handles a key that the source no longer has: a local entry up to the source's horizon is obsolete.
-func (r *Reconciler) missing(key uint64, horizon attune.Version) {
+// missing handles a key that the source no longer has, or whose entry with the version removed it is about to collect: a
+// newer local entry up to the source's horizon is obsolete.
+func (r *Reconciler) missing(key uint64, removed, horizon attune.Version) {
 	r.buf = r.state.Replica.Fetch(key, r.buf, func(h replica.Held) {
-		if h.Item.Version <= horizon {
+		if removed < h.Item.Version && h.Item.Version <= horizon {
 			r.pull.obsolete = append(r.pull.obsolete, sketch.Item{Key: key, Mark: uint64(h.Mark)})
 		}
 	})
