@@ -42,7 +42,7 @@ func (s *State) correct(c *attune.Change, now time.Duration) {
 	}
 	switch {
 	case deletes && stored != 0 && stored < v:
-		s.evictTouched(c.Key, n.last, v, replica.MissedRemoval, now)
+		s.evictDeleted(c.Key, n.last, v, replica.MissedRemoval, now)
 	case !missed:
 	case deletes:
 		s.repeat(c, now)
@@ -61,7 +61,7 @@ func (s *State) repeat(c *attune.Change, now time.Duration) {
 	case c.Item.Live(s.Clock.At(now)) && !s.flushed(c):
 		s.reissue(*c, n, now)
 	case v > n.born && stored != 0: // an item that was created later, such as a new lock, stays
-		s.evict(c.Key, n.last, replica.MissedRemoval, now)
+		s.evictDeleted(c.Key, n.last, v, replica.MissedRemoval, now)
 	}
 }
 
@@ -105,9 +105,9 @@ func (s *State) evict(key attune.Key, v attune.Version, cause replica.Cause, now
 	_, _ = s.publish(&attune.Change{Key: key, Item: attune.Item{Version: v, Deleted: true}, Prior: v}, false, now)
 }
 
-// evictTouched evicts version v, which has kept a value that is older than a delete. The eviction does not show the
-// version of that delete, so a note keeps it for further touches that are on their way.
-func (s *State) evictTouched(key attune.Key, v, deleted attune.Version, cause replica.Cause, now time.Duration) {
+// evictDeleted evicts version v, which has missed a delete. The eviction does not show the
+// version of that delete, so a note keeps it for touches that are on their way.
+func (s *State) evictDeleted(key attune.Key, v, deleted attune.Version, cause replica.Cause, now time.Duration) {
 	s.evict(key, v, cause, now)
 	n := s.notes.get(key.Hash, v)
 	n.outdated = max(n.outdated, deleted)
@@ -127,15 +127,15 @@ func (s *State) PreventRevival(c *attune.Change, now time.Duration) {
 	}
 	deleted := mark.Version()
 	if mark.Evicted() {
-		deleted = s.notes.get(c.Key.Hash, mark.Version()).outdated
+		deleted = s.notes.deleteBefore(c.Key.Hash, mark.Version())
 	}
 	deleted = max(deleted, s.Replica.Index.Floor())
 	switch {
 	case it.Version <= deleted:
 	case it.Stored < deleted:
-		s.evictTouched(c.Key, it.Version, deleted, replica.MissedRemoval, now)
+		s.evictDeleted(c.Key, it.Version, deleted, replica.MissedRemoval, now)
 	case mark == 0 && it.Stored <= s.Replica.Index.Collected(): // its tombstone was collected
-		s.evictTouched(c.Key, it.Version, s.Replica.Index.Collected(), replica.BelowHorizon, now)
+		s.evictDeleted(c.Key, it.Version, s.Replica.Index.Collected(), replica.BelowHorizon, now)
 	}
 }
 

@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -156,6 +157,9 @@ func TestTouchesReviveNothingWithoutTheOwner(t *testing.T) {
 			m.Collect(horizon, 1<<20)
 		}, 0},
 		"but a touch wins over an eviction": {func(m member, set attune.Change) { m.evict(set.Key, set.Item.Version, "", 0) }, 1},
+		"also over that of an earlier touch": {func(m member, set attune.Change) {
+			m.evict(set.Key, m.do(attune.Touch, "k", 0).Item.Version, "", 0)
+		}, 1},
 	} {
 		ms := newMembers(t, false)
 		set := ms[0].do(attune.Set, "k", 1)
@@ -166,6 +170,50 @@ func TestTouchesReviveNothingWithoutTheOwner(t *testing.T) {
 			ms[1].receiveFrom(ms[0])
 			if got := ms[1].flags("k"); got != c.want {
 				t.Errorf("%s: item %d after touch %d", name, got, touch)
+			}
+		}
+	}
+}
+
+// An owner has missed a delete, and its correction has replaced the tombstone. Then the touch of a second owner arrives.
+func TestCorrectedDeleteStandsAgainstATouch(t *testing.T) {
+	for name, receiver := range map[string]func(owner, deleter member, eviction attune.Change) member{
+		"with the note": func(owner, _ member, _ attune.Change) member { return owner },
+		"after a restart": func(owner, _ member, _ attune.Change) member {
+			owner.notes = notes{limit: owner.notes.limit}
+			owner.Rescan()
+			return owner
+		},
+		"after many other notes": func(owner, _ member, _ attune.Change) member {
+			owner.notes.limit = 10 * noteBytes
+			for i := range 20 {
+				owner.do(attune.Add, fmt.Sprint(i), 1)
+			}
+			return owner
+		},
+		"after a reconciliation": func(_, deleter member, eviction attune.Change) member {
+			deleter.Merge(&eviction, 0)
+			return deleter
+		},
+		"after an install": func(_, deleter member, eviction attune.Change) member {
+			deleter.Install(&Transfer{}, slices.Values([]attune.Change{eviction}), nil, 0)
+			return deleter
+		},
+	} {
+		for _, verb := range []attune.Verb{attune.Touch, attune.Incr} {
+			ms := newMembers(t, false)
+			ms[0].do(attune.Set, "k", 1)
+			exchange(ms)
+			eviction := ms[1].do(attune.Delete, "k", 0)
+			wrong := ms[0].do(verb, "k", 0).Item.Version
+			eviction.Item.Version, eviction.Prior = wrong, wrong
+			ms[2].do(attune.Touch, "k", 0)
+			ms[0].receiveFrom(ms[1])
+
+			m := receiver(ms[0], ms[1], eviction)
+			m.receiveFrom(ms[2])
+			if m.flags("k") != 0 {
+				t.Errorf("%v, %s: the item is back", verb, name)
 			}
 		}
 	}
@@ -215,5 +263,21 @@ func TestNewestSkippedUpdatesAreCorrected(t *testing.T) {
 	owner.FinishCorrections(owner.Written(), 0)
 	if owner.skipped.bytes != 0 || owner.flags("k") != 2 {
 		t.Errorf("after the transfer: %d bytes, item %d", owner.skipped.bytes, owner.flags("k"))
+	}
+}
+
+func TestHorizonDropsSkippedUpdates(t *testing.T) {
+	ms := newMembers(t, true)
+	owner, writer := ms[0], ms[1]
+	owner.Synced = true
+	writer.do(attune.Set, "lost", 1)
+	v := writer.do(attune.Set, "k", 1).Item.Version
+	owner.Expect(wire.Dependency{Origin: writer.ID, Seq: writer.Written()})
+	owner.Receive(frameOf(owner.lacksOf(writer)[1:]...))
+	for _, horizon := range []attune.Version{v - 1, v} {
+		owner.SetHorizon(horizon)
+		if kept := owner.skipped.bytes > 0; kept != (horizon < v) {
+			t.Errorf("horizon %x, update %x: kept is %v", horizon, v, kept)
+		}
 	}
 }

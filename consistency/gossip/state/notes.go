@@ -2,6 +2,7 @@ package state
 
 import (
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/replica/index"
 )
 
 // Decision says how a local change depends on the item that it replaces.
@@ -51,12 +52,16 @@ type generation struct {
 	// byKey uses one half of the hash. The version in a note tells the keys of a collision apart.
 	byKey  map[uint64]note
 	newest attune.Version
+	// newestOutdated is the newest version whose note has outdated.
+	newestOutdated attune.Version
 }
 
 // notes holds the newest notes that fit its limit. It has two generations, so that none needs a scan.
 type notes struct {
 	limit      int // in bytes
 	young, old generation
+	// forgotten is the newest version whose eviction may have replaced a delete that no note shows.
+	forgotten attune.Version
 }
 
 // get returns the note of a key whose entry has the version current. Without one, it returns that of an empty run.
@@ -80,6 +85,26 @@ func (ns *notes) put(h attune.KeyHash, n note) {
 	}
 	ns.young.byKey[h[1]] = n
 	ns.young.newest = max(ns.young.newest, n.last)
+	if n.outdated != 0 {
+		ns.young.newestOutdated = max(ns.young.newestOutdated, n.last)
+	}
+}
+
+// copied is called for each entry that comes from disk or from a reconciliation, and so without its note.
+func (ns *notes) copied(m index.Mark) {
+	if m.Evicted() {
+		ns.forgotten = max(ns.forgotten, m.Version())
+	}
+}
+
+// deleteBefore returns the version of the delete that the eviction of a key has replaced, or 0 if there was none. If that
+// is unknown, the eviction itself counts as a delete: a miss does less harm than the return of a deleted item.
+func (ns *notes) deleteBefore(h attune.KeyHash, evicted attune.Version) attune.Version {
+	n := ns.get(h, evicted)
+	if noted := n.outdated > n.born; noted || evicted > ns.forgotten {
+		return n.outdated
+	}
+	return evicted
 }
 
 // rotate drops the old generation. The new one takes over its memory, unless the limit has shrunk.
@@ -89,6 +114,7 @@ func (ns *notes) rotate() {
 		spare = nil
 	}
 	clear(spare)
+	ns.forgotten = max(ns.forgotten, ns.old.newestOutdated)
 	ns.old = ns.young
 	ns.young = generation{byKey: spare}
 }

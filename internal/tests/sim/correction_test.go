@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/tools/history"
 )
@@ -108,6 +109,32 @@ func TestSimTouchRevivesNothingAfterFaults(t *testing.T) {
 		w.awaitReplication()
 		w.awaitValues(ended, "")
 		w.must(w.have(kept, "v"))
+	})
+}
+
+// The eviction of a first touch has replaced the tombstone of the delete, and a restart leaves no other trace of that.
+func TestSimSecondTouchRevivesNothing(t *testing.T) {
+	shortRings := func(c *controller.Config) { c.MemoryLimit, c.Hooks.LogSegment = 32<<20, 128<<10 }
+	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true, tune: shortRings}, func(w *world) {
+		const touch = "touch KEY 900\r\n"
+		ended := w.fill(w.n(1), "ended", 10, "v")
+		w.partition(w.n(1))
+		w.partition(w.n(3))
+		time.Sleep(settling)
+		w.sayEach(w.n(1), ended, "delete KEY\r\n", "DELETED\r\n")
+		w.sayEach(w.n(2), ended, touch, "TOUCHED\r\n")
+		w.sayEach(w.n(3), ended, touch, "TOUCHED\r\n")
+		w.kill(w.n(3))
+		w.writeApart(w.n(1))
+		w.heal()
+		w.awaitValues(ended, "")
+		time.Sleep(settling)
+		w.restartInTurn(w.n(1), w.n(2))
+		w.start(w.n(3))
+		w.awaitHealthy()
+		w.awaitReplication()
+		time.Sleep(settling)
+		w.must(w.have(ended, ""))
 	})
 }
 
