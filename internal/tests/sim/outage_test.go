@@ -280,6 +280,22 @@ func TestSimOrderlyStopsKeepTheLastCopy(t *testing.T) {
 	}
 }
 
+// To give up would lose the shard, so the stop lasts as long as its successor retries the copy.
+func TestSimStopOutlastsAHungServer(t *testing.T) {
+	s := trio()
+	s.shards, s.replicas = 3, 1
+	everyLevel(t, outerLevels, s, func(w *world) {
+		items := w.fill(w.n(1), "item", 100, "v")
+		server := w.n(1).servers[0]
+		server.SetLag(time.Hour)
+		w.terminate(w.n(1))
+		time.Sleep(25 * time.Second)
+		server.SetLag(0)
+		w.must(w.awaitExit(w.n(1)))
+		w.must(w.have(items, "v"))
+	})
+}
+
 // The stop of a whole cluster does not wait for a controller that could take the data.
 func TestSimWholeClusterStops(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 4, shards: 4, replicas: 2}, func(w *world) {

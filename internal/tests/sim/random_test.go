@@ -527,7 +527,20 @@ func (s *story) stopInOrder(m *machine) {
 		return
 	}
 	s.memoryLost = true
-	if err := s.stop(m); healthy {
+	began := time.Now()
+	s.terminate(m)
+	select {
+	case <-m.process.exited:
+	case <-time.After(handoverStall):
+		handsOver := !s.journal.last("handing over the last copy of shards before the stop").Before(began)
+		if handsOver {
+			s.mendServers() // the handover needs them, and a story may not destroy the last replica
+		}
+	}
+	if err := s.awaitExit(m); healthy {
 		s.must(err)
 	}
 }
+
+// handoverStall is how long the faults of servers may hold up the handover of a last replica.
+const handoverStall = 7 * time.Second

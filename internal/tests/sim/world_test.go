@@ -376,12 +376,22 @@ func (w *world) wipe(m *machine) {
 }
 
 // stop sends SIGTERM to controllers at once, and waits until they have exited. It returns the first failure.
-func (w *world) stop(machines ...*machine) (failure error) {
+func (w *world) stop(machines ...*machine) error {
+	w.terminate(machines...)
+	return w.awaitExit(machines...)
+}
+
+// terminate sends SIGTERM to controllers.
+func (w *world) terminate(machines ...*machine) {
 	for _, m := range machines {
 		w.journal.note("stop %v", m)
 		m.setFrozen(false) // as systemd sends SIGCONT, too
 		m.process.cancel()
 	}
+}
+
+// awaitExit waits until controllers have exited, and returns the first failure.
+func (w *world) awaitExit(machines ...*machine) (failure error) {
 	for _, m := range machines {
 		select {
 		case <-m.process.exited:
