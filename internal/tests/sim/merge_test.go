@@ -33,6 +33,13 @@ func (j *judge) expectMigration(before status.Placement, prefix string) {
 	j.migrations = append(j.migrations, m)
 }
 
+// forgetMigrations is called when all have ended. The shards of a later keyspace would pass for the targets of an aborted one.
+func (j *judge) forgetMigrations() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.migrations = nil
+}
+
 // mergedInto returns, for each new shard that is about to replace the shard of h, how many such shards it takes.
 func (j *judge) mergedInto(h *holder, replicas []*holder) map[int]int {
 	j.mu.Lock()

@@ -262,6 +262,7 @@ func (s *story) episode(floods bool) {
 	if p, err := s.placement(s.n(1)); err == nil {
 		s.leastCopies = min(p.Replicas, len(s.machines))
 	}
+	s.judge.forgetMigrations()
 	s.excuseEpisode()
 }
 
