@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -92,11 +93,13 @@ func (mgr *Manager) sweepOnce(shardMap *placement.Map, backend string) error {
 	if (shared && len(shardMap.Spaces.Numbers()) == len(shardMap.Shards)) || err != nil {
 		return err
 	}
+	if shared && mgr.retiring(shardMap) {
+		return errRetiring
+	}
 	away := func(shard int) bool {
 		mgr.mu.Lock()
 		defer mgr.mu.Unlock()
-		retired := shard <= len(shardMap.Shards) && shardMap.Space(shard) == nil
-		unused := retired || !shared
+		unused := isRetired(shardMap, shard) || !shared
 		return shard > 0 && unused && mgr.hasLeftLocked(shard, mgr.table().Map)
 	}
 	return mgr.storage.Backends[backend].Sweep(mgr.ctx, mgr.meta.Replica.Hash, away, func(shard int, stamp kvadapter.Stamp, remove func() error) error {
@@ -123,8 +126,27 @@ func (mgr *Manager) hasLeftLocked(number int, newest *placement.Map) bool {
 	return !listed
 }
 
-// errUnprobed postpones a sweep.
-var errUnprobed = errors.New("it is not known yet whether peers use the same servers")
+// retiring reports whether a controller that responds still has a retired shard open, which the map does not show.
+func (mgr *Manager) retiring(shardMap *placement.Map) bool {
+	for _, r := range mgr.planner.reports(mgr.ctx, peers.LiveMembers(mgr.c)) {
+		for number := range r.Replicas {
+			if isRetired(shardMap, number) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func isRetired(shardMap *placement.Map, number int) bool {
+	return number <= len(shardMap.Shards) && shardMap.Space(number) == nil
+}
+
+// These errors postpone a sweep.
+var (
+	errUnprobed = errors.New("it is not known yet whether peers use the same servers")
+	errRetiring = errors.New("a controller has not closed the source of a migration yet")
+)
 
 // sharesServers reports whether a peer that holds shards uses servers of a backend. If so, the records of a shard that
 // has moved may still be in use. Errors: errUnprobed.

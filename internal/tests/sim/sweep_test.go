@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -23,5 +24,29 @@ func TestSimSweepWhileFilesAreRemoved(t *testing.T) {
 		time.Sleep(2 * removal)
 		w.wantRecords(items)
 		w.must(w.have(stored, "v"))
+	})
+}
+
+// The source of a migration stays open for half a second, for the requests in flight. A peer may have a sweep due then,
+// here from the migration before.
+func TestSimSweepSparesARetiredShardThatIsStillOpen(t *testing.T) {
+	const items = 60
+	s := coldTrio
+	s.shards, s.replicas, s.sharers = 3, 1, 3
+	everyLevel(t, outerLevels, s, func(w *world) {
+		w.say(w.n(1), "flush_all\r\n", "OK\r\n")
+		w.fill(w.n(1), "item", items, "v")
+		for round := range 12 {
+			w.must(w.setKeyspace(w.n(1), "", fmt.Sprint("shards=", 2+round%2)))
+			time.Sleep(300 * time.Millisecond)
+			if records := w.n(1).records(); records < 2*items {
+				w.t.Fatalf("round %d: source and target have only %d records", round, records)
+			}
+			time.Sleep(time.Duration(round) * 70 * time.Millisecond)
+		}
+		time.Sleep(5 * time.Second)
+		if records := w.n(1).records(); records != items {
+			w.t.Errorf("%d records are left of %d items", records, items)
+		}
 	})
 }
