@@ -292,3 +292,15 @@ func TestAgreementLastsWhileItsReconciliationAdvances(t *testing.T) {
 		t.Errorf("without progress: %+v", c.Stats())
 	}
 }
+
+// This member has missed that a fourth has left, whose successor has not joined yet. The coordinator knows better.
+func TestBrieflyUnlistedMemberIsNotReportedAsExpelled(t *testing.T) {
+	for unlistedFor, want := range map[time.Duration]uint64{100 * time.Millisecond: 0, minAbsent: 1} {
+		c := newCollector(t)
+		c.Size, c.MaxAge = 4, time.Hour
+		c.noteExpelled(&promise{}, time.Minute+unlistedFor)
+		if got := c.Stats().Expulsions; got != want {
+			t.Errorf("%d expulsions after %v, want %d", got, unlistedFor, want)
+		}
+	}
+}

@@ -33,7 +33,11 @@ func (c *Collector) noteExpelled(v *promise, now time.Duration) {
 			c.reportExpulsion(v, now-c.absent[id], "a controller", zap.String("name", p.Name), zap.Uint64("id", id))
 		}
 	}
-	if since := c.presence.lastComplete; c.unlisted() > 0 && c.stats.LastRun <= since {
+	// A controller that restarts without its data is unlisted until it has joined again. A real expulsion takes longer,
+	// and is reported at least by the member that has waited for it.
+	since := c.presence.lastComplete
+	longUnlisted := c.unlisted() > 0 && now-since >= min(minAbsent, c.MaxAge)
+	if longUnlisted && c.stats.LastRun <= since {
 		c.reportExpulsion(v, now-since, "each controller that was not seen since the start", zap.Int("controllers", c.unlisted()))
 	}
 }
