@@ -74,8 +74,8 @@ func (r *Reconciler) evictsItem(c *attune.Change) bool {
 	return state.MarkOf(c).Evicted() && r.state.Replica.Index.HasItem(c.Key.Hash)
 }
 
-// missing handles a key that the source no longer has, or whose entry with the version removed it is about to collect: a
-// newer local entry up to the source's horizon is obsolete.
+// missing handles a key that the source no longer has, or is about to collect. removed is the version of its entry there,
+// or 0. A newer local entry up to the source's horizon is obsolete.
 func (r *Reconciler) missing(key uint64, removed, horizon attune.Version) {
 	r.buf = r.state.Replica.Fetch(key, r.buf, func(h replica.Held) {
 		if removed < h.Item.Version && h.Item.Version <= horizon {
