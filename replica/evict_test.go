@@ -56,6 +56,37 @@ func TestLastEligibleItemsAreEvictedInOrder(t *testing.T) {
 	})
 }
 
+// An initial sync fills one segment after the other.
+func TestItemsThatArrivedBySegmentAreEvictedInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const items = 2000
+		r := Open(Options{Backend: fakestore.NewMemory()})
+		var bySegment [index.Segments][]attune.Key
+		for i := range items {
+			key := keyOf(r, fmt.Sprint(i))
+			number := key.Hash[0] >> 56
+			bySegment[number] = append(bySegment[number], key)
+		}
+		var version attune.Version
+		for _, keys := range bySegment {
+			for _, key := range keys {
+				version++
+				mustApply(t, r, put(key, version, "v"))
+			}
+			time.Sleep(time.Millisecond)
+		}
+		for range items / 10 {
+			c, ok := r.Policy.Victim(attune.KeyHash{})
+			if !ok || c.Prior > items/3 {
+				t.Fatalf("the victim is number %d of %d", c.Prior, items)
+			}
+			version++
+			c.Stamp(version)
+			mustApply(t, r, &c)
+		}
+	})
+}
+
 func TestVictimPrefersExpiredAndFlushed(t *testing.T) {
 	r := Open(Options{Backend: fakestore.NewMemory()})
 	var c *attune.Change

@@ -16,6 +16,9 @@ const (
 	// batch is how many victims are selected together. The worst 8 of 96 items are much more likely to be good
 	// victims than the worst one of 12.
 	batch = 8
+	// segmentStep spreads consecutive samples over the index, as neighbouring segments are of one age after an initial
+	// sync. It is odd, so that all segments get their turn, and divides their number by the golden ratio.
+	segmentStep = 159
 	// sampleReach is how many segments are sampled at most, where tombstones outnumber items.
 	sampleReach = 64
 	// sparseReach is how many entries are then searched at most.
@@ -244,7 +247,7 @@ func (p *Policy) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) 
 	}
 	for n := 0; !few && n < reach && sel.offered < batch*samples; n++ {
 		v.sampled++
-		number := v.sampled % index.Segments
+		number := v.sampled * segmentStep % index.Segments
 		offset := uint32(uint64(number) * hashSpread >> 32) // the same positions of all segments may be of one age
 		sel.sample(p.index.SegmentAt(int(number)), offset+v.sampled/index.Segments)
 	}
