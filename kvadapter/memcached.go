@@ -50,8 +50,9 @@ const (
 type memcached struct {
 	lists[*memcachedFleet]
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
-	spill    *spill.File // may be nil
-	dial     dialFunc    // may be nil
+	spill    *spill.File  // may be nil
+	dial     dialFunc     // may be nil
+	files    *serverFiles // may be nil
 }
 
 // memcachedFleet is the servers of a URL. It is immutable.
@@ -86,10 +87,10 @@ const (
 //
 // A server listed twice gets twice the keys. timeout bounds one request, from dial to response, for each MiB that
 // it transfers; max_idle is the number of connections that are kept, and of requests in progress, per server, not
-// counting the connections for small writes, statistics and event loops. Names are resolved when a connection is made, not
-// before: a server may start later, and may move.
+// counting the connections for small writes, statistics and event loops. [ServerFiles] may allow fewer. Names are
+// resolved when a connection is made, not before: a server may start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
-	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill, dial: o.dial}
+	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill, dial: o.dial, files: o.files}
 	m.meter.open(defaultSlabs.cost())
 	if err := m.Reconfigure(spec); err != nil {
 		return nil, err
@@ -100,13 +101,17 @@ func newMemcached(spec string, o *options) (Backend, error) {
 // Reconfigure implements Fleet. A server that is in both URLs, with the same options, keeps its
 // connections and counters.
 func (m *memcached) Reconfigure(spec string) error {
-	return m.replace(func(inUse []listMember) (*memcachedFleet, error) {
+	err := m.replace(func(inUse []listMember) (*memcachedFleet, error) {
 		fleet, err := m.newFleet(spec, inUse)
 		if err != nil {
 			return nil, refusal(spec, err)
 		}
 		return fleet, nil
 	})
+	if err == nil {
+		m.files.add(m.current().servers)
+	}
+	return err
 }
 
 // newFleet returns the fleet of a URL.
@@ -166,6 +171,7 @@ func (m *memcached) server(addr string, o memcachedOptions, access memcachedAcce
 	}
 	s := newMemcachedServer(addr, o, access)
 	s.names.dial, s.gauge.meter = m.dial, &m.meter
+	s.files = m.files
 	s.gauge.last.Store(last)
 	return s
 }
@@ -290,7 +296,7 @@ func (m *memcached) Stats() []Stat {
 			Stat{"timeouts", s.timedOut.Load()},
 			Stat{"retries", s.retries.Load()},
 			Stat{"dials", s.dials.Load()},
-			Stat{"busy", int64(len(s.busy) + len(s.pipe.turn))},
+			Stat{"busy", int64(len(*s.busy.Load()) + len(s.pipe.turn))},
 		)...)
 	}
 	return out

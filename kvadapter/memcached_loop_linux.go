@@ -19,7 +19,8 @@ const (
 )
 
 // LoopReader lets an event loop read small records from memcached without another goroutine. It has one pipelined
-// connection to each server, which the loop polls like those of its clients. It never blocks.
+// connection to each server whose share of the open files allows it. The loop polls these like those of its clients. It
+// never blocks.
 //
 // It covers only the usual case. TLS, logins, large values, records that are moving, and all failures but a timeout are
 // left to [Batcher.GetMulti], so that these have one implementation.
@@ -97,7 +98,7 @@ func (r *LoopReader) connect(link *loopLink) bool {
 	if link.socket != nil {
 		return true
 	}
-	if link.dialling == nil && time.Since(link.dialled) >= redialAfter && !link.server.slots.scarce() {
+	if link.dialling == nil && link.mayDial() {
 		link.dialled = time.Now()
 		link.dialling = link.server.dialForLoop()
 	}
@@ -105,6 +106,9 @@ func (r *LoopReader) connect(link *loopLink) bool {
 	case link.socket = <-link.dialling:
 		link.dialling = nil
 	default:
+	}
+	if link.socket != nil && !link.socket.adopt() {
+		link.socket = nil
 	}
 	if link.socket == nil {
 		return false
@@ -115,6 +119,11 @@ func (r *LoopReader) connect(link *loopLink) bool {
 		r.disconnect(link)
 	}
 	return link.socket != nil
+}
+
+// mayDial reports whether to try for a connection. A loop without one asks with every get, so the clock is read last.
+func (link *loopLink) mayDial() bool {
+	return link.server.loops.hasRoom() && time.Since(link.dialled) >= redialAfter && !link.server.slots.scarce()
 }
 
 // Send sends the gets that were queued, with one system call for each server.

@@ -13,3 +13,5 @@ func (*LoopReader) Get(Backend, attune.Key, int, Receiver, int) bool { return fa
 type loopSockets struct{}
 
 func (*loopSockets) hangUp() {}
+
+func (*loopSockets) setLimit(int) {}

@@ -29,8 +29,9 @@ type memcachedServer struct {
 	loops   loopSockets      // for the small records that event loops read
 	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
 	// sessions would dial a thousand connections, and close all but max_idle of them a moment
-	// later, again and again.
-	busy chan struct{}
+	// later, again and again. setShare replaces the channel; a call returns its token to the one that it came from.
+	busy  atomic.Pointer[chan struct{}]
+	files *serverFiles // may be nil
 
 	slots connectionSlots
 	names memcachedNames
@@ -57,7 +58,6 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 		access:  access,
 		created: time.Now(),
 		timeout: timeout,
-		busy:    make(chan struct{}, maxIdle),
 		side:    sideConn{turn: make(chan struct{}, 1)},
 		gauge:   memcachedGauge{turn: make(chan struct{}, 1)},
 	}
@@ -68,6 +68,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.pipe.open(s)
 	s.large = connPool{server: s, dial: s.dialLarge, buffer: 8 << 10} // most of a large value bypasses it
 	s.side.connPool = connPool{server: s, dial: s.dialAside, buffer: 16 << 10}
+	s.setShare(unlimitedFiles)
 	s.open(addr, s.ping)
 	return s
 }
@@ -102,10 +103,11 @@ func (s *memcachedServer) call(ctx context.Context, op func() error) error {
 	if err := s.rejectIfDown(1); err != nil { // do not queue behind calls that hang
 		return err
 	}
-	if err := s.acquire(ctx); err != nil {
+	busy := *s.busy.Load()
+	if err := s.acquire(ctx, busy); err != nil {
 		return err
 	}
-	defer func() { <-s.busy }()
+	defer s.release(busy)
 	if err := s.rejectIfDown(1); err != nil { // it went down meanwhile
 		return err
 	}
@@ -184,26 +186,39 @@ func (s *memcachedServer) close() {
 	s.retired.Store(true)
 	s.pipe.closeIdle() // if the pipe is in use, its user closes the connection
 	s.dropIdle()
+	s.files.remove(s)
 }
 
 // acquire takes a token of busy.
-func (s *memcachedServer) acquire(ctx context.Context) error {
+func (s *memcachedServer) acquire(ctx context.Context, busy chan struct{}) error {
 	select {
-	case s.busy <- struct{}{}:
+	case busy <- struct{}{}:
 		return nil
 	default:
 	}
 	timer := time.NewTimer(s.timeout)
 	defer timer.Stop()
 	select {
-	case s.busy <- struct{}{}:
+	case busy <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-timer.C:
 		s.errors.Add(1)
-		return s.unavailable(fmt.Sprintf("all %d connections busy for %v; raise max_idle if the server has time left", cap(s.busy), s.timeout))
+		limit := "max_idle"
+		if cap(busy) < s.options.maxIdle {
+			limit = "the limit of open files"
+		}
+		return s.unavailable(fmt.Sprintf("all %d connections busy for %v; raise %s if the server has time left", cap(busy), s.timeout, limit))
 	}
+}
+
+// release returns a token of busy.
+func (s *memcachedServer) release(busy chan struct{}) {
+	if busy != *s.busy.Load() { // the share may have shrunk while the call had its connection
+		s.closeSurplus()
+	}
+	<-busy
 }
 
 // dropIdle closes the connections that no call is using, and those of event loops. The client dials anew.
@@ -320,20 +335,24 @@ func (s *memcachedServer) dialLarge(ctx context.Context) (*memcachedConn, error)
 	return s.dialPooled(ctx, func() { _ = s.client.Close() })
 }
 
-// dialPooled makes a connection for the gomemcache client or for large values. If max_idle or the server allow no
+// dialPooled makes a connection for the gomemcache client or for large values. If busy or the server allow no
 // further one, closeOthers closes the idle connections of the other kind.
 func (s *memcachedServer) dialPooled(ctx context.Context, closeOthers func()) (*memcachedConn, error) {
-	if !s.slots.mayDial() || s.slots.open.Load() >= int64(cap(s.busy)) {
+	if !s.slots.mayDial() {
 		closeOthers()
 	}
 	if !s.slots.mayDial() {
 		return nil, errTooManyConns
 	}
+	s.slots.open.Add(1) // before the dial, so that concurrent ones count each other
+	if s.hasSurplus() {
+		closeOthers()
+	}
 	nc, err := s.dial(ctx)
 	if err != nil {
+		s.slots.open.Add(-1)
 		return nil, err
 	}
-	s.slots.open.Add(1)
 	nc.closed = func() { s.slots.open.Add(-1) }
 	return nc, nil
 }

@@ -24,7 +24,7 @@ const (
 // open connection, and the gomemcache client opens no new ones for a while. An idle connection is closed to free a
 // slot for a caller that has no connection.
 type connectionSlots struct {
-	open    atomic.Int64 // open connections of the gomemcache client
+	open    atomic.Int64 // connections of calls, open or being dialled
 	until   atomic.Int64 // the client opens no new connection before this time, unix nanoseconds
 	waiters atomic.Int64 // number of active slotWaiters
 }

@@ -112,8 +112,15 @@ type process struct {
 // end of the test.
 func startServe(t *testing.T, args ...string) *process {
 	t.Helper()
-	p := &process{ended: make(chan struct{})}
-	p.Cmd = exec.Command(attune, append([]string{"serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--log-format", "json"}, args...)...)
+	return startServeBy(t, exec.Command(attune), args...)
+}
+
+// startServeBy is startServe with a command that passes further arguments to attune.
+func startServeBy(t *testing.T, cmd *exec.Cmd, args ...string) *process {
+	t.Helper()
+	p := &process{Cmd: cmd, ended: make(chan struct{})}
+	p.Args = append(p.Args, "serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--log-format", "json")
+	p.Args = append(p.Args, args...)
 	stderr, w := io.Pipe()
 	p.Stderr = w
 	if err := p.Start(); err != nil {

@@ -52,6 +52,7 @@ func (srv *Server) accept(l net.Listener, port config.Port) {
 	if t, ok := l.(*tlsListener); ok {
 		secure = t.conf
 	}
+	limit := connLimit{srv: srv}
 	var emptied uint64 // the number of pauses when the backlog was last seen empty
 	for {
 		if n := srv.pauses.n.Load(); n != emptied && backlogIsEmpty(l) {
@@ -82,19 +83,19 @@ func (srv *Server) accept(l net.Listener, port config.Port) {
 		if secure != nil { // a client sends no command before the handshake
 			emptied = pauses
 		}
-		srv.admit(c, secure, port, emptied)
+		srv.admit(c, secure, port, emptied, limit.current())
 	}
 }
 
 // admit serves a connection, unless there are too many. If secure is not nil, the connection uses TLS.
-func (srv *Server) admit(c net.Conn, secure *tls.Config, port config.Port, pauses uint64) {
+func (srv *Server) admit(c net.Conn, secure *tls.Config, port config.Port, pauses uint64, maxConns int) {
 	host := connHost(c.RemoteAddr())
 	srv.mu.Lock()
 	srv.hosts[host]++
 	most := srv.env.InUse().MaxConnsPerAddress
 	tooMany := most > 0 && host != "" && srv.hosts[host] > most
 	srv.mu.Unlock()
-	if srv.counts.open.Add(1) > int64(srv.env.InUse().MaxConns) || tooMany {
+	if srv.counts.open.Add(1) > int64(maxConns) || tooMany {
 		srv.counts.open.Add(-1)
 		srv.releaseHost(host)
 		srv.counts.rejected.Add(1)

@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
@@ -65,6 +66,8 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 	options = append(options, kvadapter.Disk(st.DiskSpace))
 	if dial := st.env.Config.Hooks.Dialer(); dial != nil {
 		options = append(options, kvadapter.Dial(dial))
+	} else {
+		options = append(options, kvadapter.ServerFiles(st.env.Config.MemcachedFiles(limits.OpenFiles())))
 	}
 	st.capacities = make(map[string]*room.Capacity)
 	for name, spec := range st.env.Config.Backends() {
