@@ -314,7 +314,9 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 		run["admin"] = "off" // several servers on one machine may differ only in their client ports
 	}
 	if run["join"] != "" {
-		joinAsMemcached(run, listen[0][len(tlsPrefix(listen[0])):])
+		if err := joinAsMemcached(run, listen, net.LookupHost); err != nil {
+			return nil, nil, err
+		}
 	}
 	return run, slices.Concat(notes, limitSizes(run), optionNotes, translateDisk(run, arguments["e"]), listenNotes), nil
 }
@@ -332,29 +334,4 @@ func limitSizes(run map[string]string) (notes []string) {
 		run["max-item-size"] = most
 	}
 	return notes
-}
-
-// joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
-// command line. The controllers differ only in their listen address or their host name.
-func joinAsMemcached(run map[string]string, listen string) {
-	seeds := list(run["join"])
-	for i, seed := range seeds {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
-			seeds[i] = net.JoinHostPort(strings.Trim(seed, "[]"), "7946")
-		}
-	}
-	run["join"] = strings.Join(seeds, ",")
-	host, port, _ := net.SplitHostPort(listen)
-	name := host
-	if name == "0.0.0.0" || name == "::" || name == "" {
-		name, _ = os.Hostname()
-	}
-	for key, value := range map[string]string{
-		"name": name + "-" + port, "expect": strconv.Itoa(len(seeds)),
-		"peer": net.JoinHostPort(host, "7400"), "gossip": net.JoinHostPort(host, "7946"),
-	} {
-		if run[key] == "" {
-			run[key] = value
-		}
-	}
 }

@@ -1,0 +1,97 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file handles --join of `attune memcached`.
+
+// hostLookup has the signature of net.LookupHost.
+type hostLookup func(name string) ([]string, error)
+
+// joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
+// command line. The controllers differ only in their listen address or their host name.
+func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup) (err error) {
+	seeds := list(run["join"])
+	for i, seed := range seeds {
+		if _, _, err := net.SplitHostPort(seed); err != nil {
+			seeds[i] = net.JoinHostPort(strings.Trim(seed, "[]"), "7946")
+		}
+	}
+	run["join"] = strings.Join(seeds, ",")
+	addr := listen[0]
+	if run["peer"] == "" || run["gossip"] == "" {
+		addr, err = reachableAddr(listen, seeds, lookup)
+		if err != nil {
+			return err
+		}
+	}
+	host, port, _ := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+	name := host
+	if name == "0.0.0.0" || name == "::" || name == "" {
+		name, _ = os.Hostname()
+	}
+	for key, value := range map[string]string{
+		"name": name + "-" + port, "expect": strconv.Itoa(len(seeds)),
+		"peer": net.JoinHostPort(host, "7400"), "gossip": net.JoinHostPort(host, "7946"),
+	} {
+		if run[key] == "" {
+			run[key] = value
+		}
+	}
+	return nil
+}
+
+// reachableAddr returns the listen address on whose host the seeds can reach this controller. It prefers one that is a
+// seed itself. It takes no other host than those of -l, because the ports for peers give access to all data.
+func reachableAddr(listen, seeds []string, lookup hostLookup) (string, error) {
+	var seedIPs []netip.Addr
+	oneMachine := true
+	for _, seed := range seeds {
+		ips := lookup.ips(seed)
+		seedIPs = append(seedIPs, ips...)
+		oneMachine = oneMachine && onlyLoopback(ips)
+	}
+	isSeed := func(ip netip.Addr) bool { return ip.IsUnspecified() || slices.Contains(seedIPs, ip) }
+	var reachable []string
+	for _, addr := range listen {
+		ips := lookup.ips(addr)
+		if onlyLoopback(ips) && !oneMachine {
+			continue
+		}
+		if slices.ContainsFunc(ips, isSeed) {
+			return addr, nil
+		}
+		reachable = append(reachable, addr)
+	}
+	if len(reachable) == 0 {
+		return "", fmt.Errorf("-l has only loopback addresses (%s), which the other machines of --join cannot reach: add this machine's address, as in -l 127.0.0.1,10.0.0.1",
+			strings.Join(listen, ","))
+	}
+	return reachable[0], nil
+}
+
+// ips returns the IP addresses of host:port. A name may have none yet, as its machine may start later.
+func (lookup hostLookup) ips(addr string) (all []netip.Addr) {
+	host, _, _ := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip}
+	}
+	found, _ := lookup(host)
+	for _, text := range found {
+		if ip, err := netip.ParseAddr(text); err == nil {
+			all = append(all, ip)
+		}
+	}
+	return all
+}
+
+func onlyLoopback(ips []netip.Addr) bool {
+	return len(ips) > 0 && !slices.ContainsFunc(ips, func(ip netip.Addr) bool { return !ip.IsLoopback() })
+}
