@@ -480,17 +480,21 @@ func fakeTools(t *testing.T) string {
 
 func TestKeyOfTheReadmeSurvivesAKill(t *testing.T) {
 	t.Parallel()
-	const python = "/usr/bin/python3" // that of the distribution, which has its packages
-	if exec.Command(python, "-c", "import pymemcache").Run() != nil {
-		t.Skip("needs the package python3-pymemcache")
-	}
 	dir, ports := clone(t), freePorts(t, 3)
 	started(t, dir, ports.environ()...)
-	local := strings.NewReplacer("python3", python, "127.0.0.1:8000", ports.listen(0), "127.0.0.1:8001", ports.listen(1))
-	attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte("set -e\n"+local.Replace(markedBlock(t, "README.md", "survives"))))
-	if out, code := script(t, dir, "readme.sh"); code != 0 || !strings.HasPrefix(out, "b'3 books'\n") || !strings.HasSuffix(out, "\n3 books\n") {
-		t.Errorf("exit %d:\n%s", code, out)
+	local := strings.NewReplacer("sudo ", "# ", "127.0.0.1:8000", ports.listen(0), "127.0.0.1:8001", ports.listen(1))
+	follow := func(block, want string) {
+		t.Helper()
+		attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte("set -e\n"+local.Replace(markedBlock(t, "README.md", block))))
+		if out, code := script(t, dir, "readme.sh"); code != 0 || !strings.HasPrefix(out, want) {
+			t.Fatalf("%s: exit %d:\n%s", block, code, out)
+		}
 	}
+	follow("survives", "STORED\n3 books\n")
+	if exec.Command("/usr/bin/python3", "-c", "import pymemcache").Run() != nil {
+		t.Skip("the rest needs the package python3-pymemcache")
+	}
+	follow("ordinary client", "b'3 books'\n")
 }
 
 func TestStartupWithMemcached(t *testing.T) {
@@ -509,7 +513,7 @@ func TestStartupWithMemcached(t *testing.T) {
 	// The fake docker fails, so the servers are local ones.
 	attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte(markedBlock(t, "README.md", "over memcached")))
 	t.Cleanup(func() { script(t, dir, "stop.sh") })
-	if out, code := script(t, dir, "readme.sh", ports.environ()...); code != 0 || !strings.Contains(out, "sequential, as n1") || !strings.Contains(out, "Values are in memcached") {
+	if out, code := script(t, dir, "readme.sh", ports.environ()...); code != 0 || !strings.Contains(out, "linearizable, as n1") || !strings.Contains(out, "Values are in memcached") {
 		t.Fatalf("the steps of the README: exit %d:\n%s", code, out)
 	}
 	script(t, dir, "stop.sh memcached-11202")
