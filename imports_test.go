@@ -78,7 +78,7 @@ var allowed = map[string][]string{
 
 	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire", "internal/diskspace", "internal/loss", "internal/pressure", "replica/transfer"},
 	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/wire", "internal/spill", "replica/index", "replica/transfer"},
-	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/wire", "replica/index"},
+	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/failure", "internal/wire", "replica/index"},
 	"consistency/ordered/raftlog": {"consistency/disk", "internal/wire", "internal/spill", "internal/budget"},
 	"consistency/ordered/relay":   {"cluster", "internal/wire"},
 	"consistency/ordered/rounds":  {"", "cluster", "internal/wire"},

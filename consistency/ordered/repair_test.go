@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
@@ -101,7 +102,7 @@ func TestLostBytesOfASilentPeer(t *testing.T) {
 		}
 		for _, op := range []attune.Op{leader.op(attune.Incr, "n", ""), leader.op(attune.Append, "n", "x")} {
 			for _, m := range g.members { // forwarded commands are reported as not executed, too
-				if res := m.do(op); res[0].Status != attune.Failed || !errors.Is(res[0].Err, group.ErrNoValue) {
+				if res := m.do(op); res[0].Status != attune.Failed || failure.Find(res[0].Err.Error()) != group.ErrNoValue {
 					t.Errorf("%v of bytes that others may have: %+v", op.Verb, res[0])
 				}
 			}

@@ -167,7 +167,10 @@ func (n *simNode) do(in simInput, then func(simOutput)) {
 
 // refuses reports whether an error means "not executed".
 func refuses(err error) bool {
-	return slices.ContainsFunc([]error{group.ErrNoQuorum, group.ErrBusy, group.ErrFull, group.ErrNoValue, group.ErrLate, group.ErrFetching, group.ErrNotReady, repair.ErrBehind},
+	if err != nil && strings.HasPrefix(err.Error(), group.ErrNoValue.Error()) { // the result of a forwarded op has only the text
+		return true
+	}
+	return slices.ContainsFunc([]error{group.ErrNoQuorum, group.ErrBusy, group.ErrFull, group.ErrLate, group.ErrFetching, group.ErrNotReady, repair.ErrBehind},
 		func(no error) bool { return errors.Is(err, no) })
 }
 

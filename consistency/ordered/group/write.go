@@ -1,7 +1,7 @@
 package group
 
 import (
-	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -42,7 +42,12 @@ type Fetch struct {
 // Fetched resumes the request that waited for f.
 func (c *Core) Fetched(f Fetch, got machine.Values) {
 	r := f.request
-	r.fetching, r.fetched = false, got
+	r.fetching = false
+	if r.fetched == nil {
+		r.fetched = got
+	} else {
+		maps.Copy(r.fetched, got) // else the values of an earlier fetch would be missing again
+	}
 	if !r.done {
 		c.writes = append(c.writes, r)
 	}
@@ -144,18 +149,14 @@ func prefetch(rep *replica.Replica, reqs []*request) {
 	}
 }
 
-// fetchFirst reports whether r must wait for values to be fetched, or has failed for lack of one.
+// fetchFirst reports whether r must wait for values to be fetched.
 func (c *Core) fetchFirst(r *request) bool {
-	missing, err := c.decider.Missing(r.ops, r.fetched)
-	if err != nil {
-		c.fail(r, fmt.Errorf("%w: %w", ErrNoValue, err)) // none of r's ops was decided
-	} else {
-		r.fetching = missing != nil
-		if r.fetching {
-			c.work.Fetches = append(c.work.Fetches, Fetch{missing, r.Deadline, r})
-		}
+	missing := c.decider.Missing(r.ops, r.fetched)
+	r.fetching = missing != nil
+	if r.fetching {
+		c.work.Fetches = append(c.work.Fetches, Fetch{missing, r.Deadline, r})
 	}
-	return r.done || r.fetching
+	return r.fetching
 }
 
 // propose gives entries to Raft, and reports whether it has appended them.

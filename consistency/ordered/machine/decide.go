@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/codec"
+	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 )
@@ -96,27 +98,40 @@ type Value struct {
 // Values holds the values that were fetched for the ops of one request.
 type Values map[attune.KeyHash]Value
 
-// Missing returns the values that must be fetched before ops can be decided, or the error of a fetch that failed. All
-// ops of a request are checked first, because they are decided together, in order.
-func (d *Decider) Missing(ops []attune.Op, fetched Values) (missing []Wanted, err error) {
+// failure returns the error with which the fetch of an item's value has failed, or else nil.
+func (v Values) failure(key attune.Key, it *attune.Item) error {
+	if f := v[key.Hash]; f.Stored == it.Stored {
+		return f.Err
+	}
+	return nil
+}
+
+// Missing returns the values that must be fetched before ops can be decided. All ops of a request are checked first,
+// because they are decided together, in order. A fetch that has failed is not repeated: Decide fails the ops that need it.
+func (d *Decider) Missing(ops []attune.Op, fetched Values) (missing []Wanted) {
 	for i := range ops {
 		op := &ops[i]
 		if op.Verb == attune.Flush || !op.NeedsValue() {
 			continue
 		}
 		it, from := d.current(op.Key, false)
-		if !it.Live(d.batch.now) {
+		if !it.Live(d.batch.now) || fetched.failure(op.Key, &it) != nil {
 			continue
-		}
-		if f, ok := fetched[op.Key.Hash]; ok && f.Err != nil && f.Stored == it.Stored {
-			return nil, f.Err
 		}
 		if _, ok := d.value(fetched, op.Key, &it, from); !ok {
 			// The request may end meanwhile, and its memory be reused.
 			missing = append(missing, Wanted{attune.Key{Text: bytes.Clone(op.Key.Text), Hash: op.Key.Hash}, it.Stored})
 		}
 	}
-	return missing, nil
+	return missing
+}
+
+// whyNoValue returns the error of an op that lacks the value of an item.
+func whyNoValue(fetched Values, key attune.Key, it *attune.Item) error {
+	if err := fetched.failure(key, it); err != nil {
+		return fmt.Errorf("%w: %w", failure.NoValue, err)
+	}
+	return replica.ErrBusy // an earlier op of the request has changed the item, which Missing did not foresee
 }
 
 // Decide decides one op, and fills in its result, which holds once the batch is applied.
@@ -153,8 +168,7 @@ func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
 			} else {
 				cur.Value, ok = d.value(fetched, op.Key, &cur, from)
 				if !ok {
-					// An earlier op of this request changed the item, which Missing did not foresee.
-					*res = attune.Result{Status: attune.Failed, Err: replica.ErrBusy}
+					*res = attune.Result{Status: attune.Failed, Err: whyNoValue(fetched, op.Key, &cur)}
 					return
 				}
 			}
