@@ -55,6 +55,9 @@ func (n *Node) stats(r server.Inspection) {
 		return
 	case "attune":
 		n.summary().Stats(emit)
+		if why := r.CutOff(); why != nil {
+			emit("dismisses_clients", why)
+		}
 	default:
 		r.RespondText("ERROR")
 		return

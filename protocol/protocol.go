@@ -84,6 +84,8 @@ type Request struct {
 	// Moot is set when a key of a text read is rejected: the error replaces all responses to the
 	// command, later ones included.
 	Moot bool
+	// Omitted marks a Reply that the session does not send. The parser never sets it.
+	Omitted bool
 	// User and Password are the credentials of a Kind Login. If User is nil, the login fails.
 	User, Password []byte
 	// TooLarge marks a command whose value is too large. For some commands memcached then removes the existing

@@ -28,13 +28,3 @@ func (r *Request) RejectValue() {
 	}
 	r.TooLarge = true
 }
-
-// AppendDismissal appends what the client gets in place of a response, before its connection is reset. That is no complete
-// response, as pymemcache stays with a server that has sent one: nothing in the binary protocol, and otherwise an error
-// line without its carriage return. People and gomemcache can still read that.
-func (r *Request) AppendDismissal(dst []byte, why error) []byte {
-	if r.dialect == binary {
-		return dst
-	}
-	return append(dst, "SERVER_ERROR "+why.Error()+"\n"...)
-}

@@ -126,6 +126,16 @@ func (r *Request) OfRead() bool {
 	return r.dialect == text && r.Kind == Op && r.Op.Verb == attune.Get
 }
 
+// QuietWithKey reports whether r is a Get whose miss has no response, and whose hit names its key, as with getkq, or mg
+// with q and k. Clients build their multi-gets from these.
+func (r *Request) QuietWithKey() bool {
+	if r.dialect == binary {
+		c := &binCommands[r.binaryWire.opcode]
+		return c.quiet && c.echo
+	}
+	return r.dialect == meta && r.verb == 'g' && r.quiet && r.wants('k')
+}
+
 // NoReply reports whether r gets no response, not even an error. Quiet meta and binary commands do get errors.
 func (r *Request) NoReply() bool { return r.dialect == text && r.quiet }
 

@@ -171,7 +171,7 @@ func exitCode(err error) int {
 
 // report flushes the output of a command, prints its error with the prefix where, and returns that error.
 func (sh *shell) report(err error, where string) error {
-	err = translateError(err)
+	err = sh.explainLoss(translateError(err))
 	if sh.ctx.Err() != nil && err != nil {
 		err = errors.New("interrupted; the command may or may not have been executed")
 	}

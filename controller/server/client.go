@@ -105,6 +105,7 @@ func (c *client) deny(r *protocol.Request) {
 	case r.Kind == protocol.Op && isFlushAll(&r.Op):
 		c.audit("flush_all refused")
 	}
+	r.Omitted = failureRuleOf(r).failed == asMiss
 	r.Deny()
 }
 

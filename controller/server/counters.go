@@ -38,6 +38,7 @@ const (
 	StoreTooLarge
 	StoreNoMemory
 	BackendErrors
+	FailedAsMiss
 	BytesRead
 	BytesWritten
 	numCounters
@@ -52,7 +53,7 @@ var counterNames = [numCounters]string{
 	"get_hits", "get_misses", "get_expired", "delete_misses", "delete_hits",
 	"incr_misses", "incr_hits", "decr_misses", "decr_hits",
 	"cas_misses", "cas_hits", "cas_badval", "touch_hits", "touch_misses",
-	"store_too_large", "store_no_memory", "backend_errors", "bytes_read", "bytes_written",
+	"store_too_large", "store_no_memory", "backend_errors", "failed_as_miss", "bytes_read", "bytes_written",
 }
 
 // class groups verbs for the latency histograms.

@@ -3,22 +3,21 @@ package server
 import (
 	"cmp"
 	"net"
-	"slices"
 	"time"
 
 	"github.com/attunekv/attune"
-	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
 
 // Clients turn to another server when a connection fails, and not when a command does. So a controller that stops, or has
 // an outage, dismisses its clients: it resets their connections at the next command that it will not execute.
+// The failureRule of that command says what precedes the reset.
 
 // dismissal ends a connection after the current batch.
 type dismissal struct {
 	line []byte // the last output; it may be empty
-	// alert is set if a TLS connection gets fatalAlert. Binary ones do not: Dalli 3.0 raises it to the application.
+	// alert is set if a TLS connection gets fatalAlert in place of close_notify.
 	alert bool
 }
 
@@ -33,13 +32,16 @@ func dismissible(r *protocol.Request) bool {
 }
 
 // dismissAt ends a new batch before the command at index i, and makes the session reset its connection then.
-func (s *session) dismissAt(i int, why error) {
+func (s *session) dismissAt(i int, why error, how farewell) {
 	r := &s.work.batch[i]
 	if r.Kind == protocol.Op {
 		s.tally.op(r, &attune.Result{Status: attune.Failed, Err: why})
 	}
 	s.n = i
-	s.dismissal = &dismissal{line: r.AppendDismissal(nil, why), alert: !r.Binary()}
+	s.dismissal = &dismissal{alert: how.alert}
+	if how.lineEnd != "" {
+		s.dismissal.line = []byte("SERVER_ERROR " + why.Error() + how.lineEnd)
+	}
 }
 
 // leave is called during a drain, when the session is idle. The session is closed if it stays so for DrainGrace.
@@ -48,17 +50,14 @@ func (s *session) leave(now time.Time) {
 	s.servesUntil = cmp.Or(s.servesUntil, s.until)
 }
 
-// dismissForStop dismisses the client at the first command of a new batch for which it awaits a response. Earlier
-// writes are executed, as the client takes them for done.
+// dismissForStop dismisses the client at the first command of a new batch for which it awaits a response.
 func (s *session) dismissForStop() {
-	i := slices.IndexFunc(s.work.batch[:s.n], func(r protocol.Request) bool { return dismissible(&r) && !r.NoReply() })
-	if i < 0 {
-		return
-	}
-	s.dismissAt(i, failure.Draining)
-	if r := &s.work.batch[i]; r.OfRead() && shard.IsRead(&r.Op) {
-		// A read is always safe to repeat. The line would be a miss for libmemcached, and a 502 for nginx.
-		s.dismissal.line = nil
+	for i := range s.n {
+		r := &s.work.batch[i]
+		if how := failureRuleOf(r).stopping; dismissible(r) && !how.postponed {
+			s.dismissAt(i, failure.Draining, how)
+			return
+		}
 	}
 }
 
@@ -69,6 +68,8 @@ func (d *dismissal) reset(c net.Conn) {
 		if d.alert {
 			c.SetWriteDeadline(time.Now().Add(time.Second))
 			_, _ = c.Write(fatalAlert) // the connection ends in any case
+		} else {
+			_ = secure.CloseWrite() // a proxy turns the reset into an end of input, which is a TLS error without close_notify
 		}
 	}
 	if tcp, ok := c.(*net.TCPConn); ok {

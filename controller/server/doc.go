@@ -22,6 +22,7 @@
 //	execute.go    execution of a batch; inspect.go: commands for the Inspector
 //	warmfrom.go   misses and writes while there is an old fleet
 //	respond.go    results to responses
+//	failures.go   how a failure reaches the client; dismiss.go, outage.go: when its connection is reset
 //
 // Its parts do not refer to the session:
 //

@@ -20,6 +20,15 @@ type Inspection struct {
 // Client returns the address that the client has connected to, and whether the connection uses TLS.
 func (c Inspection) Client() (local string, secure bool) { return c.s.client.local, c.s.client.secure }
 
+// CutOff returns why an outage makes the client's port reset its connections, or else nil.
+func (c Inspection) CutOff() error {
+	since := c.s.outage.since.Load()
+	if since == nil {
+		return nil
+	}
+	return c.s.whyCutOff(c.s.exec.Turn.Sub(*since))
+}
+
 // Respond adds to the response. appendTo appends to its argument, and returns the result.
 func (c Inspection) Respond(appendTo func([]byte) []byte) { c.s.out.grew(appendTo(c.s.out.buf)) }
 

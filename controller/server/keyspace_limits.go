@@ -28,7 +28,7 @@ func (c *client) enforce(batch []protocol.Request, routes *route.Table, at time.
 				c.deny(r)
 			}
 		case !c.mayWrite(space) && !mayExecute(&users.User{ReadOnly: true}, op):
-			r.Deny()
+			c.deny(r)
 		case space.MaxItemSize != 0 && len(op.Value) > space.MaxItemSize:
 			r.RejectValue()
 		case space.TTL != 0 || space.MaxTTL != 0:

@@ -223,13 +223,16 @@ func (l *loop) close(lc *loopConn) {
 	l.conns[lc.fd] = nil
 	l.live--
 	lc.parked = false // a late response must not use the descriptor, which another connection may have by then
-	if d := lc.s.dismissal; d != nil {
-		if lc.tls != nil && d.alert {
-			rawio.Write(lc.fd, fatalAlert)
-		}
-		_ = unix.SetsockoptLinger(lc.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // see reset
-	} else if lc.tls != nil {
+	d := lc.s.dismissal
+	switch {
+	case lc.tls == nil:
+	case d != nil && d.alert:
+		rawio.Write(lc.fd, fatalAlert)
+	default:
 		lc.closeNotify()
+	}
+	if d != nil {
+		_ = unix.SetsockoptLinger(lc.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // see reset
 	}
 	unix.Close(lc.fd) // closing the last descriptor removes it from epoll
 	lc.freeSpilled()

@@ -33,6 +33,7 @@ var series = [numCounters]struct {
 	StoreTooLarge: {refusedDesc, []string{"too_large"}},
 	StoreNoMemory: {refusedDesc, []string{"no_memory"}},
 	BackendErrors: {failedDesc, nil},
+	FailedAsMiss:  {asMissDesc, nil},
 	BytesRead:     {bytesDesc, []string{"in"}},
 	BytesWritten:  {bytesDesc, []string{"out"}},
 }
@@ -42,6 +43,7 @@ var (
 	resultsDesc  = prometheus.NewDesc("attune_results_total", "Results of commands; expired reads are also misses.", []string{"command", "result"}, nil)
 	refusedDesc  = prometheus.NewDesc("attune_stores_refused_total", "Values rejected, by reason.", []string{"reason"}, nil)
 	failedDesc   = prometheus.NewDesc("attune_failed_total", "Commands that ended in SERVER_ERROR because the cluster or the backend failed.", nil, nil)
+	asMissDesc   = prometheus.NewDesc("attune_failed_as_miss_total", "Keys of binary and meta multi-gets that failed or were denied, and look like misses to the client.", nil, nil)
 	bytesDesc    = prometheus.NewDesc("attune_client_bytes_total", "Bytes exchanged with clients.", []string{"direction"}, nil)
 	durationDesc = prometheus.NewDesc("attune_command_duration_seconds", "Time from the last byte of a command to the write of its reply.", []string{"verb"}, nil)
 	connsDesc    = prometheus.NewDesc("attune_connections", "Client connections.", nil, nil)

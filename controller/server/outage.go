@@ -56,12 +56,17 @@ func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.C
 	}
 }
 
+// whyCutOff returns why an outage dismisses the clients of the session's port, or else nil.
+func (s *session) whyCutOff(lasted time.Duration) error {
+	if lasted < dismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
+		return nil
+	}
+	return s.outage.check(&s.client.port.Reads, lasted) // asked again, so that a controller which is ready dismisses no client
+}
+
 // dismissForOutage dismisses the client at the first command of a new batch that an outage keeps from being executed.
 func (s *session) dismissForOutage(lasted time.Duration) {
-	if lasted < dismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
-		return
-	}
-	why := s.outage.check(&s.client.port.Reads, lasted) // asked again, so that a controller which is ready dismisses no client
+	why := s.whyCutOff(lasted)
 	if why == nil {
 		return
 	}
@@ -72,6 +77,6 @@ func (s *session) dismissForOutage(lasted time.Duration) {
 		return dismissible(&r)
 	})
 	if last >= 0 {
-		s.dismissAt(last, why)
+		s.dismissAt(last, why, failureRuleOf(&s.work.batch[last]).cutOff)
 	}
 }

@@ -24,9 +24,6 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	if res.Status == attune.Failed {
 		s.ticket.Fail()
 	}
-	if r.NoReply() && mayBeDropped(res) {
-		s.dropped = true
-	}
 	s.tally.op(r, res)
 	if s.probe.On() {
 		s.observe(&r.Op, res)
@@ -36,6 +33,9 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	}
 	if s.exec.Call.Trace != nil && !s.client.operator && s.unanswered <= 1 {
 		s.sampler.traced(res)
+	}
+	if s.owesError || isError(res) {
+		s.applyFailureRule(r, res)
 	}
 	if r.OfRead() {
 		if s.failed {
@@ -70,18 +70,14 @@ func (s *session) respond(r *protocol.Request, res *attune.Result) {
 	s.out.grew(r.AppendTail(s.out.buf))
 }
 
-// mayBeDropped reports whether a valid write may not have been executed.
-func mayBeDropped(res *attune.Result) bool {
-	if res.Status == attune.Failed {
-		return !failure.TookEffect(res.Err)
-	}
-	return res.Status == attune.OutOfMemory
-}
-
 // control executes a command that is not an Op.
 func (s *session) control(r *protocol.Request) {
 	switch r.Kind {
 	case protocol.Reply:
+		if r.Omitted {
+			s.tally.add(FailedAsMiss, 1)
+			return
+		}
 		if r.TooLarge {
 			s.tally.op(r, nil)
 		}

@@ -54,9 +54,8 @@ type session struct {
 	interrupt func() // closes the connection; any goroutine may call it
 	closing   bool
 	dismissal *dismissal // nil unless the client is dismissed
-	// dropped is set if a write with noreply has failed. Only the end of the connection can tell the client that, so the
-	// session is closed before its next response, or when it has executed its input.
-	dropped bool
+	// owesError is set if a write with noreply has failed, and no response has said so yet: see withNextReply.
+	owesError bool
 	// leaving is set when a drain has found the session idle; it is closed if it is still so at the time until. Input
 	// before servesUntil is served, and clears leaving. Later input dismisses the client.
 	leaving            bool
@@ -244,7 +243,7 @@ func (s *session) advance(now time.Time) want {
 		s.client.restrict(s.work.batch[:s.n])
 		s.client.enforce(s.work.batch[:s.n], s.dispatch.gate.Table(), now)
 		if s.n == 0 && !more && err == nil {
-			if (s.dropped || s.late.overrun) && s.drained() {
+			if s.late.overrun && s.drained() {
 				return wantClose
 			}
 			s.ticket.ForgetRefusal()

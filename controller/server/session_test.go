@@ -137,11 +137,11 @@ func TestLargeValueAndItsEndAreOneWrite(t *testing.T) {
 
 func TestLeavingSessionServesAndThenDismisses(t *testing.T) {
 	t.Parallel()
-	const refusal = "SERVER_ERROR not ready: this controller is stopping\n"
+	const refusal = "SERVER_ERROR not ready: this controller is stopping\r\n"
 	large := strings.Repeat("v", 100_000)
 	for _, c := range []struct{ name, in, reply string }{
 		{"set", "set k 0 0 1\r\n1\r\n", refusal},
-		{"meta", "ms k 1\r\n1\r\nmg k v\r\n", refusal},
+		{"meta", "ms k 1\r\n1\r\nmg k v\r\n", ""},
 		{"get", "get k l m\r\n", ""},
 		{"gets", "gets k\r\n", ""},
 		{"gat", "gat 1 k\r\n", refusal},

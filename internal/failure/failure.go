@@ -72,6 +72,7 @@ var (
 	Timeout        = define(Unknown, "timed out; the outcome is unknown")
 	ExecutorLost   = define(Unknown, "outcome unknown: the controller that was to execute it is unreachable")
 	OwnerLost      = define(Unknown, "outcome unknown: the owner of the key does not respond")
+	EarlierWrite   = define(Unknown, "outcome unknown: an earlier write with noreply has failed")
 	BackendTimeout = define(Unknown, "timed out waiting for the backend; see op-timeout")
 	Stopping       = define(Unknown, "controller is stopping")
 	ShuttingDown   = define(Unknown, "this controller is shutting down")

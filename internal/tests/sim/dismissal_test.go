@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/controller"
 )
 
-// dismisses reports whether a port answers a command at once with an error, and ends the connection.
+// dismisses reports whether a port ends the connection at once. Only a set gets an error first, without a carriage return.
 func (w *world) dismisses(addr, command string) bool {
 	c, err := w.client.Dial(w.t.Context(), addr)
 	w.must(err)
@@ -20,7 +20,10 @@ func (w *world) dismisses(addr, command string) bool {
 	_, err = io.WriteString(c, command)
 	w.must(err)
 	reply, err := io.ReadAll(c)
-	return err == nil && strings.HasPrefix(string(reply), "SERVER_ERROR ")
+	if !strings.HasPrefix(command, "set ") {
+		return err == nil && len(reply) == 0
+	}
+	return err == nil && strings.HasPrefix(string(reply), "SERVER_ERROR ") && !strings.Contains(string(reply), "\r")
 }
 
 func TestSimPortThatServesNothingDismissesClients(t *testing.T) {
@@ -67,6 +70,9 @@ func TestSimPortThatServesNothingDismissesClients(t *testing.T) {
 				}
 				if w.stats(m)["name"] != m.name {
 					w.t.Error("stats fails")
+				}
+				if why := w.stats(m)["dismisses_clients"]; (why != "") != c.dismisses[0] {
+					w.t.Errorf("dismisses_clients is %q", why)
 				}
 				w.heal()
 				w.await("it is ready", w.allReady)

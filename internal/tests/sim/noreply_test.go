@@ -56,16 +56,15 @@ func linearizableLayouts(t *testing.T, test func(w *world)) {
 	}
 }
 
-func TestSimFailedNoReplyEndsItsConnection(t *testing.T) {
+func TestSimFailedNoReplyFailsTheNextCommand(t *testing.T) {
 	linearizableLayouts(t, func(w *world) {
 		w.partition(w.n(3))
-		for _, commands := range []string{"mn\r\ndelete k noreply\r\n", "mn\r\ndelete k noreply\r\nmn\r\n"} {
-			c := w.pipeline(w.n(3))
-			w.sendOnly(c, commands)
-			if replies, err := io.ReadAll(c); err != nil || string(replies) != "MN\r\n" {
-				w.t.Errorf("%q gets %q, %v", commands, replies, err)
-			}
-			c.Close()
+		c := w.pipeline(w.n(3))
+		defer c.Close()
+		w.must(c.ask("delete k noreply\r\nmg k Pread=eventual\r\nmn\r\n", earlierWriteFailed+"MN\r\n"))
+		w.sendOnly(c, "mn\r\ndelete k noreply\r\nmn\r\n")
+		if replies, err := io.ReadAll(c); err != nil || string(replies) != "MN\r\n" {
+			w.t.Errorf("mn gets %q, %v", replies, err)
 		}
 		w.heal()
 	})

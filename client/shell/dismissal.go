@@ -1,0 +1,37 @@
+package shell
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/attunekv/attune/client"
+)
+
+// explainLoss adds to the error of a lost connection why the controller has ended it. Most commands get only a reset
+// from a controller that stops or is cut off. Other errors are returned unchanged.
+func (sh *shell) explainLoss(err error) error {
+	lost, ok := errors.AsType[*client.LostError](err)
+	if !ok || errors.Is(err, os.ErrDeadlineExceeded) { // a question would only time out as well
+		return err
+	}
+	c := client.New(lost.Controller) // sh.client has turned to the next controller
+	defer c.Close()
+	c.Timeout = sh.client.Timeout
+	c.Access = sh.client.Access
+	var why string
+	askErr := c.Raw(sh.ctx, []byte("stats attune\r\n"), func(line, _ []byte) bool {
+		if text, found := strings.CutPrefix(string(line), "STAT dismisses_clients "); found {
+			why = text
+		}
+		return strings.HasPrefix(string(line), "STAT ")
+	})
+	switch {
+	case why != "":
+		return fmt.Errorf("%w; it turns clients away: SERVER_ERROR %s", err, clean(why))
+	case errors.Is(askErr, client.ErrUnreachable):
+		return fmt.Errorf("%w; it is stopping or down", err)
+	}
+	return err
+}

@@ -1,0 +1,153 @@
+package server
+
+import (
+	"encoding/binary"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller/enginetest"
+	"github.com/attunekv/attune/controller/readrule"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/users"
+)
+
+// Opcodes of the binary protocol.
+const opGet, opDelete, opGetQ, opGetKQ = 0x00, 0x04, 0x09, 0x0d
+
+// keyPacket returns a binary request that has only a key.
+func keyPacket(opcode byte, key string) string {
+	header := [24]byte{0x80, opcode}
+	binary.BigEndian.PutUint16(header[2:], uint16(len(key)))
+	binary.BigEndian.PutUint32(header[8:], uint32(len(key)))
+	return string(header[:]) + key
+}
+
+// newFailingBench returns a session whose engine fails everything with *err, unless that is nil.
+func newFailingBench(t *testing.T, err *error) *bench {
+	cfg := testConfig()
+	cfg.MaxItemSize = 1024
+	engine := enginetest.Hold(&cfg)
+	b := newBench(t, cfg)
+	b.s.exec.Call.Done = func() {}
+	b.answer = func() {
+		if call := <-engine.Asked; *err != nil {
+			call.Finish(*err)
+		} else {
+			call.Answer()
+		}
+	}
+	return b
+}
+
+func (b *bench) expect(in, reply string) {
+	b.t.Helper()
+	b.feed(in)
+	if string(b.out) != reply {
+		b.t.Errorf("%.80q gets %q, want %q", in, b.out, reply)
+	}
+}
+
+// expectEnd requires that a command closes the session, with that output.
+func (b *bench) expectEnd(in, last string) {
+	b.t.Helper()
+	b.s.received(copy(b.s.space(), in))
+	if w := b.s.step(b.now); w != wantClose || string(b.s.out.buf) != last {
+		b.t.Fatalf("%q gets %q, want %q; the session wants %d", in, b.s.out.buf, last, w)
+	}
+}
+
+func TestOnlyKeysOfMultiGetsFailAsMisses(t *testing.T) {
+	t.Parallel()
+	for in, silent := range map[string]bool{
+		keyPacket(opGetKQ, "k"): true,
+		"mg k v f k q s\r\n":    true, // as Dalli sends it
+		keyPacket(opGetQ, "k"):  false,
+		keyPacket(opGet, "k"):   false,
+		"mg k v q\r\n":          false,
+		"mg k v k\r\n":          false,
+		"mg k v k q T30\r\n":    false,
+		"mg k v k q N30\r\n":    false,
+		"md k k q\r\n":          false,
+		"get k l\r\n":           false,
+	} {
+		denied := newBench(t, testConfig())
+		denied.s.setUser(&users.User{Prefixes: []string{"other:"}})
+		for cause, b := range map[string]*bench{"fails": newFailingBench(t, &failure.NoQuorum), "is denied": denied} {
+			b.feed(in)
+			counted := b.srv.Stats().Counters[FailedAsMiss] == 1
+			if (len(b.out) == 0) != silent || counted != silent {
+				t.Errorf("%q %s, and gets %q; counted: %v", in, cause, b.out, counted)
+			}
+		}
+	}
+}
+
+func TestFailedNoReplyIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	const told = "SERVER_ERROR outcome unknown: an earlier write with noreply has failed\r\n"
+	var err error
+	b := newFailingBench(t, &err)
+	failWrite := func(cause error) {
+		b.expect("set k 0 0 1\r\n1\r\n", "STORED\r\n")
+		err = cause
+		b.expect("set page 0 0 1 noreply\r\nv\r\n", "")
+		err = nil
+	}
+	for in, reply := range map[string]string{
+		"get k k\r\n":                          told,
+		"gat 0 k k\r\n":                        told,
+		"delete k noreply\r\nmg k\r\nmg k\r\n": told + "EN\r\n",
+		"incr k 1\r\nincr k 1\r\n":             told + "3\r\n",
+		"mg k k q\r\nmg k\r\n":                 "HD kk\r\n" + told,
+		"nonsense\r\nmg k\r\n":                 "ERROR\r\n" + told,
+
+		"set k 0 0 2000\r\n" + strings.Repeat("v", 2000) + "\r\nmg k\r\n": "SERVER_ERROR object too large for cache\r\n" + told,
+	} {
+		failWrite(failure.NoQuorum)
+		b.expect(in+"mn\r\n", reply+"MN\r\n")
+	}
+	failWrite(failure.TooFewAcks) // it took effect
+	b.expect("mg k\r\n", "HD\r\n")
+	failWrite(failure.NoQuorum)
+	b.expectEnd("mn\r\n", "")
+}
+
+func TestWhatPrecedesAReset(t *testing.T) {
+	t.Parallel()
+	const (
+		stopping = "SERVER_ERROR not ready: this controller is stopping\r\n"
+		cutOff   = "SERVER_ERROR no quorum: too few controllers can reach each other\n"
+	)
+	for _, c := range []struct {
+		in, atStop, whenCutOff string
+		alert                  bool // when cut off
+	}{
+		{in: keyPacket(opGetKQ, "k")},
+		{in: keyPacket(opDelete, "k")},
+		{in: "mg k v f k q s\r\n"},
+		{in: "mg k v f\r\n"},
+		{in: "ms k 1 c F0 T0 MS\r\nv\r\n"},
+		{in: "version\r\n"},
+		{"get k l\r\n", "", "", true},
+		{"gat 1 k\r\n", stopping, cutOff, true},
+		{"delete k\r\n", stopping, cutOff, true},
+		{"delete k noreply\r\nincr k 1\r\n", stopping, "", true},
+	} {
+		b := newBench(t, testConfig())
+		b.s.leave(b.now.Add(-time.Hour))
+		b.expectEnd(c.in, c.atStop)
+		if b.s.dismissal.alert {
+			t.Errorf("%q gets an alert at a stop", c.in)
+		}
+
+		b.s = b.srv.newSession(0)
+		b.srv.outage.check = func(*readrule.Rule, time.Duration) error { return failure.NoQuorum }
+		b.srv.outage.since.Store(new(b.now.Add(-dismissAfter)))
+		b.srv.outage.apart.Store(true)
+		b.expectEnd(c.in, c.whenCutOff)
+		if b.s.dismissal.alert != c.alert {
+			t.Errorf("%q when cut off: alert is %v", c.in, b.s.dismissal.alert)
+		}
+	}
+}
