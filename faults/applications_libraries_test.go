@@ -33,7 +33,8 @@ const (
 	replyUnconfirmed = "unconfirmed" // a write has no error, and the library cannot tell more
 )
 
-// cache executes get, set, delete or incr with a library.
+// cache executes get, set, delete, incr or multi with a library. The last is a multi-get: it takes keys with commas
+// between them, and its text has a word KEY=VALUE for each hit.
 type cache func(verb, key, value string) reply
 
 // library is a row of the table.
@@ -46,6 +47,9 @@ type library struct {
 
 	// perKill is how many commands may fail when a controller is killed, and perRetry how many after each deadTimeout.
 	perKill, perRetry int
+	// reconnects is how many connections it may end by itself when some keys fail, each at the cost of a command:
+	// spymemcached ends one after an error, and haproxy when the controller is not ready.
+	reconnects int
 	// seamless is set if no read fails after a kill, as it repeats them elsewhere.
 	seamless bool
 	// libmemcached is set for its users. It keeps using a controller that accepts connections, and reports the error reply
@@ -74,12 +78,12 @@ func allLibraries(dir string) []library {
 		{name: "php-sessions", probe: php, open: scripted("php", "sessions.php"), verbs: "get set delete", perKill: 2, libmemcached: true},
 		{name: "dalli", probe: []string{"ruby", "-e", "require 'dalli'"}, open: scripted("ruby", "dalli.rb"), perKill: 1, seamless: true, repeats: true},
 		{
-			name: "spymemcached", probe: []string{"javap", "-cp", spyJar, "net.spy.memcached.AddrUtil"}, perKill: 3, returns: true,
+			name: "spymemcached", probe: []string{"javap", "-cp", spyJar, "net.spy.memcached.AddrUtil"}, perKill: 3, returns: true, reconnects: 3,
 			build: []string{"javac", "-cp", spyJar, "-d", dir, "testdata/applications/Spy.java"},
-			open:  scripted("java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", spyJar+":"+dir, "Spy"),
+			open:  spymemcached(dir),
 		},
 		{name: "nginx", probe: []string{"nginx", "-v"}, open: throughNginx, verbs: "get", seamless: true},
-		{name: "haproxy", probe: []string{"haproxy", "-v"}, open: throughHAProxy, perKill: 3},
+		{name: "haproxy", probe: []string{"haproxy", "-v"}, open: throughHAProxy, perKill: 3, reconnects: 3},
 		{name: "go", probe: []string{"true"}, open: ownClient, perKill: 1, seamless: true},
 	}
 }
@@ -122,6 +126,17 @@ func launch(t *testing.T, cmd *exec.Cmd) {
 
 func scripted(command ...string) func(*site) cache {
 	return func(s *site) cache { return s.runScript(command, s.plain) }
+}
+
+// spymemcached runs with assertions at stops. It would not survive the line of a controller that is cut off with them.
+func spymemcached(dir string) func(*site) cache {
+	return func(s *site) cache {
+		assertions := "-da"
+		if s.event.stops > 0 {
+			assertions = "-ea"
+		}
+		return scripted("java", assertions, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", spyJar+":"+dir, "Spy")(s)
+	}
 }
 
 func pymemcacheWithTLS(s *site) cache {
@@ -223,6 +238,7 @@ func ownClient(s *site) cache {
 type goClient interface {
 	io.Closer
 	Get(key string) (*memcache.Item, error)
+	GetMulti(keys []string) (map[string]*memcache.Item, error)
 	Set(*memcache.Item) error
 	Delete(key string) error
 	Increment(key string, delta uint64) (uint64, error)
@@ -236,6 +252,13 @@ func (s *site) goCache(c goClient) cache {
 			return replyOf("", c.Set(&memcache.Item{Key: key, Value: []byte(value)}))
 		case "delete":
 			return replyOf("", c.Delete(key))
+		case "multi":
+			items, err := c.GetMulti(strings.Split(key, ","))
+			var text strings.Builder
+			for key, item := range items {
+				fmt.Fprintf(&text, "%s=%s ", key, item.Value)
+			}
+			return replyOf(text.String(), err)
 		case "incr":
 			number, err := c.Increment(key, 1)
 			return replyOf(fmt.Sprint(number), err)

@@ -34,6 +34,7 @@ var (
 	}
 	pausesAndCuts = []event{
 		{"pause", (*site).pauseFirst, 0},
+		{"two-paused", (*site).pauseTwo, 0},
 		{"one-cut-off", (*site).cutFirstOff, 0},
 		{"all-cut", (*site).cutAll, 0},
 	}
@@ -64,7 +65,7 @@ type site struct {
 	applications  []*application
 }
 
-func startSite(t *testing.T, level string, opTimeout time.Duration) *site {
+func startSite(t *testing.T, level string, opTimeout time.Duration, args ...string) *site {
 	dir, until := t.TempDir(), time.Now().Add(365*24*time.Hour)
 	file := func(name string, content []byte) string {
 		attunetest.WriteFile(t, filepath.Join(dir, name), content)
@@ -88,7 +89,7 @@ func startSite(t *testing.T, level string, opTimeout time.Duration) *site {
 	}
 	s.stage = start(t, attunetest.ClusterOptions{
 		Level: level, Durable: true, Memcached: true, AlsoListen: listen,
-		Args: []string{"--enable-faults", "--op-timeout", opTimeout.String(), "--listen-tls-cert", file("cert", cert), "--listen-tls-key", file("key", key)},
+		Args: append(args, "--enable-faults", "--op-timeout", opTimeout.String(), "--listen-tls-cert", file("cert", cert), "--listen-tls-key", file("key", key)),
 	})
 	for _, n := range s.Nodes {
 		s.plain = append(s.plain, n.Listen)
@@ -117,6 +118,10 @@ func (s *site) install(libraries []library) {
 		s.applications = append(s.applications, a)
 		maps.Copy(items, a.firstItems())
 	}
+	s.storeEverywhere(items)
+}
+
+func (s *site) storeEverywhere(items map[string]string) {
 	c := dialRaw(s.t, s.Nodes[0])
 	for keys := range slices.Chunk(keysOf(items), 100) {
 		attunetest.Eventually(s.t, "the first items are stored", func() bool { return c.store(keys, items) })
@@ -243,6 +248,15 @@ func (s *site) pauseFirst() {
 		s.Nodes[0].Resume()
 		s.awaitWork("after a pause", everyLibrary)
 	}
+}
+
+// pauseTwo takes the quorum for longer than op-timeout, while the clients still wait.
+func (s *site) pauseTwo() {
+	for _, n := range s.Nodes[1:] {
+		n.Pause()
+		defer n.Resume()
+	}
+	time.Sleep(s.timeout * 3 / 4)
 }
 
 func (s *site) cutFirstOff() {

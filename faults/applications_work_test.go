@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 
 const (
 	// An application begins with sessions that all controllers have. Regulars stay logged in, and leavers log out one by one.
-	regulars, leavers = 40, 100
+	regulars, leavers = 200, 100
 	visitEvery        = 100 * time.Millisecond
 )
 
@@ -75,6 +76,9 @@ func (a *application) work(ctx context.Context) {
 		if a.has("incr") {
 			a.increment()
 		}
+		if a.has("multi") && i%4 == 0 {
+			a.readMany(keysOf(a.sessions("regular", regulars)))
+		}
 		time.Sleep(visitEvery)
 	}
 }
@@ -87,16 +91,21 @@ func (a *application) do(verb, key, value string) reply {
 	if mayHideError && verb == "get" && r.status == replyMiss && a.confirmed[key] != "" {
 		r = reply{replyFailed, "as a miss"}
 	}
+	a.record(verb, r, counts)
+	return r
+}
+
+// record updates the streak. counts says whether the command was sent after the event began.
+func (a *application) record(verb string, r reply, counts bool) {
 	if r.status != replyFailed {
 		a.streak.Add(1)
-		return r
+		return
 	}
 	a.streak.Store(0)
 	if counts {
 		a.failures[verb]++
 		a.reasons = append(a.reasons, verb+": "+r.text)
 	}
-	return r
 }
 
 func (a *application) read(key string) {
@@ -107,6 +116,25 @@ func (a *application) read(key string) {
 	if got := a.do("get", key, ""); got.status != replyFailed && got != want {
 		a.site.t.Errorf("%s is read as %v, and is %v", key, got, want)
 	}
+}
+
+// readMany reads sessions that exist with one multi-get. Most libraries leave out the keys of a server that fails, so
+// an incomplete result counts as a failure.
+func (a *application) readMany(keys []string) {
+	counts := a.counting.Load()
+	r := a.cache("multi", strings.Join(keys, ","), "")
+	if r.status != replyFailed {
+		items := strings.Fields(r.text)
+		for _, item := range items {
+			if key, value, _ := strings.Cut(item, "="); value != a.confirmed[key] {
+				a.site.t.Errorf("a multi-get reads %s as %q", key, value)
+			}
+		}
+		if len(items) != len(keys) {
+			r = reply{replyFailed, fmt.Sprintf("%d of %d keys", len(items), len(keys))}
+		}
+	}
+	a.record("multi", r, counts)
 }
 
 func (a *application) write(verb, key, value string) {

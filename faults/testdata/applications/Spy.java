@@ -28,6 +28,10 @@ class Spy {
             case "incr":
                 long number = client.incr(words[1], 1);
                 return number < 0 ? "failed" : "ok " + number;
+            case "multi":
+                var items = new StringBuilder("ok");
+                client.getBulk(words[1].split(",")).forEach((key, found) -> items.append(" " + key + "=" + found));
+                return items.toString();
             default:
                 Object value = client.get(words[1]);
                 return value == null ? "miss" : "ok " + value;

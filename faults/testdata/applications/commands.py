@@ -19,3 +19,7 @@ def found(value):
     if value is None:
         return "miss"
     return f"ok {value.decode() if isinstance(value, bytes) else value}"
+
+
+def listed(items):
+    return "ok " + " ".join(f"{key}={value.decode()}" for key, value in items.items())

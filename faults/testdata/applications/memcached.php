@@ -15,6 +15,7 @@ foreach (array_slice($argv, 2) as $server) {
 while ([$verb, $key, $value] = fscanf(STDIN, '%s %s %s')) {
     $result = match ($verb) {
         'get' => $client->get($key),
+        'multi' => urldecode(http_build_query($client->getMulti(explode(',', $key)) ?: [], '', ' ')),
         'set' => $client->set($key, $value),
         'delete' => $client->delete($key),
         'incr' => $client->increment($key),

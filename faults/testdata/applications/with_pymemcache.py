@@ -1,7 +1,7 @@
 import os
 import ssl
 
-from commands import found, serve, servers, timeout
+from commands import found, listed, serve, servers, timeout
 from pymemcache.client.hash import HashClient
 
 context = ssl.create_default_context(cafile=os.environ["TEST_CA"]) if "TEST_CA" in os.environ else None
@@ -21,6 +21,7 @@ def confirm(write, key, *arguments):
 
 serve(
     get=lambda key: found(client.get(key)),
+    multi=lambda keys: listed(client.get_multi(keys.split(","))),
     set=lambda key, value: confirm(client.set, key, value),
     delete=lambda key: confirm(client.delete, key),
     incr=lambda key: found(client.incr(key, 1)),
