@@ -95,6 +95,7 @@ func (*common) Renew(*index.Entry, attune.Key)       {}
 func (*common) Forgotten(*index.Entry) bool          { return false }
 func (*common) KeyFootprint(int) int64               { return 0 }
 func (*common) KeyMemory() int64                     { return 0 }
+func (*common) Shared() bool                         { return false }
 func (*common) onlyEvicts(context.Context) bool      { return false }
 func (*common) conclude(failed error) error          { return failed }
 

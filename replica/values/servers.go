@@ -165,6 +165,7 @@ func (st *servers) write(s *index.Segment, e *index.Entry, rec *Content, done fu
 }
 
 func (*servers) Forgets() bool                    { return true }
+func (st *servers) Shared() bool                  { return st.cleaner.shared() }
 func (st *servers) Used() int64                   { return st.records.Used() }
 func (st *servers) KeyMemory() int64              { return st.records.Used() }
 func (*servers) KeyFootprint(length int) int64    { return keyMemory(length) }

@@ -25,6 +25,8 @@ type Store interface {
 	// Forgets reports whether the store may drop values in normal operation. Otherwise a missing one is damaged, or still
 	// in transit.
 	Forgets() bool
+	// Shared reports whether peers may use the same records.
+	Shared() bool
 	// Queue returns the write-behind queue. That of a store in this process stays empty, and always has room.
 	Queue() *writebehind.Queue
 	// Hot returns the cache of frequently read values, or nil.

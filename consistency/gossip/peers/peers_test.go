@@ -94,3 +94,13 @@ func TestNodeBitsWithTheOldestUseAreTakenAgain(t *testing.T) {
 		t.Errorf("picked %d, %v", node, ok)
 	}
 }
+
+func TestNodeBitsNextToThoseOfAPeerAreAvoided(t *testing.T) {
+	table := table(hlc.Nodes / 2)
+	for id, p := range table.ByID {
+		p.LastDigest, p.Node = 1, uint16(2*(id-2))
+	}
+	if node, _ := table.FreeNode(1<<60, new(hlc.LastUse)); node != hlc.Nodes-2 {
+		t.Errorf("picked %d", node)
+	}
+}

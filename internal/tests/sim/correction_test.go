@@ -112,7 +112,7 @@ func TestSimTouchRevivesNothingAfterFaults(t *testing.T) {
 	})
 }
 
-// The eviction of a first touch has replaced the tombstone of the delete, and a restart leaves no other trace of that.
+// The revocation of a first touch has replaced the tombstone of the delete, and a restart leaves no other trace of that.
 func TestSimSecondTouchRevivesNothing(t *testing.T) {
 	shortRings := func(c *controller.Config) { c.MemoryLimit, c.Hooks.LogSegment = 32<<20, 128<<10 }
 	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true, tune: shortRings}, func(w *world) {
