@@ -3,12 +3,13 @@ package history
 import (
 	"fmt"
 	"maps"
+	"math/bits"
 	"slices"
 )
 
 // SomeOrder checks a history of [Bursts]. It returns an error unless each key has, in s, a state that some order of its
-// burst gives on one memcached. Responses are not checked. It skips keys with a command of unknown outcome, and those
-// for whose period connected returns false.
+// burst gives on one memcached, where the commands of each connection keep their order. Responses are not checked. It
+// skips keys with a command of unknown outcome, and those for whose period connected returns false.
 func SomeOrder(h History, s Survey, r Rules, connected func(from, to int64) bool) error {
 	return eachBurst(h, s, func(b *keyBurst, final Outcome) error {
 		unknown := slices.ContainsFunc(b.all, func(e Event) bool { return e.Out.Status == Unknown })
@@ -27,24 +28,47 @@ func SomeOrder(h History, s Survey, r Rules, connected func(from, to int64) bool
 				commands = append(History{*b.first}, commands...)
 			}
 		}
-		if reaches(begin, commands, item{present: final.Status == Hit, value: final.Value}) {
+		search := orderSearch{commands: commands, goal: item{present: final.Status == Hit, value: final.Value}, tried: make(map[partialOrder]bool)}
+		if search.reaches(partialOrder{state: begin}) {
 			return nil
 		}
 		return fmt.Errorf("no order of these commands ends with %v:\n%s", final, story(b.all, 20))
 	})
 }
 
-// reaches reports whether some order of commands leads from one state to another.
-func reaches(from item, commands History, to item) bool {
-	if len(commands) == 0 {
-		return from == to
+// orderSearch looks for an order of commands that ends with a given state.
+type orderSearch struct {
+	commands History // at most 64, in the order of calls
+	goal     item
+	tried    map[partialOrder]bool
+}
+
+// partialOrder is the state after some commands of an orderSearch.
+type partialOrder struct {
+	done  uint64 // has a bit for each of these commands
+	state item
+}
+
+// reaches reports whether the remaining commands can lead to the goal.
+func (s *orderSearch) reaches(from partialOrder) bool {
+	if bits.OnesCount64(from.done) == len(s.commands) {
+		return from.state == s.goal
 	}
-	for i, e := range commands {
-		next := from
-		if !e.Op.touches() {
-			next, _ = step(from, e.Op, Outcome{}, map[uint64]string{e.Op.Compare: burstFirst})
+	if s.tried[from] {
+		return false
+	}
+	s.tried[from] = true
+	var sessions []int // those whose next command was found
+	for i, e := range s.commands {
+		if from.done&(1<<i) != 0 || slices.Contains(sessions, e.Session) {
+			continue
 		}
-		if reaches(next, slices.Concat(commands[:i], commands[i+1:]), to) {
+		sessions = append(sessions, e.Session)
+		next := partialOrder{done: from.done | 1<<i, state: from.state}
+		if !e.Op.touches() {
+			next.state, _ = step(from.state, e.Op, Outcome{}, map[uint64]string{e.Op.Compare: burstFirst})
+		}
+		if s.reaches(next) {
 			return true
 		}
 	}

@@ -20,6 +20,10 @@ func TestChecksOfBursts(t *testing.T) {
 	did := func(kind Kind, value string, status Status) Event {
 		return Event{Op: Op{Kind: kind, Value: value, Delta: 1}, Out: Outcome{Status: status}}
 	}
+	own := func(e Event) Event {
+		e.Session = 1
+		return e
+	}
 	first, set := did(Set, burstFirst, Stored), did(Set, "200", Stored)
 	del, touch, incr := did(Delete, "", Deleted), did(Touch, "", Touched), did(Incr, "", Counted)
 	for name, c := range map[string]struct {
@@ -27,18 +31,20 @@ func TestChecksOfBursts(t *testing.T) {
 		final            string
 		ordered, revived bool
 	}{
-		"a delete stays":            {inTurn(first, del, touch), "", true, false},
-		"a touch revives":           {inTurn(first, del, touch), "100", false, true},
-		"an unanswered gat revives": {inTurn(first, del, did(Gat, "", Unknown)), "100", true, true},
-		"an incr undoes a delete":   {inTurn(first, del, incr), "101", false, false},
-		"an incr follows a set":     {inTurn(first, set, incr), "201", true, false},
-		"an incr precedes a set":    {inTurn(first, set, incr), "200", true, false},
-		"an incr undoes a set":      {inTurn(first, set, incr), "101", false, false},
-		"the first set was late":    {inTurn(first, did(Get, "", Miss), set, incr), "101", true, false},
-		"a set is lost":             {inTurn(first, set, touch), "", false, false},
-		"a cas undoes a set":        {inTurn(first, set, did(CAS, "300", Stored)), "300", false, false},
-		"an add undoes a set":       {inTurn(set, did(Add, "300", Stored)), "300", false, false},
-		"an add follows a delete":   {inTurn(first, del, did(Add, "300", Stored)), "300", true, false},
+		"a delete stays":              {inTurn(first, del, touch), "", true, false},
+		"a touch revives":             {inTurn(first, del, touch), "100", false, true},
+		"an unanswered gat revives":   {inTurn(first, del, did(Gat, "", Unknown)), "100", true, true},
+		"an incr undoes a delete":     {inTurn(first, del, incr), "101", false, false},
+		"an incr follows a set":       {inTurn(first, set, incr), "201", true, false},
+		"an incr precedes a set":      {inTurn(first, set, incr), "200", true, false},
+		"an incr follows its own set": {inTurn(first, own(set), touch, own(incr)), "201", true, false},
+		"a set undoes its own incr":   {inTurn(first, own(set), touch, own(incr)), "200", false, false},
+		"an incr undoes a set":        {inTurn(first, set, incr), "101", false, false},
+		"the first set was late":      {inTurn(first, did(Get, "", Miss), set, incr), "101", true, false},
+		"a set is lost":               {inTurn(first, set, touch), "", false, false},
+		"a cas undoes a set":          {inTurn(first, set, did(CAS, "300", Stored)), "300", false, false},
+		"an add undoes a set":         {inTurn(set, did(Add, "300", Stored)), "300", false, false},
+		"an add follows a delete":     {inTurn(first, del, did(Add, "300", Stored)), "300", true, false},
 	} {
 		final := Outcome{Status: Hit, Value: c.final}
 		if c.final == "" {
