@@ -24,7 +24,7 @@ type Rules struct {
 	// Converged; nil means never.
 	MayLose func(e Event) bool
 	// Skew is how far the time of a version may be from that of other controllers. A delete wins over all writes that
-	// were acknowledged that much earlier, on any controller. For Converged; 0 skips this check.
+	// were acknowledged that much earlier, on any controller. If it is 0, Converged skips this check.
 	Skew time.Duration
 }
 
@@ -100,6 +100,8 @@ type graph struct {
 	state    []byte // by node: unseen, in progress, done
 	sessions int
 
+	newestBefore []uint64 // by event: the newest version of its key among its dependencies
+
 	logs     map[string]*keyLog
 	absents  []absent
 	oldReads []oldRead
@@ -172,6 +174,7 @@ func newGraph(h History, r Rules, causal bool) (*graph, error) {
 		last[s] = i
 	}
 	w.sessions = len(last)
+	w.newestBefore = make([]uint64, len(h))
 	if r.Shared {
 		w.share()
 	}
@@ -251,7 +254,7 @@ func (w *graph) walk() error {
 		}
 	}
 	for _, r := range w.oldReads {
-		if !w.readsRepeated(r.event) {
+		if !w.readsRepeated(r.event, w.knownTo(r.event)) {
 			return w.violation(r.what, r.known, r.event)
 		}
 	}
@@ -398,6 +401,7 @@ func (w *graph) check(i int) error {
 	}
 	key, v := e.Op.Key, w.version[i]
 	p := w.summary(i, key, nil)
+	w.newestBefore[i] = w.shown(p)
 	switch {
 	case e.Out.Status == Hit && v != 0:
 		if v < w.shown(p) {
@@ -497,6 +501,7 @@ func (w *graph) removed(key string, newest uint64, writes []int, until int64, fi
 		log.highs = w.highs(key)
 	}
 	n := sort.Search(len(log.removals), func(n int) bool { return w.h[log.removals[n]].Call > until })
+	known := func(write int) bool { return w.upTo(write, newest) || slices.Contains(writes, write) }
 	for n--; n >= 0; n-- {
 		removal := log.removals[n]
 		if !fits(removal) {
@@ -504,7 +509,7 @@ func (w *graph) removed(key string, newest uint64, writes []int, until int64, fi
 		}
 		follows := func(write int) bool { return w.dependsOn(write, removal) }
 		mayBeNewest := log.highs[n] > newest && !slices.ContainsFunc(writes, follows)
-		if mayBeNewest || w.mayBeRepeated(removal, until) {
+		if mayBeNewest || w.mayBeRepeated(removal, until, known) {
 			return true
 		}
 	}
@@ -517,7 +522,7 @@ func (w *graph) removed(key string, newest uint64, writes []int, until int64, fi
 func (w *graph) highs(key string) []uint64 {
 	sessions := make(map[int][]int)
 	for _, i := range w.of[key] {
-		if w.version[i] != 0 && !w.readsRepeated(i) {
+		if w.version[i] != 0 && !w.readsMissed(i) {
 			sessions[w.session[i]] = append(sessions[w.session[i]], i)
 		}
 	}

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -15,27 +16,62 @@ const CorrectionDelay = 5 * time.Second
 // putsConditionally reports whether e may have written a value that depends on the item.
 func (e *Event) putsConditionally() bool { return e.puts() && e.Op.Kind != Set }
 
-// mayBeRepeated reports whether event i is a set or delete that a conditional write, called by a time, may have missed.
+// unknownSkew takes the place of a [Rules.Skew] of 0. After that long a write has reached all controllers, so the next
+// one is newer whatever their clocks show.
+const unknownSkew = 10 * time.Minute
+
+// blind reports whether e is a set or a delete.
+func (e *Event) blind() bool { return e.Op.Kind == Set || e.Op.Kind == Delete }
+
+// precedes reports whether write i certainly has an older version than write j of the same key.
+func (w *graph) precedes(i, j int) bool {
+	if w.version[i] != 0 && w.version[j] != 0 {
+		return w.version[i] < w.version[j]
+	}
+	skew := cmp.Or(w.rules.Skew, unknownSkew)
+	return w.knownTo(j)(i) || w.h[i].Return < w.h[j].Call-int64(skew)
+}
+
+// mayBeMissed reports whether event i is a set or delete that a conditional write, called by a time, may have missed.
 // All events must have been visited.
-func (w *graph) mayBeRepeated(i int, until int64) bool {
-	op := w.h[i].Op
-	if op.Kind != Set && op.Kind != Delete {
+func (w *graph) mayBeMissed(i int, until int64) bool {
+	if !w.h[i].blind() {
 		return false
 	}
-	log := w.logs[op.Key]
+	log := w.logs[w.h[i].Op.Key]
 	return slices.ContainsFunc(log.conditional, func(c int) bool {
-		older := w.version[c] != 0 && w.version[c] < w.version[i]
-		concurrent := !w.dependsOn(c, i) && !w.dependsOn(i, c)
 		// A delete never removes an item that was added after it, unless a repeated set has replaced that.
 		stays := w.h[c].Op.Kind == Add && !log.hasSets
-		return w.h[c].Call <= until && concurrent && !older && !stays
+		return w.h[c].Call <= until && !stays && !w.precedes(c, i) && !w.dependsOn(c, i)
 	})
 }
 
-// readsRepeated reports whether event i, a hit or a cas, may have met a set that was repeated.
-func (w *graph) readsRepeated(i int) bool {
-	return len(w.from[i]) == 1 && w.mayBeRepeated(w.from[i][0], w.h[i].Return)
+// mayBeRepeated reports whether event i may have taken effect again by a time, and after all writes for which known is
+// true. It is repeated just above a conditional write, so it passes no later set or delete unless that was missed, too.
+func (w *graph) mayBeRepeated(i int, until int64, known func(write int) bool) bool {
+	stands := func(later int) bool {
+		return w.h[later].blind() && w.precedes(i, later) && known(later) && !w.mayBeMissed(later, until)
+	}
+	return w.mayBeMissed(i, until) && !slices.ContainsFunc(w.of[w.h[i].Op.Key], stands)
 }
+
+// readsMissed reports whether event i, a hit or a cas, has met a set that may have been missed.
+func (w *graph) readsMissed(i int) bool {
+	return len(w.from[i]) == 1 && w.mayBeMissed(w.from[i][0], w.h[i].Return)
+}
+
+// readsRepeated reports whether event i, a hit or a cas, may have met a set that was repeated after the known writes.
+func (w *graph) readsRepeated(i int, known func(write int) bool) bool {
+	return len(w.from[i]) == 1 && w.mayBeRepeated(w.from[i][0], w.h[i].Return, known)
+}
+
+// knownTo returns a test for the writes of its key that event i must not go behind.
+func (w *graph) knownTo(i int) func(write int) bool {
+	return func(write int) bool { return w.dependsOn(i, write) || w.upTo(write, w.newestBefore[i]) }
+}
+
+// upTo reports whether the version of event i is known, and not above a version.
+func (w *graph) upTo(i int, version uint64) bool { return w.version[i] != 0 && w.version[i] <= version }
 
 // oldRead is an event that has met an older version than it should, unless that was repeated.
 type oldRead struct {

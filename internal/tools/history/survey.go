@@ -170,16 +170,20 @@ func (w *graph) checkFinal(key string, s Survey) error {
 			all = append(all, removal)
 		}
 	}
-	if slices.ContainsFunc(all, func(i int) bool { return w.h[i].Call >= s.Begin && w.readsRepeated(i) }) {
-		return nil // the version of the final item is unknown
-	}
-	for _, i := range all {
+	counts := func(i int) bool {
 		e := &w.h[i]
 		unobserved := e.Out.Status == Unknown && w.version[i] == 0
 		excused := w.rules.MayLose != nil && w.rules.MayLose(*e)
-		if e.Call >= s.Begin || unobserved || excused {
+		return e.Call < s.Begin && !unobserved && !excused
+	}
+	if slices.ContainsFunc(all, func(i int) bool { return w.h[i].Call >= s.Begin && w.readsRepeated(i, counts) }) {
+		return nil // the version of the final item is unknown
+	}
+	for _, i := range all {
+		if !counts(i) {
 			continue
 		}
+		e := &w.h[i]
 		if w.version[i] != 0 && (newest < 0 || w.version[i] > w.version[newest]) {
 			newest = i
 		}
