@@ -4,6 +4,7 @@ import (
 	"context"
 	"log"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -19,6 +20,10 @@ func (systemNetwork) Listen(addr string) (net.Listener, error) { return net.List
 func (systemNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
 	return dialer.DialContext(ctx, "tcp", addr)
+}
+
+func (systemNetwork) LookupIP(ctx context.Context, host string) ([]netip.Addr, error) {
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
 // ListenGossip tries several times with port 0: the kernel picks a TCP port, which may be in use for UDP.

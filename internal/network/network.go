@@ -5,6 +5,7 @@ import (
 	"context"
 	"log"
 	"net"
+	"net/netip"
 
 	"github.com/hashicorp/memberlist"
 )
@@ -17,6 +18,8 @@ type Network interface {
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 	// ListenGossip receives packets and accepts streams at one port; port 0 means any free port.
 	ListenGossip(host string, port int, logger *log.Logger) (GossipTransport, error)
+	// LookupIP returns the addresses of a host, which is a name or an address.
+	LookupIP(ctx context.Context, host string) ([]netip.Addr, error)
 }
 
 // GossipTransport is the part of [memberlist.NetTransport] that package cluster uses. Its methods that dial are never

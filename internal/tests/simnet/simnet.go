@@ -36,7 +36,8 @@ type Net struct {
 	cuts     map[route]*time.Timer
 	streams  []*stream // one end of each; broken and closed ones are removed now and then
 	delay    time.Duration
-	distance func(a, b netip.Addr) time.Duration // nil: all servers are in one place
+	distance func(a, b netip.Addr) time.Duration              // nil: all servers are in one place
+	names    func(asker netip.Addr, name string) []netip.Addr // see SetNames
 	loss     float64
 	digest   hash.Hash64
 }
