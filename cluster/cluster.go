@@ -44,6 +44,8 @@ type Options struct {
 	// Join lists seeds, as host:port of their gossip. Names are resolved at every
 	// attempt, and all their addresses tried. This controller may be included.
 	Join []string
+	// AddedSeed is a further seed, or "". It does not outlast the process, so peers do not recognize this controller by it.
+	AddedSeed string
 
 	Listen, Admin string // addresses that peers display
 	// ListenAlso is a second address for clients, for when one address uses TLS and the other does not.

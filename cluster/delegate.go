@@ -83,7 +83,9 @@ const mergeRefused = "rejected the exchange of members: "
 // NotifyMerge prevents two clusters from exchanging their members.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	if len(nodes) == 1 { // the sender itself, so this is no old rumour
-		d.noteSuccessor(nodes[0])
+		if info, err := parseMeta(nodes[0].Meta); err == nil {
+			d.noteSuccessor(nodes[0].Name, nodes[0].Address(), info)
+		}
 	}
 	for _, n := range nodes {
 		d.noteRelease(n)
@@ -98,6 +100,9 @@ func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 			continue
 		}
 		if why := d.checkNode(n); why != nil {
+			if d.isSplit(nodes) {
+				why = fmt.Errorf("%w; %w", why, errSplit)
+			}
 			d.self.warnings.error(n.Address(), mergeRefused+why.Error())
 			return errors.New(mergeRefused + why.Error())
 		}

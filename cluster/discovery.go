@@ -38,6 +38,7 @@ type discovery struct {
 	seeds     seeds
 	stranger  stranger
 	mismatch  atomic.Pointer[mismatch] // the last one; nil if there was none
+	doubt     atomic.Pointer[doubt]    // the last one; nil if there was none
 	keys      gossipKeys
 
 	publishing chan struct{} // capacity 1; full during an UpdateNode, of which only one may run

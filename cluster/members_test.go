@@ -317,6 +317,8 @@ func FuzzMeta(f *testing.F) {
 		f.Errorf("%+v became %+v, %v", full, m, err)
 	}
 	f.Add(append(full.append(nil), "of a later version"...))
+	full.knocks, full.goal, full.join = true, 5, 6
+	f.Add(full.append(nil))
 	f.Add([]byte{metaVersion})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := parseMeta(b)

@@ -34,18 +34,24 @@ func (s *stranger) noteFounded() {
 	s.founded = true
 }
 
+func (s *stranger) noteMeeting(name, gossip string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.name, s.gossip, s.met = name, gossip, time.Now()
+}
+
 // meetStranger records a controller of another cluster. A wrong address in its settings must not stop this cluster, so
 // it is rightful only if this one has just been founded, and has no other member.
 func (d *discovery) meetStranger(name, gossip string, info meta) {
 	peers, _, _ := d.members.countAlive()
 	s := &d.stranger
+	s.noteMeeting(name, gossip)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isNew := s.founded && peers == 0 && time.Since(d.self.opened) < soughtWithin
 	if isNew && info.expect > 1 {
 		s.rightful = true
 	}
-	s.name, s.gossip, s.met = name, gossip, time.Now()
 }
 
 // contactSuccessor makes gossip meet the controller of another cluster that has the address of a live member.
@@ -64,13 +70,18 @@ func (d *discovery) contactNamesake(n *memberlist.Node) {
 }
 
 // noteSuccessor marks a member as failed if a new controller of another cluster runs under its name and at its address.
-// That one answers the probes of gossip, which would therefore never notice the failure.
-func (d *discovery) noteSuccessor(n *memberlist.Node) {
-	info, err := parseMeta(n.Meta)
-	replaced := func(m Member) bool { return m.Name == n.Name && m.Gossip == n.Address() && m.ID != info.id }
-	if err == nil && foreign(info.cluster, d.self.hash.Load()) && slices.ContainsFunc(d.members.all(), replaced) {
-		d.members.markDead(n.Name)
+// That one answers the probes of gossip, which would therefore never notice the failure. The arguments must come from the
+// controller itself, as a rumour may be older than the member.
+func (d *discovery) noteSuccessor(name, gossip string, info meta) {
+	if d.replacesMember(name, gossip, info) {
+		d.members.markDead(name)
 	}
+}
+
+// replacesMember reports whether a new controller of another cluster has the name and the address of a member.
+func (d *discovery) replacesMember(name, gossip string, info meta) bool {
+	m, _ := d.members.find(d.members.idOf(name))
+	return foreign(info.cluster, d.self.hash.Load()) && m.Gossip == gossip && m.ID != info.id
 }
 
 // OtherCluster names a controller of another cluster that this one has lately met, or returns "". second reports that
