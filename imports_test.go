@@ -138,6 +138,7 @@ var allowed = map[string][]string{
 
 	"cmd/attune": {"internal/version", "client", "client/admin", "client/shell", "consistency", "consistency/keyspace", "controller", "internal/tools/bench", "internal/limits", "internal/userinput", "internal/snapshot", "internal/tools/verify", "internal/tlsfiles", "internal/users", "internal/oldfleet", "controller/config", "controller/top", "controller/top/curve", "internal/clienthash", "internal/health", "internal/heaplimit", "internal/filewatch", "internal/timeslice", "internal/status", "internal/status/released"},
 	// Examples for users: they import only what users' programs can.
+	"docs":                  {},
 	"docs/examples/lock":    {"client"},
 	"docs/examples/counter": {"client"},
 	"docs/examples/session": {"client"},

@@ -241,7 +241,7 @@ func (l *load) finish() (all history.History) {
 		// The search would not find the first value of a counter, and finds nothing in unique sets.
 		unsearched := r.Workload.Name == history.UniqueSets.Name || r.Workload.Name == history.Increments("").Name
 		trial := history.Trial{
-			Level: w.level.String(), Sharded: w.sharded(), Workload: r.Workload, History: withoutRejected(h), Final: &final,
+			Level: w.levelOf(r.Workload.Prefix), Sharded: w.sharded(), Workload: r.Workload, History: withoutRejected(h), Final: &final,
 			Rules: l.rules, StableMembers: l.stableOwners, Unsearched: unsearched,
 		}
 		trial.Rules.Skew = cmp.Or(trial.Rules.Skew, versionSkew)

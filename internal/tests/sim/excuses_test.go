@@ -21,18 +21,24 @@ func (w window) contains(at int64) bool { return w.overlaps(at, at) }
 // risk is a window in which writes at causal and eventual may be lost.
 type risk struct {
 	window
-	node      string // only commands that were sent to this controller; empty: all
-	journaled bool   // acknowledged writes are safe; other commands may have made or seen writes that were not on disk yet
-	dropped   bool   // a running controller drops the items, so that its clients can see them vanish
+	node     string       // only commands that were sent to this controller; empty: all
+	only     unreplicated // unless nil, other changes are safe
+	acksHold bool         // acknowledged writes are safe; other commands may have made or seen writes that were not
+	dropped  bool         // a running controller drops the items, so that its clients can see them vanish
+}
+
+// concerns is covers, wherever the command was sent and whatever its outcome.
+func (r risk) concerns(e history.Event) bool {
+	return r.overlaps(e.Call, e.Return) && (r.only == nil || r.only.concerns(e))
 }
 
 func (r risk) covers(e history.Event) bool {
 	here := r.node == "" || r.node == e.Node
-	return here && r.overlaps(e.Call, e.Return) && (!r.journaled || !e.AcknowledgedWrite())
+	return here && r.concerns(e) && (!r.acksHold || !e.AcknowledgedWrite())
 }
 
 func (s *story) mayLose(e history.Event) bool {
-	return s.gossips() && slices.ContainsFunc(s.risks, func(r risk) bool { return r.covers(e) })
+	return slices.ContainsFunc(s.risks, func(r risk) bool { return r.covers(e) }) && history.Leaderless(s.levelOf(e.Op.Key))
 }
 
 // inEpisode reports whether a period has met a fault, or a change by the operator.
@@ -69,7 +75,7 @@ func (s *story) excuseEpisode() {
 	episode := window{s.began - int64(history.ReplicationDelay), s.load.now()}
 	s.past = append(s.past, episode)
 	if s.crashed {
-		s.risks = append(s.risks, risk{window: episode})
+		s.risks = append(s.risks, risk{window: episode, only: s.unreplicatedIn(episode), acksHold: max(s.kills, 1) < s.plan.writeAcks})
 	}
 	for _, expelled := range s.expelled() {
 		for _, m := range s.machines {
@@ -139,7 +145,7 @@ func (s *story) amend(t *history.Trial) {
 		evicted := evictions.Keys()
 		t.Rules.MayLose = func(e history.Event) bool { return s.mayLose(e) || slices.Contains(evicted, e.Op.Key) }
 	}
-	if s.gossips() {
+	if history.Leaderless(t.Level) {
 		t.History = withoutAbsence(s.withDrops(t.History), s.mayMissLocked)
 	}
 	t.History = append(t.History, evictions...)

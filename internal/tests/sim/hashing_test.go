@@ -215,9 +215,9 @@ func TestSimOtherClientHashingInTheSettings(t *testing.T) {
 
 // The random runs of TestSimSeeds, in clusters that have client-hashing or get it, and whose operator changes it.
 func TestSimSeedsWithClientHashing(t *testing.T) {
-	first, seeds := setting(t, "ATTUNE_SIM_FIRST", 0), setting(t, "ATTUNE_SIM_SEEDS", 8)
+	first, seeds := setting(t, "ATTUNE_SIM_FIRST", 0), setting(t, "ATTUNE_SIM_SEEDS", quickHashingSeeds)
 	for seed := first; seed < first+seeds; seed++ {
-		s, r := planOf(seed), rand.New(rand.NewPCG(seed, 3))
+		s, r := randomPlan(seed), rand.New(rand.NewPCG(seed, 3))
 		s.rehashes, s.shards = true, max(s.shards, 1)
 		if s.pebble {
 			s.capacity = 0 // its least size allows only four shards

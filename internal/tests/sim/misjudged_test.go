@@ -14,7 +14,12 @@ import (
 
 // judgedTrio runs a test on a healthy cluster with a judge. n1 lets it report decisions that the controller has not made.
 func judgedTrio(t *testing.T, test func(s *story, n1 witness)) {
-	p := plan{shape: shape{level: eventual, controllers: 3, serversEach: 1}, memoryLimit: 64 << 20, capacity: 1 << 20}
+	judged(t, shape{level: eventual, controllers: 3, serversEach: 1}, test)
+}
+
+// judged is judgedTrio for any cluster.
+func judged(t *testing.T, cluster shape, test func(s *story, n1 witness)) {
+	p := plan{shape: cluster, memoryLimit: 64 << 20, capacity: 1 << 20}
 	p.simulate(t, func(w *world) {
 		s := &story{world: w, plan: p, apart: make(map[[2]string]int64), load: w.startLoad(w.machines, time.Hour, history.Registers)}
 		test(s, witness{w.judge, w.judge.running(func(h *holder) bool { return h.machine == w.n(1) })[0]})

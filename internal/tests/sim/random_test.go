@@ -21,8 +21,9 @@ import (
 // controllers meanwhile, and the checkers judge what they have seen.
 
 const (
-	quickSeeds = 40
-	episodes   = 3
+	quickSeeds        = 40
+	quickHashingSeeds = 8
+	episodes          = 3
 	// shortReplace is the replace-after of most clusters, and longFault the longest step of an episode.
 	shortReplace = 4 * time.Second
 	longFault    = 14 * time.Second
@@ -107,7 +108,7 @@ func requireMilestones(t *testing.T, outputs []string) {
 // Tests whose names begin with TestSim run without the race detector, which makes them ten times slower.
 func TestSeedsForTheRaceDetector(t *testing.T) {
 	for seed := range uint64(4) {
-		t.Run(fmt.Sprint(seed), planOf(seed).run)
+		t.Run(fmt.Sprint(seed), randomPlan(seed).run)
 	}
 }
 
@@ -132,6 +133,7 @@ type story struct {
 	disturbed  bool                // the network is, or a controller is down
 	memoryLost bool                // a controller has ended, and without data-dir no other may
 	crashed    bool                // a controller without data-dir has ended without a handover
+	kills      int                 // how many controllers were killed
 	apart      map[[2]string]int64 // since when two controllers are cut off from each other
 	down       map[string]int64    // since when a controller does not run
 }
@@ -139,6 +141,12 @@ type story struct {
 func (p plan) play(w *world) {
 	w.journal.note("pebble %v, hot-cache %d, policy %v, values of %d and %d bytes, capacity %d, slow repair %v, checkpoints %v",
 		p.pebble, p.hotCache, p.policy, p.valueSize, p.floodSize, p.capacity, p.slowRepair, p.checkpoints)
+	if p.advice != "" {
+		w.journal.note("recommended by %q; write-acks %d, stronger reads %v", p.advice, p.writeAcks, p.strongerReads)
+	}
+	if p.regionSize > 0 {
+		w.placeInRegions(p.regionSize)
+	}
 	s := &story{world: w, plan: p, delay: simnet.LocalDelay, divided: w.shards > 1 || w.hash != "", leastCopies: w.replicas}
 	if w.rand.IntN(3) == 0 {
 		s.delay = w.between(time.Millisecond, 10*time.Millisecond)
@@ -157,9 +165,13 @@ func (p plan) play(w *world) {
 	if w.rand.IntN(3) == 0 {
 		workloads = append(workloads, history.Expiring)
 	}
+	if p.strongerReads {
+		workloads = append(workloads, history.MixedLevels())
+	}
 	for i := range workloads {
 		workloads[i].Prefix = []string{"k:", "o:"}[w.rand.IntN(2)]
 	}
+	workloads = append(workloads, p.keyspaceWorkloads()...)
 	s.load = (&load{w: w, size: p.valueSize, amend: s.amend}).start(w.machines, 200*time.Millisecond, workloads)
 	failovers := w.startFailovers()
 	defer s.requireNoObjections()
@@ -204,6 +216,7 @@ func (p plan) play(w *world) {
 
 // flushAll requires that no item returns after flush_all, whatever happens in one more episode.
 func (s *story) flushAll(keys []string) {
+	keys = slices.DeleteFunc(keys, func(key string) bool { return s.keyspaceOf(key).FlushAll != "" })
 	s.flush("flush_all")
 	s.awaitReplication()
 	s.episode(false)
@@ -213,6 +226,7 @@ func (s *story) flushAll(keys []string) {
 func (s *story) episode(floods bool) {
 	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, false
 	s.hung = 0
+	s.kills = 0
 	s.apart, s.down = make(map[[2]string]int64), make(map[string]int64)
 	for _, m := range s.machines {
 		s.useCarts(m, history.Get) // fills the hot caches
@@ -299,6 +313,7 @@ func (s *story) restartInTurn() {
 // kill is world.kill, and begins outages.
 func (s *story) kill(machines ...*machine) {
 	s.judge.outages.strike(machines...)
+	s.kills += len(machines)
 	s.world.kill(machines...)
 }
 
@@ -326,7 +341,7 @@ func (s *story) any() *machine {
 // nil, is a controller that has just taken one of its steps.
 func (s *story) operate() (aim *machine) {
 	at := s.any()
-	if at == nil {
+	if at == nil || s.plan.advice != "" { // a recommended cluster stays as the manual has it
 		return nil
 	}
 	choice := s.rand.IntN(6)
@@ -500,7 +515,7 @@ func (s *story) mayEnd(m *machine) bool {
 	now := s.load.now()
 	if s.durable {
 		unsaved := window{cmp.Or(s.hung, now) - int64(history.ReplicationDelay), now}
-		s.risks = append(s.risks, risk{window: unsaved, journaled: true})
+		s.risks = append(s.risks, risk{window: unsaved, acksHold: true})
 		return true
 	}
 	if s.memoryLost || s.mayHaveLastCopy(m) {

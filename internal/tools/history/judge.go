@@ -66,7 +66,7 @@ func (t *Trial) Judge() []Finding {
 	}
 	mixed := t.Workload.Name == MixedLevelsName
 	if mixed {
-		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.Losses}))
+		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.Losses, rules.MayLose}))
 		// All other reads keep the order of their connection.
 		h = slices.DeleteFunc(slices.Clone(h), func(e Event) bool { return e.Op.Read.Level == "eventual" })
 	}

@@ -65,10 +65,11 @@ func MixedLevels() Workload {
 
 // ReadRules are the rules of [ReadsAsAsked].
 type ReadRules struct {
-	Level  string        // of the keyspace
-	Slack  time.Duration // is added to MaxStaleness
-	Lossy  bool          // as in [Rules]
-	Losses []Loss
+	Level   string        // of the keyspace
+	Slack   time.Duration // is added to MaxStaleness
+	Lossy   bool          // as in [Rules]
+	Losses  []Loss
+	MayLose func(Event) bool // as in [Rules]
 }
 
 // fresh reports whether a read must return the newest version.
@@ -81,7 +82,8 @@ func (r *ReadRules) fresh(o ReadOptions) bool {
 // mayLose reports whether the version of e may be lost with a killed controller: with any of them,
 // as commands are forwarded.
 func (r *ReadRules) mayLose(e *Event) bool {
-	return Leaderless(r.Level) && slices.ContainsFunc(r.Losses, func(l Loss) bool { return l.affects(e) })
+	named := r.MayLose != nil && r.MayLose(*e)
+	return Leaderless(r.Level) && (named || slices.ContainsFunc(r.Losses, func(l Loss) bool { return l.affects(e) }))
 }
 
 // ReadsAsAsked returns an error for a read that returns less than its options demand:
