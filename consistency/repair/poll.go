@@ -73,9 +73,12 @@ func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]b
 	for i, v := range ids {
 		behind[i] = f.progress.Behind(position, attune.Key{Hash: v.Hash}, v.Stored)
 	}
+	importing := f.replica.Transfer.Importing() // likewise
 	response := make([]byte, len(ids))
 	for i, vote := range f.replica.Values.Votes(ctx, ids) {
-		if vote == values.VoteSuperseded && behind[i] {
+		awaitsChange := vote == values.VoteSuperseded && behind[i]
+		awaitsValue := vote == values.VoteMissing && importing
+		if awaitsChange || awaitsValue {
 			vote = values.VoteUnknown
 		}
 		response[i] = byte(vote)

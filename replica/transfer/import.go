@@ -28,6 +28,8 @@ func (t *Transfer) Import(ctx context.Context, rd io.Reader) (n int64, err error
 
 // ImportReporting is Import that reports, after each batch, how many of its records the index names, and how many were kept.
 func (t *Transfer) ImportReporting(ctx context.Context, rd io.Reader, report func(named, kept int64)) (n int64, err error) {
+	t.imports.Add(1)
+	defer t.imports.Add(-1)
 	keep := func(ctx context.Context, recs []values.Content) (int64, error) {
 		kept, err := t.values.RestoreAll(ctx, recs)
 		report(int64(len(recs)), kept)
@@ -37,6 +39,9 @@ func (t *Transfer) ImportReporting(ctx context.Context, rd io.Reader, report fun
 	err = in.run()
 	return in.n, err
 }
+
+// Importing reports whether an Import is in progress. Its stream may hold values that their sender has lost since.
+func (t *Transfer) Importing() bool { return t.imports.Load() > 0 }
 
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.

@@ -35,6 +35,7 @@ type Transfer struct {
 
 	snapshotOpen atomic.Bool          // an IndexSnapshot is open
 	save         atomic.Pointer[Save] // the open Save, or nil
+	imports      atomic.Int64         // calls of ImportReporting in progress
 }
 
 // Init prepares the zero Transfer.
