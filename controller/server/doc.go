@@ -5,7 +5,7 @@
 // A [Server] does the I/O of connections:
 //
 //	server.go      Server, and the drain
-//	listen.go      client addresses; accept.go: new connections, and their limits
+//	listen.go      client addresses; accept.go: new connections; conn_limit.go: their limit
 //	loop_*.go      the I/O of many sessions on one goroutine (epoll); turn_linux.go: its batched system calls
 //	conn.go        the I/O of one session on a goroutine of its own, where there are no event loops
 //	pause*.go      which input has waited while the process was stopped
