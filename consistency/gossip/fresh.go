@@ -45,6 +45,8 @@ type freshRead struct {
 // turnout counts the members of a round, including this one.
 type turnout struct {
 	members, alive, responded int
+	// unseen counts further members, which this one has not met since its start. They may accept writes beyond a partition.
+	unseen int
 	// strangers counts the live members that rejected the request and have never sent a digest. While a shard moves,
 	// its members include replicas that are not open yet, or were closed before this one opened.
 	strangers int
@@ -56,12 +58,12 @@ func NewFreshness(e *Engine) *Freshness { return &Freshness{e: e} }
 
 // Latest waits for all changes that any member had at the time of the call.
 func (f *Freshness) Latest(c *attune.Call) bool {
-	return f.await(freshRead{c, func(t turnout) int { return t.members }})
+	return f.await(freshRead{c, func(t turnout) int { return t.members + t.unseen }})
 }
 
 // Recent waits for the changes of the members that respond. Together with this one, they must form a quorum.
 func (f *Freshness) Recent(c *attune.Call) bool {
-	return f.await(freshRead{c, func(t turnout) int { return t.members/2 + 1 }})
+	return f.await(freshRead{c, func(t turnout) int { return (t.members+t.unseen)/2 + 1 }})
 }
 
 // Sync waits for all changes that any running member had at the time of the call.
@@ -141,8 +143,9 @@ func (f *Freshness) round() (t turnout, err error) {
 		vector   []byte // empty after an error
 		stranger bool
 	}
+	unseen := int(f.e.size.unseen.Load())
 	others, responses := f.e.core.Status().Peers, make(chan response)
-	t = turnout{members: len(others) + 1, alive: 1, responded: 1, peers: make(map[string]bool)}
+	t = turnout{members: len(others) + 1, alive: 1, responded: 1, unseen: unseen, peers: make(map[string]bool)}
 	asked := 0
 	for _, p := range others {
 		t.peers[p.Name] = false

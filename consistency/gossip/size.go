@@ -29,6 +29,8 @@ type clusterSize struct {
 	left    map[string]bool // the names of members that have left, which membership gossip forgets after a day
 	current atomic.Int64    // what sizeFile should contain
 	counted atomic.Int64    // the last result of count
+	seenAll bool            // gossip has listed all members at some time since the start
+	unseen  atomic.Int64    // how many members it does not list, until seenAll
 	saved   int64           // the content of sizeFile
 	failing bool            // the last write of sizeFile has failed
 }
@@ -64,6 +66,10 @@ func (s *clusterSize) count(all []cluster.Member, stopped []collect.Stopped, has
 	s.current.Store(int64(max(listed, s.former-len(s.left))))
 	size := max(listed, expected-len(s.left))
 	s.counted.Store(int64(size))
+	if !s.seenAll {
+		s.unseen.Store(int64(size - listed))
+		s.seenAll = size == listed
+	}
 	return size
 }
 
