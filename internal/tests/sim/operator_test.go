@@ -275,8 +275,8 @@ func (w *world) stat(m *machine, name string) int {
 	return n
 }
 
-// awaitReplication waits until all controllers see each other, and then until each has had all changes of its peers.
-func (w *world) awaitReplication() {
+// awaitMembers waits until each controller lists all others as ready.
+func (w *world) awaitMembers() {
 	w.await("all controllers see each other", func() error {
 		for _, m := range w.machines {
 			stats := w.stats(m)
@@ -288,6 +288,11 @@ func (w *world) awaitReplication() {
 		}
 		return nil
 	})
+}
+
+// awaitReplication waits until all controllers see each other, and then until each has had all changes of its peers.
+func (w *world) awaitReplication() {
+	w.awaitMembers()
 	time.Sleep(history.ReplicationDelay)
 	for _, m := range w.machines { // after a flood, that takes a reconciliation
 		w.await("a controller has caught up", func() error {

@@ -269,6 +269,8 @@ func (s *story) episode(floods bool) {
 	}
 	if s.gossips() && (!s.durable || s.tombstoneMaxAge != 0) {
 		s.awaitReplication() // else a kill or an expulsion in the next episode may take writes of this one along
+	} else if s.gossips() {
+		s.awaitMembers() // both sides of a partition are healthy, and own all keys, until they have met
 	}
 	if s.serversEach > 0 {
 		s.awaitFilled()
