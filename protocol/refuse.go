@@ -6,6 +6,9 @@ import "github.com/attunekv/attune"
 // line end.
 func (r *Request) RejectHint(why string) { r.setReply("CLIENT_ERROR " + why) }
 
+// RejectText turns a text or meta command into a Reply with SERVER_ERROR and why, which must have no line end.
+func (r *Request) RejectText(why error) { r.setReply("SERVER_ERROR " + why.Error()) }
+
 // RejectDelay rejects a delayed flush_all that would cover only some prefixes.
 func (r *Request) RejectDelay() {
 	if r.dialect == binary {

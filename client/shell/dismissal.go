@@ -29,7 +29,7 @@ func (sh *shell) explainLoss(err error) error {
 	})
 	switch {
 	case why != "":
-		return fmt.Errorf("%w; it turns clients away: SERVER_ERROR %s", err, clean(why))
+		return fmt.Errorf("the controller turns clients away: SERVER_ERROR %s\n%w", clean(why), err)
 	case errors.Is(askErr, client.ErrUnreachable):
 		return fmt.Errorf("%w; it is stopping or down", err)
 	}

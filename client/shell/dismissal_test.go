@@ -18,7 +18,7 @@ func TestShellSaysWhyItIsTurnedAway(t *testing.T) {
 		return "close"
 	})
 	for _, command := range []string{"get|k", "mg|k|v", "md|k", "ttl|k", "version"} {
-		story(t, server.Addr, []step{{command, ExitError, "", "it turns clients away: SERVER_ERROR no quorum\n"}})
+		story(t, server.Addr, []step{{command, ExitError, "", "the controller turns clients away: SERVER_ERROR no quorum\n"}})
 	}
 	server.Stop()
 	err := newShell(t.Context(), Options{}).explainLoss(&client.LostError{Controller: server.Addr, Err: io.EOF})

@@ -30,7 +30,7 @@ func (s *session) run() want {
 			s.prefetch()
 		}
 		r := &s.work.batch[s.next]
-		if s.owesError && s.confirmsEarlierWrites(r) {
+		if s.owesError && s.wouldHideError(r) {
 			return wantClose
 		}
 		if r.First {

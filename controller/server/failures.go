@@ -1,6 +1,8 @@
 package server
 
 import (
+	"slices"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/failure"
@@ -90,9 +92,36 @@ func (s *session) applyFailureRule(r *protocol.Request, res *attune.Result) {
 	}
 }
 
-// confirmsEarlierWrites reports whether a command, such as mn, gets a response that cannot be replaced by an error.
-// A command that the parser answers confirms nothing: most of these get an error of their own.
-func (s *session) confirmsEarlierWrites(r *protocol.Request) bool {
+// rejectForEarlierWrite gives the error that the session owes to the first command of a new batch that awaits a reply, if
+// that must not be executed without its result. Its client would hold a lock unawares, or count twice.
+func (s *session) rejectForEarlierWrite() {
+	i := slices.IndexFunc(s.work.batch[:s.n], func(r protocol.Request) bool { return !r.NoReply() })
+	if i < 0 {
+		return
+	}
+	if r := &s.work.batch[i]; r.Kind == protocol.Op && !isRepeatable(&r.Op) {
+		s.tally.op(r, &attune.Result{Status: attune.Failed, Err: failure.EarlierWrite})
+		r.RejectText(failure.EarlierWrite)
+		s.owesError = false
+	}
+}
+
+// isRepeatable reports whether a client that gets an error for an op can send it again without harm.
+func isRepeatable(op *attune.Op) bool {
+	switch op.Verb {
+	case attune.Get:
+		return !op.Mode.Has(attune.Vivify)
+	case attune.Set, attune.Replace:
+		return !op.Mode.Has(attune.IfCAS)
+	case attune.Delete, attune.Touch, attune.Flush:
+		return true
+	}
+	return false
+}
+
+// wouldHideError reports whether a command, such as mn, gets a response that suggests success, and has no place for the
+// error that the session owes. Those that the parser answers do not count, as most get an error of their own.
+func (s *session) wouldHideError(r *protocol.Request) bool {
 	switch r.Kind {
 	case protocol.Op, protocol.Reply:
 		return false

@@ -98,7 +98,10 @@ func TestFailedNoReplyIsReportedOnce(t *testing.T) {
 		"get k k\r\n":                          told,
 		"gat 0 k k\r\n":                        told,
 		"delete k noreply\r\nmg k\r\nmg k\r\n": told + "EN\r\n",
-		"incr k 1\r\nincr k 1\r\n":             told + "3\r\n",
+		"incr k 1\r\nincr k 1\r\n":             told + "2\r\n",
+		"delete k\r\nmg k\r\n":                 told + "EN\r\n",
+		"add l 0 0 1\r\nv\r\nmg l\r\n":         told + "EN\r\n",
+		"mg l N30\r\nmg l\r\n":                 told + "EN\r\n",
 		"mg k k q\r\nmg k\r\n":                 "HD kk\r\n" + told,
 		"nonsense\r\nmg k\r\n":                 "ERROR\r\n" + told,
 

@@ -255,6 +255,9 @@ func (s *session) advance(now time.Time) want {
 		if since := s.outage.since.Load(); since != nil {
 			s.dismissForOutage(now.Sub(*since))
 		}
+		if s.owesError {
+			s.rejectForEarlierWrite()
+		}
 		if !s.enterWrites() {
 			return wantAnswer
 		}

@@ -98,8 +98,8 @@ type Value struct {
 // Values holds the values that were fetched for the ops of one request.
 type Values map[attune.KeyHash]Value
 
-// failure returns the error with which the fetch of an item's value has failed, or else nil.
-func (v Values) failure(key attune.Key, it *attune.Item) error {
+// fetchError returns the error with which the fetch of an item's value has failed, or else nil.
+func (v Values) fetchError(key attune.Key, it *attune.Item) error {
 	if f := v[key.Hash]; f.Stored == it.Stored {
 		return f.Err
 	}
@@ -115,7 +115,7 @@ func (d *Decider) Missing(ops []attune.Op, fetched Values) (missing []Wanted) {
 			continue
 		}
 		it, from := d.current(op.Key, false)
-		if !it.Live(d.batch.now) || fetched.failure(op.Key, &it) != nil {
+		if !it.Live(d.batch.now) || fetched.fetchError(op.Key, &it) != nil {
 			continue
 		}
 		if _, ok := d.value(fetched, op.Key, &it, from); !ok {
@@ -128,7 +128,7 @@ func (d *Decider) Missing(ops []attune.Op, fetched Values) (missing []Wanted) {
 
 // whyNoValue returns the error of an op that lacks the value of an item.
 func whyNoValue(fetched Values, key attune.Key, it *attune.Item) error {
-	if err := fetched.failure(key, it); err != nil {
+	if err := fetched.fetchError(key, it); err != nil {
 		return fmt.Errorf("%w: %w", failure.NoValue, err)
 	}
 	return replica.ErrBusy // an earlier op of the request has changed the item, which Missing did not foresee
