@@ -222,7 +222,8 @@ func throughNginx(s *site) cache {
 // throughHAProxy uses gomemcache, which does not fail over by itself.
 func throughHAProxy(s *site) cache {
 	front, conf := attunetest.FreeAddr(s.t), filepath.Join(s.t.TempDir(), "conf")
-	attunetest.WriteFile(s.t, conf, fmt.Appendf(nil, "%s    timeout check %v\n", s.documented("haproxy", front), s.timeout))
+	patientChecks := fmt.Sprintf("defaults\n    timeout check %v", s.timeout)
+	attunetest.WriteFile(s.t, conf, []byte(strings.Replace(s.documented("haproxy", front), "defaults", patientChecks, 1)))
 	launch(s.t, exec.Command("haproxy", "-db", "-f", conf))
 	c := memcache.New(front)
 	c.Timeout = s.timeout

@@ -28,7 +28,7 @@ func TestApplicationsWhenSomeKeysFail(t *testing.T) {
 			s.awaitFilled(s.Nodes...)
 			server.Kill()
 		}},
-		{name: "ordered", happen: func(s *site) { t.Cleanup(s.cutOff(s.Nodes[:2]...)) }},
+		{name: "ordered", happen: func(s *site) { s.cutOff(s.Nodes[:2]...) }},
 	} {
 		failing := (&application{prefix: "app-" + e.name}).sessions("regular", 5)
 		s.storeEverywhere(failing)
@@ -38,6 +38,15 @@ func TestApplicationsWhenSomeKeysFail(t *testing.T) {
 			working.Go(func() { a.workBeside(failing) })
 		}
 		working.Wait()
+	}
+	s.Nodes[0].Kill()
+	s.Nodes[1].Kill()
+	for _, a := range s.applications {
+		if a.name == "haproxy" || a.name == "nginx" {
+			attunetest.Eventually(t, a.name+" finds the last controller, which is not ready", func() bool {
+				return a.cache("get", a.key("regular", 0), "").status == replyOK
+			})
+		}
 	}
 }
 
@@ -78,6 +87,10 @@ func (a *application) workBeside(failing map[string]string) {
 		if a.has("multi") {
 			a.readMany(append(keysOf(failing), keysOf(regular)...))
 			othersWork("a multi-get with " + key)
+		}
+		if a.has("incr") { // unlike a set, it cannot be queued for a dead server
+			a.cache("incr", key, "")
+			othersWork("an incr of " + key)
 		}
 		if a.has("set") {
 			a.cache("set", key+"-new", sessionOf(key+"-new"))
