@@ -27,7 +27,7 @@ TEST = go test -vet=off -p $(AT_ONCE) -timeout 15m
 COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The packages whose tests start clusters of real processes, and all others but controller and the simulation.
 # The longest begin first, so that none of them is left at the end.
-PROCESSES = faults internal/tools/release cmd/attune docs/examples
+PROCESSES = internal/tests/faults internal/tools/release cmd/attune docs/examples
 SIMULATION = ./internal/tests/sim
 OTHERS = ./kvadapter $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
 # Those of OTHERS whose source matches a pattern.
@@ -92,7 +92,7 @@ scenarios: compile-sim
 # What race leaves out. protocol and clienthash compare with clients that make test does not install.
 no-race:
 	$(STATIC) $(TEST) -run '^$(NO_RACE)' ./controller $(call OTHERS_WITH,^func $(NO_RACE))
-	$(STATIC) $(TEST) -run '^TestBulk' ./faults
+	$(STATIC) $(TEST) -run '^TestBulk' ./internal/tests/faults
 	$(STATIC) $(TEST) -count 1 -skip '^$(NO_RACE)' ./protocol ./internal/clienthash
 	cd internal/tools/bench/peers && $(STATIC) $(TEST) ./...
 
@@ -148,7 +148,7 @@ faults-simulated: overlay
 	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/tests/sim
 
 faults-matrix:
-	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./faults/
+	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m -v ./internal/tests/faults/
 
 faults-verify:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
@@ -178,7 +178,7 @@ release:
 # The pictures of the web page and the shell in docs/img, of clusters under load: about five minutes,
 # with chromium. Without a browser the tests of the page skip.
 screenshots:
-	ATTUNE_SCREENSHOTS=$(CURDIR)/docs/img go test -count 1 -timeout 30m -v -run '^TestPage' ./faults/
+	ATTUNE_SCREENSHOTS=$(CURDIR)/docs/img go test -count 1 -timeout 30m -v -run '^TestPage' ./internal/tests/faults/
 
 bench:
 	go test -run '^$$' -bench . -benchmem ./...

@@ -90,7 +90,7 @@ func buildImages(t *testing.T) images {
 func attuneFiles(t *testing.T, version string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "attune")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-s -w -X main.version="+version, "-o", binary, "../cmd/attune")
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags", "-s -w -X main.version="+version, "-o", binary, "../../../cmd/attune")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build: %v\n%s", err, out)
@@ -121,10 +121,10 @@ func startFleet(t *testing.T, im images, i int, v script) *fleet {
 		version: im.versions[0],
 		next:    im.versions[1],
 		images:  im,
-		files:   []string{"-f", "../docker-compose.yml"},
+		files:   []string{"-f", "../../../docker-compose.yml"},
 	}
 	if v.data {
-		f.files = append(f.files, "-f", "../docker-compose.data.yml")
+		f.files = append(f.files, "-f", "../../../docker-compose.data.yml")
 	}
 	if v.patient {
 		f.files = append(f.files, "-f", "testdata/patient.yml")

@@ -176,7 +176,7 @@ func readText(t *testing.T, path string) string {
 
 // documented returns the configuration that docs/clients.md has for a proxy, with the addresses of the site.
 func (s *site) documented(proxy, front string) string {
-	block := regexp.MustCompile("(?s)```" + proxy + "\n(.*?)```").FindStringSubmatch(readText(s.t, "../docs/clients.md"))
+	block := regexp.MustCompile("(?s)```" + proxy + "\n(.*?)```").FindStringSubmatch(readText(s.t, "../../../docs/clients.md"))
 	if block == nil {
 		s.t.Fatal("docs/clients.md has no configuration of ", proxy)
 	}
@@ -292,7 +292,7 @@ func TestApplicationsHaveTheDocumentedSettings(t *testing.T) {
 		"Spy.java":           `(\.?set\w+\(\d+\))+`,
 	} {
 		settings := regexp.MustCompile(pattern).FindString(words("testdata/applications/" + name))
-		if settings == "" || !strings.Contains(words("../docs/clients.md"), settings) {
+		if settings == "" || !strings.Contains(words("../../../docs/clients.md"), settings) {
 			t.Errorf("docs/clients.md lacks the settings of %s: %q", name, settings)
 		}
 	}
