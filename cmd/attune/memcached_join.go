@@ -17,7 +17,7 @@ type hostLookup func(name string) ([]string, error)
 
 // joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
 // command line. The controllers differ only in their listen address or their host name.
-func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup) (err error) {
+func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) (err error) {
 	seeds := list(run["join"])
 	for i, seed := range seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
@@ -26,7 +26,9 @@ func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup) 
 	}
 	run["join"] = strings.Join(seeds, ",")
 	addr := listen[0]
-	if run["peer"] == "" || run["gossip"] == "" {
+	// The name, which the data directory records, follows from the address. So the first one stays if it can work.
+	gossipsOnLoopback := run["gossip"] == "" && onlyLoopback(lookup.ips(addr))
+	if gossipsOnLoopback && !joinsOnThisMachine(run, listen, lookup, machine) {
 		addr, err = reachableAddr(listen, seeds, lookup)
 		if err != nil {
 			return err
@@ -48,21 +50,52 @@ func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup) 
 	return nil
 }
 
+// joinsOnThisMachine reports whether a controller that gossips on loopback can form a cluster with its seeds.
+func joinsOnThisMachine(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) bool {
+	var own []netip.Addr
+	for _, addr := range listen {
+		own = append(own, lookup.ips(addr)...)
+	}
+	ofNeighbour := func(ip netip.Addr) bool { return slices.Contains(machine, ip) && !slices.Contains(own, ip) }
+	seeds := list(run["join"])
+	near := 0
+	for _, seed := range seeds {
+		host, _, _ := net.SplitHostPort(seed)
+		if ip := net.ParseIP(host); host == "localhost" || ip.IsLoopback() || ip.IsUnspecified() {
+			return true
+		}
+		// One such seed proves nothing, as Debian resolves the name of every machine to loopback there.
+		if ips := lookup.ips(seed); slices.ContainsFunc(ips, netip.Addr.IsLoopback) || slices.ContainsFunc(ips, ofNeighbour) {
+			near++
+		}
+	}
+	expect, _ := strconv.Atoi(run["expect"]) // it is validated later
+	return near == len(seeds) || (expect > 0 && near >= expect)
+}
+
+// machineIPs returns the addresses of this machine's interfaces, or none if they cannot be listed.
+func machineIPs() (all []netip.Addr) {
+	addrs, _ := net.InterfaceAddrs()
+	for _, addr := range addrs {
+		if prefix, err := netip.ParsePrefix(addr.String()); err == nil {
+			all = append(all, prefix.Addr())
+		}
+	}
+	return all
+}
+
 // reachableAddr returns the listen address on whose host the seeds can reach this controller. It prefers one that is a
 // seed itself. It takes no other host than those of -l, because the ports for peers give access to all data.
 func reachableAddr(listen, seeds []string, lookup hostLookup) (string, error) {
 	var seedIPs []netip.Addr
-	oneMachine := true
 	for _, seed := range seeds {
-		ips := lookup.ips(seed)
-		seedIPs = append(seedIPs, ips...)
-		oneMachine = oneMachine && onlyLoopback(ips)
+		seedIPs = append(seedIPs, lookup.ips(seed)...)
 	}
 	isSeed := func(ip netip.Addr) bool { return ip.IsUnspecified() || slices.Contains(seedIPs, ip) }
 	var reachable []string
 	for _, addr := range listen {
 		ips := lookup.ips(addr)
-		if onlyLoopback(ips) && !oneMachine {
+		if onlyLoopback(ips) {
 			continue
 		}
 		if slices.ContainsFunc(ips, isSeed) {

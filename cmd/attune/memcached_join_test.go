@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 )
@@ -8,6 +9,7 @@ import (
 func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
 	names := map[string][]string{"localhost": {"::1", "127.0.0.1"}, "debian": {"127.0.1.1"}, "a": {"10.0.0.1"}}
 	lookup := func(name string) ([]string, error) { return names[name], nil }
+	machine := []netip.Addr{netip.MustParseAddr("10.0.0.1")}
 	const refused = ""
 	for _, c := range []struct{ listen, join, host string }{
 		{"127.0.0.1:1", "10.0.0.1,10.0.0.2", refused},
@@ -15,12 +17,17 @@ func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
 		{"debian:1", "debian,unknown", refused},
 		{"127.0.0.1:1,10.0.0.1:1", "10.0.0.1,10.0.0.2", "10.0.0.1"},
 		{"localhost:1,tls:10.0.0.4:1", "10.0.0.1,10.0.0.2", "10.0.0.4"},
-		{"192.0.2.1:1,10.0.0.1:1", "a,unknown", "10.0.0.1"},
+		{"127.0.0.1:1,192.0.2.1:1,10.0.0.1:1", "a,unknown", "10.0.0.1"},
+		{"127.0.0.1:1,10.0.0.1:1", "a", "10.0.0.1"},
+		{"192.0.2.1:1,10.0.0.1:1", "a,unknown", "192.0.2.1"},
+		{"127.0.0.2:1,127.0.0.1:1", "127.0.0.1,127.0.0.3", "127.0.0.2"},
+		{"127.0.0.1:1", "127.0.0.1,127.0.0.2,unknown", "127.0.0.1"},
+		{"127.0.0.2:1", "a", "127.0.0.2"},
 		{"debian:1,a:1", "debian,unknown", "a"},
 		{"127.0.0.2:1", "127.0.0.1,127.0.0.2", "127.0.0.2"},
 	} {
 		run := map[string]string{"join": c.join}
-		err := joinAsMemcached(run, list(c.listen), lookup)
+		err := joinAsMemcached(run, list(c.listen), lookup, machine)
 		if c.host == refused {
 			if err == nil || !strings.HasPrefix(err.Error(), "-l ") {
 				t.Errorf("%+v: %v, %v", c, run, err)
@@ -30,8 +37,16 @@ func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
 		}
 	}
 
+	for _, first := range []string{"10.1.0.1", "127.0.0.1"} {
+		run := map[string]string{"join": "10.0.0.1", "gossip": "10.0.0.1:7946"}
+		err := joinAsMemcached(run, []string{first + ":1", "10.0.0.1:1"}, lookup, machine)
+		if err != nil || run["name"] != first+"-1" || run["peer"] != first+":7400" {
+			t.Errorf("with its own address for gossip: %v, %v", run, err)
+		}
+	}
+
 	run := map[string]string{"join": "a", "peer": "a:2", "gossip": "a:3"}
-	if err := joinAsMemcached(run, []string{"127.0.0.1:1"}, lookup); err != nil || run["gossip"] != "a:3" {
+	if err := joinAsMemcached(run, []string{"127.0.0.1:1"}, lookup, machine); err != nil || run["gossip"] != "a:3" {
 		t.Errorf("with its own addresses for peers: %v, %v", run, err)
 	}
 }
