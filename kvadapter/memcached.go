@@ -50,9 +50,9 @@ const (
 type memcached struct {
 	lists[*memcachedFleet]
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
-	spill    *spill.File  // may be nil
-	dial     dialFunc     // may be nil
-	files    *serverFiles // may be nil
+	spill    *spill.File // may be nil
+	dial     dialFunc    // may be nil
+	files    *filePool   // may be nil
 }
 
 // memcachedFleet is the servers of a URL. It is immutable.
@@ -296,7 +296,7 @@ func (m *memcached) Stats() []Stat {
 			Stat{"timeouts", s.timedOut.Load()},
 			Stat{"retries", s.retries.Load()},
 			Stat{"dials", s.dials.Load()},
-			Stat{"busy", int64(len(*s.busy.Load()) + len(s.pipe.turn))},
+			Stat{"busy", int64(len(s.busy) + len(s.pipe.turn))},
 		)...)
 	}
 	return out

@@ -1,110 +1,220 @@
 package kvadapter
 
 import (
-	"math"
-	"strings"
+	"context"
 	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/attunekv/attune/internal/limits"
 )
 
 // This file keeps the connections to memcached servers within their part of the open files.
 
 const (
-	// fixedConns are the connections of a server for small writes, for statistics, and for a listing.
-	fixedConns = 3
-	// LeastServerFiles is the number of open files that a cache server may take, however few there are.
-	LeastServerFiles = fixedConns + 1
-	// callsFirst is the number of connections that calls get before an event loop gets any. A loop can leave its gets to
-	// calls, but a call has no other path.
-	callsFirst = 4
+	// loanIdle is how long a server keeps borrowed files that it does not use, while others lack some.
+	loanIdle = time.Second
+	// rebalanceEvery limits how often a shortage makes the pool look at all servers.
+	rebalanceEvery = 10 * time.Millisecond
 )
 
 // ServerFiles makes the memcached servers of all backends that are opened with this one Option share n open files.
-// Each server gets at least [LeastServerFiles].
-func ServerFiles(n int) Option {
-	files := &serverFiles{total: n, servers: make(map[*memcachedServer]bool)}
+// Each server gets a few, however small n is. loops is the number of event loops that have a [LoopReader].
+func ServerFiles(n, loops int) Option {
+	files := &filePool{total: n, loops: loops, servers: make(map[*memcachedServer]bool)}
 	return func(o *options) { o.files = files }
 }
 
-// ListedServers returns how many memcached servers, and how many Valkey servers, a URL lists.
-func ListedServers(spec string) (memcached, valkey int) {
-	scheme, rest, found := strings.Cut(strings.TrimSpace(spec), "://")
-	u, err := parseServers(rest)
-	if !found || err != nil || scheme == "pebble" {
-		return 0, 0
-	}
-	addrs := make(map[string]bool)
-	for addr := range strings.SplitSeq(u.Host+u.Path, ",") {
-		addrs[addr] = true
-	}
-	if strings.HasPrefix(scheme, "memcached") {
-		return len(addrs), 0
-	}
-	return 0, len(addrs)
+// filePool lends open files to the servers that have concurrent calls. No call depends on a loan, so a server that hangs
+// with all of them stops no other. A nil filePool sets no limit.
+type filePool struct {
+	total, loops int
+
+	mu         sync.Mutex // guards the fields below
+	servers    map[*memcachedServer]bool
+	common     int // the files for lending
+	lent       int
+	share      int64 // the most that one server may borrow
+	rebalanced time.Time
 }
 
-// serverFiles divides open files equally among the servers in use. From a common pool, a server that hangs would take
-// the files of the others. A nil serverFiles sets no limit.
-type serverFiles struct {
-	total int
-
-	mu      sync.Mutex
-	servers map[*memcachedServer]bool // guarded by mu
+// callFiles are the files for the calls of one server. It keeps a loan between calls, so that the connection is reused.
+type callFiles struct {
+	readTurn  chan struct{} // capacity 1: held while a read uses the server's own file
+	idleLoans chan struct{} // a token for each borrowed file that no call uses
+	borrowed  atomic.Int64  // changes under filePool.mu
+	keepUntil atomic.Int64  // when the loans count as unused, in nanoseconds since the server was created
 }
 
-// add gives a share to those servers that have none, unless they are closed already.
-func (f *serverFiles) add(servers []*memcachedServer) {
-	if f == nil {
+// fileKind tells which file a call uses.
+type fileKind int
+
+const (
+	uncountedFile fileKind = iota // there is no filePool
+	readFile                      // the server's own for reads
+	sideFile                      // that of sideConn, for a write that gets no loan
+	borrowedFile
+)
+
+// add counts the servers, unless they are closed already.
+func (p *filePool) add(servers []*memcachedServer) {
+	if p == nil {
 		return
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, s := range servers {
 		if !s.retired.Load() {
-			f.servers[s] = true
+			p.servers[s] = true
 		}
 	}
-	f.divideLocked()
+	p.divideLocked()
 }
 
-// remove gives the share of a closed server to the others.
-func (f *serverFiles) remove(s *memcachedServer) {
-	if f == nil {
+// remove gives the files of a closed server to the others.
+func (p *filePool) remove(s *memcachedServer) {
+	if p == nil {
 		return
 	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.servers, s)
-	f.divideLocked()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.servers, s)
+	p.recallLocked(s, 0)
+	p.divideLocked()
 }
 
-func (f *serverFiles) divideLocked() {
-	for s := range f.servers {
-		s.setShare(f.total / len(f.servers))
+func (p *filePool) divideLocked() {
+	var loops int
+	loops, p.common = limits.DivideServerFiles(p.total, len(p.servers), p.loops)
+	for s := range p.servers {
+		s.loops.setLimit(loops)
+	}
+	p.rebalanceLocked()
+}
+
+// rebalanceLocked recalls the loans of idle servers, and gives the busy ones equal shares.
+func (p *filePool) rebalanceLocked() {
+	p.rebalanced = time.Now()
+	busy := 0
+	for s := range p.servers {
+		if int64(p.rebalanced.Sub(s.created)) < s.calls.keepUntil.Load() {
+			busy++
+		} else {
+			p.recallLocked(s, 0)
+		}
+	}
+	busy = max(busy, 1)
+	p.share = int64((p.common + busy - 1) / busy)
+	for s := range p.servers {
+		p.recallLocked(s, p.share)
 	}
 }
 
-// unlimitedFiles is the share of a server without serverFiles.
-const unlimitedFiles = math.MaxInt32
-
-// setShare divides the open files of a server between calls and event loops, and closes the connections beyond that.
-func (s *memcachedServer) setShare(files int) {
-	free := max(files, LeastServerFiles) - fixedConns
-	calls := min(max(free/3, callsFirst), free, s.options.maxIdle)
-	if old := s.busy.Load(); old == nil || cap(*old) != calls {
-		tokens := make(chan struct{}, calls)
-		s.busy.Store(&tokens)
+// recallLocked takes back the idle loans of a server beyond keep.
+func (p *filePool) recallLocked(s *memcachedServer, keep int64) {
+	for s.calls.borrowed.Load() > keep {
+		select {
+		case <-s.calls.idleLoans:
+			p.repayLocked(s)
+		default:
+			return
+		}
 	}
-	s.closeSurplus()
-	s.loops.setLimit(free - calls)
 }
 
-// hasSurplus reports whether calls have more connections than they may use at once.
-func (s *memcachedServer) hasSurplus() bool { return s.slots.open.Load() > int64(cap(*s.busy.Load())) }
-
-// closeSurplus closes the idle connections of calls if there are too many.
-func (s *memcachedServer) closeSurplus() {
+func (p *filePool) repayLocked(s *memcachedServer) {
+	s.calls.borrowed.Add(-1)
 	if s.hasSurplus() {
 		_ = s.client.Close()
 		s.large.closeIdle()
 	}
+	p.lent--
 }
+
+// borrow reports whether the server gets a further file. The caller must pass that to release.
+func (p *filePool) borrow(s *memcachedServer) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.calls.borrowed.Load() >= int64(s.options.maxIdle) {
+		return false
+	}
+	available := func() bool { return p.lent < p.common && s.calls.borrowed.Load() < p.share }
+	if !available() && time.Since(p.rebalanced) >= rebalanceEvery {
+		p.rebalanceLocked()
+	}
+	if !available() {
+		return false
+	}
+	p.lent++
+	s.calls.borrowed.Add(1)
+	return true
+}
+
+// acquire takes a file for a call: own, which is readFile or sideFile, or a borrowed one.
+func (p *filePool) acquire(ctx context.Context, s *memcachedServer, own fileKind) (fileKind, error) {
+	if p == nil {
+		return uncountedFile, nil
+	}
+	turn := s.side.turn
+	if own == readFile {
+		turn = s.calls.readTurn
+		select {
+		case turn <- struct{}{}:
+			return own, nil
+		default:
+		}
+	}
+	s.calls.keepUntil.Store(int64(time.Since(s.created) + loanIdle))
+	select {
+	case <-s.calls.idleLoans:
+		return borrowedFile, nil
+	default:
+	}
+	if p.borrow(s) {
+		return borrowedFile, nil
+	}
+	file := own
+	select {
+	case turn <- struct{}{}:
+	case <-s.calls.idleLoans:
+		file = borrowedFile
+	case <-ctx.Done():
+		return 0, context.Cause(ctx)
+	case <-time.After(s.timeout):
+		return 0, s.allBusy()
+	}
+	if p.borrow(s) { // files may have come free for the calls that still wait
+		p.release(s, borrowedFile)
+	}
+	return file, nil
+}
+
+// release returns the file of a call.
+func (p *filePool) release(s *memcachedServer, file fileKind) {
+	switch file {
+	case uncountedFile:
+	case readFile:
+		<-s.calls.readTurn
+	case sideFile:
+		<-s.side.turn
+	case borrowedFile:
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if s.retired.Load() || s.calls.borrowed.Load() > p.share {
+			p.repayLocked(s)
+		} else {
+			s.calls.idleLoans <- struct{}{}
+		}
+	}
+}
+
+// callLimit returns how many connections the calls of the server may have now.
+func (s *memcachedServer) callLimit() int {
+	if s.files == nil {
+		return s.options.maxIdle
+	}
+	return min(1+int(s.calls.borrowed.Load()), s.options.maxIdle)
+}
+
+// hasSurplus reports whether calls have more connections than they may use at once.
+func (s *memcachedServer) hasSurplus() bool { return s.slots.open.Load() > int64(s.callLimit()) }

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
 )
@@ -20,7 +21,7 @@ func openSharing(t *testing.T, files kvadapter.Option, addr string) kvadapter.Ba
 
 func TestCallsStayWithinTheirServersShare(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openSharing(t, kvadapter.ServerFiles(0), addr)
+	b := openSharing(t, kvadapter.ServerFiles(0, 0), addr)
 	large := mrec(1, strings.Repeat("v", kvadapter.Large))
 	var calls sync.WaitGroup
 	for range 100 {
@@ -31,15 +32,49 @@ func TestCallsStayWithinTheirServersShare(t *testing.T) {
 		})
 	}
 	calls.Wait()
-	if dials := mstat(t, b, "server_0_dials"); dials > kvadapter.LeastServerFiles {
+	if dials := mstat(t, b, "server_0_dials"); dials > limits.FilesPerServer {
 		t.Errorf("%d connections", dials)
 	}
+}
+
+// Calls to a paused server stay in flight, so that they can be counted.
+func TestBusyServersBorrowFilesAndReadsKeepTheirOwn(t *testing.T) {
+	t.Parallel()
+	const servers, common = 6, 10
+	files := kvadapter.ServerFiles(servers*limits.FilesPerServer+common, 2)
+	first, second := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
+	a, b := openSharing(t, files, first.Addr), openSharing(t, files, second.Addr)
+	openSharing(t, files, "/unused/a,/unused/b,/unused/c,/unused/d")
+	large := mrec(1, strings.Repeat("v", kvadapter.Large))
+	mustPut(t, a, "small", mrec(1, "v"))
+	var calls sync.WaitGroup
+	put := func(to kvadapter.Backend) { calls.Go(func() { mustPut(t, to, "k", large) }) }
+
+	first.Pause()
+	for range 100 {
+		put(a)
+	}
+	attunetest.Eventually(t, "writes have all common files", func() bool { return mstat(t, a, "server_0_busy") == common+1 })
+	calls.Go(func() { mustGet(t, a, "small", mrec(1, "v")) })
+	attunetest.Eventually(t, "a read passes the writes that wait", func() bool { return mstat(t, a, "server_0_busy") == common+2 })
+	mustPut(t, b, "k", large)
+	mustGet(t, b, "k", large)
+	first.Resume()
+	calls.Wait()
+
+	second.Pause()
+	attunetest.Eventually(t, "the files go to the server that is busy now", func() bool {
+		put(b)
+		return mstat(t, b, "server_0_busy") == common+1
+	})
+	second.Resume()
+	calls.Wait()
 }
 
 func TestLoopsYieldTheirFilesToFurtherServers(t *testing.T) {
 	t.Parallel()
 	_, addr := startMemcached(t)
-	files := kvadapter.ServerFiles(16) // enough for one loop at each of two servers
+	files := kvadapter.ServerFiles(16, 2) // enough for one loop at each of two servers
 	b := openSharing(t, files, addr)
 	other := openSharing(t, files, "/unused/a").(kvadapter.Fleet)
 	first, second := newTestLoop(t, addr), newTestLoop(t, addr)

@@ -17,16 +17,21 @@ import (
 // slice. For values of Large or more that costs up to a tenth of the CPU time, so they have connections of their own.
 // These also read many keys in one round trip, where gomemcache needs one for each line.
 
-// callLarge is call for an exchange on such a connection.
-func (s *memcachedServer) callLarge(ctx context.Context, exchange func(*ownConn) error) error {
-	return s.call(ctx, func() error { return s.large.use(context.Background(), exchange) })
+// callLarge is callOn for an exchange on such a connection.
+func (s *memcachedServer) callLarge(ctx context.Context, own fileKind, exchange func(*ownConn) error) error {
+	return s.callOn(ctx, own, func(file fileKind) error {
+		if file == sideFile {
+			return s.side.use(context.Background(), exchange)
+		}
+		return s.large.use(context.Background(), exchange)
+	})
 }
 
 // putLarge stores a record.
 func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
 	s.puts.Add(1)
 	set := &memcachedWrite{command: memcachedSet, conditional: w.only != condition{}}
-	err := s.callLarge(ctx, func(c *ownConn) error {
+	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
 		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w)
 		if _, err := c.writeParts(c.request, w.Record.Value, []byte(lineEnd)); err != nil {
 			return err
@@ -61,7 +66,7 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 	}
 	var failed error
 	for len(idx) > 0 && failed == nil {
-		failed = s.callLarge(ctx, batch)
+		failed = s.callLarge(ctx, readFile, batch)
 	}
 	for _, i := range idx {
 		recs[i], errs[i] = Record{}, failed

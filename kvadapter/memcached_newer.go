@@ -47,7 +47,7 @@ func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string,
 func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch []int, writes []Write, errs []error) (changed []int) {
 	conditional := slices.Clone(writes)
 	var due []int
-	err := s.callLarge(ctx, func(c *ownConn) error {
+	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
 		due = nil
 		if err := c.sendGets(names, batch, 1); err != nil {
 			return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"strings"
@@ -29,9 +30,10 @@ type memcachedServer struct {
 	loops   loopSockets      // for the small records that event loops read
 	// busy has a token for each call in flight, except those of pipe. Without a bound, a thousand
 	// sessions would dial a thousand connections, and close all but max_idle of them a moment
-	// later, again and again. setShare replaces the channel; a call returns its token to the one that it came from.
-	busy  atomic.Pointer[chan struct{}]
-	files *serverFiles // may be nil
+	// later, again and again.
+	busy  chan struct{}
+	files *filePool // may be nil
+	calls callFiles
 
 	slots connectionSlots
 	names memcachedNames
@@ -58,6 +60,8 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 		access:  access,
 		created: time.Now(),
 		timeout: timeout,
+		busy:    make(chan struct{}, maxIdle),
+		calls:   callFiles{readTurn: make(chan struct{}, 1), idleLoans: make(chan struct{}, maxIdle)},
 		side:    sideConn{turn: make(chan struct{}, 1)},
 		gauge:   memcachedGauge{turn: make(chan struct{}, 1)},
 	}
@@ -68,7 +72,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.pipe.open(s)
 	s.large = connPool{server: s, dial: s.dialLarge, buffer: 8 << 10} // most of a large value bypasses it
 	s.side.connPool = connPool{server: s, dial: s.dialAside, buffer: 16 << 10}
-	s.setShare(unlimitedFiles)
+	s.loops.setLimit(math.MaxInt32)
 	s.open(addr, s.ping)
 	return s
 }
@@ -97,24 +101,33 @@ func (a *memcachedAddr) Each(fn func(net.Addr) error) error { return fn(a) }
 // call runs op, a request that is safe to repeat. It converts the error to one that the
 // Backend interface specifies: nil, ErrNotFound, an error that wraps one of the sentinels, or the cause of ctx.
 func (s *memcachedServer) call(ctx context.Context, op func() error) error {
+	return s.callOn(ctx, readFile, func(fileKind) error { return op() })
+}
+
+// callOn is call with a choice of the file that op uses if it has no borrowed one.
+func (s *memcachedServer) callOn(ctx context.Context, own fileKind, op func(fileKind) error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if err := s.rejectIfDown(1); err != nil { // do not queue behind calls that hang
 		return err
 	}
-	busy := *s.busy.Load()
-	if err := s.acquire(ctx, busy); err != nil {
+	file, err := s.files.acquire(ctx, s, own)
+	if err != nil {
 		return err
 	}
-	defer s.release(busy)
+	defer s.files.release(s, file)
+	if err := s.acquire(ctx); err != nil {
+		return err
+	}
+	defer func() { <-s.busy }()
 	if err := s.rejectIfDown(1); err != nil { // it went down meanwhile
 		return err
 	}
 	start := time.Now()
 	s.lookUp(start)
-	err := op()
-	for tries := 0; time.Since(start) < s.timeout; err = op() {
+	err = op(file)
+	for tries := 0; time.Since(start) < s.timeout; err = op(file) {
 		switch {
 		case diedIdle(err):
 			s.retries.Add(1)
@@ -190,35 +203,32 @@ func (s *memcachedServer) close() {
 }
 
 // acquire takes a token of busy.
-func (s *memcachedServer) acquire(ctx context.Context, busy chan struct{}) error {
+func (s *memcachedServer) acquire(ctx context.Context) error {
 	select {
-	case busy <- struct{}{}:
+	case s.busy <- struct{}{}:
 		return nil
 	default:
 	}
 	timer := time.NewTimer(s.timeout)
 	defer timer.Stop()
 	select {
-	case busy <- struct{}{}:
+	case s.busy <- struct{}{}:
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case <-timer.C:
-		s.errors.Add(1)
-		limit := "max_idle"
-		if cap(busy) < s.options.maxIdle {
-			limit = "the limit of open files"
-		}
-		return s.unavailable(fmt.Sprintf("all %d connections busy for %v; raise %s if the server has time left", cap(busy), s.timeout, limit))
+		return s.allBusy()
 	}
 }
 
-// release returns a token of busy.
-func (s *memcachedServer) release(busy chan struct{}) {
-	if busy != *s.busy.Load() { // the share may have shrunk while the call had its connection
-		s.closeSurplus()
+// allBusy counts and explains a call that got no connection in time.
+func (s *memcachedServer) allBusy() error {
+	s.errors.Add(1)
+	conns, limit := s.callLimit(), "max_idle"
+	if conns < s.options.maxIdle {
+		limit = "the limit of open files"
 	}
-	<-busy
+	return s.unavailable(fmt.Sprintf("all %d connections busy for %v; raise %s if the server has time left", conns, s.timeout, limit))
 }
 
 // dropIdle closes the connections that no call is using, and those of event loops. The client dials anew.
@@ -335,7 +345,7 @@ func (s *memcachedServer) dialLarge(ctx context.Context) (*memcachedConn, error)
 	return s.dialPooled(ctx, func() { _ = s.client.Close() })
 }
 
-// dialPooled makes a connection for the gomemcache client or for large values. If busy or the server allow no
+// dialPooled makes a connection for the gomemcache client or for large values. If callLimit or the server allow no
 // further one, closeOthers closes the idle connections of the other kind.
 func (s *memcachedServer) dialPooled(ctx context.Context, closeOthers func()) (*memcachedConn, error) {
 	if !s.slots.mayDial() {

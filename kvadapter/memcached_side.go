@@ -10,6 +10,7 @@ import (
 
 // sideConn is a server's connection for statistics and for probes of records. They take no connection from clients,
 // and do not count in the server's health or latency: a proxy may close the connection because of them.
+// A large or conditional write uses it if no other file is to be had.
 type sideConn struct {
 	connPool
 	turn chan struct{} // capacity 1: held while the connection is in use

@@ -27,7 +27,7 @@ type options struct {
 	spill       *spill.File
 	disk        *diskspace.Watch
 	dial        dialFunc
-	files       *serverFiles
+	files       *filePool
 }
 
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)

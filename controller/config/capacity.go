@@ -97,32 +97,6 @@ func PeerConns(descriptors int) int { return min(max(descriptors/16, 32), 4096) 
 // peerLinks returns the descriptors for the connections that this controller opens to its peers.
 func peerLinks(descriptors int) int { return descriptors / 128 }
 
-// serverFiles returns the descriptors for the connections to all cache servers. With peerLinks that is a sixteenth of
-// the limit, unless the servers need more.
-func (c *Config) serverFiles(descriptors int) int {
-	memcached, others := c.listedServers()
-	return max(descriptors/16-peerLinks(descriptors), (memcached+others)*kvadapter.LeastServerFiles)
-}
-
-// MemcachedFiles returns the descriptors that the memcached servers of all backends share, given the file descriptor
-// limit of the process.
-func (c *Config) MemcachedFiles(descriptors int) int {
-	_, others := c.listedServers()
-	return c.serverFiles(descriptors) - others*kvadapter.LeastServerFiles
-}
-
-// listedServers counts the memcached servers of all backends. The others, those of Valkey and of WarmFrom, take a few
-// connections under any load.
-func (c *Config) listedServers() (memcached, others int) {
-	others, _ = kvadapter.ListedServers(c.WarmFrom)
-	for _, spec := range c.Backends() {
-		ofMemcached, ofValkey := kvadapter.ListedServers(spec)
-		memcached += ofMemcached
-		others += ofValkey
-	}
-	return memcached, others
-}
-
 // logFiles returns the descriptors that ConnsThatFit reserves for the data directory.
 func logFiles(descriptors int) int { return descriptors / 16 }
 
@@ -134,15 +108,25 @@ func (c *Config) ConnsBesideShards(descriptors, shards int) int {
 	if lacking <= 0 || c.StateDir() == "" {
 		return c.MaxConns
 	}
-	return min(c.MaxConns, max(c.ConnsThatFit(descriptors)-lacking, 1))
+	return min(c.MaxConns, max(c.ConnsThatFit(descriptors)-lacking, c.leastConns(descriptors)))
 }
 
 // ConnsThatFit returns the largest MaxConns for the given file descriptor limit. The remaining descriptors are
 // reserved, because the process exits if a log cannot open its next file.
 func (c *Config) ConnsThatFit(descriptors int) int {
+	return max(c.clientAndServerFiles(descriptors)-c.serverFiles(descriptors), 1)
+}
+
+// leastConns returns the clients that no number of servers or shards displaces: a quarter of the usual number.
+func (c *Config) leastConns(descriptors int) int {
+	return max((c.clientAndServerFiles(descriptors)-usualServerFiles(descriptors))/4, 1)
+}
+
+// clientAndServerFiles returns the descriptors that all other reserves leave.
+func (c *Config) clientAndServerFiles(descriptors int) int {
 	const perLoop = 3 // epoll, eventfd and io_uring
 	reserve := 32 + perLoop*c.EventLoops() + AdminConns(descriptors)
-	reserve += peerLinks(descriptors) + c.serverFiles(descriptors)
+	reserve += peerLinks(descriptors)
 	if !c.Alone() {
 		reserve += PeerConns(descriptors)
 	}
@@ -154,5 +138,5 @@ func (c *Config) ConnsThatFit(descriptors int) int {
 			reserve += kvadapter.PebbleOpenFiles(descriptors)
 		}
 	}
-	return max(descriptors-reserve, 1)
+	return descriptors - reserve
 }

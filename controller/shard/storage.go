@@ -67,7 +67,10 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 	if dial := st.env.Config.Hooks.Dialer(); dial != nil {
 		options = append(options, kvadapter.Dial(dial))
 	} else {
-		options = append(options, kvadapter.ServerFiles(st.env.Config.MemcachedFiles(limits.OpenFiles())))
+		options = append(options, kvadapter.ServerFiles(st.env.Config.MemcachedFiles(limits.OpenFiles()), st.env.Config.EventLoops()))
+		if warning := st.env.Config.ServerFilesWarning(limits.OpenFiles()); warning != "" {
+			st.env.Log.Warn(warning)
+		}
 	}
 	st.capacities = make(map[string]*room.Capacity)
 	for name, spec := range st.env.Config.Backends() {
