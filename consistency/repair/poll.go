@@ -73,7 +73,7 @@ func (f *Fetcher) serveVotes(ctx context.Context, _ uint64, request []byte) ([]b
 	for i, v := range ids {
 		behind[i] = f.progress.Behind(position, attune.Key{Hash: v.Hash}, v.Stored)
 	}
-	importing := f.replica.Transfer.Importing() // likewise
+	importing := f.replica.Transfer.Importing() // must be read before the votes
 	response := make([]byte, len(ids))
 	for i, vote := range f.replica.Values.Votes(ctx, ids) {
 		awaitsChange := vote == values.VoteSuperseded && behind[i]

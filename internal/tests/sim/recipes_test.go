@@ -1,10 +1,10 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -14,61 +14,22 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// The files of docs/recipes.md, which a simulation cannot read from its directory.
+// The headings of docs/recipes.md.
 const (
-	twoMachinesFile = `join = 10.0.0.1,10.0.0.2
-consistency = eventual
-data-dir = /var/lib/attune
-sync = always`
-
-	regionsFile = `join = 10.0.0.1,10.0.0.2,10.0.0.101,10.0.0.102
-consistency = eventual
-data-dir = /var/lib/attune`
-
-	sessionsFile = `join = 10.0.0.1,10.0.0.2,10.0.0.3
-consistency = eventual
-data-dir = /var/lib/attune
-sync = always
-keyspaces = lock: level=linearizable eviction=none max-ttl=10m memory=5% flush-all=exempt, session: level=linearizable eviction=none max-ttl=24h memory=20% flush-all=exempt`
+	twoMachinesRecipe = "Exactly two machines"
+	regionsRecipe     = "Two or three regions"
+	sessionsRecipe    = "Sessions and locks beside a cache"
 )
 
-func TestRecipesAreThoseOfTheManual(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/recipes.md")
-	for _, file := range []string{twoMachinesFile, regionsFile, sessionsFile} {
-		if !strings.Contains(string(page), "```ini\n"+file+"\n```") {
-			t.Errorf("the page lacks this file: %v\n%s", err, file)
-		}
-	}
-}
-
-// recipe returns the cluster that a configuration file describes.
-func recipe(t *testing.T, file string) (s shape) {
-	for line := range strings.SplitSeq(file, "\n") {
-		var err error
-		switch key, value, _ := strings.Cut(line, " = "); key {
-		case "join":
-			s.controllers = strings.Count(value, ",") + 1
-		case "consistency":
-			s.level, err = consistency.ParseLevel(value)
-		case "data-dir":
-			s.durable = true
-		case "sync":
-			s.tune = func(c *controller.Config) { c.Sync = value }
-		case "keyspaces":
-			s.keyspaces = value
-		default:
-			err = errors.New("the simulation lacks this setting")
-		}
-		if err != nil {
-			t.Fatal(line, err)
-		}
-	}
-	s.seed = setting(t, "ATTUNE_SIM_FIRST", 0)
-	return s
+// recipe returns the cluster of a recipe.
+func recipe(heading string) shape {
+	p := planOfPage("recipes.md", heading)
+	p.tune = func(c *controller.Config) { c.Sync = cmp.Or(p.sync, c.Sync) }
+	return p.shape
 }
 
 func TestSimRecipeForTwoMachines(t *testing.T) {
-	simulate(t, recipe(t, twoMachinesFile), func(w *world) {
+	simulate(t, recipe(twoMachinesRecipe), func(w *world) {
 		items := w.fill(w.n(2), "both", 20, "v")
 		w.awaitReplication()
 		w.kill(w.n(2))
@@ -116,7 +77,7 @@ func (w *world) requireCrossings(m *machine, kind history.Kind, least, most int)
 }
 
 func TestSimRecipeForTwoRegions(t *testing.T) {
-	everyLevel(t, gossipLevels, recipe(t, regionsFile), func(w *world) {
+	everyLevel(t, gossipLevels, recipe(regionsRecipe), func(w *world) {
 		w.placeInRegions(2)
 		for _, kind := range []history.Kind{history.Get, history.Set, history.Delete} {
 			w.requireCrossings(w.n(1), kind, 0, 0)
@@ -146,7 +107,7 @@ func TestSimRecipeForThreeRegions(t *testing.T) {
 }
 
 func TestSimRecipeForSessionsAndLocks(t *testing.T) {
-	s := recipe(t, sessionsFile)
+	s := recipe(sessionsRecipe)
 	ofRecipe := s.tune
 	s.tune = func(c *controller.Config) {
 		ofRecipe(c)

@@ -21,7 +21,7 @@ func recommendedClusters() []plan {
 	readme := func(level consistency.Level, servers int) plan {
 		return plan{advice: "README.md", shape: shape{level: level, controllers: 3, serversEach: servers}}
 	}
-	regions := planOfPage("recipes.md", "Two or three regions")
+	regions := planOfPage("recipes.md", regionsRecipe)
 	regions.regionSize = 2
 	return []plan{
 		readme(linearizable, 0),
@@ -29,9 +29,9 @@ func recommendedClusters() []plan {
 		readme(eventual, 0),
 		readme(eventual, 1),
 		planOfPage("install.md", "On three machines"),
-		planOfPage("recipes.md", "Exactly two machines"),
+		planOfPage("recipes.md", twoMachinesRecipe),
 		regions,
-		planOfPage("recipes.md", "Sessions and locks beside a cache"),
+		planOfPage("recipes.md", sessionsRecipe),
 	}
 }
 

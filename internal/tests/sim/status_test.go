@@ -8,7 +8,7 @@ import (
 )
 
 func TestSimClocksAndTombstonesAreShownWithKeyspaces(t *testing.T) {
-	simulate(t, recipe(t, sessionsFile), func(w *world) {
+	simulate(t, recipe(sessionsRecipe), func(w *world) {
 		time.Sleep(10 * time.Second)
 		stats := w.stats(w.n(1))
 		if !strings.HasPrefix(stats["copy_n2"], "equal 0 0 ") || stats["tombstones"] != "0" || stats["clock_skew_ms"] == "" {
@@ -19,7 +19,7 @@ func TestSimClocksAndTombstonesAreShownWithKeyspaces(t *testing.T) {
 }
 
 func TestSimMemberIsMissedAfterARestart(t *testing.T) {
-	simulate(t, recipe(t, twoMachinesFile), func(w *world) {
+	simulate(t, recipe(twoMachinesRecipe), func(w *world) {
 		w.kill(w.n(2))
 		w.restart(w.n(1))
 		time.Sleep(time.Minute)
@@ -37,7 +37,7 @@ func TestSimMemberIsMissedAfterARestart(t *testing.T) {
 }
 
 func TestSimUnreadyControllerNamesItsKeyspaces(t *testing.T) {
-	simulate(t, recipe(t, sessionsFile), func(w *world) {
+	simulate(t, recipe(sessionsRecipe), func(w *world) {
 		w.partition(w.n(1))
 		time.Sleep(20 * time.Second)
 		w.requireText(w.n(1), "/readyz", `503 keyspaces "session:", "lock:" fail: `)
@@ -45,7 +45,7 @@ func TestSimUnreadyControllerNamesItsKeyspaces(t *testing.T) {
 }
 
 func TestSimOtherRegionIsNotCalledDead(t *testing.T) {
-	simulate(t, recipe(t, regionsFile), func(w *world) {
+	simulate(t, recipe(regionsRecipe), func(w *world) {
 		w.partition(w.n(1), w.n(2))
 		time.Sleep(30 * time.Second)
 		w.requireText(w.n(1), "/api/health", "n3, n4 cannot be reached from n1")
