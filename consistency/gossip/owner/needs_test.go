@@ -1,7 +1,6 @@
 package owner
 
 import (
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,34 +15,69 @@ func TestOpDependsOnTheUnacknowledgedSetsOfItsKey(t *testing.T) {
 	m := newMember(t)
 	m.digest()
 	op, other := m.incr(), m.incr()
-	other.Key.Hash[1]++
+	other.Key.Hash[1] += 1 << 32
 	set := func(key attune.Key, size int) {
 		c := attune.Change{Key: key, Item: attune.Item{Value: make([]byte, size), Size: size}, Prior: attune.AnyVersion}
 		if applied, err := m.Core.Commit(&c, state.Blind, 0); !applied {
 			t.Fatal(err)
 		}
 	}
-	expect := func(when string, want ...wire.Dependency) {
-		if got := m.eventualDeps(peerID, []attune.Op{op}); !slices.Equal(got, want) {
+	expect := func(when string, want uint64) {
+		f, _ := parseForward(m.frameOf(op))
+		if len(f.needs.Deps) > 0 || f.until != 0 {
+			t.Errorf("%s: the frame needs %v, until %d", when, f.needs.Deps, f.until)
+		}
+		if got := f.blind; got != want {
 			t.Errorf("%s: %v, want %v", when, got, want)
 		}
 	}
 
 	set(other.Key, 1)
-	expect("after a set of another key")
+	expect("after a set of another key", 0)
 	set(op.Key, 1)
 	set(other.Key, 1)
 	own := wire.Dependency{Origin: m.ID, Seq: 2}
-	expect("after a set of the key", own)
+	expect("after a set of the key", own.Seq)
 
 	m.acknowledge(own)
-	expect("after its acknowledgement")
+	expect("after its acknowledgement", 0)
 
 	const size = state.LargeValue / 2
 	for range 2 * state.RingBytes / size {
 		set(op.Key, size)
 	}
-	expect("when the owner must reconcile")
+	expect("when the owner must reconcile", 0)
+}
+
+// frameOf returns the frame in which m would forward op, without a timeout.
+func (m *member) frameOf(op attune.Op) []byte {
+	p := &hop{routed: &routedCall{call: &attune.Call{Ops: []attune.Op{op}}}}
+	p.ops = append(p.ops, 0)
+	return m.encode(1, []*hop{p}, peerID, 0)
+}
+
+// The owner's newer change satisfies the mark of the key, and the sender's set never arrives.
+func TestLateSetDelaysAnOpWithoutRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sender, owner := newMember(t), newMember(t)
+		op := owner.incr()
+		for _, m := range []*member{sender, owner} {
+			m.digest()
+			m.run(100 * time.Millisecond)
+			set := attune.Change{Key: op.Key, Item: attune.Item{Value: []byte("0"), Size: 1}, Prior: attune.AnyVersion}
+			_, _ = m.Core.Commit(&set, state.Blind, 0)
+		}
+		owner.Step(peerID, wire.FrameForward, sender.frameOf(op))
+		synctest.Wait()
+		if owner.answers.Load() != 0 {
+			t.Fatal("the op has not waited")
+		}
+		owner.run(needsTimeout + 100*time.Millisecond)
+		synctest.Wait()
+		if owner.executed.Load() != 1 {
+			t.Error("the op was not executed")
+		}
+	})
 }
 
 // missSet makes m add the key of op, and then receive an older set of the peer.
