@@ -410,7 +410,7 @@ func (e *Engine) memberList(all []cluster.Member, stopped []collect.Stopped) []p
 	hash := e.cluster.Cluster().Hash()
 	for _, m := range all {
 		if !m.Self && !m.Left && m.Cluster == hash && !hasStopped(stopped, m.ID) {
-			ms = append(ms, peers.Member{ID: m.ID, Name: m.Name, Alive: m.Alive})
+			ms = append(ms, peers.Member{ID: m.ID, Name: m.Name, Alive: m.Alive, Release: m.Release})
 		}
 	}
 	return ms
