@@ -107,7 +107,7 @@ func (r *Replica) merge(s *index.Segment, c *attune.Change, guard bool, now uint
 		e, edit = r.Index.Add(s, c.Key.Hash)
 	} else {
 		edit = r.Index.Change(s, e, i)
-		evicted := is.Evicted() && c.Key.Text == nil // with the text, it completes a client's delete or flush
+		evicted := is.Evicted() && c.Key.Text == nil // with the text, it completes a flush, or is a correction of release 0.6.0
 		if had && !keeps {
 			s.CountRemoval(e, r.Index.IsDead(e, now) || (ruled && r.Index.Rules.Hides(s, e, c.Key.Text)), evicted)
 		}
