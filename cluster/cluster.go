@@ -139,6 +139,7 @@ func Open(o Options) (*Cluster, error) {
 	life.wg.Go(c.accept)
 	life.wg.Go(c.discovery.join)
 	life.wg.Go(c.discovery.announce)
+	life.wg.Go(c.discovery.recall)
 	life.wg.Go(c.notify)
 	life.wg.Go(c.watchPaths)
 	return c, nil

@@ -17,6 +17,9 @@ import (
 // should follow. It returns when all reachable peers have received the announcement, or with an error when ctx ends.
 func (c *Cluster) Leave(ctx context.Context) error { return c.leave(ctx, false) }
 
+// SetLeavingForGood makes the announcement of Leave say that this controller does not return.
+func (c *Cluster) SetLeavingForGood() { c.forGood.Store(true) }
+
 // leave implements Leave. keepsData becomes [Member.Stopped].
 func (c *Cluster) leave(ctx context.Context, keepsData bool) error {
 	ctx, cancel := context.WithTimeout(ctx, tcpTimeout)
@@ -26,11 +29,13 @@ func (c *Cluster) leave(ctx context.Context, keepsData bool) error {
 	// as failed until then.
 	calls, stop := context.WithTimeout(ctx, time.Until(end)/2)
 	defer stop()
+	request := wire.AppendFlag(nil, keepsData)
+	request = wire.AppendFlag(request, c.forGood.Load())
 	var wg sync.WaitGroup
 	for _, m := range c.Members() {
 		if m.Alive && !m.Self {
 			// If the call fails, the peer considers this member failed until another member passes the announcement on.
-			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, wire.AppendFlag(nil, keepsData)) })
+			wg.Go(func() { _, _ = c.call(calls, m.ID, callLeave, request) })
 		}
 	}
 	wg.Wait()
@@ -47,12 +52,13 @@ func (c *Cluster) handleLeave(_ context.Context, from uint64, request []byte) ([
 type departure struct {
 	at        time.Time
 	keepsData bool
+	forGood   bool
 }
 
-// announced returns the departure in a callLeave that has just arrived. Earlier releases send an empty request.
+// announced returns the departure in a callLeave that has just arrived. Earlier releases send fewer flags, or none.
 func announced(request []byte) departure {
 	r := wire.Reader{Rest: request}
-	return departure{at: time.Now(), keepsData: r.Flag()}
+	return departure{at: time.Now(), keepsData: r.Flag(), forGood: r.Flag()}
 }
 
 // markLeft records that a member announced its leaving.
@@ -63,12 +69,21 @@ func (m *members) markLeft(id uint64, d departure) {
 	if r == nil || r.left() || !d.at.After(r.leftAt) {
 		return
 	}
-	// A peer may pass on an announcement that has arrived here, too, and does so without keepsData.
+	// A peer may pass on an announcement that has arrived here, too, and does so without its flags.
 	r.keepsData = d.keepsData || (r.keepsData && r.leaves())
+	r.forGood = d.forGood || (r.forGood && r.leaves())
 	r.leftAt = d.at
 	if r.left() {
 		m.changedLocked()
 	}
+}
+
+// leftForGood reports whether the member with a name has announced that it does not return.
+func (m *members) leftForGood(name string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.byName[name]
+	return r != nil && r.forGood && r.leaves()
 }
 
 // LeftAt returns when a controller announced its leaving. left is [Member.Left].

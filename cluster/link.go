@@ -388,6 +388,7 @@ func (l *link) notifyDown() {
 	if l.class == Calls {
 		l.links.calls.failSent(l.id)
 	}
+	l.links.members.noteBroken(l.id)
 	l.links.down(l.id, l.class)
 }
 

@@ -15,6 +15,7 @@ import (
 var errSplit = errors.New("most of that cluster has the names and addresses of members of this one")
 
 // isSplit reports whether more than half of the live members of another cluster have replaced members of this one.
+// Those that left for good are free to found their own.
 func (d *discovery) isSplit(nodes []*memberlist.Node) bool {
 	var alive, namesakes int
 	for _, n := range nodes {
@@ -23,7 +24,7 @@ func (d *discovery) isSplit(nodes []*memberlist.Node) bool {
 			continue
 		}
 		alive++
-		if d.replacesMember(n.Name, n.Address(), info) {
+		if d.replacesMember(n.Name, n.Address(), info) && !d.members.leftForGood(n.Name) {
 			namesakes++
 		}
 	}

@@ -43,7 +43,7 @@ func (s *stranger) noteMeeting(name, gossip string) {
 // meetStranger records a controller of another cluster. A wrong address in its settings must not stop this cluster, so
 // it is rightful only if this one has just been founded, and has no other member.
 func (d *discovery) meetStranger(name, gossip string, info meta) {
-	peers, _, _ := d.members.countAlive()
+	peers := d.members.countAlive()
 	s := &d.stranger
 	s.noteMeeting(name, gossip)
 	s.mu.Lock()

@@ -112,6 +112,9 @@ func (n adminAdapter) Execute(commands []byte) (reply string, t *attune.Trace, e
 
 func (n adminAdapter) Leave() {
 	n.shards.Leave(func() {
+		if c := n.env.Cluster.Load(); c != nil {
+			c.SetLeavingForGood()
+		}
 		n.left.Store(true)
 		n.askShutdown()
 	})

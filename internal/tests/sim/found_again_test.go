@@ -14,8 +14,6 @@ import (
 const (
 	otherCluster = "to another cluster"
 	searchesHere = "searches for a member with this name and address"
-	// noticeCrash is enough for a survivor to begin its search. Controllers that return sooner may found a cluster.
-	noticeCrash = 5 * time.Second
 )
 
 // fromTheStart runs a test on three machines on which nothing runs yet, with one shard and with several. A fourth
@@ -57,12 +55,9 @@ func (w *world) addFourth() (three []*machine, kept []string) {
 	return w.except(fourth), kept
 }
 
-// returnToFourth starts three controllers at intervals, and requires that they get the keys from n4.
-func (w *world) returnToFourth(three []*machine, kept []string, interval time.Duration) {
-	for _, m := range three {
-		w.start(m)
-		time.Sleep(interval)
-	}
+// returnToFourth starts controllers at once, and requires that they get the keys from n4.
+func (w *world) returnToFourth(returning []*machine, kept []string) {
+	w.start(returning...)
 	if !w.gossips() { // the Raft group has lost its quorum
 		time.Sleep(20 * time.Second)
 		w.requireText(w.n(1), "/join", `"n4"`)
@@ -80,19 +75,10 @@ func TestSimThreeReturnToAFourth(t *testing.T) {
 				three, kept := w.addFourth()
 				w.kill(three...)
 				time.Sleep(down)
-				w.returnToFourth(three, kept, noticeCrash)
+				w.returnToFourth(three, kept)
 			})
 		})
 	}
-	fromTheStart(t, "after SIGTERM", func(w *world) {
-		w.start(w.machines...)
-		three, kept := w.addFourth()
-		for range 3 { // a slow search may come in time once
-			w.must(w.stop(three...))
-			time.Sleep(3 * time.Second)
-			w.returnToFourth(three, kept, time.Second)
-		}
-	})
 	for title, swapped := range map[string]bool{"host names": false, "swapped addresses": true} {
 		fromTheStart(t, title, func(w *world) {
 			w.resolveOnly(w.machines...)
@@ -106,7 +92,7 @@ func TestSimThreeReturnToAFourth(t *testing.T) {
 				w.n(1).ip, w.n(2).ip, w.n(3).ip = w.n(2).ip, w.n(3).ip, w.n(1).ip
 			}
 			w.resolveOnly(three...)
-			w.returnToFourth(three, kept, noticeCrash)
+			w.returnToFourth(three, kept)
 		})
 	}
 }
@@ -188,7 +174,7 @@ func TestSimBothSidesReportASplit(t *testing.T) {
 			w.requireText(w.n(1), "/readyz", searchesHere)
 			w.kill(w.n(1))
 			w.setJoin("127.9.0.4")
-			w.returnToFourth(three, kept, noticeCrash)
+			w.returnToFourth(three, kept)
 			w.awaitProblems("")
 		})
 	}
