@@ -116,6 +116,9 @@ func (r *Reconciler) install(now time.Duration) bool {
 	if !p.apart {
 		r.state.RaiseFloor(p.Floor)
 		r.state.MergeAll(slices.Values(p.obsoleteRules), p.Horizon)
+		if p.keepsVector && p.Horizon <= r.state.Replica.Index.Collected() {
+			p.Vector = nil
+		}
 		p.moved = r.state.Adopt(&p.Transfer, now) || p.moved
 		return true
 	}

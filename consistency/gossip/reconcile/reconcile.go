@@ -106,6 +106,7 @@ type Reconciler struct {
 	unequal   map[uint64]difference // the peers that had the same updates, but other items
 	source    uint64                // the source of the planned pull, which starts at due; 0 if none
 	due       time.Duration
+	behind    bool          // since the last planned pull, a peer was found to have updates that retransmission will not deliver
 	notBefore time.Duration // no pull is planned earlier
 	restUntil time.Duration // nor is one earlier that has no other cause than a difference of sketches
 	backoff   backoff
@@ -154,6 +155,9 @@ type pull struct {
 	began   time.Duration
 	done    func(error) // called at the end; may be nil
 	apart   bool        // records are kept aside and installed atomically
+	// keepsVector is set if only a difference of sketches has caused it. Updates that arrived out of order cause one, too.
+	// The source's vector would then skip updates that are about to be retransmitted, and so their corrections.
+	keepsVector bool
 
 	parts   int // how many parts the index has; 0 until the first response
 	fitting int // how many records are asked for at once: about those that fit into a response
@@ -292,6 +296,7 @@ func (r *Reconciler) Tick(now time.Duration) {
 	}
 	r.turn = (r.turn + 1) % len(r.peers.Near)
 	if p := r.peers.Near[r.turn]; r.lagging(p, now) {
+		r.behind = true
 		r.plan(p, now)
 	}
 	if r.source == 0 || now < r.due {
@@ -299,12 +304,15 @@ func (r *Reconciler) Tick(now time.Duration) {
 	}
 	p := r.peers.ByID[r.source]
 	r.source = 0
+	behind := r.behind
+	r.behind = false
 	if p == nil || !r.usable(p, now) {
 		return
 	}
 	converged := p.Hash == r.state.Hash() && r.sameItems(p)
 	if !converged {
 		r.begin(p, nil, now)
+		r.pull.keepsVector = !behind && !r.state.Causal
 	}
 }
 
