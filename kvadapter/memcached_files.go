@@ -183,10 +183,15 @@ func (p *filePool) acquire(ctx context.Context, s *memcachedServer, own fileKind
 	case <-time.After(s.timeout):
 		return 0, s.allBusy()
 	}
-	if p.borrow(s) { // files may have come free for the calls that still wait
+	p.lendIdle(s) // files may have come free for the calls that still wait
+	return file, nil
+}
+
+// lendIdle gives the server a further file that no call holds yet, if one is free.
+func (p *filePool) lendIdle(s *memcachedServer) {
+	if p != nil && p.borrow(s) {
 		p.release(s, borrowedFile)
 	}
-	return file, nil
 }
 
 // release returns the file of a call.

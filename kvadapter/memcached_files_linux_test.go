@@ -5,6 +5,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
@@ -33,6 +34,18 @@ func TestCallsStayWithinTheirServersShare(t *testing.T) {
 	}
 	calls.Wait()
 	if dials := mstat(t, b, "server_0_dials"); dials > limits.FilesPerServer {
+		t.Errorf("%d connections", dials)
+	}
+}
+
+func TestSmallAndLargeReadsKeepTheirConnections(t *testing.T) {
+	_, addr := startMemcached(t)
+	b := openSharing(t, kvadapter.ServerFiles(100, 0), addr)
+	for i := range 100 {
+		large := i%2 == 0
+		b.(kvadapter.Batcher).GetMulti(t.Context(), []attune.Key{mkey("k")}, large, make([]kvadapter.Record, 1), make([]error, 1))
+	}
+	if dials := mstat(t, b, "server_0_dials"); dials != 2 {
 		t.Errorf("%d connections", dials)
 	}
 }

@@ -356,6 +356,9 @@ func (s *memcachedServer) dialPooled(ctx context.Context, closeOthers func()) (*
 	}
 	s.slots.open.Add(1) // before the dial, so that concurrent ones count each other
 	if s.hasSurplus() {
+		s.files.lendIdle(s) // else reads of small and large values would close each other's connection in turn
+	}
+	if s.hasSurplus() {
 		closeOthers()
 	}
 	nc, err := s.dial(ctx)
