@@ -43,10 +43,14 @@ func (d *discovery) recall() {
 // toRecall returns the members at which this controller has to knock now.
 func (d *discovery) toRecall() []record {
 	absent, rank := d.members.mayBeRestarting()
-	if d.self.hash.Load() == 0 || len(absent) < d.self.o.Expect || rank >= maxRecallers {
+	if d.self.hash.Load() == 0 || rank >= maxRecallers {
 		return nil
 	}
-	absent = slices.DeleteFunc(absent, func(r record) bool { return d.soughtJoin(r.name) == 0 || d.isSelf(r.gossip) })
+	together := len(absent)
+	absent = slices.DeleteFunc(absent, func(r record) bool {
+		tooFewToFound := together < int(r.expect)
+		return tooFewToFound || d.soughtJoin(r.name) == 0 || d.isSelf(r.gossip)
+	})
 	// A bootstrap needs a seed, and seeds tend to be older than the members that autoscaling has removed.
 	slices.SortFunc(absent, func(a, b record) int { return cmp.Or(a.aliveSince.Compare(b.aliveSince), cmp.Compare(a.name, b.name)) })
 	return absent[:min(len(absent), maxRecalled)]

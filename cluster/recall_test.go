@@ -23,13 +23,14 @@ func TestWhoIsRecalled(t *testing.T) {
 		"left for good":             {absent: record{diedAt: now, leftAt: now, forGood: true}, count: 3},
 		"stopped with data":         {absent: record{diedAt: now, leftAt: now, keepsData: true}, count: 3},
 	} {
-		self := newIdentity(Options{Name: "survivor", Expect: 3, Join: []string{"seed"}})
+		self := newIdentity(Options{Name: "survivor", Expect: 4, Join: []string{"seed"}})
 		self.hash.Store(Hash(testCluster))
 		self.advertised.Store(&advertised{gossip: "127.0.0.1:1"})
 		d := &discovery{self: self, members: newMembers(self)}
 		d.seeds.leadHere.Store(c.listed)
 		for i := range c.count + c.rank {
 			r := c.absent
+			r.expect = 3
 			r.name, r.join, r.alive = fmt.Sprint(i), self.joinHash, i < c.rank
 			d.members.byName[r.name] = &r
 		}
