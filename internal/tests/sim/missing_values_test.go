@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -97,6 +98,9 @@ func TestSimMissingAfterTwoMachinesCrash(t *testing.T) {
 	s.tune = func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 16<<10 }
 	everyLevel(t, gossipLevels, s, func(w *world) {
 		items := w.fill(w.n(1), "item", 100, fillerValue)
+		// The ring of n3 must drop these updates, or it may send the values to the new members.
+		w.pour(w.n(1), slices.Repeat([]string{"other"}, beyondTheLog/len(fillerValue)), fillerValue, 16, time.Millisecond)
+		time.Sleep(time.Second)
 		for _, m := range w.machines[:2] {
 			w.kill(m)
 			m.servers[0].Restart()
