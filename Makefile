@@ -37,6 +37,8 @@ OTHERS_WITH = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r
 CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|synctest|attunetest|testing\.Short)
 # The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
 NO_RACE = Test(Sim|Bulk)
+# The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.
+QUICK_COMMANDS = Test(Certs|Passwd|TLSDir|ClientCredentials)
 
 .PHONY: build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
@@ -65,9 +67,10 @@ overlay:
 test:
 	@$(MAKE) -j 2 deps-servers compile
 	$(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
+	$(STATIC) $(TEST) -run '^$(QUICK_COMMANDS)$$' ./cmd/attune
 
 compile:
-	$(STATIC) $(COMPILE) ./controller $(OTHERS)
+	$(STATIC) $(COMPILE) ./controller ./cmd/attune $(OTHERS)
 
 $(STATICCHECK): Makefile
 	$(STATIC) $(LAZY_GC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
