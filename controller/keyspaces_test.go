@@ -311,3 +311,45 @@ func TestMigrationFromAClockAhead(t *testing.T) {
 
 // stepCopy is the step of a migration after which the items are copied, and commands are not held yet.
 const stepCopy = 2
+
+func TestChangeOfLevelKeepsItemsAndTheirTTLs(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) { cfg.Shards = 2 })
+		dial(t, nodes[0]).ask("ms kept 1 F7\r\n1\r\nms brief 1 T60\r\n2\r\n", "HD\r\nHD\r\n")
+		expiry := time.Now().Add(time.Minute)
+		change(t, nodes[0], "", "level=linearizable")
+		time.Sleep(time.Until(expiry) - 2*time.Second)
+		for _, n := range nodes {
+			dial(t, n).ask("mg kept v f t\r\nmg brief v\r\n", "VA 1 f7 t-1\r\n1\r\nVA 1\r\n2\r\n")
+		}
+		time.Sleep(4 * time.Second)
+		for _, n := range nodes {
+			dial(t, n).answers("mg brief", "EN")
+		}
+	})
+}
+
+// The lock is free during the migration, so no item carries its version to the new shard.
+func TestFencingTokenGrowsAcrossAMigration(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		n := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Keyspaces = tableOf(t, "a:") })[0]
+		c := dial(t, n)
+		lockAndUnlock := func() uint64 {
+			token, _ := strconv.ParseUint(c.answers("ms a:lock 1 T30 ME c\r\n1", "HD c")[len("HD c"):], 10, 64)
+			c.answers("md a:lock", "HD")
+			return token
+		}
+		key := attune.Key{Text: []byte("a:lock")}
+		anHourAhead := lockAndUnlock() + uint64(time.Hour.Milliseconds())<<22
+		sh := n.gate.Table().Route(&key)
+		if _, err := sh.Do(t.Context(), attune.Op{Verb: attune.Set, Mode: attune.Copy, Key: key, Value: []byte{}, Compare: anHourAhead}); err != nil {
+			t.Fatal(err)
+		}
+		c.answers("md a:lock", "HD")
+		before := lockAndUnlock()
+		change(t, n, "a:")
+		if after := lockAndUnlock(); before <= anHourAhead || after <= before {
+			t.Errorf("the tokens are %d and then %d, want them to grow from %d", before, after, anHourAhead)
+		}
+	})
+}

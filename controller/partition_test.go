@@ -89,3 +89,17 @@ func TestFallbackIsReloadedDuringAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestRequestOverridesItsPort(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Eventual, func(_ int, cfg *Config) {
+			cfg.Listen = append(cfg.Listen, "127.0.0.1:0?read=linearizable")
+		})
+		c := dialAddr(t, nodes[0].Addrs()[1])
+		c.answers("ms k 1\r\n1", "HD")
+		cutOffThird(t, nodes)
+		c.answers("mg k Pread=eventual", "HD")
+		c.answers("mg k", "SERVER_ERROR no quorum")
+		c.answers("mg k Page", "SERVER_ERROR no quorum")
+	})
+}

@@ -55,3 +55,19 @@ func TestMutualAdminTLSChecksTheIssuer(t *testing.T) {
 		t.Error("a certificate of another CA is accepted")
 	}
 }
+
+func TestTraceNeedsATokenWhereClientsLogIn(t *testing.T) {
+	t.Parallel()
+	cfg := gatewayConfig(t)
+	cfg.AuthFile = authFile(t, "reader:x read-only")
+	const command = "ms k 1\r\n1\r\n"
+	if status, body := httpDo(t, start(t, cfg), "POST", "/trace", command); !strings.Contains(body, "set admin-token-file") {
+		t.Errorf("without a token: %d %s", status, body)
+	}
+	cfg.AdminTokenFile = authFile(t, "admin")
+	n := start(t, cfg)
+	h := dialKeys(t, n)
+	h.base = strings.TrimSuffix(h.base, "keys/")
+	h.want(200, "POST", "trace", command, "Authorization: Bearer admin")
+	dial(t, n).ask(login("reader", "x")+"mg k\r\n", "STORED\r\nHD\r\n")
+}

@@ -148,7 +148,7 @@ func TestAcksWhenClosed(t *testing.T) {
 		})
 		a.close()
 		for range 2 {
-			if res := <-failed; res.Status != attune.Failed {
+			if res := <-failed; res.Status != attune.Failed || !errors.Is(res.Err, core.ErrClosed) {
 				t.Errorf("%+v", res)
 			}
 			go func() { failed <- a.try(time.Minute, a.op(attune.Set, "k", "v"))[0] }()

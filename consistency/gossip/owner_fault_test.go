@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/failure"
 )
 
 // Killing an owner fails only the ops in flight, which are not retried.
@@ -430,5 +431,30 @@ func TestAWriteAfterABrokenConnectionWins(t *testing.T) {
 		for _, x := range s.nodes {
 			x.wantMiss(key)
 		}
+	})
+}
+
+// The owner executes an incr, but the write before it never reaches the controller that asked.
+func TestExecutedOpWithMissingCausesIsNotSafeToRetry(t *testing.T) {
+	bothLevels(t, 3, func(t *testing.T, s *ownerNet) {
+		asker, its := s.nodes[0], s.nodes[2]
+		key := s.keyOf(2)
+		s.ways(func(from, to *ownerNode, kind byte) []time.Duration {
+			if to == asker && kind == wire.FrameUpdates {
+				return nil
+			}
+			return fast(from, to, kind)
+		})
+		its.set(key, "0")
+		// The waits for the owner and for the causes end at the same deadline, so either may give its error.
+		for i := range 50 {
+			res := asker.one(asker.incr(key, 1))
+			if res.Err != nil && failure.OutcomeOf(res.Err.Error()) != failure.Unknown {
+				t.Errorf("incr failed with %v", res.Err)
+			}
+			its.want(key, fmt.Sprint(i+1))
+		}
+		s.ways(fast)
+		time.Sleep(5 * time.Second)
 	})
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // TestChanges checks two files manually, as the ticker would.
@@ -67,22 +69,29 @@ func TestOpenTellsTheFirstError(t *testing.T) {
 	}
 }
 
-func TestWatches(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "a")
-	if err := os.WriteFile(path, []byte("1"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	reported := make(chan error, 1)
-	used := make(chan string, 2)
-	f, err := Open(func(raw [][]byte) error { used <- string(raw[0]); return nil }, func(err error) { reported <- err }, path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if err := os.WriteFile(path, []byte("2"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-reported; err != nil || <-used != "1" || <-used != "2" {
-		t.Errorf("reported %v", err)
-	}
+func TestChangeIsReadWithinTwoSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "a")
+		if err := os.WriteFile(path, []byte("1"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		reported := make(chan error, 1)
+		used := make(chan string, 2)
+		f, err := Open(func(raw [][]byte) error { used <- string(raw[0]); return nil }, func(err error) { reported <- err }, path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close()
+		if err := os.WriteFile(path, []byte("2"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		synctest.Wait()
+		if len(reported) == 0 {
+			t.Fatal("the change was not read")
+		}
+		if err := <-reported; err != nil || <-used != "1" || <-used != "2" {
+			t.Errorf("reported %v", err)
+		}
+	})
 }

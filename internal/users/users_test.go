@@ -206,3 +206,21 @@ func TestFlushScopeOnlyNarrowsAfterAChangeOfPassword(t *testing.T) {
 		}
 	}
 }
+
+// A login caches its password, which must not outlive the hash.
+func TestReplacedHashRejectsTheOldPassword(t *testing.T) {
+	u, path := open(t, hashed(t, "a", "old", ""))
+	accepts := func(password string) bool { return u.Slow([]byte("a"), []byte(password)) != nil }
+	if !accepts("old") {
+		t.Fatal("the first password is rejected")
+	}
+	if err := os.WriteFile(path, []byte(hashed(t, "a", "new", "")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := u.files.Reload(); err != nil {
+		t.Fatal(err)
+	}
+	if accepts("old") || !accepts("new") {
+		t.Error("the new password has not replaced the old one")
+	}
+}

@@ -190,3 +190,21 @@ func TestSimRequestDelayedInTransit(t *testing.T) {
 		t.Errorf("with a slow clock: %+v after %d attempts", out, n.core.Status().Forwards-before)
 	}
 }
+
+// The write takes effect after its leader has stopped, so its error must not invite a retry.
+func TestSimStoppingLeaderLeavesTheOutcomeOpen(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, other := s.roles(t)
+	s.ask(leader, simInput{verb: attune.Set, key: "k", value: "0"})
+	s.capture(has(pb.MsgAppResp))
+	call := leader.submit(group.Write, 0, leader.op(attune.Incr, "k", ""))
+	s.run(s.now + 10*time.Millisecond)
+	leader.core.Close()
+	leader.crash(false)
+	s.tap = nil
+	s.run(s.now + 5*time.Second)
+	if !errors.Is(call.Err, group.ErrClosed) {
+		t.Errorf("answered with %v", call.Err)
+	}
+	s.want(other, "k", "1")
+}

@@ -163,3 +163,28 @@ func TestResultOutlastsTheBufferOfAPendingEntry(t *testing.T) {
 		t.Errorf("the result has %.20q", res.Item.Value)
 	}
 }
+
+// Both leaders decide at the same time by their clocks, so only the log can tell the second where to continue.
+func TestFencingTokenGrowsAcrossLeaders(t *testing.T) {
+	first, second := newLeader(t), newLeader(t)
+	before := first.decide(true, first.op(attune.Add, "lock", "1"))
+	first.decide(true, first.op(attune.Delete, "lock", ""))
+	for i, e := range first.log {
+		second.machine.Apply(uint64(i+1), 1, e.Data)
+	}
+	after := second.decide(true, second.op(attune.Add, "lock", "1"))
+	if after.Status != attune.Stored || after.Item.CAS <= before.Item.CAS {
+		t.Errorf("%v with token %d after %d", after.Status, after.Item.CAS, before.Item.CAS)
+	}
+}
+
+// Otherwise an expired item would return under a leader whose clock is behind.
+func TestLogClockDoesNotGoBack(t *testing.T) {
+	l := newLeader(t)
+	l.machine.State.Time = testTime + 1000
+	l.decide(true, l.op(attune.Set, "k", "1"))
+	l.apply()
+	if got := l.machine.State.Time; got != testTime+1000 {
+		t.Errorf("the clock went from %d to %d", testTime+1000, got)
+	}
+}
