@@ -18,27 +18,41 @@ func (w window) overlaps(from, to int64) bool { return to >= w.from && from <= w
 
 func (w window) contains(at int64) bool { return w.overlaps(at, at) }
 
-// risk is a window in which writes at causal and eventual may be lost.
+func (w window) length() time.Duration { return time.Duration(max(w.to-w.from, 0)) }
+
+// risk is a fault that may cost writes at causal and eventual.
 type risk struct {
-	window
-	node     string       // only commands that were sent to this controller; empty: all
-	only     unreplicated // unless nil, other changes are safe
+	window                // of the commands that may have made or seen these
+	only     unreplicated // other changes are safe
+	lostAt   int64        // until then all are safe
 	acksHold bool         // acknowledged writes are safe; other commands may have made or seen writes that were not
 	dropped  bool         // a running controller drops the items, so that its clients can see them vanish
 }
 
-// concerns is covers, wherever the command was sent and whatever its outcome.
-func (r risk) concerns(e history.Event) bool {
-	return r.overlaps(e.Call, e.Return) && (r.only == nil || r.only.concerns(e))
-}
-
 func (r risk) covers(e history.Event) bool {
-	here := r.node == "" || r.node == e.Node
-	return here && r.concerns(e) && (!r.acksHold || !e.AcknowledgedWrite())
+	safe := r.acksHold && e.AcknowledgedWrite()
+	return !safe && r.overlaps(e.Call, e.Return) && r.only.concerns(e)
 }
 
-func (s *story) mayLose(e history.Event) bool {
-	return slices.ContainsFunc(s.risks, func(r risk) bool { return r.covers(e) }) && history.Leaderless(s.levelOf(e.Op.Key))
+// lostAt is [history.Trial.LostAt].
+func (s *story) lostAt(e history.Event) int64 {
+	first := int64(history.Forever)
+	for _, r := range s.risks {
+		if r.covers(e) && history.Leaderless(s.levelOf(e.Op.Key)) {
+			first = min(first, r.lostAt)
+		}
+	}
+	return first
+}
+
+func (s *story) mayLose(e history.Event) bool { return s.lostAt(e) != history.Forever }
+
+// commands returns those of all workloads.
+func (s *story) commands() (all history.History) {
+	for _, r := range s.load.recorders {
+		all = append(all, r.History()...)
+	}
+	return all
 }
 
 // inEpisode reports whether a period has met a fault, or a change by the operator.
@@ -63,29 +77,50 @@ func (s *story) separate(a *machine, others ...*machine) {
 	}
 }
 
-// apartSince reports whether two controllers could not reach each other at the end of the faults, and since when.
-func (s *story) apartSince(a, b string) (since int64, apart bool) {
-	since = cmp.Or(s.apart[[2]string{a, b}], s.down[a], s.down[b])
-	return since, since != 0 && a != b
+// wereApart reports whether two controllers could not reach each other at the end of the faults.
+func (s *story) wereApart(a, b string) bool {
+	return a != b && cmp.Or(s.apart[[2]string{a, b}], s.down[a], s.down[b]) != 0
 }
 
-// excuseEpisode notes what the episode that has just ended may have lost. An expulsion costs the writes that the expelled
-// controller has executed: those of its clients, and those that peers have forwarded while they could reach it.
+// episodeSoFar includes the time before the episode whose writes may still have been on their way.
+func (s *story) episodeSoFar() window {
+	return window{s.began - int64(history.ReplicationDelay), s.load.now()}
+}
+
+// excuseUnsaved notes what controllers with data-dir, which have just been killed, may not have had on disk.
+func (s *story) excuseUnsaved(killed []*machine) {
+	now := s.load.now()
+	unsaved := window{cmp.Or(s.hung, now) - int64(history.ReplicationDelay), now}
+	survives := func(h *holder) bool { return !slices.Contains(killed, h.machine) }
+	s.risks = append(s.risks, risk{window: unsaved, only: s.unreplicatedIn(unsaved, survives), lostAt: now, acksHold: true})
+}
+
+// excuseEpisode notes what the crashes without data-dir and the expulsions of the episode that has just ended may have lost.
 func (s *story) excuseEpisode() {
-	episode := window{s.began - int64(history.ReplicationDelay), s.load.now()}
-	s.past = append(s.past, episode)
-	if s.crashed {
-		s.risks = append(s.risks, risk{window: episode, only: s.unreplicatedIn(episode), acksHold: max(s.kills, 1) < s.plan.writeAcks})
+	episode, failed := s.episodeSoFar(), 0
+	if s.crashed != 0 {
+		failed = max(s.kills, 1)
+		only := s.unreplicatedIn(episode, (*holder).runsLocked)
+		s.risks = append(s.risks, risk{window: episode, only: only, lostAt: s.crashed, acksHold: failed < s.plan.writeAcks})
 	}
-	for _, expelled := range s.expelled() {
-		for _, m := range s.machines {
-			r := risk{window: episode, node: m.name, dropped: true}
-			if since, apart := s.apartSince(m.name, expelled); apart {
-				r.to = since
-			}
-			s.risks = append(s.risks, r)
+	if expulsions := s.journal.takeExpulsions(); len(expulsions) > 0 {
+		expelled := s.expelledBy(expulsions)
+		survives := func(h *holder) bool { return h.runsLocked() && !slices.Contains(expelled, h.machine) }
+		s.risks = append(s.risks, risk{
+			window: episode, only: s.unreplicatedIn(episode, survives), lostAt: s.load.clock(expulsions[0].at),
+			acksHold: failed+len(expelled) < s.plan.writeAcks, dropped: true,
+		})
+	}
+}
+
+func (s *story) expelledBy(expulsions []expulsion) (expelled []*machine) {
+	for _, m := range s.machines {
+		names := func(e expulsion) bool { return e.Name == m.name || (e.Name == "" && s.wereApart(e.Node, m.name)) }
+		if slices.ContainsFunc(expulsions, names) {
+			expelled = append(expelled, m)
 		}
 	}
+	return expelled
 }
 
 // mayMissLocked reports whether the judge has seen, during a command, that the value of its key was out of reach. A delete
@@ -95,71 +130,105 @@ func (s *story) mayMissLocked(e history.Event) bool {
 	return e.Op.Kind != history.Delete && slices.ContainsFunc(s.judge.misses[e.Op.Key], during)
 }
 
-// evictionsLocked returns a delete of unknown outcome for each eviction with a cause of one of some sorted keys.
-func (s *story) evictionsLocked(keys []string) (deletes history.History) {
-	for i, e := range s.judge.evictions {
-		if _, found := slices.BinarySearch(keys, e.key); found {
-			op := history.Op{Kind: history.Delete, Key: e.key}
-			deletes = append(deletes, history.Event{Client: 3<<20 + i, Session: 3<<20 + i, Op: op, Call: s.load.clock(e.proposed), Return: history.Forever})
-		}
-	}
-	return deletes
+// foundNoRoom reports whether e is a set that a full cache has rejected. As in memcached, it removes the stale value.
+func foundNoRoom(e history.Event) bool {
+	return e.Op.Kind == history.Set && strings.HasSuffix(e.Out.Value, outOfMemory)
 }
 
-// expelled returns the names of the controllers that were expelled in this episode.
-func (s *story) expelled() (names []string) {
-	expulsions := s.journal.takeExpulsions()
-	for _, m := range s.machines {
-		if slices.ContainsFunc(expulsions, func(e expulsion) bool {
-			_, apart := s.apartSince(e.Node, m.name)
-			return e.Name == m.name || (e.Name == "" && apart)
-		}) {
-			names = append(names, m.name)
+// evictionsLocked returns the removals of the items of a trial that had a cause.
+func (s *story) evictionsLocked(t *history.Trial) (all history.History) {
+	keys := t.History.Keys()
+	add := func(key string, version uint64, at int64) {
+		if _, found := slices.BinarySearch(keys, key); found {
+			all = append(all, history.Eviction(3<<20+len(all), key, version, at))
 		}
 	}
-	return names
+	for _, e := range s.judge.evictions {
+		add(e.key, uint64(e.version), s.load.clock(e.proposed))
+	}
+	for _, e := range s.judge.rejections {
+		at := s.load.clock(e.proposed)
+		causes := func(set history.Event) bool {
+			return set.Op.Key == e.key && foundNoRoom(set) && window{set.Call, set.Call + int64(clientTimeout)}.contains(at)
+		}
+		if slices.ContainsFunc(t.History, causes) {
+			add(e.key, uint64(e.version), at)
+		}
+	}
+	for _, r := range s.risks {
+		if !r.dropped || !history.Leaderless(t.Level) {
+			continue
+		}
+		for _, key := range keys {
+			for _, c := range r.only[key] {
+				add(key, c.version, max(c.at, r.lostAt))
+			}
+		}
+	}
+	return all
 }
 
 // amend adds to a trial what its clients cannot know.
 func (s *story) amend(t *history.Trial) {
 	s.judge.mu.Lock()
 	defer s.judge.mu.Unlock()
-	evictions := s.evictionsLocked(t.History.Keys())
+	evictions := s.evictionsLocked(t)
 	t.Rules.MayLose = s.mayLose
-	t.Expiry = history.ExpiryRules{Slack: history.ReplicationDelay, Excused: func(from, to int64) bool {
-		return s.inEpisode(from, to) || slices.ContainsFunc(evictions, func(e history.Event) bool { return window{from, to}.contains(e.Call) })
-	}}
-	for i, e := range t.History {
-		if e.Op.Kind == history.Set && strings.HasSuffix(e.Out.Value, outOfMemory) { // as in memcached, it removes the stale value
-			t.History[i].Op = history.Op{Kind: history.Delete, Key: e.Op.Key}
+	t.LostAt = s.lostAt
+	t.Expiry.Slack = history.ReplicationDelay
+	t.History = slices.DeleteFunc(t.History, foundNoRoom)
+	switch {
+	case t.Workload.Name == history.Bursts.Name:
+		missed := slices.DeleteFunc(slices.Clone(t.History), func(e history.Event) bool { return !s.mayMissLocked(e) })
+		t.Connected = func(from, to int64) bool {
+			return !s.inEpisode(from, to) && !slices.ContainsFunc(missed, func(e history.Event) bool { return window{from, to}.contains(e.Call) })
 		}
-	}
-	switch t.Workload.Name {
-	case history.Expiring.Name:
-		return
-	case history.Bursts.Name:
-		t.Connected = func(from, to int64) bool { return !s.inEpisode(from, to) }
-		t.History = append(t.History, evictions...)
-		return
-	case history.UniqueSets.Name: // each key has one command
-		evicted := evictions.Keys()
-		t.Rules.MayLose = func(e history.Event) bool { return s.mayLose(e) || slices.Contains(evicted, e.Op.Key) }
-	}
-	if history.Leaderless(t.Level) {
-		t.History = withoutAbsence(s.withDrops(t.History), s.mayMissLocked)
+	case t.Workload.Name == history.Expiring.Name && history.Leaderless(t.Level):
+		t.Expiry.Excused = s.mayBeAbsent
+	case t.Workload.Name == history.Expiring.Name:
+		commands := s.commands()
+		t.Expiry.Excused = func(write, e history.Event) bool { return s.mayOutlive(write, e, commands) }
+	case history.Leaderless(t.Level):
+		t.History = withoutAbsence(t.History, s.mayMissLocked)
 	}
 	t.History = append(t.History, evictions...)
 }
 
-// withDrops adds a delete of unknown outcome for each item that an expelled controller may drop.
-func (s *story) withDrops(h history.History) history.History {
-	for i, e := range h {
-		if e.Op.Kind != history.Get && slices.ContainsFunc(s.risks, func(r risk) bool { return r.dropped && r.covers(e) }) {
-			drop := history.Op{Kind: history.Delete, Key: e.Op.Key}
-			h = append(h, history.Event{Client: 2<<20 + i, Session: 2<<20 + i, Node: e.Node, Op: drop, Call: e.Call, Return: history.Forever})
+// mayBeAbsent is [history.ExpiryRules.Excused] at causal and eventual.
+func (s *story) mayBeAbsent(write, e history.Event) bool {
+	s.judge.mu.Lock()
+	defer s.judge.mu.Unlock()
+	return e.Out.Status != history.Hit && (s.lostAt(write) <= e.Return || s.mayMissLocked(e))
+}
+
+// steadyWrites is the longest time between two writes that shows a quorum throughout.
+const steadyWrites = 500 * time.Millisecond
+
+// mayOutlive is [history.ExpiryRules.Excused] at linearizable and sequential, where nothing expires without a quorum. In an
+// episode, only that time counts in which the reader's controller has steadily acknowledged writes of the shard.
+func (s *story) mayOutlive(write, read history.Event, commands history.History) bool {
+	group, _, _ := strings.Cut(read.Op.Key, "}")
+	times := []int64{write.Return, read.Call}
+	for _, e := range commands {
+		sameShard := !s.sharded() || strings.HasPrefix(e.Op.Key, group)
+		between := write.Return < e.Call && e.Return < read.Call
+		if sameShard && between && e.Node == read.Node && e.AcknowledgedWrite() {
+			times = append(times, e.Return)
 		}
 	}
-	return h
+	slices.Sort(times)
+	var age time.Duration
+	for i, to := range times[1:] {
+		gap := window{times[i], to}
+		age += gap.length()
+		if gap.length() <= steadyWrites {
+			continue
+		}
+		for _, episode := range s.past {
+			age -= window{max(gap.from, episode.from), min(gap.to, episode.to)}.length()
+		}
+	}
+	return read.Out.Status == history.Hit && age <= time.Duration(write.Op.TTL)*time.Second+history.ReplicationDelay
 }
 
 // withoutAbsence removes from some events all that says that a key had no item. What remains must be correct for a

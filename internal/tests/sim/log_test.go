@@ -223,10 +223,13 @@ func (j *journal) takeAlarms() []alarm {
 }
 
 // expulsion has the fields of the message of an expulsion. An empty Name means those that Node has not seen since its start.
-type expulsion struct{ Node, Name string }
+type expulsion struct {
+	Node, Name string
+	at         time.Time
+}
 
 func (j *journal) noteExpulsion(fields []byte) {
-	var e expulsion
+	e := expulsion{at: time.Now()}
 	if err := json.Unmarshal(fields, &e); err != nil {
 		j.t.Errorf("%v: %s", err, fields)
 	}

@@ -101,29 +101,3 @@ func TestSimJudgeObjects(t *testing.T) {
 		expect()
 	})
 }
-
-// An eviction excuses only later misses of its own key, and a value out of reach only the miss of that moment.
-func TestSimExcusesAreNarrow(t *testing.T) {
-	judgedTrio(t, func(s *story, n1 witness) {
-		s.fill(s.n(1), "k", 3, "v")
-		s.split(s.n(1))
-		n1.propose("k0", replica.CacheFull)
-		n1.evict("k0")
-		n1.Missed(n1.item("k1"))
-		now := s.load.now()
-		for _, c := range []struct {
-			key     string
-			at      int64
-			excused bool
-		}{{"k0", now + 10, true}, {"k0", now - 10, false}, {"k1", now, true}, {"k1", now + 10, false}, {"k2", now, false}} {
-			trial := history.Trial{Level: "eventual", Workload: history.Registers, History: history.History{
-				{Op: history.Op{Kind: history.Set, Key: c.key, Value: "v;"}, Out: history.Outcome{Status: history.Stored, Version: 1}, Return: 1},
-				{Op: history.Op{Kind: history.Get, Key: c.key}, Out: history.Outcome{Status: history.Miss}, Call: c.at, Return: c.at + 1},
-			}}
-			s.amend(&trial)
-			if err := trial.Judge()[0].Err; (err == nil) != c.excused {
-				s.t.Errorf("a miss of %s after %d ns: %v", c.key, c.at-now, err)
-			}
-		}
-	})
-}

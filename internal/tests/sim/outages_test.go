@@ -75,9 +75,9 @@ func (o *outages) between(a, b *holder) bool {
 	})
 }
 
-// ofMachineAt reports whether the outage of some machine matters at a time.
-func (o *outages) ofMachineAt(at time.Time) bool {
+// ofMachineAt reports whether the outage of some machine matters at a time, and began at least so long before.
+func (o *outages) ofMachineAt(at time.Time, least time.Duration) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return slices.ContainsFunc(o.all, func(x outage) bool { return x.machine != nil && x.matters(at) })
+	return slices.ContainsFunc(o.all, func(x outage) bool { return x.machine != nil && x.matters(at) && at.Sub(x.from) >= least })
 }

@@ -124,7 +124,7 @@ type story struct {
 	operating   sync.WaitGroup
 	flood       *flood // nil before it has begun
 	flooding    sync.WaitGroup
-	past        []window // the episodes
+	past        []window // the episodes, each until the controllers have met again
 	risks       []risk
 
 	// The episode in progress.
@@ -132,7 +132,7 @@ type story struct {
 	hung       int64               // when the first disk began to hang; 0 if none has
 	disturbed  bool                // the network is, or a controller is down
 	memoryLost bool                // a controller has ended, and without data-dir no other may
-	crashed    bool                // a controller without data-dir has ended without a handover
+	crashed    int64               // when a controller without data-dir ended without a handover; 0 if none has
 	kills      int                 // how many controllers were killed
 	apart      map[[2]string]int64 // since when two controllers are cut off from each other
 	down       map[string]int64    // since when a controller does not run
@@ -224,7 +224,7 @@ func (s *story) flushAll(keys []string) {
 }
 
 func (s *story) episode(floods bool) {
-	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, false
+	s.began, s.disturbed, s.memoryLost, s.crashed = s.load.now(), false, false, 0
 	s.hung = 0
 	s.kills = 0
 	s.apart, s.down = make(map[[2]string]int64), make(map[string]int64)
@@ -272,6 +272,7 @@ func (s *story) episode(floods bool) {
 	} else if s.gossips() {
 		s.awaitMembers() // both sides of a partition are healthy, and own all keys, until they have met
 	}
+	s.past = append(s.past, s.episodeSoFar())
 	if s.serversEach > 0 {
 		s.awaitFilled()
 	}
@@ -317,6 +318,9 @@ func (s *story) kill(machines ...*machine) {
 	s.judge.outages.strike(machines...)
 	s.kills += len(machines)
 	s.world.kill(machines...)
+	if s.durable {
+		s.excuseUnsaved(machines)
+	}
 }
 
 // startAll starts the controllers that are down, in any order. Some come late, so that the first is alone for a while.
@@ -514,16 +518,14 @@ func (s *story) cutOneWay(m *machine) {
 // mayEnd reports whether a controller may end without a handover, and notes what that may cost. The
 // story never destroys the last copy of an item, or a quorum: then any loss would be correct.
 func (s *story) mayEnd(m *machine) bool {
-	now := s.load.now()
 	if s.durable {
-		unsaved := window{cmp.Or(s.hung, now) - int64(history.ReplicationDelay), now}
-		s.risks = append(s.risks, risk{window: unsaved, acksHold: true})
 		return true
 	}
 	if s.memoryLost || s.mayHaveLastCopy(m) {
 		return false
 	}
-	s.memoryLost, s.crashed = true, true
+	s.memoryLost = true
+	s.crashed = s.load.now()
 	return true
 }
 

@@ -15,30 +15,43 @@ type spread struct {
 	holders []*holder
 }
 
-// unreplicated has, by key, the times of the changes that no surviving replica has applied, by the clock of the load.
-type unreplicated map[string][]int64
+// change is a set or a delete, with the time at which it first took effect, by the clock of the load.
+type change struct {
+	version uint64
+	at      int64
+}
+
+// madeBy reports whether a write may have made the change.
+func (c change) madeBy(e history.Event) bool {
+	if e.Out.Version != 0 {
+		return e.Out.Version == c.version
+	}
+	return window{e.Call, e.Return}.contains(c.at)
+}
+
+// unreplicated has, by key, the changes that no surviving replica has applied.
+type unreplicated map[string][]change
 
 // concerns reports whether a command may have made or seen such a change.
 func (u unreplicated) concerns(e history.Event) bool {
-	return slices.ContainsFunc(u[e.Op.Key], func(at int64) bool {
-		made := window{e.Call, e.Return}.contains(at)
-		seen := e.Op.Kind != history.Set && at <= e.Return
-		return made || seen
+	return slices.ContainsFunc(u[e.Op.Key], func(c change) bool {
+		if e.Out.Version != 0 || e.AcknowledgedWrite() {
+			return c.madeBy(e)
+		}
+		return c.at <= e.Return
 	})
 }
 
-// unreplicatedIn returns the changes of a period that none of the running replicas has applied.
-func (s *story) unreplicatedIn(period window) unreplicated {
-	running := s.judge.running(func(*holder) bool { return true })
-	survives := func(h *holder) bool { return slices.Contains(running, h) }
+// unreplicatedIn returns the changes of a period that no surviving replica has applied.
+func (s *story) unreplicatedIn(period window, survives func(*holder) bool) unreplicated {
 	s.judge.mu.Lock()
 	defer s.judge.mu.Unlock()
 	u := make(unreplicated)
 	for _, it := range s.judge.byName {
 		key := string(it.key.Text)
-		for _, change := range it.spreads {
-			if at := s.load.clock(change.first); period.contains(at) && !slices.ContainsFunc(change.holders, survives) {
-				u[key] = append(u[key], at)
+		for version, spread := range it.spreads {
+			if at := s.load.clock(spread.first); period.contains(at) && !slices.ContainsFunc(spread.holders, survives) {
+				u[key] = append(u[key], change{uint64(version), at})
 			}
 		}
 	}
@@ -50,13 +63,7 @@ func TestSimKillExcusesOnlyUnreplicatedWrites(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			judgedTrio(t, func(s *story, _ witness) {
 				s.plan.writeAcks = writeAcks // the controllers do not know, and so break its promise
-				set := func(m *machine) history.Event {
-					e := history.Event{Node: m.name, Op: history.Op{Kind: history.Set, Key: "k", Value: "v"}, Call: s.load.now()}
-					e.Out = s.do(m, e.Op)
-					e.Return = s.load.now()
-					time.Sleep(100 * time.Millisecond)
-					return e
-				}
+				set := func(m *machine) history.Event { return s.execute(m, history.Set, "k") }
 				replicated := set(s.n(3))
 				s.split(s.n(3))
 				elsewhere := set(s.n(1))

@@ -12,9 +12,13 @@ import (
 // skips keys with a command of unknown outcome, and those for whose period connected returns false.
 func SomeOrder(h History, s Survey, r Rules, connected func(from, to int64) bool) error {
 	return eachBurst(h, s, func(b *keyBurst, final Outcome) error {
-		unknown := slices.ContainsFunc(b.all, func(e Event) bool { return e.Out.Status == Unknown })
-		evicted := r.Lossy && final.Status == Miss
-		if unknown || evicted || len(b.commands) == 0 || !connected(b.period()) {
+		unknown := slices.ContainsFunc(b.all, func(e Event) bool { return e.Out.Status == Unknown && !e.Op.evicts() })
+		if unknown || len(b.commands) == 0 || !connected(b.period()) {
+			return nil
+		}
+		_, end := b.period()
+		evictions := b.all.evictions()
+		if final.Status == Miss && (r.Lossy || b.mayEndEvicted(evictions)) {
 			return nil
 		}
 		begin, commands := item{}, b.commands
@@ -28,12 +32,22 @@ func SomeOrder(h History, s Survey, r Rules, connected func(from, to int64) bool
 				commands = append(History{*b.first}, commands...)
 			}
 		}
-		search := orderSearch{commands: commands, goal: item{present: final.Status == Hit, value: final.Value}, tried: make(map[partialOrder]bool)}
-		if search.reaches(partialOrder{state: begin}) {
+		if someOrderReaches(begin, commands, final) {
 			return nil
+		}
+		for _, e := range evictions { // each may have lost against a concurrent command
+			commands = append(commands, e)
+			if e.Call <= end && final.Status == Hit && someOrderReaches(begin, commands, final) {
+				return nil
+			}
 		}
 		return fmt.Errorf("no order of these commands ends with %v:\n%s", final, story(b.all, 20))
 	})
+}
+
+func someOrderReaches(begin item, commands History, final Outcome) bool {
+	search := orderSearch{commands: commands, goal: item{present: final.Status == Hit, value: final.Value}, tried: make(map[partialOrder]bool)}
+	return search.reaches(partialOrder{state: begin})
 }
 
 // orderSearch looks for an order of commands that ends with a given state.
@@ -107,6 +121,12 @@ func (b *keyBurst) period() (from, to int64) {
 	return b.commands[0].Call, to
 }
 
+// mayEndEvicted reports whether one of some evictions may have removed the newest item of the burst.
+func (b *keyBurst) mayEndEvicted(evictions History) bool {
+	stays := func(e Event) bool { return e.puts() && !mayHaveEvicted(evictions, &e, Forever) }
+	return len(evictions) > 0 && !slices.ContainsFunc(b.commands, stays)
+}
+
 // eachBurst calls check with the final state of each key, and returns the first error.
 func eachBurst(h History, s Survey, check func(b *keyBurst, final Outcome) error) error {
 	if err := sane(h); err != nil {
@@ -120,6 +140,7 @@ func eachBurst(h History, s Survey, check func(b *keyBurst, final Outcome) error
 		b := &keyBurst{all: keys[key], allSawFirst: true}
 		for _, e := range b.all {
 			switch {
+			case e.Op.evicts():
 			case e.Op.Kind == Get:
 				b.allSawFirst = b.allSawFirst && e.Out.Status == Hit
 			case e.Op.Value == burstFirst:

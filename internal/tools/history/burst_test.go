@@ -26,6 +26,7 @@ func TestChecksOfBursts(t *testing.T) {
 	}
 	first, set := did(Set, burstFirst, Stored), did(Set, "200", Stored)
 	del, touch, incr := did(Delete, "", Deleted), did(Touch, "", Touched), did(Incr, "", Counted)
+	evict := Eviction(0, "k", 1, 0)
 	for name, c := range map[string]struct {
 		h                History
 		final            string
@@ -42,6 +43,10 @@ func TestChecksOfBursts(t *testing.T) {
 		"an incr undoes a set":        {inTurn(first, set, incr), "101", false, false},
 		"the first set was late":      {inTurn(first, did(Get, "", Miss), set, incr), "101", true, false},
 		"a set is lost":               {inTurn(first, set, touch), "", false, false},
+		"a set is evicted":            {inTurn(first, set, touch, evict), "", true, false},
+		"its predecessor is evicted":  {inTurn(first, evict, set, touch), "", false, false},
+		"an add follows an eviction":  {inTurn(first, evict, did(Add, "300", Stored)), "300", true, false},
+		"an add precedes it":          {inTurn(first, did(Add, "300", Stored), evict), "300", false, false},
 		"a cas undoes a set":          {inTurn(first, set, did(CAS, "300", Stored)), "300", false, false},
 		"an add undoes a set":         {inTurn(set, did(Add, "300", Stored)), "300", false, false},
 		"an add follows a delete":     {inTurn(first, del, did(Add, "300", Stored)), "300", true, false},

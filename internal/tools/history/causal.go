@@ -17,14 +17,15 @@ type Rules struct {
 	Shared bool
 	// Lossy: items may disappear without an event in the history, by eviction, expiry, or loss
 	// of the controllers that had them. Then misses are not checked. If a loss is known, it is
-	// better to record it as a Delete of unknown outcome; see Recorder.Add.
+	// better to record it as an [Eviction].
 	Lossy bool
 	// MayLose reports whether the data that an event wrote or read may be lost on all
 	// controllers, because its controller was killed before it could replicate it. For
 	// Converged; nil means never.
 	MayLose func(e Event) bool
 	// Skew is how far the time of a version may be from that of other controllers. A delete wins over all writes that
-	// were acknowledged that much earlier, on any controller. If it is 0, Converged skips this check.
+	// were acknowledged that much earlier, on any controller. If it is 0, Converged skips this check, and
+	// the others assume [DefaultSkew].
 	Skew time.Duration
 }
 
@@ -507,13 +508,19 @@ func (w *graph) removed(key string, newest uint64, writes []int, until int64, fi
 		if !fits(removal) {
 			continue
 		}
-		follows := func(write int) bool { return w.dependsOn(write, removal) }
-		mayBeNewest := log.highs[n] > newest && !slices.ContainsFunc(writes, follows)
-		if mayBeNewest || w.mayBeRepeated(removal, until, known) {
+		if w.mayBeNewest(removal, log.highs[n], newest, writes) || w.mayBeRepeated(removal, until, known) {
 			return true
 		}
 	}
 	return false
+}
+
+// mayBeNewest reports whether a removal, whose version is below high, can be newer than the version newest and than writes.
+func (w *graph) mayBeNewest(removal int, high, newest uint64, writes []int) bool {
+	if e := &w.h[removal]; e.Op.evicts() {
+		return e.Op.Compare >= newest && !slices.ContainsFunc(writes, func(write int) bool { return w.outlives(write, e) })
+	}
+	return high > newest && !slices.ContainsFunc(writes, func(write int) bool { return w.dependsOn(write, removal) })
 }
 
 // highs returns upper bounds for the versions of the removals of key: each is below the version

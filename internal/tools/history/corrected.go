@@ -16,20 +16,21 @@ const CorrectionDelay = 5 * time.Second
 // putsConditionally reports whether e may have written a value that depends on the item.
 func (e *Event) putsConditionally() bool { return e.puts() && e.Op.Kind != Set }
 
-// unknownSkew takes the place of a [Rules.Skew] of 0. After that long a write has reached all controllers, so the next
-// one is newer whatever their clocks show.
-const unknownSkew = 10 * time.Minute
+// DefaultSkew is how far versions can be apart with the default settings: one clock may be ahead by max-skew and another
+// behind, and a command of unknown outcome adds its op-timeout.
+const DefaultSkew = 11 * time.Second
 
-// blind reports whether e is a set or a delete.
-func (e *Event) blind() bool { return e.Op.Kind == Set || e.Op.Kind == Delete }
+func (w *graph) skew() int64 { return int64(cmp.Or(w.rules.Skew, DefaultSkew)) }
+
+// blind reports whether e is the set or delete of a client.
+func (e *Event) blind() bool { return e.Op.Kind == Set || (e.Op.Kind == Delete && !e.Op.evicts()) }
 
 // precedes reports whether write i certainly has an older version than write j of the same key.
 func (w *graph) precedes(i, j int) bool {
 	if w.version[i] != 0 && w.version[j] != 0 {
 		return w.version[i] < w.version[j]
 	}
-	skew := cmp.Or(w.rules.Skew, unknownSkew)
-	return w.knownTo(j)(i) || w.h[i].Return < w.h[j].Call-int64(skew)
+	return w.knownTo(j)(i) || w.h[i].Return < w.h[j].Call-w.skew()
 }
 
 // mayBeMissed reports whether event i is a set or delete that a conditional write, called by a time, may have missed.

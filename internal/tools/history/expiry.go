@@ -13,21 +13,22 @@ const ExpiringTTL = 2
 type ExpiryRules struct {
 	// Slack is how much too early or too late an item may expire.
 	Slack time.Duration
-	// Excused reports whether clocks, or the controllers that distribute the time, may have
-	// been faulty during a period; nil means never.
-	Excused func(from, to int64) bool
+	// Excused reports whether a fault explains that e has found the item of a write too late, if e is a hit, or else has
+	// missed it too early; nil means never.
+	Excused func(write, e Event) bool
 	// Shared: whatever one connection has seen, all others have seen too.
 	Shared bool
 }
 
 // Expired returns an error if an item is returned after its expiry, or missing before it. It is
-// for the workload Expiring, in which nothing else removes items. A write of unknown outcome
+// for the workload Expiring, in which only an [Eviction] removes items otherwise. A write of unknown outcome
 // has no known time, so its item is not checked.
 func Expired(h History, r ExpiryRules) error {
 	if err := sane(h); err != nil {
 		return err
 	}
-	excused := func(from, to int64) bool { return r.Excused != nil && r.Excused(from, to) }
+	excused := func(write, e Event) bool { return r.Excused != nil && r.Excused(write, e) }
+	evictions := h.evictions()
 	type place struct {
 		session int
 		key     string
@@ -77,7 +78,7 @@ func Expired(h History, r ExpiryRules) error {
 				continue
 			}
 			end := w.Return + int64(w.Op.TTL)*1e9
-			if e.Call > end+slack && !excused(w.Call, e.Return) {
+			if e.Call > end+slack && !excused(w, e) {
 				return fmt.Errorf("returned %.3f s after its expiry:\n%v\n%v", float64(e.Call-end)/1e9, w, e)
 			}
 			due = append(due, e)
@@ -87,7 +88,8 @@ func Expired(h History, r ExpiryRules) error {
 		case Miss:
 			w, ok := known[at]
 			end := w.Call + int64(w.Op.TTL)*1e9
-			if ok && e.Return < end-slack && !excused(w.Call, e.Return) {
+			early := ok && e.Return < end-slack
+			if early && !mayHaveEvicted(evictions, &w, e.Return) && !excused(w, e) {
 				return fmt.Errorf("missing %.3f s before its expiry:\n%v\n%v", float64(end-e.Return)/1e9, w, e)
 			}
 		}

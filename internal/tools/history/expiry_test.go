@@ -22,7 +22,7 @@ func TestExpired(t *testing.T) {
 		return e
 	}
 	rules := ExpiryRules{Slack: time.Second / 10}
-	broken := ExpiryRules{Slack: time.Second / 10, Excused: func(from, to int64) bool { return from <= second && to >= second }}
+	broken := ExpiryRules{Slack: time.Second / 10, Excused: func(write, e Event) bool { return write.Call <= second && e.Return >= second }}
 	shared := ExpiryRules{Slack: time.Second / 10, Shared: true}
 	for _, c := range []struct {
 		name  string
@@ -37,6 +37,10 @@ func TestExpired(t *testing.T) {
 		{"it outlives when they are mended", broken, History{add(2*second, 1, "a;", Stored), get(5*second, 2, "a;")}, false},
 		{"it goes early", rules, History{add(0, 1, "a;", Stored), get(second, 1, "")}, false},
 		{"it was read, and goes early", rules, History{add(0, 1, "a;", Stored), get(5, 2, "a;"), get(second, 2, "")}, false},
+		{"it is evicted", rules, History{add(0, 1, "a;", Stored), Eviction(2, "k", 1, 5), get(second, 1, "")}, true},
+		{"another key is evicted", rules, History{add(0, 1, "a;", Stored), Eviction(2, "l", 1, 5), get(second, 1, "")}, false},
+		{"its predecessor was evicted", rules, History{Eviction(2, "k", 1, 0), add(5, 1, "a;", Stored), get(second, 1, "")}, false},
+		{"it is evicted, and outlives", rules, History{add(0, 1, "a;", Stored), Eviction(2, "k", 1, 5), get(3*second, 1, "a;")}, false},
 		{"another does not see it", rules, History{add(0, 1, "a;", Stored), get(second, 2, "")}, true},
 		{"another must see it", shared, History{add(0, 1, "a;", Stored), get(second, 2, "")}, false},
 		{"another need not see it yet", shared, History{add(0, 1, "a;", Stored), get(0, 2, "")}, true},

@@ -38,13 +38,16 @@ type Op struct {
 	Kind    Kind
 	Key     string
 	Value   string
-	Compare uint64      // CAS
+	Compare uint64      // CAS; the version of an [Eviction]
 	Delta   uint64      // Incr, Decr
 	TTL     int         // of the stored item, in seconds; 0 is forever
 	Read    ReadOptions // Get
 }
 
 func (o Op) String() string {
+	if o.evicts() {
+		return fmt.Sprintf("evict %s @%d", o.Key, o.Compare)
+	}
 	switch o.Kind {
 	case Get, Delete, Touch, Gat:
 		return fmt.Sprintf("%v %s%s", o.Kind, o.Key, o.Read.flag())

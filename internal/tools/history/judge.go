@@ -21,8 +21,9 @@ type Trial struct {
 	// Rules are for the levels causal and eventual, Expiry for the workload Expiring.
 	Rules  Rules
 	Expiry ExpiryRules
-	// Losses are for the workload MixedLevels, which also uses the Slack of Expiry.
-	Losses []Loss
+	// LostAt returns from when on the data of an event may be lost, or Forever; nil means Forever. It is for the workload
+	// MixedLevels, which also uses the Slack of Expiry.
+	LostAt func(Event) int64
 	// Process defines the program order for the levels linearizable and sequential; nil is
 	// BySession.
 	Process Process
@@ -66,7 +67,7 @@ func (t *Trial) Judge() []Finding {
 	}
 	mixed := t.Workload.Name == MixedLevelsName
 	if mixed {
-		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.Losses, rules.MayLose}))
+		find("reads as asked", ReadsAsAsked(h, ReadRules{t.Level, t.Expiry.Slack, rules.Lossy, t.LostAt}))
 		// All other reads keep the order of their connection.
 		h = slices.DeleteFunc(slices.Clone(h), func(e Event) bool { return e.Op.Read.Level == "eventual" })
 	}
@@ -162,7 +163,10 @@ func (t *Trial) each(h History, check func(History) error) error {
 
 // kept checks that every controller has all acknowledged sets.
 func (t *Trial) kept() error {
-	h := slices.DeleteFunc(slices.Clone(t.History), func(e Event) bool { return t.Rules.MayLose != nil && t.Rules.MayLose(e) })
+	evictions := t.History.evictions()
+	h := slices.DeleteFunc(slices.Clone(t.History), func(e Event) bool {
+		return mayHaveEvicted(evictions, &e, Forever) || (t.Rules.MayLose != nil && t.Rules.MayLose(e))
+	})
 	for _, node := range slices.Sorted(maps.Keys(t.Final.Nodes)) {
 		if _, err := KeptSets(h, t.Final.Nodes[node]); err != nil {
 			return fmt.Errorf("at %s: %w", node, err)
@@ -214,8 +218,11 @@ type Loss struct {
 // MayLose reports whether the data that an event wrote or read may be lost with a killed
 // controller. Even if acknowledged writes are safe, reads may have returned writes that were
 // not acknowledged yet. See [Rules].
-func MayLose(losses []Loss, e Event) bool {
-	return slices.ContainsFunc(losses, func(l Loss) bool {
+func MayLose(losses []Loss, e Event) bool { return LostAt(losses, e) != Forever }
+
+// LostAt returns the time of the first loss for which [MayLose] holds, or Forever.
+func LostAt(losses []Loss, e Event) int64 {
+	i := slices.IndexFunc(losses, func(l Loss) bool {
 		if !l.affects(&e) {
 			return false
 		}
@@ -225,6 +232,10 @@ func MayLose(losses []Loss, e Event) bool {
 		// The response to a forwarded command may still have been on its way.
 		return l.Executes != nil && l.Executes(e.Node, e.Op.Key)
 	})
+	if i < 0 {
+		return Forever
+	}
+	return losses[i].At
 }
 
 // affects reports whether a command ran so shortly before l that its data may not have been replicated. If

@@ -160,7 +160,7 @@ func openEnded(h History) (likely, all []porcupine.Operation) {
 	}
 	var ranked [Flush + 1]int32
 	for _, e := range h {
-		c := command{Op: e.Op}
+		c := command{Op: e.Op, called: e.Call}
 		end := e.Return
 		if e.Out.Status == Unknown {
 			if e.Op.Kind == Get {
@@ -190,7 +190,7 @@ func openEnded(h History) (likely, all []porcupine.Operation) {
 func interchangeable(op Op, seen map[string]int64) bool {
 	switch op.Kind {
 	case Delete, Flush:
-		return true
+		return !op.evicts()
 	case Set, Add, Replace, Append, Prepend:
 		_, read := seen[op.Value]
 		return !read && slices.Equal(tokens(op.Value), []string{op.Value})

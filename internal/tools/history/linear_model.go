@@ -17,8 +17,9 @@ import (
 //   - Interchangeable commands take effect in the order of their calls: where a later one fits, an earlier one does.
 type command struct {
 	Op
-	open bool
-	rank int32 // its position among the interchangeable commands of its kind, from 1; 0 for other commands
+	called int64
+	open   bool
+	rank   int32 // its position among the interchangeable commands of its kind, from 1; 0 for other commands
 }
 
 // endOfHistory is the input of an operation that follows all responses.
@@ -32,8 +33,9 @@ func withEnd(ops []porcupine.Operation) []porcupine.Operation {
 // position is the state of the search after some commands.
 type position struct {
 	item
-	ranks [Flush + 1]int32 // by kind, the last rank that has taken effect
-	ended bool
+	ranks   [Flush + 1]int32 // by kind, the last rank that has taken effect
+	written int64            // when the write of the item was called, if its version is unknown; else 0
+	ended   bool
 }
 
 // search looks for an order of the commands of one key in which memcached would give their responses.
@@ -98,8 +100,16 @@ func (s *search) advance(at position, c command, out Outcome) (position, bool) {
 			return at, false
 		}
 	}
+	if c.evicts() && (at.version > c.Compare || at.written > c.called) {
+		return at, false
+	}
 	after, allowed := step(at.item, c.Op, out, s.values)
 	putOff := c.open && after == at.item
+	if !after.present || after.version != 0 {
+		at.written = 0
+	} else if after != at.item {
+		at.written = c.called
+	}
 	at.item = after
 	return at, allowed && !putOff
 }

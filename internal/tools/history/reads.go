@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -65,11 +64,10 @@ func MixedLevels() Workload {
 
 // ReadRules are the rules of [ReadsAsAsked].
 type ReadRules struct {
-	Level   string        // of the keyspace
-	Slack   time.Duration // is added to MaxStaleness
-	Lossy   bool          // as in [Rules]
-	Losses  []Loss
-	MayLose func(Event) bool // as in [Rules]
+	Level  string            // of the keyspace
+	Slack  time.Duration     // is added to MaxStaleness
+	Lossy  bool              // as in [Rules]
+	LostAt func(Event) int64 // as in [Trial]
 }
 
 // fresh reports whether a read must return the newest version.
@@ -79,11 +77,12 @@ func (r *ReadRules) fresh(o ReadOptions) bool {
 	return level == "linearizable" || aboveGossip
 }
 
-// mayLose reports whether the version of e may be lost with a killed controller: with any of them,
-// as commands are forwarded.
-func (r *ReadRules) mayLose(e *Event) bool {
-	named := r.MayLose != nil && r.MayLose(*e)
-	return Leaderless(r.Level) && (named || slices.ContainsFunc(r.Losses, func(l Loss) bool { return l.affects(e) }))
+// lostAt returns from when on the version of e may be lost, or Forever.
+func (r *ReadRules) lostAt(e *Event) int64 {
+	if r.LostAt == nil || !Leaderless(r.Level) {
+		return Forever
+	}
+	return r.LostAt(*e)
 }
 
 // ReadsAsAsked returns an error for a read that returns less than its options demand:
@@ -94,8 +93,8 @@ func (r *ReadRules) mayLose(e *Event) bool {
 //   - with MaxStaleness: the same, for versions received that much earlier;
 //   - with After: an older version than that.
 //
-// A miss counts as the oldest version, and is not checked for a key with deletes. The order within a
-// connection is left to the checker of the level.
+// A miss counts as the oldest version, or as that of an [Eviction], and is not checked for a key with deletes.
+// The order within a connection is left to the checker of the level.
 func ReadsAsAsked(h History, r ReadRules) error {
 	if err := sane(h); err != nil {
 		return err
@@ -114,21 +113,34 @@ func ReadsAsAsked(h History, r ReadRules) error {
 
 // check checks the events of one key.
 func (r *ReadRules) check(events History) error {
-	var known []*Event
-	kept, mortal := make(map[uint64]bool), r.Lossy
+	var kept, doomed []*Event
+	keptUntil, mortal := make(map[uint64]int64), r.Lossy
 	for i := range events {
 		e := &events[i]
-		mortal = mortal || e.removes()
-		if e.Out.Version != 0 && !r.mayLose(e) {
-			known, kept[e.Out.Version] = append(known, e), true
+		mortal = mortal || (e.removes() && !e.Op.evicts())
+		if e.Out.Version == 0 {
+			continue
 		}
+		lost := r.lostAt(e)
+		keptUntil[e.Out.Version] = max(keptUntil[e.Out.Version], lost)
+		if lost == Forever {
+			kept = append(kept, e)
+		} else {
+			doomed = append(doomed, e)
+		}
+	}
+	evictions := events.evictions()
+	behind := func(read *Event, version uint64) bool {
+		item := Event{Op: read.Op, Out: Outcome{Version: version}}
+		evicted := read.Out.Status == Miss && mayHaveEvicted(evictions, &item, read.Return)
+		return read.Out.Version < version && read.Return < keptUntil[version] && !evicted
 	}
 	var bounded []*Event // each with the time that it must reflect as its Call
 	original := make(map[*Event]Event)
 	for _, e := range events {
 		switch o, earlier := e.Op.Read, e; {
 		case e.Out.Status != Hit && (e.Out.Status != Miss || mortal):
-		case e.Out.Version < o.After && kept[o.After]:
+		case behind(&e, o.After):
 			return fmt.Errorf("a read returns an older version than the one it names:\n%v", e)
 		case r.fresh(o), o.MaxStaleness > 0:
 			if !r.fresh(o) {
@@ -137,11 +149,19 @@ func (r *ReadRules) check(events History) error {
 			bounded, original[&earlier] = append(bounded, &earlier), e
 		}
 	}
-	return ordered(known, bounded, func(first, read *Event) error {
-		if read.Out.Version >= first.Out.Version {
+	reflects := func(first, read *Event) error {
+		if !behind(read, first.Out.Version) {
 			return nil
 		}
 		e := original[read]
 		return fmt.Errorf("a read returns an older version than one known %v before its call:\n%v\n%v", time.Duration(e.Call-first.Return), *first, e)
-	})
+	}
+	for _, first := range doomed {
+		for _, read := range bounded {
+			if first.Return < read.Call && behind(read, first.Out.Version) {
+				return reflects(first, read)
+			}
+		}
+	}
+	return ordered(kept, bounded, reflects)
 }

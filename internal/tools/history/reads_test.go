@@ -9,7 +9,9 @@ import (
 func TestReadsAsAsked(t *testing.T) {
 	const second = int64(time.Second)
 	strong := ReadOptions{Level: "linearizable"}
-	killed := []Loss{{Node: "n1", At: 5 * second / 2}}
+	by := func(l Loss) func(Event) int64 { return func(e Event) int64 { return LostAt([]Loss{l}, e) } }
+	const soon = 5 * second / 2
+	killed, later := by(Loss{At: soon}), func(Event) int64 { return 6 * second }
 	for name, c := range map[string]struct {
 		read      ReadOptions
 		rules     ReadRules
@@ -20,9 +22,11 @@ func TestReadsAsAsked(t *testing.T) {
 		"stronger":                  {strong, ReadRules{Level: "sequential"}, false, false},
 		"sequential without leader": {ReadOptions{Level: "sequential"}, ReadRules{Level: "causal"}, false, false},
 		"evictions":                 {strong, ReadRules{Level: "eventual", Lossy: true}, false, true},
-		"lost by a kill":            {strong, ReadRules{Level: "eventual", Losses: killed}, true, false},
-		"kill with a quorum":        {strong, ReadRules{Level: "sequential", Losses: killed}, false, false},
-		"kill with a disk":          {strong, ReadRules{Level: "eventual", Losses: []Loss{{At: killed[0].At, Kept: true}}}, false, false},
+		"lost by a kill":            {strong, ReadRules{Level: "eventual", LostAt: killed}, true, false},
+		"kill with a quorum":        {strong, ReadRules{Level: "sequential", LostAt: killed}, false, false},
+		"kill with a disk":          {strong, ReadRules{Level: "eventual", LostAt: by(Loss{At: soon, Kept: true})}, false, false},
+		"kill of another":           {strong, ReadRules{Level: "eventual", LostAt: by(Loss{Node: "n2", At: soon})}, false, false},
+		"lost after the read":       {strong, ReadRules{Level: "eventual", LostAt: later}, false, false},
 		"after the older":           {ReadOptions{After: 1}, ReadRules{Level: "eventual"}, true, false},
 		"after the newer":           {ReadOptions{After: 2}, ReadRules{Level: "eventual"}, false, false},
 		"too stale":                 {ReadOptions{MaxStaleness: 2 * time.Second}, ReadRules{Level: "eventual"}, false, false},

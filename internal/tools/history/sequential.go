@@ -135,6 +135,9 @@ func (s *sequence) bound(events []*Event) {
 	for _, e := range events {
 		if (e.Op.Kind == Delete || e.Op.Kind == Flush) && e.writes() {
 			r := &removal{low: pos, high: never}
+			if e.Op.evicts() {
+				r = &removal{low: e.Op.Compare, high: e.Op.Compare + 1}
+			}
 			key := e.Op.Key
 			if e.Op.Kind == Flush {
 				key = ""

@@ -53,4 +53,6 @@ func (ls *losses) shardOf(key string) (shard int, known bool) {
 	return shard, true
 }
 
+func (ls *losses) lostAt(e history.Event) int64 { return history.LostAt(ls.all, e) }
+
 func (ls *losses) mayLose(e history.Event) bool { return history.MayLose(ls.all, e) }

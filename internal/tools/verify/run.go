@@ -452,7 +452,7 @@ func (r *run) judge(ctx context.Context, lossy bool, faults []Fault) {
 				Level: level, Sharded: j.space.Sharded, Workload: j.rec.Workload, History: j.h, Final: j.final, Again: j.again, Rules: rules,
 				Expiry: history.ExpiryRules{Slack: r.Slack, Excused: r.excused(level, faults)}, StableMembers: r.StableMembers && len(faults) == 0,
 				Unsearched: j.rec.Workload.Name == hot || j.rec.Workload.Name == history.UniqueSets.Name,
-				Deadline:   deadline, Overdue: overdue(level, faults, deadline), Losses: lost.all,
+				Deadline:   deadline, Overdue: overdue(level, faults, deadline), LostAt: lost.lostAt,
 			}
 			j.findings = trial.Judge()
 			races := j.rec.Workload.Name == history.Bursts.Name || j.rec.Workload.Name == history.Mixed.Name
@@ -471,23 +471,33 @@ func (r *run) judge(ctx context.Context, lossy bool, faults []Fault) {
 	judging.Wait()
 }
 
-// skew returns [history.Rules.Skew], if the clocks are known to agree. After a command of unknown outcome, versions may
-// be ahead by its deadline.
+// skew returns [history.Rules.Skew], if the clocks are known. After a command of unknown outcome, versions may be ahead by
+// its deadline. Once a clock was wrong, a write wins only over those that have arrived, which a fault can delay.
 func (r *run) skew(faults []Fault, deadline time.Duration) time.Duration {
-	if r.Local == nil || slices.ContainsFunc(faults, func(f Fault) bool { return f.Kind == "clock" }) {
+	if r.Local == nil {
 		return 0
 	}
-	return deadline
+	if !slices.ContainsFunc(faults, func(f Fault) bool { return f.Kind == "clock" }) {
+		return deadline
+	}
+	var longest time.Duration
+	for _, f := range faults {
+		longest = max(longest, f.Until-f.At)
+	}
+	return longest + history.DefaultSkew
 }
 
-// excused returns a function that reports whether items may expire too early or too late in a period, because
-// it overlaps a fault. Clock faults do not count at the levels with a leader, where the time comes from the
-// log.
-func (r *run) excused(level string, faults []Fault) func(from, to int64) bool {
-	return func(from, to int64) bool {
+// excused returns [history.ExpiryRules.Excused]. With a leader, the time comes from the log: it stands still without a
+// quorum, and never runs ahead. Without one, only a wrong clock prolongs a life, but any fault may put a value out of reach.
+func (r *run) excused(level string, faults []Fault) func(write, e history.Event) bool {
+	return func(write, e history.Event) bool {
+		late := e.Out.Status == history.Hit
 		return slices.ContainsFunc(faults, func(f Fault) bool {
-			matters := f.Kind != "clock" || history.Leaderless(level)
-			return matters && int64(f.At) <= to && int64(f.Until+r.Slack) >= from
+			explains := late && f.Kind != "clock"
+			if history.Leaderless(level) {
+				explains = !late || f.Kind == "clock"
+			}
+			return explains && int64(f.At) <= e.Return && int64(f.Until+r.Slack) >= write.Call
 		})
 	}
 }

@@ -255,21 +255,23 @@ func TestKeysAreRemoved(t *testing.T) {
 	}
 }
 
-// During faults items may expire late, unless the level does not depend on wall clocks.
 func TestExpiryIsExcused(t *testing.T) {
 	for _, test := range []struct {
 		level, kind string
 		from, to    time.Duration
-		want        bool
+		late, early bool
 	}{
-		{"linearizable", "pause", 4, 6, true}, {"linearizable", "pause", 1, 4, false}, {"linearizable", "pause", 9, 11, true},
-		{"linearizable", "pause", 12, 13, false}, {"linearizable", "clock", 4, 6, false}, {"sequential", "clock", 4, 6, false},
-		{"causal", "clock", 4, 6, true}, {"eventual", "clock", 4, 6, true}, {"eventual", "clock", 12, 13, false},
+		{"linearizable", "pause", 4, 6, true, false}, {"linearizable", "pause", 1, 4, false, false}, {"linearizable", "pause", 9, 11, true, false},
+		{"linearizable", "pause", 12, 13, false, false}, {"linearizable", "clock", 4, 6, false, false}, {"sequential", "clock", 4, 6, false, false},
+		{"causal", "clock", 4, 6, true, true}, {"eventual", "kill", 4, 6, false, true}, {"eventual", "clock", 12, 13, false, false},
 	} {
 		r := &run{Options: &Options{Slack: time.Second}}
-		faults := []Fault{{Kind: test.kind, At: 5 * time.Second, Until: 9 * time.Second}}
-		if got := r.excused(test.level, faults)(int64(test.from*time.Second), int64(test.to*time.Second)); got != test.want {
-			t.Errorf("%+v: %v", test, got)
+		excused := r.excused(test.level, []Fault{{Kind: test.kind, At: 5 * time.Second, Until: 9 * time.Second}})
+		write := history.Event{Call: int64(test.from * time.Second)}
+		for status, want := range map[history.Status]bool{history.Hit: test.late, history.Miss: test.early} {
+			if excused(write, history.Event{Out: history.Outcome{Status: status}, Return: int64(test.to * time.Second)}) != want {
+				t.Errorf("%+v: %v", test, status)
+			}
 		}
 	}
 }

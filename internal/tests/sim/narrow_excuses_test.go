@@ -1,0 +1,175 @@
+package sim
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/policy"
+)
+
+// Each test here has what an excuse permits, and the nearest case that it does not.
+
+// execute returns the event of a command, after time for its replication. The value of a set is its key.
+func (s *story) execute(m *machine, kind history.Kind, key string) history.Event {
+	e := history.Event{Node: m.name, Op: history.Op{Kind: kind, Key: key}, Call: s.load.now()}
+	if kind == history.Set {
+		e.Op.Value = key + ";"
+	}
+	e.Out = s.do(m, e.Op)
+	e.Return = s.load.now()
+	time.Sleep(100 * time.Millisecond)
+	return e
+}
+
+// acceptsMiss reports whether the client of a set may miss its item at a time, given some other commands.
+func (s *story) acceptsMiss(set history.Event, at int64, others ...history.Event) bool {
+	miss := history.Event{Op: history.Op{Key: set.Op.Key}, Out: history.Outcome{Status: history.Miss}, Call: at, Return: at + 1}
+	return s.accepts(history.Registers, append(others, set, miss)...)
+}
+
+func (s *story) accepts(workload history.Workload, h ...history.Event) bool {
+	trial := history.Trial{Level: s.level.String(), Workload: workload, History: h}
+	s.amend(&trial)
+	return !slices.ContainsFunc(trial.Judge(), func(f history.Finding) bool { return f.Err != nil })
+}
+
+func (s *story) excuses(what string, excused bool) {
+	s.t.Helper()
+	if !excused {
+		s.t.Error("not excused:", what)
+	}
+}
+
+func (s *story) rejects(what string, excused bool) {
+	s.t.Helper()
+	if excused {
+		s.t.Error("excused:", what)
+	}
+}
+
+func TestSimExcuseOfAnEvictionOrAMiss(t *testing.T) {
+	judgedTrio(t, func(s *story, n1 witness) {
+		evicted := s.execute(s.n(1), history.Set, "evicted")
+		missed := s.execute(s.n(1), history.Set, "missed")
+		other := s.execute(s.n(1), history.Set, "other")
+		s.split(s.n(1))
+		n1.propose("evicted", replica.CacheFull)
+		n1.evict("evicted")
+		n1.Missed(n1.item("missed"))
+		now := s.load.now()
+		s.excuses("a miss after the eviction", s.acceptsMiss(evicted, now+10))
+		s.rejects("a miss before it", s.acceptsMiss(evicted, now-10))
+		s.excuses("a miss while the value is out of reach", s.acceptsMiss(missed, now))
+		s.rejects("a miss after that", s.acceptsMiss(missed, now+10))
+		s.rejects("a miss of another key", s.acceptsMiss(other, now))
+		next := s.execute(s.n(1), history.Set, "evicted")
+		s.rejects("a miss of the next version", s.acceptsMiss(next, s.load.now()))
+	})
+}
+
+func TestSimExcuseOfASetWithoutRoom(t *testing.T) {
+	judgedTrio(t, func(s *story, n1 witness) {
+		s.judge.mu.Lock()
+		s.judge.plan.policy = policy.None
+		s.judge.mu.Unlock()
+		stale := s.execute(s.n(1), history.Set, "k")
+		failed := history.Event{Session: 1, Op: stale.Op, Out: history.Outcome{Value: outOfMemory}, Call: s.load.now(), Return: history.Forever}
+		n1.evict("k")
+		s.excuses("a miss of the stale value", s.acceptsMiss(stale, s.load.now(), failed))
+		s.rejects("the same without a failed set", s.acceptsMiss(stale, s.load.now()))
+		next := s.execute(s.n(1), history.Set, "k")
+		s.rejects("a miss of the next value", s.acceptsMiss(next, s.load.now(), failed))
+	})
+}
+
+func TestSimExcuseOfAnExpulsion(t *testing.T) {
+	judgedTrio(t, func(s *story, _ witness) {
+		replicated := s.execute(s.n(3), history.Set, "replicated")
+		s.split(s.n(3))
+		alone := s.execute(s.n(3), history.Set, "alone")
+		elsewhere := s.execute(s.n(1), history.Delete, "alone")
+		s.journal.noteExpulsion([]byte(`{"node": "n1", "name": "n3"}`))
+		s.excuseEpisode()
+		now := s.load.now()
+		s.excuses("a write that only it has", s.mayLose(alone) && s.acceptsMiss(alone, now))
+		s.rejects("the same before the expulsion", s.lostAt(alone) < now || s.acceptsMiss(alone, now-10))
+		s.rejects("a write that its peers have", s.mayLose(replicated) || s.acceptsMiss(replicated, now))
+		s.rejects("a delete at a peer", s.mayLose(elsewhere))
+		s.excuses("a report of dropped items", s.mayHaveLost(alarm{Cause: loss.Expelled, at: time.Now()}))
+		s.rejects("the same much later", s.mayHaveLost(alarm{Cause: loss.Expelled, at: time.Now().Add(agreeWithin + 1)}))
+	})
+}
+
+func TestSimExcuseOfAKillWithDataDir(t *testing.T) {
+	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
+		n3 := witness{s.judge, s.judge.running(func(h *holder) bool { return h.machine == s.n(3) })[0]}
+		s.execute(s.n(3), history.Set, "replicated")
+		s.split(s.n(3))
+		s.execute(s.n(3), history.Set, "open") // not recorded, and so not acknowledged
+		acknowledged := s.execute(s.n(3), history.Set, "acknowledged")
+		s.load.recorders[0].Add(acknowledged)
+		open := s.execute(s.n(3), history.Get, "open")
+		replicated := s.execute(s.n(3), history.Get, "replicated")
+		for _, key := range []string{"replicated", "open", "acknowledged"} {
+			n3.evict(key)
+		}
+		s.kill(s.n(3))
+		void := func(key string) bool {
+			return !slices.ContainsFunc(s.objections(), func(o objection) bool { return o.key == key })
+		}
+		s.excuses("a write that was only read", s.mayLose(open) && void("open"))
+		s.rejects("one that a peer has", s.mayLose(replicated) || void("replicated"))
+		s.rejects("an acknowledged one", s.mayLose(acknowledged) || void("acknowledged"))
+	})
+}
+
+func TestSimExcuseOfExpiry(t *testing.T) {
+	judgedTrio(t, func(s *story, _ witness) {
+		const second = int64(time.Second)
+		stored, hit, miss := history.Outcome{Status: history.Stored}, history.Outcome{Status: history.Hit, Value: "v;"}, history.Outcome{Status: history.Miss}
+		accepts := func(out history.Outcome, at int64) bool {
+			add := history.Event{Op: history.Op{Kind: history.Add, Key: "k", Value: "v;", TTL: 2}, Out: stored}
+			return s.accepts(history.Expiring, add, history.Event{Op: history.Op{Key: "k"}, Out: out, Call: at, Return: at})
+		}
+		s.past = []window{{0, 10 * second}}
+		s.rejects("late at eventual", accepts(hit, 4*second))
+		s.rejects("early at eventual", accepts(miss, second/2))
+		s.level = linearizable
+		s.rejects("early at linearizable", accepts(miss, second/2))
+		s.excuses("late without writes", accepts(hit, 4*second))
+		s.rejects("late after the episode", accepts(hit, 14*second))
+		for at := second / 4; at < 4*second; at += second / 4 {
+			s.load.recorders[0].Add(history.Event{Op: history.Op{Kind: history.Set}, Out: stored, Call: at, Return: at})
+		}
+		s.rejects("late with a quorum", accepts(hit, 4*second))
+	})
+}
+
+func TestSimExcuseOfAlarms(t *testing.T) {
+	judged(t, shape{level: eventual, controllers: 3, serversEach: 1, durable: true, replaceAfter: shortReplace}, func(s *story, n1 witness) {
+		due := func(cause loss.Cause, line string, after time.Duration) bool {
+			return s.mayHaveLost(alarm{cause, time.Now().Add(after), line})
+		}
+		s.execute(s.n(1), history.Set, "k")
+		s.split(s.n(3))
+		s.rejects("disk, without a kill", due(loss.Disk, "", 0))
+		s.kill(s.n(3))
+		s.excuses("disk", due(loss.Disk, "", 0))
+		s.excuses("expelled", due(loss.Expelled, "\texpelled ", leastAbsence))
+		s.rejects("expelled too soon", due(loss.Expelled, "\texpelled ", leastAbsence-1))
+		s.excuses("unreplicated", due(loss.Unreplicated, "", 0))
+		s.rejects("unreplicated, for a peer with data-dir", due(loss.Unreplicated, "gone without a handover", 0))
+		s.rejects("replicas, without shards", due(loss.Replicas, "", shortReplace))
+		s.divided = true
+		s.excuses("replicas", due(loss.Replicas, "", shortReplace))
+		s.rejects("replicas too soon", due(loss.Replicas, "", shortReplace-1))
+		s.allServers[0].Flush()
+		s.rejects("backend, without an eviction", due(loss.Backend, "", 0))
+		n1.propose("k", replica.LostEverywhere)
+		s.excuses("backend", due(loss.Backend, "", 0))
+	})
+}
