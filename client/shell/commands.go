@@ -391,6 +391,9 @@ func (sh *shell) flush(in input) error {
 }
 
 func (sh *shell) flushPrefix(in input) error {
+	if strings.Contains(in.args[0].text, "*") { // the command keys accepts one
+		fmt.Fprintln(sh.err, "warning: the star is part of the prefix, so only keys that have it are flushed; to flush user:1 and user:2, write flush_prefix user:")
+	}
 	return sh.lines("flush_prefix", in.args, func(line string) bool {
 		fmt.Fprintln(sh.out, line)
 		return false

@@ -160,6 +160,7 @@ func TestCommandsAndExitCodes(t *testing.T) {
 		{"flush", ExitOK, "OK\n", ""},
 		{"flush|5", ExitOK, "OK\n", ""},
 		{"flush|x", ExitUsage, "", "seconds"},
+		{"flush_prefix|user:*", ExitError, "", "the star is part of the prefix"}, // memcached lacks the command
 		{"flush_prefix|a b", ExitUsage, "", "cannot be an argument"},
 
 		{"quit", ExitOK, "", ""},

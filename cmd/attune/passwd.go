@@ -16,7 +16,7 @@ import (
 
 func newPasswdCommand() *cobra.Command {
 	var readOnly bool
-	var prefixes []string
+	var prefixes, flushPrefixes []string
 	cmd := &cobra.Command{
 		Use:   "passwd USER",
 		Short: "Print a line for auth-file, with a hashed password",
@@ -31,7 +31,7 @@ password. It asks for the password on a terminal, and else reads one line of sta
 			if err != nil {
 				return err
 			}
-			line, err := users.Line(args[0], password, readOnly, prefixes)
+			line, err := users.Line(args[0], password, readOnly, prefixes, flushPrefixes...)
 			if err != nil {
 				return err
 			}
@@ -41,6 +41,7 @@ password. It asks for the password on a terminal, and else reads one line of sta
 	}
 	cmd.Flags().BoolVar(&readOnly, "read-only", false, "the user must not change anything")
 	cmd.Flags().StringArrayVar(&prefixes, "prefix", nil, "the user may use only keys that begin with this; may be repeated")
+	cmd.Flags().StringArrayVar(&flushPrefixes, "flush-prefix", nil, "the user's flush_all covers only keys that begin with this; may be repeated")
 	return cmd
 }
 

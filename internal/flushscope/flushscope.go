@@ -36,6 +36,17 @@ func (s *Scope) Add(prefix string) error {
 	return nil
 }
 
+// Mistake returns a warning if a prefix looks like a list, a pattern or an escape, and otherwise "". Keys may begin like
+// that, so it is no error. The text has no prefix, as that may come from a file of passwords.
+func (s Scope) Mistake() string {
+	for _, prefix := range s {
+		if i := strings.IndexAny(prefix, "&;|+=?%^$\\[(<{`"); i >= 0 {
+			return fmt.Sprintf("%s is taken literally, with its %c: if keys do not begin like that, repeat the option for each plain prefix", Option, prefix[i])
+		}
+	}
+	return ""
+}
+
 func (s Scope) covers(key string) bool {
 	return len(s) == 0 || slices.ContainsFunc(s, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }

@@ -2,6 +2,7 @@ package users
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -103,16 +104,18 @@ func (u *Users) parse(line string) (user *User, warning string, err error) {
 		user.sum.Store(u.sum([]byte(password)))
 		if strings.ContainsFunc(password, unicode.IsSpace) {
 			warning = "the password includes blanks, and any comment or misspelt option; if that is meant, hash it with attune passwd"
+		} else if strings.Contains(password, "prefix=") {
+			warning = "the password includes what looks like an option: write a blank before options"
 		}
 	}
-	for _, option := range options {
+	for _, option := range splitJoined(options) {
 		switch prefix, isPrefix := strings.CutPrefix(option, "prefix="); {
 		case option == "read-only":
 			user.ReadOnly = true
 		case isPrefix && prefix != "":
 			user.Prefixes = append(user.Prefixes, prefix)
-			if strings.ContainsAny(prefix, `*,"'“”‘’`) {
-				warning = "a prefix is taken literally, with its stars, commas and quotes: write prefix=a: prefix=b:"
+			if strings.ContainsAny(prefix, `*,;&"'“”‘’`) {
+				warning = "a prefix is taken literally, with its stars, separators and quotes: write prefix=a: prefix=b:"
 			}
 		case strings.HasPrefix(option, flushOption):
 			if err := user.FlushScope.Add(option[len(flushOption):]); err != nil {
@@ -122,7 +125,21 @@ func (u *Users) parse(line string) (user *User, warning string, err error) {
 			return nil, "", errors.New("want read-only, prefix=TEXT or flush-prefix=TEXT after the password")
 		}
 	}
-	return user, warning, nil
+	return user, cmp.Or(user.FlushScope.Mistake(), warning), nil
+}
+
+// splitJoined separates options that are joined by &, as they are at a listen address. Any other & belongs to a prefix.
+func splitJoined(words []string) (options []string) {
+	for _, word := range words {
+		for i, part := range strings.Split(word, "&") {
+			if i == 0 || isOption(part) {
+				options = append(options, part)
+			} else {
+				options[len(options)-1] += "&" + part
+			}
+		}
+	}
+	return options
 }
 
 func checkHash(hash string) error {
@@ -159,7 +176,7 @@ func isOption(word string) bool {
 }
 
 // Line returns a line for the file, with a hashed password.
-func Line(name, password string, readOnly bool, prefixes []string) (string, error) {
+func Line(name, password string, readOnly bool, prefixes []string, flushPrefixes ...string) (string, error) {
 	switch {
 	case name == "" || name[0] == '#' || strings.ContainsAny(name, ": \t\r\n\x00"):
 		return "", errors.New("want a name without colons and blanks that does not begin with #")
@@ -181,6 +198,13 @@ func Line(name, password string, readOnly bool, prefixes []string) (string, erro
 			return "", errors.New("want prefixes without blanks")
 		}
 		line += " prefix=" + p
+	}
+	var scope flushscope.Scope
+	for _, p := range flushPrefixes {
+		if err := scope.Add(p); err != nil {
+			return "", err
+		}
+		line += " " + flushOption + p
 	}
 	return line, nil
 }

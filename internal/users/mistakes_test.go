@@ -101,3 +101,33 @@ func TestNamesInSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestFlushPrefixesAsPeopleWriteThem(t *testing.T) {
+	for options, want := range map[string]string{
+		" flush-prefix=shop: flush-prefix=cart:": "[shop: cart:]",
+		" flush-prefix=shop:&flush-prefix=cart:": "[shop: cart:]",
+		" prefix=shop:&flush-prefix=shop:":       "[shop:]",
+		" flush-prefix=shop:&cart:":              "a warning",
+		" flush-prefix=shop:;flush-prefix=cart:": "a warning",
+		" flush-prefix=shop:|cart:":              "a warning",
+		" flush-prefix=shop%3A":                  "a warning",
+		" ?flush-prefix=shop:":                   "a warning",
+		"?flush-prefix=shop:":                    "a warning",
+		" flush_prefix=shop:":                    "a warning",
+	} {
+		u := new(Users)
+		if err := u.load("ann:secret" + options); err != nil {
+			t.Fatalf("%q: %v", options, err)
+		}
+		have := "a warning"
+		if len(u.Warnings()) == 0 {
+			have = fmt.Sprint(u.Slow([]byte("ann"), []byte("secret")).FlushScope)
+		}
+		if have != want {
+			t.Errorf("%q: %s, want %s", options, have, want)
+		}
+	}
+	if line, err := Line("ann", "secret", false, nil, "a:", "b:"); err != nil || !strings.HasSuffix(line, " flush-prefix=a: flush-prefix=b:") {
+		t.Errorf("%s, %v", line, err)
+	}
+}
