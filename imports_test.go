@@ -57,7 +57,7 @@ var allowed = map[string][]string{
 	"controller/top/sketch":   {},
 	"controller/backendcheck": {"", "cluster", "controller/env", "controller/peers", "internal/wire", "kvadapter"},
 	"controller/peers":        {"cluster", "internal/status", "internal/status/released", "internal/wire"},
-	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "internal/loss", "controller/telemetry", "controller/admission", "replica/policy"},
+	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "internal/loss", "controller/telemetry", "controller/admission", "replica/policy", "internal/status"},
 	"controller/admission":    {"", "controller/telemetry", "internal/budget", "internal/pressure"},
 	"controller/config":       {"internal/limits", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit", "replica/index", "replica/policy", "internal/flushscope"},
 	"controller/readrule":     {"consistency", "internal/flushscope"},

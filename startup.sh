@@ -285,6 +285,9 @@ for pidfile in "$run"/n*.pid; do
 done
 given=$(variables)
 
+# A flag would override config.ini, even after that has changed.
+level_by_flag=yes
+[ -n "${CONSISTENCY-}" ] || [ -z "$(setting consistency)" ] || level_by_flag=no
 CONSISTENCY=${CONSISTENCY:-$(setting consistency)}
 CONSISTENCY=$(tr A-Z a-z <<<"${CONSISTENCY:-linearizable}")
 NODES=${NODES:-$(setting expect)}
@@ -322,7 +325,8 @@ for i in $(seq 0 $((NODES - 1))); do seeds+=${seeds:+,}$(plus "$gossip" "$i"); d
 # command_of NUMBER: sets command to what starts that controller.
 command_of() {
 	local i=$(($1 - 1)) name=n$1
-	command=(bin/attune serve --config config.ini --name "$name" --listen "$(plus "$listen" "$i")" --admin "$(plus "$admin" "$i")" --consistency "$CONSISTENCY")
+	command=(bin/attune serve --config config.ini --name "$name" --listen "$(plus "$listen" "$i")" --admin "$(plus "$admin" "$i")")
+	[ $level_by_flag = no ] || command+=(--consistency "$CONSISTENCY")
 	if [ $alone = no ]; then
 		command+=(--peer "$(plus "$peer" "$i")" --gossip "$(plus "$gossip" "$i")" --join "$seeds" --expect "$NODES")
 		[ -z "${DATA-}" ] || [ "${BACKEND-}" = pebble ] || command+=(--data-dir "$DATA/$name")
@@ -369,12 +373,21 @@ values() {
 	esac
 }
 
+# fits NUMBER: that controller runs with the settings that it would get now. attune keyspace may have changed its level.
+fits() {
+	local was without_level='s/ --consistency [a-z]*//'
+	command_of "$1"
+	was=$(recorded "n$1" | sed -n 2p)
+	[ "$was" != "${command[*]}" ] || return 0
+	[ "$(sed "$without_level" <<<"$was")" = "$(sed "$without_level" <<<"${command[*]}")" ] || return 1
+	[[ $(bin/attune show --server "$(plus "$listen" $(($1 - 1)))" 2>/dev/null) == "$CONSISTENCY,"* ]]
+}
+
 # Controllers that run already stay, if they are of the cluster that is to be started.
 for pidfile in "$run"/n*.pid; do
 	name=$(basename "$pidfile" .pid)
 	running "$name" || continue
-	command_of "${name#n}"
-	if [ "${name#n}" -gt "$NODES" ] || [ "$(recorded "$name" | sed -n 2p)" != "${command[*]}" ]; then
+	if [ "${name#n}" -gt "$NODES" ] || ! fits "${name#n}"; then
 		say "$name runs already, with other settings, as process $(head -n 1 "$pidfile"); ./stop.sh stops it"
 		exit 1
 	fi

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -14,45 +15,78 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// Check returns the first error that [Open] would find in the settings and the files that they
-// name, and the warnings about AuthFile. It listens on no address and opens no stored data, so the
-// controller may be running.
+// Check returns the first error that [Open] would find in the settings and the files that they name, and the warnings
+// that it would log about them. It listens on no address and changes no stored data, so the controller may be running.
+// It asks no peer: of its cluster it knows what the data directory tells.
 func Check(cfg Config) (warnings []string, err error) {
-	if err := checkFiles(cfg); err != nil || cfg.AuthFile == "" {
+	if err := cfg.Validate(); err != nil {
 		return nil, err
+	}
+	for _, check := range []func(*Config) ([]string, error){checkDataDir, checkPortsAndBackends, checkUsers} {
+		more, err := check(&cfg)
+		if err != nil {
+			return nil, err
+		}
+		warnings = append(warnings, more...)
+	}
+	return warnings, nil
+}
+
+// checkDataDir compares the settings with the data directory, and changes them as [sharding.ReadLayout] does.
+func checkDataDir(cfg *Config) (warnings []string, err error) {
+	layout, err := sharding.ReadLayout(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := cfg.Validate(); err != nil { // again, because ReadLayout may have found shards
+		return nil, err
+	}
+	if err := checkDirectory(cfg.StateDir()); err != nil {
+		return nil, fmt.Errorf("data-dir: %w", err)
+	}
+	if why := LeftMessage(cfg); why != "" {
+		return nil, errors.New(why)
+	}
+	keyspaces, err := layout.Check(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if text, lines := cfg.Declaration().Difference(keyspaces); text != "" {
+		warnings = append(warnings, text+"\n    "+strings.Join(lines, "\n    "))
+	}
+	return warnings, nil
+}
+
+// checkPortsAndBackends checks all that may have certificates.
+func checkPortsAndBackends(cfg *Config) (warnings []string, err error) {
+	if err := cfg.CheckBindings(); err != nil {
+		return nil, err
+	}
+	certs := env.NewCertificates(cfg, zap.NewNop())
+	defer certs.Close()
+	if err := certs.CheckPorts(); err != nil {
+		return nil, err
+	}
+	for _, spec := range cfg.Backends() {
+		if err := checkBackend(spec, certs); err != nil {
+			return nil, err
+		}
+	}
+	for _, w := range certs.Warnings() {
+		warnings = append(warnings, w.Detail)
+	}
+	return warnings, nil
+}
+
+func checkUsers(cfg *Config) (warnings []string, err error) {
+	if cfg.AuthFile == "" {
+		return nil, nil
 	}
 	all, err := cfg.ReadUsers()
 	if err != nil {
 		return nil, err
 	}
 	return all.Warnings(), nil
-}
-
-// checkFiles checks the settings and the files that they name, except AuthFile.
-func checkFiles(cfg Config) error {
-	if err := cfg.Validate(); err != nil {
-		return err
-	}
-	if _, err := sharding.ReadLayout(&cfg); err != nil {
-		return err
-	}
-	if err := cfg.Validate(); err != nil { // again, because ReadLayout may have found shards
-		return err
-	}
-	if err := checkDirectory(cfg.StateDir()); err != nil {
-		return fmt.Errorf("data-dir: %w", err)
-	}
-	certs := env.NewCertificates(&cfg, zap.NewNop())
-	defer certs.Close()
-	if err := certs.CheckPorts(); err != nil {
-		return err
-	}
-	for _, spec := range cfg.Backends() {
-		if err := checkBackend(spec, certs); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // checkBackend checks the URL of a backend and its files. Its servers need not be running.

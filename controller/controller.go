@@ -192,6 +192,9 @@ func (n *Node) serversError() error {
 // Addrs lists the client addresses, as bound.
 func (n *Node) Addrs() []string { return n.server.Addrs() }
 
+// Sharded reports whether the cluster has a map of shards.
+func (n *Node) Sharded() bool { return n.shards.Sharding() != nil }
+
 // Clients returns the number of open client connections.
 func (n *Node) Clients() int64 { return n.server.Stats().Open }
 

@@ -95,7 +95,8 @@ func (o *certsFlags) run(out io.Writer, args []string) error {
 			return err
 		}
 	}
-	return nil
+	_, err = fmt.Fprintf(out, "these certificates expire on %s: run this command again before then\n", until.UTC().Format(time.DateOnly))
+	return err
 }
 
 // openCA reads the CA in the directory. If there is no CA, it creates one, and also a gossip key.

@@ -117,6 +117,8 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 		return s, err
 	}
 	s.implyByTLSDir()
+	s.declare()
+	s.checkFlushPrefixes()
 	for _, key := range clientKeys {
 		s.from[key] = origin(key, fs, env, file, s.lines)
 		s.client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true)
@@ -157,6 +159,25 @@ func (s *settings) warn(key, format string, args ...any) {
 	s.warnings = append(s.warnings, s.source(key)+": "+fmt.Sprintf(format, args...))
 }
 
+// declare records what the settings say of the cluster, for the comparison with it.
+func (s *settings) declare() {
+	declared := s.Declaration()
+	if s.from["consistency"] != "default" {
+		declared.LevelFrom = s.source("consistency")
+	}
+	s.Declared = &declared
+}
+
+// checkFlushPrefixes warns of options of the setting listen with which flush_all would probably remove nothing.
+func (s *settings) checkFlushPrefixes() {
+	for _, addr := range s.Listen {
+		port, _ := config.PortOf(addr) // Validate reports an invalid one
+		if mistake := port.FlushScope.Mistake(); mistake != "" {
+			s.warn("listen", "%s", mistake)
+		}
+	}
+}
+
 // checkKeyspaces rejects keyspaces that would match none of the intended keys or users. If an existing cluster
 // may already have these keyspaces, it only warns, so that the controller can rejoin that cluster.
 func (s *settings) checkKeyspaces() error {
@@ -170,7 +191,7 @@ func (s *settings) checkKeyspaces() error {
 	if !controller.ClusterExists(&s.Config) {
 		return fmt.Errorf("%s: %w", s.source("keyspaces"), mistake)
 	}
-	s.warn("keyspaces", "%v; attune keyspace changes those of a running cluster", mistake)
+	s.warn("keyspaces", "%v; a new cluster does not start with this, and attune keyspace changes those of a running cluster", mistake)
 	return nil
 }
 

@@ -63,7 +63,7 @@ func TestDefaultsOfFlagsAreThoseOfTheController(t *testing.T) {
 
 // bare removes the fields that are objects and not settings.
 func bare(c controller.Config) controller.Config {
-	c.Log, c.LogLevel, c.Settings = nil, nil, nil
+	c.Log, c.LogLevel, c.Settings, c.Declared = nil, nil, nil, nil
 	return c
 }
 

@@ -185,7 +185,13 @@ func (d keyspaces) print(out io.Writer) error {
 	if !d.Last.Ended && d.Last.Copied > 0 {
 		fmt.Fprintf(w, "\nKeyspace %q is being changed: %s.\n", d.Last.Prefix, progressOf(&d.Last).done())
 	}
-	fmt.Fprintf(w, "\nVersion %d. Set this in config.ini, in place of any such line; it applies if the cluster bootstraps again:\nkeyspaces = %s\n", d.Version, d.Setting)
+	fmt.Fprintf(w, "\nVersion %d. Set this in config.ini, in place of any such lines; it applies if the cluster bootstraps again:\n", d.Version)
+	for _, k := range d.All {
+		if k.Prefix == "" {
+			fmt.Fprintln(w, "consistency =", k.Level)
+		}
+	}
+	fmt.Fprintln(w, "keyspaces =", d.Setting)
 	return w.Flush()
 }
 

@@ -97,6 +97,9 @@ func printVerdict(ctx context.Context, at *admin.Client, warnings io.Writer) {
 	if len(v.Degraded.Problems) > 0 {
 		fmt.Fprintf(warnings, "attune: warning: the cluster is degraded: %s; see attune show\n", withoutControls(strings.Join(v.Degraded.Problems, "; ")))
 	}
+	if len(v.Warnings) > 0 {
+		fmt.Fprintln(warnings, "attune: warning: the cluster has warnings; see attune show")
+	}
 	if v.Fullness != "" {
 		fmt.Fprintln(warnings, withoutControls(v.Fullness))
 	}

@@ -30,6 +30,10 @@ var clusterWide = map[string]string{
 	"hash-tags":      "none, once the cluster has shards",
 }
 
+// inMap are the settings that a cluster with a map of shards uses only at its bootstrap, so that a restart would not apply
+// them either. The controller itself warns while they differ from the map.
+var inMap = []string{"consistency", "shards", "client-hashing", "keyspaces"}
+
 // reload reads the settings again and applies the reloadable ones to node. It returns the settings that are in
 // use from now on; after an error these are the previous ones. In either case, their field raw has the content
 // of the new file. whole is described at [settings.missing].
@@ -102,7 +106,8 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 	for _, st := range allSettings {
 		before, now := inUse.values[st.key], next.values[st.key]
 		merged.values[st.key], merged.from[st.key] = now, next.from[st.key]
-		if before == now {
+		onlyForBootstrap := node.Sharded() && slices.Contains(inMap, st.key)
+		if before == now || onlyForBootstrap {
 			continue
 		}
 		change := st.key + " " + orDefault(before, "none") + " -> " + orDefault(withoutPassword(now), "none")
@@ -122,6 +127,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 	}
 	merged.lines, merged.endsInNewline = next.lines, next.endsInNewline
 	merged.Settings = merged.shown(next)
+	merged.Declared = next.Declared
 	if err := node.Reconfigure(merged.Config); err != nil {
 		return inUse, err
 	}

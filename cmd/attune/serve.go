@@ -65,14 +65,14 @@ name, also while the controller runs. Run it as the user of the controller.`,
 
 // checkSettings is `attune serve --check`.
 func checkSettings(cmd *cobra.Command, s settings) error {
-	userWarnings, err := controller.Check(s.Config)
+	fileWarnings, err := controller.Check(s.Config)
 	if err != nil {
 		return err
 	}
 	if err := s.checkKeyspaces(); err != nil {
 		return err
 	}
-	for _, warning := range append(s.warnings, userWarnings...) {
+	for _, warning := range append(s.warnings, fileWarnings...) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "attune: warning:", warning)
 	}
 	_, err = fmt.Fprintln(cmd.OutOrStdout(), "the settings and their files are valid")

@@ -196,6 +196,9 @@ func (s *clusterState) text(out *strings.Builder) {
 	own := s.own
 	fmt.Fprintf(out, "%s, as %s sees it: %s\n", own.Level, own.Name, s.Status)
 	s.Degraded.Text(out)
+	for _, w := range s.Warnings {
+		fmt.Fprintln(out, "WARNING", w)
+	}
 	if len(own.Keyspaces) > 1 {
 		fmt.Fprintln(out, "Keys with some prefixes have their own level: see attune keyspace.")
 	}

@@ -223,6 +223,23 @@ func (f *files) readManifest(name string, format Format) (Manifest, error) {
 	return c, c.decode(payload, format)
 }
 
+// CheckOwner returns an error if dir has a log of another format, or of a controller with another name. It changes
+// nothing, so the log may be open. A log that is missing or damaged is no error, as a start replaces it.
+func CheckOwner(dir string, format Format, name string) error {
+	if dir == "" {
+		return nil
+	}
+	f := &files{Options: Options{Dir: dir}}
+	switch c, err := f.readManifest(identityName, format); {
+	case errors.Is(err, os.ErrNotExist) || errors.Is(err, ErrBad):
+	case err != nil:
+		return fmt.Errorf("data-dir %s: %w", dir, advise(err))
+	case c.ID.Name != name:
+		return fmt.Errorf("data-dir %s belongs to controller %q, and this one is %q: give each its own", dir, c.ID.Name, name)
+	}
+	return nil
+}
+
 // seal records that the segments end at end, and that all files are synced; adopt
 // revokes that before the next write. Nothing may write to the directory meanwhile.
 func (f *files) seal(c Manifest, end uint64) error {

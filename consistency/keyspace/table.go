@@ -146,9 +146,9 @@ func (t Table) Diff(cluster Table) string {
 	var all []string
 	for _, k := range t {
 		if other := cluster.Find(k.Prefix); other == nil {
-			all = append(all, fmt.Sprintf("only this controller has [%v]", k))
+			all = append(all, fmt.Sprintf("only the settings have [%v]", k))
 		} else if other.String() != k.String() {
-			all = append(all, fmt.Sprintf("this controller has [%v], the cluster [%v]", k, other))
+			all = append(all, fmt.Sprintf("the settings have [%v], the cluster [%v]", k, other))
 		}
 	}
 	for _, k := range cluster {

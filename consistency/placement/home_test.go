@@ -103,8 +103,8 @@ func TestEarlierReleasesCannotReadClientHashing(t *testing.T) {
 		if read, err := Decode(m.Encode(), ""); err != nil || string(read.Encode()) != string(m.Encode()) {
 			t.Errorf("%s: %s is read as %+v, %v", when, m.Encode(), read, err)
 		}
-		if err := m.Admits(hashed, "eventual", 4); err != nil {
-			t.Errorf("%s: %v", when, err)
+		if !m.had(hashed.WithoutClientHashing()) {
+			t.Errorf("%s: earlier releases do not start", when)
 		}
 	}
 	check("at first", true)

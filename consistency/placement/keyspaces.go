@@ -179,7 +179,8 @@ func (m *Map) End(failed error) *Map {
 	return next
 }
 
-// adopt replaces the keyspaces of m by all, and records their settings in History.
+// adopt replaces the keyspaces of m by all, and records their settings in History. Releases before 0.7.0 start only
+// with settings that they find there.
 func (m *Map) adopt(all Spaces) {
 	m.Spaces = all
 	m.Version++
@@ -210,23 +211,6 @@ func (m *Map) had(setting any) bool { return slices.Contains(m.History, m.checks
 func (m *Map) AdmitsTags(noTags bool) error {
 	if noTags != m.NoTags {
 		return fmt.Errorf("the shards of the cluster were created with hash-tags = %t, which cannot change: set it to that", !m.NoTags)
-	}
-	return nil
-}
-
-// Admits returns an error if a controller with these settings was meant for another cluster. Settings that the cluster
-// had earlier are accepted: otherwise a change would keep controllers from restarting. Any client-hashing is accepted,
-// because a wrong value changes no response to a client.
-func (m *Map) Admits(t keyspace.Table, level string, shards int) error {
-	const hint = "; attune keyspace shows and changes those of the cluster"
-	switch own, rest := t.Complete(level, shards), m.Spaces.Of(nil); {
-	case len(t) > 0 && !m.had(own.WithoutClientHashing()):
-		return fmt.Errorf("keyspaces: %s"+hint, own.Diff(m.Spaces.Table()))
-	case len(t) > 0:
-	case !m.had(level):
-		return fmt.Errorf("the level of the cluster is %s: set consistency to that; attune keyspace set '' level=%s then changes it, and keeps the items", rest.Level, level)
-	case shards > 1 && !m.had(shards):
-		return fmt.Errorf("the cluster has %d shards: set shards to that; attune shards %d then changes it, and keeps the items", rest.Shards, shards)
 	}
 	return nil
 }

@@ -63,8 +63,8 @@ func TestChangesOfKeyspaces(t *testing.T) {
 		}
 	}
 	for text, admitted := range map[string]bool{"ab": true, "a, ab": true, "ab, a shards=2": false} {
-		if err := m.Admits(table(text, 2), "linearizable", 2); (err == nil) != admitted {
-			t.Errorf("%s: %v", text, err)
+		if m.had(table(text, 2)) != admitted {
+			t.Errorf("%s: earlier releases start: %t", text, !admitted)
 		}
 	}
 }
@@ -85,11 +85,11 @@ func TestNewcomerGetsItsPartOfEachKeyspace(t *testing.T) {
 // Releases without NoTags decode a map without that field, and must then stop.
 func TestMapWithoutTagsAdmitsNoEarlierRelease(t *testing.T) {
 	m := New(table("a", 2), 3, true, nil, 0)
-	if err := errors.Join(m.AdmitsTags(true), m.Admits(nil, "linearizable", 2)); err != nil || m.AdmitsTags(false) == nil {
+	if err := m.AdmitsTags(true); err != nil || !m.had("linearizable") || m.AdmitsTags(false) == nil {
 		t.Errorf("this release: %v; with tags: %v", err, m.AdmitsTags(false))
 	}
 	m.NoTags = false
-	if m.Admits(nil, "linearizable", 1) == nil || m.Admits(table("a", 2), "linearizable", 2) == nil {
+	if m.had("linearizable") || m.had(table("a", 2)) {
 		t.Error("an earlier release is admitted")
 	}
 }

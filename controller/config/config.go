@@ -175,6 +175,8 @@ type Config struct {
 	EnableFaults bool
 	// Settings are the source of this Config, for /config.
 	Settings []Setting
+	// Declared is nil, or the result of [Config.Declaration].
+	Declared *Declaration
 
 	// Log receives the log of the controller. It must not be nil.
 	Log *zap.Logger
@@ -292,6 +294,7 @@ func (c *Config) Adopt(next *Config) {
 	c.EnableShutdown, c.Reads = next.EnableShutdown, next.Reads
 	c.TraceEndpoint, c.TraceSample, c.LogSample = next.TraceEndpoint, next.TraceSample, next.LogSample
 	c.AdminTokenFile, c.AdminReadTokenFile, c.Settings = next.AdminTokenFile, next.AdminReadTokenFile, next.Settings
+	c.Declared = next.Declared
 }
 
 // LogSample limits log lines with the same message. In each second the first First lines are written, and after that

@@ -17,13 +17,7 @@ func (c *Config) Sharded() bool {
 }
 
 // Table returns the keyspaces of a new cluster.
-func (c *Config) Table() keyspace.Table {
-	t := c.Keyspaces.Complete(c.Level.String(), c.Shards)
-	for i := range t {
-		t[i].ClientHashing = cmp.Or(t[i].ClientHashing, c.ClientHashing)
-	}
-	return t
-}
+func (c *Config) Table() keyspace.Table { return c.declaredAtStart().Table() }
 
 // Backends returns the URLs of all backends, by the names that keyspaces use.
 func (c *Config) Backends() map[string]string {

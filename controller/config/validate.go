@@ -136,6 +136,9 @@ func (c *Config) validateCluster() error {
 		}
 		return nil
 	}
+	if strings.Contains(c.Name, "/") {
+		return invalid("name", "want no slash in the name of a member of a cluster, have %q", c.Name)
+	}
 	for _, a := range []struct{ key, addr string }{{"peer", c.Peer}, {"gossip", c.Gossip}} {
 		if _, err := tcpHost(a.addr); err != nil {
 			return invalid(a.key, "want host:port, have %q", a.addr)

@@ -5,6 +5,7 @@
 //	summary.go   the condition, the storage and the keyspaces
 //	engines.go   sums over the engines of the shards; members.go: the members
 //	rooms.go     the memory and the backends
+//	warnings.go  certificates, outdated settings and recent losses
 //	history.go   takes samples, and logs when states change
 package describe
 
@@ -55,7 +56,7 @@ func (d *Describer) Status(ctx context.Context, q status.Request) (c status.Cont
 		if summary == nil {
 			summary = d.summary()
 		}
-		c.Troubles = health.Troubles(summary)
+		c.Troubles = append(health.Troubles(summary), d.warnings()...)
 	}
 	if q.Wants(status.WithHistory) {
 		c.History = &status.History{Events: d.Env.Events.List()}

@@ -156,6 +156,7 @@ func (d *Describer) Observe() {
 	ticks := time.NewTicker(checkEvery)
 	defer ticks.Stop()
 	d.history.before, d.history.full = counted{at: time.Now()}, make(map[string]time.Time)
+	var warned map[string]time.Time
 	for checks := 1; ; checks++ {
 		select {
 		case <-ticks.C:
@@ -163,6 +164,9 @@ func (d *Describer) Observe() {
 			return
 		}
 		d.checkStates()
+		if d.serving() {
+			warned = d.logWarnings(warned)
+		}
 		if checks%checksPerSample == 0 && d.Shards.Local().All() != nil {
 			d.history.takeSample(time.Now(), d.Counts(), d.summary(), d.Env.Log)
 		}

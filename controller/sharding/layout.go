@@ -40,6 +40,8 @@ type savedLayout struct {
 	// use the single shard without knowing the outcome of the attempt.
 	Attempt *attempt `json:"attempt,omitempty"`
 	Held    bool     `json:"held,omitempty"`
+	// Terms is nil until the controller has used a map. Releases before 0.7.0 remove it.
+	Terms *terms `json:"terms,omitempty"`
 }
 
 // ReadLayout reads the layout of the data directory, and sets c.FoundShards if the directory is sharded. It returns an

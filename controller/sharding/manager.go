@@ -1,7 +1,6 @@
 package sharding
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -231,6 +230,7 @@ func (mgr *Manager) reconcile() {
 		mgr.changed, mgr.conf, mgr.hotCache = false, conf, mgr.hotCacheOf(conf)
 		mgr.tune(next.Map)
 		mgr.router.Publish(&next)
+		mgr.saveTerms(was.Map)
 		mgr.follow(next.Map)
 		mgr.publishShards()
 	}
@@ -239,7 +239,7 @@ func (mgr *Manager) reconcile() {
 
 // accept reports whether this controller may act on a map. Until the metadata group is current, the map comes from
 // disk. Such a map suffices to serve causal and eventual without a quorum. The first current map is compared with the
-// settings, and the controller stops if they do not match.
+// settings, and the controller stops if it cannot serve that map with them.
 func (mgr *Manager) accept(m *placement.Map, current bool) bool {
 	if mgr.checked { // avoid the lock of the layout, which is held during writes to disk
 		return mgr.refused == nil
@@ -248,17 +248,12 @@ func (mgr *Manager) accept(m *placement.Map, current bool) bool {
 	if !current {
 		return returns && m.Epoch >= last
 	}
-	c := mgr.env.InUse()
-	mgr.checked, mgr.refused = true, cmp.Or(m.AdmitsTags(c.NoHashTags), m.Admits(c.Keyspaces, c.Level.String(), c.Shards), c.CheckKeyspaces(m.Spaces.Table(), m.Replicas))
+	mgr.checked, mgr.refused = true, termsOf(m).check(mgr.env.InUse())
 	if mgr.refused != nil {
 		if !returns {
 			_ = mgr.meta.Leaver.LeaveForGood() // otherwise this controller counts as missing until it is replaced
 		}
 		mgr.env.MustStop(mgr.refused)
-	} else if diff := c.Table().Diff(m.Spaces.Table()); diff != "" && len(c.Keyspaces) > 0 {
-		mgr.env.Log.Warn("the setting keyspaces is out of date: using those of the cluster", zap.String("difference", diff))
-	} else if used := m.Spaces.Of(nil).ClientHashing; c.ClientHashing != nil && c.ClientHashing.String() != used.String() {
-		mgr.env.Log.Warn("the setting client-hashing differs from that of the cluster, which is used: attune shards --client-hashing changes it", zap.String("cluster", cmp.Or(used.String(), "none")))
 	}
 	return mgr.refused == nil
 }

@@ -227,6 +227,14 @@ func (set *Set) Level() consistency.Level {
 	return set.env.Config.Level
 }
 
+// Keyspaces returns the complete table that clients use.
+func (set *Set) Keyspaces() keyspace.Table {
+	if shardMap := set.shardMap(); shardMap != nil {
+		return shardMap.Spaces.Table()
+	}
+	return set.env.Config.Table()
+}
+
 // shardMap returns the map of shards that clients use, or nil.
 func (set *Set) shardMap() *placement.Map {
 	return set.gate.Table().Map

@@ -45,6 +45,7 @@ func (s *judgement) advise(when, runbook, next string) {
 // served answers whether all data is served.
 func (s *judgement) served() Answer {
 	name, unavailable := s.Own.Name, s.shards().Unavailable
+	expired, _ := s.troubled(status.CertificateExpired)
 	peerServes := slices.ContainsFunc(s.Own.InState(status.Ready), func(member string) bool { return member != name })
 	switch {
 	case s.Own.ServersDown:
@@ -59,6 +60,8 @@ func (s *judgement) served() Answer {
 		return Answer{Bad, "A quorum is lost", "recover-needed"}
 	case s.lacksValues():
 		return Answer{Bad, "Not all values are served", "store-down"}
+	case len(expired) > 0:
+		return Answer{Bad, "A certificate has expired", "certificate-expires"}
 	}
 	return Answer{Good, "All data is served", ""}
 }

@@ -3,6 +3,7 @@
 //
 //	health.go    [Judge]: is the data served, and what must an operator do?
 //	answers.go   the short answers; diagnose.go, trouble.go, room.go: the problems, and the advice
+//	warnings.go  what is worth knowing although all works
 //	copies.go    [JudgeShards]: has each shard its copies?
 //	filled.go    [Filled]: may the next controller restart?
 package health
@@ -20,6 +21,7 @@ type Verdict struct {
 	Served   Answer    `json:"served"` // is all data served?
 	Copies   Answer    `json:"copies"` // does it lack a copy?
 	Repair   Answer    `json:"repair"` // when do the problems end?
+	Warnings []Warning `json:"warnings,omitempty"`
 	// Evicting names the limits for which items are evicted, and their controllers.
 	Evicting string `json:"evicting,omitempty"`
 	// Fullness is a line that says how full each keyspace is. It is empty if there is only one.
@@ -47,6 +49,7 @@ func Judge(c *status.Cluster) Verdict {
 	s.Served, s.Copies = s.served(), s.copies()
 	s.Repair = s.repair()
 	s.diagnose()
+	s.collectWarnings()
 	switch {
 	case !s.serves():
 		s.Status = c.Own.Health

@@ -59,6 +59,12 @@ func (s *judgement) troubled(kind status.TroubleKind) (controllers, details []st
 // diagnoseTroubles explains the troubles of all controllers.
 func (s *judgement) diagnoseTroubles() {
 	d := &s.Degraded
+	if at, details := s.troubled(status.CertificateExpired); len(at) > 0 {
+		d.Problems = append(d.Problems, subject(at, "has an expired certificate", "have expired certificates"))
+		d.Data = append(d.Data, "New connections that depend on such a certificate fail.")
+		s.advise("When you replace the certificates", "certificate-expires",
+			"Replace each such file; no restart is needed. For one, "+details[0]+".")
+	}
 	if at, servers := s.troubled(status.BackendDown); len(at) > 0 {
 		d.Problems = append(d.Problems, "backend "+subject(servers, "is", "are")+" down")
 		if s.lacksValues() {

@@ -7,6 +7,7 @@ package loss
 import (
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -28,18 +29,43 @@ const (
 
 var causes = [...]Cause{Unreplicated, Expelled, Tombstones, Backend, Disk, Replicas, Recover}
 
+var effects = map[Cause]string{
+	Unreplicated: "the last writes of a controller may have been lost",
+	Expelled:     "writes of a controller that was absent for too long may have been dropped",
+	Tombstones:   "deletes were forgotten, so that their items may return",
+	Backend:      "items were lost, as no backend had their values",
+	Disk:         "a data directory was set aside, with any writes that only it had",
+	Replicas:     "a shard has lost all of its replicas",
+	Recover:      "a recovery has dropped any writes that only lost members had",
+}
+
+// Effect says what has happened, for operators.
+func (c Cause) Effect() string { return effects[c] }
+
 const fieldName = "data_loss"
 
 // Field marks a line of the log as the report of a possible loss.
 func (c Cause) Field() zap.Field { return zap.String(fieldName, string(c)) }
 
 // Counter counts the reports of each cause. The zero value is ready for concurrent use.
-type Counter struct{ counts [len(causes)]atomic.Uint64 }
+type Counter struct {
+	counts [len(causes)]atomic.Uint64
+	last   [len(causes)]atomic.Pointer[time.Time] // of the newest report
+}
 
 // Each calls fn for all causes.
 func (c *Counter) Each(fn func(cause Cause, reports uint64)) {
 	for i, cause := range causes {
 		fn(cause, c.counts[i].Load())
+	}
+}
+
+// EachSince calls fn for the causes that were reported after t.
+func (c *Counter) EachSince(t time.Time, fn func(cause Cause)) {
+	for i, cause := range causes {
+		if last := c.last[i].Load(); last != nil && last.After(t) {
+			fn(cause)
+		}
 	}
 }
 
@@ -68,6 +94,7 @@ func (c countingCore) Write(_ zapcore.Entry, fields []zapcore.Field) error {
 	for _, f := range fields {
 		if i := slices.Index(causes[:], Cause(f.String)); f.Key == fieldName && i >= 0 {
 			c.counter.counts[i].Add(1)
+			c.counter.last[i].Store(new(time.Now()))
 		}
 	}
 	return nil

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"go.uber.org/zap"
 )
@@ -27,8 +29,26 @@ func TestEachCauseIsDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, cause := range causes {
+		if cause.Effect() == "" {
+			t.Errorf("%s has no text for operators", cause)
+		}
 		if !strings.Contains(string(page), "\n| `"+string(cause)+"` |") {
 			t.Errorf("failures.md has no row for %s", cause)
 		}
 	}
+}
+
+func TestOldReportsAreNotRecent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var c Counter
+		log := zap.NewNop().WithOptions(zap.WrapCore(c.Wrap))
+		log.Warn("old", Disk.Field())
+		time.Sleep(time.Hour)
+		log.Warn("new", Backend.Field())
+		var recent Cause
+		c.EachSince(time.Now().Add(-time.Minute), func(cause Cause) { recent += cause })
+		if recent != Backend {
+			t.Errorf("recent: %s", recent)
+		}
+	})
 }

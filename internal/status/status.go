@@ -75,6 +75,7 @@ type Trouble struct {
 	Controller string      `json:"controller"`
 	Kind       TroubleKind `json:"kind"`
 	Detail     string      `json:"detail"`
+	Lines      []string    `json:"lines,omitempty"` // the settings that end it
 }
 
 // TroubleKind says what a [Trouble] is.
@@ -92,4 +93,10 @@ const (
 	Backfilling    TroubleKind = "backfilling"     // the peer that sends the values; this ends by itself, and is no problem
 	Diverged       TroubleKind = "refused_changes" // their number
 	CommandsFail   TroubleKind = "commands_fail"   // their number in the last seconds
+
+	// The details of these are sentences.
+	CertificateExpired TroubleKind = "certificate_expired"
+	CertificateExpires TroubleKind = "certificate_expires" // this and the following are only warnings
+	SettingsOutdated   TroubleKind = "settings_outdated"
+	RecentLoss         TroubleKind = "recent_loss"
 )

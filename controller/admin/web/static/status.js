@@ -54,6 +54,9 @@ function backfillInWords({ answering }) {
 function warnings({ members, answering, keyspaces, placement, verdict }) {
   const all = [];
   if (verdict.degraded?.problems) all.push({ kind: "fair", text: `Degraded: ${verdict.degraded.problems.join("; ")}.` });
+  for (const { controllers, text, lines } of verdict.warnings ?? []) {
+    all.push({ kind: "fair", text: `At ${listed(controllers)}: ${text}.`, lines });
+  }
   if (verdict.evicting) all.push({ kind: "faint", text: `Items are evicted to fit ${verdict.evicting}.` });
   const short = answering.filter((n) => n.view.memory_warning);
   if (short.length > 0) all.push({ kind: "fair", text: `Too little memory at ${names(short)}: ${short[0].view.memory_warning}.` });
@@ -71,6 +74,11 @@ function warnings({ members, answering, keyspaces, placement, verdict }) {
   return all;
 }
 
+function warningItem({ kind, text, lines = [] }) {
+  const settings = lines.map((line) => element("div", {}, element("code", {}, line)));
+  return element("li", {}, element("strong", { class: kind }, marks[kind]), " ", text, ...settings);
+}
+
 const detail = (answer, ...texts) => [texts.flat().filter((t) => t).join(" "), answer.help && [" ", guide(answer.help)]];
 
 function drawAnswer(id, title, answer, ...texts) {
@@ -86,7 +94,7 @@ export function drawStatus(cluster) {
   update("served", detail(served, reason, shards((s) => s.coverage === "none"), controllersInWords(cluster.members)));
   drawAnswer("copies", "Copies", copies, shards((s) => s.coverage !== "all"), degraded?.data);
   drawAnswer("repair", "Repair", repair, degraded?.next, copyingInWords(cluster), backfillInWords(cluster));
-  update("warnings", warnings(cluster).map((w) => element("li", {}, element("strong", { class: w.kind }, marks[w.kind]), " ", w.text)));
+  update("warnings", warnings(cluster).map(warningItem));
   const worst = ["bad", "fair"].find((kind) => [served, copies, repair].some((answer) => answer.kind === kind)) ?? "good";
   byId("status").dataset.kind = worst;
   return worst;

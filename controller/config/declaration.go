@@ -1,0 +1,92 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/clienthash"
+)
+
+// Declaration has the settings from which a new cluster gets its keyspaces. Operators change those of a running cluster
+// by commands, so the two can differ.
+type Declaration struct {
+	Level consistency.Level
+	// LevelFrom names the flag, the variable or the line that has set Level. It is empty if Level is the default.
+	LevelFrom     string
+	Shards        int
+	Keyspaces     keyspace.Table
+	ClientHashing *clienthash.Hashing
+}
+
+// Declaration returns the newest settings for a new cluster, which a reload may have read since the start.
+func (c *Config) Declaration() Declaration {
+	if c.Declared != nil {
+		return *c.Declared
+	}
+	return c.declaredAtStart()
+}
+
+func (c *Config) declaredAtStart() Declaration {
+	return Declaration{Level: c.Level, Shards: c.Shards, Keyspaces: c.Keyspaces, ClientHashing: c.ClientHashing}
+}
+
+// Table returns the keyspaces of a new cluster.
+func (d Declaration) Table() keyspace.Table {
+	t := d.Keyspaces.Complete(d.Level.String(), d.Shards)
+	for i := range t {
+		t[i].ClientHashing = cmp.Or(t[i].ClientHashing, d.ClientHashing)
+	}
+	return t
+}
+
+// Difference explains how d differs from the complete table of a cluster, or contradicts itself, and which holds. lines
+// are the settings that end the difference. Both are empty if there is none.
+func (d Declaration) Difference(cluster keyspace.Table) (text string, lines []string) {
+	const advice = `To keep that, write the following lines; to change it, see "Changing the level" in docs/levels.md`
+	declared, served := d.Table(), cluster.Find("").Level
+	switch overridden := d.LevelFrom != "" && d.Level.String() != served; {
+	case overridden && declared.Find("").Level == served:
+		text = fmt.Sprintf(`%s says %v, but the setting keyspaces gives "" the level %s, which holds. %s`, d.LevelFrom, d.Level, served, advice)
+	case overridden:
+		text = fmt.Sprintf("%s says %v, but the cluster has the level %s, which holds. %s", d.LevelFrom, d.Level, served, advice)
+	case declared.Find("").Level != served:
+		text = fmt.Sprintf("the settings give a new cluster the level %s, but this one has %s, which holds. %s", declared.Find("").Level, served, advice)
+	case declared.String() != cluster.String():
+		text = "the keyspaces of the cluster hold, and the settings differ: " + declared.Diff(cluster) +
+			". To keep them, write the following lines; attune keyspace changes them"
+	default:
+		return "", nil
+	}
+	return text, d.linesFor(cluster)
+}
+
+// linesFor returns the lines of a configuration file that make d describe a cluster.
+func (d Declaration) linesFor(cluster keyspace.Table) (lines []string) {
+	write := func(key string, value any) { lines = append(lines, strings.TrimSpace(fmt.Sprint(key, " = ", value))) }
+	rest := cluster.Find("")
+	right := Declaration{Shards: rest.Shards}
+	right.Level, _ = consistency.ParseLevel(rest.Level) // package keyspace has checked it
+	write("consistency", right.Level)
+	if d.Shards != right.Shards {
+		write("shards", right.Shards)
+	}
+	// The setting reaches all keyspaces, as none can opt out.
+	if !slices.ContainsFunc(cluster, func(k keyspace.Keyspace) bool { return k.ClientHashing == nil }) {
+		right.ClientHashing = rest.ClientHashing
+	}
+	if d.ClientHashing.String() != right.ClientHashing.String() {
+		write("client-hashing", right.ClientHashing.String())
+	}
+	// A cluster without a map of shards cannot have the setting keyspaces, so it stays empty unless it is needed.
+	if right.Table().String() != cluster.String() {
+		right.Keyspaces = cluster
+	}
+	if d.Keyspaces.String() != right.Keyspaces.String() {
+		write("keyspaces", right.Keyspaces)
+	}
+	return lines
+}

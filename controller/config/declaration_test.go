@@ -1,0 +1,65 @@
+package config
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/clienthash"
+)
+
+// edited returns d after some lines were written into its file.
+func edited(t *testing.T, d Declaration, lines ...string) Declaration {
+	for _, line := range lines {
+		var err error
+		key, value, _ := strings.Cut(line, " =")
+		value = strings.TrimSpace(value)
+		switch key {
+		case "consistency":
+			d.LevelFrom = key
+			d.Level, err = consistency.ParseLevel(value)
+		case "shards":
+			d.Shards, err = strconv.Atoi(value)
+		case "keyspaces":
+			d.Keyspaces, err = keyspace.ParseTable(value)
+		case "client-hashing":
+			d.ClientHashing = nil
+			if value != "" {
+				d.ClientHashing, err = clienthash.Parse(value)
+			}
+		}
+		if err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+	}
+	return d
+}
+
+func TestAdvisedLinesEndEveryDifference(t *testing.T) {
+	const hashing = "memcached://a:1,b:1?hash=ketama"
+	files := []Declaration{{Level: consistency.Eventual, Shards: 1}}
+	for _, line := range []string{
+		"consistency = linearizable", "shards = 4", "client-hashing = " + hashing,
+		"keyspaces = img: memory=50%", `keyspaces = "" level=causal`, `keyspaces = a, "" client-hashing=` + hashing,
+	} {
+		for _, file := range files {
+			files = append(files, edited(t, file, line))
+		}
+	}
+	for _, founder := range files {
+		cluster := founder.Table()
+		for _, file := range files {
+			levelIsTrue := file.LevelFrom == "" || file.Level.String() == cluster.Find("").Level
+			agree := levelIsTrue && file.Table().String() == cluster.String()
+			text, lines := file.Difference(cluster)
+			if (text == "") != agree {
+				t.Fatalf("%+v in the cluster %v: %q", file, cluster, text)
+			}
+			if text, _ := edited(t, file, lines...).Difference(cluster); text != "" {
+				t.Fatalf("%+v in the cluster %v, after %q: %s", file, cluster, lines, text)
+			}
+		}
+	}
+}

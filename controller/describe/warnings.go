@@ -1,0 +1,57 @@
+package describe
+
+import (
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/internal/status"
+)
+
+// repeatWarnings is the interval at which a lasting warning is logged, so that it outlasts the rotation of logs.
+const repeatWarnings = 24 * time.Hour
+
+// warnings returns what the operator of this controller should know of its files and its recent past.
+func (d *Describer) warnings() []status.Trouble {
+	all := append(d.fileWarnings(), d.Env.RecentLosses()...)
+	for i := range all {
+		w := &all[i]
+		w.Controller = d.Env.Config.Name
+		if slices.ContainsFunc(w.Lines, func(line string) bool { return status.Printable(line) != line }) {
+			w.Lines = []string{"# They are too long for this place: see the log."}
+		}
+	}
+	return all
+}
+
+// fileWarnings returns the warnings about certificates and settings.
+func (d *Describer) fileWarnings() []status.Trouble {
+	all := d.Env.Certificates.Warnings()
+	if text, lines := d.Env.InUse().Declaration().Difference(d.Shards.Keyspaces()); text != "" {
+		all = append(all, status.Trouble{Kind: status.SettingsOutdated, Detail: text, Lines: lines})
+	}
+	return all
+}
+
+// logWarnings logs the warnings that are new or due again. logged has the time at which each text was logged, and the
+// result replaces it.
+func (d *Describer) logWarnings(logged map[string]time.Time) map[string]time.Time {
+	lasting := make(map[string]time.Time)
+	for _, w := range d.fileWarnings() {
+		lasting[w.Detail] = logged[w.Detail]
+		if time.Since(logged[w.Detail]) < repeatWarnings {
+			continue
+		}
+		lasting[w.Detail] = time.Now()
+		switch w.Kind {
+		case status.CertificateExpired:
+			d.Env.Log.Error(w.Detail)
+		case status.SettingsOutdated:
+			d.Env.Log.Warn(w.Detail, zap.Strings("lines", w.Lines))
+		default:
+			d.Env.Log.Warn(w.Detail)
+		}
+	}
+	return lasting
+}

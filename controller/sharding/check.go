@@ -1,0 +1,62 @@
+package sharding
+
+import (
+	"cmp"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/controller/config"
+)
+
+// terms are the parts of a map with which the settings of a controller are compared. The layout has a copy, so that
+// settings can be checked without opening the log of the metadata group.
+type terms struct {
+	Keyspaces keyspace.Table `json:"keyspaces"`
+	Replicas  int            `json:"replicas"`
+	NoTags    bool           `json:"no_tags,omitempty"`
+}
+
+func termsOf(m *placement.Map) *terms { return &terms{m.Spaces.Table(), m.Replicas, m.NoTags} }
+
+// check returns why a controller with the settings c cannot be a member, or nil.
+func (t *terms) check(c *config.Config) error {
+	tags := placement.Map{NoTags: t.NoTags}
+	return cmp.Or(tags.AdmitsTags(c.NoHashTags), c.CheckKeyspaces(t.Keyspaces, t.Replicas))
+}
+
+// saveTerms copies the terms of the map in use to the layout, if they have changed since the map was, which may be nil.
+func (mgr *Manager) saveTerms(was *placement.Map) {
+	if now := mgr.table().Map; was != nil && was.Version == now.Version && was.Replicas == now.Replicas {
+		return
+	}
+	mgr.loops.Go(func() { // the disk may be slow
+		err := mgr.storage.layout.update(func(saved *savedLayout) { saved.Terms = termsOf(mgr.table().Map) })
+		if err != nil {
+			mgr.env.Log.Warn("attune serve --check will not know the current keyspaces", zap.Error(err))
+		}
+	})
+}
+
+// Check returns why a controller with the settings c would not start with this data directory, or nil. It also returns
+// the keyspaces that the controller would serve, as far as the directory tells.
+func (l *Layout) Check(c *config.Config) (keyspace.Table, error) {
+	dir, level := l.dir, c.Level
+	if c.Sharded() {
+		dir, level = l.shardDir(0), consistency.Linearizable
+	}
+	format := disk.Raft
+	if level >= consistency.Causal {
+		format = disk.Journal
+	}
+	if err := disk.CheckOwner(dir, format, c.Name); err != nil {
+		return nil, err
+	}
+	if t := l.saved.Terms; c.FoundShards && t != nil && t.Keyspaces.Find("") != nil {
+		return t.Keyspaces, t.check(c)
+	}
+	return c.Table(), nil
+}
