@@ -9,13 +9,17 @@ import (
 // The methods of this file change entries, and keep the totals and the views right. The caller holds the segment's lock.
 
 // Edit is a change of one entry that has begun. The totals leave out the size of that entry until [Index.Commit].
-type Edit struct{ added, wasBare bool }
+type Edit struct {
+	added, wasBare bool
+	position       uint32
+	wasDue         uint64
+}
 
 // Add begins an Edit of a new entry, for a hash that has none. It may move the other entries of s in memory.
 func (x *Index) Add(s *Segment, h attune.KeyHash) (*Entry, Edit) {
 	e := s.insert(h)
 	x.Account(s)
-	return e, Edit{added: true}
+	return e, Edit{added: true, position: s.n - 1, wasDue: MaxTime}
 }
 
 // Change begins an Edit of e, the entry at position i.
@@ -23,7 +27,7 @@ func (x *Index) Change(s *Segment, e *Entry, i uint32) Edit {
 	s.BeforeChange(i)
 	x.countBytes(s, e, -1)
 	x.countExpiring(e, -1)
-	return Edit{wasBare: e.Bare()}
+	return Edit{wasBare: e.Bare(), position: i, wasDue: e.due()}
 }
 
 // Set makes e the entry of an item, during an Edit. Its use, Fetched and Record stay.
@@ -45,6 +49,9 @@ func (x *Index) SetTombstone(s *Segment, e *Entry, m Mark) {
 func (x *Index) Commit(s *Segment, e *Entry, edit Edit) {
 	x.countBytes(s, e, 1)
 	x.countExpiring(e, 1)
+	if e.due() < edit.wasDue { // most overwrites avoid the cache miss
+		s.lowerBounds(edit.position)
+	}
 	switch bare := e.Bare(); {
 	case edit.added:
 		x.number(bare).Add(1)
@@ -99,8 +106,8 @@ func (x *Index) countExpiring(e *Entry, by int64) {
 		return
 	}
 	x.expiring.Add(by)
-	if by > 0 && !e.Bare() {
-		lower(&x.soonest, e.Expires())
+	if by > 0 {
+		lower(&x.soonest, e.due())
 	}
 }
 

@@ -12,6 +12,8 @@
 //   - A [Cursor] visits each key once at most.
 //   - A [View] is a segment as it was at one moment, by copy-on-write.
 //
+// [Index.WalkExpired] reads only the pages that may have expired items.
+//
 // An install replaces any number of entries at once, behind a [Gate]. Its entries arrive as [FlatEntry] records.
 //
 // Times of the type uint64 are milliseconds since [Epoch]: see [Time] and [Clock].

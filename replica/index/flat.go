@@ -55,6 +55,7 @@ func (s *Segment) InsertFlat(flat *FlatEntry) *Entry {
 	if IsRule(&attune.Item{Stored: flat.Stored, CAS: flat.CAS, Flags: flat.Flags}) {
 		e.makeRule()
 	}
+	s.lowerBounds(s.n - 1)
 	return e
 }
 
@@ -138,11 +139,13 @@ func (x *Index) TakeEntries(s, from *Segment) {
 	if s.n == 0 {
 		s.table, s.pages, s.few, s.origins, s.n = from.table, from.pages, from.few, from.origins, from.n
 		s.rehashing = from.rehashing
+		s.soonest = from.soonest
 	} else {
 		for i := range from.n {
 			moved := from.At(i)
 			e := s.insert(moved.hash)
 			*e = *moved
+			s.lowerBounds(s.n - 1)
 			if moved.hasOrigin() {
 				e.sized &^= sizedOrigin
 				s.setOrigin(e, from.originOf(moved))

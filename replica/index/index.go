@@ -115,15 +115,6 @@ func (x *Index) Memory() int64 { return x.size.Load() }
 // BackendBytes is the sum of Options.Cost over all items.
 func (x *Index) BackendBytes() int64 { return x.backendUsage.Load() }
 
-// Soonest returns a time before which no item expires.
-func (x *Index) Soonest() uint64 { return x.soonest.Load() }
-
-// ResetSoonest begins to compute Soonest anew. The caller must pass the expiries of all items to LowerSoonest.
-func (x *Index) ResetSoonest() { x.soonest.Store(MaxTime) }
-
-// LowerSoonest notes that an item expires at a time.
-func (x *Index) LowerSoonest(expires uint64) { lower(&x.soonest, expires) }
-
 // KeyBytes returns the total length of the keys of the items. It scans the whole index.
 func (x *Index) KeyBytes() (n int64) {
 	x.WalkAll(func(_ *Segment, e *Entry, _ uint32) {

@@ -75,6 +75,7 @@ func (x *Index) WalkAll(visit Visitor) {
 func (x *Index) Cycle(p *Pass, n int, visit Visitor) {
 	p.Lock()
 	defer p.Unlock()
+	visit = x.renewingBounds(visit)
 	for passed := 0; n > 0 && passed < Segments; {
 		n -= x.Walk(p, n, visit)
 		if p.Wrap() {

@@ -27,7 +27,10 @@ const (
 	maxFew = 24
 )
 
-type page [PageLen]Entry
+type page struct {
+	entries [PageLen]Entry
+	bounds  // in the bytes that the entries leave of pageSize
+}
 
 // Segment is one of 256 parts of the index. Its entries are dense, at positions
 // 0 to n-1: removing one moves the last into the hole. So there is no free
@@ -42,6 +45,7 @@ type Segment struct {
 	n         uint32
 	origins   origins
 	few       []Entry // stands in for the first page, as long as there is none; its length is even
+	soonest   uint64  // no item expires earlier
 
 	ghosts      Ghosts // nil until the replica is nearly full
 	wantsGhosts bool   // an item was removed under pressure since the last new one
@@ -50,7 +54,7 @@ type Segment struct {
 
 	counted int64 // bytes of this segment that Index.Memory includes
 	Counters
-	_ [56]byte // the next segment's mutex is on another cache line
+	_ [48]byte // the next segment's mutex is on another cache line
 }
 
 // Len is the number of entries.
@@ -65,7 +69,7 @@ func (s *Segment) At(i uint32) *Entry {
 	if p == nil { // else the compiler's nil check reads the page: one more cache miss
 		panic("replica: an entry without a page")
 	}
-	return &p[i%PageLen]
+	return &p.entries[i%PageLen]
 }
 
 // prefetch loads the cache line in which the entry at position i begins, if there is one. Scans call it a
@@ -114,8 +118,9 @@ func (s *Segment) grow() {
 		return
 	}
 	next := new(page)
-	copy(next[:], few)
+	copy(next.entries[:], few)
 	s.pages, s.few = append(s.pages, next), nil
+	s.renewBounds(len(s.pages))
 }
 
 // insert adds an entry for a hash that has none. It may move the other entries in memory.
@@ -135,6 +140,9 @@ func (s *Segment) insert(h attune.KeyHash) *Entry {
 
 // remove removes the entry at position i.
 func (s *Segment) remove(i uint32) {
+	if n := int(i / PageLen); n < len(s.pages) {
+		prefetch.Line(unsafe.Pointer(&s.pages[n].bounds))
+	}
 	s.beforeRemove(i)
 	s.dropOrigin(s.At(i))
 	last := s.n - 1
@@ -147,6 +155,7 @@ func (s *Segment) remove(i uint32) {
 		s.table.move(s.hashAt(last), last, i)
 		moved := s.At(i)
 		*moved = *s.At(last)
+		s.lowerBounds(i)
 		if moved.hasOrigin() {
 			s.origins.at(moved.flagsOrOrigin).owner = i
 		}

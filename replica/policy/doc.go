@@ -2,8 +2,8 @@
 //
 // A set calls [Policy.NoteWrite], and a get [Policy.NoteRead], under the lock of the entry. They record in the entry when
 // and how often it was used (use.go). If the set has taken the replica over its limit, the engine calls [Policy.Victim].
-// That returns an expired or flushed item if there is one, and otherwise the worst of a sample (victim.go). When the
-// removal is applied, [Policy.NoteRemoval] counts it, and shows it to each open [Tap].
+// That returns an expired or flushed item if there is one (victim_dead.go), and otherwise the worst of a sample (victim.go).
+// When the removal is applied, [Policy.NoteRemoval] counts it, and shows it to each open [Tap].
 //
 // The [Adaptive] policy ranks items by two rules:
 //

@@ -185,8 +185,8 @@ func FuzzMergeUse(f *testing.F) {
 	})
 }
 
-// An item that has expired and is gone makes the evictions of a pipeline search in vain.
-func TestEvictionsShareOneSearchForExpiredItems(t *testing.T) {
+// A flush whose items are gone makes the evictions of a pipeline search in vain.
+func TestEvictionsShareOneSearchForDeadItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const items, evictions = 3 * deadReach, 10
 		time.Sleep(30 * 365 * 24 * time.Hour) // to after the epoch of entries
@@ -195,13 +195,34 @@ func TestEvictionsShareOneSearchForExpiredItems(t *testing.T) {
 		for i := range items {
 			c.set(fmt.Sprint(i), 1)
 		}
-		c.x.LowerSoonest(1)
+		c.remove(c.x.Hash([]byte("0")))
+		c.x.Flush(1)
 		for range evictions {
 			c.p.Victim(attune.KeyHash{})
 		}
 		searched := int(c.p.victims.dead.Segment()) * items / index.Segments
 		if searched == 0 || searched > deadReach+2*evictions*index.WalkChunk {
 			t.Errorf("%d entries were searched", searched)
+		}
+	})
+}
+
+// The spare room holds the pages of 100 ms, and a pass over all sessions at deadPace would take twice as long.
+func TestExpiredItemsGoFirstInALargeCache(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const sessions, pageBytes = 200 * deadPace, 50_000
+		c := newCache(Adaptive)
+		c.account.SetLimit(0)
+		for i := range sessions {
+			c.setUntil(fmt.Sprint("session", i), 10, time.Now().Add(time.Hour).UnixMilli())
+		}
+		c.account.SetLimit(c.account.Usage() + 100*pageBytes)
+		for i := range 2000 {
+			c.setUntil(fmt.Sprint("page", i), pageBytes, time.Now().UnixMilli()+10+int64(i%40))
+			time.Sleep(time.Millisecond)
+		}
+		if c.evicted > 0 {
+			t.Errorf("%d live items were evicted", c.evicted)
 		}
 	})
 }

@@ -32,11 +32,6 @@ const (
 	// sizeRange bounds the effect of size: an item counts as at most this many times larger or smaller
 	// than the mean, so that large items do not starve.
 	sizeRange = 8
-
-	// deadReach is how many entries one call of Victim searches for expired and flushed items.
-	deadReach = 16 << 10
-	// deadPace limits the average rate of these searches, in entries per millisecond.
-	deadPace = 500
 )
 
 // candidate is an item as it was when it was selected.
@@ -59,19 +54,6 @@ type victims struct {
 	old     oldSearch
 	sampled uint32     // how many samples were taken, of one segment after the other
 	sparse  index.Pass // the search that is used if sampling finds no live item
-}
-
-// deadSearch is a pass over the index for expired and flushed items, which runs only if there may be some.
-type deadSearch struct {
-	index.Pass
-	running bool
-	floor   attune.Version // the floor when the last search began
-	resume  uint64         // no search for expired items begins earlier
-	found   []candidate
-	// wasted is how many entries were searched in vain, as of the time wastedAt. It falls at deadPace, and shortens the
-	// reach. Otherwise each command of a pipeline would search deadReach entries.
-	wasted   int
-	wastedAt uint64
 }
 
 // Victim proposes the removal of one item: an expired or flushed one if there is any, else one that
@@ -100,7 +82,7 @@ func (p *Policy) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash)
 		if ok {
 			return c, true
 		}
-		p.searchDead(now, satisfied)
+		p.searchDead(now, eligible, satisfied)
 		c, ok = p.takeCandidate(&v.dead.found, spare)
 		if ok || !evicts {
 			return c, ok
@@ -165,53 +147,6 @@ func (p *Policy) unchanged(c candidate) bool {
 // freeable reports whether the bytes of e can be freed without a change.
 func (p *Policy) freeable(e *index.Entry) bool {
 	return p.index.KeepsTombstones() && (e.Version() <= p.index.Floor() || e.Expired(p.index.Freed()))
-}
-
-// searchDead begins or continues a deadSearch, until it has found candidates or satisfied reports true.
-func (p *Policy) searchDead(now uint64, satisfied func() bool) {
-	d := &p.victims.dead
-	at := p.index.ExpiryClock(now)
-	if !d.running {
-		mayHaveExpired := p.index.Soonest() <= max(at, p.index.Freed()) && now >= d.resume
-		if !mayHaveExpired && p.index.Floor() == d.floor {
-			return
-		}
-		d.running, d.floor = true, p.index.Floor()
-		d.Seek(0)
-		d.wasted = 0
-		d.resume = now + uint64(p.index.Items()+p.index.Tombstones())/deadPace
-		p.index.ResetSoonest()
-	}
-	freed := 0
-	visit := func(s *index.Segment, e *index.Entry, i uint32) {
-		switch {
-		case e.Bare():
-			return
-		case p.freeable(e):
-			p.free(s, e, i)
-			freed++
-			return
-		case p.index.IsDead(e, now) && !e.Claims(at):
-			d.found = append(d.found, candidateOf(e, 0))
-		}
-		if e.Expires() != 0 {
-			p.index.LowerSoonest(e.Expires()) // also for a candidate, which the engine may not remove
-		}
-	}
-	for left := d.reach(now); left > 0 && d.running && len(d.found) == 0 && !satisfied(); {
-		n := p.index.Walk(&d.Pass, index.WalkChunk, visit)
-		left -= n
-		d.wasted = min(d.wasted+n, deadReach)
-		d.running = !d.Done()
-	}
-	d.wasted = max(d.wasted-(freed+len(d.found))*index.WalkChunk, 0)
-}
-
-// reach returns how many entries may be searched now.
-func (d *deadSearch) reach(now uint64) int {
-	elapsed := int(min(now-d.wastedAt, deadReach))
-	d.wasted, d.wastedAt = max(d.wasted-elapsed*deadPace, 0), now
-	return max(deadReach-d.wasted, index.WalkChunk)
 }
 
 // selection collects the items of least worth among those that it is offered.

@@ -78,6 +78,9 @@ func checkLinks(t Reporter, x *index.Index, number int) {
 				t.Errorf("segment %d: entry %d has the origin of %d", number, j, owner)
 			}
 		}
+		if e.Expires() > 1 && !e.Bare() && e.Expires() < latestBound(s, j) {
+			t.Errorf("segment %d: the search for expired items would skip entry %d", number, j)
+		}
 		if found, at := s.Find(e.Hash()); found != e || at != j || x.Segment(e.Hash()) != s {
 			t.Errorf("segment %d: entry %d is not found", number, j)
 		}
@@ -85,6 +88,19 @@ func checkLinks(t Reporter, x *index.Index, number int) {
 	if linked != int(s.Len()) || origins != len(owners) {
 		t.Errorf("segment %d: %d of %d entries are linked, and %d have one of %d origins", number, linked, s.Len(), origins, len(owners))
 	}
+}
+
+// latestBound returns the latest of the bounds of expiry that cover a position.
+func latestBound(s *index.Segment, position uint32) uint64 {
+	latest, pages := private(s, "soonest").Uint(), private(s, "pages")
+	bound := func(page int, name string) uint64 {
+		return pages.Index(page - 1).Elem().FieldByName("bounds").FieldByName(name).Uint()
+	}
+	own := int(position/index.PageLen) + 1
+	for n := own; n <= pages.Len(); n += n & -n {
+		latest = max(latest, bound(own, "own"), bound(n, "span"))
+	}
+	return latest
 }
 
 func private(of any, field string) reflect.Value {
