@@ -93,6 +93,6 @@ func (s *State) correctSkipped(now time.Duration) {
 		u = wire.Decoded{Update: kept.Update, Deps: u.Deps[:0]}
 		r := wire.NewReader(kept.Data)
 		r.Data(&u) // Receive has decoded it before
-		s.correct(s.changeOf(&u.Record), now)
+		s.correct(s.changeOf(&u.Record), u.Origin, now)
 	}
 }

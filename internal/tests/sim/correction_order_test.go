@@ -158,3 +158,25 @@ func TestSimCorrectionRestoresASharedRecord(t *testing.T) {
 		w.must(w.have(items, "new"))
 	})
 }
+
+// The owner cannot know whether n3 has deleted the key after the set, and the next command cannot wait until it does.
+func TestSimCorrectionKeepsTheOrderWhileAPeerHangs(t *testing.T) {
+	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+		w.net.SetQuality(20*time.Millisecond, 0)
+		w.freeze(w.n(3))
+		lists := keys("list", 60)
+		w.doAll(w.n(1), history.Set, lists, "a")
+		var added map[string]history.Outcome
+		var rival sync.WaitGroup
+		rival.Go(func() { added = w.doAll(w.n(2), history.Add, lists, "x") })
+		w.doAll(w.n(1), history.Append, lists, "b")
+		rival.Wait()
+		raced := having(history.Stored, added)
+		if len(raced) == 0 {
+			w.t.Fatal("no add has missed its set")
+		}
+		w.heal()
+		time.Sleep(settling)
+		w.must(w.have(raced, "ab"))
+	})
+}
