@@ -246,10 +246,14 @@ func (f *memcachedFleet) GetMulti(ctx context.Context, keys []attune.Key, large 
 		names[i] = memcachedKey(key)
 	}
 	f.each(names, func(s *memcachedServer, idx []int) {
-		if large || len(idx) > memcachedBatch {
+		perLine := s.keysPerLine()
+		if large || len(idx) > perLine || perLine == 1 { // gomemcache closes its connection at each error
 			s.getLarge(ctx, names, idx, recs, errs)
 		} else {
 			s.getMulti(ctx, names, idx, recs, errs)
+		}
+		if perLine > 1 {
+			s.repeatApart(ctx, names, idx, recs, errs)
 		}
 	})
 }

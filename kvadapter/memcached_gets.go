@@ -68,7 +68,7 @@ func (p *pipelinedGets) add(g pendingGet) bool {
 // appendRequest appends the commands for the unsent gets, which then count as sent.
 func (p *pipelinedGets) appendRequest(dst []byte, now time.Time) []byte {
 	for p.unsent > 0 {
-		keys := min(p.unsent, memcachedBatch)
+		keys := min(p.unsent, p.server.keysPerLine())
 		dst = append(dst, "gets"...)
 		for _, g := range p.gets[len(p.gets)-p.unsent:][:keys] {
 			dst = append(append(dst, ' '), g.name...)
@@ -89,7 +89,7 @@ func (p *pipelinedGets) deadline() time.Time {
 }
 
 // parse consumes responses, and returns the incomplete rest of input, which is shorter than a line and a small item. Anything
-// but small values of the requested keys is errOutOfStep.
+// but small values of the requested keys, or the keyError of a single one, is errOutOfStep.
 func (p *pipelinedGets) parse(input []byte) (rest []byte, err error) {
 	for len(input) > 0 {
 		head := input[:bytes.IndexByte(input[:min(len(input), maxReplyLine)], '\n')+1]
@@ -104,6 +104,12 @@ func (p *pipelinedGets) parse(input []byte) (rest []byte, err error) {
 			continue
 		}
 		name, size, _ := parseValueLine(head)
+		if name == nil && p.lines[0].keys == 1 && isKeyError(unexpectedLine(head)) {
+			p.server.readApart()
+			p.endLine(unexpectedLine(head))
+			input = input[len(head):]
+			continue
+		}
 		if name == nil || size > maxSmallItem {
 			return nil, errOutOfStep
 		}

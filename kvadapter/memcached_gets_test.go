@@ -1,6 +1,7 @@
 package kvadapter
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -13,11 +14,14 @@ type outcomeList []string
 func (o *outcomeList) Retry(int) { *o = append(*o, "retry") }
 
 func (o *outcomeList) Receive(_ int, rec Record, err error) {
-	if err != nil {
+	switch {
+	case errors.Is(err, ErrNotFound):
 		*o = append(*o, "miss")
-		return
+	case err != nil:
+		*o = append(*o, "error")
+	default:
+		*o = append(*o, string(rec.Value))
 	}
-	*o = append(*o, string(rec.Value))
 }
 
 // outcomesOf returns what becomes of "gets a b a" and "gets c" if the response arrives in pieces of a size, and then ends.
@@ -53,7 +57,9 @@ func TestPipelinedGets(t *testing.T) {
 		"hits":                  {a + b + a + valuesEnd + c + valuesEnd, "a b a c"},
 		"any order, and once":   {b + a + valuesEnd + valuesEnd, "a b a miss"},
 		"not a record":          {"VALUE a 0 0\r\n\r\n" + b + valuesEnd + valuesEnd, "miss b miss miss"},
-		"an error":              {a + valuesEnd + "SERVER_ERROR busy\r\n" + valuesEnd, "a miss a retry"},
+		"an error for one key":  {a + valuesEnd + "SERVER_ERROR busy\r\n", "a miss a error"},
+		"an error for several":  {a + "SERVER_ERROR busy\r\n" + valuesEnd, none},
+		"no memory":             {a + valuesEnd + "SERVER_ERROR out of memory reading request\r\n", "a miss a retry"},
 		"a key of another line": {c + valuesEnd + valuesEnd, none},
 		"a wrong length":        {"VALUE a 0 1\r\nxyz" + valuesEnd, none},
 		"a large value":         {"VALUE a 0 50000\r\n" + strings.Repeat("x", 50_000) + lineEnd + valuesEnd, none},

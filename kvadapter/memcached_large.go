@@ -48,16 +48,19 @@ func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) e
 	return err
 }
 
-// getLarge is getMulti for keys of which some have large values, or for more than memcachedBatch keys.
+// getLarge is getMulti for keys of which some have large values, or for more keys than may share a line.
 func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
 	s.gets.Add(int64(len(idx)))
 	batch := func(c *ownConn) error {
-		part := s.pipelined(names, idx)
-		if err := c.sendGets(names, part, memcachedBatch); err != nil {
+		part, perLine := s.pipelined(names, idx), s.keysPerLine()
+		if err := c.sendGets(names, part, perLine); err != nil {
 			return err
 		}
-		for line := range slices.Chunk(part, memcachedBatch) {
-			if err := s.readRecords(c.in, names, line, recs, errs); err != nil {
+		for line := range slices.Chunk(part, perLine) {
+			switch err := s.readRecords(c.in, names, line, recs, errs); {
+			case isKeyError(err) && len(line) == 1:
+				recs[line[0]], errs[line[0]] = Record{}, s.failKey(err)
+			case err != nil:
 				return err
 			}
 			idx = idx[len(line):]
@@ -148,10 +151,6 @@ func readItem(in *bufio.Reader, size int, trailer string) ([]byte, error) {
 		return nil, fmt.Errorf("it answered %q after a value", buf[size:])
 	}
 	return buf[:size], nil
-}
-
-func unexpectedLine(line []byte) error {
-	return fmt.Errorf("it answered %.80q", bytes.TrimRight(line, lineEnd))
 }
 
 // parseValueLine parses a line "VALUE name flags size cas". For any other line, name is nil.

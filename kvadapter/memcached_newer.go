@@ -54,6 +54,10 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 		}
 		for _, i := range batch {
 			item, cas, err := readValue(c.in, names[i])
+			if isKeyError(err) {
+				errs[i] = s.failKey(err)
+				continue
+			}
 			if err != nil {
 				return err
 			}

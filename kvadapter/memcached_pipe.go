@@ -276,6 +276,8 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 		case command == memcachedSet && answer == "SERVER_ERROR out of memory storing object":
 			w.err = s.full()
 			s.errors.Add(1)
+		case isKeyError(unexpectedLine(line)):
+			w.err = s.failKey(unexpectedLine(line))
 		case strings.HasPrefix(answer, "SERVER_ERROR "):
 			// The server lacks memory for this command. It may close the connection, or may have lost later
 			// commands.

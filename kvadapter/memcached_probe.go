@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"strconv"
 	"time"
 )
@@ -82,6 +81,8 @@ func (s *memcachedServer) readDigests(ctx context.Context, names []string, batch
 		for _, i := range batch {
 			flags, size, err := readMetaLine(c.in)
 			switch w := &wanted[i]; {
+			case isKeyError(err):
+				errs[i] = s.failKey(err)
 			case err != nil:
 				return err
 			case size != memcachedOverhead(w.Key.Text)+w.Size, flags != 0 && flags != w.Stamp.digest():
@@ -109,7 +110,7 @@ func readMetaLine(in *bufio.Reader) (flags uint32, size int, err error) {
 	case "EN":
 		return 0, 0, nil
 	case "SERVER_ERROR":
-		return 0, 0, fmt.Errorf("it answered %.80q", line)
+		return 0, 0, unexpectedLine(line)
 	case "HD", "OK": // the first releases of 1.6 send OK
 		f, hasFlags := metaNumber(rest, 'f', 32)
 		s, hasSize := metaNumber(rest, 's', 31)
@@ -154,6 +155,10 @@ func (c *ownConn) compareStamps(names []string, batch []int, wanted []Expected, 
 	}
 	for _, i := range batch {
 		item, _, err := readValue(c.in, names[i])
+		if isKeyError(err) {
+			errs[i] = c.server.failKey(err)
+			continue
+		}
 		if err != nil {
 			return err
 		}

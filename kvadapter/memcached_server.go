@@ -44,6 +44,7 @@ type memcachedServer struct {
 	created    time.Time
 	clock      atomic.Int64 // the server's unix time in seconds at created; 0: not queried yet
 	noMeta     atomic.Int64 // mg is not sent before this time, in nanoseconds since created
+	apartUntil atomic.Int64 // likewise, keys share no get before this time
 	retired    atomic.Bool  // set by close: connections are not kept after use
 	started    atomic.Int64 // when the server started, in its own unix seconds; 0: unknown
 
@@ -181,7 +182,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 
 // isResponse reports whether err is a response of the server, which is therefore up.
 func isResponse(err error) bool {
-	return errors.Is(err, errTooManyConns) || strings.Contains(err.Error(), `"SERVER_ERROR `)
+	return errors.Is(err, errTooManyConns) || isServerError(err)
 }
 
 // ping probes the server on a new connection.

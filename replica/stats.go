@@ -23,6 +23,7 @@ type Stats struct {
 	Gone             int64 // reads that found the index entry and not its bytes
 	Mismatched       int64 // of these, reads that found a record with another stamp or size
 	Damages          int64 // times that the backend dropped damaged data
+	Unrenewed        int64 // longer TTLs that were never sent to cache servers
 
 	HotHits    int64 // reads served by the hot cache
 	HotMisses  int64 // reads whose bytes had to be fetched
@@ -32,7 +33,8 @@ type Stats struct {
 // Stats sums the counters, not atomically. It does not wait for an install.
 func (r *Replica) Stats() Stats {
 	st := Stats{Items: r.Index.Items(), Tombstones: r.Index.Tombstones(), IndexBytes: r.Index.Memory(), UsedBytes: r.Room.Usage(), Limit: r.Room.Limit(), Queued: r.queue.Len()}
-	st.Damages = r.Missing.Outlook().Damages
+	outlook := r.Missing.Outlook()
+	st.Damages, st.Unrenewed = outlook.Damages, outlook.Unrenewed
 	st.IndexBytes += r.Values.KeyMemory()
 	st.BackendBytes, st.Capacity = r.Index.BackendBytes(), r.Room.BackendPart()
 	st.Prefixes = int64(r.Index.Prefixes())
@@ -67,6 +69,7 @@ func (st *Stats) Add(o Stats) {
 	st.Gone += o.Gone
 	st.Mismatched += o.Mismatched
 	st.Damages += o.Damages
+	st.Unrenewed += o.Unrenewed
 	st.HotBytes += o.HotBytes
 	st.HotHits += o.HotHits
 	st.HotMisses += o.HotMisses

@@ -20,6 +20,7 @@ var (
 	goneDesc     = prometheus.NewDesc("attune_items_removed_total", "Items removed by expiry and eviction, by reason.", []string{"reason"}, nil)
 	lostDesc     = prometheus.NewDesc("attune_backend_lost_total", "Reads of values that the backend had lost (missing) or had in another version (stale).", []string{"what"}, nil)
 	damageDesc   = prometheus.NewDesc("attune_store_damages_total", "Damaged files of a local backend that were dropped with their values.", nil, nil)
+	renewalsDesc = prometheus.NewDesc("attune_store_dropped_renewals_total", "Longer TTLs that were never sent to a server of the backend, as too many waited.", nil, nil)
 	hotDesc      = prometheus.NewDesc("attune_hot_cache_bytes", "Memory of frequently read values of an external backend.", nil, nil)
 	hotReadsDesc = prometheus.NewDesc("attune_hot_cache_reads_total", "Reads from an external backend, by whether the hot cache had the value.", []string{"result"}, nil)
 	hotGoneDesc  = prometheus.NewDesc("attune_hot_cache_evicted_total", "Values evicted from the hot cache.", nil, nil)
@@ -91,6 +92,7 @@ func collectStorage(s *Scrape, st *status.Storage, rooms []status.Room) {
 	s.Count(lostDesc, float64(st.Stale), "stale")
 	if e := st.External; e != nil {
 		s.Count(damageDesc, float64(e.Damages))
+		s.Count(renewalsDesc, float64(e.Unrenewed))
 		s.Gauge(hotDesc, float64(e.HotBytes))
 		s.Count(hotReadsDesc, float64(e.HotHits), "hit")
 		s.Count(hotReadsDesc, float64(e.HotMisses), "miss")

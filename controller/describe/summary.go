@@ -129,7 +129,7 @@ func (d *Describer) addStorage(s *status.Storage, local *sharding.Local) {
 		}
 	}
 	if external {
-		s.External = &status.External{Damages: r.Damages, HotBytes: r.HotBytes, HotHits: r.HotHits, HotMisses: r.HotMisses, HotEvicted: r.HotEvicted}
+		s.External = &status.External{Damages: r.Damages, Unrenewed: r.Unrenewed, HotBytes: r.HotBytes, HotHits: r.HotHits, HotMisses: r.HotMisses, HotEvicted: r.HotEvicted}
 		s.Repairs = repairsOf(local)
 	}
 }

@@ -89,7 +89,8 @@ type Storage struct {
 
 // External has the figures of backends outside the process, and of the cache for their hot values.
 type External struct {
-	Damages    int64 `json:"damages"` // files that were dropped with their values
+	Damages    int64 `json:"damages"`   // files that were dropped with their values
+	Unrenewed  int64 `json:"unrenewed"` // longer TTLs that were never sent to cache servers
 	HotBytes   int64 `json:"hot_bytes" stat:"hot_bytes"`
 	HotHits    int64 `json:"hot_hits" stat:"hot_hits"`
 	HotMisses  int64 `json:"hot_misses" stat:"hot_misses"`

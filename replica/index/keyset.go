@@ -1,6 +1,7 @@
 package index
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 
@@ -43,18 +44,32 @@ func (k *KeySet) Take(h attune.KeyHash) bool {
 	return ok
 }
 
+// Len returns the number of keys.
+func (k *KeySet) Len() int { return int(k.n.Load()) }
+
 // TakeAll empties the set, and returns its keys.
-func (k *KeySet) TakeAll() []attune.Key {
+func (k *KeySet) TakeAll() []attune.Key { return k.TakeSome(math.MaxInt) }
+
+// TakeSome removes up to most keys, chosen at random, and returns them.
+func (k *KeySet) TakeSome(most int) []attune.Key {
 	if k.n.Load() == 0 {
 		return nil
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	keys := make([]attune.Key, 0, len(k.keys))
+	keys := make([]attune.Key, 0, min(len(k.keys), most))
 	for h, text := range k.keys {
+		if len(keys) == most {
+			break
+		}
 		keys = append(keys, attune.Key{Text: text, Hash: h})
 	}
-	k.keys = nil
-	k.n.Store(0)
+	if len(keys) == len(k.keys) {
+		k.keys = nil // a map never shrinks
+	}
+	for _, key := range keys {
+		delete(k.keys, key.Hash)
+	}
+	k.n.Store(int64(len(k.keys)))
 	return keys
 }

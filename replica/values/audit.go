@@ -431,6 +431,6 @@ func (st *servers) outlook() Outlook {
 	defer a.mu.Unlock()
 	return Outlook{
 		Audited: true, AuditDue: a.next.certain() || a.current.certain(), Auditing: a.running.Load(),
-		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(),
+		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(), Unrenewed: st.renewer.dropped.Load(),
 	}
 }

@@ -17,7 +17,18 @@ func (h *Hot) SetFull() { h.evicted.full.Store(true) }
 func Sweep(ctx context.Context, st Store) (int64, error) {
 	return st.(*servers).cleaner.sweepExpirer(ctx)
 }
-func Audit(ctx context.Context, st Store) error   { return st.(*servers).auditor.audit(ctx) }
-func RenewAll(ctx context.Context, st Store) bool { return st.(*servers).renewer.renewAll(ctx) }
+func Audit(ctx context.Context, st Store) error { return st.(*servers).auditor.audit(ctx) }
+func RenewAll(ctx context.Context, st Store) bool {
+	k := &st.(*servers).renewer
+	k.sendWaiting(ctx)
+	k.retry(ctx)
+	return k.waiting.Len()+k.failed.Len() == 0
+}
+
+// LimitRenewals sets how many renewals may wait.
+func LimitRenewals(st Store, n int) {
+	k := &st.(*servers).renewer
+	k.waiting.Limit, k.failed.Limit = n, n
+}
 
 func AuditEmptied(ctx context.Context, st Store) { st.(*servers).auditor.auditEmptied(ctx) }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math"
 	"math/bits"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -23,8 +25,8 @@ const (
 	// orphanKeep is how long a backend keeps bytes that the index does not name when
 	// they are sent.
 	orphanKeep = time.Second
-	// renewQueue is how many renewals may wait, and renewBatch how many are sent together. A renewal is sent at
-	// most renewPace after it was requested; after a failure it is retried every renewRetry.
+	// renewQueue is how many renewals may wait for their first try, and how many for a retry. renewBatch are sent
+	// together. A renewal is sent at most renewPace after it was requested. Retries pause for renewRetry while they fail.
 	renewQueue = 1 << 17
 	renewBatch = 512
 	renewPace  = 50 * time.Millisecond
@@ -41,12 +43,16 @@ type renewer struct {
 	sharing func() bool // Options.Shared
 
 	waiting index.KeySet
+	// failed is apart from waiting, so that a server which is down takes neither the room nor the time of the others.
+	failed  index.KeySet
+	dropped atomic.Int64  // renewals that found no room
 	wakeup  chan struct{} // capacity 1: renewals are waiting
 }
 
 func (k *renewer) init(b kvadapter.Expirer, o Options, q *writebehind.Queue) {
 	k.expirer, k.index, k.queue, k.sharing = b, o.Index, q, o.Shared
 	k.waiting.Limit, k.wakeup = renewQueue, make(chan struct{}, 1)
+	k.failed.Limit = renewQueue
 }
 
 // forever means no expiry.
@@ -105,24 +111,48 @@ func (k *renewer) keepOf(s *index.Segment, w *kvadapter.Write) time.Duration {
 // may be nil.
 func (k *renewer) renew(key attune.Key) {
 	if key.Text != nil {
-		k.waiting.Add(key)
-		wake(k.wakeup)
+		k.enqueue(&k.waiting, key)
 	}
+}
+
+func (k *renewer) enqueue(to *index.KeySet, key attune.Key) {
+	if !to.Add(key) {
+		k.dropped.Add(1)
+	}
+	wake(k.wakeup)
 }
 
 // run sends renewals until ctx ends.
 func (k *renewer) run(ctx context.Context) {
+	var nextRetry time.Time
 	for {
 		select {
 		case <-k.wakeup:
 		case <-ctx.Done():
 			return
 		}
-		if k.renewAll(ctx) {
-			sleep(ctx, renewPace)
-		} else {
-			sleep(ctx, renewRetry)
+		k.sendWaiting(ctx)
+		if !time.Now().Before(nextRetry) {
+			k.retry(ctx)
+			nextRetry = time.Now().Add(renewRetry)
 		}
+		if k.failed.Len() > 0 {
+			wake(k.wakeup)
+		}
+		sleep(ctx, renewPace)
+	}
+}
+
+func (k *renewer) sendWaiting(ctx context.Context) {
+	for keys := range slices.Chunk(k.waiting.TakeAll(), renewBatch) {
+		k.send(ctx, keys)
+	}
+}
+
+// retry sends failed renewals again, until a whole batch fails. New ones go between the batches.
+func (k *renewer) retry(ctx context.Context) {
+	for keys := k.failed.TakeSome(renewBatch); k.send(ctx, keys) < len(keys); keys = k.failed.TakeSome(renewBatch) {
+		k.sendWaiting(ctx)
 	}
 }
 
@@ -132,45 +162,42 @@ type renewal struct {
 	until uint64
 }
 
-// renewAll sends the queued renewals. It reports whether none needs a retry.
-func (k *renewer) renewAll(ctx context.Context) bool {
-	all := true
+// send sends one batch of renewals, and returns how many have failed.
+func (k *renewer) send(ctx context.Context, keys []attune.Key) (failed int) {
 	var batch []renewal
 	var writes []kvadapter.Write
-	flush := func() {
-		errs := make([]error, len(writes))
-		if len(writes) > 0 {
-			k.expirer.WriteMulti(ctx, writes, errs)
-		}
-		for i := range batch {
-			unavailable := errs[i] != nil && !errors.Is(errs[i], kvadapter.ErrNotFound)
-			all = all && !unavailable
-			if unavailable || k.outdated(&batch[i]) {
-				k.renew(batch[i].key)
-			}
-		}
-		batch, writes = batch[:0], writes[:0]
+	fail := func(key attune.Key) {
+		failed++
+		k.enqueue(&k.failed, key)
 	}
-	for _, key := range k.waiting.TakeAll() {
+	for _, key := range keys {
 		s := k.index.Segment(key.Hash)
 		s.Lock()
 		e := k.index.Lookup(s, key.Hash)
 		switch {
 		case e == nil || e.Bare():
-		case k.queue.Version(key.Hash) != 0: // a queued write may carry the old TTL
-			all = false
-			k.renew(key)
-		default:
+		case k.queue.Version(key.Hash) == 0:
 			batch = append(batch, renewal{key, KeptUntil(e)})
 			writes = append(writes, k.writeFor(key, e))
+		case k.queue.Rejected(key.Hash):
+			fail(key)
+		default: // the queued write may carry the old TTL
+			k.renew(key)
 		}
 		s.Unlock()
-		if len(batch) == renewBatch {
-			flush()
+	}
+	errs := make([]error, len(writes))
+	if len(writes) > 0 {
+		k.expirer.WriteMulti(ctx, writes, errs)
+	}
+	for i, err := range errs {
+		if err != nil && !errors.Is(err, kvadapter.ErrNotFound) {
+			fail(batch[i].key)
+		} else if k.outdated(&batch[i]) {
+			k.renew(batch[i].key)
 		}
 	}
-	flush()
-	return all
+	return failed
 }
 
 // writeFor returns the renewal of the record of e. On shared servers it must not shorten the TTL of a newer record.

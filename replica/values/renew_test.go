@@ -144,6 +144,29 @@ func TestRenewalsWaitForTheBackend(t *testing.T) {
 	}
 }
 
+func TestDeadServerDisplacesOnlyItsOwnRenewals(t *testing.T) {
+	const room, dead, live = 10, 30, 10
+	now := int64(1_800_000_000_000)
+	r, k := openExpirer(true, &now)
+	values.LimitRenewals(r.Values, room)
+	k.DownFor = make(map[attune.KeyHash]bool)
+	for i := range dead + live {
+		key := keyOf(r, strconv.Itoa(i))
+		take(t, r, &attune.Change{Key: key, Item: attune.Item{Value: []byte("v"), Size: 1, Expires: now + 1000}, Prior: attune.AnyVersion}, now, 2*i)
+		k.DownFor[key.Hash] = i < dead
+		it := unchanged(r.Peek(key, false))
+		it.Expires = now + 3_600_000
+		take(t, r, &attune.Change{Key: key, Item: it, Prior: attune.AnyVersion}, now, 2*i+1)
+		values.RenewAll(t.Context(), r.Values)
+		if i >= dead && k.Until[key.Hash] < it.Expires {
+			t.Fatalf("an item of the healthy server is kept for %d ms", k.Until[key.Hash]-now)
+		}
+	}
+	if dropped := r.Stats().Unrenewed; dropped != dead-room {
+		t.Errorf("%d renewals count as dropped, want %d", dropped, dead-room)
+	}
+}
+
 // TestExpiredItemsAreNotMissed: if the backend drops expired items that the index still names, they
 // neither count as lost nor are fetched.
 func TestExpiredItemsAreNotMissed(t *testing.T) {

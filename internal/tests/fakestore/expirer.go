@@ -17,6 +17,7 @@ type Expirer struct {
 	Until       map[attune.KeyHash]int64
 	Renewals    int
 	Down        bool
+	DownFor     map[attune.KeyHash]bool // the writes of these keys fail
 	Measurement kvadapter.Measurement
 }
 
@@ -28,7 +29,7 @@ func NewExpirer(now func() int64) *Expirer {
 var _ kvadapter.Managed = (*Expirer)(nil)
 
 func (k *Expirer) Write(ctx context.Context, w *kvadapter.Write) error {
-	if k.Down {
+	if k.Down || k.DownFor[w.Key.Hash] {
 		return kvadapter.ErrUnavailable
 	}
 	k.Noting.Lock()

@@ -95,6 +95,8 @@ func number(word string) int64 {
 // executeLocked returns the last line of the response, and writes those before it to out.
 func (c *session) executeLocked(command string, args []string, value []byte) string {
 	switch {
+	case c.server.dead != "" && strings.Contains(strings.Join(args, " "), c.server.dead):
+		return "SERVER_ERROR Connection refused"
 	case command == "get", command == "gets":
 		return c.getLocked(args, command == "gets")
 	case command == "add" && value != nil && c.use(args[0]) != nil:

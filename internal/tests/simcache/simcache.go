@@ -65,6 +65,7 @@ type Server struct {
 	mu      sync.Mutex // guards the rest, and the cache of every process
 	process *process   // nil while none runs
 	lag     time.Duration
+	dead    string        // see FailKeys
 	resumed chan struct{} // closed and replaced by Resume
 	total   Stats         // without Items and Bytes
 }
@@ -153,6 +154,13 @@ func (s *Server) SetLag(lag time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lag = lag
+}
+
+// FailKeys fails each command with a key that contains a text, as twemproxy does if their server is down. "" ends that.
+func (s *Server) FailKeys(text string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dead = text
 }
 
 // Resume ends the lag, also for the requests that wait, as a stalled process does when it continues. After SetLag(0),
