@@ -85,6 +85,7 @@ var allowed = map[string][]string{
 
 	"consistency/gossip":           {"", "cluster", "consistency/disk", "consistency/gossip/collect", "internal/wire", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/owner", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "consistency/usage", "kvadapter", "replica", "replica/writebehind", "internal/failure", "internal/budget", "internal/diskspace", "internal/loss", "internal/pressure", "replica/index", "replica/room", "replica/transfer", "internal/timeslice"},
 	"consistency/gossip/collect":   {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "internal/loss", "replica/index"},
+	"consistency/gossip/roster":    {"cluster", "consistency/gossip/peers"},
 	"consistency/gossip/core":      {"", "cluster", "consistency/disk", "consistency/gossip/collect", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/peers", "consistency/gossip/reconcile", "consistency/gossip/sketch", "consistency/gossip/spread", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/pressure", "replica/room", "internal/timeslice"},
 	"consistency/gossip/hlc":       {""},
 	"consistency/gossip/journal":   {"consistency/disk", "internal/wire", "internal/spill"},
