@@ -107,24 +107,14 @@ func (e *Engine) peek(ctx context.Context, op *attune.Op, bump bool) (attune.Ite
 // replaces exactly that version, and a read is a miss.
 func absent(it attune.Item) attune.Item { return attune.Item{Version: it.Version, Expires: 1} }
 
-// census is [repair.Peers]. A member that has left or was expelled is absent only while the cluster is smaller than
-// expected: it may return with its backend.
+// census is [repair.Peers].
 func (e *Engine) census() (live []cluster.Member, absent int) {
-	members, expect := e.cluster.Members(), 0
-	for _, m := range members {
-		switch {
-		case m.Self:
-			expect = m.Expect
-		case !m.Alive && !m.Left && m.Cluster == e.cluster.Cluster().Hash() && !e.core.Expelled(m.ID):
-			absent++
-		}
-	}
+	now := e.listing()
+	absent = e.Roster().AbsentHolders(now, e.core.Expelled)
 	if e.mayHaveUnknownPeers() {
 		absent = max(absent, 1)
 	}
-	live = ranked(members)
-	// A member partitioned since its start does not know all peers.
-	return live, max(absent, max(expect, e.ClusterSize())-len(live)-1)
+	return ranked(now.Members), absent
 }
 
 // keyProgress reports a replica's progress per key.

@@ -10,7 +10,7 @@
 //	leave.go    handing the data over, and leaving
 //	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir
 //	bound.go    the bound of the clock in the journal
-//	size.go     how many members the cluster has, also after a restart
+//	members.go  the roster and its files; stopped.go: repeating who has stopped
 //	fresh.go    barriers of stronger read levels
 //	backend.go  an external backend: backfill, cleaning up, read repair
 //	status.go   metrics and status
@@ -25,6 +25,7 @@
 //	reconcile  finding and copying the differences between two members
 //	collect    tombstone collection
 //	state      version vector, ring of updates, and their delivery in causal order
+//	roster     who the members are, and in which state
 //	peers      the other members, and what their digests report
 //	wire       kinds of frames, and shared encodings
 //	hlc        hybrid logical clock: versions, and the time by which items expire

@@ -143,7 +143,7 @@ func (f *Freshness) round() (t turnout, err error) {
 		vector   []byte // empty after an error
 		stranger bool
 	}
-	unseen := int(f.e.size.unseen.Load())
+	unseen := f.e.Roster().Unmet
 	others, responses := f.e.core.Status().Peers, make(chan response)
 	t = turnout{members: len(others) + 1, alive: 1, responded: 1, unseen: unseen, peers: make(map[string]bool)}
 	asked := 0

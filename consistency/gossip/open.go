@@ -14,7 +14,6 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
-	"github.com/attunekv/attune/consistency/gossip/collect"
 	"github.com/attunekv/attune/consistency/gossip/core"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
@@ -48,8 +47,7 @@ type members struct {
 	journal    *journal.Journal // nil without a data-dir
 	renewal    renewal
 	ident      disk.Identity
-	size       clusterSize // unused with shards
-	stopped    stopList
+	membership membership
 	fatal      chan error
 	died       atomic.Bool // the journal has failed: local changes are no longer replicated
 	blocked    atomic.Bool // the last flush has left updates for a busy link
@@ -160,9 +158,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		usage.Restore(e.replica, e.journal, e.log)
 	}
 	e.returned = known
-	if known {
-		e.loadSize()
-	}
+	e.membership.roster = e.openRoster()
 	e.cluster.HandleStream(wire.StreamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
 		return e.replica.Transfer.Export(ctx, w)
 	})
@@ -199,7 +195,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 		e.running.Go(func() { usage.KeepSaved(e.ctx, e.ready, e.replica, e.journal, e.log) })
 	}
 	if e.journal != nil && e.o.Shard == nil {
-		e.every(time.Second, e.saveSize)
+		e.every(time.Second, e.saveRoster)
 	}
 	if e.journal != nil {
 		e.running.Go(e.reclaim)
@@ -364,7 +360,6 @@ func (e *Engine) every(d time.Duration, fn func()) {
 func (e *Engine) tickLoop() {
 	tick := time.NewTicker(peers.DigestEvery)
 	defer tick.Stop()
-	var stopped []collect.Stopped
 	var repeated time.Time
 	for {
 		select {
@@ -374,7 +369,7 @@ func (e *Engine) tickLoop() {
 			e.core.Tick()
 			e.owners.Tick()
 			e.cluster.SetReady(e.core.Unfit() == nil)
-			if len(stopped) > 0 && time.Since(repeated) >= repeatStopsEvery {
+			if stopped := e.Roster().Stopped; len(stopped) > 0 && time.Since(repeated) >= repeatStopsEvery {
 				repeated = time.Now()
 				e.repeatStops(stopped)
 				wake(e.changed) // a stop also ends by its age
@@ -382,13 +377,10 @@ func (e *Engine) tickLoop() {
 		case <-e.replica.Queue().Relieved():
 			e.core.BackendRelieved()
 		case <-e.changed:
-			all := e.cluster.Members()
-			stopped = e.stoppedMembers(all)
-			e.core.SetStopped(stopped)
-			if e.o.Shard == nil {
-				e.core.SetSize(e.size.count(all, stopped, e.cluster.Cluster().Hash()))
-			}
-			e.core.SetMembers(e.memberList(all, stopped), nil)
+			v := e.updateRoster()
+			e.core.SetStopped(v.Stopped)
+			e.core.SetSize(v.Size)
+			e.core.SetMembers(v.Peers, nil)
 			e.owners.Refresh()
 		case <-e.ctx.Done():
 			return
@@ -402,18 +394,6 @@ func (e *Engine) hasFasterOwner() bool {
 		m, _ := e.cluster.Member(id)
 		return id != e.ident.ID && m.Alive && !m.DiskFull && !m.DiskSlow
 	})
-}
-
-// memberList is the other members of this cluster, including absent ones, but not stopped ones.
-func (e *Engine) memberList(all []cluster.Member, stopped []collect.Stopped) []peers.Member {
-	var ms []peers.Member
-	hash := e.cluster.Cluster().Hash()
-	for _, m := range all {
-		if !m.Self && !m.Left && m.Cluster == hash && !hasStopped(stopped, m.ID) {
-			ms = append(ms, peers.Member{ID: m.ID, Name: m.Name, Alive: m.Alive, Release: m.Release})
-		}
-	}
-	return ms
 }
 
 // Admission returns what all members of the cluster have in common.
@@ -438,7 +418,7 @@ func (e *Engine) closeMember() error {
 	err := e.cluster.Close()
 	e.replica.Queue().Close()
 	if e.journal != nil {
-		e.saveSize()
+		e.saveRoster()
 		err = errors.Join(err, e.core.Persist(), e.journal.Close())
 	}
 	if e.died.Load() { // Persist does not repeat the records of the batch that failed

@@ -5,12 +5,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/attunekv/attune/consistency/gossip/collect"
+	"github.com/attunekv/attune/consistency/gossip/roster"
 )
 
 func TestStopsKeepTheirAgeAtAPeer(t *testing.T) {
-	frame := appendStops(nil, []collect.Stopped{{ID: 7, Name: "n7", Since: time.Hour}}, 3*time.Hour)
-	want := []collect.Stopped{{ID: 7, Name: "n7", Since: -2 * time.Hour}}
+	frame := appendStops(nil, []roster.Stop{{ID: 7, Name: "n7", Since: time.Hour}}, 3*time.Hour)
+	want := []roster.Stop{{ID: 7, Name: "n7", Since: -2 * time.Hour}}
 	if got := parseStops(frame, 0); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
@@ -19,7 +19,7 @@ func TestStopsKeepTheirAgeAtAPeer(t *testing.T) {
 			t.Errorf("the first %d bytes give %v", n, got)
 		}
 	}
-	if got := parseStops(appendStops(nil, make([]collect.Stopped, maxStopped+1), 0), 0); got != nil {
+	if got := parseStops(appendStops(nil, make([]roster.Stop, roster.MaxStopped+1), 0), 0); got != nil {
 		t.Errorf("%d members are accepted", len(got))
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/consistency/gossip/roster"
 )
 
 // A member that has stopped with its data may start again where it reaches no peer, and take writes there. A horizon
@@ -16,11 +18,7 @@ import (
 // wait any longer sends StepWaive.
 
 // Stopped is a member that has left in order, and has kept its data. The table of peers does not list it.
-type Stopped struct {
-	ID    uint64
-	Name  string
-	Since time.Duration // by the monotonic clock of this member
-}
+type Stopped = roster.Stop
 
 // stops is the state of the wait for stopped members.
 type stops struct {
