@@ -37,6 +37,9 @@ controller with a data-dir is expected back: it stays a voter, and tombstones ar
 Leave is rejected while the cluster has no quorum, if the remaining members would have none, and
 on the only controller that has the data.
 
+At causal and eventual with one shard, NAME may be dead. All reachable controllers then forget it;
+they must be at least half of the cluster. Lower expect afterwards.
+
 The exit status is 0, so that systemd's Restart=on-failure does not restart it. A controller with a
 data-dir does not rejoin, even if restarted, until the file DATA-DIR/left is removed; it then joins
 as a new member. One without a data-dir rejoins whenever it is started. Where every exit causes a
@@ -64,6 +67,9 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if len(args) > 0 {
 				name = args[0]
 			}
+			if mustForget(asked, name) {
+				return forget(ctx, &at, name, cmd.OutOrStdout())
+			}
 			if err := redirect(&at, asked, name); err != nil {
 				return err
 			}
@@ -82,6 +88,27 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 	addAdmin(cmd.Flags(), &at, "of the controller, or of another one of its cluster")
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "how long to wait; the controller continues to leave after that")
 	return cmd
+}
+
+// mustForget reports whether a member cannot leave by itself, and its peers can forget it instead.
+func mustForget(asked *status.Summary, name string) bool {
+	m := asked.Member(name)
+	oneGossipShard := asked.Gossip != nil && asked.Raft == nil
+	return oneGossipShard && (m == nil || !m.Runs())
+}
+
+// forget has the cluster forget a member that does not run.
+func forget(ctx context.Context, at *admin.Client, name string, out io.Writer) error {
+	var done status.Forgotten
+	if err := post(ctx, at, "/forget", url.Values{"name": {name}}, &done); err != nil {
+		return fmt.Errorf("cannot remove %s, which %s does not reach: %w", name, at.Controller, err)
+	}
+	_, err := fmt.Fprintf(out, "%s is forgotten at %s. If expect or join still counts it, change that, and restart one controller at a time.\n",
+		name, withoutControls(strings.Join(done.At, ", ")))
+	if len(done.Missed) > 0 {
+		return fmt.Errorf("%s may still count %s: repeat this when they are reachable and run this release", withoutControls(strings.Join(done.Missed, ", ")), name)
+	}
+	return err
 }
 
 // leaving tracks a controller that is leaving its cluster.

@@ -42,7 +42,8 @@ commands fail. Then the next lines tell what that means for the data, and what h
 
 STATE of a member is ready (serves its level), alive (runs but does not serve), failed (dead, or
 cut off from that controller), or left (shut down in order; quorums do not count it). A stopped
-member with a data-dir stays a voter and counts as failed, because quorums still include it.
+voter with a data-dir counts as failed, because quorums still include it. At causal and eventual,
+a member that was shut down without attune leave is missing while fewer than expect run.
 
 At linearizable and sequential, show prints the leader, the term, the log position, and each
 member's role and replication lag in log entries. Only the leader knows the lag.

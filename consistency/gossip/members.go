@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,9 +19,12 @@ import (
 	"github.com/attunekv/attune/consistency/gossip/roster"
 )
 
-// sizeFile is the file in the data directory that has the number of members. It is no record of the journal, which
-// earlier releases could then not read.
-const sizeFile = "cluster-size"
+// The roster is no record of the journal, which earlier releases could then not read. They write only sizeFile, so that
+// overrules namesFile.
+const (
+	sizeFile  = "cluster-size"
+	namesFile = "members" // [roster.Names] as JSON
+)
 
 // membership is the roster of an engine, and the state of its files.
 type membership struct {
@@ -50,14 +54,32 @@ func (e *Engine) listing() roster.Listing {
 
 // updateRoster brings the roster up to date with membership gossip.
 func (e *Engine) updateRoster() *roster.View {
-	m, maxAge := &e.membership, e.core.TombstoneMaxAge()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	v := m.roster.Update(roster.Input{
+	maxAge := e.core.TombstoneMaxAge()
+	e.membership.mu.Lock()
+	defer e.membership.mu.Unlock()
+	v := e.membership.roster.Update(roster.Input{
 		Listing: e.listing(), Controller: e.cluster.Member, Now: time.Now(), Mono: e.clock.Mono(), TombstoneMaxAge: maxAge,
 	})
-	m.view.Store(v)
+	e.membership.view.Store(v)
 	return v
+}
+
+// ForgetMember makes this member of a cluster with one shard stop counting another, which must not be alive. If that one
+// returns all the same, it is a member again.
+func (e *Engine) ForgetMember(name string) error {
+	e.membership.mu.Lock()
+	err := e.cluster.Cluster().Forget(name)
+	if err == nil {
+		e.membership.roster.Forget(name, e.Roster())
+	}
+	e.membership.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	e.updateRoster() // for the next request of the operator
+	wake(e.changed)
+	e.log.Info("forgot a controller on request", zap.String("name", name))
+	return nil
 }
 
 // openRoster returns the roster with which this member starts.
@@ -66,7 +88,7 @@ func (e *Engine) openRoster() *roster.Roster {
 	case e.o.Shard != nil:
 		return roster.OfShard()
 	case e.returned:
-		return roster.New(roster.Saved{Size: e.loadSize()})
+		return roster.New(roster.Saved{Size: e.loadSize(), Names: e.loadNames()})
 	}
 	return roster.New(roster.Saved{})
 }
@@ -83,17 +105,41 @@ func (e *Engine) loadSize() (size int) {
 	return size
 }
 
+// loadNames returns the names that the members had before the restart, if they are known.
+func (e *Engine) loadNames() (names roster.Names) {
+	text, err := os.ReadFile(filepath.Join(e.o.DataDir, namesFile))
+	if err == nil {
+		err = json.Unmarshal(text, &names)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		e.log.Warn("cannot read the names of the members; absent ones are only counted", zap.String("file", namesFile), zap.Error(err))
+		return roster.Names{}
+	}
+	return names
+}
+
 // saveRoster writes the roster, if it has changed. It is not called by tickLoop, which must not wait for the disk.
 func (e *Engine) saveRoster() {
 	m, now := &e.membership, e.Roster().Saved
-	if now == m.saved {
+	if now.Equal(m.saved) {
 		return
 	}
-	err := disk.WriteFile(e.o.DataDir, sizeFile, fmt.Appendln(nil, now.Size))
+	err := writeRoster(e.o.DataDir, now)
 	if err == nil {
 		m.saved = now
 	} else if !m.failing {
-		e.log.Warn("cannot write the size of the cluster; trying again", zap.Error(err))
+		e.log.Warn("cannot write the members of the cluster; trying again", zap.Error(err))
 	}
 	m.failing = err != nil
+}
+
+func writeRoster(dir string, s roster.Saved) error {
+	if err := disk.WriteFile(dir, sizeFile, fmt.Appendln(nil, s.Size)); err != nil {
+		return err
+	}
+	names, err := json.Marshal(s.Names)
+	if err != nil {
+		return err
+	}
+	return disk.WriteFile(dir, namesFile, names)
 }

@@ -18,5 +18,6 @@
 //	snapshot.go         point-in-time snapshots of all items
 //	config.go           the settings in use
 //	join.go, lead.go    joining, leadership, leaving, and recovery without a quorum
+//	forget.go           removing a member that does not run
 //	fault.go            fault injection
 package admin

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
 )
@@ -143,8 +144,9 @@ const (
 // changedAt returns the unix millisecond in which a version was issued.
 func changedAt(v attune.Version) int64 { return int64(v>>versionTimeShift) + versionEpoch }
 
-// AnswerPeers serves peers' requests for the state of a key and for listings of shards.
+// AnswerPeers serves peers' requests for the state of a key, for listings of shards, and to forget a member.
 func (a *Server) AnswerPeers(c *cluster.Cluster) {
+	peers.HandleJSON(c, wire.CallForget, a.serveForget)
 	c.HandleStream(wire.StreamShards, a.serveListing)
 	c.HandleCall(wire.CallExplain, func(ctx context.Context, _ uint64, key []byte) ([]byte, error) {
 		if len(key) == 0 || len(key) > maxKey {

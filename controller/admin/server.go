@@ -120,6 +120,7 @@ func (a *Server) routes(registry *prometheus.Registry) http.Handler {
 	mux.HandleFunc("/leader/transfer", whenEngine(a.serveTransfer))
 	mux.HandleFunc("/join", a.serveJoin) // works also while the controller looks for its cluster
 	mux.HandleFunc("/leave", whenEngine(a.serveLeave))
+	mux.HandleFunc("POST /forget", whileOpen(a.postForget))
 	mux.HandleFunc("GET /config", a.serveConfig)
 	mux.HandleFunc("GET /openapi.yaml", serveOpenAPI) // describes /keys/, which guard passes to the gateway
 	mux.HandleFunc("/fault", a.serveFault)

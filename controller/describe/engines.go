@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/consistency/gossip/roster"
 	"github.com/attunekv/attune/controller/sharding"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -16,7 +17,7 @@ type engines struct {
 	lag       status.Lag
 	lags      map[string]int64 // see [status.Raft.Lags]
 	differing map[string]bool  // the names of the live peers that differ in some shard
-	size      int              // of a cluster whose only shard gossips; else 0
+	roster    roster.View      // of a cluster whose only shard gossips; else empty
 }
 
 func newEngines() *engines {
@@ -34,7 +35,7 @@ func enginesOf(local *sharding.Local) *engines {
 		} else if g, ok := sh.Gossiping(); ok {
 			e.addGossip(g.Status())
 			if local.Meta == nil {
-				e.size = g.ClusterSize()
+				e.roster = *g.Roster()
 			}
 		}
 	}

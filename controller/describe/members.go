@@ -1,6 +1,7 @@
 package describe
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/attunekv/attune/cluster"
@@ -8,13 +9,13 @@ import (
 	"github.com/attunekv/attune/internal/status"
 )
 
-// members describes those that membership gossip lists, and those that only the Raft group still counts.
+// members describes those that membership gossip lists, and those that only the roster or the Raft group still counts.
 func (e *engines) members(listed []cluster.Member) (all []status.Member) {
 	for _, m := range listed {
 		all = append(all, e.member(m))
 	}
 	if e.raft == nil {
-		return all
+		return e.withAbsent(all)
 	}
 	for _, m := range e.raft.Members {
 		if !slices.ContainsFunc(all, func(known status.Member) bool { return known.Name == m.Name }) {
@@ -62,10 +63,27 @@ func (e *engines) comparison(m cluster.Member) status.Comparison {
 	return c
 }
 
-// unseen returns [status.Summary.Unseen]. A Raft group has the names of all its members.
-func (e *engines) unseen(s *status.Summary) int {
-	listed := len(s.Members) - len(s.InState(status.Left))
-	return max(e.size-listed, 0)
+// withAbsent adds to the listed members what the roster knows of absent ones.
+func (e *engines) withAbsent(all []status.Member) []status.Member {
+	listed := make(map[string]bool)
+	for i := range all {
+		m := &all[i]
+		listed[m.Name] = true
+		m.Missed = m.State == status.Left && slices.Contains(e.roster.Missed, m.Name)
+	}
+	add := func(names []string, m status.Member) {
+		m.Role, m.Copy = status.Outside, status.Outside
+		for _, name := range names {
+			if !listed[name] {
+				m.Name = name
+				all = append(all, m)
+			}
+		}
+	}
+	add(e.roster.Unseen, status.Member{State: status.Failed})
+	add(e.roster.Missed, status.Member{State: status.Left, Missed: true})
+	slices.SortFunc(all, func(a, b status.Member) int { return cmp.Compare(a.Name, b.Name) })
+	return all
 }
 
 func stateOf(m cluster.Member) status.MemberState {

@@ -52,7 +52,7 @@ func (d *Describer) summary() *status.Summary {
 	if c := d.Env.Cluster.Load(); c != nil {
 		addCluster(s, c)
 		s.Members = e.members(c.Members())
-		s.Unseen = e.unseen(s)
+		s.Unseen = e.roster.Nameless
 	}
 	d.history.addTo(s)
 	return s

@@ -98,7 +98,7 @@ func (r *resharder) prepare(ctx context.Context, old *shard.Shard, shards, repli
 	}
 	// Controllers that are left out would drop all of their items when they meet the new cluster.
 	if g, ok := old.Gossiping(); ok && len(a.Members) < g.ClusterSize() {
-		return nil, fmt.Errorf("only %d of %d controllers are known: %w; if the cluster has become smaller, restart this one with a lower expect, and without the file cluster-size of its data-dir",
+		return nil, fmt.Errorf("only %d of %d controllers are known: %w; if the cluster has become smaller, remove the others with attune leave NAME, and restart this one with a lower expect",
 			len(a.Members), g.ClusterSize(), errAllMustRun)
 	}
 	return a, nil

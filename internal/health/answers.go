@@ -75,7 +75,7 @@ func (s *judgement) ofShards(n int, one, several string) string {
 // copies answers how many copies the data has.
 func (s *judgement) copies() Answer {
 	short, sharded := s.shards().Short+s.shards().Unavailable, s.Shards != nil
-	members, missing := s.members(), len(s.Own.InState(status.Failed))+s.Own.Unseen
+	members, missing := s.members(), s.absent()
 	if s.serves() { // without a quorum, a controller that runs is not ready, and has its copy all the same
 		missing += len(s.Own.InState(status.Alive))
 	}

@@ -34,7 +34,7 @@ func (s *judgement) diagnose() {
 		return
 	}
 	if len(failed) > 0 {
-		d.Problems = append(d.Problems, strings.Join(failed, ", ")+" cannot be reached from "+own.Name)
+		d.Problems = append(d.Problems, fewNames(failed)+" cannot be reached from "+own.Name)
 	}
 	if unready := s.Own.InState(status.Alive); len(unready) > 0 && s.serves() && own.Uptime >= settleSeconds {
 		d.Problems = append(d.Problems, subject(unready, "is", "are")+" not ready")
@@ -51,8 +51,9 @@ func (s *judgement) diagnose() {
 		s.adviseOnFailed(failed)
 	default:
 		s.adviseOnFailed(failed)
+		s.diagnoseMissed()
 		s.diagnoseUnseen()
-		if len(failed)+own.Unseen > 0 && !own.Sharded {
+		if s.absent() > 0 && !own.Sharded {
 			s.diagnoseReplicas()
 		}
 	}
@@ -70,6 +71,16 @@ func (s *judgement) adviseOnFailed(failed []string) {
 		fmt.Sprintf(text, subject(failed, "still runs", "still run"), s.Own.Name, plural(len(failed), "it again, or a replacement", "them again, or a replacement for each")))
 }
 
+// diagnoseMissed explains the members that were shut down, and are expected back.
+func (s *judgement) diagnoseMissed() {
+	missed := s.Own.Missed()
+	if len(missed) == 0 {
+		return
+	}
+	s.Degraded.Problems = append(s.Degraded.Problems, subject(missed, "has", "have")+" stopped")
+	s.advise("When "+subject(missed, "is", "are")+" back", "member-down", "Start "+fewNames(missed)+" again.")
+}
+
 // diagnoseUnseen explains the members of which the controller knows only the number.
 func (s *judgement) diagnoseUnseen() {
 	unseen := s.Own.Unseen
@@ -78,12 +89,17 @@ func (s *judgement) diagnoseUnseen() {
 	}
 	s.Degraded.Problems = append(s.Degraded.Problems, fmt.Sprintf("%d of %d members %s missing", unseen, s.members(), plural(unseen, "is", "are")))
 	s.advise("When all members are back", "member-down",
-		`Start the controllers that are not listed, or repair the network to them. If the cluster is meant to be smaller, see "Minorities" in docs/failures.md.`)
+		"Start the controllers that are not listed, or repair the network to them. If they were removed, lower expect.")
 }
 
 // members returns the size of the cluster.
 func (s *judgement) members() int {
-	return len(s.Own.Members) - len(s.Own.InState(status.Left)) + s.Own.Unseen
+	return len(s.Own.Members) - len(s.Own.InState(status.Left)) + len(s.Own.Missed()) + s.Own.Unseen
+}
+
+// absent returns how many of the members do not run, or cannot be reached.
+func (s *judgement) absent() int {
+	return len(s.Own.InState(status.Failed)) + len(s.Own.Missed()) + s.Own.Unseen
 }
 
 // diagnoseReplicas tells what absent controllers mean for a cluster in which every controller has all keys.
@@ -91,6 +107,7 @@ func (s *judgement) diagnoseReplicas() {
 	d := &s.Degraded
 	if s.Own.Raft == nil {
 		s.noteServed("All keys are served. Writes that only an absent controller has are missing until it is back with its data.")
+		d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and lower expect.")
 		return
 	}
 	voters, live := s.Own.Raft.Voters, 0
@@ -174,7 +191,16 @@ func (d *Diagnosis) Text(out *strings.Builder) {
 
 // subject joins names and appends a verb: one after a single name, and several otherwise.
 func subject(names []string, one, several string) string {
-	return strings.Join(names, ", ") + " " + plural(len(names), one, several)
+	return fewNames(names) + " " + plural(len(names), one, several)
+}
+
+// fewNames joins the first names, and counts the rest.
+func fewNames(names []string) string {
+	const most = 10
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
 }
 
 func plural(n int, one, several string) string {

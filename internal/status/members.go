@@ -6,6 +6,7 @@ import "slices"
 type Member struct {
 	Name    string      `json:"name"`
 	State   MemberState `json:"state"`
+	Missed  bool        `json:"missed,omitempty"`  // it has Left, but not for good, and fewer than expect run without it
 	Since   int64       `json:"since,omitempty"`   // when that state was first seen, in unix milliseconds; 0 if it is not known
 	Version string      `json:"version,omitempty"` // of its program, if it announces one
 	Admin   string      `json:"admin"`
@@ -58,6 +59,22 @@ const (
 // Votes reports whether m counts for the quorum.
 func (m *Member) Votes() bool { return m.Role == Voter || m.Role == Leader }
 
+// Runs reports whether m is alive, ready or not.
+func (m *Member) Runs() bool { return m.State == Ready || m.State == Alive }
+
+// Counts reports whether the cluster is incomplete without m.
+func (m *Member) Counts() bool { return m.State != Left || m.Missed }
+
+// Missed returns the names of the members that are [Member.Missed].
+func (s *Summary) Missed() (names []string) {
+	for _, m := range s.Members {
+		if m.Missed {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
 // InState returns the names of the members in a state.
 func (s *Summary) InState(state MemberState) (names []string) {
 	for _, m := range s.Members {
@@ -82,4 +99,10 @@ func (s *Summary) Leader() string {
 		return ""
 	}
 	return s.Raft.Leader
+}
+
+// Forgotten is the result of removing a member that does not run.
+type Forgotten struct {
+	At     []string `json:"at"`     // the controllers that have forgotten it
+	Missed []string `json:"missed"` // those that may still count it
 }

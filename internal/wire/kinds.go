@@ -83,4 +83,5 @@ const (
 	CallRooms     byte = 142 // the memory and the backends of the receiver
 	CallInventory byte = 143 // the limits and the items of the receiver, for the estimate of a change
 	CallStatus    byte = 144 // sections of the receiver's status; package status/released has the five calls that it replaces
+	CallForget    byte = 145 // the receiver stops counting a member that does not run
 )

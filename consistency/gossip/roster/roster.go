@@ -20,17 +20,39 @@ type Roster struct {
 	former  int             // the size before the restart; 0 if unknown
 	left    map[string]bool // the names of members that have left or stopped, which membership gossip forgets after a day
 	seenAll bool            // gossip has listed all members at some time since the start
+
+	// known has the names of the other members: first the peers, and then the absent ones, the latest first.
+	known []string
+	// removed has the names of the members that do not return, while expect still counts them.
+	removed []string
+	// forgotten has the names that were passed to Forget. A peer that has missed that still repeats their stops.
+	forgotten map[string]bool
 }
 
 // Saved is the part of a Roster that survives a restart.
 type Saved struct {
 	// Size leaves expect out, or lowering that setting would have no effect.
 	Size int
+	Names
+}
+
+// Names are the saved names. They have no states, so a member that had stopped is unseen after a restart.
+type Names struct {
+	Known   []string `json:"known,omitempty"`
+	Removed []string `json:"removed,omitempty"`
+}
+
+// Equal reports whether s and other have the same content.
+func (s Saved) Equal(other Saved) bool {
+	return s.Size == other.Size && slices.Equal(s.Known, other.Known) && slices.Equal(s.Removed, other.Removed)
 }
 
 // New returns the roster of a cluster with one shard.
 func New(saved Saved) *Roster {
-	return &Roster{former: saved.Size, left: make(map[string]bool)}
+	return &Roster{
+		former: saved.Size, known: slices.Clone(bounded(saved.Known)), removed: slices.Clone(bounded(saved.Removed)),
+		left: make(map[string]bool), forgotten: make(map[string]bool),
+	}
 }
 
 // OfShard returns the roster of one of several shards.
@@ -70,9 +92,15 @@ type View struct {
 	Stopped []Stop
 	// Size is the number of which a majority is taken: this member, its Peers, and the unseen members.
 	Size int
-	// Unmet counts the unseen members that this one has not met since its start. They may take writes beyond a partition.
+	// Unseen names the members that Size counts, and membership gossip does not list. Nameless counts the rest of them.
+	Unseen   []string
+	Nameless int
+	// Unmet counts those of both that may take writes beyond a partition: this member has not met them since its start, and
+	// does not know that they were removed.
 	Unmet int
-	Saved Saved
+	// Missed names the members that were shut down in order, and without which fewer than expect run.
+	Missed []string
+	Saved  Saved
 }
 
 // Update brings the roster up to date.
@@ -86,6 +114,8 @@ func (r *Roster) Update(in Input) *View {
 	}
 	if !r.sharded {
 		r.count(in.Listing, v)
+		r.learnNames(in.Listing, v)
+		r.nameAbsent(in.expect(), v)
 	}
 	return v
 }
@@ -116,9 +146,6 @@ func (r *Roster) count(l Listing, v *View) {
 	v.Saved.Size = max(listed, r.former-len(r.left))
 	v.Size = max(listed, expected-len(r.left))
 	r.seenAll = r.seenAll || v.Size == listed
-	if !r.seenAll {
-		v.Unmet = v.Size - listed
-	}
 }
 
 // listed counts this member and its peers.

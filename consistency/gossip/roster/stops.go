@@ -25,7 +25,7 @@ type Stop struct {
 
 // AddStop receives a stop that was announced or repeated, and reports whether it is new.
 func (r *Roster) AddStop(s Stop) bool {
-	if len(r.stops) >= MaxStopped || r.hasStopped(s.ID) {
+	if len(r.stops) >= MaxStopped || r.hasStopped(s.ID) || r.forgotten[s.Name] {
 		return false
 	}
 	r.stops = append(r.stops, s)
@@ -34,6 +34,10 @@ func (r *Roster) AddStop(s Stop) bool {
 
 func (r *Roster) hasStopped(id uint64) bool {
 	return slices.ContainsFunc(r.stops, func(s Stop) bool { return s.ID == id })
+}
+
+func (r *Roster) hasStoppedByName(name string) bool {
+	return slices.ContainsFunc(r.stops, func(s Stop) bool { return s.Name == name })
 }
 
 func (r *Roster) updateStops(in Input) {

@@ -23,7 +23,7 @@ func TestSimMemberIsMissedAfterARestart(t *testing.T) {
 		w.kill(w.n(2))
 		w.restart(w.n(1))
 		time.Sleep(time.Minute)
-		w.awaitProblems("1 of 2 members is missing")
+		w.awaitProblems("n2 cannot be reached from n1")
 		w.requireText(w.n(1), "/api/health", "Each key has 1 of 2 copies")
 		if failed := w.metric(w.n(1), "attune_members{", "failed"); failed != 1 {
 			w.t.Errorf("the metric counts %d failed members", failed)

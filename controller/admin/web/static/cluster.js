@@ -11,6 +11,7 @@ export const seenBy = (view, name) => view?.members?.find((m) => m.name === name
 function stateOf(node, now) {
   const seen = node.seen;
   const since = seen?.since ? now - seen.since : 0;
+  if (seen?.missed) return { kind: "bad", word: "stopped", why: "it was shut down, and is expected back", since, help: "member-down" };
   if (seen?.state === "left") return { kind: "faint", word: "left", why: "stopped by its operator", since };
   if (!node.view) {
     if (seen?.state === "failed") return { kind: "bad", word: "failed", why: node.error, since, help: "member-down" };
@@ -34,7 +35,7 @@ const kindOfCoverage = { all: "good", some: "fair", none: "bad" };
 // interpret returns the cluster as the rest of the page uses it.
 export function interpret(response) {
   const own = response.nodes.find((n) => n.name === response.asked).view;
-  // Gossip forgets a member that Raft still counts.
+  // Gossip forgets a member that the engine still counts.
   const forgotten = (own.members ?? []).filter((m) => !response.nodes.some((n) => n.name === m.name));
   const nodes = [...response.nodes, ...forgotten.map((m) => ({ name: m.name, error: "its address is not known" }))];
   const answering = nodes.filter((n) => n.view);
