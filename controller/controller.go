@@ -148,7 +148,7 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 }
 
 func (n *Node) checkServers(context.Context) error {
-	n.storage.CheckServers(n.shards.ClusterSize)
+	n.storage.CheckServers(n.shards.MemberNames)
 	return nil
 }
 

@@ -106,9 +106,9 @@ func TestAPeerMayShareUntilItDeniesThat(t *testing.T) {
 			m, _ := members[0].Member(2)
 			return m.Alive && m.Cluster != 0
 		})
-		a, size := sharings[0], len(members)
+		a, names, complete := sharings[0], []string{"a", "b"}, true
 		possible := func() bool {
-			a.check(t.Context(), members[0], "a", size, a.backends[""])
+			a.check(t.Context(), members[0], "a", func() ([]string, bool) { return names, complete }, a.backends[""])
 			return a.Possible("")()
 		}
 		if !possible() || a.Warning() != "" { // b has no handler, as in an older release
@@ -116,13 +116,24 @@ func TestAPeerMayShareUntilItDeniesThat(t *testing.T) {
 		}
 		sharings[1].AnswerPeers(members[1])
 		attunetest.Eventually(t, "b is ruled out", func() bool { return !possible() })
-		size++
+		complete = false
 		if !possible() {
 			t.Error("a member that was never seen is ruled out")
 		}
-		size--
+		complete = true
 		if possible() {
 			t.Error("the servers count as shared, although all members were seen")
+		}
+		if err := members[1].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		attunetest.Eventually(t, "b has left", func() bool {
+			m, _ := members[0].Member(2)
+			return m.Left
+		})
+		names = []string{"a", "c"}
+		if !possible() {
+			t.Error("a member that has left stands in for one that was never seen")
 		}
 	})
 }

@@ -171,9 +171,9 @@ func (s *Sharing) servers() (all []kvadapter.Batcher) {
 	return all
 }
 
-// Run probes the peers, and logs each new warning, until ctx ends. self is the name of this controller. size returns
-// the number of controllers, including those that c does not know.
-func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, self string, size func() int) {
+// Run probes the peers, and logs each new warning, until ctx ends. self is the name of this controller. counted returns
+// the names of the members, including those that c does not know, and whether there are no further ones.
+func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, self string, counted func() (names []string, complete bool)) {
 	logged, servers := "", len(s.servers())
 	for ; ctx.Err() == nil; env.Sleep(ctx, membersEvery) {
 		if n := len(s.servers()); n != servers { // a removed server stays in use until its records have moved
@@ -181,7 +181,7 @@ func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, 
 			s.ServersChanged()
 		}
 		for _, b := range s.backends {
-			s.check(ctx, c, self, size(), b)
+			s.check(ctx, c, self, counted, b)
 		}
 		warning := s.Warning()
 		if warning != logged && warning != "" {
@@ -192,12 +192,13 @@ func (s *Sharing) Run(ctx context.Context, log *zap.Logger, c *cluster.Cluster, 
 }
 
 // check probes one backend at the peers for which that is due.
-func (s *Sharing) check(ctx context.Context, c *cluster.Cluster, self string, size int, b *backend) {
+func (s *Sharing) check(ctx context.Context, c *cluster.Cluster, self string, counted func() ([]string, bool), b *backend) {
+	names, complete := counted()
 	members := c.Members()
 	s.mu.Lock()
 	q := request{self, s.setup, probe(rand.Uint64())}
 	due, entries := b.dueLocked(members)
-	b.unseen = b.countSeenLocked(members) < size
+	b.unseen = !complete || !b.hasSeenLocked(names, members)
 	b.publishLocked()
 	s.mu.Unlock()
 	if len(due) == 0 {
@@ -247,15 +248,14 @@ func (b *backend) dueLocked(members []cluster.Member) (due []cluster.Member, ent
 	return due, entries
 }
 
-// countSeenLocked counts this controller, the peers that it has seen alive, and those that have left.
-func (b *backend) countSeenLocked(members []cluster.Member) int {
-	seen := 1 + len(b.peers)
+// hasSeenLocked reports whether each name is that of this controller, of a peer that it has seen alive, or of one that has
+// left. A count would not do, as a former member could stand in for an unseen one.
+func (b *backend) hasSeenLocked(names []string, members []cluster.Member) bool {
+	exempt := make(map[string]bool)
 	for _, m := range members {
-		if m.Left && b.peers[m.Name] == nil {
-			seen++
-		}
+		exempt[m.Name] = m.Self || m.Left
 	}
-	return seen
+	return !slices.ContainsFunc(names, func(name string) bool { return b.peers[name] == nil && !exempt[name] })
 }
 
 func (b *backend) publishLocked() {

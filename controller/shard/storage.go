@@ -293,9 +293,9 @@ func (st *Storage) CheckForeignKeys(sh *Shard) {
 	})
 }
 
-// CheckServers starts the checks of package backendcheck, if a backend has servers. The cluster must be open. size is as
+// CheckServers starts the checks of package backendcheck, if a backend has servers. The cluster must be open. counted is as
 // for [backendcheck.Sharing.Run].
-func (st *Storage) CheckServers(size func() int) {
+func (st *Storage) CheckServers(counted func() (names []string, complete bool)) {
 	e, servers := st.env, false
 	for _, b := range st.Backends {
 		servers = servers || b.Fleet() != nil
@@ -308,7 +308,7 @@ func (st *Storage) CheckServers(size func() int) {
 	if c := e.Cluster.Load(); c != nil {
 		e.Background.Go(func() {
 			st.counting.Wait()
-			st.Sharing.Run(e.Ctx, e.Log, c, e.Config.Name, size)
+			st.Sharing.Run(e.Ctx, e.Log, c, e.Config.Name, counted)
 		})
 	}
 }

@@ -84,19 +84,23 @@ func (set *Set) ReachesMajority(ctx context.Context) bool {
 	return missing.Load() <= 0
 }
 
-// ClusterSize returns the number of controllers, including those that this one has not seen since its start.
-func (set *Set) ClusterSize() int {
-	root, size := set.root(), 1
+// MemberNames returns the names of the controllers, including those that this one has not seen since its start. complete
+// is false if there may be further ones.
+func (set *Set) MemberNames() (names []string, complete bool) {
+	root, nameless := set.root(), 0
 	if root.Group != nil {
-		size = len(root.Group.Status().Members)
+		for _, m := range root.Group.Status().Members {
+			names = append(names, m.Name)
+		}
 	} else if g, ok := root.Gossiping(); ok {
-		size = g.ClusterSize()
+		v := g.Roster()
+		names, nameless = append(v.Counted(), set.env.Config.Name), v.Nameless
 	}
 	select {
 	case <-root.Engine.Ready():
-		return size
+		return names, nameless == 0
 	default: // the engine may not have counted them yet
-		return max(size, set.env.Config.Expect)
+		return names, nameless == 0 && len(names) >= set.env.Config.Expect
 	}
 }
 

@@ -1,10 +1,6 @@
 package roster
 
-import (
-	"slices"
-
-	"github.com/attunekv/attune/consistency/gossip/peers"
-)
+import "slices"
 
 // Names explain the size, but do not determine it: the names of autoscaled members never return, and an earlier release
 // saves only the size.
@@ -101,6 +97,14 @@ func (r *Roster) nameAbsent(expect int, v *View) {
 	}
 }
 
+// Counted returns the names of the other members that Size counts.
+func (v *View) Counted() (names []string) {
+	for _, p := range v.Peers {
+		names = append(names, p.Name)
+	}
+	return append(names, v.Unseen...)
+}
+
 // Knows reports whether a name may be that of another member. Any name may be, while the saved size counts a member
 // without one.
 func (v *View) Knows(name string) bool {
@@ -116,8 +120,7 @@ func (r *Roster) Forget(name string, v *View) {
 	}
 	if !r.left[name] { // otherwise the size leaves it out already
 		others := v.listed() + len(v.Unseen)
-		isPeer := slices.ContainsFunc(v.Peers, func(p peers.Member) bool { return p.Name == name })
-		if isPeer || slices.Contains(v.Unseen, name) {
+		if slices.Contains(v.Counted(), name) {
 			others--
 		}
 		r.former = min(r.former, max(v.Saved.Size-1, others)+len(r.left))
