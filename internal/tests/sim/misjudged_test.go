@@ -22,8 +22,12 @@ func judged(t *testing.T, cluster shape, test func(s *story, n1 witness)) {
 	p := plan{shape: cluster, memoryLimit: 64 << 20, capacity: 1 << 20}
 	p.simulate(t, func(w *world) {
 		s := &story{world: w, plan: p, apart: make(map[[2]string]int64), load: w.startLoad(w.machines, time.Hour, history.Registers)}
-		test(s, witness{w.judge, w.judge.running(func(h *holder) bool { return h.machine == w.n(1) })[0]})
+		test(s, w.witnessAt(w.n(1)))
 	})
+}
+
+func (w *world) witnessAt(m *machine) witness {
+	return witness{w.judge, w.judge.running(func(h *holder) bool { return h.machine == m })[0]}
 }
 
 // item returns the hash and the version of a key.

@@ -106,7 +106,7 @@ func TestSimExcuseOfAnExpulsion(t *testing.T) {
 
 func TestSimExcuseOfAKillWithDataDir(t *testing.T) {
 	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
-		n3 := witness{s.judge, s.judge.running(func(h *holder) bool { return h.machine == s.n(3) })[0]}
+		n3 := s.witnessAt(s.n(3))
 		s.execute(s.n(3), history.Set, "replicated")
 		s.split(s.n(3))
 		s.execute(s.n(3), history.Set, "open") // not recorded, and so not acknowledged
@@ -146,6 +146,26 @@ func TestSimExcuseOfExpiry(t *testing.T) {
 			s.load.recorders[0].Add(history.Event{Op: history.Op{Kind: history.Set}, Out: stored, Call: at, Return: at})
 		}
 		s.rejects("late with a quorum", accepts(hit, 4*second))
+	})
+}
+
+// After the downtime, the clock of the log is so far behind that each new item seems to have expired.
+func TestSimExcuseOfAnItemAboutToExpire(t *testing.T) {
+	judged(t, shape{level: linearizable, controllers: 3, durable: true}, func(s *story, _ witness) {
+		s.kill(s.machines...)
+		time.Sleep(time.Minute)
+		s.start(s.machines...)
+		s.awaitHealthy()
+		n1 := s.witnessAt(s.n(1))
+		for _, key := range []string{"early", "late"} {
+			s.do(s.n(1), history.Op{Kind: history.Set, Key: key, Value: "v", TTL: 3})
+		}
+		time.Sleep(1500 * time.Millisecond)
+		n1.evict("early")
+		s.rejects("an eviction 1.5 s before the expiry", len(s.objections()) == 0)
+		time.Sleep(time.Second)
+		n1.evict("late")
+		s.excuses("one 0.5 s before it", len(s.objections()) == 1)
 	})
 }
 
