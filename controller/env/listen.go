@@ -1,6 +1,7 @@
 package env
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -25,13 +26,13 @@ func (e *Env) Listen(addr, setting string) (net.Listener, error) {
 // from, for error messages.
 func Listen(addr, setting string) (net.Listener, error) {
 	network, address := config.SplitAddr(addr)
-	return ListenOn(network, address, setting)
+	return ListenOn(net.ListenConfig{}, network, address, setting)
 }
 
 // ListenOn is like [Listen], but takes the arguments of net.Listen. A unix socket on which no process answers was left
 // behind by a killed process, and is replaced.
-func ListenOn(network, address, setting string) (net.Listener, error) {
-	l, err := net.Listen(network, address)
+func ListenOn(options net.ListenConfig, network, address, setting string) (net.Listener, error) {
+	l, err := options.Listen(context.Background(), network, address)
 	if err != nil && network == "unix" {
 		if c, dialErr := net.Dial(network, address); dialErr == nil {
 			c.Close()
@@ -39,7 +40,7 @@ func ListenOn(network, address, setting string) (net.Listener, error) {
 		}
 		if st, statErr := os.Lstat(address); statErr == nil && st.Mode()&os.ModeSocket != 0 {
 			os.Remove(address)
-			l, err = net.Listen(network, address)
+			l, err = options.Listen(context.Background(), network, address)
 		}
 	}
 	if errors.Is(err, syscall.EADDRINUSE) {

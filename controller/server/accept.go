@@ -30,6 +30,9 @@ func (srv *Server) TryListen(context.Context) error {
 func (srv *Server) OpenListeners(context.Context) error {
 	for _, a := range srv.env.Config.Listen {
 		l, err := srv.listenClients(a)
+		if err == nil && len(srv.loops) > 0 {
+			l, err = forLoops(l)
+		}
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -28,11 +29,11 @@ func (srv *Server) listenClients(addr string) (net.Listener, error) {
 // listenPlain opens a client address without its TLS prefix and options.
 func (srv *Server) listenPlain(addr string) (net.Listener, error) {
 	cfg := &srv.env.Config
-	if network := cfg.SingleFamily(addr); network != "" {
-		return env.ListenOn(network, addr, "listen")
+	network, path := config.SplitAddr(addr)
+	if network == "tcp" && cfg.Hooks.Net == nil {
+		return listenTCP(cmp.Or(cfg.SingleFamily(addr), network), addr)
 	}
 	l, err := srv.env.Listen(addr, "listen")
-	network, path := config.SplitAddr(addr)
 	hasFile := network == "unix" && !strings.HasPrefix(path, "@") // else it is an abstract socket
 	if err != nil || !hasFile || cfg.SocketMode == 0 {
 		return l, err
@@ -42,4 +43,10 @@ func (srv *Server) listenPlain(addr string) (net.Listener, error) {
 		return nil, fmt.Errorf("unix-socket-mode: %w", err)
 	}
 	return l, nil
+}
+
+func listenTCP(network, addr string) (net.Listener, error) {
+	options := net.ListenConfig{Control: setInheritedOptions}
+	options.SetMultipathTCP(false) // with it, older kernels refuse some of the options
+	return env.ListenOn(options, network, addr, "listen")
 }

@@ -117,11 +117,10 @@ func (l *loop) ctl(op, fd int, events uint32) error {
 	return unix.EpollCtl(l.epfd, op, fd, &unix.EpollEvent{Events: events, Fd: int32(fd)})
 }
 
-// add takes a connection over from package net. t is its TLS connection after the handshake, or nil. onClose is called
+// add takes a connection over. t is its TLS connection after the handshake, or nil. onClose is called
 // once, when the connection is closed.
 func (l *loop) add(c net.Conn, t *tlsConn, info *connInfo, onClose func()) error {
-	defer c.Close() // the duplicate stays open
-	fd, err := rawio.Duplicate(c.(syscall.Conn))
+	fd, err := takeDescriptor(c)
 	if err != nil {
 		return err
 	}

@@ -2,7 +2,10 @@
 
 package server
 
-import "net"
+import (
+	"net"
+	"syscall"
+)
 
 // loop exists on Linux only; elsewhere every connection has a goroutine.
 type loop struct{ done chan struct{} }
@@ -14,3 +17,7 @@ func (*loop) awaitNotice(uint64)                              {}
 func (*loop) wake()                                           {}
 
 func backlogIsEmpty(net.Listener) bool { return false }
+
+func forLoops(l net.Listener) (net.Listener, error) { return l, nil }
+
+func setInheritedOptions(string, string, syscall.RawConn) error { return nil }
