@@ -42,7 +42,7 @@ QUICK_COMMANDS = Test(Certs|Passwd|TLSDir|ClientCredentials)
 
 .PHONY: build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
-.PHONY: bin/sim bin/sim-race replay search screenshots release bench scenarios deps deps-servers clean
+.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
 
 # The build tags of cockroachdb/swiss, which Pebble uses, end there.
@@ -185,6 +185,10 @@ screenshots:
 
 bench:
 	go test -run '^$$' -bench . -benchmem ./...
+
+# The events of a cache's day at one and ten million items: see docs/benchmarks.md. RUN selects cells, as 1M/embedded does.
+bench-day: deps-servers build
+	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" go test -vet=off -timeout 0 -run '^$$' -bench 'Day/$(RUN)' -benchtime 1x ./internal/tools/bench
 
 deps:
 	@scripts/deps.sh

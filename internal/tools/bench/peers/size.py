@@ -1,13 +1,11 @@
 #!/usr/bin/env python3
-"""Takes caches of a real size through their life, one system after the other, on loopback.
+"""Fills and empties caches of a real size, one system after the other, on loopback.
 
 Prints the time of each phase, and the longest wait of a light client. That client sends a get and a set in turns, each
 0.2 ms after the last reply. The load is one connection with pipelines of 100 sets. Keys have 10 bytes and values 100,
 and the memory limit is 200 bytes for each item. Three controllers with 20 million items need 16 GiB.
 
   fill       sets all items
-  restart    kills a replica, starts it empty, and waits until it is ready
-  reconcile  lets a paused replica miss writes to 2,000 keys, which its peers no longer keep, and waits until it has them
   turn over  sets half as many new keys, which evict
   lower      lowers the limit by a quarter, and waits until a fifth of the items is gone; memcached drops none
   flush      flushes all items; the light client goes on for five seconds
@@ -100,14 +98,11 @@ class Memcached:
     def items(self) -> int:
         return int(re.findall(rb"curr_items (\d+)", self.ask(b"stats\r\n"))[0])
 
-    def follower(self) -> int:
-        return 1
-
     def lower(self) -> None:
         self.ask(b"cache_memlimit %d\r\n" % (self.mib * 3 // 4))
 
-    def load(self, first: int, count: int, value: bytes = VALUE) -> None:
-        batch = b"".join(self.set(b"########%02d" % i, value) for i in range(PIPELINE))
+    def load(self, first: int, count: int) -> None:
+        batch = b"".join(self.set(b"########%02d" % i, VALUE) for i in range(PIPELINE))
         with self.connect() as conn:
             for number in range(first // PIPELINE, (first + count) // PIPELINE):
                 replies = self.exchange(conn, batch.replace(b"########", b"%08d" % number))
@@ -171,9 +166,6 @@ class Attune(Memcached):
         with direct.open(f"http://{self.addresses(member)[1]}/readyz", timeout=PATIENCE):
             return True
 
-    def follower(self) -> int:
-        return 2 if b"role leader" in self.ask(b"stats attune\r\n", 1) else 1
-
     def lower(self) -> None:
         goal = self.items() * 0.8
         self.config.write_text(f"memory-limit = {self.mib * 3 // 4}MiB\n")
@@ -216,35 +208,6 @@ def fill(system: Memcached, items: int) -> None:
         system.load(0, items)
 
 
-def restart(system: Memcached, _items: int) -> None:
-    if system.members == 1:
-        return
-    member = system.follower()
-    system.kill(member)
-    with phase(system):
-        system.start(member)
-        until(lambda: system.ready(member))
-
-
-def reconcile(system: Memcached, _items: int) -> None:
-    if system.members < 3:
-        return
-    member, keys, filler, last = system.follower(), 2000, b"f" * 8000, b"l" * 100
-
-    def flood() -> None:
-        for _ in range(50 + (system.mib << 20) // 8 // (PIPELINE * len(filler))):
-            system.load(keys, PIPELINE, filler)
-
-    system.processes[member].send_signal(signal.SIGSTOP)
-    flood()  # fills the queues for the member
-    system.load(0, keys, last)
-    flood()  # displaces those writes from the logs
-    get = b"get " + b" ".join(b"%010d" % key for key in range(keys)) + b"\r\n"
-    with phase(system):
-        system.processes[member].send_signal(signal.SIGCONT)
-        until(lambda: system.ask(get, member).count(last) == keys)
-
-
 def turn_over(system: Memcached, items: int) -> None:
     with phase(system):
         system.load(items, items // 2)
@@ -265,7 +228,7 @@ def run(system: Memcached, items: int) -> None:
         for member in range(system.members):
             system.start(member)
         until(lambda: all(map(system.ready, range(system.members))))
-        for step in fill, restart, reconcile, turn_over, lower, flush:
+        for step in fill, turn_over, lower, flush:
             step(system, items)
             print(" |", end="", flush=True)
     finally:
@@ -283,7 +246,7 @@ def main() -> None:
     parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the servers are stopped
-    print("| items | system | fill | restart | reconcile | turn over | lower | flush |\n" + "|---" * 8 + "|")
+    print("| items | system | fill | turn over | lower | flush |\n" + "|---" * 6 + "|")
     for items in options.items:
         for name in options.systems:
             print(f"| {items:,} | {name} |", end="", flush=True)
