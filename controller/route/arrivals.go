@@ -20,7 +20,7 @@ const (
 // Arrivals counts the commands of clients, and keeps a sample of their keys, which shows how the clients hash keys to
 // servers. A get of several keys counts as one command per key. Arrivals is safe for concurrent use.
 type Arrivals struct {
-	stripes  [8]arrivalCounts
+	stripes  [stripes]arrivalCounts
 	interval atomic.Int64 // the number of the last interval that has a key in the sample
 
 	mu     sync.Mutex // guards the fields below

@@ -21,7 +21,7 @@ type Gate struct {
 
 	router atomic.Pointer[Router]
 	state  atomic.Int32 // a GateState, which changes under mu
-	inside [8]struct {
+	inside [stripes]struct {
 		connections atomic.Int64
 		_           [120]byte // padding, so that cores do not compete for cache lines
 	}
@@ -30,6 +30,9 @@ type Gate struct {
 	only    *placement.Map // the state applies only to the keys that migrate in this map; nil means all keys
 	waiting []func()       // callbacks that resume the held connections
 }
+
+// stripes is how many event loops can have counters of their own.
+const stripes = 64
 
 // GateState is what a gate does with commands.
 type GateState int32

@@ -105,7 +105,8 @@ type counters struct {
 // stripes are all counters of a controller.
 type stripes [numStripes]counters
 
-const numStripes = 8
+// numStripes gives each event loop its own, up to that many cores.
+const numStripes = 64
 
 func (all *stripes) at(stripe int) *counters { return &all[stripe%numStripes] }
 

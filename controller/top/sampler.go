@@ -31,7 +31,7 @@ type sampler struct {
 }
 
 // stripes is how many sets of counters a keyspace has, so that cores do not compete for cache lines.
-const stripes = 8
+const stripes = 64
 
 // space is the state of a keyspace.
 type space struct {

@@ -19,21 +19,24 @@ type Index struct {
 	tombs bool
 	cost  kvadapter.Cost
 
-	floor     atomic.Uint64 // entries up to this version are flushed
-	size      atomic.Int64  // of the index, in bytes
-	items     atomic.Int64  // entries that have bytes
-	bare      atomic.Int64  // entries without bytes
-	collected atomic.Uint64 // see SetCollected
-	expiring  atomic.Int64  // items with an expiry
-	soonest   atomic.Uint64 // see Soonest
-
-	backendUsage atomic.Int64 // the cost of all items; counted only if cost is set
+	floor      atomic.Uint64                 // entries up to this version are flushed
+	collected  atomic.Uint64                 // see SetCollected
+	installing atomic.Pointer[chan struct{}] // see Installing
 
 	Rules Rules // of flushed prefixes
 
+	_ [64]byte // every get loads some of the above, and most sets write to the following
+
+	size     atomic.Int64  // of the index, in bytes
+	items    atomic.Int64  // entries that have bytes
+	bare     atomic.Int64  // entries without bytes
+	expiring atomic.Int64  // items with an expiry
+	soonest  atomic.Uint64 // see Soonest
+
+	backendUsage     atomic.Int64 // the cost of all items; counted only if cost is set
 	received, worked atomic.Int64
-	installing       atomic.Pointer[chan struct{}] // see Installing
-	_                [64]byte                      // every command loads installing, so no lock shares its cache line
+
+	_ [64]byte // the lock of the first segment is on another cache line
 
 	segs [Segments]Segment
 }

@@ -18,18 +18,39 @@ func (x *Index) Prefetch(key attune.KeyHash, step int, record func(*Entry)) {
 	if s.lockOrGate() != nil {
 		return
 	}
+	s.prefetchStep(key, step, record)
+	s.Unlock()
+}
+
+func (s *Segment) prefetchStep(key attune.KeyHash, step int, record func(*Entry)) {
 	if step == 0 {
 		prefetch.Line(unsafe.Pointer(&s.table[s.table.home(key[1])]))
-	} else {
-		for i := range s.table.candidates(key[1]) {
-			if e := s.At(i); step == 1 {
-				prefetch.Line(unsafe.Pointer(e))
-				prefetch.Line(unsafe.Pointer(&e.Record)) // half of the entries lie in two cache lines
-			} else {
-				record(e)
-			}
-			break
-		}
+		return
 	}
-	s.Unlock()
+	for i := range s.table.candidates(key[1]) {
+		if e := s.At(i); step == 1 {
+			prefetch.Line(unsafe.Pointer(e))
+			prefetch.Line(unsafe.Pointer(&e.Record)) // half of the entries lie in two cache lines
+		} else {
+			record(e)
+		}
+		return
+	}
+	s.prefetchGhost(key) // a write of the key would add it
+}
+
+// PrefetchRemoval loads what the removal of an entry touches besides the entry.
+func (x *Index) PrefetchRemoval(key attune.KeyHash) {
+	s := x.Segment(key)
+	s.Lock()
+	defer s.Unlock()
+	s.prefetchStep(key, 0, nil)
+	s.prefetchGhost(key)
+}
+
+func (s *Segment) prefetchGhost(key attune.KeyHash) {
+	if len(s.ghosts) > 0 {
+		slot, _ := s.ghosts.slot(key)
+		prefetch.Line(unsafe.Pointer(slot))
+	}
 }

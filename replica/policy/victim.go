@@ -197,6 +197,9 @@ func (p *Policy) selectLive(spare attune.KeyHash, eligible func(attune.KeyHash) 
 	}
 	deserved := max(sel.offered/samples, 1)
 	v.live = sel.spareYoung(slices.Delete(sel.worst, 0, max(len(sel.worst)-deserved, 0)))
+	for _, victim := range v.live {
+		p.index.PrefetchRemoval(victim.hash)
+	}
 }
 
 // sample offers about samples entries from all parts of a segment: neighbours are often of the same age. It takes them

@@ -52,8 +52,8 @@ tokenSecret: ""
 
 # Empty: a tenth of a core is requested, and 1.25 times memory and caches, plus 256Mi, is request and
 # limit. The caches are hot-cache, with any backend but embedded, and that of pebble. A controller
-# needs 1.15 times memory and caches, plus 64Mi, plus 8Ki for each client connection; the rest is for
-# 10,000 connections, tombstones and state transfers.
+# needs 1.15 times memory and caches, plus 64Mi, plus 512Ki for each thread and 8Ki for each client
+# connection; the rest is for 10,000 connections, tombstones and state transfers.
 resources: {}
 # Whether a node for each pod, and equal numbers in all zones, are preferred or required.
 spreadNodes: preferred
