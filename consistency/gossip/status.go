@@ -26,6 +26,7 @@ type Status struct {
 	Collected  time.Time     // the GC horizon; zero if there is none
 	Skew       time.Duration // how far the median of all clocks is ahead of this clock
 	Peers      []PeerStatus  // sorted by name
+	FarBehind  bool          // this member lacks changes that a peer has had for seconds
 
 	Sent         uint64 // bytes of changes
 	Received     uint64 // changes
@@ -51,7 +52,7 @@ type Status struct {
 }
 
 // Add merges the status of another shard of this controller into st. It sums the counters, and keeps the worse value
-// of Waits, Collected and Skew.
+// of FarBehind, Waits, Collected and Skew.
 func (st *Status) Add(o Status) {
 	st.Seq += o.Seq
 	st.Tombstones += o.Tombstones
@@ -79,6 +80,7 @@ func (st *Status) Add(o Status) {
 	st.Served += o.Served
 	st.Refused += o.Refused
 	st.Unknown += o.Unknown
+	st.FarBehind = st.FarBehind || o.FarBehind
 	st.Waits = cmp.Or(st.Waits, o.Waits)
 	if st.Collected.IsZero() || (!o.Collected.IsZero() && o.Collected.Before(st.Collected)) {
 		st.Collected = o.Collected
@@ -104,6 +106,7 @@ func (st *Status) Add(o Status) {
 func (st Status) Counters() Status {
 	st.Tombstones, st.RingBytes, st.Held, st.HeldBytes, st.Waiting, st.Differing = 0, 0, 0, 0, 0, 0
 	st.Collected, st.Skew, st.Peers, st.Waits = time.Time{}, 0, nil, ""
+	st.FarBehind = false
 	return st
 }
 
@@ -126,7 +129,7 @@ func (e *Engine) Status() Status {
 	st := Status{
 		ID: e.ident.ID, Causal: e.o.Causal, Seq: k.Written, Tombstones: int(e.replica.Stats().Tombstones),
 		RingBytes: k.State.RingBytes, Held: k.State.Held, HeldBytes: k.State.HeldBytes, Waiting: k.Waiting,
-		Skew: k.Skew, Peers: k.Peers, Sent: k.Spread.Sent, Resent: k.Spread.Resent,
+		Skew: k.Skew, Peers: k.Peers, FarBehind: k.FarBehind, Sent: k.Spread.Sent, Resent: k.Spread.Resent,
 		Received: k.State.Received, Applied: k.State.Applied, Duplicates: k.State.Duplicates,
 		HeldBack: k.State.HeldBack, Overflowed: k.State.Overflowed, TooFar: k.State.TooFar,
 		Reconciles: k.Reconcile.Done, Differing: k.Reconcile.Differing, Repaired: k.Reconcile.Repaired,

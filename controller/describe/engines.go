@@ -2,6 +2,7 @@ package describe
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/attunekv/attune/consistency"
@@ -16,6 +17,7 @@ type engines struct {
 	gossip    *consistency.GossipStatus // nil if no shard gossips with peers
 	lag       status.Lag
 	lags      map[string]int64 // see [status.Raft.Lags]
+	farBehind []string         // see [status.Raft.FarBehind]
 	differing map[string]bool  // the names of the live peers that differ in some shard
 	roster    roster.View      // of a cluster whose only shard gossips; else empty
 }
@@ -66,6 +68,9 @@ func (e *engines) addGroup(st consistency.Status, hasKeys bool) {
 		lag := lagOf(m, &st)
 		if !lag.Known {
 			continue
+		}
+		if m.FarBehind && !slices.Contains(e.farBehind, m.Name) {
+			e.farBehind = append(e.farBehind, m.Name)
 		}
 		e.lags[m.Name] = max(e.lags[m.Name], int64(lag.N))
 		if hasKeys {
@@ -121,7 +126,7 @@ func (e *engines) raftStatus() *status.Raft {
 	}
 	return &status.Raft{
 		Role: st.Role, Leader: st.Leader, Term: st.Term, Commit: st.Commit, Applied: st.Applied, Last: st.Last, Voters: st.Voters,
-		Changes: st.Terms, Leaderless: status.MillisOf(st.Leaderless), Lags: e.lags,
+		Changes: st.Terms, Leaderless: status.MillisOf(st.Leaderless), Lags: e.lags, FarBehind: e.farBehind,
 		LogBytes: st.LogBytes, Pending: st.Pending, Completed: st.Completed, Proposals: st.Proposals, Records: st.Records,
 		Forwards: st.Forwards, Rounds: st.Rounds, Unanchored: st.Unanchored, Refused: st.Refused,
 	}
@@ -133,7 +138,7 @@ func (e *engines) gossipStatus(maxSkew time.Duration) *status.Gossip {
 		return nil
 	}
 	g := &status.Gossip{
-		Skew: status.MillisOf(st.Skew), MaxSkew: status.MillisOf(maxSkew), Changes: st.Seq,
+		Skew: status.MillisOf(st.Skew), MaxSkew: status.MillisOf(maxSkew), Changes: st.Seq, FarBehind: st.FarBehind,
 		RingBytes: st.RingBytes, Held: st.Held, HeldBytes: st.HeldBytes, Waiting: st.Waiting, Received: st.Received, Applied: st.Applied,
 		Duplicates: st.Duplicates, HeldBack: st.HeldBack, Overflowed: st.Overflowed, TooFar: st.TooFar, Resent: st.Resent,
 		Reconciles: st.Reconciles, Differing: st.Differing, Repaired: st.Repaired, ReconcileIn: st.ReconcileIn, ReconcileOut: st.ReconcileOut,

@@ -2,7 +2,7 @@
 // clock. So attune show, attune ready, the web page, the metrics and the operator cannot disagree.
 //
 //	health.go    [Judge]: is the data served, and what must an operator do?
-//	answers.go   the short answers; diagnose.go, trouble.go, room.go: the problems, and the advice
+//	answers.go   the short answers; diagnose.go, trouble.go, behind.go, room.go: the problems, and the advice
 //	warnings.go  what is worth knowing although all works
 //	copies.go    [JudgeShards]: has each shard its copies?
 //	filled.go    [Filled]: may the next controller restart?

@@ -31,6 +31,9 @@ func Troubles(own *status.Summary) (all []status.Trouble) {
 	if own.Raft != nil && own.Raft.Refused > 0 {
 		add(status.Diverged, fmt.Sprint(own.Raft.Refused))
 	}
+	for _, name := range farBehind(own) {
+		add(status.FarBehind, name)
+	}
 	add(status.OtherCluster, own.OtherCluster)
 	add(status.SettingsDiffer, own.SettingsDiffer)
 	add(status.DiskSlow, own.DiskSlow)
@@ -112,6 +115,7 @@ func (s *judgement) diagnoseTroubles() {
 		d.Problems = append(d.Problems, "committed changes did not apply at "+strings.Join(at, ", "))
 		s.advise("Not by itself", "refused-changes", "That is a bug: see alert-refused-changes in docs/operations.md.")
 	}
+	s.diagnoseBehind()
 	if at, _ := s.troubled(status.CommandsFail); len(at) > 0 && len(d.Problems) == 0 { // otherwise the cause is known
 		d.Problems = append(d.Problems, "commands fail with SERVER_ERROR at "+strings.Join(at, ", "))
 		s.advise("When you remove the cause", "commands-fail",

@@ -25,6 +25,8 @@ type Raft struct {
 	Unanchored uint64 `json:"unanchored_sessions" stat:"unanchored_sessions"`
 	Refused    uint64 `json:"refused" stat:"refused_changes"`
 
+	// FarBehind names the voters that lack entries which are seconds old, in any group that is led here.
+	FarBehind []string `json:"-"`
 	// Lags has, by the name of a member, the most log entries that it lacks in any group that is led here.
 	Lags map[string]int64 `json:"-"`
 }
@@ -35,6 +37,8 @@ type Gossip struct {
 	Peers   []Peer `json:"peers"`                                   // of two with one name, the live one is first
 	Skew    Millis `json:"skew" stat:"clock_skew_ms"`
 	MaxSkew Millis `json:"max_skew"` // the setting
+
+	FarBehind bool `json:"-"` // some shard lacks changes that a peer has had for seconds
 
 	Changes    uint64 `json:"changes" stat:"changes"`
 	RingBytes  int    `json:"ring_bytes" stat:"ring_bytes"`

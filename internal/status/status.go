@@ -91,6 +91,7 @@ const (
 	WritesRefused  TroubleKind = "writes_refused"  // the reason
 	KeyspaceFull   TroubleKind = "full"            // the name of a keyspace without eviction
 	Backfilling    TroubleKind = "backfilling"     // the peer that sends the values; this ends by itself, and is no problem
+	FarBehind      TroubleKind = "far_behind"      // the name of this controller, or of one that it leads
 	Diverged       TroubleKind = "refused_changes" // their number
 	CommandsFail   TroubleKind = "commands_fail"   // their number in the last seconds
 

@@ -27,7 +27,7 @@
 //	absence.go  a member that was suspended or unreachable catches up first
 //	coverage.go up to which time this replica has all changes of another one
 //	forward.go  what package owner must know to forward ops
-//	status.go   metrics and status
+//	status.go   metrics and status; lag.go: whether this member is far behind
 package core
 
 import (
@@ -118,6 +118,7 @@ type Core struct {
 	acks    acks
 	window  window
 	away    absence
+	lag     lag
 	disk    storage
 	covered *coverage
 
@@ -267,10 +268,22 @@ func (k *Core) Tick() {
 	for k.dropTombstones() {
 		runtime.Gosched()
 	}
+	for slice := 0; slice < releaseSlices && k.continueRelease(); slice++ {
+		runtime.Gosched()
+	}
 	for slice := 0; slice < rescanSlices && k.continueRescan(); slice++ {
 		runtime.Gosched()
 		timeslice.Yield()
 	}
+}
+
+// releaseSlices is how often a tick calls [state.State.ContinueRelease] at most.
+const releaseSlices = 1024
+
+func (k *Core) continueRelease() (more bool) {
+	k.lockWhole()
+	defer k.mu.Unlock()
+	return k.state.ContinueRelease(k.clock.Mono())
 }
 
 // rescanSlices is how many slices of the index a tick adds to an incomplete sketch.
@@ -304,6 +317,7 @@ func (k *Core) tick() {
 		k.logBrokenInvariant()
 	}
 	k.reportPressure(now)
+	k.lag.tick(k.peers.Near, now)
 	k.askNonNeighbours()
 	k.finishCorrections(now)
 	k.spread.Tick(now, k.acks.waiting())
@@ -377,6 +391,7 @@ func (k *Core) ReturnMemory() {
 	defer k.mu.Unlock()
 	k.rec.DropPull()
 	k.state.DropUnsaved()
+	k.state.DropOverflow()
 	if k.memory != nil {
 		k.memory.Hold(0)
 		k.windows.Hold(0)

@@ -22,6 +22,8 @@ type Status struct {
 	Cell    sketch.Cell   // the first cell of the sketch
 	Peers   []PeerStatus  // sorted by name
 
+	FarBehind bool // this member lacks updates that a peer has had for seconds
+
 	State     state.Stats
 	Spread    spread.Stats
 	Reconcile reconcile.Stats
@@ -47,7 +49,7 @@ func (k *Core) Status() Status {
 	defer k.mu.Unlock()
 	now := k.clock.Mono()
 	st := Status{
-		Written: k.state.Written(), Waiting: len(k.acks.queue), Skew: k.skew, Cell: k.state.Cell(),
+		Written: k.state.Written(), Waiting: len(k.acks.queue), Skew: k.skew, Cell: k.state.Cell(), FarBehind: k.farBehind(),
 		State: k.state.Stats(), Spread: k.spread.Stats(), Reconcile: k.rec.Stats(), Collect: k.gc.Stats(),
 	}
 	for _, p := range k.peers.ByID {

@@ -123,7 +123,7 @@ func (r *Reconciler) install(now time.Duration) bool {
 		return true
 	}
 	between, ok := r.state.Between(&p.Transfer)
-	if ok && p.aside.count+len(between) > largeInstall && r.state.Replica.Index.Installing() == nil {
+	if ok && p.aside.count+between.Count > largeInstall && r.state.Replica.Index.Installing() == nil {
 		r.state.Replica.Index.AnnounceInstall()
 		p.waiting = now
 		return false // until the next tick, so that the commands in progress can end

@@ -304,6 +304,7 @@ func (r *Reconciler) Tick(now time.Duration) {
 	}
 	p := r.peers.ByID[r.source]
 	r.source = 0
+	r.state.ExpectNothing() // the plan may come to nothing
 	behind := r.behind
 	r.behind = false
 	if p == nil || !r.usable(p, now) {
@@ -349,6 +350,7 @@ func (r *Reconciler) lagging(p *peers.Peer, now time.Duration) (long bool) {
 func (r *Reconciler) plan(p *peers.Peer, now time.Duration) {
 	if r.source == 0 && r.pull == nil && now >= r.notBefore && r.backoff.allows(p.ID, now) {
 		r.source, r.due = p.ID, now+r.randomUpTo(jitter)
+		r.state.AwaitTransfer()
 	}
 }
 
@@ -356,6 +358,7 @@ func (r *Reconciler) begin(from *peers.Peer, done func(error), now time.Duration
 	clear(r.unequal)
 	r.source = 0
 	r.DropPull()
+	r.state.AwaitTransfer()
 	r.pull = &pull{
 		from: from.ID, name: from.Name, session: r.nextRandom(), began: now, done: done,
 		apart: r.state.Causal && r.state.Synced, fitting: wantKeys,

@@ -1,6 +1,7 @@
 package spread
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/internal/loss"
 )
@@ -62,11 +64,12 @@ func (s *Spreader) missing(origin uint64) (spans []span) {
 	if !some || s.state.Holds(origin, s.state.Seq(origin)+1) {
 		return nil
 	}
-	for _, seq := range slices.Sorted(s.state.Held(origin)) {
-		if seq > next && len(spans) < maxSpans {
-			spans = append(spans, span{origin, next, seq - 1})
+	bySeq := func(a, b state.Span) int { return cmp.Compare(a.First, b.First) }
+	for _, held := range slices.SortedFunc(s.state.Held(origin), bySeq) {
+		if held.First > next && len(spans) < maxSpans {
+			spans = append(spans, span{origin, next, held.First - 1})
 		}
-		next = max(next, seq+1)
+		next = max(next, held.Last+1)
 	}
 	return spans
 }
@@ -124,8 +127,8 @@ func (s *Spreader) Request(from uint64, deps []wire.Dependency) {
 		}
 		g.probe, g.probed = d.Seq, now
 		spans = append(spans, s.missing(d.Origin)...)
-		for seq := range s.state.Held(d.Origin) {
-			last = max(last, seq)
+		for held := range s.state.Held(d.Origin) {
+			last = max(last, held.Last)
 		}
 		if last < d.Seq {
 			spans = append(spans, span{d.Origin, d.Seq + 1 - min(d.Seq-last, probeUpdates), d.Seq})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"iter"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -20,8 +21,6 @@ type held struct {
 	bytes int
 	// origin has the data of each update, by origin and seq. Decoded, a small update would take several times as much.
 	origin map[uint64]map[uint64][]byte
-	// passed means that the vector may have advanced past some held updates, which release must then drop.
-	passed bool
 }
 
 type heldUpdate struct {
@@ -40,12 +39,9 @@ func (u *heldUpdate) detach() {
 	}
 }
 
-// add holds u back. It reports false if that would exceed limit bytes; a peer then retransmits u later.
+// add holds back an update that h does not have. It reports false if that would exceed limit bytes.
 func (h *held) add(u heldUpdate, limit int) bool {
 	waiting := h.origin[u.Origin]
-	if _, ok := waiting[u.Seq]; ok {
-		return true
-	}
 	if h.bytes > 0 && h.bytes+cost(len(u.Data)) > limit {
 		return false
 	}
@@ -88,14 +84,6 @@ func (h *held) remove(origin, seq uint64) {
 	if len(waiting) == 0 {
 		delete(h.origin, origin)
 	}
-}
-
-// count returns the number of held updates.
-func (h *held) count() (n int) {
-	for _, w := range h.origin {
-		n += len(w)
-	}
-	return n
 }
 
 // lookahead is how many updates Receive decodes and prefetches before it applies them.
@@ -149,6 +137,8 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 		for i := range batch {
 			progress = s.deliver(&batch[i], now) || progress
 		}
+		// A piece has many more updates than a batch, so the overflow shrinks however fast they arrive.
+		progress = s.ContinueRelease(now) || progress
 	}
 	clear(s.batch[:used])
 	if r.Bad {
@@ -175,8 +165,7 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 		s.accept(u, p, now)
 		return true
 	case !s.Causal:
-		// Last writer wins, so the update may be applied out of order. The vector advances when the gap is filled. If
-		// the buffer of held updates is full, a peer retransmits the update.
+		// Last writer wins, so the update may be applied out of order. The vector advances when the gap is filled.
 		if s.applyAndCorrect(&u.Record, u.Origin, now) {
 			// If a reconciliation fills the gap, the update never enters the ring, from which the journal is written.
 			s.queueEntry(&u.Record.Change)
@@ -198,9 +187,14 @@ func (s *State) hold(u *heldUpdate, p *progress) bool {
 		s.skip(&u.Decoded)
 		return true
 	}
+	if s.Holds(u.Origin, u.Seq) {
+		return true
+	}
 	if !s.held.add(*u, s.Aside) {
-		s.skip(&u.Decoded) // a transfer may come sooner than its retransmission
-		return false
+		s.skip(&u.Decoded) // its entry may take effect without it
+		if !s.holdInOverflow(&u.Decoded) {
+			return false
+		}
 	}
 	p.lastHeld = max(p.lastHeld, u.Seq)
 	return true
@@ -214,7 +208,7 @@ func (s *State) Gaps(origin uint64) (next uint64, some bool) {
 		return 1, false
 	}
 	covered := max(p.seq, p.expected)
-	return covered + 1, covered+uint64(len(s.held.origin[origin])) != p.lastHeld
+	return covered + 1, covered+uint64(s.countHeld(origin)) != p.lastHeld
 }
 
 // accept applies u, the next update of its origin, advances the vector, and adds u to the ring.
@@ -242,8 +236,25 @@ func (s *State) Covers(deps []wire.Dependency) bool {
 	return true
 }
 
-// release applies the held updates whose dependencies are met.
-func (s *State) release(now time.Duration) {
+// release applies the held updates whose dependencies are met, but only one piece of each origin's overflow. It reports
+// whether it has applied any of the overflow.
+func (s *State) release(now time.Duration) (more bool) {
+	s.releaseBuffer(now)
+	if len(s.overflow.pieces) == 0 {
+		return false
+	}
+	for _, origin := range s.HeldOrigins() {
+		more = s.releaseOverflow(s.progressOf(origin), now) || more
+	}
+	s.releaseBuffer(now)
+	if len(s.overflow.pieces) == 0 {
+		s.correctSkipped(now)
+	}
+	return more
+}
+
+// releaseBuffer is release without the overflow.
+func (s *State) releaseBuffer(now time.Duration) {
 	for again := true; again; {
 		again = false
 		for _, origin := range s.HeldOrigins() {
@@ -254,29 +265,46 @@ func (s *State) release(now time.Duration) {
 			}
 		}
 	}
-	if !s.held.passed {
-		return
-	}
-	s.held.passed = false
-	for _, origin := range s.HeldOrigins() {
-		s.skipHeld(origin, s.Seq(origin))
-	}
 }
 
 // HeldOrigins returns the origins that have held updates. They are sorted, to keep simulations deterministic.
-func (s *State) HeldOrigins() []uint64 { return slices.Sorted(maps.Keys(s.held.origin)) }
+func (s *State) HeldOrigins() []uint64 {
+	origins := slices.AppendSeq(slices.Collect(maps.Keys(s.held.origin)), maps.Keys(s.overflow.pieces))
+	slices.Sort(origins)
+	return slices.Compact(origins)
+}
 
 // Holds reports whether an update is held.
-func (s *State) Holds(origin, seq uint64) bool { return s.held.has(origin, seq) }
+func (s *State) Holds(origin, seq uint64) bool {
+	return s.held.has(origin, seq) || s.overflow.find(origin, seq) != nil
+}
 
-// Held yields the seqs of an origin's held updates, in no order.
-func (s *State) Held(origin uint64) iter.Seq[uint64] { return maps.Keys(s.held.origin[origin]) }
+func (s *State) countHeld(origin uint64) int {
+	return len(s.held.origin[origin]) + s.overflow.count(origin)
+}
+
+// Held yields an origin's held updates, in no order.
+func (s *State) Held(origin uint64) iter.Seq[Span] {
+	return func(yield func(Span) bool) {
+		for seq := range s.held.origin[origin] {
+			if !yield(Span{seq, seq}) {
+				return
+			}
+		}
+		for _, p := range s.overflow.pieces[origin] {
+			if !yield(p.Span) {
+				return
+			}
+		}
+	}
+}
 
 // DropHeld drops an origin's held updates, and returns how many there were.
-func (s *State) DropHeld(origin uint64) (n int) {
+func (s *State) DropHeld(origin uint64) int {
+	n := s.countHeld(origin)
 	for seq := range s.held.origin[origin] {
 		s.held.remove(origin, seq)
-		n++
 	}
+	s.overflow.dropUpTo(origin, math.MaxUint64)
 	return n
 }

@@ -126,6 +126,10 @@ func (s *State) queueVersion(kind byte, v attune.Version) {
 	s.queueRecord(kind, func(b []byte) []byte { return binary.LittleEndian.AppendUint64(b, uint64(v)) })
 }
 
+func (s *State) queueVector(vector []wire.Dependency) {
+	s.queueRecord(recordVector, func(b []byte) []byte { return wire.AppendDeps(b, vector) })
+}
+
 func (s *State) queueEntry(c *attune.Change) {
 	s.queueRecord(recordEntry, func(b []byte) []byte {
 		return wire.AppendEntry(b, &replica.Held{Key: c.Key, Item: c.Item, Mark: MarkOf(c)}, false)

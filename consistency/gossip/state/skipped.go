@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"container/heap"
+	"maps"
 	"slices"
 	"time"
 
@@ -68,8 +69,9 @@ func (s *State) skip(u *wire.Decoded) {
 
 // skipHeld skips an origin's held updates up to a seq.
 func (s *State) skipHeld(origin, upTo uint64) {
+	s.overflow.dropUpTo(origin, upTo) // these were skipped when they arrived
 	var u wire.Decoded
-	for _, seq := range slices.Sorted(s.Held(origin)) {
+	for _, seq := range slices.Sorted(maps.Keys(s.held.origin[origin])) {
 		if seq > upTo {
 			return
 		}
@@ -79,7 +81,8 @@ func (s *State) skipHeld(origin, upTo uint64) {
 	}
 }
 
-// correctSkipped empties the heap when a transfer has ended. The updates that it has not covered will arrive again.
+// correctSkipped makes the corrections of the updates that the vector covers. Of the others it keeps those that will not
+// arrive again.
 func (s *State) correctSkipped(now time.Duration) {
 	updates := s.skipped.updates
 	s.skipped = skipped{}
@@ -87,7 +90,10 @@ func (s *State) correctSkipped(now time.Duration) {
 	slices.SortFunc(updates, func(a, b skippedUpdate) int { return cmp.Compare(b.version, a.version) })
 	var u wire.Decoded
 	for _, kept := range updates {
-		if kept.Seq > s.Seq(kept.Origin) {
+		if p := s.progressOf(kept.Origin); kept.Seq > p.seq {
+			if kept.Seq <= p.expected || s.overflow.find(kept.Origin, kept.Seq) != nil {
+				heap.Push(&s.skipped, kept)
+			}
 			continue
 		}
 		u = wire.Decoded{Update: kept.Update, Deps: u.Deps[:0]}

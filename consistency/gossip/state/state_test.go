@@ -131,8 +131,8 @@ func TestTheRingKeepsNoFrames(t *testing.T) {
 			}
 		}
 		s.Receive(frameOf(madeBy(77, 102, "k102", "v"), madeBy(77, 103, "k103", "v")))
-		if s.Seq(77) != 103 || s.held.count() != 0 {
-			t.Fatalf("at %d, %d held back", s.Seq(77), s.held.count())
+		if s.Seq(77) != 103 || s.Stats().Held != 0 {
+			t.Fatalf("at %d, %d held back", s.Seq(77), s.Stats().Held)
 		}
 		seq := uint64(0)
 		for pos := s.Ring.first; pos < s.Ring.Next(); pos++ {
@@ -199,7 +199,7 @@ func TestATransferIsOnDisk(t *testing.T) {
 		c.Stamp(hlc.VersionAt(wall) + 90)
 		transfer := &Transfer{Vector: []wire.Dependency{{Origin: 77, Seq: 90}}, Horizon: hlc.VersionAt(wall - 1000)}
 		if causal {
-			s.Install(transfer, slices.Values([]attune.Change{c}), nil, 0)
+			s.Install(transfer, slices.Values([]attune.Change{c}), Between{}, 0)
 		} else {
 			s.Merge(&c, 0)
 			s.Adopt(transfer, 0)
@@ -328,7 +328,7 @@ func TestALargeTransferReachesTheJournalThroughTheTemporaryFile(t *testing.T) {
 		changes = append(changes, c)
 	}
 	s.Receive(frameOf(madeBy(77, 1, "before", "x")))
-	s.Install(&Transfer{Vector: []wire.Dependency{{Origin: 77, Seq: 90}}}, slices.Values(changes), nil, 0)
+	s.Install(&Transfer{Vector: []wire.Dependency{{Origin: 77, Seq: 90}}}, slices.Values(changes), Between{}, 0)
 	s.Receive(frameOf(madeBy(77, 91, "after", "x")))
 	if waiting := len(s.backlog.records.Tail); waiting > spillBacklog {
 		t.Errorf("%d bytes wait in memory", waiting)

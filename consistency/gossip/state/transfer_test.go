@@ -23,8 +23,8 @@ func TestInstallRevivesNothing(t *testing.T) {
 	touch := here.lacksOf(owner)[1]
 	here.Receive(frameOf(touch))
 	between, _ := here.Between(transfer)
-	if len(between) != 1 {
-		t.Fatalf("%d updates are held back, want the touch", len(between))
+	if between.Count != 1 {
+		t.Fatalf("%d updates are held back, want the touch", between.Count)
 	}
 
 	missed.Key = here.key("other")

@@ -33,9 +33,6 @@ func (s *State) progressOf(origin uint64) *progress {
 
 // advance records that all updates of p's origin up to seq are applied here.
 func (s *State) advance(p *progress, seq uint64, now time.Duration) {
-	if s.held.bytes > 0 && (seq != p.seq+1 || s.held.has(p.origin, seq)) {
-		s.held.passed = true
-	}
 	p.seq, p.moved = seq, now
 	p.fresh = p.origin != s.ID
 	if !s.Durable() {

@@ -80,8 +80,9 @@ type MemberStatus struct {
 	// WasVoter means that a joint change is in progress, and that the member was a voter before it.
 	WasVoter bool
 	// Known only on the leader.
-	Match  uint64
-	Active bool
+	Match     uint64
+	Active    bool
+	FarBehind bool // it is an active voter, and lacks entries that were applied here seconds ago
 }
 
 // Status returns this member's status.
@@ -115,6 +116,8 @@ func (c *Core) Status() *Status {
 		m := MemberStatus{Name: name, ID: id, Voter: c.conf.voter(id), WasVoter: slices.Contains(c.conf.GetVotersOutgoing(), id)}
 		if pr, ok := progress[id]; ok {
 			m.Match, m.Active = pr.Match, c.active(id, pr)
+			probed := pr.Match > 0 || pr.State == tracker.StateSnapshot // a new leader does not know yet what it has
+			m.FarBehind = c.isLeader() && m.Voter && m.Active && probed && pr.Match < c.retention.old
 		}
 		st.Members = append(st.Members, m)
 	}
