@@ -204,6 +204,8 @@ func (s *State) readHead(in *disk.StateReader) ([]wire.Dependency, error) {
 
 // Load restores a new State from its journal. From then on, changes wait for the journal.
 func (s *State) Load(ctx context.Context, j *journal.Journal) error {
+	s.loading = true
+	defer func() { s.loading = false }()
 	s.Replica.Values.BeginReplay()
 	defer s.Replica.Values.EndReplay()
 	err := j.LoadState(func(_ uint64, in *disk.StateReader) error {
