@@ -115,7 +115,8 @@ func (v *View) Knows(name string) bool {
 // Forget removes a member that does not run. v is the result of the last update, and the next one must not list the
 // member. The size does not fall below expect by that.
 func (r *Roster) Forget(name string, v *View) {
-	if r.forgotten[name] || !v.Knows(name) {
+	mayBeMember := v.Knows(name) || v.Nameless > 0 // a peer has known the name
+	if r.forgotten[name] || !mayBeMember {
 		return
 	}
 	if !r.left[name] { // otherwise the size leaves it out already

@@ -13,8 +13,6 @@ const (
 	// stopKeptFor is how long a stop is remembered beyond tombstone-max-age, unless a map of shards lists the member.
 	// Membership gossip has forgotten it by then.
 	stopKeptFor = 25 * time.Hour
-	// stopAskedFor is how long stronger reads count a stopped member: as long as membership gossip lists a failed one.
-	stopAskedFor = 24 * time.Hour
 )
 
 // Stop is a member that has left in order, and has kept its data. Stops are not saved: a member that starts alone cannot
@@ -23,11 +21,6 @@ type Stop struct {
 	ID    uint64
 	Name  string
 	Since time.Duration // by the monotonic clock of this member
-}
-
-// RecentStops returns the stopped members that stronger reads count. now is by the clock of [Stop.Since].
-func (v *View) RecentStops(now time.Duration) []Stop {
-	return slices.DeleteFunc(slices.Clone(v.Stopped), func(s Stop) bool { return now-s.Since >= stopAskedFor })
 }
 
 // AddStop receives a stop that was announced or repeated, and reports whether it is new.

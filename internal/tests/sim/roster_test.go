@@ -89,56 +89,33 @@ func TestSimStrongerReadAwaitsNoMemberThatHasLeft(t *testing.T) {
 	})
 }
 
-var lacksN2 = fmt.Sprintf("SERVER_ERROR %v: \"n2\" is missing\r\n", failure.TooFewReplicas)
-
-func TestSimStrongerReadAsksStoppedMembers(t *testing.T) {
-	for name, s := range map[string]shape{
-		"two machines": recipe(twoMachinesRecipe),
-		"shards":       {level: causal, controllers: 3, shards: 2, durable: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, s, func(w *world) {
-				read := "mg " + w.fill(w.n(1), "k", 1, "old")[0] + " v Pread=linearizable\r\n"
-				w.terminate(w.n(2))
-				for range 500 {
-					w.say(w.n(1), read, "VA 3\r\nold\r\n")
-					time.Sleep(10 * time.Millisecond)
-				}
-				w.must(w.awaitExit(w.n(2)))
-
-				w.partition(w.n(2))
-				w.start(w.n(2))
-				w.await("all are ready", w.allReady)
-				w.fill(w.n(2), "k", 1, "new")
-				w.say(w.n(1), read, lacksN2)
-
-				time.Sleep(2 * time.Second)
-				w.must(w.stop(w.n(2)))
-				w.heal()
-				w.say(w.n(1), read, lacksN2)
-
-				w.start(w.n(2))
-				w.awaitHealthy()
-				w.say(w.n(1), read, "VA 3\r\nnew\r\n")
-			})
-		})
-	}
+func TestSimLastOfTwoForgetsItsPeer(t *testing.T) {
+	simulate(t, recipe(twoMachinesRecipe), func(w *world) {
+		w.kill(w.n(2))
+		time.Sleep(time.Minute)
+		w.say(w.n(1), strongMiss, fmt.Sprintf("SERVER_ERROR %v\r\n", failure.TooFewReplicas))
+		w.forget(w.n(1), "n2", `"at":["n1"]`)
+		w.say(w.n(1), strongMiss, "EN\r\n")
+	})
 }
 
-func TestSimLastOfTwoForgetsItsPeer(t *testing.T) {
-	for name, end := range map[string]func(w *world){
-		"stopped": func(w *world) { w.must(w.stop(w.n(2))) },
-		"killed":  func(w *world) { w.kill(w.n(2)) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, recipe(twoMachinesRecipe), func(w *world) {
-				end(w)
-				w.partition(w.n(2))
-				time.Sleep(time.Minute)
-				w.say(w.n(1), strongMiss, lacksN2)
-				w.forget(w.n(1), "n2", `"at":["n1"]`)
-				w.say(w.n(1), strongMiss, "EN\r\n")
-			})
-		})
-	}
+// The machine of a controller that has stopped in order is silent, as in a reboot.
+func TestSimStrongerReadsGoOnDuringAReboot(t *testing.T) {
+	simulate(t, durableTrio, func(w *world) {
+		w.must(w.stop(w.n(3)))
+		w.partition(w.n(3))
+		time.Sleep(time.Minute)
+		w.say(w.n(1), strongMiss, "EN\r\n")
+	})
+}
+
+func TestSimMemberIsForgottenWhereItsNameIsUnknown(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 3}, func(w *world) {
+		w.kill(w.n(3))
+		time.Sleep(time.Minute)
+		w.restart(w.n(1))
+		w.await("both are ready", w.allReady)
+		w.forget(w.n(1), "n3", `"at":["n1","n2"]`)
+		w.say(w.n(1), strongMiss, "EN\r\n")
+	})
 }
