@@ -165,6 +165,11 @@ func (s *settings) declare() {
 	if s.from["consistency"] != "default" {
 		declared.LevelFrom = s.source("consistency")
 	}
+	for _, key := range inMap {
+		if from := s.from[key]; from == "--"+key || from == envName(key) {
+			declared.Overrides = append(declared.Overrides, from)
+		}
+	}
 	s.Declared = &declared
 }
 

@@ -214,3 +214,6 @@ func (m *Map) AdmitsTags(noTags bool) error {
 	}
 	return nil
 }
+
+// HadLevel reports whether the keyspace "" has ever had a level.
+func (m *Map) HadLevel(level string) bool { return m.had(level) }

@@ -20,6 +20,8 @@ type Declaration struct {
 	Shards        int
 	Keyspaces     keyspace.Table
 	ClientHashing *clienthash.Hashing
+	// Overrides names the flags and variables that have set any of these, whatever a file says.
+	Overrides []string
 }
 
 // Declaration returns the newest settings for a new cluster, which a reload may have read since the start.
@@ -44,13 +46,15 @@ func (d Declaration) Table() keyspace.Table {
 }
 
 // Difference explains how d differs from the complete table of a cluster, or contradicts itself, and which holds. lines
-// are the settings that end the difference. Both are empty if there is none.
-func (d Declaration) Difference(cluster keyspace.Table) (text string, lines []string) {
+// are the settings that end the difference. Both are empty if there is none. hasMap tells whether the cluster has a map of shards.
+func (d Declaration) Difference(cluster keyspace.Table, hasMap bool) (text string, lines []string) {
 	const advice = `To keep that, write the following lines; to change it, see "Changing the level" in docs/levels.md`
 	declared, served := d.Table(), cluster.Find("").Level
 	switch overridden := d.LevelFrom != "" && d.Level.String() != served; {
 	case overridden && declared.Find("").Level == served:
 		text = fmt.Sprintf(`%s says %v, but the setting keyspaces gives "" the level %s, which holds. %s`, d.LevelFrom, d.Level, served, advice)
+	case overridden && !hasMap:
+		text = fmt.Sprintf("%s says %v, but this controller serves %s, with which it has started. %s", d.LevelFrom, d.Level, served, advice)
 	case overridden:
 		text = fmt.Sprintf("%s says %v, but the cluster has the level %s, which holds. %s", d.LevelFrom, d.Level, served, advice)
 	case declared.Find("").Level != served:
@@ -61,11 +65,14 @@ func (d Declaration) Difference(cluster keyspace.Table) (text string, lines []st
 	default:
 		return "", nil
 	}
-	return text, d.linesFor(cluster)
+	if len(d.Overrides) > 0 {
+		text += ". A file does not override " + strings.Join(d.Overrides, " and ") + ": change that alike for the next start"
+	}
+	return text, d.linesFor(cluster, hasMap)
 }
 
 // linesFor returns the lines of a configuration file that make d describe a cluster.
-func (d Declaration) linesFor(cluster keyspace.Table) (lines []string) {
+func (d Declaration) linesFor(cluster keyspace.Table, hasMap bool) (lines []string) {
 	write := func(key string, value any) { lines = append(lines, strings.TrimSpace(fmt.Sprint(key, " = ", value))) }
 	rest := cluster.Find("")
 	right := Declaration{Shards: rest.Shards}
@@ -81,8 +88,10 @@ func (d Declaration) linesFor(cluster keyspace.Table) (lines []string) {
 	if d.ClientHashing.String() != right.ClientHashing.String() {
 		write("client-hashing", right.ClientHashing.String())
 	}
-	// A cluster without a map of shards cannot have the setting keyspaces, so it stays empty unless it is needed.
-	if right.Table().String() != cluster.String() {
+	// Controllers found a cluster together only if all of their files give it a map, or none. The line that attune keyspace
+	// prints gives it one.
+	losesMap := hasMap && right.Shards == 1
+	if losesMap || right.Table().String() != cluster.String() {
 		right.Keyspaces = cluster
 	}
 	if d.Keyspaces.String() != right.Keyspaces.String() {

@@ -53,11 +53,14 @@ func TestAdvisedLinesEndEveryDifference(t *testing.T) {
 		for _, file := range files {
 			levelIsTrue := file.LevelFrom == "" || file.Level.String() == cluster.Find("").Level
 			agree := levelIsTrue && file.Table().String() == cluster.String()
-			text, lines := file.Difference(cluster)
+			text, lines := file.Difference(cluster, true)
 			if (text == "") != agree {
 				t.Fatalf("%+v in the cluster %v: %q", file, cluster, text)
 			}
-			if text, _ := edited(t, file, lines...).Difference(cluster); text != "" {
+			if now := edited(t, file, lines...); !agree && now.Shards == 1 && now.Keyspaces == nil {
+				t.Fatalf("with %q, a new cluster has no map", lines)
+			}
+			if text, _ := edited(t, file, lines...).Difference(cluster, true); text != "" {
 				t.Fatalf("%+v in the cluster %v, after %q: %s", file, cluster, lines, text)
 			}
 		}

@@ -26,8 +26,14 @@ func (c *Config) bindings() (all []binding) {
 	return all
 }
 
-// CheckBindings returns why a controller with valid settings could not listen even if its ports were free, or nil.
+// CheckBindings returns why a controller with valid settings could not listen even if its ports were free, or could not
+// dial an address of join. Otherwise it returns nil.
 func (c *Config) CheckBindings() error {
+	for _, addr := range c.Join {
+		if err := (binding{addr: addr}).check(); err != nil {
+			return invalid("join", "%s: %v", addr, err)
+		}
+	}
 	all := c.bindings()
 	for i, b := range all {
 		if err := b.check(); err != nil {

@@ -2,6 +2,7 @@ package sharding
 
 import (
 	"cmp"
+	"fmt"
 
 	"go.uber.org/zap"
 
@@ -26,6 +27,16 @@ func termsOf(m *placement.Map) *terms { return &terms{m.Spaces.Table(), m.Replic
 func (t *terms) check(c *config.Config) error {
 	tags := placement.Map{NoTags: t.NoTags}
 	return cmp.Or(tags.AdmitsTags(c.NoHashTags), c.CheckKeyspaces(t.Keyspaces, t.Replicas))
+}
+
+// checkNewcomer refuses a new member that asks for a stronger level, unless the cluster has had that. Otherwise one founder
+// with a wrong file could weaken the level of all.
+func checkNewcomer(m *placement.Map, c *config.Config) error {
+	wanted, served := config.LevelOf(&placement.Space{Keyspace: *c.Table().Find("")}), config.LevelOf(m.Spaces.Of(nil))
+	if wanted >= served || m.HadLevel(wanted.String()) {
+		return nil
+	}
+	return fmt.Errorf("the level of the cluster is %v: set consistency to that; attune keyspace set '' level=%v then changes it, and keeps the items", served, wanted)
 }
 
 // saveTerms copies the terms of the map in use to the layout, if they have changed since the map was, which may be nil.

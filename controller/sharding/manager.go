@@ -249,6 +249,9 @@ func (mgr *Manager) accept(m *placement.Map, current bool) bool {
 		return returns && m.Epoch >= last
 	}
 	mgr.checked, mgr.refused = true, termsOf(m).check(mgr.env.InUse())
+	if mgr.refused == nil && !returns {
+		mgr.refused = checkNewcomer(m, mgr.env.InUse())
+	}
 	if mgr.refused != nil {
 		if !returns {
 			_ = mgr.meta.Leaver.LeaveForGood() // otherwise this controller counts as missing until it is replaced

@@ -40,7 +40,7 @@ func (s *Scope) Add(prefix string) error {
 // that, so it is no error. The text has no prefix, as that may come from a file of passwords.
 func (s Scope) Mistake() string {
 	for _, prefix := range s {
-		if i := strings.IndexAny(prefix, "&;|+=?%^$\\[(<{`"); i >= 0 {
+		if i := strings.IndexAny(prefix, "&;|+=?%^$\\[(<`"); i >= 0 {
 			return fmt.Sprintf("%s is taken literally, with its %c: if keys do not begin like that, repeat the option for each plain prefix", Option, prefix[i])
 		}
 	}

@@ -89,7 +89,7 @@ func (s *judgement) diagnoseUnseen() {
 	}
 	s.Degraded.Problems = append(s.Degraded.Problems, fmt.Sprintf("%d of %d members %s missing", unseen, s.members(), plural(unseen, "is", "are")))
 	s.advise("When all members are back", "member-down",
-		"Start the controllers that are not listed, or repair the network to them. If they were removed, lower expect.")
+		"Start the controllers that are not listed, or repair the network to them. If they were removed, restart the others with a lower expect.")
 }
 
 // members returns the size of the cluster.
@@ -107,7 +107,7 @@ func (s *judgement) diagnoseReplicas() {
 	d := &s.Degraded
 	if s.Own.Raft == nil {
 		s.noteServed("All keys are served. Writes that only an absent controller has are missing until it is back with its data.")
-		d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and lower expect.")
+		d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and restart the others with a lower expect.")
 		return
 	}
 	voters, live := s.Own.Raft.Voters, 0

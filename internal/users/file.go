@@ -163,7 +163,7 @@ func cutOptions(secret string) (password string, options []string) {
 		if i == 0 || !unicode.IsSpace(r) {
 			continue
 		}
-		rest := words(secret[i:])
+		rest := splitJoined(words(secret[i:]))
 		if len(rest) > 0 && isOption(rest[0]) {
 			return secret[:i], rest
 		}

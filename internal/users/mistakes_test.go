@@ -25,6 +25,7 @@ func TestFilesAsPeopleWriteThem(t *testing.T) {
 		{"ann:secret read-only", "secret", "true []", false},
 		{"ann:secret\t prefix=a:  read-only # reports", "secret", "true [a:]", false},
 		{"ann:two words prefix=a:", "two words", "false [a:]", true},
+		{"ann:secret read-only&prefix=a:", "secret", "true [a:]", false},
 		{"ann:secret readonly", "secret readonly", "false []", true},
 		{"ann:secret # reports", "secret # reports", "false []", true},
 		{"ann:secret ", "secret ", "false []", true},

@@ -86,6 +86,17 @@ func (w *world) changeLevel(level consistency.Level) {
 	}
 }
 
+func TestSimNewcomerRefusesAWeakerCluster(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 3, shards: 2}, func(w *world) {
+		w.tune = func(c *controller.Config) { c.Level = linearizable }
+		newcomer := w.addMachine()
+		w.start(newcomer)
+		if err := w.awaitExit(newcomer); !strings.Contains(fmt.Sprint(err), "the level of the cluster is eventual") {
+			w.t.Errorf("it has ended with %v", err)
+		}
+	})
+}
+
 func TestSimCheckKnowsTheKeyspacesOfTheDataDirectory(t *testing.T) {
 	simulate(t, shape{level: eventual, controllers: 3, shards: 2, durable: true}, func(w *world) {
 		w.must(w.setKeyspace(w.n(1), "big:", "max-item-size=1MiB"))
