@@ -166,7 +166,7 @@ func (s *State) deliver(u *heldUpdate, now time.Duration) bool {
 		return true
 	case !s.Causal:
 		// Last writer wins, so the update may be applied out of order. The vector advances when the gap is filled.
-		if s.applyAndCorrect(&u.Record, u.Origin, now) {
+		if s.applyAndCorrect(&u.Record, now) {
 			// If a reconciliation fills the gap, the update never enters the ring, from which the journal is written.
 			s.queueEntry(&u.Record.Change)
 		}
@@ -213,7 +213,7 @@ func (s *State) Gaps(origin uint64) (next uint64, some bool) {
 
 // accept applies u, the next update of its origin, advances the vector, and adds u to the ring.
 func (s *State) accept(u *heldUpdate, p *progress, now time.Duration) {
-	s.applyAndCorrect(&u.Record, u.Origin, now)
+	s.applyAndCorrect(&u.Record, now)
 	s.held.remove(u.Origin, u.Seq)
 	s.advance(p, u.Seq, now)
 	if len(u.Data) >= ringOwn {

@@ -110,21 +110,6 @@ func TestSetWaitsUntilItIsRepeatedOrReplaced(t *testing.T) {
 	}
 }
 
-// Another controller cannot vouch that no delete has followed the set.
-func TestOnlyItsOriginEndsTheWaitOfASet(t *testing.T) {
-	ms := newMembers(t, false)
-	owner := ms[0]
-	h := ms[1].do(attune.Set, "k", 1).Key.Hash
-	owner.do(attune.Add, "k", 2)
-	owner.receiveFrom(ms[1])
-	for _, origin := range []uint64{ms[1].ID + 1, ms[1].ID} {
-		owner.RepeatSetOf(origin, h, 0)
-		if waits := owner.SetWaits(h); waits == (origin == ms[1].ID) {
-			t.Errorf("after a command of member %d, the set waits: %v", origin, waits)
-		}
-	}
-}
-
 // The note of an owner of release 0.6.0 is void once the entry has another version than its touch.
 func TestRevocationByEvictionKeepsTheVersionAndStopsTouches(t *testing.T) {
 	ms := newMembers(t, false)

@@ -99,6 +99,6 @@ func (s *State) correctSkipped(now time.Duration) {
 		u = wire.Decoded{Update: kept.Update, Deps: u.Deps[:0]}
 		r := wire.NewReader(kept.Data)
 		r.Data(&u) // Receive has decoded it before
-		s.correct(s.changeOf(&u.Record), u.Origin, now)
+		s.correct(s.changeOf(&u.Record), now)
 	}
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"sync"
 	"testing"
@@ -159,24 +160,40 @@ func TestSimCorrectionRestoresASharedRecord(t *testing.T) {
 	})
 }
 
-// The owner cannot know whether n3 has deleted the key after the set, and the next command cannot wait until it does.
-func TestSimCorrectionKeepsTheOrderWhileAPeerHangs(t *testing.T) {
+// n1 sets a key, n3 deletes it and falls silent, and the owner grants a lock before it has either write. The next
+// command of n1 cannot wait for n3, but is no reason to issue the set again.
+func TestSimCorrectionKeepsALockWhileItsDeleteIsLate(t *testing.T) {
 	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
-		w.net.SetQuality(20*time.Millisecond, 0)
-		w.freeze(w.n(3))
-		lists := keys("list", 60)
-		w.doAll(w.n(1), history.Set, lists, "a")
-		var added map[string]history.Outcome
-		var rival sync.WaitGroup
-		rival.Go(func() { added = w.doAll(w.n(2), history.Add, lists, "x") })
-		w.doAll(w.n(1), history.Append, lists, "b")
-		rival.Wait()
-		raced := having(history.Stored, added)
-		if len(raced) == 0 {
-			w.t.Fatal("no add has missed its set")
+		const distance = 20 * time.Millisecond
+		w.net.SetDistance(func(from, to netip.Addr) time.Duration {
+			if from == w.n(1).ip && to == w.n(2).ip {
+				return distance
+			}
+			return 0
+		})
+		locks := keys("lock", 60)
+		w.doAll(w.n(1), history.Set, locks, "old")
+		time.Sleep(3 * time.Millisecond)
+		w.partition(w.n(3))
+		w.doAll(w.n(3), history.Delete, locks, "")
+		time.Sleep(3 * time.Millisecond)
+		var clients sync.WaitGroup
+		clients.Go(func() { w.doAll(w.n(2), history.Add, locks, "held") })
+		time.Sleep(distance / 4)
+		held := having(history.Hit, w.doAll(w.n(2), history.Get, locks, ""))
+		time.Sleep(2 * distance)
+		kinds := []history.Kind{history.Touch, history.Gat, history.CAS, history.Incr, history.Add}
+		for i, key := range held {
+			op := history.Op{Kind: kinds[i%len(kinds)], Key: key, Value: "1", Compare: 12345, TTL: 900}
+			clients.Go(func() { w.do(w.n(1), op) })
 		}
+		time.Sleep(850 * time.Millisecond)
 		w.heal()
+		clients.Wait()
+		if len(held) < len(kinds) {
+			w.t.Fatalf("only %d adds have missed their set", len(held))
+		}
 		time.Sleep(settling)
-		w.must(w.have(raced, "ab"))
+		w.must(w.have(held, "held"))
 	})
 }
