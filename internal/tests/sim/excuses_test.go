@@ -60,6 +60,17 @@ func (s *story) inEpisode(from, to int64) bool {
 	return slices.ContainsFunc(s.past, func(w window) bool { return w.overlaps(from, to) })
 }
 
+// doneBy is [history.Rules.DoneBy]. A controller that is frozen may read a command as late as the end of the episode.
+func (s *story) doneBy(e history.Event) int64 {
+	read := e.Call
+	for _, episode := range s.past {
+		if episode.contains(e.Call) {
+			read = max(read, episode.to)
+		}
+	}
+	return read + int64(lateAfter)
+}
+
 // split is world.partition, and notes from when on the two sides execute no commands for each other.
 func (s *story) split(side ...*machine) {
 	s.partition(side...)
@@ -180,8 +191,9 @@ func (s *story) amend(t *history.Trial) {
 	switch {
 	case t.Workload.Name == history.Bursts.Name:
 		missed := slices.DeleteFunc(slices.Clone(t.History), func(e history.Event) bool { return !s.mayMissLocked(e) })
-		t.Connected = func(from, to int64) bool {
-			return !s.inEpisode(from, to) && !slices.ContainsFunc(missed, func(e history.Event) bool { return window{from, to}.contains(e.Call) })
+		t.Rules.Connected = func(key string, from, to int64) bool {
+			inBurst := func(e history.Event) bool { return e.Op.Key == key && window{from, to}.contains(e.Call) }
+			return !s.inEpisode(from, to) && !slices.ContainsFunc(missed, inBurst)
 		}
 	case t.Workload.Name == history.Expiring.Name && history.Leaderless(t.Level):
 		t.Expiry.Excused = s.mayBeAbsent
@@ -189,6 +201,8 @@ func (s *story) amend(t *history.Trial) {
 		commands := s.commands()
 		t.Expiry.Excused = func(write, e history.Event) bool { return s.mayOutlive(write, e, commands) }
 	case history.Leaderless(t.Level):
+		t.Rules.Connected = func(_ string, from, to int64) bool { return !s.inEpisode(from, to) }
+		t.Rules.DoneBy = s.doneBy
 		t.History = withoutAbsence(t.History, s.mayMissLocked)
 	}
 	t.History = append(t.History, evictions...)

@@ -193,3 +193,49 @@ func TestSimExcuseOfAlarms(t *testing.T) {
 		s.excuses("backend", due(loss.Backend, "", 0))
 	})
 }
+
+func TestSimExcuseOfAStopNeedsItsReport(t *testing.T) {
+	for name, cutOff := range map[string]time.Duration{"connected": 0, "just cut off": time.Millisecond, "long cut off": 15 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			judgedTrio(t, func(s *story, _ witness) {
+				s.disturbed = true
+				loses := cutOff > 0
+				if loses {
+					s.split(s.n(3))
+					time.Sleep(cutOff)
+				}
+				set := s.execute(s.n(3), history.Set, "k")
+				s.stopInOrder(s.n(3))
+				s.excuseEpisode()
+				if (len(s.risks) > 0) != loses || s.mayLose(set) != loses {
+					s.t.Errorf("%d risks, and the set is excused: %v", len(s.risks), s.mayLose(set))
+				}
+			})
+		})
+	}
+}
+
+func TestSimExcuseOfAMissSkipsOnlyItsBurst(t *testing.T) {
+	judgedTrio(t, func(s *story, _ witness) {
+		touch := s.execute(s.n(1), history.Touch, "missed")
+		s.judge.mu.Lock()
+		s.judge.misses["missed"] = []time.Time{s.load.recorders[0].Time(touch.Call)}
+		s.judge.mu.Unlock()
+		trial := history.Trial{Level: "eventual", Workload: history.Bursts, History: history.History{touch}}
+		s.amend(&trial)
+		for key, want := range map[string]bool{"missed": false, "other": true} {
+			if checked := trial.Rules.Connected(key, touch.Call, touch.Return); checked != want {
+				s.t.Errorf("the order of %q is checked: %v", key, checked)
+			}
+		}
+	})
+}
+
+func TestSimExcuseOfAnUnknownWriteEndsWithItsEpisode(t *testing.T) {
+	s := story{past: []window{{10, 20}, {40, 50}}}
+	for call, read := range map[int64]int64{15: 20, 21: 21} {
+		if got, want := s.doneBy(history.Event{Call: call}), read+int64(lateAfter); got != want {
+			t.Errorf("a write of time %d is done by %d, want %d", call, got, want)
+		}
+	}
+}

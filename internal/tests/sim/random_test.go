@@ -515,17 +515,21 @@ func (s *story) cutOneWay(m *machine) {
 	}
 }
 
-// mayEnd reports whether a controller may end without a handover, and notes what that may cost. The
-// story never destroys the last copy of an item, or a quorum: then any loss would be correct.
+// dispensable reports whether a controller may end without a handover. The story never destroys the last copy of an
+// item, or a quorum: then any loss would be correct.
+func (s *story) dispensable(m *machine) bool {
+	return s.durable || (!s.memoryLost && !s.mayHaveLastCopy(m))
+}
+
+// mayEnd is dispensable before a kill, and notes what that may cost.
 func (s *story) mayEnd(m *machine) bool {
-	if s.durable {
-		return true
-	}
-	if s.memoryLost || s.mayHaveLastCopy(m) {
+	if !s.dispensable(m) {
 		return false
 	}
-	s.memoryLost = true
-	s.crashed = s.load.now()
+	if !s.durable {
+		s.memoryLost = true
+		s.crashed = s.load.now()
+	}
 	return true
 }
 
@@ -540,10 +544,11 @@ func (s *story) mayHaveLastCopy(m *machine) bool {
 	return s.divided && copies < 2
 }
 
-// stopInOrder sends SIGTERM. In a healthy cluster that must lose nothing, with any number of replicas.
+// stopInOrder sends SIGTERM. In a healthy cluster that must lose nothing, with any number of replicas. After a fault
+// it counts as a crash if the controller says that writes may be lost.
 func (s *story) stopInOrder(m *machine) {
 	healthy := !s.disturbed
-	if m.disk.hangs.Load() || (!healthy && !s.mayEnd(m)) { // no process ends while it waits for its disk
+	if m.disk.hangs.Load() || (!healthy && !s.dispensable(m)) { // no process ends while it waits for its disk
 		return
 	}
 	s.memoryLost = true
@@ -559,7 +564,15 @@ func (s *story) stopInOrder(m *machine) {
 	}
 	if err := s.awaitExit(m); healthy {
 		s.must(err)
+	} else if !s.durable && s.stopReportedLoss(began) {
+		s.crashed = s.load.clock(began)
 	}
+}
+
+func (s *story) stopReportedLoss(since time.Time) bool {
+	logged := func(message string) bool { return !s.journal.last(message).Before(since) }
+	return logged("the handover has failed") ||
+		logged("stopping before a peer has acknowledged all writes of this controller: some may be lost")
 }
 
 // handoverStall is how long the faults of servers may hold up the handover of a last replica.

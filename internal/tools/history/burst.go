@@ -9,14 +9,17 @@ import (
 
 // SomeOrder checks a history of [Bursts]. It returns an error unless each key has, in s, a state that some order of its
 // burst gives on one memcached, where the commands of each connection keep their order. Responses are not checked. It
-// skips keys with a command of unknown outcome, and those for whose period connected returns false.
-func SomeOrder(h History, s Survey, r Rules, connected func(from, to int64) bool) error {
+// skips keys with a command of unknown outcome, and those for whose period [Rules.Connected] does not hold.
+func SomeOrder(h History, s Survey, r Rules) error {
 	return eachBurst(h, s, func(b *keyBurst, final Outcome) error {
 		unknown := slices.ContainsFunc(b.all, func(e Event) bool { return e.Out.Status == Unknown && !e.Op.evicts() })
-		if unknown || len(b.commands) == 0 || !connected(b.period()) {
+		if unknown || len(b.commands) == 0 {
 			return nil
 		}
-		_, end := b.period()
+		start, end := b.period()
+		if !r.connected(b.commands[0].Op.Key, start, end) {
+			return nil
+		}
 		evictions := b.all.evictions()
 		if final.Status == Miss && (r.Lossy || b.mayEndEvicted(evictions)) {
 			return nil

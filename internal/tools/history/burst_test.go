@@ -56,7 +56,7 @@ func TestChecksOfBursts(t *testing.T) {
 			final.Status = Miss
 		}
 		s := Survey{Nodes: map[string]map[string]Outcome{"n1": {"k": final}}}
-		if err := SomeOrder(c.h, s, Rules{}, func(_, _ int64) bool { return true }); (err == nil) != c.ordered {
+		if err := SomeOrder(c.h, s, Rules{Connected: alwaysConnected}); (err == nil) != c.ordered {
 			t.Errorf("%s: SomeOrder: %v", name, err)
 		}
 		if err := NotRevived(c.h, s, Rules{}); (err != nil) != c.revived {

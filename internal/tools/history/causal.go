@@ -27,6 +27,10 @@ type Rules struct {
 	// were acknowledged that much earlier, on any controller. If it is 0, Converged skips this check, and
 	// the others assume [DefaultSkew].
 	Skew time.Duration
+	// Connected reports whether no fault and no change of members has concerned a key in a period; nil means never.
+	Connected func(key string, from, to int64) bool
+	// DoneBy returns the time after which a write of unknown outcome is not executed any more; nil means Forever.
+	DoneBy func(e Event) int64
 }
 
 // Causal returns an error unless h is causally consistent and convergent: every command returns

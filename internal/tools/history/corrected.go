@@ -30,7 +30,26 @@ func (w *graph) precedes(i, j int) bool {
 	if w.version[i] != 0 && w.version[j] != 0 {
 		return w.version[i] < w.version[j]
 	}
-	return w.knownTo(j)(i) || w.h[i].Return < w.h[j].Call-w.skew()
+	return w.knownTo(j)(i) || w.doneBy(i) < w.h[j].Call-w.skew()
+}
+
+// doneBy returns the time after which write i is not executed any more, or Forever.
+func (w *graph) doneBy(i int) int64 {
+	if w.h[i].Out.Status == Unknown && w.rules.DoneBy != nil {
+		return w.rules.DoneBy(w.h[i])
+	}
+	return w.h[i].Return
+}
+
+// arrivedBefore reports whether write i has had the time to reach the owner that executed write c. The bound is far
+// above [ReplicationDelay]: it is how long owners themselves wait for the updates of a slow peer.
+func (w *graph) arrivedBefore(i, c int) bool {
+	old := w.doneBy(i) < w.h[c].Call-int64(CorrectionDelay)-w.skew()
+	return old && w.rules.connected(w.h[i].Op.Key, w.h[i].Call, w.doneBy(c))
+}
+
+func (r Rules) connected(key string, from, to int64) bool {
+	return r.Connected != nil && r.Connected(key, from, to)
 }
 
 // mayBeMissed reports whether event i is a set or delete that a conditional write, called by a time, may have missed.
@@ -43,7 +62,10 @@ func (w *graph) mayBeMissed(i int, until int64) bool {
 	return slices.ContainsFunc(log.conditional, func(c int) bool {
 		// A delete never removes an item that was added after it, unless a repeated set has replaced that.
 		stays := w.h[c].Op.Kind == Add && !log.hasSets
-		return w.h[c].Call <= until && !stays && !w.precedes(c, i) && !w.dependsOn(c, i)
+		if w.h[c].Call > until || stays {
+			return false
+		}
+		return !w.precedes(c, i) && !w.knownTo(c)(i) && !w.arrivedBefore(i, c)
 	})
 }
 

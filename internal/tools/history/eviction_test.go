@@ -40,3 +40,21 @@ func TestEvictionExcusesOnlyItsVersion(t *testing.T) {
 		}
 	}
 }
+
+func TestEvictionExcusesNoEarlierMiss(t *testing.T) {
+	set := Event{Op: Op{Kind: Set, Key: "k", Value: "a;"}, Out: Outcome{Status: Stored, Version: 1}, Return: 1}
+	miss := Event{Op: Op{Key: "k"}, Out: missing, Call: 10, Return: 20}
+	for at, allowed := range map[int64]bool{miss.Return: true, miss.Return + 1: false} {
+		h := History{set, miss, Eviction(1, "k", 1, at)}
+		for check, err := range map[string]error{
+			"Linearizable": Linearizable(h, ""),
+			"Sequential":   Sequential(h, BySession),
+			"Causal":       Causal(h, Rules{}),
+			"Eventual":     Eventual(h, Rules{}),
+		} {
+			if (err == nil) != allowed {
+				t.Errorf("eviction at %d: %s: %v", at, check, err)
+			}
+		}
+	}
+}

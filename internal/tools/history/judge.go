@@ -32,8 +32,6 @@ type Trial struct {
 	// StableMembers: no controller was partitioned, started or stopped during the history. Then only
 	// one of several cas of one version succeeds, and no increment is lost, at any level.
 	StableMembers bool
-	// Connected reports whether that holds for a period, although StableMembers is not set; nil means never.
-	Connected func(from, to int64) bool
 	// Begin is the initial value of the counter of Increments.
 	Begin uint64
 	// Unsearched skips the search of [Linearizable], for histories with too much concurrency.
@@ -61,7 +59,7 @@ func (t *Trial) Judge() []Finding {
 	}
 	var all []Finding
 	find := func(check string, err error) { all = append(all, Finding{check, err}) }
-	h, rules := t.History, t.Rules
+	h, rules := t.History, t.rules()
 	if t.Deadline > 0 {
 		find("deadlines", Deadlines(h, t.Deadline, t.Overdue))
 	}
@@ -126,15 +124,35 @@ func (t *Trial) Judge() []Finding {
 	return all
 }
 
+// rules returns t.Rules with what follows from the other fields.
+func (t *Trial) rules() Rules {
+	rules := t.Rules
+	if t.StableMembers {
+		rules.Connected = alwaysConnected
+	}
+	if t.Deadline > 0 {
+		rules.DoneBy = t.deadlineOf
+	}
+	return rules
+}
+
+func alwaysConnected(string, int64, int64) bool { return true }
+
+func (t *Trial) deadlineOf(e Event) int64 {
+	if t.Overdue != nil && t.Overdue(e) {
+		return Forever
+	}
+	return e.Call + int64(t.Deadline)
+}
+
 // judgeBursts checks the final states of the workload Bursts. The checks are the same at all levels.
 func (t *Trial) judgeBursts() []Finding {
 	if t.Final == nil {
 		return nil
 	}
 	all := []Finding{{"not revived", NotRevived(t.History, *t.Final, t.Rules)}}
-	if t.StableMembers || t.Connected != nil {
-		connected := func(from, to int64) bool { return t.StableMembers || t.Connected(from, to) }
-		all = append(all, Finding{"some order", SomeOrder(t.History, *t.Final, t.Rules, connected)})
+	if rules := t.rules(); rules.Connected != nil {
+		all = append(all, Finding{"some order", SomeOrder(t.History, *t.Final, rules)})
 	}
 	return all
 }
@@ -226,11 +244,8 @@ func LostAt(losses []Loss, e Event) int64 {
 		if !l.affects(&e) {
 			return false
 		}
-		if e.Node == l.Node {
-			return e.Return <= l.At || e.Out.Status == Unknown
-		}
-		// The response to a forwarded command may still have been on its way.
-		return l.Executes != nil && l.Executes(e.Node, e.Op.Key)
+		// A response that arrives after the loss may have been on its way.
+		return e.Node == l.Node || (l.Executes != nil && l.Executes(e.Node, e.Op.Key))
 	})
 	if i < 0 {
 		return Forever

@@ -70,7 +70,10 @@ type sequence struct {
 }
 
 // removal is a delete or flush: its version is above low and below high.
-type removal struct{ low, high uint64 }
+type removal struct {
+	low, high uint64
+	since     int64 // an eviction explains no miss before this time
+}
 
 const never = math.MaxUint64
 
@@ -136,7 +139,7 @@ func (s *sequence) bound(events []*Event) {
 		if (e.Op.Kind == Delete || e.Op.Kind == Flush) && e.writes() {
 			r := &removal{low: pos, high: never}
 			if e.Op.evicts() {
-				r = &removal{low: e.Op.Compare, high: e.Op.Compare + 1}
+				r = &removal{low: e.Op.Compare, high: e.Op.Compare + 1, since: e.Call}
 			}
 			key := e.Op.Key
 			if e.Op.Kind == Flush {
@@ -205,7 +208,7 @@ func (s *sequence) walk(events []*Event) error {
 				pos, at = v, e
 			}
 		case e.Out.Status == Miss, e.Out.Status == NotFound, e.Out.Status == NotStored && e.Op.Kind != Add:
-			begin, ok := s.gap(key, pos)
+			begin, ok := s.gap(key, pos, e.Return)
 			if !ok {
 				return wrong(e, "a process misses an item that it has seen, without a delete since then")
 			}
@@ -217,8 +220,8 @@ func (s *sequence) walk(events []*Event) error {
 	return nil
 }
 
-// gap returns the lowest position, not before pos, at which key may be absent.
-func (s *sequence) gap(key string, pos uint64) (begin uint64, ok bool) {
+// gap returns the lowest position, not before pos, at which key may be absent by a time.
+func (s *sequence) gap(key string, pos uint64, by int64) (begin uint64, ok bool) {
 	all := s.writes[key]
 	if len(all) == 0 || pos < all[0] {
 		return pos, true // not written yet
@@ -235,7 +238,7 @@ func (s *sequence) gap(key string, pos uint64) (begin uint64, ok bool) {
 		}
 		low := uint64(never)
 		for _, r := range removals {
-			if r.low < end && r.high > all[i] {
+			if r.since <= by && r.low < end && r.high > all[i] {
 				low = min(low, max(r.low, all[i]))
 			}
 		}

@@ -146,6 +146,8 @@ func TestMayLose(t *testing.T) {
 	}{
 		{"victim", "any", Stored, killed - 2, killed - 1, false, true},
 		{"victim", "any", Stored, killed - 2, killed - 1, true, false},
+		{"victim", "any", Stored, killed - 5, killed + 1, false, true},
+		{"victim", "any", Stored, killed - 5, killed + 1, true, false},
 		{"victim", "any", Stored, killed + 1, killed + 2, false, false},
 		{"victim", "any", Unknown, killed - 1, Forever, true, true},
 		{"victim", "any", Unknown, killed + 1, Forever, true, false},
