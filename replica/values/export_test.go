@@ -1,6 +1,9 @@
 package values
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 const (
 	HotOverhead = hotOverhead
@@ -20,15 +23,16 @@ func Sweep(ctx context.Context, st Store) (int64, error) {
 func Audit(ctx context.Context, st Store) error { return st.(*servers).auditor.audit(ctx) }
 func RenewAll(ctx context.Context, st Store) bool {
 	k := &st.(*servers).renewer
-	k.sendWaiting(ctx)
-	k.retry(ctx)
-	return k.waiting.Len()+k.failed.Len() == 0
+	left := 0
+	for r := range k.eachServer {
+		r.nextRetry = time.Time{}
+		k.sendDue(ctx, r)
+		left += r.len()
+	}
+	return left == 0
 }
 
 // LimitRenewals sets how many renewals may wait.
-func LimitRenewals(st Store, n int) {
-	k := &st.(*servers).renewer
-	k.waiting.Limit, k.failed.Limit = n, n
-}
+func LimitRenewals(st Store, n int) { st.(*servers).renewer.limit = n }
 
 func AuditEmptied(ctx context.Context, st Store) { st.(*servers).auditor.auditEmptied(ctx) }

@@ -30,7 +30,7 @@ type external struct {
 
 // open creates the queue, with the store's hooks around each write.
 func (st *external) open(o Options, sending func(context.Context, []kvadapter.Write), sent func(*kvadapter.Write, writebehind.Outcome)) {
-	st.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: sending, Sent: sent, Needs: st.needs, Evicts: o.Room.Evicts})
+	st.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: sending, Sent: sent, Needs: st.needs})
 	st.cleaner.init(o, st.queue)
 }
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/bits"
-	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,8 +25,8 @@ const (
 	// orphanKeep is how long a backend keeps bytes that the index does not name when
 	// they are sent.
 	orphanKeep = time.Second
-	// renewQueue is how many renewals may wait for their first try, and how many for a retry. renewBatch are sent
-	// together. A renewal is sent at most renewPace after it was requested. Retries pause for renewRetry while they fail.
+	// renewQueue is how many renewals of a server may wait for their first try, and how many for a retry. renewBatch are sent
+	// together. A renewal is sent at most renewPace after it was requested. Retries are renewRetry apart.
 	renewQueue = 1 << 17
 	renewBatch = 512
 	renewPace  = 50 * time.Millisecond
@@ -42,17 +42,15 @@ type renewer struct {
 	queue   *writebehind.Queue
 	sharing func() bool // Options.Shared
 
-	waiting index.KeySet
-	// failed is apart from waiting, so that a server which is down takes neither the room nor the time of the others.
-	failed  index.KeySet
+	limit   int           // renewQueue, except in tests
+	servers sync.Map      // server number (int) to *serverRenewals
 	dropped atomic.Int64  // renewals that found no room
 	wakeup  chan struct{} // capacity 1: renewals are waiting
 }
 
 func (k *renewer) init(b kvadapter.Expirer, o Options, q *writebehind.Queue) {
 	k.expirer, k.index, k.queue, k.sharing = b, o.Index, q, o.Shared
-	k.waiting.Limit, k.wakeup = renewQueue, make(chan struct{}, 1)
-	k.failed.Limit = renewQueue
+	k.limit, k.wakeup = renewQueue, make(chan struct{}, 1)
 }
 
 // forever means no expiry.
@@ -107,69 +105,17 @@ func (k *renewer) keepOf(s *index.Segment, w *kvadapter.Write) time.Duration {
 	return k.keep(e)
 }
 
-// renew queues a renewal of a record's TTL, which is read from the index when it is sent. The text
-// may be nil.
-func (k *renewer) renew(key attune.Key) {
-	if key.Text != nil {
-		k.enqueue(&k.waiting, key)
-	}
-}
-
-func (k *renewer) enqueue(to *index.KeySet, key attune.Key) {
-	if !to.Add(key) {
-		k.dropped.Add(1)
-	}
-	wake(k.wakeup)
-}
-
-// run sends renewals until ctx ends.
-func (k *renewer) run(ctx context.Context) {
-	var nextRetry time.Time
-	for {
-		select {
-		case <-k.wakeup:
-		case <-ctx.Done():
-			return
-		}
-		k.sendWaiting(ctx)
-		if !time.Now().Before(nextRetry) {
-			k.retry(ctx)
-			nextRetry = time.Now().Add(renewRetry)
-		}
-		if k.failed.Len() > 0 {
-			wake(k.wakeup)
-		}
-		sleep(ctx, renewPace)
-	}
-}
-
-func (k *renewer) sendWaiting(ctx context.Context) {
-	for keys := range slices.Chunk(k.waiting.TakeAll(), renewBatch) {
-		k.send(ctx, keys)
-	}
-}
-
-// retry sends failed renewals again, until a whole batch fails. New ones go between the batches.
-func (k *renewer) retry(ctx context.Context) {
-	for keys := k.failed.TakeSome(renewBatch); k.send(ctx, keys) < len(keys); keys = k.failed.TakeSome(renewBatch) {
-		k.sendWaiting(ctx)
-	}
-}
-
 // renewal is a TTL update in flight.
 type renewal struct {
 	key   attune.Key
 	until uint64
 }
 
-// send sends one batch of renewals, and returns how many have failed.
-func (k *renewer) send(ctx context.Context, keys []attune.Key) (failed int) {
+// send sends one batch of renewals.
+func (k *renewer) send(ctx context.Context, keys []attune.Key) {
 	var batch []renewal
 	var writes []kvadapter.Write
-	fail := func(key attune.Key) {
-		failed++
-		k.enqueue(&k.failed, key)
-	}
+	fail := func(key attune.Key) { k.enqueue(&k.serverOf(key).failed, key) }
 	for _, key := range keys {
 		s := k.index.Segment(key.Hash)
 		s.Lock()
@@ -197,7 +143,6 @@ func (k *renewer) send(ctx context.Context, keys []attune.Key) (failed int) {
 			k.renew(batch[i].key)
 		}
 	}
-	return failed
 }
 
 // writeFor returns the renewal of the record of e. On shared servers it must not shorten the TTL of a newer record.

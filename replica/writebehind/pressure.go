@@ -86,7 +86,7 @@ func (p *pressure) Log(log *zap.Logger) { p.log = log }
 // Bytes returns the size of the records that the backend has not stored yet, overhead included.
 func (p *pressure) Bytes() int64 { return p.waiting.Load() + p.rejected.Load() }
 
-// Lost is how many records were dropped, as other controllers have them, or for the sake of other keys.
+// Lost is how many records were dropped, as other controllers have them.
 func (p *pressure) Lost() int64 { return p.lost.Load() }
 
 // Behind reports whether so much is queued that this controller should execute no more writes. Changes of other

@@ -18,8 +18,8 @@ import (
 // so the writes of a key keep their order, and writes queued during a batch form the next batch.
 //
 // A record that the backend rejects stays, and is sent again until it is stored, the index does not need it any
-// more, or the backend of another controller has it. So an acknowledged write is in a backend or in the queue, except
-// behind a proxy: see crowdsOut. A durable backend must store everything.
+// more, or the backend of another controller has it. So an acknowledged write is in a backend or in the queue. A
+// durable backend must store everything.
 type Queue struct {
 	o       Options
 	batcher kvadapter.Batcher // the backend if it is a Batcher; else nil
@@ -41,7 +41,7 @@ type Queue struct {
 	cancel  context.CancelCauseFunc
 }
 
-// Options of a Queue. Unless it says otherwise, a function is called without a lock.
+// Options of a Queue. The functions are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
 	// Budget sets the limits of backpressure; nil selects a default.
@@ -53,8 +53,6 @@ type Options struct {
 	Sent func(w *kvadapter.Write, o Outcome)
 	// Needs reports whether the index names the bytes of a record.
 	Needs func(key attune.Key, stamp kvadapter.Stamp, size int) bool
-	// Evicts reports whether items may be given up for lack of room. It is called under a lock, and must take none.
-	Evicts func() bool
 }
 
 // Outcome is how a write has ended.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,8 +34,6 @@ const (
 type serverQueue struct {
 	failing atomic.Pointer[error] // why the server rejects all retried records, or nil
 	wakeup  chan struct{}         // capacity 1
-
-	storedAt time.Time // when the server last took a write; only the sender uses it
 
 	mu        sync.Mutex // taken under the lock of a shard
 	fresh     []*entry
@@ -188,9 +185,6 @@ func (q *Queue) send(l *serverQueue, all []*entry, again bool) (stored int, why 
 		if len(batch) > 0 {
 			q.write(writes, errs)
 		}
-		if slices.Contains(errs, nil) {
-			l.storedAt = time.Now()
-		}
 		for i, e := range batch {
 			q.end(l, e, &writes[i], versions[i], errs[i])
 			if errs[i] == nil {
@@ -274,9 +268,6 @@ func (q *Queue) end(l *serverQueue, e *entry, w *kvadapter.Write, v attune.Versi
 		q.schedule(e)
 	case err == nil, !q.durable && (e.Delete || e.Spare): // no stamp matches a record left by a failed delete
 		q.remove(s, e)
-	case q.crowdsOut(l, err):
-		q.lost.Add(1)
-		q.remove(s, e)
 	default:
 		q.uncount(e)
 		q.count(e, true)
@@ -287,13 +278,6 @@ func (q *Queue) end(l *serverQueue, e *entry, w *kvadapter.Write, v attune.Versi
 	s.mu.Unlock()
 	q.o.Sent(w, Outcome{Err: err, Last: last, Cold: cold})
 	notify(waiters, err)
-}
-
-// crowdsOut reports whether a rejected record must be dropped for the sake of other keys. Behind a proxy it is not known
-// in advance which writes are for a server that has failed, so an Overloaded queue would reject those for all servers.
-func (q *Queue) crowdsOut(l *serverQueue, err error) bool {
-	othersWork := errors.Is(err, kvadapter.ErrThisKey) && time.Since(l.storedAt) < refusedFor
-	return othersWork && q.exceeds(q.rejected.Load(), behindAt) && q.o.Evicts()
 }
 
 // dropReplicated drops the records that the backend of another controller has.

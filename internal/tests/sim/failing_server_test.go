@@ -25,18 +25,12 @@ func TestSimServerBehindAProxyHarmsOnlyItsKeys(t *testing.T) {
 				w.t.Fatalf("%d of %d live keys were read", len(hits), len(live))
 			}
 		}
-		for _, round := range keys("dead-", 60) {
-			w.pour(w.n(1), keys(round+"-", 50), strings.Repeat("v", 10_000), 10, 20*time.Millisecond)
-			if stored := w.pour(w.n(1), live, "new", 10, 0); stored != len(live) {
-				w.t.Fatalf("%d of %d live keys were written", stored, len(live))
-			}
-		}
-		if w.stat(w.n(1), "store_not_taken") == 0 {
-			w.t.Error("the buffer has not filled, or nothing is counted")
-		}
+		w.pour(w.n(1), slices.Concat(dead, live), "new", 40, 0)
+		time.Sleep(time.Second)
 		w.awaitValues(live, "new")
 		proxy.FailKeys("")
-		w.awaitValues(dead, "v")
+		time.Sleep(5 * time.Second)
+		w.awaitValues(dead, "new")
 	})
 }
 
@@ -54,5 +48,32 @@ func TestSimServerIsBackfilledBesideADeadOne(t *testing.T) {
 		if now := healthy.Stats().Items; now != before {
 			w.t.Errorf("the server has %d of its %d records again", now, before)
 		}
+	})
+}
+
+func TestSimSlowServerDelaysOnlyItsOwnRenewals(t *testing.T) {
+	simulate(t, shape{level: eventual, controllers: 1, serversEach: 2, tune: smallWithoutHotCache}, func(w *world) {
+		c := w.pipeline(w.n(1))
+		defer c.Close()
+		each := func(keys []string, command, reply string) {
+			for chunk := range slices.Chunk(keys, 500) {
+				var commands strings.Builder
+				for _, key := range chunk {
+					commands.WriteString(strings.Replace(command, "KEY", key, 1))
+				}
+				w.must(c.ask(commands.String(), strings.Repeat(reply, len(chunk))))
+			}
+		}
+		many, sessions := keys("k", 30_000), keys("session", 40)
+		each(many, "set KEY 0 600 1\r\nv\r\n", "STORED\r\n")
+		each(sessions, "set KEY 0 2 1\r\nv\r\n", "STORED\r\n")
+		onSlow := w.n(1).servers[0].Keys()
+		sessions = slices.DeleteFunc(sessions, func(key string) bool { return slices.Contains(onSlow, key) })
+		w.n(1).servers[0].SetLag(150 * time.Millisecond)
+		each(many, "touch KEY 3600\r\n", "TOUCHED\r\n")
+		time.Sleep(100 * time.Millisecond)
+		each(sessions, "touch KEY 3600\r\n", "TOUCHED\r\n")
+		time.Sleep(20 * time.Second)
+		w.must(w.have(sessions, "v"))
 	})
 }
