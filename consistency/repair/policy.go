@@ -46,7 +46,9 @@ func choose(a *Arrival, inMemory, forgets bool) plan {
 		return plan{everything, true}
 	case !a.Reconciled:
 		return plan{checked, a.Sharded}
-	case inMemory: // the reconciliation has brought the values
+	case inMemory && !a.Returned: // the reconciliation has brought the values, but not those of all updates meanwhile
+		return plan{recorded, false}
+	case inMemory:
 	case a.Sharded:
 		return plan{checked, !a.Returned}
 	case !forgets && !a.Returned:
@@ -59,6 +61,9 @@ func choose(a *Arrival, inMemory, forgets bool) plan {
 // returns only the cause of ctx.
 func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
 	p := choose(&a, f.replica.Immediate(), f.replica.Values.Forgets())
+	if p.scope == recorded && f.missing.Count() == 0 {
+		p.scope = none // saves a scan of the index
+	}
 	q := query{scope: p.scope, rate: f.rate, stream: a.Stream, check: a.Check}
 	if p.scope == everything && !a.Sharded { // no client is served yet
 		q.rate = nil
@@ -73,7 +78,9 @@ func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
 		if err := errors.Join(o.failed, unsynced); err != nil && ctx.Err() == nil {
 			f.log.Warn("values could not be fetched from a controller", zap.Error(err))
 		}
-		if (o.complete && unsynced == nil) || ctx.Err() != nil {
+		allAnswered := p.scope == recorded && o.failed == nil
+		done := o.complete || allAnswered
+		if (done && unsynced == nil) || ctx.Err() != nil {
 			break
 		}
 		orphaned := a.Reconciled && len(q.sources) == 0 // the gossip levels serve without peers

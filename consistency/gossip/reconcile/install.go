@@ -88,6 +88,9 @@ func (r *Reconciler) missing(key uint64, removed, horizon attune.Version) {
 func (r *Reconciler) conclude(now time.Duration) {
 	p := r.pull
 	p.finished = p.finished || r.install(now)
+	if p.finished && !r.state.Synced && r.state.ContinueRelease(now) {
+		return // a new member fetches its missing values next, so the index must name those of the overflow
+	}
 	// A member joining a causal cluster has installed records of different times: it is
 	// consistent once it covers the vector of the last one.
 	if p.finished && r.state.Covers(p.Need) {
