@@ -31,8 +31,26 @@ type acks struct {
 
 // ack is a Call that waits until all local updates up to seq are acknowledged.
 type ack struct {
-	seq  uint64
-	call *attune.Call
+	seq    uint64
+	oldest attune.Version // see oldestValue
+	call   *attune.Call
+}
+
+// noValue is newer than all versions.
+const noValue = attune.Version(math.MaxUint64)
+
+// oldestValue returns the oldest version of the items that c has written, or noValue. Copies from another system do not
+// count: their versions are backdated, and that system has the values.
+func oldestValue(c *attune.Call) attune.Version {
+	oldest := noValue
+	for i := range c.Ops {
+		op, res := &c.Ops[i], &c.Res[i]
+		hasItem := res.Item.Version != 0 && op.Verb != attune.Delete
+		if hasItem && Wrote(op, res) && !op.Fills() {
+			oldest = min(oldest, res.Item.Version)
+		}
+	}
+	return oldest
 }
 
 // waiting reports whether writes wait for acknowledgements of peers.
@@ -44,16 +62,17 @@ func (k *Core) AwaitAcks(c *attune.Call) bool {
 	if k.acks.want.Load() <= 1 && !k.state.Durable() {
 		return false
 	}
+	oldest := oldestValue(c)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.acks.confirmed() >= k.state.Written() {
+	if k.acks.confirmed(oldest) >= k.state.Written() {
 		return false
 	}
 	if k.acks.ended {
 		refuse(c, ErrClosed)
 		return false
 	}
-	k.acks.queue = append(k.acks.queue, ack{k.state.Written(), c})
+	k.acks.queue = append(k.acks.queue, ack{k.state.Written(), oldest, c})
 	k.state.Wake()
 	return true
 }
@@ -80,15 +99,20 @@ func (k *Core) Replicated(seq uint64) bool {
 	return all
 }
 
-// confirmed is the newest seq of this origin that enough members and the journal have.
-func (a *acks) confirmed() uint64 {
+// confirmed is the newest seq of this origin that enough members and the journal have. A peer that may lack the value
+// of version oldest confirms nothing.
+func (a *acks) confirmed(oldest attune.Version) uint64 {
 	want := int(a.want.Load())
 	if want <= 1 {
 		return a.state.Saved()
 	}
 	var seqs []uint64
 	for _, p := range a.peers.ByID {
-		if p.Alive {
+		switch {
+		case !p.Alive:
+		case p.Valueless >= oldest:
+			seqs = append(seqs, 0)
+		default:
 			seqs = append(seqs, p.Has(a.state.ID))
 		}
 	}
@@ -108,18 +132,27 @@ func (a *acks) complete() {
 	if len(a.queue) == 0 {
 		return
 	}
-	seq := a.confirmed()
+	seq := a.confirmed(noValue)
+	var valueless attune.Version
+	for _, p := range a.peers.ByID {
+		valueless = max(valueless, p.Valueless)
+	}
 	a.traceAcks()
-	n := 0
-	for n < len(a.queue) && a.queue[n].seq <= seq {
-		c := a.queue[n].call
+	kept, n := 0, 0
+	for ; n < len(a.queue) && a.queue[n].seq <= seq; n++ {
+		w := a.queue[n]
+		if awaitsValue := w.oldest <= valueless && a.confirmed(w.oldest) < w.seq; awaitsValue {
+			a.queue[kept] = w
+			kept++
+			continue
+		}
+		c := w.call
 		if c.Trace != nil {
 			c.Trace.Ended("acks", "acknowledged by enough replicas")
 		}
 		c.Done()
-		n++
 	}
-	a.queue = slices.Delete(a.queue, 0, n)
+	a.queue = slices.Delete(a.queue, kept, n)
 }
 
 // traceAcks records in each traced Call which peers have its changes, and whether the journal has them.
@@ -133,7 +166,7 @@ func (a *acks) traceAcks() {
 			t.Ended("journal", "written to the journal")
 		}
 		for _, p := range a.peers.Near {
-			if p.Has(a.state.ID) >= w.seq {
+			if p.Has(a.state.ID) >= w.seq && p.Valueless < w.oldest {
 				t.Note(p.Name + " has it")
 			}
 		}
@@ -175,7 +208,7 @@ func (w *ack) fail(err error) {
 
 // refuse fails every result that reports a change.
 func refuse(c *attune.Call, err error) {
-	for i := range c.Res {
+	for i := range c.Ops {
 		if res := &c.Res[i]; Wrote(&c.Ops[i], res) {
 			*res = attune.Result{Status: attune.Failed, Err: err}
 		}

@@ -39,6 +39,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/gossip/collect"
 	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/peers"
@@ -122,13 +123,14 @@ type Core struct {
 	disk    storage
 	covered *coverage
 
-	syncedFrom    uint64        // the source of the last attempt at the initial sync
-	digested      time.Duration // when the last digest went out
-	reportedFlags byte          // the flags of that digest
-	leaving       bool          // digests report it as not ready: see Leave
-	corrected     time.Duration // when the clock was last corrected
-	broken        bool          // an invariant of the state does not hold
-	skew          time.Duration // how far the median of all clocks is ahead of this clock
+	syncedFrom    uint64         // the source of the last attempt at the initial sync
+	digested      time.Duration  // when the last digest went out
+	reportedFlags byte           // the flags of that digest
+	valueless     attune.Version // as reported in that digest
+	leaving       bool           // digests report it as not ready: see Leave
+	corrected     time.Duration  // when the clock was last corrected
+	broken        bool           // an invariant of the state does not hold
+	skew          time.Duration  // how far the median of all clocks is ahead of this clock
 }
 
 // New returns a member without peers.

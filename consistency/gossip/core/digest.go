@@ -73,11 +73,16 @@ func requestDigest(net wire.Network, p *peers.Peer) {
 
 // digest returns the current digest of this member, with only the vector entries that have changed.
 func (k *Core) digest() wire.Digest {
-	return wire.Digest{
+	d := wire.Digest{
 		Flags: k.flags(), Time: k.clock.Now(), Steady: k.clock.Steady(), Node: uint16(k.clock.Node),
 		Hash: k.state.Hash(), Entries: k.state.Changed(), Saved: k.state.SavedBefore(),
 		Cell: k.state.Cell(), Floor: k.replica.Index.Floor(), Horizon: k.replica.Index.Collected(),
+		Valueless: k.state.Valueless(),
 	}
+	if d.Valueless != 0 && d.Saved == 0 {
+		d.Saved = d.Time // it means the same, and lets Valueless be encoded
+	}
+	return d
 }
 
 // flags returns the current flags of this member's digest, except wire.DigestFull.
@@ -122,6 +127,7 @@ func (k *Core) digestTo(p *peers.Peer) {
 func (k *Core) broadcastDigest(now time.Duration) {
 	d := k.digest()
 	k.digested, k.reportedFlags = now, d.Flags
+	k.valueless = d.Valueless
 	body := d.Append(nil)
 	for _, p := range k.peers.Near {
 		switch {
@@ -142,7 +148,8 @@ func (k *Core) askNonNeighbours() {
 		return
 	}
 	for _, p := range k.peers.ByID {
-		if p.Alive && !p.Neighbour && p.Has(k.id) < k.state.Written() {
+		unconfirmed := p.Has(k.id) < k.state.Written() || p.Valueless >= k.acks.queue[0].oldest
+		if p.Alive && !p.Neighbour && unconfirmed {
 			requestDigest(k.net, p)
 		}
 	}
@@ -150,6 +157,6 @@ func (k *Core) askNonNeighbours() {
 
 // hasUnreported reports whether there are changes for a digest.
 func (k *Core) hasUnreported() bool {
-	return k.flags() != k.reportedFlags || len(k.state.Changed()) > 0 ||
+	return k.flags() != k.reportedFlags || len(k.state.Changed()) > 0 || k.state.Valueless() != k.valueless ||
 		slices.ContainsFunc(k.peers.Near, func(p *peers.Peer) bool { return p.WantsFull && p.Alive })
 }

@@ -50,7 +50,7 @@ func TestUpdate(t *testing.T) {
 }
 
 func FuzzDigest(f *testing.F) {
-	d := wire.Digest{Flags: wire.DigestFull | wire.DigestReady, Time: 1 << 40, Steady: 7, Saved: 6, Node: 1, Hash: 5, Floor: 1, Entries: []wire.Dependency{{Origin: 1, Seq: 1}, {Origin: 77, Seq: 5}}}
+	d := wire.Digest{Flags: wire.DigestFull | wire.DigestReady, Time: 1 << 40, Steady: 7, Saved: 6, Valueless: 9, Node: 1, Hash: 5, Floor: 1, Entries: []wire.Dependency{{Origin: 1, Seq: 1}, {Origin: 77, Seq: 5}}}
 	f.Add(d.Append(nil))
 	d = wire.Digest{Flags: wire.DigestMissesPeer, Node: 0xffff, Time: -1, Horizon: 1 << 60, Entries: []wire.Dependency{{}, {Origin: 1, Seq: 1 << 63}}}
 	f.Add(d.Append(nil))

@@ -218,6 +218,7 @@ func (s *State) applyStubs(origin uint64, p *piece, now time.Duration) {
 		}
 		if s.apply(&u.Record, now) {
 			s.queueEntry(&u.Record.Change)
+			s.noteIfValueless(&u.Record.Change)
 		} else if u.Record.Kind == codec.KindChange && s.withinRun(&u.Record.Change) {
 			missed = true
 		}
