@@ -198,25 +198,26 @@ func TestMigrationNeedsMemory(t *testing.T) {
 	})
 }
 
-func TestAnotherTableIsRefused(t *testing.T) {
+func TestAnotherTableIsOverruledWithAWarning(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		cfg := clusterConfig(t, consistency.Linearizable)
 		cfg.Keyspaces = tableOf(t, "a ttl=1s")
 		n := start(t, cfg)
 		change(t, n, "a", "ttl=2s")
 		for i, c := range []struct{ table, want string }{
-			{"a ttl=3s", "this controller has [a level=linearizable shards=1 ttl=3s], the cluster [a level=linearizable shards=1 ttl=2s]"},
-			{"a ttl=1s", ""}, // what the cluster had
-			{"", ""},
+			{"a ttl=3s", "the settings have [a level=linearizable shards=1 ttl=3s], the cluster [a level=linearizable shards=1 ttl=2s]"},
+			{"a ttl=1s", "the settings have [a level=linearizable shards=1 ttl=1s]"}, // what the cluster had
+			{"", "only the cluster has [a "},
 		} {
 			other := clusterConfig(t, consistency.Linearizable)
 			other.Name, other.Join, other.Expect, other.Keyspaces, other.DataDir = fmt.Sprint("other", i), cfg.Join, 2, tableOf(t, c.table), t.TempDir()
-			if c.want == "" {
-				if ttl := start(t, other).gate.Table().Map.Spaces[0].TTL; ttl != 2*time.Second {
-					t.Errorf("%q: ttl %v", c.table, ttl)
-				}
-			} else if _, err := Open(t.Context(), other); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Fatalf("%q: %v", c.table, err)
+			joined := start(t, other)
+			if ttl := joined.gate.Table().Map.Spaces[0].TTL; ttl != 2*time.Second {
+				t.Errorf("%q: ttl %v", c.table, ttl)
+			}
+			troubles := joined.describer.Status(t.Context(), status.Request{Sections: status.WithTroubles}).Troubles
+			if !strings.Contains(fmt.Sprint(troubles), c.want) {
+				t.Errorf("%q: %v", c.table, troubles)
 			}
 		}
 	})

@@ -172,7 +172,7 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 		for _, c := range []struct {
 			was, is int
 			want    string
-		}{{1, 4, "one shard"}, {4, 1, ""}, {4, 8, "4 shards"}, {4, 4, ""}, {1, 1, ""}} {
+		}{{1, 4, "one shard"}, {4, 1, ""}, {4, 8, ""}, {4, 4, ""}, {1, 1, ""}} {
 			cfg := clusterConfig(t, consistency.Linearizable)
 			cfg.Shards, cfg.DataDir = c.was, t.TempDir()
 			n := start(t, cfg)
@@ -183,8 +183,8 @@ func TestTheNumberOfShardsStays(t *testing.T) {
 			cfg.Shards = c.is
 			n, err := openAgain(t, cfg)
 			if err == nil {
-				if got := dial(t, n).get("k"); string(got) != "1" {
-					t.Errorf("%d shards: %q", c.is, got)
+				if got := dial(t, n).get("k"); string(got) != "1" || n.shards.Count() != c.was {
+					t.Errorf("with the setting %d: %q from %d shards", c.is, got, n.shards.Count())
 				}
 				n.Close(t.Context())
 			}

@@ -11,7 +11,7 @@
 //     and calls [placement.Map.Next]. The new map assigns the replica to a controller that has room for it (room.go),
 //     and lists the old assignment as outgoing. The planner stores the map with a compare-and-swap.
 //  2. manager.go: each [Manager] reads the map from its replica of the metadata group, and publishes a table with the
-//     new holders.
+//     new holders. It has compared its first map with the settings (check.go).
 //  3. replicas.go: the new holder opens an empty replica, records it on disk (layout.go), and gives it a share of the
 //     memory and of the backend (memory.go, lending.go). The replica is filling, by a state transfer, and commands are
 //     forwarded to other holders. Once it is filled, the Manager publishes a table that has it. life.go has these
