@@ -12,7 +12,7 @@ VERIFY ?= --faults all --time 30s
 # This one is also that of startup.sh.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
 STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
-# The runtime on which simulations of whole clusters repeat: see docs/simulation.md.
+# The runtime on which simulations of whole clusters repeat: see docs/design/simulation.md.
 OVERLAY = "-overlay=$(CURDIR)/bin/overlay/overlay.json"
 REPEATABLE = CGO_ENABLED=0 GOFLAGS='$(FLAGS) $(OVERLAY)'
 # The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
@@ -157,7 +157,7 @@ faults-verify:
 	$(STATIC) ATTUNE_FAULTS=long go test -count 1 -timeout 60m ./controller/...
 	$(MAKE) -o build verify
 
-# The simulation of whole clusters: see docs/simulation.md.
+# The simulation of whole clusters: see docs/design/simulation.md.
 bin/sim: overlay
 	@$(REPEATABLE) go test -vet=off -c -o $@ ./internal/tests/sim
 

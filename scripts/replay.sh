@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Repeats a run of the simulation of whole clusters, with all logs: see docs/simulation.md.
+# Repeats a run of the simulation of whole clusters, with all logs: see docs/design/simulation.md.
 # usage: replay.sh PROGRAM TEST SEED
 set -euo pipefail
 program=$1 test=$2 seed=$3

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs fresh seeds of the simulation of whole clusters for some minutes: see docs/simulation.md.
+# Runs fresh seeds of the simulation of whole clusters for some minutes: see docs/design/simulation.md.
 # usage: search.sh PROGRAM PROGRAM-WITH-RACE-DETECTOR MINUTES
 set -euo pipefail
 plain=$1 race=$2 end=$(($3 * 60))

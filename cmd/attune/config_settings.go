@@ -64,7 +64,7 @@ var allSettings = []setting{
 	{"listen-tls-ca", "", "as tls-ca, for clients alone", "",
 		func(s *settings, v string) error { s.ListenTLS.CA = v; return nil }},
 	{"admin", "127.0.0.1:9090", "HTTP address of the web page, metrics, health checks and the admin API; off disables it",
-		"It is host:port or unix:/path. The page collects its data from all controllers, so the others should reach the address; with 0.0.0.0 they use the host " +
+		"It is host:port or unix:/path. Other controllers need not reach it: the page collects their data at the peer port. With 0.0.0.0, attune show lists the host " +
 			"of peer. Everybody who reaches it is trusted, subject to admin-token-file.",
 		func(s *settings, v string) error {
 			s.Admin = v
@@ -86,7 +86,7 @@ var allSettings = []setting{
 		"The token is one word of ASCII: see docs/security.md. The file is read for each request, so the token can be replaced at run time.",
 		func(s *settings, v string) error { s.AdminTokenFile = v; return nil }},
 	{"admin-read-token-file", "", "file with the bearer token required for all other admin requests except /healthz and /readyz; browsers send it as a password",
-		"The admin token is accepted as well. Use the same token on all controllers, as they show each other on the page.",
+		"It requires admin-token-file, whose token is accepted as well.",
 		func(s *settings, v string) error { s.AdminReadTokenFile = v; return nil }},
 	{"tls-dir", "", "directory with the files of attune certs: the default of tls-cert, tls-key, tls-ca and gossip-key-file; peer-tls and admin-tls then default to require",
 		"The files are NAME.crt, NAME.key, ca.crt and gossip.key.",
@@ -259,7 +259,8 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.OpTimeout, err = userinput.Duration(v); return }},
 	{"drain-timeout", "10s", "how long a stopping controller lets connections finish", "",
 		func(s *settings, v string) (err error) { s.DrainTimeout, err = userinput.Duration(v); return }},
-	{"drain-idle", "0s", "a stopping controller executes commands until its clients have sent none for this long, within drain-timeout; 0s rejects them at once", "",
+	{"drain-idle", "0s", "a stopping controller executes commands until its clients have sent none for this long, within drain-timeout; with 0s it serves each connection for another 0.2 s",
+		"Set 1s behind a load balancer, such as haproxy.",
 		func(s *settings, v string) (err error) { s.DrainIdle, err = userinput.Duration(v); return }},
 	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)", "",
 		func(s *settings, v string) error {

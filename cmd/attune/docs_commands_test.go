@@ -175,7 +175,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	var fromSource, operators []string
 	own := make(map[string][]string) // by page: blocks that require other running processes
-	for _, page := range append(pages, "../../README.md", "../../docs/design/scale.md") {
+	for _, page := range append(pages, "../../README.md", "../../docs/design/scale.md", "../../docs/design/simulation.md") {
 		for _, block := range shellBlocks(t, page) {
 			switch name := filepath.Base(page); {
 			case strings.Contains(block, "./startup.sh"), strings.Contains(block, "bin/attune "):
@@ -268,6 +268,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		t.Parallel()
 		s := newStage(t)
 		s.replace = []string{"n1:9090", s.net + "1:9090", "n1:11212", s.net + "1:11212", "/etc/attune/certs", s.dir + "/installed", "/etc/attune/", s.dir + "/", " -g attune", ""}
+		s.run(t, "mkdir /etc/attune/certs\n") // as install.md does
 		for _, block := range own["security.md"] {
 			s.run(t, block)
 			if strings.Contains(block, "attune certs ") {

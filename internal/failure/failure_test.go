@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the list of errors in docs/levels.md anew")
+var rewrite = flag.Bool("rewrite", false, "write the list of errors in docs/errors.md anew")
 
 func TestOutcomeOf(t *testing.T) {
 	for text, want := range map[string]Outcome{
@@ -43,7 +43,7 @@ func TestNoEntryHidesAnUnknownOutcome(t *testing.T) {
 }
 
 func TestListInTheDocs(t *testing.T) {
-	const page, head = "../../docs/levels.md", "| `SERVER_ERROR` ... | executed | the Go client tries another controller |\n|---|---|---|\n"
+	const page, head = "../../docs/errors.md", "| `SERVER_ERROR` ... | executed | the Go client tries another controller |\n|---|---|---|\n"
 	columns := map[Outcome]string{NotExecuted: "no | yes", Refused: "no | for a read", Unknown: "perhaps | for a read"}
 	var rows strings.Builder
 	for _, f := range catalogue {

@@ -215,9 +215,12 @@ func install(t *testing.T, deb, files string) {
 	if shown := run(step("the secrets") + step("on each machine")); !strings.Contains(shown, "tls:127.0.0.7:8000") {
 		t.Errorf("attune show prints\n%s", shown)
 	}
+	run("echo s3cret | " + blockOf(t, "docs/security.md", "adds a user"))
+	want(`echo s3cret >/shop.password
+		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
 	run("attune certs n1\n" + blockOf(t, "docs/security.md", "here on n1:") + blockOf(t, "docs/security.md", "Tokens control access:"))
-	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/token")
-	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /etc/attune/token /var/lib/attune/*")
+	run("setpriv --reuid attune --regid attune --clear-groups attune serve --check --tls-dir /etc/attune/certs --admin-token-file /etc/attune/certs/token")
+	run("systemctl disable --now attune; cat /shipped >/etc/attune/config.ini; rm -r /etc/attune/certs /var/lib/attune/*")
 
 	// The cluster on one machine.
 	_, block, _ := strings.Cut(blockOf(t, "docs/install.md", "<!-- three controllers by package -->"), "\n") // the package is installed
