@@ -1,8 +1,12 @@
-# Controllers that come back with what they had, log and state in volumes:
+# Keeps the log and the index of the controllers in volumes. The values are in the memcached or
+# Valkey servers, so the items survive a stop of all controllers only while those keep running.
+# After down or a reboot, all but the latest values are lost.
 #
-#   docker-compose -f docker-compose.yml -f docker-compose.data.yml --profile attune up -d
+#   echo COMPOSE_FILE=docker-compose.yml:docker-compose.data.yml >>.env
+#   docker-compose --profile attune up -d
 #
-# Down with the same files keeps the volumes, and with -v removes them.
+# With that line every command uses both files; an up without this one detaches the volumes.
+# down keeps the volumes, and with -v removes them.
 services:
   attune1:
     environment:

@@ -16,7 +16,7 @@
 #                           docker-compose --profile valkey --profile attune up -d attune1 attune2 attune3
 #
 # A controller that restarts is filled by the others; when all stop, all is gone.
-# docker-compose.data.yml keeps log and state in volumes.
+# docker-compose.data.yml keeps the items then, as long as the servers keep running.
 #
 # The peer and gossip ports have no password. They are reachable within the
 # network of this file only, and are not published.

@@ -322,7 +322,9 @@ func TestCommandsOfTheDocs(t *testing.T) {
 			attunetest.BuildImage(t, "attune:"+versions[i], files)
 		}
 		s := newStage(t)
-		s.dir = "../.."
+		for _, name := range []string{"docker-compose.yml", "docker-compose.data.yml"} { // the commands write .env beside them
+			attunetest.WriteFile(t, filepath.Join(s.dir, name), []byte(textOf(t, "../../"+name)))
+		}
 		s.env = append(s.env, "PUBLISH="+s.net+"1", "VERSION="+versions[0], "MEMCACHED_IMAGE="+attunetest.MemcachedImage(t),
 			"COMPOSE_PROJECT_NAME="+versions[0])
 		s.replace = []string{"docker-compose ", strings.Join(compose, " ") + " ", "VERSION=v2", "VERSION=" + versions[1]}
@@ -334,5 +336,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		for _, block := range own["install.md"] {
 			s.run(t, block)
 		}
+		// The upgraded controller still has its volume.
+		s.run(t, "docker inspect -f '{{.Mounts}}' $(docker-compose --profile attune ps -q attune1) | grep _data1\n")
 	})
 }
