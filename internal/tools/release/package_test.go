@@ -215,6 +215,7 @@ func install(t *testing.T, deb, files string) {
 	if shown := run(step("the secrets") + step("on each machine")); !strings.Contains(shown, "tls:127.0.0.7:8000") {
 		t.Errorf("attune show prints\n%s", shown)
 	}
+	want("systemctl reload attune; attune ready", "ready") // the image has no procps
 	run("echo s3cret | " + blockOf(t, "docs/security.md", "adds a user"))
 	want(`echo s3cret >/shop.password
 		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
