@@ -4,6 +4,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -35,7 +36,7 @@ const (
 // Client sends requests to one controller. Each request has its own connection, and goes to
 // Addr directly: proxies in the environment are not used.
 type Client struct {
-	Addr string // host:port or unix:/path, as in the setting admin
+	Addr string // host:port or unix:/path, as in the setting admin, or the URL of the web page
 	// TokenFile is a file with the admin token, which is read for each request; empty if the
 	// controller requires none.
 	TokenFile string
@@ -128,7 +129,8 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	if c.Addr == "off" {
 		return nil, errors.New("the admin address is off; start the controller with --admin host:port")
 	}
-	network, address, host := "tcp", c.Addr, c.Addr
+	host, https := SplitURL(c.Addr)
+	network, address := "tcp", host
 	if socket, ok := strings.CutPrefix(c.Addr, "unix:"); ok {
 		network, address, host = "unix", strings.TrimPrefix(socket, "//"), "localhost"
 	}
@@ -138,7 +140,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	}
 	var secure *tls.Config // nil means no TLS
 	scheme := "http://"
-	if c.TLS.CA != "" {
+	if https || c.TLS.CA != "" {
 		secure, err = c.TLS.Config(name)
 		if err != nil {
 			return nil, err
@@ -183,6 +185,9 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	resp, err := transport.RoundTrip(req)
 	var plain tls.RecordHeaderError
 	if errors.As(err, &plain) {
+		if https {
+			return nil, fmt.Errorf("%s has no TLS: leave out https://, or set admin-tls there", at)
+		}
 		// The admin address has no TLS. The certificates may be meant for the client port, which uses the same
 		// flags. Retry without TLS if the address is local, where the connection cannot be intercepted.
 		if ip, bad := netip.ParseAddr(name); name == "localhost" || (bad == nil && ip.IsLoopback()) {
@@ -197,7 +202,8 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	}
 	// This is how memcache servers respond to HTTP.
 	if err != nil && (errors.Is(err, io.EOF) || strings.Contains(err.Error(), "malformed HTTP response")) {
-		return nil, fmt.Errorf("%s: no HTTP response (%w): if it is the address for memcache clients, use --server %s", at, err, c.Addr)
+		server, _ := SplitURL(c.Addr)
+		return nil, fmt.Errorf("%s: no HTTP response (%w): if it is the address for memcache clients, use --server %s", at, err, server)
 	}
 	if err != nil && c.Controller != "" {
 		err = fmt.Errorf("%w: if it has another address from here, give that with --admin", err)
@@ -224,6 +230,22 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 		refused.Text = resp.Status
 	}
 	return nil, refused
+}
+
+// SplitURL returns the host:port of an admin address that is written as a URL, and whether that demands TLS.
+// Any other address is returned as it is.
+func SplitURL(addr string) (plain string, https bool) {
+	u, err := url.Parse(addr)
+	if err != nil || u.Host == "" {
+		return addr, false
+	}
+	switch u.Scheme {
+	case "http":
+		return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "80")), false
+	case "https":
+		return net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), "443")), true
+	}
+	return addr, false
 }
 
 // isAnswer reports whether the text of a 404 response comes from one of a controller's handlers, rather than

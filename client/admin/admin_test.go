@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"encoding/pem"
 	"errors"
 	"io"
 	"net"
@@ -155,6 +156,33 @@ func TestReach(t *testing.T) {
 	} {
 		if got, err := Reach(c.addr, c.server, "n1"); got != c.want || (err == nil) != (c.want != "") {
 			t.Errorf("%s at %s: %q, %v, want %q", c.addr, c.server, got, err, c.want)
+		}
+	}
+}
+
+func TestAddressMayBeAURL(t *testing.T) {
+	h := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+	plain := serve(t, h)
+	secure := httptest.NewTLSServer(h)
+	defer secure.Close()
+	ca := filepath.Join(t.TempDir(), "ca.crt")
+	if err := os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ addr, ca, failure string }{
+		{"http://" + plain, "", ""},
+		{"http://" + plain + "/#shards", "", ""},
+		{secure.URL, ca, ""},
+		{secure.URL, "", "certificate"},
+		{"https://" + plain, ca, "has no TLS"},
+	} {
+		at := Client{Addr: c.addr, TLS: TLS{CA: c.ca}}
+		err := at.Send(t.Context(), http.MethodPost, "/p", nil, nil)
+		if err == nil && c.failure != "" {
+			t.Errorf("%+v succeeds", c)
+		}
+		if err != nil && (c.failure == "" || !strings.Contains(err.Error(), c.failure)) {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

@@ -138,6 +138,7 @@ func withAdminHost(addr, its string) string {
 	if host != "" && !localOrAny {
 		return addr
 	}
+	its, _ = admin.SplitURL(its)
 	host, _, err = net.SplitHostPort(its)
 	if err != nil || strings.HasPrefix(its, "unix:") || host == "" {
 		host = "127.0.0.1"

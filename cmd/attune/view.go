@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/status"
@@ -32,8 +33,13 @@ func redirect(at *admin.Client, v *status.Summary, name string) error {
 		return fmt.Errorf("%s has no admin address: restart it with --admin host:port", name)
 	}
 	addr, err := admin.Reach(m.Admin, m.Listen, name)
-	if err == nil {
-		at.Addr = addr
+	if err != nil {
+		return err
 	}
-	return err
+	_, https := admin.SplitURL(at.Addr)
+	if https && !strings.HasPrefix(addr, "unix:") { // or the token would go to the peer unencrypted
+		addr = "https://" + addr
+	}
+	at.Addr = addr
+	return nil
 }
