@@ -50,8 +50,10 @@ type Options struct {
 	Listen, Admin string // addresses that peers display
 	// ListenAlso is a second address for clients, for when one address uses TLS and the other does not.
 	ListenAlso string
-	AdminTLS   bool   // Admin uses TLS
-	Release    string // version of this program, which peers display
+	// Listeners are announced as far as they fit. They may be empty.
+	Listeners []Listener
+	AdminTLS  bool   // Admin uses TLS
+	Release   string // version of this program, which peers display
 
 	// TLS protects the peer port; without Files it is plain text.
 	TLS TLS

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,35 +22,74 @@ type discovery struct {
 	advertised cluster.Servers // the hash and version of servers, as advertised to peers
 }
 
-// serverList lists the servers for clients: addresses with TLS, and without. A client gets the kind
-// that its own connection uses.
-type serverList struct{ plain, secure []protocol.Server }
-
-// add adds a listen address of a controller. known is another address of that controller: see reachableAddr.
-func (d *serverList) add(addr, known string) {
-	addr, secure := config.SplitTLS(addr)
-	list := &d.plain
-	if secure {
-		list = &d.secure
-	}
-	*list = appendServer(*list, addr, known)
+// portKind is what must stay the same for a client that moves to another address. With another scope, its flush_all would
+// remove the keys of other applications.
+type portKind struct {
+	secure bool
+	scope  uint64 // see cluster.Listener
 }
 
-func (d *serverList) of(secure bool) []protocol.Server {
-	if secure {
-		return d.secure
-	}
-	return d.plain
+type listedServer struct {
+	protocol.Server
+	kind portKind
 }
 
-// hash returns a hash of the list that is the same on all controllers, and never 0.
+// serverList lists the servers for clients. A client gets those of the kind that its own connection uses.
+type serverList []listedServer
+
+// add adds the first TCP listener of each kind that one controller has. In place of a wildcard it lists the host of known, an
+// address at which the controller is known to be reachable, and knownIP if that host is a name.
+func (d *serverList) add(listeners []cluster.Listener, known, knownIP string) {
+	var own serverList
+	for _, l := range listeners {
+		addr, secure := config.SplitTLS(l.Addr)
+		kind := portKind{secure: secure, scope: l.Scope}
+		network, _ := config.SplitAddr(addr)
+		host, port, err := net.SplitHostPort(addr)
+		if err == nil && isWildcard(host) {
+			host, _, err = net.SplitHostPort(known)
+			if isName(host) {
+				l.IP = knownIP
+			}
+		}
+		if network == "tcp" && err == nil && len(own.of(kind)) == 0 {
+			own = append(own, listedServer{protocol.Server{Host: host, IP: l.IP, Port: port}, kind})
+		}
+	}
+	*d = append(*d, own...)
+}
+
+// addMember adds the addresses of a member. Listen and ListenAlso do not tell their scope, so only clients that may flush
+// all keys are sent there.
+func (d *serverList) addMember(m *cluster.Member) {
+	listeners := append(m.Listeners(), cluster.Listener{Addr: m.Listen}, cluster.Listener{Addr: m.ListenAlso})
+	ip, _, _ := net.SplitHostPort(m.Gossip) // without one, the list repeats the name
+	d.add(listeners, m.Peer, ip)
+}
+
+func (d *serverList) of(kind portKind) (servers []protocol.Server) {
+	for _, s := range *d {
+		if s.kind == kind {
+			servers = append(servers, s.Server)
+		}
+	}
+	return servers
+}
+
+// hash returns a hash of the list that is the same on all controllers, and never 0. Without names and scopes, earlier
+// releases have the same one.
 func (d *serverList) hash() uint64 {
 	h := fnv.New64a()
-	for _, s := range d.plain {
+	for _, s := range d.of(portKind{}) {
 		fmt.Fprintf(h, "%s|%s ", s.Host, s.Port)
 	}
-	for _, s := range d.secure {
+	for _, s := range d.of(portKind{secure: true}) {
 		fmt.Fprintf(h, "tls:%s|%s ", s.Host, s.Port)
+	}
+	for _, s := range *d {
+		if s.IP != "" || s.kind.scope != 0 {
+			fmt.Fprintln(h, s.Host, s.IP, s.Port, s.kind.secure, s.kind.scope)
+		}
 	}
 	return max(1, h.Sum64())
 }
@@ -61,7 +102,7 @@ func (d *discovery) maintain(ctx context.Context, c *cluster.Cluster) {
 	for {
 		select {
 		case <-ticks.C:
-			d.list(c, false)
+			d.list(c, portKind{})
 		case <-ctx.Done():
 			return
 		}
@@ -69,24 +110,23 @@ func (d *discovery) maintain(ctx context.Context, c *cluster.Cluster) {
 }
 
 // list returns the addresses of the controllers that are ready. While none is ready, for example without a quorum, it
-// returns the last list: clients would find nothing better elsewhere. secure is true if the client uses TLS.
+// returns the last list: clients would find nothing better elsewhere. kind is that of the client's port.
 //
 // A client ignores lists that are older than its own, and asks all controllers in turn. So the version grows with every
 // change. It is based on the unix time in seconds, so that it also grows across restarts. Controllers exchange their
 // versions, and use the highest version that any of them has for the same list.
-func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, servers []protocol.Server) {
+func (d *discovery) list(c *cluster.Cluster, kind portKind) (version int64, servers []protocol.Server) {
 	var all serverList
 	members := c.Members()
 	for _, m := range members {
 		if m.Ready {
-			all.add(m.Listen, m.Peer)
-			all.add(m.ListenAlso, m.Peer)
+			all.addMember(&m)
 		}
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := d.advertised
-	changed := len(all.plain)+len(all.secure) > 0 && all.hash() != now.Hash
+	changed := len(all) > 0 && all.hash() != now.Hash
 	if changed {
 		d.servers, now.Hash = all, all.hash()
 	}
@@ -108,27 +148,44 @@ func (d *discovery) list(c *cluster.Cluster, secure bool) (version int64, server
 		d.advertised = now
 		c.SetServers(now)
 	}
-	return int64(now.Version), d.servers.of(secure)
+	return int64(now.Version), d.servers.of(kind)
 }
 
-// appendServer appends the address at which peers and their clients reach a controller that listens at addr. It appends
-// nothing if addr is a unix socket.
-func appendServer(servers []protocol.Server, addr, known string) []protocol.Server {
-	network, _ := config.SplitAddr(addr)
-	host, port, err := reachableAddr(addr, known)
-	if network == "unix" || err != nil {
-		return servers
+// announcedListeners returns the listeners that peers must know for their lists. Without names and scopes there are none, as
+// Listen and ListenAlso say all.
+func announcedListeners(cfg *Config) []cluster.Listener {
+	all := listenersOf(cfg, cfg.Listen)
+	advertised, _, _ := net.SplitHostPort(cfg.PeerAdvertise) // it may be empty
+	hasDetails := func(l cluster.Listener) bool { return l.IP != "" || l.Scope != 0 }
+	if isName(advertised) || slices.ContainsFunc(all, hasDetails) {
+		return all
 	}
-	return append(servers, protocol.Server{Host: host, Port: port})
+	return nil
 }
 
-// reachableAddr splits a listen address into host and port. If the host is a wildcard, it returns the host of known, an
-// address at which the controller is known to be reachable.
-func reachableAddr(addr, known string) (host, port string, err error) {
-	host, port, err = net.SplitHostPort(addr)
-	isWildcard := host == "" || net.ParseIP(host).IsUnspecified()
-	if err == nil && isWildcard {
-		host, _, err = net.SplitHostPort(known)
+// listenersOf describes the TCP addresses among addrs, which are those of cfg.Listen, as written or as bound. It resolves a name
+// as net.Listen does, so the IP address is the one that is bound.
+func listenersOf(cfg *Config, addrs []string) (all []cluster.Listener) {
+	for i, addr := range addrs {
+		plain, _ := config.SplitTLS(addr)
+		if network, _ := config.SplitAddr(plain); network != "tcp" {
+			continue
+		}
+		port, _ := config.PortOf(cfg.Listen[i]) // the address was validated with the settings
+		l := cluster.Listener{Addr: config.Announced(addr), Scope: port.FlushScope.Hash()}
+		if host, _, _ := net.SplitHostPort(plain); isName(host) {
+			if resolved, err := net.ResolveTCPAddr("tcp", plain); err == nil { // otherwise listening fails, and says why
+				l.IP = resolved.IP.String()
+			}
+		}
+		all = append(all, l)
 	}
-	return host, port, err
+	return all
+}
+
+func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+
+func isName(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return host != "" && err != nil
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/attunetest"
@@ -18,7 +19,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// discover asks where servers are, reading the answer as clients do: by its length.
+// discover asks where servers are, reading the answer as clients do: by its length. A server with a name is NAME=IP:PORT.
 func (c *client) discover() (version int64, servers []string) {
 	c.t.Helper()
 	c.send("config get cluster\r\n")
@@ -38,10 +39,14 @@ func (c *client) discover() (version int64, servers []string) {
 	}
 	for _, s := range strings.Fields(lines[1]) {
 		words := strings.Split(s, "|")
-		if len(words) != 3 || words[0] != words[1] {
+		if len(words) != 3 || net.ParseIP(words[1]) == nil {
 			c.t.Fatalf("%q", body)
 		}
-		servers = append(servers, net.JoinHostPort(words[1], words[2]))
+		server := net.JoinHostPort(words[1], words[2])
+		if words[0] != words[1] {
+			server = words[0] + "=" + server
+		}
+		servers = append(servers, server)
 	}
 	return version, servers
 }
@@ -219,9 +224,77 @@ func TestDiscoveryWithoutReadyControllers(t *testing.T) {
 		}
 		for range 100 { // the engine, which knows better, sees to it at times
 			n.env.Cluster.Load().SetReady(false)
-			if v, s := n.servers("", false); v != version || len(s) != 1 {
+			if v, s := n.servers("", portKind{}); v != version || len(s) != 1 {
 				t.Fatalf("version %d, then %d: %v", version, v, s)
 			}
 		}
 	})
+}
+
+// awaitServers waits until a client at addr is sent to want.
+func awaitServers(t *testing.T, addr string, want ...string) {
+	t.Helper()
+	c := dialAddr(t, addr)
+	attunetest.Eventually(t, fmt.Sprint(addr, " lists ", want), func() bool {
+		_, servers := c.discover()
+		return strings.Join(servers, " ") == strings.Join(want, " ")
+	})
+}
+
+func TestDiscoveryHasTheIPAddressesOfNames(t *testing.T) {
+	t.Parallel()
+	var want []string
+	nodes := startThree(t, consistency.Eventual, func(i int, cfg *Config) {
+		port := portOf(t)
+		cfg.Listen = []string{"localhost:" + port}
+		if i == 2 {
+			cfg.Listen, cfg.PeerAdvertise = []string{"0.0.0.0:" + port}, "localhost:0"
+		}
+		want = append(want, "localhost=127.0.0.1:"+port)
+	})
+	for i := range nodes {
+		awaitServers(t, strings.TrimPrefix(want[i], "localhost="), want...)
+	}
+}
+
+func TestDiscoveryKeepsTheFlushPrefixes(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		var wide, narrow [3]string
+		nodes := startThree(t, consistency.Eventual, func(i int, cfg *Config) {
+			wide[i], narrow[i] = simnet.FreeAddr(t), simnet.FreeAddr(t)
+			cfg.Listen = [][]string{
+				{wide[i], narrow[i] + "?flush-prefix=a:&flush-prefix=b:"},
+				{narrow[i] + "?flush-prefix=b:&flush-prefix=a:", wide[i]},
+				{wide[i], narrow[i] + "?flush-prefix=a:"},
+			}[i]
+		})
+		awaitServers(t, wide[0], wide[:]...)
+		awaitServers(t, narrow[0], narrow[:2]...)
+		awaitServers(t, narrow[1], narrow[:2]...)
+		awaitServers(t, narrow[2], narrow[2])
+		closeAll(nodes[1])
+		awaitServers(t, narrow[0], narrow[0])
+	})
+}
+
+// The last of these ports does not fit into the announcement of a member.
+func TestDiscoveryOfOneKeepsTheFlushPrefixes(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		for _, cfg := range []Config{testConfig(t), clusterConfig(t, consistency.Eventual)} {
+			for i := range 20 {
+				cfg.Listen = append(cfg.Listen, fmt.Sprint(simnet.FreeAddr(t), "?flush-prefix=", i))
+			}
+			for _, addr := range start(t, cfg).Addrs()[1:] {
+				awaitServers(t, addr, addr)
+			}
+		}
+	})
+}
+
+func TestDiscoveryTakesPortsOfEarlierReleasesToFlushAll(t *testing.T) {
+	var list serverList
+	list.addMember(&cluster.Member{Listen: "10.0.0.1:8000"})
+	if len(list.of(portKind{})) != 1 || len(list.of(portKind{scope: 1})) != 0 {
+		t.Errorf("%+v", list)
+	}
 }

@@ -1,6 +1,8 @@
 package controller
 
 import (
+	"net"
+
 	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/protocol"
 )
@@ -17,7 +19,8 @@ func (n *Node) inspect(r server.Inspection) {
 	case protocol.Watch:
 		n.watch(r)
 	case protocol.Config:
-		version, servers := n.servers(r.Client())
+		asked, secure := r.Client()
+		version, servers := n.servers(asked, portKind{secure: secure, scope: r.PortScope()})
 		r.Respond(func(b []byte) []byte { return r.AppendConfig(b, version, servers) })
 	case protocol.RefreshCerts: // files may be slow to read
 		r.Stream(func(emit func([]byte) error) error { return emit(r.AppendText(nil, n.env.Certificates.Refresh())) })
@@ -25,18 +28,21 @@ func (n *Node) inspect(r server.Inspection) {
 }
 
 // servers answers `config get cluster`: the addresses of ready controllers, for clients that update their list of
-// servers with it. asked is the address at which the client has reached this controller, and secure is true if the
-// client uses TLS.
-func (n *Node) servers(asked string, secure bool) (version int64, servers []protocol.Server) {
+// servers with it. asked is the address at which the client has reached this controller, and kind is that of its port.
+func (n *Node) servers(asked string, kind portKind) (version int64, servers []protocol.Server) {
 	if c := n.env.Cluster.Load(); c != nil {
-		return n.discovery.list(c, secure)
+		version, servers = n.discovery.list(c, kind)
+	} else {
+		var own serverList
+		own.add(listenersOf(&n.env.Config, n.Addrs()), asked, "")
+		version, servers = n.env.Started.Unix(), own.of(kind)
 	}
-	var own serverList
-	for _, a := range n.Addrs() {
-		own.add(a, asked)
+	if len(servers) == 0 && kind.scope != 0 { // no ready controller announces such a port, so the client stays here
+		if host, port, err := net.SplitHostPort(asked); err == nil && net.ParseIP(host) != nil {
+			servers = []protocol.Server{{Host: host, Port: port}}
+		}
 	}
-	servers = own.of(secure)
-	return n.env.Started.Unix(), servers[:min(len(servers), 1)]
+	return version, servers
 }
 
 // shutdown stops the node if clients are allowed to.

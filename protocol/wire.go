@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/attunekv/attune"
@@ -214,18 +215,21 @@ func (r *Request) AppendDetail(dst, lines []byte) []byte {
 }
 
 // Server is the address of a server in AppendConfig.
-type Server struct{ Host, Port string }
+type Server struct {
+	Host, Port string
+	IP         string // of Host, if that is a name
+}
 
 // AppendConfig appends the response to a Kind Config, a command of cloud providers. Clients that poll it switch to
-// the given servers if version is larger than the version they have. The second field of each server is meant for
-// an internal address, and repeats the host.
+// the given servers if version is larger than the version they have. The second field of each server is its
+// IP address, and repeats the host if there is none.
 func (r *Request) AppendConfig(dst []byte, version int64, servers []Server) []byte {
 	body := fmt.Appendf(nil, "%d\n", version)
 	for i, s := range servers {
 		if i > 0 {
 			body = append(body, ' ')
 		}
-		body = fmt.Appendf(body, "%s|%s|%s", s.Host, s.Host, s.Port)
+		body = fmt.Appendf(body, "%s|%s|%s", s.Host, cmp.Or(s.IP, s.Host), s.Port)
 	}
 	body = append(body, '\n')
 	if r.dialect == binary {

@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// Earlier releases ignore what follows the fields that they know.
+func TestListenersAreAppendedAsFarAsTheyFit(t *testing.T) {
+	all := slices.Repeat([]Listener{{Addr: "tls:cache1:8000", IP: "10.0.0.1", Scope: 7}}, 20)
+	counts := make(map[int]bool)
+	for length := range 230 {
+		m := meta{id: 1, peer: strings.Repeat("p", length), admin: strings.Repeat("a", length), knocks: true, join: uint64(length % 2)}
+		without := m.append(nil)
+		m.setListeners(all)
+		with := m.append(nil)
+		if !bytes.HasPrefix(with, without) || len(with) > memberlist.MetaMaxSize {
+			t.Fatalf("%x became %x", without, with)
+		}
+		parsed, err := parseMeta(with)
+		got := parsed.listeners.decode()
+		if err != nil || parsed.listeners != m.listeners || !slices.Equal(got, all[:len(got)]) {
+			t.Fatalf("%+v became %+v, %v", m, parsed, err)
+		}
+		counts[len(got)] = true
+	}
+	if len(counts) != 8 {
+		t.Errorf("want 0 to 7 listeners, have %v", counts)
+	}
+}
