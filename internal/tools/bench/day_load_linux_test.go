@@ -3,6 +3,7 @@ package bench
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -19,6 +20,7 @@ const (
 	pageBytes, longestPage   = 20_000, 5 // a page has a TTL of 1 to longestPage seconds
 	dayClients, dayRate      = 16, 2500  // commands a second, of all clients
 	dayBatch                 = 500       // keys in a pipeline or a multi-get
+	fillClients              = 32
 )
 
 var dayFiller = filler(pageBytes)
@@ -67,33 +69,52 @@ func (d *day) batches(yield func(keys []string) bool) {
 	}
 }
 
-// fill stores all sessions. It repeats a batch that meets an error, as it overloads the cluster.
+// fill stores all sessions. One connection would mostly wait for the journal.
 func (d *day) fill(b *testing.B) {
-	c := clientOf(b, d.others[0])
+	batches := make(chan []string)
+	failures := make([]error, fillClients)
+	var clients sync.WaitGroup
+	for i := range fillClients {
+		c := clientOf(b, d.others[0])
+		clients.Go(func() {
+			for keys := range batches {
+				if failures[i] == nil {
+					failures[i] = c.storeSessions(keys)
+				}
+			}
+		})
+	}
 	for keys := range d.batches {
+		batches <- slices.Clone(keys)
+	}
+	close(batches)
+	clients.Wait()
+	must(b, errors.Join(failures...))
+}
+
+// storeSessions sets keys in a pipeline. It repeats the sets that fail, as a fill overloads the cluster.
+func (c *plainClient) storeSessions(keys []string) error {
+	for len(keys) > 0 {
 		c.out = c.out[:0]
 		for _, key := range keys {
 			c.out = appendSet(c.out, key, sessionBytes, sessionTTL)
 		}
-		for !c.storesAll(b, len(keys)) {
-			b.Logf("repeating the batch of %s", keys[0])
+		if _, err := c.conn.Write(c.out); err != nil {
+			return err
 		}
-	}
-}
-
-// storesAll sends the sets in out.
-func (c *plainClient) storesAll(b *testing.B, sets int) bool {
-	_, err := c.conn.Write(c.out)
-	must(b, err)
-	all := true
-	for range sets {
-		line, err := c.in.ReadSlice('\n')
-		if err != nil {
-			b.Fatal(err)
+		var failed []string
+		for _, key := range keys {
+			line, err := c.in.ReadSlice('\n')
+			if err != nil {
+				return err
+			}
+			if string(line) != "STORED\r\n" {
+				failed = append(failed, key)
+			}
 		}
-		all = all && string(line) == "STORED\r\n"
+		keys = failed
 	}
-	return all
+	return nil
 }
 
 // countLost reads all sessions at the controller that the events have struck.
