@@ -19,7 +19,7 @@ const (
 	steadyTime, pauseTime = 20 * time.Second, 15 * time.Second
 	spareMiB              = 128
 	// The bytes of a session: in the memory of a controller, in that of one over memcached, and in memcached with its reserve.
-	embeddedBytes, indexBytes, serverBytes = 200, 120, 215
+	embeddedBytes, indexBytes, serverBytes = 200, 120, 250
 )
 
 // BenchmarkDay takes three controllers with data directories through the events of a cache's day, under the load of
