@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // A freed item reads as expired by any clock, and peers receive its original entry.
@@ -308,5 +309,21 @@ func TestTombstonesAndAFullIndexShareTheLimitOverAnExternalBackend(t *testing.T)
 	}
 	if size := r.Index.Memory(); size > limit+limit/20 || r.Index.Tombstones()*room.TombstoneBytes < limit/12 {
 		t.Errorf("%d items and %d tombstones take %d bytes", r.Len(), r.Index.Tombstones(), size)
+	}
+}
+
+// A peer that gets no hashes lists all its keys. That pays only if a good part of the values is missing.
+func TestLargeIndexNamesMoreMissingValues(t *testing.T) {
+	const missing = 2 * values.MaxListed
+	r := gossiping(kinds["embedded"]())
+	for i := range 20 * missing {
+		c := *put(keyOf(r, fmt.Sprint(i)), at(10, 0), "value")
+		if i < missing {
+			c.Item.Value = nil
+		}
+		mustMerge(t, r, c)
+	}
+	if n, hashes := r.Missing.List(); n != missing || len(hashes) != missing {
+		t.Errorf("%d hashes of %d missing values, want %d", len(hashes), n, missing)
 	}
 }

@@ -13,8 +13,11 @@ import (
 )
 
 const (
-	// MaxListed is the largest number of hashes that [Missing.List] returns.
-	MaxListed = 4096
+	// MaxListed is the largest number of hashes that [Missing.List] returns for a small index. For a large one it returns those of up to
+	// one in listedPart items, as a peer must otherwise list all keys. No release accepts many more than maxRequested in a request.
+	MaxListed    = 4096
+	listedPart   = 16
+	maxRequested = 64 << 10
 	// maxNamed bounds the keys that wait to be requested by name. Peers must list further ones.
 	maxNamed = 1 << 20
 	// removalBatch is about how many items [Missing.Items] yields at a time.
@@ -138,22 +141,23 @@ func (m *Missing) holds(h attune.KeyHash, condition func(*index.Entry) bool) boo
 	return e != nil && condition(e)
 }
 
-// List returns the number of keys for which Has is true, and their hashes if there are at most [MaxListed]. It scans
+// List returns the number of keys for which Has is true, and their hashes if they are few: see [MaxListed]. It scans
 // the whole index.
 func (m *Missing) List() (n int, hashes []attune.KeyHash) {
+	most := min(max(m.store.index.Len()/listedPart, MaxListed), maxRequested)
 	note := func(_ *index.Segment, e *index.Entry, _ uint32) {
 		if m.presence(e) == present {
 			return
 		}
 		n++
-		if n <= MaxListed {
+		if n <= most {
 			hashes = append(hashes, e.Hash())
 		}
 	}
 	for x, p := m.store.index, new(index.Pass); p.Continue(); {
 		x.NoteWork(int64(x.Walk(p, index.WalkChunk, note)))
 	}
-	if n > MaxListed {
+	if n > most {
 		return n, nil
 	}
 	return n, hashes
