@@ -68,6 +68,21 @@ func (r *Replica) Free(now int64, n int) (met int) {
 	return met
 }
 
+// FreeExpired frees the bytes of items expired at now (unix milliseconds). Unlike Free, it reads only the pages of the index
+// that may have such items. It is for a replica that must not evict yet.
+func (r *Replica) FreeExpired(now int64) {
+	defer r.Values.CompactAll()
+	at := index.Time(now)
+	visit := func(s *index.Segment, e *index.Entry, i uint32) {
+		if !e.Bare() && e.Expired(at) {
+			r.free(s, e, i)
+		}
+	}
+	for p := new(index.Pass); !p.Done() && !r.queue.BusyDeleting(); {
+		r.Index.WalkExpired(p, at, visit)
+	}
+}
+
 // free releases the bytes of an expired or flushed item, and keeps its entry, which is at position i.
 // No replicated state changes.
 func (r *Replica) free(s *index.Segment, e *index.Entry, i uint32) {

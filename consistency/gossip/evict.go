@@ -62,11 +62,14 @@ func (e *Engine) evictFor(c *attune.Change, now int64) bool {
 func (e *Engine) evictDownTo(rest int64, keep attune.KeyHash, now int64) bool {
 	left := (e.replica.Room.Excess() - rest + smallExcess) / room.TombstoneBytes // no item is smaller
 	for ; left > 0 && e.replica.Room.OverWith(-rest); left-- {
+		items := e.replica.Len()
 		victim, ok := e.replica.Policy.Victim(keep)
-		if !ok {
+		if hasFreed := e.replica.Len() < items; !ok && !hasFreed {
 			return false
 		}
-		e.remove(&victim, now)
+		if ok && e.replica.Room.Over() { // another writer may have made room meanwhile
+			e.remove(&victim, now)
+		}
 	}
 	return true
 }
@@ -74,9 +77,16 @@ func (e *Engine) evictDownTo(rest int64, keep attune.KeyHash, now int64) bool {
 // trim evicts the excess that writes have left. The controller that executed a write usually evicts at once,
 // so trim handles only an excess that is still there a tick later. All controllers may trim at the same time and
 // select different items, so each evicts only its share, and checks again in the next tick. A new member leaves
-// trimming to its peers until it knows which items are in use.
+// trimming to its peers until it knows which items are in use. It only frees the expired ones, which the sweep would
+// find too late in a large index: they would exceed the limit, or count as missing if they came without values.
 func (e *Engine) trim() {
-	over := e.replica.Room.Over() && !e.uninformed.Load()
+	if e.uninformed.Load() {
+		if agreed, ok := e.clock.Agreed(); ok {
+			e.replica.FreeExpired(agreed)
+		}
+		return
+	}
+	over := e.replica.Room.Over()
 	if over && e.over {
 		e.trimShare()
 	}

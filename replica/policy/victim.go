@@ -61,7 +61,8 @@ type victims struct {
 // The change names the version it saw, so an item that was written meanwhile stays.
 //
 // With tombstones it is an eviction of exactly that version, not to be stamped. The bytes of expired and flushed
-// items are then freed without a change, and ok is also false if that brought the usage within the limit.
+// items are then freed without a change, and ok is also false if that brought the usage within the limit, or if another call
+// may free more.
 func (p *Policy) Victim(spare attune.KeyHash) (c attune.Change, ok bool) {
 	return p.VictimAmong(spare, nil)
 }
@@ -84,7 +85,8 @@ func (p *Policy) VictimAmong(spare attune.KeyHash, eligible func(attune.KeyHash)
 		}
 		p.searchDead(now, eligible, satisfied)
 		c, ok = p.takeCandidate(&v.dead.found, spare)
-		if ok || !evicts {
+		mayFreeMore := v.dead.hasFreed && v.dead.running
+		if ok || !evicts || mayFreeMore {
 			return c, ok
 		}
 	}

@@ -22,6 +22,8 @@ type deadSearch struct {
 	floor   attune.Version // the floor when the last search began
 	resume  uint64         // no search for expired items begins earlier
 	found   []candidate
+	// hasFreed reports that the last call of searchDead has freed bytes without a change.
+	hasFreed bool
 	// wasted is how many entries were searched in vain, as of the time wastedAt. It falls at deadPace, and shortens the
 	// reach. Otherwise each command of a pipeline would search deadReach entries.
 	wasted   int
@@ -51,6 +53,7 @@ func (d *deadSearch) begin(x *index.Index, now, at uint64) bool {
 // eligible is as for VictimAmong.
 func (p *Policy) searchDead(now uint64, eligible func(attune.KeyHash) bool, satisfied func() bool) {
 	d := &p.victims.dead
+	d.hasFreed = false
 	at := max(p.index.ExpiryClock(now), p.index.Freed())
 	if d.running {
 		p.continueSearch(now, at, eligible, satisfied)
@@ -69,6 +72,7 @@ func (p *Policy) continueSearch(now, at uint64, eligible func(attune.KeyHash) bo
 		case e.Bare():
 		case p.freeable(e):
 			p.free(s, e, i)
+			d.hasFreed = true
 			met++
 		case p.index.IsDead(e, now) && !e.Claims(p.index.ExpiryClock(now)):
 			met++

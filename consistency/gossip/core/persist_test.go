@@ -387,3 +387,36 @@ func TestAFlushAfterARestartKillsAll(t *testing.T) {
 		t.Errorf("flushed, and it is %q, %v", next.get("k"), err)
 	}
 }
+
+// The journal has 20 MB of values, of which few were live at a time. The session is touched before each expiry.
+func TestReplayFreesWhatHadExpired(t *testing.T) {
+	const began, seconds, limit = 1_800_000_000_000, 200, 4 << 20
+	dir := t.TempDir()
+	l := live(t, dir, false, began+seconds*1000)
+	var seq uint64
+	receive := func(second int64, key string, it attune.Item) {
+		it.Expires = began + (second+2)*1000
+		c := attune.Change{Key: attune.Key{Text: []byte(key)}, Item: it, Prior: attune.AnyVersion}
+		c.Stamp(hlc.VersionAt(began + second*1000))
+		var b codec.Builder
+		b.BeginBare()
+		b.Change(&c)
+		seq++
+		u := wire.Update{Origin: 77, Seq: seq, Data: wire.AppendData(nil, nil, b.Raw())}
+		l.Step(2, wire.FrameUpdates, wire.AppendUpdate([]byte{0}, wire.Update{}, u))
+		l.persists()
+	}
+	receive(0, "session", attune.Item{Value: []byte("v"), Size: 1})
+	page := make([]byte, 100_000)
+	for second := int64(1); second <= seconds; second++ {
+		receive(second, fmt.Sprint("page", second), attune.Item{Value: page, Size: len(page)})
+		receive(second, "session", attune.Item{Size: 1, Stored: hlc.VersionAt(began), CAS: 1})
+	}
+
+	r := newReplica(t)
+	r.Resize(limit, 0)
+	l = liveOver(t, l.crash(dir), state.Options{Replica: r}, began+seconds*1000, r.Queue())
+	if usage := r.Room.Usage(); usage > limit || l.get("session") != "v" {
+		t.Errorf("the items take %d bytes, and the session is %q", usage, l.get("session"))
+	}
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/consistency/gossip/hlc"
 	"github.com/attunekv/attune/consistency/gossip/journal"
 	"github.com/attunekv/attune/consistency/gossip/wire"
 	"github.com/attunekv/attune/internal/budget"
@@ -275,6 +276,7 @@ func (s *State) replay(record []byte, withVector bool) error {
 	switch kind {
 	case recordUpdate, recordEntry:
 		s.apply(&u.Record, s.Clock.Mono())
+		s.expireReplayed(u.Record.Version)
 	case recordFloor:
 		s.RaiseFloor(u.Record.Version)
 	case recordGC:
@@ -291,4 +293,23 @@ func (s *State) replay(record []byte, withVector bool) error {
 		s.skipTo(d, 0)
 	}
 	return nil
+}
+
+// replayStep is by how many milliseconds the versions of a replay advance between two searches for expired items.
+const replayStep = 100
+
+// expireReplayed frees the values that had expired when version v was written. A journal has no record of that, and may be as large
+// as the cache. The present time would not do, as a later record may touch an item.
+func (s *State) expireReplayed(v attune.Version) {
+	written := hlc.Millis(v)
+	if written < s.replayed+replayStep || !s.Replica.Immediate() {
+		return
+	}
+	if written > s.Clock.Now() { // one of the two clocks is wrong
+		return
+	}
+	s.replayed = written
+	if s.Replica.Room.Over() {
+		s.Replica.FreeExpired(written - s.MaxSkew.Milliseconds())
+	}
 }
