@@ -355,7 +355,7 @@ func (e *Engine) apply(ctx context.Context, op *attune.Op, c *attune.Change, d s
 		}
 		if err == nil {
 			err = e.withinBound(func() (err error) {
-				applied, err = e.core.Commit(c, d, e.owners.After(h))
+				applied, err = e.core.Commit(op, c, d, e.owners.After(h))
 				return err
 			})
 		}

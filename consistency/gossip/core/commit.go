@@ -8,8 +8,8 @@ import (
 // Commit assigns a local change its version, which is newer than after, and its sequence number, and applies it. It
 // does so atomically, so that a write by a client that has read the change is ordered after the change on every
 // member. applied is false if the item has changed since the decision; the op must then be decided again. A change
-// that already has a version keeps it. The error may be [ErrBound].
-func (k *Core) Commit(c *attune.Change, d state.Decision, after attune.Version) (applied bool, err error) {
+// that already has a version keeps it. op has made the change, and may be nil if that is blind. The error may be [ErrBound].
+func (k *Core) Commit(op *attune.Op, c *attune.Change, d state.Decision, after attune.Version) (applied bool, err error) {
 	k.lockWhole()
 	defer k.mu.Unlock()
 	v, now := c.Item.Version, k.clock.Mono()
@@ -32,6 +32,9 @@ func (k *Core) Commit(c *attune.Change, d state.Decision, after attune.Version) 
 	applied, err = k.state.Publish(c, now)
 	if applied {
 		k.state.Decided(c, was, d)
+	}
+	if applied && d != state.Blind {
+		k.state.Follow(op, now)
 	}
 	k.reportWindow()
 	return applied, err

@@ -62,7 +62,7 @@ func (l *life) end() { l.j.Close() }
 func (l *lone) set(key, value string) attune.Version {
 	c := attune.Change{Key: attune.Key{Text: []byte(key)}, Item: attune.Item{Value: []byte(value), Size: len(value)}, Prior: attune.AnyVersion}
 	c.Key.Hash = l.replica.Hash(c.Key.Text)
-	if applied, err := l.Commit(&c, state.Blind, 0); !applied || err != nil {
+	if applied, err := l.Commit(nil, &c, state.Blind, 0); !applied || err != nil {
 		l.t.Fatal(applied, err)
 	}
 	return c.Item.Version
@@ -336,7 +336,7 @@ func TestNoVersionIsIssuedTwice(t *testing.T) {
 	mono := l.clock.Mono
 	l.clock.Mono = func() time.Duration { return mono() + time.Minute }
 	c := attune.Change{Key: attune.Key{Text: []byte("k"), Hash: l.replica.Hash([]byte("k"))}, Prior: attune.AnyVersion}
-	if applied, err := l.Commit(&c, state.Blind, 0); applied || !errors.Is(err, core.ErrBound) {
+	if applied, err := l.Commit(nil, &c, state.Blind, 0); applied || !errors.Is(err, core.ErrBound) {
 		t.Errorf("issued a version beyond the bound: %v %v", applied, err)
 	}
 	if err := l.FlushAll(); !errors.Is(err, core.ErrBound) || l.replica.Index.Floor() != 0 {

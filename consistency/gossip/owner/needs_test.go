@@ -18,7 +18,7 @@ func TestOpDependsOnTheUnacknowledgedSetsOfItsKey(t *testing.T) {
 	other.Key.Hash[1] += 1 << 32
 	set := func(key attune.Key, size int) {
 		c := attune.Change{Key: key, Item: attune.Item{Value: make([]byte, size), Size: size}, Prior: attune.AnyVersion}
-		if applied, err := m.Core.Commit(&c, state.Blind, 0); !applied {
+		if applied, err := m.Core.Commit(nil, &c, state.Blind, 0); !applied {
 			t.Fatal(err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestLateSetDelaysAnOpWithoutRefusal(t *testing.T) {
 			m.digest()
 			m.run(100 * time.Millisecond)
 			set := attune.Change{Key: op.Key, Item: attune.Item{Value: []byte("0"), Size: 1}, Prior: attune.AnyVersion}
-			_, _ = m.Core.Commit(&set, state.Blind, 0)
+			_, _ = m.Core.Commit(nil, &set, state.Blind, 0)
 		}
 		owner.Step(peerID, wire.FrameForward, sender.frameOf(op))
 		synctest.Wait()
@@ -84,7 +84,7 @@ func TestLateSetDelaysAnOpWithoutRefusal(t *testing.T) {
 func (m *member) missSet(op attune.Op) {
 	set := attune.Change{Key: op.Key, Item: attune.Item{Value: []byte("0"), Size: 1}, Prior: attune.AnyVersion}
 	add := attune.Change{Key: op.Key, Item: set.Item}
-	_, _ = m.Core.Commit(&add, state.Creates, 0)
+	_, _ = m.Core.Commit(&attune.Op{Verb: attune.Add, Key: add.Key}, &add, state.Creates, 0)
 	set.Stamp(m.Clock.Before(time.Millisecond))
 	var b codec.Builder
 	b.BeginBare()

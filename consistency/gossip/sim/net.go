@@ -443,7 +443,7 @@ func (n *Node) Do(op attune.Op) (attune.Change, attune.Result) {
 		if c.None() {
 			return c, res
 		}
-		if applied, _ := n.Core.Commit(&c, state.DecisionOf(&op, cur.Live(now)), 0); applied {
+		if applied, _ := n.Core.Commit(&op, &c, state.DecisionOf(&op, cur.Live(now)), 0); applied {
 			n.onChange()
 			return c, res
 		}

@@ -25,7 +25,8 @@ type originals struct {
 // keepOriginal is called with a set that is about to be issued again.
 func (s *State) keepOriginal(set attune.Change) {
 	size := keptBytes(&set)
-	if !s.Replica.Values.Shared() || size > s.notes.limit {
+	modified := set.Item.Stored == 0 // no record has had this item
+	if modified || !s.Replica.Values.Shared() || size > s.notes.limit {
 		return
 	}
 	o := &s.originals

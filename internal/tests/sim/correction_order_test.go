@@ -197,3 +197,38 @@ func TestSimCorrectionKeepsALockWhileItsDeleteIsLate(t *testing.T) {
 		w.must(w.have(held, "held"))
 	})
 }
+
+// The owner cannot know whether n3 has deleted the key after the set, and the next command cannot wait until it does.
+func TestSimCorrectionKeepsTheOrderWhileAPeerHangs(t *testing.T) {
+	for name, c := range map[string]struct {
+		next history.Op
+		want string
+	}{
+		"replace": {history.Op{Kind: history.Replace, Value: "30"}, "30"},
+		"incr":    {history.Op{Kind: history.Incr, Delta: 1}, "11"},
+		"touch":   {history.Op{Kind: history.Touch, TTL: 8}, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+				w.net.SetQuality(20*time.Millisecond, 0)
+				w.freeze(w.n(3))
+				items := keys("k", 60)
+				w.doAll(w.n(1), history.Set, items, "10")
+				var clients sync.WaitGroup
+				for _, key := range items {
+					op := c.next
+					op.Key = key
+					clients.Go(func() { w.do(w.n(1), op) })
+				}
+				raced := having(history.Stored, w.doAll(w.n(2), history.Add, items, "20"))
+				clients.Wait()
+				if len(raced) == 0 {
+					w.t.Fatal("no add has missed its set")
+				}
+				w.heal()
+				time.Sleep(10 * time.Second)
+				w.must(w.have(raced, c.want))
+			})
+		})
+	}
+}
