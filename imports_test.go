@@ -59,7 +59,7 @@ var allowed = map[string][]string{
 	"controller/peers":        {"cluster", "internal/status", "internal/status/released", "internal/wire"},
 	"controller/env":          {"", "cluster", "controller/config", "internal/budget", "internal/filewatch", "internal/otlp", "internal/tlsfiles", "internal/userinput", "internal/loss", "controller/telemetry", "controller/admission", "replica/policy", "internal/status"},
 	"controller/admission":    {"", "controller/telemetry", "internal/budget", "internal/pressure"},
-	"controller/config":       {"internal/limits", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit", "replica/index", "replica/policy", "internal/flushscope"},
+	"controller/config":       {"internal/bootclock", "internal/limits", "cluster", "consistency", "consistency/disk", "consistency/keyspace", "consistency/placement", "controller/readrule", "internal/oldfleet", "internal/tlsfiles", "internal/users", "kvadapter", "replica", "internal/clienthash", "internal/network", "internal/diskspace", "internal/userinput", "internal/heaplimit", "replica/index", "replica/policy", "internal/flushscope"},
 	"controller/readrule":     {"consistency", "internal/flushscope"},
 	"controller/admin":        {"", "consistency", "consistency/keyspace", "controller/admin/web", "controller/peers", "replica", "cluster", "internal/diskspace", "internal/snapshot", "internal/budget", "internal/wire", "internal/health", "controller/config", "controller/httpkeys", "controller/telemetry", "replica/transfer", "controller/shard", "internal/status"},
 	"controller/admin/web":    {"internal/health", "internal/status"},
@@ -76,7 +76,7 @@ var allowed = map[string][]string{
 	"consistency/disk":          {"internal/budget", "internal/diskspace", "internal/loss"},
 	"consistency/disk/disktest": {"consistency/disk"}, // for tests only
 
-	"consistency/ordered":         {"", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire", "internal/diskspace", "internal/loss", "internal/pressure", "replica/transfer"},
+	"consistency/ordered":         {"", "internal/bootclock", "cluster", "consistency/disk", "consistency/ordered/group", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/ordered/rounds", "consistency/repair", "consistency/usage", "replica", "internal/budget", "internal/wire", "internal/diskspace", "internal/loss", "internal/pressure", "replica/transfer"},
 	"consistency/ordered/group":   {"", "cluster", "consistency/codec", "consistency/disk", "consistency/forward", "consistency/ordered/machine", "consistency/ordered/raftlog", "consistency/ordered/relay", "consistency/repair", "replica", "internal/failure", "internal/budget", "internal/wire", "internal/spill", "replica/index", "replica/transfer"},
 	"consistency/ordered/machine": {"", "consistency/codec", "kvadapter", "replica", "internal/failure", "internal/wire", "replica/index"},
 	"consistency/ordered/raftlog": {"consistency/disk", "internal/wire", "internal/spill", "internal/budget"},
@@ -106,6 +106,7 @@ var allowed = map[string][]string{
 	"internal/tools/bench":          {"internal/rawio", "internal/clienthash", "internal/userinput"},
 	"internal/userinput":            {},
 	"internal/prefetch":             {},
+	"internal/bootclock":            {},
 	"internal/snapshot":             {},
 	"internal/flushscope":           {""},
 	"internal/filewatch":            {},

@@ -63,6 +63,10 @@ type Options struct {
 	WriteAcks       int
 	MaxSkew         time.Duration
 	TombstoneMaxAge time.Duration
+	// ReadLease is the length of the read leases at linearizable; 0 turns them off. They need Linux, or a LeaseClock: a
+	// monotonic clock that goes on while the machine is suspended.
+	ReadLease  time.Duration
+	LeaseClock func() time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *Limiter
 	// Rounds are shared by all engines of a controller that have a Shard; if it is nil, each engine has its own.
@@ -115,6 +119,19 @@ type Room = pressure.Room
 type Pressured interface {
 	// Room takes no lock, and may be called from Options.Relieved.
 	Room() Room
+}
+
+// MaxLease is the longest Options.ReadLease.
+const MaxLease = ordered.MaxLease
+
+// Lease is the read lease of an engine.
+type Lease = ordered.Lease
+
+// Leasing is an [Engine] whose reads need no barrier while a lease covers them.
+type Leasing interface {
+	Lease() *Lease
+	// SetLease changes Options.ReadLease.
+	SetLease(length time.Duration)
 }
 
 // RepairStatus describes an external backend.
@@ -191,7 +208,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
 			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget,
-			OpenReplica: o.OpenReplica, Trace: o.Trace, Log: o.Log,
+			OpenReplica: o.OpenReplica, ReadLease: o.ReadLease, LeaseClock: o.LeaseClock, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
 		if err != nil {
@@ -236,6 +253,7 @@ const kindOrdered = "ordered"
 var (
 	_ Engine    = (*ordered.Engine)(nil)
 	_ Group     = (*ordered.Engine)(nil)
+	_ Leasing   = (*ordered.Engine)(nil)
 	_ Engine    = Gossiping{}
 	_ Leaver    = (*ordered.Engine)(nil)
 	_ Leaver    = Gossiping{}

@@ -104,6 +104,7 @@ func (n *Node) settingStats(emit func(string, any)) {
 	}
 	emit("data_dir", cmp.Or(n.env.Config.DataDir, "-"))
 	emit("sync", n.env.Config.Sync)
+	emit("read_lease", n.env.InUse().ReadLease)
 	if gossips {
 		acks := fmt.Sprint(n.env.InUse().WriteAcks)
 		if n.env.InUse().WriteAcks == consistency.AllAcks {

@@ -193,6 +193,10 @@ var allSettings = []setting{
 		func(s *settings, v string) error { return s.Reads.Set("when-behind", v) }},
 	{"fallback", "refuse", "what a read does if its level or max-staleness cannot be kept: refuse, stale (served to meta clients, marked) or local (served)", "",
 		func(s *settings, v string) error { return s.Reads.Set("fallback", v) }},
+	{"read-lease", "0s", "at linearizable: how long a controller may answer gets without asking a peer; 0 turns that off, and 100ms is advised",
+		"A failed controller then stalls writes for that long, and a paused virtual machine can serve stale data for that long. Use the same value, " +
+			"10ms to 500ms and at most half of op-timeout, on all controllers. It needs Linux.",
+		func(s *settings, v string) (err error) { s.ReadLease, err = userinput.Duration(v); return }},
 	{"write-acks", "1", "at causal and eventual: replicas, including this one, that must have a write before it is acknowledged; all means all live ones",
 		"With 1, the last writes of a controller are lost if it is killed. With too few replicas, writes end in SERVER_ERROR after op-timeout, although they " +
 			"took effect.",

@@ -15,7 +15,7 @@ import (
 // reloadable are the settings that can change at run time. All others require a restart: they
 // are addresses, properties of the cluster, or fixed in a data directory.
 var reloadable = []string{
-	"admin-token-file", "admin-read-token-file", "write-acks", "max-skew", "tombstone-max-age", "backend", "repair-rate", "memory-limit", "hot-cache",
+	"admin-token-file", "admin-read-token-file", "read-lease", "write-acks", "max-skew", "tombstone-max-age", "backend", "repair-rate", "memory-limit", "hot-cache",
 	"max-item-size", "max-conns", "max-conns-per-address", "idle-timeout", "op-timeout", "drain-timeout", "disable-flush-all", "disable-dumping", "enable-shutdown",
 	"eviction", "trace-endpoint", "trace-sample", "log-level", "log-sample", "max-staleness", "when-behind", "fallback", "disable-top",
 }

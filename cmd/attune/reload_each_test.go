@@ -119,6 +119,7 @@ func TestReloadOfEach(t *testing.T) {
 		{"eviction", "none", "adaptive", stat("settings", "eviction", "adaptive")},
 		{"hot-cache", "64MiB", "1MiB", nil}, // see TestResize of replica
 		{"repair-rate", "64MiB", "1MiB", nil},
+		{"read-lease", "0s", "10ms", stat("settings", "read_lease", "10ms")},
 		{"max-skew", "5s", "20s", func(t *testing.T) {
 			stat("settings", "max_skew", "20s")(t)
 			if got := p.get(t, "/metrics"); !strings.Contains(got, "\nattune_gossip_max_skew_seconds 20\n") {

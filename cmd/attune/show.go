@@ -209,6 +209,9 @@ func (s *clusterState) text(out *strings.Builder) {
 	if m := own.Map; m != nil && m.Forwarded > 0 {
 		fmt.Fprintf(out, "%s of the commands at %s took a hop since its start: see attune show hashing.\n", hopShare(m.Forwarded, m.Commands), own.Name)
 	}
+	if reads := own.LeasedReads + own.UnleasedReads; reads > 0 {
+		fmt.Fprintf(out, "With read-lease, %.1f %% of the linearizable gets at %s were local since its start.\n", 100*float64(own.LeasedReads)/float64(reads), own.Name)
+	}
 	for _, f := range s.Faults {
 		fmt.Fprintln(out, "FAULT injected at", own.Name+":", f)
 	}

@@ -51,7 +51,8 @@
 // position. The payloads:
 //
 //	identity  1 format; 8 nonce; 1 sync; only in a journal: 1 closed, 8 position of the end;
-//	          string boot; 8 id; 16 cluster; 4 generation; 8 seed; string name.
+//	          string boot; 8 id; 16 cluster; 4 generation; 8 seed; string name;
+//	          only in format 2, a Raft log with read leases: 8 their length in nanoseconds.
 //	          A closed Raft log has sync Always, and "sealed at END" as its boot: END is the
 //	          number of the newest segment times 2^32, plus the length of that segment
 //	segment   head   8 nonce; 8 NUMBER; the engine's header

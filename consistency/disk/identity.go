@@ -7,6 +7,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // Identity identifies the owner of the data. It is stored with the files, and lost with them.
@@ -42,6 +43,8 @@ const (
 	Journal Format = 0x81 // a gossip journal; its formats have the highest bit set
 	// superseded marks a directory whose logs are in directories below it: see [Supersede].
 	superseded Format = 0x40
+	// leasedRaft stands for Raft in an identity file with a lease. Earlier releases, which would ignore the lease, reject it.
+	leasedRaft Format = 2
 )
 
 // first is the number of a log's first segment.
@@ -97,6 +100,7 @@ type Manifest struct {
 	End    uint64 // if Closed, where the segments end (see Format.end); else 0. Below 1<<63
 	boot   string // if Sync is OS: the boot of the machine in which all of them were written
 	ID     Identity
+	Lease  time.Duration // see [Log.SaveLease]
 }
 
 // sealedAt prefixes the boot field of a closed Raft manifest. With [Always] every release
@@ -133,6 +137,10 @@ func (c *Manifest) encode() []byte {
 	b = le.AppendUint64(b, c.ID.Seed)
 	b = append(b, byte(len(c.ID.Name)))
 	b = append(b, c.ID.Name...)
+	if c.Lease != 0 {
+		b[HeadLen] = byte(leasedRaft)
+		b = le.AppendUint64(b, uint64(c.Lease))
+	}
 	seal(b, typeIdentity, seedOf(0, 'i', 0), 0)
 	return b
 }
@@ -148,6 +156,10 @@ func (c *Manifest) decode(b []byte, format Format) error {
 		return ErrBad
 	}
 	c.Format = Format(b[0])
+	leased := c.Format == leasedRaft
+	if leased {
+		c.Format = Raft
+	}
 	if c.Format != format {
 		return ErrFormat
 	}
@@ -182,6 +194,12 @@ func (c *Manifest) decode(b []byte, format Format) error {
 	c.ID = Identity{ID: le.Uint64(b), Gen: le.Uint32(b[24:]), Seed: le.Uint64(b[28:])}
 	copy(c.ID.Cluster[:], b[8:])
 	c.ID.Name, b, ok = cutString(b[idLen:])
+	if leased {
+		if len(b) != 8 || int64(le.Uint64(b)) <= 0 {
+			return ErrBad
+		}
+		c.Lease, b = time.Duration(le.Uint64(b)), nil
+	}
 	if !ok || len(b) > 0 || c.ID.Validate() != nil {
 		return ErrBad
 	}

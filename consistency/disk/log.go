@@ -18,7 +18,7 @@ import (
 // The zero Log has no directory: it keeps its identity in memory, and nothing else.
 //
 // Its methods may be called from any goroutine, but not from a function that was passed to one of them. As an
-// exception, Append and Rename may be called while a state is being written.
+// exception, Append, Rename and SaveLease may be called while a state is being written.
 type Log struct {
 	*files // nil without a directory
 	format Format
@@ -209,6 +209,29 @@ func (l *Log) Rename(id Identity) error {
 	}
 	l.manifest = c
 	return nil
+}
+
+// Lease returns the length that SaveLease has recorded, also in a previous process.
+func (l *Log) Lease() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.manifest.Lease
+}
+
+// SaveLease records the length of the longest read lease that the owner of a Raft log may have granted. While that is
+// not 0, releases before 0.7.0 reject the directory. SaveLease syncs. After an error the log stays usable, and either
+// length may be on disk.
+func (l *Log) SaveLease(length time.Duration) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.manifest.Lease = length
+	if l.files == nil {
+		return nil
+	}
+	if err := l.usable(); err != nil {
+		return err
+	}
+	return l.writeManifest(&l.manifest)
 }
 
 // Append appends a record, as durably as Sync requires: with one write, and with [Always] one sync. After a crash the

@@ -43,6 +43,9 @@ type Options struct {
 	Expect int
 	// MaxItem limits the result of an append, in bytes; 0 is no limit.
 	MaxItem int
+	// ReadLease is the length of read leases; 0 turns them off. LeaseClock, unless it is nil, replaces their clock.
+	ReadLease  time.Duration
+	LeaseClock func() time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *repair.Limiter
 	// DataDir and Sync are where and how the Raft log is kept. Without DataDir a
@@ -101,6 +104,8 @@ type Engine struct {
 	fetches    atomic.Int64                      // see maxFetches
 	stopCopy   func()                            // see startCopy; only the loop uses it
 	fetched    atomic.Pointer[transfer.Prepared] // an index that the core has not received yet
+
+	leaseLength atomic.Int64 // the argument of SetLease
 
 	replayed  chan struct{} // closed by the loop after the replay of the log
 	ready     chan struct{} // closed by the loop when the level is first served
@@ -350,7 +355,7 @@ func (e *Engine) release() error {
 	if e.gone {
 		end = e.store.Forget
 	}
-	return errors.Join(e.cluster.Close(), end())
+	return errors.Join(e.cluster.Close(), e.outlastPromises(), end())
 }
 
 // leave waits for peers to take over, at most leaveTimeout or removalTimeout.

@@ -2,14 +2,20 @@ package ordered
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/ordered/group"
+	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
@@ -148,5 +154,80 @@ func TestANewcomerThatCannotReachTheLeader(t *testing.T) {
 		}
 		leader.want("k", "2")
 		leader.cluster.Cluster().ClearFaults()
+	})
+}
+
+// The next process is bound by the leases that a killed one may have granted. After an orderly stop there are none, and the
+// data directory has the format that earlier releases open.
+func TestOnlyACrashLeavesALeaseOnDisk(t *testing.T) {
+	const length = 100 * time.Millisecond
+	simnet.Test(t, func(t *testing.T) {
+		start := time.Now().Add(-time.Hour)
+		g := newTunedGroup(t, 2, true, func(m *member) {
+			m.o.ReadLease = length
+			m.o.LeaseClock = func() time.Duration { return time.Since(start) }
+		})
+		grantor, holder := g.members[0], g.members[1]
+		if grantor.Status().Role == "leader" {
+			grantor, holder = holder, grantor
+		}
+		covers := func() bool { return holder.Lease().Covers(attune.Key{}, holder.Lease().Now(), new(attune.Session)) }
+		for !covers() {
+			time.Sleep(time.Millisecond)
+		}
+		crashed := t.TempDir()
+		if err := os.CopyFS(crashed, os.DirFS(grantor.o.DataDir)); err != nil {
+			t.Fatal(err)
+		}
+		grantor.close()
+		if covers() {
+			t.Error("a lease has outlasted its grantor")
+		}
+		for dir, want := range map[string]time.Duration{crashed: length, grantor.o.DataDir: 0} {
+			identity, err := os.ReadFile(filepath.Join(dir, "identity"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			log, err := raftlog.Open(disk.Options{Dir: dir, Sync: disk.OS, Log: zap.NewNop()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			format := disk.Format(identity[disk.HeadLen])
+			if log.Lease() != want || (format == disk.Raft) != (want == 0) {
+				t.Errorf("a lease of %v in format %d, want %v", log.Lease(), format, want)
+			}
+			if err := log.Close(); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestLeaseThatCannotBeRecordedIsNotGranted(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		start := time.Now().Add(-time.Hour)
+		g := newTunedGroup(t, 2, true, func(m *member) { m.o.LeaseClock = func() time.Duration { return time.Since(start) } })
+		grantor, holder := g.members[0], g.members[1]
+		obstacle := filepath.Join(grantor.o.DataDir, "identity.tmp")
+		if err := os.MkdirAll(filepath.Join(obstacle, "entry"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		grantor.SetLease(MaxLease)
+		holder.SetLease(MaxLease)
+		leased := func() (covered bool) {
+			for range 110 { // until after the next attempt
+				time.Sleep(100 * time.Millisecond)
+				covered = holder.Lease().Covers(attune.Key{}, holder.Lease().Now(), new(attune.Session))
+			}
+			return covered
+		}
+		if leased() {
+			t.Error("a restart would forget this lease")
+		}
+		grantor.do(grantor.op(attune.Set, "k", "v"))
+		holder.want("k", "v")
+		if err := os.RemoveAll(obstacle); err != nil || !leased() {
+			t.Errorf("there is no lease once the disk works: %v", err)
+		}
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/relay"
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/consistency/usage"
+	"github.com/attunekv/attune/internal/bootclock"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/replica"
 )
@@ -109,6 +110,7 @@ func (e *Engine) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	e.SetLease(e.o.ReadLease)
 	e.serve()
 	if len(founders) == 1 || (founders != nil && e.o.Shard.First) {
 		if err := e.core.Campaign(); err != nil {
@@ -180,10 +182,14 @@ func (e *Engine) config(complete bool) group.Config {
 		Store: e.store, Durable: e.o.DataDir != "", Syncs: e.o.Sync == disk.Always, SavesCommit: e.cluster.IsMetadata(),
 		LogMemory: e.logMemory, Spill: &e.o.Budget.Spill, Window: e.o.Budget.PeerWindow(), Budget: e.o.Budget,
 		Network: e.cluster, Swap: e.startSwap, Random: disk.NewID, Trace: e.o.Trace, Log: e.log,
+		LeaseClock: bootclock.Now, LeaseWanted: func() { e.loop.post((*group.Core).RequestLease) },
 		Announced: func(id uint64) string {
 			m, _ := e.cluster.Member(id)
 			return m.Name
 		},
+	}
+	if e.o.LeaseClock != nil {
+		cfg.LeaseClock = e.o.LeaseClock
 	}
 	if cfg.Durable {
 		cfg.Writing = (&deputy{act: e.whileWriting}).setWriting

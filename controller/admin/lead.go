@@ -91,6 +91,10 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 	}
 	g, ok := a.group()
 	forced := r.PostFormValue("force-new-cluster") == "yes"
+	if forced {
+		// A lost member may have just granted a read lease of which this controller knows nothing.
+		time.Sleep(consistency.MaxLease * 11 / 10)
+	}
 	abandoned := forced && a.c.AbandonResharding()
 	switch shards := a.c.Sharding(); {
 	case abandoned && (!ok || g.Status().Leader != ""):

@@ -19,6 +19,7 @@ var (
 	spaceBytesDesc   = prometheus.NewDesc("attune_keyspace_memory_bytes", "Memory of a keyspace on this controller.", []string{"keyspace"}, nil)
 	ageDesc          = prometheus.NewDesc("attune_replica_age_seconds", "Upper bound of the age of the oldest replica of a keyspace here; only with max-staleness or a fallback.", []string{"keyspace"}, nil)
 	fallingDesc      = prometheus.NewDesc("attune_fallback_replicas", "Replicas of a keyspace here that have no quorum, and may serve reads by its fallback.", []string{"keyspace"}, nil)
+	leaseReadsDesc   = prometheus.NewDesc("attune_lease_reads_total", "Keys read at linearizable while read-lease was set: local, or after a round.", []string{"path"}, nil)
 	fallbacksDesc    = prometheus.NewDesc("attune_fallback_reads_total", "Keys read by a fallback, below the level of their keyspace.", nil, nil)
 )
 
@@ -40,6 +41,8 @@ func collectReplicas(s *Scrape, r *status.Report) {
 
 func collectRouting(s *Scrape, r *status.Routing) {
 	s.Count(fallbacksDesc, float64(r.FallbackReads))
+	s.Count(leaseReadsDesc, float64(r.LeasedReads), "local")
+	s.Count(leaseReadsDesc, float64(r.UnleasedReads), "round")
 	if r.Map != nil {
 		s.Gauge(spaceVersionDesc, float64(r.Map.Version))
 		for coverage, n := range r.Map.Live {

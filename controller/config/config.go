@@ -111,6 +111,8 @@ type Config struct {
 	KeyspaceBackends map[string]string
 	// Reads is the default read policy of keyspaces.
 	Reads keyspace.Reads
+	// ReadLease is how long a replica at linearizable may answer reads without asking a peer; 0 means never.
+	ReadLease time.Duration
 	// DataDir is the directory of the replication log. If it is empty there is no log on disk, unless Backend stores
 	// its values in a local directory: see [Config.StateDir]. Sync sets when the log is synced to disk: os or always.
 	DataDir, Sync string
@@ -286,6 +288,7 @@ func (c *Config) StateDir() string {
 func (c *Config) Adopt(next *Config) {
 	c.Backend, c.RepairRate, c.MemoryLimit, c.HotCache = next.Backend, next.RepairRate, next.MemoryLimit, next.HotCache
 	c.Eviction = next.Eviction
+	c.ReadLease = next.ReadLease
 	c.MaxItemSize, c.MaxConns, c.MaxConnsPerAddress = next.MaxItemSize, next.MaxConns, next.MaxConnsPerAddress
 	c.IdleTimeout, c.OpTimeout, c.DrainTimeout = next.IdleTimeout, next.OpTimeout, next.DrainTimeout
 	c.WriteAcks, c.MaxSkew, c.TombstoneMaxAge = next.WriteAcks, next.MaxSkew, next.TombstoneMaxAge

@@ -23,6 +23,8 @@ type Hooks struct {
 	Net network.Network
 	// Disk, if set, makes the disks hang or fill.
 	Disk diskspace.Simulation
+	// LeaseClock, if set, replaces the clock of read leases.
+	LeaseClock func() time.Duration
 	// LogSegment is how many bytes of a log make a checkpoint due; 0 is the default.
 	LogSegment int64
 	// HoldTimeout is how long a cutover may hold commands; 0 is the default.

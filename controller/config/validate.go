@@ -11,6 +11,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/keyspace"
+	"github.com/attunekv/attune/internal/bootclock"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
@@ -119,8 +120,27 @@ func (c *Config) Validate() error {
 	return nil
 }
 
+// validateReadLease keeps the waits for a lease well below op-timeout.
+func (c *Config) validateReadLease() error {
+	switch {
+	case c.ReadLease == 0:
+		return nil
+	case c.ReadLease < 10*time.Millisecond || c.ReadLease > consistency.MaxLease:
+		return invalid("read-lease", "want 0, or 10ms to %v, have %v", consistency.MaxLease, c.ReadLease)
+	case c.OpTimeout != 0 && c.ReadLease > c.OpTimeout/2:
+		return invalid("read-lease", "want at most half of op-timeout (%v), as writes may wait for a lease to end; have %v", c.OpTimeout, c.ReadLease)
+	}
+	if err := bootclock.Check(); err != nil && c.Hooks.LeaseClock == nil {
+		return invalid("read-lease", "it needs a clock that goes on while the machine is suspended: %v", err)
+	}
+	return nil
+}
+
 // validateCluster checks the settings of the cluster.
 func (c *Config) validateCluster() error {
+	if err := c.validateReadLease(); err != nil {
+		return err
+	}
 	if c.WriteAcks < 1 {
 		return invalid("write-acks", "want 1 or more, or all, have %d", c.WriteAcks)
 	}

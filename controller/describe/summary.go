@@ -177,6 +177,7 @@ func unusedStay(shards []*shard.Shard) (shortest time.Duration) {
 func (d *Describer) addRouting(s *status.Summary) {
 	table := d.Gate.Table()
 	s.FallbackReads = d.Env.FallbackReads.Load()
+	s.LeasedReads, s.UnleasedReads = d.Env.LeaseReads.Totals()
 	if operations := d.Shards.Sharding(); operations != nil {
 		s.Sharded, s.ReplaceAfter = true, status.MillisOf(d.Env.Config.ReplaceAfter)
 		s.Unserved = textOf(operations.Unserved())

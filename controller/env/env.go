@@ -45,6 +45,7 @@ type Env struct {
 	// FallbackReads counts the keys that were read by a fallback, and ExpiredReads the reads that found an expired
 	// item.
 	FallbackReads, ExpiredReads atomic.Uint64
+	LeaseReads                  LeaseReads
 	// SampledEvictions and WatchedEvictions receive the evictions of all replicas here: the first for attune top, the
 	// second for the memcache command watch.
 	SampledEvictions, WatchedEvictions policy.Tap

@@ -73,6 +73,7 @@ func (rt *Router) newSubBatch(number int, at position, done func()) *subBatch {
 	}
 	sub.exec = shard.NewExecutor(rt.env)
 	sub.exec.Call = attune.Call{Ctx: rt.ctx, Done: done, Session: at.Session}
+	sub.exec.Stripe = uint8(number)
 	sub.exec.Timeout = rt.env.InUse().OpTimeout
 	sub.exec.Scratch, sub.exec.Pipeline = &sub.scratch, sub
 	if fleet := rt.old.Load(); fleet != nil {

@@ -88,6 +88,7 @@ func (srv *Server) newSession(stripe int) *session {
 		counts: srv.stripes.at(stripe), exec: shard.NewExecutor(srv.env),
 		observing: observing{monitor: srv.monitor, stripe: stripe, keylog: srv.keylog},
 	}
+	s.exec.Stripe = uint8(stripe)
 	s.late = lateness{pauses: &srv.pauses, noticed: srv.pauses.settled()}
 	s.ticket = srv.env.Admission.NewTicket(func() { s.exec.Call.Done() })
 	s.memory, s.maxBatch = &s.ticket, shard.BatchSize

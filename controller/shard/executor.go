@@ -40,6 +40,8 @@ type Executor struct {
 	// Fill, if set, is called for a miss; claimed is true if a peer is about to store the item. If Fill returns true,
 	// it has begun to look for the item elsewhere, and calls Call.Done when it has finished.
 	Fill func(claimed bool) bool
+	// Stripe selects the counters. Executors that one thread runs should have the same.
+	Stripe uint8
 
 	env       *env.Env
 	shard     *Shard  // the shard of the current op

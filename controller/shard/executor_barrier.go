@@ -27,6 +27,8 @@ const (
 type barriers struct {
 	passed, failed, last barrier
 	err                  error
+	leaseTime            time.Duration  // the clock of read leases, which costs a system call; 0 until it was read
+	covered              attune.KeyHash // the last key that a read lease has covered
 }
 
 // ended records the result of the last barrier.
@@ -61,6 +63,29 @@ func (x *Executor) pass(which barrier, hurry bool) error {
 		return b.err
 	}
 	return nil
+}
+
+// mayUseLease reports whether a read lease may stand in for the barrier of a read with that rule.
+func (sh *Shard) mayUseLease(rule *readrule.Rule) bool {
+	return sh.readLease != nil && sh.readLease.On() && !rule.Demands()
+}
+
+// passByLease reports whether the read lease replaces the barrier for one key. Like a barrier, that still holds when
+// the read resumes after a fetch.
+func (x *Executor) passByLease(key attune.Key) bool {
+	b, lease := &x.barriers, x.shard.readLease
+	if b.passed&(ownBarrier|latestBarrier) != 0 {
+		return false
+	}
+	if b.leaseTime == 0 {
+		b.leaseTime = lease.Now()
+	}
+	if b.covered != key.Hash && !lease.Covers(key, b.leaseTime, &x.Call.Session) {
+		return false
+	}
+	b.covered = key.Hash
+	x.Now = x.shard.Engine.Now()
+	return true
 }
 
 // passInstall is pass for an announced install. A read may need no barrier of the engine, or have passed it long ago. It
@@ -106,6 +131,7 @@ type basis struct {
 	age      time.Duration // upper bound on the staleness of the replica
 	fallback bool          // the replica may be staler than the level allows
 	marked   bool          // the response must mark the fallback
+	leased   bool          // a read lease has replaced the barrier
 }
 
 // satisfy chooses and passes the barrier for a read that has a rule, or whose keyspace has a staleness bound or a

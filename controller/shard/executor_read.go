@@ -34,6 +34,9 @@ func (x *Executor) Get(sh *Shard, op *attune.Op, index int, rule *readrule.Rule,
 		x.pending = fillRequest
 		return false
 	}
+	if sh.mayUseLease(rule) {
+		x.env.LeaseReads.Count(x.Stripe, x.basis.leased)
+	}
 	if x.basis.fallback {
 		x.fallBack(op, &item)
 	}
@@ -91,9 +94,12 @@ func (x *Executor) load(op *attune.Op, index int, rule *readrule.Rule, item *att
 		return x.passInstall()
 	}
 	x.basis = basis{}
-	if rule.Demands() || rule.WantsAge || sh.fresh.policy.Load() != nil {
+	switch {
+	case sh.mayUseLease(rule) && x.passByLease(op.Key):
+		x.basis.leased = true
+	case rule.Demands() || rule.WantsAge || sh.fresh.policy.Load() != nil:
 		x.basis, err = x.satisfy(op.Key, rule)
-	} else if x.barriers.passed&ownBarrier == 0 {
+	case x.barriers.passed&ownBarrier == 0:
 		err = x.pass(ownBarrier, false)
 	}
 	if err != nil || x.pending != noRequest {

@@ -42,6 +42,8 @@ type Shard struct {
 	// due reports whether an item should have expired although it is live by the clock of the
 	// engine: then ReadRepair returns the current state. It is nil if that clock never stands still.
 	due func(expires int64) bool
+	// readLease is nil unless the engine has read leases.
+	readLease *consistency.Lease
 
 	admission *admission.Admission
 	queues    *admission.Shard // nil for an engine that reports no room, as it has no cluster
@@ -66,6 +68,9 @@ func (sh *Shard) setEngine(engine consistency.Engine, wrap func(consistency.Engi
 	sh.Leaver, _ = sh.Engine.(consistency.Leaver)
 	if wrap != nil {
 		sh.Engine = wrap(engine)
+	}
+	if e, ok := sh.Engine.(consistency.Leasing); ok {
+		sh.readLease = e.Lease()
 	}
 }
 
@@ -219,6 +224,9 @@ func (sh *Shard) SetReads(r keyspace.Reads) { sh.fresh.configure(r) }
 func (sh *Shard) Tune(c *config.Config, k *keyspace.Keyspace) {
 	sh.SetReads(k.Reads.Or(c.Reads))
 	sh.Replica.Policy.SetEviction(c.EvictionOf(k))
+	if e, ok := sh.Engine.(consistency.Leasing); ok {
+		e.SetLease(c.ReadLease)
+	}
 	consistency.Tune(sh.Engine, consistency.Tuning{
 		MaxItem: c.MaxItemOf(k), WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 	})

@@ -138,9 +138,12 @@ func (s Store) Brief() Server { return Server{s.Server, s.Down, s.Errors, s.Mean
 type Routing struct {
 	Keyspaces     []LocalKeyspace `json:"keyspaces"` // without a map, one has all keys
 	FallbackReads uint64          `json:"fallback_reads,omitempty" stat:"fallback_reads,omitzero"`
-	Sharded       bool            `json:"sharded,omitempty"`       // it has a map of shards, or waits for one
-	ReplaceAfter  Millis          `json:"replace_after,omitempty"` // the setting, if Sharded
-	Map           *Map            `json:"map,omitempty"`
+	// The keys that were read at linearizable while read-lease was set: by a lease, and after a round.
+	LeasedReads   uint64 `json:"leased_reads,omitempty" stat:"leased_reads,omitzero"`
+	UnleasedReads uint64 `json:"unleased_reads,omitempty" stat:"unleased_reads,omitzero"`
+	Sharded       bool   `json:"sharded,omitempty"`       // it has a map of shards, or waits for one
+	ReplaceAfter  Millis `json:"replace_after,omitempty"` // the setting, if Sharded
+	Map           *Map   `json:"map,omitempty"`
 }
 
 // Map sums up the map of shards that a controller uses.

@@ -18,6 +18,7 @@ const (
 	FrameAsk        byte = 25 // queries the outcome of requests
 	FrameQuestion   byte = 26 // requests a round of read indexes, for all shards of two controllers
 	FrameResponse   byte = 27 // the result of that round; both use the connection of any of these shards
+	FrameLease      byte = 28 // requests, grants or returns a read lease
 
 	CallJoin    byte = 32 // a controller requests to become a member
 	StreamIndex byte = 33 // the index of an announced snapshot

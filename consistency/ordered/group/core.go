@@ -77,6 +77,11 @@ type Config struct {
 	Announced func(id uint64) string // a peer's name according to gossip, "" if it is unknown
 	Random    func() uint64
 
+	// LeaseClock times this member's read lease. It must go on while the machine is suspended. LeaseWanted asks the
+	// Core's owner to call RequestLease. Any goroutine calls them, but only after SetLease.
+	LeaseClock  func() time.Duration
+	LeaseWanted func()
+
 	// Trace begins to trace a forwarded request as part of the sender's span, or returns nil.
 	Trace func(attune.SpanContext, []attune.Op) *attune.Trace
 	Log   *zap.Logger
@@ -99,7 +104,7 @@ type Ready struct {
 }
 
 // Core is one member of a Raft group, and makes all of its decisions. One goroutine uses it; any goroutine may call
-// Serving, LeaderTime, Quorum and WriteIndex.
+// Serving, LeaderTime, Lease, Quorum and WriteIndex.
 type Core struct {
 	cfg  Config
 	st   *machine.State
@@ -139,6 +144,7 @@ type Core struct {
 	receiver forward.Receiver         // tracks the requests forwarded by followers
 	reads    rounds
 	quorum   Quorum
+	leasing  leasing
 
 	members   membership
 	self      departure
@@ -180,6 +186,7 @@ func New(cfg Config, now time.Duration) (*Core, error) {
 		return nil, err
 	}
 	c.clock.observe(c.st.Time, c.mono())
+	c.startLeasing()
 	c.publish()
 	return c, nil
 }
@@ -234,6 +241,7 @@ func (c *Core) Tick(now time.Duration) {
 	}
 	c.retryMembership()
 	c.tendSnapshots()
+	c.tendLeases()
 	c.serves.Store(c.serving())
 	c.work.Ticked = true
 }
@@ -241,6 +249,7 @@ func (c *Core) Tick(now time.Duration) {
 // Ready ends a turn. Requests that were received in it are decided, proposed and confirmed together.
 func (c *Core) Ready() Ready {
 	c.stepRaft()
+	c.releaseDelayed()
 	c.retryReads()
 	c.campaignEarly()
 	c.trimLog()
@@ -268,7 +277,7 @@ func (c *Core) Ready() Ready {
 
 // wait returns how long the Core may sleep without input.
 func (c *Core) wait() time.Duration {
-	next := c.nextTick
+	next := c.wakeForPromises(c.nextTick)
 	if len(c.open.timed) > 0 {
 		next = min(next, c.open.nextExpiry)
 	}
@@ -315,6 +324,7 @@ func (c *Core) advance() {
 	if rd.SoftState != nil {
 		c.setSoftState(*rd.SoftState)
 	}
+	c.markLogged(&rd)
 	c.publishQuorumState()
 	// The commit of a membership change must be on disk before any peer learns of it. A removed member deletes its
 	// log. If this member forgot the removal in a crash, it would wait for the vote of that member.

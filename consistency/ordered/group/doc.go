@@ -18,6 +18,8 @@
 //	resend.go   which lost messages are sent again
 //	rounds.go   barriers that wait for a read index
 //	quorum.go   the proof of a read index by two members
+//	lease.go    the read lease that this member holds; promises.go: those that it has granted
+//	acks.go     which followers are too slow for a lease
 //	members.go  the next membership change: learners, voters, leaving
 //	offer.go    the snapshot that followers may fetch
 //	retain.go   how much log is kept for followers that lag
@@ -29,7 +31,7 @@
 // failed condition, such as NOT_STORED, is answered like a write, when a later entry is applied.
 //
 // A read (read.go) joins the next read-index round. A member has at most one round in progress, under a number that
-// was never used before. Reads do not rely on any clock.
+// was never used before. Such reads rely on no clock. Those that a [Lease] covers need no round (leasing.go).
 //
 // An op that may have been executed is never retried. A request is decided again only if another entry took its place
 // in the log, or if a controller that is not the leader rejected it. Otherwise the outcome is unknown at the

@@ -20,6 +20,7 @@ const (
 	FrameForward = wire.FrameForward
 	FrameAnswer  = wire.FrameAnswer
 	FrameAsk     = wire.FrameAsk
+	FrameLease   = wire.FrameLease
 	FrameLeft    = wire.FrameLeft
 )
 

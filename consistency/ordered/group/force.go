@@ -20,6 +20,9 @@ func (c *Core) MayForce() error {
 	if !c.snaps.complete || c.self.removed {
 		return errors.New("this controller does not have all of the data: force another one, or restart all without their data")
 	}
+	if c.PromisedUntil() > c.now {
+		return errors.New("another controller may still have a read lease: try again in a second")
+	}
 	return nil
 }
 

@@ -139,12 +139,14 @@ func (c *Core) applyConfChange(e *pb.Entry) {
 			delete(c.st.Members, id)
 			delete(c.members.full, id)
 			c.resend.remove(id)
+			c.forgetHolder(id)
 		}
 		if id == c.cfg.ID {
 			// A member that was down may apply its removal, and then its readmission.
 			c.self.removed, c.self.removedAt = removed, c.now
 		}
 	}
+	c.returnLease() // its grantors may no longer be a quorum
 	c.conf = config{c.raft.ApplyConfChange(cc)}
 	c.cfg.Store.SetConfState(c.conf.ConfState)
 	c.members.until = 0
@@ -174,6 +176,7 @@ func (c *Core) retryMembership() {
 // nothing more to wait for. removed means that peers have confirmed the removal.
 func (c *Core) Leave(forGood bool) (done, removed bool) {
 	c.self.leaving, c.self.forGood = true, forGood
+	c.returnLease()
 	// A learner in a group with one voter waits: it may be about to become the second voter, and the group would then
 	// have no quorum without it.
 	alone := c.onlyVoter() || !c.conf.member(c.cfg.ID)

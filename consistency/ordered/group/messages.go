@@ -16,7 +16,7 @@ import (
 )
 
 // FrameKinds are the kinds of frames that Step handles.
-var FrameKinds = []byte{wire.FrameRaft, wire.FrameForward, wire.FrameAnswer, wire.FrameFull, wire.FrameLeave, wire.FrameLeft, wire.FrameSnapFailed, wire.FrameRelayed, wire.FrameAsk}
+var FrameKinds = []byte{wire.FrameRaft, wire.FrameForward, wire.FrameAnswer, wire.FrameFull, wire.FrameLeave, wire.FrameLeft, wire.FrameSnapFailed, wire.FrameRelayed, wire.FrameAsk, wire.FrameLease}
 
 // Step handles a frame from a peer, and may retain its body. A malformed frame comes from another program or version:
 // it is dropped, and counts as lost.
@@ -34,6 +34,8 @@ func (c *Core) Step(f relay.Frame) {
 		c.receiveAnswer(f)
 	case wire.FrameAsk:
 		c.receiveAsk(f)
+	case wire.FrameLease:
+		c.receiveLease(f)
 	case wire.FrameFull:
 		c.members.full[f.From] = c.now
 	case wire.FrameLeave:
@@ -159,6 +161,9 @@ func (c *Core) stepRaft() {
 			c.reads.quickest, c.reads.racing = m.GetFrom(), false
 		}
 		c.noteAck(m)
+		if c.delaysAck(m) || c.delaysVote(m) {
+			continue
+		}
 		unapplied += dataBytes(m.GetEntries())
 		// An error means that the sender is not a member, or not yet: ignore the message.
 		_ = c.raft.Step(m)
@@ -190,6 +195,9 @@ func (c *Core) sendRaft(m *pb.Message) {
 		c.resend.keepVoteRequest(m)
 		c.separate(0)
 	case pb.MsgPreVoteResp, pb.MsgVoteResp, pb.MsgHeartbeatResp:
+		if c.delaysVote(m) {
+			return
+		}
 		c.separate(0)
 	}
 	c.out.add(m, class)

@@ -221,6 +221,7 @@ func (c *Core) finish(r *request, index uint64, err error) {
 // Close fails all requests, and those that are submitted later. No turn follows.
 func (c *Core) Close() {
 	c.open.closed = true
+	c.returnLease()
 	c.quorum.set(quorumState{})
 	c.failAll(ErrClosed)
 }

@@ -56,6 +56,9 @@ func TestSimulationOfMoves(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed)
 			s := newSim(t, seed, broken{sharded: true})
 			s.keep()
+			if seed%2 == 0 {
+				s.varyLeases()
+			}
 			if err := s.judge(); err != nil {
 				t.Error(err)
 			}

@@ -71,6 +71,7 @@ type sim struct {
 	leaver   *simNode // while its replica moves
 	moved    int
 	sharded  bool // reads use the rounds that shards share
+	leased   int  // reads that a lease has covered
 	prefixes bool // clients flush prefixes, too
 }
 
@@ -351,7 +352,11 @@ func TestSimulation(t *testing.T) {
 	for seed := first; seed < first+count; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed) // Raft draws its election timeouts from it
-			if err := simulate(t, seed, broken{}); err != nil {
+			s := newSim(t, seed, broken{})
+			if seed%2 == 0 {
+				s.varyLeases()
+			}
+			if err := s.judge(); err != nil {
 				t.Error(err)
 			}
 		})

@@ -145,7 +145,7 @@ func (n *simNode) do(in simInput, then func(simOutput)) {
 		}
 		then(out)
 	}
-	if in.read && s.broken.staleReads {
+	if in.read && (s.broken.staleReads || n.covers(in.key)) { // also while the core is paused, as event loops may run
 		finish(nil)
 		return
 	}

@@ -52,6 +52,9 @@ type simNode struct {
 	skew     time.Duration // of the wall clock
 	lag      time.Duration // of the monotonic clock
 	frozen   time.Duration // if not 0, that stands still at this time
+	lease    time.Duration // its setting
+	leaseLag time.Duration // of the clock of its lease
+	drift    float64       // by which share that clock is slow
 	paused   bool
 	choked   bool          // backpressure: local writes wait for its backend
 	full     bool          // its backend rejects writes
@@ -154,12 +157,13 @@ func (n *simNode) start(complete bool) {
 	var err error
 	n.core, err = group.New(group.Config{
 		ID: n.id, Name: n.name(), Expect: len(n.s.nodes), Machine: n.m, Complete: complete, Queue: n, Sharded: n.s.sharded,
-		Rules: machine.Rules{Wall: n.wall},
+		Rules: machine.Rules{Wall: n.wall}, LeaseClock: n.leaseClock, LeaseWanted: func() { n.post(n.core.RequestLease) },
 		Store: n.store, Durable: n.durable, Syncs: n.durable, LogMemory: n.logMemory.Claim(), Spill: &n.spill, Window: 16 << 20, DiskFull: func() error { return n.diskFull },
 		Swap: n.swap, Network: n, Announced: func(uint64) string { return "" }, Random: n.s.rng.Uint64, Log: n.log(),
 		Trace: func(span attune.SpanContext, ops []attune.Op) *attune.Trace { return n.trace(span, ops) },
 	}, n.clock())
 	n.s.must(err)
+	n.core.SetLease(n.lease)
 	n.table = new(rounds.Table)
 	n.member = n.table.Join(1, n.id, simGroup{n})
 	n.wake(time.Duration(n.s.rng.IntN(int(group.TickEvery))))

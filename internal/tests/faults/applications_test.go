@@ -45,13 +45,16 @@ var (
 func TestApplications(t *testing.T) {
 	attunetest.Binary(t)
 	installed := installedLibraries(t)
-	for _, level := range []string{eventual, linearizable} {
-		t.Run(level, func(t *testing.T) {
+	run := func(name, level string, args ...string) {
+		t.Run(name, func(t *testing.T) {
 			beside(t)
-			t.Run("patient", func(t *testing.T) { startSite(t, level, 20*time.Second).undergo(crashesAndStops, installed) })
-			t.Run("hasty", func(t *testing.T) { startSite(t, level, time.Second).undergo(pausesAndCuts, installed) })
+			t.Run("patient", func(t *testing.T) { startSite(t, level, 20*time.Second, args...).undergo(crashesAndStops, installed) })
+			t.Run("hasty", func(t *testing.T) { startSite(t, level, time.Second, args...).undergo(pausesAndCuts, installed) })
 		})
 	}
+	run(eventual, eventual)
+	run(linearizable, linearizable)
+	run("leased", linearizable, "--read-lease", "100ms")
 }
 
 // site is a cluster with its applications.

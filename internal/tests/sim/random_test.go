@@ -62,6 +62,7 @@ var milestones = []struct {
 	{"rolling restart", 200},
 	{"a full cache has refused writes", 200},
 	{"flush_all is done", quickSeeds},
+	{"gets by a lease", quickSeeds},
 }
 
 func TestSimSeeds(t *testing.T) {
@@ -210,6 +211,7 @@ func (p plan) play(w *world) {
 	if w.journal.count("all replicas of a shard are lost") > 0 {
 		w.t.Error("a shard was founded anew, although no fault has destroyed all of its copies")
 	}
+	s.noteLeases()
 	s.noteCauses()
 	w.logMilestones()
 }

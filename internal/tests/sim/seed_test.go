@@ -105,6 +105,7 @@ func (p *plan) chooseLimit(r *rand.Rand) {
 
 func (p plan) configure(c *controller.Config) {
 	c.MemoryLimit, c.HotCache, c.Eviction = p.memoryLimit, p.hotCache, p.policy
+	c.ReadLease = p.readLease()
 	c.Sync = cmp.Or(p.sync, c.Sync)
 	c.WriteAcks = cmp.Or(p.writeAcks, c.WriteAcks)
 	if p.checkpoints {

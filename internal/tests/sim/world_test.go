@@ -279,6 +279,7 @@ func (w *world) start(machines ...*machine) {
 			}
 		}}
 		hooks.LogSegment = cfg.Hooks.LogSegment
+		hooks.LeaseClock = w.leaseClock(m)
 		hooks.Observe = cfg.Hooks.Observe
 		if w.judge != nil {
 			hooks.Observe = w.judge.hook(m)

@@ -46,6 +46,10 @@ func BenchmarkProxy(b *testing.B) {
 					o.Args = []string{"--hot-cache", "0"}
 				}
 				b.Run(level, func(b *testing.B) { compareProxies(b, load, o) })
+				if level == "linearizable" {
+					o.Args = append(o.Args, "--read-lease", "100ms")
+					b.Run("leased", func(b *testing.B) { compareProxies(b, load, o) })
+				}
 			}
 			o := testbed.Options{Level: "eventual", MemoryLimit: fmt.Sprint(load.cacheMiB, "MiB")}
 			b.Run("embedded", func(b *testing.B) { compareProxies(b, load, o) })
@@ -58,7 +62,7 @@ func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
 	ours := load.fill(b, controllers)
 	var baseline, theirs *fullSystem
 	o.Binary = os.Getenv("ATTUNE_TEST_BASELINE")
-	if o.Binary != "" {
+	if o.Binary != "" && !slices.Contains(o.Args, "--read-lease") { // earlier releases lack that
 		_, older := startControllers(b, o)
 		baseline = load.fill(b, older)
 	}
@@ -166,6 +170,8 @@ type lookAside struct {
 	allFit bool // all values take a 16th of the cache, so every get hits; otherwise they would take four times the cache
 	cold   bool // the controllers have no hot cache
 	rate   int  // gets a second, at random times; 0 is full speed
+
+	overwrites float64 // the share of these that are sets instead
 }
 
 // fullSystem is a system whose caches are filled, and its clients.
@@ -224,8 +230,8 @@ func (l lookAside) fill(b *testing.B, to system) *fullSystem {
 
 // played is what clients have done in a round.
 type played struct {
-	gets           []time.Duration
-	sets, rejected int
+	gets, overwrites []time.Duration
+	sets, rejected   int // after misses
 }
 
 func (s *fullSystem) play(b *testing.B) (all played) {
@@ -241,7 +247,11 @@ func (s *fullSystem) play(b *testing.B) (all played) {
 					due = due.Add(time.Duration(c.rng.ExpFloat64() * meanPause))
 					time.Sleep(time.Until(due))
 				}
-				errs[i] = c.lookUp(s, &each[i])
+				if c.rng.Float64() < s.overwrites {
+					errs[i] = c.overwrite(s, &each[i])
+				} else {
+					errs[i] = c.lookUp(s, &each[i])
+				}
 			}
 		})
 	}
@@ -249,6 +259,7 @@ func (s *fullSystem) play(b *testing.B) (all played) {
 	must(b, errors.Join(errs...))
 	for _, p := range each {
 		all.gets = append(all.gets, p.gets...)
+		all.overwrites = append(all.overwrites, p.overwrites...)
 		all.sets += p.sets
 		all.rejected += p.rejected
 	}
@@ -265,7 +276,7 @@ func (s *fullSystem) measure(b *testing.B) figures {
 	slices.Sort(p.gets)
 	reads, sets := float64(len(p.gets)*s.keysPerGet), float64(p.sets)
 	f := figures{
-		"cpu-us/op": float64(cpu.Microseconds()) / (reads + sets),
+		"cpu-us/op": float64(cpu.Microseconds()) / (reads + sets + float64(len(p.overwrites))),
 		"MiB":       residentMiB(b, s.fronts),
 		"%missed":   100 * sets / reads,
 	}
@@ -275,6 +286,10 @@ func (s *fullSystem) measure(b *testing.B) figures {
 	if s.rate > 0 { // on saturated cores, latency would measure the kernel's scheduler
 		f["p50-us"] = float64(p.gets[len(p.gets)/2].Microseconds())
 		f["p99-us"] = float64(p.gets[len(p.gets)*99/100].Microseconds())
+	}
+	if len(p.overwrites) > 0 {
+		slices.Sort(p.overwrites)
+		f["set-p50-us"] = float64(p.overwrites[len(p.overwrites)/2].Microseconds())
 	}
 	if s.servers != nil && sets > 0 {
 		f["copies/set"] = (s.sumOfServers(b, "cmd_set") - copiesBefore) / sets
@@ -325,6 +340,14 @@ func (c *plainClient) lookUp(s *fullSystem, p *played) error {
 		}
 	}
 	return nil
+}
+
+// overwrite sets a key without a get.
+func (c *plainClient) overwrite(s *fullSystem, p *played) error {
+	n, began := s.law.draw(c.rng)-1, time.Now()
+	err := c.store(keyNumbered(n), s.sizes[n], 0)
+	p.overwrites = append(p.overwrites, time.Since(began))
+	return err
 }
 
 func keyNumbered(n int64) string { return fmt.Sprintf("%s%014d", keyPrefix, n) }

@@ -1,0 +1,34 @@
+package ordered
+
+import (
+	"time"
+
+	"github.com/attunekv/attune/consistency/ordered/group"
+)
+
+// MaxLease is the longest Options.ReadLease.
+const MaxLease = group.MaxLease
+
+// Lease is the read lease of an Engine.
+type Lease = group.Lease
+
+// Lease returns the read lease, which replaces Barrier for the keys that it covers.
+func (e *Engine) Lease() *Lease { return e.core.Lease() }
+
+// SetLease changes Options.ReadLease.
+func (e *Engine) SetLease(length time.Duration) {
+	hasLinearizableGets := !e.o.Sequential && !e.cluster.IsMetadata()
+	if hasLinearizableGets && e.leaseLength.Swap(int64(length)) != int64(length) {
+		e.loop.post(func(c *group.Core) { c.SetLease(time.Duration(e.leaseLength.Load())) })
+	}
+}
+
+// outlastPromises waits until the leases have ended that this member has granted, and records that. The next process
+// is then not bound, and may be of an earlier release. The loop must have ended.
+func (e *Engine) outlastPromises() error {
+	if e.o.DataDir == "" || e.store.Lease() == 0 {
+		return nil
+	}
+	time.Sleep(e.core.PromisedUntil() - time.Since(e.start))
+	return e.store.SaveLease(0)
+}
