@@ -29,6 +29,7 @@ func (c *Core) PeerDown(id uint64, class cluster.Class) {
 	case cluster.Log:
 		c.raft.ReportUnreachable(id)
 	case cluster.Control:
+		c.router.Disconnected(id)
 		if c.router.Via(id) != 0 {
 			return // already replaced by a relay
 		}

@@ -199,6 +199,21 @@ func (r *Router) relayBy(id, relay uint64) (begins bool) {
 	return begins
 }
 
+// Disconnected ends the relays through a member whose connection has broken. The direct path may work again, and
+// otherwise the receiver repeats its request.
+func (r *Router) Disconnected(relay uint64) {
+	for i := range r.paths {
+		if p := &r.paths[i]; p.relay == relay {
+			r.endRelay(p)
+		}
+	}
+}
+
+func (r *Router) endRelay(p *path) {
+	r.log.Info("relaying to a peer has ended", zap.String("peer", r.nameOf(p.id)))
+	p.relay = 0
+}
+
 // Tick ends relays that are not requested any more, and requests one from each silent peer.
 func (r *Router) Tick(peers []Peer) {
 	for _, peer := range peers {
@@ -208,8 +223,7 @@ func (r *Router) Tick(peers []Peer) {
 	for _, p := range r.paths {
 		p.left--
 		if p.relay != 0 && p.left < 0 {
-			r.log.Info("relaying to a peer has ended", zap.String("peer", r.nameOf(p.id)))
-			p.relay = 0
+			r.endRelay(&p)
 		}
 		p.age++
 		if p.relay != 0 && p.age == brokenTicks {
