@@ -97,6 +97,16 @@ func TestSimNewHolderNeedsEarlierEntries(t *testing.T) {
 	s.wantRound(s.holder)
 }
 
+// A leader may announce a commit before it has applied the entry itself.
+func TestSimLeaderNeedsItsEarlierEntries(t *testing.T) {
+	s := newLeaseSim(t, 3)
+	s.capture(has(pb.MsgAppResp))
+	s.leader.submit(group.Write, 0, s.leader.op(attune.Set, "k", "new"))
+	s.run(s.now + moment)
+	s.request(s.leader)
+	s.wantRound(s.leader)
+}
+
 func TestSimLeaseCountsFromItsRequest(t *testing.T) {
 	s := newLeaseSim(t, 3)
 	grants := s.capture(leaseFramesTo(s.holder))
@@ -117,7 +127,7 @@ func TestSimDeposedLeaderGivesNoLease(t *testing.T) {
 	}
 	s.tap = func(f *simFrame) bool {
 		from, to := f.From == s.leader.id || f.From == s.holder.id, f.to == s.leader || f.to == s.holder
-		return from == to || f.Kind == group.FrameLease
+		return from == to || (f.Kind == group.FrameLease && f.to != s.third)
 	}
 	s.run(s.now + moment)
 	s.elect(s.third, majority...)
