@@ -116,8 +116,9 @@ func (s *story) excuseEpisode() {
 	}
 	if expulsions := s.journal.takeExpulsions(); len(expulsions) > 0 {
 		expelled := s.expelledBy(expulsions)
+		survives := func(h *holder) bool { return h.runsLocked() && !slices.Contains(expelled, h.machine) }
 		s.risks = append(s.risks, risk{
-			window: episode, only: s.onlyAtExpelled(episode, expelled), lostAt: s.load.clock(expulsions[0].at),
+			window: episode, only: s.unreplicatedIn(episode, survives), lostAt: s.load.clock(expulsions[0].at),
 			acksHold: failed+len(expelled) < s.plan.writeAcks, dropped: true,
 		})
 	}

@@ -104,35 +104,6 @@ func TestSimExcuseOfAnExpulsion(t *testing.T) {
 	})
 }
 
-func TestSimExcuseOfAnExpulsionGoesByTheHorizon(t *testing.T) {
-	judgedTrio(t, func(s *story, n1 witness) {
-		n2, n3 := s.witnessAt(s.n(2)), s.witnessAt(s.n(3))
-		deliver := func(key string, to witness) {
-			hash, version := n3.item(key)
-			to.Changed(replica.Event{Verb: replica.VerbSet, Key: key, Hash: hash, Version: version})
-		}
-		s.split(s.n(3))
-		inTime := s.execute(s.n(3), history.Set, "in-time")
-		accepted := s.execute(s.n(3), history.Set, "accepted")
-		late := s.execute(s.n(3), history.Set, "late")
-		newer := s.execute(s.n(3), history.Set, "newer")
-		deliver("in-time", n1)
-		_, horizon := n3.item("late")
-		n1.replica.Index.SetCollected(horizon)
-		n2.replica.Index.SetCollected(horizon)
-		s.journal.noteExpulsion([]byte(`{"node": "n1", "name": "n3"}`))
-		for _, key := range []string{"accepted", "late", "newer"} {
-			deliver(key, n1)
-		}
-		deliver("accepted", n2)
-		s.excuseEpisode()
-		s.excuses("a write that one peer gets after the horizon has passed it", s.mayLose(late))
-		s.rejects("one that it had before", s.mayLose(inTime))
-		s.rejects("one above the horizon", s.mayLose(newer))
-		s.rejects("one that all peers have accepted", s.mayLose(accepted))
-	})
-}
-
 func TestSimExcuseOfAKillWithDataDir(t *testing.T) {
 	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
 		n3 := s.witnessAt(s.n(3))

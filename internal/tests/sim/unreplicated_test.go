@@ -13,17 +13,6 @@ import (
 type spread struct {
 	first   time.Time
 	holders []*holder
-	inTime  []*holder // those of holders whose horizon had not passed it yet
-}
-
-// cameTooLate reports whether the peers of the expelled controllers lacked a change when their horizon passed it, and
-// one of them has never accepted it. The others then have it only until they reconcile with that one.
-func (sp spread) cameTooLate(expelled []*machine, replicas []*holder) bool {
-	isPeer := func(h *holder) bool { return !slices.Contains(expelled, h.machine) }
-	lacks := func(h *holder) bool {
-		return h.shard == sp.holders[0].shard && h.runsLocked() && isPeer(h) && !slices.Contains(sp.holders, h)
-	}
-	return !slices.ContainsFunc(sp.inTime, isPeer) && slices.ContainsFunc(replicas, lacks)
 }
 
 // change is a set or a delete, with the time at which it first took effect, by the clock of the load.
@@ -55,26 +44,13 @@ func (u unreplicated) concerns(e history.Event) bool {
 
 // unreplicatedIn returns the changes of a period that no surviving replica has applied.
 func (s *story) unreplicatedIn(period window, survives func(*holder) bool) unreplicated {
-	return s.changesIn(period, func(sp spread) bool { return !slices.ContainsFunc(sp.holders, survives) })
-}
-
-// onlyAtExpelled returns the changes of a period that only expelled controllers had when they returned.
-func (s *story) onlyAtExpelled(period window, expelled []*machine) unreplicated {
-	survives := func(h *holder) bool { return h.runsLocked() && !slices.Contains(expelled, h.machine) }
-	return s.changesIn(period, func(sp spread) bool {
-		return !slices.ContainsFunc(sp.holders, survives) || sp.cameTooLate(expelled, s.judge.holders)
-	})
-}
-
-// changesIn returns some changes of a period. selected is called with the mutex of the judge.
-func (s *story) changesIn(period window, selected func(spread) bool) unreplicated {
 	s.judge.mu.Lock()
 	defer s.judge.mu.Unlock()
 	u := make(unreplicated)
 	for _, it := range s.judge.byName {
 		key := string(it.key.Text)
 		for version, spread := range it.spreads {
-			if at := s.load.clock(spread.first); period.contains(at) && selected(spread) {
+			if at := s.load.clock(spread.first); period.contains(at) && !slices.ContainsFunc(spread.holders, survives) {
 				u[key] = append(u[key], change{uint64(version), at})
 			}
 		}
