@@ -388,7 +388,8 @@ func TestAFlushAfterARestartKillsAll(t *testing.T) {
 	}
 }
 
-// The journal has 20 MB of values, of which few were live at a time. The session is touched before each expiry.
+// The journal has 20 MB of values, of which few were live at a time. The session is touched before each expiry, but
+// these touches arrive 10 s late.
 func TestReplayFreesWhatHadExpired(t *testing.T) {
 	const began, seconds, limit = 1_800_000_000_000, 200, 4 << 20
 	dir := t.TempDir()
@@ -408,10 +409,15 @@ func TestReplayFreesWhatHadExpired(t *testing.T) {
 	}
 	receive(0, "session", attune.Item{Value: []byte("v"), Size: 1})
 	page := make([]byte, 100_000)
+	touch := attune.Item{Size: 1, Stored: hlc.VersionAt(began), CAS: 1}
 	for second := int64(1); second <= seconds; second++ {
 		receive(second, fmt.Sprint("page", second), attune.Item{Value: page, Size: len(page)})
-		receive(second, "session", attune.Item{Size: 1, Stored: hlc.VersionAt(began), CAS: 1})
+		if second > 10 {
+			receive(second-10, "session", touch)
+			l.State().SetHorizon(hlc.VersionAt(began + (second-10)*1000))
+		}
 	}
+	receive(seconds, "session", touch)
 
 	r := newReplica(t)
 	r.Resize(limit, 0)

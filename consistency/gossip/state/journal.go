@@ -276,11 +276,11 @@ func (s *State) replay(record []byte, withVector bool) error {
 	switch kind {
 	case recordUpdate, recordEntry:
 		s.apply(&u.Record, s.Clock.Mono())
-		s.expireReplayed(u.Record.Version)
 	case recordFloor:
 		s.RaiseFloor(u.Record.Version)
 	case recordGC:
 		s.Replica.Index.SetCollected(horizon)
+		s.expireReplayed()
 	}
 	if !withVector {
 		return nil
@@ -295,21 +295,11 @@ func (s *State) replay(record []byte, withVector bool) error {
 	return nil
 }
 
-// replayStep is by how many milliseconds the versions of a replay advance between two searches for expired items.
-const replayStep = 100
-
-// expireReplayed frees the values that had expired when version v was written. A journal has no record of that, and may be as large
-// as the cache. The present time would not do, as a later record may touch an item.
-func (s *State) expireReplayed(v attune.Version) {
-	written := hlc.Millis(v)
-	if written < s.replayed+replayStep || !s.Replica.Immediate() {
-		return
-	}
-	if written > s.Clock.Now() { // one of the two clocks is wrong
-		return
-	}
-	s.replayed = written
-	if s.Replica.Room.Over() {
-		s.Replica.FreeExpired(written - s.MaxSkew.Milliseconds())
+// expireReplayed frees the values that had expired at the horizon that a replay has reached. A journal has no record of that, and
+// may be as large as the cache. A later time would not do, as a further record may be a touch from before it.
+func (s *State) expireReplayed() {
+	if s.Replica.Immediate() && s.Replica.Room.Over() {
+		horizon := min(hlc.Millis(s.Replica.Index.Collected()), s.Clock.Now())
+		s.Replica.FreeExpired(horizon - s.MaxSkew.Milliseconds())
 	}
 }
