@@ -80,11 +80,12 @@ func TestLateSetDelaysAnOpWithoutRefusal(t *testing.T) {
 	})
 }
 
-// missSet makes m add the key of op, and then receive an older set of the peer.
-func (m *member) missSet(op attune.Op) {
+// missSet makes m add the key of op, and then receive an older set of the peer, which expires at a time or, with 0, never.
+func (m *member) missSet(op attune.Op, expires int64) {
 	set := attune.Change{Key: op.Key, Item: attune.Item{Value: []byte("0"), Size: 1}, Prior: attune.AnyVersion}
 	add := attune.Change{Key: op.Key, Item: set.Item}
 	_, _ = m.Core.Commit(&attune.Op{Verb: attune.Add, Key: add.Key}, &add, state.Creates, 0)
+	set.Item.Value, set.Item.Expires = []byte("5"), expires
 	set.Stamp(m.Clock.Before(time.Millisecond))
 	var b codec.Builder
 	b.BeginBare()
@@ -101,7 +102,7 @@ func TestForwardedOpFollowsAWaitingSet(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMember(t)
 			m.digest()
-			m.missSet(m.incr())
+			m.missSet(m.incr(), 0)
 			m.Step(peerID, wire.FrameForward, forwardFrame(1, m.incr()))
 			synctest.Wait()
 			if m.answers.Load() != 0 {
@@ -123,4 +124,47 @@ func (m *member) acknowledge(upTo wire.Dependency) {
 		Entries: []wire.Dependency{upTo}, Hash: wire.Mix(upTo.Origin, upTo.Seq),
 	}
 	m.Step(peerID, wire.FrameDigest, d.Append(nil))
+}
+
+// The added item is 0, and the set that waits is 5.
+func TestCommandsDuringTheWaitOfASet(t *testing.T) {
+	const chosenCAS = 77
+	incr := attune.Op{Verb: attune.Incr, Delta: 1}
+	for name, c := range map[string]struct {
+		lasts time.Duration // the set
+		ops   []attune.Op
+		want  string
+	}{
+		"a touch does not save an expired set": {100 * time.Millisecond, []attune.Op{{Verb: attune.Touch, Exptime: 60}}, "0"},
+		"a cas precedes the set":               {time.Hour, []attune.Op{incr, {Verb: attune.Set, Mode: attune.IfCAS, Value: []byte("9")}, incr}, "6"},
+		"a chosen cas names one item":          {time.Hour, []attune.Op{{Verb: attune.Incr, Delta: 1, Mode: attune.ChooseCAS, CAS: chosenCAS}}, "6"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := newMember(t)
+			m.digest()
+			key := m.incr().Key
+			m.missSet(m.incr(), m.Clock.Now()+c.lasts.Milliseconds())
+			current := func() attune.Item {
+				it, err := m.Replica.Get(t.Context(), key, nil, false)
+				if err != nil {
+					t.Fatal(err)
+				}
+				return it
+			}
+			for _, op := range c.ops {
+				it := current()
+				op.Key, op.Compare = key, it.CAS
+				change, _ := op.Decide(&it, m.Clock.Now(), nil)
+				if applied, err := m.Core.Commit(&op, &change, state.DecisionOf(&op, true), 0); !applied {
+					t.Fatal(name, err)
+				}
+			}
+			m.run(200 * time.Millisecond)
+			m.acknowledge(wire.Dependency{Origin: m.ID, Seq: 1})
+			m.run(200 * time.Millisecond)
+			if it := current(); string(it.Value) != c.want || it.CAS == chosenCAS {
+				t.Errorf("%s: the value is %q, with cas %d", name, it.Value, it.CAS)
+			}
+		})
+	}
 }

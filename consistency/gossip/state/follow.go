@@ -15,35 +15,34 @@ import (
 //
 // In step 3 the owner cannot know which of the two items will stay. So the command takes effect on both.
 
-// Follow applies an op, whose conditional change was just published, to the set of its key that waits. A cas has named
-// the other item, so the set still wins over it.
+// Follow applies an op, whose conditional change was just published, to the set of its key that waits.
 func (s *State) Follow(op *attune.Op, now time.Duration) {
 	m := s.missed.waiting[op.Key.Hash]
-	if m == nil || op.Mode.Has(attune.IfCAS) {
+	if m == nil {
 		return
 	}
 	item, unix := m.Item, s.Clock.At(now)
 	if m.modified != nil {
 		item = *m.modified
 	}
-	if !item.Live(unix) {
-		return
-	}
 	switch {
+	case !item.Live(unix):
+	case op.Mode.Has(attune.IfCAS), op.Verb == attune.Append, op.Verb == attune.Prepend:
+		// It counts as earlier than the set, and so must the commands before it. A cas has named the other item; for
+		// appends see docs/design/rejected.md.
+		s.missed.modify(m, nil)
 	case op.Verb == attune.Replace: // the result is the same on both
 		m.repeated = true
 		delete(s.missed.waiting, op.Key.Hash)
 	case op.Verb == attune.Incr, op.Verb == attune.Decr:
 		if counted, _ := op.Decide(&item, unix, nil); !counted.None() {
 			counted.Item.Version = item.Version
+			counted.Item.CAS = 0 // one that the client has chosen names the other item
 			s.missed.modify(m, &counted.Item)
 		}
 	case op.Verb == attune.Touch, op.Verb == attune.Get && op.Mode.Has(attune.Retime):
 		item.Expires = attune.Deadline(op.Exptime, unix)
 		s.missed.modify(m, &item)
-	case op.Verb == attune.Append, op.Verb == attune.Prepend:
-		// It counts as earlier than the set, and so must the commands before it. See docs/design/rejected.md.
-		s.missed.modify(m, nil)
 	}
 }
 
@@ -68,7 +67,9 @@ func (q *missedSets) modify(m *missedSet, item *attune.Item) {
 // repeatModified is repeat for a queued set.
 func (s *State) repeatModified(m *missedSet, now time.Duration) {
 	set := m.Change
-	if m.modified != nil {
+	// A touch must not save a set that has expired: the added item then stays, and may be a lock.
+	modified := m.modified != nil && set.Item.Live(s.Clock.At(now))
+	if modified && s.missed.waiting[set.Key.Hash] == m && s.SetWaits(set.Key.Hash) {
 		s.keepOriginal(set)
 		set.Item = *m.modified
 		set.Item.Stored = 0
