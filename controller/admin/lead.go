@@ -91,7 +91,7 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 	}
 	g, ok := a.group()
 	forced := r.PostFormValue("force-new-cluster") == "yes"
-	if forced {
+	if forced && ok {
 		// A lost member may have just granted a read lease of which this controller knows nothing.
 		time.Sleep(consistency.MaxLease * 11 / 10)
 	}

@@ -62,6 +62,13 @@ func (c *Core) noteRival(m *pb.Message) {
 	}
 }
 
+// noteOwnVote puts off an early campaign if m grants a vote. The campaign would depose that candidate just as it wins.
+func (c *Core) noteOwnVote(m *pb.Message) {
+	if m.GetType() == pb.MsgVoteResp && !m.GetReject() && c.campaignAt != 0 {
+		c.campaignAt = max(c.campaignAt, c.PromisedUntil()+TickEvery)
+	}
+}
+
 // campaignEarly campaigns if that is due, and there is still no leader.
 func (c *Core) campaignEarly() {
 	if c.campaignAt == 0 || c.now < c.campaignAt {

@@ -121,3 +121,18 @@ func TestSimSlowFollowerLosesItsLease(t *testing.T) {
 		})
 	}
 }
+
+func TestSimDelayedVotesCauseNoSecondElection(t *testing.T) {
+	s := newLeaseSim(t, 3)
+	for _, n := range s.nodes {
+		n.setLease(group.MaxLease)
+	}
+	s.run(s.now + time.Second)
+	s.hold(s.leader)
+	term := s.leader.core.Status().Term
+	s.leader.crash(false)
+	s.until(func() bool { return s.holder.leads() || s.third.leads() })
+	if terms := s.holder.core.Status().Term - term; terms != 1 {
+		t.Errorf("the election took %d terms", terms)
+	}
+}

@@ -195,6 +195,7 @@ func (c *Core) sendRaft(m *pb.Message) {
 		c.resend.keepVoteRequest(m)
 		c.separate(0)
 	case pb.MsgPreVoteResp, pb.MsgVoteResp, pb.MsgHeartbeatResp:
+		c.noteOwnVote(m)
 		if c.delaysVote(m) {
 			return
 		}
