@@ -13,9 +13,11 @@ import (
 	"slices"
 	"strings"
 
-	"helm.sh/helm/v3/pkg/chart/loader"
-	"helm.sh/helm/v3/pkg/chartutil"
-	"helm.sh/helm/v3/pkg/engine"
+	"helm.sh/helm/v4/pkg/chart/common"
+	"helm.sh/helm/v4/pkg/chart/common/util"
+	"helm.sh/helm/v4/pkg/chart/loader/archive"
+	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	"helm.sh/helm/v4/pkg/engine"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
@@ -26,13 +28,13 @@ var chartFiles embed.FS
 // Render returns the objects of the chart without its hooks. They are in the order of their files'
 // names, so the StatefulSet follows what its pods need.
 func Render(namespace, name string, values map[string]any) ([]*unstructured.Unstructured, error) {
-	var files []*loader.BufferedFile
+	var files []*archive.BufferedFile
 	err := fs.WalkDir(chartFiles, "chart", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || strings.HasPrefix(d.Name(), "job-") {
 			return err
 		}
 		raw, err := chartFiles.ReadFile(path)
-		files = append(files, &loader.BufferedFile{Name: strings.TrimPrefix(path, "chart/"), Data: raw})
+		files = append(files, &archive.BufferedFile{Name: strings.TrimPrefix(path, "chart/"), Data: raw})
 		return err
 	})
 	if err != nil {
@@ -42,7 +44,7 @@ func Render(namespace, name string, values map[string]any) ([]*unstructured.Unst
 	if err != nil {
 		return nil, err
 	}
-	scope, err := chartutil.ToRenderValues(chart, values, chartutil.ReleaseOptions{Name: name, Namespace: namespace}, nil)
+	scope, err := util.ToRenderValues(chart, values, common.ReleaseOptions{Name: name, Namespace: namespace}, nil)
 	if err != nil {
 		return nil, err
 	}
