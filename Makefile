@@ -8,16 +8,17 @@ STATICCHECK = bin/tools/staticcheck
 NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 VERIFY ?= --faults all --time 30s
 
+TAG := $(shell scripts/tags.sh)
 # Each set of flags compiles all libraries again, so checks and tests have as few sets as possible.
 # This one is also that of startup.sh.
-FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false
+FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(TAG:%=-tags=%)
 STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
 # The runtime on which simulations of whole clusters repeat: see docs/design/simulation.md.
 OVERLAY = "-overlay=$(CURDIR)/bin/overlay/overlay.json"
 REPEATABLE = CGO_ENABLED=0 GOFLAGS='$(FLAGS) $(OVERLAY)'
 # The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
 # the detector sleeps for a second at each exit. Tests that run make do not inherit the flags of this one.
-WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=pebblegozstd'
+WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=$(TAG:%=%,)pebblegozstd'
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For the compiler and for long simulations: a tenth less time, for more memory.
@@ -45,12 +46,8 @@ QUICK_COMMANDS = Test(Certs|Passwd|TLSDir|ClientCredentials)
 .PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
 
-# The build tags of cockroachdb/swiss, which Pebble uses, end there.
-ifneq ($(findstring go1.28,$(shell go list -f '{{context.ReleaseTags}}' runtime 2>/dev/null)),)
-$(error attune does not compile with Go 1.28 or newer: run GOTOOLCHAIN=go1.26.8 make)
-endif
-
 build:
+	@scripts/tags.sh --tested >/dev/null
 	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
 # deploy/kubernetes is a module of its own. All of its checks and tests have the same flags, so

@@ -146,9 +146,10 @@ await() {
 # and compiles; elsewhere each download, and the number of packages every 5 s.
 # With this GOGC the compiler needs 2 to 10 % less time, and a third more memory.
 build() {
-	local compiled=0 line shown=$SECONDS
+	local compiled=0 line shown=$SECONDS tag
+	tag=$(scripts/tags.sh --tested) || refuse "attune cannot be built with this Go"
 	env GOGC="${GOGC-400}" CGO_ENABLED=0 go build -v -trimpath -buildvcs=false -gcflags=all=-dwarf=false -ldflags "-s -w -X main.version=$version" \
-		-o bin/attune ./cmd/attune 2>&1 | while IFS= read -r line; do
+		-tags="$tag" -o bin/attune ./cmd/attune 2>&1 | while IFS= read -r line; do
 		case $line in
 		"go: downloading "*) progress "${line#go: }" ;;
 		*" "* | "#"*) printf '%s\n' "$line" ;; # an error
@@ -160,7 +161,7 @@ build() {
 			fi
 			;;
 		esac
-	done || refuse "the build has failed; if your Go is newer than 1.26, try GOTOOLCHAIN=go1.26.8 ./startup.sh"
+	done || refuse "the build has failed; if your Go is newer than 1.27, try GOTOOLCHAIN=go1.27.3 ./startup.sh"
 	[ ! -t 1 ] || printf '\r\033[K'
 }
 
@@ -196,7 +197,7 @@ find_attune() {
 		say "there is no Go to build with: starting $installed"
 		ln -sf "$installed" bin/attune
 	else
-		say "Go is not installed: get 1.26 from https://go.dev/dl"
+		say "Go is not installed: get it from https://go.dev/dl"
 		exit 1
 	fi
 }

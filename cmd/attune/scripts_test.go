@@ -470,7 +470,7 @@ func fakeTools(t *testing.T) string {
 	t.Helper()
 	bin := t.TempDir()
 	for name, text := range map[string]string{
-		"go":     `while [ "$1" != -o ]; do shift; done; mkdir -p bin; rm -f "$2"; cp ` + attune + ` "$2"`,
+		"go":     `[ "$1" = build ] || exit; while [ "$1" != -o ]; do shift; done; mkdir -p bin; rm -f "$2"; cp ` + attune + ` "$2"`,
 		"docker": "exit 1",
 	} {
 		attunetest.WriteFile(t, filepath.Join(bin, name), []byte("#!/bin/sh\n"+text+"\n"))
