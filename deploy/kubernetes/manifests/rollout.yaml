@@ -8,6 +8,8 @@ metadata:
     helm.sh/hook: post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation
   name: cache-rollout
+
+
 ---
 # Source: attune/templates/job-rollout.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -22,6 +24,8 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: ["cache"], verbs: [update]}
   - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+
+
 ---
 # Source: attune/templates/job-rollout.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -33,6 +37,8 @@ metadata:
   name: cache-rollout
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: cache-rollout}
 subjects: [{kind: ServiceAccount, name: cache-rollout}]
+
+
 ---
 # Source: attune/templates/job-rollout.yaml
 apiVersion: batch/v1
@@ -79,3 +85,5 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+
+
