@@ -23,7 +23,8 @@ func newPasswdCommand() *cobra.Command {
 		Long: `Passwd prints a line for the file that the setting auth-file names, with a bcrypt hash of the
 password. It asks for the password on a terminal, and else reads one line of standard input.`,
 		Example: `  attune passwd shop >>/etc/attune/certs/users
-  openssl rand -hex 24 | tee shop.password | attune passwd shop --prefix shop: >>/etc/attune/certs/users
+  openssl rand -hex 24 | tee shop.password |
+    attune passwd shop --prefix shop: >>/etc/attune/certs/users
   attune passwd reports --read-only >>/etc/attune/certs/users`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

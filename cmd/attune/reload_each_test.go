@@ -120,6 +120,7 @@ func TestReloadOfEach(t *testing.T) {
 		{"hot-cache", "64MiB", "1MiB", nil}, // see TestResize of replica
 		{"repair-rate", "64MiB", "1MiB", nil},
 		{"read-lease", "0s", "10ms", stat("settings", "read_lease", "10ms")},
+		{"read-lease", "10ms", "0s", stat("settings", "read_lease", "0s")},
 		{"max-skew", "5s", "20s", func(t *testing.T) {
 			stat("settings", "max_skew", "20s")(t)
 			if got := p.get(t, "/metrics"); !strings.Contains(got, "\nattune_gossip_max_skew_seconds 20\n") {
