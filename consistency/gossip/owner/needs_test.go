@@ -42,11 +42,14 @@ func TestOpDependsOnTheUnacknowledgedSetsOfItsKey(t *testing.T) {
 	m.acknowledge(own)
 	expect("after its acknowledgement", 0)
 
+	set(op.Key, 1)
 	const size = state.LargeValue / 2
 	for range 2 * state.RingBytes / size {
-		set(op.Key, size)
+		set(other.Key, size)
 	}
-	expect("when the owner must reconcile", 0)
+	expect("when only a reconciliation can bring the set", 0)
+	set(op.Key, 1)
+	expect("after a set that follows the gap", m.Core.Written())
 }
 
 // frameOf returns the frame in which m would forward op, without a timeout.
@@ -80,6 +83,32 @@ func TestLateSetDelaysAnOpWithoutRefusal(t *testing.T) {
 	})
 }
 
+// The owner lacks an earlier update of the sender, as after a partition.
+func TestOpWaitsForItsSetAndNotForAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sender, owner := newMember(t), newMember(t)
+		op := owner.incr()
+		var sets []attune.Change
+		for _, m := range []*member{sender, sender, owner} {
+			m.digest()
+			m.run(100 * time.Millisecond)
+			set := attune.Change{Key: op.Key, Item: attune.Item{Value: []byte("0"), Size: 1}, Prior: attune.AnyVersion}
+			_, _ = m.Core.Commit(nil, &set, state.Blind, 0)
+			sets = append(sets, set)
+		}
+		owner.Step(peerID, wire.FrameForward, sender.frameOf(op))
+		synctest.Wait()
+		if owner.answers.Load() != 0 {
+			t.Fatal("the op has not waited")
+		}
+		owner.receive(2, sets[1])
+		synctest.Wait()
+		if owner.executed.Load() != 1 {
+			t.Error("the op still waits")
+		}
+	})
+}
+
 // missSet makes m add the key of op, and then receive an older set of the peer, which expires at a time or, with 0, never.
 func (m *member) missSet(op attune.Op, expires int64) {
 	set := attune.Change{Key: op.Key, Item: attune.Item{Value: []byte("0"), Size: 1}, Prior: attune.AnyVersion}
@@ -87,10 +116,15 @@ func (m *member) missSet(op attune.Op, expires int64) {
 	_, _ = m.Core.Commit(&attune.Op{Verb: attune.Add, Key: add.Key}, &add, state.Creates, 0)
 	set.Item.Value, set.Item.Expires = []byte("5"), expires
 	set.Stamp(m.Clock.Before(time.Millisecond))
+	m.receive(1, set)
+}
+
+// receive delivers an update of the peer.
+func (m *member) receive(seq uint64, c attune.Change) {
 	var b codec.Builder
 	b.BeginBare()
-	value := b.ChangeHead(&set)
-	update := wire.Update{Origin: peerID, Seq: 1, Data: wire.AppendData(nil, nil, b.Raw(), value)}
+	value := b.ChangeHead(&c)
+	update := wire.Update{Origin: peerID, Seq: seq, Data: wire.AppendData(nil, nil, b.Raw(), value)}
 	m.Step(peerID, wire.FrameUpdates, wire.AppendUpdate([]byte{0}, wire.Update{}, update))
 }
 

@@ -279,6 +279,12 @@ func (s *State) Holds(origin, seq uint64) bool {
 	return s.held.has(origin, seq) || s.overflow.find(origin, seq) != nil
 }
 
+// Awaits reports whether an update has neither arrived nor been left to a transfer. Gaps before it do not matter.
+func (s *State) Awaits(update wire.Dependency) bool {
+	next, _ := s.Gaps(update.Origin)
+	return update.Seq >= next && !s.Holds(update.Origin, update.Seq)
+}
+
 func (s *State) countHeld(origin uint64) int {
 	return len(s.held.origin[origin]) + s.overflow.count(origin)
 }
