@@ -131,7 +131,11 @@ func (m *member) receive(seq uint64, c attune.Change) {
 func TestForwardedOpFollowsAWaitingSet(t *testing.T) {
 	for name, endWait := range map[string]func(m *member){
 		"the peer acknowledges": func(m *member) { m.acknowledge(wire.Dependency{Origin: m.ID, Seq: 1}) },
-		"the peer hangs":        func(m *member) { m.run(600 * time.Millisecond) },
+		"the peer lags": func(m *member) {
+			time.Sleep(2 * time.Millisecond)
+			m.acknowledge(wire.Dependency{Origin: peerID, Seq: 1})
+		},
+		"the peer hangs": func(m *member) { m.run(600 * time.Millisecond) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			m := newMember(t)

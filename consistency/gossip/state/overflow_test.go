@@ -131,7 +131,7 @@ func TestOverflowKeepsFlushesAndCorrections(t *testing.T) {
 				need = writer.Vector()
 			}
 			owner.transfer(vector, need)
-			owner.FinishCorrections(owner.Written(), 0)
+			owner.FinishCorrections(owner.Written(), 0, 0)
 			got := []uint32{owner.flags("2999"), owner.flags("missed"), owner.flags("deleted")}
 			if owner.Seq(writer.ID) != writer.Written() || !slices.Equal(got, []uint32{0, 1, 0}) {
 				t.Errorf("installed %v: at %v with the items %v", installed, owner.Vector(), got)

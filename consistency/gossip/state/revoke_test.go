@@ -91,7 +91,7 @@ func TestAbsentKeyCountsAsDeletedOnceTheHorizonPassesShedTombstones(t *testing.T
 
 func TestSetWaitsUntilItIsRepeatedOrReplaced(t *testing.T) {
 	for name, end := range map[string]func(owner member){
-		"repeated": func(owner member) { owner.FinishCorrections(owner.Written(), 0) },
+		"repeated": func(owner member) { owner.FinishCorrections(owner.Written(), 0, 0) },
 		"replaced": func(owner member) { owner.do(attune.Delete, "k", 0) },
 	} {
 		ms := newMembers(t, false)
