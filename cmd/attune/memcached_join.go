@@ -33,6 +33,7 @@ func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, 
 		if err != nil {
 			return err
 		}
+		listenFirst(run, addr)
 	}
 	host, port, _ := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
 	name := host
@@ -48,6 +49,14 @@ func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, 
 		}
 	}
 	return nil
+}
+
+// listenFirst moves addr to the front of the setting listen, as other machines are told the first address.
+func listenFirst(run map[string]string, addr string) {
+	all := list(run["listen"])
+	if i := slices.Index(all, addr); i > 0 { // with -s it is not among them
+		run["listen"] = addr + "," + strings.Join(slices.Delete(all, i, i+1), ",")
+	}
 }
 
 // joinsOnThisMachine reports whether a controller that gossips on loopback can form a cluster with its seeds.

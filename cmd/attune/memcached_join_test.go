@@ -50,3 +50,13 @@ func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
 		t.Errorf("with its own addresses for peers: %v, %v", run, err)
 	}
 }
+
+func TestJoinAnnouncesTheAddressThatPeersReach(t *testing.T) {
+	const hosts = "127.0.0.1:1,10.0.0.1:1,[::1]:1"
+	for listen, want := range map[string]string{hosts: "10.0.0.1:1,127.0.0.1:1,[::1]:1", "unix:/s": "unix:/s"} {
+		run := map[string]string{"join": "10.0.0.1,10.0.0.2", "listen": listen}
+		if err := joinAsMemcached(run, list(hosts), nil, nil); err != nil || run["listen"] != want {
+			t.Errorf("%s: %v, %v", listen, run, err)
+		}
+	}
+}
