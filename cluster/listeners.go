@@ -11,7 +11,7 @@ import (
 type Listener struct {
 	Addr  string // host:port, with tls: in front if it uses TLS
 	IP    string // of the host, if that is a name
-	Scope uint64 // the hash of the prefixes that its flush_all covers; 0 for all keys
+	Scope uint64 // the hash of its options; 0 if its flush_all covers all keys
 }
 
 // listeners is an encoded list of Listener. It is a string so that metadata can be compared.

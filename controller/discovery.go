@@ -172,7 +172,7 @@ func listenersOf(cfg *Config, addrs []string) (all []cluster.Listener) {
 			continue
 		}
 		port, _ := config.PortOf(cfg.Listen[i]) // the address was validated with the settings
-		l := cluster.Listener{Addr: config.Announced(addr), Scope: port.FlushScope.Hash()}
+		l := cluster.Listener{Addr: config.Announced(addr), Scope: port.ScopeHash()}
 		if host, _, _ := net.SplitHostPort(plain); isName(host) {
 			if resolved, err := net.ResolveTCPAddr("tcp", plain); err == nil { // otherwise listening fails, and says why
 				l.IP = resolved.IP.String()

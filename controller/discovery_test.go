@@ -265,7 +265,7 @@ func TestDiscoveryKeepsTheFlushPrefixes(t *testing.T) {
 			cfg.Listen = [][]string{
 				{wide[i], narrow[i] + "?flush-prefix=a:&flush-prefix=b:"},
 				{narrow[i] + "?flush-prefix=b:&flush-prefix=a:", wide[i]},
-				{wide[i], narrow[i] + "?flush-prefix=a:"},
+				{wide[i], simnet.FreeAddr(t) + "?flush-prefix=a:&read=causal", narrow[i] + "?flush-prefix=a:"},
 			}[i]
 		})
 		awaitServers(t, wide[0], wide[:]...)

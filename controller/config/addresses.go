@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"hash/fnv"
 	"net"
 	"net/netip"
 	"slices"
@@ -15,6 +16,19 @@ import (
 type Port struct {
 	Reads      readrule.Rule
 	FlushScope flushscope.Scope
+}
+
+// ScopeHash identifies the options of a port with flush-prefix among controllers of all releases. It is 0 for any other port.
+func (p Port) ScopeHash() uint64 {
+	if len(p.FlushScope) == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	for _, prefix := range slices.Compact(slices.Sorted(slices.Values(p.FlushScope))) {
+		fmt.Fprintln(h, prefix)
+	}
+	fmt.Fprintln(h, p.Reads.HasLevel, p.Reads.Level, p.Reads.MaxStaleness)
+	return max(1, h.Sum64())
 }
 
 // PortOf parses the options of an address of the setting listen.

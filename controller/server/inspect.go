@@ -20,8 +20,8 @@ type Inspection struct {
 // Client returns the address that the client has connected to, and whether the connection uses TLS.
 func (c Inspection) Client() (local string, secure bool) { return c.s.client.local, c.s.client.secure }
 
-// PortScope returns the hash of the prefixes that flush_all covers at the client's port.
-func (c Inspection) PortScope() uint64 { return c.s.client.port.FlushScope.Hash() }
+// PortScope returns the hash of the options of the client's port, or 0 if that has no flush-prefix.
+func (c Inspection) PortScope() uint64 { return c.s.client.port.ScopeHash() }
 
 // CutOff returns why an outage makes the client's port reset its connections, or else nil.
 func (c Inspection) CutOff() error {

@@ -4,7 +4,6 @@ package flushscope
 
 import (
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"strings"
 
@@ -46,18 +45,6 @@ func (s Scope) Mistake() string {
 		}
 	}
 	return ""
-}
-
-// Hash identifies the prefixes, in any order, among controllers of all releases. Only that of the empty Scope is 0.
-func (s Scope) Hash() uint64 {
-	if len(s) == 0 {
-		return 0
-	}
-	h := fnv.New64a()
-	for _, prefix := range slices.Compact(slices.Sorted(slices.Values(s))) {
-		fmt.Fprintln(h, prefix)
-	}
-	return max(1, h.Sum64())
 }
 
 func (s Scope) covers(key string) bool {
