@@ -129,6 +129,9 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	if c.Addr == "off" {
 		return nil, errors.New("the admin address is off; start the controller with --admin host:port")
 	}
+	if u, err := url.Parse(c.Addr); err == nil && u.User != nil { // later errors would print the password
+		return nil, errors.New("the admin address has a login: leave that out, and give the token with --admin-token-file")
+	}
 	host, https := SplitURL(c.Addr)
 	network, address := "tcp", host
 	if socket, ok := strings.CutPrefix(c.Addr, "unix:"); ok {

@@ -172,6 +172,7 @@ func TestAddressMayBeAURL(t *testing.T) {
 	for _, c := range []struct{ addr, ca, failure string }{
 		{"http://" + plain, "", ""},
 		{"http://" + plain + "/#shards", "", ""},
+		{"http://x:secret@" + plain, "", "has a login"},
 		{secure.URL, ca, ""},
 		{secure.URL, "", "certificate"},
 		{"https://" + plain, ca, "has no TLS"},
