@@ -161,7 +161,7 @@ build() {
 			fi
 			;;
 		esac
-	done || refuse "the build has failed; if your Go is newer than 1.27, try GOTOOLCHAIN=go1.27.3 ./startup.sh"
+	done || refuse "the build has failed; if your Go is newer than 1.27, try the newest patch of that: GOTOOLCHAIN=go1.27.N ./startup.sh"
 	[ ! -t 1 ] || printf '\r\033[K'
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 // A read lease is a read-index round whose result stays valid for a while. A quorum that includes the leader promises
-// the holder to elect nobody, and to commit nothing that the holder has not logged: see promises.go. So the holder's log
+// the holder to elect no leader, and to commit nothing that the holder has not logged: see promises.go. So the holder's log
 // has all committed entries, and a key is current unless an entry that is not applied yet concerns it.
 
 // markSlots is the number of marks of a lease. Keys that share a mark only cause needless rounds.

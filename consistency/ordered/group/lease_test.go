@@ -145,7 +145,7 @@ func TestSimQuorumWithoutTheLeaderGivesNoLease(t *testing.T) {
 	s.wantRound(s.holder)
 }
 
-// A member whose setting is off behaves like one of an earlier release: it promises nothing, and waits for nobody. It
+// A member whose setting is off behaves like one of an earlier release: it promises nothing, and waits for no member. It
 // cannot win an election during a lease, nor help another member to win one.
 func TestSimElectionWaitsForTheHolder(t *testing.T) {
 	for name, change := range map[string]func(leaseSim) (next *simNode){

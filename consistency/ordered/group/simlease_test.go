@@ -92,7 +92,7 @@ func (s leaseSim) hold(n *simNode) {
 	}
 }
 
-// keepReading reads a key that nobody writes on n, as long as its process lives.
+// keepReading reads a key that no client writes on n, as long as its process lives.
 func (s leaseSim) keepReading(n *simNode) {
 	n.covers("unwritten")
 	n.later(time.Millisecond, func() { s.keepReading(n) })
