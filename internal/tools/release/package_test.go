@@ -216,7 +216,7 @@ func install(t *testing.T, deb, files string) {
 		t.Errorf("attune show prints\n%s", shown)
 	}
 	want("systemctl reload attune; attune ready", "ready") // the image has no procps
-	run("echo s3cret | " + blockOf(t, "docs/security.md", "adds a user"))
+	run("echo s3cret | {\n" + blockOf(t, "docs/security.md", "adds a user") + "}")
 	want(`echo s3cret >/shop.password
 		until attune set shop:k v --user shop --password-file /shop.password 2>/dev/null || [ $((i+=1)) = 60 ]; do sleep 1; done`, "STORED")
 	run("attune certs n1\n" + blockOf(t, "docs/security.md", "here on n1:") + blockOf(t, "docs/security.md", "Tokens control access:"))
