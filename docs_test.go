@@ -69,7 +69,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-func TestOnlyTheUpgradingPageNamesReleases(t *testing.T) {
+func TestOnlyOnePageNamesCommitsOfReleases(t *testing.T) {
 	releases := regexp.MustCompile(`2b70598|b7e24e6|5a419e6`)
 	manual, _ := filepath.Glob("docs/*.md")
 	design, _ := filepath.Glob("docs/design/*.md")
@@ -78,7 +78,7 @@ func TestOnlyTheUpgradingPageNamesReleases(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if named, want := releases.Match(raw), filepath.Base(page) == "upgrading.md"; named != want {
+		if named, want := releases.Match(raw), filepath.Base(page) == "older-releases.md"; named != want {
 			t.Errorf("%s names a release: %v", page, named)
 		}
 	}
@@ -99,7 +99,7 @@ func TestReleasedLinks(t *testing.T) {
 		backends.md failures.md#quorum-lost from-memcached.md kubernetes.md levels.md#errors security.md settings.md
 		sharding.md#failures simulation.md top.md`)
 	for alert := range strings.FieldsSeq(alerts) {
-		targets = append(targets, "operations.md#alert-"+alert)
+		targets = append(targets, "operations.md#alert-"+alert, "alerts.md#alert-"+alert)
 	}
 	for _, target := range targets {
 		if !exists("docs/" + target) {
@@ -195,10 +195,10 @@ func anchorsOf(name string) map[string]bool {
 	return there
 }
 
-// TestFormatVersions compares the versions in docs/upgrading.md, which matter for upgrades, with
+// TestFormatVersions compares the versions in docs/older-releases.md, which matter for upgrades, with
 // the code.
 func TestFormatVersions(t *testing.T) {
-	page, err := os.ReadFile("docs/upgrading.md")
+	page, err := os.ReadFile("docs/older-releases.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +217,7 @@ func TestFormatVersions(t *testing.T) {
 		if version == nil {
 			t.Errorf("%s has no %s", c.file, c.version)
 		} else if row := "\n| " + c.format + " | " + string(version[1]) + " | "; !strings.Contains(string(page), row) {
-			t.Errorf("docs/upgrading.md has no row %q", row)
+			t.Errorf("docs/older-releases.md has no row %q", row)
 		}
 	}
 }

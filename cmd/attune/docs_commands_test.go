@@ -175,14 +175,14 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	var fromSource, operators []string
 	own := make(map[string][]string) // by page: blocks that require other running processes
-	for _, page := range append(pages, "../../README.md", "../../docs/design/scale.md", "../../docs/design/simulation.md") {
+	for _, page := range append(pages, "../../README.md", "../../docs/design/measurements.md", "../../docs/design/scale.md", "../../docs/design/simulation.md") {
 		for _, block := range shellBlocks(t, page) {
 			switch name := filepath.Base(page); {
 			case strings.Contains(block, "./startup.sh"), strings.Contains(block, "bin/attune "):
 				fromSource = append(fromSource, block)
 			case strings.Contains(block, "attune snapshot "):
 				operators = append(operators, block)
-			case name == "benchmarks.md", name == "install.md", name == "failures.md", name == "from-memcached.md", name == "security.md":
+			case name == "measurements.md", name == "install.md", name == "failures.md", name == "from-memcached.md", name == "security.md":
 				own[name] = append(own[name], block)
 			default:
 				operators = append(operators, block)
@@ -268,7 +268,6 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		t.Parallel()
 		s := newStage(t)
 		s.replace = []string{"n1:9090", s.net + "1:9090", "n1:11212", s.net + "1:11212", "/etc/attune/certs", s.dir + "/installed", "/etc/attune/", s.dir + "/", " -g attune", ""}
-		s.run(t, "mkdir /etc/attune/certs\n") // as install.md does
 		for _, block := range own["security.md"] {
 			s.run(t, block)
 			if strings.Contains(block, "attune certs ") {
@@ -299,7 +298,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 		if _, err := testbed.FindValkey(); err != nil {
 			s.replace = []string{"internal/tools/bench/peers/backends.sh", "true"}
 		}
-		s.run(t, strings.Join(own["benchmarks.md"], ""))
+		s.run(t, strings.Join(own["measurements.md"], ""))
 	})
 	t.Run("from source", func(t *testing.T) {
 		t.Parallel()

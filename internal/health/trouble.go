@@ -113,7 +113,7 @@ func (s *judgement) diagnoseTroubles() {
 	}
 	if at, _ := s.troubled(status.Diverged); len(at) > 0 {
 		d.Problems = append(d.Problems, "committed changes did not apply at "+strings.Join(at, ", "))
-		s.advise("Not by itself", "refused-changes", "That is a bug: see alert-refused-changes in docs/operations.md.")
+		s.advise("Not by itself", "refused-changes", "That is a bug: see alert-refused-changes in docs/alerts.md.")
 	}
 	s.diagnoseBehind()
 	if at, _ := s.troubled(status.CommandsFail); len(at) > 0 && len(d.Problems) == 0 { // otherwise the cause is known

@@ -203,7 +203,7 @@ func TestSimServersBehindAProxyShowTheirSizeByLosses(t *testing.T) {
 		}
 		w.awaitFilled()
 		if w.sharded() {
-			return // the first bound of several shards is rough, as docs/backends.md says
+			return // the first bound of several shards is rough, as docs/design/corner-cases.md says
 		}
 		before := w.serverTotals().Evictions
 		// A learned bound has a margin of seven items, and perhaps only a peer has learned it. A burst would overrun that.
