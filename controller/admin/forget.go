@@ -72,6 +72,9 @@ func (a *Server) checkForget(ctx context.Context, name string) error {
 		}
 		known = known || r.Known
 	}
+	if !known && g.Roster().Nameless > 0 {
+		return fmt.Errorf("%s has no member %s, but expects more members than it has met: if these are gone, restart with a lower expect", a.o.Name, name)
+	}
 	if !known {
 		return fmt.Errorf("%s has no member %s: attune show lists the members", a.o.Name, name)
 	}

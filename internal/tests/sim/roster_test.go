@@ -115,6 +115,7 @@ func TestSimMemberIsForgottenWhereItsNameIsUnknown(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.restart(w.n(1))
 		w.await("both are ready", w.allReady)
+		w.forget(w.n(1), "n9", "restart with a lower expect")
 		w.forget(w.n(1), "n3", `"at":["n1","n2"]`)
 		w.say(w.n(1), strongMiss, "EN\r\n")
 	})
