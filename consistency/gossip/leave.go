@@ -199,7 +199,10 @@ func (e *Engine) serveTakeOver(ctx context.Context, from uint64, request []byte)
 
 // hasUnjournaledValues reports whether a restart could lose values, as they were fetched without an update. Those in
 // memory would be gone, and those on disk overwritten by the replay of older updates.
-func (e *Engine) hasUnjournaledValues() bool {
+func (e *Engine) hasUnjournaledValues() bool { return e.journal != nil && e.fetchedValues() > 0 }
+
+// fetchedValues counts the values that read repair and backfill have brought.
+func (e *Engine) fetchedValues() int64 {
 	st := e.Repairs()
-	return e.journal != nil && st.Found+st.Fill.Fetched > 0
+	return st.Found + st.Fill.Fetched
 }

@@ -317,8 +317,11 @@ func (e *Engine) noteOutgrown() {
 	}
 }
 
-// checkpointLoop keeps the journal short.
+// checkpointLoop keeps the journal short. It also saves the values that were fetched after catching up at causal, as the
+// journal has only their entries.
 func (e *Engine) checkpointLoop() {
+	savesFetched := e.o.Causal && !e.replica.Values.Forgets()
+	var saved int64 // fetchedValues at the last checkpoint
 	for {
 		select {
 		case <-e.outgrown:
@@ -326,10 +329,14 @@ func (e *Engine) checkpointLoop() {
 		case <-e.ctx.Done():
 			return
 		}
-		if !e.journal.Outgrown() {
+		fetched := e.fetchedValues()
+		filled := savesFetched && fetched > saved && !e.backfiller.Status().Pending
+		if !filled && !e.journal.Outgrown() {
 			continue
 		}
-		if err := e.checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
+		if err := e.checkpoint(e.ctx); err == nil {
+			saved = fetched
+		} else if e.ctx.Err() == nil {
 			e.log.Warn("the state could not be written; trying again", zap.Error(err))
 			sleep(e.ctx, time.Second)
 		}

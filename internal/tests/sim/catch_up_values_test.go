@@ -77,3 +77,22 @@ func TestSimNewMemberIsReadyWithTheValuesOfItsOverflow(t *testing.T) {
 		}
 	})
 }
+
+func TestSimValuesOfACatchUpReachTheDisk(t *testing.T) {
+	tune := func(c *controller.Config) { c.MemoryLimit = 16 << 20 }
+	simulate(t, shape{level: causal, controllers: 2, durable: true, tune: tune}, func(w *world) {
+		source, late := w.n(1), w.n(2)
+		value := strings.Repeat("v", 40_000)
+		w.partition(late)
+		time.Sleep(settling)
+		items := w.fill(source, "k", 250, value)
+		w.heal()
+		w.awaitHealthy()
+		w.awaitFilled()
+		time.Sleep(settling)
+		w.kill(source)
+		w.kill(late)
+		w.start(late)
+		w.awaitValues(items, value)
+	})
+}
