@@ -192,6 +192,7 @@ func (e *Engine) enter(ctx context.Context, start time.Time) (err error) {
 	if e.journal != nil {
 		e.every(core.BoundLeft/4, func() { e.renew() })
 		e.running.Go(e.checkpointLoop)
+		e.running.Go(e.saveFetchedLoop)
 		e.running.Go(func() { usage.KeepSaved(e.ctx, e.ready, e.replica, e.journal, e.log) })
 	}
 	if e.journal != nil && e.o.Shard == nil {
@@ -317,11 +318,8 @@ func (e *Engine) noteOutgrown() {
 	}
 }
 
-// checkpointLoop keeps the journal short. It also saves the values that were fetched after catching up at causal, as the
-// journal has only their entries.
+// checkpointLoop keeps the journal short.
 func (e *Engine) checkpointLoop() {
-	savesFetched := e.o.Causal && !e.replica.Values.Forgets()
-	var saved int64 // fetchedValues at the last checkpoint
 	for {
 		select {
 		case <-e.outgrown:
@@ -329,17 +327,38 @@ func (e *Engine) checkpointLoop() {
 		case <-e.ctx.Done():
 			return
 		}
-		fetched := e.fetchedValues()
-		filled := savesFetched && fetched > saved && !e.backfiller.Status().Pending
-		if !filled && !e.journal.Outgrown() {
+		if !e.journal.Outgrown() {
 			continue
 		}
-		if err := e.checkpoint(e.ctx); err == nil {
-			saved = fetched
-		} else if e.ctx.Err() == nil {
+		if err := e.checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
 			e.log.Warn("the state could not be written; trying again", zap.Error(err))
 			sleep(e.ctx, time.Second)
 		}
+	}
+}
+
+// saveFetchedLoop writes the state after catching up at causal, as the journal has only the entries of the values that were
+// fetched. Peers have these values, so a failure is not repeated: each attempt could fill the disk.
+func (e *Engine) saveFetchedLoop() {
+	if !e.o.Causal || e.replica.Values.Forgets() {
+		return
+	}
+	const restShare = 10 // a trickle of repairs must not keep the disk busy
+	var handled int64
+	for sleep(e.ctx, time.Second) {
+		fetched := e.fetchedValues()
+		if fetched == handled || e.backfiller.Status().Pending {
+			continue
+		}
+		if e.o.Full != nil && e.o.Full() != nil {
+			continue
+		}
+		handled = fetched
+		began := time.Now()
+		if err := e.checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
+			e.log.Warn("the values that were fetched from peers could not be saved; the next state will have them", zap.Error(err))
+		}
+		sleep(e.ctx, restShare*time.Since(began))
 	}
 }
 

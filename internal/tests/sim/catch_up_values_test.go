@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -87,8 +88,13 @@ func TestSimValuesOfACatchUpReachTheDisk(t *testing.T) {
 		time.Sleep(settling)
 		items := w.fill(source, "k", 250, value)
 		w.heal()
-		w.awaitHealthy()
-		w.awaitFilled()
+		w.fillDisk(late, belowReserve)
+		time.Sleep(2 * settling)
+		w.awaitValues(items, value)
+		if states, err := filepath.Glob(filepath.Join(late.dir, "state-*")); len(states) > 0 || err != nil {
+			w.t.Errorf("a full disk has got the states %v, %v", states, err)
+		}
+		w.mendDisk(late)
 		time.Sleep(settling)
 		w.kill(source)
 		w.kill(late)
