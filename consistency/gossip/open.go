@@ -338,7 +338,7 @@ func (e *Engine) checkpointLoop() {
 }
 
 // saveFetchedLoop writes the state after catching up at causal, as the journal has only the entries of the values that were
-// fetched. Peers have these values, so a failure is not repeated: each attempt could fill the disk.
+// fetched. Peers have these values, so a failure ends the loop: each attempt could fill the disk.
 func (e *Engine) saveFetchedLoop() {
 	if !e.o.Causal || e.replica.Values.Forgets() {
 		return
@@ -357,6 +357,7 @@ func (e *Engine) saveFetchedLoop() {
 		began := time.Now()
 		if err := e.checkpoint(e.ctx); err != nil && e.ctx.Err() == nil {
 			e.log.Warn("the values that were fetched from peers could not be saved; the next state will have them", zap.Error(err))
+			return
 		}
 		sleep(e.ctx, restShare*time.Since(began))
 	}
