@@ -186,7 +186,7 @@ func (s *follower) auditedRound(ctx context.Context, count int64, lasting bool) 
 			s.replica.IdleMissing(ctx, true, s.remove) // all servers have evicted them, so they are old enough
 		}
 	}
-	err = s.missing.Conclude(err)
+	err = s.missing.Conclude(count, err)
 	switch {
 	case errors.Is(err, values.ErrListingDue) || ctx.Err() != nil:
 		return err

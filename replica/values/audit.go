@@ -78,6 +78,7 @@ type reasons struct {
 	missing bool // some records are missing
 	dropped bool // some records have never reached their server
 	evicted bool // a server has evicted items, though perhaps only those of others
+	listing bool // the search needs keys that the index lacks
 	routine bool // nothing is known to be missing
 }
 
@@ -86,6 +87,9 @@ func (why reasons) certain() bool { return why.reset || why.missing || why.dropp
 
 // fault reports whether records may be missing although the servers had room for them.
 func (why reasons) fault() bool { return why.reset || why.dropped }
+
+// onlyRoutine reports whether there is no other reason than routine.
+func (why reasons) onlyRoutine() bool { return why == reasons{routine: why.routine} }
 
 func (a *auditor) init(st *servers, log *zap.Logger) {
 	m := st.fleet.Measured()
@@ -173,13 +177,18 @@ func (a *auditor) sample(ctx context.Context) (probed, missing int) {
 	return len(recs), missing
 }
 
-// requestListing asks for an audit because the index lacks the keys of some items. If the servers could not list
-// their keys the last time, it returns why.
-func (a *auditor) requestListing() error {
+// requestListing asks for an audit because the index lacks the keys of some items.
+func (a *auditor) requestListing() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.next.routine = true
+	a.next.listing = true
 	wake(a.wakeup)
+}
+
+// whyUnlisted returns why the servers could not list their keys the last time, or nil.
+func (a *auditor) whyUnlisted() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	return a.unlisted
 }
 
@@ -429,8 +438,9 @@ func (st *servers) outlook() Outlook {
 	a := &st.auditor
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	expectsNothing := a.current.onlyRoutine() && a.next.onlyRoutine() && a.missingBytes.Load() == 0
 	return Outlook{
-		Audited: true, AuditDue: a.next.certain() || a.current.certain(), Auditing: a.running.Load(),
+		Audited: true, AuditDue: a.next.certain() || a.current.certain(), Auditing: a.running.Load() && !expectsNothing,
 		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(), Unrenewed: st.renewer.dropped.Load(),
 	}
 }

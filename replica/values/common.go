@@ -38,7 +38,7 @@ type implementation interface {
 	// outlook returns the part of the Outlook that depends on the backend.
 	outlook() Outlook
 	// conclude implements [Missing.Conclude].
-	conclude(failed error) error
+	conclude(count int64, failed error) error
 }
 
 // common is the state that all stores have, with the methods that most of them share.
@@ -97,7 +97,7 @@ func (*common) KeyFootprint(int) int64               { return 0 }
 func (*common) KeyMemory() int64                     { return 0 }
 func (*common) Shared() bool                         { return false }
 func (*common) onlyEvicts(context.Context) bool      { return false }
-func (*common) conclude(failed error) error          { return failed }
+func (*common) conclude(_ int64, failed error) error { return failed }
 
 // eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue, and on request for those
 // with deletions. If fn returns false, eachQueued stops and returns false.

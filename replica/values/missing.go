@@ -24,7 +24,7 @@ const (
 	removalBatch = 256
 )
 
-// ErrListingDue ends a round of the search that must wait for an audit.
+// ErrListingDue ends a round of the search that has left items without keys. The next round or an audit finds these.
 var ErrListingDue = errors.New("the servers must list their keys first")
 
 // presence is what an entry tells of its value.
@@ -71,7 +71,7 @@ type Outlook struct {
 	// Audited means that any value may go missing and return at any time, and that audits find out which.
 	Audited  bool
 	AuditDue bool  // an audit will find missing values
-	Auditing bool  // an audit is running
+	Auditing bool  // an audit is running that has found missing values, or is likely to
 	Down     error // why a server does not respond
 	Crowded  bool  // each value that is fetched displaces another
 	TooMany  bool  // the initial index names far more items than the backend can hold
@@ -243,9 +243,11 @@ func (m *Missing) AwaitAudit(ctx context.Context) error {
 	}
 }
 
-// Conclude returns the result of a round of the search, given its first failure or nil. It may add [ErrListingDue] or
-// [ErrUnlisted].
-func (m *Missing) Conclude(failed error) error { return m.store.self.conclude(failed) }
+// Conclude returns the result of a round of the search, given the Count at its beginning, and its first failure or nil.
+// It may add [ErrListingDue] or [ErrUnlisted].
+func (m *Missing) Conclude(count int64, failed error) error {
+	return m.store.self.conclude(count, failed)
+}
 
 // Settle notes that the search has dealt with the items up to a Count. Only the search calls it.
 func (m *Missing) Settle(count int64) { m.settled.Store(max(count, m.settled.Load())) }

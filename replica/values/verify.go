@@ -173,15 +173,19 @@ func (st *servers) vote(e *index.Entry) (Vote, bool) {
 	return VoteUnknown, hasHandle(e) && !st.fleet.Measured().Moving // a probe does not reach the former server of a key
 }
 
-// conclude asks for a listing if the index lacks keys. A failure does not count if no value is missing any more.
-func (st *servers) conclude(failed error) error {
-	var has [unknown + 1]bool
-	st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) { has[st.missing.presence(e)] = true })
-	var listing error
-	if has[unknown] {
-		listing = cmp.Or(st.auditor.requestListing(), ErrListingDue)
+// conclude asks for a listing if the round has left items without keys. A failure does not count if no value is missing any more.
+func (st *servers) conclude(count int64, failed error) error {
+	var items [unknown + 1]int64
+	st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) { items[st.missing.presence(e)]++ })
+	// The next round gets the keys of later arrivals from a peer, which costs far less than an audit.
+	if arrived := st.missing.Count() - count; items[unknown] > arrived {
+		st.auditor.requestListing()
 	}
-	if has[absent] {
+	var listing error
+	if items[unknown] > 0 {
+		listing = cmp.Or(st.auditor.whyUnlisted(), ErrListingDue)
+	}
+	if items[absent] > 0 {
 		return cmp.Or(failed, listing)
 	}
 	return listing
