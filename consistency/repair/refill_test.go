@@ -1,7 +1,9 @@
 package repair_test
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
@@ -17,16 +19,32 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
+// exportPart writes a part of the bytes of an export, and fails.
+func (n node) exportPart(ctx context.Context, w io.Writer, part float64) error {
+	var whole bytes.Buffer
+	if err := n.Transfer.Export(ctx, &whole); err != nil {
+		return err
+	}
+	_, err := io.CopyN(w, &whole, int64(part*float64(whole.Len())))
+	return errors.Join(err, kvadapter.ErrUnavailable)
+}
+
 func TestARefillIsOneStream(t *testing.T) {
-	const items = 10_000
+	const items, size = 10_000, 300
 	for name, c := range map[string]struct {
 		missing, streams int64
 		refusal          error
 		lists            bool
+		breaks           []float64 // after which part of its bytes each stream fails
 	}{
 		"most are missing": {missing: 9000, streams: 1},
 		"some are missing": {missing: 4500, lists: true},
 		"the peer refuses": {missing: 9000, streams: 1, refusal: kvadapter.ErrUnavailable, lists: true},
+
+		"it breaks early":         {missing: 9000, streams: 2, breaks: []float64{0.1}},
+		"it breaks late":          {missing: 9000, streams: 1, breaks: []float64{0.8}, lists: true},
+		"it gets no further":      {missing: 9000, streams: 2, breaks: []float64{0.2, 0.1}, lists: true},
+		"it breaks over and over": {missing: 9000, streams: 3, breaks: []float64{0.1, 0.2, 0.3, 0.4}, lists: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simnet.Test(t, func(t *testing.T) {
@@ -37,7 +55,7 @@ func TestARefillIsOneStream(t *testing.T) {
 				a, b := all[0], all[1]
 				var keys []attune.Key
 				for i := range int64(items) {
-					change := attune.Change{Key: a.key(fmt.Sprint("k", i)), Prior: attune.AnyVersion, Item: attune.Item{Value: []byte("v"), Size: 1}}
+					change := attune.Change{Key: a.key(fmt.Sprint("k", i)), Prior: attune.AnyVersion, Item: attune.Item{Value: make([]byte, size), Size: size}}
 					change.Stamp(1)
 					_, _, _, _ = b.Merge(&change, false, 0) // the counts show a failure
 					if i < c.missing {
@@ -52,7 +70,9 @@ func TestARefillIsOneStream(t *testing.T) {
 				}
 				var streams atomic.Int64
 				b.cluster.HandleStream(wire.StreamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
-					streams.Add(1)
+					if n := int(streams.Add(1)); n <= len(c.breaks) {
+						return b.exportPart(ctx, w, c.breaks[n-1])
+					}
 					if c.refusal != nil {
 						return c.refusal
 					}
