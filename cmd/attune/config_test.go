@@ -248,6 +248,7 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		{name: "peers with semicolons between", args: []string{"--join", "a:1;b:1"}, want: `--join: want host:port of each, with commas between several, have "a:1;b:1"`},
 		{name: "no socket path", args: []string{"--listen", "unix:"}, want: `--listen: "unix:" has no path, such as unix:/run/attune.sock`},
 		{name: "bad admin address", args: []string{"--admin", "none"}, want: `--admin: "none" is not host:port: address none: missing port in address`},
+		{name: "a URL to listen at", args: []string{"--admin", "http://127.0.0.1:9"}, want: `--admin: the address is a URL, and not host:port; leave out "http://"`},
 		{name: "unknown level", args: []string{"--consistency", "evental"}, want: `--consistency: unknown consistency level "evental": choose linearizable, sequential, causal or eventual`},
 		{name: "no acknowledgement", args: []string{"--write-acks", "0"}, want: `--write-acks: want 1 or more, or all, have 0`},
 		{name: "word for acknowledgements", args: []string{"--write-acks", "most"}, want: `--write-acks: want a whole number or all, have "most"`},

@@ -82,6 +82,9 @@ func checkAddr(a string) error {
 	if hint := commaHint(a); hint != "" {
 		return fmt.Errorf("%q is not host:port%s", a, hint)
 	}
+	if scheme, _, isURL := strings.Cut(a, "://"); isURL {
+		return fmt.Errorf("the address is a URL, and not host:port; leave out %q", scheme+"://")
+	}
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		return fmt.Errorf("%q is not host:port: %v", a, err)
 	}
