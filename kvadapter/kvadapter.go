@@ -39,6 +39,9 @@ var (
 	// ErrFull is returned by Put when the backend is out of space. The previous record
 	// of the key may be lost.
 	ErrFull = errors.New("backend is full")
+	// ErrThisKey is returned together with ErrUnavailable if the server has answered with an error for one key, and may
+	// work for others, as a proxy does.
+	ErrThisKey = errors.New("for this key")
 	// ErrNoStats is returned by Items, together with ErrUnavailable, for a proxy that has no statistics.
 	ErrNoStats = errors.New("the server has no statistics")
 )

@@ -40,7 +40,7 @@ func isKeyError(err error) bool {
 func (s *memcachedServer) failKey(err error) error {
 	s.errors.Add(1)
 	s.readApart()
-	return s.unavailable(err.Error())
+	return fmt.Errorf("backend %s: %w %w: %v", s.addr, ErrUnavailable, ErrThisKey, err)
 }
 
 func (s *memcachedServer) readApart() { s.apartUntil.Store(int64(time.Since(s.created) + apartFor)) }

@@ -12,6 +12,7 @@
 //
 //	executor.go          its state, and how it continues after a wait
 //	executor_write.go    consecutive writes, in one call to the engine
+//	executor_check.go    writes while a proxy fails for some keys, and their values fill the buffer
 //	executor_read.go     reads, leases and read repair
 //	executor_barrier.go  the barrier that a read needs for its level and its rule; fallback reads
 //	executor_fetch.go    values from a backend outside this process, fetched ahead for a pipeline

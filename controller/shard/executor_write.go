@@ -61,7 +61,7 @@ func (x *Executor) FailWrites(err error) {
 func (x *Executor) execute(kind request) bool {
 	x.Call.Ops, x.Call.Res = x.Scratch.Ops, x.Scratch.results(len(x.Scratch.Ops))
 	x.setDeadline()
-	if !x.shard.Engine.Write(&x.Call) {
+	if x.writeChecked() || !x.shard.Engine.Write(&x.Call) {
 		x.pending = kind
 		return false
 	}

@@ -23,7 +23,10 @@ const (
 	behindAt level = 4  // a leader decides no writes
 	fullAt   level = 8  // a follower takes no entries, and light gossip writes wait as long as heavy ones
 	rejectAt level = 16 // gossip writes are rejected
-	dropAt   level = 32 // records are dropped, as peers decide writes, too
+	// rejectCheckedAt is where writes are rejected despite a Check. It leaves room for those of a peer that has begun
+	// with an empty queue, and so checks none until that is full.
+	rejectCheckedAt level = 20
+	dropAt          level = 32 // records are dropped, as peers decide writes, too
 )
 
 // of returns the level in bytes, for a capacity in bytes.
@@ -181,9 +184,12 @@ func (q *Queue) AwaitReplayCapacity() {
 }
 
 // Rejects returns an error if a write of key must not begin: the queue is Overloaded, and the key's server is
-// failing.
+// failing. A key that needs a [Queue.Check] counts as checked, up to a higher limit.
 func (q *Queue) Rejects(key attune.Key) error {
 	if !q.Overloaded() {
+		return nil
+	}
+	if q.MustCheck(key) && !q.exceeds(q.rejected.Load(), rejectCheckedAt) {
 		return nil
 	}
 	why := q.serverQueue(key).failing.Load()

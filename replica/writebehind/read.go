@@ -43,8 +43,9 @@ type Read struct {
 	// Reader is that of the event loop which calls Get, or nil.
 	Reader *kvadapter.LoopReader
 
-	queue *Queue
-	left  atomic.Int32
+	queue   *Queue
+	left    atomic.Int32
+	isCheck bool
 }
 
 // loopRead is a Read as a [kvadapter.Receiver].
@@ -102,6 +103,9 @@ type wanted struct {
 
 // finish counts the value as fetched, and ends the Read after its last one.
 func (w wanted) finish() {
+	if w.of.isCheck {
+		w.of.queue.checked(&w.of.Got[w.i])
+	}
 	if w.of.left.Add(-1) == 0 {
 		w.of.queue = nil // a Read is reused, and must not keep a replica alive
 		w.of.Done()

@@ -34,6 +34,71 @@ func TestSimServerBehindAProxyHarmsOnlyItsKeys(t *testing.T) {
 	})
 }
 
+func sharedProxyTrio() shape {
+	return shape{controllers: 3, serversEach: 1, sharers: 3, server: simcache.Options{Proxy: true}, tune: smallWithoutHotCache}
+}
+
+// overfillBuffer writes several times the write-behind buffer to keys that fail, and returns those that are acknowledged.
+func (w *world) overfillBuffer(prefix string, at ...*machine) (acknowledged []string) {
+	w.t.Helper()
+	all := keys(prefix, 2400)
+	for i, key := range all {
+		if w.pour(at[i%len(at)], []string{key}, largeFiller, 1, 5*time.Millisecond) == 1 {
+			acknowledged = append(acknowledged, key)
+		}
+	}
+	if n := len(acknowledged); n == 0 || n > len(all)/2 {
+		w.t.Fatalf("%d of %d writes for the failed server were acknowledged", n, len(all))
+	}
+	return acknowledged
+}
+
+// requireLiveWrites fails unless each controller executes the writes for live servers, also in a pipeline with others.
+func (w *world) requireLiveWrites() {
+	w.t.Helper()
+	live := keys("live", 30)
+	for _, m := range w.machines {
+		w.say(m, "set n 0 0 1\r\n1\r\nappend n 0 0 1\r\n0\r\ndelete dead\r\nincr n 5\r\n", "STORED\r\nSTORED\r\nNOT_FOUND\r\n15\r\n")
+		if stored := w.pour(m, slices.Concat(keys("dead-too", 5), live), m.String(), 35, time.Second); stored != len(live) {
+			w.t.Errorf("%v has stored %d values, want the %d for live servers", m, stored, len(live))
+		}
+		w.awaitValues(live, m.String())
+	}
+}
+
+func TestSimFullBufferBehindAProxyRejectsOnlyTheFailedKeys(t *testing.T) {
+	everyLevel(t, allLevels, sharedProxyTrio(), func(w *world) {
+		proxy := w.n(1).servers[0]
+		proxy.FailKeys("dead")
+		acknowledged := w.overfillBuffer("dead", w.machines...)
+		w.requireLiveWrites()
+
+		w.restart(w.n(3)) // its buffer is empty now, unlike those of its peers
+		w.await("n3 takes writes", func() error { return w.have(keys("live", 30), w.n(3).String()) })
+		acknowledged = append(acknowledged, w.overfillBuffer("dead-later", w.n(3))...)
+		w.requireLiveWrites()
+
+		proxy.FailKeys("")
+		time.Sleep(5 * time.Second)
+		w.awaitValues(acknowledged, largeFiller)
+		w.awaitValues(keys("dead-too", 5), "")
+	})
+}
+
+func TestSimFullBuffersOfShardsBehindAProxy(t *testing.T) {
+	s := sharedProxyTrio()
+	s.shards, s.replicas = 4, 2
+	everyLevel(t, outerLevels, s, func(w *world) {
+		proxy := w.n(1).servers[0]
+		proxy.FailKeys("dead")
+		acknowledged := w.overfillBuffer("dead", w.machines...)
+		w.requireLiveWrites()
+		proxy.FailKeys("")
+		time.Sleep(5 * time.Second)
+		w.awaitValues(acknowledged, largeFiller)
+	})
+}
+
 func TestSimServerIsBackfilledBesideADeadOne(t *testing.T) {
 	everyLevel(t, outerLevels, shape{controllers: 2, serversEach: 2, tune: smallWithoutHotCache}, func(w *world) {
 		w.pour(w.n(1), keys("k", 10_000), "v", 500, 20*time.Millisecond)

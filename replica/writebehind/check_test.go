@@ -1,0 +1,70 @@
+package writebehind
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
+)
+
+// behindProxy returns a queue whose backend fails the given kinds of calls for the keys that begin with "dead".
+func behindProxy(verbs ...string) *Queue {
+	s := newStore()
+	s.before = func(_ context.Context, verb, key string) error {
+		if strings.HasPrefix(key, "dead") && slices.Contains(verbs, verb) {
+			return errors.Join(kvadapter.ErrUnavailable, kvadapter.ErrThisKey)
+		}
+		return nil
+	}
+	return open(batching{s})
+}
+
+// putDeadUntil queues values of 1 MiB that fail at server 1, until a condition holds.
+func putDeadUntil(t *testing.T, q *Queue, done func() bool) {
+	value := string(make([]byte, 1<<20))
+	for i := 0; !done(); i++ {
+		if q.exceeds(q.Bytes(), dropAt) {
+			t.Fatal("there is no limit")
+		}
+		q.Put(set(fmt.Sprintf("dead%d-1", i), 1, value), nil)
+		time.Sleep(time.Second)
+	}
+}
+
+func TestACheckTellsTheKeysOfAProxyApart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := behindProxy("put", "get")
+		defer q.Close()
+		q.Put(set("stored1", 1, "value"), nil)
+		putDeadUntil(t, q, func() bool { return q.MustCheck(keyOf("absent1")) })
+		if !q.Overloaded() || q.MustCheck(keyOf("absent2")) {
+			t.Error("keys are checked while there is room, or at a server that works")
+		}
+
+		done := make(chan struct{})
+		r := Read{Keys: []attune.Key{keyOf("stored1"), keyOf("absent1"), keyOf("dead1")}, Got: make([]Got, 3), Done: func() { close(done) }}
+		q.Check(&r)
+		<-done
+		if r.Got[0].Err != nil || r.Got[1].Err != nil || !errors.Is(r.Got[2].Err, ErrRejected) || r.Got[0].Record.Value != nil {
+			t.Errorf("the results are %v", r.Got)
+		}
+	})
+}
+
+func TestCheckedWritesHaveALimitIfOnlyReadsWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := behindProxy("put")
+		defer q.Close()
+		putDeadUntil(t, q, func() bool { return q.Rejects(keyOf("absent1")) != nil })
+		if limit := q.account.Limit(); q.Bytes() < 2*limit {
+			t.Errorf("writes are rejected at %d bytes, with a buffer of %d", q.Bytes(), limit)
+		}
+	})
+}
