@@ -26,9 +26,6 @@ import (
 // backfillBatch is how many keys are looked up in the backend at a time.
 const backfillBatch = 2048
 
-// maxRefills is how many streams of all values one pass takes at most. A read that times out at the peer ends one.
-const maxRefills = 3
-
 // Limiter limits the bytes per second of all background transfers to a controller.
 type Limiter = budget.Limiter
 
@@ -129,13 +126,11 @@ func (f *Backfiller) pass(ctx context.Context, m cluster.Member, q *query, hashe
 // fetchLacking does the work of pass. If most values are missing, it takes all of m's in one stream. Otherwise m lists
 // its keys, and is asked for the missing values among them.
 func (f *Backfiller) fetchLacking(ctx context.Context, m cluster.Member, q *query, hashes []attune.KeyHash) error {
-	mayRefill := q.refills && len(hashes) == 0
-	for n := 0; mayRefill && n < maxRefills && f.streamPays(); n++ {
-		kept, err := f.refill(ctx, m, q)
+	if q.refills && len(hashes) == 0 && f.streamPays() {
+		err := f.refill(ctx, m, q)
 		if _, refused := errors.AsType[*cluster.RemoteError](err); !refused { // else m may still have some to send
 			return err
 		}
-		mayRefill = kept > 0
 		f.restartProgress()
 	}
 	skips := func(key attune.Key) bool { return q.scope == recorded && !f.missing.Has(key.Hash) }
@@ -156,17 +151,18 @@ func (f *Backfiller) streamPays() bool {
 	return missing > others && otherBytes <= missing*requestBytes
 }
 
-// refill receives all values of m, and keeps the missing ones. It returns how many these are, also with an error.
-func (f *Backfiller) refill(ctx context.Context, m cluster.Member, q *query) (int64, error) {
+// refill receives all values of m, and keeps the missing ones.
+func (f *Backfiller) refill(ctx context.Context, m cluster.Member, q *query) error {
 	stream, err := f.cluster.Stream(ctx, m.ID, q.stream, nil)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer stream.Close()
-	return f.replica.Transfer.ImportReporting(ctx, q.rate.Reader(ctx, stream), func(named, kept int64) {
+	_, err = f.replica.Transfer.ImportReporting(ctx, q.rate.Reader(ctx, stream), func(named, kept int64) {
 		f.noteProgress(m, named, kept)
 		f.noteFetched(kept)
 	})
+	return err
 }
 
 // restartProgress notes that the pass begins again with the peer's first key.

@@ -35,16 +35,12 @@ func TestARefillIsOneStream(t *testing.T) {
 		missing, streams int64
 		refusal          error
 		lists            bool
-		breaks           []float64 // after which part of its bytes each stream fails
+		breaksAt         float64 // after which part of its bytes the stream fails
 	}{
 		"most are missing": {missing: 9000, streams: 1},
 		"some are missing": {missing: 4500, lists: true},
 		"the peer refuses": {missing: 9000, streams: 1, refusal: kvadapter.ErrUnavailable, lists: true},
-
-		"it breaks early":         {missing: 9000, streams: 2, breaks: []float64{0.1}},
-		"it breaks late":          {missing: 9000, streams: 1, breaks: []float64{0.8}, lists: true},
-		"it gets no further":      {missing: 9000, streams: 2, breaks: []float64{0.2, 0.1}, lists: true},
-		"it breaks over and over": {missing: 9000, streams: 3, breaks: []float64{0.1, 0.2, 0.3, 0.4}, lists: true},
+		"it breaks off":    {missing: 9000, streams: 1, breaksAt: 0.4, lists: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simnet.Test(t, func(t *testing.T) {
@@ -70,8 +66,9 @@ func TestARefillIsOneStream(t *testing.T) {
 				}
 				var streams atomic.Int64
 				b.cluster.HandleStream(wire.StreamBytes, func(ctx context.Context, _ uint64, _ []byte, w io.Writer) error {
-					if n := int(streams.Add(1)); n <= len(c.breaks) {
-						return b.exportPart(ctx, w, c.breaks[n-1])
+					streams.Add(1)
+					if c.breaksAt > 0 {
+						return b.exportPart(ctx, w, c.breaksAt)
 					}
 					if c.refusal != nil {
 						return c.refusal
