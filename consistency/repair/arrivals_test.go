@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/index"
 )
 
 const (
@@ -133,12 +134,46 @@ func TestArrivalsDuringARoundCostNoAudit(t *testing.T) {
 func TestArrivalsDoNotPutOffANeededListing(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		l := newLaggard(t)
-		for i := range 40 {
+		for i := range 7 { // more than arrive during a round, but fewer than twice as many
 			l.merge(t, fmt.Sprint("unknown to the peer", i), nil)
+		}
+		for i := range 40 {
+			key := fmt.Sprint("later", i)
+			l.ahead.put(t, key, 1, "value")
+			change := attune.Change{Key: l.key(key), Prior: attune.AnyVersion, Item: attune.Item{Size: len("value")}}
+			change.Stamp(1)
+			l.MergeAll(slices.Values([]attune.Change{change}), 0, func(*attune.Change, index.Mark, index.Mark, bool, error) {})
 			time.Sleep(listingTakes / 4)
 		}
 		if n := l.servers.audits.Load(); n != 1 {
-			t.Errorf("%d audits", n)
+			t.Errorf("%d audits have begun", n)
 		}
+	})
+}
+
+func TestTheSearchWaitsForAnAuditThatExpectsLosses(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		l := newLaggard(t)
+		for i := range auditedItems {
+			key := fmt.Sprint("k", i)
+			l.ahead.put(t, key, 1, "value")
+			if i%10 != 0 {
+				continue
+			}
+			if err := l.servers.Delete(t.Context(), l.key(key)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(auditTakes / 4)
+		l.arrive(t, "later")
+		time.Sleep(auditTakes / 4)
+		select {
+		case <-l.requested:
+			t.Fatal("the peer was asked before the audit had found what is missing")
+		default:
+		}
+		time.Sleep(auditTakes)
+		l.mustHave(t, "k0")
+		l.mustHave(t, "later")
 	})
 }

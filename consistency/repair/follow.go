@@ -167,7 +167,8 @@ func (s *follower) round(ctx context.Context) error {
 // auditedRound is round if any value may go missing and return, so that no peer is ever done or given up. count is that
 // of the record at its beginning. lasting means that many rounds in a row have failed.
 func (s *follower) auditedRound(ctx context.Context, count int64, lasting bool) error {
-	if s.missing.Outlook().Crowded {
+	began := s.missing.Outlook()
+	if began.Crowded {
 		s.replica.IdleMissing(ctx, false, s.remove)
 	}
 	s.restart()
@@ -186,7 +187,7 @@ func (s *follower) auditedRound(ctx context.Context, count int64, lasting bool) 
 			s.replica.IdleMissing(ctx, true, s.remove) // all servers have evicted them, so they are old enough
 		}
 	}
-	err = s.missing.Conclude(count, err)
+	err = s.missing.Conclude(began, err)
 	switch {
 	case errors.Is(err, values.ErrListingDue) || ctx.Err() != nil:
 		return err

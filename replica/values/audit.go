@@ -442,5 +442,6 @@ func (st *servers) outlook() Outlook {
 	return Outlook{
 		Audited: true, AuditDue: a.next.certain() || a.current.certain(), Auditing: a.running.Load() && !expectsNothing,
 		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(), Unrenewed: st.renewer.dropped.Load(),
+		Arrivals: st.arrivals.Load(),
 	}
 }

@@ -38,7 +38,7 @@ type implementation interface {
 	// outlook returns the part of the Outlook that depends on the backend.
 	outlook() Outlook
 	// conclude implements [Missing.Conclude].
-	conclude(count int64, failed error) error
+	conclude(began Outlook, failed error) error
 }
 
 // common is the state that all stores have, with the methods that most of them share.
@@ -85,19 +85,19 @@ func (*common) Reclaim(context.Context, *zap.Logger, func(context.Context) error
 
 // Only cache servers have work to do for these.
 
-func (*common) Maintain(context.Context)             {}
-func (*common) Check(context.Context, time.Duration) {}
-func (*common) BeginReplay()                         {}
-func (*common) EndReplay()                           {}
-func (*common) Replaying() bool                      { return false }
-func (*common) CaughtUp()                            {}
-func (*common) Renew(*index.Entry, attune.Key)       {}
-func (*common) Forgotten(*index.Entry) bool          { return false }
-func (*common) KeyFootprint(int) int64               { return 0 }
-func (*common) KeyMemory() int64                     { return 0 }
-func (*common) Shared() bool                         { return false }
-func (*common) onlyEvicts(context.Context) bool      { return false }
-func (*common) conclude(_ int64, failed error) error { return failed }
+func (*common) Maintain(context.Context)               {}
+func (*common) Check(context.Context, time.Duration)   {}
+func (*common) BeginReplay()                           {}
+func (*common) EndReplay()                             {}
+func (*common) Replaying() bool                        { return false }
+func (*common) CaughtUp()                              {}
+func (*common) Renew(*index.Entry, attune.Key)         {}
+func (*common) Forgotten(*index.Entry) bool            { return false }
+func (*common) KeyFootprint(int) int64                 { return 0 }
+func (*common) KeyMemory() int64                       { return 0 }
+func (*common) Shared() bool                           { return false }
+func (*common) onlyEvicts(context.Context) bool        { return false }
+func (*common) conclude(_ Outlook, failed error) error { return failed }
 
 // eachQueued calls fn, with no lock held, for the keys with bytes in the write-behind queue, and on request for those
 // with deletions. If fn returns false, eachQueued stops and returns false.

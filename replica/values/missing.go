@@ -75,6 +75,7 @@ type Outlook struct {
 	Down     error // why a server does not respond
 	Crowded  bool  // each value that is fetched displaces another
 	TooMany  bool  // the initial index names far more items than the backend can hold
+	Arrivals int64 // how many items have come without their keys since Open
 }
 
 func (m *Missing) init(store *common) {
@@ -243,10 +244,10 @@ func (m *Missing) AwaitAudit(ctx context.Context) error {
 	}
 }
 
-// Conclude returns the result of a round of the search, given the Count at its beginning, and its first failure or nil.
+// Conclude returns the result of a round of the search, given the Outlook at its beginning, and its first failure or nil.
 // It may add [ErrListingDue] or [ErrUnlisted].
-func (m *Missing) Conclude(count int64, failed error) error {
-	return m.store.self.conclude(count, failed)
+func (m *Missing) Conclude(began Outlook, failed error) error {
+	return m.store.self.conclude(began, failed)
 }
 
 // Settle notes that the search has dealt with the items up to a Count. Only the search calls it.

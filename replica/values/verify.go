@@ -174,11 +174,12 @@ func (st *servers) vote(e *index.Entry) (Vote, bool) {
 }
 
 // conclude asks for a listing if the round has left items without keys. A failure does not count if no value is missing any more.
-func (st *servers) conclude(count int64, failed error) error {
+func (st *servers) conclude(began Outlook, failed error) error {
 	var items [unknown + 1]int64
 	st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) { items[st.missing.presence(e)]++ })
-	// The next round gets the keys of later arrivals from a peer, which costs far less than an audit.
-	if arrived := st.missing.Count() - count; items[unknown] > arrived {
+	// The next round gets the keys of later arrivals from a peer, which costs far less than an audit. So fewer items
+	// than arrive in a round wait until the arrivals end.
+	if arrived := st.arrivals.Load() - began.Arrivals; items[unknown] > arrived {
 		st.auditor.requestListing()
 	}
 	var listing error
