@@ -22,6 +22,8 @@ type serverList interface {
 	// place names where the list keeps a key's record, and reports whether that server counts as down. Different names
 	// may stand for the same server.
 	place(key attune.Key) (name string, down bool)
+	// hasPlace reports whether place returns that name for some keys.
+	hasPlace(name string) bool
 	// members returns the servers, which the list may share with other lists.
 	members() []listMember
 }

@@ -1,6 +1,7 @@
 package kvadapter
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -64,7 +65,7 @@ func (l *lists[L]) getMoving(ctx context.Context, s *listState[L], keys []attune
 			switch err := failed[n]; {
 			case err == nil && (errs[i] != nil || l.supersedes(found[n].Stamp, recs[i].Stamp)):
 				recs[i], errs[i] = found[n], nil
-			case errs[i] == nil, errors.Is(err, ErrNotFound), former && isDown(list, keys[i]):
+			case errs[i] == nil, errors.Is(err, ErrNotFound), former && s.isGone(list, keys[i]):
 			default:
 				errs[i] = err
 			}
@@ -87,9 +88,11 @@ func (l *lists[L]) supersedes(a, b Stamp) bool {
 	return a.Version >= b.Version
 }
 
-func isDown(list serverList, key attune.Key) bool {
-	_, down := list.place(key)
-	return down
+// isGone reports whether the server of a key in a former list was removed, and is down. Its records count as lost, so
+// that a dead server can be replaced. One that is still listed is expected back.
+func (s *listState[L]) isGone(former serverList, key attune.Key) bool {
+	place, down := former.place(key)
+	return down && !s.current.hasPlace(place)
 }
 
 // elsewhere returns, for each former list, the indexes of the keys that it keeps at a place where no later list does.
@@ -138,7 +141,7 @@ func (s *listState[L]) writeMoving(ctx context.Context, writes []Write, errs []e
 	for i := range writes {
 		keys[i] = writes[i].Key
 	}
-	var renewed []int
+	renewals := make(map[int]error) // the outcomes at the former servers that have the record, or may have it
 	sources := make([][]int, len(s.former))
 	for n, idx := range s.elsewhere(keys) {
 		list := s.former[n].list
@@ -150,14 +153,19 @@ func (s *listState[L]) writeMoving(ctx context.Context, writes []Write, errs []e
 				others = append(others, i)
 			}
 		}
-		renewed = append(renewed, writeFormer(ctx, list, writes, others)...)
+		for n, err := range writeFormer(ctx, list, writes, others) {
+			i := others[n]
+			if writes[i].Renew && !errors.Is(err, ErrNotFound) && !s.isGone(list, keys[i]) {
+				renewals[i] = cmp.Or(renewals[i], err)
+			}
+		}
 		// A server that has a record which the current one lacks is certainly another server.
 		sources[n] = probed(ctx, list, writes, probed(ctx, s.current, writes, moves, ErrNotFound), nil)
 	}
 	s.current.WriteMulti(ctx, writes, errs)
-	for _, i := range renewed {
+	for i, outcome := range renewals {
 		if errors.Is(errs[i], ErrNotFound) {
-			errs[i] = nil
+			errs[i] = outcome
 		}
 	}
 	for n, idx := range sources {
@@ -182,17 +190,12 @@ func probed(ctx context.Context, list serverList, writes []Write, idx []int, out
 }
 
 // writeFormer executes writes[i] on a former list for each i of idx: a renewal as it is, any other as a deletion. It
-// returns the renewals whose record is there, or may be.
-func writeFormer(ctx context.Context, list serverList, writes []Write, idx []int) (renewed []int) {
+// returns their outcomes, in the order of idx.
+func writeFormer(ctx context.Context, list serverList, writes []Write, idx []int) []error {
 	some, errs := pickAll(writes, idx), make([]error, len(idx))
 	for n := range some {
 		some[n].Delete = some[n].Delete || !some[n].Renew
 	}
 	list.WriteMulti(ctx, some, errs)
-	for n, i := range idx {
-		if !some[n].Delete && !errors.Is(errs[n], ErrNotFound) && !isDown(list, some[n].Key) {
-			renewed = append(renewed, i)
-		}
-	}
-	return renewed
+	return errs
 }

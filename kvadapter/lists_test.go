@@ -262,6 +262,26 @@ func TestFailuresDuringAMove(t *testing.T) {
 	m.mustHold(map[string]kvadapter.Record{"new": mrec(2, "v")})
 }
 
+func TestAFailingServerThatStaysListedLosesNothingInAMove(t *testing.T) {
+	t.Parallel()
+	stays := attunetest.StartMemcached(t)
+	m := openManaged(t, "memcached://"+stays.Addr)
+	defer m.Pin()()
+	m.reconfigure("memcached://" + stays.Addr + "," + attunetest.StartMemcached(t).Addr)
+	key := mkey("k")
+	for m.Server(key) == 0 {
+		key = mkey(string(key.Text) + "k")
+	}
+	stays.Kill()
+	for range 5 { // after three failures it counts as down
+		_, err := m.Get(t.Context(), key, nil)
+		mustFail(t, err, kvadapter.ErrUnavailable, stays.Addr)
+		mustFail(t, kvadapter.WriteOne(t.Context(), m, kvadapter.Write{Key: key, Renew: true, Keep: time.Hour}), kvadapter.ErrUnavailable, stays.Addr)
+	}
+	mustPut(t, m, string(key.Text), mrec(2, "v"))
+	mustGet(t, m, string(key.Text), mrec(2, "v"))
+}
+
 func TestLeftoversOnANewServerHideNoRecord(t *testing.T) {
 	t.Parallel()
 	next, rec := memcachedURL(t), mrec(5, "v")

@@ -221,6 +221,11 @@ func (f *memcachedFleet) place(key attune.Key) (name string, down bool) {
 	return s.addr, s.down.Load() != nil
 }
 
+// hasPlace implements serverList.
+func (f *memcachedFleet) hasPlace(name string) bool {
+	return slices.ContainsFunc(f.servers, func(s *memcachedServer) bool { return s.addr == name })
+}
+
 // pick returns the server of a stored key.
 func (f *memcachedFleet) pick(name string) *memcachedServer {
 	if len(f.slots) == 1 {

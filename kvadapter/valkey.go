@@ -107,6 +107,9 @@ func (s *valkeySite) placement() string { return s.where }
 // place implements serverList.
 func (s *valkeySite) place(attune.Key) (name string, down bool) { return s.where, s.down.Load() != nil }
 
+// hasPlace implements serverList.
+func (s *valkeySite) hasPlace(name string) bool { return name == s.where }
+
 // Server implements Batcher.
 func (s *valkeySite) Server(attune.Key) int { return 0 }
 
