@@ -129,7 +129,7 @@ func (c *Client) do(ctx context.Context, method, path, kind string, body io.Read
 	if c.Addr == "off" {
 		return nil, errors.New("the admin address is off; start the controller with --admin host:port")
 	}
-	if u, err := url.Parse(c.Addr); err == nil && u.User != nil && u.Scheme != "unix" { // later errors would print the password
+	if strings.Contains(c.Addr, "@") && !strings.HasPrefix(c.Addr, "unix:") { // later errors would print the password
 		return nil, errors.New("the admin address has a login: leave that out, and give the token with --admin-token-file")
 	}
 	host, https := SplitURL(c.Addr)

@@ -173,6 +173,8 @@ func TestAddressMayBeAURL(t *testing.T) {
 		{"http://" + plain, "", ""},
 		{"http://" + plain + "/#shards", "", ""},
 		{"http://x:secret@" + plain, "", "has a login"},
+		{"http://x:se/cret@" + plain, "", "has a login"},
+		{"x:secret@" + plain, "", "has a login"},
 		{secure.URL, ca, ""},
 		{secure.URL, "", "certificate"},
 		{"https://" + plain, ca, "has no TLS"},
