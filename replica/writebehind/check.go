@@ -3,6 +3,7 @@ package writebehind
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
@@ -10,6 +11,21 @@ import (
 
 // A proxy does not tell which of its servers a key belongs to. If it fails for some keys until the queue is Overloaded,
 // only a request for a key shows whether the write of that key could be stored.
+
+const (
+	// checkKeys replaces readKeys for checks. While a server hangs, each of their round trips takes the timeout of the proxy.
+	checkKeys = 256
+	// checkWait is the part of its time that a check may wait for a round trip. The other writes of its pipeline have the
+	// same deadline, and must not miss it.
+	checkWait = 0.4
+)
+
+func (r *Read) keysPerTrip() int {
+	if r.isCheck {
+		return checkKeys
+	}
+	return readKeys
+}
 
 // MustCheck reports whether a write of key may begin only after a [Queue.Check] of it.
 func (q *Queue) MustCheck(key attune.Key) bool {
@@ -20,9 +36,13 @@ func (q *Queue) MustCheck(key attune.Key) bool {
 	return why != nil && errors.Is(*why, kvadapter.ErrThisKey)
 }
 
-// Check is Get, but keeps no record. Got[i].Err is nil if the server of Keys[i] has answered, and else wraps [ErrRejected].
+// Check is Get, but keeps no record. Got[i].Err is nil if the server of Keys[i] has answered in time, and else wraps
+// [ErrRejected].
 func (q *Queue) Check(r *Read) {
 	r.isCheck = true
+	if !r.Deadline.IsZero() {
+		r.sendBy = time.Now().Add(time.Duration(checkWait * float64(time.Until(r.Deadline))))
+	}
 	q.Get(r)
 }
 

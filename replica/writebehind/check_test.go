@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,4 +68,40 @@ func TestCheckedWritesHaveALimitIfOnlyReadsWork(t *testing.T) {
 			t.Errorf("writes are rejected at %d bytes, with a buffer of %d", q.Bytes(), limit)
 		}
 	})
+}
+
+func TestChecksBehindAServerThatHangsDelayNoGetAndEndSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const proxyTimeout = 200 * time.Millisecond
+		q := open(hanging{batching{newStore()}, proxyTimeout})
+		defer q.Close()
+		var checks sync.WaitGroup
+		began := time.Now()
+		deadline := began.Add(time.Second)
+		for range 300 {
+			checks.Add(1)
+			keys := slices.Repeat([]attune.Key{keyOf("dead1")}, 32)
+			q.Check(&Read{Keys: keys, Got: make([]Got, len(keys)), Deadline: deadline, Timeout: context.DeadlineExceeded, Done: checks.Done})
+		}
+		if got := q.Load(t.Context(), keyOf("live1"), Got{}, nil); !errors.Is(got.Err, kvadapter.ErrNotFound) || time.Since(began) > 0 {
+			t.Errorf("a get ends after %v with %v", time.Since(began), got.Err)
+		}
+		checks.Wait()
+		if took := time.Since(began); took > 3*proxyTimeout {
+			t.Errorf("the checks have taken %v", took)
+		}
+	})
+}
+
+// hanging is a proxy that takes its timeout for each round trip that begins with a dead key.
+type hanging struct {
+	batching
+	timeout time.Duration
+}
+
+func (h hanging) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []kvadapter.Record, errs []error) {
+	if strings.HasPrefix(string(keys[0].Text), "dead") {
+		time.Sleep(h.timeout)
+	}
+	h.batching.GetMulti(ctx, keys, large, recs, errs)
 }

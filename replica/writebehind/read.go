@@ -1,6 +1,7 @@
 package writebehind
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -46,6 +47,7 @@ type Read struct {
 	queue   *Queue
 	left    atomic.Int32
 	isCheck bool
+	sendBy  time.Time // no round trip for it begins later; zero means Deadline
 }
 
 // loopRead is a Read as a [kvadapter.Receiver].
@@ -130,7 +132,11 @@ func (q *Queue) Get(r *Read) {
 
 // want adds a value to the next round trip to its server.
 func (q *Queue) want(w wanted) {
-	l := q.serverQueue(w.of.Keys[w.i])
+	server := q.serverQueue(w.of.Keys[w.i])
+	l := &server.gets
+	if w.of.isCheck {
+		l = &server.checks
+	}
 	l.readers.Lock()
 	l.wanted = append(l.wanted, w)
 	start := l.inFlight == 0 || (l.inFlight < maxReadsInFlight && len(l.wanted) >= l.inFlight*readKeys)
@@ -152,8 +158,8 @@ type readBatch struct {
 
 var readBatches = sync.Pool{New: func() any { return new(readBatch) }}
 
-// read makes round trips for a serverQueue until no read is pending.
-func (q *Queue) read(l *serverQueue) {
+// read makes round trips until no read is pending.
+func (q *Queue) read(l *reading) {
 	t := readBatches.Get().(*readBatch)
 	for l.next(t) {
 		q.fetch(t)
@@ -178,7 +184,7 @@ func (r *reading) next(t *readBatch) bool {
 	for _, w := range r.wanted {
 		got := &w.of.Got[w.i]
 		size += got.Size
-		if n := len(t.all); n == readKeys || (n > 0 && size > readBytes) {
+		if n := len(t.all); n == w.of.keysPerTrip() || (n > 0 && size > readBytes) {
 			break
 		}
 		t.all, t.keys, t.got = append(t.all, w), append(t.keys, w.of.Keys[w.i]), append(t.got, got)
@@ -195,7 +201,7 @@ func (q *Queue) fetch(t *readBatch) {
 	now, n, endless := time.Now(), 0, false
 	for i, w := range t.all {
 		d := w.of.Deadline
-		if !d.IsZero() && !now.Before(d) {
+		if sendBy := cmp.Or(w.of.sendBy, d); !sendBy.IsZero() && !now.Before(sendBy) {
 			t.got[i].Err = w.of.Timeout
 			continue
 		}

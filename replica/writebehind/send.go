@@ -42,7 +42,7 @@ type serverQueue struct {
 	urgent    bool // an entry has a waiter, or the queues have reached sendAt
 	running   bool
 
-	reading
+	gets, checks reading // apart, as each check of a key whose server hangs takes the timeout of the proxy
 }
 
 func (q *Queue) serverQueue(key attune.Key) *serverQueue {
