@@ -30,7 +30,7 @@ func (n node) exportPart(ctx context.Context, w io.Writer, part float64) error {
 }
 
 func TestARefillIsOneStream(t *testing.T) {
-	const items, size = 10_000, 300
+	const items = 10_000
 	for name, c := range map[string]struct {
 		missing, streams int64
 		refusal          error
@@ -49,6 +49,10 @@ func TestARefillIsOneStream(t *testing.T) {
 					return node{Replica: replica.Open(replica.Options{Backend: servers, Tombstones: true})}
 				}, 2)
 				a, b := all[0], all[1]
+				size := 1
+				if c.breaksAt > 0 {
+					size = 300 // so that records arrive before the break, despite buffers
+				}
 				var keys []attune.Key
 				for i := range int64(items) {
 					change := attune.Change{Key: a.key(fmt.Sprint("k", i)), Prior: attune.AnyVersion, Item: attune.Item{Value: make([]byte, size), Size: size}}

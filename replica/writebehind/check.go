@@ -13,10 +13,10 @@ import (
 // only a request for a key shows whether the write of that key could be stored.
 
 const (
-	// checkKeys replaces readKeys for checks. While a server hangs, each of their round trips takes the timeout of the proxy.
+	// checkKeys limits a round trip of checks. It is above readKeys, as while a server hangs each takes the timeout of the proxy.
 	checkKeys = 256
-	// checkWait is the part of its time that a check may wait for a round trip. The other writes of its pipeline have the
-	// same deadline, and must not miss it.
+	// checkWait is the part of its time in which a check must be sent; a request to a server is never interrupted. The
+	// other writes of its pipeline have the same deadline, and must not miss it.
 	checkWait = 0.4
 )
 
@@ -37,11 +37,11 @@ func (q *Queue) MustCheck(key attune.Key) bool {
 }
 
 // Check is Get, but keeps no record. Got[i].Err is nil if the server of Keys[i] has answered in time, and else wraps
-// [ErrRejected].
+// [ErrRejected]. Check shortens r.Deadline.
 func (q *Queue) Check(r *Read) {
 	r.isCheck = true
 	if !r.Deadline.IsZero() {
-		r.sendBy = time.Now().Add(time.Duration(checkWait * float64(time.Until(r.Deadline))))
+		r.Deadline = time.Now().Add(time.Duration(checkWait * float64(time.Until(r.Deadline))))
 	}
 	q.Get(r)
 }

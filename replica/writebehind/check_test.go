@@ -78,10 +78,12 @@ func TestChecksBehindAServerThatHangsDelayNoGetAndEndSoon(t *testing.T) {
 		var checks sync.WaitGroup
 		began := time.Now()
 		deadline := began.Add(time.Second)
-		for range 300 {
+		reads := make([]Read, 300)
+		for i := range reads {
 			checks.Add(1)
 			keys := slices.Repeat([]attune.Key{keyOf("dead1")}, 32)
-			q.Check(&Read{Keys: keys, Got: make([]Got, len(keys)), Deadline: deadline, Timeout: context.DeadlineExceeded, Done: checks.Done})
+			reads[i] = Read{Keys: keys, Got: make([]Got, len(keys)), Deadline: deadline, Timeout: context.DeadlineExceeded, Done: checks.Done}
+			q.Check(&reads[i])
 		}
 		if got := q.Load(t.Context(), keyOf("live1"), Got{}, nil); !errors.Is(got.Err, kvadapter.ErrNotFound) || time.Since(began) > 0 {
 			t.Errorf("a get ends after %v with %v", time.Since(began), got.Err)
@@ -89,6 +91,17 @@ func TestChecksBehindAServerThatHangsDelayNoGetAndEndSoon(t *testing.T) {
 		checks.Wait()
 		if took := time.Since(began); took > 3*proxyTimeout {
 			t.Errorf("the checks have taken %v", took)
+		}
+		passed := 0
+		for i := range reads {
+			for _, got := range reads[i].Got {
+				if got.Err == nil {
+					passed++
+				}
+			}
+		}
+		if passed < 1024 || passed > 2*1024 { // two rounds begin in time, and the first may have few keys
+			t.Errorf("%d keys have passed", passed)
 		}
 	})
 }

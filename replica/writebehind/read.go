@@ -1,7 +1,6 @@
 package writebehind
 
 import (
-	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -47,7 +46,6 @@ type Read struct {
 	queue   *Queue
 	left    atomic.Int32
 	isCheck bool
-	sendBy  time.Time // no round trip for it begins later; zero means Deadline
 }
 
 // loopRead is a Read as a [kvadapter.Receiver].
@@ -201,7 +199,7 @@ func (q *Queue) fetch(t *readBatch) {
 	now, n, endless := time.Now(), 0, false
 	for i, w := range t.all {
 		d := w.of.Deadline
-		if sendBy := cmp.Or(w.of.sendBy, d); !sendBy.IsZero() && !now.Before(sendBy) {
+		if !d.IsZero() && !now.Before(d) {
 			t.got[i].Err = w.of.Timeout
 			continue
 		}
