@@ -13,12 +13,16 @@ TAG := $(shell scripts/tags.sh)
 # This one is also that of startup.sh.
 FLAGS = -trimpath -buildvcs=false -gcflags=all=-dwarf=false $(TAG:%=-tags=%)
 STATIC = CGO_ENABLED=0 GOFLAGS='$(FLAGS)'
-# The runtime on which simulations of whole clusters repeat: see docs/design/simulation.md.
-OVERLAY = "-overlay=$(CURDIR)/bin/overlay/overlay.json"
+# The runtime on which simulations of whole clusters repeat, and the race detector does not crash: see docs/design/simulation.md.
+OVERLAY_FILE = $(CURDIR)/bin/overlay/overlay.json
+OVERLAY = "-overlay=$(OVERLAY_FILE)"
 REPEATABLE = CGO_ENABLED=0 GOFLAGS='$(FLAGS) $(OVERLAY)'
 # The race detector needs cgo. The tag selects the zstd of make build, not the one in C. By default
 # the detector sleeps for a second at each exit. Tests that run make do not inherit the flags of this one.
-WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=$(TAG:%=%,)pebblegozstd'
+WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=$(TAG:%=%,)pebblegozstd' \
+	ATTUNE_TEST_RACE_OVERLAY="$(OVERLAY_FILE)"
+# Not in GOFLAGS, so that the releases and packages that tests build have the standard runtime.
+RACE_FLAGS = -race $(OVERLAY)
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For the compiler and for long simulations: a tenth less time, for more memory.
@@ -99,15 +103,15 @@ no-race:
 lint-peers:
 	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
-compile-race:
-	$(WITH_RACE) $(COMPILE) -race ./controller $(PROCESSES:%=./%) $(CONCURRENT)
+compile-race: overlay
+	$(WITH_RACE) $(COMPILE) $(RACE_FLAGS) ./controller $(PROCESSES:%=./%) $(CONCURRENT)
 
 # The packages with clusters in real time run one at a time: beside others, a cluster would get a tenth of a core,
 # and its commands would time out.
 race: compile-race
-	$(WITH_RACE) $(TEST) -race -skip '^$(NO_RACE)' $(CONCURRENT)
-	$(WITH_RACE) $(TEST) -race -skip '^$(NO_RACE)' ./controller
-	$(WITH_RACE) $(TEST) -race -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
+	$(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' $(CONCURRENT)
+	$(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' ./controller
+	$(WITH_RACE) $(TEST) $(RACE_FLAGS) -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 
 # FUZZTIME is the time for each target.
 fuzz:
@@ -159,7 +163,7 @@ bin/sim: overlay
 	@$(REPEATABLE) go test -vet=off -c -o $@ ./internal/tests/sim
 
 bin/sim-race: overlay
-	@$(WITH_RACE) go test -vet=off $(OVERLAY) -race -c -o $@ ./internal/tests/sim
+	@$(WITH_RACE) go test -vet=off $(RACE_FLAGS) -c -o $@ ./internal/tests/sim
 
 replay: bin/sim$(if $(RACE),-race)
 	@scripts/replay.sh $< "$(or $(RUN),TestSimSeeds)" $(or $(SEED),0)

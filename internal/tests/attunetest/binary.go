@@ -52,12 +52,16 @@ func Binary(t testing.TB) string {
 	})
 }
 
+// RaceOverlay returns the file for the flag -overlay with which make race has compiled this test. In other runs it
+// returns "".
+func RaceOverlay() string { return os.Getenv("ATTUNE_TEST_RACE_OVERLAY") }
+
 // build compiles attune of tree into dir. To find compiled libraries in the cache, it uses the
-// flags of make build, or with the race detector those of the test (GOFLAGS).
+// flags of make build, or with the race detector those of the test (GOFLAGS and [RaceOverlay]).
 func build(tree, dir, version string, race bool) error {
 	cmd := exec.Command("go", "build", "-C", tree, "-buildvcs=false", "-ldflags=-w -X main.version="+version, "-o", filepath.Join(dir, "attune"))
 	if race {
-		cmd.Args = append(cmd.Args, "-race")
+		cmd.Args = append(cmd.Args, "-race", "-overlay="+RaceOverlay())
 	} else {
 		cmd.Args = append(cmd.Args, "-trimpath", "-gcflags=all=-dwarf=false")
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -1,6 +1,6 @@
 // Command overlay writes a changed copy of a few files of the Go runtime, with which a run of the simulation repeats
-// exactly, and can pause a controller. The changes act only in a process that starts with GODEBUG=replay=1, or 2 to collect
-// garbage more often.
+// exactly, and can pause a controller. These changes act only in a process that starts with GODEBUG=replay=1, or 2 to collect
+// garbage more often. Others keep the race detector of Go 1.26 from crashing in any test that has a bubble of testing/synctest.
 //
 //	go run ./internal/tests/sim/overlay DIR
 //	go test -overlay DIR/overlay.json ./internal/tests/sim
@@ -16,6 +16,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -40,7 +41,7 @@ func write(dir string) error {
 	}
 	copies, err := changeRuntime(dir)
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "overlay: simulations will not repeat exactly:", err)
+		fmt.Fprintln(os.Stderr, "overlay: simulations will not repeat exactly, and the race detector of Go 1.26 may crash:", err)
 	}
 	list, err := json.Marshal(map[string]any{"Replace": copies})
 	if err != nil {
@@ -59,9 +60,14 @@ func changeRuntime(dir string) (map[string]string, error) {
 	if strings.HasPrefix(root, modules) {
 		return nil, errors.New("the go command allows no overlay for a toolchain that it has downloaded; install that Go")
 	}
+	runtimeDir := filepath.Join(root, "src", "runtime")
+	forRace, err := raceChanges(runtimeDir)
+	if err != nil {
+		return nil, err
+	}
 	copies := make(map[string]string)
-	for _, c := range changes {
-		original := filepath.Join(root, "src", "runtime", c.file)
+	for _, c := range slices.Concat(changes, forRace) {
+		original := filepath.Join(runtimeDir, c.file)
 		source := cmp.Or(copies[original], original)
 		// Not .go, or the go command would take the directory for a package.
 		copies[original] = filepath.Join(dir, c.file+".txt")
