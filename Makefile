@@ -21,7 +21,7 @@ REPEATABLE = CGO_ENABLED=0 GOFLAGS='$(FLAGS) $(OVERLAY)'
 # the detector sleeps for a second at each exit. Tests that run make do not inherit the flags of this one.
 WITH_RACE = MAKEFLAGS= CGO_ENABLED=1 GORACE=atexit_sleep_ms=100 GOFLAGS='$(FLAGS) -tags=$(TAG:%=%,)pebblegozstd' \
 	ATTUNE_TEST_RACE_OVERLAY="$(OVERLAY_FILE)"
-# Not in GOFLAGS, so that the releases and packages that tests build have the standard runtime.
+# Not in GOFLAGS, so that the old releases and the deb and rpm packages that tests build have the standard runtime.
 RACE_FLAGS = -race $(OVERLAY)
 # For code whose speed does not matter: compiles in a fifth less time.
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'

@@ -61,7 +61,10 @@ func RaceOverlay() string { return os.Getenv("ATTUNE_TEST_RACE_OVERLAY") }
 func build(tree, dir, version string, race bool) error {
 	cmd := exec.Command("go", "build", "-C", tree, "-buildvcs=false", "-ldflags=-w -X main.version="+version, "-o", filepath.Join(dir, "attune"))
 	if race {
-		cmd.Args = append(cmd.Args, "-race", "-overlay="+RaceOverlay())
+		cmd.Args = append(cmd.Args, "-race")
+		if overlay := RaceOverlay(); overlay != "" { // an empty flag would cancel one in GOFLAGS
+			cmd.Args = append(cmd.Args, "-overlay="+overlay)
+		}
 	} else {
 		cmd.Args = append(cmd.Args, "-trimpath", "-gcflags=all=-dwarf=false")
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

@@ -1,6 +1,7 @@
 // Command overlay writes a changed copy of a few files of the Go runtime, with which a run of the simulation repeats
 // exactly, and can pause a controller. These changes act only in a process that starts with GODEBUG=replay=1, or 2 to collect
-// garbage more often. Others keep the race detector of Go 1.26 from crashing in any test that has a bubble of testing/synctest.
+// garbage more often. Two further changes, which always act, keep the race detector of Go 1.26 from crashing in a bubble
+// of testing/synctest.
 //
 //	go run ./internal/tests/sim/overlay DIR
 //	go test -overlay DIR/overlay.json ./internal/tests/sim
