@@ -15,8 +15,8 @@ import (
 const (
 	// checkKeys limits a round trip of checks. It is above readKeys, as while a server hangs each takes the timeout of the proxy.
 	checkKeys = 256
-	// checkWait is the part of its time in which a check must be sent; a request to a server is never interrupted. The
-	// other writes of its pipeline have the same deadline, and must not miss it.
+	// checkWait is the part of its time in which a check must join a round trip, which ends with the latest deadline of its
+	// checks. The other writes of its pipeline have the same deadline, and must not miss it.
 	checkWait = 0.4
 )
 

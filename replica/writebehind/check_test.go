@@ -73,7 +73,7 @@ func TestCheckedWritesHaveALimitIfOnlyReadsWork(t *testing.T) {
 func TestChecksBehindAServerThatHangsDelayNoGetAndEndSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const proxyTimeout = 200 * time.Millisecond
-		q := open(hanging{batching{newStore()}, proxyTimeout})
+		q := open(hanging{batching{newStore()}, proxyTimeout, checkKeys})
 		defer q.Close()
 		var checks sync.WaitGroup
 		began := time.Now()
@@ -106,15 +106,44 @@ func TestChecksBehindAServerThatHangsDelayNoGetAndEndSoon(t *testing.T) {
 	})
 }
 
-// hanging is a proxy that takes its timeout for each round trip that begins with a dead key.
+// A backend sends long keys in several parts, and each may take the timeout of the proxy.
+func TestOnlyTheFirstPartsOfACheckAreSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const proxyTimeout, partKeys = 150 * time.Millisecond, checkKeys / 8
+		const sentParts = 3 // they begin after 0, 150 and 300 ms, within 40 % of a second
+		q := open(hanging{batching{newStore()}, proxyTimeout, partKeys})
+		defer q.Close()
+		began, done := time.Now(), make(chan struct{})
+		keys := slices.Repeat([]attune.Key{keyOf("dead1")}, 2*maxReadsInFlight*checkKeys) // enough for full round trips
+		r := Read{Keys: keys, Got: make([]Got, len(keys)), Deadline: began.Add(time.Second), Timeout: context.DeadlineExceeded, Done: func() { close(done) }}
+		q.Check(&r)
+		<-done
+		if took := time.Since(began); took != sentParts*proxyTimeout {
+			t.Errorf("the check has taken %v", took)
+		}
+	})
+}
+
+// hanging is a proxy that takes its timeout for each part of a round trip that begins with a dead key. As with a real
+// backend, the end of the context does not interrupt a part.
 type hanging struct {
 	batching
-	timeout time.Duration
+	timeout  time.Duration
+	partKeys int
 }
 
 func (h hanging) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []kvadapter.Record, errs []error) {
-	if strings.HasPrefix(string(keys[0].Text), "dead") {
-		time.Sleep(h.timeout)
+	for first := 0; first < len(keys); first += h.partKeys {
+		if ctx.Err() != nil {
+			for i := first; i < len(keys); i++ {
+				errs[i] = context.Cause(ctx)
+			}
+			return
+		}
+		if strings.HasPrefix(string(keys[first].Text), "dead") {
+			time.Sleep(h.timeout)
+		}
+		end := min(first+h.partKeys, len(keys))
+		h.batching.GetMulti(ctx, keys[first:end], large, recs[first:end], errs[first:end])
 	}
-	h.batching.GetMulti(ctx, keys, large, recs, errs)
 }
