@@ -63,6 +63,8 @@ type Measurement struct {
 	// Resets counts the events after which any record may be missing: restarts, failovers, flushes, and changes of the
 	// list of servers. It never falls.
 	Resets int64
+	// ReportsResets is set if each server has statistics that tell of its restarts. A proxy has none.
+	ReportsResets bool
 	// Moving is set while a former list of servers is pinned.
 	Moving bool
 }

@@ -137,7 +137,7 @@ func TestMeasureFollowsMemcached(t *testing.T) {
 	m := openManaged(t, "memcached://"+server.Addr)
 	check := func(when string, capacity, resets int64) {
 		t.Helper()
-		if got := m.measure(); got.Capacity != capacity || got.Resets != resets {
+		if got := m.measure(); got.Capacity != capacity || got.Resets != resets || !got.ReportsResets {
 			t.Errorf("%s: %+v; want a capacity of %d and %d resets", when, got, capacity, resets)
 		}
 	}
@@ -161,7 +161,7 @@ func TestMeasureFollowsMemcached(t *testing.T) {
 	}
 	// The server has two of four slots, and one of the others is never reached.
 	m.reconfigure(strings.Join([]string{memcachedURL(t, "-m", "64"), server.Addr, server.Addr, t.TempDir() + "/none"}, ","))
-	if got, err := m.Measure(t.Context(), time.Hour); err == nil || got.Capacity != 114<<20*31/32 || got.Resets != 4 {
+	if got, err := m.Measure(t.Context(), time.Hour); err == nil || got.Capacity != 114<<20*31/32 || got.Resets != 4 || got.ReportsResets {
 		t.Errorf("with another list: %+v, %v", got, err)
 	}
 }
@@ -170,7 +170,7 @@ func TestMeasureFollowsValkey(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t)
 	m := openManaged(t, "valkey://cache@"+server.Addr+"?password_file="+addDocumentedUser(t, server, "cache", "secret"))
-	if got := m.measure(); got != (kvadapter.Measurement{}) {
+	if got := m.measure(); got != (kvadapter.Measurement{ReportsResets: true}) {
 		t.Errorf("without a limit: %+v", got)
 	}
 	mustFail(t, m.probe("k", mrec(1, "v")), kvadapter.ErrNotFound)

@@ -52,12 +52,13 @@ func (f *memcachedFleet) room() room {
 	for _, s := range f.slots {
 		slots[s]++
 	}
-	m := Measurement{HasRoom: true}
+	m := Measurement{HasRoom: true, ReportsResets: true}
 	var settings []slabSettings
 	var capacity, memory int64 = math.MaxInt64, math.MaxInt64
 	for s, n := range slots {
 		r := s.gauge.last.Load()
 		if r == nil || r.memory() == 0 {
+			m.ReportsResets = false
 			continue
 		}
 		capacity, memory = min(capacity, r.capacity()/n), min(memory, r.memory()/n)

@@ -29,7 +29,8 @@ func (s *valkeySite) measure(ctx context.Context) (room, error) {
 		s.gauge.note(primaries)
 	}
 	capacity := s.gauge.capacity()
-	return room{Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used()}, valkeyCost(len(s.options.prefix))}, err
+	m := Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used(), ReportsResets: s.gauge.reportsResets()}
+	return room{m, valkeyCost(len(s.options.prefix))}, err
 }
 
 // readPrimaries returns the INFO of each primary. For one that does not respond, it is the last INFO.
@@ -121,6 +122,16 @@ func parseInfo(text string) figures {
 		info[name] = value
 	}
 	return info
+}
+
+// reportsResets reports whether the primaries are known, and each has the ID that changes with a restart.
+func (g *valkeyGauge) reportsResets() bool {
+	for _, info := range g.primaries {
+		if info["run_id"] == "" {
+			return false
+		}
+	}
+	return len(g.primaries) > 0
 }
 
 // note keeps the INFO of the primaries, and counts what has happened since the last call.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -51,7 +52,8 @@ type auditor struct {
 
 	missingBytes atomic.Int64 // the cost of the records that were stored, and found missing, in this audit
 	restored     atomic.Bool  // values were restored since the last audit began; they may have displaced others
-	dropped      atomic.Bool  // a write has failed since the last poll
+	doubted      index.KeySet // the keys for the next recheck
+	dropped      atomic.Bool  // a write has failed since the last poll, and a recheck will not do
 	refused      atomic.Bool  // a server has refused a write for lack of memory since the last poll
 	running      atomic.Bool  // an audit is in progress
 	wakeup       chan struct{}
@@ -67,10 +69,12 @@ type auditor struct {
 	crowded  bool  // see Outlook
 	down     error // why the last poll has failed
 	unlisted error // why the last listing has failed
+
+	rechecking bool // a recheck is in progress
 }
 
 // signs are counters that grow when records may be missing.
-type signs struct{ resets, evictions, queueDrops, missingReads int64 }
+type signs struct{ resets, evictions, missingReads int64 }
 
 // reasons are why an audit is made.
 type reasons struct {
@@ -95,6 +99,7 @@ func (a *auditor) init(st *servers, log *zap.Logger) {
 	m := st.fleet.Measured()
 	a.st, a.log, a.wakeup = st, log, make(chan struct{}, 1)
 	a.seen = signs{resets: m.Resets, evictions: m.Evictions}
+	a.doubted.Limit = math.MaxInt // doubt bounds it by the size of the index
 }
 
 func (st *servers) Check(ctx context.Context, maxAge time.Duration) { st.auditor.poll(ctx, maxAge) }
@@ -133,7 +138,7 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// Polls may overlap, and end in any order.
-	now := signs{max(m.Resets, a.seen.resets), max(m.Evictions, a.seen.evictions), st.queue.Lost(), max(missingReads, a.seen.missingReads)}
+	now := signs{max(m.Resets, a.seen.resets), max(m.Evictions, a.seen.evictions), max(missingReads, a.seen.missingReads)}
 	evicted := now.evictions > a.seen.evictions
 	news := missing > 0 && !a.current.certain()
 	emptiedBehindProxy := news && 4*missing >= probed && a.lossy == 0 && m.Capacity == 0
@@ -143,7 +148,7 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	if news || (evicted && a.restored.Load()) {
 		a.next.missing = true
 	}
-	if a.dropped.Swap(false) || now.queueDrops > a.seen.queueDrops {
+	if a.dropped.Swap(false) {
 		a.next.dropped = true
 	}
 	a.next.evicted = a.next.evicted || evicted
@@ -192,17 +197,20 @@ func (a *auditor) whyUnlisted() error {
 	return a.unlisted
 }
 
-// run makes audits until ctx ends.
+// run makes rechecks and audits until ctx ends.
 func (a *auditor) run(ctx context.Context) {
 	// The records are where this list of servers, or a later one, has put them.
 	release := a.st.fleet.Pin()
 	defer func() { release() }()
-	var pauseEnd time.Time
+	var pauseEnd, nextRecheck time.Time
 	for {
 		select {
 		case <-a.wakeup:
 		case <-ctx.Done():
 			return
+		}
+		if time.Now().After(nextRecheck) && a.recheck(ctx) {
+			nextRecheck = time.Now().Add(recheckPause * time.Duration(a.st.index.Items()))
 		}
 		if !a.begin(time.Now().Before(pauseEnd)) {
 			continue
@@ -258,10 +266,10 @@ func (a *auditor) end(ctx context.Context, failed error) {
 		// completeness must not restart the next server before it.
 		a.next.missing = true
 	}
-	explained := why.fault() || since.fault()
+	explained := why.fault() || since.fault() || a.hasDoubts()
 	// A record that a peer has replaced with a newer one seems missing, too.
 	perhapsReplaced := a.st.cleaner.shared() && !unmeasured && !why.evicted && !since.evicted
-	recurs := unmeasured && !why.dropped && a.losses.note(missing, a.st.index)
+	recurs := unmeasured && !why.dropped && !a.hasDoubts() && a.losses.note(missing, a.st.index)
 	a.lossy++
 	switch {
 	case missing == 0:
@@ -323,13 +331,13 @@ func (a *auditor) audit(ctx context.Context) error {
 	a.mu.Lock()
 	reset := a.current.reset
 	a.mu.Unlock()
+	v := newVerifier(ctx, a.st)
 	if reset {
 		a.auditEmptied(ctx)
 	}
-	v := verifier{st: a.st, ctx: ctx}
 	var unlisted error
 	if a.st.indexKeys(ctx, v.add) {
-		unlisted = a.auditByListing(ctx, &v)
+		unlisted = a.auditByListing(ctx, v)
 	}
 	v.flush()
 	a.mu.Lock()
@@ -384,8 +392,8 @@ func (st *servers) onlyEvicts(ctx context.Context) bool {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	sinceThePoll := m.Resets > a.seen.resets || a.dropped.Load() || st.queue.Lost() > a.seen.queueDrops
-	return !sinceThePoll && !a.next.fault() && !a.current.fault()
+	sinceThePoll := m.Resets > a.seen.resets || a.dropped.Load()
+	return !sinceThePoll && !a.hasDoubts() && !a.next.fault() && !a.current.fault()
 }
 
 // doubtEvictions ends an audit that follows a fault, which may be why any of the records is missing.
@@ -396,11 +404,7 @@ func (a *auditor) doubtEvictions() {
 	if !fault {
 		return
 	}
-	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
-		if e.Record == recordEvicted {
-			e.Record = recordMissing
-		}
-	})
+	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) { doubtEvictionOf(e) })
 }
 
 // watchFixedPages is called before a batch of writes. Each eviction may be in vain until the replicas notice that servers
@@ -439,8 +443,9 @@ func (st *servers) outlook() Outlook {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	expectsNothing := a.current.onlyRoutine() && a.next.onlyRoutine() && a.missingBytes.Load() == 0
+	due := a.next.certain() || a.current.certain() || a.hasDoubts()
 	return Outlook{
-		Audited: true, AuditDue: a.next.certain() || a.current.certain(), Auditing: a.running.Load() && !expectsNothing,
+		Audited: true, AuditDue: due, Auditing: a.running.Load() && !expectsNothing,
 		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(), Unrenewed: st.renewer.dropped.Load(),
 		Arrivals: st.arrivals.Load(),
 	}

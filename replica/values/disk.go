@@ -11,6 +11,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 	"github.com/attunekv/attune/replica/room"
+	"github.com/attunekv/attune/replica/writebehind"
 )
 
 // recordExpected is the Record of an item on disk that has arrived without its value since Open. All others have 0.
@@ -27,7 +28,7 @@ func openDisk(o Options) *disk {
 	st := &disk{bounded: kvadapter.BoundOf(o.Backend)}
 	st.syncer, _ = o.Backend.(kvadapter.Syncer)
 	st.init(st, o, room.Disk)
-	st.open(o, o.BeforeWrites, st.sent)
+	st.open(o, writebehind.Options{Sending: o.BeforeWrites, Sent: st.sent})
 	return st
 }
 

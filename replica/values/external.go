@@ -29,8 +29,9 @@ type external struct {
 }
 
 // open creates the queue, with the store's hooks around each write.
-func (st *external) open(o Options, sending func(context.Context, []kvadapter.Write), sent func(*kvadapter.Write, writebehind.Outcome)) {
-	st.queue = writebehind.New(writebehind.Options{Backend: o.Backend, Budget: o.Budget, Sending: sending, Sent: sent, Needs: st.needs})
+func (st *external) open(o Options, hooks writebehind.Options) {
+	hooks.Backend, hooks.Budget, hooks.Needs = o.Backend, o.Budget, st.needs
+	st.queue = writebehind.New(hooks)
 	st.cleaner.init(o, st.queue)
 }
 

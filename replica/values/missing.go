@@ -70,7 +70,7 @@ type Outlook struct {
 
 	// Audited means that any value may go missing and return at any time, and that audits find out which.
 	Audited  bool
-	AuditDue bool  // an audit will find missing values
+	AuditDue bool  // an audit or a recheck will find missing values
 	Auditing bool  // an audit is running that has found missing values, or is likely to
 	Down     error // why a server does not respond
 	Crowded  bool  // each value that is fetched displaces another
@@ -212,7 +212,7 @@ func (m *Missing) Items(ctx context.Context, selected func(*index.Entry) bool) i
 	}
 }
 
-// audited starts a round of the search after an audit.
+// audited starts a round of the search after an audit or a recheck.
 func (m *Missing) audited(reset bool) {
 	if reset {
 		m.hurry.Store(true)

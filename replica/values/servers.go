@@ -33,7 +33,7 @@ func openServers(o Options, fleet kvadapter.Managed) *servers {
 	st.records = keys.(kvadapter.Memory).Attach(&st.common)
 	st.room.Servers().Measured(fleet.Measured())
 	st.SetShare(1)
-	st.open(o, st.sending, st.sent)
+	st.open(o, writebehind.Options{Sending: st.sending, Sent: st.sent, Dropped: st.auditor.doubt})
 	st.replay.file = &budget.OrDefault(o.Budget).Spill
 	st.auditor.init(st, o.Log)
 	st.renewer.init(fleet, o, st.queue)
@@ -147,12 +147,12 @@ func (st *servers) replaceable(s *index.Segment, e *index.Entry, stamp attune.Ve
 // sent tells the auditor of a write that has failed.
 func (st *servers) sent(w *kvadapter.Write, o writebehind.Outcome) {
 	st.external.sent(w, o)
-	full := errors.Is(o.Err, kvadapter.ErrFull)
-	if full {
+	switch {
+	case errors.Is(o.Err, kvadapter.ErrFull):
 		st.auditor.refused.Store(true)
-	}
-	if full || (o.Err != nil && !w.Delete) {
 		st.auditor.dropped.Store(true)
+	case o.Err != nil && !w.Delete:
+		st.auditor.doubt(w.Key)
 	}
 }
 

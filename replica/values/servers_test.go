@@ -1,12 +1,15 @@
 package values_test
 
 import (
+	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
@@ -88,4 +91,33 @@ func TestQueuedRecordsAreNotLost(t *testing.T) {
 	if complete, _ := r.Missing.Completeness(); !complete || err != nil {
 		t.Errorf("complete: %t, %v", complete, err)
 	}
+}
+
+// slowServers take a minute for each batch of writes.
+type slowServers struct{ *fakestore.Expirer }
+
+func (k slowServers) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
+	time.Sleep(time.Minute)
+	k.Expirer.WriteMulti(ctx, writes, errs)
+}
+
+// A queue that is far too long drops records that no server has rejected.
+func TestAnOverrunQueueLeavesTheReplicaIncomplete(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		k := slowServers{fakestore.NewExpirer(func() int64 { return 0 })}
+		k.Measurement.ReportsResets = true
+		r := replica.Open(replica.Options{Backend: k, Budget: budget.New(8 << 20)})
+		defer r.Queue().Close()
+		r.Queue().SetPeerCheck(func(context.Context, []attune.Key, []attune.Version) []bool { return nil })
+		value := strings.Repeat("v", 100_000)
+		for i := 0; r.Queue().Lost() == 0; i++ {
+			if complete, _ := r.Missing.Completeness(); !complete || i == 1000 {
+				t.Fatalf("after %d writes nothing was dropped; complete: %t", i, complete)
+			}
+			_, _ = r.Apply(put(keyOf(r, fmt.Sprint("k", i)), 10, value))
+		}
+		if complete, _ := r.Missing.Completeness(); complete {
+			t.Error("the replica is complete without a record")
+		}
+	})
 }

@@ -41,7 +41,7 @@ type Queue struct {
 	cancel  context.CancelCauseFunc
 }
 
-// Options of a Queue. The functions are called without a lock.
+// Options of a Queue. The functions but Dropped are called without a lock.
 type Options struct {
 	Backend kvadapter.Backend
 	// Budget sets the limits of backpressure; nil selects a default.
@@ -51,6 +51,9 @@ type Options struct {
 	Sending func(ctx context.Context, writes []kvadapter.Write)
 	// Sent is called with the outcome of each write.
 	Sent func(w *kvadapter.Write, o Outcome)
+	// Dropped, which may be nil, is called before a record that a peer has leaves the queue without being stored. It must
+	// not call the Queue, or wait.
+	Dropped func(key attune.Key)
 	// Needs reports whether the index names the bytes of a record.
 	Needs func(key attune.Key, stamp kvadapter.Stamp, size int) bool
 }
@@ -224,6 +227,9 @@ func (q *Queue) bytes(e *entry) *atomic.Int64 {
 // lock.
 func (q *Queue) drop(s *shard, e *entry) func() {
 	q.lost.Add(1)
+	if q.o.Dropped != nil && !e.Delete {
+		q.o.Dropped(e.Key)
+	}
 	q.remove(s, e)
 	waiters := e.takeWaiters(e.Version)
 	return func() { notify(waiters, errOverrun) }

@@ -116,6 +116,25 @@ func TestSimServerIsBackfilledBesideADeadOne(t *testing.T) {
 	})
 }
 
+func TestSimStalledServerIsFilledWithoutAnAudit(t *testing.T) {
+	everyLevel(t, outerLevels, coldTrio, func(w *world) {
+		const old, added = 20_000, 10
+		w.pour(w.n(1), keys("k", old), "v", 500, 20*time.Millisecond)
+		time.Sleep(2 * time.Second)
+		w.awaitFilled()
+		server := w.n(3).servers[0]
+		before := server.Stats()
+		server.SetLag(time.Hour)
+		w.pour(w.n(1), keys("new", added), "v", added, 3*time.Second)
+		server.SetLag(0)
+		w.awaitFilled()
+		after := server.Stats()
+		if stored, probes := after.Items-before.Items, after.Probes-before.Probes; stored != added || probes > old/10 {
+			w.t.Errorf("the server has got %d of %d records, after %d probes", stored, added, probes)
+		}
+	})
+}
+
 func TestSimSlowServerDelaysOnlyItsOwnRenewals(t *testing.T) {
 	simulate(t, shape{level: eventual, controllers: 1, serversEach: 2, tune: smallWithoutHotCache}, func(w *world) {
 		c := w.pipeline(w.n(1))

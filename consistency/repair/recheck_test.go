@@ -1,0 +1,306 @@
+package repair_test
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/consistency/repair"
+	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
+)
+
+const (
+	stallingItems = 10_000
+	probeTakes    = time.Millisecond // for each record, so an audit takes 10 s
+	sampledMost   = 32               // a probe of more records is not a sample
+)
+
+// stallingServers fail writes or probes on demand, and count the probed records apart from samples.
+type stallingServers struct {
+	*fakestore.Expirer
+	writesFail, probesFail atomic.Bool
+	probed                 atomic.Int64
+}
+
+func (k *stallingServers) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
+	if !k.writesFail.Load() {
+		k.Expirer.WriteMulti(ctx, writes, errs)
+		return
+	}
+	for i := range errs {
+		errs[i] = kvadapter.ErrUnavailable
+	}
+}
+
+func (k *stallingServers) Probe(ctx context.Context, wanted []kvadapter.Expected, errs []error) {
+	if k.probesFail.Load() {
+		for i := range errs {
+			errs[i] = kvadapter.ErrUnavailable
+		}
+		return
+	}
+	k.Expirer.Probe(ctx, wanted, errs)
+	// Unlike a small recheck, a sample has records that are there. It must not begin an audit by chance.
+	if isSample := len(wanted) <= sampledMost && slices.Contains(errs, nil); isSample {
+		clear(errs)
+		return
+	}
+	k.probed.Add(int64(len(wanted)))
+	time.Sleep(probeTakes * time.Duration(len(wanted)))
+}
+
+// report changes the statistics.
+func (k *stallingServers) report(change func(*kvadapter.Measurement)) {
+	k.Noting.Lock()
+	defer k.Noting.Unlock()
+	change(&k.Measurement)
+}
+
+func restart(m *kvadapter.Measurement) { m.Resets++ }
+
+// stalling is a replica over stallingServers, whose peer has all values.
+type stalling struct {
+	node
+	servers *stallingServers
+	peer    node
+	// peerFails makes the backend of the peer fail.
+	peerFails atomic.Bool
+}
+
+// These are the statistics of kinds of servers.
+var (
+	limitedServer   = kvadapter.Measurement{ReportsResets: true, Capacity: 1 << 40}
+	unlimitedServer = kvadapter.Measurement{ReportsResets: true}
+	proxy           = kvadapter.Measurement{}
+)
+
+func newStalling(t *testing.T, statistics kvadapter.Measurement) *stalling {
+	s := &stalling{servers: &stallingServers{Expirer: newServers()}}
+	disk := newStore()
+	disk.before = func(context.Context, string, string) error {
+		if s.peerFails.Load() {
+			return kvadapter.ErrUnavailable
+		}
+		return nil
+	}
+	s.servers.Measurement = statistics
+	s.node, s.peer = filledNode(t, s.servers, stallingItems), filledNode(t, durable{disk}, stallingItems)
+	next, stop := iter.Pull(slices.Values([]node{s.node, s.peer}))
+	defer stop()
+	a := peersOf(t, func() node { n, _ := next(); return n }, 2)[0]
+	s.maintain(t, func(ctx context.Context, _ *replica.Replica, remove repair.Remove) {
+		a.filler.Run(ctx, 0, a.fetcher, remove)
+	})
+	time.Sleep(5 * time.Second)
+	return s
+}
+
+// dropWrites adds n items whose writes fail until the queue leaves them to the peer.
+func (s *stalling) dropWrites(t *testing.T, n int64) {
+	s.servers.writesFail.Store(true)
+	defer s.servers.writesFail.Store(false)
+	before := s.Queue().Lost()
+	for i := range n {
+		s.peer.put(t, fmt.Sprint("new", before+i), 1, "value")
+	}
+	for i := range n {
+		s.apply(t, fmt.Sprint("new", before+i), 1, "value")
+	}
+	for s.Queue().Lost() < before+n {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// awaitComplete fails unless the servers have a record of each item when the replica first counts as complete.
+func (s *stalling) awaitComplete(t *testing.T) {
+	t.Helper()
+	for end := time.Now().Add(10 * time.Minute); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		s.Values.Check(t.Context(), 0)
+		if complete, _ := s.Missing.Completeness(); !complete {
+			continue
+		}
+		records := 0
+		count := func([]byte) bool {
+			records++
+			return true
+		}
+		if err := s.servers.Keys(t.Context(), count); err != nil || records != s.Len() || s.Len() < stallingItems {
+			t.Errorf("the servers have %d records for %d items: %v", records, s.Len(), err)
+		}
+		return
+	}
+	t.Fatal("the replica does not become complete")
+}
+
+func TestOnlyTheRecordsOfFailedWritesAreProbed(t *testing.T) {
+	for name, c := range map[string]struct {
+		statistics kvadapter.Measurement
+		dropped    int64
+		audited    bool
+	}{
+		"a few":                {statistics: limitedServer, dropped: 100},
+		"too many to remember": {statistics: limitedServer, dropped: 2000, audited: true},
+		"behind a proxy":       {statistics: proxy, dropped: 100, audited: true},
+	} {
+		simnet.Run(t, name, func(t *testing.T) {
+			s := newStalling(t, c.statistics)
+			s.dropWrites(t, c.dropped)
+			s.awaitComplete(t)
+			if probed := s.servers.probed.Load(); (probed >= stallingItems) != c.audited {
+				t.Errorf("%d records were probed", probed)
+			}
+		})
+	}
+}
+
+func TestAFailedRepairIsRechecked(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		const lost = 100
+		s := newStalling(t, limitedServer)
+		s.servers.writesFail.Store(true)
+		for i := range lost {
+			key := s.key(fmt.Sprint("k", i))
+			s.servers.Forget(key.Hash)
+			if s.Values.Restore(t.Context(), key, attune.Item{Stored: attune.Version(10 + i), Value: []byte("value")}) == nil {
+				t.Fatal("the write has not failed")
+			}
+		}
+		s.servers.writesFail.Store(false)
+		s.awaitComplete(t)
+		if probed := s.servers.probed.Load(); probed != lost {
+			t.Errorf("%d records were probed", probed)
+		}
+	})
+}
+
+func TestARecheckThatFailsIsRepeated(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		const dropped = 100
+		s := newStalling(t, limitedServer)
+		s.servers.probesFail.Store(true)
+		s.dropWrites(t, dropped)
+		time.Sleep(10 * time.Second)
+		s.servers.probesFail.Store(false)
+		s.awaitComplete(t)
+		if probed := s.servers.probed.Load(); probed != dropped {
+			t.Errorf("%d records were probed", probed)
+		}
+	})
+}
+
+// Peers give up a value sooner if the servers have evicted it.
+func TestADroppedWriteIsNoEviction(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		const dropped = 100
+		s := newStalling(t, limitedServer)
+		s.dropWrites(t, dropped)
+		ids := make([]values.ID, dropped)
+		for i := range ids {
+			ids[i] = values.ID{Hash: s.key(fmt.Sprint("new", i)).Hash, Stored: 1}
+		}
+		s.peerFails.Store(true) // so that the values stay missing
+		want := slices.Repeat([]values.Vote{values.VoteMissing}, dropped)
+		for range 2 { // before and after the recheck
+			if votes := s.Values.Votes(t.Context(), ids); !slices.Equal(votes, want) {
+				t.Errorf("the votes are %v", votes)
+			}
+			time.Sleep(3 * time.Second)
+		}
+	})
+}
+
+func TestAnAuditTakesDroppedWritesForNoLackOfRoom(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, limitedServer)
+		capacity := s.Values.Capacity()
+		s.servers.report(func(m *kvadapter.Measurement) { m.Evictions++ }) // of another program
+		time.Sleep(2 * time.Second)
+		s.dropWrites(t, 100)
+		s.awaitComplete(t)
+		if now := s.Values.Capacity(); now != capacity || s.servers.probed.Load() < stallingItems {
+			t.Errorf("the capacity has gone from %d to %d, after %d probes", capacity, now, s.servers.probed.Load())
+		}
+	})
+}
+
+func TestDroppedWritesGiveAServerWithoutALimitNone(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, unlimitedServer)
+		for range 4 {
+			s.servers.report(restart)
+			time.Sleep(2 * time.Second)
+			s.dropWrites(t, 100)
+			time.Sleep(15 * time.Second)
+			if capacity := s.Values.Capacity(); capacity != 0 {
+				t.Fatalf("the capacity is %d", capacity)
+			}
+		}
+	})
+}
+
+// The search would otherwise list the keys of a peer, although most values are missing.
+func TestAfterARestartTheAuditComesFirst(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		const dropped = 100
+		s := newStalling(t, limitedServer)
+		s.servers.probesFail.Store(true)
+		s.dropWrites(t, dropped)
+		time.Sleep(1500 * time.Millisecond) // until between two polls
+		s.servers.probesFail.Store(false)
+		s.servers.report(restart)
+		s.Values.Check(t.Context(), 0)
+		synctest.Wait()
+		if probed := s.servers.probed.Load(); probed <= dropped {
+			t.Errorf("the first probe is for %d records", probed)
+		}
+	})
+}
+
+func TestAnAuditOutlastsAStall(t *testing.T) {
+	for name, c := range map[string]struct {
+		after, lasts time.Duration
+		repeated     bool
+	}{
+		"a short one":          {after: 6 * time.Second, lasts: 3 * time.Second},
+		"a long one":           {after: 7 * time.Second, lasts: 7 * time.Second, repeated: true},
+		"longer than the work": {after: time.Second, lasts: 4 * time.Second, repeated: true},
+	} {
+		simnet.Run(t, name, func(t *testing.T) {
+			s := newStalling(t, limitedServer)
+			s.servers.report(restart)
+			s.Values.Check(t.Context(), 0)
+			time.Sleep(c.after)
+			s.servers.probesFail.Store(true)
+			time.Sleep(c.lasts)
+			s.servers.probesFail.Store(false)
+			s.awaitComplete(t)
+			if probed := s.servers.probed.Load(); probed < stallingItems || (probed > stallingItems) != c.repeated {
+				t.Errorf("%d records were probed", probed)
+			}
+		})
+	}
+}
+
+func TestAnAuditWaitsOnlyOnceForAServerThatDies(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, limitedServer)
+		s.servers.report(restart)
+		s.Values.Check(t.Context(), 0)
+		time.Sleep(2 * time.Second)
+		s.servers.probesFail.Store(true)
+		time.Sleep(3 * time.Second)
+		if s.Missing.Outlook().Auditing {
+			t.Error("the search still waits for the audit")
+		}
+	})
+}
