@@ -68,9 +68,15 @@ func (x *batchReader) flush() error {
 			keys, sizes, ask = append(keys, x.keys[i]), append(sizes, got.Size), append(ask, got)
 		}
 	}
-	for i, found := range x.r.queue.Fetch(x.ctx, keys, sizes) {
-		ask[i].Record, ask[i].Err = found.Record, found.Err
-	}
+	_ = values.Retry(x.ctx, func() (unavailable error) { // the errors stay in x.got
+		for i, found := range x.r.queue.Fetch(x.ctx, keys, sizes) {
+			ask[i].Record, ask[i].Err = found.Record, found.Err
+			if errors.Is(found.Err, kvadapter.ErrUnavailable) {
+				unavailable = found.Err
+			}
+		}
+		return unavailable
+	})
 	for i, key := range x.keys {
 		it, ok, err := x.r.TryGet(attune.Key{Hash: key.Hash}, &x.got[i], false)
 		if !ok { // it was written meanwhile

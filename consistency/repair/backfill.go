@@ -138,7 +138,12 @@ func (f *Backfiller) fetchLacking(ctx context.Context, m cluster.Member, q *quer
 		looked := int64(len(keys))
 		keys = slices.DeleteFunc(keys, skips)
 		f.replica.Index.NoteReceived(int64(len(keys)))
-		lacking, err := f.importMissing(ctx, m.ID, keys, q.rate)
+		var lacking int64
+		err := values.Retry(ctx, func() error {
+			n, err := f.importMissing(ctx, m.ID, keys, q.rate)
+			lacking = max(lacking, n)
+			return err
+		})
 		f.noteProgress(m, looked, lacking)
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // namedTimeout is how long a peer may take for a batch of named values. Streams notice a cut only after a minute, and
@@ -90,9 +91,9 @@ func (f *Backfiller) ask(ctx context.Context, m cluster.Member, q *query, hashes
 	case named:
 		return f.fetchNamed(ctx, m, q)
 	case everything:
-		return f.fetchEverything(ctx, m, q)
+		return f.fetchEverything(values.BeginJob(ctx), m, q)
 	}
-	return f.pass(ctx, m, q, hashes)
+	return f.pass(values.BeginJob(ctx), m, q, hashes)
 }
 
 func (f *Backfiller) stillMissing(keys []attune.Key) []attune.Key {

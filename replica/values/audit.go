@@ -331,13 +331,14 @@ func (a *auditor) audit(ctx context.Context) error {
 	a.mu.Lock()
 	reset := a.current.reset
 	a.mu.Unlock()
-	v := newVerifier(ctx, a.st)
+	ctx = BeginJob(ctx)
 	if reset {
 		a.auditEmptied(ctx)
 	}
+	v := verifier{st: a.st, ctx: ctx}
 	var unlisted error
 	if a.st.indexKeys(ctx, v.add) {
-		unlisted = a.auditByListing(ctx, v)
+		unlisted = a.auditByListing(ctx, &v)
 	}
 	v.flush()
 	a.mu.Lock()

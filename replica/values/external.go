@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
@@ -115,14 +116,28 @@ func (st *external) write(_ *index.Segment, e *index.Entry, rec *Content, done f
 
 func (st *external) RestoreAll(ctx context.Context, recs []Content) (n int64, err error) {
 	timeslice.Yield()
-	missing, failed := st.self.missingAmong(ctx, recs)
-	all := newOutcomes(len(missing))
-	for i := range missing {
-		if !st.restore(&missing[i], all.next()) {
+	var missing []Content
+	unprobed := Retry(ctx, func() (err error) {
+		missing, err = st.self.missingAmong(ctx, slices.Clone(recs))
+		return err
+	})
+	unstored := Retry(ctx, func() error {
+		stored, err := st.restoreEach(ctx, missing)
+		n = max(n, stored)
+		return err
+	})
+	return n, cmp.Or(unprobed, unstored)
+}
+
+// restoreEach writes records, and returns how many were stored. One that the backend has no room for is no error.
+func (st *external) restoreEach(ctx context.Context, recs []Content) (n int64, failed error) {
+	all := newOutcomes(len(recs))
+	for i := range recs {
+		if !st.restore(&recs[i], all.next()) {
 			all.pending--
 		}
 	}
-	err = all.wait(ctx, func(err error) {
+	err := all.wait(ctx, func(err error) {
 		switch {
 		case err == nil:
 			n++

@@ -37,7 +37,7 @@ func (a *auditor) recheck(ctx context.Context) bool {
 	if len(keys) == 0 {
 		return false
 	}
-	v := newVerifier(ctx, a.st)
+	v := verifier{st: a.st, ctx: ctx}
 	for _, key := range keys {
 		v.add(key)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/timeslice"
@@ -131,22 +130,12 @@ func (st *servers) move(ctx context.Context, recs []Content) (missing []Content,
 type verifier struct {
 	st     *servers
 	ctx    context.Context
-	began  time.Time
 	keys   []attune.Key
 	failed error // the first error
 }
 
-const (
-	// probeBatch is how many records are probed together.
-	probeBatch = 1024
-	// A batch that has failed is repeated every probeRetry, for up to probePatience.
-	probeRetry    = 100 * time.Millisecond
-	probePatience = 5 * time.Second
-)
-
-func newVerifier(ctx context.Context, st *servers) *verifier {
-	return &verifier{st: st, ctx: ctx, began: time.Now()}
-}
+// probeBatch is how many records are probed together.
+const probeBatch = 1024
 
 // add adds a key, which it keeps. It reports whether to go on: other servers may respond after one has failed.
 func (v *verifier) add(key attune.Key) bool {
@@ -157,19 +146,11 @@ func (v *verifier) add(key attune.Key) bool {
 	return v.ctx.Err() == nil
 }
 
-// flush verifies the keys that were added. One failure would make all the work so far void, so it waits for a server that
-// stalls. It waits no longer than that work has taken, so a server that was down from the beginning delays nothing.
 func (v *verifier) flush() {
-	now := time.Now()
-	lastTry := now.Add(min(now.Sub(v.began), probePatience))
-	isWorthARetry := func(err error) bool {
-		return errors.Is(err, kvadapter.ErrUnavailable) && v.failed == nil && time.Until(lastTry) >= probeRetry
-	}
-	_, err := v.st.verify(v.ctx, v.st.expected(v.keys))
-	for isWorthARetry(err) && v.ctx.Err() == nil {
-		sleep(v.ctx, probeRetry)
-		_, err = v.st.verify(v.ctx, v.st.expected(v.keys))
-	}
+	err := Retry(v.ctx, func() error {
+		_, err := v.st.verify(v.ctx, v.st.expected(v.keys))
+		return err
+	})
 	v.failed = cmp.Or(v.failed, err, context.Cause(v.ctx))
 	v.keys = v.keys[:0]
 }

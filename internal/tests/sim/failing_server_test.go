@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -133,6 +134,70 @@ func TestSimStalledServerIsFilledWithoutAnAudit(t *testing.T) {
 			w.t.Errorf("the server has got %d of %d records, after %d probes", stored, added, probes)
 		}
 	})
+}
+
+// stallRepeatedly makes the first servers of some machines stall for 1.5 s in every 5 s, until done is true.
+func (w *world) stallRepeatedly(machines []*machine, done func() bool) {
+	for stalls := 0; !done(); stalls++ {
+		if stalls == 20 {
+			w.t.Fatal("there is no end")
+		}
+		time.Sleep(3500 * time.Millisecond)
+		for _, m := range machines {
+			m.servers[0].SetLag(time.Minute)
+		}
+		time.Sleep(1500 * time.Millisecond)
+		for _, m := range machines {
+			m.servers[0].Resume()
+		}
+	}
+}
+
+// A backfill that began anew after each stall would never end in a large cache.
+func TestSimBackfillOutlastsStalls(t *testing.T) {
+	const items = 20_000
+	s := shape{level: eventual, controllers: 3, serversEach: 1, tune: func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 256<<10 }}
+	for name, c := range map[string]struct {
+		lost       int
+		atReceiver bool
+		isNew      bool
+	}{
+		"a stream, and its receiver stalls": {lost: items, atReceiver: true},
+		"a stream, and its senders stall":   {lost: items},
+		"a stream to a new member":          {lost: items, atReceiver: true, isNew: true},
+		"by key, and its receiver stalls":   {lost: items * 2 / 5, atReceiver: true},
+		"by key, and its senders stall":     {lost: items * 2 / 5},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, s, func(w *world) {
+				w.pour(w.n(1), keys("k", items), strings.Repeat("v", 400), 500, 20*time.Millisecond)
+				time.Sleep(2 * time.Second)
+				w.awaitFilled()
+				server, stalling := w.n(3).servers[0], w.except(w.n(3))
+				if c.atReceiver {
+					stalling = []*machine{w.n(3)}
+				}
+				all := server.Keys()
+				server.Lose(all[:c.lost]...)
+				if c.isNew {
+					w.kill(w.n(3))
+					server.Restart()
+					w.start(w.n(3))
+				}
+				w.await("the backfill has begun", func() error {
+					if server.Stats().Items == len(all)-c.lost {
+						return errors.New("no value is back")
+					}
+					return nil
+				})
+				w.stallRepeatedly(stalling, func() bool { return server.Stats().Items == len(all) })
+				w.awaitFilled()
+				if n := w.journal.count("values could not be fetched"); n > 0 {
+					w.t.Errorf("the backfill has failed %d times", n)
+				}
+			})
+		})
+	}
 }
 
 func TestSimSlowServerDelaysOnlyItsOwnRenewals(t *testing.T) {
