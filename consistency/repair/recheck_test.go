@@ -30,15 +30,20 @@ type stallingServers struct {
 	*fakestore.Expirer
 	writesFail, probesFail atomic.Bool
 	probed                 atomic.Int64
+	tooLarge               atomic.Int64 // counts the writes of the key "large", which fail
 }
 
 func (k *stallingServers) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
-	if !k.writesFail.Load() {
-		k.Expirer.WriteMulti(ctx, writes, errs)
-		return
-	}
-	for i := range errs {
-		errs[i] = kvadapter.ErrUnavailable
+	for i := range writes {
+		switch {
+		case k.writesFail.Load():
+			errs[i] = kvadapter.ErrUnavailable
+		case string(writes[i].Key.Text) == "large":
+			k.tooLarge.Add(1)
+			errs[i] = kvadapter.ErrTooLarge
+		default:
+			errs[i] = k.Write(ctx, &writes[i])
+		}
 	}
 }
 
@@ -50,13 +55,10 @@ func (k *stallingServers) Probe(ctx context.Context, wanted []kvadapter.Expected
 		return
 	}
 	k.Expirer.Probe(ctx, wanted, errs)
-	// Unlike a small recheck, a sample has records that are there. It must not begin an audit by chance.
-	if isSample := len(wanted) <= sampledMost && slices.Contains(errs, nil); isSample {
-		clear(errs)
-		return
+	if len(wanted) > sampledMost {
+		k.probed.Add(int64(len(wanted)))
+		time.Sleep(probeTakes * time.Duration(len(wanted)))
 	}
-	k.probed.Add(int64(len(wanted)))
-	time.Sleep(probeTakes * time.Duration(len(wanted)))
 }
 
 // report changes the statistics.
@@ -101,7 +103,7 @@ func newStalling(t *testing.T, statistics kvadapter.Measurement) *stalling {
 	s.maintain(t, func(ctx context.Context, _ *replica.Replica, remove repair.Remove) {
 		a.filler.Run(ctx, 0, a.fetcher, remove)
 	})
-	time.Sleep(5 * time.Second)
+	time.Sleep(5500 * time.Millisecond) // until between two polls
 	return s
 }
 
@@ -148,9 +150,9 @@ func TestOnlyTheRecordsOfFailedWritesAreProbed(t *testing.T) {
 		dropped    int64
 		audited    bool
 	}{
-		"a few":                {statistics: limitedServer, dropped: 100},
-		"too many to remember": {statistics: limitedServer, dropped: 2000, audited: true},
-		"behind a proxy":       {statistics: proxy, dropped: 100, audited: true},
+		"a few":          {statistics: limitedServer, dropped: 100},
+		"many":           {statistics: limitedServer, dropped: 2000},
+		"behind a proxy": {statistics: proxy, dropped: 100, audited: true},
 	} {
 		simnet.Run(t, name, func(t *testing.T) {
 			s := newStalling(t, c.statistics)
@@ -177,7 +179,7 @@ func TestAFailedRepairIsRechecked(t *testing.T) {
 		}
 		s.servers.writesFail.Store(false)
 		s.awaitComplete(t)
-		if probed := s.servers.probed.Load(); probed != lost {
+		if probed := s.servers.probed.Load(); probed > 3*lost {
 			t.Errorf("%d records were probed", probed)
 		}
 	})
@@ -192,7 +194,7 @@ func TestARecheckThatFailsIsRepeated(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.servers.probesFail.Store(false)
 		s.awaitComplete(t)
-		if probed := s.servers.probed.Load(); probed != dropped {
+		if probed := s.servers.probed.Load(); probed > 3*dropped {
 			t.Errorf("%d records were probed", probed)
 		}
 	})
@@ -255,12 +257,12 @@ func TestAfterARestartTheAuditComesFirst(t *testing.T) {
 		s := newStalling(t, limitedServer)
 		s.servers.probesFail.Store(true)
 		s.dropWrites(t, dropped)
-		time.Sleep(1500 * time.Millisecond) // until between two polls
+		time.Sleep(2 * time.Second)
 		s.servers.probesFail.Store(false)
 		s.servers.report(restart)
 		s.Values.Check(t.Context(), 0)
 		synctest.Wait()
-		if probed := s.servers.probed.Load(); probed <= dropped {
+		if probed := s.servers.probed.Load(); probed <= 3*dropped {
 			t.Errorf("the first probe is for %d records", probed)
 		}
 	})
@@ -301,6 +303,63 @@ func TestAnAuditWaitsOnlyOnceForAServerThatDies(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		if s.Missing.Outlook().Auditing {
 			t.Error("the search still waits for the audit")
+		}
+	})
+}
+
+func TestALateDeletionIsFound(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, limitedServer)
+		key := s.key("k0")
+		s.servers.writesFail.Store(true)
+		s.Values.Delete(key, 11)
+		time.Sleep(time.Second)
+		s.servers.writesFail.Store(false)
+		s.peer.put(t, "k0", 12, "value")
+		s.put(t, "k0", 12, "value")
+		time.Sleep(3 * time.Second)
+		s.servers.Forget(key.Hash)
+		time.Sleep(15 * time.Second)
+		s.mustHave(t, "k0")
+	})
+}
+
+func TestAValueThatIsTooLargeIsFetchedRarely(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, limitedServer)
+		s.peer.put(t, "large", 1, "value")
+		s.apply(t, "large", 1, "value")
+		time.Sleep(20 * time.Second)
+		before := s.servers.tooLarge.Load()
+		time.Sleep(time.Minute)
+		if writes := s.servers.tooLarge.Load() - before; writes > 1 {
+			t.Errorf("it was written %d times in a minute", writes)
+		}
+	})
+}
+
+// Without statistics, losses in three audits in a row mean a lack of room, unless a failure explains them.
+func TestASecondRestartBehindAProxyEvictsNothing(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		const servers = 4
+		s := newStalling(t, proxy)
+		empty := func(server int) {
+			for i := server; i < stallingItems; i += servers {
+				s.servers.Forget(s.key(fmt.Sprint("k", i)).Hash)
+			}
+		}
+		empty(0)
+		for s.servers.probed.Load() <= stallingItems { // until the second audit
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(5 * time.Second)
+		s.servers.probesFail.Store(true)
+		empty(1)
+		time.Sleep(1500 * time.Millisecond)
+		s.servers.probesFail.Store(false)
+		s.awaitComplete(t)
+		if capacity := s.Values.Capacity(); capacity != 0 {
+			t.Errorf("the capacity is %d", capacity)
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -52,10 +51,10 @@ type auditor struct {
 
 	missingBytes atomic.Int64 // the cost of the records that were stored, and found missing, in this audit
 	restored     atomic.Bool  // values were restored since the last audit began; they may have displaced others
-	doubted      index.KeySet // the keys for the next recheck
 	dropped      atomic.Bool  // a write has failed since the last poll, and a recheck will not do
 	refused      atomic.Bool  // a server has refused a write for lack of memory since the last poll
 	running      atomic.Bool  // an audit is in progress
+	doubts       doubts
 	wakeup       chan struct{}
 	// stored has the keys that the servers may have, during auditEmptied; else it is nil.
 	stored atomic.Pointer[keyFilter]
@@ -69,8 +68,6 @@ type auditor struct {
 	crowded  bool  // see Outlook
 	down     error // why the last poll has failed
 	unlisted error // why the last listing has failed
-
-	rechecking bool // a recheck is in progress
 }
 
 // signs are counters that grow when records may be missing.
@@ -99,7 +96,6 @@ func (a *auditor) init(st *servers, log *zap.Logger) {
 	m := st.fleet.Measured()
 	a.st, a.log, a.wakeup = st, log, make(chan struct{}, 1)
 	a.seen = signs{resets: m.Resets, evictions: m.Evictions}
-	a.doubted.Limit = math.MaxInt // doubt bounds it by the size of the index
 }
 
 func (st *servers) Check(ctx context.Context, maxAge time.Duration) { st.auditor.poll(ctx, maxAge) }
@@ -175,8 +171,12 @@ func (a *auditor) sample(ctx context.Context) (probed, missing int) {
 	}
 	recs := st.expected(keys)
 	for i, err := range st.probe(ctx, recs) {
-		if errors.Is(err, kvadapter.ErrNotFound) {
-			st.withEntry(&recs[i], func(*index.Segment, *index.Entry, uint32) { missing++ })
+		if errors.Is(err, kvadapter.ErrNotFound) && !a.doubts.cover(recs[i].Key.Hash) {
+			st.withEntry(&recs[i], func(_ *index.Segment, e *index.Entry, _ uint32) {
+				if hasHandle(e) { // else a recheck or an audit has just found it
+					missing++
+				}
+			})
 		}
 	}
 	return len(recs), missing
@@ -202,15 +202,15 @@ func (a *auditor) run(ctx context.Context) {
 	// The records are where this list of servers, or a later one, has put them.
 	release := a.st.fleet.Pin()
 	defer func() { release() }()
-	var pauseEnd, nextRecheck time.Time
+	var pauseEnd, recheckPauseEnd time.Time
 	for {
 		select {
 		case <-a.wakeup:
 		case <-ctx.Done():
 			return
 		}
-		if time.Now().After(nextRecheck) && a.recheck(ctx) {
-			nextRecheck = time.Now().Add(recheckPause * time.Duration(a.st.index.Items()))
+		if began := time.Now(); !began.Before(recheckPauseEnd) && a.recheck(ctx) {
+			recheckPauseEnd = endOfPause(began)
 		}
 		if !a.begin(time.Now().Before(pauseEnd)) {
 			continue
@@ -227,9 +227,14 @@ func (a *auditor) run(ctx context.Context) {
 		}
 		needless()
 		a.doubtEvictions()
-		pauseEnd = time.Now().Add(max(auditShare*time.Since(began), pollEvery/2))
+		pauseEnd = endOfPause(began)
 		a.end(ctx, err)
 	}
+}
+
+// endOfPause returns when the pause ends after an audit or a recheck that began at a time, and has ended now.
+func endOfPause(began time.Time) time.Time {
+	return time.Now().Add(max(auditShare*time.Since(began), pollEvery/2))
 }
 
 // begin reports whether an audit is due, and takes the reasons for it.
@@ -266,10 +271,10 @@ func (a *auditor) end(ctx context.Context, failed error) {
 		// completeness must not restart the next server before it.
 		a.next.missing = true
 	}
-	explained := why.fault() || since.fault() || a.hasDoubts()
+	explained := why.fault() || since.fault() || a.doubts.pending()
 	// A record that a peer has replaced with a newer one seems missing, too.
 	perhapsReplaced := a.st.cleaner.shared() && !unmeasured && !why.evicted && !since.evicted
-	recurs := unmeasured && !why.dropped && !a.hasDoubts() && a.losses.note(missing, a.st.index)
+	recurs := unmeasured && !why.dropped && !a.doubts.pending() && a.losses.note(missing, a.st.index)
 	a.lossy++
 	switch {
 	case missing == 0:
@@ -331,7 +336,9 @@ func (a *auditor) audit(ctx context.Context) error {
 	a.mu.Lock()
 	reset := a.current.reset
 	a.mu.Unlock()
-	ctx = BeginJob(ctx)
+	if a.st.fleet.Measured().ReportsResets { // else a failed probe may be the only sign of a restart, and must count
+		ctx = BeginJob(ctx)
+	}
 	if reset {
 		a.auditEmptied(ctx)
 	}
@@ -394,7 +401,7 @@ func (st *servers) onlyEvicts(ctx context.Context) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	sinceThePoll := m.Resets > a.seen.resets || a.dropped.Load()
-	return !sinceThePoll && !a.hasDoubts() && !a.next.fault() && !a.current.fault()
+	return !sinceThePoll && !a.doubts.pending() && !a.next.fault() && !a.current.fault()
 }
 
 // doubtEvictions ends an audit that follows a fault, which may be why any of the records is missing.
@@ -405,7 +412,11 @@ func (a *auditor) doubtEvictions() {
 	if !fault {
 		return
 	}
-	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) { doubtEvictionOf(e) })
+	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if e.Record == recordEvicted {
+			e.Record = recordMissing
+		}
+	})
 }
 
 // watchFixedPages is called before a batch of writes. Each eviction may be in vain until the replicas notice that servers
@@ -444,7 +455,7 @@ func (st *servers) outlook() Outlook {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	expectsNothing := a.current.onlyRoutine() && a.next.onlyRoutine() && a.missingBytes.Load() == 0
-	due := a.next.certain() || a.current.certain() || a.hasDoubts()
+	due := a.next.certain() || a.current.certain() || a.doubts.pending()
 	return Outlook{
 		Audited: true, AuditDue: due, Auditing: a.running.Load() && !expectsNothing,
 		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(), Unrenewed: st.renewer.dropped.Load(),

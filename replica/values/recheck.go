@@ -1,88 +1,158 @@
 package values
 
 import (
+	"bytes"
 	"context"
+	"errors"
+	"sync"
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
 )
 
 // A write that has failed or was dropped leaves only its own record in doubt. A recheck probes for these records. An audit
 // would take as long as the cache is large, and the next failure would often come before the pause after it has ended.
 
-const (
-	// The keys of leastDoubts records may wait for a recheck, or those of one in doubtedPart items if that is more.
-	leastDoubts = 1024
-	doubtedPart = 256
-	// The pause after a recheck is recheckPause for each item, as the search scans the index for what was found missing.
-	recheckPause = time.Microsecond
-)
+// lateAfter is how long after the last failure the keys get their last recheck. A request that has timed out may still
+// reach its server, and replace a newer record.
+const lateAfter = 5 * time.Second
 
-// doubt notes that the servers may lack the record of a key. It may be called under the locks of the index and the queue.
-func (a *auditor) doubt(key attune.Key) {
-	hasRoom := a.doubted.Len() < max(leastDoubts, a.st.index.Len()/doubtedPart)
-	// Behind a proxy, the failure may be the only sign that a server has restarted.
-	if !a.st.fleet.Measured().ReportsResets || !hasRoom || !a.doubted.Add(key) {
-		a.dropped.Store(true)
-	}
+// doubts are the keys of the writes that have failed since the last quiet time. The methods may be called concurrently,
+// and under the locks of the index and the queue.
+type doubts struct {
+	mu      sync.Mutex
+	keys    keyFilter // nil if there are none
+	last    time.Time // when a key was last added
+	due     bool      // a record may be missing, and no recheck has begun since
+	running bool      // a recheck that was due is in progress
 }
 
-// hasDoubts reports whether a recheck is due or running. The caller holds a.mu.
-func (a *auditor) hasDoubts() bool { return a.rechecking || a.doubted.Len() > 0 }
-
-// recheck verifies the records that are in doubt, if the servers respond. It reports whether it has tried.
-func (a *auditor) recheck(ctx context.Context) bool {
-	keys := a.beginRecheck()
-	if len(keys) == 0 {
-		return false
+// add adds a key of an index with so many items. mayLack is false if the failure itself has left no record missing.
+func (d *doubts) add(h attune.KeyHash, items int64, mayLack bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.keys == nil {
+		d.keys = newKeyFilter(items)
 	}
-	v := verifier{st: a.st, ctx: ctx}
-	for _, key := range keys {
-		v.add(key)
-	}
-	v.flush()
-	for _, key := range keys {
-		a.doubtEviction(key.Hash)
-		if v.failed != nil {
-			a.doubt(key)
-		}
-	}
-	a.endRecheck()
-	return true
+	d.keys.add(h)
+	d.last = time.Now()
+	d.due = d.due || mayLack
 }
 
-func (a *auditor) beginRecheck() []attune.Key {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.down != nil || a.next.reset { // after a reset, the search must first learn how much is missing
+// pending reports whether records may be missing that no recheck has found yet.
+func (d *doubts) pending() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.due || d.running
+}
+
+// cover reports whether a pending recheck will probe for a key.
+func (d *doubts) cover(h attune.KeyHash) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return (d.due || d.running) && d.keys.mayHave(h)
+}
+
+// begin returns the keys for a recheck, or nil if it is not the time for one.
+func (d *doubts) begin() keyFilter {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	keys := d.keys
+	switch {
+	case d.due:
+		d.due, d.running = false, true
+	case time.Since(d.last) >= lateAfter:
+		d.keys = nil
+	default:
 		return nil
 	}
-	keys := a.doubted.TakeAll()
-	a.rechecking = len(keys) > 0
 	return keys
 }
 
-func (a *auditor) endRecheck() {
+// end ends a recheck. One that was due is due again if it has failed.
+func (d *doubts) end(failed bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.due = d.due || (d.running && failed)
+	d.running = false
+}
+
+// noteFailure notes a write that has failed.
+func (a *auditor) noteFailure(w *kvadapter.Write, err error) {
+	switch {
+	case errors.Is(err, kvadapter.ErrFull):
+		a.refused.Store(true)
+		a.dropped.Store(true)
+	case w.Delete:
+		if a.st.fleet.Measured().ReportsResets {
+			a.doubts.add(w.Key.Hash, a.st.index.Items(), false)
+		}
+	case errors.Is(err, kvadapter.ErrTooLarge):
+		a.dropped.Store(true) // each finding fetches the value in vain, so that must not be as frequent as rechecks
+	default:
+		a.noteUnstored(w.Key)
+	}
+}
+
+// noteUnstored notes that the servers may lack the record of a key.
+func (a *auditor) noteUnstored(key attune.Key) {
+	if a.st.fleet.Measured().ReportsResets {
+		a.doubts.add(key.Hash, a.st.index.Items(), true)
+	} else {
+		a.dropped.Store(true) // behind a proxy, the failure may be the only sign that a server has restarted
+	}
+}
+
+// recheck verifies the records that are in doubt, if it is the time for that. It reports whether it has tried.
+func (a *auditor) recheck(ctx context.Context) bool {
+	a.mu.Lock()
+	// After a reset the search must first learn how much is missing.
+	waits := a.down != nil || a.next.reset
+	a.mu.Unlock()
+	if waits {
+		return false
+	}
+	keys := a.doubts.begin()
+	if keys == nil {
+		return false
+	}
+	keyless, err := a.verifyAmong(BeginJob(ctx), keys)
+	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
+		if e.Record == recordEvicted && keys.mayHave(e.Hash()) {
+			e.Record = recordMissing
+		}
+	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.rechecking = false
+	a.next.dropped = a.next.dropped || keyless
+	a.doubts.end(err != nil)
 	a.st.missing.audited(false)
+	return true
 }
 
-// doubtEviction is doubtEvictions for one key.
-func (a *auditor) doubtEviction(h attune.KeyHash) {
-	s := a.st.index.Segment(h)
-	s.Lock()
-	defer s.Unlock()
-	if e, _ := s.Find(h); e != nil {
-		doubtEvictionOf(e)
+// verifyAmong verifies the records of the keys that a filter may have. keyless reports that only an audit can verify some, as
+// the index had no room for their keys. err is the first error of a probe or a move.
+func (a *auditor) verifyAmong(ctx context.Context, filter keyFilter) (keyless bool, err error) {
+	st := a.st
+	var keys []attune.Key
+	collect := func(_ *index.Segment, e *index.Entry, _ uint32) {
+		switch {
+		case !filter.mayHave(e.Hash()):
+		case hasHandle(e):
+			keys = append(keys, attune.Key{Text: bytes.Clone(st.Key(e)), Hash: e.Hash()})
+		case e.Record == recordKeyless:
+			keyless = true
+		}
 	}
-}
-
-// doubtEvictionOf notes that a fault may be why the record of e is missing.
-func doubtEvictionOf(e *index.Entry) {
-	if e.Record == recordEvicted {
-		e.Record = recordMissing
+	v := verifier{st: st, ctx: ctx}
+	for p := new(index.Pass); p.Continue() && ctx.Err() == nil; keys = keys[:0] {
+		st.index.Walk(p, index.WalkChunk, collect)
+		for _, key := range keys {
+			v.add(key)
+		}
 	}
+	v.flush()
+	return keyless, v.failed
 }

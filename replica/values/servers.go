@@ -2,7 +2,6 @@ package values
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 
@@ -33,7 +32,7 @@ func openServers(o Options, fleet kvadapter.Managed) *servers {
 	st.records = keys.(kvadapter.Memory).Attach(&st.common)
 	st.room.Servers().Measured(fleet.Measured())
 	st.SetShare(1)
-	st.open(o, writebehind.Options{Sending: st.sending, Sent: st.sent, Dropped: st.auditor.doubt})
+	st.open(o, writebehind.Options{Sending: st.sending, Sent: st.sent, Dropped: st.auditor.noteUnstored})
 	st.replay.file = &budget.OrDefault(o.Budget).Spill
 	st.auditor.init(st, o.Log)
 	st.renewer.init(fleet, o, st.queue)
@@ -147,12 +146,8 @@ func (st *servers) replaceable(s *index.Segment, e *index.Entry, stamp attune.Ve
 // sent tells the auditor of a write that has failed.
 func (st *servers) sent(w *kvadapter.Write, o writebehind.Outcome) {
 	st.external.sent(w, o)
-	switch {
-	case errors.Is(o.Err, kvadapter.ErrFull):
-		st.auditor.refused.Store(true)
-		st.auditor.dropped.Store(true)
-	case o.Err != nil && !w.Delete:
-		st.auditor.doubt(w.Key)
+	if o.Err != nil {
+		st.auditor.noteFailure(w, o.Err)
 	}
 }
 
