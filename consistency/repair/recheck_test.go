@@ -29,6 +29,7 @@ const (
 type stallingServers struct {
 	*fakestore.Expirer
 	writesFail, probesFail atomic.Bool
+	down                   atomic.Bool // a server does not report its statistics
 	probed                 atomic.Int64
 	tooLarge               atomic.Int64 // counts the writes of the key "large", which fail
 }
@@ -59,6 +60,13 @@ func (k *stallingServers) Probe(ctx context.Context, wanted []kvadapter.Expected
 		k.probed.Add(int64(len(wanted)))
 		time.Sleep(probeTakes * time.Duration(len(wanted)))
 	}
+}
+
+func (k *stallingServers) Measure(context.Context, time.Duration) (kvadapter.Measurement, error) {
+	if k.down.Load() {
+		return k.Measured(), kvadapter.ErrUnavailable
+	}
+	return k.Measured(), nil
 }
 
 // report changes the statistics.
@@ -182,6 +190,36 @@ func TestAFailedRepairIsRechecked(t *testing.T) {
 		if probed := s.servers.probed.Load(); probed > 3*lost {
 			t.Errorf("%d records were probed", probed)
 		}
+	})
+}
+
+func TestAFailedRepairWithoutRoomForItsKeyIsAudited(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, limitedServer)
+		s.peerFails.Store(true)
+		s.servers.Forget(s.key("k0").Hash)
+		s.servers.report(restart)
+		time.Sleep(15 * time.Second)
+		s.Resize(1, 0)
+		s.servers.writesFail.Store(true)
+		s.peerFails.Store(false)
+		time.Sleep(30 * time.Second)
+		s.servers.writesFail.Store(false)
+		s.awaitComplete(t)
+	})
+}
+
+func TestNoRecheckBeginsWhileAServerIsDown(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		s := newStalling(t, limitedServer)
+		s.servers.down.Store(true)
+		s.dropWrites(t, 100)
+		time.Sleep(time.Minute)
+		if probed := s.servers.probed.Load(); probed > 0 {
+			t.Errorf("%d records were probed", probed)
+		}
+		s.servers.down.Store(false)
+		s.awaitComplete(t)
 	})
 }
 
