@@ -138,12 +138,7 @@ func (f *Backfiller) fetchLacking(ctx context.Context, m cluster.Member, q *quer
 		looked := int64(len(keys))
 		keys = slices.DeleteFunc(keys, skips)
 		f.replica.Index.NoteReceived(int64(len(keys)))
-		var lacking int64
-		err := values.Retry(ctx, func() error {
-			n, err := f.importMissing(ctx, m.ID, keys, q.rate)
-			lacking = max(lacking, n)
-			return err
-		})
+		lacking, err := f.importMissing(ctx, m.ID, keys, q)
 		f.noteProgress(m, looked, lacking)
 		return err
 	})
@@ -195,7 +190,7 @@ func (f *Backfiller) noteFetched(n int64) {
 func (f *Backfiller) fetchNamed(ctx context.Context, m cluster.Member, q *query) error {
 	for keys := range slices.Chunk(q.keys, backfillBatch) {
 		ctx, cancel := context.WithTimeout(ctx, namedTimeout)
-		_, err := f.importMissing(ctx, m.ID, keys, q.rate)
+		_, err := f.importMissing(ctx, m.ID, keys, q)
 		cancel()
 		if err != nil {
 			return err
@@ -249,18 +244,29 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 }
 
 // importMissing copies the values of those keys that the backend lacks, and returns how many these are.
-func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attune.Key, rate *Limiter) (lacking int64, err error) {
-	keys, err = f.missing.Among(ctx, keys)
-	if err != nil || len(keys) == 0 {
+func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attune.Key, q *query) (lacking int64, err error) {
+	var missing []attune.Key
+	err = values.Retry(ctx, func() (err error) {
+		missing, err = f.missing.Among(ctx, keys)
+		return err
+	})
+	if err != nil || len(missing) == 0 {
 		return 0, err
 	}
 	var request []byte
-	for _, key := range keys {
+	for _, key := range missing {
 		request = appendText(request, key.Text)
 	}
-	fetched, err := f.importStream(ctx, from, wire.StreamValues, request, rate)
-	f.noteFetched(fetched)
-	return int64(len(keys)), err
+	fetch := func() error {
+		fetched, err := f.importStream(ctx, from, wire.StreamValues, request, q.rate)
+		f.noteFetched(fetched)
+		return err
+	}
+	// The peer's server may return without its records. Only this scope asks the next peer then, although nothing has failed.
+	if q.scope == recorded {
+		return int64(len(missing)), values.Retry(ctx, fetch)
+	}
+	return int64(len(missing)), fetch()
 }
 
 func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, request []byte, rate *Limiter) (n int64, err error) {

@@ -91,7 +91,9 @@ func (f *Backfiller) ask(ctx context.Context, m cluster.Member, q *query, hashes
 	case named:
 		return f.fetchNamed(ctx, m, q)
 	case everything:
-		return f.fetchEverything(values.BeginJob(ctx), m, q)
+		return f.fetchEverything(f.replica.Values.BeginGuardedJob(ctx), m, q)
+	case checked:
+		return f.pass(f.replica.Values.BeginGuardedJob(ctx), m, q, hashes)
 	}
 	return f.pass(values.BeginJob(ctx), m, q, hashes)
 }

@@ -3,12 +3,13 @@ package repair_test
 import (
 	"bytes"
 	"context"
+	"io"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
+	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/values"
 )
@@ -16,7 +17,19 @@ import (
 // stallingOnce are servers that take 200 ms for each batch of reads or probes, and fail these for a second.
 type stallingOnce struct {
 	*fakestore.Expirer
-	from time.Time
+	from     time.Time
+	restarts bool // the statistics show a restart after the stall
+}
+
+func (k *stallingOnce) Measure(context.Context, time.Duration) (kvadapter.Measurement, error) {
+	m, since := k.Measured(), time.Since(k.from)
+	if since >= 0 && since <= time.Second {
+		return m, kvadapter.ErrUnavailable
+	}
+	if since > 0 && k.restarts {
+		m.Resets++
+	}
+	return m, nil
 }
 
 // fails waits for the response to a batch, and reports whether it has set its errors.
@@ -43,22 +56,38 @@ func (k *stallingOnce) Probe(ctx context.Context, wanted []kvadapter.Expected, e
 	}
 }
 
-func TestBothEndsOfAStreamOutlastAStall(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const items = 20 * values.BatchLen // these take 4 s
-		servers := &stallingOnce{Expirer: newServers()}
-		sender := filledNode(t, servers, items)
-		servers.from = time.Now().Add(2 * time.Second)
-		var stream bytes.Buffer
-		if err := sender.Transfer.Export(t.Context(), &stream); err != nil {
-			t.Fatal(err)
+func TestAStreamOutlastsAStallButNoRestart(t *testing.T) {
+	const items = 20 * values.BatchLen // these take 4 s
+	for name, c := range map[string]struct {
+		statistics         kvadapter.Measurement
+		restarts, outlasts bool
+	}{
+		"a stall":        {statistics: limitedServer, outlasts: true},
+		"a restart":      {statistics: limitedServer, restarts: true},
+		"behind a proxy": {statistics: proxy},
+	} {
+		stallSoon := func() *stallingOnce {
+			k := &stallingOnce{Expirer: newServers(), from: time.Now().Add(2 * time.Second), restarts: c.restarts}
+			k.Measurement = c.statistics
+			return k
 		}
-
-		servers = &stallingOnce{Expirer: newServers()}
-		receiver := restarted(t, sender, servers) // its index lacks the keys, so it probes before it writes
-		servers.from = time.Now().Add(2 * time.Second)
-		if n, err := receiver.Transfer.Import(values.BeginJob(t.Context()), &stream); n != items || err != nil {
-			t.Errorf("%d of %d values were stored: %v", n, items, err)
-		}
-	})
+		simnet.Run(t, name+", at the sender", func(t *testing.T) {
+			sender := filledNode(t, stallSoon(), items)
+			if err := sender.Transfer.Export(t.Context(), io.Discard); (err == nil) != c.outlasts {
+				t.Errorf("the export ends with %v", err)
+			}
+		})
+		simnet.Run(t, name+", at the receiver", func(t *testing.T) {
+			sender := filledNode(t, newServers(), items)
+			var stream bytes.Buffer
+			if err := sender.Transfer.Export(t.Context(), &stream); err != nil {
+				t.Fatal(err)
+			}
+			receiver := restarted(t, sender, stallSoon()) // its index lacks the keys, so it probes before it writes
+			n, err := receiver.Transfer.Import(receiver.Values.BeginGuardedJob(t.Context()), &stream)
+			if (n == items) != c.outlasts || (err == nil) != c.outlasts {
+				t.Errorf("%d of %d values were stored: %v", n, items, err)
+			}
+		})
+	}
 }

@@ -13,7 +13,7 @@ import (
 // as a purge needs their keys; Export therefore reads by hash. Memory does not grow with the number of items; no
 // lock is held while w writes. Errors: [values.ErrNoScan], the backend's, w's.
 func (t *Transfer) Export(ctx context.Context, w io.Writer) error {
-	ctx = values.BeginJob(ctx)
+	ctx = t.values.BeginGuardedJob(ctx)
 	return writeRecords(w, func(fn values.ValueFunc) error { return t.values.All(ctx, t.read, fn) })
 }
 

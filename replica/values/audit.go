@@ -336,9 +336,7 @@ func (a *auditor) audit(ctx context.Context) error {
 	a.mu.Lock()
 	reset := a.current.reset
 	a.mu.Unlock()
-	if a.st.fleet.Measured().ReportsResets { // else a failed probe may be the only sign of a restart, and must count
-		ctx = BeginJob(ctx)
-	}
+	ctx = a.st.BeginGuardedJob(ctx)
 	if reset {
 		a.auditEmptied(ctx)
 	}

@@ -3,6 +3,8 @@ package values
 import (
 	"context"
 	"time"
+
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // An audit or a transfer of values that fails must begin again with the first key. The larger the cache, the likelier it
@@ -18,13 +20,27 @@ const (
 type job struct {
 	began   time.Time
 	givenUp bool
+
+	fleet  kvadapter.Managed // the job needs the records of these servers; nil if it needs none
+	resets int64             // of fleet, when the job began
 }
 
 type jobKey struct{}
 
 // BeginJob returns the context for a job over all items, which begins now. Its calls of [Retry] must not be concurrent.
+// The job goes on even if a server has restarted, so its caller must find out what is left to do.
 func BeginJob(ctx context.Context) context.Context {
 	return context.WithValue(ctx, jobKey{}, &job{began: time.Now()})
+}
+
+func (*common) BeginGuardedJob(ctx context.Context) context.Context { return ctx }
+
+func (st *servers) BeginGuardedJob(ctx context.Context) context.Context {
+	m := st.fleet.Measured()
+	if !m.ReportsResets { // a failure may be the only sign of a restart
+		return ctx
+	}
+	return context.WithValue(ctx, jobKey{}, &job{began: time.Now(), fleet: st.fleet, resets: m.Resets})
 }
 
 // Retry calls step until it succeeds, and returns its last error. It gives up after as long as the job of ctx had run
@@ -32,19 +48,28 @@ func BeginJob(ctx context.Context) context.Context {
 // without a job, it calls each step once.
 func Retry(ctx context.Context, step func() error) error {
 	j, _ := ctx.Value(jobKey{}).(*job)
-	if j == nil {
+	if j == nil || j.givenUp {
 		return step()
 	}
 	lastTry := time.Now().Add(min(time.Since(j.began), mostPatience))
-	for {
-		err := step()
-		if err == nil {
-			return nil
-		}
-		if j.givenUp || time.Until(lastTry) < retryEvery || ctx.Err() != nil {
-			j.givenUp = true
-			return err
-		}
-		sleep(ctx, retryEvery)
+	err := step()
+	for err != nil && j.awaitRetry(ctx, lastTry) {
+		err = step()
 	}
+	j.givenUp = err != nil
+	return err
+}
+
+// awaitRetry waits for the next try, and reports whether there is one.
+func (j *job) awaitRetry(ctx context.Context, lastTry time.Time) bool {
+	for !j.givenUp && time.Until(lastTry) >= retryEvery && ctx.Err() == nil {
+		sleep(ctx, retryEvery)
+		if j.fleet == nil {
+			return true
+		}
+		if m, err := j.fleet.Measure(ctx, retryEvery/2); err == nil {
+			return m.Resets == j.resets
+		}
+	}
+	return false
 }

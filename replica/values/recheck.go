@@ -118,7 +118,7 @@ func (a *auditor) recheck(ctx context.Context) bool {
 	if keys == nil {
 		return false
 	}
-	keyless, err := a.verifyAmong(BeginJob(ctx), keys)
+	keyless, err := a.verifyAmong(a.st.BeginGuardedJob(ctx), keys)
 	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
 		if e.Record == recordEvicted && keys.mayHave(e.Hash()) {
 			e.Record = recordMissing

@@ -148,6 +148,9 @@ type Repairer interface {
 	// RestoreAll restores those values that are missing, and returns their number. It skips those for which the
 	// backend has no room. It may overwrite recs.
 	RestoreAll(ctx context.Context, recs []Content) (n int64, err error)
+	// BeginGuardedJob is [BeginJob] for a job that must fail if a cache server of this store restarts. [Retry] then repeats
+	// a step only if the statistics of the servers rule that out.
+	BeginGuardedJob(ctx context.Context) context.Context
 	// Reload is RestoreAll for the values of Unsaved, after a restart. It does not wait for a backend, which may be down.
 	Reload(ctx context.Context, recs []Content) (n int64, err error)
 	// InBackend reports for each key whether the backend has the bytes of version stored[i], or need not have them, as
