@@ -223,6 +223,23 @@ func TestNoRecheckBeginsWhileAServerIsDown(t *testing.T) {
 	})
 }
 
+// The next failure comes before the pause after each recheck has ended.
+func TestRechecksDoNotGrowWithEarlierFailures(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		const dropped, rounds = 1000, 8
+		s := newStalling(t, limitedServer)
+		for range rounds {
+			s.dropWrites(t, dropped)
+			time.Sleep(20 * time.Second)
+		}
+		s.awaitComplete(t)
+		t.Log(s.servers.probed.Load())
+		if probed := s.servers.probed.Load(); probed > 4*rounds*dropped { // twice each, and as many false positives
+			t.Errorf("%d records were probed", probed)
+		}
+	})
+}
+
 func TestARecheckThatFailsIsRepeated(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		const dropped = 100

@@ -19,14 +19,14 @@ import (
 // reach its server, and replace a newer record.
 const lateAfter = 5 * time.Second
 
-// doubts are the keys of the writes that have failed since the last quiet time. The methods may be called concurrently,
-// and under the locks of the index and the queue.
+// doubts are the keys of writes that have failed. The methods may be called concurrently, and under the locks of the index
+// and the queue.
 type doubts struct {
-	mu      sync.Mutex
-	keys    keyFilter // nil if there are none
-	last    time.Time // when a key was last added
-	due     bool      // a record may be missing, and no recheck has begun since
-	running bool      // a recheck that was due is in progress
+	mu       sync.Mutex
+	keys     keyFilter // those that await their last recheck; nil if there are none
+	last     time.Time // when a key was last added
+	due      bool      // a record may be missing, and no recheck has begun since
+	checking keyFilter // the keys of the recheck in progress, if that was due; else nil
 }
 
 // add adds a key of an index with so many items. mayLack is false if the failure itself has left no record missing.
@@ -45,38 +45,37 @@ func (d *doubts) add(h attune.KeyHash, items int64, mayLack bool) {
 func (d *doubts) pending() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.due || d.running
+	return d.due || d.checking != nil
 }
 
-// cover reports whether a pending recheck will probe for a key.
+// cover reports whether a pending recheck probes for a key.
 func (d *doubts) cover(h attune.KeyHash) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return (d.due || d.running) && d.keys.mayHave(h)
+	return (d.due && d.keys.mayHave(h)) || (d.checking != nil && d.checking.mayHave(h))
 }
 
 // begin returns the keys for a recheck, or nil if it is not the time for one.
 func (d *doubts) begin() keyFilter {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	keys := d.keys
-	switch {
-	case d.due:
-		d.due, d.running = false, true
-	case time.Since(d.last) >= lateAfter:
-		d.keys = nil
-	default:
+	keys, isLast := d.keys, time.Since(d.last) >= lateAfter
+	if !d.due && !isLast {
 		return nil
+	}
+	if d.due {
+		d.due, d.checking = false, keys
+	}
+	if isLast {
+		d.keys = nil
 	}
 	return keys
 }
 
-// end ends a recheck. One that was due is due again if it has failed.
-func (d *doubts) end(failed bool) {
+func (d *doubts) end() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.due = d.due || (d.running && failed)
-	d.running = false
+	d.checking = nil
 }
 
 // noteFailure notes a write that has failed.
@@ -120,14 +119,20 @@ func (a *auditor) recheck(ctx context.Context) bool {
 	}
 	keyless, err := a.verifyAmong(a.st.BeginGuardedJob(ctx), keys)
 	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
-		if e.Record == recordEvicted && keys.mayHave(e.Hash()) {
+		if !keys.mayHave(e.Hash()) {
+			return
+		}
+		if e.Record == recordEvicted {
 			e.Record = recordMissing
+		}
+		if err != nil {
+			a.doubts.add(e.Hash(), a.st.index.Items(), true)
 		}
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.next.dropped = a.next.dropped || keyless
-	a.doubts.end(err != nil)
+	a.doubts.end()
 	a.st.missing.audited(false)
 	return true
 }
