@@ -262,8 +262,7 @@ func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attu
 		f.noteFetched(fetched)
 		return err
 	}
-	// The peer's server may return without its records. Only this scope asks the next peer then, although nothing has failed.
-	if q.scope == recorded {
+	if q.followed { // nothing tells whether the peer's server has restarted
 		return int64(len(missing)), values.Retry(ctx, fetch)
 	}
 	return int64(len(missing)), fetch()

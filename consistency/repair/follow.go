@@ -265,7 +265,8 @@ func (s *follower) askPeers(ctx context.Context, peers []cluster.Member) error {
 }
 
 func (s *follower) searchAndLog(ctx context.Context, of scope, sources []cluster.Member) outcome {
-	o := s.search(ctx, query{scope: of, sources: sources, rate: s.rate, stream: s.stream, refills: s.replica.Values.Forgets()})
+	forgets := s.replica.Values.Forgets()
+	o := s.search(ctx, query{scope: of, sources: sources, rate: s.rate, stream: s.stream, refills: forgets, followed: of == recorded})
 	if o.failed != nil && ctx.Err() == nil {
 		s.log.Warn("missing values could not be fetched; retrying", zap.Error(o.failed))
 	}

@@ -39,6 +39,9 @@ type query struct {
 	keys    []attune.Key     // for the scope named
 	stream  byte             // for the scope everything, and if refills: see [Arrival.Stream]
 	refills bool             // the scope recorded may take that stream
+	// followed means that further searches fetch whatever this one leaves, even if it does not fail. So it may go on after
+	// a server has returned without its records.
+	followed bool
 	// check returns an error if a peer must not be a source. It may be nil.
 	check func(context.Context, cluster.Member) error
 }
@@ -87,15 +90,18 @@ func (f *Backfiller) ask(ctx context.Context, m cluster.Member, q *query, hashes
 			return err
 		}
 	}
+	if q.followed {
+		ctx = values.BeginJob(ctx)
+	} else {
+		ctx = f.replica.Values.BeginGuardedJob(ctx)
+	}
 	switch q.scope {
 	case named:
 		return f.fetchNamed(ctx, m, q)
 	case everything:
-		return f.fetchEverything(f.replica.Values.BeginGuardedJob(ctx), m, q)
-	case checked:
-		return f.pass(f.replica.Values.BeginGuardedJob(ctx), m, q, hashes)
+		return f.fetchEverything(ctx, m, q)
 	}
-	return f.pass(values.BeginJob(ctx), m, q, hashes)
+	return f.pass(ctx, m, q, hashes)
 }
 
 func (f *Backfiller) stillMissing(keys []attune.Key) []attune.Key {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"iter"
+	"slices"
 	"testing"
 	"time"
 
@@ -87,6 +89,27 @@ func TestAStreamOutlastsAStallButNoRestart(t *testing.T) {
 			n, err := receiver.Transfer.Import(receiver.Values.BeginGuardedJob(t.Context()), &stream)
 			if (n == items) != c.outlasts || (err == nil) != c.outlasts {
 				t.Errorf("%d of %d values were stored: %v", n, items, err)
+			}
+		})
+	}
+}
+
+// The peer deletes its copy if TakeOver succeeds.
+func TestATakeOverFailsIfAServerRestarts(t *testing.T) {
+	for side, name := range []string{"at the receiver", "at the sender"} {
+		simnet.Run(t, name, func(t *testing.T) {
+			var servers [2]*stallingOnce
+			for i := range servers {
+				servers[i] = &stallingOnce{Expirer: newServers(), from: time.Now().Add(time.Hour), restarts: true}
+				servers[i].Measurement = limitedServer
+			}
+			sender := filledNode(t, servers[1], 20*values.BatchLen)
+			next, stop := iter.Pull(slices.Values([]node{restarted(t, sender, servers[0]), sender}))
+			defer stop()
+			all := peersOf(t, func() node { n, _ := next(); return n }, 2)
+			servers[side].from = time.Now().Add(1500 * time.Millisecond)
+			if all[0].filler.TakeOver(t.Context(), all[1].id, true) == nil {
+				t.Error("it has succeeded")
 			}
 		})
 	}

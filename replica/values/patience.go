@@ -43,8 +43,8 @@ func (st *servers) BeginGuardedJob(ctx context.Context) context.Context {
 	return context.WithValue(ctx, jobKey{}, &job{began: time.Now(), fleet: st.fleet, resets: m.Resets})
 }
 
-// Retry calls step until it succeeds, and returns its last error. It gives up after as long as the job of ctx had run
-// before, so a server that was down from the beginning delays nothing, and after 5 s at most. Once it has given up, and
+// Retry calls step until it succeeds, and returns its last error. It begins new tries for as long as the job of ctx had
+// run before, so a server that was down from the beginning delays nothing, and for 5 s at most. Once it has given up, and
 // without a job, it calls each step once.
 func Retry(ctx context.Context, step func() error) error {
 	j, _ := ctx.Value(jobKey{}).(*job)
@@ -62,6 +62,8 @@ func Retry(ctx context.Context, step func() error) error {
 
 // awaitRetry waits for the next try, and reports whether there is one.
 func (j *job) awaitRetry(ctx context.Context, lastTry time.Time) bool {
+	ctx, cancel := context.WithDeadline(ctx, lastTry)
+	defer cancel()
 	for !j.givenUp && time.Until(lastTry) >= retryEvery && ctx.Err() == nil {
 		sleep(ctx, retryEvery)
 		if j.fleet == nil {
