@@ -3,8 +3,8 @@
 //	in this process   memory.go: the entry has the handle of its record
 //	on disk           disk.go: a record is found by the hash of its key; shrink.go frees space
 //	on cache servers  servers.go: the entry has the handle of the key's text (keys.go). Only this one renews
-//	                  expiries (renew.go), looks for records that the servers have dropped (audit.go, verify.go,
-//	                  emptied.go), and spares them the old writes of a log (replay.go)
+//	                  expiries (renew.go), looks for records that the servers have dropped (audit.go, recheck.go,
+//	                  verify.go, emptied.go), and spares them the old writes of a log (replay.go)
 //
 // The last two share a [writebehind.Queue] (external.go), a cache of hot values (hot.go), and the deletion of records
 // that the index does not name (orphans.go). No other package interprets [index.Entry.Record].

@@ -60,7 +60,8 @@ func Retry(ctx context.Context, step func() error) error {
 	return err
 }
 
-// awaitRetry waits for the next try, and reports whether there is one.
+// awaitRetry waits for the next try, and reports whether there is one. The step may have given up by itself,
+// in a Retry of its own.
 func (j *job) awaitRetry(ctx context.Context, lastTry time.Time) bool {
 	ctx, cancel := context.WithDeadline(ctx, lastTry)
 	defer cancel()
