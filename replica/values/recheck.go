@@ -52,7 +52,9 @@ func (d *doubts) pending() bool {
 func (d *doubts) cover(h attune.KeyHash) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return (d.due && d.keys.mayHave(h)) || (d.checking != nil && d.checking.mayHave(h))
+	inNext := d.due && d.keys.mayHave(h)
+	inCurrent := d.checking != nil && d.checking.mayHave(h)
+	return inNext || inCurrent
 }
 
 // begin returns the keys for a recheck, or nil if it is not the time for one.
