@@ -124,6 +124,9 @@ type Pressured interface {
 // MaxLease is the longest Options.ReadLease.
 const MaxLease = ordered.MaxLease
 
+// LongestPromise is the time after which no read lease that was granted before can be in use.
+const LongestPromise = ordered.LongestPromise
+
 // Lease is the read lease of an engine.
 type Lease = ordered.Lease
 

@@ -9,6 +9,9 @@ import (
 // MaxLease is the longest Options.ReadLease.
 const MaxLease = group.MaxLease
 
+// LongestPromise is the time after which no read lease that was granted before can be in use.
+const LongestPromise = group.LongestPromise
+
 // Lease is the read lease of an Engine.
 type Lease = group.Lease
 

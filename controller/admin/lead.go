@@ -93,7 +93,7 @@ func (a *Server) serveRecover(w http.ResponseWriter, r *http.Request) {
 	forced := r.PostFormValue("force-new-cluster") == "yes"
 	if forced && ok {
 		// A lost member may have just granted a read lease of which this controller knows nothing.
-		time.Sleep(consistency.MaxLease * 11 / 10)
+		time.Sleep(consistency.LongestPromise)
 	}
 	abandoned := forced && a.c.AbandonResharding()
 	switch shards := a.c.Sharding(); {

@@ -28,7 +28,7 @@ func TestSimCommitWaitsForTheHolder(t *testing.T) {
 	s.leader.submit(group.Write, 0, s.leader.op(attune.Set, "k", "new"))
 	took := s.until(func() bool { return s.leader.m.Applied() > applied })
 	s.wantRound(s.holder)
-	if took > simLease*11/10 {
+	if took > simLease*12/10 {
 		t.Errorf("the write took %v", took)
 	}
 }

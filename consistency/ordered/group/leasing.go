@@ -20,6 +20,12 @@ import (
 // MaxLease is the longest read lease. Votes may wait that long, so it is well below the timeout of elections.
 const MaxLease = 500 * time.Millisecond
 
+// leaseMargin is the inverse of the share by which a promise outlasts its lease: see withMargin.
+const leaseMargin = 5
+
+// LongestPromise is how long the longest lease binds its grantor.
+const LongestPromise = MaxLease + MaxLease/leaseMargin
+
 // idleTenure is how long a member goes on marking entries after its last request for a lease.
 const idleTenure = time.Second
 

@@ -17,8 +17,9 @@ type promise struct {
 	until  time.Duration // by the Core's clock; if that stands still, the promise only lasts longer
 }
 
-// withMargin returns how long a lease binds its grantor. The holder's clock may be slower by that much.
-func withMargin(length time.Duration) time.Duration { return length + length/10 }
+// withMargin returns how long a lease binds its grantor, whose clock may be a fifth faster than the holder's. chrony
+// slews a clock by up to a twelfth, so two machines that it corrects in opposite directions differ by 18 %.
+func withMargin(length time.Duration) time.Duration { return length + length/leaseMargin }
 
 // promises are the promises that bind a member.
 type promises []promise

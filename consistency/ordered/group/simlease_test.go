@@ -12,8 +12,8 @@ import (
 
 const (
 	simLease = 100 * time.Millisecond
-	// maxDrift is just within the assumption: 100 ms of the holder are 110 ms of a grantor.
-	maxDrift = 0.09
+	// maxDrift is just within the assumption that 100 ms of the holder are at most 120 ms of a grantor. chrony can cause 0.154.
+	maxDrift = 0.16
 	// moment is enough for a few messages.
 	moment = 5 * time.Millisecond
 )

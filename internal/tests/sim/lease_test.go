@@ -16,7 +16,7 @@ const advisedLease = 100 * time.Millisecond
 
 // leaseClock returns a clock that is exact, or slow by 4.5 or 9 %, which is nearly all that leases allow.
 func (w *world) leaseClock(m *machine) func() time.Duration {
-	rate := 1 - 0.045*float64((w.seed+uint64(m.group()))%3)
+	rate := 1 - 0.08*float64((w.seed+uint64(m.group()))%3)
 	return func() time.Duration { return time.Hour + time.Duration(rate*float64(time.Since(runBegins))) }
 }
 
