@@ -174,7 +174,10 @@ func (c *Core) refusal(r *request) error {
 	// This check runs on the controller that received r, and on the leader. Entries that a peer decided cannot be
 	// rejected: this controller must write them. A peer's request waits for a leader that has space, if there can be one.
 	if err := c.diskFull(); err != nil && slices.ContainsFunc(r.ops, needsSpace) {
-		if r.Call != nil || !c.yieldForDisk() {
+		if r.Call != nil { // the text of err tells the client that another controller may take the write
+			return err
+		}
+		if !c.yieldForDisk() {
 			return fmt.Errorf("%w: %w", ErrFull, err)
 		}
 	}

@@ -71,10 +71,10 @@ func TestSimAdmissionControl(t *testing.T) {
 		want    error
 	}{
 		{ops(attune.Set), nil, 1, nil},
-		{ops(attune.Set), full, 1, group.ErrFull},
-		{ops(attune.Touch), full, 1, group.ErrFull},
+		{ops(attune.Set), full, 1, full},
+		{ops(attune.Touch), full, 1, full},
 		{ops(attune.Delete, attune.Flush), full, 1, nil},
-		{ops(attune.Delete, attune.Incr), full, 1, group.ErrFull},
+		{ops(attune.Delete, attune.Incr), full, 1, full},
 		{ops(attune.Delete), nil, group.MaxWaiting, nil},
 		{ops(attune.Delete), nil, group.MaxWaiting + 1, group.ErrBusy},
 	} {
