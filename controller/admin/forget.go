@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/status"
@@ -79,11 +80,17 @@ func (a *Server) checkForget(ctx context.Context, name string) error {
 		return fmt.Errorf("%s has no member %s: attune show lists the members", a.o.Name, name)
 	}
 	// A minority could make itself the majority. Half is enough, as a cluster of two could not shrink otherwise.
-	if size := g.ClusterSize(); 2*len(responses) < size {
-		return fmt.Errorf("only %d of %d members can forget %s, and at least half must: start or upgrade the others, or start replacements under their names",
-			len(responses), size, name)
+	if size := g.ClusterSize(); 2*len(responses) < size && !a.meetsExpect(len(responses)) {
+		return fmt.Errorf("only %d of %d members can forget %s, and at least half must: start or upgrade the others, or start replacements under their names; "+
+			"if the others are gone for good, restart these with their own number as expect, which must be at least 2", len(responses), size, name)
 	}
 	return nil
+}
+
+// meetsExpect reports whether so many members are the whole cluster by the expect of this one. A single member never is, as
+// 1 is the default of that setting.
+func (a *Server) meetsExpect(members int) bool {
+	return slices.ContainsFunc(a.c.Cluster().Members(), func(m cluster.Member) bool { return m.Self && members >= max(m.Expect, 2) })
 }
 
 // callForget calls all live members, and returns the responses by name. Earlier releases do not respond.

@@ -46,6 +46,7 @@ func (s *judgement) advise(when, runbook, next string) {
 func (s *judgement) served() Answer {
 	name, unavailable := s.Own.Name, s.shards().Unavailable
 	expired, _ := s.troubled(status.CertificateExpired)
+	failing, _ := s.troubled(status.CommandsFail)
 	peerServes := slices.ContainsFunc(s.Own.InState(status.Ready), func(member string) bool { return member != name })
 	switch {
 	case s.Own.ServersDown:
@@ -60,6 +61,8 @@ func (s *judgement) served() Answer {
 		return Answer{Bad, "A quorum is lost", "recover-needed"}
 	case s.lacksValues():
 		return Answer{Bad, "Not all values are served", "store-down"}
+	case len(failing) > 0 && s.gossipsInMinority():
+		return Answer{Bad, "Reads that need a majority fail", "member-down"}
 	case len(expired) > 0:
 		return Answer{Bad, "A certificate has expired", "certificate-expires"}
 	}

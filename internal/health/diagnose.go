@@ -106,8 +106,7 @@ func (s *judgement) absent() int {
 func (s *judgement) diagnoseReplicas() {
 	d := &s.Degraded
 	if s.Own.Raft == nil {
-		s.noteServed("All keys are served. Writes that only an absent controller has are missing until it is back with its data.")
-		d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and restart the others with a lower expect.")
+		s.diagnoseAbsentGossipers()
 		return
 	}
 	voters, live := s.Own.Raft.Voters, 0
@@ -126,6 +125,36 @@ func (s *judgement) diagnoseReplicas() {
 	default:
 		s.noteServed(fmt.Sprintf("All keys are served, and no acknowledged write is lost. %s: %d more may fail.", up, spare))
 	}
+}
+
+// diagnoseAbsentGossipers is diagnoseReplicas at causal and eventual.
+func (s *judgement) diagnoseAbsentGossipers() {
+	const missing = "Writes that only an absent controller has are missing until it is back with its data."
+	d := &s.Degraded
+	switch failing, _ := s.troubled(status.CommandsFail); {
+	case s.gossipsInMinority():
+		d.Data = append(d.Data, "Without a majority of the members, stronger reads and reads with max-staleness fail. "+missing)
+		d.Next = append(d.Next, "If the absent controllers will not return, set expect to the number of the others, restart these, and run attune leave NAME for each absent one.")
+		return
+	case s.unreachable() > 0 && len(failing) > 0:
+		d.Data = append(d.Data, "Commands fail at "+fewNames(failing)+": stronger reads need all members. "+missing)
+	default:
+		s.noteServed("All keys are served. " + missing)
+	}
+	d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and restart the others with a lower expect.")
+}
+
+// unreachable returns how many of the absent members may be running. The others were shut down cleanly.
+func (s *judgement) unreachable() int { return s.absent() - len(s.Own.Missed()) }
+
+// gossipsInMinority reports whether a controller with one causal or eventual shard reaches no majority of the members that
+// may be running.
+func (s *judgement) gossipsInMinority() bool {
+	if s.Own.Raft != nil || s.Own.Sharded {
+		return false
+	}
+	present := s.members() - s.absent()
+	return s.unreachable() > 0 && s.unreachable() >= present
 }
 
 // diagnoseShards explains the shards that lack copies.
