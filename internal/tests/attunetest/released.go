@@ -6,17 +6,20 @@ import (
 	"testing"
 )
 
-// The commits of releases. Controllers of the last three work in one cluster with those of this tree, and the others are
+// The commits of releases. Controllers of the last four work in one cluster with those of this tree, and the others are
 // refused as peers.
 const (
-	LastRelease       = "75425dd" // 0.6.0
-	ReleaseBeforeLast = "c80b5aa" // 0.5.0
+	LastRelease       = "bdb7ef1" // 0.7.0
+	ReleaseBeforeLast = "75425dd" // 0.6.0
+	OlderPeerRelease  = "c80b5aa" // 0.5.0
 	OldestPeerRelease = "9097e16" // 0.4.0
 	ExpiredRelease    = "5a419e6" // 0.3.0
 	FirstRelease      = "2b70598" // 0.1.0, which has no shards
 )
 
-var released = map[string]*program{LastRelease: {}, ReleaseBeforeLast: {}, OldestPeerRelease: {}, ExpiredRelease: {}, FirstRelease: {}}
+var released = map[string]*program{
+	LastRelease: {}, ReleaseBeforeLast: {}, OlderPeerRelease: {}, OldestPeerRelease: {}, ExpiredRelease: {}, FirstRelease: {},
+}
 
 // Released returns the path of attune of a release, with the version that make gives it. It is built from the history
 // of the repository; without that the test is skipped.
