@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/describe"
 	"github.com/attunekv/attune/controller/env"
@@ -78,6 +79,10 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 			return nil, err
 		}
 		n, err := open(ctx, cfg, l)
+		if errors.Is(err, cluster.ErrEnded) && ctx.Err() == nil {
+			cfg.Log.Warn("starting over as a new member", zap.Error(err))
+			continue
+		}
 		if !diskspace.LacksSpace(err) {
 			return n, err
 		}

@@ -43,6 +43,16 @@ func (e *Engine) LeaveForGood() error {
 // returns reports whether this member keeps its data for its next start.
 func (e *Engine) returns() bool { return e.journal != nil && !e.forGood.Load() }
 
+// hasServed reports whether this member has been ready at some time.
+func (e *Engine) hasServed() bool {
+	select {
+	case <-e.Ready():
+		return true
+	default:
+		return false
+	}
+}
+
 // leave hands the data over to a peer, and leaves the cluster. It returns an error if data may be lost although the
 // cluster goes on.
 func (e *Engine) leave() error {
@@ -65,6 +75,9 @@ func (e *Engine) leave() error {
 		announce = e.cluster.Stop
 	}
 	_ = announce(ctx) // a member that misses it considers this one absent
+	if errors.Is(err, errNoSuccessor) && e.journal == nil && e.o.Shard == nil && e.hasServed() {
+		loss.ReportLastCopy(e.log, e.replica.Len())
+	}
 	switch {
 	case err == nil || e.returns():
 	case e.forGood.Load() || !errors.Is(err, errNoSuccessor):

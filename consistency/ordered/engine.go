@@ -20,6 +20,7 @@ import (
 	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/internal/budget"
 	"github.com/attunekv/attune/internal/diskspace"
+	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/transfer"
 )
@@ -271,6 +272,16 @@ func (e *Engine) Now() int64 { return e.machine.Now() }
 // Ready is closed when the level is first served.
 func (e *Engine) Ready() <-chan struct{} { return e.ready }
 
+// hasServed reports whether Ready is closed.
+func (e *Engine) hasServed() bool {
+	select {
+	case <-e.ready:
+		return true
+	default:
+		return false
+	}
+}
+
 // Health returns why the level is not served now, or nil. The result is at most a tick old.
 func (e *Engine) Health() error {
 	returning := e.returning.Load() // first, as catchUp renews the status before it
@@ -364,13 +375,16 @@ func (e *Engine) leave() {
 	if e.forGood.Load() {
 		timeout, forget = removalTimeout, true
 	}
+	hadLearners := false // membership gossip may not list them yet
 	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
 		left, _ := ask(e.ctx, e, func(c *group.Core) bool { // the engine runs until this returns
 			done, removed := c.Leave(forget)
+			hadLearners = hadLearners || c.AwaitsLearners()
 			e.gone = e.forGood.Load() && removed
 			return done
 		})
-		if left || (!e.forGood.Load() && len(e.peers()) == 0) {
+		alone := !hadLearners && len(e.peers()) == 0
+		if left || (alone && !e.forGood.Load()) {
 			break
 		}
 		if time.Now().After(end) {
@@ -380,6 +394,9 @@ func (e *Engine) leave() {
 			break
 		}
 	}
+	if e.hasLastCopy() {
+		loss.ReportLastCopy(e.log, e.replica.Len())
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	announce := e.cluster.Stop
@@ -387,4 +404,13 @@ func (e *Engine) leave() {
 		announce = e.cluster.Leave
 	}
 	_ = announce(ctx) // harmless if peers find out later
+}
+
+// hasLastCopy reports whether the items of a cluster with one shard end with this process.
+func (e *Engine) hasLastCopy() bool {
+	if e.o.DataDir != "" || e.o.Shard != nil || e.cluster.IsMetadata() || !e.hasServed() {
+		return false
+	}
+	last, _ := ask(e.ctx, e, (*group.Core).OnlyVoter)
+	return last || len(e.peers()) == 0
 }

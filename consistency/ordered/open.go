@@ -26,7 +26,12 @@ import (
 	"github.com/attunekv/attune/replica"
 )
 
-const joinEvery = 300 * time.Millisecond
+const (
+	joinEvery = 300 * time.Millisecond
+	// orphanedAfter is how long a new member waits for a leader before it concludes that its cluster has ended. It is
+	// longer than an election.
+	orphanedAfter = 5 * time.Second
+)
 
 // Open joins the cluster recorded in the data directory, or an existing one, or bootstraps a new
 // one once Expect controllers are connected. It returns when that is decided; clients are served
@@ -322,10 +327,17 @@ func (e *Engine) joinRequest() []byte { return machine.AppendMember(nil, e.ident
 
 // join requests admission whenever the core wants that, until the engine is closed.
 func (e *Engine) join() {
+	led := time.Now() // when this member last knew of a leader
 	for {
+		var refused error
 		if wanted, _ := ask(e.ctx, e, (*group.Core).WantsToJoin); wanted {
-			_, _ = e.cluster.Ask(e.ctx, wire.CallJoin, e.joinRequest()) // retried by the loop
-			_ = e.do(e.ctx, e.resumeBootstrap)                          // an error stops the controller
+			_, refused = e.cluster.Ask(e.ctx, wire.CallJoin, e.joinRequest()) // retried by the loop
+			_ = e.do(e.ctx, e.resumeBootstrap)                                // an error stops the controller
+		}
+		if refused == nil {
+			led = time.Now()
+		} else if time.Since(led) > orphanedAfter && e.mayStartOver() {
+			e.mustStop(cluster.ErrEnded)
 		}
 		e.updateAdvice()
 		select {
@@ -334,6 +346,17 @@ func (e *Engine) join() {
 			return
 		}
 	}
+}
+
+// mayStartOver reports whether a member without a leader should give its cluster up. It must have nothing to lose, and
+// no peer may be merely out of reach, as that one could still lead.
+func (e *Engine) mayStartOver() bool {
+	unreachable := func(m cluster.Member) bool { return !m.Alive && !m.Left }
+	if e.hasServed() || e.o.Shard != nil || e.o.DataDir != "" || slices.ContainsFunc(e.cluster.Members(), unreachable) {
+		return false
+	}
+	incomplete, _ := ask(e.ctx, e, (*group.Core).Incomplete)
+	return incomplete
 }
 
 // resumeBootstrap continues a bootstrap whose other voter has restarted without its state.

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
+	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -40,6 +41,7 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 		reports := mgr.planner.reports(ctx, peers.LiveMembers(mgr.c))
 		last, copied := mgr.lastCopies(reports)
 		if mgr.allStop(reports) {
+			loss.ReportLastCopy(mgr.env.Log, mgr.itemsOf(last))
 			return nil
 		}
 		wasExiting := mgr.exiting.Swap(len(last) == 0)
@@ -91,6 +93,18 @@ func (mgr *Manager) lastCopies(reports map[uint64]status.Report) (shards []int, 
 		}
 	}
 	return shards, copied
+}
+
+// itemsOf counts the items of the local replicas of some shards.
+func (mgr *Manager) itemsOf(shards []int) (items int) {
+	mgr.mu.Lock()
+	defer mgr.mu.Unlock()
+	for _, number := range shards {
+		if rep := mgr.replicas[number]; rep != nil && rep.sh != nil {
+			items += rep.sh.Replica.Len()
+		}
+	}
+	return items
 }
 
 // allStop reports whether the whole cluster is being stopped.

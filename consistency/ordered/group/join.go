@@ -62,6 +62,8 @@ func (c *Core) Admit(from, id uint64, name string) (admitted bool, ask uint64) {
 	switch {
 	case id != from && !c.conf.member(from):
 		return false, 0
+	case c.leads() && c.self.forGood && !c.conf.member(id):
+		return false, 0 // if all members are stopping, the newcomer would be left in a cluster without voters
 	case c.leads():
 		if !c.conf.member(id) {
 			c.members.joins[id] = name
@@ -179,15 +181,25 @@ func (c *Core) Leave(forGood bool) (done, removed bool) {
 	c.returnLease()
 	// A learner in a group with one voter waits: it may be about to become the second voter, and the group would then
 	// have no quorum without it.
-	alone := c.onlyVoter() || !c.conf.member(c.cfg.ID)
+	alone := (c.OnlyVoter() && !c.AwaitsLearners()) || !c.conf.member(c.cfg.ID)
 	released := !c.isLeader() && (!forGood || c.self.removed)
 	return alone || released, c.self.removed
 }
 
+// AwaitsLearners reports whether this member is a leader that leaves for good, and has admitted members that do not vote
+// yet. If no other voter stays, only it can promote them.
+func (c *Core) AwaitsLearners() bool {
+	return c.self.forGood && c.isLeader() && len(c.conf.GetLearners())+len(c.members.joins) > 0
+}
+
+// Incomplete reports whether this member neither votes nor has a whole copy of the data, so that no peer depends on it.
+func (c *Core) Incomplete() bool { return !c.conf.voter(c.cfg.ID) && !c.snaps.complete }
+
 // Stay cancels Leave. A request that has reached the leader may still take effect.
 func (c *Core) Stay() { c.self.leaving, c.self.forGood, c.self.elected = false, false, 0 }
 
-func (c *Core) onlyVoter() bool { return c.conf.voter(c.cfg.ID) && len(c.conf.GetVoters()) == 1 }
+// OnlyVoter reports whether this member is the only one that votes.
+func (c *Core) OnlyVoter() bool { return c.conf.voter(c.cfg.ID) && len(c.conf.GetVoters()) == 1 }
 
 // MayLeave returns an error if the group needs this member: without it the data would be lost, or the live voters
 // would not be a quorum.
@@ -195,7 +207,7 @@ func (c *Core) MayLeave(alive func(id uint64) bool) error {
 	switch {
 	case c.soft.Lead == raft.None:
 		return ErrNoQuorum
-	case c.onlyVoter():
+	case c.OnlyVoter():
 		return errors.New("this is the only controller that has everything: the data would be gone; to stop it, send SIGTERM")
 	case !c.conf.voter(c.cfg.ID):
 		return nil

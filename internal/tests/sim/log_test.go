@@ -24,6 +24,8 @@ type journal struct {
 	began time.Time
 	out   io.Writer
 
+	lastCopy atomic.Pointer[string] // the newest line with lastCopyReport
+
 	mu         sync.Mutex
 	notes      []string
 	messages   map[string]int
@@ -176,6 +178,9 @@ func (j *journal) Write(line []byte) (int, error) {
 	}
 	if bytes.Contains(line, []byte(`"change": "ConfChangeRemoveNode"`)) {
 		j.noteRemoval(line[bytes.IndexByte(line, '{'):])
+	}
+	if bytes.Contains(line, []byte(lastCopyReport)) {
+		j.lastCopy.Store(new(string(line)))
 	}
 	return j.out.Write(line)
 }

@@ -1,0 +1,145 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// restartEach sends SIGTERM to the controllers one after the other, without waiting for any to be ready. Each starts again
+// as soon as it has exited.
+func (w *world) restartEach(order []*machine, gap time.Duration) {
+	began := time.Now()
+	stopped := 0
+	for pending := make(map[*machine]bool); stopped < len(order) || len(pending) > 0; time.Sleep(5 * time.Millisecond) {
+		if stopped < len(order) && time.Since(began) >= time.Duration(stopped)*gap {
+			w.terminate(order[stopped])
+			pending[order[stopped]] = true
+			stopped++
+		}
+		for _, m := range order {
+			if exited, _ := m.exited(); exited && pending[m] {
+				delete(pending, m)
+				w.start(m)
+			}
+		}
+		if time.Since(began) > patience {
+			w.t.Fatal("a controller does not exit")
+		}
+	}
+}
+
+// Configuration management restarts all controllers within a second. Some are admitted by a peer that stops next.
+func TestSimClusterServesAfterAllRestartAtOnce(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint("shards ", max(shards, 1)), func(t *testing.T) {
+			everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: shards}, func(w *world) {
+				for gap := time.Duration(0); gap <= 500*time.Millisecond; gap += 25 * time.Millisecond {
+					w.journal.note("restarts %v apart", gap)
+					w.rand.Shuffle(len(w.machines), func(i, j int) { w.machines[i], w.machines[j] = w.machines[j], w.machines[i] })
+					w.restartEach(w.machines, gap)
+					w.awaitHealthy()
+				}
+			})
+		})
+	}
+}
+
+// The copy of a large cache takes longer than a stopping leader waits, and a killed leader does not wait at all.
+func TestSimJoinerStartsOverWhenItsClusterEnds(t *testing.T) {
+	ends := map[string]func(w *world){
+		"stopped": func(w *world) { w.must(w.stop(w.n(3))) },
+		"killed":  func(w *world) { w.kill(w.n(3)) },
+	}
+	for name, end := range ends {
+		t.Run(name, func(t *testing.T) {
+			everyLevel(t, orderedLevels, shape{controllers: 3}, func(w *world) {
+				w.fill(w.n(1), "k", 100, "v")
+				w.must(w.stop(w.n(1)))
+				w.must(w.stop(w.n(2)))
+				const admitted = "fetching a snapshot"
+				earlier := w.journal.count(admitted)
+				w.start(w.n(1))
+				for w.journal.count(admitted) == earlier {
+					time.Sleep(simnet.LocalDelay)
+				}
+				w.net.SetQuality(600*time.Millisecond, 0)
+				end(w)
+				w.net.SetQuality(simnet.LocalDelay, 0)
+				w.start(w.n(2), w.n(3))
+				w.awaitHealthy()
+				if w.journal.count("starting over") == 0 {
+					w.t.Error("n1 had its copy in time, so the test has shown nothing")
+				}
+			})
+		})
+	}
+}
+
+// Seven controllers are shut down, and only three of them are to go on.
+func TestSimShrunkClusterForgetsItsAbsentMajority(t *testing.T) {
+	s, expect := shape{controllers: 7, durable: true}, 7
+	s.tune = func(c *controller.Config) {
+		c.Expect = expect
+		c.Reads.MaxStaleness = time.Second
+	}
+	everyLevel(t, gossipLevels, s, func(w *world) {
+		kept := w.fill(w.n(1), "k", 10, "v")
+		time.Sleep(settling)
+		w.must(w.stop(w.machines...))
+		expect = 3
+		w.start(w.machines[:3]...)
+		time.Sleep(time.Minute)
+		w.requireText(w.n(1), "/api/health", "reads with max-staleness fail")
+		if out := w.do(w.n(1), history.Op{Kind: history.Get, Key: kept[0]}); out.Status == history.Hit {
+			w.t.Fatal("a minority serves a read with max-staleness")
+		}
+		for _, m := range w.machines[3:] {
+			w.forget(w.n(1), m.name, `"at":["n1","n2","n3"]`)
+		}
+		w.awaitProblems("")
+		w.awaitValues(kept, "v")
+	})
+}
+
+func TestSimFullDiskOfAFollowerSendsClientsElsewhere(t *testing.T) {
+	everyLevel(t, orderedLevels, shape{controllers: 3, durable: true}, func(w *world) {
+		for _, m := range w.machines { // the leader, too
+			w.fillDisk(m, 1<<20)
+			time.Sleep(settling)
+			if out := w.do(m, history.Op{Kind: history.Set, Key: "k", Value: "v"}); !strings.Contains(out.Value, "SERVER_ERROR "+failure.DiskFull.Error()) {
+				w.t.Errorf("a set at %v: %v", m, out)
+			}
+			w.mendDisk(m)
+			w.awaitHealthy()
+		}
+	})
+}
+
+const lastCopyReport = "stopping without data-dir while no peer serves"
+
+func TestSimLastControllerReportsItsItems(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint("shards ", max(shards, 1)), func(t *testing.T) {
+			everyLevel(t, outerLevels, shape{controllers: 3, shards: shards}, func(w *world) {
+				w.fill(w.n(1), "k", 17, "v")
+				w.must(w.stop(w.n(1)))
+				w.must(w.stop(w.n(2)))
+				if n := w.journal.count(lastCopyReport); n > 0 {
+					w.t.Errorf("%d reports while a controller still serves", n)
+				}
+				want := fmt.Sprintf(`"items": %s}`, w.statsOf(w.n(3), "stats")["curr_items"])
+				w.must(w.stop(w.n(3)))
+				if line := w.journal.lastCopy.Load(); line == nil || !strings.Contains(*line, want) {
+					w.t.Error("the log lacks the number of items")
+				}
+			})
+		})
+	}
+}
