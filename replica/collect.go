@@ -9,7 +9,10 @@ import (
 // c that are deleted, evicted, or had expired by the timestamp of c. done reports the end of the pass. A different
 // c begins a new pass. fn is called for every dropped entry, and must not call r. Flushed entries already count as
 // absent, and are dropped without a call, or left to Free if cache servers have their records.
-func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was index.Mark)) (done bool) {
+//
+// deleted is true if a write has removed the item: a delete, or a command with an expiration time in the past. It is false
+// if the item was evicted, or has expired later.
+func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was index.Mark, deleted bool)) (done bool) {
 	p := &r.collect
 	p.Lock()
 	defer p.Unlock()
@@ -31,9 +34,10 @@ func (r *Replica) Collect(c attune.Version, n int, fn func(h attune.KeyHash, was
 				freed += r.Room.EntryFootprint(e)
 			}
 			h := e.Hash()
+			deleted := !m.Evicted() && e.Collectable(e.Version())
 			r.discard(s, e, i)
 			if m != 0 {
-				fn(h, m)
+				fn(h, m, deleted)
 			}
 		})
 		if freed > 0 {

@@ -237,7 +237,7 @@ func TestCollectMeetsEverything(t *testing.T) {
 			clear(told)
 			r.Index.SetCollected(horizon)
 			for i := 0; ; i++ {
-				done := r.Collect(horizon, step, func(h attune.KeyHash, was index.Mark) {
+				done := r.Collect(horizon, step, func(h attune.KeyHash, was index.Mark, _ bool) {
 					if told[h] != 0 {
 						t.Fatalf("%x was dropped twice", h)
 					}

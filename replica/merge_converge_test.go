@@ -110,7 +110,7 @@ func TestMergingConverges(t *testing.T) {
 			if rng.IntN(2) == 0 {
 				deliver(r) // while it is on
 			}
-			for !r.Collect(horizon, 1+rng.IntN(100), func(h attune.KeyHash, was index.Mark) { dropped[i][h] = was }) {
+			for !r.Collect(horizon, 1+rng.IntN(100), func(h attune.KeyHash, was index.Mark, _ bool) { dropped[i][h] = was }) {
 			}
 		}
 		if fmt.Sprint(dropped[0]) != fmt.Sprint(dropped[1]) {
@@ -352,9 +352,9 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 			now := attune.Version(clock.Load())
 			r.Free(since2020(int64(uint64(now)>>timeShift)), 1000)
 			r.Index.SetCollected(now - at(1, 0))
-			r.Collect(now-at(1, 0), 1000, func(attune.KeyHash, index.Mark) {})
+			r.Collect(now-at(1, 0), 1000, func(attune.KeyHash, index.Mark, bool) {})
 			for i := range index.Segments {
-				r.Index.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, index.Mark) {})
+				r.Index.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, index.Mark, bool) {})
 			}
 			time.Sleep(time.Millisecond)
 		}

@@ -152,7 +152,7 @@ func checkGrave(t *rapid.T, backend kvadapter.Backend) {
 			t.Fatal(err)
 		}
 	}
-	drop := func(h attune.KeyHash, was index.Mark) {
+	drop := func(h attune.KeyHash, was index.Mark, _ bool) {
 		for _, text := range all {
 			k := g.keys[text]
 			if r.Hash([]byte(text)) != h || k == nil {

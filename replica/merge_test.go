@@ -270,7 +270,7 @@ func TestSnapshotWhileMerging(t *testing.T) {
 	defer snap.Close()
 	fill(20)
 	r.Index.SetCollected(at(30, 0))
-	for !r.Collect(at(30, 0), 1000, func(attune.KeyHash, index.Mark) {}) {
+	for !r.Collect(at(30, 0), 1000, func(attune.KeyHash, index.Mark, bool) {}) {
 	}
 	var b bytes.Buffer
 	if _, err := snap.WriteTo(&b); err != nil {

@@ -87,7 +87,7 @@ func (p *prefixed) step() {
 	p.next()
 	if p.Index.KeepsTombstones() {
 		p.Index.SetCollected(p.next())
-		p.Collect(p.Index.Collected(), 1<<30, func(attune.KeyHash, index.Mark) {})
+		p.Collect(p.Index.Collected(), 1<<30, func(attune.KeyHash, index.Mark, bool) {})
 	}
 	p.must(p.purge.Step(context.Background()))
 }

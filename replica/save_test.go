@@ -123,7 +123,7 @@ func (m *mutator) step() {
 		do(m.t, m.r, attune.Change{Key: attune.Key{Hash: keyOf(m.r, text).Hash}, Item: attune.Item{Deleted: true, Version: m.version()}, Prior: cur.Version})
 	case n < 17 && m.r.Index.KeepsTombstones():
 		m.r.Free(since2020(int64(m.ms)), 100)
-		m.r.Collect(at(m.ms/2, 0), 100, func(attune.KeyHash, index.Mark) {})
+		m.r.Collect(at(m.ms/2, 0), 100, func(attune.KeyHash, index.Mark, bool) {})
 	case n < 17:
 		for _, c := range m.r.Dead(since2020(int64(m.ms)), 100, nil) {
 			c.Item.Version = m.version()

@@ -56,7 +56,7 @@ func TestBulkCollectCompactsOnlyForItself(t *testing.T) {
 	if freed := items - r.Len(); freed == 0 || freed > 2*deadReach {
 		t.Errorf("one eviction has freed %d items", freed)
 	}
-	r.Collect(at(2, 0), 1, func(attune.KeyHash, index.Mark) {})
+	r.Collect(at(2, 0), 1, func(attune.KeyHash, index.Mark, bool) {})
 	if !r.Values.Compact() {
 		t.Error("nothing is left to compact")
 	}

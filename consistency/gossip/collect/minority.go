@@ -15,7 +15,8 @@ import (
 // the majority may have had nothing to collect, and then any horizon is newer than its own.
 //
 // The memory of a minority must stay bounded all the same. If its tombstones are too many, each member sheds them: it
-// drops them without moving the horizon. Its peers lose nothing by that, but they may bring the deleted items back.
+// drops them without moving the horizon. Its peers lose nothing by that, but they may bring back the deleted items
+// whose values are newer than the horizon.
 
 // presence is what a member knows of how much of the cluster it reaches.
 type presence struct {

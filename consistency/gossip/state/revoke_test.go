@@ -1,6 +1,8 @@
 package state
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"github.com/attunekv/attune"
@@ -72,6 +74,86 @@ func TestRevocationSparesTheLockOfAnotherOwner(t *testing.T) {
 	ms[0].receiveFrom(ms[2])
 	if got := ms[0].flags("k"); got != 2 {
 		t.Errorf("item %d is left", got)
+	}
+}
+
+// One side of a partition deletes a key and sets it again. The other side touches the old item, and then the first side the
+// new one. The updates reach the members in random orders.
+func TestRevocationSparesANewerValue(t *testing.T) {
+	for seed := range uint64(200) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		ms := newMembers(t, seed%2 == 0)
+		ms[0].do(attune.Set, "k", 1)
+		exchange(ms)
+		ms[2].do(attune.Delete, "k", 0)
+		ms[2].do(attune.Set, "k", 2)
+		ms[0].do(attune.Touch, "k", 0)
+		ms[1].receiveFrom(ms[0])
+		ms[2].do(attune.Touch, "k", 0)
+		for range 20 {
+			to := ms[r.IntN(3)]
+			if updates := to.lacksOf(ms[r.IntN(3)]); len(updates) > 0 {
+				to.Receive(frameOf(updates[0]))
+			}
+		}
+		exchange(ms)
+		for _, m := range ms {
+			if got := m.flags("k"); got != 2 {
+				t.Fatalf("seed %d: member %d has item %d", seed, m.ID, got)
+			}
+		}
+	}
+}
+
+// A member learns of a revocation first, and then of the delete behind it, which is newer than the value of a second touch.
+func TestRevocationStandsForALateDelete(t *testing.T) {
+	ms := newMembers(t, false)
+	owner, deleter, m := ms[0], ms[1], ms[2]
+	owner.do(attune.Set, "k", 1)
+	exchange(ms)
+	second := deleter.do(attune.Set, "k", 2)
+	deleter.do(attune.Delete, "k", 0)
+	owner.do(attune.Touch, "k", 0)
+	owner.Receive(frameOf(owner.lacksOf(deleter)...))
+	m.receiveFrom(owner)
+	m.receiveFrom(deleter)
+
+	touch := second
+	touch.Item.Version = m.Clock.Stamp(m.Clock.Mono(), m.Newest())
+	m.PreventRevival(&touch, 0)
+	if m.Merge(&touch, 0) {
+		t.Error("the item is back")
+	}
+}
+
+func TestShedDeletesTakeBoundedMemory(t *testing.T) {
+	const share, keys = 64 << 10, 8000
+	m := newMembers(t, false)[0]
+	m.Causal = true // keeps no list of blind writes
+	m.Resize(share, share, 0)
+	m.shedAfter(func() {
+		for i := range keys {
+			m.do(attune.Delete, fmt.Sprint("deleted", i), 0)
+		}
+	})
+	if used := m.besidesRing(); used != share/2 {
+		t.Errorf("%d bytes are counted", used)
+	}
+	mistaken := 0
+	for i := range keys {
+		if !m.shedDeletes.mayContain(m.key(fmt.Sprint("deleted", i)).Hash) {
+			t.Fatalf("delete %d is forgotten", i)
+		}
+		if m.shedDeletes.mayContain(m.key(fmt.Sprint("other", i)).Hash) {
+			mistaken++
+		}
+	}
+	if mistaken > keys/400 {
+		t.Errorf("%d of %d other keys count as deleted", mistaken, keys)
+	}
+	m.SetHorizon(m.droppedUpTo)
+	if used := m.besidesRing(); used != 0 {
+		t.Errorf("%d bytes are left after an agreement", used)
 	}
 }
 

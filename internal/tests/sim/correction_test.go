@@ -90,6 +90,23 @@ func TestSimPartitionUndoesNoSetOrDelete(t *testing.T) {
 	})
 }
 
+// A client at n3 logs out and in again. n1 revokes its touch of the old session, and that must not end the new one.
+func TestSimRevocationSparesANewerValue(t *testing.T) {
+	const touch = "touch KEY 900\r\n"
+	bothLayouts(t, shape{controllers: 3}, func(w *world) {
+		sessions := w.fill(w.n(1), "session", 30, "old")
+		w.partition(w.n(3))
+		time.Sleep(5 * time.Second)
+		w.sayEach(w.n(3), sessions, "delete KEY\r\nset KEY 0 0 3\r\nnew\r\n", "DELETED\r\nSTORED\r\n")
+		w.sayEach(w.n(1), sessions, touch, "TOUCHED\r\n")
+		w.sayEach(w.n(3), sessions, touch, "TOUCHED\r\n")
+		w.heal()
+		w.awaitReplication()
+		time.Sleep(settling)
+		w.must(w.have(sessions, "new"))
+	})
+}
+
 // The owner has lost its notes, and the deletes have left the ring of their controller.
 func TestSimTouchRevivesNothingAfterFaults(t *testing.T) {
 	everyBackendAndLayout(t, func(w *world) {

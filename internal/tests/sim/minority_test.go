@@ -135,6 +135,46 @@ func TestSimOverflowWhileCutOffDropsNothing(t *testing.T) {
 	}
 }
 
+// shed makes a controller that is cut off drop its tombstones. The keys that cause this expire, so they add no deletes. Their
+// tag puts them into the shard of other keys with that tag.
+func (w *world) shed(m *machine) {
+	w.t.Helper()
+	const batch = 1000
+	time.Sleep(leastAbsence)
+	for n := 0; w.journal.count("too many tombstones and no majority") == 0; n++ {
+		if n == 1000 {
+			w.t.Fatalf("the tombstones of %v do not overflow", m)
+		}
+		var commands strings.Builder
+		for _, key := range keys(fmt.Sprint("{tag}", n, "-"), batch) {
+			fmt.Fprintf(&commands, "set %s 0 1 0\r\n\r\n", key)
+		}
+		w.say(m, commands.String(), strings.Repeat("STORED\r\n", batch))
+		time.Sleep(300 * time.Millisecond)
+	}
+	time.Sleep(10 * time.Second) // for the pass over the index
+}
+
+// Sessions stay in use at n1. Meanwhile n3, which is cut off, deletes some, lets others expire, and then sheds all tombstones.
+func TestSimSheddingUndoesNoLogout(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit = 8 << 20 }
+	bothLayouts(t, shape{controllers: 3, tune: small}, func(w *world) {
+		ended, kept := w.fill(w.n(1), "{tag}ended", 30, "v"), w.fill(w.n(1), "{tag}kept", 30, "v")
+		w.bury(w.n(1), "{tag}early", 20)
+		w.awaitCollected()
+		w.partition(w.n(3))
+		time.Sleep(5 * time.Second)
+		w.sayEach(w.n(3), ended, "delete KEY\r\n", "DELETED\r\n")
+		w.sayEach(w.n(3), kept, "touch KEY 1\r\n", "TOUCHED\r\n")
+		w.sayEach(w.n(1), append(ended, kept...), "touch KEY 9000\r\n", "TOUCHED\r\n")
+		w.shed(w.n(3))
+		w.heal()
+		w.awaitReplication()
+		w.keptAfterReunion(kept)
+		w.must(w.have(ended, ""))
+	})
+}
+
 // Controllers that have left do not count, also after a restart with a lower expect.
 func TestSimShrunkClusterCollects(t *testing.T) {
 	bothStorages(t, gossipLevels, shape{controllers: 3}, func(w *world) {
