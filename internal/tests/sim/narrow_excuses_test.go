@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/internal/tools/history"
 	"github.com/attunekv/attune/replica"
@@ -238,4 +241,87 @@ func TestSimExcuseOfAnUnknownWriteEndsWithItsEpisode(t *testing.T) {
 			t.Errorf("a write of time %d is done by %d, want %d", call, got, want)
 		}
 	}
+}
+
+// n3 is shut down, and restarts where it reaches n2, but not n1.
+func TestSimExcuseOfAnUnnoticedReturn(t *testing.T) {
+	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
+		n1, n2, n3 := s.n(1), s.n(2), s.n(3)
+		before := s.load.now()
+		time.Sleep(time.Second)
+		s.stopInOrder(n3)
+		s.separate(n3, n1)
+		time.Sleep(time.Second)
+		after := s.load.now()
+		s.start(n3)
+		time.Sleep(time.Second)
+		s.awaitHealthy()
+		s.noteUnnoticedReturns()
+		met := s.load.now()
+
+		set := func(m *machine, at int64) history.Event {
+			op, out := history.Op{Kind: history.Set, Key: "k", Value: "v;"}, history.Outcome{Status: history.Stored, Version: 1}
+			return history.Event{Node: m.name, Op: op, Out: out, Call: at, Return: at + 1}
+		}
+		missed := func(m *machine, at int64, known ...history.Event) bool {
+			op := history.Op{Key: "k", Read: history.ReadOptions{Level: "linearizable"}}
+			read := history.Event{Session: 1, Node: m.name, Op: op, Out: history.Outcome{Status: history.Miss}, Call: at, Return: at + 1}
+			return s.accepts(history.MixedLevels(), append(known, read)...)
+		}
+		s.excuses("n1 misses a write at n3", missed(n1, met-10, set(n3, after)))
+		s.rejects("the same once they have met", missed(n1, met+10, set(n3, after)))
+		s.rejects("a write from before the stop", missed(n1, met-10, set(n3, before)))
+		s.rejects("a write at n2", missed(n1, met-10, set(n2, after)))
+		s.rejects("a read at n2, which was not cut off", missed(n2, met-10, set(n3, after)))
+		s.rejects("a read at n3 itself", missed(n3, met-10, set(n3, after)))
+		hit := history.Outcome{Status: history.Hit, Value: "v;", Version: 1}
+		seen := history.Event{Session: 2, Node: n2.name, Op: history.Op{Key: "k"}, Out: hit, Call: after + 10, Return: after + 11}
+		s.rejects("a write that was also seen at n2", missed(n1, met-10, set(n3, after), seen))
+	})
+}
+
+func TestSimExcuseOfTwoOwners(t *testing.T) {
+	judgedTrio(t, func(s *story, _ witness) {
+		s.noteEndOfFaults()
+		settled := s.load.now() + int64(4*time.Second)
+		accepted := func(at int64, final string, commands ...history.Event) bool {
+			for i := range commands {
+				commands[i].Session, commands[i].Call, commands[i].Return = i, at, at+1
+			}
+			trial := history.Trial{Level: "eventual", Workload: history.Bursts, History: commands}
+			s.amend(&trial)
+			survey := history.Survey{Nodes: map[string]map[string]history.Outcome{"n1": {"k": {Status: history.Hit, Value: final}}}}
+			return errors.Join(history.SomeOrder(commands, survey, trial.Rules), history.NotRevived(commands, survey, trial.Rules)) == nil
+		}
+		command := func(kind history.Kind, value string, status history.Status) history.Event {
+			return history.Event{Op: history.Op{Kind: kind, Key: "k", Value: value}, Out: history.Outcome{Status: status}}
+		}
+		set, appended := command(history.Set, "a;", history.Stored), command(history.Append, "b;", history.Stored)
+		deleted, touched := command(history.Delete, "", history.Deleted), command(history.Touch, "", history.Touched)
+		s.excuses("a burst without an order", accepted(settled-10, "b;", set, appended))
+		s.rejects("the same after four seconds", accepted(settled+10, "b;", set, appended))
+		s.rejects("a revived item", accepted(settled-10, "a;", deleted, touched))
+		s.rejects("other workloads", s.inEpisode(settled-10, settled))
+	})
+}
+
+// The clock of the log jumps ahead of the ledger, as it does after a write that has waited for a quorum.
+func TestSimExcuseOfAnItemThatHasExpiredInItsLog(t *testing.T) {
+	judged(t, shape{level: linearizable, controllers: 3}, func(s *story, n1 witness) {
+		s.do(s.n(1), history.Op{Kind: history.Set, Key: "k", Value: "v", TTL: 7})
+		time.Sleep(100 * time.Millisecond)
+		synctest.Wait()
+		hash, _ := n1.item("k")
+		expires := n1.replica.Peek(attune.Key{Hash: hash}, false).Expires
+		objectsAt := func(clock int64) bool {
+			hash, version := n1.item("k")
+			defer n1.replica.Index.SetTime(n1.expiryClock())
+			n1.replica.Index.SetTime(clock)
+			before := len(s.objections())
+			n1.Evicting(hash, version, replica.CacheFull)
+			return len(s.objections()) > before
+		}
+		s.excuses("the eviction of an expired item", !objectsAt(expires))
+		s.rejects("one a millisecond before the expiry", !objectsAt(expires-1))
+	})
 }
