@@ -354,7 +354,7 @@ func mergeAllOver(t *testing.T, backend kvadapter.Backend) {
 			r.Index.SetCollected(now - at(1, 0))
 			r.Collect(now-at(1, 0), 1000, func(attune.KeyHash, index.Mark, bool) {})
 			for i := range index.Segments {
-				r.Index.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, index.Mark, bool) {})
+				r.Index.Cursor(i, i+1).Marks(1<<30, func(attune.KeyHash, index.Mark) {})
 			}
 			time.Sleep(time.Millisecond)
 		}
