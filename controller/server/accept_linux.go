@@ -19,6 +19,8 @@ type socketListener struct {
 	*os.File
 	raw  syscall.RawConn
 	addr *net.TCPAddr
+	// inherits is set once a connection has arrived with all inheritedOptions. Only Accept uses it.
+	inherits bool
 }
 
 // forLoops replaces l by a socketListener if it is a plain TCP listener. After an error, l is closed.
@@ -51,11 +53,31 @@ var inheritedOptions = []struct{ level, name, value int }{
 
 // setInheritedOptions prepares a socket before it listens, so that even its first connection has the options.
 func setInheritedOptions(_, _ string, socket syscall.RawConn) error {
-	return socket.Control(func(fd uintptr) {
-		for _, o := range inheritedOptions {
-			_ = unix.SetsockoptInt(int(fd), o.level, o.name, o.value) // as in package net, a system may lack one
+	return socket.Control(func(fd uintptr) { setOptions(int(fd)) })
+}
+
+func setOptions(fd int) {
+	for _, o := range inheritedOptions {
+		_ = unix.SetsockoptInt(fd, o.level, o.name, o.value) // as in package net, a system may lack one
+	}
+}
+
+// hasOptions reports whether a socket has all inheritedOptions.
+func hasOptions(fd int) bool {
+	for _, o := range inheritedOptions {
+		if value, err := unix.GetsockoptInt(fd, o.level, o.name); err != nil || value != o.value {
+			return false
 		}
-	})
+	}
+	return true
+}
+
+// ensureOptions sets the options of a new connection, unless the system passes them on from the listener. gVisor does not.
+func (l *socketListener) ensureOptions(fd int) {
+	l.inherits = l.inherits || hasOptions(fd)
+	if !l.inherits {
+		setOptions(fd)
+	}
 }
 
 func (l *socketListener) Addr() net.Addr { return l.addr }
@@ -81,6 +103,7 @@ func (l *socketListener) Accept() (net.Conn, error) {
 	case failed != nil:
 		return nil, os.NewSyscallError("accept4", failed)
 	}
+	l.ensureOptions(c.fd)
 	c.remote = tcpAddr(remote)
 	if l.addr.IP.IsUnspecified() {
 		local, _ := syscall.Getsockname(c.fd)

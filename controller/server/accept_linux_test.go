@@ -39,3 +39,31 @@ func TestAcceptedSocketHasOptionsAndAddresses(t *testing.T) {
 		t.Errorf("after Close: %v", err)
 	}
 }
+
+// A listener without the options stands for a system that does not pass them on.
+func TestAcceptedSocketGetsOptionsThatItDoesNotInherit(t *testing.T) {
+	plain, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := forLoops(plain)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	for i := range 2 {
+		client, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		c, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if !hasOptions(c.(*bareSocket).fd) {
+			t.Errorf("connection %d lacks an option", i)
+		}
+	}
+}
