@@ -141,7 +141,8 @@ func open(outer context.Context, cfg Config, l *sharding.Layout) (*Node, error) 
 	n.env.Background.Go(func() { shard.MeasureAges(n.env, n.shards.Serving) })
 	if c := n.env.Cluster.Load(); c != nil {
 		n.env.Background.Go(func() { n.reportFailedPeers(c) })
-		n.env.Background.Go(func() { n.server.WatchOutages(n.outage, n.reachesMajority) })
+		fit := fitness{node: n, cluster: c}
+		n.env.Background.Go(func() { n.server.WatchOutages(n.outage, n.reachesMajority, fit.unfit) })
 	}
 	n.env.Opened.Store(true)
 	n.env.Log.Info("serving",

@@ -30,6 +30,9 @@ func (s *session) run() want {
 			s.prefetch()
 		}
 		r := &s.work.batch[s.next]
+		if s.owesReset() && !r.NoReply() {
+			return s.resetForEarlierWrite()
+		}
 		if s.owesError && s.wouldHideError(r) {
 			return wantClose
 		}

@@ -51,7 +51,8 @@ const (
 	// remaining values for the responses to its next commands.
 	asMiss
 	// withNextReply gives failure.EarlierWrite to the next command that can get an error. Closing the connection would
-	// lose the writes that follow.
+	// lose the writes that follow. Only a controller that is unfit resets it: further writes would fail there, too, and
+	// nothing else makes pymemcache turn to the peers.
 	withNextReply
 )
 
@@ -99,11 +100,27 @@ func (s *session) rejectForEarlierWrite() {
 	if i < 0 {
 		return
 	}
-	if r := &s.work.batch[i]; r.Kind == protocol.Op && !isRepeatable(&r.Op) {
+	switch r := &s.work.batch[i]; {
+	case s.owesReset():
+		s.dismissAt(i, failure.EarlierWrite, unfitFarewell)
+	case r.Kind == protocol.Op && !isRepeatable(&r.Op):
 		s.tally.op(r, &attune.Result{Status: attune.Failed, Err: failure.EarlierWrite})
 		r.RejectText(failure.EarlierWrite)
 		s.owesError = false
 	}
+}
+
+// unfitFarewell precedes the reset that a session owes.
+var unfitFarewell = farewell{alert: true}
+
+// owesReset reports whether a failed write with noreply ends the connection. The session executes the writes with noreply
+// that it has received, and resets the connection when its input is used up, or at a command that awaits a reply.
+func (s *session) owesReset() bool { return s.owesError && s.outage.unfit.Load() }
+
+// resetForEarlierWrite makes the reset that the session owes.
+func (s *session) resetForEarlierWrite() want {
+	s.dismissal = &dismissal{alert: unfitFarewell.alert}
+	return wantClose
 }
 
 // isRepeatable reports whether a client that gets an error for an op can send it again without harm.

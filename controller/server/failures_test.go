@@ -146,11 +146,46 @@ func TestWhatPrecedesAReset(t *testing.T) {
 
 		b.s = b.srv.newSession(0)
 		b.srv.outage.check = func(*readrule.Rule, time.Duration) error { return failure.NoQuorum }
-		b.srv.outage.since.Store(new(b.now.Add(-dismissAfter)))
+		b.srv.outage.since.Store(new(b.now.Add(-DismissAfter)))
 		b.srv.outage.apart.Store(true)
 		b.expectEnd(c.in, c.whenCutOff)
 		if b.s.dismissal.alert != c.alert {
 			t.Errorf("%q when cut off: alert is %v", c.in, b.s.dismissal.alert)
 		}
 	}
+}
+
+func TestFailedNoReplyResetsAtAnUnfitController(t *testing.T) {
+	t.Parallel()
+	const write = "set k 0 0 1 noreply\r\nv\r\n"
+	expectReset := func(b *bench, in string) {
+		t.Helper()
+		b.s.received(copy(b.s.space(), in))
+		w := b.s.step(b.now)
+		for ; w == wantAnswer; w = b.s.step(b.now) {
+			b.answer()
+		}
+		if w != wantClose || b.s.dismissal == nil || len(b.s.out.buf) > 0 {
+			t.Errorf("%q gets %q and no reset; the session wants %d", in, b.s.out.buf, w)
+		}
+	}
+	for _, next := range []string{"", write, "get k\r\n", "incr k 1\r\n", "mn\r\n"} {
+		b := newFailingBench(t, &failure.DiskFull)
+		b.srv.outage.unfit.Store(true)
+		expectReset(b, write+next)
+	}
+	// The controller becomes unfit after the write has failed.
+	for _, next := range []string{write, "get k\r\n", "incr k 1\r\n"} {
+		b := newFailingBench(t, &failure.DiskFull)
+		b.expect(write, "")
+		b.srv.outage.unfit.Store(true)
+		expectReset(b, next)
+	}
+	// Other commands, and writes that succeed, keep their connection.
+	err := failure.DiskFull
+	b := newFailingBench(t, &err)
+	b.srv.outage.unfit.Store(true)
+	b.expect("delete k\r\n", "SERVER_ERROR "+err.Error()+"\r\n")
+	err = nil
+	b.expect(write+"mg k\r\n", "HD\r\n")
 }

@@ -18,8 +18,8 @@ import (
 
 const (
 	outageEvery = 250 * time.Millisecond
-	// dismissAfter is longer than an election, during which commands had better wait.
-	dismissAfter = 3 * time.Second
+	// DismissAfter is longer than an election, during which commands had better wait.
+	DismissAfter = 3 * time.Second
 	// reachTimeout is how long peers may take to respond.
 	reachTimeout = time.Second
 )
@@ -33,22 +33,24 @@ type outage struct {
 	check OutageFunc
 	since atomic.Pointer[time.Time] // nil while some writes can
 	apart atomic.Bool               // no majority has responded in this outage, when last asked
+	unfit atomic.Bool               // peers can probably execute the writes that fail here: see withNextReply
 }
 
-// WatchOutages makes the server dismiss clients as check says, unless reachesMajority returns true. It returns when
-// the controller ends.
-func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.Context) bool) {
+// WatchOutages makes the server dismiss clients as check says, unless reachesMajority returns true. While unfit returns
+// true, it also dismisses the clients whose writes with noreply fail. It returns when the controller ends.
+func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.Context) bool, unfit func() bool) {
 	o := &srv.outage
 	o.check = check // sessions read it only after since is set
 	strictest := readrule.Rule{Level: consistency.Linearizable, HasLevel: true}
 	for env.Sleep(srv.env.Ctx, outageEvery) {
+		o.unfit.Store(unfit())
 		switch since := o.since.Load(); {
 		case check(&strictest, 0) == nil:
 			o.since.Store(nil)
 			o.apart.Store(false)
 		case since == nil:
 			o.since.Store(new(time.Now()))
-		case time.Since(*since) >= dismissAfter-reachTimeout:
+		case time.Since(*since) >= DismissAfter-reachTimeout:
 			ctx, cancel := context.WithTimeout(srv.env.Ctx, reachTimeout)
 			o.apart.Store(!reachesMajority(ctx))
 			cancel()
@@ -58,7 +60,7 @@ func (srv *Server) WatchOutages(check OutageFunc, reachesMajority func(context.C
 
 // whyCutOff returns why an outage dismisses the clients of the session's port, or else nil.
 func (s *session) whyCutOff(lasted time.Duration) error {
-	if lasted < dismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
+	if lasted < DismissAfter || !s.outage.apart.Load() || s.client.http || s.client.operator {
 		return nil
 	}
 	return s.outage.check(&s.client.port.Reads, lasted) // asked again, so that a controller which is ready dismisses no client
