@@ -18,6 +18,23 @@ func TestFlushPrefixesOfAPort(t *testing.T) {
 	}
 }
 
+func TestListOfFlushPrefixesIsRefused(t *testing.T) {
+	const first = "127.0.0.1:8000?flush-prefix=shop:"
+	c := Default()
+	for _, prefix := range []string{"cart:", "cart", "cart:v2:", "cart:items", ":1:"} {
+		c.Listen = []string{first, prefix}
+		if err := c.Validate(); err == nil || !strings.HasSuffix(err.Error(), first+"&flush-prefix="+prefix) {
+			t.Errorf("%s: %v, want the right form", prefix, err)
+		}
+	}
+	for _, addr := range []string{"cache:8001", ":8001?flush-prefix=cart:", "127.0.0.1:", "unix:/run/a"} {
+		c.Listen = []string{first, addr}
+		if err := c.Validate(); err != nil {
+			t.Errorf("%s: %v", addr, err)
+		}
+	}
+}
+
 func FuzzPortOf(f *testing.F) {
 	f.Add(":1?flush-prefix=a:&read=eventual&flush-prefix")
 	f.Fuzz(func(t *testing.T, addr string) {
