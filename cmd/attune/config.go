@@ -38,8 +38,11 @@ type settings struct {
 	heap *heaplimit.Governor
 }
 
-// addFlags adds a flag per setting, and --config, to fs.
+// addFlags adds a flag per setting, and --config, to fs. They may be spelled as the names in a file may.
 func addFlags(fs *pflag.FlagSet) {
+	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		return pflag.NormalizedName(userinput.Fold(name))
+	})
 	for _, s := range allSettings {
 		if s.value == "false" {
 			fs.VarPF(new(boolFlag), s.key, "", s.usage).NoOptDefVal = "true"

@@ -14,7 +14,8 @@ type settingLines struct {
 	mentioned map[string][]int // these lines, and those that are commented out, as in # name = n1
 }
 
-// parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings.
+// parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings. Names may be in
+// any case, and have _ in place of -.
 func parse(file, text string) (lines settingLines, values map[string]any, err error) {
 	lines = settingLines{set: make(map[string]int), mentioned: make(map[string][]int)}
 	values = make(map[string]any)
@@ -29,7 +30,7 @@ func parse(file, text string) (lines settingLines, values map[string]any, err er
 		}
 		if line[0] == '#' || line[0] == ';' {
 			key, _, found := strings.Cut(strings.TrimLeft(line, "#; \t"), "=")
-			key = strings.TrimSpace(key)
+			key = userinput.Fold(strings.TrimSpace(key))
 			if found && slices.Contains(valid, key) {
 				lines.mentioned[key] = append(lines.mentioned[key], i+1)
 			}
@@ -39,8 +40,9 @@ func parse(file, text string) (lines settingLines, values map[string]any, err er
 		if line[0] == '[' {
 			return settingLines{}, nil, fmt.Errorf("%s: sections are not used here; write key = value", at)
 		}
-		key, value, found := strings.Cut(line, "=")
-		key = strings.TrimSpace(key)
+		spelled, value, found := strings.Cut(line, "=")
+		spelled = strings.TrimSpace(spelled)
+		key := userinput.Fold(spelled)
 		if !found || strings.Contains(key, "://") { // the = of a URL's option does not count
 			return settingLines{}, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
 		}
@@ -49,7 +51,7 @@ func parse(file, text string) (lines settingLines, values map[string]any, err er
 			if near := userinput.Nearest(key, valid); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}
-			return settingLines{}, nil, fmt.Errorf("%s: unknown setting %q; %s", at, key, hint)
+			return settingLines{}, nil, fmt.Errorf("%s: unknown setting %q; %s", at, spelled, hint)
 		}
 		if first := lines.set[key]; first > 0 {
 			return settingLines{}, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)

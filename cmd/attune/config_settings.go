@@ -188,7 +188,12 @@ var allSettings = []setting{
 	{"keyspace-backends", "", "further backends that keyspaces can name, as name=URL, separated by blanks", "",
 		func(s *settings, v string) (err error) { s.KeyspaceBackends, err = namedBackends(v); return }},
 	{"max-staleness", "0s", "below linearizable: how old a replica may be that serves a read; 0s means any age", "",
-		func(s *settings, v string) error { return s.Reads.Set("max-staleness", v) }},
+		func(s *settings, v string) error {
+			if d, err := userinput.Duration(v); err == nil { // Set knows only Go's syntax
+				v = d.String()
+			}
+			return s.Reads.Set("max-staleness", v)
+		}},
 	{"when-behind", "ask", "what a read of an older replica does: ask (wait until it has caught up with its peers) or refuse", "",
 		func(s *settings, v string) error { return s.Reads.Set("when-behind", v) }},
 	{"fallback", "refuse", "what a read does if its level or max-staleness cannot be kept: refuse, stale (served to meta clients, marked) or local (served)", "",

@@ -220,8 +220,10 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		want string // FILE stands for the path of the file
 	}{
 		{name: "unknown key", file: "# c\n\nnmae = x\n", want: `FILE:3: unknown setting "nmae"; did you mean "name"?`},
-		{name: "key of another case", file: "Name = x\n", want: `FILE:1: unknown setting "Name"; did you mean "name"?`},
-		{name: "key in capitals", file: "LISTEN = x\n", want: `FILE:1: unknown setting "LISTEN"; did you mean "listen"?`},
+		{name: "unknown key in capitals", file: "LISEN = x\n", want: `FILE:1: unknown setting "LISEN"; did you mean "listen"?`},
+		{name: "key in two spellings", file: "max-conns = 1\nMax_Conns = 2\n", want: `FILE:2: "max-conns" was already set in line 1`},
+		{name: "blank within a number", file: "op-timeout = 1 5s\n", want: `FILE:1: op-timeout: want a duration such as 500ms or 10s, have "1 5s"`},
+		{name: "blank within a unit", file: "op-timeout = 1 m s\n", want: `FILE:1: op-timeout: want a duration such as 500ms or 10s, have "1 m s"`},
 		{name: "another program's key", file: "maxmemory = 1\n", want: `FILE:1: unknown setting "maxmemory"; attune serve --help lists them`},
 		{name: "key twice", file: "name = x\nname = y\n", want: `FILE:2: "name" was already set in line 1`},
 		{name: "section", file: "[serve]\nname = x\n", want: `FILE:1: sections are not used here; write key = value`},
@@ -244,7 +246,8 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		{name: "blank name", args: []string{"--name", "a b"}, want: `--name: want 1 to 64 characters without blanks, have "a b"`},
 		{name: "no address", args: []string{"--listen", ","}, want: `--listen: want at least one address, such as 127.0.0.1:8000 or unix:/run/attune.sock`},
 		{name: "port alone", args: []string{"--listen", "8000"}, want: `--listen: "8000" is not host:port: address 8000: missing port in address`},
-		{name: "addresses with blanks between", args: []string{"--listen", "127.0.0.1:1 127.0.0.1:2"}, want: `--listen: "127.0.0.1:1 127.0.0.1:2" is not host:port, with commas between several`},
+		{name: "addresses with semicolons between", args: []string{"--listen", "127.0.0.1:1;127.0.0.1:2"}, want: `--listen: "127.0.0.1:1;127.0.0.1:2" is not host:port, with commas between several`},
+		{name: "list of prefixes", file: "listen = :1?flush-prefix=a:,b:\n", want: `FILE:1: listen: "b:" is not host:port; for several prefixes, repeat the option: :1?flush-prefix=a:&flush-prefix=b:`},
 		{name: "peers with semicolons between", args: []string{"--join", "a:1;b:1"}, want: `--join: want host:port of each, with commas between several, have "a:1;b:1"`},
 		{name: "no socket path", args: []string{"--listen", "unix:"}, want: `--listen: "unix:" has no path, such as unix:/run/attune.sock`},
 		{name: "bad admin address", args: []string{"--admin", "none"}, want: `--admin: "none" is not host:port: address none: missing port in address`},

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/attunekv/attune/controller/config"
 )
 
 // This file turns the text of a setting, as people write it, into its value.
@@ -114,16 +116,43 @@ func (b *boolFlag) Set(text string) error {
 	return err
 }
 
-// list splits a comma-separated value, unquotes its elements, and drops the empty ones.
+// list splits a list of addresses or hosts at commas and blanks, unquotes its elements, and drops the empty ones.
 func list(v string) []string {
 	var out []string
-	for part := range strings.SplitSeq(v, ",") {
-		part = unquote(part)
-		if part != "" {
-			out = append(out, part)
+	for rest := range strings.SplitSeq(v, ",") {
+		for rest != "" {
+			var element string
+			element, rest = cutAddress(unquote(rest))
+			if element != "" {
+				out = append(out, element)
+			}
 		}
 	}
 	return out
+}
+
+// cutAddress splits text after its first address, which it unquotes.
+func cutAddress(text string) (address, rest string) {
+	end := quotedLength(text)
+	blank := strings.IndexFunc(text[end:], unicode.IsSpace)
+	if blank < 0 || isOneAddress(text) {
+		return text, ""
+	}
+	end += blank
+	return unquote(text[:end]), text[end:]
+}
+
+// isOneAddress reports whether the blanks in text separate no addresses. They are then part of the path of a socket, of
+// valid options, or of a comment that was not removed.
+func isOneAddress(text string) bool {
+	plain, _ := config.SplitTLS(text)
+	network, _ := config.SplitAddr(plain)
+	_, comment := cutComment(text)
+	if network == "unix" || comment != "" {
+		return true
+	}
+	_, err := config.PortOf(text)
+	return err == nil && !strings.ContainsFunc(plain, unicode.IsSpace)
 }
 
 // unquote removes blanks and one pair of quotes around a value.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,6 +55,39 @@ func TestValuesAsPeopleWriteThem(t *testing.T) {
 	s := mustResolve(t, []string{"--pprof=yes", "--enable-faults", "--tombstone-max-age=7d", "--zone=a # b", "--data-dir=~/a"})
 	if !s.Pprof || !s.EnableFaults || s.TombstoneMaxAge != 7*24*time.Hour || s.Zone != "a # b" || s.DataDir != "/home/ann/a" {
 		t.Errorf("flags are read as %+v", bare(s.Config))
+	}
+}
+
+func TestSettingsAsPeopleTypeThem(t *testing.T) {
+	usual := mustResolve(t, []string{"--memory-limit=2GiB", "--op-timeout=100ms", "--tombstone-max-age=36h", "--max-staleness=2s", "--join=a:1,b:1"})
+	for _, args := range [][]string{
+		{"--config", file(t, "Memory-Limit = 2 GiB\nop_timeout = 100 ms\nTOMBSTONE_MAX_AGE = 1 d 12 h\nmax-staleness = 2 S\njoin = a:1 b:1\n")},
+		{"--Memory-Limit=2 GiB", "--op_timeout=100 ms", "--tombstone-max-age=1d 12h", "--max_staleness=2 s", "--join=a:1\tb:1"},
+	} {
+		if have, want := fmt.Sprintf("%+v", bare(mustResolve(t, args).Config)), fmt.Sprintf("%+v", bare(usual.Config)); have != want {
+			t.Errorf("%q is read as\n%s, want\n%s", args, have, want)
+		}
+	}
+	// A reload takes a setting that has vanished for a sign of a half-written file, unless it was commented out.
+	if lines, _, _ := parse("f", "# Memory_Limit = 2GiB"); lines.mentioned["memory-limit"] == nil {
+		t.Error("a setting that is commented out is not recognized")
+	}
+}
+
+func TestBlanksSeparateAddresses(t *testing.T) {
+	for text, want := range map[string][]string{
+		" a:1  b:1,c:1 ,, d:1\ne:1 ":          {"a:1", "b:1", "c:1", "d:1", "e:1"},
+		`"a:1" 'b:1'`:                         {"a:1", "b:1"},
+		":1?read=eventual tls::2?read=causal": {":1?read=eventual", "tls::2?read=causal"},
+		":1?flush-prefix=a: :2":               {":1?flush-prefix=a:", ":2"},
+		"unix:/my dir/a :1, tls:unix:/b c":    {"unix:/my dir/a :1", "tls:unix:/b c"},
+		":1 unix:/my dir/a":                   {":1", "unix:/my dir/a"},
+		`"unix:/my dir/a" :1`:                 {"unix:/my dir/a", ":1"},
+		":1 # unix:/a":                        {":1 # unix:/a"},
+	} {
+		if have := list(text); !slices.Equal(have, want) {
+			t.Errorf("%q is split into %q, want %q", text, have, want)
+		}
 	}
 }
 

@@ -8,14 +8,15 @@ import "strings"
 func Nearest(s string, candidates []string) string {
 	near, least := "", (len(s)+2)/4+1
 	for _, c := range candidates {
-		if d := distance(fold(s), fold(c)); d < least {
+		if d := distance(Fold(s), Fold(c)); d < least {
 			near, least = c, d
 		}
 	}
 	return near
 }
 
-func fold(s string) string { return strings.ReplaceAll(strings.ToLower(s), "_", "-") }
+// Fold returns a name as settings are spelled: in lower case, and with - in place of _.
+func Fold(s string) string { return strings.ReplaceAll(strings.ToLower(s), "_", "-") }
 
 // distance returns the number of letters that must be changed, added or removed to turn a into
 // b. Two transposed letters count as one.
