@@ -21,10 +21,16 @@ import (
 // shard is moving or starting.
 const retryInterval = 10 * time.Millisecond
 
+// destination is where sub-batches are sent first.
+type destination struct {
+	holder uint64
+	nearer uint64 // if not 0, the only sub-batch tries to return to this holder before it goes to the other
+}
+
 // send starts the sub-batches of a batch, locally or on the controllers that hold their shards. trace may be nil.
 func (rt *Router) send(b *Batch, trace *attune.Trace) {
 	table := rt.Table()
-	byHolder := make(map[uint64][]*subBatch)
+	byHolder := make(map[destination][]*subBatch)
 	for _, sub := range b.subs {
 		if sh := table.Local[sub.number]; sh != nil && !sub.at.usedAnother(rt.id) {
 			sub.local, sub.exec.Call.Trace = sh, trace
@@ -32,7 +38,11 @@ func (rt *Router) send(b *Batch, trace *attune.Trace) {
 		}
 		sub.forwarded.Store(true)
 		b.waiting.Add(1)
-		to := rt.chooseHolder(table, sub, b.positions)
+		holder, nearer := rt.chooseHolder(table, sub, b.positions)
+		to := destination{holder: holder}
+		if nearer != 0 && rt.returns.begin() {
+			to.nearer = nearer
+		}
 		byHolder[to] = append(byHolder[to], sub)
 	}
 	for to, subs := range byHolder {
@@ -49,9 +59,9 @@ func (rt *Router) send(b *Batch, trace *attune.Trace) {
 
 // forward sends sub-batches to a controller. If that controller does not execute a sub-batch, forward retries it on the
 // other holders of its shard. trace may be nil.
-func (rt *Router) forward(to uint64, subs []*subBatch, trace *attune.Trace) {
+func (rt *Router) forward(to destination, subs []*subBatch, trace *attune.Trace) {
 	if trace != nil {
-		m, _ := rt.c.Member(to)
+		m, _ := rt.c.Member(cmp.Or(to.nearer, to.holder))
 		span := trace.NewSpan().Span
 		trace.Left(span, "hop", fmt.Sprintf("forwarded to %s, which holds shard %d", cmp.Or(m.Name, "a controller"), subs[0].number))
 		defer trace.Back(span, fmt.Sprint("result of shard ", subs[0].number))
@@ -61,8 +71,11 @@ func (rt *Router) forward(to uint64, subs []*subBatch, trace *attune.Trace) {
 		ctx, cancel = context.WithTimeout(ctx, d)
 	}
 	defer cancel()
-	for _, sub := range rt.execute(ctx, to, subs) {
-		rt.retry(ctx, to, sub)
+	if to.nearer != 0 && rt.returnToZone(ctx, to.nearer, subs[0]) {
+		return
+	}
+	for _, sub := range rt.execute(ctx, to.holder, subs) {
+		rt.retry(ctx, to.holder, sub)
 	}
 }
 

@@ -62,35 +62,45 @@ func (rt *Router) Holders(number int) (ids []uint64) {
 // prefer the zone of this controller. Each connection ranks equally good holders in an order of its own, which spreads
 // the reads of a hot key, and sends the sub-batches of one batch to few controllers. Linearizable reads are not spread:
 // each needs the leader anyway.
-func (rt *Router) chooseHolder(table *Table, sub *subBatch, connection *Positions) uint64 {
+//
+// At causal and eventual a connection stays with its holder, as a change costs a round trip. If that holder is in another
+// zone, nearer is a ready holder in this zone. Otherwise nearer is 0.
+func (rt *Router) chooseHolder(table *Table, sub *subBatch, connection *Positions) (to, nearer uint64) {
 	if table.Local[sub.number] != nil {
-		return rt.id
+		return rt.id, 0
 	}
 	var few [8]holder
 	holders, space := rt.appendHolders(few[:0], table, sub.number), table.Map.Space(sub.number)
 	if len(holders) == 0 || space == nil {
-		return 0
+		return 0, 0
 	}
 	best := holders[0]
 	if connection == nil || (!sub.gossips && !sub.repeatable()) {
-		return best.id
+		return best.id, 0
 	}
 	if connection.seed == 0 {
 		connection.seed = rt.spread.Add(1)
 	}
 	spreads := sub.gossips || config.LevelOf(space) != consistency.Linearizable
+	var current holder
 	for _, h := range holders {
 		switch {
 		case h.fitness != ready || !table.assigned(sub.number, h.id):
 		case h.id == sub.at.holder:
-			return h.id // at causal and eventual a change of the holder costs a round trip
+			current = h
 		case !table.assigned(sub.number, best.id), h.near && !best.near:
 			best = h
 		case spreads && h.near == best.near && connection.score(h.id) > connection.score(best.id):
 			best = h
 		}
 	}
-	return best.id
+	switch {
+	case current.id == 0:
+		return best.id, 0
+	case best.near && !current.near && table.assigned(sub.number, best.id):
+		return current.id, best.id
+	}
+	return current.id, 0
 }
 
 // score returns the pseudo-random rank of a controller for this connection. The highest score is preferred.

@@ -48,6 +48,11 @@ func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch)
 	if requests == nil {
 		return subs, nil
 	}
+	if sub := subs[0]; sub.returning { // it is the only one
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, returnTimeout(sub.exec.Timeout))
+		defer cancel()
+	}
 	verdicts, err := rt.askSwitch(ctx, to, requests)
 	if err != nil || len(verdicts) != len(requests) {
 		return nil, subs
@@ -57,11 +62,11 @@ func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch)
 			allowed = append(allowed, sub)
 			continue
 		}
-		switch verdicts[0] {
-		case switchAllowed:
+		switch {
+		case verdicts[0] == switchAllowed:
 			sub.switchesTo = to
 			allowed = append(allowed, sub)
-		case switchRefused:
+		case verdicts[0] == switchRefused && !sub.returning:
 			sub.failMoved()
 		default:
 			left = append(left, sub)

@@ -32,6 +32,7 @@ type Router struct {
 	c          *cluster.Cluster
 	id         uint64 // of this controller
 	peers      holderStates
+	returns    returnLimit
 	spread     atomic.Uint64 // counts the connections that have chosen a holder
 	forwarding workers.Pool  // runs the requests to peers
 	executing  atomic.Int64  // number of requests from peers that are in progress

@@ -26,6 +26,7 @@ type subBatch struct {
 	gossips    bool     // the level of the shard is causal or eventual
 	at         position // the connection's position before the sub-batch, or after it once it was executed
 	switchesTo uint64   // a holder that is known to have all writes that the connection has seen
+	returning  bool     // it is changing its holder by choice, and can still use the former one: see returnToZone
 	ops        []attune.Op
 	rules      []readrule.Rule // parallel to ops
 	allowance  allowance
