@@ -77,8 +77,8 @@ func TestRevocationSparesTheLockOfAnotherOwner(t *testing.T) {
 	}
 }
 
-// One side of a partition deletes a key and sets it again. The other side touches the old item, and then the first side the
-// new one. The updates reach the members in random orders.
+// One side of a partition deletes a key and sets it again. The other side touches or increments the old item, and then the
+// first side touches the new one. The updates reach the members in random orders.
 func TestRevocationSparesANewerValue(t *testing.T) {
 	for seed := range uint64(200) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -87,7 +87,7 @@ func TestRevocationSparesANewerValue(t *testing.T) {
 		exchange(ms)
 		ms[2].do(attune.Delete, "k", 0)
 		ms[2].do(attune.Set, "k", 2)
-		ms[0].do(attune.Touch, "k", 0)
+		ms[0].do([]attune.Verb{attune.Touch, attune.Incr}[r.IntN(2)], "k", 0)
 		ms[1].receiveFrom(ms[0])
 		ms[2].do(attune.Touch, "k", 0)
 		for range 20 {
