@@ -42,6 +42,10 @@ type Remove func(ctx context.Context, removals []attune.Change)
 // Run searches the peers for the missing values, and removes the items whose values judge finds to be lost, until ctx
 // ends. Call it once the replica serves. stream is as in [Arrival].
 func (f *Backfiller) Run(ctx context.Context, stream byte, judge *Fetcher, remove Remove) {
+	if !f.missing.Outlook().Audited {
+		// A saved state may lack values, and does not count them. So the replica is not complete before the first round.
+		f.missing.Add(1)
+	}
 	(&follower{Backfiller: f, stream: stream, judge: judge, remove: remove}).run(ctx)
 }
 

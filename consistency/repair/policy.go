@@ -93,13 +93,18 @@ func (f *Backfiller) Fill(ctx context.Context, a Arrival) error {
 		case <-ctx.Done():
 		}
 	}
+	if p.scope == everything {
+		// A source sends what it has, which need not be all. The search in the background asks the other peers for the rest.
+		left, _ := f.missing.List()
+		f.missing.Add(int64(left))
+	}
 	f.searchNamed(ctx)
 	return context.Cause(ctx)
 }
 
 // TakeOver returns when the backend has all values that the index names and a peer has. It may run beside a backfill.
 // final means that the peer will delete its copy. A backend on disk is then checked for all keys, as the index does
-// not know what it lacked before a restart. Errors: those of both backends, and of the connection.
+// not know what damage has destroyed, or what it lacked under an earlier release. Errors: those of both backends, and of the connection.
 func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) error {
 	f.replica.Values.Check(ctx, 0)
 	if err := f.missing.AwaitAudit(ctx); err != nil {

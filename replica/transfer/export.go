@@ -18,12 +18,18 @@ func (t *Transfer) Export(ctx context.Context, w io.Writer) error {
 }
 
 // WriteState writes the state for a restart, for [Transfer.ReadState]: the index as of the IndexSnapshot, followed by the
-// values that would end with this process, as Export writes them. It returns the errors of WriteTo and Export.
+// list of the values that a disk lacks, and by the values that would end with this process, as Export writes them. It
+// returns the errors of WriteTo and Export.
 func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 	if _, err := c.WriteTo(w); err != nil {
 		return err
 	}
-	return writeRecords(w, func(fn values.ValueFunc) error { return c.t.values.Unsaved(ctx, fn) })
+	return writeRecords(w, func(fn values.ValueFunc) error {
+		if err := c.t.writeMissing(fn); err != nil {
+			return err
+		}
+		return c.t.values.Unsaved(ctx, fn)
+	})
 }
 
 // ExportKeys is [Transfer.Export] for the given keys, so the backend need not list its keys. Keys whose bytes this

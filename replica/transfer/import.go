@@ -46,14 +46,17 @@ func (t *Transfer) Importing() bool { return t.imports.Load() > 0 }
 // ReadState reads what [IndexSnapshot.WriteState] wrote, before the replica is used. Errors: those
 // of Install and Import.
 func (t *Transfer) ReadState(ctx context.Context, rd io.Reader) error {
-	if err := t.Install(rd); err != nil {
+	saved, err := t.Prepare(rd)
+	if err != nil {
 		return err
 	}
+	saved.local = true
+	t.Swap(saved)
 	buffered := bufio.NewReaderSize(rd, recordBuffer)
 	if _, err := buffered.Peek(1); errors.Is(err, io.EOF) { // as in releases up to 9097e16, over an external backend
 		return nil
 	}
-	in := importer{t: t, ctx: ctx, src: newRecordReader(buffered), keep: t.values.Reload}
+	in := importer{t: t, ctx: ctx, src: newRecordReader(buffered), keep: t.values.Reload, local: true}
 	return in.run()
 }
 
@@ -65,6 +68,8 @@ type importer struct {
 	src  *recordReader
 	keep func(context.Context, []values.Content) (int64, error) // stores a batch
 	n    int64                                                  // records kept
+
+	local bool // the records are those of this replica's saved state
 
 	recs   []values.Content
 	memory []byte // backs the keys of recs, and their values that are not large
@@ -103,6 +108,9 @@ func (in *importer) record() (more bool, err error) {
 	text, stored, size, err := in.src.head()
 	if text == nil {
 		return false, err
+	}
+	if in.local && stored == 0 && string(text) == missingKey {
+		return true, in.readMissing(size)
 	}
 	in.t.index.NoteReceived(1)
 	if err := in.take(text, stored, size); err != nil {

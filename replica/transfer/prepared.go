@@ -30,6 +30,8 @@ type Prepared struct {
 	entries  uint64         // how many were read
 	newest   attune.Version // of those
 	complete int            // the segments below this one were read
+
+	local bool // the index is that of this replica's saved state, so a disk has its values
 }
 
 // Prepare is the slow part of Install, and changes no entry. The caller must pass the result to Swap, or Close it.
@@ -152,7 +154,7 @@ func (in *Prepared) unspill(number int) {
 	for encoded := range slices.Chunk(spill.Must(chunk.Read()), index.FlatLen) {
 		var flat index.FlatEntry
 		_ = flat.Decode((*[index.FlatLen]byte)(encoded), in.own.KeepsTombstones()) // it was valid when it was read
-		s.InsertFlat(&flat)
+		in.markMissing(s.InsertFlat(&flat))
 	}
 	in.t.index.Account(s)
 }
@@ -176,7 +178,7 @@ func (in *Prepared) freeSuperseded(number int) {
 }
 
 // Swap completes Install, and may be called only once for each Prepared. It takes time for each entry that differs,
-// unless the replica is empty, and calls that need an entry wait meanwhile.
+// and calls that need an entry wait meanwhile.
 func (t *Transfer) Swap(in *Prepared) { t.swap(in, t.index.CloseGate()) }
 
 // BeginSwap is Swap in two parts. It returns at once, and no later call sees the old entries. Some goroutine must then
@@ -191,8 +193,12 @@ func (t *Transfer) swap(in *Prepared, g *index.Gate) {
 		sv.fail(ErrSaveReplaced)
 	}
 	for i := range index.Segments {
+		own := in.own.SegmentAt(i)
+		for at := range own.Len() {
+			in.markMissing(own.At(at))
+		}
 		in.removeUnshared(i)
-		t.index.TakeEntries(t.index.SegmentAt(i), in.own.SegmentAt(i))
+		t.index.TakeEntries(t.index.SegmentAt(i), own)
 		in.unspill(i)
 	}
 	t.index.TakeTotals(&in.own)
@@ -200,6 +206,13 @@ func (t *Transfer) swap(in *Prepared, g *index.Gate) {
 	t.index.OpenGate(g)
 	t.values.CompactAll()
 	t.replaced()
+}
+
+// markMissing notes that an entry which differs from the replica's has come without its value.
+func (in *Prepared) markMissing(e *index.Entry) {
+	if !in.local {
+		in.t.values.MarkMissing(e)
+	}
 }
 
 // removeUnshared removes the entries that are not shared from a segment of the replica, whose gate is closed.

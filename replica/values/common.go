@@ -2,6 +2,7 @@ package values
 
 import (
 	"context"
+	"iter"
 	"sync/atomic"
 	"time"
 
@@ -78,6 +79,8 @@ func (st *common) needsRecord(e *index.Entry) bool {
 
 // Only a disk has work to do for these.
 
+func (*common) MarkMissing(*index.Entry)                                          {}
+func (*common) Marked(int) iter.Seq[[]attune.KeyHash]                             { return func(func([]attune.KeyHash) bool) {} }
 func (*common) HoldBytes() bool                                                   { return false }
 func (*common) Sync(context.Context) error                                        { return nil }
 func (*common) Persist(context.Context) error                                     { return nil }

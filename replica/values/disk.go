@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"iter"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -14,7 +16,7 @@ import (
 	"github.com/attunekv/attune/replica/writebehind"
 )
 
-// recordExpected is the Record of an item on disk that has arrived without its value since Open. All others have 0.
+// recordExpected is the Record of an item on disk that has arrived without its value. All others have 0.
 const recordExpected kvadapter.Handle = 1
 
 // disk is the Store over a backend that finds a record by the hash of its key, so that the index needs no texts.
@@ -41,6 +43,31 @@ func (st *disk) Put(s *index.Segment, e *index.Entry, key attune.Key, value []by
 func (st *disk) Expect(e *index.Entry, key attune.Key) {
 	e.Record = recordExpected
 	st.missing.addNamed(key)
+}
+
+func (*disk) MarkMissing(e *index.Entry) {
+	if !e.Bare() {
+		e.Record = recordExpected
+	}
+}
+
+func (st *disk) Marked(batch int) iter.Seq[[]attune.KeyHash] {
+	return func(yield func([]attune.KeyHash) bool) {
+		var hashes []attune.KeyHash
+		collect := func(_ *index.Segment, e *index.Entry, _ uint32) {
+			if st.missing.presence(e) == absent {
+				hashes = append(hashes, e.Hash())
+			}
+		}
+		for p := new(index.Pass); p.Continue(); hashes = hashes[:0] {
+			st.index.Walk(p, index.WalkChunk, collect)
+			for some := range slices.Chunk(hashes, batch) {
+				if !yield(some) {
+					return
+				}
+			}
+		}
+	}
 }
 
 func (st *disk) Forgets() bool { return st.syncer == nil }

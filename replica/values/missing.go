@@ -63,7 +63,8 @@ func (m *Missing) TakeWantsHorizon() bool { return m.wantsHorizon.Swap(false) }
 
 // Outlook says how far the record can be trusted at present.
 type Outlook struct {
-	// Partial means that the record has only the items that have arrived since Open. Others are found by checking all keys.
+	// Partial means that the record has only the items that have arrived without their values. Others, such as those in
+	// damaged files, are found by checking all keys.
 	Partial   bool
 	Damages   int64 // how often the backend has dropped damaged data, whose values the record lacks
 	Unrenewed int64 // how many renewals of TTLs were dropped, so that records may expire before their items

@@ -3,6 +3,7 @@ package values
 import (
 	"context"
 	"errors"
+	"iter"
 	"time"
 
 	"go.uber.org/zap"
@@ -57,6 +58,9 @@ type Store interface {
 	Sync(ctx context.Context) error
 	// Persist is Sync that includes the queued bytes.
 	Persist(ctx context.Context) error
+	// Marked yields the hashes of the items whose values a disk is known to lack, up to batch at a time. A slice is valid
+	// until the next one. Other stores yield nothing.
+	Marked(batch int) iter.Seq[[]attune.KeyHash]
 	// Reclaim deletes the records that a durable backend would keep for ever, until ctx ends: those of expired or
 	// evicted items, and those left by a crash or another generation. persisted returns once the current index would
 	// survive a crash: until then, the bytes may be needed again. Other stores return at once.
@@ -80,6 +84,9 @@ type Entries interface {
 	Put(s *index.Segment, e *index.Entry, key attune.Key, value []byte) error
 	// Expect notes that e, the entry of key, has arrived without its value.
 	Expect(e *index.Entry, key attune.Key)
+	// MarkMissing notes that e has come with an index, and that the store may lack its value. Only a disk needs that: the
+	// entries of the other stores show it.
+	MarkMissing(e *index.Entry)
 	// Offer passes the value of a change that a newer one has overtaken. That may be a touch, which still expects it.
 	Offer(s *index.Segment, rec Content) error
 	// Renew notes that the [KeptUntil] of e has grown. The key may have no text.

@@ -1,0 +1,80 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+)
+
+// joinAsPebble starts a further controller over Pebble in a cluster over cache servers.
+func (w *world) joinAsPebble(repairRate int64) *machine {
+	m := w.addMachine()
+	m.servers = nil
+	w.tune = func(c *controller.Config) {
+		usePebble(c)
+		c.HotCache, c.RepairRate = 0, repairRate
+	}
+	w.start(m)
+	return m
+}
+
+// The source of a new member sends only the values that it has. The member must get the others before it counts as filled.
+func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
+	value := strings.Repeat("v", 1000)
+	test := func(interrupt func(w *world, m *machine)) func(w *world) {
+		return func(w *world) {
+			items := w.fill(w.n(1), "item", 300, value)
+			time.Sleep(time.Second)
+			w.mostNeeded().servers[0].Flush()
+			old := w.running()
+			joined := w.joinAsPebble(32 << 10)
+			w.await("the new member is ready", func() error { return w.ready(joined) })
+			interrupt(w, joined)
+			w.await("the new member is filled", func() error { return w.filled(joined) })
+			for _, m := range old {
+				m.servers[0].Kill()
+			}
+			w.must(w.have(items, value))
+		}
+	}
+	s := coldTrio
+	s.durable = true
+	s.tune = func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 4<<10 } // the leader's backfill takes a minute
+	t.Run("undisturbed", func(t *testing.T) {
+		everyLevel(t, orderedLevels, s, test(func(*world, *machine) {}))
+	})
+	t.Run("restarted", func(t *testing.T) {
+		everyLevel(t, outerLevels, s, test(func(w *world, m *machine) {
+			time.Sleep(time.Second)
+			w.restart(m)
+		}))
+	})
+	t.Run("killed", func(t *testing.T) {
+		everyLevel(t, orderedLevels[1:], s, test(func(w *world, m *machine) {
+			time.Sleep(time.Second)
+			w.kill(m)
+			w.start(m)
+		}))
+	})
+	t.Run("shards", func(t *testing.T) {
+		sharded := s
+		sharded.shards, sharded.replicas = 2, 4
+		everyLevel(t, outerLevels, sharded, func(w *world) {
+			items := w.fill(w.n(1), "item", 300, value)
+			time.Sleep(time.Second)
+			old := w.running()
+			for _, m := range old[:2] {
+				m.servers[0].Flush()
+			}
+			joined := w.joinAsPebble(0)
+			w.awaitHealthy()
+			w.await("the new member is filled", func() error { return w.filled(joined) })
+			for _, m := range old {
+				m.servers[0].Kill()
+			}
+			w.must(w.have(items, value))
+		})
+	})
+}
