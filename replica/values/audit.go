@@ -55,6 +55,7 @@ type auditor struct {
 	refused      atomic.Bool  // a server has refused a write for lack of memory since the last poll
 	running      atomic.Bool  // an audit is in progress
 	doubts       doubts
+	failures     failures
 	wakeup       chan struct{}
 	// stored has the keys that the servers may have, during auditEmptied; else it is nil.
 	stored atomic.Pointer[keyFilter]
@@ -122,6 +123,9 @@ func (a *auditor) poll(ctx context.Context, maxAge time.Duration) {
 	if ctx.Err() != nil {
 		return
 	}
+	if down != nil { // that explains the failures, and ends as soon as the server responds
+		a.failures.reset()
+	}
 	st.room.Servers().Measured(m)
 	if m.FixedPages && st.room.Servers().FirstWarning() {
 		a.log.Warn("the servers of the backend may evict by themselves, even with eviction = none, as " + room.FixedPagesAdvice)
@@ -171,7 +175,11 @@ func (a *auditor) sample(ctx context.Context) (probed, missing int) {
 	}
 	recs := st.expected(keys)
 	for i, err := range st.probe(ctx, recs) {
-		if errors.Is(err, kvadapter.ErrNotFound) && !a.doubts.cover(recs[i].Key.Hash) {
+		notFound := errors.Is(err, kvadapter.ErrNotFound)
+		if err != nil && !notFound && ctx.Err() == nil {
+			a.failures.note(err)
+		}
+		if notFound && !a.doubts.cover(recs[i].Key.Hash) {
 			st.withEntry(&recs[i], func(_ *index.Segment, e *index.Entry, _ uint32) {
 				if hasHandle(e) { // else a recheck or an audit has just found it
 					missing++
@@ -457,6 +465,6 @@ func (st *servers) outlook() Outlook {
 	return Outlook{
 		Audited: true, AuditDue: due, Auditing: a.running.Load() && !expectsNothing,
 		Down: a.down, Crowded: a.crowded, TooMany: st.namesTooMany(), Unrenewed: st.renewer.dropped.Load(),
-		Arrivals: st.arrivals.Load(),
+		Arrivals: st.arrivals.Load(), Failing: a.failures.lasting(),
 	}
 }

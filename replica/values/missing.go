@@ -74,6 +74,7 @@ type Outlook struct {
 	AuditDue bool  // an audit or a recheck will find missing values
 	Auditing bool  // an audit is running that has found missing values, or is likely to
 	Down     error // why a server does not respond
+	Failing  error // why requests keep failing, even if all servers respond
 	Crowded  bool  // each value that is fetched displaces another
 	TooMany  bool  // the initial index names far more items than the backend can hold
 	Arrivals int64 // how many items have come without their keys since Open
@@ -267,5 +268,5 @@ func (m *Missing) SetBlocked(why error) { m.blocked.Store(&why) }
 // why that does not change; it may wrap [ErrUnlisted].
 func (m *Missing) Completeness() (complete bool, blocked error) {
 	o := m.Outlook()
-	return o.Down == nil && !o.AuditDue && m.Settled(m.Count()), cmp.Or(o.Down, *m.blocked.Load())
+	return o.Down == nil && !o.AuditDue && m.Settled(m.Count()), cmp.Or(o.Down, o.Failing, *m.blocked.Load())
 }

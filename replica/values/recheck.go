@@ -93,6 +93,7 @@ func (a *auditor) noteFailure(w *kvadapter.Write, err error) {
 	case errors.Is(err, kvadapter.ErrTooLarge):
 		a.dropped.Store(true) // each finding fetches the value in vain, so that must not be as frequent as rechecks
 	default:
+		a.failures.note(err)
 		a.noteUnstored(w.Key)
 	}
 }
