@@ -290,7 +290,8 @@ func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool,
 	case bytes.Contains(line, []byte("disabled")):
 		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without no_lru_crawler", line))
 	case bytes.HasPrefix(line, []byte("ERROR")), bytes.HasPrefix(line, []byte("CLIENT_ERROR")), bytes.HasPrefix(line, []byte("BADCLASS")):
-		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; that takes memcached 1.6.9 or newer", line))
+		const causes = "it may be a proxy, a hosted service that blocks this command, or a memcached before 1.6.9"
+		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; it rejects lru_crawler metadump: %s", line, causes))
 	}
 	return false, s.badResponse(line)
 }

@@ -234,7 +234,7 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 
 	for _, test := range []struct{ answer, want string }{
 		{"BADCLASS invalid class id\r\n", "1.6.9"},
-		{"ERROR\r\n", "1.6.9"},
+		{"ERROR\r\n", "a proxy, a hosted service"},
 		{"CLIENT_ERROR bad command line format\r\n", "1.6.9"},
 		{"key=a size=1", "in the middle"},
 		{"", "without an answer"},
