@@ -5,9 +5,14 @@ import "net"
 // ResolveWith has the names of servers looked up by r, and at once when the next call is
 // made.
 func ResolveWith(b Backend, r *net.Resolver) {
+	if v, ok := b.(*valkeyStore); ok {
+		site := v.current()
+		site.dialerOf(site.options.servers).Resolver = r
+		return
+	}
 	for _, s := range b.(*memcached).current().servers {
-		if s.names.resolver == nil {
-			s.names.resolver = r
+		if s.names.dialer.Resolver == nil {
+			s.names.dialer.Resolver = r
 		}
 		s.names.next.Store(1)
 	}

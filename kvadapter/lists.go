@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
 // serverList is the servers of one URL: a memcachedFleet or a valkeySite. Its exported methods are those of Managed.
@@ -32,6 +33,8 @@ type serverList interface {
 type listMember interface {
 	status() Server
 	watchWith(fn func(addr string, why error))
+	// tlsFiles returns the names of its TLS files, and whether it uses TLS.
+	tlsFiles() (tlsfiles.Names, bool)
 	close()
 }
 
@@ -180,6 +183,16 @@ func (l *lists[L]) Watch(fn func(addr string, why error)) {
 func (l *lists[L]) Servers() (all []Server) {
 	for _, m := range l.current().members() {
 		all = append(all, m.status())
+	}
+	return all
+}
+
+// tlsFilesInUse returns the TLS files of the current list and of the former ones.
+func (l *lists[L]) tlsFilesInUse() (all []tlsfiles.Names) {
+	for _, m := range l.state.Load().members() {
+		if names, ok := m.tlsFiles(); ok && !slices.Contains(all, names) {
+			all = append(all, names)
+		}
 	}
 	return all
 }

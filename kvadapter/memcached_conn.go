@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"net"
-	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -22,8 +21,7 @@ const memcachedStride = 1 << 20
 type memcachedConn struct {
 	net.Conn
 	server   *memcachedServer
-	closed   func()        // called when the connection is closed; may be nil
-	known    *[]netip.Addr // the last lookup result that contained this connection's address
+	closed   func() // called when the connection is closed; may be nil
 	timeout  time.Duration
 	moved    int  // bytes since the deadline was set
 	answered bool // the last thing done was a Read
@@ -51,7 +49,7 @@ func (c *memcachedConn) Write(p []byte) (n int, err error) { return c.writeParts
 // writeParts is Write for bytes that are not in one slice. Up to memcachedStride of them share a system call.
 func (c *memcachedConn) writeParts(parts ...[]byte) (n int, err error) {
 	if c.answered {
-		if c.server.names.moved(c.RemoteAddr(), &c.known) {
+		if c.server.names.dialer.Outdated(c.RemoteAddr()) {
 			return 0, &diedIdleError{errMoved}
 		}
 		c.answered, c.served = false, true

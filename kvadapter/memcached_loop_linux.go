@@ -140,7 +140,7 @@ func (r *LoopReader) Send() {
 func (r *LoopReader) send(link *loopLink) {
 	now := time.Now()
 	link.server.lookUp(now)
-	if link.server.names.moved(link.socket.remote, &link.socket.known) {
+	if link.server.names.dialer.Outdated(link.socket.remote) {
 		r.disconnect(link)
 		return
 	}

@@ -3,22 +3,35 @@ package kvadapter_test
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// nameServer answers each question with one address.
+// nameServer answers each question with the same addresses, and begins with another one each time.
 type nameServer struct {
-	addr    atomic.Pointer[netip.Addr] // nil: it fails
+	addrs   atomic.Pointer[[]netip.Addr] // nil: it fails
+	answers atomic.Int64
 	serving sync.WaitGroup
+}
+
+func (n *nameServer) lead(to ...string) {
+	var addrs []netip.Addr
+	for _, addr := range to {
+		addrs = append(addrs, netip.MustParseAddr(addr))
+	}
+	n.addrs.Store(&addrs)
 }
 
 func (n *nameServer) resolver() *net.Resolver {
@@ -47,13 +60,17 @@ func (n *nameServer) serve(nc net.Conn) {
 		question := ask[12 : end+5]
 		reply := append(append([]byte(nil), ask[:2]...), 0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0)
 		reply = append(reply, question...)
-		switch addr := n.addr.Load(); {
-		case addr == nil:
+		addrs := n.addrs.Load()
+		switch {
+		case addrs == nil:
 			reply[3] |= 2 // server failure
 		case ask[end+2] == 1: // A, and no other kind
-			reply[7] = 1
-			reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4)
-			reply = append(reply, addr.AsSlice()...)
+			reply[7] = byte(len(*addrs))
+			first := int(n.answers.Add(1)) % len(*addrs)
+			for _, addr := range slices.Concat((*addrs)[first:], (*addrs)[:first]) {
+				reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4)
+				reply = append(reply, addr.AsSlice()...)
+			}
 		}
 		if _, err := nc.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...)); err != nil {
 			return
@@ -65,20 +82,14 @@ func (n *nameServer) serve(nc net.Conn) {
 // lives on, under load: no call fails, and soon all go to the other.
 func TestMemcachedNameMoves(t *testing.T) {
 	first := startFake(t)
-	_, port, _ := net.SplitHostPort(first.addr)
-	probe, err := net.Listen("tcp", "127.0.0.2:"+port)
-	if err != nil {
-		t.Skip("this machine has one loopback address: ", err)
-	}
-	probe.Close()
-	second := &fakeMemcached{t: t, addr: probe.Addr().String()}
+	addr, port := secondLoopback(t, first.addr)
+	second := &fakeMemcached{t: t, addr: addr}
 	second.Start()
 	t.Cleanup(second.Kill)
 
 	var names nameServer
 	t.Cleanup(names.serving.Wait)
-	lead := func(addr string) { ip := netip.MustParseAddr(addr); names.addr.Store(&ip) }
-	lead("127.0.0.1")
+	names.lead("127.0.0.1")
 	b := openMemcached(t, "cache.example.:"+port, "?timeout=2m")
 	kvadapter.ResolveWith(b, names.resolver())
 
@@ -113,10 +124,10 @@ func TestMemcachedNameMoves(t *testing.T) {
 		return len(f.items) > 0
 	}
 	attunetest.Eventually(t, "the first has records", func() bool { return has(first) })
-	names.addr.Store(nil)
+	names.addrs.Store(nil)
 	kvadapter.ResolveWith(b, nil)
 	attunetest.Eventually(t, "the first still gets records when the name cannot be looked up", func() bool { return has(first) })
-	lead("127.0.0.2")
+	names.lead("127.0.0.2")
 	kvadapter.ResolveWith(b, nil)
 	attunetest.Eventually(t, "the second has records, and the first gets none", func() bool { return has(second) && !has(first) })
 	close(stop)
@@ -124,6 +135,82 @@ func TestMemcachedNameMoves(t *testing.T) {
 	if has(first) {
 		t.Error("the first got records after the second did alone")
 	}
+}
+
+// secondLoopback returns 127.0.0.2 with the port of addr, and that port.
+func secondLoopback(t *testing.T, addr string) (second, port string) {
+	_, port, _ = net.SplitHostPort(addr)
+	probe, err := net.Listen("tcp", "127.0.0.2:"+port)
+	if err != nil {
+		t.Skip("this machine has one loopback address: ", err)
+	}
+	defer probe.Close()
+	return probe.Addr().String(), port
+}
+
+// resolveToBoth gives the server's name of b both loopback addresses.
+func resolveToBoth(t *testing.T, b kvadapter.Backend) {
+	names := new(nameServer)
+	names.lead("127.0.0.1", "127.0.0.2")
+	kvadapter.ResolveWith(b, names.resolver())
+}
+
+// readsItsWrites writes some records and reads them back. Writes and reads do not all use the same connection.
+func readsItsWrites(ctx context.Context, b kvadapter.Backend, prefix string) error {
+	for i := range 20 {
+		key := fmt.Sprint(prefix, i)
+		if err := b.Put(ctx, mkey(key), mrec(1, "v")); err != nil {
+			return err
+		}
+		if err := errors.Join(get2(ctx, b, key)...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func TestMemcachedNameWithSeveralAddresses(t *testing.T) {
+	first := startFake(t)
+	addr, port := secondLoopback(t, first.addr)
+	second := &fakeMemcached{t: t, addr: addr}
+	second.Start()
+	t.Cleanup(second.Kill)
+	b := openMemcached(t, "cache.example.:"+port, "?timeout=2m")
+	resolveToBoth(t, b)
+	if err := readsItsWrites(t.Context(), b, "before"); err != nil {
+		t.Fatal(err)
+	}
+	first.Kill()
+	attunetest.Eventually(t, "the second server is used", func() bool { return readsItsWrites(t.Context(), b, "after") == nil })
+}
+
+func TestValkeyNameWithSeveralAddresses(t *testing.T) {
+	first := attunetest.StartValkey(t)
+	addr, port := secondLoopback(t, first.Addr)
+	path, err := testbed.FindValkey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	second, err := testbed.StartValkey(path, addr, t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = second.Kill() })
+	b := openValkey(t, "valkey://cache.example.:"+port+"?timeout=2m")
+	resolveToBoth(t, b)
+	for i := range 4 {
+		attunetest.Eventually(t, "it reads its writes", func() bool { return readsItsWrites(t.Context(), b, fmt.Sprint(i)) == nil })
+		if _, err := first.Do("CLIENT KILL TYPE normal"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if size, err := second.Do("DBSIZE"); err != nil || strings.Trim(size, ":\r\n") != "0" {
+		t.Fatalf("the second server has %q keys, %v", size, err)
+	}
+	if _, err := first.Do("REPLICAOF 127.0.0.2 " + port); err != nil {
+		t.Fatal(err)
+	}
+	attunetest.Eventually(t, "it has left the replica", func() bool { return readsItsWrites(t.Context(), b, "after") == nil })
 }
 
 func get2(ctx context.Context, b kvadapter.Backend, key string) []error {

@@ -380,25 +380,14 @@ func (s *memcachedServer) connect(ctx context.Context) (net.Conn, error) {
 	return s.handshake(ctx, nc)
 }
 
-// dialSocket opens a plain connection to the server. The dialer looks the name up each time, and tries all its
-// addresses. If the lookup fails, the address of the last connection is used.
+// dialSocket opens a plain connection to the server.
 func (s *memcachedServer) dialSocket(ctx context.Context) (net.Conn, error) {
 	s.dials.Add(1)
-	dialer := net.Dialer{Resolver: s.names.resolver}
 	addr := memcachedAddr{s.addr}
 	if s.names.dial != nil {
 		return s.names.dial(ctx, addr.Network(), s.addr)
 	}
-	nc, err := dialer.DialContext(ctx, addr.Network(), s.addr)
-	var unknown *net.DNSError
-	if last := s.names.last.Load(); last != nil && errors.As(err, &unknown) {
-		return dialer.DialContext(ctx, addr.Network(), *last)
-	}
-	if err == nil {
-		last := nc.RemoteAddr().String()
-		s.names.last.Store(&last)
-	}
-	return nc, err
+	return s.names.dialer.DialContext(ctx, addr.Network(), s.addr)
 }
 
 // dial makes a connection for requests.

@@ -3,7 +3,6 @@ package kvadapter
 import (
 	"context"
 	"net"
-	"net/netip"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -18,7 +17,6 @@ type loopSocket struct {
 	fd     int
 	server *memcachedServer
 	remote net.Addr
-	known  *[]netip.Addr // as in memcachedConn
 
 	adopted bool // its loop polls it; guarded by loopSockets.mu
 }

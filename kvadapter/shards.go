@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
 // servers is the interface that the memcached and Valkey backends both implement.
@@ -25,6 +26,7 @@ type servers interface {
 	// siftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
 	// matters when all shards list the same servers at once.
 	siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
+	tlsFilesInUse() []tlsfiles.Names
 }
 
 // Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the
@@ -61,6 +63,14 @@ func OpenShards(spec string, opts ...Option) (*Shards, error) {
 
 // Fleet returns the servers, or nil if the backend has none.
 func (s *Shards) Fleet() Fleet { return s.servers }
+
+// TLSFiles returns the files of the servers in use, including former ones from which records are still being moved.
+func (s *Shards) TLSFiles() []tlsfiles.Names {
+	if s.servers == nil {
+		return nil
+	}
+	return s.servers.tlsFilesInUse()
+}
 
 // External reports whether records are outside this process.
 func (s *Shards) External() bool { return strings.TrimSpace(s.spec) != "embedded" }

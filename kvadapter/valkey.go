@@ -54,6 +54,7 @@ type valkeySite struct {
 	closed  bool
 	retired atomic.Bool // set by close: new connections are closed at once
 	conns   sync.Map    // the open connections; keys are *valkeyConn
+	dialers sync.Map    // a *serveraddr.Dialer for each host:port with a name
 }
 
 func newValkey(spec string, o *options) (Backend, error) {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"syscall"
 	"time"
@@ -15,6 +16,8 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/internal/serveraddr"
+	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
@@ -92,6 +95,8 @@ func (s *valkeySite) clientOptions() valkey.ClientOption {
 	return conf
 }
 
+func (s *valkeySite) tlsFiles() (tlsfiles.Names, bool) { return s.options.files, s.options.tls }
+
 // valkeyLogin is a user, which may be the default one, and the file with its password. The zero
 // value means no login.
 type valkeyLogin struct{ user, passwordFile string }
@@ -118,8 +123,9 @@ func credentials(c valkey.AuthCredentialsContext) (valkey.AuthCredentials, error
 // closed while it discovers its members, it leaves some connections open and even opens new ones.
 type valkeyConn struct {
 	net.Conn
-	site  *valkeySite
-	login valkeyLogin
+	site   *valkeySite
+	dialer *serveraddr.Dialer
+	login  valkeyLogin
 }
 
 // RemoteAddr implements net.Conn.
@@ -132,12 +138,13 @@ func (c *valkeyConn) Close() error {
 }
 
 // dial implements DialCtxFn of the client.
-func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, mark *tls.Config) (net.Conn, error) {
+func (s *valkeySite) dial(ctx context.Context, addr string, _ *net.Dialer, mark *tls.Config) (net.Conn, error) {
+	d := s.dialerOf(addr)
 	nc, err := s.dialSocket(ctx, addr, d)
 	if err != nil {
 		return nil, err
 	}
-	c := &valkeyConn{nc, s, s.options.login()}
+	c := &valkeyConn{nc, s, d, s.options.login()}
 	if mark == sentinelMark {
 		c.login, err = s.sentinelLogin(nc)
 		if err != nil {
@@ -150,7 +157,26 @@ func (s *valkeySite) dial(ctx context.Context, addr string, d *net.Dialer, mark 
 		c.Close()
 		return nil, valkey.ErrClosing
 	}
+	s.closeOutdated()
 	return c, nil
+}
+
+// dialerOf returns the Dialer for a server of the URL, or for one that a Cluster or a Sentinel has announced by its name.
+func (s *valkeySite) dialerOf(addr string) *serveraddr.Dialer {
+	if _, err := netip.ParseAddrPort(addr); err == nil {
+		return new(serveraddr.Dialer) // it has nothing to remember
+	}
+	d, _ := s.dialers.LoadOrStore(addr, new(serveraddr.Dialer))
+	return d.(*serveraddr.Dialer)
+}
+
+// closeOutdated closes the connections to an address that their server's name no longer leads to.
+func (s *valkeySite) closeOutdated() {
+	for conn := range s.conns.Range {
+		if c := conn.(*valkeyConn); c.dialer.Outdated(c.Conn.RemoteAddr()) {
+			c.Close()
+		}
+	}
 }
 
 // sentinelLogin returns the login for a new connection to a Sentinel. If Sentinels have no login of their own, the
@@ -178,7 +204,7 @@ func (s *valkeySite) sentinelLogin(nc net.Conn) (valkeyLogin, error) {
 }
 
 // dialSocket opens a connection, with TLS if the URL requires it.
-func (s *valkeySite) dialSocket(ctx context.Context, addr string, d *net.Dialer) (net.Conn, error) {
+func (s *valkeySite) dialSocket(ctx context.Context, addr string, d *serveraddr.Dialer) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.options.timeout)
 	defer cancel()
 	nc, err := d.DialContext(ctx, "tcp", addr)
@@ -235,9 +261,13 @@ func (s *valkeySite) ping() error {
 // leaveReplica closes the connections to a single server that is a replica. After a failover, its name or address
 // may lead new connections to the new primary. A client that uses Sentinels switches by itself.
 func (s *valkeySite) leaveReplica(client valkey.Client) {
-	if client.Mode() == valkey.ClientModeStandalone {
-		s.disconnect()
+	if client.Mode() != valkey.ClientModeStandalone {
+		return
 	}
+	for _, d := range s.dialers.Range {
+		d.(*serveraddr.Dialer).Reject()
+	}
+	s.disconnect()
 }
 
 // disconnect closes all connections. The client makes new ones, unless the site is retired.

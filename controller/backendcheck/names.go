@@ -47,7 +47,7 @@ func (n *Names) Run(ctx context.Context, log *zap.Logger, r Resolver, inUse func
 		}
 		var warnings []string
 		for _, name := range names {
-			warning := fmt.Sprintf("the server name %s has several addresses, and only the first is used: list each server in backend", name)
+			warning := fmt.Sprintf("the server name %s has several addresses, and only one is used: list each server in backend", name)
 			known := slices.Contains(n.Warnings(), warning)
 			several, err := severalAddresses(ctx, r, name)
 			if several && !known {

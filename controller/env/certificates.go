@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -26,13 +28,15 @@ type Certificates struct {
 	gossipKeys  atomic.Pointer[filewatch.Files] // nil without a key file, and before the cluster is open
 	PlainGossip atomic.Bool                     // gossip also accepts plain text
 
-	mu   sync.Mutex
-	open map[tlsfiles.Names]*tlsfiles.Files // guarded by mu
+	mu         sync.Mutex // guards the rest
+	open       map[tlsfiles.Names]*tlsfiles.Files
+	ofPorts    map[tlsfiles.Names]bool // these are in use until Close
+	ofBackends func() []tlsfiles.Names // see FollowBackends; nil before that call
 }
 
 // NewCertificates returns the certificates of a configuration. Files are read when a port first needs them.
 func NewCertificates(cfg *config.Config, log *zap.Logger) *Certificates {
-	return &Certificates{cfg: cfg, log: log}
+	return &Certificates{cfg: cfg, log: log, ofPorts: make(map[tlsfiles.Names]bool)}
 }
 
 // Check reads the TLS files that all ports share, so that an error in them is reported at startup.
@@ -55,6 +59,9 @@ func (c *Certificates) OfPort(own tlsfiles.Names) (*tlsfiles.Files, error) {
 			names.PeerHosts = c.cfg.Name + " " + host
 		}
 	}
+	c.mu.Lock()
+	c.ofPorts[names] = true
+	c.mu.Unlock()
 	return c.Files(names)
 }
 
@@ -87,15 +94,48 @@ func (c *Certificates) Files(names tlsfiles.Names) (*tlsfiles.Files, error) {
 	return f, nil
 }
 
+// FollowBackends sets the function that returns the files which the backends use at present. Other files that were opened
+// for a backend then cause no warnings, and have no metrics.
+func (c *Certificates) FollowBackends(inUse func() []tlsfiles.Names) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ofBackends = inUse
+}
+
+// inUse returns the open files that a port or a backend uses.
+func (c *Certificates) inUse() map[tlsfiles.Names]*tlsfiles.Files {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := maps.Clone(c.open)
+	maps.DeleteFunc(all, func(names tlsfiles.Names, _ *tlsfiles.Files) bool { return c.unusedLocked(names) })
+	return all
+}
+
+func (c *Certificates) unusedLocked(names tlsfiles.Names) bool {
+	return c.ofBackends != nil && !c.ofPorts[names] && !slices.Contains(c.ofBackends(), names)
+}
+
+// CloseUnused stops watching the files that no port and no backend uses. It must not overlap with a change of a backend,
+// which opens its files before it uses them.
+func (c *Certificates) CloseUnused() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for names, f := range c.open {
+		if c.unusedLocked(names) {
+			f.Close()
+			delete(c.open, names)
+		}
+	}
+}
+
 // Refresh answers `refresh_certs`, which scripts send to memcached after replacing its TLS files. attune reloads
 // changed files by itself, so the command only saves the wait for the next poll.
 func (c *Certificates) Refresh() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.open) == 0 {
+	inUse := c.inUse()
+	if len(inUse) == 0 {
 		return "Error TLS not enabled"
 	}
-	for _, f := range c.open {
+	for _, f := range inUse {
 		if err := f.Reload(); err != nil {
 			c.log.Error("TLS files were not reloaded; the previous ones stay in use", zap.Error(err))
 			return "Error loading the TLS files: see the log of this controller"

@@ -11,6 +11,7 @@ import (
 
 var (
 	tlsDaysDesc = prometheus.NewDesc("attune_tls_expiry_days", "Days until the certificates of a file expire; negative once they have.", []string{"file"}, nil)
+	tlsLifeDesc = prometheus.NewDesc("attune_tls_lifetime_days", "Days for which the certificate of attune_tls_expiry_days was issued.", []string{"file"}, nil)
 	tlsOKDesc   = prometheus.NewDesc("attune_tls_files_ok", "1 if the newest TLS files are in use and their certificate is valid now.", []string{"certificate", "ca"}, nil)
 	tracesDesc  = prometheus.NewDesc("attune_traces_total", "Traces for the collector at trace-endpoint, sent or dropped.", []string{"result"}, nil)
 	lossDesc    = prometheus.NewDesc("attune_data_loss_events_total", "Events in which acknowledged writes may have been lost, by cause.", []string{"cause"}, nil)
@@ -28,13 +29,13 @@ func (e *Env) Collect(s *telemetry.Scrape) {
 
 // collect collects how long certificates remain valid, and whether the newest files are in use.
 func (c *Certificates) collect(s *telemetry.Scrape) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for names, f := range c.open {
+	inUse := c.inUse()
+	for names, f := range inUse {
 		s.Flag(tlsOKDesc, f.Err() == nil, names.Cert, names.CA)
-		for file, until := range f.Expires() {
-			s.Gauge(tlsDaysDesc, time.Until(until).Hours()/24, file)
-		}
+	}
+	for file, v := range validityOf(inUse) {
+		s.Gauge(tlsDaysDesc, time.Until(v.Until).Hours()/24, file)
+		s.Gauge(tlsLifeDesc, v.Lifetime().Hours()/24, file)
 	}
 	if f := c.gossipKeys.Load(); f != nil {
 		s.Flag(tlsOKDesc, f.Err() == nil, c.cfg.GossipKeyFile, "")

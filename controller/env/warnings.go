@@ -8,33 +8,33 @@ import (
 
 	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// expiryNotice is how long before the end of a certificate operators are warned.
-const expiryNotice = 30 * 24 * time.Hour
+// expiryNotice returns how long before the end of a certificate operators are warned. Tools renew a short-lived one when
+// about a third of its lifetime is left, and should not cause a warning.
+func expiryNotice(v tlsfiles.Validity) time.Duration { return min(30*24*time.Hour, v.Lifetime()/4) }
 
-// Warnings returns one for each file whose certificate expires soon, or has expired.
+// Warnings returns one for each file in use whose certificate expires soon, or has expired.
 func (c *Certificates) Warnings() (all []status.Trouble) {
-	expires := c.expires()
-	for _, file := range slices.Sorted(maps.Keys(expires)) {
-		date := expires[file].UTC().Format("2006-01-02 15:04 MST")
-		switch left := time.Until(expires[file]); {
+	validity := validityOf(c.inUse())
+	for _, file := range slices.Sorted(maps.Keys(validity)) {
+		date := validity[file].Until.UTC().Format("2006-01-02 15:04 MST")
+		switch left := time.Until(validity[file].Until); {
 		case left < 0:
 			all = append(all, status.Trouble{Kind: status.CertificateExpired, Detail: fmt.Sprintf("the certificate %s has expired on %s", file, date)})
-		case left < expiryNotice:
+		case left < expiryNotice(validity[file]):
 			all = append(all, status.Trouble{Kind: status.CertificateExpires, Detail: fmt.Sprintf("the certificate %s expires on %s: replace the file", file, date)})
 		}
 	}
 	return all
 }
 
-// expires returns the end of validity for each open file.
-func (c *Certificates) expires() map[string]time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	all := make(map[string]time.Time)
-	for _, f := range c.open {
-		maps.Copy(all, f.Expires())
+// validityOf returns the validity of each file by its path. Several sets of files may have the same CA.
+func validityOf(sets map[tlsfiles.Names]*tlsfiles.Files) map[string]tlsfiles.Validity {
+	all := make(map[string]tlsfiles.Validity)
+	for _, f := range sets {
+		maps.Copy(all, f.Validity())
 	}
 	return all
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/policy"
@@ -85,9 +86,18 @@ func (st *Storage) OpenBackends(ctx context.Context) error {
 			_, _ = servers.Measure(ctx, 0)
 		}
 	}
+	st.env.Certificates.FollowBackends(st.tlsFiles)
 	st.Sharing = backendcheck.NewSharing(st.Backends)
 	st.RepairRate.SetRate(st.env.Config.RepairRate)
 	return nil
+}
+
+// tlsFiles returns the TLS files that the backends use at present.
+func (st *Storage) tlsFiles() (all []tlsfiles.Names) {
+	for _, b := range st.Backends {
+		all = append(all, b.TLSFiles()...)
+	}
+	return all
 }
 
 // Reconfigure applies next, the settings that are about to take effect. If it returns an error, nothing has changed.
@@ -97,6 +107,7 @@ func (st *Storage) Reconfigure(next *config.Config) error {
 		if fleet == nil {
 			return fmt.Errorf("backend %s: another one takes a restart", now)
 		}
+		defer st.env.Certificates.CloseUnused()
 		if err := fleet.Reconfigure(next.Backend); err != nil {
 			return err
 		}

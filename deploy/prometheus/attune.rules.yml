@@ -346,7 +346,7 @@ groups:
           description: 'Further connections are rejected.'
           runbook_url: https://github.com/attunekv/attune/blob/HEAD/docs/alerts.md#alert-connections-near-limit
       - alert: AttuneCertificateExpires
-        expr: 'attune_tls_expiry_days < 14'
+        expr: 'attune_tls_expiry_days < 14 unless attune_tls_expiry_days > attune_tls_lifetime_days / 4'
         for: 10m
         labels:
           severity: warning

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/internal/serveraddr"
 )
 
 const (
@@ -38,7 +40,8 @@ const (
 type Server struct {
 	Addr string
 
-	dial     dialFunc
+	dialer   serveraddr.Dialer
+	dial     dialFunc // that of dialer, unless the network is simulated
 	timeout  time.Duration
 	ctx      context.Context
 	cancel   context.CancelFunc
@@ -55,7 +58,8 @@ type Server struct {
 }
 
 func newServer(addr string, timeout time.Duration) *Server {
-	s := &Server{Addr: addr, dial: new(net.Dialer).DialContext, timeout: timeout}
+	s := &Server{Addr: addr, timeout: timeout}
+	s.dial = s.dialer.DialContext
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -247,13 +251,15 @@ func (s *Server) exchange(batch []*Request) (err error) {
 func (s *Server) get() *conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := len(s.idle)
-	if n == 0 {
-		return nil
+	for n := len(s.idle); n > 0; n-- {
+		c := s.idle[n-1]
+		s.idle = s.idle[:n-1]
+		if !s.dialer.Outdated(c.RemoteAddr()) {
+			return c
+		}
+		c.Close()
 	}
-	c := s.idle[n-1]
-	s.idle = s.idle[:n-1]
-	return c
+	return nil
 }
 
 func (s *Server) put(c *conn) {

@@ -53,12 +53,18 @@ type Files struct {
 	now   atomic.Pointer[content]
 }
 
+// Validity is the period in which a certificate is valid.
+type Validity struct{ From, Until time.Time }
+
+// Lifetime returns the length of the period.
+func (v Validity) Lifetime() time.Duration { return v.Until.Sub(v.From) }
+
 // content is one version of the content of the files.
 type content struct {
 	read     time.Time
 	certs    []tls.Certificate // the own certificate; empty if there is none
 	cas      *x509.CertPool    // nil without a CA file
-	expires  map[string]time.Time
+	validity map[string]Validity
 	sessions tls.ClientSessionCache
 }
 
@@ -92,9 +98,9 @@ func (f *Files) Err() error {
 	return f.now.Load().checkValidity(f.names.Cert)
 }
 
-// Expires returns the end of validity for each file: for the own certificate with its
-// intermediate ones, the earliest; for CA certificates, the latest.
-func (f *Files) Expires() map[string]time.Time { return f.now.Load().expires }
+// Validity returns the validity of each file. For the own certificate with its intermediate ones, it is that of the first
+// to expire; for CA certificates, that of the last.
+func (f *Files) Validity() map[string]Validity { return f.now.Load().validity }
 
 // Read returns when the content in use was read.
 func (f *Files) Read() time.Time { return f.now.Load().read }
@@ -129,7 +135,7 @@ func (f *Files) Client(host string) *tls.Config {
 
 // load parses raw, the content of the files that are named, and puts it into use if it is valid.
 func (f *Files) load(raw [][]byte) error {
-	c := &content{read: time.Now(), expires: make(map[string]time.Time), sessions: tls.NewLRUClientSessionCache(0)}
+	c := &content{read: time.Now(), validity: make(map[string]Validity), sessions: tls.NewLRUClientSessionCache(0)}
 	next := func() []byte {
 		text := userinput.Text(raw[0]) // editors and PowerShell may save PEM in other encodings
 		raw = raw[1:]
@@ -151,8 +157,8 @@ func (f *Files) load(raw [][]byte) error {
 			if err != nil {
 				return fmt.Errorf("certificate %s: %w", f.names.Cert, err)
 			}
-			if until := c.expires[f.names.Cert]; until.IsZero() || one.NotAfter.Before(until) {
-				c.expires[f.names.Cert] = one.NotAfter
+			if until := c.validity[f.names.Cert].Until; until.IsZero() || one.NotAfter.Before(until) {
+				c.validity[f.names.Cert] = Validity{one.NotBefore, one.NotAfter}
 			}
 		}
 	} else if f.names.Key != "" {
@@ -166,8 +172,8 @@ func (f *Files) load(raw [][]byte) error {
 		c.cas = x509.NewCertPool()
 		for _, one := range all {
 			c.cas.AddCert(one)
-			if until := c.expires[f.names.CA]; one.NotAfter.After(until) {
-				c.expires[f.names.CA] = one.NotAfter
+			if until := c.validity[f.names.CA].Until; one.NotAfter.After(until) {
+				c.validity[f.names.CA] = Validity{one.NotBefore, one.NotAfter}
 			}
 		}
 	}
@@ -229,7 +235,7 @@ func (c *content) checkValidity(file string) error {
 	if from := c.certs[0].Leaf.NotBefore; now.Before(from) {
 		return fmt.Errorf("certificate %s is not valid before %s: check the clock", file, from.UTC().Format(time.RFC3339))
 	}
-	if until := c.expires[file]; now.After(until) {
+	if until := c.validity[file].Until; now.After(until) {
 		return fmt.Errorf("certificate %s has expired at %s: replace the file", file, until.UTC().Format(time.RFC3339))
 	}
 	return nil

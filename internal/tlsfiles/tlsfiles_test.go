@@ -180,8 +180,8 @@ func TestBadFilesChangeNothing(t *testing.T) {
 	names := f.issue(ca, "server", time.Time{}, later)
 	names.CA = f.caFile("ca.crt", ca)
 	files := f.open(names)
-	if got := files.Expires(); got[names.Cert].Unix() != later.Unix() || got[names.CA].Unix() != later.Unix() {
-		t.Errorf("Expires() = %v, want %v", got, later)
+	if got := files.Validity(); got[names.Cert].Until.Unix() != later.Unix() || got[names.CA].Until.Unix() != later.Unix() {
+		t.Errorf("Validity() = %v, want %v", got, later)
 	}
 	_, otherKey, err := ca.Issue("other", nil, time.Time{}, later)
 	if err != nil {

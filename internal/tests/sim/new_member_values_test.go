@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tools/history"
 )
 
 // joinAsPebble starts a further controller over Pebble in a cluster over cache servers.
@@ -20,6 +21,17 @@ func (w *world) joinAsPebble(repairRate int64) *machine {
 	return m
 }
 
+// hasOwnValues requires that m serves items after all cache servers have died.
+func (w *world) hasOwnValues(m *machine, items []string) {
+	w.t.Helper()
+	for _, server := range w.allServers {
+		server.Kill()
+	}
+	if hits := having(history.Hit, w.doAll(m, history.Get, items, "")); len(hits) != len(items) {
+		w.t.Errorf("%v has %d of %d values", m, len(hits), len(items))
+	}
+}
+
 // The source of a new member sends only the values that it has. The member must get the others before it counts as filled.
 func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
 	value := strings.Repeat("v", 1000)
@@ -28,15 +40,11 @@ func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
 			items := w.fill(w.n(1), "item", 300, value)
 			time.Sleep(time.Second)
 			w.mostNeeded().servers[0].Flush()
-			old := w.running()
 			joined := w.joinAsPebble(32 << 10)
 			w.await("the new member is ready", func() error { return w.ready(joined) })
 			interrupt(w, joined)
 			w.await("the new member is filled", func() error { return w.filled(joined) })
-			for _, m := range old {
-				m.servers[0].Kill()
-			}
-			w.must(w.have(items, value))
+			w.hasOwnValues(joined, items)
 		}
 	}
 	s := coldTrio
@@ -64,17 +72,13 @@ func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
 		everyLevel(t, outerLevels, sharded, func(w *world) {
 			items := w.fill(w.n(1), "item", 300, value)
 			time.Sleep(time.Second)
-			old := w.running()
-			for _, m := range old[:2] {
+			for _, m := range w.machines[:2] {
 				m.servers[0].Flush()
 			}
 			joined := w.joinAsPebble(0)
 			w.awaitHealthy()
 			w.await("the new member is filled", func() error { return w.filled(joined) })
-			for _, m := range old {
-				m.servers[0].Kill()
-			}
-			w.must(w.have(items, value))
+			w.hasOwnValues(joined, items)
 		})
 	})
 }

@@ -130,7 +130,7 @@ func TestSimExpiryOfCertificatesIsAnnounced(t *testing.T) {
 		w.must(err)
 		file := filepath.Join(w.dir, "n2.pem")
 		renew := func(validFor time.Duration) {
-			cert, key, err := ca.Issue("n2", []string{"n2"}, time.Time{}, time.Now().Add(validFor))
+			cert, key, err := ca.Issue("n2", []string{"n2"}, time.Now().Add(-12*month), time.Now().Add(validFor))
 			w.must(err)
 			w.must(os.WriteFile(file, append(cert, key...), 0o600))
 		}

@@ -1,0 +1,139 @@
+// Package serveraddr connects to a cache server by its name, so that all connections reach the same server.
+//
+// A name may have several addresses, and DNS returns them in any order. If they belong to different servers, a value
+// that is written on one connection would be missing on another.
+package serveraddr
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// leastStay is how long new connections keep an address that the name no longer has. Otherwise, if each lookup returns
+// another address of a load balancer, each new connection would make all others outdated.
+const leastStay = 5 * time.Second
+
+// Dialer connects to one server. It keeps using an address while the name has it and it accepts connections. Otherwise
+// it tries the addresses in ascending order, so that all controllers choose alike. The zero value is ready for use, and
+// the methods may be called concurrently.
+type Dialer struct {
+	Resolver *net.Resolver // nil: the system's
+
+	inUse    atomic.Pointer[choice] // nil before the first connection, and if the host is no name
+	rejected atomic.Pointer[choice] // see Reject
+}
+
+// choice is an address, and the time at which it came into use.
+type choice struct {
+	ip    netip.Addr
+	since time.Time
+}
+
+// DialContext is [net.Dialer.DialContext]. All calls must have the same addr. If the name cannot be looked up, the address
+// in use stays valid. If no address accepts the connection, the error is that of the first.
+//
+// The connection may have another address than earlier ones. The caller must stop using those: see [Dialer.Outdated].
+func (d *Dialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil || network != "tcp" || !isName(host) {
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+	all, err := d.candidates(ctx, host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	var first error
+	for i, ip := range all {
+		var dialer net.Dialer
+		if deadline, ok := ctx.Deadline(); ok && i < len(all)-1 {
+			dialer.Timeout = time.Until(deadline) / 2 // a silent address must leave time for the others
+		}
+		nc, err := dialer.DialContext(ctx, network, net.JoinHostPort(ip.String(), port))
+		if err == nil {
+			d.use(ip)
+			return nc, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return nil, first
+}
+
+// use makes ip the address in use.
+func (d *Dialer) use(ip netip.Addr) {
+	if old := d.inUse.Load(); old == nil || old.ip != ip {
+		d.inUse.Store(&choice{ip, time.Now()})
+	}
+	d.rejected.Store(nil)
+}
+
+// candidates returns the addresses of a name in the order in which to try them.
+func (d *Dialer) candidates(ctx context.Context, host string) ([]netip.Addr, error) {
+	all, err := d.lookUp(ctx, host)
+	inUse := d.inUse.Load()
+	if inUse == nil {
+		return all, err
+	}
+	rejected := d.rejected.Load() == inUse
+	at, listed := slices.BinarySearchFunc(all, inUse.ip, netip.Addr.Compare)
+	recent := time.Since(inUse.since) < leastStay
+	switch {
+	case listed && rejected:
+		return slices.Concat(all[at+1:], all[:at+1]), nil
+	case listed:
+		return slices.Concat(all[at:], all[:at]), nil
+	case err != nil, recent && !rejected:
+		return slices.Insert(all, 0, inUse.ip), nil
+	}
+	return all, nil
+}
+
+// lookUp returns the addresses of a name in ascending order.
+func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
+	all, err := d.Resolver.LookupNetIP(ctx, "ip", host)
+	for i := range all {
+		all[i] = all[i].Unmap()
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	return slices.Compact(all), err
+}
+
+// UsesName reports whether the Dialer has connected to a name.
+func (d *Dialer) UsesName() bool { return d.inUse.Load() != nil }
+
+// Refresh looks the name of addr up. If it no longer has the address in use, the existing connections become outdated. A
+// lookup that fails changes nothing.
+func (d *Dialer) Refresh(ctx context.Context, addr string) {
+	inUse := d.inUse.Load()
+	host, _, err := net.SplitHostPort(addr)
+	if inUse == nil || err != nil {
+		return
+	}
+	all, _ := d.lookUp(ctx, host)
+	if len(all) > 0 && !slices.Contains(all, inUse.ip) {
+		d.inUse.CompareAndSwap(inUse, &choice{all[0], time.Now()})
+	}
+}
+
+// Reject makes the next connection try the other addresses of the name first, because the server at the address in use
+// is not the right one.
+func (d *Dialer) Reject() { d.rejected.Store(d.inUse.Load()) }
+
+// Outdated reports whether the remote address of a connection is no longer the one in use.
+func (d *Dialer) Outdated(remote net.Addr) bool {
+	inUse := d.inUse.Load()
+	tcp, ok := remote.(*net.TCPAddr)
+	if inUse == nil || !ok || inUse.ip.IsUnspecified() { // the system connects to this machine instead of 0.0.0.0
+		return false
+	}
+	return tcp.AddrPort().Addr().Unmap().WithZone("") != inUse.ip.WithZone("")
+}
+
+func isName(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err != nil && host != ""
+}
