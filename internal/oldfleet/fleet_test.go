@@ -51,3 +51,16 @@ func TestKeysWithOneHashTagAreOnOneServer(t *testing.T) {
 		})
 	}
 }
+
+func TestOverlaps(t *testing.T) {
+	f, err := Open("memcached://localhost:11211,127.0.0.2:11211?hash=any")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	for addr, want := range map[string]bool{"127.0.0.2:11211": true, "127.0.0.1:11211": true, "127.0.0.1:11212": false, "/socket": false} {
+		if got := f.Overlaps(t.Context(), []string{addr}); got != want {
+			t.Errorf("%s: %v, want %v", addr, got, want)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/internal/tests/simcache"
+	"github.com/attunekv/attune/internal/tools/history"
+)
+
+// During a rolling restart that changes warm-from, each controller deletes keys only on the servers of its own list.
+func TestSimChangeOfWarmFromBringsNoDeletedKeyBack(t *testing.T) {
+	warmFrom := func(list string) func(*controller.Config) {
+		return func(c *controller.Config) { c.WarmFrom = "memcached://" + list + "?hash=modula" }
+	}
+	const first, second = "127.9.2.1:11211", "127.9.2.2:11211"
+	change := func(t *testing.T, list string, test func(w *world, former, added *simcache.Server)) {
+		for name, s := range map[string]shape{"one shard": {level: eventual}, "shards": {level: linearizable, shards: 2}} {
+			t.Run(name, func(t *testing.T) {
+				s.controllers, s.tune = 3, warmFrom(first)
+				simulateStart(t, s, func(w *world) {
+					former, added := w.newServer(simcache.Options{}), w.newServer(simcache.Options{})
+					w.start(w.machines...)
+					w.awaitHealthy()
+					w.tune = warmFrom(list)
+					w.restart(w.n(1))
+					w.awaitHealthy()
+					test(w, former, added)
+				})
+			})
+		}
+	}
+	staysDeleted := func(w *world, at *machine, items []string, on ...*simcache.Server) {
+		for _, server := range on {
+			for _, key := range items {
+				server.Set(key, "old")
+			}
+		}
+		w.doAll(at, history.Delete, items, "")
+		time.Sleep(time.Minute) // until the tombstones are collected
+		w.must(w.have(items, ""))
+	}
+	t.Run("other servers", func(t *testing.T) {
+		change(t, second, func(w *world, former, added *simcache.Server) {
+			staysDeleted(w, w.n(1), keys("first", 20), former)
+			w.restart(w.n(2))
+			w.awaitHealthy()
+			w.restart(w.n(3))
+			w.awaitHealthy()
+			added.Set("next", "v")
+			w.awaitValues([]string{"next"}, "v")
+		})
+	})
+	t.Run("a further server", func(t *testing.T) {
+		change(t, first+","+second, func(w *world, former, added *simcache.Server) {
+			staysDeleted(w, w.n(1), keys("restarted", 20), former, added)
+			staysDeleted(w, w.n(2), keys("running", 20), former, added)
+		})
+	})
+}
