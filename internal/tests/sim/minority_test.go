@@ -175,6 +175,28 @@ func TestSimSheddingUndoesNoLogout(t *testing.T) {
 	})
 }
 
+// The restart takes the filter of shed deletes with it.
+func TestSimRestartAfterSheddingUndoesNoLogout(t *testing.T) {
+	small := func(c *controller.Config) { c.MemoryLimit, c.Hooks.LogSegment = 8<<20, 128<<10 }
+	everyLevel(t, gossipLevels, shape{controllers: 3, durable: true, tune: small}, func(w *world) {
+		ended := w.fill(w.n(1), "ended", 30, "v")
+		w.bury(w.n(1), "early", 20)
+		w.awaitCollected()
+		w.partition(w.n(3))
+		time.Sleep(5 * time.Second)
+		w.sayEach(w.n(3), ended, "delete KEY\r\n", "DELETED\r\n")
+		w.sayEach(w.n(1), ended, "touch KEY 9000\r\n", "TOUCHED\r\n")
+		w.shed(w.n(3))
+		w.stream(w.n(3), "checkpoint", 1000, 0)
+		w.kill(w.n(3))
+		w.start(w.n(3))
+		w.await("all are ready", w.allReady)
+		w.heal()
+		w.awaitReplication()
+		w.awaitValues(ended, "")
+	})
+}
+
 // Controllers that have left do not count, also after a restart with a lower expect.
 func TestSimShrunkClusterCollects(t *testing.T) {
 	bothStorages(t, gossipLevels, shape{controllers: 3}, func(w *world) {
