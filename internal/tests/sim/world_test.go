@@ -337,6 +337,9 @@ func (w *world) kill(machines ...*machine) {
 	synctest.Wait()
 	for _, m := range machines {
 		w.journal.note("kill %v", m)
+		if w.judge != nil && !w.durable {
+			w.judge.noteLastRecords(m)
+		}
 		m.process.killed.Store(true)
 		if old := m.dir; old != "" {
 			m.dir = filepath.Join(w.dir, fmt.Sprint(m.name, "-", m.starts))
