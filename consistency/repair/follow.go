@@ -22,7 +22,7 @@ const (
 	// The pause after a round that has failed doubles from roundEvery to maxRoundPause.
 	roundEvery    = time.Second
 	maxRoundPause = 16 * time.Second
-	// checkRounds is how often each peer is asked before missing values are left to read repair.
+	// checkRounds is how often each peer is asked at causal and eventual before missing values are left to read repair.
 	checkRounds = 2
 	// A disk is checked for all keys when backfillSlack reads between two polls have not found their values.
 	backfillSlack = 16
@@ -255,7 +255,11 @@ func (s *follower) askPeers(ctx context.Context, peers []cluster.Member) error {
 	due := slices.DeleteFunc(slices.Clone(peers), func(m cluster.Member) bool { return !s.mustAsk(m) })
 	o := s.searchAndLog(ctx, recorded, due)
 	s.found = s.found || o.complete
-	if givesUp := s.failures+1 >= checkRounds; givesUp || o.complete {
+	// A member of a Raft group that leaves passes no values on. So a replica must not count as complete while a failing
+	// peer may have some that it lacks.
+	insists := s.judge != nil && s.judge.ordered
+	givesUp := !insists && s.failures+1 >= checkRounds
+	if givesUp || o.complete {
 		o.answered, o.failed = due, nil
 	}
 	for _, m := range o.answered {

@@ -158,7 +158,8 @@ func (e *engines) gossipStatus(maxSkew time.Duration) *status.Gossip {
 	return g
 }
 
-// repairsOf sums up the shards with an external backend. It returns nil if the controller is alone.
+// repairsOf sums up the shards with an external backend. For a controller that is alone it reports only requests that
+// keep failing, and else returns nil.
 func repairsOf(local *sharding.Local) *status.Repairs {
 	st, hasPeers := local.Past.Repairs, local.Meta != nil
 	for _, sh := range local.Shards {
@@ -168,6 +169,11 @@ func repairsOf(local *sharding.Local) *status.Repairs {
 		}
 	}
 	if !hasPeers {
+		for _, sh := range local.Shards {
+			if why := sh.Replica.Missing.Outlook().Failing; why != nil {
+				return &status.Repairs{Blocked: why.Error()}
+			}
+		}
 		return nil
 	}
 	return &status.Repairs{

@@ -66,6 +66,17 @@ func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
 			w.start(m)
 		}))
 	})
+	t.Run("the other servers fail for a while", func(t *testing.T) {
+		everyLevel(t, orderedLevels[:1], s, test(func(w *world, _ *machine) {
+			for _, m := range w.machines[:3] {
+				m.servers[0].FailKeys("item")
+			}
+			time.Sleep(30 * time.Second)
+			for _, m := range w.machines[:3] {
+				m.servers[0].FailKeys("")
+			}
+		}))
+	})
 	t.Run("shards", func(t *testing.T) {
 		sharded := s
 		sharded.shards, sharded.replicas = 2, 4

@@ -97,6 +97,8 @@ func (c *session) executeLocked(command string, args []string, value []byte) str
 	switch {
 	case c.server.dead != "" && strings.Contains(strings.Join(args, " "), c.server.dead):
 		return "SERVER_ERROR Connection refused"
+	case c.server.readOnly && value != nil:
+		return "SERVER_ERROR read only"
 	case command == "get", command == "gets":
 		return c.getLocked(args, command == "gets")
 	case command == "add" && value != nil && c.use(args[0]) != nil:

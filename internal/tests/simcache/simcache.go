@@ -62,12 +62,13 @@ type Server struct {
 	addr    netip.AddrPort
 	options Options
 
-	mu      sync.Mutex // guards the rest, and the cache of every process
-	process *process   // nil while none runs
-	lag     time.Duration
-	dead    string        // see FailKeys
-	resumed chan struct{} // closed and replaced by Resume
-	total   Stats         // without Items and Bytes
+	mu       sync.Mutex // guards the rest, and the cache of every process
+	process  *process   // nil while none runs
+	lag      time.Duration
+	dead     string        // see FailKeys
+	readOnly bool          // see RejectValues
+	resumed  chan struct{} // closed and replaced by Resume
+	total    Stats         // without Items and Bytes
 }
 
 // process is one run of a Server.
@@ -161,6 +162,13 @@ func (s *Server) FailKeys(text string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.dead = text
+}
+
+// RejectValues makes each command fail that would store a value, as a Valkey does that cannot save its data.
+func (s *Server) RejectValues(reject bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.readOnly = reject
 }
 
 // Resume ends the lag, also for the requests that wait, as a stalled process does when it continues. After SetLag(0),
