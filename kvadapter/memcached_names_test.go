@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,10 +18,9 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// nameServer answers each question with the same addresses, and begins with another one each time.
+// nameServer answers each question with the same addresses.
 type nameServer struct {
 	addrs   atomic.Pointer[[]netip.Addr] // nil: it fails
-	answers atomic.Int64
 	serving sync.WaitGroup
 }
 
@@ -66,8 +64,7 @@ func (n *nameServer) serve(nc net.Conn) {
 			reply[3] |= 2 // server failure
 		case ask[end+2] == 1: // A, and no other kind
 			reply[7] = byte(len(*addrs))
-			first := int(n.answers.Add(1)) % len(*addrs)
-			for _, addr := range slices.Concat((*addrs)[first:], (*addrs)[:first]) {
+			for _, addr := range *addrs {
 				reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4)
 				reply = append(reply, addr.AsSlice()...)
 			}
@@ -149,10 +146,11 @@ func secondLoopback(t *testing.T, addr string) (second, port string) {
 }
 
 // resolveToBoth gives the server's name of b both loopback addresses.
-func resolveToBoth(t *testing.T, b kvadapter.Backend) {
+func resolveToBoth(t *testing.T, b kvadapter.Backend) *nameServer {
 	names := new(nameServer)
 	names.lead("127.0.0.1", "127.0.0.2")
 	kvadapter.ResolveWith(b, names.resolver())
+	return names
 }
 
 // readsItsWrites writes some records and reads them back. Writes and reads do not all use the same connection.
@@ -176,7 +174,9 @@ func TestMemcachedNameWithSeveralAddresses(t *testing.T) {
 	second.Start()
 	t.Cleanup(second.Kill)
 	b := openMemcached(t, "cache.example.:"+port, "?timeout=2m")
-	resolveToBoth(t, b)
+	names := resolveToBoth(t, b)
+	mustPut(t, b, "k", mrec(1, "v"))
+	names.lead("127.0.0.2", "127.0.0.1") // before the connection for reads is made
 	if err := readsItsWrites(t.Context(), b, "before"); err != nil {
 		t.Fatal(err)
 	}
@@ -197,9 +197,10 @@ func TestValkeyNameWithSeveralAddresses(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = second.Kill() })
 	b := openValkey(t, "valkey://cache.example.:"+port+"?timeout=2m")
-	resolveToBoth(t, b)
+	names := resolveToBoth(t, b)
 	for i := range 4 {
 		attunetest.Eventually(t, "it reads its writes", func() bool { return readsItsWrites(t.Context(), b, fmt.Sprint(i)) == nil })
+		names.lead("127.0.0.2", "127.0.0.1")
 		if _, err := first.Do("CLIENT KILL TYPE normal"); err != nil {
 			t.Fatal(err)
 		}

@@ -67,15 +67,23 @@ func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
 		}))
 	})
 	t.Run("the other servers fail for a while", func(t *testing.T) {
-		everyLevel(t, orderedLevels[:1], s, test(func(w *world, _ *machine) {
-			for _, m := range w.machines[:3] {
-				m.servers[0].FailKeys("item")
+		everyLevel(t, orderedLevels[:1], s, func(w *world) {
+			others := w.except(w.mostNeeded())
+			failKeys := func(text string) {
+				for _, m := range others {
+					m.servers[0].FailKeys(text)
+				}
 			}
+			items := w.fill(w.n(1), "item", 300, value)
+			time.Sleep(time.Second)
+			failKeys("item")
+			w.mostNeeded().servers[0].Flush()
+			joined := w.joinAsPebble(0)
 			time.Sleep(30 * time.Second)
-			for _, m := range w.machines[:3] {
-				m.servers[0].FailKeys("")
-			}
-		}))
+			failKeys("")
+			w.await("the new member is filled", func() error { return w.filled(joined) })
+			w.hasOwnValues(joined, items)
+		})
 	})
 	t.Run("shards", func(t *testing.T) {
 		sharded := s
