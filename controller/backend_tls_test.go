@@ -16,7 +16,9 @@ func TestReplacedBackendCertificateIsForgotten(t *testing.T) {
 	addr := attunetest.StartMemcached(t).Addr // it has no TLS: the files count even if no connection succeeds
 	for _, scheme := range []string{"memcacheds", "valkeys"} {
 		cfg := testConfig(t)
-		url := func(cert, key string) string { return scheme + "://" + addr + "?timeout=50ms&cert=" + cert + "&key=" + key }
+		url := func(cert, key string) string {
+			return scheme + "://" + addr + "?timeout=50ms&cert=" + cert + "&key=" + key
+		}
 		cfg.Backend = url(expired.Cert, expired.Key)
 		n := start(t, cfg)
 		if warnings := n.env.Certificates.Warnings(); len(warnings) != 1 {
