@@ -55,7 +55,9 @@ type library struct {
 	// libmemcached is set for its users. It keeps using a controller that accepts connections, and reports the error reply
 	// to a read as a miss.
 	libmemcached bool
-	// returns is set if it uses a controller again a second after each reset.
+	// hidesErrors is set if it reports every failed read as a miss.
+	hidesErrors bool
+	// returns is set if it uses a controller again a second or two after each reset.
 	returns bool
 	// repeats is set if it repeats writes whose outcome is unknown.
 	repeats bool
@@ -73,6 +75,10 @@ func allLibraries(dir string) []library {
 	return []library{
 		{name: "pymemcache", probe: python("pymemcache"), open: scripted(debianPython, "-B", "with_pymemcache.py"), perKill: 3, perRetry: 1},
 		{name: "pymemcache-tls", probe: python("pymemcache"), open: pymemcacheWithTLS, perKill: 3, perRetry: 1},
+		{
+			name: "python-memcached", probe: python("memcache"), open: scripted(debianPython, "-B", "with_python_memcached.py"),
+			verbs: "get set delete incr", perKill: 3, perRetry: 1, hidesErrors: true, returns: true,
+		},
 		{name: "pylibmc", probe: python("pylibmc"), open: scripted(debianPython, "-B", "with_pylibmc.py"), perKill: 4, perRetry: 2, libmemcached: true},
 		{name: "php", probe: php, open: scripted("php", "memcached.php"), perKill: 4, perRetry: 2, libmemcached: true},
 		{name: "php-sessions", probe: php, open: scripted("php", "sessions.php"), verbs: "get set delete", perKill: 2, libmemcached: true},
@@ -285,11 +291,12 @@ func replyOf(text string, err error) reply {
 func TestApplicationsHaveTheDocumentedSettings(t *testing.T) {
 	words := func(path string) string { return strings.Join(strings.Fields(readText(t, path)), " ") }
 	for name, pattern := range map[string]string{
-		"with_pymemcache.py": `retry_attempts=\d+, dead_timeout=\d+`,
-		"with_pylibmc.py":    `\{"ketama".*?\}`,
-		"memcached.php":      `setOptions\(.*?\)`,
-		"dalli.rb":           `down_retry_delay: \d+`,
-		"Spy.java":           `(\.?set\w+\(\d+\))+`,
+		"with_pymemcache.py":       `retry_attempts=\d+, dead_timeout=\d+`,
+		"with_python_memcached.py": `dead_retry=\d+`,
+		"with_pylibmc.py":          `\{"ketama".*?\}`,
+		"memcached.php":            `setOptions\(.*?\)`,
+		"dalli.rb":                 `down_retry_delay: \d+`,
+		"Spy.java":                 `(\.?set\w+\(\d+\))+`,
 	} {
 		settings := regexp.MustCompile(pattern).FindString(words("testdata/applications/" + name))
 		if settings == "" || !strings.Contains(words("../../../docs/clients.md"), settings) {

@@ -13,11 +13,11 @@ import (
 
 // TestApplicationsWhenSomeKeysFail requires that a failure of one keyspace harms no command for the other keys.
 func TestApplicationsWhenSomeKeysFail(t *testing.T) {
-	attunetest.Binary(t)
+	current := program{path: attunetest.Binary(t)}
 	installed := installedLibraries(t)
 	beside(t)
 	server := attunetest.StartMemcached(t)
-	s := startSite(t, eventual, 3*time.Second, "--hot-cache", "0", "--keyspace-backends", "other=memcached://"+server.Addr,
+	s := startSite(t, current, eventual, 3*time.Second, "--hot-cache", "0", "--keyspace-backends", "other=memcached://"+server.Addr,
 		"--keyspaces", "app-dead- backend=other, app-full- eviction=none memory=2%, app-ordered- level=linearizable")
 	s.timeout = attunetest.Patience
 	s.event.name = "partial"

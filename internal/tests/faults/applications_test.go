@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,47 +20,91 @@ import (
 
 // event is a column of the table. It hits the first controller, which haproxy and the Go client prefer.
 type event struct {
-	name   string
-	happen func(*site)
-	stops  int // how many controllers it stops in order
+	name    string
+	happen  func(*site)
+	stops   int         // how many controllers it stops in order, while others serve
+	prepare func(*site) // runs before the applications start; may be nil
 }
 
 var (
 	// No command needs to time out in these events, so the timeouts are long, and a busy machine causes no failure.
 	crashesAndStops = []event{
-		{"sigterm", func(s *site) { s.Nodes[0].Stop(); s.continueWithoutFirst() }, 1},
-		{"rolling-restart", (*site).restartInTurn, 3},
-		{"sigkill", func(s *site) { s.Nodes[0].Kill(); s.continueWithoutFirst() }, 0},
-		{"memcached-restart", (*site).restartMemcached, 0},
+		{name: "sigterm", happen: func(s *site) { s.Nodes[0].Stop(); s.continueWithoutFirst() }, stops: 1},
+		{name: "rolling-restart", happen: (*site).restartInTurn, stops: 3},
+		{name: "sigkill", happen: func(s *site) { s.Nodes[0].Kill(); s.continueWithoutFirst() }},
+		{name: "memcached-restart", happen: (*site).restartMemcached},
+		{name: "restart-all", happen: (*site).restartAll},
+		{name: "full-disk", happen: (*site).fillFirstDisk, prepare: (*site).moveFirstToSmallDisk}, // must be the last
 	}
 	pausesAndCuts = []event{
-		{"pause", (*site).pauseFirst, 0},
-		{"two-paused", (*site).pauseTwo, 0},
-		{"one-cut-off", (*site).cutFirstOff, 0},
-		{"all-cut", (*site).cutAll, 0},
+		{name: "pause", happen: (*site).pauseFirst},
+		{name: "two-paused", happen: (*site).pauseTwo},
+		{name: "one-cut-off", happen: (*site).cutFirstOff},
+		{name: "all-cut", happen: (*site).cutAll},
 	}
 )
 
 // TestApplications judges what real clients, with the settings of docs/clients.md, make of everyday events. With -v it
-// prints how many of their commands have failed.
+// prints a table of their failed commands and stale sessions. If ATTUNE_TEST_BASELINE is "last", or the path of another
+// attune, it also prints the tables of the last release or of that program, which it does not judge.
 func TestApplications(t *testing.T) {
-	attunetest.Binary(t)
-	installed := installedLibraries(t)
-	run := func(name, level string, args ...string) {
-		t.Run(name, func(t *testing.T) {
-			beside(t)
-			t.Run("patient", func(t *testing.T) { startSite(t, level, 20*time.Second, args...).undergo(crashesAndStops, installed) })
-			t.Run("hasty", func(t *testing.T) { startSite(t, level, time.Second, args...).undergo(pausesAndCuts, installed) })
-		})
+	programs := []program{{path: attunetest.Binary(t)}}
+	switch path := os.Getenv("ATTUNE_TEST_BASELINE"); path {
+	case "":
+	case "last":
+		programs = append(programs, program{attunetest.Released(t, attunetest.LastRelease), true})
+	default:
+		programs = append(programs, program{path, true})
 	}
-	run(eventual, eventual)
-	run(linearizable, linearizable)
-	run("leased", linearizable, "--read-lease", "100ms")
+	installed := installedLibraries(t)
+	var tables []*table
+	t.Cleanup(func() { // when the parallel tests have ended
+		for _, tb := range tables {
+			if len(tb.events) > 0 { // -run may have left out all
+				t.Log(tb)
+			}
+		}
+	})
+	run := func(name, level string, leftOut []string, args ...string) {
+		for _, p := range programs {
+			tb := &table{title: name}
+			if p.baseline {
+				tb.title += "-baseline"
+			}
+			tables = append(tables, tb)
+			undergo := func(t *testing.T, opTimeout time.Duration, events []event) {
+				events = slices.DeleteFunc(slices.Clone(events), func(e event) bool { return slices.Contains(leftOut, e.name) })
+				s := startSite(t, p, level, opTimeout, args...)
+				s.table = tb
+				s.undergo(events, installed)
+			}
+			t.Run(tb.title, func(t *testing.T) {
+				beside(t)
+				t.Run("patient", func(t *testing.T) { undergo(t, 20*time.Second, crashesAndStops) })
+				t.Run("hasty", func(t *testing.T) { undergo(t, time.Second, pausesAndCuts) })
+			})
+		}
+	}
+	var notLeased []string
+	if !long && len(programs) == 1 { // the short matrix keeps the events in which one controller fails while it has a lease
+		notLeased = []string{"rolling-restart", "memcached-restart", "restart-all", "full-disk", "two-paused", "all-cut"}
+	}
+	run(eventual, eventual, nil)
+	run(linearizable, linearizable, nil)
+	run("leased", linearizable, notLeased, "--read-lease", "100ms")
+}
+
+// program is the attune that a site runs.
+type program struct {
+	path     string
+	baseline bool // it runs only for comparison
 }
 
 // site is a cluster with its applications.
 type site struct {
 	*stage
+	program       program
+	table         *table // receives the results of the events
 	level         string
 	timeout       time.Duration // of clients
 	plain, secure []string      // the addresses for clients
@@ -68,7 +113,17 @@ type site struct {
 	applications  []*application
 }
 
-func startSite(t *testing.T, level string, opTimeout time.Duration, args ...string) *site {
+// errorf reports a harm to an application. At a baseline, that does not fail the test.
+func (s *site) errorf(format string, args ...any) {
+	s.t.Helper()
+	if s.program.baseline {
+		s.t.Logf(format, args...)
+	} else {
+		s.t.Errorf(format, args...)
+	}
+}
+
+func startSite(t *testing.T, p program, level string, opTimeout time.Duration, args ...string) *site {
 	dir, until := t.TempDir(), time.Now().Add(365*24*time.Hour)
 	file := func(name string, content []byte) string {
 		attunetest.WriteFile(t, filepath.Join(dir, name), content)
@@ -83,7 +138,7 @@ func startSite(t *testing.T, level string, opTimeout time.Duration, args ...stri
 	if err := errors.Join(authorityErr, err); err != nil {
 		t.Fatal(err)
 	}
-	s := &site{level: level, timeout: 2 * opTimeout, ca: file("ca", authority)}
+	s := &site{program: p, level: level, timeout: 2 * opTimeout, ca: file("ca", authority)}
 	var listen []string
 	for range 3 {
 		addr := attunetest.FreeAddr(t)
@@ -91,7 +146,7 @@ func startSite(t *testing.T, level string, opTimeout time.Duration, args ...stri
 		listen = append(listen, "tls:"+addr)
 	}
 	s.stage = start(t, attunetest.ClusterOptions{
-		Level: level, Durable: true, Memcached: true, AlsoListen: listen,
+		Binary: p.path, Level: level, Durable: true, Memcached: true, AlsoListen: listen,
 		Args: append(args, "--enable-faults", "--op-timeout", opTimeout.String(), "--listen-tls-cert", file("cert", cert), "--listen-tls-key", file("key", key)),
 	})
 	for _, n := range s.Nodes {
@@ -107,6 +162,9 @@ func (s *site) undergo(events []event, libraries []library) {
 			own := *s
 			own.stage = &stage{Cluster: s.Cluster, t: t}
 			own.event = e
+			if e.prepare != nil {
+				e.prepare(&own)
+			}
 			own.install(libraries)
 			own.judge(own.workThroughEvent())
 		})
@@ -188,7 +246,7 @@ func (s *site) awaitWork(when string, selected func(library) bool) {
 		maps.DeleteFunc(waiting, func(a *application, _ bool) bool { return a.streak.Load() >= streak })
 	}
 	for a := range waiting {
-		s.t.Errorf("%s does not work %s", a.name, when)
+		s.errorf("%s does not work %s", a.name, when)
 	}
 }
 
@@ -208,11 +266,12 @@ const deadTimeout = 2 * time.Second
 func (s *site) judge(took time.Duration) {
 	var keys []string
 	for _, a := range s.applications {
-		keys = append(append(keys, a.counter()), keysOf(a.confirmed)...)
+		keys = slices.Concat(keys, []string{a.counter()}, keysOf(a.confirmed), a.doubtful)
 	}
 	items := s.agree(keys).Nodes[s.Nodes[0].Name]
 	for _, a := range s.applications {
-		s.t.Logf("%-14s %3d failed: %v %.70q", a.name, len(a.reasons), a.failures, a.reasons[:min(len(a.reasons), 2)])
+		s.t.Logf("%-16s %3d failed: %v %.70q", a.name, len(a.reasons), a.failures, a.reasons[:min(len(a.reasons), 2)])
+		s.table.add(a.name, s.event.name, result{failed: len(a.reasons), stale: a.countStale(items)})
 		a.checkKept(items)
 		if s.event.stops > 0 {
 			a.checkNoWorseThanKills(s.event.stops, took)
@@ -235,6 +294,21 @@ func (s *site) restartInTurn() {
 		n.Start()
 		s.awaitFilled(n)
 	}
+}
+
+// restartAll stops all controllers at once, as configuration management does, and starts each as soon as it has exited.
+func (s *site) restartAll() {
+	var restarts sync.WaitGroup
+	for _, n := range s.Nodes {
+		restarts.Go(func() {
+			// The exit status is not 0 if a command was still waiting for the peers that have stopped.
+			if _, err := n.Controller.Stop(); err != nil {
+				s.t.Log(err)
+			}
+			n.Start()
+		})
+	}
+	restarts.Wait()
 }
 
 func (s *site) restartMemcached() {

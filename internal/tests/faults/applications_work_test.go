@@ -13,12 +13,13 @@ import (
 )
 
 const (
-	// An application begins with sessions that all controllers have. Regulars stay logged in, and leavers log out one by one.
-	regulars, leavers = 200, 100
-	visitEvery        = 100 * time.Millisecond
+	// An application begins with sessions that all controllers have. Regulars stay logged in. One by one, leavers
+	// log out, and editors replace their session.
+	regulars, leavers, editors = 200, 100, 50
+	visitEvery                 = 100 * time.Millisecond
 )
 
-// application keeps sessions, logs some out, and counts, during one event. It writes each session at most once, so the
+// application keeps sessions, replaces some, logs some out, and counts, during one event. It writes each session at most once, so the
 // right result of a read does not depend on when a failed write takes effect.
 type application struct {
 	library
@@ -29,9 +30,11 @@ type application struct {
 	// These may be used while it works.
 	streak   atomic.Int64 // how many commands in a row have succeeded
 	counting atomic.Bool  // the event has begun
+	wasReset atomic.Bool  // a script in Python has met a reset since then
 
 	// These belong to work until it has returned.
 	confirmed           map[string]string // the values of sessions; "" after a logout
+	doubtful            []string          // the sessions of leavers and editors whose write was not confirmed
 	increments, counted int               // how many were sent, and the highest result
 	failures            map[string]int    // by verb, since the event began
 	reasons             []string          // of these
@@ -41,7 +44,7 @@ func (a *application) key(kind string, i int) string { return fmt.Sprint(a.prefi
 
 func (a *application) counter() string { return a.key("counter", 0) }
 
-// sessionOf returns the only value that a key ever has, in the format of PHP's sessions.
+// sessionOf returns the first value of a key, in the format of PHP's sessions.
 func sessionOf(key string) string { return fmt.Sprintf("user|s:%d:%q;", len(key), key) }
 
 func (a *application) sessions(kind string, count int) map[string]string {
@@ -56,6 +59,7 @@ func (a *application) sessions(kind string, count int) map[string]string {
 func (a *application) firstItems() map[string]string {
 	items := a.sessions("regular", regulars)
 	maps.Copy(items, a.sessions("leaver", leavers))
+	maps.Copy(items, a.sessions("editor", editors))
 	items[a.counter()] = "0"
 	return items
 }
@@ -63,14 +67,21 @@ func (a *application) firstItems() map[string]string {
 func (a *application) work(ctx context.Context) {
 	a.confirmed = a.sessions("regular", regulars)
 	a.failures = make(map[string]int)
-	for i, left := 0, 0; ctx.Err() == nil; i++ {
+	for i, left, edited := 0, 0, 0; ctx.Err() == nil; i++ {
 		a.read(a.key("regular", 2*i%regulars))
-		if key := a.key("newcomer", i); a.has("set") {
+		switch {
+		case !a.has("set"):
+		case i%2 == 1 && a.counting.Load() && edited < editors:
+			key := a.key("editor", edited)
+			a.change("set", key, sessionOf(key+"-edited"))
+			edited++
+		default:
+			key := a.key("newcomer", i)
 			a.write("set", key, sessionOf(key))
 		}
 		a.read(a.key("regular", (2*i+1)%regulars))
 		if a.has("delete") && a.counting.Load() && left < leavers {
-			a.write("delete", a.key("leaver", left), "")
+			a.change("delete", a.key("leaver", left), "")
 			left++
 		}
 		if a.has("incr") {
@@ -87,7 +98,7 @@ func (a *application) work(ctx context.Context) {
 func (a *application) do(verb, key, value string) reply {
 	counts := a.counting.Load()
 	r := a.cache(verb, key, value)
-	mayHideError := a.libmemcached && a.site.event.stops == 0
+	mayHideError := a.hidesErrors || (a.libmemcached && a.site.event.stops == 0)
 	if mayHideError && verb == "get" && r.status == replyMiss && a.confirmed[key] != "" {
 		r = reply{replyFailed, "as a miss"}
 	}
@@ -105,6 +116,9 @@ func (a *application) record(verb string, r reply, counts bool) {
 	if counts {
 		a.failures[verb]++
 		a.reasons = append(a.reasons, verb+": "+r.text)
+		if strings.Contains(r.text, "ConnectionResetError") || strings.Contains(r.text, "BrokenPipeError") {
+			a.wasReset.Store(true)
+		}
 	}
 }
 
@@ -114,7 +128,7 @@ func (a *application) read(key string) {
 		want.status = replyMiss
 	}
 	if got := a.do("get", key, ""); got.status != replyFailed && got != want {
-		a.site.t.Errorf("%s is read as %v, and is %v", key, got, want)
+		a.site.errorf("%s is read as %v, and is %v", key, got, want)
 	}
 }
 
@@ -127,7 +141,7 @@ func (a *application) readMany(keys []string) {
 		items := strings.Fields(r.text)
 		for _, item := range items {
 			if key, value, _ := strings.Cut(item, "="); value != a.confirmed[key] {
-				a.site.t.Errorf("a multi-get reads %s as %q", key, value)
+				a.site.errorf("a multi-get reads %s as %q", key, value)
 			}
 		}
 		if len(items) != len(keys) {
@@ -137,14 +151,32 @@ func (a *application) readMany(keys []string) {
 	a.record("multi", r, counts)
 }
 
-func (a *application) write(verb, key, value string) {
+// change replaces or deletes a session that exists.
+func (a *application) change(verb, key, value string) {
+	if !a.write(verb, key, value) {
+		a.doubtful = append(a.doubtful, key)
+	}
+}
+
+// countStale returns how many sessions still have their first value among items, after a set or delete that was not confirmed.
+func (a *application) countStale(items map[string]history.Outcome) (stale int) {
+	for _, key := range a.doubtful {
+		if items[key].Value == sessionOf(key) {
+			stale++
+		}
+	}
+	return stale
+}
+
+func (a *application) write(verb, key, value string) (confirmed bool) {
 	if a.do(verb, key, value).status != replyOK {
-		return
+		return false
 	}
 	a.confirmed[key] = value
 	if a.site.level == linearizable { // at eventual, the read may reach another controller before the write does
 		a.read(key)
 	}
+	return true
 }
 
 func (a *application) increment() {
@@ -162,7 +194,7 @@ func (a *application) checkCount(text string, least int) {
 	tooLow := number < least && a.site.level == linearizable
 	tooHigh := number > a.increments && !a.repeats
 	if err != nil || tooLow || tooHigh {
-		a.site.t.Errorf("%s is %q after %d increments, and has been %d", a.counter(), text, a.increments, a.counted)
+		a.site.errorf("%s is %q after %d increments, and has been %d", a.counter(), text, a.increments, a.counted)
 	}
 	a.counted = max(a.counted, number)
 }
@@ -171,7 +203,7 @@ func (a *application) checkCount(text string, least int) {
 func (a *application) checkKept(items map[string]history.Outcome) {
 	for key, want := range a.confirmed {
 		if got := items[key]; got.Value != want {
-			a.site.t.Errorf("%s ends as %v, and was confirmed as %q", key, got, want)
+			a.site.errorf("%s ends as %v, and was confirmed as %q", key, got, want)
 		}
 	}
 	a.checkCount(items[a.counter()].Value, a.counted)
@@ -186,6 +218,6 @@ func (a *application) checkNoWorseThanKills(stops int, took time.Duration) {
 	}
 	limit := a.perKill*stops + a.perRetry*(1+int(took/deadTimeout))
 	if failures > limit || (a.seamless && a.failures["get"] > 0) {
-		a.site.t.Errorf("%s fares worse than with a kill: %q", a.name, a.reasons)
+		a.site.errorf("%s fares worse than with a kill: %q", a.name, a.reasons)
 	}
 }
