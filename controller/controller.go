@@ -39,6 +39,7 @@ type Node struct {
 	keylog    *keylog.Log
 	server    *server.Server
 	discovery discovery
+	announcer *announcer
 	describer *describe.Describer
 	admin     *admin.Server
 	adminAddr string // as bound; empty without an admin address
@@ -59,6 +60,7 @@ func newNode(e *env.Env, l *sharding.Layout) *Node {
 	n.describer = &describe.Describer{Env: e, Storage: n.storage, Gate: n.gate, Ready: n.Ready, AdminAddr: n.AdminAddr}
 	n.shards = sharding.NewSet(e, n.storage, l, n.gate, n.Ready, n.describer.Status)
 	n.top, n.keylog = n.newTop(), n.newKeylog()
+	n.announcer = newAnnouncer()
 	n.server = server.New(e, n.gate, n.inspect)
 	n.server.UseObservers(n.top, n.keylog)
 	n.describer.Shards, n.describer.Counts = n.shards, n.server.Counts
@@ -226,6 +228,7 @@ func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
 // lasts. The error reports what was interrupted or lost.
 func (n *Node) Close(ctx context.Context) error {
 	lost := n.shards.HandOver(ctx)
+	n.announcer.stop()
 	interrupted := n.server.Drain(ctx, n.awaitForwarded)
 	err := errors.Join(lost, n.closeNow(errors.New("node closed")), interrupted)
 	if n.Left() {
@@ -255,6 +258,7 @@ func (n *Node) Abandon() error { return n.closeNow(errors.New("node abandoned"))
 
 // closeNow closes what Open has opened, in reverse order.
 func (n *Node) closeNow(cause error) error {
+	n.announcer.stop()
 	n.server.Close()
 	n.env.Cancel(cause)
 	n.top.Stop()

@@ -18,6 +18,8 @@ func (n *Node) inspect(r server.Inspection) {
 		n.dump(r)
 	case protocol.Watch:
 		n.watch(r)
+	case protocol.Readiness:
+		n.announce(r)
 	case protocol.Config:
 		asked, secure := r.Client()
 		version, servers := n.servers(asked, portKind{secure: secure, scope: r.PortScope()})

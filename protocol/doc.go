@@ -14,6 +14,8 @@
 //	meta.go      mg, ms, md, ma, me, mn
 //	binary.go    binary packets
 //	login.go     logins: first set, or SASL PLAIN
+//	readiness.go the command by which a proxy follows a controller
+//	relay.go     for a proxy: passing requests on, and framing their responses
 //	peek.go      the key of a command, without parsing it
 //
 // # Example

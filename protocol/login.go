@@ -10,7 +10,7 @@ import (
 
 // In the text dialects, clients log in with a first set, whose value is name and password with a
 // blank between them; the key is ignored. In the binary dialect they use SASL PLAIN. Until the
-// session calls [Parser.LoggedIn], each Request is a [Login] or an error.
+// session calls [Parser.LoggedIn], each Request is a [Login], a [Readiness] or an error.
 
 const (
 	// maxLogin is the longest value with name and password, in bytes.
@@ -72,6 +72,8 @@ func (p *Parser) nextLogin(buf []byte, r *Request) (n int, err error) {
 	}
 	size, valid := digits(word, math.MaxUint32)
 	switch {
+	case string(trimCR(buf[:i])) == readiness:
+		r.Kind = Readiness
 	case buf[0] == ' ' || string(command) != "set" || !valid:
 		r.setReply(unauthenticated)
 	case size > maxLogin:

@@ -40,6 +40,8 @@ const (
 	RefreshCerts
 	// Watch: send the lines of Request.Streams, and execute no further command.
 	Watch
+	// Readiness: send an [Announcement] every [AnnounceEvery], and execute no further command.
+	Readiness
 )
 
 const (

@@ -186,7 +186,7 @@ func (s *session) stream(w io.Writer, disconnected func() bool) error {
 // sender returns the send function that [Inspection.Follow] passes to its producer.
 func (s *session) sender(w io.Writer, disconnected func() bool) func([]byte) error {
 	return func(lines []byte) error {
-		if s.client.lostRights() {
+		if !s.parser.Locked() && s.client.lostRights() { // readiness needs no login
 			return net.ErrClosed
 		}
 		if len(lines) > 0 {

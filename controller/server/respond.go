@@ -96,7 +96,7 @@ func (s *session) control(r *protocol.Request) {
 		s.out.grew(r.AppendReply(s.out.buf))
 	case protocol.Version:
 		s.out.grew(r.AppendVersion(s.out.buf, config.MemcachedVersion))
-	case protocol.Stats, protocol.Shutdown, protocol.Dump, protocol.Config, protocol.RefreshCerts, protocol.Watch:
+	case protocol.Stats, protocol.Shutdown, protocol.Dump, protocol.Config, protocol.RefreshCerts, protocol.Watch, protocol.Readiness:
 		s.inspect(r)
 	case protocol.Login:
 		s.login(r)
