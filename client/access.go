@@ -52,11 +52,11 @@ func (e *LoginError) Error() string {
 // Dial connects to a server, "host:port", "unix:/path" or "/path", with "tls:" in front if it
 // uses TLS, and logs in.
 func (a *Access) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return a.dial(ctx, new(net.Dialer).DialContext, addr)
+	return a.DialWith(ctx, new(net.Dialer).DialContext, addr)
 }
 
-// dial is Dial with a custom function that opens the connection.
-func (a *Access) dial(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), addr string) (net.Conn, error) {
+// DialWith is like Dial, but dial opens the connection.
+func (a *Access) DialWith(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), addr string) (net.Conn, error) {
 	plain, secure := strings.CutPrefix(addr, tlsPrefix)
 	if a.User != "" && a.OnlyTLS && !secure {
 		return nil, fmt.Errorf("%s has no TLS: the password is not sent there", addr)

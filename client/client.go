@@ -129,7 +129,7 @@ func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
-	return c.Access.dial(ctx, dial, addr)
+	return c.Access.DialWith(ctx, dial, addr)
 }
 
 // ErrorLine returns the line with which the server rejected the operation that failed with err:

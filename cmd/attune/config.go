@@ -44,13 +44,18 @@ func addFlags(fs *pflag.FlagSet) {
 		return pflag.NormalizedName(userinput.Fold(name))
 	})
 	for _, s := range allSettings {
-		if s.value == "false" {
-			fs.VarPF(new(boolFlag), s.key, "", s.usage).NoOptDefVal = "true"
-			continue
-		}
-		fs.String(s.key, s.value, s.usage)
+		addFlag(fs, s.key, s.value, s.usage)
 	}
 	fs.String("config", "", "file of settings, see config.ini; the environment and flags override it")
+}
+
+// addFlag adds the flag of a setting with a default value.
+func addFlag(fs *pflag.FlagSet, key, value, usage string) {
+	if value == "false" {
+		fs.VarPF(new(boolFlag), key, "", usage).NoOptDefVal = "true"
+		return
+	}
+	fs.String(key, value, usage)
 }
 
 // load reads and validates the settings. An error names the flag, the variable, or the file and line that caused it.

@@ -17,12 +17,17 @@ type settingLines struct {
 // parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings. Names may be in
 // any case, and have _ in place of -.
 func parse(file, text string) (lines settingLines, values map[string]any, err error) {
-	lines = settingLines{set: make(map[string]int), mentioned: make(map[string][]int)}
-	values = make(map[string]any)
 	valid := slices.Clone(clientKeys)
 	for _, st := range allSettings {
 		valid = append(valid, st.key)
 	}
+	return parseKeys(file, text, valid, "attune serve")
+}
+
+// parseKeys is parse for the valid settings of a command.
+func parseKeys(file, text string, valid []string, command string) (lines settingLines, values map[string]any, err error) {
+	lines = settingLines{set: make(map[string]int), mentioned: make(map[string][]int)}
+	values = make(map[string]any)
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSpace(line)
 		if line == "" {
@@ -47,7 +52,7 @@ func parse(file, text string) (lines settingLines, values map[string]any, err er
 			return settingLines{}, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
 		}
 		if !slices.Contains(valid, key) {
-			hint := "attune serve --help lists them"
+			hint := command + " --help lists them"
 			if near := userinput.Nearest(key, valid); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}

@@ -19,7 +19,7 @@ import (
 var quotePairs = [][2]string{{`"`, `"`}, {"'", "'"}, {"`", "`"}, {"“", "”"}, {"‘", "’"}}
 
 // listSettings are the settings whose values are lists. In an environment variable, a list may span several lines.
-var listSettings = []string{"listen", "join", "keyspaces", "keyspace-backends", "backend", "warm-from", "client-hashing"}
+var listSettings = []string{"listen", "join", "keyspaces", "keyspace-backends", "backend", "warm-from", "client-hashing", "controllers"}
 
 var (
 	// commentMark matches the beginning of a comment. It is applied to text that follows a blank.

@@ -71,7 +71,7 @@ var groups = []struct {
 	title string
 	names []string
 }{
-	{"Get started", []string{"serve", "memcached", "cli", "show"}},
+	{"Get started", []string{"serve", "memcached", "proxy", "cli", "show"}},
 	{"Operate a cluster", []string{"ready", "leader", "join", "leave", "shards", "keyspace", "recover", "snapshot", "import", "export", "certs", "passwd", "operator"}},
 	{"Look into a cluster", []string{"top", "explain", "watch", "trace", "keys", "exists", "ttl"}},
 	{"Test and measure", []string{"fault", "verify", "bench", "simulate"}},

@@ -78,7 +78,7 @@ func newRootCommand() *cobra.Command {
 	}
 	root.SetFlagErrorFunc(suggestFlag)
 	root.DisableSuggestions = true // see suggestCommand
-	root.AddCommand(newServeCommand(), newMemcachedCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newTopCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand())
+	root.AddCommand(newServeCommand(), newMemcachedCommand(), newProxyCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newTopCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand())
 	root.AddCommand(newShellCommands()...)
 	setHelp(root)
 	complete(root)

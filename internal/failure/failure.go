@@ -58,11 +58,13 @@ var (
 	ReadTimeout    = define(NotExecuted, "timed out; the item could not be read")
 	DiskFull       = define(NotExecuted, "disk is full")
 	DiskHangs      = define(NotExecuted, "not ready: the disk hangs")
+	ProxyAlone     = define(NotExecuted, "not executed: the proxy reaches no controller")
 
 	LeaderDiskFull = define(Refused, "a disk is full: see the log of the controller that leads")
 	Busy           = define(Refused, "busy: too many writes are waiting, try again")
 	BackendBusy    = define(Refused, "backend overloaded: write rejected, retry later")
 	Contended      = define(Refused, "key is being overwritten too fast to be read")
+	ProxyFull      = define(Refused, "not executed: the request exceeds the memory of the proxy")
 	// Rare refusals name their cause after this text and a colon.
 	_ = define(Refused, "not executed")
 )

@@ -162,6 +162,8 @@ type load struct {
 	working   sync.WaitGroup
 	hops      bool
 	size      int // of the values of registers
+	// proxies, unless nil, are where the clients connect in place of the controllers.
+	proxies []history.Target
 
 	// rules relax the checkers at causal and eventual. Their times are those of now.
 	rules history.Rules
@@ -195,6 +197,9 @@ func (l *load) start(at []*machine, pause time.Duration, workloads []history.Wor
 		r := &history.Recorder{
 			Targets: w.targets(at), Clients: len(at), Stay: !l.hops, Hop: l.hops, Workload: workload,
 			Pause: pause, Timeout: clientTimeout, Seed: w.seed<<8 + uint64(i),
+		}
+		if l.proxies != nil {
+			r.Targets, r.Clients = l.proxies, len(l.proxies)
 		}
 		if workload.Name == history.Registers.Name {
 			r.Size = l.size

@@ -109,6 +109,9 @@ func simulate(t *testing.T, s shape, test func(w *world)) {
 	})
 }
 
+// clientIP is the address of world.client.
+var clientIP = netip.MustParseAddr("127.9.1.1")
+
 // runBegins is the first time of a run. A bubble begins in 2000, before the epoch of index entries.
 var runBegins = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
@@ -127,7 +130,7 @@ func simulateStart(t *testing.T, s shape, test func(w *world)) {
 			rand.Uint64()
 		}
 		w := &world{shape: s, t: t, net: simnet.New(s.seed), rand: rand.New(rand.NewPCG(s.seed, 1)), journal: newJournal(t), dir: isolatedDir}
-		w.client = w.net.Client(netip.MustParseAddr("127.9.1.1"))
+		w.client = w.net.Client(clientIP)
 		if w.judge != nil {
 			w.judge.journal = w.journal
 		}

@@ -225,3 +225,17 @@ func (s *stream) SetWriteDeadline(t time.Time) error {
 	signal(s.writable)
 	return nil
 }
+
+// Peek reports whether input has arrived, or else whether the stream has ended, as a recv with MSG_PEEK does.
+func (s *stream) Peek() (input, ended bool) {
+	n := s.host.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if s.closed || s.broken {
+		return false, true
+	}
+	if len(s.in) == 0 || !n.passesLocked(s.peer.host, s.host) || s.in[0].arrives.After(time.Now()) {
+		return false, false
+	}
+	return s.in[0].data != nil, s.in[0].data == nil
+}

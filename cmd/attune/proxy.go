@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/internal/proxy"
+)
+
+func newProxyCommand() *cobra.Command {
+	var checkOnly bool
+	cmd := &cobra.Command{
+		Use:   "proxy [flags] [CONTROLLER,...]",
+		Short: "Give the clients of this machine one address that outlasts any controller",
+		Long: `Run a proxy on each machine that has applications. It keeps the connections of its
+clients open, and turns to another controller when one stops or fails. So a client
+needs one address, and no settings for failover. See docs/proxy.md.
+
+The proxy prefers a controller on its own machine, and otherwise chooses one at
+random. A host name stands for all of its addresses.
+
+Every flag is also a key of the --config file and, upper-cased with underscores
+and the prefix ATTUNE_PROXY_, an environment variable. A flag overrides the
+environment, which overrides the file. Changes need a restart.
+
+On SIGTERM or Ctrl-C the proxy finishes the commands in flight, and exits.`,
+		Example: `  attune proxy --listen 127.0.0.1:11211 10.0.0.1:8000,10.0.0.2:8000,10.0.0.3:8000
+  attune proxy --config /etc/attune/proxy.ini`,
+		PersistentPreRun: func(*cobra.Command, []string) {}, // it takes nothing from the file of a controller
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := loadProxySettings(cmd.Flags(), args, os.Environ())
+			if err != nil {
+				return err
+			}
+			if checkOnly {
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), "the settings and their files are valid")
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			signal.Ignore(syscall.SIGHUP) // it makes a controller reload, and must not end all connections here
+			return runProxy(ctx, s)
+		},
+	}
+	addProxyFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&checkOnly, "check", false, "validate the settings and the files that they name, and exit")
+	cmd.Flags().SortFlags = false
+	return cmd
+}
+
+// runProxy serves until ctx ends.
+func runProxy(ctx context.Context, s *proxySettings) error {
+	o := s.Options
+	o.Version = config.MemcachedVersion
+	o.Log = newLogger(s.logFormat, zap.NewAtomicLevelAt(s.logLevel))
+	defer func() { _ = o.Log.Sync() }() // a terminal cannot sync, and returns an error
+	o.MaxConns = s.connsWithin(limits.OpenFiles())
+	if o.MaxConns < s.MaxConns {
+		o.Log.Warn("max-conns is lowered to fit the limit of open files", zap.Int("max-conns", o.MaxConns), zap.Int("files", limits.OpenFiles()))
+	}
+	for _, port := range s.ports {
+		l, err := listenForProxy(port.listen, s.socketMode)
+		if err != nil {
+			return err
+		}
+		defer l.Close()
+		o.Ports = append(o.Ports, proxy.Port{Listener: l, Controllers: port.controllers})
+	}
+	p := proxy.New(o)
+	admin := s.admin
+	if admin != "off" {
+		l, err := env.Listen(admin, "admin")
+		if err != nil {
+			return err
+		}
+		admin = env.BoundAddr(l)
+		defer serveProxyAdmin(l, p.Handler(), o.Log)()
+	}
+	o.Log.Info("proxy started", zap.String("version", release()), zap.String("admin", admin))
+	p.Serve(ctx)
+	o.Log.Info("stopped")
+	return nil
+}
+
+// connsWithin returns the setting max-conns, or the number of clients that fit into a limit of open files if that is lower.
+func (s *proxySettings) connsWithin(files int) int {
+	const reserved = 128 // for listeners, standing connections, lookups and the admin address
+	return min(s.MaxConns, max(files-reserved, files/2)/2)
+}
+
+// listenForProxy opens an address for clients. mode is that of a unix socket, or 0 for what the umask gives.
+func listenForProxy(addr string, mode os.FileMode) (net.Listener, error) {
+	l, err := env.Listen(addr, "listen")
+	network, path := config.SplitAddr(addr)
+	if err != nil || network != "unix" || strings.HasPrefix(path, "@") || mode == 0 {
+		return l, err
+	}
+	if err := os.Chmod(path, mode); err != nil {
+		l.Close()
+		return nil, fmt.Errorf("unix-socket-mode: %w", err)
+	}
+	return l, nil
+}
+
+// serveProxyAdmin serves HTTP until stop is called.
+func serveProxyAdmin(l net.Listener, handler http.Handler, log *zap.Logger) (stop func()) {
+	const timeout = 10 * time.Second
+	server := &http.Server{Handler: handler, ReadTimeout: timeout, WriteTimeout: timeout, IdleTimeout: time.Minute, MaxHeaderBytes: 16 << 10}
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			log.Error("the admin address does not respond", zap.Error(err))
+		}
+	}()
+	return func() {
+		server.Close()
+		<-ended
+	}
+}

@@ -1,0 +1,309 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+	"go.uber.org/zap/zapcore"
+
+	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/proxy"
+	"github.com/attunekv/attune/internal/userinput"
+)
+
+// proxySettings is the configuration of `attune proxy`.
+type proxySettings struct {
+	proxy.Options // without Ports
+	ports         []proxyPort
+	controllers   []string // for the ports without a list of their own
+	admin         string
+	socketMode    os.FileMode
+	sharesLogin   bool
+	logLevel      zapcore.Level
+	logFormat     string
+}
+
+// proxyPort is an address of the setting listen.
+type proxyPort struct {
+	listen      string
+	controllers []string
+}
+
+// proxySetting is a setting of the proxy. set is nil for those that clientAccess reads.
+type proxySetting struct {
+	key, value, usage string
+	set               func(s *proxySettings, v string) error
+}
+
+// minProxyMemory leaves room for a value of memcached's default size.
+const minProxyMemory = 4 << 20
+
+var allProxySettings = []proxySetting{
+	{"controllers", "", "client addresses of the controllers, as host:port or tls:host:port; an argument gives the same", func(s *proxySettings, v string) error {
+		s.controllers = list(v)
+		return checkControllers(s.controllers)
+	}},
+	{"listen", "127.0.0.1:11211", "addresses for clients, as host:port or unix:PATH; ADDRESS?to=A&to=B has the controllers A and B", (*proxySettings).setListen},
+	{"unix-socket-mode", "", "permissions of the unix sockets in listen, such as 660; empty: as the umask says", func(s *proxySettings, v string) error {
+		mode, err := strconv.ParseUint(cmp.Or(v, "0"), 8, 9)
+		if err != nil {
+			return fmt.Errorf("want octal permissions such as 660, have %q", v)
+		}
+		s.socketMode = os.FileMode(mode)
+		return nil
+	}},
+	{"admin", "127.0.0.1:9190", "HTTP address for /healthz, /readyz and /metrics, or off", func(s *proxySettings, v string) error {
+		s.admin = cmp.Or(v, "off")
+		if s.admin == "off" {
+			return nil
+		}
+		return checkProxyAddress(v)
+	}},
+	{"repeat-deletes", "false", "repeat a delete whose outcome is unknown; recommended unless keys are locks", func(s *proxySettings, v string) (err error) {
+		s.RepeatDeletes, err = boolean(v)
+		return err
+	}},
+	{"max-conns", "4096", "most connections of clients; each needs one to a controller", func(s *proxySettings, v string) (err error) {
+		s.MaxConns, err = strconv.Atoi(v)
+		if err != nil || s.MaxConns < 1 {
+			return fmt.Errorf("want a positive number, have %q", v)
+		}
+		return nil
+	}},
+	{"memory-limit", "256MiB", "memory for all requests and responses above 64 KiB", func(s *proxySettings, v string) (err error) {
+		s.Memory, err = userinput.Size(v)
+		if err == nil && s.Memory < minProxyMemory {
+			return fmt.Errorf("want at least 4MiB, have %q", v)
+		}
+		return err
+	}},
+	{"tls-ca", "", "file with the CA certificate of the controllers, for addresses with tls:", nil},
+	{"tls-cert", "", "file with a client certificate, if the controllers require one", nil},
+	{"tls-key", "", "file with the key of tls-cert", nil},
+	{"user", "", "user as which the proxy logs in for clients that do not log in themselves", nil},
+	{"password-file", "", "file with the password of that user (default: the variable ATTUNE_CLIENT_PASSWORD)", nil},
+	{"share-login", "false", "let clients of other machines use the user or certificate of the proxy", func(s *proxySettings, v string) (err error) {
+		s.sharesLogin, err = boolean(v)
+		return err
+	}},
+	{"log-level", "info", "debug, info, warn or error", func(s *proxySettings, v string) error { return s.logLevel.Set(v) }},
+	{"log-format", "auto", "console, json, or auto: console on a terminal", func(s *proxySettings, v string) error {
+		s.logFormat = v
+		if !slices.Contains(words["log-format"], v) {
+			return fmt.Errorf("want auto, console or json, have %q", v)
+		}
+		return nil
+	}},
+}
+
+func addProxyFlags(fs *pflag.FlagSet) {
+	for _, st := range allProxySettings {
+		addFlag(fs, st.key, st.value, st.usage)
+	}
+	fs.String("config", "", "file of settings, see deploy/systemd/proxy.ini; the environment and flags override it")
+}
+
+// proxyEnv returns the variable for a setting of the proxy. A controller may have the same environment.
+func proxyEnv(key string) string { return envName("proxy-" + key) }
+
+// loadProxySettings reads and validates the settings. args are controllers. An error names the flag, the variable, or the
+// file and line that caused it.
+func loadProxySettings(fs *pflag.FlagSet, args, environ []string) (*proxySettings, error) {
+	if len(args) > 0 && fs.Changed("controllers") {
+		return nil, errors.New("give the controllers as an argument or by --controllers, not both")
+	}
+	if len(args) > 0 {
+		_ = fs.Set("controllers", strings.Join(args, ",")) // any text is valid
+	}
+	sources, err := fillProxyFlags(fs, environ)
+	if err != nil {
+		return nil, err
+	}
+	s := new(proxySettings)
+	for _, st := range allProxySettings {
+		if st.set == nil {
+			continue
+		}
+		value := (&setting{key: st.key, value: st.value}).clean(fs.Lookup(st.key).Value.String())
+		if err := st.set(s, value); err != nil {
+			return nil, fmt.Errorf("%s: %s", cmp.Or(sources[st.key], "--"+st.key), hideLogins(err.Error()))
+		}
+	}
+	return s, s.setAccess(fs)
+}
+
+// fillProxyFlags gives the flags that are not on the command line their values from the environment or the file. It returns
+// the sources of those.
+func fillProxyFlags(fs *pflag.FlagSet, environ []string) (sources map[string]string, err error) {
+	var keys []string
+	for _, st := range allProxySettings {
+		keys = append(keys, st.key)
+	}
+	variables, err := proxyVariables(environ, append(keys, "config"))
+	if err != nil {
+		return nil, err
+	}
+	file := cmp.Or(fs.Lookup("config").Value.String(), variables["config"])
+	var raw []byte
+	if file != "" {
+		raw, err = os.ReadFile(file)
+		if err != nil {
+			return nil, fmt.Errorf("config: %w", err)
+		}
+	}
+	lines, values, err := parseKeys(file, userinput.Text(raw), keys, "attune proxy")
+	if err != nil {
+		return nil, err
+	}
+	sources = make(map[string]string)
+	for _, key := range keys {
+		text, source := variables[key], proxyEnv(key)
+		if inFile, found := values[key].(string); found && text == "" {
+			text, source = inFile, fmt.Sprintf("%s:%d: %s", file, lines.set[key], key)
+		}
+		if fs.Changed(key) || text == "" {
+			continue
+		}
+		sources[key] = source
+		text, err = (&setting{key: key}).withoutComment(text)
+		if err == nil {
+			err = fs.Lookup(key).Value.Set(unquote(text))
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", source, err)
+		}
+	}
+	return sources, nil
+}
+
+// proxyVariables returns the values of the proxy's variables by setting. Like envNames, it rejects only likely typos.
+func proxyVariables(environ, keys []string) (map[string]string, error) {
+	values := make(map[string]string)
+	for _, variable := range environ {
+		name, value, _ := strings.Cut(variable, "=")
+		short, found := strings.CutPrefix(name, proxyEnv(""))
+		if !found || value == "" {
+			continue
+		}
+		near := userinput.Nearest(short, keys)
+		if near != "" && proxyEnv(near) != name {
+			return nil, fmt.Errorf("%s: no such setting; did you mean %s?", name, proxyEnv(near))
+		}
+		values[near] = value
+	}
+	return values, nil
+}
+
+// setListen parses the setting listen. s.controllers is set by then.
+func (s *proxySettings) setListen(v string) error {
+	for _, element := range list(v) {
+		addr, options, hasOptions := strings.Cut(element, "?")
+		port := proxyPort{listen: addr}
+		for option := range strings.SplitSeq(options, "&") {
+			controller, found := strings.CutPrefix(option, "to=")
+			if hasOptions && !found {
+				return fmt.Errorf("%s has the option %q; the only one is to=CONTROLLER, and others belong to the ports of the controllers", addr, option)
+			}
+			if found {
+				port.controllers = append(port.controllers, controller)
+			}
+		}
+		if err := s.addPort(port); err != nil {
+			return err
+		}
+	}
+	if len(s.ports) == 0 {
+		return errors.New("want at least one address")
+	}
+	return nil
+}
+
+func (s *proxySettings) addPort(port proxyPort) error {
+	if _, secure := config.SplitTLS(port.listen); secure {
+		return fmt.Errorf("%s: the proxy has TLS only towards the controllers", port.listen)
+	}
+	if err := cmp.Or(checkProxyAddress(port.listen), checkControllers(port.controllers)); err != nil {
+		return err
+	}
+	if port.controllers == nil {
+		port.controllers = s.controllers
+	}
+	switch {
+	case len(port.controllers) == 0:
+		return fmt.Errorf("%s has no controllers: list them, as in attune proxy 10.0.0.1:8000,10.0.0.2:8000,10.0.0.3:8000", port.listen)
+	case slices.ContainsFunc(port.controllers, func(addr string) bool { return reaches(addr, port.listen) }):
+		return fmt.Errorf("%s is also in the list of controllers: choose another address for the proxy", port.listen)
+	}
+	s.ports = append(s.ports, port)
+	return nil
+}
+
+// reaches reports whether connections to addr obviously arrive at a listener of this machine.
+func reaches(addr, listen string) bool {
+	_, port, _ := net.SplitHostPort(addr) // a unix socket has none
+	host, listenPort, _ := net.SplitHostPort(listen)
+	byName := strings.HasPrefix(addr, "localhost:") && host == "127.0.0.1"
+	return addr == listen || (port == listenPort && isLocal(addr) && (isWildcard(host) || byName))
+}
+
+func checkControllers(addrs []string) error {
+	for _, addr := range addrs {
+		if strings.Contains(addr, "?") {
+			return fmt.Errorf("%q has options: they belong to the setting listen of the controllers", addr)
+		}
+		if err := checkProxyAddress(strings.TrimPrefix(addr, "tls:")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkProxyAddress returns an error unless addr is host:port or unix:PATH.
+func checkProxyAddress(addr string) error {
+	if network, path := config.SplitAddr(addr); network == "unix" && path != "" {
+		return nil
+	}
+	_, port, err := net.SplitHostPort(addr)
+	if _, invalid := strconv.ParseUint(port, 10, 16); err != nil || invalid != nil {
+		return fmt.Errorf("%q is not host:port or unix:PATH", addr)
+	}
+	return nil
+}
+
+// setAccess sets the TLS configuration and the login, and checks who can use them.
+func (s *proxySettings) setAccess(fs *pflag.FlagSet) (err error) {
+	var all []string
+	for _, port := range s.ports {
+		all = append(all, port.controllers...)
+	}
+	s.Access, err = clientAccess(fs, all)
+	if err != nil {
+		return err
+	}
+	_, files := access(fs)
+	plain := slices.IndexFunc(all, func(addr string) bool { return !strings.HasPrefix(addr, "tls:") })
+	hasFiles := cmp.Or(files.CA, files.Cert, files.Key) != ""
+	switch {
+	case hasFiles && !s.Access.OnlyTLS:
+		return errors.New("files for TLS are given, but no controller uses it: write tls: in front of their addresses")
+	case s.Access.OnlyTLS && plain >= 0:
+		return fmt.Errorf("%s has no tls: in front, unlike other controllers: passwords and values would reach it unencrypted", all[plain])
+	}
+	if _, err := files.Config("localhost"); err != nil {
+		return err
+	}
+	lends := s.Access.User != "" || files.Cert != ""
+	for _, port := range s.ports {
+		if lends && !s.sharesLogin && !isLocal(port.listen) {
+			return fmt.Errorf("other machines can reach %s, and would use the login of this proxy: listen on 127.0.0.1 or a unix socket, or set share-login", port.listen)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,114 @@
+package proxy
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/attunekv/attune/internal/failure"
+)
+
+// counts are the figures of all ports.
+type counts struct {
+	open                 atomic.Int64
+	accepted, refused    atomic.Uint64
+	reads, writes        atomic.Uint64
+	repeated             atomic.Uint64
+	notExecuted, unknown atomic.Uint64 // the commands that have failed
+}
+
+func (c *counts) countFailure(why string) {
+	if failure.OutcomeOf(why) == failure.Unknown {
+		c.unknown.Add(1)
+	} else {
+		c.notExecuted.Add(1)
+	}
+}
+
+// Ready returns nil if the controller of each port is ready, and otherwise why not.
+func (p *Proxy) Ready() error {
+	select {
+	case <-p.stopping:
+		return errors.New("draining")
+	default:
+	}
+	for _, pt := range p.ports {
+		switch c := pt.current.Load(); {
+		case c == nil:
+			return fmt.Errorf("%v: the address of no controller is known", pt.listener.Addr())
+		case c.state() != ready:
+			return fmt.Errorf("%v: no controller is ready; %v: %s", pt.listener.Addr(), c, c.why())
+		}
+	}
+	return nil
+}
+
+// Handler serves /healthz, /readyz and /metrics.
+func (p *Proxy) Handler() http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.CollectorFunc(p.collect), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := p.Ready(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ready")
+	})
+	return mux
+}
+
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("attune_proxy_"+name, help, labels, nil)
+}
+
+var (
+	connectionsDesc = describe("connections", "Open connections of clients.")
+	maxConnsDesc    = describe("connections_limit", "The setting max-conns.")
+	acceptedDesc    = describe("connections_total", "Connections of clients, by whether max-conns has admitted them.", "result")
+	memoryDesc      = describe("buffer_bytes", "Memory for large requests and responses.")
+	maxMemoryDesc   = describe("buffer_limit_bytes", "The setting memory-limit.")
+	commandsDesc    = describe("commands_total", "Commands of clients. A text multi-get counts once.", "kind")
+	repeatedDesc    = describe("repeated_commands_total", "Further attempts at commands, mostly at another controller.")
+	failedDesc      = describe("failed_commands_total", "Commands that have failed, including those whose client gets no error.", "outcome")
+	movesDesc       = describe("moves_total", "Changes of the current controller.", "listen")
+	readyDesc       = describe("controller_ready", "Whether a controller responds, and says that it is ready.", "listen", "controller")
+	currentDesc     = describe("controller_current", "Whether commands go to a controller.", "listen", "controller")
+)
+
+func (p *Proxy) collect(out chan<- prometheus.Metric) {
+	gauge := func(d *prometheus.Desc, v int64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v), labels...)
+	}
+	counter := func(d *prometheus.Desc, v *atomic.Uint64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v.Load()), labels...)
+	}
+	flag := map[bool]int64{true: 1}
+	c := &p.counts
+	gauge(connectionsDesc, c.open.Load())
+	gauge(maxConnsDesc, int64(p.o.MaxConns))
+	gauge(memoryDesc, p.memory.used.Load())
+	gauge(maxMemoryDesc, p.memory.limit)
+	counter(acceptedDesc, &c.accepted, "accepted")
+	counter(acceptedDesc, &c.refused, "refused")
+	counter(commandsDesc, &c.reads, "read")
+	counter(commandsDesc, &c.writes, "write")
+	counter(repeatedDesc, &c.repeated)
+	counter(failedDesc, &c.notExecuted, "not_executed")
+	counter(failedDesc, &c.unknown, "unknown")
+	for _, pt := range p.ports {
+		listen := pt.listener.Addr().String()
+		counter(movesDesc, &pt.moves, listen)
+		for _, ctl := range pt.all() {
+			gauge(readyDesc, flag[ctl.state() == ready], listen, ctl.String())
+			gauge(currentDesc, flag[ctl == pt.current.Load()], listen, ctl.String())
+		}
+	}
+}

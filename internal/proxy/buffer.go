@@ -1,0 +1,98 @@
+package proxy
+
+import (
+	"io"
+	"sync/atomic"
+)
+
+const (
+	// firstBuffer is the size with which a buffer begins, in bytes.
+	firstBuffer = 2 << 10
+	// ownBuffer is the size up to which a buffer belongs to its connection. A larger one counts against Options.Memory, and
+	// is dropped when its content is used up.
+	ownBuffer = 64 << 10
+)
+
+// memory limits the bytes of all buffers that are larger than ownBuffer.
+type memory struct {
+	limit int64
+	used  atomic.Int64
+}
+
+// take reserves bytes, unless the use would then exceed limit.
+func (m *memory) take(bytes int, limit int64) bool {
+	if m.used.Add(int64(bytes)) <= limit {
+		return true
+	}
+	m.used.Add(-int64(bytes))
+	return false
+}
+
+// buffer holds input until that is a whole request, or a whole part of a response.
+type buffer struct {
+	memory *memory
+	limit  int64 // it grows only while memory.used stays within this
+	data   []byte
+	start  int // the input before it is used up
+}
+
+// bytes returns the input that is not used up.
+func (b *buffer) bytes() []byte { return b.data[b.start:] }
+
+// take uses n bytes up. They stay valid until the next fill or reserve.
+func (b *buffer) take(n int) []byte {
+	b.start += n
+	return b.data[b.start-n : b.start]
+}
+
+// reserve makes room for so many bytes of input, including the present ones. It returns false if the memory is lacking.
+func (b *buffer) reserve(size int) bool {
+	if size <= cap(b.data) {
+		return true
+	}
+	if size > ownBuffer && !b.memory.take(size, b.limit) {
+		return false
+	}
+	b.moveTo(size)
+	return true
+}
+
+// moveTo replaces the memory of b. If size exceeds ownBuffer, the caller has reserved it.
+func (b *buffer) moveTo(size int) {
+	rest := b.bytes()
+	b.release()
+	b.data = append(make([]byte, 0, size), rest...)
+}
+
+// release drops the input, and returns the memory.
+func (b *buffer) release() {
+	if cap(b.data) > ownBuffer {
+		b.memory.used.Add(-int64(cap(b.data)))
+	}
+	b.data, b.start = nil, 0
+}
+
+// shrink gives up memory beyond ownBuffer, if the input does not need it.
+func (b *buffer) shrink() {
+	if cap(b.data) > ownBuffer && len(b.bytes()) < ownBuffer {
+		b.moveTo(min(len(b.bytes())+firstBuffer, ownBuffer))
+	}
+}
+
+// wasFull reports whether the last read has taken all the room, so that more input may be waiting.
+func (b *buffer) wasFull() bool { return len(b.data) == cap(b.data) }
+
+// fill reads once. There must be room, or less than ownBuffer bytes of input.
+func (b *buffer) fill(from io.Reader) error {
+	if b.wasFull() && cap(b.data) < ownBuffer {
+		b.moveTo(min(max(2*cap(b.data), firstBuffer), ownBuffer))
+	} else if b.start > 0 {
+		b.data, b.start = append(b.data[:0], b.bytes()...), 0
+	}
+	n, err := from.Read(b.data[len(b.data):cap(b.data)])
+	b.data = b.data[:len(b.data)+n]
+	if n > 0 {
+		return nil
+	}
+	return err
+}

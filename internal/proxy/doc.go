@@ -1,0 +1,28 @@
+// Package proxy is attune proxy: it gives the clients of one machine an address that outlasts any controller. It is no
+// member of the cluster, and knows only the memcache protocol. docs/design/proxy.md has the reasons for its rules.
+//
+// A [Proxy] has ports, and each port has a list of controllers. The port follows every controller over a standing
+// connection, and keeps one of them as the current one. Each client connection has a session, with one goroutine and one
+// link to a controller.
+//
+//	proxy.go     Options, Proxy: listeners, the limit of connections, the stop
+//	port.go      which controller is the current one
+//	lookup.go    from the addresses in the settings to controllers
+//	follow.go    the state of a controller, from its announcements
+//	session.go   parses a client's commands, and gathers them into rounds
+//	failover.go  at which controllers a round is tried, and for how long
+//	attempt.go   one try: sends a round, and passes the responses on
+//	link.go      a session's connection to a controller
+//	wait.go      reading responses from a link, and when to stop waiting for them
+//	login.go     logins, which are repeated on each link
+//	tunnel.go    commands whose response never ends, or must not be repeated
+//	buffer.go    input buffers, and the limit of their memory
+//	admin.go     health checks and metrics
+//
+// # Example
+//
+// A client sends "set k 0 0 1 noreply", a value, and "get k". The session parses the set, removes noreply, and begins a
+// round of writes. The get is a read, so the session finishes that round first. The current controller answers "disk is
+// full", which means that the set was not executed. The session sends it to the next controller, which stores it. The client
+// gets no reply, as it has asked for none, and the port makes that controller the current one. The get goes there, too.
+package proxy

@@ -1,0 +1,161 @@
+package proxy
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/failure"
+)
+
+func TestWriteThatWasNotExecutedGoesElsewhere(t *testing.T) {
+	for _, why := range []error{failure.DiskFull, failure.LeaderDiskFull} {
+		play(t, nil, func(s *stage) {
+			s.a.answer("set", serverError(why))
+			s.connect().ask("set a 0 0 1 noreply\r\nv\r\n"+set("b")+"get a\r\n", "STORED\r\nEND\r\n")
+			s.expect(s.a, "set a 0 0 1", "set b 0 0 1")
+			s.expect(s.b, "set a 0 0 1", "set b 0 0 1", "get a")
+			if moves := s.logs.FilterMessage("moved to another controller").All(); len(moves) != 1 || !strings.Contains(moves[0].ContextMap()["reason"].(string), why.Error()) {
+				t.Errorf("the log has %v", moves)
+			}
+		})
+	}
+}
+
+func TestWriteIsNotRepeatedAfterALaterOne(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		s.a.answer("set a", serverError(failure.NoQuorum))
+		s.a.answer("set c", serverError(failure.NoQuorum))
+		s.connect().ask(set("a")+"mn\r\n"+set("b")+set("c"), serverError(failure.NoQuorum)+"MN\r\nSTORED\r\nSTORED\r\n")
+		s.expect(s.b, "set c 0 0 1")
+	})
+}
+
+func TestWriteOfUnknownOutcomeIsNotRepeated(t *testing.T) {
+	for response, want := range map[string]error{hangUp: failure.ExecutorLost, serverError(failure.Timeout): failure.Timeout} {
+		play(t, nil, func(s *stage) {
+			u := s.connect()
+			for _, command := range []string{"incr n 1", "delete k", "gat 5 k", "mg k N5", "mg k R5"} {
+				s.a.answer(command, response)
+				u.ask(command+"\r\n", serverError(want))
+				s.expect(s.a, command)
+			}
+			s.expect(s.b)
+			u.ask("incr n 1 noreply\r\nget k\r\nget k\r\n", serverError(failure.EarlierWrite)+"END\r\n")
+		})
+	}
+}
+
+func TestRepeatDeletes(t *testing.T) {
+	play(t, func(o *Options) { o.RepeatDeletes = true }, func(s *stage) {
+		u := s.connect()
+		s.a.answer("md", hangUp)
+		u.ask("md k C5\r\n", serverError(failure.ExecutorLost))
+		s.a.answer("delete", hangUp)
+		u.ask("delete k\r\n"+set("k"), strings.Repeat(serverError(failure.ExecutorLost), 2)) // the delete could undo the set
+		s.expect(s.b)
+		s.b.answer("delete doubtful", serverError(failure.NoQuorum))
+		u.ask("delete doubtful\r\n", serverError(failure.ExecutorLost)) // the first attempt may have been executed
+		u.ask("delete k\r\n", "DELETED\r\n")
+	})
+}
+
+func TestBrokenMultiGetContinues(t *testing.T) {
+	for name, end := range map[string]string{"within a value": "VALUE c 0 5\r\nvv" + hangUp, "by an error": serverError(failure.NoQuorum)} {
+		t.Run(name, func(t *testing.T) {
+			play(t, nil, func(s *stage) {
+				s.a.answer("get a", value("b", 1)+end)
+				s.b.answer("get c", value("c", 5)+"END\r\n")
+				s.connect().ask("get a b c d\r\nget e\r\n", value("b", 1)+value("c", 5)+"END\r\nEND\r\n")
+				s.expect(s.b, "get c d", "get e")
+			})
+		})
+	}
+}
+
+func TestSlowReadGoesElsewhere(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		s.a.answer("get", "")
+		if took := s.connect().ask("get k\r\n", "END\r\n"); took < slowRead || took > 2*slowRead {
+			t.Errorf("the read took %v", took)
+		}
+		s.expectCurrent(s.b)
+	})
+}
+
+func TestKeyThatFailsEverywhereHarmsNoOther(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		for _, f := range []*fake{s.a, s.b} {
+			f.answer("get bad", serverError(failure.NoHolder))
+			f.answer("mg bad", serverError(failure.NoHolder))
+		}
+		u := s.connect()
+		u.ask("get bad\r\nget good\r\n", serverError(failure.NoHolder)+"END\r\n")
+		s.b.change(func() { s.b.received = nil })
+		u.ask("get bad\r\nmg bad k v q\r\nmn\r\n", serverError(failure.NoHolder)+"MN\r\n")
+		s.expect(s.b)
+		for range 5 {
+			time.Sleep(2 * time.Second)
+			if took := u.ask("get bad\r\n", serverError(failure.NoHolder)); took > slowRead {
+				t.Errorf("a known failure took %v", took)
+			}
+		}
+		s.expectCurrent(s.a)
+	})
+}
+
+func TestWithoutControllersOnlyOneCommandWaits(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		u := s.connect()
+		s.a.host.Freeze(true)
+		s.b.host.Kill()
+		time.Sleep(time.Second)
+		if took := u.ask(set("k"), serverError(failure.ProxyAlone)); took < patience || took >= 3*time.Second {
+			t.Errorf("the first command took %v", took)
+		}
+		if took := u.ask("get k\r\nversion\r\n", serverError(failure.ProxyAlone)+"VERSION 9.9.9\r\n"); took > checkEvery {
+			t.Errorf("later commands took %v", took)
+		}
+		if s.proxy.Ready() == nil {
+			t.Error("the proxy is ready")
+		}
+		s.a.host.Freeze(false)
+		time.Sleep(5 * time.Second)
+		u.ask(set("k"), "STORED\r\n")
+		s.expect(s.a, "set k 0 0 1")
+	})
+}
+
+func TestWriteOfAClientThatHasHungUpIsNotRepeated(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		for _, f := range []*fake{s.a, s.b} {
+			f.answer("set", serverError(failure.NoQuorum))
+		}
+		u := s.connect()
+		u.send("set logout 0 0 1 noreply\r\nv\r\n" + set("awaited"))
+		time.Sleep(500 * time.Millisecond)
+		u.Close()
+		time.Sleep(200 * time.Millisecond)
+		s.b.change(func() { s.b.received, s.b.respond = nil, usually })
+		time.Sleep(patience)
+		s.expect(s.b, "set logout 0 0 1")
+	})
+}
+
+func TestStopFinishesCommandsInFlight(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		busy, idle := s.connect(), s.connect()
+		busy.ask(set("k"), "STORED\r\n")
+		s.a.host.Freeze(true)
+		time.AfterFunc(time.Second, func() { s.a.host.Freeze(false) })
+		busy.send("incr n 1\r\n")
+		time.Sleep(10 * time.Millisecond)
+		s.stop()
+		for u, want := range map[user]string{busy: "1\r\n", idle: ""} {
+			if got, err := io.ReadAll(u); string(got) != want || err != nil {
+				t.Errorf("a client has got %q, want %q: %v", got, want, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,239 @@
+package proxy
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/protocol"
+)
+
+// These tests have scripted controllers, and run in simulated time. Real controllers are in the packages controller and
+// internal/tests/sim.
+
+// hangUp, at the end of a scripted response, closes the connection.
+const hangUp = "<hang up>"
+
+// fake is a controller that speaks text, and answers as its test says.
+type fake struct {
+	host *simnet.Host
+	ip   string
+
+	mu       sync.Mutex
+	respond  func(line string) string
+	why      string // why it is not ready
+	old      bool   // it lacks the command readiness
+	received []string
+}
+
+func (f *fake) addr() string { return f.ip + ":8000" }
+
+// usually responds like a server that stores nothing.
+func usually(line string) string {
+	switch command, _, _ := strings.Cut(line, " "); command {
+	case "get":
+		return "END\r\n"
+	case "delete":
+		return "DELETED\r\n"
+	case "incr":
+		return "1\r\n"
+	}
+	return "STORED\r\n"
+}
+
+func startFake(t *testing.T, number byte) *fake {
+	ip := netip.AddrFrom4([4]byte{127, 1, 0, number})
+	f := &fake{host: simnet.Of(t).Server(ip), ip: ip.String(), respond: usually}
+	l, err := f.host.Listen(f.addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		l.Close()
+		f.host.Kill()
+	})
+	go func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			go f.serve(conn)
+		}
+	}()
+	return f
+}
+
+func (f *fake) change(change func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change()
+}
+
+// answer makes f give a response to the commands that begin with prefix.
+func (f *fake) answer(prefix, response string) {
+	f.change(func() {
+		before := f.respond
+		f.respond = func(line string) string {
+			if strings.HasPrefix(line, prefix) {
+				return response
+			}
+			return before(line)
+		}
+	})
+}
+
+func (f *fake) serve(conn net.Conn) {
+	defer conn.Close()
+	for lines := bufio.NewReader(conn); ; {
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			return
+		}
+		words := strings.Fields(line)
+		if words[0] == "set" {
+			_, _ = lines.ReadString('\n') // an error ends the next read
+		}
+		response := f.responseTo(strings.Join(words, " "))
+		for words[0] == "readiness" && response != "ERROR\r\n" {
+			if _, err := io.WriteString(conn, response); err != nil {
+				return
+			}
+			time.Sleep(protocol.AnnounceEvery)
+			response = f.responseTo("readiness")
+		}
+		response, hangsUp := strings.CutSuffix(response, hangUp)
+		if _, err := io.WriteString(conn, response); err != nil || hangsUp {
+			return
+		}
+	}
+}
+
+func (f *fake) responseTo(line string) string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case line == "version":
+		return "VERSION 1.2.3\r\n"
+	case line == "readiness" && f.old:
+		return "ERROR\r\n"
+	case line == "readiness":
+		return string(protocol.Announcement{Ready: f.why == "", Why: f.why, Logins: protocol.NoLogins}.Append(nil))
+	}
+	f.received = append(f.received, line)
+	return f.respond(line)
+}
+
+// stage is a proxy that prefers the controller a to b.
+type stage struct {
+	t     *testing.T
+	a, b  *fake
+	proxy *Proxy
+	addr  string
+	logs  *observer.ObservedLogs
+	stop  func() // returns when the proxy has stopped
+}
+
+// play runs a test. change may be nil.
+func play(t *testing.T, change func(*Options), test func(s *stage)) {
+	simnet.Test(t, func(t *testing.T) {
+		s := &stage{t: t, a: startFake(t, 1), b: startFake(t, 2)}
+		s.start(change, s.b.addr(), s.a.addr())
+		test(s)
+	})
+}
+
+func (s *stage) start(change func(*Options), controllers ...string) {
+	l := simnet.Listen(s.t)
+	core, logs := observer.New(zap.InfoLevel)
+	o := Options{
+		Ports: []Port{{l, controllers}}, MaxConns: 100, Memory: 4 << 20, Version: "9.9.9", Net: simnet.Loopback(s.t), Log: zap.New(core),
+		IsLocal: func(ip string) bool { return ip == s.a.ip },
+	}
+	if change != nil {
+		change(&o)
+	}
+	p := New(o)
+	ctx, cancel := context.WithCancel(context.Background())
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		p.Serve(ctx)
+	}()
+	s.proxy, s.addr, s.logs = p, l.Addr().String(), logs
+	s.stop = func() {
+		cancel()
+		<-stopped
+		if used := p.memory.used.Load(); used != 0 {
+			s.t.Errorf("%d bytes were not returned", used)
+		}
+	}
+	s.t.Cleanup(s.stop)
+	time.Sleep(time.Second)
+}
+
+// expect requires that a controller has received exactly these commands since the last call.
+func (s *stage) expect(f *fake, want ...string) {
+	s.t.Helper()
+	f.change(func() {
+		if !slices.Equal(f.received, want) {
+			s.t.Errorf("%s has received %.200q, want %.200q", f.ip, f.received, want)
+		}
+		f.received = nil
+	})
+}
+
+func (s *stage) expectCurrent(f *fake) {
+	s.t.Helper()
+	if c := s.proxy.ports[0].current.Load(); c.ip != f.ip {
+		s.t.Errorf("the current controller is %v, want %s", c, f.ip)
+	}
+}
+
+// user is a client of the proxy.
+type user struct {
+	net.Conn
+	t *testing.T
+}
+
+func (s *stage) connect() user { return user{simnet.Dial(s.t, s.addr), s.t} }
+
+func (u user) send(commands string) {
+	u.t.Helper()
+	if _, err := io.WriteString(u, commands); err != nil {
+		u.t.Fatal(err)
+	}
+}
+
+// ask sends commands, requires a response, and returns how long that took.
+func (u user) ask(commands, want string) time.Duration {
+	u.t.Helper()
+	began := time.Now()
+	u.SetDeadline(began.Add(time.Minute))
+	u.send(commands)
+	got := make([]byte, len(want))
+	if n, err := io.ReadFull(u, got); string(got) != want {
+		u.t.Fatalf("%.100q gets %.200q, want %.200q: %v", commands, got[:n], want, err)
+	}
+	return time.Since(began)
+}
+
+func set(key string) string { return "set " + key + " 0 0 1\r\nv\r\n" }
+
+func serverError(why error) string { return fmt.Sprintf("SERVER_ERROR %v\r\n", why) }
+
+func value(key string, size int) string {
+	return fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\n", key, size, strings.Repeat("v", size))
+}

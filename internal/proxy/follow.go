@@ -1,0 +1,223 @@
+package proxy
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/network"
+	"github.com/attunekv/attune/protocol"
+)
+
+const (
+	// silentAfter is the time without an announcement after which a controller counts as silent.
+	silentAfter = 2*protocol.AnnounceEvery + secondLook
+	// secondLook is the last part of that time. It is waited for separately: if the proxy itself was held up, the
+	// announcement has arrived meanwhile.
+	secondLook = 100 * time.Millisecond
+	// reconnectAfter is the silence after which the standing connection is replaced. It is also the timeout for a new one.
+	reconnectAfter = 3 * time.Second
+	// reconnectPause is the time between two standing connections. After a rejected login it is reconnectAfter.
+	reconnectPause = 250 * time.Millisecond
+)
+
+// state says how useful a controller is. A greater one is better.
+type state uint8
+
+const (
+	unknown     state = iota // there was no attempt to reach it yet
+	unreachable              // there is no standing connection; that of a stopping controller ends first of all
+	silent                   // the standing connection is open, but announcements are overdue
+	notReady
+	ready
+)
+
+// controller is an endpoint, with its state.
+type controller struct {
+	endpoint
+	port *port
+
+	news atomic.Pointer[news] // nil while the state is unknown
+	// connections counts the standing connections. A link that is older than the present one may lead to a former process.
+	connections atomic.Uint64
+}
+
+// news is the state of a controller, with its details.
+type news struct {
+	state  state
+	since  time.Time
+	why    string          // unless it is ready
+	logins protocol.Logins // empty unless it responds
+}
+
+func (c *controller) String() string {
+	if c.ip == "" || strings.Contains(c.addr, c.ip) {
+		return c.addr
+	}
+	return fmt.Sprintf("%s (%s)", c.addr, c.ip)
+}
+
+func (c *controller) latest() news {
+	if n := c.news.Load(); n != nil {
+		return *n
+	}
+	return news{why: "it has not responded yet"}
+}
+
+func (c *controller) state() state                     { return c.latest().state }
+func (c *controller) why() string                      { return c.latest().why }
+func (c *controller) announcedLogins() protocol.Logins { return c.latest().logins }
+func (c *controller) responds() bool                   { return c.state() >= notReady }
+
+// readyFor returns for how long c has been ready.
+func (c *controller) readyFor() time.Duration {
+	if n := c.latest(); n.state == ready {
+		return time.Since(n.since)
+	}
+	return 0
+}
+
+// dial opens a connection to c, with TLS if it has that, and logs in as access says.
+func (c *controller) dial(ctx context.Context, access *client.Access, wrap func(net.Conn) net.Conn) (net.Conn, error) {
+	return access.DialWith(ctx, func(ctx context.Context, kind, addr string) (net.Conn, error) {
+		if _, port, err := net.SplitHostPort(addr); err == nil && c.ip != "" {
+			addr = net.JoinHostPort(c.ip, port)
+		}
+		conn, err := network.Dialer(c.port.proxy.o.Net)(ctx, kind, addr)
+		if err != nil {
+			return nil, err
+		}
+		return wrap(conn), nil
+	}, c.addr)
+}
+
+// report records the state of c, and lets its port react.
+func (c *controller) report(n news) {
+	before := c.latest()
+	n.since = before.since
+	if n.state != before.state {
+		n.since = time.Now()
+		c.logChange(before.state, n)
+	}
+	c.news.Store(&n)
+	c.port.reconsider()
+}
+
+func (c *controller) logChange(before state, n news) {
+	log := c.port.log.With(zap.Stringer("controller", c))
+	switch {
+	case n.state != ready:
+		log.Warn("a controller is not ready", zap.String("reason", n.why))
+	case before != unknown:
+		log.Info("a controller is ready")
+	}
+}
+
+// follow keeps a standing connection to c, and its state up to date, until ctx ends.
+func (c *controller) follow(ctx context.Context) {
+	for {
+		err := c.listen(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		c.report(news{state: unreachable, why: err.Error()})
+		pause := reconnectPause
+		if _, rejected := errors.AsType[*client.LoginError](err); rejected {
+			pause = reconnectAfter
+		}
+		sleep(ctx, pause)
+	}
+}
+
+// listen reads the announcements of one standing connection, and returns why it has ended.
+func (c *controller) listen(ctx context.Context) error {
+	dialing, cancel := context.WithTimeout(ctx, reconnectAfter)
+	defer cancel()
+	conn, err := c.dial(dialing, &c.port.proxy.o.Access, func(conn net.Conn) net.Conn { return conn })
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	c.connections.Add(1)
+	lines := bufio.NewReaderSize(standing{conn, c}, protocol.MaxLine)
+	if _, err := conn.Write([]byte(protocol.ReadinessCommand)); err != nil {
+		return err
+	}
+	for {
+		line, err := lines.ReadSlice('\n')
+		if err != nil {
+			return fmt.Errorf("the connection has ended: %w", err)
+		}
+		a, valid := protocol.ParseAnnouncement(line)
+		switch {
+		case valid && a.Ready:
+			c.report(news{state: ready, logins: a.Logins})
+		case valid:
+			c.report(news{state: notReady, why: a.Why, logins: a.Logins})
+		case string(line) == "ERROR\r\n" || protocol.IsUnauthenticated(line):
+			return c.poll(ctx, conn, lines)
+		default:
+			return unexpected(line)
+		}
+	}
+}
+
+// poll follows a controller of release 0.7.0 or earlier, which makes no announcements. It counts as ready while it answers.
+func (c *controller) poll(ctx context.Context, conn net.Conn, lines *bufio.Reader) error {
+	request, _ := protocol.VersionRequest(false)
+	for {
+		if _, err := conn.Write(request); err != nil {
+			return err
+		}
+		line, err := lines.ReadSlice('\n')
+		switch {
+		case err != nil:
+			return fmt.Errorf("the connection has ended: %w", err)
+		case protocol.IsUnauthenticated(line):
+			c.report(news{state: ready, logins: protocol.RequiredLogins})
+		case bytes.HasPrefix(line, []byte("VERSION ")):
+			c.report(news{state: ready, logins: protocol.OptionalLogins})
+		default:
+			return unexpected(line)
+		}
+		sleep(ctx, protocol.AnnounceEvery)
+	}
+}
+
+func unexpected(line []byte) error {
+	if bytes.HasPrefix(line, []byte("HTTP/")) {
+		return errors.New("it speaks HTTP: give the address for memcache clients, and not the admin address")
+	}
+	return fmt.Errorf("it responds with %.100q", bytes.TrimSpace(line))
+}
+
+// standing reads a standing connection, and reports its controller as silent while nothing arrives.
+type standing struct {
+	conn net.Conn
+	of   *controller
+}
+
+func (s standing) Read(b []byte) (n int, err error) {
+	for _, wait := range []time.Duration{silentAfter - secondLook, secondLook, reconnectAfter} {
+		if wait == reconnectAfter && s.of.state() != unreachable {
+			s.of.report(news{state: silent, why: "it does not respond"})
+		}
+		s.conn.SetReadDeadline(time.Now().Add(wait))
+		n, err = s.conn.Read(b)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			break
+		}
+	}
+	return n, err
+}

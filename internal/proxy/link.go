@@ -1,0 +1,199 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"time"
+
+	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/protocol"
+)
+
+const (
+	// settleTime is the least time between a connection's last use of one controller and its first use of another. At causal
+	// and eventual, what it has written or seen is replicated meanwhile, unless the network or the load delays that.
+	settleTime = 50 * time.Millisecond
+	// idleAfter is the time without use after which a link is tested before it gets writes.
+	idleAfter = 100 * time.Millisecond
+	// directWrite is the size of a round, in bytes, that an empty socket takes without blocking.
+	directWrite = 8 << 10
+)
+
+// route is how a session reaches the controllers.
+type route struct {
+	link   *link       // nil if there is none
+	last   *controller // that of the last link
+	usedAt time.Time   // when the last link was last used
+	delay  delay
+}
+
+// link is a session's connection to a controller.
+type link struct {
+	to         *controller
+	generation uint64   // to.connections when the link was opened
+	conn       net.Conn // with TLS, if the controller has that
+	socket     net.Conn // beneath all wrappers
+	in         buffer
+	deadline   time.Time // for reads of conn
+	segments   [][]byte
+	sending    chan struct{} // closed when a large round is written; nil if there is none
+}
+
+// connect makes the session's link lead to the controller of the attempt. A link is never used again after another one: at
+// sequential, only a new connection starts at the newest state.
+func (a *attempt) connect() (reused bool, err error) {
+	r := &a.route
+	if r.link != nil && r.link.to == a.at && a.isFit(r.link) {
+		return true, nil
+	}
+	a.unlink()
+	if r.last != nil && r.last != a.at {
+		sleep(a.ctx, time.Until(r.usedAt.Add(settleTime)))
+	}
+	l, err := a.open()
+	if err != nil {
+		return false, err
+	}
+	r.link, r.last = l, a.at
+	if a.round.writes {
+		err = a.greet(l)
+	}
+	if err != nil {
+		a.abort()
+	}
+	return false, err
+}
+
+// isFit reports whether a link of an earlier round can take the next one. Writes to a connection that the controller has closed
+// would have an unknown outcome.
+func (a *attempt) isFit(l *link) bool {
+	if len(l.in.bytes()) > 0 || l.generation != l.to.connections.Load() {
+		return false
+	}
+	if !a.round.writes {
+		return true
+	}
+	if !l.to.responds() {
+		return false
+	}
+	if time.Since(a.route.usedAt) < idleAfter {
+		return true
+	}
+	input, ended := peek(l.socket)
+	return !input && !ended
+}
+
+// open opens a link. It gives up when the wait for a read would end.
+func (a *attempt) open() (*link, error) {
+	m := &a.port.proxy.memory
+	// Responses leave half of the memory to requests, as a response that does not fit can be passed on in pieces.
+	l := &link{to: a.at, generation: a.at.connections.Load(), in: buffer{memory: m, limit: m.limit / 2}}
+	ctx, cancel := context.WithCancel(a.ctx)
+	defer cancel()
+	began, waiting := time.Now(), *a // the timer may outlast the attempt
+	var check func()
+	check = func() {
+		if waiting.abandons(time.Since(began)) != nil {
+			cancel()
+		} else if ctx.Err() == nil {
+			time.AfterFunc(checkEvery, check)
+		}
+	}
+	defer time.AfterFunc(checkEvery, check).Stop()
+	var err error
+	l.conn, err = a.at.dial(ctx, &a.access, func(socket net.Conn) net.Conn {
+		l.socket = socket
+		return rawio.Conn(socket)
+	})
+	return l, err
+}
+
+// greet makes sure that the controller serves a new link. One that hangs, stops or has too many connections may have accepted
+// it all the same.
+func (a *attempt) greet(l *link) error {
+	request, relay := protocol.VersionRequest(a.access.SASL)
+	if _, err := l.conn.Write(request); err != nil {
+		return err
+	}
+	a.greeting = true
+	p, err := a.next(relay)
+	a.greeting = false
+	if err == nil && !a.access.SASL && !bytes.HasPrefix(p.bytes, []byte("VERSION ")) {
+		return unexpected(p.bytes)
+	}
+	if err == nil && !a.at.responds() && a.port.alternative(a.at) != nil { // it has begun to stop meanwhile
+		return errSilent
+	}
+	return err
+}
+
+// send writes the requests of commands. If that fails, so does the next read.
+func (l *link) send(commands []command) {
+	segments, size := l.segments[:0], 0
+	for i := range commands {
+		request := commands[i].request
+		size += len(request)
+		switch last := len(segments) - 1; {
+		case len(request) == 0:
+		case last >= 0 && follows(segments[last], request):
+			segments[last] = segments[last][:len(segments[last])+len(request)]
+		default:
+			segments = append(segments, request)
+		}
+	}
+	l.segments = segments
+	if size <= directWrite {
+		_, _ = rawio.WriteAll(l.conn, segments)
+		return
+	}
+	// A controller stops reading while its responses are not read.
+	sending := make(chan struct{})
+	l.sending = sending
+	go func() {
+		defer close(sending)
+		_, _ = rawio.WriteAll(l.conn, segments)
+	}()
+}
+
+// follows reports whether b begins in memory where a ends.
+func follows(a, b []byte) bool { return cap(a) > len(a) && &a[:len(a)+1][len(a)] == &b[0] }
+
+// endUse is called after an attempt. It returns when the link no longer refers to the requests.
+func (s *session) endUse(l *link) {
+	s.route.usedAt = time.Now()
+	if l.sending != nil {
+		select {
+		case <-l.sending:
+		case <-time.After(writeWait): // a value that is too large is refused before it has arrived
+			s.abort()
+			<-l.sending
+		}
+		l.sending = nil
+	}
+	clear(l.segments)
+	l.in.shrink()
+}
+
+// unlink closes the link, if there is one.
+func (s *session) unlink() {
+	if l := s.route.link; l != nil {
+		l.conn.Close()
+		l.in.release()
+		s.route.link = nil
+	}
+}
+
+// abort ends the link with a reset. After an ordinary close the kernel would go on sending a write that was given up, which
+// could arrive minutes later.
+func (s *session) abort() {
+	l := s.route.link
+	if l == nil {
+		return
+	}
+	if tcp, ok := l.socket.(interface{ SetLinger(seconds int) error }); ok {
+		_ = tcp.SetLinger(0) // it fails only if the connection is closed
+	}
+	l.socket.Close()
+	s.unlink()
+}

@@ -1,0 +1,76 @@
+package proxy
+
+import (
+	"errors"
+	"time"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/protocol"
+)
+
+// The proxy has no users. It tries a client's login at a controller, and repeats it on each further link of the session.
+
+// expectLogins prepares the parser for the logins that the controllers take. It is called when the first input has arrived.
+func (s *session) expectLogins() {
+	switch s.port.clientLogins() {
+	case protocol.RequiredLogins:
+		s.parser.RequireLogin()
+	case protocol.OptionalLogins:
+		s.parser.OfferLogin()
+	}
+	s.access.SASL = protocol.IsBinary(s.in.bytes())
+}
+
+// lacksLogin reports whether the controllers have begun to require a login after the session began without one. They end
+// such a connection, and so does the proxy.
+func (s *session) lacksLogin() bool {
+	return s.access.User == "" && !s.parser.Locked() && s.port.clientLogins() == protocol.RequiredLogins
+}
+
+// rejectsClient reports whether err says that the client's own login is not valid.
+func (s *session) rejectsClient(err error) bool {
+	_, rejected := errors.AsType[*client.LoginError](err)
+	own := &s.port.proxy.o.Access
+	return rejected && (s.access.User != own.User || s.access.Password != own.Password)
+}
+
+// logIn answers the parsed login.
+func (s *session) logIn() {
+	s.finishRound()
+	r, before := &s.request, s.access
+	if len(r.User) == 0 {
+		s.out.add(r.AppendLogin(nil, false))
+		return
+	}
+	s.unlink()
+	s.access.User, s.access.Password = string(r.User), string(r.Password)
+	err := s.tryLogin()
+	if _, rejected := errors.AsType[*client.LoginError](err); rejected || err == nil {
+		s.out.add(r.AppendLogin(nil, !rejected))
+	} else {
+		s.out.add(r.AppendError(nil, failure.ProxyAlone.Error()))
+	}
+	if err != nil {
+		s.access = before
+		return
+	}
+	s.parser.LoggedIn()
+}
+
+// tryLogin opens a link at the first controller that accepts or rejects the session's login.
+func (s *session) tryLogin() error {
+	s.round.writes = false
+	err, began := failure.ProxyAlone, time.Now()
+	for time.Since(began) < patience {
+		if c := s.port.current.Load(); c != nil {
+			// A controller delays logins after a wrong password, so slowness is no reason to leave it.
+			a := attempt{session: s, at: c, giveUp: began.Add(patience)}
+			_, err = a.connect()
+		}
+		if _, rejected := errors.AsType[*client.LoginError](err); rejected || err == nil || !sleep(s.ctx, passPause) {
+			break
+		}
+	}
+	return err
+}

@@ -1,0 +1,150 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"go.uber.org/zap"
+)
+
+const (
+	// lookupEvery is the time between two lookups of a host name, and also the timeout of one.
+	lookupEvery = 2 * time.Second
+	// maxPerName limits the controllers that one host name stands for, as each has a standing connection.
+	maxPerName = 64
+)
+
+// endpoint is where a controller listens.
+type endpoint struct {
+	addr string // as in the settings; a certificate must be valid for its host
+	ip   string // one address of that host; empty for a unix socket
+}
+
+// followAll keeps the list of controllers up to date, and follows each of them until ctx ends.
+func (pt *port) followAll(ctx context.Context) {
+	var following sync.WaitGroup
+	defer following.Wait()
+	type followed struct {
+		*controller
+		stop context.CancelFunc
+	}
+	known := make(map[endpoint]followed)
+	names := make([]name, len(pt.addrs))
+	for {
+		listed := pt.lookUpAll(ctx, names)
+		var all []*controller
+		for _, e := range listed {
+			if _, found := known[e]; !found {
+				c := &controller{endpoint: e, port: pt}
+				its, stop := context.WithCancel(ctx)
+				known[e] = followed{c, stop}
+				following.Go(func() { c.follow(its) })
+			}
+			all = append(all, known[e].controller)
+		}
+		pt.setControllers(all)
+		maps.DeleteFunc(known, func(e endpoint, f followed) bool {
+			gone := !slices.Contains(listed, e)
+			if gone {
+				f.stop()
+			}
+			return gone
+		})
+		if !sleep(ctx, lookupEvery) {
+			return
+		}
+	}
+}
+
+// name is what is known of one address of the settings.
+type name struct {
+	endpoints []endpoint // from the last lookup that has succeeded
+	failing   bool
+}
+
+// lookUpAll updates names, which is parallel to pt.addrs, and returns all endpoints in the order of preference. A name
+// keeps its addresses while it cannot be resolved.
+func (pt *port) lookUpAll(ctx context.Context, names []name) (all []endpoint) {
+	var lookups sync.WaitGroup
+	for i, addr := range pt.addrs {
+		lookups.Go(func() {
+			found, err := pt.proxy.lookUp(ctx, addr)
+			if err == nil {
+				names[i].endpoints = found
+			} else if !names[i].failing && ctx.Err() == nil {
+				pt.log.Warn("cannot look up a controller", zap.String("controller", addr), zap.Error(err))
+			}
+			names[i].failing = err != nil
+		})
+	}
+	lookups.Wait()
+	for _, n := range names {
+		all = append(all, n.endpoints...)
+	}
+	pt.proxy.sortByPreference(all)
+	return slices.Compact(all)
+}
+
+// lookUp returns the endpoints of an address of the settings.
+func (p *Proxy) lookUp(ctx context.Context, addr string) ([]endpoint, error) {
+	plain := strings.TrimPrefix(addr, "tls:")
+	if strings.HasPrefix(plain, "unix:") {
+		return []endpoint{{addr: addr}}, nil
+	}
+	host, _, err := net.SplitHostPort(plain)
+	if err != nil {
+		return nil, err
+	}
+	if _, notIP := netip.ParseAddr(host); notIP == nil {
+		return []endpoint{{addr, host}}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupEvery)
+	defer cancel()
+	var ips []netip.Addr
+	if p.o.Net != nil {
+		ips, err = p.o.Net.LookupIP(ctx, host)
+	} else {
+		ips, err = net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	}
+	var found []endpoint
+	for _, ip := range ips {
+		found = append(found, endpoint{addr, ip.Unmap().String()})
+	}
+	p.sortByPreference(found)
+	return found[:min(len(found), maxPerName)], err
+}
+
+// sortByPreference puts the controllers of this machine first. Apart from that, each process has a random order of its
+// own, so that many proxies spread over the controllers, also after one has failed. The order depends on the machines, so
+// all ports of a process prefer the same one.
+func (p *Proxy) sortByPreference(all []endpoint) {
+	distance := make(map[endpoint]int)
+	for _, e := range all {
+		if e.ip != "" && !p.o.IsLocal(e.ip) {
+			distance[e] = 1
+		}
+	}
+	shuffled := func(text string) uint64 { return xxhash.Sum64String(fmt.Sprint(p.seed, " ", text)) }
+	slices.SortFunc(all, func(a, b endpoint) int {
+		return cmp.Or(distance[a]-distance[b], cmp.Compare(shuffled(a.ip), shuffled(b.ip)), cmp.Compare(shuffled(a.addr), shuffled(b.addr)))
+	})
+}
+
+// isLocal reports whether an IP address is one of this machine.
+func isLocal(text string) bool {
+	ip := net.ParseIP(text)
+	own, _ := net.InterfaceAddrs() // without them, only loopback addresses are preferred
+	return ip.IsLoopback() || slices.ContainsFunc(own, func(a net.Addr) bool {
+		network, ok := a.(*net.IPNet)
+		return ok && network.IP.Equal(ip)
+	})
+}

@@ -1,0 +1,326 @@
+package proxy
+
+import (
+	"bytes"
+	"context"
+	"math"
+	"net"
+	"time"
+
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/protocol"
+)
+
+const (
+	// maxRound limits the commands of a round.
+	maxRound = 256
+	// maxRead limits the line of a multi-get, in bytes.
+	maxRead = 8 << 20
+)
+
+// command is a request of a client.
+type command struct {
+	protocol.Relay
+	request []byte // in the session's input; nil if the proxy has the response
+	reply   []byte // that response
+	kind    kind
+	// answered is the position in a text read up to which the client has its values: see [protocol.AfterKey].
+	answered int
+}
+
+// kind has what the failure of a command depends on.
+type kind struct {
+	asMiss     bool // it is a key of a quiet multi-get, whose client must see no error: see docs/clients.md
+	version    bool
+	idempotent bool // it is a write that may be executed twice
+}
+
+// round is consecutive commands that are sent together. Either all of them read or all write, and the next round begins
+// when all are answered. So a read that is repeated never sees a later write of its connection.
+type round struct {
+	commands []command
+	writes   bool
+}
+
+// session serves one client connection.
+type session struct {
+	ctx  context.Context // ends when commands in flight are given up
+	port *port
+
+	client  net.Conn
+	in      buffer
+	out     output
+	parser  protocol.Parser
+	request protocol.Request
+	access  client.Access // with the login for links
+	ended   bool
+
+	round round
+	route route
+	// attempt is the present one. It is kept here, so that a round allocates nothing.
+	attempt attempt
+	// owesError is set if a write with noreply has failed, and no response has said so yet.
+	owesError bool
+}
+
+func newSession(ctx context.Context, pt *port, conn net.Conn) *session {
+	p := pt.proxy
+	conn = rawio.Conn(conn)
+	s := &session{ctx: ctx, port: pt, client: conn, out: output{to: conn}, access: p.o.Access}
+	s.in = buffer{memory: &p.memory, limit: p.memory.limit}
+	s.parser.MaxItem = math.MaxInt32 // the controllers apply their own limit
+	return s
+}
+
+// run serves the client until its connection ends.
+func (s *session) run() {
+	defer s.in.release()
+	defer s.unlink()
+	if !s.receive() {
+		return
+	}
+	s.expectLogins()
+	for !s.ended {
+		if !s.parse() {
+			s.receive()
+		}
+	}
+	s.out.flush()
+}
+
+// receive answers all commands so far, and then waits for more input. It returns false if the session has ended.
+func (s *session) receive() bool {
+	s.finishRound()
+	s.out.flush()
+	if !s.ended {
+		s.route.delay.age()
+		s.ended = s.in.fill(s.client) != nil
+	}
+	return !s.ended
+}
+
+// end ends the session after the commands so far.
+func (s *session) end() {
+	s.finishRound()
+	s.ended = true
+}
+
+// parse takes one command from the input, and returns false if that has no whole one.
+func (s *session) parse() bool {
+	input, r := s.in.bytes(), &s.request
+	head, err := s.parser.Next(input, r)
+	switch {
+	case err != nil || (head > 0 && r.Kind == protocol.Quit):
+		s.answer(r.AppendReply(nil))
+		s.end()
+	case head == 0 && !s.in.wasFull() && s.parser.Endless(input):
+		s.end()
+	case head == 0:
+		s.finishRound()
+		s.in.shrink()
+		return false
+	case r.OfRead():
+		s.parser.EndRead()
+		s.takeRead()
+	case needsTunnel(r):
+		s.tunnel()
+	default:
+		return s.take(head)
+	}
+	return true
+}
+
+// take takes the parsed command from the input, or returns false if its data block is incomplete.
+func (s *session) take(head int) bool {
+	r, size := &s.request, head
+	if r.Body >= 0 {
+		size += r.Body + r.Trailer
+		if len(s.in.bytes()) < size {
+			return !s.awaitBlock(head, size)
+		}
+		input := s.in.bytes()
+		s.parser.SetBody(r, input[head:head+r.Body], input[head+r.Body:size])
+	}
+	wire := s.in.take(size)
+	switch r.Kind {
+	case protocol.Reply, protocol.Noop:
+		s.answer(r.AppendReply(nil))
+	case protocol.Config: // a client that has discovered the controllers would go around the proxy
+		s.answer(r.AppendConfig(nil, time.Now().Unix(), s.ownAddress()))
+	case protocol.Readiness: // another proxy then follows this one as it does an earlier release
+		s.answer(r.AppendText(nil, "ERROR"))
+	case protocol.Login:
+		s.logIn()
+	case protocol.Dump: // keys with line ends could make the listing look like several responses
+		s.finishRound()
+		s.pass(wire, head)
+		s.finishRound()
+		s.unlink()
+	default:
+		s.pass(wire, head)
+	}
+	s.skip(r.Skip)
+	return true
+}
+
+// awaitBlock makes room for the parsed command, which has size bytes with its data block. If the memory is lacking, it
+// refuses the command, and returns false.
+func (s *session) awaitBlock(head, size int) bool {
+	s.finishRound()
+	// A client gets memory for what it has sent, and not for what it has announced.
+	present := len(s.in.bytes())
+	if present < cap(s.in.data) || s.in.reserve(min(size, max(4*present, ownBuffer))) {
+		return true
+	}
+	_, relay := s.request.MakeLoud(s.in.bytes(), head)
+	s.refuse(relay, failure.ProxyFull)
+	s.skip(int64(size))
+	return false
+}
+
+// takeRead takes the line of a text read from the input, and waits for its end if necessary.
+func (s *session) takeRead() {
+	_, relay := s.request.MakeLoud(nil, 0) // it has no quiet form
+	for searched := 0; ; {
+		input := s.in.bytes()
+		if i := bytes.IndexByte(input[searched:], '\n'); i >= 0 {
+			s.pass(s.in.take(searched+i+1), 0)
+			return
+		}
+		searched = len(input)
+		s.finishRound()
+		full := searched == cap(s.in.data)
+		if searched >= maxRead || (full && !s.in.reserve(min(2*searched, maxRead))) {
+			s.refuse(relay, failure.ProxyFull)
+			s.skipLine()
+			return
+		}
+		if !s.receive() {
+			return
+		}
+	}
+}
+
+// skip discards so many bytes of input.
+func (s *session) skip(size int64) {
+	for size > 0 {
+		present := min(size, int64(len(s.in.bytes())))
+		s.in.take(int(present))
+		size -= present
+		if size > 0 && !s.receiveMore() {
+			return
+		}
+	}
+}
+
+// skipLine discards the input up to the next line.
+func (s *session) skipLine() {
+	for {
+		if i := bytes.IndexByte(s.in.bytes(), '\n'); i >= 0 {
+			s.in.take(i + 1)
+			return
+		}
+		s.in.take(len(s.in.bytes()))
+		if !s.receiveMore() {
+			return
+		}
+	}
+}
+
+// receiveMore is receive for input that is discarded, and so needs no large buffer.
+func (s *session) receiveMore() bool {
+	s.finishRound()
+	s.in.shrink()
+	return s.receive()
+}
+
+func (s *session) ownAddress() []protocol.Server {
+	host, port, err := net.SplitHostPort(s.client.LocalAddr().String())
+	if err != nil { // a unix socket
+		return nil
+	}
+	return []protocol.Server{{Host: host, Port: port}}
+}
+
+// answer adds a command that needs no controller to the round.
+func (s *session) answer(reply []byte) {
+	if len(s.round.commands) >= maxRound {
+		s.finishRound()
+	}
+	s.round.commands = append(s.round.commands, command{reply: reply})
+}
+
+// refuse fails a command after those of the round.
+func (s *session) refuse(relay protocol.Relay, why error) {
+	s.finishRound()
+	s.fail([]command{{Relay: relay, request: []byte{}}}, why.Error())
+}
+
+// pass adds the parsed command to the round. wire is all of it, and head the size without its data block.
+func (s *session) pass(wire []byte, head int) {
+	r, op := &s.request, &s.request.Op
+	changes := op.Mode.Has(attune.Retime) || op.Mode.Has(attune.Vivify)
+	writes := r.Kind == protocol.Op && (op.Verb != attune.Get || changes || op.Mode.Has(attune.Recache))
+	if writes != s.round.writes || len(s.round.commands) >= maxRound {
+		s.finishRound()
+	}
+	s.round.writes = writes
+	c := command{kind: kind{
+		asMiss:     r.QuietWithKey() && !changes,
+		version:    r.Kind == protocol.Version,
+		idempotent: s.port.proxy.o.RepeatDeletes && writes && op.Verb == attune.Delete && op.Mode == 0,
+	}}
+	readsKey := r.Kind == protocol.Op && !writes
+	c.request, c.Relay = r.MakeLoud(wire, head)
+	if s.owesError && readsKey && !c.Quiet() {
+		s.owesError = false
+		s.refuse(c.Relay, failure.EarlierWrite)
+		return
+	}
+	s.round.commands = append(s.round.commands, c)
+}
+
+// finishRound gets each command of the round its response.
+func (s *session) finishRound() {
+	commands := s.round.commands
+	for len(commands) > 0 && commands[0].request == nil {
+		s.out.add(commands[0].reply)
+		commands = commands[1:]
+	}
+	if len(commands) > 0 && !s.ended {
+		s.execute(commands)
+	}
+	clear(s.round.commands)
+	s.round.commands = s.round.commands[:0]
+}
+
+// output gathers the responses for a client.
+type output struct {
+	to      net.Conn
+	pending []byte
+	broken  bool // the client takes no output; the writes that it has sent are executed all the same
+}
+
+// add sends b, at the latest with the next flush. It blocks while the client does not read.
+func (o *output) add(b []byte) {
+	if len(o.pending)+len(b) <= ownBuffer/2 {
+		o.pending = append(o.pending, b...)
+		return
+	}
+	if !o.broken {
+		_, err := rawio.WriteAll(o.to, [][]byte{o.pending, b})
+		o.broken = err != nil
+	}
+	o.pending = o.pending[:0]
+}
+
+func (o *output) flush() {
+	if len(o.pending) > 0 && !o.broken {
+		_, err := o.to.Write(o.pending)
+		o.broken = err != nil
+	}
+	o.pending = o.pending[:0]
+}

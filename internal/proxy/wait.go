@@ -1,0 +1,103 @@
+package proxy
+
+import (
+	"errors"
+	"os"
+	"time"
+
+	"github.com/attunekv/attune/protocol"
+)
+
+const (
+	// checkEvery is how often a session that waits for a controller considers giving it up.
+	checkEvery = 50 * time.Millisecond
+	// slowRead ends the first attempt at reads. A controller that is cut off from its peers would take op-timeout, which is as
+	// long as many clients wait.
+	slowRead = 300 * time.Millisecond
+	// writeWait is how long writes wait for a controller that does not respond. After a pause that exceeds op-timeout, a
+	// controller rejects the writes that have waited, so that they cannot overtake the next ones.
+	writeWait = 1500 * time.Millisecond
+	// longestWait ends the wait for a controller that still makes its announcements.
+	longestWait = 30 * time.Second
+)
+
+var (
+	errSlow   = errors.New("it is slow")
+	errSilent = errors.New("it does not respond")
+)
+
+// part is a packet of a response, or a line with its data block.
+type part struct {
+	bytes  []byte // valid until the link is read again
+	unread int    // so many further bytes belong to it, as it was too large to buffer
+	more   bool   // further parts follow
+}
+
+// next returns the next part of a response.
+func (a *attempt) next(relay protocol.Relay) (part, error) {
+	for l := a.route.link; ; {
+		input := l.in.bytes()
+		size, more, err := relay.Frame(input)
+		switch {
+		case err != nil:
+			return part{}, err
+		case size > 0 && size <= len(input):
+			return part{bytes: l.in.take(size), more: more}, nil
+		case size > 0 && !l.in.reserve(size):
+			return part{bytes: l.in.take(len(input)), unread: size - len(input), more: more}, nil
+		case size == 0 && len(input) >= ownBuffer && !l.in.reserve(2*len(input)): // a long statistic
+			return part{}, protocol.ErrResponse
+		}
+		if err := l.in.fill(a); err != nil {
+			return part{}, err
+		}
+	}
+}
+
+// Read reads the link for as long as the attempt waits.
+func (a *attempt) Read(b []byte) (int, error) {
+	l, began := a.route.link, time.Now()
+	for now := began; ; {
+		if l.deadline.Sub(now) < checkEvery/2 { // it is too costly to set for each read
+			l.deadline = now.Add(checkEvery)
+			l.conn.SetReadDeadline(l.deadline)
+		}
+		n, err := l.conn.Read(b)
+		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+			return n, err
+		}
+		now = time.Now()
+		if err := a.stopsWaiting(now.Sub(began)); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// stopsWaiting returns why the attempt ends after its controller has sent nothing for some time, or nil.
+func (a *attempt) stopsWaiting(waited time.Duration) error {
+	if a.greeting || !a.round.writes {
+		return a.abandons(waited)
+	}
+	hangs := !a.at.responds() && waited > writeWait
+	if hangs || waited > longestWait || a.ctx.Err() != nil {
+		return errSilent
+	}
+	return nil
+}
+
+// abandons is stopsWaiting for an attempt that can be repeated elsewhere without harm. Any goroutine may call it.
+func (a *attempt) abandons(waited time.Duration) error {
+	pt, now := a.port, time.Now()
+	hasAlternative := pt.alternative(a.at) != nil
+	overdue := now.After(a.giveUp) && waited > lastWait
+	switch last := pt.allSlow.Load(); {
+	case !a.at.responds() && (hasAlternative || overdue), waited > longestWait, a.ctx.Err() != nil:
+		return errSilent
+	case waited < slowRead || !hasAlternative:
+	case !a.mayHurry:
+		pt.allSlow.Store(&now) // to repeat more reads would add to the load
+	case last == nil || now.Sub(*last) > calm:
+		return errSlow
+	}
+	return nil
+}
