@@ -61,6 +61,7 @@ setting() {
 	(
 		export LC_ALL=C
 		if [ -n "${!variable-}" ]; then echo "$1=${!variable}"; else tr -d '\000' <config.ini | tr '\r' '\n'; fi |
+			awk -F= -v OFS== '{ $1 = tolower($1); gsub(/_/, "-", $1); print }' |
 			sed -nE "s/^[^#;a-z-]*$1[[:space:]]*=//p" | sed -E 's,[[:space:]](#|;|// ).*,,' | tr -d " \t\"'\`\200-\377"
 	)
 }
