@@ -45,5 +45,14 @@ func TestItemStatsSuitMemcachedTools(t *testing.T) {
 			c.set(fmt.Sprint("k", i), make([]byte, 10_000))
 		}
 		expectFull(true)
+		if n := c.stats("items")["items:1:evicted_nonzero"]; n != "0" {
+			t.Errorf("%s items with a TTL are evicted before any was stored", n)
+		}
+		for i := range 2000 {
+			c.ask(fmt.Sprintf("set ttl%d 0 3600 10000\r\n%10000s\r\n", i, ""), "STORED\r\n")
+		}
+		if c.stats("items")["items:1:evicted_nonzero"] == "0" {
+			t.Error("no eviction of an item with a TTL is counted")
+		}
 	})
 }

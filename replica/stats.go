@@ -17,6 +17,7 @@ type Stats struct {
 	Stored           int64 // items written with new bytes
 	Evicted          int64 // live items removed, for capacity or because their bytes were lost
 	EvictedUnfetched int64 // of these, never read
+	EvictedWithTTL   int64 // of the evicted items, those that had an expiry
 	Expired          int64 // expired or flushed items whose memory was reclaimed
 	ExpiredUnfetched int64 // of these, never read
 	Flushed          int64 // lookups that found a flushed item
@@ -41,7 +42,7 @@ func (r *Replica) Stats() Stats {
 	st.HotBytes, st.HotEvicted = r.Values.Hot().Size(), r.Values.Hot().Evictions()
 	sum := r.Index.SumCounters()
 	st.Bytes, st.Stored, st.Flushed = sum.Bytes, sum.Stored, sum.Flushed
-	st.Evicted, st.EvictedUnfetched = sum.Evicted, sum.EvictedUnfetched
+	st.Evicted, st.EvictedUnfetched, st.EvictedWithTTL = sum.Evicted, sum.EvictedUnfetched, sum.EvictedWithTTL
 	st.Expired, st.ExpiredUnfetched = sum.Expired, sum.ExpiredUnfetched
 	st.Gone, st.Mismatched = sum.Gone, sum.Mismatched
 	st.HotHits, st.HotMisses = sum.HotHits, sum.HotMisses
@@ -63,6 +64,7 @@ func (st *Stats) Add(o Stats) {
 	st.Stored += o.Stored
 	st.Evicted += o.Evicted
 	st.EvictedUnfetched += o.EvictedUnfetched
+	st.EvictedWithTTL += o.EvictedWithTTL
 	st.Expired += o.Expired
 	st.ExpiredUnfetched += o.ExpiredUnfetched
 	st.Flushed += o.Flushed

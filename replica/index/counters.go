@@ -7,6 +7,7 @@ type Counters struct {
 	Stored           int64
 	Evicted          int64
 	EvictedUnfetched int64
+	EvictedWithTTL   int64
 	Expired          int64
 	ExpiredUnfetched int64
 	Flushed          int64
@@ -22,6 +23,7 @@ func (c *Counters) add(o *Counters) {
 	c.Stored += o.Stored
 	c.Evicted += o.Evicted
 	c.EvictedUnfetched += o.EvictedUnfetched
+	c.EvictedWithTTL += o.EvictedWithTTL
 	c.Expired += o.Expired
 	c.ExpiredUnfetched += o.ExpiredUnfetched
 	c.Flushed += o.Flushed
@@ -48,6 +50,9 @@ func (c *Counters) CountRemoval(e *Entry, dead, evicted bool) {
 		c.Evicted++
 		if e.meta&metaFetched == 0 {
 			c.EvictedUnfetched++
+		}
+		if e.Expires() != 0 {
+			c.EvictedWithTTL++
 		}
 	}
 }
