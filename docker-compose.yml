@@ -3,6 +3,7 @@
 #
 #   docker-compose up -d                      the servers alone, for startup.sh
 #   docker-compose --profile attune up -d     the cluster too, on 127.0.0.1:8000-8002
+#   docker-compose --profile attune --profile proxy up -d    and attune proxy, on 127.0.0.1:11211
 #
 # Variables before it, or in a file .env:
 #
@@ -105,3 +106,11 @@ services:
       ATTUNE_NAME: attune3
       ATTUNE_BACKEND: ${BACKEND:-memcached}://${BACKEND:-memcached}3:11211
     ports: ["${PUBLISH:-127.0.0.1}:8002:8000", "${PUBLISH:-127.0.0.1}:9092:9090"]
+
+  # One address for all three controllers: docs/proxy.md. Other containers reach it as proxy:11211.
+  proxy:
+    <<: *attune
+    profiles: ["proxy"]
+    command: ["proxy", "--listen", "0.0.0.0:11211", "--admin", "0.0.0.0:9090", "attune1:8000,attune2:8000,attune3:8000"]
+    depends_on: ["attune1"]
+    ports: ["${PUBLISH:-127.0.0.1}:11211:11211"]

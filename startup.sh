@@ -18,6 +18,8 @@
 #                                       cluster comes back with what it had
 #   TLS=1 ./startup.sh                  encrypted between the controllers, and the page also by
 #                                       https; the certificates are in run/certs
+#   PROXY=11211 ./startup.sh            also attune proxy on that port: one address whose clients
+#                                       notice no restart of a controller
 #   HOST=.. PORT=.. PEER=.. GOSSIP=.. ADMIN=..  where the first controller listens;
 #                                       the others count up (127.0.0.1, 8000, 7400,
 #                                       7946, 9090)
@@ -271,20 +273,38 @@ ready() {
 	fail "$1 is not ready after 30 s: ${answer##*$'\n'}; see $run/$1.log"
 }
 
+# start_proxy returns when the proxy has its port.
+start_proxy() {
+	local i controllers=""
+	for i in $(seq 0 $((NODES - 1))); do controllers+=${controllers:+,}$(plus "$listen" "$i"); done
+	start proxy bin/attune proxy --listen "${listen%:*}:$PROXY" --admin off --log-level info "${controllers//0.0.0.0/127.0.0.1}"
+	for _ in $(seq 100); do
+		running proxy || fail "the proxy did not start: $(tail -n 5 "$run/proxy.log")"
+		if grep -q 'proxy started' "$run/proxy.log"; then return; fi
+		sleep 0.1
+	done
+	fail "the proxy has not started after 10 s; see $run/proxy.log"
+}
+
+# proxy_runs: the proxy runs, or is not wanted.
+proxy_runs() { [ -z "${PROXY-}" ] || running proxy; }
+
 # variables: prints those that are given.
 variables() {
 	local name
-	for name in CONSISTENCY NODES SHARDS REPLICAS BACKEND DATA TLS HOST PORT PEER GOSSIP ADMIN; do
+	for name in CONSISTENCY NODES SHARDS REPLICAS BACKEND DATA TLS PROXY HOST PORT PEER GOSSIP ADMIN; do
 		[ -z "${!name-}" ] || echo "$name=${!name}"
 	done
 }
 
-# Without variables, a cluster that runs keeps those of its start.
+# Without variables, a cluster that runs keeps those of its start. PROXY only adds to them.
+proxy=${PROXY-}
 for pidfile in "$run"/n*.pid; do
-	if [ -z "$(variables)" ] && [ -f $run/variables ] && running "$(basename "$pidfile" .pid)"; then
+	if [ -z "$(PROXY='' variables)" ] && [ -f $run/variables ] && running "$(basename "$pidfile" .pid)"; then
 		while IFS= read -r line; do [ -z "$line" ] || declare "$line"; done <$run/variables
 	fi
 done
+PROXY=${proxy:-${PROXY-}}
 given=$(variables)
 
 # A flag would override config.ini, even after that has changed.
@@ -321,6 +341,7 @@ pebble)
 	;;
 *) refuse "BACKEND is embedded, memcached, valkey or pebble, not $BACKEND" ;;
 esac
+[[ ${PROXY-} =~ ^([1-9][0-9]{3,4})?$ ]] || refuse "PROXY is the port of the proxy, as in PROXY=11211, not $PROXY"
 seeds=""
 for i in $(seq 0 $((NODES - 1))); do seeds+=${seeds:+,}$(plus "$gossip" "$i"); done
 
@@ -395,7 +416,7 @@ for pidfile in "$run"/n*.pid; do
 	fi
 	before+=" $name"
 done
-if [ "$(wc -w <<<"$before")" -eq "$NODES" ] && servers_run; then
+if [ "$(wc -w <<<"$before")" -eq "$NODES" ] && servers_run && proxy_runs; then
 	values
 	refuse "the cluster runs already:$before; ./stop.sh stops it"
 fi
@@ -421,6 +442,7 @@ for i in $(seq "$NODES"); do
 	fi
 done
 for i in $(seq 0 $((NODES - 1))); do ready n$((i + 1)) "${admin%:*}" $((${admin##*:} + i)); done
+proxy_runs || start_proxy
 
 # All are ready, but the first controller's member list lags by a moment.
 for _ in $(seq 50); do
@@ -435,6 +457,7 @@ echo "$shown"
 echo
 values
 echo "Any memcache client may use any controller. Logs are in $run/."
+[ -z "${PROXY-}" ] || echo "Clients of the proxy, at ${listen%:*}:$PROXY, notice no restart of a controller."
 echo
 hint "$cli" "a shell"
 hint "$cli set greeting hello" "one command"

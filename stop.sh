@@ -52,6 +52,7 @@ if [ $# -gt 0 ]; then
 	exit
 fi
 
+stop proxy
 # All controllers at once: the last ones need not wait for each other.
 for file in "$run"/n*.pid; do
 	[ -f "$file" ] || continue

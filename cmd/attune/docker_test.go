@@ -91,7 +91,7 @@ func TestComposeValkey(t *testing.T) {
 	host := fmt.Sprintf("127.%d.%d.%d", 64+rand.IntN(128), rand.IntN(256), 1+rand.IntN(254))
 	run := func(args ...string) string {
 		t.Helper()
-		args = append([]string{"-f", "../../docker-compose.yml", "-p", "attune-" + tag, "--profile", "valkey", "--profile", "attune"}, args...)
+		args = append([]string{"-f", "../../docker-compose.yml", "-p", "attune-" + tag, "--profile", "valkey", "--profile", "attune", "--profile", "proxy"}, args...)
 		cmd := exec.Command(compose[0], append(compose[1:], args...)...)
 		cmd.Env = append(os.Environ(), "BACKEND=valkey", "VALKEY_IMAGE="+valkey, "VERSION="+tag, "PUBLISH="+host, "CONSISTENCY=sequential", "SHARDS=3", "REPLICAS=2")
 		return attunetest.Output(t, cmd)
@@ -102,7 +102,7 @@ func TestComposeValkey(t *testing.T) {
 		}
 		run("down", "-v", "-t", "5")
 	})
-	run("up", "-d", "attune1", "attune2", "attune3")
+	run("up", "-d", "attune1", "attune2", "attune3", "proxy")
 	if t.Failed() {
 		return
 	}
@@ -110,7 +110,7 @@ func TestComposeValkey(t *testing.T) {
 		out, err := exec.Command(attune, "cli", "-s", host+":8000", "set", "k", "v").CombinedOutput()
 		return err == nil && strings.Contains(string(out), "STORED")
 	})
-	for _, port := range []string{"8001", "8002"} {
+	for _, port := range []string{"8001", "8002", "11211"} { // the last is the proxy
 		attunetest.Eventually(t, "the others have it", func() bool {
 			out, err := exec.Command(attune, "cli", "-s", host+":"+port, "get", "k").CombinedOutput()
 			return err == nil && strings.Contains(string(out), "v")

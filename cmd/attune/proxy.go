@@ -33,9 +33,9 @@ needs one address, and no settings for failover. See docs/proxy.md.
 The proxy prefers a controller on its own machine, and otherwise chooses one at
 random. A host name stands for all of its addresses.
 
-Every flag is also a key of the --config file and, upper-cased with underscores
-and the prefix ATTUNE_PROXY_, an environment variable. A flag overrides the
-environment, which overrides the file. Changes need a restart.
+Every flag is also a key of the --config file, and an environment variable such as
+ATTUNE_PROXY_LISTEN. A flag overrides the environment, which overrides the file.
+Changes need a restart.
 
 On SIGTERM or Ctrl-C the proxy finishes the commands in flight, and exits.`,
 		Example: `  attune proxy --listen 127.0.0.1:11211 10.0.0.1:8000,10.0.0.2:8000,10.0.0.3:8000

@@ -250,7 +250,9 @@ func reaches(addr, listen string) bool {
 	_, port, _ := net.SplitHostPort(addr) // a unix socket has none
 	host, listenPort, _ := net.SplitHostPort(listen)
 	byName := strings.HasPrefix(addr, "localhost:") && host == "127.0.0.1"
-	return addr == listen || (port == listenPort && isLocal(addr) && (isWildcard(host) || byName))
+	sameLocalPort := port == listenPort && isLocal(addr)
+	coversIt := isWildcard(host) || byName
+	return addr == listen || (sameLocalPort && coversIt)
 }
 
 func checkControllers(addrs []string) error {

@@ -495,6 +495,26 @@ func TestKeyOfTheReadmeSurvivesAKill(t *testing.T) {
 		t.Skip("the rest needs the package python3-pymemcache")
 	}
 	follow("ordinary client", "b'3 books'\n")
+
+	// The client of the README is left out, as a busy machine can delay a write that is in flight at a stop.
+	proxy := attunetest.FreeAddr(t)
+	lines := strings.Split(markedBlock(t, "README.md", "rolling restart"), "\n")
+	do := func(line string) {
+		t.Helper()
+		attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte("set -e\n"+strings.Replace(line, "11211", proxy[len("127.0.0.1:"):], 1)))
+		if out, code := script(t, dir, "readme.sh"); code != 0 {
+			t.Fatalf("%s: exit %d:\n%s", line, code, out)
+		}
+	}
+	do(lines[0])
+	c := dial(t, "tcp", proxy)
+	c.send("set visits 0 0 1\r\n0\r\n")
+	c.expect("STORED\r\n")
+	restarts := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, "for n in") })
+	do(strings.Replace(lines[restarts], "sleep 3", "sleep 1", 1))
+	c.SetDeadline(time.Now().Add(attunetest.Patience))
+	c.send("incr visits 1\r\n")
+	c.expect("1\r\n")
 }
 
 func TestStartupWithMemcached(t *testing.T) {

@@ -84,7 +84,7 @@ func (s server) patch(text string) client.Patch {
 func testManifests(s server) {
 	t := s.t
 	all := []string{helm(t, "template all chart -f testdata/all.yaml"), helm(t, "template files chart --set backend=pebble,storage=1Gi")}
-	for _, file := range []string{"manifests/cache", "manifests/rollout", "manifests/operator", "examples/cache", "examples/autoscaler"} {
+	for _, file := range []string{"manifests/cache", "manifests/rollout", "manifests/operator", "examples/cache", "examples/autoscaler", "examples/sidecar"} {
 		all = append(all, read(t, file+".yaml"))
 	}
 	all = append(all, strings.ReplaceAll(read(t, "manifests/crd.yaml"), "attunekv.github.io", "example.com"))

@@ -21,6 +21,7 @@ rpm:
 contents:
   - {src: "${PROGRAM}", dst: /usr/bin/attune, expand: true, file_info: {mode: 0755}}
   - {src: "${SHARED}/config.ini", dst: /etc/attune/config.ini, expand: true, type: config|noreplace}
+  - {src: "${SHARED}/proxy.ini", dst: /etc/attune/proxy.ini, expand: true, type: config|noreplace}
   - {src: "${SHARED}/systemd/*", dst: /usr/lib/systemd/system/, expand: true, packager: rpm}
   - {src: "${SHARED}/systemd/*", dst: /lib/systemd/system/, expand: true, packager: deb}
   - {src: deploy/package/logrotate, dst: /etc/logrotate.d/attune, type: config|noreplace, file_info: {mode: 0644}}

@@ -263,7 +263,8 @@ func (s *session) refuse(relay protocol.Relay, why error) {
 func (s *session) pass(wire []byte, head int) {
 	r, op := &s.request, &s.request.Op
 	changes := op.Mode.Has(attune.Retime) || op.Mode.Has(attune.Vivify)
-	writes := r.Kind == protocol.Op && (op.Verb != attune.Get || changes || op.Mode.Has(attune.Recache))
+	onlyReads := op.Verb == attune.Get && !changes && !op.Mode.Has(attune.Recache)
+	writes := r.Kind == protocol.Op && !onlyReads
 	if writes != s.round.writes || len(s.round.commands) >= maxRound {
 		s.finishRound()
 	}

@@ -91,6 +91,10 @@ func allLibraries(dir string) []library {
 		{name: "nginx", probe: []string{"nginx", "-v"}, open: throughNginx, verbs: "get", seamless: true},
 		{name: "haproxy", probe: []string{"haproxy", "-v"}, open: throughHAProxy, perKill: 3, reconnects: 3},
 		{name: "go", probe: []string{"true"}, open: ownClient, perKill: 1, seamless: true},
+		// The simulation shows that a stop costs these nothing. Here a busy machine may delay a write beyond the proxy's patience.
+		{name: "proxy-go", probe: []string{"true"}, open: gomemcacheThroughProxy, perKill: 1, seamless: true},
+		{name: "proxy-pymemcache", probe: python("pymemcache"), open: proxied(debianPython, "-B", "with_pymemcache.py"), perKill: 1, seamless: true},
+		{name: "proxy-dalli", probe: []string{"ruby", "-e", "require 'dalli'"}, open: proxied("ruby", "dalli.rb"), perKill: 1, seamless: true, repeats: true},
 	}
 }
 

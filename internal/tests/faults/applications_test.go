@@ -109,6 +109,7 @@ type site struct {
 	timeout       time.Duration // of clients
 	plain, secure []string      // the addresses for clients
 	ca            string        // the file of the authority for secure
+	proxy         string        // the address of attune proxy; empty until an application needs it
 	event         event
 	applications  []*application
 }

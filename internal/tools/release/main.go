@@ -150,9 +150,13 @@ func (r *release) shared(targets []string) error {
 	if err != nil {
 		return err
 	}
+	proxyConfig, err := os.ReadFile("deploy/systemd/proxy.ini")
+	if err != nil {
+		return err
+	}
 	changes := fmt.Sprintf("attune (%s) unstable; urgency=medium\n\n  * https://github.com/attunekv/attune/releases/tag/%s\n\n -- %s  %s\n",
 		r.version, r.tag, maintainer, r.made.Format(time.RFC1123Z))
-	files := map[string][]byte{"COPYRIGHT": append(header, notices...), "config.ini": config, "package/changelog.gz": compress([]byte(changes))}
+	files := map[string][]byte{"COPYRIGHT": append(header, notices...), "config.ini": config, "proxy.ini": proxyConfig, "package/changelog.gz": compress([]byte(changes))}
 	manual, _ := filepath.Glob("docs/*.md") // the patterns are valid
 	design, _ := filepath.Glob("docs/design/*.md")
 	for _, page := range slices.Concat(manual, design, []string{"README.md"}) {
@@ -209,17 +213,31 @@ func (r *release) shared(targets []string) error {
 // maintainer signs packages.
 const maintainer = "attune maintainers <attunekv@users.noreply.github.com>"
 
-// units returns the systemd units of packages: the one in deploy, with the path of the program
-// in packages, and a template of it for several controllers on one machine, each with its own
-// settings file and directories.
+// packagedUnit returns a systemd unit of deploy, with the path of the program in packages.
+func packagedUnit(name string) (string, error) {
+	raw, err := os.ReadFile("deploy/systemd/" + name)
+	if err != nil {
+		return "", err
+	}
+	_, unit, found := strings.Cut(string(raw), "[Unit]\n") // before it are instructions for a manual installation
+	if !found {
+		return "", fmt.Errorf("deploy/systemd/%s lacks the line [Unit]", name)
+	}
+	return "[Unit]\n" + strings.Replace(unit, "/usr/local/bin/", "/usr/bin/", 1), nil
+}
+
+// units returns the systemd units of packages: those in deploy, and a template for several
+// controllers on one machine, each with its own settings file and directories.
 func units() (map[string]string, error) {
-	raw, err := os.ReadFile("deploy/systemd/attune.service")
+	unit, err := packagedUnit("attune.service")
 	if err != nil {
 		return nil, err
 	}
-	_, unit, ok := strings.Cut(string(raw), "[Unit]\n") // before it are instructions for a manual installation
-	unit = "[Unit]\n" + strings.Replace(unit, "/usr/local/bin/", "/usr/bin/", 1)
-	several := unit
+	proxy, err := packagedUnit("attune-proxy.service")
+	if err != nil {
+		return nil, err
+	}
+	several, ok := unit, true
 	for _, change := range [][2]string{
 		{"Description=attune controller", "Description=attune controller %i"},
 		{"/etc/attune/config.ini", "/etc/attune/%i.ini"},
@@ -233,7 +251,7 @@ func units() (map[string]string, error) {
 	if !ok {
 		return nil, fmt.Errorf("deploy/systemd/attune.service lacks a line that attune@.service is made from")
 	}
-	return map[string]string{"attune.service": unit, "attune@.service": several}, nil
+	return map[string]string{"attune.service": unit, "attune@.service": several, "attune-proxy.service": proxy}, nil
 }
 
 // build compiles the program as make build does.

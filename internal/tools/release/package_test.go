@@ -72,7 +72,7 @@ func TestRelease(t *testing.T) {
 			}
 		}
 		needs(t, "systemd-analyze")
-		for _, name := range []string{"attune.service", "attune@.service"} {
+		for _, name := range []string{"attune.service", "attune@.service", "attune-proxy.service"} {
 			raw, err := os.ReadFile(filepath.Join(files, "lib/systemd/system", name))
 			if err != nil {
 				t.Fatal(err)

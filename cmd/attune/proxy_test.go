@@ -1,0 +1,135 @@
+//go:build unix
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
+)
+
+func resolveProxy(args []string, environ ...string) (*proxySettings, error) {
+	fs := pflag.NewFlagSet("proxy", pflag.ContinueOnError)
+	addProxyFlags(fs)
+	if err := fs.Parse(args); err != nil {
+		return nil, err
+	}
+	return loadProxySettings(fs, fs.Args(), environ)
+}
+
+func TestProxySettingsInThreeWays(t *testing.T) {
+	text := "\ufeffControllers = a:1 b:1 # the cluster\r\nlisten = 127.0.0.1:1, unix:/s?to=c:2&to=d:2\r\nrepeat_deletes = yes\r\nmax-conns = 7\r\nmemory-limit = 8 MiB\r\n"
+	s, err := resolveProxy([]string{"--max-conns", "9"}, "ATTUNE_PROXY_CONFIG="+file(t, text), "ATTUNE_PROXY_MEMORY_LIMIT=16MiB", "ATTUNE_PROXY_MAX_CONNS=8", "ATTUNE_LISTEN=x:1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ports := []proxyPort{{"127.0.0.1:1", []string{"a:1", "b:1"}}, {"unix:/s", []string{"c:2", "d:2"}}}
+	if !reflect.DeepEqual(s.ports, ports) || !s.RepeatDeletes || s.MaxConns != 9 || s.Memory != 16<<20 {
+		t.Errorf("the settings are %+v", s)
+	}
+}
+
+func TestProxyRefusesSettings(t *testing.T) {
+	login := "--user app --password-file " + file(t, "secret") + " "
+	for args, want := range map[string]string{
+		"":                                  "127.0.0.1:11211 has no controllers",
+		"10.0.0.1":                          `"10.0.0.1" is not host:port`,
+		"a:1?read=causal":                   "has options",
+		"localhost:11211":                   "is also in the list of controllers",
+		"--listen :7 127.0.0.1:7":           "is also in the list of controllers",
+		"--listen tls:127.0.0.1:1 a:1":      "TLS only towards the controllers",
+		"--listen :1?namespace=shop a:1":    "the only one is to=CONTROLLER",
+		"--memory-limit 1MiB a:1":           "--memory-limit: want at least 4MiB",
+		"--tls-ca ca.crt a:1":               "no controller uses it",
+		"--tls-ca /no/such/file tls:a:1":    "/no/such/file",
+		"tls:a:1,b:1":                       "b:1 has no tls:",
+		"--config " + file(t, "lisen = :1"): `did you mean "listen"?`,
+		login + "--listen :11211 a:1":       "would use the login of this proxy",
+
+		login + "--listen :11211 --share-login a:1": "",
+		login + "--listen unix:/s,[::1]:1 a:1":      "",
+	} {
+		_, err := resolveProxy(strings.Fields(args))
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("attune proxy %s: %v, want %q", args, err, want)
+		}
+	}
+}
+
+func TestProxyFileShowsEveryDefault(t *testing.T) {
+	shipped, manual := textOf(t, "../../deploy/systemd/proxy.ini"), textOf(t, "../../docs/proxy.md")
+	for _, st := range allProxySettings {
+		if line := strings.TrimSpace("#" + st.key + " = " + st.value); !strings.Contains(shipped, "\n"+line+"\n") {
+			t.Errorf("proxy.ini lacks %q", line)
+		}
+		if !strings.Contains(manual, "`"+st.key+"`") {
+			t.Errorf("docs/proxy.md lacks %s", st.key)
+		}
+	}
+	for _, block := range regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(manual, -1) {
+		keys := regexp.MustCompile(`(?m)^(tls-ca|user|password-file) .*\n|tls:`) // they name files of another machine
+		if _, err := resolveProxy([]string{"--config", file(t, keys.ReplaceAllString(block[1], ""))}); err != nil {
+			t.Errorf("%s%v", block[1], err)
+		}
+	}
+}
+
+func TestProxySidecarHasValidArguments(t *testing.T) {
+	var deployment struct {
+		Spec struct {
+			Template struct {
+				Spec struct {
+					Sidecars []struct{ Args []string } `yaml:"initContainers"`
+				}
+			}
+		}
+	}
+	if err := yaml.Unmarshal([]byte(textOf(t, "../../deploy/kubernetes/examples/sidecar.yaml")), &deployment); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := resolveProxy(deployment.Spec.Template.Spec.Sidecars[0].Args[1:]); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestProxyServesAUnixSocketUntilItIsStopped(t *testing.T) {
+	t.Parallel()
+	dir, err := os.MkdirTemp("", "proxy") // the path of a socket must be short
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	socket, admin := filepath.Join(dir, "socket"), attunetest.FreeAddr(t)
+	controller := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: attune, Level: "eventual", Nodes: 1}).Nodes[0]
+	cmd := exec.Command(attune, "proxy", "--listen", "unix:"+socket, "--unix-socket-mode", "600", "--admin", admin, controller.Listen)
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Process.Kill()
+	attunetest.Eventually(t, "the proxy is ready", func() bool {
+		_, _, code := run(t, "", "ready", "--admin", admin)
+		return code == 0
+	})
+	if info, err := os.Stat(socket); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the socket is %v: %v", info, err)
+	}
+	c := dial(t, "unix", socket)
+	c.send("set k 0 0 1\r\n1\r\nincr k 1\r\n")
+	c.expect("STORED\r\n2\r\n")
+	if err := cmd.Process.Signal(os.Interrupt); err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Wait(); err != nil {
+		t.Error(err)
+	}
+}
