@@ -11,10 +11,11 @@ import (
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/replica/policy"
 )
 
-func (n *Node) settingStats(emit func(string, any)) {
+func (n *Node) settingStats(in namespace.Prefix, emit func(string, any)) {
 	yes := func(b bool) string {
 		if b {
 			return "yes"
@@ -72,7 +73,10 @@ func (n *Node) settingStats(emit func(string, any)) {
 	emit("dump_enabled", yes(!n.env.InUse().DisableDumping))
 	emit("hash_algorithm", "xxh3")
 	emit("idle_timeout", int64(n.env.InUse().IdleTimeout/time.Second))
-	emit("consistency", n.shards.Level())
+	emit("consistency", n.shards.LevelOf([]byte(in)))
+	if in != "" {
+		emit("namespace", in.Name())
+	}
 	emit("backend", n.env.InUse().Backend)
 	if n.storage.Backends[""].External() {
 		emit("hot_cache", n.env.InUse().HotCache)

@@ -36,7 +36,7 @@ var allSettings = []setting{
 	{"name", "n1", "name of this controller, unique in its cluster",
 		"A controller that restarts with the same name replaces its previous instance. Of two that run under one name, the younger stops.",
 		func(s *settings, v string) error { s.Name = v; return nil }},
-	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates; ?read=LEVEL behind one sets the level of its reads, and ?flush-prefix=TEXT the keys that its flush_all covers",
+	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates; ?read=LEVEL behind one sets the level of its reads, ?namespace=NAME gives it keys of its own, and ?flush-prefix=TEXT names the keys that its flush_all covers",
 		"For example: 127.0.0.1:11211, tls:0.0.0.0:11212. Without auth-file and TLS, do not expose an address to untrusted networks.",
 		func(s *settings, v string) error { s.Listen = list(v); return nil }},
 	{"unix-socket-mode", "", "permissions of the unix: sockets of listen, in octal, such as 660; empty: the umask decides", "",

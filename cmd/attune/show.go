@@ -56,6 +56,9 @@ member's clock is ahead. With shards or keyspaces, that covers the shards that b
 For the backend servers of all controllers it prints the failed calls and the mean latency since
 their controller started. FULL is for all servers of a backend together.
 
+For each address with a namespace it prints the keyspace that gives the namespace its level and its
+share of the memory, or - if there is none.
+
 With --watch it repeats this, with each controller's commands per second and hit rate, which it
 queries at the controllers' addresses for clients.`,
 		Example: `  attune show
@@ -101,6 +104,8 @@ type clusterState struct {
 	Rooms    []status.Room     `json:"rooms,omitempty"`    // likewise
 	Traffic  []traffic         `json:"traffic,omitempty"`  // with --watch
 
+	Namespaces []namespaceRow `json:"namespaces,omitempty"` // of the controller
+
 	own        *status.Summary
 	loginFlags string // for a command that is advised: see accessFlags
 }
@@ -114,6 +119,7 @@ type memberRow struct {
 
 func newClusterState(c *status.Cluster, stats []status.Line) *clusterState {
 	s := &clusterState{Verdict: health.Judge(c), Stats: make(map[string]string), Troubles: c.Troubles, Rooms: c.Rooms, own: &c.Own}
+	s.Namespaces = namespaceRows(&c.Own)
 	for _, st := range stats {
 		if kind, _, _ := strings.Cut(st.Name, "_"); !slices.Contains([]string{"member", "fleet", "fault", "trouble", "room"}, kind) {
 			s.Stats[withoutControls(st.Name)] = withoutControls(st.Value)
@@ -235,6 +241,7 @@ func (s *clusterState) text(out *strings.Builder) {
 		out.WriteByte('\n')
 		s.members(out)
 	}
+	s.namespaces(out)
 	s.tables(out)
 }
 

@@ -3,11 +3,12 @@ package keylog
 import (
 	"bytes"
 	"fmt"
-	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -19,7 +20,13 @@ type detail struct {
 	delimiter byte
 
 	mu       sync.Mutex
-	prefixes map[string]*prefixCounts // guarded by mu; the keys do not include the delimiter
+	prefixes map[countedPrefix]*prefixCounts // guarded by mu
+}
+
+// countedPrefix is a prefix as the clients of a namespace, or of none, see it.
+type countedPrefix struct {
+	in   namespace.Prefix
+	text string // without the delimiter
 }
 
 type prefixCounts struct{ gets, hits, sets, deletes uint64 }
@@ -39,23 +46,31 @@ func (d *detail) count(r *protocol.Request, res *attune.Result) {
 	default:
 		return
 	}
-	end := bytes.IndexByte(r.Op.Key.Text, d.delimiter)
-	if end < 0 {
+	key, n := r.Op.Key.Text, r.NamespaceLen()
+	d.add(nil, key, add)
+	if n > 0 {
+		d.add(key[:n], key[n:], add)
+	}
+}
+
+// add adds to the counters that the clients of the namespace in see for a key.
+func (d *detail) add(in, key []byte, add prefixCounts) {
+	prefix, _, found := bytes.Cut(key, []byte{d.delimiter})
+	if !found {
 		return
 	}
-	prefix := r.Op.Key.Text[:end]
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.prefixes[string(prefix)]
+	c := d.prefixes[countedPrefix{namespace.Prefix(in), string(prefix)}]
 	if c == nil {
 		if len(d.prefixes) == maxPrefixes {
 			return
 		}
 		if d.prefixes == nil {
-			d.prefixes = make(map[string]*prefixCounts)
+			d.prefixes = make(map[countedPrefix]*prefixCounts)
 		}
 		c = new(prefixCounts)
-		d.prefixes[string(prefix)] = c
+		d.prefixes[countedPrefix{namespace.Prefix(in), string(prefix)}] = c
 	}
 	c.gets += add.gets
 	c.hits += add.hits
@@ -79,19 +94,25 @@ func (l *Log) ResetCounts() {
 	l.detail.prefixes = nil
 }
 
-// Dump returns the sorted PREFIX lines of `stats detail dump`. It includes a prefix only if maySee accepts the prefix
-// followed by the delimiter.
-func (l *Log) Dump(maySee func(key []byte) bool) (lines []byte) {
+// Dump returns the sorted PREFIX lines of `stats detail dump` for a client of the namespace in. It includes a prefix
+// only if maySee accepts its stored form followed by the delimiter.
+func (l *Log) Dump(in namespace.Prefix, maySee func(key []byte) bool) (lines []byte) {
 	d := &l.detail
 	// Only the binary protocol and base64 allow bytes that would break a line.
 	inLine := func(c byte) bool { return c > ' ' && c != 0x7f }
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, prefix := range slices.Sorted(maps.Keys(d.prefixes)) {
-		if c := d.prefixes[prefix]; maySee(append([]byte(prefix), d.delimiter)) {
-			lines = appendEscaped(append(lines, "PREFIX "...), []byte(prefix), inLine)
-			lines = fmt.Appendf(lines, " get %d hit %d set %d del %d\r\n", c.gets, c.hits, c.sets, c.deletes)
+	var visible []countedPrefix
+	for p := range d.prefixes {
+		if p.in == in && maySee(append([]byte(string(in)+p.text), d.delimiter)) {
+			visible = append(visible, p)
 		}
+	}
+	slices.SortFunc(visible, func(a, b countedPrefix) int { return strings.Compare(a.text, b.text) })
+	for _, p := range visible {
+		c := d.prefixes[p]
+		lines = appendEscaped(append(lines, "PREFIX "...), []byte(p.text), inLine)
+		lines = fmt.Appendf(lines, " get %d hit %d set %d del %d\r\n", c.gets, c.hits, c.sets, c.deletes)
 	}
 	return lines
 }

@@ -26,7 +26,7 @@ func everything([]byte) bool { return true }
 func TestSlowWatcherLearnsHowManyLinesItHasLost(t *testing.T) {
 	const commands = 10_000
 	l := newLog("")
-	err := l.Watch(protocol.Fetchers, everything, func(lines []byte) error {
+	err := l.Watch(protocol.Fetchers, "", everything, func(lines []byte) error {
 		if string(lines) == "OK\r\n" {
 			for range commands {
 				l.miss("k")
@@ -50,7 +50,7 @@ func TestPrefixesAreBoundedAndStayInTheirLines(t *testing.T) {
 	for i := range 2 * maxPrefixes {
 		l.miss(fmt.Sprint(i, ":k"))
 	}
-	lines := bytes.SplitAfter(l.Dump(everything), []byte("\n"))
+	lines := bytes.SplitAfter(l.Dump("", everything), []byte("\n"))
 	if len(lines) != maxPrefixes+1 || string(lines[0]) != "PREFIX %0D%0AEND%1B%20 get 1 hit 0 set 0 del 0\r\n" {
 		t.Errorf("%d lines, of which the first is %q", len(lines), lines[0])
 	}

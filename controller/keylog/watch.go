@@ -1,11 +1,13 @@
 package keylog
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/protocol"
 	"github.com/attunekv/attune/replica/policy"
 )
@@ -18,6 +20,8 @@ const (
 	watcherBytes = 128 << 10
 	// idleCheck is how often Watch checks whether an idle watcher has disconnected.
 	idleCheck = 100 * time.Millisecond
+	// keyField precedes the key in each line.
+	keyField = " key="
 )
 
 // ErrTooMany is returned by [Log.Watch] if there are too many watchers. Its text is memcached's response.
@@ -35,8 +39,8 @@ type watcher struct {
 // Watch sends OK, and then the lines of the given streams for the keys that maySee accepts, until send fails. While
 // there are no lines, it periodically calls send with an empty slice. Lines that do not fit into the buffer of a slow
 // watcher are dropped, and counted in a line skipped=N. Watch returns the error of send. If there are too many
-// watchers, it sends nothing and returns [ErrTooMany].
-func (l *Log) Watch(streams protocol.Streams, maySee func(key []byte) bool, send func([]byte) error) error {
+// watchers, it sends nothing and returns [ErrTooMany]. maySee gets stored keys, and the lines omit the namespace in.
+func (l *Log) Watch(streams protocol.Streams, in namespace.Prefix, maySee func(key []byte) bool, send func([]byte) error) error {
 	w := &watcher{streams: streams, maySee: maySee, ready: make(chan struct{}, 1)}
 	if !l.add(w) {
 		return ErrTooMany
@@ -50,7 +54,11 @@ func (l *Log) Watch(streams protocol.Streams, maySee func(key []byte) bool, send
 	}()
 	idle := time.NewTicker(idleCheck)
 	defer idle.Stop()
+	prefixed := appendEscaped([]byte(keyField), []byte(in), unreserved)
 	for lines := []byte("OK\r\n"); ; lines = l.swapBuffer(w, lines[:0]) {
+		if in != "" { // keys are escaped, so none can contain the field
+			lines = append(lines[:0], bytes.ReplaceAll(lines, prefixed, []byte(keyField))...)
+		}
 		if err := send(lines); err != nil {
 			return err
 		}

@@ -26,6 +26,8 @@ func (sub *subBatch) readThrough(claimed bool) bool {
 	o, next := &sub.old, len(sub.results)
 	old, keys := o.fleet.For(sub.local, o.keyspace), []attune.Key{sub.ops[next].Key}
 	switch {
+	case !o.fleet.Namespace().Contains(keys[0].Text):
+		return false
 	case next >= o.asked:
 		end := min(len(sub.ops), next+shard.BatchSize)
 		for o.asked = next + 1; o.asked < end && shard.IsRead(&sub.ops[o.asked]); o.asked++ {

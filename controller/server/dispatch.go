@@ -7,6 +7,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/controller/route"
 	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/controller/warmfrom"
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/protocol"
 )
@@ -15,10 +16,10 @@ import (
 // shards they are then placed: if all are for one local shard, the session executes them itself. Otherwise a routed
 // batch executes them, and when it has finished, the session responds in the order of the commands.
 type dispatcher struct {
-	cluster     *cluster.Cluster // nil for a controller alone, whose shard never changes
-	gate        *route.Gate
-	pass        route.Pass
-	hasOldFleet bool
+	cluster *cluster.Cluster // nil for a controller alone, whose shard never changes
+	gate    *route.Gate
+	pass    route.Pass
+	old     *warmfrom.Fleet // nil without warm-from
 
 	// The other parts of the session.
 	commands *pipeline
@@ -240,7 +241,7 @@ func (d *dispatcher) forgetShard() {
 
 // batchesCostRoundTrips reports whether a longer batch is worth its memory. The batch must not be empty.
 func (d *dispatcher) batchesCostRoundTrips() bool {
-	if d.cluster == nil || d.hasOldFleet { // oldReads can track only shard.BatchSize commands
+	if d.cluster == nil || d.old != nil { // oldReads can track only shard.BatchSize commands
 		return false
 	}
 	if table := d.gate.Table(); !table.Sharded() {

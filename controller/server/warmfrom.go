@@ -28,11 +28,14 @@ func (s *session) oldShard() warmfrom.Shard {
 }
 
 // readThrough starts to fetch the current miss, and later ones up to the next write, from the old
-// fleet. It returns false if that was already done and found nothing. It is the executor's Fill.
+// fleet. It returns false if that was already done and found nothing, or if the key is outside the old fleet's
+// namespace. It is the executor's Fill.
 func (s *session) readThrough(claimed bool) bool {
 	o := &s.work.old
 	bit := uint32(1) << s.next
 	switch {
+	case !s.old.Namespace().Contains(s.work.batch[s.next].Op.Key.Text):
+		return false
 	case o.asked&bit == 0:
 	case claimed && o.again&bit == 0:
 		o.again |= bit

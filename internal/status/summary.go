@@ -12,12 +12,14 @@ type Summary struct {
 	Cluster     string   `json:"cluster"`              // its id; empty without one
 	Now         int64    `json:"now"`                  // unix milliseconds
 	Uptime      int64    `json:"uptime" stat:"uptime"` // seconds
-	Listen      []string `json:"listen"`
+	Listen      []string `json:"listen"`               // the addresses without a namespace
 	Admin       string   `json:"admin" stat:"admin"`
 	Connections int64    `json:"connections"`
 	Members     []Member `json:"members"` // this one included; none if it is alone
 	// Unseen counts further members, whose names it does not know: it has not seen them since its start, or for a day.
 	Unseen int `json:"unseen,omitempty" stat:"unseen_members,omitzero"`
+	// Namespaces lists the addresses that have a namespace.
+	Namespaces []Namespace `json:"namespaces,omitempty"`
 
 	Condition
 	Storage
@@ -27,6 +29,12 @@ type Summary struct {
 	Gossip   *Gossip   `json:"gossip,omitempty"`  // nil without a shard that gossips with peers
 	Lag      Lag       `json:"-"`
 	OldFleet *OldFleet `json:"old_fleet,omitempty"` // nil without warm-from
+}
+
+// Namespace is an address for clients whose keys are stored behind Name and a colon.
+type Namespace struct {
+	Name   string `json:"name"`
+	Listen string `json:"listen"`
 }
 
 // Condition is what is wrong with a controller. A text is empty if there is no such problem.

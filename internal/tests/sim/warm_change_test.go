@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -12,7 +13,10 @@ import (
 // During a rolling restart that changes warm-from, each controller deletes keys only on the servers of its own list.
 func TestSimChangeOfWarmFromBringsNoDeletedKeyBack(t *testing.T) {
 	warmFrom := func(list string) func(*controller.Config) {
-		return func(c *controller.Config) { c.WarmFrom = "memcached://" + list + "?hash=modula" }
+		servers, options, _ := strings.Cut(list, "?")
+		return func(c *controller.Config) {
+			c.WarmFrom = strings.TrimSuffix("memcached://"+servers+"?hash=modula&"+options, "&")
+		}
 	}
 	const first, second = "127.9.2.1:11211", "127.9.2.2:11211"
 	change := func(t *testing.T, list string, test func(w *world, former, added *simcache.Server)) {
@@ -50,6 +54,11 @@ func TestSimChangeOfWarmFromBringsNoDeletedKeyBack(t *testing.T) {
 			w.awaitHealthy()
 			added.Set("next", "v")
 			w.awaitValues([]string{"next"}, "v")
+		})
+	})
+	t.Run("another namespace", func(t *testing.T) {
+		change(t, first+"?namespace=shop", func(w *world, former, _ *simcache.Server) {
+			staysDeleted(w, w.n(1), keys("outside", 20), former)
 		})
 	})
 	t.Run("a further server", func(t *testing.T) {

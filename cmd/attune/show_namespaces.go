@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/attunekv/attune/internal/status"
+)
+
+// namespaceRow is an address with a namespace, and the keyspace that holds its keys.
+type namespaceRow struct {
+	status.Namespace
+	Keyspace string `json:"keyspace"` // the prefix; empty for the keyspace of all other keys
+	Level    string `json:"level"`
+}
+
+func namespaceRows(own *status.Summary) (rows []namespaceRow) {
+	for _, n := range own.Namespaces {
+		row := namespaceRow{Namespace: n, Level: own.Level}
+		for _, k := range own.Keyspaces {
+			if strings.HasPrefix(n.Name+":", k.Prefix) && len(k.Prefix) > len(row.Keyspace) {
+				row.Keyspace, row.Level = k.Prefix, k.Level
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+// namespaces writes the table of namespaces, if there are any, and names those without a keyspace.
+func (s *clusterState) namespaces(out *strings.Builder) {
+	if len(s.Namespaces) == 0 {
+		return
+	}
+	var rows [][]string
+	var without []string
+	for _, n := range s.Namespaces {
+		rows = append(rows, []string{n.Name, n.Listen, orDefault(n.Keyspace, "-"), n.Level})
+		if n.Keyspace == "" && !slices.Contains(without, n.Name) {
+			without = append(without, n.Name)
+		}
+	}
+	out.WriteByte('\n')
+	table(out, "NAMESPACE\tCLIENTS\tKEYSPACE\tLEVEL", rows)
+	if len(without) > 0 {
+		fmt.Fprintf(out, "No keyspace for %s: such an application can evict all items of the others that have none. See attune keyspace.\n", strings.Join(without, ", "))
+	}
+}
