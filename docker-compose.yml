@@ -18,6 +18,7 @@
 #
 # A controller that restarts is filled by the others; when all stop, all is gone.
 # docker-compose.data.yml keeps the items then, as long as the servers keep running.
+# docker-compose.namespaces.yml adds a port for each application, with keys of its own.
 #
 # The peer and gossip ports have no password. They are reachable within the
 # network of this file only, and are not published.

@@ -80,6 +80,18 @@ func TestComposeFile(t *testing.T) {
 	}
 }
 
+func TestComposeFileWithNamespaces(t *testing.T) {
+	compose := attunetest.Compose(t)
+	args := append(compose[1:], "-f", "../../docker-compose.yml", "-f", "../../docker-compose.namespaces.yml", "--profile", "attune", "config")
+	cmd := exec.Command(compose[0], args...)
+	cmd.Env = append(os.Environ(), "CONSISTENCY=")
+	out, err := cmd.CombinedOutput()
+	if err != nil || strings.Count(string(out), "0.0.0.0:8010?namespace=shop") < 3 || !strings.Contains(string(out), "8022") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	checkCompose(t, out, consistency.Linearizable)
+}
+
 // TestComposeValkey starts the controllers of docker-compose.yml over Valkey, with shards, and no
 // memcached.
 func TestComposeValkey(t *testing.T) {

@@ -139,15 +139,34 @@ func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 
 func TestBadValuesAreRefused(t *testing.T) {
 	for set, want := range map[string]string{
-		"controlers=5":                 "controlers",
-		"memory=1GB":                   "memory",
-		"autoscaling.minControllers=3": "autoscaling",
-		"shards=4,controllers=2":       "at least replicas",
-		"backend=pebble":               "requires storage",
-		"settings.memory-limit=1GiB":   "managed by the chart",
+		"controlers=5":                          "controlers",
+		"memory=1GB":                            "memory",
+		"autoscaling.minControllers=3":          "autoscaling",
+		"shards=4,controllers=2":                "at least replicas",
+		"namespaces.shop=9090":                  "already in use",
+		"namespaces.a=11212,namespaces.b=11212": "already in use",
+		"namespaces.My_Shop=11212":              "lower-case",
+		"backend=pebble":                        "requires storage",
+		"settings.memory-limit=1GiB":            "managed by the chart",
 	} {
 		if out, err := tryHelm(t, "template cache chart --set "+set); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: want an error with %q, have %v: %.200s", set, want, err, out)
+		}
+	}
+}
+
+func TestNamespaceIsANamedPort(t *testing.T) {
+	for tls, scheme := range map[string]string{"": "", "certificate": "tls:"} {
+		out := helm(t, "template cache chart --set namespaces.shop=11212,networkPolicy.enabled=true,tlsSecret="+tls)
+		for text, want := range map[string]int{
+			`127.0.0.1:8000,` + scheme + `0.0.0.0:11212?namespace=shop"`:      1,
+			"{name: ns-8d9001d32c6a, containerPort: 11212}":                   1,
+			"{name: memcache-shop, port: 11212, targetPort: ns-8d9001d32c6a}": 2,
+			"[{port: 11211}, {port: 11212}]":                                  1,
+		} {
+			if got := strings.Count(out, text); got != want {
+				t.Errorf("%s occurs %d times, want %d", text, got, want)
+			}
 		}
 	}
 }

@@ -32,6 +32,10 @@ storageClass: ""
 # kubectl drain then needs --delete-emptydir-data.
 temporaryVolume: false
 
+# Further ports for clients, each with keys of its own, such as {shop: 11212, logins: 11213}. The Service
+# calls them memcache-shop and memcache-logins. A change replaces the pods. See docs/namespaces.md.
+namespaces: {}
+
 # Further settings of attune, such as max-item-size: 4MiB. Pods are replaced only for those that
 # cannot be reloaded.
 settings:
@@ -67,7 +71,7 @@ omitUserID: false
 
 networkPolicy:
   enabled: false
-  # Who may connect to the memcache port, and to the admin port: entries of "from".
+  # Who may connect to the memcache ports, and to the admin port: entries of "from".
   clients:
     - podSelector: {}
   admins: []

@@ -85,6 +85,11 @@ spec:
                 storage: {type: string, pattern: "^([1-9][0-9]*[MGT]i)?$", default: "", x-kubernetes-validations: *fixed, description: The size of each volume; empty for none.}
                 storageClass: {type: string, default: "", x-kubernetes-validations: *fixed}
                 temporaryVolume: {type: boolean, description: "Without storage, give each pod an emptyDir for the data of transfers that does not fit its memory."}
+                namespaces:
+                  description: "Further ports for clients, each with keys of its own: the port number for each name."
+                  type: object
+                  maxProperties: 64
+                  additionalProperties: {type: integer, minimum: 1024, maximum: 65535}
                 settings: {type: object, x-kubernetes-preserve-unknown-fields: true, description: Further settings of attune.}
                 drainSeconds: {type: integer, minimum: 1, maximum: 3600, description: How long a stopping controller serves its open connections.}
                 allowDataLoss: {type: boolean, description: "Accept changes that evict items, or restart a pod with their only copy."}

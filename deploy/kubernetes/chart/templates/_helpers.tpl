@@ -29,6 +29,25 @@ app.kubernetes.io/instance: {{ quote .Release.Name }}
 {{- $caches }}
 {{- end }}
 
+{{/* What the namespaces add to the setting listen. */}}
+{{- define "attune.namespaceAddresses" -}}
+{{- range $name, $port := .Values.namespaces -}}
+,{{ if $.Values.tlsSecret }}tls:{{ end }}0.0.0.0:{{ int $port }}?namespace={{ $name }}
+{{- end }}
+{{- end }}
+
+{{/* The name of the container's port for a namespace. Such a name has at most 15 characters. */}}
+{{- define "attune.namespacePort" -}}
+ns-{{ sha256sum . | trunc 12 }}
+{{- end }}
+
+{{/* The ports of a Service for the namespaces. As the target is a name, only pods that have the namespace get its clients. */}}
+{{- define "attune.namespaceServicePorts" -}}
+{{- range $name, $port := .Values.namespaces }}
+    - {name: memcache-{{ $name }}, port: {{ int $port }}, targetPort: {{ include "attune.namespacePort" $name }}}
+{{- end }}
+{{- end }}
+
 {{- define "attune.image" -}}
 image: {{ printf "%s:%s" .Values.image .Values.version | quote }}
 imagePullPolicy: IfNotPresent

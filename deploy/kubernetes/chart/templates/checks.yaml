@@ -11,6 +11,17 @@
 {{- fail "the backend pebble requires storage" }}
 {{- end }}
 
+{{- $taken := list 7400 7946 8000 9090 11201 11211 }}
+{{- range $name, $port := .Values.namespaces }}
+{{- if not (regexMatch "^[a-z0-9-]{0,31}[a-z0-9]$" $name) }}
+{{- fail (printf "namespaces: %q names a port of the Service, so it must have 1 to 32 lower-case letters, digits and hyphens, and not end with a hyphen" $name) }}
+{{- end }}
+{{- if has (int $port) $taken }}
+{{- fail (printf "namespaces.%s: port %d is already in use in the pod" $name (int $port)) }}
+{{- end }}
+{{- $taken = append $taken (int $port) }}
+{{- end }}
+
 {{- range $name, $_ := pick .Values.settings "name" "listen" "admin" "peer" "peer-advertise" "gossip" "join" "expect"
   "shards" "replicas" "zone" "data-dir" "consistency" "backend" "memory-limit" "drain-timeout" "after-leave" "auth-file"
   "admin-token-file" "admin-read-token-file" "tls-dir" "tls-cert" "tls-key" "tls-ca" "admin-tls" "peer-tls" "gossip-key-file" }}

@@ -23,7 +23,7 @@ spec:
         {{- end }}
     {{- /* A rule with an empty "from" would admit all sources. */}}
     {{- with .Values.networkPolicy.clients }}
-    - ports: [{port: 11211}]
+    - ports: [{port: 11211}{{ range $.Values.namespaces }}, {port: {{ int . }}}{{ end }}]
       from: {{ toJson . }}
     {{- end }}
 {{- end }}

@@ -17,6 +17,7 @@ spec:
   {{- end }}
   ports:
     - {name: memcache, port: 11211, targetPort: memcache}
+    {{- include "attune.namespaceServicePorts" . }}
     # Not called admin, or Prometheus would scrape each pod twice.
     - {name: http, port: 9090, targetPort: admin}
 ---
@@ -34,4 +35,5 @@ spec:
     {{- include "attune.labels" . | nindent 4 }}
   ports:
     - {name: memcache, port: 11211, targetPort: memcache}
+    {{- include "attune.namespaceServicePorts" . }}
     - {name: admin, port: 9090, targetPort: admin}

@@ -101,7 +101,7 @@ spec:
             {{- if $v.tlsSecret }}
             # A certificate must name its controller. One wildcard covers all such names.
             - {name: ATTUNE_NAME, value: "$(POD_NAME).{{ $peers }}"}
-            - {name: ATTUNE_LISTEN, value: "tls:0.0.0.0:11211,127.0.0.1:8000"}
+            - {name: ATTUNE_LISTEN, value: "tls:0.0.0.0:11211,127.0.0.1:8000{{ include "attune.namespaceAddresses" . }}"}
             - {name: ATTUNE_TLS_CERT, value: /etc/attune/tls/tls.crt}
             - {name: ATTUNE_TLS_KEY, value: /etc/attune/tls/tls.key}
             - {name: ATTUNE_TLS_CA, value: /etc/attune/tls/ca.crt}
@@ -111,7 +111,7 @@ spec:
             {{- else }}
             - {name: ATTUNE_NAME, value: "$(POD_NAME)"}
             # The second address is the default of attune's commands, for kubectl exec.
-            - {name: ATTUNE_LISTEN, value: "0.0.0.0:11211,127.0.0.1:8000"}
+            - {name: ATTUNE_LISTEN, value: "0.0.0.0:11211,127.0.0.1:8000{{ include "attune.namespaceAddresses" . }}"}
             {{- end }}
             {{- if $v.gossipSecret }}
             - {name: ATTUNE_GOSSIP_KEY_FILE, value: /etc/attune/gossip/gossip.key}
@@ -127,6 +127,9 @@ spec:
             {{- end }}
           ports:
             - {name: memcache, containerPort: 11211}
+            {{- range $name, $port := $v.namespaces }}
+            - {name: {{ include "attune.namespacePort" $name }}, containerPort: {{ int $port }}}
+            {{- end }}
             - {name: admin, containerPort: 9090}
             - {name: peer, containerPort: 7400}
             - {name: gossip, containerPort: 7946}
