@@ -217,3 +217,29 @@ func TestRevocationByEvictionKeepsTheVersionAndStopsTouches(t *testing.T) {
 		t.Errorf("the deleted key has item %d, and the evicted one item %d", m.flags("deleted"), m.flags("evicted"))
 	}
 }
+
+// An incr misses a delete, and is revoked. A second owner has received its result before, and touches that.
+func TestTouchOfARevokedValueRevivesNothing(t *testing.T) {
+	for seed := range uint64(100) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		ms := newMembers(t, false)
+		ms[0].do(attune.Set, "k", 1)
+		exchange(ms)
+		ms[0].do(attune.Delete, "k", 0)
+		ms[1].do(attune.Incr, "k", 0)
+		ms[2].receiveFrom(ms[1])
+		ms[1].receiveFrom(ms[0])
+		ms[0].receiveFrom(ms[1])
+		ms[2].do(attune.Touch, "k", 0)
+		for range 20 {
+			to := ms[r.IntN(len(ms))]
+			if updates := to.lacksOf(ms[r.IntN(len(ms))]); len(updates) > 0 {
+				to.Receive(frameOf(updates[0]))
+			}
+		}
+		exchange(ms)
+		if flags := ms[0].flags("k"); flags != 0 {
+			t.Fatalf("seed %d: the deleted item has returned", seed)
+		}
+	}
+}
