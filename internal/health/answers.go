@@ -62,7 +62,7 @@ func (s *judgement) served() Answer {
 	case s.lacksValues():
 		return Answer{Bad, "Not all values are served", "store-down"}
 	case len(failing) > 0 && s.gossipsInMinority():
-		return Answer{Bad, "Reads that need a majority fail", "member-down"}
+		return Answer{Bad, "Commands fail while members are absent", "member-down"}
 	case len(expired) > 0:
 		return Answer{Bad, "A certificate has expired", "certificate-expires"}
 	}

@@ -134,14 +134,20 @@ func (s *judgement) diagnoseAbsentGossipers() {
 	switch failing, _ := s.troubled(status.CommandsFail); {
 	case s.gossipsInMinority():
 		d.Data = append(d.Data, "Without a majority of the members, stronger reads and reads with max-staleness fail. "+missing)
-		d.Next = append(d.Next, "If the absent controllers will not return, set expect to the number of the others, restart these, and run attune leave NAME for each absent one.")
-		return
-	case s.unreachable() > 0 && len(failing) > 0:
-		d.Data = append(d.Data, "Commands fail at "+fewNames(failing)+": stronger reads need all members. "+missing)
+	case len(failing) > 0:
+		d.Data = append(d.Data, "Commands fail at "+fewNames(failing)+", and their errors say why. "+missing)
 	default:
 		s.noteServed("All keys are served. " + missing)
 	}
-	d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and restart the others with a lower expect.")
+	// Half of the members can forget an absent one, and so can as many as expect, if these are several.
+	switch present := s.members() - s.absent(); {
+	case present >= s.unreachable():
+		d.Next = append(d.Next, "To remove a controller that will not return, run attune leave NAME, and restart the others with a lower expect.")
+	case present > 1:
+		d.Next = append(d.Next, fmt.Sprintf("If the absent controllers will not return, set expect = %d, restart one controller at a time, and run attune leave NAME for each absent one.", present))
+	default:
+		d.Next = append(d.Next, "One controller alone cannot remove the others: first start a replacement under the name of one of them.")
+	}
 }
 
 // unreachable returns how many of the absent members may be running. The others were shut down cleanly.
