@@ -33,6 +33,7 @@ type journal struct {
 	times      map[string]time.Time // of that message
 	alone      []survivor
 	expulsions []expulsion
+	meetings   []meeting
 	alarms     []alarm
 	warnings   []string                  // the first warning or error with each text
 	removals   map[groupMember]time.Time // the last one of each
@@ -179,10 +180,41 @@ func (j *journal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte(`"change": "ConfChangeRemoveNode"`)) {
 		j.noteRemoval(line[bytes.IndexByte(line, '{'):])
 	}
+	if _, fields, found := bytes.Cut(line, []byte("\ta controller is ready\t")); found {
+		j.noteMeeting(fields)
+	}
 	if bytes.Contains(line, []byte(lastCopyReport)) {
 		j.lastCopy.Store(new(string(line)))
 	}
 	return j.out.Write(line)
+}
+
+// meeting has the fields of the message in which a controller reports a peer as ready.
+type meeting struct {
+	Node, Name string
+	at         time.Time
+}
+
+func (j *journal) noteMeeting(fields []byte) {
+	m := meeting{at: time.Now()}
+	if err := json.Unmarshal(fields, &m); err != nil {
+		j.t.Errorf("%s: %v", fields, err)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.meetings = append(j.meetings, m)
+}
+
+// firstMeeting returns when a controller has first reported a peer as ready after some time.
+func (j *journal) firstMeeting(controller, peer string, after time.Time) (at time.Time, found bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, m := range j.meetings {
+		if m.Node == controller && m.Name == peer && m.at.After(after) {
+			return m.at, true
+		}
+	}
+	return at, false
 }
 
 // groupMember has the fields of the message of a change of a Raft group.

@@ -22,7 +22,7 @@ func judged(t *testing.T, cluster shape, test func(s *story, n1 witness)) {
 	p := plan{shape: cluster, memoryLimit: 64 << 20, capacity: 1 << 20}
 	p.simulate(t, func(w *world) {
 		s := &story{world: w, plan: p, load: w.startLoad(w.machines, time.Hour, history.Registers)}
-		s.apart, s.stopped = make(map[[2]string]int64), make(map[string]int64)
+		s.apart = make(map[[2]string]int64)
 		test(s, w.witnessAt(w.n(1)))
 	})
 }

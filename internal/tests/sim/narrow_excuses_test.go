@@ -257,7 +257,10 @@ func TestSimExcuseOfAnUnnoticedReturn(t *testing.T) {
 		time.Sleep(time.Second)
 		s.awaitHealthy()
 		s.noteUnnoticedReturns()
-		met := s.load.now()
+		met := s.unnoticed[0].to
+		if met <= after || met > s.load.now() {
+			s.t.Errorf("the excuse ends %v after the restart", time.Duration(met-after))
+		}
 
 		set := func(m *machine, at int64) history.Event {
 			op, out := history.Op{Kind: history.Set, Key: "k", Value: "v;"}, history.Outcome{Status: history.Stored, Version: 1}
@@ -277,6 +280,21 @@ func TestSimExcuseOfAnUnnoticedReturn(t *testing.T) {
 		hit := history.Outcome{Status: history.Hit, Value: "v;", Version: 1}
 		seen := history.Event{Session: 2, Node: n2.name, Op: history.Op{Key: "k"}, Out: hit, Call: after + 10, Return: after + 11}
 		s.rejects("a write that was also seen at n2", missed(n1, met-10, set(n3, after), seen))
+	})
+}
+
+func TestSimExcuseOfAnUnnoticedReturnNeedsACutBeforeTheMeeting(t *testing.T) {
+	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
+		s.stopInOrder(s.n(3))
+		s.start(s.n(3))
+		s.awaitHealthy()
+		time.Sleep(settling)
+		s.split(s.n(3))
+		time.Sleep(settling)
+		s.heal()
+		s.awaitHealthy()
+		s.noteUnnoticedReturns()
+		s.rejects("reads at peers that had met the restarted controller", len(s.unnoticed) > 0)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"embed"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,7 +27,7 @@ import (
 //go:embed testdata/sequences
 var sequenceFiles embed.FS
 
-// Every short sequence of commands gets a key of its own, and all are played through one partition. See "Short sequences"
+// Every short sequence of commands gets a key of its own, and thousands are played through each partition. See "Short sequences"
 // in docs/design/simulation.md.
 func TestSimShortSequences(t *testing.T) {
 	inParallel(t)
@@ -41,6 +42,10 @@ func TestSimShortSequences(t *testing.T) {
 		})
 	}
 }
+
+// playsPerPartition is so low that each side retransmits all of its commands before it receives those of the other, as it
+// does after a partition with few commands.
+const playsPerPartition = 8000
 
 func testSequences(t *testing.T, sample, sheds bool) {
 	var owners ownerFinder
@@ -64,8 +69,17 @@ func testSequences(t *testing.T, sample, sheds bool) {
 				plays = append(plays, play{seq, owner, owners.keyAt(owner, fmt.Sprint(seq.flushPrefix(), i))})
 			}
 		}
-		w.playAcrossPartition(plays, sheds)
-		w.judgePlays(plays, sheds)
+		batch := playsPerPartition
+		if sheds { // then no command is retransmitted
+			batch = len(plays)
+		}
+		values := make(map[string]int)
+		for some := range slices.Chunk(plays, batch) {
+			w.playAcrossPartition(some, sheds)
+			maps.Copy(values, w.finalValues(some))
+			w.awaitMembers()
+		}
+		w.judgePlays(plays, values, sheds)
 	})
 }
 
@@ -202,7 +216,7 @@ func sequenceFile(sheds bool) string {
 
 // judgePlays requires that the manual admits each result that no order explains, and that the golden file lists exactly
 // these results. One file serves both levels and both owners.
-func (w *world) judgePlays(plays []play, sheds bool) {
+func (w *world) judgePlays(plays []play, values map[string]int, sheds bool) {
 	text, err := sequenceFiles.ReadFile("testdata/sequences/" + sequenceFile(sheds))
 	w.must(err)
 	listed := make(map[string]string) // the lines, by their sequences
@@ -211,7 +225,6 @@ func (w *world) judgePlays(plays []play, sheds bool) {
 		listed[commands] = line
 	}
 
-	values := w.finalValues(plays)
 	byClass := make(map[*anomaly][]string)
 	var unadmitted, changed []string
 	for _, p := range plays {
