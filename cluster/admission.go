@@ -45,8 +45,8 @@ func parseAdmission(b []byte) (a Admission, err error) {
 	return a, nil
 }
 
-// ErrEnded stops a controller without a data directory whose cluster has lost its leader before the controller had a copy
-// of the data. As long as the controller announces that cluster, its peers found no new one. So it must start over.
+// ErrEnded stops a controller without a data directory whose cluster has lost its leader before the controller became
+// a voter. As long as the controller announces that cluster, its peers found no new one. So it must start over.
 var ErrEnded = errors.New("the cluster has lost its leader while this controller was joining it")
 
 // Enter returns the Admission of the cluster that this controller is to belong to. Either a live member sends the

@@ -375,24 +375,17 @@ func (e *Engine) leave() {
 	if e.forGood.Load() {
 		timeout, forget = removalTimeout, true
 	}
-	hadLearners := false // membership gossip may not list them yet
-	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
-		left, _ := ask(e.ctx, e, func(c *group.Core) bool { // the engine runs until this returns
-			done, removed := c.Leave(forget)
-			hadLearners = hadLearners || c.AwaitsLearners()
-			e.gone = e.forGood.Load() && removed
-			return done
-		})
-		alone := !hadLearners && len(e.peers()) == 0
-		if left || (alone && !e.forGood.Load()) {
-			break
-		}
-		if time.Now().After(end) {
-			if forget {
-				e.log.Warn("stopping before the cluster has removed this controller: while it is a member (attune show), it counts as missing", zap.Duration("waited", timeout))
-			}
-			break
-		}
+	wasOnlyVoter, _ := ask(e.ctx, e, (*group.Core).OnlyVoter)
+	left := e.awaitRelease(forget, timeout)
+	promoted, _ := ask(e.ctx, e, func(c *group.Core) bool {
+		c.StopPromoting()
+		return wasOnlyVoter && !c.OnlyVoter()
+	})
+	if !left && promoted { // the new voter has no quorum until this one is removed
+		left = e.awaitRelease(forget, 2*leaveTimeout)
+	}
+	if !left && forget {
+		e.log.Warn("stopping before the cluster has removed this controller: while it is a member (attune show), it counts as missing", zap.Duration("waited", timeout))
 	}
 	if e.hasLastCopy() {
 		loss.ReportLastCopy(e.log, e.replica.Len())
@@ -404,6 +397,27 @@ func (e *Engine) leave() {
 		announce = e.cluster.Leave
 	}
 	_ = announce(ctx) // harmless if peers find out later
+}
+
+// awaitRelease returns true when the group no longer needs this member, and false after timeout. If forget is set, the member
+// asks to be removed.
+func (e *Engine) awaitRelease(forget bool, timeout time.Duration) bool {
+	hadLearners := false // membership gossip may not list them yet
+	for end := time.Now().Add(timeout); ; time.Sleep(10 * time.Millisecond) {
+		left, _ := ask(e.ctx, e, func(c *group.Core) bool { // the engine runs until this returns
+			done, removed := c.Leave(forget)
+			hadLearners = hadLearners || c.AwaitsLearners()
+			e.gone = e.forGood.Load() && removed
+			return done
+		})
+		alone := !hadLearners && len(e.peers()) == 0
+		if left || (alone && !e.forGood.Load()) {
+			return true
+		}
+		if time.Now().After(end) {
+			return false
+		}
+	}
 }
 
 // hasLastCopy reports whether the items of a cluster with one shard end with this process.

@@ -348,15 +348,15 @@ func (e *Engine) join() {
 	}
 }
 
-// mayStartOver reports whether a member without a leader should give its cluster up. It must have nothing to lose, and
-// no peer may be merely out of reach, as that one could still lead.
+// mayStartOver reports whether a member without a leader should give its cluster up. No peer may depend on it, and
+// none may be merely out of reach, as that one could still lead.
 func (e *Engine) mayStartOver() bool {
 	unreachable := func(m cluster.Member) bool { return !m.Alive && !m.Left }
 	if e.hasServed() || e.o.Shard != nil || e.o.DataDir != "" || slices.ContainsFunc(e.cluster.Members(), unreachable) {
 		return false
 	}
-	incomplete, _ := ask(e.ctx, e, (*group.Core).Incomplete)
-	return incomplete
+	votes, err := ask(e.ctx, e, (*group.Core).Votes)
+	return err == nil && !votes
 }
 
 // resumeBootstrap continues a bootstrap whose other voter has restarted without its state.

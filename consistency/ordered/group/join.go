@@ -37,6 +37,7 @@ var errRemoved = errors.New("this controller was removed from its cluster; to en
 type departure struct {
 	leaving   bool          // this member wants to step down
 	forGood   bool          // it also wants to be removed, as it never returns under this id
+	exiting   bool          // it has given up waiting for its learners
 	elected   time.Duration // when it last became the leader while it was leaving; 0: never
 	led       uint64        // the newest term in which this process was the leader
 	removed   bool          // the group has removed this member, which no longer serves
@@ -98,7 +99,7 @@ func (c *Core) manage() {
 		if id != c.cfg.ID && c.router.Silent(id) > idleTicks {
 			v.down = append(v.down, id)
 		}
-		if typ == raft.ProgressTypeLearner && pr.Match+maxPromotionLag >= last {
+		if typ == raft.ProgressTypeLearner && pr.Match+maxPromotionLag >= last && !c.self.exiting {
 			v.caughtUp = append(v.caughtUp, id)
 		}
 	})
@@ -192,8 +193,11 @@ func (c *Core) AwaitsLearners() bool {
 	return c.self.forGood && c.isLeader() && len(c.conf.GetLearners())+len(c.members.joins) > 0
 }
 
-// Incomplete reports whether this member neither votes nor has a whole copy of the data, so that no peer depends on it.
-func (c *Core) Incomplete() bool { return !c.conf.voter(c.cfg.ID) && !c.snaps.complete }
+// StopPromoting makes a leader that is about to exit promote no learner. One of two voters would be left without a quorum.
+func (c *Core) StopPromoting() { c.self.exiting = true }
+
+// Votes reports whether this member is a voter, by the changes that it has applied.
+func (c *Core) Votes() bool { return c.conf.voter(c.cfg.ID) }
 
 // Stay cancels Leave. A request that has reached the leader may still take effect.
 func (c *Core) Stay() { c.self.leaving, c.self.forGood, c.self.elected = false, false, 0 }

@@ -51,31 +51,39 @@ func TestSimClusterServesAfterAllRestartAtOnce(t *testing.T) {
 	}
 }
 
-// The copy of a large cache takes longer than a stopping leader waits, and a killed leader does not wait at all.
-func TestSimJoinerStartsOverWhenItsClusterEnds(t *testing.T) {
-	ends := map[string]func(w *world){
-		"stopped": func(w *world) { w.must(w.stop(w.n(3))) },
-		"killed":  func(w *world) { w.kill(w.n(3)) },
+// joinLastVoter leaves n3 as the only voter, and returns when n1 has begun to copy its data.
+func (w *world) joinLastVoter() {
+	w.must(w.stop(w.n(1)))
+	w.must(w.stop(w.n(2)))
+	const admitted = "fetching a snapshot"
+	earlier := w.journal.count(admitted)
+	w.start(w.n(1))
+	for w.journal.count(admitted) == earlier {
+		time.Sleep(simnet.LocalDelay)
 	}
-	for name, end := range ends {
-		t.Run(name, func(t *testing.T) {
-			everyLevel(t, orderedLevels, shape{controllers: 3}, func(w *world) {
-				w.fill(w.n(1), "k", 100, "v")
-				w.must(w.stop(w.n(1)))
-				w.must(w.stop(w.n(2)))
-				const admitted = "fetching a snapshot"
-				earlier := w.journal.count(admitted)
-				w.start(w.n(1))
-				for w.journal.count(admitted) == earlier {
-					time.Sleep(simnet.LocalDelay)
+}
+
+// The copy of a large cache takes about as long as a stopping leader waits, or longer, and a killed leader does not wait at all.
+// A slow network stands for the size of the cache.
+func TestSimClusterServesAfterItsLastVoterEndsDuringAJoin(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint("shards ", max(shards, 1)), func(t *testing.T) {
+			everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: shards}, func(w *world) {
+				for _, delay := range []time.Duration{0, 20, 60, 100, 125, 150, 175, 200, 250, 300, 400, 600} {
+					w.journal.note("a delay of %d ms", delay)
+					w.joinLastVoter()
+					if delay == 0 {
+						w.kill(w.n(3))
+					} else {
+						w.net.SetQuality(delay*time.Millisecond, 0)
+						_ = w.stop(w.n(3)) // with shards it may report that their items are lost
+					}
+					w.net.SetQuality(simnet.LocalDelay, 0)
+					w.start(w.n(2), w.n(3))
+					w.awaitHealthy()
 				}
-				w.net.SetQuality(600*time.Millisecond, 0)
-				end(w)
-				w.net.SetQuality(simnet.LocalDelay, 0)
-				w.start(w.n(2), w.n(3))
-				w.awaitHealthy()
 				if w.journal.count("starting over") == 0 {
-					w.t.Error("n1 had its copy in time, so the test has shown nothing")
+					w.t.Error("n1 always had its copy in time, so the test has shown nothing")
 				}
 			})
 		})
@@ -106,6 +114,19 @@ func TestSimShrunkClusterForgetsItsAbsentMajority(t *testing.T) {
 		w.awaitProblems("")
 		w.awaitValues(kept, "v")
 	})
+}
+
+// A restart would empty the last controller of two, and would not help the last one of three.
+func TestSimAdviceFitsTheSurvivors(t *testing.T) {
+	for controllers, advice := range map[int]string{2: "run attune leave NAME, and restart", 3: "first start a replacement"} {
+		t.Run(fmt.Sprint(controllers), func(t *testing.T) {
+			simulate(t, shape{level: eventual, controllers: controllers}, func(w *world) {
+				w.kill(w.machines[1:]...)
+				time.Sleep(time.Minute)
+				w.requireText(w.n(1), "/api/health", advice)
+			})
+		})
+	}
 }
 
 func TestSimFullDiskOfAFollowerSendsClientsElsewhere(t *testing.T) {
