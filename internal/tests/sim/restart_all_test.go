@@ -64,8 +64,9 @@ func (w *world) joinLastVoter() {
 }
 
 // The copy of a large cache takes about as long as a stopping leader waits, or longer, and a killed leader does not wait at all.
-// A slow network stands for the size of the cache.
+// A slow network stands for the size of the cache, for as long as that wait lasts.
 func TestSimClusterServesAfterItsLastVoterEndsDuringAJoin(t *testing.T) {
+	const slowFor = 3500 * time.Millisecond
 	for _, shards := range []int{0, 2} {
 		t.Run(fmt.Sprint("shards ", max(shards, 1)), func(t *testing.T) {
 			everyLevel(t, orderedLevels[:1], shape{controllers: 3, shards: shards}, func(w *world) {
@@ -76,7 +77,9 @@ func TestSimClusterServesAfterItsLastVoterEndsDuringAJoin(t *testing.T) {
 						w.kill(w.n(3))
 					} else {
 						w.net.SetQuality(delay*time.Millisecond, 0)
+						fast := time.AfterFunc(slowFor, func() { w.net.SetQuality(simnet.LocalDelay, 0) })
 						_ = w.stop(w.n(3)) // with shards it may report that their items are lost
+						fast.Stop()
 					}
 					w.net.SetQuality(simnet.LocalDelay, 0)
 					w.start(w.n(2), w.n(3))
