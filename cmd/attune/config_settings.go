@@ -140,9 +140,9 @@ var allSettings = []setting{
 			"controllers as the list has. Names are resolved at every attempt, and " +
 			"all of their addresses are tried.",
 		func(s *settings, v string) error { s.Join = list(v); return nil }},
-	{"expect", "1", "number of controllers required to bootstrap a new cluster",
-		"Set it to the number of controllers you start with: with less, two clusters may form. At causal and eventual, 1 without join and data-dir is a " +
-			"standalone controller, which nobody can join; with a data-dir it is a cluster of one.",
+	{"expect", "1", "number of controllers in the cluster; so many must meet to bootstrap a new one",
+		"Raise it when you add a controller, and lower it when you remove one: with less, two clusters may form. At causal and eventual it also tells " +
+			"a controller whether members are missing. At these levels, 1 without join and data-dir is a standalone controller, which no other can join; with a data-dir it is a cluster of one.",
 		func(s *settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return numberError(err) }},
 	{"shards", "1", "parts into which a new cluster divides its keys, the same on all controllers; 1: every controller has all keys",
 		"16 is right for up to ten controllers, 64 for more. attune shards divides a running cluster: see docs/sharding.md.",

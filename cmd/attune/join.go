@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -115,6 +116,9 @@ func addCommand(like string, members []addresses, all []config.Setting) (line st
 	if n.servers {
 		notes = append(notes, "The new controller needs its own memcached servers: they store its replica.")
 	}
+	if n.raisesExpect {
+		notes = append(notes, fmt.Sprintf("Also set expect to %d for the other controllers, and add the new one to their join. That applies from their next start.", len(members)+1))
+	}
 	return strings.Join(words, " \\\n  "), notes
 }
 
@@ -123,7 +127,7 @@ type newController struct {
 	like    string // the member whose settings are copied
 	members []addresses
 
-	elsewhere, directory, certificate, servers bool // which notes addCommand must return
+	elsewhere, directory, certificate, servers, raisesExpect bool // which notes addCommand must return
 }
 
 // setting returns the new controller's value of a setting, "" if it is the default.
@@ -139,6 +143,10 @@ func (n *newController) setting(s config.Setting) string {
 			}
 		}
 		return strings.Join(addrs, ",")
+	case "expect":
+		expect, _ := strconv.Atoi(s.Value) // the controller has validated it
+		n.raisesExpect = len(n.members) >= expect
+		return strconv.Itoa(max(expect, len(n.members)+1))
 	case "listen":
 		first, _, _ := strings.Cut(s.Value, ",")
 		bare, _, _ := strings.Cut(first, "?")

@@ -112,8 +112,8 @@ func TestNewcomer(t *testing.T) {
 			set("name", "n1", "listen", "127.0.0.1:8000,unix:/a", "admin", "127.0.0.1:9090", "peer", "127.0.0.1:7400", "gossip", "127.0.0.1:7946", "join", "x",
 				"expect", "3", "data-dir", "/data/n1", "sync", "os", "backend", "pebble:///b/store?cache=1MiB"),
 			"attune serve --name n4 --listen 127.0.0.1:8005 --admin 127.0.0.1:9095 --peer 127.0.0.1:7405 --gossip 127.0.0.1:7951 " +
-				"--join 127.0.0.1:7946,127.0.0.1:7947,127.0.0.1:7950 --expect 3 --data-dir /data/n4 --backend 'pebble:///b/store-n4?cache=1MiB'",
-			[]string{"its own empty directory"},
+				"--join 127.0.0.1:7946,127.0.0.1:7947,127.0.0.1:7950 --expect 4 --data-dir /data/n4 --backend 'pebble:///b/store-n4?cache=1MiB'",
+			[]string{"its own empty directory", "set expect to 4"},
 		},
 		"many machines": {
 			[]addresses{member("cache-a", "10.0.0.1", 0), {Name: "cache-b", Gossip: "10.0.0.2:7946"}},

@@ -38,7 +38,8 @@ Leave is rejected while the cluster has no quorum, if the remaining members woul
 on the only controller that has the data.
 
 At causal and eventual with one shard, NAME may be dead. All reachable controllers then forget it;
-they must be at least half of the members that have not stopped in order. Lower expect afterwards.
+they must be at least half of the members that were not shut down cleanly, or as many as their
+expect. Lower expect afterwards.
 
 The exit status is 0, so that systemd's Restart=on-failure does not restart it. A controller with a
 data-dir does not rejoin, even if restarted, until the file DATA-DIR/left is removed; it then joins
