@@ -184,6 +184,22 @@ func TestMemcachedNameWithSeveralAddresses(t *testing.T) {
 	attunetest.Eventually(t, "the second server is used", func() bool { return readsItsWrites(t.Context(), b, "after") == nil })
 }
 
+// An upgrade must find the records on the server that earlier releases have used.
+func TestMemcachedNameUsesTheFirstAddressOfTheResolver(t *testing.T) {
+	addr, port := secondLoopback(t, startFake(t).addr)
+	preferred := &fakeMemcached{t: t, addr: addr}
+	preferred.Start()
+	t.Cleanup(preferred.Kill)
+	b := openMemcached(t, "cache.example.:"+port, "?timeout=2m")
+	resolveToBoth(t, b).lead("127.0.0.2", "127.0.0.1")
+	mustPut(t, b, "k", mrec(1, "v"))
+	preferred.mu.Lock()
+	defer preferred.mu.Unlock()
+	if len(preferred.items) == 0 {
+		t.Error("the server at the first address has no record")
+	}
+}
+
 func TestValkeyNameWithSeveralAddresses(t *testing.T) {
 	first := attunetest.StartValkey(t)
 	addr, port := secondLoopback(t, first.Addr)

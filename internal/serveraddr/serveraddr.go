@@ -19,7 +19,7 @@ import (
 const leastStay = 5 * time.Second
 
 // Dialer connects to one server. It keeps using an address while the name has it and it accepts connections. Otherwise
-// it tries the addresses in ascending order, so that all controllers choose alike. The zero value is ready for use, and
+// it tries the addresses in the resolver's order, as other programs do. The zero value is ready for use, and
 // the methods may be called concurrently.
 type Dialer struct {
 	Resolver *net.Resolver // nil: the system's
@@ -43,7 +43,8 @@ func (d *Dialer) DialContext(ctx context.Context, network, addr string) (net.Con
 	if err != nil || network != "tcp" || !isName(host) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
-	all, err := d.candidates(ctx, host)
+	before := d.inUse.Load()
+	all, err := d.candidates(ctx, host, before)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
@@ -54,52 +55,62 @@ func (d *Dialer) DialContext(ctx context.Context, network, addr string) (net.Con
 			dialer.Timeout = time.Until(deadline) / 2 // a silent address must leave time for the others
 		}
 		nc, err := dialer.DialContext(ctx, network, net.JoinHostPort(ip.String(), port))
-		if err == nil {
-			d.use(ip)
+		if err != nil {
+			first = cmp.Or(first, err)
+			continue
+		}
+		if d.use(ip, before) {
 			return nc, nil
 		}
-		first = cmp.Or(first, err)
+		_ = nc.Close() // nothing was sent
+		return d.DialContext(ctx, network, addr)
 	}
 	return nil, first
 }
 
-// use makes ip the address in use.
-func (d *Dialer) use(ip netip.Addr) {
-	if old := d.inUse.Load(); old == nil || old.ip != ip {
-		d.inUse.Store(&choice{ip, time.Now()})
+// use makes ip the address in use instead of before. It reports false if a concurrent call has chosen another address.
+func (d *Dialer) use(ip netip.Addr, before *choice) bool {
+	if before == nil || before.ip != ip {
+		d.inUse.CompareAndSwap(before, &choice{ip, time.Now()})
+	}
+	if d.inUse.Load().ip != ip {
+		return false
 	}
 	d.rejected.Store(nil)
+	return true
 }
 
-// candidates returns the addresses of a name in the order in which to try them.
-func (d *Dialer) candidates(ctx context.Context, host string) ([]netip.Addr, error) {
+// candidates returns the addresses of a name in the order in which to try them. inUse may be nil.
+func (d *Dialer) candidates(ctx context.Context, host string, inUse *choice) ([]netip.Addr, error) {
 	all, err := d.lookUp(ctx, host)
-	inUse := d.inUse.Load()
 	if inUse == nil {
 		return all, err
 	}
 	rejected := d.rejected.Load() == inUse
-	at, listed := slices.BinarySearchFunc(all, inUse.ip, netip.Addr.Compare)
+	at := slices.Index(all, inUse.ip)
 	recent := time.Since(inUse.since) < leastStay
 	switch {
-	case listed && rejected:
-		return slices.Concat(all[at+1:], all[:at+1]), nil
-	case listed:
-		return slices.Concat(all[at:], all[:at]), nil
+	case at >= 0 && rejected:
+		slices.SortFunc(all, netip.Addr.Compare) // in a fixed order, repeated rejections reach each address
+		next := slices.Index(all, inUse.ip) + 1
+		return slices.Concat(all[next:], all[:next]), nil
+	case at >= 0:
+		return slices.Concat(all[at:at+1], all[:at], all[at+1:]), nil
 	case err != nil, recent && !rejected:
 		return slices.Insert(all, 0, inUse.ip), nil
 	}
 	return all, nil
 }
 
-// lookUp returns the addresses of a name in ascending order.
-func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
-	all, err := d.Resolver.LookupNetIP(ctx, "ip", host)
-	for i := range all {
-		all[i] = all[i].Unmap()
+// lookUp returns the distinct addresses of a name in the resolver's order.
+func (d *Dialer) lookUp(ctx context.Context, host string) (all []netip.Addr, err error) {
+	found, err := d.Resolver.LookupNetIP(ctx, "ip", host)
+	for _, ip := range found {
+		if !slices.Contains(all, ip.Unmap()) {
+			all = append(all, ip.Unmap())
+		}
 	}
-	slices.SortFunc(all, netip.Addr.Compare)
-	return slices.Compact(all), err
+	return all, err
 }
 
 // UsesName reports whether the Dialer has connected to a name.
