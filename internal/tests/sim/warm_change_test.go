@@ -68,3 +68,39 @@ func TestSimChangeOfWarmFromBringsNoDeletedKeyBack(t *testing.T) {
 		})
 	})
 }
+
+func TestSimWarmFromComparesThePlacesOfKeys(t *testing.T) {
+	const listed, reversed = "127.9.2.1:11211,127.9.2.2:11211", "127.9.2.2:11211,127.9.2.1:11211"
+	for name, c := range map[string]struct {
+		before, after string
+		goesOn        bool
+	}{
+		"order with any":    {listed + "?hash=any", reversed + "?hash=any", true},
+		"order with ketama": {listed + "?hash=ketama", reversed + "?hash=ketama", true},
+		"order with modula": {listed + "?hash=modula", reversed + "?hash=modula", false},
+		"another hash":      {listed + "?hash=modula", listed + "?hash=ketama", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := shape{level: eventual, controllers: 2}
+			s.tune = func(config *controller.Config) { config.WarmFrom = "memcached://" + c.before }
+			simulateStart(t, s, func(w *world) {
+				servers := []*simcache.Server{w.newServer(simcache.Options{}), w.newServer(simcache.Options{})}
+				w.start(w.machines...)
+				w.awaitHealthy()
+				w.tune = func(config *controller.Config) { config.WarmFrom = "memcached://" + c.after }
+				w.restart(w.n(1))
+				w.awaitHealthy()
+				items := keys("old", 10)
+				for _, key := range items {
+					servers[0].Set(key, "v")
+					servers[1].Set(key, "v")
+				}
+				if c.goesOn {
+					w.awaitValues(items, "v")
+				} else {
+					w.must(w.have(items, ""))
+				}
+			})
+		})
+	}
+}
