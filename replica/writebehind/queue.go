@@ -35,6 +35,8 @@ type Queue struct {
 	peerCheck PeerCheck   // nil: there are no other controllers
 	asking    atomic.Bool // a call of peerCheck is in progress
 
+	observeDrop func(attune.KeyHash, attune.Version) // see ObserveDrops; usually nil
+
 	running sync.WaitGroup
 	closing sync.Once
 	ctx     context.Context
@@ -147,6 +149,9 @@ func Unused(b kvadapter.Backend) *Queue {
 // nothing is dropped.
 func (q *Queue) SetPeerCheck(elsewhere PeerCheck) { q.peerCheck = elsewhere }
 
+// ObserveDrops makes the queue call fn, under a lock, for each change that it drops. Call it before the first write.
+func (q *Queue) ObserveDrops(fn func(attune.KeyHash, attune.Version)) { q.observeDrop = fn }
+
 func (q *Queue) shard(h attune.KeyHash) *shard { return &q.shards[h[0]>>56] }
 
 // Put queues e, replacing an older entry of its key. It does not wait, and copies the key and a
@@ -227,6 +232,9 @@ func (q *Queue) bytes(e *entry) *atomic.Int64 {
 // lock.
 func (q *Queue) drop(s *shard, e *entry) func() {
 	q.lost.Add(1)
+	if q.observeDrop != nil {
+		q.observeDrop(e.hash, e.Version)
+	}
 	if q.o.Dropped != nil && !e.Delete {
 		q.o.Dropped(e.Key)
 	}

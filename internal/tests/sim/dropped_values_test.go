@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/loss"
 	"github.com/attunekv/attune/replica"
 )
@@ -25,21 +26,40 @@ func (j *judge) noteLastRecords(m *machine) {
 			hasRecord := func(at *holder) bool { return v.serverWith(at.servers) != nil }
 			if hasRecord(h) && !slices.ContainsFunc(peers, hasRecord) {
 				j.mu.Lock()
-				v.leftToKilled = true
+				v.lackedAtKill = peers
 				j.mu.Unlock()
 			}
 		}
 	}
 }
 
-// hasDroppedValues reports whether a replica of the shard of h has left values that its servers refused to a peer.
-func (j *judge) hasDroppedValues(h *holder) bool {
-	j.mu.Lock()
-	holders := slices.Clone(j.holders)
-	j.mu.Unlock()
-	return slices.ContainsFunc(holders, func(other *holder) bool {
-		return other.shard == h.shard && other.replica.Values.Queue().Lost() > 0
-	})
+// keyVersion is a version of a key.
+type keyVersion struct {
+	hash    attune.KeyHash
+	version attune.Version
+}
+
+// noteDrop records that a replica has left a value that its servers did not take to its peers.
+func (w witness) noteDrop(hash attune.KeyHash, version attune.Version) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.dropped == nil {
+		w.dropped = make(map[keyVersion]bool)
+	}
+	w.dropped[keyVersion{hash, version}] = true
+}
+
+// wasLeftToKilledLocked reports whether a kill has destroyed the only record of v, because each peer had dropped that value.
+func (v *versionLedger) wasLeftToKilledLocked() bool {
+	neverDropped := func(peer *holder) bool {
+		for _, same := range v.versions { // a touch has the record of an earlier version
+			if same.stored == v.stored && peer.dropped[keyVersion{v.key.Hash, same.version}] {
+				return false
+			}
+		}
+		return true
+	}
+	return len(v.lackedAtKill) > 0 && !slices.ContainsFunc(v.lackedAtKill, neverDropped)
 }
 
 // A value that is written while the server of one of two replicas is down has one copy. The loss of that copy is reported,
@@ -78,6 +98,34 @@ func TestSimValuesForADeadServerEndWithTheOtherReplica(t *testing.T) {
 		witness{s.judge, replicas[0]}.propose(early[0], replica.LostEverywhere)
 		if all := s.objections(); len(all) != 1 || all[0].rule != notDestroyed {
 			s.t.Errorf("objections: %+v", all)
+		}
+	})
+}
+
+// A value that a server has refused is no excuse for the loss of other values.
+func TestSimJudgeExcusesOnlyTheValuesThatWereDropped(t *testing.T) {
+	cluster := coldTrio
+	cluster.level, cluster.shards, cluster.replicas, cluster.keyspaces = sequential, 2, 2, "k: shards=1"
+	cluster.replaceAfter = shortReplace
+	judged(t, cluster, func(s *story, _ witness) {
+		holders := s.holdersOfLastShard()
+		survivor, victim := holders[0], holders[1]
+		survivor.servers[0].FailKeys("k:other")
+		s.fill(survivor, "k:other", 1, "v")
+		time.Sleep(3 * time.Second)
+		survivor.servers[0].FailKeys("")
+		s.awaitFilled()
+		items := s.fill(survivor, "k:stored", 5, "v")
+		time.Sleep(2 * time.Second)
+		loseValues(survivor) // as if its controller had deleted the records
+		s.kill(victim)
+		time.Sleep(3 * shortReplace)
+		s.start(victim)
+		s.awaitHealthy()
+		s.awaitFilled()
+		s.must(s.have(items, ""))
+		if !slices.ContainsFunc(s.objections(), func(o objection) bool { return o.rule == notDestroyed }) {
+			s.t.Error("the judge accepts the loss")
 		}
 	})
 }
