@@ -247,6 +247,7 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		{name: "no address", args: []string{"--listen", ","}, want: `--listen: want at least one address, such as 127.0.0.1:8000 or unix:/run/attune.sock`},
 		{name: "port alone", args: []string{"--listen", "8000"}, want: `--listen: "8000" is not host:port: address 8000: missing port in address`},
 		{name: "addresses with semicolons between", args: []string{"--listen", "127.0.0.1:1;127.0.0.1:2"}, want: `--listen: "127.0.0.1:1;127.0.0.1:2" is not host:port, with commas between several`},
+		{name: "three prefixes", file: "listen = :1?flush-prefix=a:,b:,c:,:2\n", want: `FILE:1: listen: "b:" is not host:port; for several prefixes, repeat the option: :1?flush-prefix=a:&flush-prefix=b:&flush-prefix=c:`},
 		{name: "list of prefixes", file: "listen = :1?flush-prefix=a:,b:\n", want: `FILE:1: listen: "b:" is not host:port; for several prefixes, repeat the option: :1?flush-prefix=a:&flush-prefix=b:`},
 		{name: "peers with semicolons between", args: []string{"--join", "a:1;b:1"}, want: `--join: want host:port of each, with commas between several, have "a:1;b:1"`},
 		{name: "no socket path", args: []string{"--listen", "unix:"}, want: `--listen: "unix:" has no path, such as unix:/run/attune.sock`},
