@@ -119,6 +119,9 @@ type Engine struct {
 	gone    bool           // peers have confirmed the removal; set by Close
 	tasks   sync.WaitGroup // all goroutines
 	closing sync.Once
+
+	handingOver atomic.Bool // Close passes the values to a peer, so this member takes over from none
+	takingOver  sync.Map    // by the id of each member whose wire.CallTakeOver is being served: Index.Worked at its start
 }
 
 // Write has the leader decide c.Ops in order, commit them with a quorum, and apply them. It always
@@ -335,15 +338,17 @@ func (e *Engine) FlushPending() bool {
 }
 
 // Close transfers leadership, removes a member without a data-dir from the group, stops what Open
-// started and waits for it. Pending requests fail.
+// started and waits for it. A member that never returns first passes its values on. Pending requests fail.
 func (e *Engine) Close() error {
+	var unpassed error
 	e.closing.Do(func() {
 		if !e.cluster.Obsolete() {
+			unpassed = e.handOver()
 			e.leave()
 		}
 		e.stop()
 	})
-	return e.release()
+	return errors.Join(unpassed, e.release())
 }
 
 // stop tells the engine's goroutines to end.

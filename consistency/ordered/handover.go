@@ -3,10 +3,34 @@ package ordered
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/internal/wire"
+)
+
+const (
+	// stopPatience is how long a member without a data-dir waits for a handover that makes no progress. removalPatience
+	// applies after LeaveForGood.
+	stopPatience    = 4 * time.Second
+	removalPatience = 30 * time.Second
+	// removalAttempts is how often the voters are asked after LeaveForGood. The pause doubles from a second.
+	removalAttempts = 5
+)
+
+// knownMissingOnly is the request of a wire.CallTakeOver that spares the receiver a check of all its keys. Releases up to
+// 0.7.0 ignore it.
+const knownMissingOnly = "\x01"
+
+var (
+	errNoSuccessor = errors.New("no other voter responds")
+	errStalled     = errors.New("the handover makes no progress")
+	errLeavingToo  = errors.New("it is leaving, too")
 )
 
 // PassValues returns when one of the members has all values of this replica. A member that has the whole log may still
@@ -14,8 +38,8 @@ import (
 // the values.
 func (e *Engine) PassValues(ctx context.Context, members []uint64) (failed error) {
 	for _, id := range members {
-		_, err := e.cluster.CallWhileResponding(ctx, id, wire.CallTakeOver, nil, time.Time{})
-		if err == nil || errors.Is(err, cluster.ErrNoHandler) { // releases up to 9097e16 cannot be asked
+		err := e.passValues(ctx, id, nil)
+		if err == nil {
 			return nil
 		}
 		failed = errors.Join(failed, err)
@@ -23,7 +47,98 @@ func (e *Engine) PassValues(ctx context.Context, members []uint64) (failed error
 	return failed
 }
 
-// serveTakeOver answers the call of PassValues.
-func (e *Engine) serveTakeOver(ctx context.Context, from uint64, _ []byte) ([]byte, error) {
-	return nil, e.backfiller.TakeOver(ctx, from, true)
+// passValues has a member fetch the values that it lacks from this one.
+func (e *Engine) passValues(ctx context.Context, to uint64, request []byte) error {
+	_, err := e.cluster.CallWhileResponding(ctx, to, wire.CallTakeOver, request, time.Time{})
+	if errors.Is(err, cluster.ErrNoHandler) { // releases up to 9097e16 cannot be asked
+		return nil
+	}
+	return err
+}
+
+// serveTakeOver answers the call of passValues.
+func (e *Engine) serveTakeOver(ctx context.Context, from uint64, request []byte) ([]byte, error) {
+	checksAll := string(request) != knownMissingOnly
+	if !checksAll && (e.returning.Load() || !e.core.Serving()) { // it does not know yet which values it lacks
+		return nil, group.ErrNotReady
+	}
+	if e.handingOver.Load() {
+		return nil, errLeavingToo
+	}
+	e.takingOver.Store(from, e.replica.Index.Worked())
+	defer e.takingOver.Delete(from)
+	err := e.backfiller.TakeOver(ctx, from, checksAll)
+	if err == nil && e.handingOver.Load() { // its own handover may have ended before these values arrived
+		err = errLeavingToo
+	}
+	return nil, err
+}
+
+// handOver passes the values to another voter, if this member of a cluster with one shard never returns. With several
+// shards, the controller calls PassValues instead. It returns an error only if that has failed after LeaveForGood.
+func (e *Engine) handOver() error {
+	returns := e.o.DataDir != "" && !e.forGood.Load()
+	if returns || e.o.Shard != nil || e.cluster.IsMetadata() || !e.hasServed() {
+		return nil
+	}
+	e.handingOver.Store(true)
+	if !e.forGood.Load() {
+		if err := e.passToAnyVoter(stopPatience); err != nil && !errors.Is(err, errNoSuccessor) {
+			e.log.Warn("stopping before a peer has confirmed that it has all values of this controller", zap.Error(err))
+		}
+		return nil
+	}
+	err := e.passToAnyVoter(removalPatience)
+	for retry := 0; retry < removalAttempts-1 && err != nil && !errors.Is(err, errStalled); retry++ {
+		time.Sleep(time.Second << retry)
+		err = e.passToAnyVoter(removalPatience)
+	}
+	if err != nil {
+		return fmt.Errorf("no peer has confirmed that it has all values of this controller, so some may be lost: %w", err)
+	}
+	return nil
+}
+
+// passToAnyVoter returns when another voter has all values of this replica. It asks all at once, so that a voter that
+// lacks nothing ends the wait. It returns errStalled if nothing has moved for patience.
+func (e *Engine) passToAnyVoter(patience time.Duration) (failed error) {
+	var voters []MemberStatus
+	for _, m := range e.Status().Members {
+		if m.Voter && m.ID != e.ident.ID && e.cluster.Responds(m.ID) {
+			voters = append(voters, m)
+		}
+	}
+	if len(voters) == 0 {
+		return errNoSuccessor
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancelCause(e.ctx)
+	defer cancel(nil)
+	running.Go(func() {
+		if e.stalls(ctx, patience, voters) {
+			cancel(errStalled)
+		}
+	})
+	results := make(chan error, len(voters))
+	for _, m := range voters {
+		running.Go(func() {
+			err := e.passValues(ctx, m.ID, []byte(knownMissingOnly))
+			if err != nil {
+				err = fmt.Errorf("%s: %w", m.Name, err)
+			}
+			results <- err
+		})
+	}
+	for range voters {
+		err := <-results
+		if err == nil {
+			return nil
+		}
+		failed = errors.Join(failed, err)
+	}
+	if stalled := context.Cause(ctx); stalled != nil {
+		return stalled
+	}
+	return failed
 }

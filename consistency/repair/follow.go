@@ -69,6 +69,7 @@ type follower struct {
 	found    bool     // no value is missing
 	asked    []source // the live peers that have sent what they have, or were given up
 	failures int      // consecutive rounds in which a peer has failed
+	synced   int64    // how many values had been fetched before the last sync
 	disk     fullCheck
 }
 
@@ -159,6 +160,9 @@ func (s *follower) round(ctx context.Context) error {
 	peers := s.peers()
 	failed := s.askPeers(ctx, peers)
 	if failed == nil {
+		failed = s.persistFetched(ctx)
+	}
+	if failed == nil {
 		s.missing.Settle(s.count)
 	}
 	s.setBlocked(ctx, cmp.Or(failed, s.checkDisk(ctx, peers)))
@@ -166,6 +170,23 @@ func (s *follower) round(ctx context.Context) error {
 		_ = s.evictLost(ctx) // another round is due when an absent peer returns
 	}
 	return failed
+}
+
+// persistFetched makes the values that backfill and read repair have fetched survive a crash. No log has them, and their
+// sources may leave once the replica counts as complete.
+func (s *follower) persistFetched(ctx context.Context) error {
+	fetched := s.Status().Fetched
+	if s.judge != nil {
+		fetched += s.judge.found.Load()
+	}
+	if fetched == s.synced {
+		return nil
+	}
+	if err := s.replica.Values.Persist(ctx); err != nil {
+		return fmt.Errorf("fetched values could not be written to disk: %w", err)
+	}
+	s.synced = fetched
+	return nil
 }
 
 // auditedRound is round if any value may go missing and return, so that no peer is ever done or given up. count is that
@@ -255,8 +276,8 @@ func (s *follower) askPeers(ctx context.Context, peers []cluster.Member) error {
 	due := slices.DeleteFunc(slices.Clone(peers), func(m cluster.Member) bool { return !s.mustAsk(m) })
 	o := s.searchAndLog(ctx, recorded, due)
 	s.found = s.found || o.complete
-	// A member of a Raft group that leaves passes no values on. So a replica must not count as complete while a failing
-	// peer may have some that it lacks.
+	// Up to 0.7.0, a member of a Raft group that leaves passes no values on. So a replica must not count as complete while a
+	// failing peer may have some that it lacks.
 	insists := s.judge != nil && s.judge.ordered
 	givesUp := !insists && s.failures+1 >= checkRounds
 	if givesUp || o.complete {

@@ -120,7 +120,9 @@ func (f *Backfiller) TakeOver(ctx context.Context, from uint64, final bool) erro
 	if final && f.missing.Outlook().Partial {
 		q.scope = checked
 	}
-	if o := f.search(ctx, q); len(o.answered) == 0 {
+	o := f.search(ctx, q)
+	justCompleted := o.complete && !f.missing.Settled(f.missing.Count()) // by another search, which has still to sync
+	if len(o.answered) == 0 && !justCompleted {
 		return o.failed
 	}
 	return f.replica.Values.Persist(ctx) // the queue may hold values of a read repair

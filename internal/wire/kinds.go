@@ -35,6 +35,7 @@ const (
 	CallFetch    byte = 51 // requests one value, or asks whether the backend has certain values
 	CallVotes    byte = 52 // asks why values are missing, by the hashes of their keys
 	CallTakeOver byte = 87 // the receiver fetches the values that it lacks from the sender, which is leaving
+	CallProgress byte = 88 // how much work the receiver has done for which the sender, which is leaving, waits
 )
 
 // Between replicas that gossip. The number 74 is retired.
@@ -53,11 +54,10 @@ const (
 	GossipMissing byte = 76 // requests the updates in gaps
 	GossipStopped byte = 89 // the members that have stopped with their data
 
-	CallHello    byte = 77 // which cluster a member belongs to
-	StreamBytes  byte = 77 // the values of a replica
-	CallOwners   byte = 78 // which members a replica considers owners
-	CallVector   byte = 86 // the version vector of a replica
-	CallProgress byte = 88 // how much work the receiver has done for which the sender, which is leaving, waits
+	CallHello   byte = 77 // which cluster a member belongs to
+	StreamBytes byte = 77 // the values of a replica
+	CallOwners  byte = 78 // which members a replica considers owners
+	CallVector  byte = 86 // the version vector of a replica
 )
 
 // For eviction, at all levels.

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"cmp"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +16,7 @@ func (w *world) joinAsPebble(repairRate int64) *machine {
 	m := w.addMachine()
 	m.servers = nil
 	w.tune = func(c *controller.Config) {
+		c.DataDir = cmp.Or(c.DataDir, filepath.Join(w.dir, m.name)) // also if the others have none
 		usePebble(c)
 		c.HotCache, c.RepairRate = 0, repairRate
 	}
@@ -99,5 +102,75 @@ func TestSimNewMemberGetsTheValuesThatItsSourceLacks(t *testing.T) {
 			w.await("the new member is filled", func() error { return w.filled(joined) })
 			w.hasOwnValues(joined, items)
 		})
+	})
+}
+
+// joinAfterFlush fills a cluster, flushes the server of its leader, and adds a member over Pebble, which lacks the values.
+func (w *world) joinAfterFlush() (joined *machine, items []string) {
+	items = w.fill(w.n(1), "item", 300, strings.Repeat("v", 1000))
+	time.Sleep(time.Second)
+	w.mostNeeded().servers[0].Flush()
+	joined = w.joinAsPebble(64 << 10)
+	w.await("the new member is ready", func() error { return w.ready(joined) })
+	return joined, items
+}
+
+// slowTrio is a cluster whose backfills take a minute.
+func slowTrio(durable bool) shape {
+	s := coldTrio
+	s.durable = durable
+	s.tune = func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 4<<10 }
+	return s
+}
+
+func TestSimFilledMemberHasItsValuesOnDisk(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], slowTrio(true), func(w *world) {
+		joined, items := w.joinAfterFlush()
+		w.await("the new member is filled", func() error { return w.filled(joined) })
+		for _, server := range w.allServers {
+			server.Kill()
+		}
+		w.kill(joined)
+		w.start(joined)
+		w.await("the new member is ready", func() error { return w.ready(joined) })
+		w.hasOwnValues(joined, items)
+	})
+}
+
+func TestSimMembersThatLeavePassTheirValuesOn(t *testing.T) {
+	test := func(remove func(*world, *machine)) func(*world) {
+		return func(w *world) {
+			joined, items := w.joinAfterFlush()
+			leader := w.mostNeeded()
+			for _, m := range append(w.except(joined, leader), leader) {
+				remove(w, m)
+			}
+			w.await("the new member is ready", func() error { return w.ready(joined) })
+			w.hasOwnValues(joined, items)
+		}
+	}
+	t.Run("leave", func(t *testing.T) {
+		everyLevel(t, orderedLevels, slowTrio(true), test((*world).leave))
+	})
+	t.Run("stop without data-dir", func(t *testing.T) {
+		everyLevel(t, orderedLevels[:1], slowTrio(false), test(func(w *world, m *machine) { w.must(w.stop(m)) }))
+	})
+}
+
+// A stop is not held up for long by peers that cannot take the values, and not at all if another peer has them.
+func TestSimStopEndsThoughPeersCannotTakeTheValues(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], slowTrio(false), func(w *world) {
+		w.fill(w.n(1), "item", 100, "v")
+		time.Sleep(time.Second)
+		w.n(3).servers[0].Kill()
+		stopsWithin := func(m *machine, most time.Duration) {
+			began := time.Now()
+			w.must(w.stop(m))
+			if took := time.Since(began); took > most {
+				w.t.Errorf("%v has stopped after %v", m, took)
+			}
+		}
+		stopsWithin(w.n(1), 2*time.Second)
+		stopsWithin(w.n(2), 7*time.Second)
 	})
 }
