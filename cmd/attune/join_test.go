@@ -61,7 +61,7 @@ func TestJoin(t *testing.T) {
 	voters("4")
 
 	out, errs, code := run(t, "", "cli", "-s", cluster[1].addr, "join")
-	if code != 0 || errs != "" || !strings.Contains(out, "--memory-limit 64MiB") || !strings.Contains(out, gossip) || strings.Contains(out, "HOST") {
+	if code != 0 || !strings.HasPrefix(errs, "Also set expect to 5") || !strings.Contains(out, "--memory-limit 64MiB") || !strings.Contains(out, gossip) || strings.Contains(out, "HOST") {
 		t.Fatalf("%d %s%s", code, out, errs)
 	}
 	words := strings.Fields(strings.ReplaceAll(out, "\\\n", ""))

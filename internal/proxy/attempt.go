@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"io"
-	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -118,7 +117,7 @@ func (a *attempt) receive(c *command, settle func()) (result, error) {
 			continue
 		}
 		why, failed := c.Failure(p.bytes)
-		if failed && repeatable && a.mayRepeat(c, why) {
+		if failed && repeatable && a.mayRepeat(why) {
 			if failure.OutcomeOf(a.why) != failure.Unknown || a.why == "" || !a.round.writes {
 				a.why = why
 			}
@@ -160,7 +159,7 @@ func (a *attempt) copyPart(begin []byte, p part) error {
 }
 
 // mayRepeat reports whether a command that the controller has failed is to be tried at the others.
-func (a *attempt) mayRepeat(c *command, why string) bool {
+func (a *attempt) mayRepeat(why string) bool {
 	if a.final || a.port.defeats.within(futileFor, why) {
 		return false
 	}
@@ -170,7 +169,7 @@ func (a *attempt) mayRepeat(c *command, why string) bool {
 	case failure.Refused: // up to release 0.7.0, a follower says that of its own disk
 		return failure.Find(why) == failure.LeaderDiskFull
 	}
-	return !a.round.writes || c.kind.idempotent
+	return !a.round.writes || a.round.idempotent
 }
 
 // lose handles the end of the link. Of the commands without a response, the first were refused; the others are in flight.
@@ -193,7 +192,7 @@ func (a *attempt) lose(commands []command, refused int, err error) (rest []comma
 		return commands
 	}
 	a.why = failure.ExecutorLost.Error()
-	if !slices.ContainsFunc(inFlight, func(c command) bool { return c.request != nil && !c.kind.idempotent }) && refused == 0 {
+	if a.round.idempotent {
 		return commands
 	}
 	a.port.log.Warn("the outcome of writes is unknown", zap.Stringer("controller", a.at), zap.Int("writes", len(inFlight)), zap.Error(err))
@@ -212,6 +211,9 @@ func (s *session) restore(c *command, response []byte, why string, failed bool) 
 		return nil
 	case failed && c.NoReply() && !failure.TookEffect(errors.New(why)):
 		s.owesError = true
+	case s.owesError && c.kind.confirms && s.round.writes && !c.OfRead():
+		s.owesError = false
+		return c.Error(failure.EarlierWrite.Error())
 	}
 	return c.Restore(response)
 }

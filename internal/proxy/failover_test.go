@@ -2,11 +2,13 @@ package proxy
 
 import (
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/attunekv/attune/internal/failure"
+	"github.com/attunekv/attune/internal/tests/simnet"
 )
 
 func TestWriteThatWasNotExecutedGoesElsewhere(t *testing.T) {
@@ -27,7 +29,7 @@ func TestWriteIsNotRepeatedAfterALaterOne(t *testing.T) {
 	play(t, nil, func(s *stage) {
 		s.a.answer("set a", serverError(failure.NoQuorum))
 		s.a.answer("set c", serverError(failure.NoQuorum))
-		s.connect().ask(set("a")+"mn\r\n"+set("b")+set("c"), serverError(failure.NoQuorum)+"MN\r\nSTORED\r\nSTORED\r\n")
+		s.connect().ask(set("a")+"verbosity 1\r\n"+set("b")+set("c"), serverError(failure.NoQuorum)+"OK\r\nSTORED\r\nSTORED\r\n")
 		s.expect(s.b, "set c 0 0 1")
 	})
 }
@@ -53,11 +55,12 @@ func TestRepeatDeletes(t *testing.T) {
 		s.a.answer("md", hangUp)
 		u.ask("md k C5\r\n", serverError(failure.ExecutorLost))
 		s.a.answer("delete", hangUp)
-		u.ask("delete k\r\n"+set("k"), strings.Repeat(serverError(failure.ExecutorLost), 2)) // the delete could undo the set
-		s.expect(s.b)
 		s.b.answer("delete doubtful", serverError(failure.NoQuorum))
 		u.ask("delete doubtful\r\n", serverError(failure.ExecutorLost)) // the first attempt may have been executed
-		u.ask("delete k\r\n", "DELETED\r\n")
+		s.expect(s.b, "delete doubtful")
+		time.Sleep(2 * calm)
+		u.ask("delete j noreply\r\ndelete k\r\n"+set("k"), "DELETED\r\nSTORED\r\n")
+		s.expect(s.b, "delete j", "delete k", "set k 0 0 1")
 	})
 }
 
@@ -156,6 +159,46 @@ func TestStopFinishesCommandsInFlight(t *testing.T) {
 			if got, err := io.ReadAll(u); string(got) != want || err != nil {
 				t.Errorf("a client has got %q, want %q: %v", got, want, err)
 			}
+		}
+	})
+}
+
+func TestStopExecutesAllWritesThatWereSent(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		const deletes = 10_000
+		simnet.Of(s.t).SetQuality(5*time.Millisecond, 0)
+		u := s.connect()
+		u.send(strings.Repeat("delete k noreply\r\n", deletes))
+		u.Close()
+		time.Sleep(20 * time.Millisecond)
+		s.stop()
+		s.expect(s.a, slices.Repeat([]string{"delete k"}, deletes)...)
+	})
+}
+
+func TestReadLeavesAControllerWithTooManyConnections(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		s.a.answer("get", tooManyConnections+hangUp)
+		s.connect().ask("get k\r\n", "END\r\n")
+		s.expectCurrent(s.b)
+	})
+}
+
+func TestFailedWriteWithNoReplyFailsTheNextCommand(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		const lost = "delete lost noreply\r\n"
+		s.a.answer("delete lost", serverError(failure.Timeout))
+		u := s.connect()
+		u.ask(lost+"delete k\r\nget k\r\n", serverError(failure.EarlierWrite)+"END\r\n")
+		s.expect(s.a, "delete lost", "delete k", "get k")
+		for command, executed := range map[string][]string{"delete k": {"delete k"}, "incr n 1": nil} {
+			u.ask(lost+"version\r\n", "VERSION 1.2.3\r\n")
+			u.ask(command+"\r\n", serverError(failure.EarlierWrite))
+			s.expect(s.a, append([]string{"delete lost"}, executed...)...)
+		}
+		u.send(lost + "mn\r\n")
+		if got, err := io.ReadAll(u); len(got) > 0 || err != nil {
+			t.Errorf("mn gets %q: %v", got, err)
 		}
 	})
 }

@@ -36,6 +36,18 @@ func TestRequestsBeyondTheMemoryAreRefused(t *testing.T) {
 	})
 }
 
+func TestRequestWaitsForMemory(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		first, request := s.connect(), largeSet("k", 2<<20)
+		first.send(request[:len(request)-1])
+		time.AfterFunc(time.Second, func() { first.Close() })
+		time.Sleep(time.Millisecond)
+		if took := s.connect().ask(request, "STORED\r\n"); took < time.Second/2 {
+			t.Errorf("both requests have fitted, after %v", took)
+		}
+	})
+}
+
 func TestSlowClientsHarmNoOther(t *testing.T) {
 	play(t, nil, func(s *stage) {
 		large := value("large", 900_000) + "END\r\n"

@@ -91,7 +91,10 @@ func (p *Proxy) Serve(ctx context.Context) {
 	for _, pt := range p.ports {
 		pt.listener.Close()
 	}
-	overdue := time.AfterFunc(drainTimeout, abort)
+	overdue := time.AfterFunc(drainTimeout, func() {
+		p.o.Log.Warn("closing connections whose commands have not finished in time", zap.Int64("connections", p.counts.open.Load()))
+		abort()
+	})
 	sessions.Wait()
 	overdue.Stop()
 	abort()

@@ -3,8 +3,10 @@ package proxy
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math"
 	"net"
+	"os"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -19,6 +21,8 @@ const (
 	maxRound = 256
 	// maxRead limits the line of a multi-get, in bytes.
 	maxRead = 8 << 20
+	// memoryPause is the time between two attempts to get memory for a request.
+	memoryPause = 5 * time.Millisecond
 )
 
 // command is a request of a client.
@@ -33,9 +37,10 @@ type command struct {
 
 // kind has what the failure of a command depends on.
 type kind struct {
-	asMiss     bool // it is a key of a quiet multi-get, whose client must see no error: see docs/clients.md
-	version    bool
-	idempotent bool // it is a write that may be executed twice
+	asMiss  bool // it is a key of a quiet multi-get, whose client must see no error: see docs/clients.md
+	version bool
+	// confirms is set if the client takes its response for a confirmation of the earlier writes with noreply.
+	confirms bool
 }
 
 // round is consecutive commands that are sent together. Either all of them read or all write, and the next round begins
@@ -43,6 +48,9 @@ type kind struct {
 type round struct {
 	commands []command
 	writes   bool
+	// idempotent is set if all of its writes may be executed twice. Such writes have rounds of their own, as they could not be
+	// repeated while later writes are in doubt.
+	idempotent bool
 }
 
 // session serves one client connection.
@@ -94,12 +102,29 @@ func (s *session) run() {
 // receive answers all commands so far, and then waits for more input. It returns false if the session has ended.
 func (s *session) receive() bool {
 	s.finishRound()
+	answered := len(s.out.pending) > 0
 	s.out.flush()
-	if !s.ended {
-		s.route.delay.age()
-		s.ended = s.in.fill(s.client) != nil
+	if s.ended {
+		return false
 	}
+	s.route.delay.age()
+	err := s.in.fill(s.client)
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = s.receiveWhileStopping(answered)
+	}
+	s.ended = err != nil
 	return !s.ended
+}
+
+// receiveWhileStopping reads on after lastRead, unless the client has its responses and has sent nothing since. A client
+// takes its writes with noreply for done, although they may still be in the socket.
+func (s *session) receiveWhileStopping(answered bool) error {
+	if waiting, _ := peek(rawio.Unwrap(s.client)); answered && !waiting && len(s.in.bytes()) == 0 {
+		return os.ErrDeadlineExceeded
+	}
+	s.client.SetReadDeadline(time.Now().Add(lastRead))
+	defer s.client.SetReadDeadline(time.Now())
+	return s.in.fill(s.client)
 }
 
 // end ends the session after the commands so far.
@@ -146,8 +171,10 @@ func (s *session) take(head int) bool {
 	}
 	wire := s.in.take(size)
 	switch r.Kind {
-	case protocol.Reply, protocol.Noop:
+	case protocol.Reply:
 		s.answer(r.AppendReply(nil))
+	case protocol.Noop:
+		s.answerNoop()
 	case protocol.Config: // a client that has discovered the controllers would go around the proxy
 		s.answer(r.AppendConfig(nil, time.Now().Unix(), s.ownAddress()))
 	case protocol.Readiness: // another proxy then follows this one as it does an earlier release
@@ -172,8 +199,15 @@ func (s *session) awaitBlock(head, size int) bool {
 	s.finishRound()
 	// A client gets memory for what it has sent, and not for what it has announced.
 	present := len(s.in.bytes())
-	if present < cap(s.in.data) || s.in.reserve(min(size, max(4*present, ownBuffer))) {
+	if present < cap(s.in.data) {
 		return true
+	}
+	// In a burst of large requests, memory is soon free again.
+	mayFit := int64(size) <= s.in.limit
+	for began := time.Now(); mayFit && time.Since(began) < patience; mayFit = sleep(s.ctx, memoryPause) {
+		if s.in.reserve(min(size, max(4*present, ownBuffer))) {
+			return true
+		}
 	}
 	_, relay := s.request.MakeLoud(s.in.bytes(), head)
 	s.refuse(relay, failure.ProxyFull)
@@ -237,6 +271,19 @@ func (s *session) receiveMore() bool {
 	return s.receive()
 }
 
+// answerNoop answers mn, or its binary equivalent. Its response confirms earlier writes, and has no place for an error. So
+// after a write with noreply has failed, the session ends instead, as it does at a controller.
+func (s *session) answerNoop() {
+	if s.round.writes {
+		s.finishRound()
+	}
+	if s.owesError {
+		s.end()
+		return
+	}
+	s.answer(s.request.AppendReply(nil))
+}
+
 func (s *session) ownAddress() []protocol.Server {
 	host, port, err := net.SplitHostPort(s.client.LocalAddr().String())
 	if err != nil { // a unix socket
@@ -265,23 +312,28 @@ func (s *session) pass(wire []byte, head int) {
 	changes := op.Mode.Has(attune.Retime) || op.Mode.Has(attune.Vivify)
 	onlyReads := op.Verb == attune.Get && !changes && !op.Mode.Has(attune.Recache)
 	writes := r.Kind == protocol.Op && !onlyReads
-	if writes != s.round.writes || len(s.round.commands) >= maxRound {
+	idempotent := s.port.proxy.o.RepeatDeletes && writes && op.Verb == attune.Delete && op.Mode == 0
+	if writes != s.round.writes || idempotent != s.round.idempotent || len(s.round.commands) >= maxRound {
 		s.finishRound()
 	}
-	s.round.writes = writes
-	c := command{kind: kind{
-		asMiss:     r.QuietWithKey() && !changes,
-		version:    r.Kind == protocol.Version,
-		idempotent: s.port.proxy.o.RepeatDeletes && writes && op.Verb == attune.Delete && op.Mode == 0,
-	}}
-	readsKey := r.Kind == protocol.Op && !writes
+	s.round.writes, s.round.idempotent = writes, idempotent
+	c := command{kind: kind{asMiss: r.QuietWithKey() && !changes, version: r.Kind == protocol.Version}}
+	isOp, mustRun := r.Kind == protocol.Op, writes && overwrites(op)
 	c.request, c.Relay = r.MakeLoud(wire, head)
-	if s.owesError && readsKey && !c.Quiet() {
+	c.kind.confirms = isOp && !c.Quiet()
+	if s.owesError && c.kind.confirms && !mustRun {
 		s.owesError = false
 		s.refuse(c.Relay, failure.EarlierWrite)
 		return
 	}
 	s.round.commands = append(s.round.commands, c)
+}
+
+// overwrites reports whether an op replaces or removes a value, and can be sent again without harm. It is executed even if its
+// response is the error of an earlier write, or a stale value would stay.
+func overwrites(op *attune.Op) bool {
+	unconditional := op.Verb == attune.Set || op.Verb == attune.Delete || op.Verb == attune.Flush
+	return unconditional && op.Mode == 0
 }
 
 // finishRound gets each command of the round its response.

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"time"
@@ -41,6 +42,8 @@ func (a *attempt) next(relay protocol.Relay) (part, error) {
 		switch {
 		case err != nil:
 			return part{}, err
+		case bytes.HasPrefix(input, []byte(tooManyConnections)):
+			return part{}, unexpected(input)
 		case size > 0 && size <= len(input):
 			return part{bytes: l.in.take(size), more: more}, nil
 		case size > 0 && !l.in.reserve(size):

@@ -17,7 +17,7 @@ spec:
           image: registry.example.com/attune:v1
           restartPolicy: Always
           # The headless Service has an address for each pod. The Service "cache" would hide them.
-          args: [proxy, --admin, "0.0.0.0:9190", --memory-limit, 16MiB, "cache-peers:11211"]
+          args: [proxy, --admin, "0.0.0.0:9190", --memory-limit, 64MiB, "cache-peers:11211"]
           # Not /readyz: an outage of the cache must not stop the application.
           startupProbe:
             httpGet: {path: /healthz, port: 9190}
@@ -25,7 +25,7 @@ spec:
             failureThreshold: 30
           resources:
             requests: {cpu: 50m, memory: 32Mi}
-            limits: {memory: 128Mi}
+            limits: {memory: 256Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
