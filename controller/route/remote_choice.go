@@ -15,6 +15,7 @@ type fitness int
 const (
 	ready fitness = iota
 	notReady
+	stopping
 	silent
 )
 
@@ -33,7 +34,9 @@ func (rt *Router) appendHolders(all []holder, table *Table, number int) []holder
 		switch {
 		case !rt.c.Responds(id):
 			h.fitness = silent
-		case !m.Ready || rt.peers.stops(id):
+		case rt.peers.stops(id):
+			h.fitness = rt.peers.fitnessAfterStop(id, table.holders[number-1])
+		case !m.Ready:
 			h.fitness = notReady
 		}
 		all = append(all, h)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -61,6 +62,16 @@ func (h *holderStates) get(id uint64) holderState {
 func (h *holderStates) stops(id uint64) bool {
 	at := h.get(id).stopping
 	return !at.IsZero() && time.Since(at) < stoppingFor
+}
+
+// fitnessAfterStop ranks one of the holders of a shard that has recently responded that it is stopping. In a rolling restart,
+// only the last one to say so still is, and the others are better.
+func (h *holderStates) fitnessAfterStop(id uint64, holders []uint64) fitness {
+	last := slices.MaxFunc(holders, func(a, b uint64) int { return h.get(a).stopping.Compare(h.get(b).stopping) })
+	if id == last {
+		return stopping
+	}
+	return notReady
 }
 
 // holderDeadline returns the deadline for a holder: the sender's deadline less a fifth of the remaining time. So the
