@@ -186,6 +186,22 @@ func TestPeerWithoutTheNamespaceIsReportedAndNotDiscovered(t *testing.T) {
 	})
 }
 
+func TestNamespacesBeyondTheAnnouncementAreReported(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		nodes := startThree(t, consistency.Eventual, func(i int, cfg *Config) {
+			cfg.Listen = []string{simnet.FreeAddr(t)}
+			for k := range []int{14, 2, 2}[i] {
+				cfg.Listen = append(cfg.Listen, fmt.Sprintf("%s?namespace=n%d", simnet.FreeAddr(t), k))
+			}
+		})
+		c := dial(t, nodes[0])
+		attunetest.Eventually(t, "only the controller with many ports warns", func() bool {
+			return strings.Count(fmt.Sprint(c.stats("troubles")), "too long to announce") == 1
+		})
+	})
+}
+
 func TestOldFleetWarmsOnlyItsNamespace(t *testing.T) {
 	t.Parallel()
 	withKeyspaces := clusterConfig(t, consistency.Eventual)

@@ -72,7 +72,8 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 		}
 		return s, fmt.Errorf("%s: %s", s.source(key), hideLogins(rest))
 	}
-	return s, s.checkWarmFrom(thisMachine())
+	err = s.checkWarmFrom(thisMachine())
+	return s, err
 }
 
 // readSettings resolves every setting. A flag overrides the environment, which overrides the file, which

@@ -66,7 +66,7 @@ func (m machine) reaches(addr, listen string) bool {
 }
 
 // checkWarmFrom rejects an old server that is this controller. All controllers have the same list, so each need only
-// look for itself.
+// look for itself. It also adds a warning if the old servers would supply the keys of all namespaces.
 func (s *settings) checkWarmFrom(m machine) error {
 	if s.WarmFrom == "" {
 		return nil
@@ -86,5 +86,14 @@ func (s *settings) checkWarmFrom(m machine) error {
 			}
 		}
 	}
+	if fleet.Namespace == "" && slices.ContainsFunc(s.Listen, hasNamespace) {
+		s.warn("warm-from", "listen has a namespace, but the old servers have none: flush_all fails in every namespace, and a read of KEY there can return their item NAMESPACE:KEY; if they belong to one namespace, add namespace=NAME to the URL")
+	}
 	return nil
+}
+
+// hasNamespace reports whether a valid address of the setting listen has a namespace.
+func hasNamespace(addr string) bool {
+	port, _ := config.PortOf(addr)
+	return port.Namespace != ""
 }

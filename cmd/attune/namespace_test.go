@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"fmt"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"github.com/attunekv/attune/internal/namespace"
+	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -77,4 +80,74 @@ func TestOneApplicationMovesInAndOut(t *testing.T) {
 	shop.send("flush_all\r\n")
 	shop.expect("OK\r\n")
 	attunetest.Eventually(t, "the flush of the namespace empties the plain server", gone("a"))
+}
+
+func TestWarmFromWithoutTheNamespaceWarns(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		port, old string
+		warns     bool
+	}{
+		{"?namespace=shop", "", true},
+		{"?namespace=shop", "?namespace=shop", false},
+		{"", "", false},
+	} {
+		_, errs, code := run(t, "", "serve", "--check", "--listen", "127.0.0.1:8000,127.0.0.1:8001"+c.port, "--warm-from", "memcached://127.0.0.1:8002"+c.old)
+		if code != 0 || strings.Contains(errs, "flush_all fails in every namespace") != c.warns {
+			t.Errorf("%+v: exit %d: %s", c, code, errs)
+		}
+	}
+}
+
+func TestImportCountsOnlyEvictionsInItsKeyspaces(t *testing.T) {
+	t.Parallel()
+	p := startServe(t, "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t), "--op-timeout", opTimeout,
+		"--memory-limit", "32MiB", "--keyspaces", "shop: memory=40%, logins:big: memory=20%")
+	want := map[namespace.Prefix]bool{"shop:": false, "logins:": true, "blog:": false}
+	evictions := make(map[namespace.Prefix]func() int64)
+	for prefix := range want {
+		m := importer{servers: []string{p.addr}, fleet: &oldfleet.Fleet{Namespace: prefix}}
+		evictions[prefix] = m.watchEvictions(t.Context())
+	}
+	w, value := dial(t, "tcp", p.addr), strings.Repeat("v", 100_000)
+	fillAndCheck := func(keyPrefix string) {
+		for i := range 400 {
+			w.send(fmt.Sprintf("set %s%d 0 0 %d\r\n%s\r\n", keyPrefix, i, len(value), value))
+			w.expect("STORED\r\n")
+		}
+		for prefix, counted := range want {
+			if n := evictions[prefix](); (n > 0) != counted {
+				t.Errorf("after filling %s, an import into %s counts %d evictions", keyPrefix, prefix, n)
+			}
+		}
+	}
+	fillAndCheck("logins:big:")
+	want["blog:"] = true // it shares the keyspace of all other keys
+	fillAndCheck("other:")
+}
+
+func TestExportOfANamespaceExplainsWhatItLacks(t *testing.T) {
+	t.Parallel()
+	backend, plain, shopAddr := attunetest.StartMemcached(t), attunetest.StartMemcached(t), attunetest.FreeAddr(t)
+	p := startServe(t, "--listen", "127.0.0.1:0,"+shopAddr+"?namespace=shop", "--backend", "memcached://"+backend.Addr, "--hot-cache", "0")
+	export := func(name string, wantCode int, want string) {
+		t.Helper()
+		out, errs, code := run(t, "", "export", "memcached://"+plain.Addr+"?timeout=1m&namespace="+name, "--admin", p.admin)
+		if code != wantCode || !regexp.MustCompile(want).MatchString(out+errs) {
+			t.Errorf("exit %d, want %d and %s:\n%s%s", code, wantCode, want, out, errs)
+		}
+	}
+	set := func(addr, key string) {
+		w := dial(t, "tcp", addr)
+		w.send("set " + key + " 0 0 1\r\n1\r\n")
+		w.expect("STORED\r\n")
+	}
+	set(p.addr, "other")
+	set(shopAddr, strings.Repeat("k", 245)) // the longest key that fits
+	export("shop", 0, `^stored 1 items.*\n$`)
+	export("shpo", 0, "found no item in the namespace shpo")
+	set(shopAddr, strings.Repeat("k", 246))
+	export("shop", 1, `^stored 1 items.*\nnot copied: "k{222}#.*\nexport incomplete: 1 items`)
+	loseValue(t, backend, "other")
+	export("shop", 1, `1 items are missing.*\n.*may belong to other namespaces`)
 }

@@ -76,7 +76,8 @@ func TestProxyFileShowsEveryDefault(t *testing.T) {
 			t.Errorf("docs/proxy.md lacks %s", st.key)
 		}
 	}
-	for _, block := range regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(manual, -1) {
+	examples := manual + textOf(t, "../../docs/namespaces.md")
+	for _, block := range regexp.MustCompile("(?s)```properties\n(.*?)```").FindAllStringSubmatch(examples, -1) {
 		keys := regexp.MustCompile(`(?m)^(tls-ca|user|password-file) .*\n|tls:`) // they name files of another machine
 		if _, err := resolveProxy([]string{"--config", file(t, keys.ReplaceAllString(block[1], ""))}); err != nil {
 			t.Errorf("%s%v", block[1], err)

@@ -17,15 +17,21 @@ type namespaceRow struct {
 
 func namespaceRows(own *status.Summary) (rows []namespaceRow) {
 	for _, n := range own.Namespaces {
-		row := namespaceRow{Namespace: n, Level: own.Level}
-		for _, k := range own.Keyspaces {
-			if strings.HasPrefix(n.Name+":", k.Prefix) && len(k.Prefix) > len(row.Keyspace) {
-				row.Keyspace, row.Level = k.Prefix, k.Level
-			}
-		}
-		rows = append(rows, row)
+		prefix, level := keyspaceAround(own, n.Name+":")
+		rows = append(rows, namespaceRow{Namespace: n, Keyspace: prefix, Level: level})
 	}
 	return rows
+}
+
+// keyspaceAround returns the prefix and the level of the narrowest keyspace that covers all keys with a prefix.
+func keyspaceAround(own *status.Summary, keyPrefix string) (prefix, level string) {
+	level = own.Level
+	for _, k := range own.Keyspaces {
+		if strings.HasPrefix(keyPrefix, k.Prefix) && len(k.Prefix) > len(prefix) {
+			prefix, level = k.Prefix, k.Level
+		}
+	}
+	return prefix, level
 }
 
 // namespaces writes the table of namespaces, if there are any, and names those without a keyspace.

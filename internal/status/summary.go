@@ -175,6 +175,8 @@ type LocalKeyspace struct {
 	Fallback  int    `json:"fallback"` // replicas that have no quorum, and may serve reads all the same
 	Migrating bool   `json:"migrating"`
 	Age       Span   `json:"age"` // of the oldest replica; known only with max-staleness or a fallback
+
+	Evicted int64 `json:"evicted,omitempty"` // by the shards that are here now
 }
 
 // OldFleet counts the reads from the servers of warm-from, by their results.
