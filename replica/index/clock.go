@@ -18,7 +18,11 @@ type Clock struct {
 	setAt      atomic.Uint64 // when expiryTime last changed, by this replica's own clock
 	freed      atomic.Uint64 // see Freed
 	resumed    atomic.Uint64 // the version of ResumeAfter
+	lateTime   atomic.Uint64 // the newest time that SetTime has received more than lateAfter too late
 }
+
+// lateAfter is the smallest margin by which a cache server keeps a record beyond its item's expiry, in milliseconds.
+const lateAfter = 1 << 10
 
 func (c *Clock) init(start time.Time) {
 	if start.IsZero() {
@@ -42,10 +46,17 @@ func (c *Clock) After(d time.Duration) uint64 { return Time(c.began + d.Millisec
 // SetTime sets the current time, in unix milliseconds, if items expire by a clock other than this
 // machine's. Without it an expired item would count as evicted.
 func (c *Clock) SetTime(now int64) {
-	if t := Time(now); t != c.expiryTime.Load() {
-		c.setAt.Store(c.Now())
-		c.expiryTime.Store(t)
+	t, previous := Time(now), c.expiryTime.Load()
+	if t == previous {
+		return
 	}
+	// An entry that has waited for a quorum sets Extrapolated back, although the clocks of cache servers have gone on.
+	at := c.Now()
+	if previous != 0 && previous+at > t+c.setAt.Load()+lateAfter {
+		c.lateTime.Store(t)
+	}
+	c.setAt.Store(at)
+	c.expiryTime.Store(t)
 }
 
 // Extrapolated returns reached, plus the time for which the clock of SetTime has stood still, as it does without a quorum.
@@ -61,10 +72,11 @@ func (c *Clock) Extrapolated() uint64 {
 // while all controllers are down.
 func (c *Clock) ResumeAfter(v attune.Version) { c.resumed.Store(uint64(v)) }
 
-// MayHaveOutlived reports whether e is from before ResumeAfter, and has expired by the clock of this machine. A cache
-// server may then have expired its record.
+// MayHaveOutlived reports whether e was written before the clock of SetTime lost time, and has expired by the clock of
+// this machine. A cache server may then have expired its record.
 func (c *Clock) MayHaveOutlived(e *Entry) bool {
-	return uint64(e.Version()) <= c.resumed.Load() && e.Expired(c.Now())
+	lostTime := uint64(e.Version()) <= c.resumed.Load() || TimeOf(e.Version()) < c.lateTime.Load()
+	return lostTime && e.Expired(c.Now())
 }
 
 // ExpiryClock returns the time set by SetTime, or now if none was set.
