@@ -117,6 +117,7 @@ type Engine struct {
 	// forGood makes Close remove this member from the group, as it does without a data-dir.
 	forGood atomic.Bool
 	gone    bool           // peers have confirmed the removal; set by Close
+	copying bool           // the last result of [group.Core.Copying]; set by Close
 	tasks   sync.WaitGroup // all goroutines
 	closing sync.Once
 
@@ -367,8 +368,10 @@ func (e *Engine) release() error {
 	e.logMemory.Hold(0)
 	e.replica.Values.EndReplay() // the loop may have had no turn
 	e.replica.Queue().Close()
+	// A copy that was interrupted before its first state cannot be resumed. Its files would look like lost data at the next start.
+	abandoned := e.copying && e.store.Saved() == 0
 	end := e.store.Close
-	if e.gone {
+	if e.gone || abandoned {
 		end = e.store.Forget
 	}
 	return errors.Join(e.cluster.Close(), e.outlastPromises(), end())
@@ -413,6 +416,7 @@ func (e *Engine) awaitRelease(forget bool, timeout time.Duration) bool {
 			done, removed := c.Leave(forget)
 			hadLearners = hadLearners || c.AwaitsLearners()
 			e.gone = e.forGood.Load() && removed
+			e.copying = c.Copying()
 			return done
 		})
 		alone := !hadLearners && len(e.peers()) == 0

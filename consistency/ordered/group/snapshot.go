@@ -196,8 +196,7 @@ func (c *Core) tendSnapshots() {
 	}
 	// A state on disk counts as complete after a restart. So a new member of one of several shards must not write a
 	// state without its values: their source leaves as soon as the new member serves.
-	filling := c.members.holders != nil && !c.snaps.complete && !c.conf.voter(c.cfg.ID)
-	due := (c.snaps.wanted || c.cfg.Store.Outgrown()) && !filling
+	due := (c.snaps.wanted || c.cfg.Store.Outgrown()) && !c.filling()
 	if !c.cfg.Durable || !due || c.snaps.saving || c.snaps.installing() || c.now < c.snaps.saveWhen {
 		return
 	}
@@ -206,6 +205,15 @@ func (c *Core) tendSnapshots() {
 		c.work.Save = &Save{c.position(), c.st.Encode(nil), index}
 	}
 }
+
+// filling reports whether this is a learner of one of several shards that does not have all values yet.
+func (c *Core) filling() bool {
+	return c.members.holders != nil && !c.snaps.complete && !c.conf.voter(c.cfg.ID)
+}
+
+// Copying reports whether this is a learner of one of several shards that has installed a snapshot, and still waits for
+// its values. No quorum depends on its log.
+func (c *Core) Copying() bool { return c.snaps.installed != 0 && c.filling() }
 
 // Saved passes the result of a [Save] to the Core.
 func (c *Core) Saved(err error) {

@@ -120,6 +120,26 @@ func TestSimFaultDuringAMove(t *testing.T) {
 	}
 }
 
+// The target of a move is shut down while it copies values. The other replicas have all data, so nothing is reported as lost.
+func TestSimStopDuringACopyLosesNothing(t *testing.T) {
+	slowly := func(c *controller.Config) { c.RepairRate = 64 << 10 }
+	s := shape{controllers: 3, shards: 2, replicas: 2, durable: true, replaceAfter: 4 * time.Second, tune: slowly}
+	everyLevel(t, orderedLevels, s, func(w *world) {
+		value := strings.Repeat("v", 4<<10)
+		kept := w.fill(w.n(1), "kept", 150, value)
+		w.start(w.addMachine())
+		target := w.awaitMoving(status.CopyFilling)
+		time.Sleep(500 * time.Millisecond)
+		w.stop(target)
+		w.start(target)
+		w.awaitHealthy()
+		w.awaitValues(kept, value)
+		for _, a := range w.journal.takeAlarms() {
+			w.t.Errorf("a needless alarm: %s", a.line)
+		}
+	})
+}
+
 // During a move, the replica that stays is killed, and the source is cut off for a while. The source has the only copy
 // then, and nothing can have been decided without it.
 func TestSimSourceOfAMoveOutlivesItsPeer(t *testing.T) {
