@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -104,5 +105,39 @@ func TestSimJudgeObjects(t *testing.T) {
 		s.allServers[2].Flush()
 		n1.propose("old4", replica.LostEverywhere)
 		expect()
+	})
+}
+
+// An expelled controller returns with a set below the horizon, and with two touches of it above. Its peers reject the set
+// and revoke both touches, the second because of the tombstone of the first. No client has deleted the key.
+func TestSimJudgeAcceptsRevokedTouchesOfARejectedSet(t *testing.T) {
+	judged(t, shape{level: eventual, controllers: 3, tombstoneMaxAge: time.Minute}, func(s *story, n1 witness) {
+		touch := func(m *machine, ttl int) { s.do(m, history.Op{Kind: history.Touch, Key: "late", TTL: ttl}) }
+		objected := func() int {
+			return len(slices.DeleteFunc(s.objections(), func(o objection) bool { return o.rule != notMissed }))
+		}
+		s.execute(s.n(1), history.Set, "other")
+		s.split(s.n(3))
+		s.execute(s.n(3), history.Set, "late")
+		s.execute(s.n(1), history.Delete, "other")
+		time.Sleep(80 * time.Second)
+		touch(s.n(3), 1000)
+		touch(s.n(3), 2000)
+		s.heal()
+		s.await("the second touch is revoked", func() error {
+			s.judge.mu.Lock()
+			defer s.judge.mu.Unlock()
+			if len(s.judge.causes[replica.MissedRemoval]) == 0 {
+				return errors.New("no replica has proposed it")
+			}
+			return nil
+		})
+		s.excuses("the revocation of the second touch", objected() == 0)
+
+		s.execute(s.n(1), history.Set, "late")
+		touch(s.n(1), 1000)
+		before := objected()
+		n1.propose("late", replica.MissedRemoval)
+		s.rejects("the revocation of a touch of a newer value", objected() == before)
 	})
 }
