@@ -19,6 +19,9 @@ const (
 	// applies after LeaveForGood.
 	stopPatience    = 4 * time.Second
 	removalPatience = 30 * time.Second
+	// longestStop ends the handover of a member without a data-dir, even if it makes progress. A service manager would kill
+	// the member later, while it still counts for the quorum.
+	longestStop = 10 * time.Second
 	// removalAttempts is how often the voters are asked after LeaveForGood. The pause doubles from a second.
 	removalAttempts = 5
 )
@@ -83,15 +86,17 @@ func (e *Engine) handOver() error {
 	}
 	e.handingOver.Store(true)
 	if !e.forGood.Load() {
-		if err := e.passToAnyVoter(stopPatience); err != nil && !errors.Is(err, errNoSuccessor) {
+		ctx, cancel := context.WithTimeoutCause(e.ctx, longestStop, fmt.Errorf("the handover is not complete after %v", longestStop))
+		defer cancel()
+		if err := e.passToAnyVoter(ctx, stopPatience); err != nil && !errors.Is(err, errNoSuccessor) {
 			e.log.Warn("stopping before a peer has confirmed that it has all values of this controller", zap.Error(err))
 		}
 		return nil
 	}
-	err := e.passToAnyVoter(removalPatience)
+	err := e.passToAnyVoter(e.ctx, removalPatience)
 	for retry := 0; retry < removalAttempts-1 && err != nil && !errors.Is(err, errStalled); retry++ {
 		time.Sleep(time.Second << retry)
-		err = e.passToAnyVoter(removalPatience)
+		err = e.passToAnyVoter(e.ctx, removalPatience)
 	}
 	if err != nil {
 		return fmt.Errorf("no peer has confirmed that it has all values of this controller, so some may be lost: %w", err)
@@ -101,7 +106,7 @@ func (e *Engine) handOver() error {
 
 // passToAnyVoter returns when another voter has all values of this replica. It asks all at once, so that a voter that
 // lacks nothing ends the wait. It returns errStalled if nothing has moved for patience.
-func (e *Engine) passToAnyVoter(patience time.Duration) (failed error) {
+func (e *Engine) passToAnyVoter(ctx context.Context, patience time.Duration) (failed error) {
 	var voters []MemberStatus
 	for _, m := range e.Status().Members {
 		if m.Voter && m.ID != e.ident.ID && e.cluster.Responds(m.ID) {
@@ -113,7 +118,7 @@ func (e *Engine) passToAnyVoter(patience time.Duration) (failed error) {
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	ctx, cancel := context.WithCancelCause(e.ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	running.Go(func() {
 		if e.stalls(ctx, patience, voters) {

@@ -174,3 +174,19 @@ func TestSimStopEndsThoughPeersCannotTakeTheValues(t *testing.T) {
 		stopsWithin(w.n(2), 7*time.Second)
 	})
 }
+
+// A service manager would kill a controller that waited for the whole refill, and its peer would lose the quorum.
+func TestSimStopDoesNotWaitForALongRefill(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], slowTrio(false), func(w *world) {
+		w.fill(w.n(1), "item", 300, strings.Repeat("v", 1000))
+		w.must(w.stop(w.n(3)))
+		w.n(1).servers[0].Flush()
+		time.Sleep(5 * time.Second)
+		began := time.Now()
+		w.must(w.stop(w.n(2)))
+		if took := time.Since(began); took > 15*time.Second || w.journal.count("stopping before a peer has confirmed") != 1 {
+			w.t.Errorf("the stop has taken %v, or has not met the refill", took)
+		}
+		w.fill(w.n(1), "later", 1, "v")
+	})
+}
