@@ -211,7 +211,7 @@ func (s *session) restore(c *command, response []byte, why string, failed bool) 
 		return nil
 	case failed && c.NoReply() && !failure.TookEffect(errors.New(why)):
 		s.owesError = true
-	case s.owesError && c.kind.confirms && s.round.writes && !c.OfRead():
+	case s.owesError && c.kind.confirms && c.kind.overwrites:
 		s.owesError = false
 		return c.Error(failure.EarlierWrite.Error())
 	}

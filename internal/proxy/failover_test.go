@@ -196,9 +196,27 @@ func TestFailedWriteWithNoReplyFailsTheNextCommand(t *testing.T) {
 			u.ask(command+"\r\n", serverError(failure.EarlierWrite))
 			s.expect(s.a, append([]string{"delete lost"}, executed...)...)
 		}
+		u.ask(lost+"incr n 1\r\nget k\r\n", "1\r\n"+serverError(failure.EarlierWrite)) // a command that was executed keeps its result
 		u.send(lost + "mn\r\n")
 		if got, err := io.ReadAll(u); len(got) > 0 || err != nil {
 			t.Errorf("mn gets %q: %v", got, err)
+		}
+	})
+}
+
+func TestPacedWriterDoesNotDelayTheStop(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		u := s.connect()
+		go func() {
+			for err := error(nil); err == nil; time.Sleep(lastRead / 2) {
+				_, err = io.WriteString(u, "delete k noreply\r\n")
+			}
+		}()
+		time.Sleep(time.Second)
+		began := time.Now()
+		s.stop()
+		if took := time.Since(began); took > 3*lastRead {
+			t.Errorf("the stop has taken %v", took)
 		}
 	})
 }

@@ -41,6 +41,8 @@ type kind struct {
 	version bool
 	// confirms is set if the client takes its response for a confirmation of the earlier writes with noreply.
 	confirms bool
+	// overwrites is set for a write that is executed even if its response is the error of an earlier one: see overwrites.
+	overwrites bool
 }
 
 // round is consecutive commands that are sent together. Either all of them read or all write, and the next round begins
@@ -102,7 +104,6 @@ func (s *session) run() {
 // receive answers all commands so far, and then waits for more input. It returns false if the session has ended.
 func (s *session) receive() bool {
 	s.finishRound()
-	answered := len(s.out.pending) > 0
 	s.out.flush()
 	if s.ended {
 		return false
@@ -110,16 +111,16 @@ func (s *session) receive() bool {
 	s.route.delay.age()
 	err := s.in.fill(s.client)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		err = s.receiveWhileStopping(answered)
+		err = s.receiveWhileStopping()
 	}
 	s.ended = err != nil
 	return !s.ended
 }
 
-// receiveWhileStopping reads on after lastRead, unless the client has its responses and has sent nothing since. A client
+// receiveWhileStopping reads on after lastRead, for as long as input is waiting or a command is incomplete. A client
 // takes its writes with noreply for done, although they may still be in the socket.
-func (s *session) receiveWhileStopping(answered bool) error {
-	if waiting, _ := peek(rawio.Unwrap(s.client)); answered && !waiting && len(s.in.bytes()) == 0 {
+func (s *session) receiveWhileStopping() error {
+	if waiting, _ := peek(rawio.Unwrap(s.client)); !waiting && len(s.in.bytes()) == 0 {
 		return os.ErrDeadlineExceeded
 	}
 	s.client.SetReadDeadline(time.Now().Add(lastRead))
@@ -318,10 +319,11 @@ func (s *session) pass(wire []byte, head int) {
 	}
 	s.round.writes, s.round.idempotent = writes, idempotent
 	c := command{kind: kind{asMiss: r.QuietWithKey() && !changes, version: r.Kind == protocol.Version}}
-	isOp, mustRun := r.Kind == protocol.Op, writes && overwrites(op)
+	isOp := r.Kind == protocol.Op
+	c.kind.overwrites = writes && overwrites(op)
 	c.request, c.Relay = r.MakeLoud(wire, head)
 	c.kind.confirms = isOp && !c.Quiet()
-	if s.owesError && c.kind.confirms && !mustRun {
+	if s.owesError && c.kind.confirms && !c.kind.overwrites {
 		s.owesError = false
 		s.refuse(c.Relay, failure.EarlierWrite)
 		return
