@@ -31,7 +31,7 @@ const (
 const knownMissingOnly = "\x01"
 
 var (
-	errNoSuccessor = errors.New("no other voter responds")
+	errNoSuccessor = errors.New("no other voter responds and stays")
 	errStalled     = errors.New("the handover makes no progress")
 	errLeavingToo  = errors.New("it is leaving, too")
 )
@@ -105,7 +105,8 @@ func (e *Engine) handOver() error {
 }
 
 // passToAnyVoter returns when another voter has all values of this replica. It asks all at once, so that a voter that
-// lacks nothing ends the wait. It returns errStalled if nothing has moved for patience.
+// lacks nothing ends the wait. It returns errStalled if nothing has moved for patience, and errNoSuccessor if all voters
+// are unreachable or leaving.
 func (e *Engine) passToAnyVoter(ctx context.Context, patience time.Duration) (failed error) {
 	var voters []MemberStatus
 	for _, m := range e.Status().Members {
@@ -135,12 +136,20 @@ func (e *Engine) passToAnyVoter(ctx context.Context, patience time.Duration) (fa
 			results <- err
 		})
 	}
+	leaving := 0
 	for range voters {
 		err := <-results
 		if err == nil {
 			return nil
 		}
+		var remote *cluster.RemoteError
+		if errors.As(err, &remote) && remote.Text == errLeavingToo.Error() {
+			leaving++
+		}
 		failed = errors.Join(failed, err)
+	}
+	if leaving == len(voters) {
+		return errNoSuccessor
 	}
 	if stalled := context.Cause(ctx); stalled != nil {
 		return stalled
