@@ -25,6 +25,15 @@ func newAnnouncer() *announcer {
 	return a
 }
 
+func (a *announcer) isStopping() bool {
+	select {
+	case <-a.stopping:
+		return true
+	default:
+		return false
+	}
+}
+
 // recent returns the result of ready. Hundreds of proxies share one call.
 func (a *announcer) recent(ready func() error) error {
 	a.mu.Lock()
@@ -43,7 +52,8 @@ func (n *Node) announce(r server.Inspection) {
 			if err := n.announcer.recent(n.Ready); err != nil {
 				a.Ready, a.Why = false, err.Error()
 			}
-			if err := send(a.Append(nil)); err != nil {
+			// send also fails if the drain begins just after its write. The last announcement is still due then.
+			if err := send(a.Append(nil)); err != nil && !n.announcer.isStopping() {
 				return err
 			}
 			// All connections use the same ticks, so that the process wakes up once for them.
