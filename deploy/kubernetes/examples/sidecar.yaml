@@ -35,3 +35,8 @@ spec:
       containers:
         - name: shop
           image: registry.example.com/shop:v1
+          securityContext:
+            allowPrivilegeEscalation: false
+            runAsNonRoot: true
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
