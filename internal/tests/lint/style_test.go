@@ -1,4 +1,4 @@
-package attune_test
+package lint
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 
 // TestCodeIsWrittenOut is a linter for all Go files, tests included.
 func TestCodeIsWrittenOut(t *testing.T) {
+	t.Chdir(root)
 	err := filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err

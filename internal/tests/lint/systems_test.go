@@ -1,4 +1,4 @@
-package attune_test
+package lint
 
 import (
 	"bytes"
@@ -18,6 +18,7 @@ import (
 // The tree is valid Go on the other systems, on macOS with its tests. To compile it there would compile all libraries
 // twice more, while a check of types needs only their declarations.
 func TestBulkTypesOnOtherSystems(t *testing.T) {
+	t.Chdir(root)
 	t.Run("darwin", func(t *testing.T) { checkTypes(t, "darwin", "-test=true") })
 	t.Run("windows", func(t *testing.T) { checkTypes(t, "windows", "-test=false") })
 }

@@ -1,4 +1,4 @@
-package attune_test
+package lint
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package attune_test
+package lint
 
 import (
 	"go/parser"
@@ -134,6 +134,7 @@ var allowed = map[string][]string{
 	"internal/tests/fakestore":      {"", "kvadapter"},
 	"internal/tests/indexaudit":     {"replica/index"},
 	"internal/tests/simcache":       {"internal/tests/simnet"},
+	"internal/tests/lint":           {},
 	"internal/tests/sim":            {},
 	"internal/tests/sim/overlay":    {},
 	"internal/tools/verify":         {"internal/tools/history", "internal/tools/history/broken", "internal/tools/testbed"},
@@ -157,6 +158,7 @@ var standardOnly = []string{"", "protocol", "consistency/placement", "client/int
 
 // TestImportsGoDownOnly checks every file that is not a test, for all platforms.
 func TestImportsGoDownOnly(t *testing.T) {
+	t.Chdir(root)
 	seen := make(map[string]bool)
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -260,6 +262,7 @@ func TestRefuse(t *testing.T) {
 
 // TestDesignPageDrawsThePackages checks that the tree in docs/design.md is complete.
 func TestDesignPageDrawsThePackages(t *testing.T) {
+	t.Chdir(root)
 	page, err := os.ReadFile("docs/design.md")
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package attune_test
+package lint
 
 import (
 	"fmt"
@@ -19,6 +19,7 @@ esac
 `
 
 func TestNewerGoBuildsOnlyIfPebblePasses(t *testing.T) {
+	t.Chdir(root)
 	if _, err := exec.LookPath("make"); err != nil {
 		t.Skip("needs make")
 	}

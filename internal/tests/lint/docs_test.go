@@ -1,4 +1,4 @@
-package attune_test
+package lint
 
 import (
 	"io/fs"
@@ -22,6 +22,7 @@ var (
 // TestLinks checks every link to a file of this repository, and to a heading in it, from all
 // pages and from deployed files.
 func TestLinks(t *testing.T) {
+	t.Chdir(root)
 	anchors := make(map[string]map[string]bool) // by page
 	found := 0
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
@@ -70,6 +71,7 @@ func TestLinks(t *testing.T) {
 }
 
 func TestOnlyOnePageNamesCommitsOfReleases(t *testing.T) {
+	t.Chdir(root)
 	releases := regexp.MustCompile(`2b70598|b7e24e6|5a419e6`)
 	manual, _ := filepath.Glob("docs/*.md")
 	design, _ := filepath.Glob("docs/design/*.md")
@@ -87,6 +89,7 @@ func TestOnlyOnePageNamesCommitsOfReleases(t *testing.T) {
 // TestReleasedLinks checks the pages and headings that released alerts, messages and files refer to.
 // Installed copies of those keep their links, so these lists only grow.
 func TestReleasedLinks(t *testing.T) {
+	t.Chdir(root)
 	const alerts = `
 		acknowledgements-wait auth-file-rejected certificate-expires certificate-unusable clock-skew commands-fail
 		connections-near-limit differing disk-full disk-nearly-full down expelled fill-blocked fill-stuck
@@ -110,6 +113,7 @@ func TestReleasedLinks(t *testing.T) {
 
 // TestCitedPages checks the pages that messages, help texts, comments and scripts name.
 func TestCitedPages(t *testing.T) {
+	t.Chdir(root)
 	cited := regexp.MustCompile(`docs/[a-z/-]+\.md(#[a-z0-9-]+)?`)
 	source := regexp.MustCompile(`^Makefile$|\.(go|sh|py|ini|ya?ml|service)$`)
 	found := 0
@@ -136,6 +140,7 @@ func TestCitedPages(t *testing.T) {
 
 // TestMapOfTests checks that each test in the table of docs/design/tests.md is in the package named before it.
 func TestMapOfTests(t *testing.T) {
+	t.Chdir(root)
 	page, err := os.ReadFile("docs/design/tests.md")
 	if err != nil {
 		t.Fatal(err)
@@ -198,6 +203,7 @@ func anchorsOf(name string) map[string]bool {
 // TestFormatVersions compares the versions in docs/older-releases.md, which matter for upgrades, with
 // the code.
 func TestFormatVersions(t *testing.T) {
+	t.Chdir(root)
 	page, err := os.ReadFile("docs/older-releases.md")
 	if err != nil {
 		t.Fatal(err)
