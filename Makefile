@@ -1,10 +1,37 @@
-# CI runs make test, and then make test-all.
+# The five targets that people type come first; make help lists them. CI runs make test, and then make test-all.
+
+build: ## Build bin/attune
+	@scripts/tags.sh --tested >/dev/null
+	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
+
+# Each test that it skips runs in race or in no-race.
+test: ## Run the quick tests
+	@$(MAKE) -j 2 deps-servers compile
+	$(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
+	$(STATIC) $(TEST) -run '^$(QUICK_COMMANDS)$$' ./cmd/attune
+
+# All that compiles comes first.
+test-all: deps ## Run the linters, and the tests that make test leaves out
+	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim lint-peers fuzz
+	@$(MAKE) -o lint-kubernetes -o compile-race -o compile-sim scenarios no-race race test-kubernetes
+
+lint: bin/tools/staticcheck ## Run gofmt, go vet and staticcheck
+	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
+	$(STATIC) $(LAZY_GC) go vet ./...
+	$(STATIC) $(LAZY_GC) bin/tools/staticcheck ./...
+
+clean: ## Remove bin, dist, and run with the data of startup.sh
+	rm -rf bin run dist
+
+help:
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-9s %s\n", $$1, $$2 }' Makefile
+	@echo "CONTRIBUTING.md describes the other targets."
+
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 # How many packages are tested at a time. More than there are cores, as most tests wait.
 AT_ONCE ?= 3
 BINARY ?= bin/attune
 OPERATOR_BINARY ?= bin/attune-operator
-STATICCHECK = bin/tools/staticcheck
 NFPM = go run github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
 VERIFY ?= --faults all --time 30s
 
@@ -45,14 +72,10 @@ NO_RACE = Test(Sim|Bulk)
 # The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.
 QUICK_COMMANDS = Test(Certs|Passwd|TLSDir|ClientCredentials)
 
-.PHONY: build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
+.PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
 .PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
-
-build:
-	@scripts/tags.sh --tested >/dev/null
-	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
 # deploy/kubernetes is a module of its own. All of its checks and tests have the same flags, so
 # that the libraries of Kubernetes are compiled once.
@@ -64,28 +87,12 @@ operator:
 overlay:
 	@$(STATIC) $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
 
-# The quick tests. Of those that it skips, each runs in race or in no-race.
-test:
-	@$(MAKE) -j 2 deps-servers compile
-	$(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
-	$(STATIC) $(TEST) -run '^$(QUICK_COMMANDS)$$' ./cmd/attune
-
 compile:
 	$(STATIC) $(COMPILE) ./controller ./cmd/attune $(OTHERS)
 
-$(STATICCHECK): Makefile
+bin/tools/staticcheck: Makefile
 	$(STATIC) $(LAZY_GC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
 	@touch $@
-
-lint: $(STATICCHECK)
-	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
-	$(STATIC) $(LAZY_GC) go vet ./...
-	$(STATIC) $(LAZY_GC) $(STATICCHECK) ./...
-
-# What make test leaves out. All that compiles comes first.
-test-all: deps
-	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim lint-peers fuzz
-	@$(MAKE) -o lint-kubernetes -o compile-race -o compile-sim scenarios no-race race test-kubernetes
 
 compile-sim: overlay
 	$(REPEATABLE) $(COMPILE) $(SIMULATION)
@@ -121,7 +128,7 @@ fuzz:
 kubernetes-tools:
 	$(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
-lint-kubernetes: kubernetes-tools $(STATICCHECK)
+lint-kubernetes: kubernetes-tools bin/tools/staticcheck
 	$(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) staticcheck ./...
 
 # Chart and operator against an API server without nodes.
@@ -196,6 +203,3 @@ deps:
 
 deps-servers:
 	@scripts/deps.sh servers
-
-clean:
-	rm -rf bin run dist
