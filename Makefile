@@ -74,7 +74,7 @@ QUICK_COMMANDS = Test(Certs|Passwd|TLSDir|ClientCredentials)
 
 .PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
-.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day scenarios deps deps-servers clean
+.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-look-aside scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
 
 # deploy/kubernetes is a module of its own. All of its checks and tests have the same flags, so
@@ -197,6 +197,13 @@ bench:
 # The events of a cache's day at one and ten million items: see docs/benchmarks.md. RUN selects cells, as 1M/embedded does.
 bench-day: deps-servers build
 	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" go test -vet=off -timeout 0 -run '^$$' -bench 'Day/$(RUN)' -benchtime 1x ./internal/tools/bench
+
+# attune, the attune in BASELINE and the memcached in MEMCACHED_PROXY in turns: see docs/benchmarks.md. RUN selects cells,
+# as 100kB/eventual does.
+bench-look-aside: deps-servers build
+	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_BASELINE="$(abspath $(BASELINE))" \
+		ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
+		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./internal/tools/bench
 
 deps:
 	@scripts/deps.sh

@@ -19,56 +19,99 @@ import (
 )
 
 // BenchmarkProxy compares three controllers with three of memcached's own proxies, each side over three
-// memcacheds. An iteration is a round for each side. An op is a key that is read, or a set. With -short the caches
-// and rounds are small. ATTUNE_TEST_BASELINE may name another attune, which then takes turns with both.
+// memcacheds, under loads that always hit or are paced. An iteration is a round for each side. An op is a key that is
+// read, or a set. With -short the caches and rounds are small. ATTUNE_TEST_BASELINE may name another attune, which then
+// takes turns with both.
 func BenchmarkProxy(b *testing.B) {
-	if proxy := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY"); proxy != "" {
-		b.Setenv("ATTUNE_TEST_MEMCACHED", proxy) // servers of an older release slow down only that proxy
-	}
 	for _, load := range []lookAside{
 		{name: "cold-paced", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, cold: true, rate: 5000},
 		{name: "cold-full", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, cold: true},
 		{name: "hot-paced", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true, rate: 5000},
 		{name: "hot-full", meanSize: 1000, keysPerGet: 1, cacheMiB: 256, allFit: true},
-		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64, cold: true},
 		{name: "4kB", meanSize: 4000, keysPerGet: 1, cacheMiB: 256, rate: 6000},
-		{name: "100kB", meanSize: 100_000, keysPerGet: 1, cacheMiB: 256},
 	} {
 		load.round = 3 * time.Second
-		if testing.Short() {
-			load.cacheMiB /= 4
-			load.round /= 6
-		}
+		load.shortenIfAsked()
 		b.Run(load.name, func(b *testing.B) {
-			for _, level := range []string{"eventual", "linearizable"} {
-				o := testbed.Options{Level: level, Backend: "memcached", Memcached: serverArgs(load.cacheMiB), MemoryLimit: "1GiB"}
-				if load.cold {
-					o.Args = []string{"--hot-cache", "0"}
-				}
-				b.Run(level, func(b *testing.B) { compareProxies(b, load, o) })
-				if level == "linearizable" {
-					o.Args = append(o.Args, "--read-lease", "100ms")
-					b.Run("leased", func(b *testing.B) { compareProxies(b, load, o) })
-				}
+			theirs := proxiesFor(b, load)
+			var args []string
+			if load.cold {
+				args = withoutHotCache
 			}
-			o := testbed.Options{Level: "eventual", MemoryLimit: fmt.Sprint(load.cacheMiB, "MiB")}
-			b.Run("embedded", func(b *testing.B) { compareProxies(b, load, o) })
+			for _, level := range []string{"eventual", "linearizable"} {
+				b.Run(level, func(b *testing.B) { compareProxies(b, load, load.overMemcached(level, args), theirs) })
+			}
+			leased := load.overMemcached("linearizable", slices.Concat(args, withReadLeases))
+			b.Run("leased", func(b *testing.B) { compareProxies(b, load, leased, theirs) })
+			embedded := testbed.Options{Level: "eventual", MemoryLimit: fmt.Sprint(load.cacheMiB, "MiB")}
+			b.Run("embedded", func(b *testing.B) { compareProxies(b, load, embedded, theirs) })
 		})
 	}
 }
 
-func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
+// BenchmarkLookAside is BenchmarkProxy for an application that sets what it has missed, at full speed over full servers.
+// It prints a line for each cell of the table in docs/benchmarks.md.
+func BenchmarkLookAside(b *testing.B) {
+	for _, load := range []lookAside{
+		{name: "300B", meanSize: 300, keysPerGet: 16, cacheMiB: 64},
+		{name: "4kB", meanSize: 4000, keysPerGet: 1, cacheMiB: 256},
+		{name: "100kB", meanSize: 100_000, keysPerGet: 1, cacheMiB: 256},
+	} {
+		load.round = time.Second
+		load.shortenIfAsked()
+		b.Run(load.name, func(b *testing.B) {
+			theirs := proxiesFor(b, load)
+			b.Run("eventual", func(b *testing.B) { compareProxies(b, load, load.overMemcached("eventual", nil), theirs) })
+			b.Run("cold", func(b *testing.B) { compareProxies(b, load, load.overMemcached("eventual", withoutHotCache), theirs) })
+			b.Run("leased", func(b *testing.B) {
+				compareProxies(b, load, load.overMemcached("linearizable", withReadLeases), theirs)
+			})
+		})
+	}
+}
+
+// Flags of the controllers.
+var (
+	withoutHotCache = []string{"--hot-cache", "0"}
+	withReadLeases  = []string{"--read-lease", "100ms"}
+)
+
+// shortenIfAsked makes caches and rounds small under -short.
+func (l *lookAside) shortenIfAsked() {
+	if testing.Short() {
+		l.cacheMiB /= 4
+		l.round /= 6
+	}
+}
+
+// overMemcached describes controllers with the given flags, each of which has a server of the load's size.
+func (l lookAside) overMemcached(level string, args []string) testbed.Options {
+	return testbed.Options{Level: level, Backend: "memcached", Memcached: serverArgs(l.cacheMiB), MemoryLimit: "1GiB", Args: args}
+}
+
+// proxiesFor returns memcached's proxies, filled by the load, or nil if there is no such program. All cells of a load share
+// them, as filling takes longer than measuring.
+func proxiesFor(b *testing.B, load lookAside) *fullSystem {
+	attuneBinary(b) // skips if there is nothing to compare
+	path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY")
+	if path == "" {
+		return nil
+	}
+	b.Setenv("ATTUNE_TEST_MEMCACHED", path) // servers of an older release slow down only that proxy
+	return load.fill(b, startProxies(b, path, load.cacheMiB))
+}
+
+// compareProxies loads controllers, those of the baseline, and the proxies in turns. theirs may be nil.
+func compareProxies(b *testing.B, load lookAside, o testbed.Options, theirs *fullSystem) {
 	_, controllers := startControllers(b, o)
 	ours := load.fill(b, controllers)
-	var baseline, theirs *fullSystem
+	var baseline *fullSystem
 	o.Binary = os.Getenv("ATTUNE_TEST_BASELINE")
-	if o.Binary != "" && !slices.Contains(o.Args, "--read-lease") { // earlier releases lack that
+	if o.Binary != "" {
 		_, older := startControllers(b, o)
 		baseline = load.fill(b, older)
 	}
-	if path := os.Getenv("ATTUNE_TEST_MEMCACHED_PROXY"); path != "" {
-		theirs = load.fill(b, startProxies(b, path, load.cacheMiB))
-	} else {
+	if theirs == nil {
 		b.Log("attune runs alone: ATTUNE_TEST_MEMCACHED_PROXY names no memcached that was built with --enable-proxy")
 	}
 	var rounds []figures
@@ -80,15 +123,26 @@ func compareProxies(b *testing.B, load lookAside, o testbed.Options) {
 				b.Fatalf("the proxies wrote %v copies of a set, want 3", copies)
 			}
 			f.addRatios("")
-			b.Logf("CPU ratio %.2f", f["cpu-ratio"])
 		}
 		if baseline != nil {
 			f.include("baseline-", baseline.measure(b))
 			f.addRatios("baseline-")
+			f["cpu-to-baseline"] = f["cpu-us/op"] / f["baseline-cpu-us/op"]
 		}
 		rounds = append(rounds, f)
 	}
 	reportMedians(b, rounds)
+	logRanges(b, rounds, "cpu-ratio", "baseline-cpu-ratio", "cpu-to-baseline")
+}
+
+// logRanges logs the lowest and the highest figure of those units that the rounds have.
+func logRanges(b *testing.B, rounds []figures, units ...string) {
+	for _, unit := range units {
+		if _, measured := rounds[0][unit]; measured {
+			lowest, _, highest := spreadOf(rounds, unit)
+			b.Logf("%s ranges from %.2f to %.2f", unit, lowest, highest)
+		}
+	}
 }
 
 // include adds the figures of another system, with a prefix.
@@ -275,17 +329,18 @@ func (s *fullSystem) measure(b *testing.B) figures {
 	}
 	slices.Sort(p.gets)
 	reads, sets := float64(len(p.gets)*s.keysPerGet), float64(p.sets)
+	ops := reads + sets + float64(len(p.overwrites))
 	f := figures{
-		"cpu-us/op": float64(cpu.Microseconds()) / (reads + sets + float64(len(p.overwrites))),
+		"cpu-us/op": float64(cpu.Microseconds()) / ops,
+		"ops/s":     ops / s.round.Seconds(),
 		"MiB":       residentMiB(b, s.fronts),
 		"%missed":   100 * sets / reads,
+		// At full speed the cores are saturated, so latencies mostly show queues and the kernel's scheduler.
+		"p50-us": float64(p.gets[len(p.gets)/2].Microseconds()),
+		"p99-us": float64(p.gets[len(p.gets)*99/100].Microseconds()),
 	}
 	if s.allFit && sets > 0 {
 		b.Fatalf("%v missed %d keys, although all fit", s.fronts, p.sets)
-	}
-	if s.rate > 0 { // on saturated cores, latency would measure the kernel's scheduler
-		f["p50-us"] = float64(p.gets[len(p.gets)/2].Microseconds())
-		f["p99-us"] = float64(p.gets[len(p.gets)*99/100].Microseconds())
 	}
 	if len(p.overwrites) > 0 {
 		slices.Sort(p.overwrites)

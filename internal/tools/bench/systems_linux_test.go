@@ -97,11 +97,16 @@ type figures map[string]float64
 func reportMedians(b *testing.B, rounds []figures) {
 	b.ReportMetric(0, "ns/op") // hides it
 	for unit := range rounds[0] {
-		var all []float64
-		for _, round := range rounds {
-			all = append(all, round[unit])
-		}
-		_, median, _ := spread(all)
+		_, median, _ := spreadOf(rounds, unit)
 		b.ReportMetric(median, unit)
 	}
+}
+
+// spreadOf returns the lowest, the median and the highest figure of a unit.
+func spreadOf(rounds []figures, unit string) (lowest, median, highest float64) {
+	var all []float64
+	for _, round := range rounds {
+		all = append(all, round[unit])
+	}
+	return spread(all)
 }
