@@ -22,7 +22,7 @@ func (r *Roster) learnNames(l Listing, v *View) {
 	}
 	for _, p := range v.Peers {
 		place(p.Name)
-		delete(r.forgotten, p.Name)
+		delete(r.ignoredStops, p.Name)
 	}
 	r.removed = slices.DeleteFunc(r.removed, func(name string) bool { return placed[name] })
 	for _, m := range l.Members {
@@ -51,12 +51,12 @@ func (r *Roster) remove(name string) {
 }
 
 // divide tells the absent members that the size may count from those that it leaves out.
-func (r *Roster) divide(absent []string, v *View) (unseen, departed []string) {
+func (r *Roster) divide(absent []string, v *View) (unseen, left []string) {
 	var stoppedEarlier []string
 	for _, name := range absent {
 		switch {
 		case r.left[name]:
-			departed = append(departed, name)
+			left = append(left, name)
 		case r.hasStoppedByName(name):
 			stoppedEarlier = append(stoppedEarlier, name)
 		default:
@@ -66,18 +66,18 @@ func (r *Roster) divide(absent []string, v *View) (unseen, departed []string) {
 	// The saved size still counts those that have stopped while this member was down.
 	unexplained := max(v.Saved.Size-v.listed()-len(unseen), 0)
 	counted := min(unexplained, len(stoppedEarlier))
-	return append(unseen, stoppedEarlier[:counted]...), append(departed, stoppedEarlier[counted:]...)
+	return append(unseen, stoppedEarlier[:counted]...), append(left, stoppedEarlier[counted:]...)
 }
 
 // nameAbsent sets the names of v, whose sizes are set.
 func (r *Roster) nameAbsent(expect int, v *View) {
 	present := min(len(v.Peers), len(r.known))
-	unseen, departed := r.divide(r.known[present:], v)
+	unseen, left := r.divide(r.known[present:], v)
 	gap := v.Size - v.listed()
 	if gap == 0 {
 		unseen = nil // others have taken their places
 	}
-	r.known = slices.Concat(r.known[:present], unseen, departed)
+	r.known = slices.Concat(r.known[:present], unseen, left)
 	v.Saved.Names = Names{Known: slices.Clone(r.known), Removed: slices.Clone(r.removed)}
 	v.Unseen = unseen[:min(len(unseen), gap)]
 	v.Nameless = gap - len(v.Unseen)
@@ -90,7 +90,7 @@ func (r *Roster) nameAbsent(expect int, v *View) {
 		}
 	}
 	short := max(expect-seenLeaving-v.Size, 0)
-	v.Missed = departed[:min(len(departed), short)]
+	v.Missed = left[:min(len(left), short)]
 	if !r.seenAll {
 		removedInGap := min(len(r.removed)-seenLeaving, v.Nameless, v.Size-v.Saved.Size)
 		v.Unmet = gap - removedInGap
@@ -116,7 +116,7 @@ func (v *View) Knows(name string) bool {
 // member. The size does not fall below expect by that.
 func (r *Roster) Forget(name string, v *View) {
 	mayBeMember := v.Knows(name) || v.Nameless > 0 // a peer has known the name
-	if r.forgotten[name] || !mayBeMember {
+	if r.ignoredStops[name] || !mayBeMember {
 		return
 	}
 	if !r.left[name] { // otherwise the size leaves it out already
@@ -128,8 +128,8 @@ func (r *Roster) Forget(name string, v *View) {
 	}
 	r.stops = slices.DeleteFunc(r.stops, func(s Stop) bool { return s.Name == name })
 	r.remove(name)
-	if len(r.forgotten) >= maxNames {
-		clear(r.forgotten)
+	if len(r.ignoredStops) >= maxNames {
+		clear(r.ignoredStops)
 	}
-	r.forgotten[name] = true
+	r.ignoredStops[name] = true
 }

@@ -1,8 +1,3 @@
-// Package roster answers who the members of a gossiping cluster or shard are, and in which state. It has no goroutine,
-// clock or file. [Roster.Update] receives what membership gossip lists, and returns a [View].
-//
-// A roster is local, and is never merged with that of a peer: one wrong removal would then spread to the count of every
-// majority.
 package roster
 
 import (
@@ -18,15 +13,15 @@ type Roster struct {
 	sharded bool // a map of shards lists all members, so only the stops must be remembered
 	stops   []Stop
 	former  int             // the size before the restart; 0 if unknown
-	left    map[string]bool // the names of members that have left or stopped, which membership gossip forgets after a day
+	left    map[string]bool // the names of members that have left, which membership gossip forgets after a day
 	seenAll bool            // gossip has listed all members at some time since the start
 
 	// known has the names of the other members: first the peers, and then the absent ones, the latest first.
 	known []string
 	// removed has the names of the members that do not return, while expect still counts them.
 	removed []string
-	// forgotten has the names that were passed to Forget. A peer that has missed that still repeats their stops.
-	forgotten map[string]bool
+	// ignoredStops has the names that were passed to Forget. A peer that has missed that still repeats their stops.
+	ignoredStops map[string]bool
 }
 
 // Saved is the part of a Roster that survives a restart.
@@ -51,7 +46,7 @@ func (s Saved) Equal(other Saved) bool {
 func New(saved Saved) *Roster {
 	return &Roster{
 		former: saved.Size, known: slices.Clone(bounded(saved.Known)), removed: slices.Clone(bounded(saved.Removed)),
-		left: make(map[string]bool), forgotten: make(map[string]bool),
+		left: make(map[string]bool), ignoredStops: make(map[string]bool),
 	}
 }
 
@@ -98,7 +93,7 @@ type View struct {
 	// Unmet counts those of both that may take writes beyond a partition: this member has not met them since its start, and
 	// does not know that they were removed.
 	Unmet int
-	// Missed names the members that were shut down in order, and without which fewer than expect run.
+	// Missed names the members that have left, and without which fewer than expect run.
 	Missed []string
 	Saved  Saved
 }
@@ -108,7 +103,7 @@ func (r *Roster) Update(in Input) *View {
 	r.updateStops(in)
 	v := &View{Stopped: slices.Clone(r.stops)}
 	for _, m := range in.Members {
-		if in.isPeer(m) && !r.hasDeparted(m) {
+		if in.isPeer(m) && !r.hasLeft(m) {
 			v.Peers = append(v.Peers, peers.Member{ID: m.ID, Name: m.Name, Alive: m.Alive, Release: m.Release})
 		}
 	}
@@ -120,13 +115,13 @@ func (r *Roster) Update(in Input) *View {
 	return v
 }
 
-func (r *Roster) hasDeparted(m cluster.Member) bool { return m.Left || r.hasStopped(m.ID) }
+func (r *Roster) hasLeft(m cluster.Member) bool { return m.Left || r.hasStopped(m.ID) }
 
 // count sets the sizes of v. Membership gossip lists only the members that this one has seen since its start, so a
 // member that starts alone would otherwise take itself for a majority.
 func (r *Roster) count(l Listing, v *View) {
 	for _, m := range l.Members {
-		if l.isPeer(m) && r.hasDeparted(m) {
+		if l.isPeer(m) && r.hasLeft(m) {
 			r.left[m.Name] = true
 		}
 	}

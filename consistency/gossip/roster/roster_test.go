@@ -95,6 +95,13 @@ func TestHistoriesOfThreeMembers(t *testing.T) {
 		{"upgrade 2, alive b", "size 3, nameless 1, unmet 1"},
 		{"upgrade 2, alive b, forget c", "size 2"},
 		{"upgrade 1, forget c c", "size 2, nameless 1, unmet 1"},
+
+		// The example in the package's documentation.
+		{"stops b, fails c", "size 2, stopped 1, missed b"},
+		{"stops b, fails c, start 3", "size 3, unseen c b, unmet 2"},
+		{"stops b, fails c, start 3, alive b", "size 3, unseen c, unmet 1"},
+		{"stops b, fails c, start 3, alive b, forget c", "size 3, nameless 1"},
+		{"stops b, fails c, start 3, alive b, forget c, start 2, alive b", "size 2"},
 	} {
 		a := member{view: new(View)}
 		for step := range strings.SplitSeq("start 3, alive b c, "+c[0], ", ") {

@@ -25,7 +25,7 @@ type Stop struct {
 
 // AddStop receives a stop that was announced or repeated, and reports whether it is new.
 func (r *Roster) AddStop(s Stop) bool {
-	if len(r.stops) >= MaxStopped || r.hasStopped(s.ID) || r.forgotten[s.Name] {
+	if len(r.stops) >= MaxStopped || r.hasStopped(s.ID) || r.ignoredStops[s.Name] {
 		return false
 	}
 	r.stops = append(r.stops, s)
@@ -49,7 +49,7 @@ func (r *Roster) updateStops(in Input) {
 	r.stops = slices.DeleteFunc(r.stops, func(s Stop) bool { return r.isOver(s, in) })
 }
 
-// isOver reports whether a stopped member has returned, was replaced, or may be forgotten.
+// isOver reports whether a stopped member has returned, was replaced, or need not be remembered any longer.
 func (r *Roster) isOver(s Stop, in Input) bool {
 	age := in.Mono - s.Since
 	if i := slices.IndexFunc(in.Members, func(m cluster.Member) bool { return m.ID == s.ID }); i >= 0 {
