@@ -9,7 +9,18 @@ import (
 	"github.com/attunekv/attune/consistency/disk"
 )
 
-// replay is a log being read from disk.
+// replay is a log being read from disk, after the state (the snapshot) that it continues.
+//
+// It tracks four positions in the log: base is the last entry that the state includes, at.index the last entry that
+// was read, at.hard.commit the last one that is known to be committed, and restarted the index of the last snapshot
+// that was installed from a peer. While records are read, base stays fixed and the others may be on either side of it,
+// because the oldest segment can begin before the state. Once [replay.Complete] has succeeded,
+//
+//	restarted <= base <= at.hard.commit <= at.index
+//
+// and memory holds exactly the entries from base+1 to at.index. If restarted is above base, the process ended before
+// the installed snapshot was on disk, so entries are missing that the log claims. If base or commit is above at.index,
+// the end of the log is lost.
 type replay struct {
 	memory                         // the entries after the state
 	meta      *pb.SnapshotMetadata // the metadata of the state; nil if there is no state
