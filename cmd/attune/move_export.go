@@ -1,0 +1,324 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/url"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/internal/namespace"
+	"github.com/attunekv/attune/internal/oldfleet"
+	"github.com/attunekv/attune/internal/snapshot"
+)
+
+// exporter copies a cluster to plain memcached servers.
+type exporter struct {
+	fleet *oldfleet.Fleet
+	errs  io.Writer
+
+	stored, skipped, refused int64
+	missing                  int64 // items whose values the cluster has lost
+	shortened                int64 // items whose full keys the cluster does not know
+
+	mu      sync.Mutex // guards the rest
+	changed map[string]bool
+	flushed bool
+	lost    error // why changes were missed
+}
+
+func newExportCommand() *cobra.Command {
+	var at admin.Client
+	var follow bool
+	cmd := &cobra.Command{
+		Use:   "export memcached://HOST:PORT[,HOST:PORT...]?hash=HOW",
+		Short: "Copy all items to plain memcached servers",
+		Long: `Export copies all items of the cluster, as of one moment, to plain memcached servers, where clients
+find them that hash as the URL says: modula, ketama or ketama_weighted (libmemcached, pylibmc,
+php-memcached), gomemcache, dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy,
+twemproxy_modula, or jump. Items keep their flags and their remaining time to live.
+
+With --follow it then goes on until it is interrupted, and removes from the plain servers what
+changes in the cluster, from that moment on. So clients can move one after the other, and find no
+outdated value.
+
+With &namespace=NAME in the URL, export copies only the items of that namespace, without its prefix.
+It names and leaves out items whose keys were shortened, as they exceed 250 bytes with the prefix.
+
+The exit status is 1 if the cluster has lost the values of some items, if items were left out for
+their keys, or if the plain servers rejected or evicted items, and 2 if the export did not come to
+its end.`,
+		Example: `  attune export 'memcached://10.0.0.7:11211,10.0.0.8:11211?hash=ketama' --follow`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx, stop := interruptible(cmd.Context())
+			defer stop()
+			fleet, err := oldfleet.Open(args[0])
+			if err != nil {
+				return err
+			}
+			defer fleet.Close()
+			if fleet.AsksAll() {
+				return errors.New("hash=any: export must know on which server clients look for a key: name their hash")
+			}
+			e := &exporter{fleet: fleet, errs: cmd.ErrOrStderr(), changed: make(map[string]bool)}
+			return e.run(ctx, cmd.OutOrStdout(), &at, follow)
+		},
+	}
+	addAdmin(cmd.Flags(), &at, "of the controller to copy from")
+	cmd.Flags().BoolVar(&follow, "follow", false, "continue, and remove items that change")
+	return cmd
+}
+
+func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, follow bool) error {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	if follow {
+		events, err := at.Get(ctx, "/watch", url.Values{"prefix": {string(e.fleet.Namespace)}})
+		if err != nil {
+			return err
+		}
+		defer events.Close()
+		first := bufio.NewReader(events)
+		if _, err := first.ReadString('\n'); err != nil { // from here on, changes are reported
+			return err
+		}
+		watching.Go(func() { e.watch(first) })
+	}
+	evictions := e.watchEvictions(ctx)
+	body, err := at.Get(ctx, "/snapshot", nil)
+	if err != nil {
+		return err
+	}
+	err = e.copy(ctx, body)
+	_ = body.Close()
+	fmt.Fprintf(out, "stored %d items; skipped %d that have expired, were invalidated or never filled; rejected %d\n", e.stored, e.skipped, e.refused)
+	if err != nil {
+		return fmt.Errorf("export incomplete, it can be repeated: %w", err)
+	}
+	warnMissing(e.errs, e.missing)
+	e.warnAboutNamespace()
+	evicted := evictions()
+	if evicted > 0 {
+		fmt.Fprintf(e.errs, "export incomplete: the plain servers evicted %d items meanwhile: give them more memory\n", evicted)
+	}
+	if follow {
+		fmt.Fprintln(out, "following changes: move the clients, then interrupt this")
+		for ctx.Err() == nil {
+			if err := e.removeChanged(ctx); err != nil {
+				return err
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(10 * time.Millisecond):
+			}
+		}
+	}
+	if e.refused > 0 || e.missing > 0 || e.shortened > 0 || evicted > 0 {
+		return exitCode(1)
+	}
+	return nil
+}
+
+// warnAboutNamespace explains the result of copying one namespace. It prints nothing without a namespace.
+func (e *exporter) warnAboutNamespace() {
+	name := e.fleet.Namespace.Name()
+	if name == "" {
+		return
+	}
+	if e.missing > 0 {
+		fmt.Fprintf(e.errs, "That number covers the whole cluster: the missing items may belong to other namespaces than %s.\n", name)
+	}
+	if e.shortened > 0 {
+		fmt.Fprintf(e.errs, "export incomplete: %d items were not copied, as their keys exceed 250 bytes with the namespace, and were shortened\n", e.shortened)
+	}
+	if e.stored+e.skipped+e.refused+e.shortened == 0 {
+		fmt.Fprintf(e.errs, "attune: warning: found no item in the namespace %s: check its name with attune show\n", name)
+	}
+}
+
+// watchEvictions is like the function [watchEvictions], but reports the sum over all plain servers.
+func (e *exporter) watchEvictions(ctx context.Context) func() int64 {
+	var all []func() int64
+	for _, s := range e.fleet.Servers {
+		addr := s.Addr
+		if strings.HasPrefix(addr, "/") {
+			addr = "unix:" + addr
+		}
+		all = append(all, watchEvictions(ctx, client.Access{}, addr))
+	}
+	return func() (sum int64) {
+		for _, evictions := range all {
+			sum += evictions()
+		}
+		return sum
+	}
+}
+
+// copy stores the items of a snapshot.
+func (e *exporter) copy(ctx context.Context, from io.Reader) error {
+	in, err := snapshot.NewReader(from)
+	if err != nil {
+		return err
+	}
+	var rec snapshot.Record
+	var batch []oldfleet.Request
+	for size := 0; ; {
+		err := in.Next(&rec)
+		complete := err != nil || len(batch) == restoreBatch || size > restoreBytes
+		if len(batch) > 0 && complete {
+			if err := e.send(ctx, batch); err != nil {
+				return err
+			}
+			batch, size = batch[:0], 0
+		}
+		switch {
+		case err == io.EOF:
+			e.missing = in.Summary().Missing
+			return nil
+		case err != nil:
+			return err
+		}
+		key, inside := e.fleet.Namespace.Cut(rec.Key)
+		if !inside {
+			continue
+		}
+		ttl := int64(0)
+		if rec.Expires != 0 {
+			ttl = (in.Header.Left(&rec, time.Now().UnixMilli()) + 999) / 1000
+			if ttl > longestTTL {
+				ttl = min(time.Now().Unix()+ttl, math.MaxInt32)
+			}
+		}
+		expired, neverFilled := rec.Expires != 0 && ttl <= 0, rec.Leased && len(rec.Value) == 0
+		if expired || rec.Stale || neverFilled {
+			e.skipped++
+			continue
+		}
+		if e.fleet.Namespace != "" && namespace.LooksShortened(rec.Key) { // clients would ask for the full key
+			e.shortened++
+			if e.shortened <= maxListed {
+				fmt.Fprintf(e.errs, "not copied: %q\n", key)
+			}
+			continue
+		}
+		r := oldfleet.Request{Verb: oldfleet.Set, Key: bytes.Clone(key), Item: oldfleet.Item{Value: bytes.Clone(rec.Value), Flags: rec.Flags, TTL: ttl}}
+		e.fleet.Pick(key, func(s *oldfleet.Server) {
+			r.Server = s
+			batch = append(batch, r)
+		})
+		size += len(rec.Value)
+	}
+}
+
+// send executes requests, and retries while a server does not respond.
+func (e *exporter) send(ctx context.Context, batch []oldfleet.Request) error {
+	for start := time.Now(); ; {
+		oldfleet.Do(batch)
+		var again []oldfleet.Request
+		var failed error
+		for i := range batch {
+			switch r := &batch[i]; {
+			case errors.Is(r.Err, oldfleet.ErrRefused):
+				e.refused++
+				if e.refused <= maxListed {
+					fmt.Fprintf(e.errs, "rejected: %q: %v\n", r.Key, r.Err)
+				}
+			case r.Err != nil:
+				failed = r.Err
+				again = append(again, *r)
+			case r.Verb == oldfleet.Set:
+				e.stored++
+			}
+		}
+		if failed == nil {
+			return nil
+		}
+		if time.Since(start) > retryTimeout {
+			return failed
+		}
+		batch = again
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(restorePause):
+		}
+	}
+}
+
+// watch records the keys that change.
+func (e *exporter) watch(events *bufio.Reader) {
+	for {
+		line, err := events.ReadString('\n')
+		data, ok := strings.CutPrefix(line, "data: ")
+		if err == nil && !ok {
+			continue
+		}
+		var ev struct {
+			Key    string
+			KeyB64 []byte `json:"key_base64"`
+			Verb   string
+			Lost   uint64
+		}
+		if err == nil {
+			err = json.Unmarshal([]byte(data), &ev)
+		}
+		if err == nil && ev.Lost > 0 {
+			err = fmt.Errorf("%d changes were missed", ev.Lost)
+		}
+		e.mu.Lock()
+		if err != nil {
+			e.lost = err
+			e.mu.Unlock()
+			return
+		}
+		switch ev.Verb {
+		case "evict", "expire":
+		case "flush":
+			e.flushed = true
+		default:
+			e.changed[ev.Key+string(ev.KeyB64)] = true
+		}
+		e.mu.Unlock()
+	}
+}
+
+// removeChanged removes the items that have changed since they were copied.
+func (e *exporter) removeChanged(ctx context.Context) error {
+	e.mu.Lock()
+	changed, flushed, lost := e.changed, e.flushed, e.lost
+	e.changed, e.flushed = make(map[string]bool), false
+	e.mu.Unlock()
+	if lost != nil && ctx.Err() == nil {
+		return fmt.Errorf("the plain servers may have outdated values, flush them and start again: %w", lost)
+	}
+	var batch []oldfleet.Request
+	if flushed {
+		for _, s := range e.fleet.Servers {
+			batch = append(batch, oldfleet.Request{Server: s, Verb: oldfleet.Flush})
+		}
+	}
+	for stored := range changed {
+		if key, inside := e.fleet.Namespace.Cut([]byte(stored)); inside {
+			e.fleet.Pick(key, func(s *oldfleet.Server) {
+				batch = append(batch, oldfleet.Request{Server: s, Verb: oldfleet.Delete, Key: key})
+			})
+		}
+	}
+	before := e.refused
+	if err := e.send(ctx, batch); err != nil || e.refused == before {
+		return err
+	}
+	return errors.New("the plain servers have outdated values: they refused to remove them")
+}
