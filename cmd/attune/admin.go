@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -31,7 +32,7 @@ func addAdmin(fs *pflag.FlagSet, c *admin.Client, whose string) {
 
 // addAddresses adds the flags of addAdmin except --controller. whose completes the help text of --admin.
 func addAddresses(fs *pflag.FlagSet, c *admin.Client, whose string) {
-	fs.StringVar(&c.Addr, "admin", orDefault(os.Getenv(envName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
+	fs.StringVar(&c.Addr, "admin", cmp.Or(os.Getenv(envName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
 	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
 	addAccess(fs, &c.TokenFile, &c.TLS)
 }

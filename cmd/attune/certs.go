@@ -62,6 +62,12 @@ Controllers use the new files within two seconds.`,
 	return cmd
 }
 
+// Create does what `attune certs` does for controllers, each NAME[=HOST,...], but prints nothing.
+func Create(dir string, days int, controllers ...string) error {
+	o := certsFlags{dir: dir, days: days}
+	return o.run(io.Discard, controllers)
+}
+
 func (o *certsFlags) run(out io.Writer, args []string) error {
 	if o.days < 1 || o.days > caDays {
 		return fmt.Errorf("--days must be 1 to %d, not %d", caDays, o.days)

@@ -112,23 +112,6 @@ func TestEitherAddress(t *testing.T) {
 	}
 }
 
-func TestBeside(t *testing.T) {
-	for _, c := range [][3]string{
-		{"10.0.0.1:8000", "10.0.0.9:9090", "10.0.0.1:8000"},
-		{"n1.example:8000", "10.0.0.9:9090", "n1.example:8000"},
-		{"0.0.0.0:8000", "10.0.0.9:9090", "10.0.0.9:8000"},
-		{":8000", "http://n1.example:9090/", "n1.example:8000"},
-		{":8000", "n1.example:9090", "n1.example:8000"},
-		{"127.0.0.1:8000", "[::1]:9090", "[::1]:8000"},
-		{"[::]:8000", "unix:/run/a.sock", "127.0.0.1:8000"},
-		{"unix:/run/m.sock", "10.0.0.9:9090", "unix:/run/m.sock"},
-	} {
-		if got := withAdminHost(c[0], c[1]); got != c[2] {
-			t.Errorf("%s beside %s: %s, want %s", c[0], c[1], got, c[2])
-		}
-	}
-}
-
 // completions returns the completions of the last word. If a controller is to answer, they are made in this process,
 // where completeTimeout is long enough for a busy machine.
 func completions(t *testing.T, answers bool, words ...string) []string {

@@ -24,8 +24,8 @@ func complete(root *cobra.Command) {
 	levels := []string{"linearizable", "sequential", "causal", "eventual"}
 	for name, flags := range map[string]map[string][]string{
 		"serve": {
-			"consistency": levels, "sync": words["sync"], "backend": {"embedded", "memcached://", "valkey://", "pebble:///"},
-			"log-level": words["log-level"], "log-format": words["log-format"], "admin-tls": words["admin-tls"], "peer-tls": words["peer-tls"], "after-leave": words["after-leave"],
+			"consistency": levels, "sync": Words("sync"), "backend": {"embedded", "memcached://", "valkey://", "pebble:///"},
+			"log-level": Words("log-level"), "log-format": Words("log-format"), "admin-tls": Words("admin-tls"), "peer-tls": Words("peer-tls"), "after-leave": Words("after-leave"),
 		},
 		"verify": {
 			"level": levels, "store": {"embedded", "memcached", "pebble"},

@@ -5,14 +5,12 @@ import (
 	"os"
 	"strings"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"github.com/spf13/viper"
 	"go.uber.org/zap/zapcore"
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
-	"github.com/attunekv/attune/internal/heaplimit"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
@@ -30,12 +28,6 @@ type settings struct {
 	endsInNewline  bool              // file ends with a newline
 	client         map[string]string // values of the clientKeys in file
 	warnings       []string          // about values that are in use, but may be mistakes
-	// listening, if not nil, is called with the listen addresses once the controller serves clients.
-	listening func(addrs []string)
-	// stopSignals stop the controller as SIGTERM does.
-	stopSignals []os.Signal
-	// heap applies the memory limit to the garbage collector; nil until the controller starts.
-	heap *heaplimit.Governor
 }
 
 // addFlags adds a flag per setting, and --config, to fs. They may be spelled as the names in a file may.
@@ -163,6 +155,9 @@ func (s *settings) valueOf(st *setting, text string, comments bool) (value strin
 	return s.expandPaths(st, value, quoted)
 }
 
+// FileIsEmpty reports whether there is a file, but it has no settings, not even in comments.
+func (s *settings) FileIsEmpty() bool { return s.file != "" && len(s.lines.mentioned) == 0 }
+
 // warn adds a warning about a setting.
 func (s *settings) warn(key, format string, args ...any) {
 	s.warnings = append(s.warnings, s.source(key)+": "+fmt.Sprintf(format, args...))
@@ -241,10 +236,6 @@ func envName(key string) string {
 	return "ATTUNE_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))
 }
 
-// clientEnv returns the ATTUNE_CLIENT_ variable for a flag of client commands. Controllers have flags of the
-// same name that need different values, and an operator may run both from one shell.
-func clientEnv(key string) string { return envName("client-" + key) }
-
 // envNames returns the ATTUNE_ variables that are set. A variable whose name is close to a setting's is
 // rejected as a typo. Other unknown variables are ignored, as Kubernetes sets some for a service called attune.
 func envNames(environ []string) (map[string]bool, error) {
@@ -264,18 +255,4 @@ func envNames(environ []string) (map[string]bool, error) {
 		}
 	}
 	return set, nil
-}
-
-// suggestFlag adds the most similar flag to the error for an unknown one.
-func suggestFlag(cmd *cobra.Command, err error) error {
-	name, ok := strings.CutPrefix(err.Error(), "unknown flag: --")
-	if !ok {
-		return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
-	}
-	var valid []string
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { valid = append(valid, f.Name) })
-	if near := userinput.Nearest(name, valid); near != "" {
-		return fmt.Errorf("%w; did you mean --%s? See %s --help", err, near, cmd.CommandPath())
-	}
-	return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
 }

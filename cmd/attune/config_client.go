@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -16,9 +15,8 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// clientKeys are the keys of a configuration file that only client commands use. Each supplies the default of a
-// flag, as its environment variable does: client-user, for example, is the default of --user.
-var clientKeys = []string{"client-user", "client-password-file", "client-tls-ca", "client-tls-cert", "client-tls-key"}
+// configured is the controller that a configuration file describes.
+type configured struct{ settings }
 
 // useConfig fills the flags of a client command from the configuration file, if there is one, so that the
 // command connects to the controller that the file configures. Values from flags and variables are kept.
@@ -36,10 +34,11 @@ func useConfig(cmd *cobra.Command) error {
 	if err := serving.Set("config", file); err != nil {
 		return err
 	}
-	s, err := readSettings(serving, os.Environ())
+	read, err := readSettings(serving, os.Environ())
 	if err != nil {
 		return err
 	}
+	s := configured{read}
 	if len(s.Listen) == 0 {
 		return fmt.Errorf("%s: want at least one address", s.source("listen"))
 	}
@@ -116,7 +115,7 @@ func fill(f *pflag.FlagSet, name, value string) {
 }
 
 // fillLogin fills --user and --password-file. The configured password file is used only for the configured user.
-func (s *settings) fillLogin(f *pflag.FlagSet) {
+func (s *configured) fillLogin(f *pflag.FlagSet) {
 	user := s.client["client-user"]
 	fill(f, "user", user)
 	sameUser := f.Lookup("user").Value.String() == user
@@ -127,7 +126,7 @@ func (s *settings) fillLogin(f *pflag.FlagSet) {
 
 // fillTLS fills the flags for the CA and the client certificate. It uses the client-tls- settings if the file
 // has them, and otherwise the controller's own TLS files.
-func (s *settings) fillTLS(f *pflag.FlagSet, server clientPort) {
+func (s *configured) fillTLS(f *pflag.FlagSet, server clientPort) {
 	var own tlsfiles.Names
 	var mutual bool
 	adminTLS := s.AdminTLS.Mode != config.TLSOff
@@ -161,7 +160,7 @@ type clientPort struct {
 
 // clientAddress chooses an address from the setting listen. It prefers an address with TLS if secure is true,
 // and one without TLS otherwise.
-func (s *settings) clientAddress(secure bool) clientPort {
+func (s *configured) clientAddress(secure bool) clientPort {
 	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (tlsPrefix(addr) != "") == secure })
 	addr, _, _ := strings.Cut(s.Listen[max(i, 0)], "?")
 	prefix := tlsPrefix(addr)
@@ -173,7 +172,7 @@ func (s *settings) clientAddress(secure bool) clientPort {
 }
 
 // adminAddress returns the setting admin as --admin takes it.
-func (s *settings) adminAddress() string {
+func (s *configured) adminAddress() string {
 	if s.Admin == "" {
 		return "off"
 	}
@@ -182,7 +181,7 @@ func (s *settings) adminAddress() string {
 
 // dialed returns addr in a form that can be dialed. It replaces a wildcard host by the loopback address or, for
 // TLS, by the host of the setting peer, because certificates name that host.
-func (s *settings) dialed(addr string, secure bool) string {
+func (s *configured) dialed(addr string, secure bool) string {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil || !isWildcard(host) {
 		return addr
@@ -192,18 +191,4 @@ func (s *settings) dialed(addr string, secure bool) string {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
 	return net.JoinHostPort(peer, port)
-}
-
-// isWildcard reports whether a host means all addresses of the machine.
-func isWildcard(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "" || (err == nil && ip.IsUnspecified())
-}
-
-// isLocal reports whether connections to an address stay within this machine.
-func isLocal(addr string) bool {
-	host, _, _ := net.SplitHostPort(addr)
-	ip, err := netip.ParseAddr(host)
-	loopback := err == nil && ip.IsLoopback()
-	return host == "unix" || host == "localhost" || loopback
 }

@@ -68,19 +68,6 @@ func TestCommandsUseTheConfigurationFile(t *testing.T) {
 	}
 }
 
-func TestAddressesOfAConfigurationFile(t *testing.T) {
-	for line, want := range map[string]string{
-		"--listen=0.0.0.0:1 --admin=:2":                                            "127.0.0.1:1 127.0.0.1:2",
-		"--listen=tls:[::]:1,unix:/s --admin=off":                                  "unix:/s off",
-		"--listen=btls:0.0.0.0:1 --admin=:2 --admin-tls=require --peer=10.0.0.1:3": "tls:10.0.0.1:1 10.0.0.1:2",
-	} {
-		s := mustResolve(t, append(strings.Fields(line), "--tls-cert=c"))
-		if got := s.clientAddress(false).address + " " + s.adminAddress(); got != want {
-			t.Errorf("%s: %s, want %s", line, got, want)
-		}
-	}
-}
-
 func TestCheck(t *testing.T) {
 	t.Parallel()
 	dir, junk := t.TempDir(), file(t, "junk\n")

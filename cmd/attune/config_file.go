@@ -66,3 +66,7 @@ func parseKeys(file, text string, valid []string, command string) (lines setting
 	}
 	return lines, values, nil
 }
+
+// clientKeys are the keys of a configuration file that only client commands use. Each supplies the default of a
+// flag, as its environment variable does: client-user, for example, is the default of --user.
+var clientKeys = []string{"client-user", "client-password-file", "client-tls-ca", "client-tls-cert", "client-tls-key"}

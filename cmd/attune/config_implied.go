@@ -36,11 +36,6 @@ func (s *settings) listedMachines() (hosts []string) {
 	return hosts
 }
 
-func isIP(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err == nil
-}
-
 // implyByJoin gives the controller the name and the addresses of its machine, if join lists machines.
 func (s *settings) implyByJoin(m machine) error {
 	hosts := s.listedMachines()

@@ -337,6 +337,11 @@ var allSettings = []setting{
 		func(s *settings, v string) (err error) { s.LogSample, err = logSample(v); return }},
 }
 
+// IsDefault reports whether value is the default of the setting key.
+func IsDefault(key, value string) bool {
+	return slices.ContainsFunc(allSettings, func(st setting) bool { return st.key == key && st.value == value })
+}
+
 // tlsMode validates a TLS mode. All ports accept off, accept and require; more lists further valid modes.
 func tlsMode(v string, more ...string) (string, error) {
 	modes := append([]string{config.TLSOff, config.TLSAccept, config.TLSRequire}, more...)
@@ -393,4 +398,19 @@ func numberError(err error) error {
 		return fmt.Errorf("want a whole number, have %q", num.Num)
 	}
 	return err
+}
+
+// namedBackends reads the setting keyspace-backends.
+func namedBackends(text string) (all map[string]string, err error) {
+	for word := range strings.FieldsSeq(text) {
+		name, spec, _ := strings.Cut(strings.TrimSuffix(word, ","), "=")
+		if spec == "" || strings.Contains(name, ":") || all[name] != "" {
+			return nil, errors.New("want name=URL with blanks between several, and each name once, such as disk=pebble:///var/lib/attune/disk")
+		}
+		if all == nil {
+			all = make(map[string]string)
+		}
+		all[name] = spec
+	}
+	return all, nil
 }

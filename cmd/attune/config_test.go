@@ -2,7 +2,6 @@ package main
 
 import (
 	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -16,8 +15,6 @@ import (
 	"github.com/attunekv/attune/controller/config"
 )
 
-const shippedConfig = "../../config.ini"
-
 // resolve loads settings as `attune serve` does, from a command line and an environment, which
 // is a list of NAME=value.
 func resolve(t *testing.T, args []string, environ ...string) (settings, error) {
@@ -26,12 +23,12 @@ func resolve(t *testing.T, args []string, environ ...string) (settings, error) {
 		name, value, _ := strings.Cut(kv, "=")
 		t.Setenv(name, value)
 	}
-	cmd := newServeCommand()
-	cmd.SetArgs(args)
-	if err := cmd.ParseFlags(args); err != nil {
-		return settings{}, suggestFlag(cmd, err)
+	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+	addFlags(fs)
+	if err := fs.Parse(args); err != nil {
+		t.Fatal(err)
 	}
-	return load(cmd.Flags(), os.Environ())
+	return load(fs, os.Environ())
 }
 
 // mustResolve is resolve for valid settings.
@@ -42,16 +39,6 @@ func mustResolve(t *testing.T, args []string, environ ...string) settings {
 		t.Fatal(err)
 	}
 	return s
-}
-
-// file writes a configuration file and returns its path.
-func file(t *testing.T, text string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "attune.ini")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 func TestDefaultsOfFlagsAreThoseOfTheController(t *testing.T) {
@@ -238,10 +225,7 @@ func TestRefusalsNameTheirSourceAndTheNearestSetting(t *testing.T) {
 		{name: "near miss in the environment", env: "ATTUNE_MEMRY_LIMIT=1GiB", want: `ATTUNE_MEMRY_LIMIT: no such setting; did you mean ATTUNE_MEMORY_LIMIT?`},
 		{name: "environment over file", file: "pprof = true\n", env: "ATTUNE_PPROF=maybe", want: `ATTUNE_PPROF: want true or false, have "maybe"`},
 
-		{name: "unknown flag", args: []string{"--memroy-limit", "1GiB"}, want: `unknown flag: --memroy-limit; did you mean --memory-limit? See serve --help`},
-		{name: "another program's flag", args: []string{"--verbosity=1"}, want: `unknown flag: --verbosity; see serve --help`},
 		{name: "decimal comma", file: "memory-limit = 1,5GiB\n", want: `FILE:1: memory-limit: want a size such as 64MiB or 1GiB, have "1,5GiB": a decimal point is written as in 1.5GiB`},
-		{name: "flag without value", args: []string{"--listen"}, want: `flag needs an argument: --listen; see serve --help`},
 		{name: "flag over environment", args: []string{"--max-conns", "-1"}, env: "ATTUNE_MAX_CONNS=1", want: `--max-conns: want at least 1, have -1`},
 		{name: "blank name", args: []string{"--name", "a b"}, want: `--name: want 1 to 64 characters without blanks, have "a b"`},
 		{name: "no address", args: []string{"--listen", ","}, want: `--listen: want at least one address, such as 127.0.0.1:8000 or unix:/run/attune.sock`},

@@ -178,6 +178,9 @@ var words = map[string][]string{
 	"tls-auth-clients": {"no", "optional", "yes"}, // in the order of config.TLSClients
 }
 
+// Words returns the fixed words that a setting takes, such as os and always for sync.
+func Words(key string) []string { return words[key] }
+
 // clean returns the canonical form of a setting's text.
 func (st *setting) clean(v string) string {
 	v = unquote(v)

@@ -156,7 +156,11 @@ func checkCompose(t *testing.T, out []byte, level consistency.Level) {
 	for i := range 3 {
 		name := fmt.Sprintf("attune%d", i+1)
 		t.Run(name, func(t *testing.T) {
-			s := mustResolve(t, nil, environ[name]...)
+			for _, variable := range environ[name] {
+				key, value, _ := strings.Cut(variable, "=")
+				t.Setenv(key, value)
+			}
+			s := settingsFrom(t, nil)
 			if s.Name != name || s.Backend != fmt.Sprintf("memcached://memcached%d:11211", i+1) || s.Level != level || s.Expect != 3 {
 				t.Errorf("%q come to %s, %s, %v, expecting %d", environ[name], s.Name, s.Backend, s.Level, s.Expect)
 			}

@@ -66,3 +66,6 @@ func (s *settings) checkMachineMemory(bytes int64) {
 			s.values["memory-limit"], mebibytes(bytes), mebibytes(max(fits, 0)))
 	}
 }
+
+// minMemory is the smallest memory-limit, in megabytes.
+const minMemory = 8

@@ -165,8 +165,8 @@ func (n *newController) setting(s config.Setting) string {
 	case "gossip":
 		return n.address(s.Value, func(m *addresses) string { return m.Gossip })
 	}
-	if slices.ContainsFunc(allSettings, func(st setting) bool { return st.key == s.Name && st.value == s.Value }) || s.Value == "" {
-		return "" // the default
+	if IsDefault(s.Name, s.Value) || s.Value == "" {
+		return ""
 	}
 	switch {
 	case s.Name == "peer-advertise":
@@ -259,14 +259,4 @@ func (n *newController) dir(like string) string {
 		return filepath.Join(filepath.Dir(like), n.name())
 	}
 	return like + "-" + n.name()
-}
-
-// shellWord quotes a word for a POSIX shell.
-func shellWord(s string) string {
-	if s != "" && !strings.ContainsFunc(s, func(r rune) bool {
-		return !strings.ContainsRune("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@%+", r)
-	}) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

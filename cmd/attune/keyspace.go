@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -59,6 +58,11 @@ In a cluster without a map of shards, it runs attune shards 1 first.`,
 	return cmd
 }
 
+// newShowKeyspacesCommand returns `attune show keyspaces`.
+func newShowKeyspacesCommand() *cobra.Command {
+	return showCommand[keyspaces]("/keyspaces", nil, &cobra.Command{Use: "keyspaces", Short: "Show the keyspaces, as attune keyspace does"})
+}
+
 // keyspaceAction makes cmd send its own name as the action to /keyspaces, and wait until the change has ended.
 func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 	var at admin.Client
@@ -88,7 +92,7 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 			return err
 		}
 		now.explainShares(cmd.ErrOrStderr(), before)
-		return now.print(cmd.OutOrStdout())
+		return now.Print(cmd.OutOrStdout())
 	}
 	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
 	return cmd
@@ -166,7 +170,7 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 	}
 }
 
-func (d keyspaces) print(out io.Writer) error {
+func (d keyspaces) Print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "PREFIX\tLEVEL\tBACKEND\tSHARDS\tREPLICAS\tMEMORY\tITEMS\tSIZE\tFULL")
 	for _, k := range d.All {
@@ -193,19 +197,4 @@ func (d keyspaces) print(out io.Writer) error {
 	}
 	fmt.Fprintln(w, "keyspaces =", d.Setting)
 	return w.Flush()
-}
-
-// namedBackends reads the setting keyspace-backends.
-func namedBackends(text string) (all map[string]string, err error) {
-	for word := range strings.FieldsSeq(text) {
-		name, spec, _ := strings.Cut(strings.TrimSuffix(word, ","), "=")
-		if spec == "" || strings.Contains(name, ":") || all[name] != "" {
-			return nil, errors.New("want name=URL with blanks between several, and each name once, such as disk=pebble:///var/lib/attune/disk")
-		}
-		if all == nil {
-			all = make(map[string]string)
-		}
-		all[name] = spec
-	}
-	return all, nil
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -55,7 +56,7 @@ lost. It is not needed before a shutdown: a leader that stops transfers leadersh
 			if err != nil {
 				return err
 			}
-			if err := redirect(&at, asked, orDefault(asked.Leader(), asked.Name)); err != nil {
+			if err := redirect(&at, asked, cmp.Or(asked.Leader(), asked.Name)); err != nil {
 				return err
 			}
 			var answer struct{ Leader string }

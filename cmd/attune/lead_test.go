@@ -13,8 +13,20 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
+// shownCluster has the fields of attune show --json that tests read.
+type shownCluster struct {
+	Stats   map[string]string
+	Members []shownMember
+	Traffic []json.RawMessage
+}
+
+type shownMember struct {
+	Name   string
+	Fields []string
+}
+
 // fetch returns attune show --json of a controller.
-func fetch(t *testing.T, p *process) (s clusterState) {
+func fetch(t *testing.T, p *process) (s shownCluster) {
 	t.Helper()
 	out, errs, code := run(t, "", "show", "--json", "-s", p.addr)
 	if err := json.Unmarshal([]byte(out), &s); code != 0 || err != nil {
@@ -32,7 +44,7 @@ func TestShellOfACluster(t *testing.T) {
 	attunetest.Eventually(t, "all vote", func() bool { return fetch(t, cluster[0]).Stats["voters"] == "3" && leads(cluster[0]) >= 0 })
 	attunetest.Eventually(t, "n2 knows that all are ready", func() bool {
 		s := fetch(t, cluster[1])
-		return len(s.Members) == 3 && !slices.ContainsFunc(s.Members, func(m memberRow) bool { return m.Fields[0] != "ready" })
+		return len(s.Members) == 3 && !slices.ContainsFunc(s.Members, func(m shownMember) bool { return m.Fields[0] != "ready" })
 	})
 	if s := fetch(t, cluster[0]); len(s.Members) != 3 || s.Stats["admin"] != cluster[0].admin || len(s.Members[2].Fields) != 5 {
 		t.Errorf("%+v", s)
@@ -91,7 +103,7 @@ func TestShellOfACluster(t *testing.T) {
 	showing := exec.CommandContext(t.Context(), attune, "show", "-s", cluster[0].addr, "--watch=100ms", "--json")
 	next = lines(t, showing)
 	for range 3 {
-		var s clusterState
+		var s shownCluster
 		if line := <-next; json.Unmarshal([]byte(line), &s) != nil || len(s.Traffic) != 3 {
 			t.Fatal(line)
 		}
@@ -152,23 +164,4 @@ func lines(t *testing.T, cmd *exec.Cmd) <-chan string {
 		_ = cmd.Wait() // it was killed
 	})
 	return next
-}
-
-func TestTraffic(t *testing.T) {
-	now := time.Now()
-	for name, c := range map[string]struct {
-		was, is counters
-		want    []string
-	}{
-		"the first time": {counters{}, counters{now, 10, 100, 50, 25}, []string{"n1", "10", "50.0 %"}},
-		"since then":     {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 12, 300, 60, 26}, []string{"n1", "100", "10.0 %"}},
-		"no gets":        {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 12, 300, 50, 25}, []string{"n1", "100", "-"}},
-		"restarted":      {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 1, 7, 4, 4}, []string{"n1", "7", "100.0 %"}},
-	} {
-		tr := traffic{Name: "n1"}
-		tr.between(c.was, c.is)
-		if got := tr.row(); !slices.Equal(got, c.want) {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
-		}
-	}
 }

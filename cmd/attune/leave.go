@@ -17,6 +17,8 @@ import (
 )
 
 const (
+	// leaveQueryTimeout limits each query while attune leave waits.
+	leaveQueryTimeout = time.Second
 	// leavePoll is the interval at which a leaving controller is queried, and leavePrint the interval at which
 	// its state is printed.
 	leavePoll  = 200 * time.Millisecond
@@ -152,7 +154,7 @@ func (l *leaving) wait(ctx context.Context) error {
 // if the controller was restarted.
 func (l *leaving) state(ctx context.Context) (waits string, err error) {
 	at := func(c *admin.Client) (*status.Summary, error) {
-		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
+		asking, cancel := context.WithTimeout(ctx, leaveQueryTimeout)
 		defer cancel()
 		return query(asking, c)
 	}
@@ -174,8 +176,8 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 			continue
 		}
 		c := client.New(m.Listen)
-		c.Timeout, c.Access = trafficTimeout, l.access
-		asking, cancel := context.WithTimeout(ctx, trafficTimeout)
+		c.Timeout, c.Access = leaveQueryTimeout, l.access
+		asking, cancel := context.WithTimeout(ctx, leaveQueryTimeout)
 		s, _, err := queryCluster(asking, c)
 		cancel()
 		c.Close()

@@ -43,3 +43,7 @@ func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err erro
 	a.Password = password
 	return a, nil
 }
+
+// clientEnv returns the ATTUNE_CLIENT_ variable for a flag of client commands. Controllers have flags of the
+// same name that need different values, and an operator may run both from one shell.
+func clientEnv(key string) string { return envName("client-" + key) }

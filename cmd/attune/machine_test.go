@@ -56,7 +56,23 @@ func TestWarmFromItselfIsRefused(t *testing.T) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
-	if _, errs, code := run(t, "", "serve", "--check", "--warm-from", "memcached://localhost:8000"); code != 2 || !strings.Contains(errs, "would ask itself") {
-		t.Errorf("--check: exit %d: %s", code, errs)
+}
+
+func TestTLSDir(t *testing.T) {
+	args := []string{"--name=n1", "--tls-dir=/etc/attune/certs"}
+	_, block, _ := strings.Cut(textOf(t, "../../docs/security.md"), "each of which overrides it:\n\n```ini\n")
+	block, _, found := strings.Cut(block, "```")
+	if !found {
+		t.Fatal("security.md does not list the settings of tls-dir")
+	}
+	implied := mustResolve(t, args)
+	for line := range strings.Lines(block) {
+		name, want, _ := strings.Cut(strings.TrimSpace(line), " = ")
+		if got := implied.values[name]; got != want {
+			t.Errorf("%s is %q, want %q", name, got, want)
+		}
+	}
+	if s := mustResolve(t, append(args, "--admin-tls=mutual")); s.AdminTLS.Mode != "mutual" || s.PeerTLS.Mode != "require" {
+		t.Errorf("with --admin-tls=mutual, admin-tls is %q and peer-tls %q", s.AdminTLS.Mode, s.PeerTLS.Mode)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/internal/userinput"
 	numbered "github.com/attunekv/attune/internal/version"
@@ -52,11 +53,6 @@ func execute(program string, args []string) error {
 	return suggestCommand(root, root.Execute())
 }
 
-// exitCode is returned by a command that has already printed its error.
-type exitCode int
-
-func (c exitCode) Error() string { return fmt.Sprintf("exit status %d", int(c)) }
-
 func newRootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "attune",
@@ -78,7 +74,16 @@ func newRootCommand() *cobra.Command {
 	}
 	root.SetFlagErrorFunc(suggestFlag)
 	root.DisableSuggestions = true // see suggestCommand
-	root.AddCommand(newServeCommand(), newMemcachedCommand(), newProxyCommand(), newCLICommand(), newBenchCommand(), newShowCommand(), newTopCommand(), newSimulateCommand(), newSnapshotCommand(), newImportCommand(), newExportCommand(), newVerifyCommand(), newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(), newFaultCommand(), newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand())
+	show := newShowCommand()
+	show.AddCommand(newShowKeyspacesCommand())
+	root.AddCommand(
+		newServeCommand(), newMemcachedCommand(about(), serve), newProxyCommand(), newCLICommand(),
+		show, newTopCommand(),
+		newSnapshotCommand(release()), newImportCommand(), newExportCommand(),
+		newVerifyCommand(), newSimulateCommand(), newBenchCommand(), newFaultCommand(),
+		newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(),
+		newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand(),
+	)
 	root.AddCommand(newShellCommands()...)
 	setHelp(root)
 	complete(root)
@@ -138,4 +143,18 @@ func release() string {
 		return numbered.Of(info.Main.Version)
 	}
 	return numbered.Of(version)
+}
+
+// suggestFlag adds the most similar flag to the error for an unknown one.
+func suggestFlag(cmd *cobra.Command, err error) error {
+	name, ok := strings.CutPrefix(err.Error(), "unknown flag: --")
+	if !ok {
+		return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
+	}
+	var valid []string
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { valid = append(valid, f.Name) })
+	if near := userinput.Nearest(name, valid); near != "" {
+		return fmt.Errorf("%w; did you mean --%s? See %s --help", err, near, cmd.CommandPath())
+	}
+	return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
 }

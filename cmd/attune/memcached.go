@@ -74,19 +74,6 @@ var memcachedFlags = []memcachedFlag{
 	{short: "N", long: "napi-ids", ignored: noMeaning},
 }
 
-// minMemory is the smallest memory-limit, in megabytes.
-const minMemory = 8
-
-// tlsPrefix returns the prefix of an address at which clients speak TLS; "" for others.
-func tlsPrefix(addr string) string {
-	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
-		if strings.HasPrefix(addr, prefix) {
-			return prefix
-		}
-	}
-	return ""
-}
-
 const digits = "0123456789"
 
 // megabytes appends the unit that memcached assumes for a number, MiB. memcached ignores a unit after the
@@ -128,7 +115,12 @@ func completeLongName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	return pflag.NormalizedName(name)
 }
 
-func newMemcachedCommand() *cobra.Command {
+// Serve runs a controller with the settings s until it is stopped. read reads the settings again. stopSignals stop it
+// as SIGTERM does. listening is called with the listen addresses once the controller serves clients.
+type Serve func(s settings, read func() (settings, error), stopSignals []os.Signal, listening func(addrs []string)) error
+
+// newMemcachedCommand returns `attune memcached`. about is the line that -i prints.
+func newMemcachedCommand(about string, serve Serve) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "memcached",
 		Short: "Start a controller with the command line of memcached",
@@ -170,7 +162,7 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 		printMemcachedVersion(cmd) // scripts take the version from the first line of memcached -h
 		cmd.Root().HelpFunc()(cmd, args)
 	})
-	cmd.RunE = runMemcached
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return runMemcached(cmd, args, about, serve) }
 	return cmd
 }
 
@@ -178,14 +170,14 @@ func printMemcachedVersion(cmd *cobra.Command) {
 	fmt.Fprintln(cmd.OutOrStdout(), "memcached", config.MemcachedVersion)
 }
 
-func runMemcached(cmd *cobra.Command, args []string) error {
+func runMemcached(cmd *cobra.Command, args []string, about string, serve Serve) error {
 	fs := cmd.Flags()
 	switch {
 	case fs.Changed("version"):
 		printMemcachedVersion(cmd)
 		return nil
 	case fs.Changed("license"):
-		fmt.Fprintln(cmd.OutOrStdout(), about())
+		fmt.Fprintln(cmd.OutOrStdout(), about)
 		return nil
 	}
 	run, notes, err := fromMemcached(fs)
@@ -235,8 +227,7 @@ func runMemcached(cmd *cobra.Command, args []string) error {
 	if daemon && waitsForPeers {
 		detach(verbose > 0)
 	}
-	s.stopSignals = gracefulStop
-	s.listening = func(addrs []string) {
+	listening := func(addrs []string) {
 		if file := os.Getenv("MEMCACHED_PORT_FILENAME"); file != "" {
 			if err := writePorts(file, addrs); err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune: the file with the ports could not be written:", err)
@@ -246,7 +237,7 @@ func runMemcached(cmd *cobra.Command, args []string) error {
 			detach(verbose > 0)
 		}
 	}
-	return serve(s, read)
+	return serve(s, read, gracefulStop, listening)
 }
 
 // fromMemcached translates flags of memcached into settings of serve. It returns the settings by key in run,

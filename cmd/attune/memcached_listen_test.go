@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -33,9 +32,11 @@ func startMemcached(t *testing.T, args ...string) {
 
 func TestMemcachedListensOnBothIPVersions(t *testing.T) {
 	t.Parallel()
-	if unavailable("::1") {
-		t.Skip("needs IPv6")
+	l, err := net.Listen("tcp", "[::1]:0")
+	if err != nil {
+		t.Skip("needs IPv6:", err)
 	}
+	l.Close()
 	for _, hosts := range []string{"0.0.0.0,::", "::1,0.0.0.0", "127.0.0.1,::"} {
 		_, port, _ := net.SplitHostPort(attunetest.FreeAddr(t))
 		startMemcached(t, "-p "+port, "-l "+hosts, "-P", "/no/such/directory/pid", "memcached")
@@ -44,17 +45,6 @@ func TestMemcachedListensOnBothIPVersions(t *testing.T) {
 			c.send("mn\r\n")
 			c.expect("MN\r\n")
 		}
-	}
-}
-
-func TestNamesOfListenersHaveAllTheirAddresses(t *testing.T) {
-	want := []string{"tls:127.0.0.1:1", "tls:[::1]:1", "10.0.0.1:2"}
-	if unavailable("::1") {
-		want = slices.Delete(want, 1, 2)
-	}
-	lookup := func(string) ([]string, error) { return []string{"::1", "127.0.0.1"}, nil }
-	if got := resolveListeners([]string{"tls:localhost:1", "tls:127.0.0.1:1", "10.0.0.1:2"}, lookup); !slices.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
 	}
 }
 

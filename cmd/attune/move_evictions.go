@@ -42,17 +42,18 @@ func watchCounter(read func() (n int64, known bool)) func() int64 {
 	}
 }
 
-// watchEvictions is like the function [watchEvictions], but reports the highest count of any controller. With
-// shards, each controller evicts different items.
-func (m *importer) watchEvictions(ctx context.Context) func() int64 {
-	all := []func() int64{m.watchController(ctx, m.servers...)}
-	c := client.New(m.servers...)
+// WatchImportEvictions returns a function that reports how many items the cluster at servers has evicted since this
+// call, in the keyspaces that can hold keys with prefix. That is the highest count of any controller: with shards, each
+// one evicts different items.
+func WatchImportEvictions(ctx context.Context, access client.Access, prefix string, servers ...string) func() int64 {
+	all := []func() int64{watchController(ctx, access, prefix, servers...)}
+	c := client.New(servers...)
 	defer c.Close()
-	c.Access = m.access
+	c.Access = access
 	if s, _, err := queryCluster(ctx, c); err == nil && s.Own.Sharded {
 		for _, member := range s.Own.Members {
 			if member.State == status.Ready {
-				all = append(all, m.watchController(ctx, member.Listen))
+				all = append(all, watchController(ctx, access, prefix, member.Listen))
 			}
 		}
 	}
@@ -65,20 +66,19 @@ func (m *importer) watchEvictions(ctx context.Context) func() int64 {
 }
 
 // watchController is like the function [watchEvictions], but omits keyspaces that cannot hold an imported item.
-func (m *importer) watchController(ctx context.Context, servers ...string) func() int64 {
-	prefix := string(m.fleet.Namespace)
+func watchController(ctx context.Context, access client.Access, prefix string, servers ...string) func() int64 {
 	if prefix == "" {
-		return watchEvictions(ctx, m.access, servers...)
+		return watchEvictions(ctx, access, servers...)
 	}
 	return watchCounter(func() (n int64, known bool) {
 		c := client.New(servers...)
 		defer c.Close()
-		c.Timeout, c.Access = retryTimeout, m.access
+		c.Timeout, c.Access = retryTimeout, access
 		s, _, err := queryCluster(ctx, c)
 		if err != nil {
 			return 0, false
 		}
-		around, _ := keyspaceAround(&s.Own, prefix)
+		around, _ := s.Own.KeyspaceAround(prefix)
 		for _, k := range s.Own.Keyspaces {
 			if k.Prefix == around || strings.HasPrefix(k.Prefix, prefix) {
 				n += k.Evicted

@@ -10,8 +10,8 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/namespace"
-	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -106,8 +106,7 @@ func TestImportCountsOnlyEvictionsInItsKeyspaces(t *testing.T) {
 	want := map[namespace.Prefix]bool{"shop:": false, "logins:": true, "blog:": false}
 	evictions := make(map[namespace.Prefix]func() int64)
 	for prefix := range want {
-		m := importer{servers: []string{p.addr}, fleet: &oldfleet.Fleet{Namespace: prefix}}
-		evictions[prefix] = m.watchEvictions(t.Context())
+		evictions[prefix] = WatchImportEvictions(t.Context(), client.Access{}, string(prefix), p.addr)
 	}
 	w, value := dial(t, "tcp", p.addr), strings.Repeat("v", 100_000)
 	fillAndCheck := func(keyPrefix string) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,11 +9,13 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/config"
@@ -42,7 +45,7 @@ On SIGTERM or Ctrl-C the proxy finishes the commands in flight, and exits.`,
   attune proxy --config /etc/attune/proxy.ini`,
 		PersistentPreRun: func(*cobra.Command, []string) {}, // it takes nothing from the file of a controller
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := loadProxySettings(cmd.Flags(), args, os.Environ())
+			s, err := loadProxyWithAccess(cmd.Flags(), args, os.Environ())
 			if err != nil {
 				return err
 			}
@@ -60,6 +63,46 @@ On SIGTERM or Ctrl-C the proxy finishes the commands in flight, and exits.`,
 	cmd.Flags().BoolVar(&checkOnly, "check", false, "validate the settings and the files that they name, and exit")
 	cmd.Flags().SortFlags = false
 	return cmd
+}
+
+// loadProxyWithAccess returns the settings of the proxy, with its credentials. args are controllers.
+func loadProxyWithAccess(fs *pflag.FlagSet, args, environ []string) (*proxySettings, error) {
+	s, err := loadProxySettings(fs, args, environ)
+	if err != nil {
+		return nil, err
+	}
+	return s, setProxyAccess(s, fs)
+}
+
+// setProxyAccess sets the TLS configuration and the login, and checks who can use them.
+func setProxyAccess(s *proxySettings, fs *pflag.FlagSet) (err error) {
+	var all []string
+	for _, port := range s.ports {
+		all = append(all, port.controllers...)
+	}
+	s.Access, err = clientAccess(fs, all)
+	if err != nil {
+		return err
+	}
+	_, files := access(fs)
+	plain := slices.IndexFunc(all, func(addr string) bool { return !strings.HasPrefix(addr, "tls:") })
+	hasFiles := cmp.Or(files.CA, files.Cert, files.Key) != ""
+	switch {
+	case hasFiles && !s.Access.OnlyTLS:
+		return errors.New("files for TLS are given, but no controller uses it: write tls: in front of their addresses")
+	case s.Access.OnlyTLS && plain >= 0:
+		return fmt.Errorf("%s has no tls: in front, unlike other controllers: passwords and values would reach it unencrypted", all[plain])
+	}
+	if _, err := files.Config("localhost"); err != nil {
+		return err
+	}
+	lends := s.Access.User != "" || files.Cert != ""
+	for _, port := range s.ports {
+		if lends && !s.sharesLogin && !isLocal(port.listen) {
+			return fmt.Errorf("other machines can reach %s, and would use the login of this proxy: listen on 127.0.0.1 or a unix socket, or set share-login", port.listen)
+		}
+	}
+	return nil
 }
 
 // runProxy serves until ctx ends.
@@ -94,12 +137,6 @@ func runProxy(ctx context.Context, s *proxySettings) error {
 	p.Serve(ctx)
 	o.Log.Info("stopped")
 	return nil
-}
-
-// connsWithin returns the setting max-conns, or the number of clients that fit into a limit of open files if that is lower.
-func (s *proxySettings) connsWithin(files int) int {
-	const reserved = 128 // for listeners, standing connections, lookups and the admin address
-	return min(s.MaxConns, max(files-reserved, files/2)/2)
 }
 
 // listenForProxy opens an address for clients. mode is that of a unix socket, or 0 for what the umask gives.

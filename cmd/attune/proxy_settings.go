@@ -20,7 +20,7 @@ import (
 
 // proxySettings is the configuration of `attune proxy`.
 type proxySettings struct {
-	proxy.Options // without Ports
+	proxy.Options // without Ports and Access
 	ports         []proxyPort
 	controllers   []string // for the ports without a list of their own
 	admin         string
@@ -36,7 +36,7 @@ type proxyPort struct {
 	controllers []string
 }
 
-// proxySetting is a setting of the proxy. set is nil for those that clientAccess reads.
+// proxySetting is a setting of the proxy. set is nil for the credentials, which the command reads from their flags.
 type proxySetting struct {
 	key, value, usage string
 	set               func(s *proxySettings, v string) error
@@ -136,7 +136,7 @@ func loadProxySettings(fs *pflag.FlagSet, args, environ []string) (*proxySetting
 			return nil, fmt.Errorf("%s: %s", cmp.Or(sources[st.key], "--"+st.key), hideLogins(err.Error()))
 		}
 	}
-	return s, s.setAccess(fs)
+	return s, nil
 }
 
 // fillProxyFlags gives the flags that are not on the command line their values from the environment or the file. It returns
@@ -279,33 +279,8 @@ func checkProxyAddress(addr string) error {
 	return nil
 }
 
-// setAccess sets the TLS configuration and the login, and checks who can use them.
-func (s *proxySettings) setAccess(fs *pflag.FlagSet) (err error) {
-	var all []string
-	for _, port := range s.ports {
-		all = append(all, port.controllers...)
-	}
-	s.Access, err = clientAccess(fs, all)
-	if err != nil {
-		return err
-	}
-	_, files := access(fs)
-	plain := slices.IndexFunc(all, func(addr string) bool { return !strings.HasPrefix(addr, "tls:") })
-	hasFiles := cmp.Or(files.CA, files.Cert, files.Key) != ""
-	switch {
-	case hasFiles && !s.Access.OnlyTLS:
-		return errors.New("files for TLS are given, but no controller uses it: write tls: in front of their addresses")
-	case s.Access.OnlyTLS && plain >= 0:
-		return fmt.Errorf("%s has no tls: in front, unlike other controllers: passwords and values would reach it unencrypted", all[plain])
-	}
-	if _, err := files.Config("localhost"); err != nil {
-		return err
-	}
-	lends := s.Access.User != "" || files.Cert != ""
-	for _, port := range s.ports {
-		if lends && !s.sharesLogin && !isLocal(port.listen) {
-			return fmt.Errorf("other machines can reach %s, and would use the login of this proxy: listen on 127.0.0.1 or a unix socket, or set share-login", port.listen)
-		}
-	}
-	return nil
+// connsWithin returns the setting max-conns, or the number of clients that fit into a limit of open files if that is lower.
+func (s *proxySettings) connsWithin(files int) int {
+	const reserved = 128 // for listeners, standing connections, lookups and the admin address
+	return min(s.MaxConns, max(files-reserved, files/2)/2)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/heaplimit"
 	"github.com/attunekv/attune/internal/limits"
 )
 
@@ -34,10 +36,10 @@ var clusterWide = map[string]string{
 // them either. The controller itself warns while they differ from the map.
 var inMap = []string{"consistency", "shards", "client-hashing", "keyspaces"}
 
-// reload reads the settings again and applies the reloadable ones to node. It returns the settings that are in
-// use from now on; after an error these are the previous ones. In either case, their field raw has the content
-// of the new file. whole is described at [settings.missing].
-func reload(node *controller.Node, inUse settings, whole bool, read func() (settings, error)) settings {
+// reload reads the settings again and applies the reloadable ones to node and heap. It returns the settings that
+// are in use from now on; after an error these are the previous ones. In either case, they have the content of the
+// new file. whole tells that the file is known to be complete: it was replaced in one step, or an operator asked.
+func reload(node *controller.Node, heap *heaplimit.Governor, inUse settings, whole bool, read func() (settings, error)) settings {
 	next, err := read()
 	merged := inUse
 	merged.raw = next.raw
@@ -46,7 +48,7 @@ func reload(node *controller.Node, inUse settings, whole bool, read func() (sett
 	}
 	if err == nil {
 		next = fitted(next)
-		merged, err = applySettings(node, merged, &next)
+		merged, err = applySettings(node, heap, merged, &next)
 	}
 	node.Reloaded(err)
 	if err != nil {
@@ -97,9 +99,9 @@ func (s *settings) missing(next *settings, whole bool) error {
 	return nil
 }
 
-// applySettings applies the reloadable settings of next to node, and returns the settings that are then in use.
+// applySettings applies the reloadable settings of next to node and heap, and returns the settings that are then in use.
 // It logs changes that require a restart.
-func applySettings(node *controller.Node, inUse settings, next *settings) (settings, error) {
+func applySettings(node *controller.Node, heap *heaplimit.Governor, inUse settings, next *settings) (settings, error) {
 	merged := inUse
 	merged.values, merged.from = make(map[string]string), make(map[string]string)
 	var changed, restart []string
@@ -110,7 +112,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 		if before == now || onlyForBootstrap {
 			continue
 		}
-		change := st.key + " " + orDefault(before, "none") + " -> " + orDefault(withoutPassword(now), "none")
+		change := st.key + " " + cmp.Or(before, "none") + " -> " + cmp.Or(withoutPassword(now), "none")
 		if slices.Contains(reloadable, st.key) {
 			changed = append(changed, change)
 			if err := st.set(&merged, now); err != nil {
@@ -134,7 +136,7 @@ func applySettings(node *controller.Node, inUse settings, next *settings) (setti
 	if merged.logLevel != inUse.logLevel { // otherwise the level set by /loglevel stays
 		merged.LogLevel.SetLevel(merged.logLevel)
 	}
-	merged.heap.SetBounds(merged.HeapBounds(limits.Memory()))
+	heap.SetBounds(merged.HeapBounds(limits.Memory()))
 	for _, warning := range next.warnings {
 		if !slices.Contains(inUse.warnings, warning) {
 			node.Log().Warn(warning)
@@ -159,7 +161,7 @@ func (s *settings) shown(next *settings) (all []config.Setting) {
 			Name: st.key, Value: s.values[st.key], From: s.from[st.key], Reloads: slices.Contains(reloadable, st.key),
 		}
 		if now := next.values[st.key]; now != one.Value {
-			one.Waiting = orDefault(withoutPassword(now), "none")
+			one.Waiting = cmp.Or(withoutPassword(now), "none")
 		}
 		all = append(all, one)
 	}

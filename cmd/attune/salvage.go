@@ -10,7 +10,7 @@ import (
 	"github.com/attunekv/attune/controller"
 )
 
-func newSalvageCommand() *cobra.Command {
+func newSalvageCommand(release string) *cobra.Command {
 	var backend string
 	cmd := &cobra.Command{
 		Use:   "salvage DIR FILE",
@@ -37,20 +37,20 @@ backend are counted as missing.`,
   attune snapshot restore rest.snap --keep --server 127.0.0.1:8000`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return salvage(cmd, args[0], backend, args[1])
+			return salvage(cmd, args[0], backend, args[1], release)
 		},
 	}
 	cmd.Flags().StringVar(&backend, "backend", "", "the backend of that controller, if it is pebble: pebble:///dir")
 	return cmd
 }
 
-func salvage(cmd *cobra.Command, dir, backend, file string) error {
+func salvage(cmd *cobra.Command, dir, backend, file, release string) error {
 	ctx, stop := interruptible(cmd.Context())
 	defer stop()
 	from, to := io.Pipe()
 	var written sync.WaitGroup
 	written.Go(func() {
-		to.CloseWithError(controller.Salvage(ctx, dir, backend, release(), to, func(damages []string) {
+		to.CloseWithError(controller.Salvage(ctx, dir, backend, release, to, func(damages []string) {
 			for _, damage := range damages {
 				fmt.Fprintln(cmd.ErrOrStderr(), damage)
 			}

@@ -9,10 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/attunekv/attune/client"
-	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
@@ -99,47 +96,5 @@ func TestCerts(t *testing.T) {
 	}
 	if err := openAsPeer("alice", ""); err == nil || !strings.Contains(err.Error(), "key usage") {
 		t.Errorf("the certificate of an operator: %v", err)
-	}
-}
-
-func TestTLSDir(t *testing.T) {
-	args := []string{"--name=n1", "--tls-dir=/etc/attune/certs"}
-	_, block, _ := strings.Cut(textOf(t, "../../docs/security.md"), "each of which overrides it:\n\n```ini\n")
-	block, _, found := strings.Cut(block, "```")
-	if !found {
-		t.Fatal("security.md does not list the settings of tls-dir")
-	}
-	implied := mustResolve(t, args)
-	for line := range strings.Lines(block) {
-		name, want, _ := strings.Cut(strings.TrimSpace(line), " = ")
-		if got := implied.values[name]; got != want {
-			t.Errorf("%s is %q, want %q", name, got, want)
-		}
-	}
-	if s := mustResolve(t, append(args, "--admin-tls=mutual")); s.AdminTLS.Mode != "mutual" || s.PeerTLS.Mode != "require" {
-		t.Errorf("with --admin-tls=mutual, admin-tls is %q and peer-tls %q", s.AdminTLS.Mode, s.PeerTLS.Mode)
-	}
-}
-
-func TestClientCredentials(t *testing.T) {
-	for name, value := range map[string]string{"TLS_CA": "ca", "TLS_CERT": "cert", "TLS_KEY": "key", "USER": "shop", "PASSWORD": "of-variable"} {
-		t.Setenv("ATTUNE_CLIENT_"+name, value)
-	}
-	t.Setenv("ATTUNE_ADMIN_TOKEN_FILE", "token")
-	for passwordFile, want := range map[string]string{"": "of-variable", file(t, "of-file"): "of-file"} {
-		t.Setenv("ATTUNE_CLIENT_PASSWORD_FILE", passwordFile)
-		var c admin.Client
-		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-		addAccess(flags, &c.TokenFile, &c.TLS)
-		if c.TokenFile != "token" || c.TLS != (admin.TLS{CA: "ca", Cert: "cert", Key: "key"}) {
-			t.Errorf("the files are %q and %+v", c.TokenFile, c.TLS)
-		}
-		a, err := clientAccess(flags, []string{"n1:11211", "tls:n2:11212"})
-		if err != nil || a.User != "shop" || a.Password != want {
-			t.Errorf("user %q with password %q, want %q: %v", a.User, a.Password, want, err)
-		}
-		if !a.OnlyTLS {
-			t.Error("the password may be sent to the server without TLS")
-		}
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,7 +55,7 @@ name, also while the controller runs. Run it as the user of the controller.`,
 			if checkOnly {
 				return checkSettings(cmd, fitted(s))
 			}
-			return serve(s, read)
+			return serve(s, read, nil, nil)
 		},
 	}
 	addFlags(cmd.Flags())
@@ -84,14 +85,15 @@ func checkSettings(cmd *cobra.Command, s settings) error {
 // process.
 const sameSignal = 200 * time.Millisecond
 
-// serve runs a controller until it is stopped. read reads the settings again.
-func serve(s settings, read func() (settings, error)) error {
+// serve runs a controller until it is stopped. read reads the settings again. stopSignals stop it as SIGTERM does.
+// listening, if not nil, is called with the listen addresses once the controller serves clients.
+func serve(s settings, read func() (settings, error), stopSignals []os.Signal, listening func(addrs []string)) error {
 	if err := s.checkKeyspaces(); err != nil {
 		return err
 	}
 	s = fitted(s)
 	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, append(s.stopSignals, os.Interrupt, syscall.SIGTERM)...)
+	signal.Notify(signals, append(stopSignals, os.Interrupt, syscall.SIGTERM)...)
 	hangups := make(chan os.Signal, 1) // one pending SIGHUP is enough
 	signal.Notify(hangups, syscall.SIGHUP)
 
@@ -105,7 +107,7 @@ func serve(s settings, read func() (settings, error)) error {
 	level := zap.NewAtomicLevelAt(s.logLevel)
 	s.Log = newLogger(s.logFormat, level)
 	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and returns an error
-	if s.file != "" && len(s.lines.mentioned) == 0 {
+	if s.FileIsEmpty() {
 		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.file))
 	}
 	for _, warning := range s.warnings {
@@ -115,8 +117,8 @@ func serve(s settings, read func() (settings, error)) error {
 	s.Version = release()
 	s.Settings = s.shown(&s)
 
-	s.heap = heaplimit.Start(s.HeapBounds(limits.Memory()))
-	defer s.heap.Stop()
+	heap := heaplimit.Start(s.HeapBounds(limits.Memory()))
+	defer heap.Stop()
 
 	if procs := s.MaxProcs(runtime.GOMAXPROCS(0)); procs > 0 {
 		runtime.GOMAXPROCS(procs)
@@ -131,9 +133,9 @@ func serve(s settings, read func() (settings, error)) error {
 	if node == nil {
 		return err
 	}
-	s.heap.CountClients(node.Clients)
-	if s.listening != nil {
-		s.listening(node.Addrs())
+	heap.CountClients(node.Clients)
+	if listening != nil {
+		listening(node.Addrs())
 	}
 	var failed error
 	var signalled time.Time // when the first signal arrived
@@ -141,11 +143,11 @@ func serve(s settings, read func() (settings, error)) error {
 		stopping = true
 		select {
 		case <-hangups:
-			s, stopping = reload(node, s, true, read), false
+			s, stopping = reload(node, heap, s, true, read), false
 		case change := <-edits:
 			stopping = false
 			if !change.Has(s.raw) { // else SIGHUP has already reloaded it
-				s = reload(node, s, change.Replaced, read)
+				s = reload(node, heap, s, change.Replaced, read)
 			}
 		case sig := <-signals:
 			signalled = time.Now()
@@ -174,7 +176,7 @@ func serve(s settings, read func() (settings, error)) error {
 		if err != nil {
 			s.Log.Warn("stopped uncleanly", zap.Error(err))
 		}
-		return exitAfterLeave(s, orDefault(controller.LeftMessage(&s.Config), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
+		return exitAfterLeave(s, cmp.Or(controller.LeftMessage(&s.Config), s.Name+" has left its cluster for good: restart it to have it join again"), signals)
 	}
 	if err != nil {
 		return errors.Join(failed, fmt.Errorf("stopped uncleanly: %w", err))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,7 +13,6 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -89,7 +89,7 @@ queries at the controllers' addresses for clients.`,
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; with --watch one line each time")
 	cmd.Flags().DurationVar(&every, "watch", 0, "repeat at this interval")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "2s"
-	cmd.AddCommand(newShowShardsCommand(), newShowHashingCommand(), showCommand[keyspaces]("/keyspaces", nil, &cobra.Command{Use: "keyspaces", Short: "Show the keyspaces, as attune keyspace does"}))
+	cmd.AddCommand(newShowShardsCommand(), newShowHashingCommand())
 	return cmd
 }
 
@@ -235,7 +235,7 @@ func (s *clusterState) text(out *strings.Builder) {
 	}
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")
-		fmt.Fprintln(out, "version", orDefault(own.Version, "-"))
+		fmt.Fprintln(out, "version", cmp.Or(own.Version, "-"))
 	} else {
 		s.replication(out)
 		out.WriteByte('\n')
@@ -256,7 +256,7 @@ func (s *clusterState) replication(out *strings.Builder) {
 	}
 	if r := s.own.Raft; r != nil {
 		fmt.Fprintf(out, "leader %s, term %d, log committed to %d, applied to %d; requests pending %d, completed %d\n",
-			orDefault(r.Leader, "-"), r.Term, r.Commit, r.Applied, r.Pending, r.Completed)
+			cmp.Or(r.Leader, "-"), r.Term, r.Commit, r.Applied, r.Pending, r.Completed)
 		if m := s.own.Member(r.Leader); m != nil && m.Name != s.own.Name {
 			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s%s\n", m.Name, m.Listen, s.loginFlags)
 		}
@@ -286,7 +286,7 @@ func (s *clusterState) members(out *strings.Builder) {
 		if bothEngines {
 			row = append(row, m.Comparison.Columns()...)
 		}
-		rows = append(rows, append(row, orDefault(m.Version, "-")))
+		rows = append(rows, append(row, cmp.Or(m.Version, "-")))
 	}
 	table(out, head+"\tVERSION", rows)
 }
@@ -321,21 +321,4 @@ func table(out *strings.Builder, head string, rows [][]string) {
 		fmt.Fprintln(w, strings.Join(m, "\t"))
 	}
 	w.Flush()
-}
-
-// withoutControls replaces the control characters in text from a controller, which a terminal could interpret.
-func withoutControls(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
-			return unicode.ReplacementChar
-		}
-		return r
-	}, text)
-}
-
-func orDefault(s, d string) string {
-	if s == "" {
-		return d
-	}
-	return s
 }

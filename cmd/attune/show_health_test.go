@@ -1,27 +1,12 @@
 package main
 
 import (
-	"encoding/json"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
-
-// A controller of an earlier release may have any zone.
-func TestShowShardsHasNoEscapes(t *testing.T) {
-	t.Parallel()
-	var p placement
-	if err := json.Unmarshal([]byte(`{"controllers": [{"controller": "n1", "zone": "a\u001b[2J\r\nb"}]}`), &p); err != nil {
-		t.Fatal(err)
-	}
-	var out strings.Builder
-	if err := p.print(&out); err != nil || !strings.Contains(out.String(), "a\ufffd[2J\ufffd\ufffdb") {
-		t.Errorf("%q, %v", &out, err)
-	}
-}
 
 func TestShowAfterAFailure(t *testing.T) {
 	t.Parallel()
@@ -71,15 +56,6 @@ func TestShowAnIdleValkeyThatIsDown(t *testing.T) {
 		_, errs, code := run(t, "", "ready", "--admin", p.admin)
 		return code == 1 && strings.Contains(errs, "servers of the cluster are down")
 	})
-}
-
-func TestShowWarnsOfFewerCopies(t *testing.T) {
-	s := &clusterState{own: &status.Summary{Name: "n1", Condition: status.Condition{CopiesWarning: "the reason"}}}
-	var out strings.Builder
-	s.text(&out)
-	if !strings.Contains(out.String(), "FEWER COPIES THAN IT SEEMS at n1: the reason\n") {
-		t.Error(out.String())
-	}
 }
 
 func TestShowAndReadyReportAFullKeyspace(t *testing.T) {

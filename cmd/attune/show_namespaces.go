@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,21 +18,10 @@ type namespaceRow struct {
 
 func namespaceRows(own *status.Summary) (rows []namespaceRow) {
 	for _, n := range own.Namespaces {
-		prefix, level := keyspaceAround(own, n.Name+":")
+		prefix, level := own.KeyspaceAround(n.Name + ":")
 		rows = append(rows, namespaceRow{Namespace: n, Keyspace: prefix, Level: level})
 	}
 	return rows
-}
-
-// keyspaceAround returns the prefix and the level of the narrowest keyspace that covers all keys with a prefix.
-func keyspaceAround(own *status.Summary, keyPrefix string) (prefix, level string) {
-	level = own.Level
-	for _, k := range own.Keyspaces {
-		if strings.HasPrefix(keyPrefix, k.Prefix) && len(k.Prefix) > len(prefix) {
-			prefix, level = k.Prefix, k.Level
-		}
-	}
-	return prefix, level
 }
 
 // namespaces writes the table of namespaces, if there are any, and names those without a keyspace.
@@ -42,7 +32,7 @@ func (s *clusterState) namespaces(out *strings.Builder) {
 	var rows [][]string
 	var without []string
 	for _, n := range s.Namespaces {
-		rows = append(rows, []string{n.Name, n.Listen, orDefault(n.Keyspace, "-"), n.Level})
+		rows = append(rows, []string{n.Name, n.Listen, cmp.Or(n.Keyspace, "-"), n.Level})
 		if n.Keyspace == "" && !slices.Contains(without, n.Name) {
 			without = append(without, n.Name)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ servers that is set, and the addresses of the controllers.`,
 	})
 }
 
-func (d hashingFit) print(out io.Writer) error {
+func (d hashingFit) Print(out io.Writer) error {
 	if d.Fit == nil {
 		return errors.New("the release of this controller lacks client-hashing")
 	}
@@ -65,7 +66,7 @@ HOPS is the share of its clients' commands that a controller has forwarded since
 }
 
 // showCommand makes cmd print the response of a route, as text or as JSON.
-func showCommand[T interface{ print(io.Writer) error }](route string, query url.Values, cmd *cobra.Command) *cobra.Command {
+func showCommand[T interface{ Print(io.Writer) error }](route string, query url.Values, cmd *cobra.Command) *cobra.Command {
 	var at admin.Client
 	var asJSON bool
 	cmd.Args = cobra.NoArgs
@@ -84,14 +85,14 @@ func showCommand[T interface{ print(io.Writer) error }](route string, query url.
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), string(raw))
 			return err
 		}
-		return d.print(cmd.OutOrStdout())
+		return d.Print(cmd.OutOrStdout())
 	}
 	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
 
-func (d placement) print(out io.Writer) error {
+func (d placement) Print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(w, "SHARD\tLEADER\tITEMS\tSIZE\tCOPIES")
 	for _, sh := range d.Shards {
@@ -108,11 +109,11 @@ func (d placement) print(out io.Writer) error {
 		if sh.NoRoom {
 			copies = append(copies, "no controller has room for another")
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), withoutControls(orDefault(sh.Leader, "-")), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), withoutControls(cmp.Or(sh.Leader, "-")), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
 	}
 	fmt.Fprintln(w, "\nCONTROLLER\tZONE\tCOPIES\tLEADS\tSIZE\tHOPS")
 	for _, c := range d.Controllers {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", withoutControls(c.Controller), withoutControls(orDefault(c.Zone, "-")), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)), hopShare(c.Forwarded, c.Commands))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", withoutControls(c.Controller), withoutControls(cmp.Or(c.Zone, "-")), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)), hopShare(c.Forwarded, c.Commands))
 	}
 	d.printServers(w)
 	return w.Flush()
@@ -126,7 +127,7 @@ func (d placement) printServers(w io.Writer) {
 		if sh.Server == "" {
 			continue
 		}
-		row := withoutControls(sh.Server) + "\t" + withoutControls(orDefault(sh.Home, "none matches"))
+		row := withoutControls(sh.Server) + "\t" + withoutControls(cmp.Or(sh.Home, "none matches"))
 		if !slices.Contains(rows, row) {
 			rows = append(rows, row)
 		}

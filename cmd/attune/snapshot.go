@@ -24,8 +24,8 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// newSnapshotCommand returns `attune snapshot`.
-func newSnapshotCommand() *cobra.Command {
+// newSnapshotCommand returns `attune snapshot`. release is the version that salvaged snapshots record.
+func newSnapshotCommand(release string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
 		Short: "Save all items of a cluster to a file, and restore them",
@@ -35,7 +35,7 @@ has keys, values, flags and expiry. It has no versions and cas uniques: they are
 their cluster.`,
 		Args: cobra.NoArgs,
 	}
-	cmd.AddCommand(newSaveCommand(), newRestoreCommand(), newInspectCommand(), newSalvageCommand())
+	cmd.AddCommand(newSaveCommand(), newRestoreCommand(), newInspectCommand(), newSalvageCommand(release))
 	return cmd
 }
 

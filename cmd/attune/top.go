@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/controller/top"
@@ -70,14 +69,6 @@ is one.`,
 	cmd.Flags().IntVar(&rows, "rows", 10, "rows of each table with --once or --json")
 	cmd.Flags().DurationVar(&every, "interval", 2*time.Second, "time between two updates of the live view")
 	return cmd
-}
-
-// terminalOf returns a stream if it is a terminal, and else nil.
-func terminalOf(stream any) *os.File {
-	if f, ok := stream.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		return f
-	}
-	return nil
 }
 
 // fetch requests a report with at most rows rows in each list, and returns it both decoded and as raw JSON.

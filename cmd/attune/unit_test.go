@@ -34,7 +34,7 @@ func TestUnit(t *testing.T) {
 	if name != envName("admin-token-file") || value != "%d/"+credential {
 		t.Errorf("Environment=%s is not the credential %s", set["Environment"], credential)
 	}
-	drain := mustResolve(t, nil).DrainTimeout
+	drain := settingsFrom(t, nil).DrainTimeout
 	if stop, err := time.ParseDuration(set["TimeoutStopSec"] + "s"); err != nil || stop <= drain+5*time.Second {
 		t.Errorf("TimeoutStopSec=%s, and draining takes up to %v", set["TimeoutStopSec"], drain)
 	}

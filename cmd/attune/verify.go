@@ -136,16 +136,15 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	return cmd
 }
 
-// encrypt makes the controllers of --local, their clients and their memcached servers use TLS, with files in
+// EncryptLocal makes the controllers of --local, their clients and their memcached servers use TLS, with files in
 // dir. They share one certificate. The test network between the controllers has it too, because that network
 // drops individual frames and so must decrypt them. The test queries the admin addresses without TLS.
-func (o *verifyOptions) encrypt(dir string) error {
-	names := make([]string, o.local.Nodes)
+func EncryptLocal(local *verify.LocalOptions, dir string) error {
+	names := make([]string, local.Nodes)
 	for i := range names {
 		names[i] = fmt.Sprintf("n%d", i+1)
 	}
-	certs := certsFlags{dir: dir, days: 1}
-	if err := certs.run(io.Discard, []string{"all=" + strings.Join(names, ",")}); err != nil {
+	if err := Create(dir, 1, "all="+strings.Join(names, ",")); err != nil {
 		return err
 	}
 	cert, key := filepath.Join(dir, "all.crt"), filepath.Join(dir, "all.key")
@@ -153,7 +152,7 @@ func (o *verifyOptions) encrypt(dir string) error {
 	if err != nil {
 		return err
 	}
-	o.local.TLS = &tls.Config{
+	local.TLS = &tls.Config{
 		Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAnyClientCert, InsecureSkipVerify: true, SessionTicketsDisabled: true,
 	}
 	ca, authFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "users")
@@ -166,14 +165,14 @@ func (o *verifyOptions) encrypt(dir string) error {
 	if err != nil {
 		return err
 	}
-	o.local.Access, o.local.Login = login, url.UserPassword(login.User, login.Password)
-	o.local.Args = []string{
+	local.Access, local.Login = login, url.UserPassword(login.User, login.Password)
+	local.Args = []string{
 		"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca, "--auth-file", authFile,
 		"--peer-tls", "require", "--gossip-key-file", filepath.Join(dir, "gossip.key"), "--admin-tls", "accept",
 	}
-	if o.local.Store == "memcached" {
-		o.local.Store = "memcacheds://{memcached}?ca=" + url.QueryEscape(ca)
-		o.local.Memcached = []string{"-Z", "-o", "ssl_chain_cert=" + cert + ",ssl_key=" + key}
+	if local.Store == "memcached" {
+		local.Store = "memcacheds://{memcached}?ca=" + url.QueryEscape(ca)
+		local.Memcached = []string{"-Z", "-o", "ssl_chain_cert=" + cert + ",ssl_key=" + key}
 	}
 	return os.WriteFile(authFile, []byte("http\n"+line), 0o600)
 }
@@ -201,7 +200,7 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 				return err
 			}
 			defer os.RemoveAll(dir)
-			if err := o.encrypt(dir); err != nil {
+			if err := EncryptLocal(&o.local, dir); err != nil {
 				return err
 			}
 		}

@@ -71,11 +71,11 @@ func TestVerifyEncryptsEverything(t *testing.T) {
 	if _, err := testbed.FindMemcached(); err != nil {
 		t.Skip(err)
 	}
-	o := verifyOptions{local: verify.LocalOptions{Binary: attune, Nodes: 1, Level: "eventual", Store: "memcached"}}
-	if err := o.encrypt(t.TempDir()); err != nil {
+	local := verify.LocalOptions{Binary: attune, Nodes: 1, Level: "eventual", Store: "memcached"}
+	if err := EncryptLocal(&local, t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
-	l, err := verify.Start(t.Context(), o.local)
+	l, err := verify.Start(t.Context(), local)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestVerifyEncryptsEverything(t *testing.T) {
 	if line, err := bufio.NewReader(store).ReadString('\n'); err == nil {
 		t.Errorf("its memcached answers plain text: %q", line)
 	}
-	login := o.local.Access.(*client.Access)
+	login := local.Access.(*client.Access)
 	login.Password += "x"
 	var refused *client.LoginError
 	if _, err := l.Targets()[0].Connect(attunetest.Patience); !errors.As(err, &refused) {
@@ -136,7 +136,7 @@ func TestVerifyTells(t *testing.T) {
 	}
 	t.Cleanup(s.Close)
 	out, code, report := verifyRun(t, "--time", "1s", "--server", s.Targets[0].Addr+","+s.Targets[1].Addr, "--workloads", "register", "--conns", "2")
-	if code != exitViolated || report.Verdict != verify.Violated || !strings.Contains(out, "\nsequential: VIOLATED; ") {
+	if code != 1 || report.Verdict != verify.Violated || !strings.Contains(out, "\nsequential: VIOLATED; ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
 	// This store is correct: a broken one may be found out by even a few commands.
@@ -146,7 +146,7 @@ func TestVerifyTells(t *testing.T) {
 	}
 	t.Cleanup(correct.Close)
 	out, code, report = verifyRun(t, "--server", correct.Targets[0].Addr, "--time", "1ms", "--workloads", "register", "--conns", "1")
-	if code != exitUnknown || report.Verdict != verify.Unknown || !strings.Contains(out, "\nsequential: cannot tell; ") {
+	if code != 2 || report.Verdict != verify.Unknown || !strings.Contains(out, "\nsequential: cannot tell; ") {
 		t.Errorf("exit %d\n%s", code, out)
 	}
 }
@@ -166,7 +166,7 @@ func TestVerifyRefuses(t *testing.T) {
 		"--time 0s":                          "more than 0",
 	} {
 		out, errs, code := run(t, "", append([]string{"verify"}, strings.Fields(args)...)...)
-		if code != exitUnknown || !strings.Contains(errs, want) {
+		if code != 2 || !strings.Contains(errs, want) {
 			t.Errorf("attune verify %s: exit %d, %q, %q; want %q", args, code, out, errs, want)
 		}
 	}

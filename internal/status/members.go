@@ -1,6 +1,9 @@
 package status
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // Member is a controller as one of its cluster knows it.
 type Member struct {
@@ -105,4 +108,15 @@ func (s *Summary) Leader() string {
 type Forgotten struct {
 	At     []string `json:"at"`     // the controllers that have forgotten it
 	Missed []string `json:"missed"` // those that may still count it
+}
+
+// KeyspaceAround returns the prefix and the level of the narrowest keyspace that covers all keys with a prefix.
+func (s *Summary) KeyspaceAround(keyPrefix string) (prefix, level string) {
+	level = s.Level
+	for _, k := range s.Keyspaces {
+		if strings.HasPrefix(keyPrefix, k.Prefix) && len(k.Prefix) > len(prefix) {
+			prefix, level = k.Prefix, k.Level
+		}
+	}
+	return prefix, level
 }

@@ -1,0 +1,37 @@
+package main
+
+import (
+	"net"
+	"net/netip"
+	"strings"
+)
+
+// tlsPrefix returns the prefix of an address at which clients speak TLS; "" for others.
+func tlsPrefix(addr string) string {
+	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
+		if strings.HasPrefix(addr, prefix) {
+			return prefix
+		}
+	}
+	return ""
+}
+
+// isIP reports whether a host is an IP address, and not a name.
+func isIP(host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err == nil
+}
+
+// isWildcard reports whether a host means all addresses of the machine.
+func isWildcard(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "" || (err == nil && ip.IsUnspecified())
+}
+
+// isLocal reports whether connections to an address stay within this machine.
+func isLocal(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip, err := netip.ParseAddr(host)
+	loopback := err == nil && ip.IsLoopback()
+	return host == "unix" || host == "localhost" || loopback
+}

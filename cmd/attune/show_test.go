@@ -1,0 +1,52 @@
+package main
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/attunekv/attune/internal/status"
+)
+
+// A controller of an earlier release may have any zone.
+func TestShowShardsHasNoEscapes(t *testing.T) {
+	t.Parallel()
+	var p placement
+	if err := json.Unmarshal([]byte(`{"controllers": [{"controller": "n1", "zone": "a\u001b[2J\r\nb"}]}`), &p); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := p.Print(&out); err != nil || !strings.Contains(out.String(), "a\ufffd[2J\ufffd\ufffdb") {
+		t.Errorf("%q, %v", &out, err)
+	}
+}
+
+func TestShowWarnsOfFewerCopies(t *testing.T) {
+	s := &clusterState{own: &status.Summary{Name: "n1", Condition: status.Condition{CopiesWarning: "the reason"}}}
+	var out strings.Builder
+	s.text(&out)
+	if !strings.Contains(out.String(), "FEWER COPIES THAN IT SEEMS at n1: the reason\n") {
+		t.Error(out.String())
+	}
+}
+
+func TestTraffic(t *testing.T) {
+	now := time.Now()
+	for name, c := range map[string]struct {
+		was, is counters
+		want    []string
+	}{
+		"the first time": {counters{}, counters{now, 10, 100, 50, 25}, []string{"n1", "10", "50.0 %"}},
+		"since then":     {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 12, 300, 60, 26}, []string{"n1", "100", "10.0 %"}},
+		"no gets":        {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 12, 300, 50, 25}, []string{"n1", "100", "-"}},
+		"restarted":      {counters{now.Add(-2 * time.Second), 10, 100, 50, 25}, counters{now, 1, 7, 4, 4}, []string{"n1", "7", "100.0 %"}},
+	} {
+		tr := traffic{Name: "n1"}
+		tr.between(c.was, c.is)
+		if got := tr.row(); !slices.Equal(got, c.want) {
+			t.Errorf("%s: %q, want %q", name, got, c.want)
+		}
+	}
+}
