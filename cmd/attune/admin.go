@@ -17,6 +17,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -32,14 +33,14 @@ func addAdmin(fs *pflag.FlagSet, c *admin.Client, whose string) {
 
 // addAddresses adds the flags of addAdmin except --controller. whose completes the help text of --admin.
 func addAddresses(fs *pflag.FlagSet, c *admin.Client, whose string) {
-	fs.StringVar(&c.Addr, "admin", cmp.Or(os.Getenv(envName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
+	fs.StringVar(&c.Addr, "admin", cmp.Or(os.Getenv(settings.EnvName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
 	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
 	addAccess(fs, &c.TokenFile, &c.TLS)
 }
 
 // addAccess adds --admin-token-file and the flags of addTLS.
 func addAccess(fs *pflag.FlagSet, token *string, t *admin.TLS) {
-	fs.StringVar(token, "admin-token-file", os.Getenv(envName("admin-token-file")), "file with the admin token, if the controllers require one")
+	fs.StringVar(token, "admin-token-file", os.Getenv(settings.EnvName("admin-token-file")), "file with the admin token, if the controllers require one")
 	addTLS(fs, t)
 }
 
@@ -47,7 +48,7 @@ func addAccess(fs *pflag.FlagSet, token *string, t *admin.TLS) {
 // which useConfig fills those flags. There is no flag for a password, as other users of the machine could see
 // it.
 func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
-	fs.String("config", os.Getenv(envName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
+	fs.String("config", os.Getenv(settings.EnvName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
 	fs.StringVar(&t.CA, "tls-ca", os.Getenv(clientEnv("tls-ca")), "file with the CA certificate of the controllers, for addresses that use TLS")
 	fs.StringVar(&t.Cert, "tls-cert", os.Getenv(clientEnv("tls-cert")), "file with a client certificate, if they require one")
 	fs.StringVar(&t.Key, "tls-key", os.Getenv(clientEnv("tls-key")), "file with the key of --tls-cert")
@@ -73,7 +74,7 @@ func findAdmin(ctx context.Context, cmd *cobra.Command) error {
 	if !server.Changed || f.Changed("admin") {
 		return nil
 	}
-	o := shell.Options{Servers: list(server.Value.String())}
+	o := shell.Options{Servers: settings.List(server.Value.String())}
 	o.Token, o.TLS = access(f)
 	var err error
 	o.Access, err = clientAccess(f, o.Servers)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -87,7 +88,7 @@ func (o *certsFlags) run(out io.Writer, args []string) error {
 	for _, arg := range args {
 		name, hosts, _ := strings.Cut(arg, "=")
 		if err := o.issue(out, name, func(old []string) (cert, key []byte, err error) {
-			all := append([]string{name, "localhost", "127.0.0.1", "::1"}, list(hosts)...)
+			all := append([]string{name, "localhost", "127.0.0.1", "::1"}, settings.List(hosts)...)
 			if hosts == "" && old != nil {
 				all = old
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/tools/bench"
 	"github.com/attunekv/attune/internal/tools/verify"
 )
@@ -24,8 +25,8 @@ func complete(root *cobra.Command) {
 	levels := []string{"linearizable", "sequential", "causal", "eventual"}
 	for name, flags := range map[string]map[string][]string{
 		"serve": {
-			"consistency": levels, "sync": Words("sync"), "backend": {"embedded", "memcached://", "valkey://", "pebble:///"},
-			"log-level": Words("log-level"), "log-format": Words("log-format"), "admin-tls": Words("admin-tls"), "peer-tls": Words("peer-tls"), "after-leave": Words("after-leave"),
+			"consistency": levels, "sync": settings.Words("sync"), "backend": {"embedded", "memcached://", "valkey://", "pebble:///"},
+			"log-level": settings.Words("log-level"), "log-format": settings.Words("log-format"), "admin-tls": settings.Words("admin-tls"), "peer-tls": settings.Words("peer-tls"), "after-leave": settings.Words("after-leave"),
 		},
 		"verify": {
 			"level": levels, "store": {"embedded", "memcached", "pebble"},

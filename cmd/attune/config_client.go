@@ -11,12 +11,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
 // configured is the controller that a configuration file describes.
-type configured struct{ settings }
+type configured struct{ settings.Settings }
 
 // useConfig fills the flags of a client command from the configuration file, if there is one, so that the
 // command connects to the controller that the file configures. Values from flags and variables are kept.
@@ -30,17 +31,17 @@ func useConfig(cmd *cobra.Command) error {
 		return nil
 	}
 	serving := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(serving)
+	settings.AddFlags(serving)
 	if err := serving.Set("config", file); err != nil {
 		return err
 	}
-	read, err := readSettings(serving, os.Environ())
+	read, err := settings.Read(serving, os.Environ())
 	if err != nil {
 		return err
 	}
 	s := configured{read}
 	if len(s.Listen) == 0 {
-		return fmt.Errorf("%s: want at least one address", s.source("listen"))
+		return fmt.Errorf("%s: want at least one address", s.Source("listen"))
 	}
 	s.fillLogin(f)
 	needsTLS := f.Lookup("user").Value.String() != "" || strings.Contains(f.Lookup("server").Value.String(), "tls:")
@@ -91,7 +92,7 @@ var packageConfig = "/etc/attune/config.ini"
 // server, that is the file of the package, if this user can read it.
 func clientConfig(f *pflag.FlagSet) string {
 	named := f.Lookup("config")
-	otherServer := f.Changed("vs") || os.Getenv(envName("admin")) != ""
+	otherServer := f.Changed("vs") || os.Getenv(settings.EnvName("admin")) != ""
 	if named.Changed || named.Value.String() != "" || otherServer {
 		return named.Value.String()
 	}
@@ -116,11 +117,11 @@ func fill(f *pflag.FlagSet, name, value string) {
 
 // fillLogin fills --user and --password-file. The configured password file is used only for the configured user.
 func (s *configured) fillLogin(f *pflag.FlagSet) {
-	user := s.client["client-user"]
+	user := s.Client["client-user"]
 	fill(f, "user", user)
 	sameUser := f.Lookup("user").Value.String() == user
 	if sameUser && os.Getenv(clientEnv("password")) == "" {
-		fill(f, "password-file", s.client["client-password-file"])
+		fill(f, "password-file", s.Client["client-password-file"])
 	}
 }
 
@@ -133,19 +134,19 @@ func (s *configured) fillTLS(f *pflag.FlagSet, server clientPort) {
 	switch {
 	case adminTLS && (usesAdmin(f) || !server.secure):
 		own, mutual = s.AdminTLS.Files.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
-	case usesAdmin(f) && !isLocal(s.adminAddress()):
+	case usesAdmin(f) && !settings.IsLocal(s.adminAddress()):
 		return // with a CA, only a local admin address may answer in plain text
 	case server.secure:
 		own, mutual = s.ListenTLS.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
 	default:
 		return
 	}
-	fill(f, "tls-ca", cmp.Or(s.client["client-tls-ca"], own.CA, own.Cert))
+	fill(f, "tls-ca", cmp.Or(s.Client["client-tls-ca"], own.CA, own.Cert))
 	switch {
 	case f.Lookup("tls-cert").Value.String() != "": // the configured key would not match the given certificate
-	case s.client["client-tls-cert"] != "":
-		fill(f, "tls-cert", s.client["client-tls-cert"])
-		fill(f, "tls-key", s.client["client-tls-key"])
+	case s.Client["client-tls-cert"] != "":
+		fill(f, "tls-cert", s.Client["client-tls-cert"])
+		fill(f, "tls-key", s.Client["client-tls-key"])
 	case mutual || server.mutual:
 		fill(f, "tls-cert", own.Cert)
 		fill(f, "tls-key", own.Key)
@@ -161,9 +162,9 @@ type clientPort struct {
 // clientAddress chooses an address from the setting listen. It prefers an address with TLS if secure is true,
 // and one without TLS otherwise.
 func (s *configured) clientAddress(secure bool) clientPort {
-	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (tlsPrefix(addr) != "") == secure })
+	i := slices.IndexFunc(s.Listen, func(addr string) bool { return (settings.TLSPrefix(addr) != "") == secure })
 	addr, _, _ := strings.Cut(s.Listen[max(i, 0)], "?")
-	prefix := tlsPrefix(addr)
+	prefix := settings.TLSPrefix(addr)
 	if prefix == "" {
 		return clientPort{address: s.dialed(addr, false)}
 	}
@@ -183,11 +184,11 @@ func (s *configured) adminAddress() string {
 // TLS, by the host of the setting peer, because certificates name that host.
 func (s *configured) dialed(addr string, secure bool) string {
 	host, port, err := net.SplitHostPort(addr)
-	if err != nil || !isWildcard(host) {
+	if err != nil || !settings.IsWildcard(host) {
 		return addr
 	}
 	peer, _, err := net.SplitHostPort(s.Peer)
-	if err != nil || !secure || isWildcard(peer) {
+	if err != nil || !secure || settings.IsWildcard(peer) {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
 	return net.JoinHostPort(peer, port)

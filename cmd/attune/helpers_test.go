@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 )
 
 const shippedConfig = "../../config.ini"
@@ -30,14 +32,14 @@ func textOf(t *testing.T, path string) string {
 }
 
 // settingsFrom loads the settings of attune serve from a command line and the environment.
-func settingsFrom(t *testing.T, args []string) settings {
+func settingsFrom(t *testing.T, args []string) settings.Settings {
 	t.Helper()
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(fs)
+	settings.AddFlags(fs)
 	if err := fs.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	s, err := load(fs, os.Environ())
+	s, err := settings.Load(fs, os.Environ())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 )
 
@@ -149,7 +150,7 @@ func (n *newController) setting(s config.Setting) string {
 	case "listen":
 		first, _, _ := strings.Cut(s.Value, ",")
 		bare, _, _ := strings.Cut(first, "?")
-		prefix := tlsPrefix(bare)
+		prefix := settings.TLSPrefix(bare)
 		return prefix + n.address(bare[len(prefix):], func(m *addresses) string { return strings.TrimPrefix(m.Listen, "tls:") }) + first[len(bare):]
 	case "keyspace-backends":
 		all := strings.Fields(s.Value)
@@ -165,7 +166,7 @@ func (n *newController) setting(s config.Setting) string {
 	case "gossip":
 		return n.address(s.Value, func(m *addresses) string { return m.Gossip })
 	}
-	if IsDefault(s.Name, s.Value) || s.Value == "" {
+	if settings.IsDefault(s.Name, s.Value) || s.Value == "" {
 		return ""
 	}
 	switch {
@@ -196,7 +197,7 @@ func (n *newController) setting(s config.Setting) string {
 
 // name returns an unused name.
 func (n *newController) name() string {
-	if isIP(n.like) { // controllers are named after their machines
+	if settings.IsIP(n.like) { // controllers are named after their machines
 		n.elsewhere = true
 		return "HOST"
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -55,7 +56,7 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if timeout <= 0 {
 				return fmt.Errorf("--timeout must be more than 0, not %v", timeout)
 			}
-			login, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String()))
+			login, err := clientAccess(cmd.Flags(), settings.List(cmd.Flags().Lookup("server").Value.String()))
 			if err != nil {
 				return err
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
@@ -46,4 +47,4 @@ func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err erro
 
 // clientEnv returns the ATTUNE_CLIENT_ variable for a flag of client commands. Controllers have flags of the
 // same name that need different values, and an operator may run both from one shell.
-func clientEnv(key string) string { return envName("client-" + key) }
+func clientEnv(key string) string { return settings.EnvName("client-" + key) }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/userinput"
 )
@@ -117,7 +118,7 @@ func completeLongName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 
 // Serve runs a controller with the settings s until it is stopped. read reads the settings again. stopSignals stop it
 // as SIGTERM does. listening is called with the listen addresses once the controller serves clients.
-type Serve func(s settings, read func() (settings, error), stopSignals []os.Signal, listening func(addrs []string)) error
+type Serve func(s settings.Settings, read func() (settings.Settings, error), stopSignals []os.Signal, listening func(addrs []string)) error
 
 // newMemcachedCommand returns `attune memcached`. about is the line that -i prints.
 func newMemcachedCommand(about string, serve Serve) *cobra.Command {
@@ -150,7 +151,7 @@ command line on each machine makes a cluster. --admin ADDRESS adds the web page 
 	}
 	fs.CountP("verbose", "v", "log more: -vv logs at level debug")
 	own := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(own)
+	settings.AddFlags(own)
 	own.VisitAll(func(f *pflag.Flag) {
 		if fs.Lookup(f.Name) == nil {
 			f.Hidden = true // they are in attune serve --help
@@ -199,10 +200,10 @@ func runMemcached(cmd *cobra.Command, args []string, about string, serve Serve) 
 		run["log-level"] = cmp.Or(run["log-level"], "debug")
 	}
 	if !strings.HasPrefix(run["listen"], "unix:") {
-		run["listen"] = strings.Join(resolveListeners(list(run["listen"]), net.LookupHost), ",")
+		run["listen"] = strings.Join(resolveListeners(settings.List(run["listen"]), net.LookupHost), ",")
 	}
 	serving := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(serving)
+	settings.AddFlags(serving)
 	for key, value := range run {
 		if err := serving.Set(key, value); err != nil {
 			return err
@@ -211,7 +212,7 @@ func runMemcached(cmd *cobra.Command, args []string, about string, serve Serve) 
 	if err := become(strings.TrimSpace(fs.Lookup("user").Value.String())); err != nil {
 		return err
 	}
-	read := func() (settings, error) { return load(serving, os.Environ()) }
+	read := func() (settings.Settings, error) { return settings.Load(serving, os.Environ()) }
 	s, err := read()
 	if err != nil {
 		return err
@@ -315,9 +316,9 @@ func fromMemcached(fs *pflag.FlagSet) (run map[string]string, notes []string, er
 // limitSizes replaces sizes that only memcached accepts by the nearest valid ones, and returns
 // notes on them.
 func limitSizes(run map[string]string) (notes []string) {
-	if size, err := userinput.Size(run["memory-limit"]); err == nil && 0 < size && size < minMemory<<20 {
-		notes = append(notes, fmt.Sprintf("-m %s is too little: using %d", run["memory-limit"], minMemory))
-		run["memory-limit"] = megabytes(strconv.Itoa(minMemory))
+	if size, err := userinput.Size(run["memory-limit"]); err == nil && 0 < size && size < settings.MinMemory<<20 {
+		notes = append(notes, fmt.Sprintf("-m %s is too little: using %d", run["memory-limit"], settings.MinMemory))
+		run["memory-limit"] = megabytes(strconv.Itoa(settings.MinMemory))
 	}
 	if size, err := userinput.Size(run["max-item-size"]); err == nil && size > config.MaxMaxItemSize {
 		most := fmt.Sprintf("%dm", config.MaxMaxItemSize>>20)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 )
 
 // This file handles --join of `attune memcached`.
@@ -18,7 +20,7 @@ type hostLookup func(name string) ([]string, error)
 // joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
 // command line. The controllers differ only in their listen address or their host name.
 func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) (err error) {
-	seeds := list(run["join"])
+	seeds := settings.List(run["join"])
 	for i, seed := range seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {
 			seeds[i] = net.JoinHostPort(strings.Trim(seed, "[]"), "7946")
@@ -35,7 +37,7 @@ func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, 
 		}
 		listenFirst(run, addr)
 	}
-	host, port, _ := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+	host, port, _ := net.SplitHostPort(addr[len(settings.TLSPrefix(addr)):])
 	name := host
 	if name == "0.0.0.0" || name == "::" || name == "" {
 		name, _ = os.Hostname()
@@ -53,7 +55,7 @@ func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, 
 
 // listenFirst moves addr to the front of the setting listen, as other machines are told the first address.
 func listenFirst(run map[string]string, addr string) {
-	all := list(run["listen"])
+	all := settings.List(run["listen"])
 	if i := slices.Index(all, addr); i > 0 { // with -s it is not among them
 		run["listen"] = addr + "," + strings.Join(slices.Delete(all, i, i+1), ",")
 	}
@@ -66,7 +68,7 @@ func joinsOnThisMachine(run map[string]string, listen []string, lookup hostLooku
 		own = append(own, lookup.ips(addr)...)
 	}
 	ofNeighbour := func(ip netip.Addr) bool { return slices.Contains(machine, ip) && !slices.Contains(own, ip) }
-	seeds := list(run["join"])
+	seeds := settings.List(run["join"])
 	near := 0
 	for _, seed := range seeds {
 		host, _, _ := net.SplitHostPort(seed)
@@ -121,7 +123,7 @@ func reachableAddr(listen, seeds []string, lookup hostLookup) (string, error) {
 
 // ips returns the IP addresses of host:port. A name may have none yet, as its machine may start later.
 func (lookup hostLookup) ips(addr string) (all []netip.Addr) {
-	host, _, _ := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+	host, _, _ := net.SplitHostPort(addr[len(settings.TLSPrefix(addr)):])
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}
 	}

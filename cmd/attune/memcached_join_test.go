@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 )
 
 func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
@@ -27,7 +29,7 @@ func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
 		{"127.0.0.2:1", "127.0.0.1,127.0.0.2", "127.0.0.2"},
 	} {
 		run := map[string]string{"join": c.join}
-		err := joinAsMemcached(run, list(c.listen), lookup, machine)
+		err := joinAsMemcached(run, settings.List(c.listen), lookup, machine)
 		if c.host == refused {
 			if err == nil || !strings.HasPrefix(err.Error(), "-l ") {
 				t.Errorf("%+v: %v, %v", c, run, err)
@@ -55,7 +57,7 @@ func TestJoinAnnouncesTheAddressThatPeersReach(t *testing.T) {
 	const hosts = "127.0.0.1:1,10.0.0.1:1,[::1]:1"
 	for listen, want := range map[string]string{hosts: "10.0.0.1:1,127.0.0.1:1,[::1]:1", "unix:/s": "unix:/s"} {
 		run := map[string]string{"join": "10.0.0.1,10.0.0.2", "listen": listen}
-		if err := joinAsMemcached(run, list(hosts), nil, nil); err != nil || run["listen"] != want {
+		if err := joinAsMemcached(run, settings.List(hosts), nil, nil); err != nil || run["listen"] != want {
 			t.Errorf("%s: %v, %v", listen, run, err)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 )
 
 // This file handles the listen addresses of `attune memcached`.
@@ -21,7 +23,7 @@ func memcachedAddrs(hosts []string, port string, secure bool) (addrs, notes []st
 	separates := func(r rune) bool { return r == ',' || r == ';' || r == ' ' }
 	for _, host := range strings.FieldsFunc(strings.Join(hosts, ","), separates) {
 		host, plain := strings.CutPrefix(host, "notls:")
-		tls := tlsPrefix(host) // btls: or mtls:, regardless of -o ssl_verify_mode
+		tls := settings.TLSPrefix(host) // btls: or mtls:, regardless of -o ssl_verify_mode
 		host = host[len(tls):]
 		switch {
 		case tls != "" && !secure:
@@ -57,7 +59,7 @@ func memcachedAddrs(hosts []string, port string, secure bool) (addrs, notes []st
 // of localhost may connect to ::1 or to 127.0.0.1. lookup is net.LookupHost.
 func resolveListeners(addrs []string, lookup func(name string) ([]string, error)) (all []string) {
 	for _, addr := range addrs {
-		tls := tlsPrefix(addr)
+		tls := settings.TLSPrefix(addr)
 		name, port, _ := net.SplitHostPort(addr[len(tls):])
 		var hosts []string
 		if net.ParseIP(name) == nil && name != "unix" {
@@ -92,12 +94,12 @@ func unavailable(ip string) bool {
 func writePorts(file string, addrs []string) error {
 	var lines []byte
 	for _, addr := range addrs {
-		host, port, err := net.SplitHostPort(addr[len(tlsPrefix(addr)):])
+		host, port, err := net.SplitHostPort(addr[len(settings.TLSPrefix(addr)):])
 		if err != nil || strings.HasPrefix(addr, "unix:") {
 			continue
 		}
 		ipv6 := strings.Contains(host, ":")
-		both := host == "::" && !slices.Contains(addrs, tlsPrefix(addr)+"0.0.0.0:"+port)
+		both := host == "::" && !slices.Contains(addrs, settings.TLSPrefix(addr)+"0.0.0.0:"+port)
 		if !ipv6 || both {
 			lines = fmt.Appendf(lines, "TCP INET: %s\n", port)
 		}

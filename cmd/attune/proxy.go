@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/internal/limits"
@@ -59,15 +60,15 @@ On SIGTERM or Ctrl-C the proxy finishes the commands in flight, and exits.`,
 			return runProxy(ctx, s)
 		},
 	}
-	addProxyFlags(cmd.Flags())
+	settings.AddProxyFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&checkOnly, "check", false, "validate the settings and the files that they name, and exit")
 	cmd.Flags().SortFlags = false
 	return cmd
 }
 
 // loadProxyWithAccess returns the settings of the proxy, with its credentials. args are controllers.
-func loadProxyWithAccess(fs *pflag.FlagSet, args, environ []string) (*proxySettings, error) {
-	s, err := loadProxySettings(fs, args, environ)
+func loadProxyWithAccess(fs *pflag.FlagSet, args, environ []string) (*settings.Proxy, error) {
+	s, err := settings.LoadProxy(fs, args, environ)
 	if err != nil {
 		return nil, err
 	}
@@ -75,10 +76,10 @@ func loadProxyWithAccess(fs *pflag.FlagSet, args, environ []string) (*proxySetti
 }
 
 // setProxyAccess sets the TLS configuration and the login, and checks who can use them.
-func setProxyAccess(s *proxySettings, fs *pflag.FlagSet) (err error) {
+func setProxyAccess(s *settings.Proxy, fs *pflag.FlagSet) (err error) {
 	var all []string
-	for _, port := range s.ports {
-		all = append(all, port.controllers...)
+	for _, port := range s.Ports {
+		all = append(all, port.Controllers...)
 	}
 	s.Access, err = clientAccess(fs, all)
 	if err != nil {
@@ -97,34 +98,34 @@ func setProxyAccess(s *proxySettings, fs *pflag.FlagSet) (err error) {
 		return err
 	}
 	lends := s.Access.User != "" || files.Cert != ""
-	for _, port := range s.ports {
-		if lends && !s.sharesLogin && !isLocal(port.listen) {
-			return fmt.Errorf("other machines can reach %s, and would use the login of this proxy: listen on 127.0.0.1 or a unix socket, or set share-login", port.listen)
+	for _, port := range s.Ports {
+		if lends && !s.SharesLogin && !settings.IsLocal(port.Listen) {
+			return fmt.Errorf("other machines can reach %s, and would use the login of this proxy: listen on 127.0.0.1 or a unix socket, or set share-login", port.Listen)
 		}
 	}
 	return nil
 }
 
 // runProxy serves until ctx ends.
-func runProxy(ctx context.Context, s *proxySettings) error {
+func runProxy(ctx context.Context, s *settings.Proxy) error {
 	o := s.Options
 	o.Version = config.MemcachedVersion
-	o.Log = newLogger(s.logFormat, zap.NewAtomicLevelAt(s.logLevel))
+	o.Log = newLogger(s.LogFormat, zap.NewAtomicLevelAt(s.Verbosity))
 	defer func() { _ = o.Log.Sync() }() // a terminal cannot sync, and returns an error
-	o.MaxConns = s.connsWithin(limits.OpenFiles())
+	o.MaxConns = s.ConnsWithin(limits.OpenFiles())
 	if o.MaxConns < s.MaxConns {
 		o.Log.Warn("max-conns is lowered to fit the limit of open files", zap.Int("max-conns", o.MaxConns), zap.Int("files", limits.OpenFiles()))
 	}
-	for _, port := range s.ports {
-		l, err := listenForProxy(port.listen, s.socketMode)
+	for _, port := range s.Ports {
+		l, err := listenForProxy(port.Listen, s.SocketMode)
 		if err != nil {
 			return err
 		}
 		defer l.Close()
-		o.Ports = append(o.Ports, proxy.Port{Listener: l, Controllers: port.controllers})
+		o.Ports = append(o.Ports, proxy.Port{Listener: l, Controllers: port.Controllers})
 	}
 	p := proxy.New(o)
-	admin := s.admin
+	admin := s.Admin
 	if admin != "off" {
 		l, err := env.Listen(admin, "admin")
 		if err != nil {

@@ -15,12 +15,13 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-func resolveProxy(args []string, environ ...string) (*proxySettings, error) {
+func resolveProxy(args []string, environ ...string) (*settings.Proxy, error) {
 	fs := pflag.NewFlagSet("proxy", pflag.ContinueOnError)
-	addProxyFlags(fs)
+	settings.AddProxyFlags(fs)
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
@@ -33,8 +34,8 @@ func TestProxySettingsInThreeWays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ports := []proxyPort{{listen: "127.0.0.1:1", controllers: []string{"a:1", "b:1"}}, {listen: "unix:/s", controllers: []string{"c:2", "d:2"}}}
-	if !reflect.DeepEqual(s.ports, ports) || !s.RepeatDeletes || s.MaxConns != 9 || s.Memory != 16<<20 {
+	ports := []settings.ProxyPort{{Listen: "127.0.0.1:1", Controllers: []string{"a:1", "b:1"}}, {Listen: "unix:/s", Controllers: []string{"c:2", "d:2"}}}
+	if !reflect.DeepEqual(s.Ports, ports) || !s.RepeatDeletes || s.MaxConns != 9 || s.Memory != 16<<20 {
 		t.Errorf("the settings are %+v", s)
 	}
 }

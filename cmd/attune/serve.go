@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap/zapcore"
 	"golang.org/x/term"
 
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/filewatch"
 	"github.com/attunekv/attune/internal/heaplimit"
@@ -47,33 +48,33 @@ With --check nothing starts: it validates the settings and the files that they
 name, also while the controller runs. Run it as the user of the controller.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			read := func() (settings, error) { return load(cmd.Flags(), os.Environ()) }
+			read := func() (settings.Settings, error) { return settings.Load(cmd.Flags(), os.Environ()) }
 			s, err := read()
 			if err != nil {
 				return err
 			}
 			if checkOnly {
-				return checkSettings(cmd, fitted(s))
+				return checkSettings(cmd, settings.Fitted(s))
 			}
 			return serve(s, read, nil, nil)
 		},
 	}
-	addFlags(cmd.Flags())
+	settings.AddFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&checkOnly, "check", false, "validate the settings and the files that they name, and exit")
 	cmd.Flags().SortFlags = false
 	return cmd
 }
 
 // checkSettings is `attune serve --check`.
-func checkSettings(cmd *cobra.Command, s settings) error {
+func checkSettings(cmd *cobra.Command, s settings.Settings) error {
 	fileWarnings, err := controller.Check(s.Config)
 	if err != nil {
 		return err
 	}
-	if err := s.checkKeyspaces(); err != nil {
+	if err := s.CheckKeyspaces(); err != nil {
 		return err
 	}
-	for _, warning := range append(s.warnings, fileWarnings...) {
+	for _, warning := range append(s.Warnings, fileWarnings...) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "attune: warning:", warning)
 	}
 	_, err = fmt.Fprintln(cmd.OutOrStdout(), "the settings and their files are valid")
@@ -87,35 +88,35 @@ const sameSignal = 200 * time.Millisecond
 
 // serve runs a controller until it is stopped. read reads the settings again. stopSignals stop it as SIGTERM does.
 // listening, if not nil, is called with the listen addresses once the controller serves clients.
-func serve(s settings, read func() (settings, error), stopSignals []os.Signal, listening func(addrs []string)) error {
-	if err := s.checkKeyspaces(); err != nil {
+func serve(s settings.Settings, read func() (settings.Settings, error), stopSignals []os.Signal, listening func(addrs []string)) error {
+	if err := s.CheckKeyspaces(); err != nil {
 		return err
 	}
-	s = fitted(s)
+	s = settings.Fitted(s)
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, append(stopSignals, os.Interrupt, syscall.SIGTERM)...)
 	hangups := make(chan os.Signal, 1) // one pending SIGHUP is enough
 	signal.Notify(hangups, syscall.SIGHUP)
 
 	var edits <-chan filewatch.Edit
-	if s.file != "" {
+	if s.File != "" {
 		var stop func()
-		edits, stop = filewatch.Edits(s.file, s.raw)
+		edits, stop = filewatch.Edits(s.File, s.Raw)
 		defer stop()
 	}
 
-	level := zap.NewAtomicLevelAt(s.logLevel)
-	s.Log = newLogger(s.logFormat, level)
+	level := zap.NewAtomicLevelAt(s.Verbosity)
+	s.Log = newLogger(s.LogFormat, level)
 	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and returns an error
 	if s.FileIsEmpty() {
-		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.file))
+		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.File))
 	}
-	for _, warning := range s.warnings {
+	for _, warning := range s.Warnings {
 		s.Log.Warn(warning)
 	}
 	s.LogLevel = &level
 	s.Version = release()
-	s.Settings = s.shown(&s)
+	s.Settings = s.Shown(&s)
 
 	heap := heaplimit.Start(s.HeapBounds(limits.Memory()))
 	defer heap.Stop()
@@ -143,11 +144,11 @@ func serve(s settings, read func() (settings, error), stopSignals []os.Signal, l
 		stopping = true
 		select {
 		case <-hangups:
-			s, stopping = reload(node, heap, s, true, read), false
+			s, stopping = settings.Reload(node, heap, s, true, read), false
 		case change := <-edits:
 			stopping = false
-			if !change.Has(s.raw) { // else SIGHUP has already reloaded it
-				s = reload(node, heap, s, change.Replaced, read)
+			if !change.Has(s.Raw) { // else SIGHUP has already reloaded it
+				s = settings.Reload(node, heap, s, change.Replaced, read)
 			}
 		case sig := <-signals:
 			signalled = time.Now()
@@ -166,7 +167,7 @@ func serve(s settings, read func() (settings, error), stopSignals []os.Signal, l
 			done = true
 		case sig := <-signals:
 			if signalled.IsZero() {
-				signalled, s.waitAfterLeave = time.Now(), false
+				signalled, s.WaitAfterLeave = time.Now(), false
 			} else if time.Since(signalled) >= sameSignal {
 				return errors.Join(failed, fmt.Errorf("stopped uncleanly: exited at once on a second signal: %v", sig))
 			}
@@ -186,9 +187,9 @@ func serve(s settings, read func() (settings, error), stopSignals []os.Signal, l
 
 // exitAfterLeave ends a controller that has left its cluster permanently; with after-leave = wait it first
 // waits for a signal. Exit status 0 prevents a restart by supervisors that restart only after failures.
-func exitAfterLeave(s settings, why string, signals <-chan os.Signal) error {
+func exitAfterLeave(s settings.Settings, why string, signals <-chan os.Signal) error {
 	s.Log.Warn(why)
-	if !s.waitAfterLeave {
+	if !s.WaitAfterLeave {
 		return nil
 	}
 	s.Log.Info("waiting to be stopped (after-leave = wait)")

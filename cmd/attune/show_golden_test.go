@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"flag"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +11,8 @@ import (
 	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/status/released"
 )
+
+var rewrite = flag.Bool("rewrite", false, "write the output of attune show into testdata")
 
 // The files testdata/show/*.stats have the responses of controllers without `stats status`.
 func TestShowOfRecordedStatistics(t *testing.T) {

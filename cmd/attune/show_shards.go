@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -71,7 +72,7 @@ func showCommand[T interface{ Print(io.Writer) error }](route string, query url.
 	var asJSON bool
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if _, err := clientAccess(cmd.Flags(), list(cmd.Flags().Lookup("server").Value.String())); err != nil {
+		if _, err := clientAccess(cmd.Flags(), settings.List(cmd.Flags().Lookup("server").Value.String())); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)

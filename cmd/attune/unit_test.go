@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 )
 
 // TestUnit checks the systemd unit file against attune, including the lines in it that users
@@ -31,7 +33,7 @@ func TestUnit(t *testing.T) {
 	}
 	name, value, _ := strings.Cut(set["Environment"], "=")
 	credential, _, _ := strings.Cut(set["LoadCredential"], ":")
-	if name != envName("admin-token-file") || value != "%d/"+credential {
+	if name != settings.EnvName("admin-token-file") || value != "%d/"+credential {
 		t.Errorf("Environment=%s is not the credential %s", set["Environment"], credential)
 	}
 	drain := settingsFrom(t, nil).DrainTimeout

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"errors"
@@ -116,8 +116,8 @@ func (b *boolFlag) Set(text string) error {
 	return err
 }
 
-// list splits a list of addresses or hosts at commas and blanks, unquotes its elements, and drops the empty ones.
-func list(v string) []string {
+// List splits a list of addresses or hosts at commas and blanks, unquotes its elements, and drops the empty ones.
+func List(v string) []string {
 	var out []string
 	for rest := range strings.SplitSeq(v, ",") {
 		for rest != "" {

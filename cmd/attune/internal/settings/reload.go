@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"cmp"
@@ -36,18 +36,18 @@ var clusterWide = map[string]string{
 // them either. The controller itself warns while they differ from the map.
 var inMap = []string{"consistency", "shards", "client-hashing", "keyspaces"}
 
-// reload reads the settings again and applies the reloadable ones to node and heap. It returns the settings that
+// Reload reads the settings again and applies the reloadable ones to node and heap. It returns the settings that
 // are in use from now on; after an error these are the previous ones. In either case, they have the content of the
 // new file. whole tells that the file is known to be complete: it was replaced in one step, or an operator asked.
-func reload(node *controller.Node, heap *heaplimit.Governor, inUse settings, whole bool, read func() (settings, error)) settings {
+func Reload(node *controller.Node, heap *heaplimit.Governor, inUse Settings, whole bool, read func() (Settings, error)) Settings {
 	next, err := read()
 	merged := inUse
-	merged.raw = next.raw
+	merged.Raw = next.Raw
 	if err == nil {
 		err = inUse.missing(&next, whole)
 	}
 	if err == nil {
-		next = fitted(next)
+		next = Fitted(next)
 		merged, err = applySettings(node, heap, merged, &next)
 	}
 	node.Reloaded(err)
@@ -64,7 +64,7 @@ func reload(node *controller.Node, heap *heaplimit.Governor, inUse settings, who
 // A setting that was removed on purpose is missing too, so a removal is accepted only with evidence that the
 // file is complete. Either a setting that followed the missing ones still exists, possibly commented out, or
 // whole is true, which means that the file was replaced in one step or that an operator requested the reload.
-func (s *settings) missing(next *settings, whole bool) error {
+func (s *Settings) missing(next *Settings, whole bool) error {
 	var gone []string
 	last, kept, tail := 0, 0, ""
 	for _, st := range allSettings {
@@ -86,22 +86,22 @@ func (s *settings) missing(next *settings, whole bool) error {
 	const remedy = "comment out a setting to go back to its default"
 	switch {
 	case broken && len(gone) == 0 && len(is) < len(was) && strings.HasPrefix(was, is):
-		return fmt.Errorf("%s: the file ends in the middle of its last line, %s = %s, and may be cut short", s.file, tail, is)
+		return fmt.Errorf("%s: the file ends in the middle of its last line, %s = %s, and may be cut short", s.File, tail, is)
 	case len(gone) == 0:
 		return nil
 	case len(next.lines.mentioned) == 0:
-		return fmt.Errorf("%s: the file has lost all of its settings; %s", s.file, remedy)
+		return fmt.Errorf("%s: the file has lost all of its settings; %s", s.File, remedy)
 	case broken:
-		return fmt.Errorf("%s: the file ends in the middle of a line, and lacks %s: it may be cut short", s.file, strings.Join(gone, ", "))
+		return fmt.Errorf("%s: the file ends in the middle of a line, and lacks %s: it may be cut short", s.File, strings.Join(gone, ", "))
 	case !whole && kept < last:
-		return fmt.Errorf("%s: the end of the file is missing, with %s: it may be cut short; if it is complete, send SIGHUP, or %s", s.file, strings.Join(gone, ", "), remedy)
+		return fmt.Errorf("%s: the end of the file is missing, with %s: it may be cut short; if it is complete, send SIGHUP, or %s", s.File, strings.Join(gone, ", "), remedy)
 	}
 	return nil
 }
 
 // applySettings applies the reloadable settings of next to node and heap, and returns the settings that are then in use.
 // It logs changes that require a restart.
-func applySettings(node *controller.Node, heap *heaplimit.Governor, inUse settings, next *settings) (settings, error) {
+func applySettings(node *controller.Node, heap *heaplimit.Governor, inUse Settings, next *Settings) (Settings, error) {
 	merged := inUse
 	merged.values, merged.from = make(map[string]string), make(map[string]string)
 	var changed, restart []string
@@ -128,21 +128,21 @@ func applySettings(node *controller.Node, heap *heaplimit.Governor, inUse settin
 		}
 	}
 	merged.lines, merged.endsInNewline = next.lines, next.endsInNewline
-	merged.Settings = merged.shown(next)
+	merged.Settings = merged.Shown(next)
 	merged.Declared = next.Declared
 	if err := node.Reconfigure(merged.Config); err != nil {
 		return inUse, err
 	}
-	if merged.logLevel != inUse.logLevel { // otherwise the level set by /loglevel stays
-		merged.LogLevel.SetLevel(merged.logLevel)
+	if merged.Verbosity != inUse.Verbosity { // otherwise the level set by /loglevel stays
+		merged.LogLevel.SetLevel(merged.Verbosity)
 	}
 	heap.SetBounds(merged.HeapBounds(limits.Memory()))
-	for _, warning := range next.warnings {
-		if !slices.Contains(inUse.warnings, warning) {
+	for _, warning := range next.Warnings {
+		if !slices.Contains(inUse.Warnings, warning) {
 			node.Log().Warn(warning)
 		}
 	}
-	merged.warnings = next.warnings
+	merged.Warnings = next.Warnings
 	if len(changed) > 0 {
 		node.Log().Info("settings reloaded", zap.Strings("changed", changed))
 	} else {
@@ -154,8 +154,8 @@ func applySettings(node *controller.Node, heap *heaplimit.Governor, inUse settin
 	return merged, nil
 }
 
-// shown returns the settings as /config reports them, including values of next that are not in use yet.
-func (s *settings) shown(next *settings) (all []config.Setting) {
+// Shown returns the settings as /config reports them, including values of next that are not in use yet.
+func (s *Settings) Shown(next *Settings) (all []config.Setting) {
 	for _, st := range allSettings {
 		one := config.Setting{
 			Name: st.key, Value: s.values[st.key], From: s.from[st.key], Reloads: slices.Contains(reloadable, st.key),

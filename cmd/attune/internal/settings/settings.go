@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"fmt"
@@ -14,24 +14,24 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// settings is the configuration of `attune serve`.
-type settings struct {
+// Settings is the configuration of `attune serve`.
+type Settings struct {
 	controller.Config
-	logLevel       zapcore.Level
-	logFormat      string            // auto, console or json
-	waitAfterLeave bool              // the setting after-leave is "wait"
+	Verbosity      zapcore.Level
+	LogFormat      string            // auto, console or json
+	WaitAfterLeave bool              // the setting after-leave is "wait"
 	values         map[string]string // the text of every setting
 	from           map[string]string // the source of every setting: a flag, a variable, a file line, a setting that implies it, or "default"
-	file           string            // configuration file; empty if there is none
-	raw            []byte            // content of file
+	File           string            // configuration file; empty if there is none
+	Raw            []byte            // content of file
 	lines          settingLines      // where file has each setting
 	endsInNewline  bool              // file ends with a newline
-	client         map[string]string // values of the clientKeys in file
-	warnings       []string          // about values that are in use, but may be mistakes
+	Client         map[string]string // values of the clientKeys in file
+	Warnings       []string          // about values that are in use, but may be mistakes
 }
 
-// addFlags adds a flag per setting, and --config, to fs. They may be spelled as the names in a file may.
-func addFlags(fs *pflag.FlagSet) {
+// AddFlags adds a flag per setting, and --config, to fs. They may be spelled as the names in a file may.
+func AddFlags(fs *pflag.FlagSet) {
 	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(userinput.Fold(name))
 	})
@@ -50,9 +50,9 @@ func addFlag(fs *pflag.FlagSet, key, value, usage string) {
 	fs.String(key, value, usage)
 }
 
-// load reads and validates the settings. An error names the flag, the variable, or the file and line that caused it.
-func load(fs *pflag.FlagSet, environ []string) (settings, error) {
-	s, err := readSettings(fs, environ)
+// Load reads and validates the settings. An error names the flag, the variable, or the file and line that caused it.
+func Load(fs *pflag.FlagSet, environ []string) (Settings, error) {
+	s, err := Read(fs, environ)
 	if err != nil {
 		return s, err
 	}
@@ -62,16 +62,16 @@ func load(fs *pflag.FlagSet, environ []string) (settings, error) {
 		if _, isSetting := s.from[key]; !isSetting {
 			return s, err
 		}
-		return s, fmt.Errorf("%s: %s", s.source(key), hideLogins(rest))
+		return s, fmt.Errorf("%s: %s", s.Source(key), hideLogins(rest))
 	}
 	err = s.checkWarmFrom(thisMachine())
 	return s, err
 }
 
-// readSettings resolves every setting. A flag overrides the environment, which overrides the file, which
+// Read resolves every setting. A flag overrides the environment, which overrides the file, which
 // overrides the default.
-func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
-	s := settings{Config: config.Default(), values: make(map[string]string), from: make(map[string]string), client: make(map[string]string)}
+func Read(fs *pflag.FlagSet, environ []string) (Settings, error) {
+	s := Settings{Config: config.Default(), values: make(map[string]string), from: make(map[string]string), Client: make(map[string]string)}
 	v := viper.New()
 	v.SetEnvPrefix("ATTUNE")
 	v.SetEnvKeyReplacer(strings.NewReplacer("-", "_"))
@@ -80,14 +80,14 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 		return s, err
 	}
 	file := v.GetString("config")
-	s.file = file
+	s.File = file
 	if file != "" {
 		var err error
-		s.raw, err = os.ReadFile(file)
+		s.Raw, err = os.ReadFile(file)
 		if err != nil {
 			return s, fmt.Errorf("config: %w", err)
 		}
-		text := userinput.Text(s.raw)
+		text := userinput.Text(s.Raw)
 		s.endsInNewline = strings.HasSuffix(text, "\n")
 		var values map[string]any
 		s.lines, values, err = parse(file, text)
@@ -111,7 +111,7 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 			err = st.set(&s, value)
 		}
 		if err != nil {
-			return s, fmt.Errorf("%s: %s", s.source(st.key), hideLogins(err.Error()))
+			return s, fmt.Errorf("%s: %s", s.Source(st.key), hideLogins(err.Error()))
 		}
 	}
 	if err := s.implyByJoin(thisMachine()); err != nil {
@@ -122,9 +122,9 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 	s.checkFlushPrefixes()
 	for _, key := range clientKeys {
 		s.from[key] = origin(key, fs, env, file, s.lines)
-		s.client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true)
+		s.Client[key], err = s.valueOf(&setting{key: key}, v.GetString(key), true)
 		if err != nil {
-			return s, fmt.Errorf("%s: %w", s.source(key), err)
+			return s, fmt.Errorf("%s: %w", s.Source(key), err)
 		}
 	}
 	return s, nil
@@ -132,7 +132,7 @@ func readSettings(fs *pflag.FlagSet, environ []string) (settings, error) {
 
 // valueOf converts the text of a setting into its value. comments tells whether the text may end in a comment,
 // which is the case unless it comes from a flag.
-func (s *settings) valueOf(st *setting, text string, comments bool) (value string, err error) {
+func (s *Settings) valueOf(st *setting, text string, comments bool) (value string, err error) {
 	whole := st.clean(text)
 	if comments {
 		text, err = st.withoutComment(text)
@@ -156,21 +156,21 @@ func (s *settings) valueOf(st *setting, text string, comments bool) (value strin
 }
 
 // FileIsEmpty reports whether there is a file, but it has no settings, not even in comments.
-func (s *settings) FileIsEmpty() bool { return s.file != "" && len(s.lines.mentioned) == 0 }
+func (s *Settings) FileIsEmpty() bool { return s.File != "" && len(s.lines.mentioned) == 0 }
 
 // warn adds a warning about a setting.
-func (s *settings) warn(key, format string, args ...any) {
-	s.warnings = append(s.warnings, s.source(key)+": "+fmt.Sprintf(format, args...))
+func (s *Settings) warn(key, format string, args ...any) {
+	s.Warnings = append(s.Warnings, s.Source(key)+": "+fmt.Sprintf(format, args...))
 }
 
 // declare records what the settings say of the cluster, for the comparison with it.
-func (s *settings) declare() {
+func (s *Settings) declare() {
 	declared := s.Declaration()
 	if s.from["consistency"] != "default" {
-		declared.LevelFrom = s.source("consistency")
+		declared.LevelFrom = s.Source("consistency")
 	}
 	for _, key := range inMap {
-		if from := s.from[key]; from == "--"+key || from == envName(key) {
+		if from := s.from[key]; from == "--"+key || from == EnvName(key) {
 			declared.Overrides = append(declared.Overrides, from)
 		}
 	}
@@ -178,7 +178,7 @@ func (s *settings) declare() {
 }
 
 // checkFlushPrefixes warns of options of the setting listen with which flush_all would probably remove nothing.
-func (s *settings) checkFlushPrefixes() {
+func (s *Settings) checkFlushPrefixes() {
 	for _, addr := range s.Listen {
 		port, _ := config.PortOf(addr) // Validate reports an invalid one
 		if mistake := port.FlushScope.Mistake(); mistake != "" {
@@ -187,9 +187,9 @@ func (s *settings) checkFlushPrefixes() {
 	}
 }
 
-// checkKeyspaces rejects keyspaces that would match none of the intended keys or users. If an existing cluster
+// CheckKeyspaces rejects keyspaces that would match none of the intended keys or users. If an existing cluster
 // may already have these keyspaces, it only warns, so that the controller can rejoin that cluster.
-func (s *settings) checkKeyspaces() error {
+func (s *Settings) CheckKeyspaces() error {
 	if len(s.Keyspaces) == 0 {
 		return nil
 	}
@@ -198,20 +198,20 @@ func (s *settings) checkKeyspaces() error {
 		return nil
 	}
 	if !controller.ClusterExists(&s.Config) {
-		return fmt.Errorf("%s: %w", s.source("keyspaces"), mistake)
+		return fmt.Errorf("%s: %w", s.Source("keyspaces"), mistake)
 	}
 	s.warn("keyspaces", "%v; a new cluster does not start with this, and attune keyspace changes those of a running cluster", mistake)
 	return nil
 }
 
-// source formats the source of key's value as the prefix of an error or a warning.
-func (s *settings) source(key string) string {
+// Source formats the source of key's value as the prefix of an error or a warning.
+func (s *Settings) Source(key string) string {
 	switch from := s.from[key]; {
 	case from == "default":
 		return "--" + key + " (default)"
 	case from == "join" || from == "tls-dir":
 		return key + " (by " + from + ")"
-	case s.file != "" && strings.HasPrefix(from, s.file+":"):
+	case s.File != "" && strings.HasPrefix(from, s.File+":"):
 		return from + ": " + key
 	default:
 		return from
@@ -223,16 +223,16 @@ func origin(key string, fs *pflag.FlagSet, env map[string]bool, file string, lin
 	switch {
 	case fs.Changed(key):
 		return "--" + key
-	case env[envName(key)]:
-		return envName(key)
+	case env[EnvName(key)]:
+		return EnvName(key)
 	case lines.set[key] > 0:
 		return fmt.Sprintf("%s:%d", file, lines.set[key])
 	}
 	return "default"
 }
 
-// envName returns the environment variable for a setting, such as ATTUNE_DATA_DIR for data-dir.
-func envName(key string) string {
+// EnvName returns the environment variable for a setting, such as ATTUNE_DATA_DIR for data-dir.
+func EnvName(key string) string {
 	return "ATTUNE_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))
 }
 
@@ -250,8 +250,8 @@ func envNames(environ []string) (map[string]bool, error) {
 			continue
 		}
 		set[name] = true
-		if near := userinput.Nearest(strings.TrimPrefix(name, "ATTUNE_"), valid); near != "" && envName(near) != name {
-			return nil, fmt.Errorf("%s: no such setting; did you mean %s?", name, envName(near))
+		if near := userinput.Nearest(strings.TrimPrefix(name, "ATTUNE_"), valid); near != "" && EnvName(near) != name {
+			return nil, fmt.Errorf("%s: no such setting; did you mean %s?", name, EnvName(near))
 		}
 	}
 	return set, nil

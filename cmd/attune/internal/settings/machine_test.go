@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ var machineB = machine{
 	addrs: []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("fd00::2")},
 	resolve: func(host string) (ips []netip.Addr) {
 		names := map[string]string{"a": "10.0.0.1", "n1": "10.0.0.1", "b": "10.0.0.2", "all": "10.0.0.1,10.0.0.2", "debian": "127.0.1.1"}
-		for _, text := range list(names[host] + "," + host) {
+		for _, text := range List(names[host] + "," + host) {
 			if ip, err := netip.ParseAddr(text); err == nil {
 				ips = append(ips, ip)
 			}
@@ -33,7 +33,7 @@ func TestJoinImpliesNameAndAddresses(t *testing.T) {
 		{"a,debian", "", "correct /etc/hosts"},
 	} {
 		s := settingsOf(t, c.flags)
-		s.Join = list(c.join)
+		s.Join = List(c.join)
 		err := s.implyByJoin(machineB)
 		if got := fmt.Sprintln(s.Name, s.Listen, s.Peer, s.Expect, s.Join, err); !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
@@ -60,7 +60,7 @@ func TestWarmFromItselfIsRefused(t *testing.T) {
 
 func TestTLSDir(t *testing.T) {
 	args := []string{"--name=n1", "--tls-dir=/etc/attune/certs"}
-	_, block, _ := strings.Cut(textOf(t, "../../docs/security.md"), "each of which overrides it:\n\n```ini\n")
+	_, block, _ := strings.Cut(textOf(t, "../../../../docs/security.md"), "each of which overrides it:\n\n```ini\n")
 	block, _, found := strings.Cut(block, "```")
 	if !found {
 		t.Fatal("security.md does not list the settings of tls-dir")

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"net"
@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// tlsPrefix returns the prefix of an address at which clients speak TLS; "" for others.
-func tlsPrefix(addr string) string {
+// TLSPrefix returns the prefix of an address at which clients speak TLS; "" for others.
+func TLSPrefix(addr string) string {
 	for _, prefix := range []string{"tls:", "btls:", "mtls:"} {
 		if strings.HasPrefix(addr, prefix) {
 			return prefix
@@ -16,20 +16,20 @@ func tlsPrefix(addr string) string {
 	return ""
 }
 
-// isIP reports whether a host is an IP address, and not a name.
-func isIP(host string) bool {
+// IsIP reports whether a host is an IP address, and not a name.
+func IsIP(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil
 }
 
-// isWildcard reports whether a host means all addresses of the machine.
-func isWildcard(host string) bool {
+// IsWildcard reports whether a host means all addresses of the machine.
+func IsWildcard(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "" || (err == nil && ip.IsUnspecified())
 }
 
-// isLocal reports whether connections to an address stay within this machine.
-func isLocal(addr string) bool {
+// IsLocal reports whether connections to an address stay within this machine.
+func IsLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	ip, err := netip.ParseAddr(host)
 	loopback := err == nil && ip.IsLoopback()

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"strings"
@@ -7,14 +7,14 @@ import (
 	"github.com/spf13/pflag"
 )
 
-func settingsOf(t *testing.T, flags string) settings {
+func settingsOf(t *testing.T, flags string) Settings {
 	t.Helper()
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(fs)
+	AddFlags(fs)
 	if err := fs.Parse(strings.Fields(flags)); err != nil {
 		t.Fatal(err)
 	}
-	s, err := load(fs, nil)
+	s, err := Load(fs, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func TestMemoryFitsTheContainer(t *testing.T) {
 		s := settingsOf(t, c.flags)
 		before := s.values["memory-limit"]
 		s.fitMemory(c.container << 20)
-		warnings := strings.Join(s.warnings, "\n")
+		warnings := strings.Join(s.Warnings, "\n")
 		if s.values["memory-limit"] != c.limit || s.values["hot-cache"] != c.hot || s.Validate() != nil {
 			t.Errorf("%q in %d MiB: memory-limit %s, hot-cache %s: %v", c.flags, c.container, s.values["memory-limit"], s.values["hot-cache"], s.Validate())
 		}
@@ -57,11 +57,11 @@ func TestMemoryFitsTheContainer(t *testing.T) {
 func TestMaxConnsFitsTheDescriptors(t *testing.T) {
 	s := settingsOf(t, "--threads 64 --backend pebble:///data")
 	s.fitConns(16384)
-	if s.MaxConns != 10000 || len(s.warnings) > 0 {
-		t.Errorf("max-conns %d: %q", s.MaxConns, s.warnings)
+	if s.MaxConns != 10000 || len(s.Warnings) > 0 {
+		t.Errorf("max-conns %d: %q", s.MaxConns, s.Warnings)
 	}
 	s.fitConns(4096)
-	if s.MaxConns != 2336 || s.values["max-conns"] != "2336" || len(s.warnings) != 1 {
-		t.Errorf("max-conns %d: %q", s.MaxConns, s.warnings)
+	if s.MaxConns != 2336 || s.values["max-conns"] != "2336" || len(s.Warnings) != 1 {
+		t.Errorf("max-conns %d: %q", s.MaxConns, s.Warnings)
 	}
 }

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"os"
@@ -17,22 +17,22 @@ import (
 
 // resolve loads settings as `attune serve` does, from a command line and an environment, which
 // is a list of NAME=value.
-func resolve(t *testing.T, args []string, environ ...string) (settings, error) {
+func resolve(t *testing.T, args []string, environ ...string) (Settings, error) {
 	t.Helper()
 	for _, kv := range environ { // viper reads the environment of the process
 		name, value, _ := strings.Cut(kv, "=")
 		t.Setenv(name, value)
 	}
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(fs)
+	AddFlags(fs)
 	if err := fs.Parse(args); err != nil {
-		t.Fatal(err)
+		return Settings{}, err
 	}
-	return load(fs, os.Environ())
+	return Load(fs, os.Environ())
 }
 
 // mustResolve is resolve for valid settings.
-func mustResolve(t *testing.T, args []string, environ ...string) settings {
+func mustResolve(t *testing.T, args []string, environ ...string) Settings {
 	t.Helper()
 	s, err := resolve(t, args, environ...)
 	if err != nil {
@@ -95,7 +95,7 @@ func TestShippedConfigHoldsEverySettingDocumentedAtItsDefault(t *testing.T) {
 		}
 	}
 	if got, want := mustResolve(t, []string{"--config", shippedConfig}), mustResolve(t, nil); !reflect.DeepEqual(
-		bare(got.Config), bare(want.Config)) || got.logLevel != want.logLevel || got.logFormat != want.logFormat {
+		bare(got.Config), bare(want.Config)) || got.Verbosity != want.Verbosity || got.LogFormat != want.LogFormat {
 		t.Errorf("config.ini means\n%+v, no file means\n%+v", got, want)
 	}
 }
@@ -139,7 +139,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 			base := mustResolve(t, with)
 			flag := mustResolve(t, append(with, "--"+st.key+"="+v))
 			ini := mustResolve(t, append(with, "--config", file(t, st.key+" = "+v+"\n")))
-			env := mustResolve(t, with, envName(st.key)+"="+v)
+			env := mustResolve(t, with, EnvName(st.key)+"="+v)
 			if reflect.DeepEqual(clean(flag), clean(base)) {
 				t.Errorf("--%s=%s changes nothing", st.key, v)
 			}
@@ -153,9 +153,9 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 	}
 }
 
-func clean(s settings) settings {
+func clean(s Settings) Settings {
 	// The sources of the values differ.
-	s.Config, s.values, s.from, s.file, s.raw, s.lines, s.endsInNewline = bare(s.Config), nil, nil, "", nil, settingLines{}, false
+	s.Config, s.values, s.from, s.File, s.Raw, s.lines, s.endsInNewline = bare(s.Config), nil, nil, "", nil, settingLines{}, false
 	return s
 }
 
@@ -193,8 +193,8 @@ func TestFileFormsThatAreAccepted(t *testing.T) {
 		}
 	}
 	// A backslash does not continue a line: the next one is a separate setting.
-	if s := mustResolve(t, []string{"--config", file(t, "name = a\\\nlog-format = json\n")}); s.Name != `a\` || s.logFormat != "json" {
-		t.Errorf("name %q, log-format %q", s.Name, s.logFormat)
+	if s := mustResolve(t, []string{"--config", file(t, "name = a\\\nlog-format = json\n")}); s.Name != `a\` || s.LogFormat != "json" {
+		t.Errorf("name %q, log-format %q", s.Name, s.LogFormat)
 	}
 }
 
@@ -311,7 +311,7 @@ func TestEnvironmentOfKubernetesIsLeftAlone(t *testing.T) {
 
 func TestEverySettingHasAFlagThatSaysWhatItIs(t *testing.T) {
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
-	addFlags(fs)
+	AddFlags(fs)
 	for _, st := range allSettings {
 		f := fs.Lookup(st.key)
 		if f == nil || f.Usage != st.usage || f.DefValue != st.value {

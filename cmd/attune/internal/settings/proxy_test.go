@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"strings"
@@ -6,7 +6,7 @@ import (
 )
 
 func TestProxyFileShowsEveryDefault(t *testing.T) {
-	shipped, manual := textOf(t, "../../deploy/systemd/proxy.ini"), textOf(t, "../../docs/proxy.md")
+	shipped, manual := textOf(t, "../../../../deploy/systemd/proxy.ini"), textOf(t, "../../../../docs/proxy.md")
 	for _, st := range allProxySettings {
 		if line := strings.TrimSpace("#" + st.key + " = " + st.value); !strings.Contains(shipped, "\n"+line+"\n") {
 			t.Errorf("proxy.ini lacks %q", line)

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"context"
@@ -58,7 +58,7 @@ func (m machine) reaches(addr, listen string) bool {
 		return true
 	case err != nil || port != boundPort:
 		return false
-	case isWildcard(bound):
+	case IsWildcard(bound):
 		return m.is(host)
 	}
 	ips := m.resolve(bound)
@@ -67,7 +67,7 @@ func (m machine) reaches(addr, listen string) bool {
 
 // checkWarmFrom rejects an old server that is this controller. All controllers have the same list, so each need only
 // look for itself. It also adds a warning if the old servers would supply the keys of all namespaces.
-func (s *settings) checkWarmFrom(m machine) error {
+func (s *Settings) checkWarmFrom(m machine) error {
 	if s.WarmFrom == "" {
 		return nil
 	}
@@ -82,7 +82,7 @@ func (s *settings) checkWarmFrom(m machine) error {
 		for _, old := range fleet.Servers {
 			if m.reaches(old.Addr, listen) {
 				return fmt.Errorf("%s: %s is this controller (listen = %s), which would ask itself: name memcached servers that still run, at other addresses than the controllers",
-					s.source("warm-from"), old.Addr, at)
+					s.Source("warm-from"), old.Addr, at)
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"fmt"
@@ -34,7 +34,7 @@ func (st *setting) pathsIn(value string) (paths []string) {
 			elements = append(elements, url)
 		}
 	case st.key == "listen" || st.key == "admin":
-		elements, scheme = list(value), "unix:"
+		elements, scheme = List(value), "unix:"
 	}
 	for _, element := range elements {
 		if rest, ok := strings.CutPrefix(element, scheme); ok {
@@ -57,7 +57,7 @@ func (st *setting) pathWithComment(value, withComment string) (path string, foun
 
 // expandPaths returns value with home directories in place of ~. It rejects a path that looks like a mistake,
 // unless the path exists. quoted tells whether the value was in quotes.
-func (s *settings) expandPaths(st *setting, value string, quoted bool) (string, error) {
+func (s *Settings) expandPaths(st *setting, value string, quoted bool) (string, error) {
 	for _, path := range st.pathsIn(value) {
 		_, err := os.Stat(path)
 		switch exists := err == nil; {

@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"fmt"
@@ -45,10 +45,10 @@ func TestValuesAsPeopleWriteThem(t *testing.T) {
 		if s, err := resolve(t, []string{"--config", file(t, line)}); err != nil || s.values[key] != want {
 			t.Errorf("%s: %q, %v; want %q", line, s.values[key], err, want)
 		}
-		if s, err := resolve(t, nil, envName(key)+"="+text); err != nil || s.values[key] != want {
+		if s, err := resolve(t, nil, EnvName(key)+"="+text); err != nil || s.values[key] != want {
 			t.Errorf("%s in the environment: %q, %v; want %q", line, s.values[key], err, want)
 		}
-		t.Setenv(envName(key), "")
+		t.Setenv(EnvName(key), "")
 	}
 	s := mustResolve(t, []string{"--pprof=yes", "--enable-faults", "--tombstone-max-age=7d", "--zone=a # b", "--data-dir=~/a"})
 	if !s.Pprof || !s.EnableFaults || s.TombstoneMaxAge != 7*24*time.Hour || s.Zone != "a # b" || s.DataDir != "/home/ann/a" {
@@ -83,7 +83,7 @@ func TestBlanksSeparateAddresses(t *testing.T) {
 		`"unix:/my dir/a" :1`:                 {"unix:/my dir/a", ":1"},
 		":1 # unix:/a":                        {":1 # unix:/a"},
 	} {
-		if have := list(text); !slices.Equal(have, want) {
+		if have := List(text); !slices.Equal(have, want) {
 			t.Errorf("%q is split into %q, want %q", text, have, want)
 		}
 	}
@@ -138,8 +138,8 @@ func TestDirectoriesWithMistakesInTheirNamesStillOpen(t *testing.T) {
 		if err != nil || s.values[c.key] != c.scheme+c.path {
 			t.Errorf("%s: %q, %v", c.path, s.values[c.key], err)
 		}
-		if len(s.warnings) != 1 && c.path[0] != '$' {
-			t.Errorf("%s: warnings %q", c.path, s.warnings)
+		if len(s.Warnings) != 1 && c.path[0] != '$' {
+			t.Errorf("%s: warnings %q", c.path, s.Warnings)
 		}
 	}
 }

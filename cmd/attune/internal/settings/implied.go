@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"fmt"
@@ -13,7 +13,7 @@ import (
 // This file has the defaults that follow from join and tls-dir, with which all machines can have the same settings.
 
 // imply sets those of values that are still at their default, and records the setting by as their source.
-func (s *settings) imply(by string, values map[string]string) {
+func (s *Settings) imply(by string, values map[string]string) {
 	for _, st := range allSettings {
 		if value, implied := values[st.key]; implied && s.from[st.key] == "default" {
 			s.values[st.key], s.from[st.key] = value, by
@@ -23,10 +23,10 @@ func (s *settings) imply(by string, values map[string]string) {
 }
 
 // listedMachines returns the hosts of join, each once, or nil unless all are written without a port.
-func (s *settings) listedMachines() (hosts []string) {
+func (s *Settings) listedMachines() (hosts []string) {
 	for _, seed := range s.Join {
 		host := strings.Trim(seed, "[]")
-		if !isIP(host) && strings.ContainsAny(host, ":/;| \t\n") {
+		if !IsIP(host) && strings.ContainsAny(host, ":/;| \t\n") {
 			return nil
 		}
 		if !slices.Contains(hosts, host) {
@@ -37,7 +37,7 @@ func (s *settings) listedMachines() (hosts []string) {
 }
 
 // implyByJoin gives the controller the name and the addresses of its machine, if join lists machines.
-func (s *settings) implyByJoin(m machine) error {
+func (s *Settings) implyByJoin(m machine) error {
 	hosts := s.listedMachines()
 	if hosts == nil {
 		return nil
@@ -48,12 +48,12 @@ func (s *settings) implyByJoin(m machine) error {
 	}
 	if len(own) != 1 {
 		return fmt.Errorf("%s: want this machine once among hosts without ports, have it %d times: list each machine by an address of its own, or write host:port and set name, peer, gossip and expect",
-			s.source("join"), len(own))
+			s.Source("join"), len(own))
 	}
 	host := own[0]
-	if !isIP(host) && host != "localhost" && slices.ContainsFunc(m.resolve(host), netip.Addr.IsLoopback) {
+	if !IsIP(host) && host != "localhost" && slices.ContainsFunc(m.resolve(host), netip.Addr.IsLoopback) {
 		// Listening on all addresses instead could open the ports to a public network.
-		return fmt.Errorf("%s: %s is a loopback address on this machine, which peers cannot reach: list IP addresses, or correct /etc/hosts", s.source("join"), host)
+		return fmt.Errorf("%s: %s is a loopback address on this machine, which peers cannot reach: list IP addresses, or correct /etc/hosts", s.Source("join"), host)
 	}
 	listen := net.JoinHostPort(host, "8000")
 	if s.values["tls-dir"] != "" {
@@ -72,7 +72,7 @@ func (s *settings) implyByJoin(m machine) error {
 }
 
 // implyByTLSDir encrypts the ports for peers and operators with the files of attune certs, if tls-dir is set.
-func (s *settings) implyByTLSDir() {
+func (s *Settings) implyByTLSDir() {
 	dir := s.values["tls-dir"]
 	if dir == "" {
 		return

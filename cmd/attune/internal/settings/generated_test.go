@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"flag"
@@ -20,7 +20,7 @@ func requireGenerated(t *testing.T, path, begin, end, want string) {
 		t.Fatalf("%s lacks %q or %q", path, begin, end)
 	case have == want:
 	case !*rewrite:
-		t.Errorf("%s differs from allSettings: go test ./cmd/attune -run Generated -rewrite", path)
+		t.Errorf("%s differs from allSettings: go test ./cmd/attune/internal/settings -run Generated -rewrite", path)
 	default:
 		if err := os.WriteFile(path, []byte(head+begin+want+end+tail), 0o644); err != nil {
 			t.Fatal(err)
@@ -42,7 +42,7 @@ func TestGeneratedTableOfSettings(t *testing.T) {
 		}
 		fmt.Fprintf(&want, "| `%s` | %s | %s | %s |\n", st.key, value, reloads, st.usage)
 	}
-	requireGenerated(t, "../../docs/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n", want.String())
+	requireGenerated(t, "../../../../docs/settings.md", "<!-- settings -->\n", "<!-- end of settings -->\n", want.String())
 }
 
 func TestGeneratedConfigFile(t *testing.T) {

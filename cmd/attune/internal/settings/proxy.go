@@ -1,4 +1,4 @@
-package main
+package settings
 
 import (
 	"cmp"
@@ -18,66 +18,66 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// proxySettings is the configuration of `attune proxy`.
-type proxySettings struct {
+// Proxy is the configuration of `attune proxy`.
+type Proxy struct {
 	proxy.Options // without Ports and Access
-	ports         []proxyPort
+	Ports         []ProxyPort
 	controllers   []string // for the ports without a list of their own
-	admin         string
-	socketMode    os.FileMode
-	sharesLogin   bool
-	logLevel      zapcore.Level
-	logFormat     string
+	Admin         string
+	SocketMode    os.FileMode
+	SharesLogin   bool
+	Verbosity     zapcore.Level
+	LogFormat     string
 }
 
-// proxyPort is an address of the setting listen.
-type proxyPort struct {
-	listen      string
-	controllers []string
+// ProxyPort is an address of the setting listen.
+type ProxyPort struct {
+	Listen      string
+	Controllers []string
 }
 
 // proxySetting is a setting of the proxy. set is nil for the credentials, which the command reads from their flags.
 type proxySetting struct {
 	key, value, usage string
-	set               func(s *proxySettings, v string) error
+	set               func(s *Proxy, v string) error
 }
 
 // minProxyMemory leaves room for a value of memcached's default size.
 const minProxyMemory = 4 << 20
 
 var allProxySettings = []proxySetting{
-	{"controllers", "", "client addresses of the controllers, as host:port or tls:host:port; an argument gives the same", func(s *proxySettings, v string) error {
-		s.controllers = list(v)
+	{"controllers", "", "client addresses of the controllers, as host:port or tls:host:port; an argument gives the same", func(s *Proxy, v string) error {
+		s.controllers = List(v)
 		return checkControllers(s.controllers)
 	}},
-	{"listen", "127.0.0.1:11211", "addresses for clients, as host:port or unix:PATH; ADDRESS?to=A&to=B has the controllers A and B", (*proxySettings).setListen},
-	{"unix-socket-mode", "", "permissions of the unix sockets in listen, such as 660; empty: as the umask says", func(s *proxySettings, v string) error {
+	{"listen", "127.0.0.1:11211", "addresses for clients, as host:port or unix:PATH; ADDRESS?to=A&to=B has the controllers A and B", (*Proxy).setListen},
+	{"unix-socket-mode", "", "permissions of the unix sockets in listen, such as 660; empty: as the umask says", func(s *Proxy, v string) error {
 		mode, err := strconv.ParseUint(cmp.Or(v, "0"), 8, 9)
 		if err != nil {
 			return fmt.Errorf("want octal permissions such as 660, have %q", v)
 		}
-		s.socketMode = os.FileMode(mode)
+		s.SocketMode = os.FileMode(mode)
 		return nil
 	}},
-	{"admin", "127.0.0.1:9190", "HTTP address for /healthz, /readyz and /metrics, or off", func(s *proxySettings, v string) error {
-		s.admin = cmp.Or(v, "off")
-		if s.admin == "off" {
+	{"admin", "127.0.0.1:9190", "HTTP address for /healthz, /readyz and /metrics, or off", func(s *Proxy, v string) error {
+		s.Admin = cmp.Or(v, "off")
+		if s.Admin == "off" {
 			return nil
 		}
 		return checkProxyAddress(v)
 	}},
-	{"repeat-deletes", "false", "repeat a delete whose outcome is unknown; recommended unless keys are locks", func(s *proxySettings, v string) (err error) {
+	{"repeat-deletes", "false", "repeat a delete whose outcome is unknown; recommended unless keys are locks", func(s *Proxy, v string) (err error) {
 		s.RepeatDeletes, err = boolean(v)
 		return err
 	}},
-	{"max-conns", "4096", "most connections of clients; each needs one to a controller", func(s *proxySettings, v string) (err error) {
+	{"max-conns", "4096", "most connections of clients; each needs one to a controller", func(s *Proxy, v string) (err error) {
 		s.MaxConns, err = strconv.Atoi(v)
 		if err != nil || s.MaxConns < 1 {
 			return fmt.Errorf("want a positive number, have %q", v)
 		}
 		return nil
 	}},
-	{"memory-limit", "256MiB", "memory for all requests and responses above 64 KiB", func(s *proxySettings, v string) (err error) {
+	{"memory-limit", "256MiB", "memory for all requests and responses above 64 KiB", func(s *Proxy, v string) (err error) {
 		s.Memory, err = userinput.Size(v)
 		if err == nil && s.Memory < minProxyMemory {
 			return fmt.Errorf("want at least 4MiB, have %q", v)
@@ -89,13 +89,13 @@ var allProxySettings = []proxySetting{
 	{"tls-key", "", "file with the key of tls-cert", nil},
 	{"user", "", "user as which the proxy logs in for its clients, which must then not log in with the text protocol", nil},
 	{"password-file", "", "file with the password of that user (default: the variable ATTUNE_CLIENT_PASSWORD)", nil},
-	{"share-login", "false", "let clients of other machines use the user or certificate of the proxy", func(s *proxySettings, v string) (err error) {
-		s.sharesLogin, err = boolean(v)
+	{"share-login", "false", "let clients of other machines use the user or certificate of the proxy", func(s *Proxy, v string) (err error) {
+		s.SharesLogin, err = boolean(v)
 		return err
 	}},
-	{"log-level", "info", "debug, info, warn or error", func(s *proxySettings, v string) error { return s.logLevel.Set(v) }},
-	{"log-format", "auto", "console, json, or auto: console on a terminal", func(s *proxySettings, v string) error {
-		s.logFormat = v
+	{"log-level", "info", "debug, info, warn or error", func(s *Proxy, v string) error { return s.Verbosity.Set(v) }},
+	{"log-format", "auto", "console, json, or auto: console on a terminal", func(s *Proxy, v string) error {
+		s.LogFormat = v
 		if !slices.Contains(words["log-format"], v) {
 			return fmt.Errorf("want auto, console or json, have %q", v)
 		}
@@ -103,7 +103,7 @@ var allProxySettings = []proxySetting{
 	}},
 }
 
-func addProxyFlags(fs *pflag.FlagSet) {
+func AddProxyFlags(fs *pflag.FlagSet) {
 	for _, st := range allProxySettings {
 		addFlag(fs, st.key, st.value, st.usage)
 	}
@@ -111,11 +111,11 @@ func addProxyFlags(fs *pflag.FlagSet) {
 }
 
 // proxyEnv returns the variable for a setting of the proxy. A controller may have the same environment.
-func proxyEnv(key string) string { return envName("proxy-" + key) }
+func proxyEnv(key string) string { return EnvName("proxy-" + key) }
 
-// loadProxySettings reads and validates the settings. args are controllers. An error names the flag, the variable, or the
+// LoadProxy reads and validates the settings. args are controllers. An error names the flag, the variable, or the
 // file and line that caused it.
-func loadProxySettings(fs *pflag.FlagSet, args, environ []string) (*proxySettings, error) {
+func LoadProxy(fs *pflag.FlagSet, args, environ []string) (*Proxy, error) {
 	if len(args) > 0 && fs.Changed("controllers") {
 		return nil, errors.New("give the controllers as an argument or by --controllers, not both")
 	}
@@ -126,7 +126,7 @@ func loadProxySettings(fs *pflag.FlagSet, args, environ []string) (*proxySetting
 	if err != nil {
 		return nil, err
 	}
-	s := new(proxySettings)
+	s := new(Proxy)
 	for _, st := range allProxySettings {
 		if st.set == nil {
 			continue
@@ -202,46 +202,46 @@ func proxyVariables(environ, keys []string) (map[string]string, error) {
 }
 
 // setListen parses the setting listen. s.controllers is set by then.
-func (s *proxySettings) setListen(v string) error {
-	for _, element := range list(v) {
+func (s *Proxy) setListen(v string) error {
+	for _, element := range List(v) {
 		addr, options, hasOptions := strings.Cut(element, "?")
-		port := proxyPort{listen: addr}
+		port := ProxyPort{Listen: addr}
 		for option := range strings.SplitSeq(options, "&") {
 			controller, found := strings.CutPrefix(option, "to=")
 			if hasOptions && !found {
 				return fmt.Errorf("%s has the option %q; the only one is to=CONTROLLER, and others belong to the ports of the controllers", addr, option)
 			}
 			if found {
-				port.controllers = append(port.controllers, controller)
+				port.Controllers = append(port.Controllers, controller)
 			}
 		}
 		if err := s.addPort(port); err != nil {
 			return err
 		}
 	}
-	if len(s.ports) == 0 {
+	if len(s.Ports) == 0 {
 		return errors.New("want at least one address")
 	}
 	return nil
 }
 
-func (s *proxySettings) addPort(port proxyPort) error {
-	if _, secure := config.SplitTLS(port.listen); secure {
-		return fmt.Errorf("%s: the proxy has TLS only towards the controllers", port.listen)
+func (s *Proxy) addPort(port ProxyPort) error {
+	if _, secure := config.SplitTLS(port.Listen); secure {
+		return fmt.Errorf("%s: the proxy has TLS only towards the controllers", port.Listen)
 	}
-	if err := cmp.Or(checkProxyAddress(port.listen), checkControllers(port.controllers)); err != nil {
+	if err := cmp.Or(checkProxyAddress(port.Listen), checkControllers(port.Controllers)); err != nil {
 		return err
 	}
-	if port.controllers == nil {
-		port.controllers = s.controllers
+	if port.Controllers == nil {
+		port.Controllers = s.controllers
 	}
 	switch {
-	case len(port.controllers) == 0:
-		return fmt.Errorf("%s has no controllers: list them, as in attune proxy 10.0.0.1:8000,10.0.0.2:8000,10.0.0.3:8000", port.listen)
-	case slices.ContainsFunc(port.controllers, func(addr string) bool { return reaches(addr, port.listen) }):
-		return fmt.Errorf("%s is also in the list of controllers: choose another address for the proxy", port.listen)
+	case len(port.Controllers) == 0:
+		return fmt.Errorf("%s has no controllers: list them, as in attune proxy 10.0.0.1:8000,10.0.0.2:8000,10.0.0.3:8000", port.Listen)
+	case slices.ContainsFunc(port.Controllers, func(addr string) bool { return reaches(addr, port.Listen) }):
+		return fmt.Errorf("%s is also in the list of controllers: choose another address for the proxy", port.Listen)
 	}
-	s.ports = append(s.ports, port)
+	s.Ports = append(s.Ports, port)
 	return nil
 }
 
@@ -250,8 +250,8 @@ func reaches(addr, listen string) bool {
 	_, port, _ := net.SplitHostPort(addr) // a unix socket has none
 	host, listenPort, _ := net.SplitHostPort(listen)
 	byName := strings.HasPrefix(addr, "localhost:") && host == "127.0.0.1"
-	sameLocalPort := port == listenPort && isLocal(addr)
-	coversIt := isWildcard(host) || byName
+	sameLocalPort := port == listenPort && IsLocal(addr)
+	coversIt := IsWildcard(host) || byName
 	return addr == listen || (sameLocalPort && coversIt)
 }
 
@@ -279,8 +279,8 @@ func checkProxyAddress(addr string) error {
 	return nil
 }
 
-// connsWithin returns the setting max-conns, or the number of clients that fit into a limit of open files if that is lower.
-func (s *proxySettings) connsWithin(files int) int {
+// ConnsWithin returns the setting max-conns, or the number of clients that fit into a limit of open files if that is lower.
+func (s *Proxy) ConnsWithin(files int) int {
 	const reserved = 128 // for listeners, standing connections, lookups and the admin address
 	return min(s.MaxConns, max(files-reserved, files/2)/2)
 }
