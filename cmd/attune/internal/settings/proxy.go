@@ -103,6 +103,7 @@ var allProxySettings = []proxySetting{
 	}},
 }
 
+// AddProxyFlags adds a flag per setting of the proxy, and --config, to fs.
 func AddProxyFlags(fs *pflag.FlagSet) {
 	for _, st := range allProxySettings {
 		addFlag(fs, st.key, st.value, st.usage)

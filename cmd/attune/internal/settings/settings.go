@@ -17,17 +17,18 @@ import (
 // Settings is the configuration of `attune serve`.
 type Settings struct {
 	controller.Config
-	Verbosity      zapcore.Level
+	Verbosity      zapcore.Level     // the setting log-level
 	LogFormat      string            // auto, console or json
 	WaitAfterLeave bool              // the setting after-leave is "wait"
-	values         map[string]string // the text of every setting
-	from           map[string]string // the source of every setting: a flag, a variable, a file line, a setting that implies it, or "default"
+	Client         map[string]string // the settings for client commands, such as client-user, by key
 	File           string            // configuration file; empty if there is none
-	Raw            []byte            // content of file
-	lines          settingLines      // where file has each setting
-	endsInNewline  bool              // file ends with a newline
-	Client         map[string]string // values of the clientKeys in file
+	Raw            []byte            // content of File
 	Warnings       []string          // about values that are in use, but may be mistakes
+
+	values        map[string]string // the text of every setting
+	from          map[string]string // the source of every setting: a flag, a variable, a file line, a setting that implies it, or "default"
+	lines         settingLines      // where File has each setting
+	endsInNewline bool              // File ends with a newline
 }
 
 // AddFlags adds a flag per setting, and --config, to fs. They may be spelled as the names in a file may.
@@ -69,7 +70,7 @@ func Load(fs *pflag.FlagSet, environ []string) (Settings, error) {
 }
 
 // Read resolves every setting. A flag overrides the environment, which overrides the file, which
-// overrides the default.
+// overrides the default. Unlike [Load], it does not check that the values fit together.
 func Read(fs *pflag.FlagSet, environ []string) (Settings, error) {
 	s := Settings{Config: config.Default(), values: make(map[string]string), from: make(map[string]string), Client: make(map[string]string)}
 	v := viper.New()
