@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 )
 
 // shellFlags are the flags of `attune cli`, and of the equivalent commands.
@@ -42,7 +43,7 @@ func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 	servers, err := findServers(cmd.Context(), cmd.Flags(), o.servers)
 	if err != nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), err)
-		return exitCode(shell.ExitError)
+		return console.ExitCode(shell.ExitError)
 	}
 	login, err := clientAccess(cmd.Flags(), servers)
 	if err != nil {
@@ -54,7 +55,7 @@ func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
 	}, words)
 	if code != shell.ExitOK {
-		return exitCode(code)
+		return console.ExitCode(code)
 	}
 	return nil
 }
@@ -188,7 +189,7 @@ func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, ar
 		}
 		root.SetErr(errs)
 		err := root.ExecuteContext(ctx)
-		switch _, printed := errors.AsType[exitCode](err); {
+		switch _, printed := errors.AsType[console.ExitCode](err); {
 		case printed:
 			return shell.ErrNo
 		case err != nil && !understood:

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tlsfiles"
@@ -75,11 +76,11 @@ func usedConfig(f *pflag.FlagSet) string {
 // blank, as a shell reads them.
 func accessFlags(f *pflag.FlagSet) (flags string) {
 	if file := usedConfig(f); file != "" {
-		flags = " --config " + shellWord(file)
+		flags = " --config " + console.ShellWord(file)
 	}
 	for _, name := range []string{"tls-ca", "tls-cert", "tls-key", "user", "password-file"} {
 		if f.Changed(name) {
-			flags += " --" + name + " " + shellWord(f.Lookup(name).Value.String())
+			flags += " --" + name + " " + console.ShellWord(f.Lookup(name).Value.String())
 		}
 	}
 	return flags

@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 )
 
 // Go cannot fork, so memcached's -d starts the same command line again, in a session of its own. That
@@ -47,7 +49,7 @@ func startDaemon() error {
 		return nil
 	}
 	_ = daemon.Wait() // it has printed the reason
-	return exitCode(max(daemon.ProcessState.ExitCode(), 1))
+	return console.ExitCode(max(daemon.ProcessState.ExitCode(), 1))
 }
 
 // detach tells the parent process that it may exit. Unless keepLog is set, the log is discarded from now on, as

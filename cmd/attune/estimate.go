@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -55,7 +56,7 @@ func announce(cmd *cobra.Command, at *admin.Client, forms ...url.Values) (procee
 		return false, nil
 	}
 	e.print(cmd.ErrOrStderr())
-	if mayEvict := e.Evicted > 0 || e.Partial; mayEvict && terminalOf(cmd.ErrOrStderr()) != nil {
+	if mayEvict := e.Evicted > 0 || e.Partial; mayEvict && console.TerminalOf(cmd.ErrOrStderr()) != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "It begins in %v. Press Ctrl-C to keep the cluster as it is.\n", graceTime)
 		time.Sleep(graceTime)
 	}

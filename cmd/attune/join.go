@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 )
@@ -101,7 +102,7 @@ func addCommand(like string, members []addresses, all []config.Setting) (line st
 			if v == "true" || v == "false" { // a boolean flag accepts its value only as --name=value
 				between = "="
 			}
-			words = append(words, "--"+s.Name+between+shellWord(v))
+			words = append(words, "--"+s.Name+between+console.ShellWord(v))
 		}
 	}
 	if n.elsewhere {

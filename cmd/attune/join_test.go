@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
@@ -145,7 +146,7 @@ func TestNewcomer(t *testing.T) {
 			}
 		})
 	}
-	if got := shellWord(`it's`); got != `'it'\''s'` {
+	if got := console.ShellWord(`it's`); got != `'it'\''s'` {
 		t.Error(got)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -108,9 +109,9 @@ func forget(ctx context.Context, at *admin.Client, name string, out io.Writer) e
 		return fmt.Errorf("cannot remove %s, which %s does not reach: %w", name, at.Controller, err)
 	}
 	_, err := fmt.Fprintf(out, "%s is forgotten at %s. If expect or join still counts it, change that, and restart one controller at a time.\n",
-		name, withoutControls(strings.Join(done.At, ", ")))
+		name, console.WithoutControls(strings.Join(done.At, ", ")))
 	if len(done.Missed) > 0 {
-		return fmt.Errorf("%s may still count %s: repeat this when they are reachable and run this release", withoutControls(strings.Join(done.Missed, ", ")), name)
+		return fmt.Errorf("%s may still count %s: repeat this when they are reachable and run this release", console.WithoutControls(strings.Join(done.Missed, ", ")), name)
 	}
 	return err
 }

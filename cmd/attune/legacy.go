@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"strings"
+
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 )
 
 // legacyOptions has the short name of each long option of attune's predecessor in Python.
@@ -70,7 +72,7 @@ func legacyArgs(args []string) ([]string, error) {
 func commandLine(args []string) string {
 	line := "attune"
 	for _, word := range args {
-		line += " " + shellWord(word)
+		line += " " + console.ShellWord(word)
 	}
 	return line
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/userinput"
 	numbered "github.com/attunekv/attune/internal/version"
 )
@@ -22,7 +23,7 @@ var version = "dev"
 
 func main() {
 	err := execute(os.Args[0], os.Args[1:])
-	var code exitCode
+	var code console.ExitCode
 	switch {
 	case err == nil:
 	case errors.As(err, &code):

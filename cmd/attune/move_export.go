@@ -18,6 +18,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/snapshot"
@@ -126,7 +127,7 @@ func (e *exporter) run(ctx context.Context, out io.Writer, at *admin.Client, fol
 		}
 	}
 	if e.refused > 0 || e.missing > 0 || e.shortened > 0 || evicted > 0 {
-		return exitCode(1)
+		return console.ExitCode(1)
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -54,7 +55,7 @@ warning.`,
 			}
 			if err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune:", err)
-				return exitCode(1)
+				return console.ExitCode(1)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), answer)
 			printVerdict(ctx, &at, cmd.ErrOrStderr())
@@ -95,13 +96,13 @@ func printVerdict(ctx context.Context, at *admin.Client, warnings io.Writer) {
 		return
 	}
 	if len(v.Degraded.Problems) > 0 {
-		fmt.Fprintf(warnings, "attune: warning: the cluster is degraded: %s; see attune show\n", withoutControls(strings.Join(v.Degraded.Problems, "; ")))
+		fmt.Fprintf(warnings, "attune: warning: the cluster is degraded: %s; see attune show\n", console.WithoutControls(strings.Join(v.Degraded.Problems, "; ")))
 	}
 	if len(v.Warnings) > 0 {
 		fmt.Fprintln(warnings, "attune: warning: the cluster has warnings; see attune show")
 	}
 	if v.Fullness != "" {
-		fmt.Fprintln(warnings, withoutControls(v.Fullness))
+		fmt.Fprintln(warnings, console.WithoutControls(v.Fullness))
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -122,7 +123,7 @@ func newClusterState(c *status.Cluster, stats []status.Line) *clusterState {
 	s.Namespaces = namespaceRows(&c.Own)
 	for _, st := range stats {
 		if kind, _, _ := strings.Cut(st.Name, "_"); !slices.Contains([]string{"member", "fleet", "fault", "trouble", "room"}, kind) {
-			s.Stats[withoutControls(st.Name)] = withoutControls(st.Value)
+			s.Stats[console.WithoutControls(st.Name)] = console.WithoutControls(st.Value)
 		}
 	}
 	for _, m := range c.Own.Members {

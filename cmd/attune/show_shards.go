@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -41,7 +42,7 @@ func (d hashingFit) Print(out io.Writer) error {
 	if d.Fit == nil {
 		return errors.New("the release of this controller lacks client-hashing")
 	}
-	_, err := fmt.Fprintln(out, withoutControls(d.Fit.Summary))
+	_, err := fmt.Fprintln(out, console.WithoutControls(d.Fit.Summary))
 	return err
 }
 
@@ -99,7 +100,7 @@ func (d placement) Print(out io.Writer) error {
 	for _, sh := range d.Shards {
 		var copies []string
 		for _, r := range sh.Replicas {
-			text := withoutControls(r.Controller)
+			text := console.WithoutControls(r.Controller)
 			if r.State == status.CopyFilling {
 				text += fmt.Sprintf(" (filling, %d%%)", 100*r.Bytes/max(sh.Bytes, 1))
 			} else if r.State != status.CopyServing {
@@ -110,11 +111,11 @@ func (d placement) Print(out io.Writer) error {
 		if sh.NoRoom {
 			copies = append(copies, "no controller has room for another")
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), withoutControls(cmp.Or(sh.Leader, "-")), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\n", strings.TrimSpace(fmt.Sprint(sh.Shard, " ", sh.Keyspace)), console.WithoutControls(cmp.Or(sh.Leader, "-")), sh.Items, humanize.IBytes(uint64(sh.Bytes)), strings.Join(copies, ", "))
 	}
 	fmt.Fprintln(w, "\nCONTROLLER\tZONE\tCOPIES\tLEADS\tSIZE\tHOPS")
 	for _, c := range d.Controllers {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", withoutControls(c.Controller), withoutControls(cmp.Or(c.Zone, "-")), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)), hopShare(c.Forwarded, c.Commands))
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", console.WithoutControls(c.Controller), console.WithoutControls(cmp.Or(c.Zone, "-")), c.Replicas, c.Leads, humanize.IBytes(uint64(c.Bytes)), hopShare(c.Forwarded, c.Commands))
 	}
 	d.printServers(w)
 	return w.Flush()
@@ -128,7 +129,7 @@ func (d placement) printServers(w io.Writer) {
 		if sh.Server == "" {
 			continue
 		}
-		row := withoutControls(sh.Server) + "\t" + withoutControls(cmp.Or(sh.Home, "none matches"))
+		row := console.WithoutControls(sh.Server) + "\t" + console.WithoutControls(cmp.Or(sh.Home, "none matches"))
 		if !slices.Contains(rows, row) {
 			rows = append(rows, row)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
 )
 
@@ -128,7 +129,7 @@ func (o *simulateOptions) run(cmd *cobra.Command) error {
 	}
 	for i := range reports {
 		if err == nil && !reports[i].Agreed {
-			err = exitCode(1) // the reason is in the report
+			err = console.ExitCode(1) // the reason is in the report
 		}
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
 )
 
@@ -84,7 +85,7 @@ func TestSimulatePrintsATable(t *testing.T) {
 // TestSimulateTellsDisagreement: scripts depend on the exit status.
 func TestSimulateTellsDisagreement(t *testing.T) {
 	out, err := simulate(t, "--nodes", "4", "--writes", "50", "--rate", "50", "--partition", "5s", "--limit", "1ms")
-	if code := exitCode(0); !errors.As(err, &code) || code != 1 {
+	if code := console.ExitCode(0); !errors.As(err, &code) || code != 1 {
 		t.Errorf("error %v, want exit status 1", err)
 	}
 	if !strings.Contains(out, "never") {

@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/snapshot"
 	"github.com/attunekv/attune/internal/userinput"
 )
@@ -174,7 +175,7 @@ func warnMissing(errs io.Writer, missing int64) {
 // status returns the result of a command that has read the whole snapshot: exit status 1 if the snapshot lacks items.
 func (sum *contents) status() error {
 	if sum.missing > 0 {
-		return exitCode(1)
+		return console.ExitCode(1)
 	}
 	return nil
 }

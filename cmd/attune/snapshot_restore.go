@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/snapshot"
 )
 
@@ -109,7 +110,7 @@ func (r *restorer) restore(ctx context.Context, out io.Writer, in *snapshot.Read
 	missing := in.Summary().Missing
 	warnMissing(r.errs, missing)
 	if r.refused > 0 || missing > 0 {
-		return exitCode(1)
+		return console.ExitCode(1)
 	}
 	return nil
 }

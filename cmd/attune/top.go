@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/top"
 )
 
@@ -54,7 +55,7 @@ is one.`,
 			if len(args) == 1 {
 				source.of = args[0]
 			}
-			in, out := terminalOf(cmd.InOrStdin()), terminalOf(cmd.OutOrStdout())
+			in, out := console.TerminalOf(cmd.InOrStdin()), console.TerminalOf(cmd.OutOrStdout())
 			if once || asJSON || in == nil || out == nil || os.Getenv("TERM") == "dumb" {
 				return source.print(cmd.Context(), cmd.OutOrStdout(), rows, asJSON)
 			}
@@ -94,7 +95,7 @@ func (s *topSource) print(ctx context.Context, out io.Writer, rows int, asJSON b
 	case asJSON:
 		_, err = out.Write(raw)
 	case answering(r) == 0:
-		return fmt.Errorf("nothing is sampled: %s", withoutControls(strings.Join(absences(r), "; ")))
+		return fmt.Errorf("nothing is sampled: %s", console.WithoutControls(strings.Join(absences(r), "; ")))
 	default:
 		_, err = fmt.Fprintln(out, strings.Join(wholeReport(r, s.of), "\n"))
 	}

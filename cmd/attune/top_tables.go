@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/top"
 	"github.com/attunekv/attune/controller/top/curve"
 )
@@ -16,7 +17,7 @@ func wholeReport(r *top.Report, of string) []string {
 	const width = 1000 // more than any key needs
 	var lines []string
 	for _, line := range topSummary(r, of) {
-		lines = append(lines, withoutControls(line))
+		lines = append(lines, console.WithoutControls(line))
 	}
 	for _, t := range slices.Concat(keyTables(r), []topTable{prefixTable(r), clientTable(r), slowTable(r)}, memoryTables(r)) {
 		lines = append(append(lines, ""), t.lines(width)...)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/top"
 	"github.com/attunekv/attune/controller/top/curve"
 )
@@ -32,7 +33,7 @@ func TestTopFitsEveryTerminal(t *testing.T) {
 				t.Errorf("page %d at %v has %d lines", page, size, len(lines))
 			}
 			for _, line := range lines {
-				if text := unstyled.Replace(line); columns(text) > size[0] || text != withoutControls(text) {
+				if text := unstyled.Replace(line); columns(text) > size[0] || text != console.WithoutControls(text) {
 					t.Errorf("page %d at %v has %q", page, size, line)
 				}
 			}

@@ -7,6 +7,8 @@ import (
 	"unicode"
 
 	"golang.org/x/text/width"
+
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 )
 
 // topTable is a table of attune top. Its first column has names, and the others have numbers.
@@ -66,7 +68,7 @@ func columns(text string) (n int) {
 
 // fit replaces the control characters in text, and truncates it to a width of most terminal columns.
 func fit(text string, most int) string {
-	text = withoutControls(text)
+	text = console.WithoutControls(text)
 	for i, r := range text {
 		most -= columns(string(r))
 		if most < 0 {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tools/verify"
 	"github.com/attunekv/attune/internal/users"
@@ -269,9 +270,9 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 	}
 	switch report.Verdict {
 	case verify.Violated:
-		return exitCode(exitViolated)
+		return console.ExitCode(exitViolated)
 	case verify.Unknown:
-		return exitCode(exitUnknown)
+		return console.ExitCode(exitUnknown)
 	}
 	return nil
 }
@@ -305,7 +306,7 @@ func verifySelf(ctx context.Context, out io.Writer, seed uint64) error {
 		return fmt.Errorf("self-test: %w", err)
 	}
 	if !ok {
-		return exitCode(exitViolated)
+		return console.ExitCode(exitViolated)
 	}
 	_, err := fmt.Fprintln(out, "every defect was found, with no false positives")
 	return err
