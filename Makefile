@@ -70,7 +70,7 @@ CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|sync
 # The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
 NO_RACE = Test(Sim|Bulk)
 # The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.
-QUICK_COMMANDS = Test(Certs|Passwd|ClientCredentials)
+QUICK_COMMANDS = Test(Certs|Passwd)
 
 .PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify

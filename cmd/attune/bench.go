@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/internal/tools/bench"
 )
 
@@ -78,7 +79,7 @@ is not 0 if any request failed.`,
 			if !slices.Contains(bench.Formats, output) {
 				return fmt.Errorf("--output %q: must be one of %s", output, strings.Join(bench.Formats, ", "))
 			}
-			login, err := clientAccess(cmd.Flags(), append(bench.Addresses(o.Server), bench.Addresses(o.VS)...))
+			login, err := connect.ClientAccess(cmd.Flags(), append(bench.Addresses(o.Server), bench.Addresses(o.VS)...))
 			if err != nil {
 				return err
 			}
@@ -112,7 +113,7 @@ is not 0 if any request failed.`,
 	f.BoolVar(&o.Prefill, "prefill", o.Prefill, "set every key once before the first round")
 	f.BoolVar(&o.Verify, "verify", o.Verify, "compare every byte of the values read")
 	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
-	addTLS(f, new(admin.TLS)) // see clientAccess
+	connect.AddTLSFlags(f, new(admin.TLS)) // see clientAccess
 	f.StringVar(&output, "output", output, "output format: "+strings.Join(bench.Formats, ", "))
 	cmd.AddCommand(newMissesCommand())
 	return cmd

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/internal/tools/bench"
 )
 
@@ -42,7 +43,7 @@ op is ignored. op_count repeats a line. Commas, semicolons or tabs separate the 
 			if err := o.Validate(); err != nil {
 				return err
 			}
-			login, err := clientAccess(cmd.Flags(), strings.Split(o.Server+","+o.VS, ","))
+			login, err := connect.ClientAccess(cmd.Flags(), strings.Split(o.Server+","+o.VS, ","))
 			if err != nil {
 				return err
 			}
@@ -83,7 +84,7 @@ op is ignored. op_count repeats a line. Commas, semicolons or tabs separate the 
 	f.Var(&o.Values, "value-size", "size of a value in bytes, or a range of sizes")
 	f.Uint64Var(&o.Seed, "seed", o.Seed, "random seed; the same seed gives the same requests")
 	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
-	addTLS(f, new(admin.TLS)) // see clientAccess
+	connect.AddTLSFlags(f, new(admin.TLS)) // see clientAccess
 	return cmd
 }
 

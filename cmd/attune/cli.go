@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 )
 
@@ -32,7 +33,7 @@ func (o *shellFlags) add(f *pflag.FlagSet) {
 	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	f.DurationVar(&o.timeout, "timeout", client.DefaultTimeout, "limit for connecting, sending and each response")
 	f.StringVar(&o.admin, "admin", "", "admin address of the controller; each of --server and --admin is derived from the other if missing")
-	addAccess(f, &o.token, &o.tls)
+	connect.AddAccessFlags(f, &o.token, &o.tls)
 }
 
 // run executes words in a shell or, without any, the commands from the terminal or a pipe.
@@ -40,12 +41,12 @@ func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 	if o.timeout <= 0 {
 		return fmt.Errorf("--timeout must be more than 0, not %v", o.timeout)
 	}
-	servers, err := findServers(cmd.Context(), cmd.Flags(), o.servers)
+	servers, err := connect.FindServers(cmd.Context(), cmd.Flags(), o.servers)
 	if err != nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), err)
 		return console.ExitCode(shell.ExitError)
 	}
-	login, err := clientAccess(cmd.Flags(), servers)
+	login, err := connect.ClientAccess(cmd.Flags(), servers)
 	if err != nil {
 		return err
 	}
@@ -113,7 +114,7 @@ func newShellCommands() (all []*cobra.Command) {
 			if err := own.Parse(flags); err != nil {
 				return fmt.Errorf("%w; see %s --help", err, cmd.CommandPath())
 			}
-			if err := useConfig(cmd); err != nil {
+			if err := connect.UseConfig(cmd); err != nil {
 				return err
 			}
 			return o.run(cmd, append([]string{c.Name}, words...))
@@ -178,7 +179,7 @@ func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, ar
 				if err != nil {
 					return err
 				}
-				return setAdmin(f, its)
+				return connect.SetAdmin(f, its)
 			}
 			return prepare(cmd, words)
 		}

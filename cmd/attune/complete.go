@@ -12,6 +12,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/client/shell"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/tools/bench"
 	"github.com/attunekv/attune/internal/tools/verify"
@@ -63,7 +64,7 @@ func completeLine(before ...string) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, begun string) (all []string, how cobra.ShellCompDirective) {
 		if len(before) == 0 && len(args) > 0 {
 			if own, _, err := cmd.Root().Find(args[:1]); err == nil && !own.DisableFlagParsing && shell.Complete(args[0]) != nil {
-				_ = useConfig(cmd) // if the file cannot be read, the default address is queried
+				_ = connect.UseConfig(cmd) // if the file cannot be read, the default address is queried
 				return completeOperator(cmd.Context(), selected(cmd.Flags()), append(slices.Clone(args), begun)), cobra.ShellCompDirectiveNoFileComp
 			}
 		}
@@ -78,9 +79,9 @@ func completeLine(before ...string) cobra.CompletionFunc {
 // selected returns the controller that the flags of attune cli select.
 func selected(f *pflag.FlagSet) shell.Target {
 	o := shell.Options{Admin: f.Lookup("admin").Value.String()}
-	o.Token, o.TLS = access(f)
-	o.Servers, _ = f.GetStringSlice("server") // the flag exists
-	o.Access, _ = clientAccess(f, o.Servers)  // without a password, there is nothing to complete
+	o.Token, o.TLS = connect.CredentialFiles(f)
+	o.Servers, _ = f.GetStringSlice("server")        // the flag exists
+	o.Access, _ = connect.ClientAccess(f, o.Servers) // without a password, there is nothing to complete
 	return shell.Target{Server: o.Servers[0], Admin: func() (*admin.Client, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), completeTimeout)
 		defer cancel()
@@ -163,15 +164,15 @@ func members(cmd *cobra.Command) (names []string) {
 		}
 		at.Addr, at.TokenFile, at.TLS = its.Addr, its.TokenFile, its.TLS // target.Admin has its own timeout
 	} else {
-		if useConfig(cmd) != nil || findAdmin(ctx, cmd) != nil {
+		if connect.UseConfig(cmd) != nil || connect.FindAdmin(ctx, cmd) != nil {
 			return nil
 		}
-		at.TokenFile, at.TLS = access(f)
+		at.TokenFile, at.TLS = connect.CredentialFiles(f)
 		if addr := f.Lookup("admin"); addr != nil {
 			at.Addr = addr.Value.String()
 		}
 	}
-	v, err := query(ctx, at)
+	v, err := connect.QuerySummary(ctx, at)
 	if err != nil {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -112,11 +113,11 @@ func TestCheck(t *testing.T) {
 }
 
 func TestBareCommandsUseTheFileOfThePackage(t *testing.T) {
-	defer func(usual string) { packageConfig = usual }(packageConfig)
-	packageConfig = file(t, "listen = 127.0.0.1:1\nclient-user = ops\n")
+	defer func(usual string) { connect.PackageConfig = usual }(connect.PackageConfig)
+	connect.PackageConfig = file(t, "listen = 127.0.0.1:1\nclient-user = ops\n")
 	for line, uses := range map[string]bool{"show": true, "show -s 127.0.0.1:2": false, "show --config=": false, "bench --vs 127.0.0.1:2": false} {
 		cmd, args, _ := newRootCommand().Find(strings.Fields(line))
-		if err := errors.Join(cmd.ParseFlags(args), useConfig(cmd)); err != nil {
+		if err := errors.Join(cmd.ParseFlags(args), connect.UseConfig(cmd)); err != nil {
 			t.Fatal(err)
 		}
 		server, user := cmd.Flag("server").Value.String(), cmd.Flag("user").Value.String()
@@ -137,7 +138,7 @@ func TestAdvisedFlagsGiveAccess(t *testing.T) {
 	}
 	startServe(t, "--config", path, "--listen", listen)
 	t.Setenv("ATTUNE_CONFIG", path)
-	words, err := exec.Command("sh", "-c", `printf '%s\n'`+accessFlags(newShowCommand().Flags())).Output()
+	words, err := exec.Command("sh", "-c", `printf '%s\n'`+connect.AccessArguments(newShowCommand().Flags())).Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -66,7 +67,7 @@ func announce(cmd *cobra.Command, at *admin.Client, forms ...url.Values) (procee
 func estimateAll(ctx context.Context, at *admin.Client, forms []url.Values) (sum estimate, err error) {
 	for _, form := range forms {
 		var e estimate
-		if err := post(ctx, at, "/estimate", form, &e); err != nil {
+		if err := connect.Post(ctx, at, "/estimate", form, &e); err != nil {
 			return sum, err
 		}
 		sum = estimate{e.Items, min(sum.Evicted+e.Evicted, e.Items), e.Unmatched, sum.Partial || e.Partial}

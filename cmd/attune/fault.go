@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 )
 
 // newFaultCommand returns `attune fault`.
@@ -36,7 +37,7 @@ Every fault ends after its time, at most one hour. While one is active, attune s
 and the metric attune_fault_active report it; its start and end are logged. /readyz does not take
 injected faults into account.`,
 	}
-	addAdmin(cmd.PersistentFlags(), &at, "of the controller")
+	connect.AddAdminFlags(cmd.PersistentFlags(), &at, "of the controller")
 	call := func(cmd *cobra.Command, method string, form url.Values) error {
 		return fault(cmd, &at, method, form)
 	}
@@ -86,7 +87,7 @@ injected faults into account.`,
 
 // fault sends a request to the controller, and prints the faults that are active afterwards.
 func fault(cmd *cobra.Command, at *admin.Client, method string, form url.Values) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), connect.AdminTimeout)
 	defer cancel()
 	var all []struct {
 		Text  string

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
@@ -44,7 +45,7 @@ address of the new machine.`,
 					Controller             string
 					Answered, Members, New []string
 				}
-				if err := post(cmd.Context(), &at, "/join", url.Values{"at": {addr}}, &met); err != nil {
+				if err := connect.Post(cmd.Context(), &at, "/join", url.Values{"at": {addr}}, &met); err != nil {
 					return err
 				}
 				found := "no new members"
@@ -57,7 +58,7 @@ address of the new machine.`,
 			return nil
 		},
 	}
-	addAdmin(cmd.Flags(), &at, "of the controller")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of the controller")
 	return cmd
 }
 
@@ -70,7 +71,7 @@ type addresses struct {
 
 // printAddCommand prints how to start an additional controller.
 func printAddCommand(cmd *cobra.Command, at *admin.Client) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), connect.AdminTimeout)
 	defer cancel()
 	var known struct {
 		Controller string

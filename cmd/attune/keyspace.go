@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -83,7 +84,7 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		err = post(cmd.Context(), &at, "/keyspaces", form, &begun)
+		err = connect.Post(cmd.Context(), &at, "/keyspaces", form, &begun)
 		if err != nil || begun.Change == 0 {
 			return err
 		}
@@ -94,13 +95,13 @@ func keyspaceAction(cmd *cobra.Command) *cobra.Command {
 		now.explainShares(cmd.ErrOrStderr(), before)
 		return now.Print(cmd.OutOrStdout())
 	}
-	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of a controller of the cluster")
 	return cmd
 }
 
 // getKeyspaces returns the keyspaces of a cluster. divided is false if it has no map of shards, and so none.
 func getKeyspaces(ctx context.Context, at *admin.Client) (all keyspaces, divided bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connect.AdminTimeout)
 	defer cancel()
 	_, err = at.GetJSON(ctx, "/keyspaces", nil, &all)
 	if refused, ok := errors.AsType[*admin.Refused](err); ok && refused.Status == http.StatusNotFound {
@@ -148,7 +149,7 @@ func awaitKeyspaces(ctx context.Context, at *admin.Client, change uint64, progre
 	for i := 1; ; i++ {
 		time.Sleep(100 * time.Millisecond)
 		var now keyspaces
-		once, cancel := context.WithTimeout(ctx, adminTimeout)
+		once, cancel := context.WithTimeout(ctx, connect.AdminTimeout)
 		_, err := at.GetJSON(once, "/keyspaces", nil, &now)
 		cancel()
 		switch last := &now.Last; {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 )
 
 // newLeaderCommand returns `attune leader`.
@@ -23,9 +24,9 @@ func newLeaderCommand() *cobra.Command {
 eventual have none.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), connect.AdminTimeout)
 			defer cancel()
-			asked, err := query(ctx, &at)
+			asked, err := connect.QuerySummary(ctx, &at)
 			switch {
 			case err != nil:
 				return err
@@ -50,13 +51,13 @@ lost. It is not needed before a shutdown: a leader that stops transfers leadersh
 			if to != "" {
 				form.Set("to", to)
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), adminTimeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), connect.AdminTimeout)
 			defer cancel()
-			asked, err := query(ctx, &at)
+			asked, err := connect.QuerySummary(ctx, &at)
 			if err != nil {
 				return err
 			}
-			if err := redirect(&at, asked, cmp.Or(asked.Leader(), asked.Name)); err != nil {
+			if err := connect.Redirect(&at, asked, cmp.Or(asked.Leader(), asked.Name)); err != nil {
 				return err
 			}
 			var answer struct{ Leader string }
@@ -67,7 +68,7 @@ lost. It is not needed before a shutdown: a leader that stops transfers leadersh
 			return err
 		},
 	}
-	addAdmin(leader.PersistentFlags(), &at, "of any controller of the cluster")
+	connect.AddAdminFlags(leader.PersistentFlags(), &at, "of any controller of the cluster")
 	transfer.Flags().StringVar(&to, "to", "", "name of the new leader; default: the voter whose log is most complete")
 	leader.AddCommand(transfer)
 	return leader

@@ -13,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
@@ -57,13 +58,13 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if timeout <= 0 {
 				return fmt.Errorf("--timeout must be more than 0, not %v", timeout)
 			}
-			login, err := clientAccess(cmd.Flags(), settings.List(cmd.Flags().Lookup("server").Value.String()))
+			login, err := connect.ClientAccess(cmd.Flags(), settings.List(cmd.Flags().Lookup("server").Value.String()))
 			if err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
-			asked, err := query(ctx, &at)
+			asked, err := connect.QuerySummary(ctx, &at)
 			if err != nil {
 				return err
 			}
@@ -75,10 +76,10 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			if mustForget(asked, name) {
 				return forget(ctx, &at, name, cmd.OutOrStdout())
 			}
-			if err := redirect(&at, asked, name); err != nil {
+			if err := connect.Redirect(&at, asked, name); err != nil {
 				return err
 			}
-			if err := post(ctx, &at, "/leave", url.Values{"for-good": {"yes"}}, nil); err != nil {
+			if err := connect.Post(ctx, &at, "/leave", url.Values{"for-good": {"yes"}}, nil); err != nil {
 				return err
 			}
 			l := leaving{name: name, at: &at, first: &first, others: asked, access: login, out: cmd.ErrOrStderr(), began: time.Now()}
@@ -90,7 +91,7 @@ longer than --timeout, or if no member can be queried: check with attune show.`,
 			return err
 		},
 	}
-	addAdmin(cmd.Flags(), &at, "of the controller, or of another one of its cluster")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of the controller, or of another one of its cluster")
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "how long to wait; the controller continues to leave after that")
 	return cmd
 }
@@ -105,7 +106,7 @@ func mustForget(asked *status.Summary, name string) bool {
 // forget has the cluster forget a member that does not run.
 func forget(ctx context.Context, at *admin.Client, name string, out io.Writer) error {
 	var done status.Forgotten
-	if err := post(ctx, at, "/forget", url.Values{"name": {name}}, &done); err != nil {
+	if err := connect.Post(ctx, at, "/forget", url.Values{"name": {name}}, &done); err != nil {
 		return fmt.Errorf("cannot remove %s, which %s does not reach: %w", name, at.Controller, err)
 	}
 	_, err := fmt.Fprintf(out, "%s is forgotten at %s. If expect or join still counts it, change that, and restart one controller at a time.\n",
@@ -158,7 +159,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 	at := func(c *admin.Client) (*status.Summary, error) {
 		asking, cancel := context.WithTimeout(ctx, leaveQueryTimeout)
 		defer cancel()
-		return query(asking, c)
+		return connect.QuerySummary(asking, c)
 	}
 	if v, err := at(l.at); err == nil && time.Duration(v.Uptime+1)*time.Second < time.Since(l.began) {
 		return "", fmt.Errorf("%s has left, but was restarted and rejoins. Set after-leave = wait, or disable the restart, and repeat this", l.name)
@@ -180,7 +181,7 @@ func (l *leaving) state(ctx context.Context) (waits string, err error) {
 		c := client.New(m.Listen)
 		c.Timeout, c.Access = leaveQueryTimeout, l.access
 		asking, cancel := context.WithTimeout(ctx, leaveQueryTimeout)
-		s, _, err := queryCluster(asking, c)
+		s, _, err := connect.QueryCluster(asking, c)
 		cancel()
 		c.Close()
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/userinput"
 	numbered "github.com/attunekv/attune/internal/version"
@@ -64,13 +65,13 @@ func newRootCommand() *cobra.Command {
 			if cmd.DisableFlagParsing { // the command has not parsed its flags yet
 				return nil
 			}
-			if err := useConfig(cmd); err != nil {
+			if err := connect.UseConfig(cmd); err != nil {
 				return err
 			}
 			if cmd.Flags().Lookup("controller") == nil { // the command does not need the admin address, or finds it itself
 				return nil
 			}
-			return findAdmin(cmd.Context(), cmd)
+			return connect.FindAdmin(cmd.Context(), cmd)
 		},
 	}
 	root.SetFlagErrorFunc(suggestFlag)

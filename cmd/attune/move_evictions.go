@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -50,7 +51,7 @@ func WatchImportEvictions(ctx context.Context, access client.Access, prefix stri
 	c := client.New(servers...)
 	defer c.Close()
 	c.Access = access
-	if s, _, err := queryCluster(ctx, c); err == nil && s.Own.Sharded {
+	if s, _, err := connect.QueryCluster(ctx, c); err == nil && s.Own.Sharded {
 		for _, member := range s.Own.Members {
 			if member.State == status.Ready {
 				all = append(all, watchController(ctx, access, prefix, member.Listen))
@@ -74,7 +75,7 @@ func watchController(ctx context.Context, access client.Access, prefix string, s
 		c := client.New(servers...)
 		defer c.Close()
 		c.Timeout, c.Access = retryTimeout, access
-		s, _, err := queryCluster(ctx, c)
+		s, _, err := connect.QueryCluster(ctx, c)
 		if err != nil {
 			return 0, false
 		}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/internal/oldfleet"
@@ -77,7 +78,7 @@ its end.`,
 			return e.run(ctx, cmd.OutOrStdout(), &at, follow)
 		},
 	}
-	addAdmin(cmd.Flags(), &at, "of the controller to copy from")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of the controller to copy from")
 	cmd.Flags().BoolVar(&follow, "follow", false, "continue, and remove items that change")
 	return cmd
 }

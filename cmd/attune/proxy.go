@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/controller/env"
@@ -81,11 +82,11 @@ func setProxyAccess(s *settings.Proxy, fs *pflag.FlagSet) (err error) {
 	for _, port := range s.Ports {
 		all = append(all, port.Controllers...)
 	}
-	s.Access, err = clientAccess(fs, all)
+	s.Access, err = connect.ClientAccess(fs, all)
 	if err != nil {
 		return err
 	}
-	_, files := access(fs)
+	_, files := connect.CredentialFiles(fs)
 	plain := slices.IndexFunc(all, func(addr string) bool { return !strings.HasPrefix(addr, "tls:") })
 	hasFiles := cmp.Or(files.CA, files.Cert, files.Key) != ""
 	switch {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
@@ -46,7 +47,7 @@ warning.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
-			answer, err := "", findAdmin(ctx, cmd)
+			answer, err := "", connect.FindAdmin(ctx, cmd)
 			if err == nil {
 				answer, err = ready(ctx, &at)
 			}
@@ -62,7 +63,7 @@ warning.`,
 			return err
 		},
 	}
-	addAddresses(cmd.Flags(), &at, "of the controller")
+	connect.AddAddressFlags(cmd.Flags(), &at, "of the controller")
 	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Second, "limit for the response")
 	cmd.Flags().BoolVar(&full, "filled", false, "also require that its shards and its backend are filled, so that the next controller may restart")
 	return cmd

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 )
 
 // newRecoverCommand returns `attune recover`.
@@ -39,7 +40,7 @@ quorum. It also ends a resharding that waits for the lost controllers.`,
 			if !force {
 				return fmt.Errorf("not executed: read what is lost in %s --help, and add --force-new-cluster", cmd.CommandPath())
 			}
-			asked, err := query(cmd.Context(), &at)
+			asked, err := connect.QuerySummary(cmd.Context(), &at)
 			if err != nil {
 				return err
 			}
@@ -61,7 +62,7 @@ quorum. It also ends a resharding that waits for the lost controllers.`,
 			return err
 		},
 	}
-	addAdmin(cmd.Flags(), &at, "of the controller to continue with")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of the controller to continue with")
 	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "accept the loss of writes that only the lost controllers had")
 	return cmd
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/internal/clienthash"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -58,7 +59,7 @@ well, one keyspace after the other.`,
 			return changeShards(cmd, &at, form)
 		},
 	}
-	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of a controller of the cluster")
 	cmd.Flags().IntVar(&replicas, "replicas", 0, "controllers that have a copy of each shard (default: the setting replicas)")
 	cmd.Flags().StringVar(&hashing, "client-hashing", "", "the clients' list of servers and their hash, as in the setting; empty removes it")
 	return withDryRun(cmd)
@@ -73,7 +74,7 @@ func changeShards(cmd *cobra.Command, at *admin.Client, form url.Values) error {
 		Resharding bool
 		Change     uint64
 	}
-	if err := post(cmd.Context(), at, "/shards", form, &begun); err != nil {
+	if err := connect.Post(cmd.Context(), at, "/shards", form, &begun); err != nil {
 		return err
 	}
 	done, wanted := "Replicas are added or removed as needed: see attune show shards.", form.Get("shards")
@@ -139,7 +140,7 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 	}
 	for _, form := range forms {
 		var begun struct{ Change uint64 }
-		err := post(cmd.Context(), at, "/keyspaces", form, &begun)
+		err := connect.Post(cmd.Context(), at, "/keyspaces", form, &begun)
 		if err == nil {
 			_, err = awaitKeyspaces(cmd.Context(), at, begun.Change, cmd.ErrOrStderr())
 		}
@@ -158,7 +159,7 @@ func setClientHashing(cmd *cobra.Command, at *admin.Client, text string) error {
 // prepareKeyspaces does what attune shards 1 does, and returns the keyspaces afterwards.
 func prepareKeyspaces(cmd *cobra.Command, at *admin.Client) (keyspaces, error) {
 	fmt.Fprintln(cmd.ErrOrStderr(), "The cluster has no map of shards yet: running attune shards 1 first.")
-	if err := post(cmd.Context(), at, "/shards", url.Values{"shards": {"1"}}, new(struct{})); err != nil {
+	if err := connect.Post(cmd.Context(), at, "/shards", url.Values{"shards": {"1"}}, new(struct{})); err != nil {
 		return keyspaces{}, err
 	}
 	if err := awaitResharding(cmd.Context(), at, cmd.ErrOrStderr()); err != nil {
@@ -173,7 +174,7 @@ func awaitResharding(ctx context.Context, at *admin.Client, progress io.Writer) 
 	for i := 1; ; i++ {
 		time.Sleep(100 * time.Millisecond)
 		var st status.Resharding
-		once, cancel := context.WithTimeout(ctx, adminTimeout)
+		once, cancel := context.WithTimeout(ctx, connect.AdminTimeout)
 		_, err := at.GetJSON(once, "/shards/progress", nil, &st)
 		cancel()
 		copied := copyProgress{Items: st.Items, Copied: st.Copied}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
@@ -73,20 +74,20 @@ queries at the controllers' addresses for clients.`,
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 			defer stop()
-			servers, err := findServers(ctx, cmd.Flags(), servers)
+			servers, err := connect.FindServers(ctx, cmd.Flags(), servers)
 			if err != nil {
 				return err
 			}
-			login, err := clientAccess(cmd.Flags(), servers)
+			login, err := connect.ClientAccess(cmd.Flags(), servers)
 			if err != nil {
 				return err
 			}
-			return show(ctx, cmd.OutOrStdout(), servers, login, accessFlags(cmd.Flags()), asJSON, every)
+			return show(ctx, cmd.OutOrStdout(), servers, login, connect.AccessArguments(cmd.Flags()), asJSON, every)
 		},
 	}
 	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	cmd.Flags().StringVar(&at, "admin", "", "admin address of the controller, instead of --server")
-	addAccess(cmd.Flags(), new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(cmd.Flags(), new(string), new(admin.TLS)) // see findServers and clientAccess
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; with --watch one line each time")
 	cmd.Flags().DurationVar(&every, "watch", 0, "repeat at this interval")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "2s"
@@ -145,7 +146,7 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 	c.Access = login
 	var before rates
 	for {
-		all, stats, err := queryCluster(ctx, c)
+		all, stats, err := connect.QueryCluster(ctx, c)
 		if errors.Is(err, client.ErrUnreachable) {
 			err = fmt.Errorf("%w; if the controller runs, attune ready says what it waits for", err)
 		}

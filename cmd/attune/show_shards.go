@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/internal/status"
@@ -73,7 +74,7 @@ func showCommand[T interface{ Print(io.Writer) error }](route string, query url.
 	var asJSON bool
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if _, err := clientAccess(cmd.Flags(), settings.List(cmd.Flags().Lookup("server").Value.String())); err != nil {
+		if _, err := connect.ClientAccess(cmd.Flags(), settings.List(cmd.Flags().Lookup("server").Value.String())); err != nil {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
@@ -89,7 +90,7 @@ func showCommand[T interface{ Print(io.Writer) error }](route string, query url.
 		}
 		return d.Print(cmd.OutOrStdout())
 	}
-	addAdmin(cmd.Flags(), &at, "of a controller of the cluster")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of a controller of the cluster")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }

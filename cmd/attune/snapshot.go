@@ -20,6 +20,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/snapshot"
 	"github.com/attunekv/attune/internal/userinput"
@@ -78,7 +79,7 @@ can, except memcached before 1.6.9.`,
 			return save(ctx, cmd, &at, args[0], perSecond)
 		},
 	}
-	addAdmin(cmd.Flags(), &at, "of the controller to save from")
+	connect.AddAdminFlags(cmd.Flags(), &at, "of the controller to save from")
 	cmd.Flags().StringVar(&rate, "rate", "", "limit in bytes per second, such as 20MiB (default: none)")
 	return cmd
 }

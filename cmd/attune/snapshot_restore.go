@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/snapshot"
 )
@@ -62,11 +63,11 @@ It is 1 as well if the snapshot itself lacks items.`,
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
 			var err error
-			r.servers, err = findServers(ctx, cmd.Flags(), r.servers)
+			r.servers, err = connect.FindServers(ctx, cmd.Flags(), r.servers)
 			if err != nil {
 				return err
 			}
-			r.access, err = clientAccess(cmd.Flags(), r.servers)
+			r.access, err = connect.ClientAccess(cmd.Flags(), r.servers)
 			if err != nil {
 				return err
 			}
@@ -78,7 +79,7 @@ It is 1 as well if the snapshot itself lacks items.`,
 	f := cmd.Flags()
 	f.StringSliceVarP(&r.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	f.StringVar(&at, "admin", "", "admin address of a controller, instead of --server")
-	addAccess(f, new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see findServers and clientAccess
 	f.BoolVar(&r.keep, "keep", false, "keep existing items")
 	f.IntVar(&r.connections, "connections", 4, "number of connections")
 	return cmd

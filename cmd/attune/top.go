@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/top"
 )
@@ -64,7 +65,7 @@ is one.`,
 			return source.live(ctx, in, out, every)
 		},
 	}
-	addAdmin(cmd.Flags(), &source.at, "of a controller of the cluster")
+	connect.AddAdminFlags(cmd.Flags(), &source.at, "of a controller of the cluster")
 	cmd.Flags().BoolVar(&once, "once", false, "print all tables once")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON once")
 	cmd.Flags().IntVar(&rows, "rows", 10, "rows of each table with --once or --json")
@@ -74,7 +75,7 @@ is one.`,
 
 // fetch requests a report with at most rows rows in each list, and returns it both decoded and as raw JSON.
 func (s *topSource) fetch(ctx context.Context, rows int) (*top.Report, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, connect.AdminTimeout)
 	defer cancel()
 	query := url.Values{"limit": {strconv.Itoa(rows)}}
 	if s.of != "" {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tools/verify"
@@ -116,7 +117,7 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	f := cmd.Flags()
 	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated: `host:port`, with tls: in front if it uses TLS; the other members are found")
 	f.StringVar(&o.admin, "admin", "", "admin address of a controller, instead of --server")
-	addAccess(f, new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see findServers and clientAccess
 	f.DurationVar(&o.Time, "time", o.Time, "how long the clients run")
 	f.IntVar(&o.Conns, "conns", o.Conns, "number of connections, for each keyspace")
 	f.StringArrayVar(&o.keyspaces, "keyspace", nil, "also check the keyspace with this `prefix`; with --local, followed by its options; may be repeated")
@@ -222,10 +223,10 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 			fmt.Fprintln(out, f)
 		}
 	} else {
-		o.servers, err = findServers(ctx, cmd.Flags(), o.servers)
+		o.servers, err = connect.FindServers(ctx, cmd.Flags(), o.servers)
 		if err != nil {
 			return err
-		} else if login, err := clientAccess(cmd.Flags(), o.servers); err != nil {
+		} else if login, err := connect.ClientAccess(cmd.Flags(), o.servers); err != nil {
 			return err
 		} else {
 			o.Targets, o.Level, o.Sharded, err = verify.Discover(o.servers, &login)

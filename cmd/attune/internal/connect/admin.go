@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -21,33 +21,33 @@ import (
 	"github.com/attunekv/attune/internal/status"
 )
 
-// adminTimeout limits a request to a controller.
-const adminTimeout = 15 * time.Second
+// AdminTimeout limits a request to a controller.
+const AdminTimeout = 15 * time.Second
 
-// addAdmin adds the flags that select the controller for a command by its admin address.
-// findAdmin evaluates --server.
-func addAdmin(fs *pflag.FlagSet, c *admin.Client, whose string) {
-	addAddresses(fs, c, whose)
+// AddAdminFlags adds the flags that select the controller for a command by its admin address.
+// FindAdmin evaluates --server.
+func AddAdminFlags(fs *pflag.FlagSet, c *admin.Client, whose string) {
+	AddAddressFlags(fs, c, whose)
 	fs.StringVar(&c.Controller, "controller", "", "expected name of the controller at --admin; any other one rejects the request")
 }
 
-// addAddresses adds the flags of addAdmin except --controller. whose completes the help text of --admin.
-func addAddresses(fs *pflag.FlagSet, c *admin.Client, whose string) {
+// AddAddressFlags adds the flags of addAdmin except --controller. whose completes the help text of --admin.
+func AddAddressFlags(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	fs.StringVar(&c.Addr, "admin", cmp.Or(os.Getenv(settings.EnvName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
 	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
-	addAccess(fs, &c.TokenFile, &c.TLS)
+	AddAccessFlags(fs, &c.TokenFile, &c.TLS)
 }
 
-// addAccess adds --admin-token-file and the flags of addTLS.
-func addAccess(fs *pflag.FlagSet, token *string, t *admin.TLS) {
+// AddAccessFlags adds --admin-token-file and the flags of addTLS.
+func AddAccessFlags(fs *pflag.FlagSet, token *string, t *admin.TLS) {
 	fs.StringVar(token, "admin-token-file", os.Getenv(settings.EnvName("admin-token-file")), "file with the admin token, if the controllers require one")
-	addTLS(fs, t)
+	AddTLSFlags(fs, t)
 }
 
-// addTLS adds the flags for TLS and for the login of memcache clients. It also adds --config, the file from
+// AddTLSFlags adds the flags for TLS and for the login of memcache clients. It also adds --config, the file from
 // which useConfig fills those flags. There is no flag for a password, as other users of the machine could see
 // it.
-func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
+func AddTLSFlags(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("config", os.Getenv(settings.EnvName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
 	fs.StringVar(&t.CA, "tls-ca", os.Getenv(clientEnv("tls-ca")), "file with the CA certificate of the controllers, for addresses that use TLS")
 	fs.StringVar(&t.Cert, "tls-cert", os.Getenv(clientEnv("tls-cert")), "file with a client certificate, if they require one")
@@ -56,8 +56,8 @@ func addTLS(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("password-file", os.Getenv(clientEnv("password-file")), "file with the password of --user (default: the variable ATTUNE_CLIENT_PASSWORD)")
 }
 
-// access returns the token file and the TLS files from the flags of addAccess. Flags that f lacks count as empty.
-func access(f *pflag.FlagSet) (token string, t admin.TLS) {
+// CredentialFiles returns the token file and the TLS files from the flags of addAccess. Flags that f lacks count as empty.
+func CredentialFiles(f *pflag.FlagSet) (token string, t admin.TLS) {
 	for name, to := range map[string]*string{"admin-token-file": &token, "tls-ca": &t.CA, "tls-cert": &t.Cert, "tls-key": &t.Key} {
 		if flag := f.Lookup(name); flag != nil {
 			*to = flag.Value.String()
@@ -66,18 +66,18 @@ func access(f *pflag.FlagSet) (token string, t admin.TLS) {
 	return token, t
 }
 
-// findAdmin queries the controller at --server for its admin address, if --server is given
+// FindAdmin queries the controller at --server for its admin address, if --server is given
 // instead of --admin.
-func findAdmin(ctx context.Context, cmd *cobra.Command) error {
+func FindAdmin(ctx context.Context, cmd *cobra.Command) error {
 	f := cmd.Flags()
 	server := f.Lookup("server")
 	if !server.Changed || f.Changed("admin") {
 		return nil
 	}
 	o := shell.Options{Servers: settings.List(server.Value.String())}
-	o.Token, o.TLS = access(f)
+	o.Token, o.TLS = CredentialFiles(f)
 	var err error
-	o.Access, err = clientAccess(f, o.Servers)
+	o.Access, err = ClientAccess(f, o.Servers)
 	if err != nil {
 		return err
 	}
@@ -85,27 +85,27 @@ func findAdmin(ctx context.Context, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return setAdmin(f, its)
+	return SetAdmin(f, its)
 }
 
-// setAdmin makes a command use the admin address of at. An explicit --controller is kept.
-func setAdmin(f *pflag.FlagSet, at *admin.Client) error {
+// SetAdmin makes a command use the admin address of at. An explicit --controller is kept.
+func SetAdmin(f *pflag.FlagSet, at *admin.Client) error {
 	if name := f.Lookup("controller"); name != nil && !name.Changed {
 		_ = name.Value.Set(at.Controller) // any text is valid
 	}
 	return f.Lookup("admin").Value.Set(at.Addr)
 }
 
-// findServers is the reverse of findAdmin. If --admin is given instead of --server, it returns the client
+// FindServers is the reverse of findAdmin. If --admin is given instead of --server, it returns the client
 // addresses of the controller at --admin. Otherwise it returns servers.
-func findServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]string, error) {
+func FindServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]string, error) {
 	if !f.Changed("admin") || f.Changed("server") {
 		return servers, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+	ctx, cancel := context.WithTimeout(ctx, AdminTimeout)
 	defer cancel()
 	at := admin.Client{Addr: f.Lookup("admin").Value.String()}
-	at.TokenFile, at.TLS = access(f)
+	at.TokenFile, at.TLS = CredentialFiles(f)
 	var node status.Summary
 	if _, err := at.GetJSON(ctx, "/api/node", nil, &node); err != nil {
 		return nil, err
@@ -148,9 +148,9 @@ func withAdminHost(addr, its string) string {
 	return net.JoinHostPort(host, port)
 }
 
-// post sends a request that changes state, and decodes the response into v, unless that is nil.
-func post(ctx context.Context, c *admin.Client, path string, form url.Values, v any) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+// Post sends a request that changes state, and decodes the response into v, unless that is nil.
+func Post(ctx context.Context, c *admin.Client, path string, form url.Values, v any) error {
+	ctx, cancel := context.WithTimeout(ctx, AdminTimeout)
 	defer cancel()
 	return c.Send(ctx, http.MethodPost, path, form, v)
 }

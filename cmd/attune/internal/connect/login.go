@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -15,10 +15,10 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// clientAccess returns the TLS configuration and the login that a command's flags specify for memcache
+// ClientAccess returns the TLS configuration and the login that a command's flags specify for memcache
 // connections to servers.
-func clientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err error) {
-	_, files := access(f)
+func ClientAccess(f *pflag.FlagSet, servers []string) (a client.Access, err error) {
+	_, files := CredentialFiles(f)
 	a.TLS = files.Config
 	// If one server uses TLS, the password is not sent unencrypted to another.
 	a.OnlyTLS = slices.ContainsFunc(servers, func(addr string) bool { return strings.HasPrefix(addr, "tls:") })

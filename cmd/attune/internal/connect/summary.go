@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"github.com/attunekv/attune/internal/status"
 )
 
-// query requests the summary of a controller.
-func query(ctx context.Context, at *admin.Client) (*status.Summary, error) {
+// QuerySummary requests the summary of a controller.
+func QuerySummary(ctx context.Context, at *admin.Client) (*status.Summary, error) {
 	v := new(status.Summary)
 	if _, err := at.GetJSON(ctx, "/api/node", nil, v); err != nil {
 		return nil, err
@@ -18,9 +18,9 @@ func query(ctx context.Context, at *admin.Client) (*status.Summary, error) {
 	return v, at.Is(v.Name)
 }
 
-// redirect points at to the admin address of the controller called name, and sets at.Controller so that any
+// Redirect points at to the admin address of the controller called name, and sets at.Controller so that any
 // other controller rejects the requests. v is the summary of the controller that at addressed before.
-func redirect(at *admin.Client, v *status.Summary, name string) error {
+func Redirect(at *admin.Client, v *status.Summary, name string) error {
 	at.Controller = name
 	if name == v.Name {
 		return nil

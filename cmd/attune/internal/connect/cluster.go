@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 	"github.com/attunekv/attune/internal/status/released"
 )
 
-// queryCluster asks a controller about its cluster, at its address for clients. stats has the same as statistics.
-func queryCluster(ctx context.Context, c *client.Client) (all *status.Cluster, stats []status.Line, err error) {
+// QueryCluster asks a controller about its cluster, at its address for clients. stats has the same as statistics.
+func QueryCluster(ctx context.Context, c *client.Client) (all *status.Cluster, stats []status.Line, err error) {
 	parts, err := querySection(ctx, c, "status")
 	if err != nil {
 		return nil, nil, err

@@ -1,4 +1,4 @@
-package main
+package connect
 
 import (
 	"cmp"
@@ -20,9 +20,9 @@ import (
 // configured is the controller that a configuration file describes.
 type configured struct{ settings.Settings }
 
-// useConfig fills the flags of a client command from the configuration file, if there is one, so that the
+// UseConfig fills the flags of a client command from the configuration file, if there is one, so that the
 // command connects to the controller that the file configures. Values from flags and variables are kept.
-func useConfig(cmd *cobra.Command) error {
+func UseConfig(cmd *cobra.Command) error {
 	f := cmd.Flags()
 	if f.Lookup("password-file") == nil || f.Changed("local") {
 		return nil // the command is not a client, or starts its own controllers
@@ -72,9 +72,9 @@ func usedConfig(f *pflag.FlagSet) string {
 	return clientConfig(f)
 }
 
-// accessFlags returns the flags with which a command that names a server gets the credentials of this one, each after a
+// AccessArguments returns the flags with which a command that names a server gets the credentials of this one, each after a
 // blank, as a shell reads them.
-func accessFlags(f *pflag.FlagSet) (flags string) {
+func AccessArguments(f *pflag.FlagSet) (flags string) {
 	if file := usedConfig(f); file != "" {
 		flags = " --config " + console.ShellWord(file)
 	}
@@ -86,8 +86,8 @@ func accessFlags(f *pflag.FlagSet) (flags string) {
 	return flags
 }
 
-// packageConfig is the configuration file of the service that a package installs.
-var packageConfig = "/etc/attune/config.ini"
+// PackageConfig is the configuration file of the service that a package installs.
+var PackageConfig = "/etc/attune/config.ini"
 
 // clientConfig returns the configuration file of a client command, or "". Unless something names a file or another
 // server, that is the file of the package, if this user can read it.
@@ -97,10 +97,10 @@ func clientConfig(f *pflag.FlagSet) string {
 	if named.Changed || named.Value.String() != "" || otherServer {
 		return named.Value.String()
 	}
-	if _, err := os.ReadFile(packageConfig); err != nil {
+	if _, err := os.ReadFile(PackageConfig); err != nil {
 		return ""
 	}
-	return packageConfig
+	return PackageConfig
 }
 
 // usesAdmin reports whether a command connects to the admin address first, rather than as a memcache client.

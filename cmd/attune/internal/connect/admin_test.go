@@ -1,12 +1,15 @@
-package main
+package connect
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/settings"
 )
 
 func TestClientCredentials(t *testing.T) {
@@ -14,15 +17,19 @@ func TestClientCredentials(t *testing.T) {
 		t.Setenv("ATTUNE_CLIENT_"+name, value)
 	}
 	t.Setenv("ATTUNE_ADMIN_TOKEN_FILE", "token")
-	for passwordFile, want := range map[string]string{"": "of-variable", file(t, "of-file"): "of-file"} {
+	file := filepath.Join(t.TempDir(), "password")
+	if err := os.WriteFile(file, []byte("of-file"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for passwordFile, want := range map[string]string{"": "of-variable", file: "of-file"} {
 		t.Setenv("ATTUNE_CLIENT_PASSWORD_FILE", passwordFile)
 		var c admin.Client
 		flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-		addAccess(flags, &c.TokenFile, &c.TLS)
+		AddAccessFlags(flags, &c.TokenFile, &c.TLS)
 		if c.TokenFile != "token" || c.TLS != (admin.TLS{CA: "ca", Cert: "cert", Key: "key"}) {
 			t.Errorf("the files are %q and %+v", c.TokenFile, c.TLS)
 		}
-		a, err := clientAccess(flags, []string{"n1:11211", "tls:n2:11212"})
+		a, err := ClientAccess(flags, []string{"n1:11211", "tls:n2:11212"})
 		if err != nil || a.User != "shop" || a.Password != want {
 			t.Errorf("user %q with password %q, want %q: %v", a.User, a.Password, want, err)
 		}
@@ -55,7 +62,16 @@ func TestAddressesOfAConfigurationFile(t *testing.T) {
 		"--listen=tls:[::]:1,unix:/s --admin=off":                                  "unix:/s off",
 		"--listen=btls:0.0.0.0:1 --admin=:2 --admin-tls=require --peer=10.0.0.1:3": "tls:10.0.0.1:1 10.0.0.1:2",
 	} {
-		s := configured{settingsFrom(t, append(strings.Fields(line), "--tls-cert=c"))}
+		flags := pflag.NewFlagSet("serve", pflag.ContinueOnError)
+		settings.AddFlags(flags)
+		if err := flags.Parse(append(strings.Fields(line), "--tls-cert=c", "--config=")); err != nil {
+			t.Fatal(err)
+		}
+		loaded, err := settings.Load(flags, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := configured{loaded}
 		if got := s.clientAddress(false).address + " " + s.adminAddress(); got != want {
 			t.Errorf("%s: %s, want %s", line, got, want)
 		}
