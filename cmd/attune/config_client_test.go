@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
+	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -138,7 +139,7 @@ func TestAdvisedFlagsGiveAccess(t *testing.T) {
 	}
 	startServe(t, "--config", path, "--listen", listen)
 	t.Setenv("ATTUNE_CONFIG", path)
-	words, err := exec.Command("sh", "-c", `printf '%s\n'`+connect.AccessArguments(newShowCommand().Flags())).Output()
+	words, err := exec.Command("sh", "-c", `printf '%s\n'`+connect.AccessArguments(view.NewShowCommand().Flags())).Output()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
+	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/internal/status"
 )
@@ -25,7 +26,7 @@ type keyspaces status.Keyspaces
 
 // newKeyspaceCommand returns `attune keyspace`.
 func newKeyspaceCommand() *cobra.Command {
-	cmd := showCommand[keyspaces]("/keyspaces", nil, &cobra.Command{
+	cmd := view.RouteCommand[keyspaces]("/keyspaces", nil, &cobra.Command{
 		Use:   "keyspace",
 		Short: "Show or change which prefixes have a level and limits of their own",
 		Long: `A key is in the keyspace with the longest prefix that it begins with; "" has all others. Without a
@@ -61,7 +62,7 @@ In a cluster without a map of shards, it runs attune shards 1 first.`,
 
 // newShowKeyspacesCommand returns `attune show keyspaces`.
 func newShowKeyspacesCommand() *cobra.Command {
-	return showCommand[keyspaces]("/keyspaces", nil, &cobra.Command{Use: "keyspaces", Short: "Show the keyspaces, as attune keyspace does"})
+	return view.RouteCommand[keyspaces]("/keyspaces", nil, &cobra.Command{Use: "keyspaces", Short: "Show the keyspaces, as attune keyspace does"})
 }
 
 // keyspaceAction makes cmd send its own name as the action to /keyspaces, and wait until the change has ended.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
+	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/internal/userinput"
 	numbered "github.com/attunekv/attune/internal/version"
 )
@@ -76,11 +77,11 @@ func newRootCommand() *cobra.Command {
 	}
 	root.SetFlagErrorFunc(suggestFlag)
 	root.DisableSuggestions = true // see suggestCommand
-	show := newShowCommand()
+	show := view.NewShowCommand()
 	show.AddCommand(newShowKeyspacesCommand())
 	root.AddCommand(
 		newServeCommand(), newMemcachedCommand(about(), serve), newProxyCommand(), newCLICommand(),
-		show, newTopCommand(),
+		show, view.NewTopCommand(),
 		newSnapshotCommand(release()), newImportCommand(), newExportCommand(),
 		newVerifyCommand(), newSimulateCommand(), newBenchCommand(), newFaultCommand(),
 		newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(),

@@ -143,10 +143,11 @@ var allowed = map[string][]string{
 	"internal/version":              {},
 	"internal/proxy":                {"", "client", "protocol", "internal/failure", "internal/network", "internal/rawio"},
 
-	"cmd/attune":                   {"client", "client/admin", "client/shell", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/settings", "consistency", "consistency/keyspace", "controller", "controller/config", "controller/env", "controller/top", "controller/top/curve", "internal/clienthash", "internal/filewatch", "internal/health", "internal/heaplimit", "internal/limits", "internal/namespace", "internal/oldfleet", "internal/proxy", "internal/snapshot", "internal/status", "internal/timeslice", "internal/tlsfiles", "internal/tools/bench", "internal/tools/verify", "internal/userinput", "internal/users", "internal/version"},
+	"cmd/attune":                   {"client", "client/admin", "client/shell", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/settings", "cmd/attune/internal/view", "consistency", "consistency/keyspace", "controller", "controller/config", "controller/env", "internal/clienthash", "internal/filewatch", "internal/health", "internal/heaplimit", "internal/limits", "internal/namespace", "internal/oldfleet", "internal/proxy", "internal/snapshot", "internal/status", "internal/timeslice", "internal/tlsfiles", "internal/tools/bench", "internal/tools/verify", "internal/userinput", "internal/users", "internal/version"},
 	"cmd/attune/internal/connect":  {"client", "client/admin", "client/shell", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/config", "internal/status", "internal/status/released", "internal/tlsfiles", "internal/userinput"},
 	"cmd/attune/internal/console":  {},
 	"cmd/attune/internal/settings": {"consistency", "consistency/keyspace", "controller", "controller/config", "internal/clienthash", "internal/heaplimit", "internal/limits", "internal/oldfleet", "internal/proxy", "internal/userinput"},
+	"cmd/attune/internal/view":     {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/top", "controller/top/curve", "internal/health", "internal/status"},
 
 	// Examples for users: they import only what users' programs can.
 	"docs":                  {},

@@ -1,4 +1,4 @@
-package main
+package view
 
 import (
 	"cmp"
@@ -25,8 +25,8 @@ import (
 	"github.com/attunekv/attune/internal/status"
 )
 
-// newShowCommand returns `attune show`.
-func newShowCommand() *cobra.Command {
+// NewShowCommand returns `attune show`.
+func NewShowCommand() *cobra.Command {
 	var servers []string
 	var at string
 	var asJSON bool

@@ -1,4 +1,4 @@
-package main
+package view
 
 import (
 	"context"
@@ -26,7 +26,7 @@ type topSource struct {
 	of string // name of the controller to report on; empty for the whole cluster
 }
 
-func newTopCommand() *cobra.Command {
+func NewTopCommand() *cobra.Command {
 	var source topSource
 	var once, asJSON bool
 	var rows int

@@ -1,4 +1,4 @@
-package main
+package view
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ type hashingFit status.Placement
 
 // newShowHashingCommand returns `attune show hashing`.
 func newShowHashingCommand() *cobra.Command {
-	return showCommand[hashingFit]("/shards", url.Values{"fit": {"1"}}, &cobra.Command{
+	return RouteCommand[hashingFit]("/shards", url.Values{"fit": {"1"}}, &cobra.Command{
 		Use:   "hashing",
 		Short: "Show how the clients choose a controller for a key",
 		Long: `Hashing compares the keys that have lately arrived at each controller of a cluster with shards to
@@ -57,7 +57,7 @@ func hopShare(forwarded, commands uint64) string {
 
 // newShowShardsCommand returns `attune show shards`.
 func newShowShardsCommand() *cobra.Command {
-	return showCommand[placement]("/shards", nil, &cobra.Command{
+	return RouteCommand[placement]("/shards", nil, &cobra.Command{
 		Use:   "shards",
 		Short: "Show which controllers hold which part of the keys",
 		Long: `Shards prints each shard of a cluster that has several: who leads it, how much it has, and which
@@ -68,8 +68,8 @@ HOPS is the share of its clients' commands that a controller has forwarded since
 	})
 }
 
-// showCommand makes cmd print the response of a route, as text or as JSON.
-func showCommand[T interface{ Print(io.Writer) error }](route string, query url.Values, cmd *cobra.Command) *cobra.Command {
+// RouteCommand makes cmd print the response of a route, as text or as JSON.
+func RouteCommand[T interface{ Print(io.Writer) error }](route string, query url.Values, cmd *cobra.Command) *cobra.Command {
 	var at admin.Client
 	var asJSON bool
 	cmd.Args = cobra.NoArgs
