@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
+	"github.com/attunekv/attune/cmd/attune/internal/move"
 	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/internal/userinput"
 	numbered "github.com/attunekv/attune/internal/version"
@@ -82,7 +83,7 @@ func newRootCommand() *cobra.Command {
 	root.AddCommand(
 		newServeCommand(), newMemcachedCommand(about(), serve), newProxyCommand(), newCLICommand(),
 		show, view.NewTopCommand(),
-		newSnapshotCommand(release()), newImportCommand(), newExportCommand(),
+		move.NewSnapshotCommand(release()), move.NewImportCommand(), move.NewExportCommand(),
 		newVerifyCommand(), newSimulateCommand(), newBenchCommand(), newFaultCommand(),
 		newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(),
 		newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand(),

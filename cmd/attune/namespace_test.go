@@ -11,6 +11,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/cmd/attune/internal/move"
 	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
@@ -106,7 +107,7 @@ func TestImportCountsOnlyEvictionsInItsKeyspaces(t *testing.T) {
 	want := map[namespace.Prefix]bool{"shop:": false, "logins:": true, "blog:": false}
 	evictions := make(map[namespace.Prefix]func() int64)
 	for prefix := range want {
-		evictions[prefix] = WatchImportEvictions(t.Context(), client.Access{}, string(prefix), p.addr)
+		evictions[prefix] = move.WatchImportEvictions(t.Context(), client.Access{}, string(prefix), p.addr)
 	}
 	w, value := dial(t, "tcp", p.addr), strings.Repeat("v", 100_000)
 	fillAndCheck := func(keyPrefix string) {

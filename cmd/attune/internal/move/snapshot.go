@@ -1,4 +1,4 @@
-package main
+package move
 
 import (
 	"bufio"
@@ -26,8 +26,8 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// newSnapshotCommand returns `attune snapshot`. release is the version that salvaged snapshots record.
-func newSnapshotCommand(release string) *cobra.Command {
+// NewSnapshotCommand returns `attune snapshot`. release is the version that salvaged snapshots record.
+func NewSnapshotCommand(release string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
 		Short: "Save all items of a cluster to a file, and restore them",

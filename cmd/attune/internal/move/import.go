@@ -1,4 +1,4 @@
-package main
+package move
 
 import (
 	"bytes"
@@ -33,7 +33,7 @@ type importer struct {
 	notCopied                atomic.Int64 // misses in the cluster that the old servers may still have
 }
 
-func newImportCommand() *cobra.Command {
+func NewImportCommand() *cobra.Command {
 	m := &importer{}
 	cmd := &cobra.Command{
 		Use:   "import",

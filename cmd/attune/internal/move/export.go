@@ -1,4 +1,4 @@
-package main
+package move
 
 import (
 	"bufio"
@@ -40,7 +40,7 @@ type exporter struct {
 	lost    error // why changes were missed
 }
 
-func newExportCommand() *cobra.Command {
+func NewExportCommand() *cobra.Command {
 	var at admin.Client
 	var follow bool
 	cmd := &cobra.Command{
