@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/attunekv/attune/cmd/attune/internal/certs"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/move"
@@ -86,7 +87,7 @@ func newRootCommand() *cobra.Command {
 		move.NewSnapshotCommand(release()), move.NewImportCommand(), move.NewExportCommand(),
 		newVerifyCommand(), newSimulateCommand(), newBenchCommand(), newFaultCommand(),
 		newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(),
-		newCertsCommand(), newPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand(),
+		certs.NewCommand(), certs.NewPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand(),
 	)
 	root.AddCommand(newShellCommands()...)
 	setHelp(root)

@@ -24,6 +24,7 @@ import (
 
 	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/cmd/attune/internal/certs"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/consistency"
@@ -146,7 +147,7 @@ func EncryptLocal(local *verify.LocalOptions, dir string) error {
 	for i := range names {
 		names[i] = fmt.Sprintf("n%d", i+1)
 	}
-	if err := Create(dir, 1, "all="+strings.Join(names, ",")); err != nil {
+	if err := certs.Create(dir, 1, "all="+strings.Join(names, ",")); err != nil {
 		return err
 	}
 	cert, key := filepath.Join(dir, "all.crt"), filepath.Join(dir, "all.key")

@@ -1,4 +1,4 @@
-package main
+package certs
 
 import (
 	"bufio"
@@ -14,7 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/users"
 )
 
-func newPasswdCommand() *cobra.Command {
+func NewPasswdCommand() *cobra.Command {
 	var readOnly bool
 	var prefixes, flushPrefixes []string
 	cmd := &cobra.Command{

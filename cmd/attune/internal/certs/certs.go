@@ -1,4 +1,4 @@
-package main
+package certs
 
 import (
 	"crypto/rand"
@@ -29,8 +29,8 @@ type certsFlags struct {
 // controller and client.
 const caDays = 3650
 
-// newCertsCommand returns `attune certs`.
-func newCertsCommand() *cobra.Command {
+// NewCommand returns `attune certs`.
+func NewCommand() *cobra.Command {
 	var o certsFlags
 	cmd := &cobra.Command{
 		Use:   "certs [NAME[=HOST,...] ...]",
