@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/certs"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
+	"github.com/attunekv/attune/cmd/attune/internal/lab"
 	"github.com/attunekv/attune/cmd/attune/internal/move"
 	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/internal/userinput"
@@ -85,7 +86,7 @@ func newRootCommand() *cobra.Command {
 		newServeCommand(), newMemcachedCommand(about(), serve), newProxyCommand(), newCLICommand(),
 		show, view.NewTopCommand(),
 		move.NewSnapshotCommand(release()), move.NewImportCommand(), move.NewExportCommand(),
-		newVerifyCommand(), newSimulateCommand(), newBenchCommand(), newFaultCommand(),
+		lab.NewVerifyCommand(), lab.NewSimulateCommand(), lab.NewBenchCommand(), newFaultCommand(),
 		newReadyCommand(), newLeaderCommand(), newJoinCommand(), newLeaveCommand(), newShardsCommand(), newKeyspaceCommand(), newRecoverCommand(),
 		certs.NewCommand(), certs.NewPasswdCommand(), newOperatorCommand(), newManCommand(), newVersionCommand(),
 	)

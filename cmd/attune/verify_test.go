@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/cmd/attune/internal/lab"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/history/broken"
 	"github.com/attunekv/attune/internal/tools/testbed"
@@ -72,7 +73,7 @@ func TestVerifyEncryptsEverything(t *testing.T) {
 		t.Skip(err)
 	}
 	local := verify.LocalOptions{Binary: attune, Nodes: 1, Level: "eventual", Store: "memcached"}
-	if err := EncryptLocal(&local, t.TempDir()); err != nil {
+	if err := lab.EncryptLocal(&local, t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 	l, err := verify.Start(t.Context(), local)

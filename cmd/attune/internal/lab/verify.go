@@ -1,4 +1,4 @@
-package main
+package lab
 
 import (
 	"context"
@@ -52,8 +52,8 @@ type verifyOptions struct {
 	tls        bool
 }
 
-// newVerifyCommand returns `attune verify`.
-func newVerifyCommand() *cobra.Command {
+// NewVerifyCommand returns `attune verify`.
+func NewVerifyCommand() *cobra.Command {
 	o := &verifyOptions{Options: verify.Defaults(), local: verify.LocalOptions{Level: "linearizable", Store: "embedded", Faults: []string{"all"}}}
 	cmd := &cobra.Command{
 		Use:   "verify",

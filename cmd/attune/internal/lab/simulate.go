@@ -1,4 +1,4 @@
-package main
+package lab
 
 import (
 	"context"
@@ -36,8 +36,8 @@ type simulateOptions struct {
 	reorder    shareFlag
 }
 
-// newSimulateCommand returns `attune simulate`.
-func newSimulateCommand() *cobra.Command {
+// NewSimulateCommand returns `attune simulate`.
+func NewSimulateCommand() *cobra.Command {
 	o := &simulateOptions{
 		SimOptions: consistency.SimOptions{Writes: 1000, Value: 100, Delay: 20 * time.Millisecond, Seed: 1},
 		nodes:      []int{100}, level: "eventual", rate: 500,

@@ -1,4 +1,4 @@
-package main
+package lab
 
 import (
 	"context"
@@ -23,8 +23,8 @@ import (
 // vsRounds is the default number of rounds of a comparison.
 const vsRounds = 5
 
-// newBenchCommand returns `attune bench`.
-func newBenchCommand() *cobra.Command {
+// NewBenchCommand returns `attune bench`.
+func NewBenchCommand() *cobra.Command {
 	o := bench.Defaults()
 	output := "text"
 	cmd := &cobra.Command{

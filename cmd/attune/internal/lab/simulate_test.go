@@ -1,4 +1,4 @@
-package main
+package lab
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ import (
 // simulate runs the command and returns its output.
 func simulate(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	cmd := newSimulateCommand()
+	cmd := NewSimulateCommand()
 	var out bytes.Buffer
 	cmd.SetOut(&out)
 	cmd.SetErr(io.Discard)
