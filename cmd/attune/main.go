@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/lab"
+	"github.com/attunekv/attune/cmd/attune/internal/memcached"
 	"github.com/attunekv/attune/cmd/attune/internal/move"
 	"github.com/attunekv/attune/cmd/attune/internal/view"
 	"github.com/attunekv/attune/internal/userinput"
@@ -83,7 +84,7 @@ func newRootCommand() *cobra.Command {
 	show := view.NewShowCommand()
 	show.AddCommand(newShowKeyspacesCommand())
 	root.AddCommand(
-		newServeCommand(), newMemcachedCommand(about(), serve), newProxyCommand(), newCLICommand(),
+		newServeCommand(), memcached.NewCommand(about(), serve), newProxyCommand(), newCLICommand(),
 		show, view.NewTopCommand(),
 		move.NewSnapshotCommand(release()), move.NewImportCommand(), move.NewExportCommand(),
 		lab.NewVerifyCommand(), lab.NewSimulateCommand(), lab.NewBenchCommand(), newFaultCommand(),

@@ -143,14 +143,15 @@ var allowed = map[string][]string{
 	"internal/version":              {},
 	"internal/proxy":                {"", "client", "protocol", "internal/failure", "internal/network", "internal/rawio"},
 
-	"cmd/attune":                   {"client", "client/admin", "client/shell", "cmd/attune/internal/certs", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/lab", "cmd/attune/internal/move", "cmd/attune/internal/settings", "cmd/attune/internal/view", "consistency/keyspace", "controller", "controller/config", "controller/env", "internal/clienthash", "internal/filewatch", "internal/health", "internal/heaplimit", "internal/limits", "internal/proxy", "internal/status", "internal/timeslice", "internal/tools/bench", "internal/tools/verify", "internal/userinput", "internal/version"},
-	"cmd/attune/internal/certs":    {"cmd/attune/internal/settings", "internal/tlsfiles", "internal/users"},
-	"cmd/attune/internal/connect":  {"client", "client/admin", "client/shell", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/config", "internal/status", "internal/status/released", "internal/tlsfiles", "internal/userinput"},
-	"cmd/attune/internal/console":  {},
-	"cmd/attune/internal/lab":      {"client", "client/admin", "cmd/attune/internal/certs", "cmd/attune/internal/connect", "cmd/attune/internal/console", "consistency", "consistency/keyspace", "internal/tools/bench", "internal/tools/verify", "internal/users"},
-	"cmd/attune/internal/move":     {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "controller", "internal/namespace", "internal/oldfleet", "internal/snapshot", "internal/status", "internal/userinput"},
-	"cmd/attune/internal/settings": {"consistency", "consistency/keyspace", "controller", "controller/config", "internal/clienthash", "internal/heaplimit", "internal/limits", "internal/oldfleet", "internal/proxy", "internal/userinput"},
-	"cmd/attune/internal/view":     {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/top", "controller/top/curve", "internal/health", "internal/status"},
+	"cmd/attune":                    {"client", "client/admin", "client/shell", "cmd/attune/internal/certs", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/lab", "cmd/attune/internal/memcached", "cmd/attune/internal/move", "cmd/attune/internal/settings", "cmd/attune/internal/view", "consistency/keyspace", "controller", "controller/config", "controller/env", "internal/clienthash", "internal/filewatch", "internal/health", "internal/heaplimit", "internal/limits", "internal/proxy", "internal/status", "internal/timeslice", "internal/tools/bench", "internal/tools/verify", "internal/userinput", "internal/version"},
+	"cmd/attune/internal/certs":     {"cmd/attune/internal/settings", "internal/tlsfiles", "internal/users"},
+	"cmd/attune/internal/connect":   {"client", "client/admin", "client/shell", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/config", "internal/status", "internal/status/released", "internal/tlsfiles", "internal/userinput"},
+	"cmd/attune/internal/console":   {},
+	"cmd/attune/internal/lab":       {"client", "client/admin", "cmd/attune/internal/certs", "cmd/attune/internal/connect", "cmd/attune/internal/console", "consistency", "consistency/keyspace", "internal/tools/bench", "internal/tools/verify", "internal/users"},
+	"cmd/attune/internal/memcached": {"cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/config", "internal/userinput"},
+	"cmd/attune/internal/move":      {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "controller", "internal/namespace", "internal/oldfleet", "internal/snapshot", "internal/status", "internal/userinput"},
+	"cmd/attune/internal/settings":  {"consistency", "consistency/keyspace", "controller", "controller/config", "internal/clienthash", "internal/heaplimit", "internal/limits", "internal/oldfleet", "internal/proxy", "internal/userinput"},
+	"cmd/attune/internal/view":      {"client", "client/admin", "cmd/attune/internal/connect", "cmd/attune/internal/console", "cmd/attune/internal/settings", "controller/top", "controller/top/curve", "internal/health", "internal/status"},
 
 	// Examples for users: they import only what users' programs can.
 	"docs":                  {},

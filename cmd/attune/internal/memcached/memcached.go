@@ -1,4 +1,4 @@
-package main
+package memcached
 
 import (
 	"cmp"
@@ -120,8 +120,8 @@ func completeLongName(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 // as SIGTERM does. listening is called with the listen addresses once the controller serves clients.
 type Serve func(s settings.Settings, read func() (settings.Settings, error), stopSignals []os.Signal, listening func(addrs []string)) error
 
-// newMemcachedCommand returns `attune memcached`. about is the line that -i prints.
-func newMemcachedCommand(about string, serve Serve) *cobra.Command {
+// NewCommand returns `attune memcached`. about is the line that -i prints.
+func NewCommand(about string, serve Serve) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "memcached",
 		Short: "Start a controller with the command line of memcached",

@@ -1,4 +1,4 @@
-package main
+package memcached
 
 import (
 	"maps"
@@ -44,7 +44,7 @@ func TestMemcachedCommandLine(t *testing.T) {
 		"-o ssl_min_version=3": "tls-min-version=1.3",
 		"-o ssl_min_version=4": "!0 to 3",
 	} {
-		cmd := newMemcachedCommand("", nil)
+		cmd := NewCommand("", nil)
 		args := strings.Split(strings.NewReplacer(" ", "\n", "␣", " ").Replace(line), "\n")
 		err := cmd.ParseFlags(args)
 		var got map[string]string
