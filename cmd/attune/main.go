@@ -1,4 +1,7 @@
 // Command attune is the server, the shell and all tools in one binary. See `attune help`.
+//
+// This package builds the tree of commands. It has serve, proxy, the shell, and the commands that change a cluster.
+// The other groups of commands, and what they share, are in the packages below internal.
 package main
 
 import (

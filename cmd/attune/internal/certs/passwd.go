@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/users"
 )
 
+// NewPasswdCommand returns `attune passwd`.
 func NewPasswdCommand() *cobra.Command {
 	var readOnly bool
 	var prefixes, flushPrefixes []string

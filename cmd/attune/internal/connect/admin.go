@@ -25,27 +25,27 @@ import (
 const AdminTimeout = 15 * time.Second
 
 // AddAdminFlags adds the flags that select the controller for a command by its admin address.
-// FindAdmin evaluates --server.
+// [FindAdmin] evaluates --server.
 func AddAdminFlags(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	AddAddressFlags(fs, c, whose)
 	fs.StringVar(&c.Controller, "controller", "", "expected name of the controller at --admin; any other one rejects the request")
 }
 
-// AddAddressFlags adds the flags of addAdmin except --controller. whose completes the help text of --admin.
+// AddAddressFlags adds the flags of [AddAdminFlags] except --controller. whose completes the help text of --admin.
 func AddAddressFlags(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	fs.StringVar(&c.Addr, "admin", cmp.Or(os.Getenv(settings.EnvName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
 	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
 	AddAccessFlags(fs, &c.TokenFile, &c.TLS)
 }
 
-// AddAccessFlags adds --admin-token-file and the flags of addTLS.
+// AddAccessFlags adds --admin-token-file and the flags of [AddTLSFlags].
 func AddAccessFlags(fs *pflag.FlagSet, token *string, t *admin.TLS) {
 	fs.StringVar(token, "admin-token-file", os.Getenv(settings.EnvName("admin-token-file")), "file with the admin token, if the controllers require one")
 	AddTLSFlags(fs, t)
 }
 
 // AddTLSFlags adds the flags for TLS and for the login of memcache clients. It also adds --config, the file from
-// which useConfig fills those flags. There is no flag for a password, as other users of the machine could see
+// which [UseConfig] fills those flags. There is no flag for a password, as other users of the machine could see
 // it.
 func AddTLSFlags(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("config", os.Getenv(settings.EnvName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
@@ -56,7 +56,7 @@ func AddTLSFlags(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("password-file", os.Getenv(clientEnv("password-file")), "file with the password of --user (default: the variable ATTUNE_CLIENT_PASSWORD)")
 }
 
-// CredentialFiles returns the token file and the TLS files from the flags of addAccess. Flags that f lacks count as empty.
+// CredentialFiles returns the token file and the TLS files from the flags of [AddAccessFlags]. Flags that f lacks count as empty.
 func CredentialFiles(f *pflag.FlagSet) (token string, t admin.TLS) {
 	for name, to := range map[string]*string{"admin-token-file": &token, "tls-ca": &t.CA, "tls-cert": &t.Cert, "tls-key": &t.Key} {
 		if flag := f.Lookup(name); flag != nil {
@@ -96,7 +96,7 @@ func SetAdmin(f *pflag.FlagSet, at *admin.Client) error {
 	return f.Lookup("admin").Value.Set(at.Addr)
 }
 
-// FindServers is the reverse of findAdmin. If --admin is given instead of --server, it returns the client
+// FindServers is the reverse of [FindAdmin]. If --admin is given instead of --server, it returns the client
 // addresses of the controller at --admin. Otherwise it returns servers.
 func FindServers(ctx context.Context, f *pflag.FlagSet, servers []string) ([]string, error) {
 	if !f.Changed("admin") || f.Changed("server") {

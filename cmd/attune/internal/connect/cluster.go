@@ -33,7 +33,7 @@ func QueryCluster(ctx context.Context, c *client.Client) (all *status.Cluster, s
 	return all, stats, nil
 }
 
-// queryReleased is queryCluster for a controller without `stats status`.
+// queryReleased is [QueryCluster] for a controller without `stats status`.
 func queryReleased(ctx context.Context, c *client.Client) (all *status.Cluster, stats []status.Line, err error) {
 	for _, section := range released.StatSections {
 		more, err := querySection(ctx, c, section)

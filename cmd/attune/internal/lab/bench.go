@@ -113,7 +113,7 @@ is not 0 if any request failed.`,
 	f.BoolVar(&o.Prefill, "prefill", o.Prefill, "set every key once before the first round")
 	f.BoolVar(&o.Verify, "verify", o.Verify, "compare every byte of the values read")
 	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
-	connect.AddTLSFlags(f, new(admin.TLS)) // see clientAccess
+	connect.AddTLSFlags(f, new(admin.TLS)) // see connect.ClientAccess
 	f.StringVar(&output, "output", output, "output format: "+strings.Join(bench.Formats, ", "))
 	cmd.AddCommand(newMissesCommand())
 	return cmd

@@ -84,7 +84,7 @@ op is ignored. op_count repeats a line. Commas, semicolons or tabs separate the 
 	f.Var(&o.Values, "value-size", "size of a value in bytes, or a range of sizes")
 	f.Uint64Var(&o.Seed, "seed", o.Seed, "random seed; the same seed gives the same requests")
 	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
-	connect.AddTLSFlags(f, new(admin.TLS)) // see clientAccess
+	connect.AddTLSFlags(f, new(admin.TLS)) // see connect.ClientAccess
 	return cmd
 }
 

@@ -118,7 +118,7 @@ checkers: it runs them on servers with known defects, and every defect must be f
 	f := cmd.Flags()
 	f.StringSliceVarP(&o.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated: `host:port`, with tls: in front if it uses TLS; the other members are found")
 	f.StringVar(&o.admin, "admin", "", "admin address of a controller, instead of --server")
-	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see connect.FindServers and connect.ClientAccess
 	f.DurationVar(&o.Time, "time", o.Time, "how long the clients run")
 	f.IntVar(&o.Conns, "conns", o.Conns, "number of connections, for each keyspace")
 	f.StringArrayVar(&o.keyspaces, "keyspace", nil, "also check the keyspace with this `prefix`; with --local, followed by its options; may be repeated")

@@ -40,6 +40,7 @@ type exporter struct {
 	lost    error // why changes were missed
 }
 
+// NewExportCommand returns `attune export`.
 func NewExportCommand() *cobra.Command {
 	var at admin.Client
 	var follow bool

@@ -33,6 +33,7 @@ type importer struct {
 	notCopied                atomic.Int64 // misses in the cluster that the old servers may still have
 }
 
+// NewImportCommand returns `attune import`.
 func NewImportCommand() *cobra.Command {
 	m := &importer{}
 	cmd := &cobra.Command{
@@ -73,7 +74,7 @@ Listing keys needs memcached 1.6.9 or newer with its crawler enabled.`,
 	f := cmd.Flags()
 	f.StringSliceVarP(&m.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it speaks TLS")
 	f.String("admin", "", "admin address of a controller, instead of --server")
-	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see connect.FindServers and connect.ClientAccess
 	f.IntVar(&m.rate, "rate", 0, "limit in items per second (default: none)")
 	f.IntVar(&m.connections, "connections", 4, "number of connections")
 	return cmd

@@ -79,7 +79,7 @@ It is 1 as well if the snapshot itself lacks items.`,
 	f := cmd.Flags()
 	f.StringSliceVarP(&r.servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	f.StringVar(&at, "admin", "", "admin address of a controller, instead of --server")
-	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(f, new(string), new(admin.TLS)) // see connect.FindServers and connect.ClientAccess
 	f.BoolVar(&r.keep, "keep", false, "keep existing items")
 	f.IntVar(&r.connections, "connections", 4, "number of connections")
 	return cmd

@@ -87,7 +87,7 @@ queries at the controllers' addresses for clients.`,
 	}
 	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
 	cmd.Flags().StringVar(&at, "admin", "", "admin address of the controller, instead of --server")
-	connect.AddAccessFlags(cmd.Flags(), new(string), new(admin.TLS)) // see findServers and clientAccess
+	connect.AddAccessFlags(cmd.Flags(), new(string), new(admin.TLS)) // see connect.FindServers and connect.ClientAccess
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON; with --watch one line each time")
 	cmd.Flags().DurationVar(&every, "watch", 0, "repeat at this interval")
 	cmd.Flags().Lookup("watch").NoOptDefVal = "2s"
@@ -109,7 +109,7 @@ type clusterState struct {
 	Namespaces []namespaceRow `json:"namespaces,omitempty"` // of the controller
 
 	own        *status.Summary
-	loginFlags string // for a command that is advised: see accessFlags
+	loginFlags string // for a command that is advised: see connect.AccessArguments
 }
 
 // memberRow is a member with the columns of [status.Summary.ColumnsOf].

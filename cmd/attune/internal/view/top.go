@@ -26,6 +26,7 @@ type topSource struct {
 	of string // name of the controller to report on; empty for the whole cluster
 }
 
+// NewTopCommand returns `attune top`.
 func NewTopCommand() *cobra.Command {
 	var source topSource
 	var once, asJSON bool
