@@ -105,8 +105,7 @@ type Write struct {
 	// that record was stored. Only a [Managed] backend supports it, and needs more time for such a write.
 	UpTo attune.Version
 
-	only    condition // set by the memcached backend, in its own copy
-	vacates bool      // of a deletion: memcached is to return the pages that become free to its pool
+	vacates bool // of a deletion: memcached is to return the pages that become free to its pool
 }
 
 // spares reports whether w must leave a record with that stamp as it is.

@@ -292,7 +292,7 @@ func (f *memcachedFleet) WriteMulti(ctx context.Context, writes []Write, errs []
 		if anyUpTo(writes) {
 			s.writeSparingNewer(ctx, names, idx, writes, errs)
 		} else {
-			s.writeMulti(ctx, names, idx, writes, errs)
+			s.writeMulti(ctx, names, idx, writes, nil, errs)
 		}
 	})
 }

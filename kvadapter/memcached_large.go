@@ -28,11 +28,11 @@ func (s *memcachedServer) callLarge(ctx context.Context, own fileKind, exchange 
 }
 
 // putLarge stores a record.
-func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write) error {
+func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write, only condition) error {
 	s.puts.Add(1)
-	set := &memcachedWrite{command: memcachedSet, conditional: w.only != condition{}}
+	set := &memcachedWrite{command: memcachedSet, conditional: only != condition{}}
 	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
-		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w)
+		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w, only)
 		if _, err := c.writeParts(c.request, w.Record.Value, []byte(lineEnd)); err != nil {
 			return err
 		}

@@ -17,6 +17,16 @@ type condition struct {
 	cas    uint64 // 0 also if the server runs with -C, and so cannot check it
 }
 
+// conditions has the condition of each write of a batch, or is nil if no write has one.
+type conditions []condition
+
+func (c conditions) of(i int) condition {
+	if c == nil {
+		return condition{}
+	}
+	return c[i]
+}
+
 // errChanged is the outcome of a write whose condition does not hold.
 var errChanged = errors.New("other controllers keep changing the record")
 
@@ -45,7 +55,7 @@ func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string,
 
 // tryWrites sets errs[i] for each i of batch, and returns those whose items have changed between read and write.
 func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch []int, writes []Write, errs []error) (changed []int) {
-	conditional := slices.Clone(writes)
+	conditional, only := slices.Clone(writes), make(conditions, len(writes))
 	var due []int
 	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
 		due = nil
@@ -68,7 +78,8 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 			case w.Renew && !isRecord:
 				errs[i] = ErrNotFound
 			default:
-				conditional[i] = w.onCondition(condition{absent: item == nil, cas: cas}, rec)
+				only[i] = condition{absent: item == nil, cas: cas}
+				conditional[i] = onCondition(*w, only[i], rec)
 				due = append(due, i)
 			}
 		}
@@ -83,18 +94,17 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 		}
 		return nil
 	}
-	s.writeMulti(ctx, names, due, conditional, errs)
+	s.writeMulti(ctx, names, due, conditional, only, errs)
 	return slices.DeleteFunc(due, func(i int) bool { return !errors.Is(errs[i], errChanged) })
 }
 
-// onCondition returns w with a condition. memcached's touch takes none, so a renewal stores the found record again.
-func (w *Write) onCondition(only condition, found Record) Write {
-	conditional := *w
-	conditional.only = only
+// onCondition returns the write to send for w with a condition. memcached's touch takes none, so a renewal stores the
+// found record again.
+func onCondition(w Write, only condition, found Record) Write {
 	if w.Renew && only.cas != 0 {
-		conditional.Renew, conditional.Record = false, found
+		w.Renew, w.Record = false, found
 	}
-	return conditional
+	return w
 }
 
 // detectMeta brings lacksMeta up to date, by a probe for any key.
@@ -112,7 +122,7 @@ func (s *memcachedServer) lacksMeta() bool {
 func (s *memcachedServer) appendConditionalDelete(dst []byte, name string, cas uint64) ([]byte, memcachedCommand) {
 	if s.lacksMeta() {
 		const longAgo = 30*24*60*60 + 1 // the earliest absolute time; some proxies reject a negative one
-		return appendSet(dst, name, longAgo, &Write{only: condition{cas: cas}}), memcachedSet
+		return appendSet(dst, name, longAgo, new(Write), condition{cas: cas}), memcachedSet
 	}
 	dst = append(append(append(dst, "md "...), name...), " C"...)
 	return append(strconv.AppendUint(dst, cas, 10), lineEnd...), memcachedDelete

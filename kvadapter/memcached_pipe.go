@@ -94,31 +94,31 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 // isNoop reports whether w is a deletion by hash alone, which a server cannot execute: it finds records by text.
 func (w *Write) isNoop() bool { return w.Delete && w.Key.Text == nil }
 
-// large reports whether w is so large that it would delay the writes after it in a pipe.
-func (w *Write) large() bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= Large }
+// isLarge reports whether w is so large that it would delay the writes after it in a pipe.
+func isLarge(w *Write) bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= Large }
 
 // writeMulti executes writes[i] for each i in idx; all of their keys belong to this server. Large records are sent
 // on separate connections. Deletions are executed first, because they make the room for the records.
-func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []Write, errs []error) {
+func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []Write, only conditions, errs []error) {
 	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
 		if w := &writes[i]; w.isNoop() {
 			errs[i] = nil
 		} else if w.Delete {
-			commands, of = append(commands, s.command(names[i], w)), append(of, i)
+			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
 		}
 	}
 	sent := 0
-	if slices.ContainsFunc(idx, func(i int) bool { return writes[i].large() }) {
+	if slices.ContainsFunc(idx, func(i int) bool { return isLarge(&writes[i]) }) {
 		s.pipe.do(ctx, commands)
 		sent = len(commands)
 	}
 	var large sync.WaitGroup
 	for _, i := range idx {
-		if w := &writes[i]; w.large() {
-			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w) })
+		if w := &writes[i]; isLarge(w) {
+			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w, only.of(i)) })
 		} else if !w.Delete {
-			commands, of = append(commands, s.command(names[i], w)), append(of, i)
+			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
 		}
 	}
 	s.pipe.do(ctx, commands[sent:])
@@ -140,14 +140,14 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 }
 
 // command encodes w as a command for the pipe. The result comes from the pool memcachedWrites.
-func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
+func (s *memcachedServer) command(name string, w *Write, only condition) *memcachedWrite {
 	c := memcachedWrites.Get().(*memcachedWrite)
-	c.conditional = w.only != condition{}
+	c.conditional = only != condition{}
 	request := c.request[:0]
 	switch {
-	case w.Delete && w.only.cas != 0:
+	case w.Delete && only.cas != 0:
 		s.deletes.Add(1)
-		c.request, c.command = s.appendConditionalDelete(request, name, w.only.cas)
+		c.request, c.command = s.appendConditionalDelete(request, name, only.cas)
 	case w.Delete:
 		s.deletes.Add(1)
 		c.request, c.command = appendDelete(request, name), memcachedDelete
@@ -156,30 +156,30 @@ func (s *memcachedServer) command(name string, w *Write) *memcachedWrite {
 		c.request, c.command = appendTouch(request, name, s.exptime(w.Keep)), memcachedTouch
 	default:
 		s.puts.Add(1)
-		c.request, c.command = appendSet(request, name, s.exptime(w.Keep), w), memcachedSet
+		c.request, c.command = appendSet(request, name, s.exptime(w.Keep), w, only), memcachedSet
 	}
 	return c
 }
 
-func appendSet(dst []byte, name string, exptime int32, w *Write) []byte {
-	dst = append(appendSetHead(dst, name, exptime, w), w.Record.Value...)
+func appendSet(dst []byte, name string, exptime int32, w *Write, only condition) []byte {
+	dst = append(appendSetHead(dst, name, exptime, w, only), w.Record.Value...)
 	return append(dst, '\r', '\n')
 }
 
 // appendSetHead appends a set, or the add or cas of a write with a condition, as far as the value of its record.
-func appendSetHead(dst []byte, name string, exptime int32, w *Write) []byte {
+func appendSetHead(dst []byte, name string, exptime int32, w *Write, only condition) []byte {
 	verb := "set "
-	if w.only.absent {
+	if only.absent {
 		verb = "add "
-	} else if w.only.cas != 0 {
+	} else if only.cas != 0 {
 		verb = "cas "
 	}
 	dst = append(append(dst, verb...), name...)
-	dst = strconv.AppendUint(append(dst, ' '), uint64(w.Record.Stamp.digest()), 10)
+	dst = strconv.AppendUint(append(dst, ' '), uint64(digest(w.Record.Stamp)), 10)
 	dst = strconv.AppendInt(append(dst, ' '), int64(exptime), 10)
 	dst = strconv.AppendInt(append(dst, ' '), int64(memcachedOverhead(w.Key.Text)+len(w.Record.Value)), 10)
-	if w.only.cas != 0 {
-		dst = strconv.AppendUint(append(dst, ' '), w.only.cas, 10)
+	if only.cas != 0 {
+		dst = strconv.AppendUint(append(dst, ' '), only.cas, 10)
 	}
 	return appendMemcachedRecord(append(dst, '\r', '\n'), w.Key.Text, Record{Stamp: w.Record.Stamp})
 }

@@ -85,7 +85,7 @@ func (s *memcachedServer) readDigests(ctx context.Context, names []string, batch
 				errs[i] = s.failKey(err)
 			case err != nil:
 				return err
-			case size != memcachedOverhead(w.Key.Text)+w.Size, flags != 0 && flags != w.Stamp.digest():
+			case size != memcachedOverhead(w.Key.Text)+w.Size, flags != 0 && flags != digest(w.Stamp):
 				errs[i] = ErrNotFound
 			case flags == 0:
 				unsure = append(unsure, i)

@@ -59,7 +59,7 @@ func appendStamp(dst []byte, format uint16, stamp Stamp) []byte {
 // digest returns the client flags of a record's item, by which a probe recognizes the record without reading it. They
 // are never 0, as those of earlier releases are. The multipliers are odd, with well mixed bits, so that close stamps
 // have different digests.
-func (s Stamp) digest() uint32 {
+func digest(s Stamp) uint32 {
 	mixed := uint64(s.Version)*0x9e3779b97f4a7c15 + uint64(s.Gen)*0xbf58476d1ce4e5b9
 	return max(uint32(mixed>>32), 1)
 }
