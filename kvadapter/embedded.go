@@ -39,7 +39,7 @@ func (e *embedded) withHandle(ctx context.Context, key attune.Key, fn func(*aren
 func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Record, err error) {
 	err = e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
 		if *h != 0 {
-			rec = Record{named, a.arenaOf(key.Hash, *h).Read(*h, buf)}
+			rec = Record{Stamp: named, Value: a.arenaOf(key.Hash, *h).Read(*h, buf)}
 		}
 		return nil
 	})
@@ -85,13 +85,13 @@ func (e *embedded) Stats() []Stat {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return []Stat{
-		{"records", a.records.Load()},
-		{"large_records", int64(len(a.larges))},
-		{"bytes_used", a.used.Load()},
-		{"bytes_taken", a.taken.Load()},
-		{"pages", a.pages.Load()},
-		{"pages_spare", int64(len(a.spare))},
-		{"chunks_moved", a.drain.moved.Load()},
+		{Name: "records", Value: a.records.Load()},
+		{Name: "large_records", Value: int64(len(a.larges))},
+		{Name: "bytes_used", Value: a.used.Load()},
+		{Name: "bytes_taken", Value: a.taken.Load()},
+		{Name: "pages", Value: a.pages.Load()},
+		{Name: "pages_spare", Value: int64(len(a.spare))},
+		{Name: "chunks_moved", Value: a.drain.moved.Load()},
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 func testKey(text []byte) attune.Key {
@@ -37,7 +38,7 @@ func TestBulkEmbeddedAgainstMap(t *testing.T) {
 		version := attune.Version(0)
 		put := func(i, n int) {
 			version++
-			rec := Record{Stamp{1, version}, bytes.Repeat([]byte{byte(version)}, n)}
+			rec := Record{Stamp: Stamp{Gen: 1, Version: version}, Value: bytes.Repeat([]byte{byte(version)}, n)}
 			if err := s.Put(ctx, keyOf(i), rec); err != nil {
 				t.Fatal(err)
 			}
@@ -169,7 +170,9 @@ func TestBulkEmbeddedGivesMemoryBack(t *testing.T) {
 		t.Logf("%-28s %9d used, %9d taken, %9d heap, %d chunks moved so far", what, s.used.Load(), s.taken.Load(), heap()-before, s.drain.moved.Load())
 	}
 	put := func(what string, i, n int) {
-		step(what, func() error { return s.Put(ctx, numbered(i), Record{Stamp{1, 1}, value[:n]}) })
+		step(what, func() error {
+			return s.Put(ctx, numbered(i), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: value[:n]})
+		})
 	}
 	drop := func(what string, from, to int, share float64) {
 		for _, i := range rng.Perm(to - from) {
@@ -237,7 +240,7 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 			for _, n := range sizes {
 				for i := w * each; i < (w+1)*each; i++ {
 					if rng.IntN(2) == 0 {
-						rec := Record{Stamp{1, attune.Version(rng.Uint64())}, bytes.Repeat([]byte{byte(i)}, n)}
+						rec := Record{Stamp: Stamp{Gen: 1, Version: attune.Version(rng.Uint64())}, Value: bytes.Repeat([]byte{byte(i)}, n)}
 						if err := s.Put(ctx, numbered(i), rec); err != nil {
 							t.Error(err)
 							return
@@ -306,7 +309,7 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 	_, _ = rng.Read(bank) // cannot fail
 	record := func(i int) Record {
 		n := []int{1, 4000, 5, Large}[i%4]
-		return Record{Stamp{1, attune.Version(i)}, bank[i%Large:][:n+i%5]}
+		return Record{Stamp: Stamp{Gen: 1, Version: attune.Version(i)}, Value: bank[i%Large:][:n+i%5]}
 	}
 	const n = 24000
 	for i := range n {
@@ -369,7 +372,9 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 func TestEmbeddedOutOfHandles(t *testing.T) {
 	ctx := context.Background()
 	s := NewIndexed()
-	put := func(i, n int) error { return s.Put(ctx, numbered(i), Record{Stamp{1, 1}, make([]byte, n)}) }
+	put := func(i, n int) error {
+		return s.Put(ctx, numbered(i), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: make([]byte, n)})
+	}
 	const page = pageSize / 120 // records of 100 bytes and such a key
 	for i := range 2 * page {
 		if err := put(i, 100); err != nil {
@@ -436,7 +441,7 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 
 func TestEmbeddedRefusesKeys(t *testing.T) {
 	s := NewIndexed()
-	for _, n := range []int{0, maxKey + 1, 255, 256} {
+	for _, n := range []int{0, base.MaxKey + 1, 255, 256} {
 		if err := s.Put(context.Background(), testKey(make([]byte, n)), Record{}); !errors.Is(err, ErrTooLarge) {
 			t.Errorf("a key of %d bytes: %v, want ErrTooLarge", n, err)
 		}
@@ -449,7 +454,7 @@ func TestSmallStoreKeepsLittleBesidesItsRecords(t *testing.T) {
 	ctx, s := context.Background(), NewIndexed()
 	const records = 8000
 	for i := range records {
-		if err := s.Put(ctx, numbered(i), Record{Stamp{1, 1}, make([]byte, 1000)}); err != nil {
+		if err := s.Put(ctx, numbered(i), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: make([]byte, 1000)}); err != nil {
 			t.Fatal(err)
 		}
 	}

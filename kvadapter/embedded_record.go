@@ -10,10 +10,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/prefetch"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
-
-// maxKey is the longest key the memcache protocol has, in bytes.
-const maxKey = 250
 
 // A record is a chunk with the key and as much of the value as fits. The rest of the value follows in further
 // chunks, called parts; all but the last part have the largest chunk size. A Large value is stored outside the
@@ -124,8 +122,8 @@ func (a *arena) Read(h Handle, buf []byte) []byte {
 // Write implements Records.
 func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
 	n := len(key.Text)
-	if n < 1 || n > maxKey {
-		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, maxKey)
+	if n < 1 || n > base.MaxKey {
+		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, base.MaxKey)
 	}
 	sp := a.shape(n, len(rec.Value))
 	old := a.arenaOf(key.Hash, *h)

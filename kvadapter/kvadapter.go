@@ -2,54 +2,35 @@ package kvadapter
 
 import (
 	"context"
-	"errors"
-	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
-
-// Large is the size in bytes from which a value is passed without copying: neither
-// caller nor backend may modify it afterwards, and either may keep it. Smaller values
-// are copied, in both directions.
-const Large = 32 << 10
-
-// Stamp names the change that wrote a record: the generation of the cluster and
-// the version. It distinguishes current bytes from stale ones.
-type Stamp struct {
-	Gen     uint32
-	Version attune.Version
-}
-
-// Record is what a backend stores for a key.
-type Record struct {
-	Stamp Stamp
-	Value []byte
-}
 
 // Sentinel errors. A backend wraps them with details, such as the server or the file.
 var (
 	// ErrNotFound is returned by Get for a key that was never put, was deleted,
 	// expired or was evicted, and for bytes that are not a record of this software.
-	ErrNotFound = errors.New("no such record")
+	ErrNotFound = base.ErrNotFound
 	// ErrUnavailable is returned when the backend did not respond, or responded with
 	// an error. Whether a Put or Delete was executed is unknown.
-	ErrUnavailable = errors.New("backend unavailable")
+	ErrUnavailable = base.ErrUnavailable
 	// ErrTooLarge is returned by Put for a record that exceeds the backend's size limit.
-	ErrTooLarge = errors.New("value too large for the backend")
+	ErrTooLarge = base.ErrTooLarge
 	// ErrFull is returned by Put when the backend is out of space. The previous record
 	// of the key may be lost.
-	ErrFull = errors.New("backend is full")
+	ErrFull = base.ErrFull
 	// ErrThisKey is returned together with ErrUnavailable if the server has answered with an error for one key, and may
 	// work for others, as a proxy does.
-	ErrThisKey = errors.New("for this key")
+	ErrThisKey = base.ErrThisKey
 	// ErrNoStats is returned by Items, together with ErrUnavailable, for a proxy that has no statistics.
-	ErrNoStats = errors.New("the server has no statistics")
+	ErrNoStats = base.ErrNoStats
 )
 
 // Backend stores the bytes of one controller. A record that it returns may be stale: the
 // caller compares stamps. All methods may be called concurrently; of two concurrent Puts
 // to one key either may win.
-type Backend interface {
+type Backend = interface {
 	// Get returns the record last put. A value shorter than Large is appended
 	// to buf[:0], growing it if it must; a larger one may be the backend's own
 	// memory. Errors: ErrNotFound, ErrUnavailable, the cause of ctx.
@@ -85,53 +66,6 @@ type Batcher interface {
 	WriteMulti(ctx context.Context, writes []Write, errs []error)
 	// Server returns the number of the key's server, from 0.
 	Server(key attune.Key) int
-}
-
-// Write holds the arguments of a Put or, if Delete is set, of a Delete.
-type Write struct {
-	Key    attune.Key
-	Record Record
-	Delete bool
-	// Keep is how long the record is needed from now on; 0 means for ever. Renew only sets the Keep of the existing
-	// record, and counts as a use of that record; it fails with ErrNotFound if there is no record. Only an Expirer
-	// supports Keep and Renew.
-	Keep  time.Duration
-	Renew bool
-	// Move marks the Put of a record that was found at a former server of its key, and not at the current one: see
-	// [Managed.Pin]. The former server keeps the record until the current one has it.
-	Move bool
-	// UpTo, unless it is 0, is the newest version that the write may replace, delete or renew. If the key has a newer
-	// record of the generation of Record.Stamp, the write succeeds without an effect, as if it had been executed before
-	// that record was stored. Only a [Managed] backend supports it, and needs more time for such a write.
-	UpTo attune.Version
-
-	vacates bool // of a deletion: memcached is to return the pages that become free to its pool
-}
-
-// spares reports whether w must leave a record with that stamp as it is.
-func (w *Write) spares(found Stamp) bool {
-	return w.UpTo != 0 && found.Gen == w.Record.Stamp.Gen && found.Version > w.UpTo
-}
-
-// anyUpTo reports whether one of writes has UpTo.
-func anyUpTo(writes []Write) bool {
-	for i := range writes {
-		if writes[i].UpTo != 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// To executes w on b.
-func (w *Write) To(ctx context.Context, b Backend) error {
-	if k, ok := b.(Expirer); ok {
-		return writeOne(ctx, k, *w)
-	}
-	if w.Delete {
-		return b.Delete(ctx, w.Key)
-	}
-	return b.Put(ctx, w.Key, w.Record)
 }
 
 // Expirer is a Backend on cache servers, whose records expire after their Keep.
@@ -172,33 +106,9 @@ type Counter interface {
 	Items(ctx context.Context) (int64, error)
 }
 
-// Stat is one named statistic of a backend, for `stats` and /metrics.
-type Stat struct {
-	Name  string // lower case, underscores
-	Value int64
-}
-
 // Statter is a Backend with statistics of its own.
 type Statter interface {
 	Stats() []Stat
-}
-
-// LatencyBuckets is how many buckets a Latency has: bucket i counts the calls that took less than 2^i microseconds,
-// and the last bucket counts all slower calls.
-const LatencyBuckets = 25
-
-// Latency is a histogram of the duration of calls.
-type Latency struct {
-	Buckets [LatencyBuckets]uint64
-	Sum     time.Duration
-}
-
-// Server is the state of one server of a backend.
-type Server struct {
-	Addr    string
-	Down    bool  // it does not respond; after some calls, further ones fail at once until it responds to a probe
-	Errors  int64 // failed calls, including those that failed at once
-	Latency Latency
 }
 
 // Fleet is a Backend of servers outside this process.

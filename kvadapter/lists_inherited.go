@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // Inheritor is a [Managed] backend whose servers may hold the records of an earlier cluster.
@@ -67,7 +68,8 @@ func (l *lists[L]) deleteAll(ctx context.Context, all []inheritedRecord, own uin
 		var writes []Write
 		var cost int64
 		for ; len(all) > 0 && len(writes) < inheritedBatch && cost < inheritedBytes; all = all[1:] {
-			writes = append(writes, Write{Key: all[0].key, Record: Record{Stamp: Stamp{Gen: own}}, Delete: true, UpTo: 1, vacates: true})
+			deletion := Write{Key: all[0].key, Record: Record{Stamp: Stamp{Gen: own}}, Delete: true, UpTo: 1}
+			writes = append(writes, base.Vacating(deletion))
 			cost += all[0].cost
 		}
 		errs := make([]error, len(writes))

@@ -178,7 +178,7 @@ func probed(ctx context.Context, list serverList, writes []Write, idx []int, out
 	wanted, errs := make([]Expected, len(idx)), make([]error, len(idx))
 	for n, i := range idx {
 		w := &writes[i]
-		wanted[n] = Expected{w.Key, w.Record.Stamp, len(w.Record.Value)}
+		wanted[n] = Expected{Key: w.Key, Stamp: w.Record.Stamp, Size: len(w.Record.Value)}
 	}
 	list.Probe(ctx, wanted, errs)
 	for n, i := range idx {

@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 const (
@@ -289,7 +290,7 @@ func (f *memcachedFleet) WriteMulti(ctx context.Context, writes []Write, errs []
 		names[i] = memcachedKey(writes[i].Key)
 	}
 	f.each(names, func(s *memcachedServer, idx []int) {
-		if anyUpTo(writes) {
+		if base.AnyUpTo(writes) {
 			s.writeSparingNewer(ctx, names, idx, writes, errs)
 		} else {
 			s.writeMulti(ctx, names, idx, writes, nil, errs)
@@ -302,10 +303,10 @@ func (m *memcached) Stats() []Stat {
 	var out []Stat
 	for i, s := range m.current().servers {
 		out = append(out, s.stats(i,
-			Stat{"timeouts", s.timedOut.Load()},
-			Stat{"retries", s.retries.Load()},
-			Stat{"dials", s.dials.Load()},
-			Stat{"busy", int64(len(s.busy) + len(s.pipe.turn))},
+			Stat{Name: "timeouts", Value: s.timedOut.Load()},
+			Stat{Name: "retries", Value: s.retries.Load()},
+			Stat{Name: "dials", Value: s.dials.Load()},
+			Stat{Name: "busy", Value: int64(len(s.busy) + len(s.pipe.turn))},
 		)...)
 	}
 	return out

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // memcached cannot compare stamps. So a write with [Write.UpTo] first reads the item of its key, and is then sent on
@@ -73,7 +75,7 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 			}
 			_, rec, isRecord := parseMemcachedRecord(item)
 			switch w := &writes[i]; {
-			case w.spares(rec.Stamp), w.Delete && item == nil:
+			case base.Spares(w, rec.Stamp), w.Delete && item == nil:
 				errs[i] = nil
 			case w.Renew && !isRecord:
 				errs[i] = ErrNotFound

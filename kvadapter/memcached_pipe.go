@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // memcachedPipe sends many small records and deletions to a server in one round trip, which gomemcache cannot do.
@@ -91,9 +93,6 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 	}
 }
 
-// isNoop reports whether w is a deletion by hash alone, which a server cannot execute: it finds records by text.
-func (w *Write) isNoop() bool { return w.Delete && w.Key.Text == nil }
-
 // isLarge reports whether w is so large that it would delay the writes after it in a pipe.
 func isLarge(w *Write) bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= Large }
 
@@ -102,7 +101,7 @@ func isLarge(w *Write) bool { return !w.Delete && !w.Renew && len(w.Record.Value
 func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []Write, only conditions, errs []error) {
 	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
-		if w := &writes[i]; w.isNoop() {
+		if w := &writes[i]; base.IsNoop(w) {
 			errs[i] = nil
 		} else if w.Delete {
 			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
@@ -134,7 +133,7 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 		}
 	}
 	s.keepPagesFree(ctx, int64(stored))
-	if len(idx) > 0 && writes[idx[0]].vacates {
+	if len(idx) > 0 && base.Vacates(&writes[idx[0]]) {
 		s.refillPool(ctx, maxFigure)
 	}
 }

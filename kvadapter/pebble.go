@@ -20,6 +20,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/limits"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 const (
@@ -315,8 +316,8 @@ func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if n := len(key.Text); n < 1 || n > maxKey {
-		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, maxKey)
+	if n := len(key.Text); n < 1 || n > base.MaxKey {
+		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, base.MaxKey)
 	}
 	if err := s.diskSpace.Err(); err != nil {
 		if _, has, missing := s.read(key, nil, false); missing == nil && has.Stamp == rec.Stamp {
@@ -445,19 +446,19 @@ func (s *pebbleStore) Stats() []Stat {
 	defer s.using.RUnlock()
 	m := s.db.Metrics()
 	return []Stat{
-		{"disk_bytes", int64(m.DiskSpaceUsage())},
-		{"memtable_bytes", int64(m.MemTable.Size)},
-		{"cache_bytes", m.BlockCache.Size},
-		{"cache_hits", m.BlockCache.Hits},
-		{"cache_misses", m.BlockCache.Misses},
-		{"files_per_read", int64(m.ReadAmp())},
-		{"compactions", m.Compact.Count},
-		{"compaction_debt_bytes", int64(m.Compact.EstimatedDebt)},
-		{"write_waits", s.waits.Load()},
-		{"write_waits_ms", s.waited.Load() / int64(time.Millisecond)},
-		{"damages_met", s.corrupt.Load()},
-		{"damaged_files_dropped", s.dropped.Load()},
-		{"damaged_stores_set_aside", s.aside.Load()},
+		{Name: "disk_bytes", Value: int64(m.DiskSpaceUsage())},
+		{Name: "memtable_bytes", Value: int64(m.MemTable.Size)},
+		{Name: "cache_bytes", Value: m.BlockCache.Size},
+		{Name: "cache_hits", Value: m.BlockCache.Hits},
+		{Name: "cache_misses", Value: m.BlockCache.Misses},
+		{Name: "files_per_read", Value: int64(m.ReadAmp())},
+		{Name: "compactions", Value: m.Compact.Count},
+		{Name: "compaction_debt_bytes", Value: int64(m.Compact.EstimatedDebt)},
+		{Name: "write_waits", Value: s.waits.Load()},
+		{Name: "write_waits_ms", Value: s.waited.Load() / int64(time.Millisecond)},
+		{Name: "damages_met", Value: s.corrupt.Load()},
+		{Name: "damaged_files_dropped", Value: s.dropped.Load()},
+		{Name: "damaged_stores_set_aside", Value: s.aside.Load()},
 	}
 }
 

@@ -43,7 +43,7 @@ func BenchmarkPebbleReadsBesideCompaction(b *testing.B) {
 	_, _ = fill.Read(noise)
 	put := func(i int, v uint64) {
 		at := rand.IntN(len(noise) - size)
-		if err := s.Put(b.Context(), names[i], Record{Stamp{1, attune.Version(v)}, noise[at : at+size]}); err != nil {
+		if err := s.Put(b.Context(), names[i], Record{Stamp: Stamp{Gen: 1, Version: attune.Version(v)}, Value: noise[at : at+size]}); err != nil {
 			b.Error(err)
 		}
 	}

@@ -26,7 +26,7 @@ func TestPebbleReadsADamagedBlockOnce(t *testing.T) {
 	for _, key := range keys {
 		value := make([]byte, 5000) // each is a block, and does not compress
 		_, _ = rand.NewChaCha8([32]byte{key[0]}).Read(value)
-		err = errors.Join(err, s.Put(t.Context(), testPebbleKey(key), Record{Stamp{1, 1}, value}))
+		err = errors.Join(err, s.Put(t.Context(), testPebbleKey(key), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: value}))
 	}
 	if err := errors.Join(err, s.Close()); err != nil {
 		t.Fatal(err)

@@ -42,7 +42,7 @@ func openBounded(t *testing.T) *bounded {
 func (b *bounded) put(key int) {
 	value := make([]byte, testValue)
 	_, _ = b.random.Read(value)
-	if err := b.Put(b.t.Context(), testPebbleKey(fmt.Sprint(key)), Record{Stamp{1, 1}, value}); err != nil {
+	if err := b.Put(b.t.Context(), testPebbleKey(fmt.Sprint(key)), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: value}); err != nil {
 		b.t.Fatal(err)
 	}
 }

@@ -43,7 +43,7 @@ func TestPebbleLosesNoSyncedRecordToPowerLoss(t *testing.T) {
 					newest[name]++
 					put[name] = true
 					value := bytes.Repeat([]byte{byte(newest[name])}, rng.IntN(3000))
-					rec := Record{Stamp{1, attune.Version(newest[name])}, value}
+					rec := Record{Stamp: Stamp{Gen: 1, Version: attune.Version(newest[name])}, Value: value}
 					if err := s.Put(t.Context(), testPebbleKey(name), rec); err != nil {
 						t.Fatal(err)
 					}
@@ -105,7 +105,7 @@ func TestPebbleSyncEndsWithItsContext(t *testing.T) {
 
 func FuzzPebbleRecord(f *testing.F) {
 	b := make([]byte, pebbleHead+3+5)
-	encodePebble(b, Record{Stamp{1, 2}, []byte("value")}, []byte("key"))
+	encodePebble(b, Record{Stamp: Stamp{Gen: 1, Version: 2}, Value: []byte("value")}, []byte("key"))
 	f.Add(b)
 	f.Add([]byte{})
 	f.Add(bytes.Repeat([]byte{pebbleFormat}, 20))
@@ -115,7 +115,7 @@ func FuzzPebbleRecord(f *testing.F) {
 			return
 		}
 		again := make([]byte, pebbleHead+len(text)+len(value))
-		encodePebble(again, Record{stamp, value}, text)
+		encodePebble(again, Record{Stamp: stamp, Value: value}, text)
 		if !bytes.Equal(again, raw) {
 			t.Errorf("%x is read, and written as %x", raw, again)
 		}

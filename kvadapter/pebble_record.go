@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // A record in Pebble's files, in little endian, under the 16 bytes of its hash:
@@ -48,10 +49,10 @@ func decodePebble(b []byte) (stamp Stamp, text, value []byte, ok bool) {
 		return Stamp{}, nil, nil, false
 	}
 	textLen := int(b[pebbleTextLenAt])
-	if textLen == 0 || textLen > maxKey || len(b) < pebbleHead+textLen {
+	if textLen == 0 || textLen > base.MaxKey || len(b) < pebbleHead+textLen {
 		return Stamp{}, nil, nil, false
 	}
-	stamp = Stamp{binary.LittleEndian.Uint32(b[pebbleGenAt:]), attune.Version(binary.LittleEndian.Uint64(b[pebbleVersionAt:]))}
+	stamp = Stamp{Gen: binary.LittleEndian.Uint32(b[pebbleGenAt:]), Version: attune.Version(binary.LittleEndian.Uint64(b[pebbleVersionAt:]))}
 	text = b[pebbleHead : pebbleHead+textLen]
 	return stamp, text, b[pebbleHead+len(text):], true
 }

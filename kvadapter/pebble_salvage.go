@@ -132,7 +132,7 @@ func EachSalvaged(dir string, fn func(text []byte, rec Record) error) (missing [
 	for _, store := range append(stores, filepath.Join(dir, "bytes")) {
 		damages, err := eachSalvaged(vfs.Default, store, func(_, raw []byte) error {
 			if stamp, text, value, ok := decodePebble(raw); ok {
-				return fn(text, Record{stamp, value})
+				return fn(text, Record{Stamp: stamp, Value: value})
 			}
 			return nil
 		})

@@ -124,7 +124,7 @@ func (s *serverState) unavailable(why string) error {
 }
 
 func (s *serverState) status() Server {
-	return Server{s.addr, s.down.Load() != nil || s.unreachable.Load(), s.errors.Load(), s.latency.snapshot()}
+	return Server{Addr: s.addr, Down: s.down.Load() != nil || s.unreachable.Load(), Errors: s.errors.Load(), Latency: s.latency.snapshot()}
 }
 
 // stats returns the statistics of server number i, including own, which are specific to its kind of backend.
@@ -134,16 +134,16 @@ func (s *serverState) stats(i int, own ...Stat) []Stat {
 		down = 1
 	}
 	all := []Stat{
-		{"gets", s.gets.Load()},
-		{"hits", s.hits.Load()},
-		{"foreign", s.foreign.Load()},
-		{"puts", s.puts.Load()},
-		{"deletes", s.deletes.Load()},
-		{"renewals", s.renewals.Load()},
-		{"errors", s.errors.Load()},
+		{Name: "gets", Value: s.gets.Load()},
+		{Name: "hits", Value: s.hits.Load()},
+		{Name: "foreign", Value: s.foreign.Load()},
+		{Name: "puts", Value: s.puts.Load()},
+		{Name: "deletes", Value: s.deletes.Load()},
+		{Name: "renewals", Value: s.renewals.Load()},
+		{Name: "errors", Value: s.errors.Load()},
 	}
 	all = append(all, own...)
-	all = append(all, Stat{"down", down}, Stat{"wait_us", time.Duration(s.latency.sum.Load()).Microseconds()})
+	all = append(all, Stat{Name: "down", Value: down}, Stat{Name: "wait_us", Value: time.Duration(s.latency.sum.Load()).Microseconds()})
 	for n := range all {
 		all[n].Name = fmt.Sprintf("server_%d_%s", i, all[n].Name)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
@@ -181,7 +182,7 @@ func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []erro
 	sent := make([]int, 0, len(writes))
 	for i := range writes {
 		errs[i] = nil
-		if writes[i].Delete && !writes[i].isNoop() { // deletions make the room for the records
+		if writes[i].Delete && !base.IsNoop(&writes[i]) { // deletions make the room for the records
 			sent = append(sent, i)
 		}
 	}
@@ -190,7 +191,7 @@ func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []erro
 			sent = append(sent, i)
 		}
 	}
-	if anyUpTo(writes) {
+	if base.AnyUpTo(writes) {
 		s.writeSparingNewer(ctx, sent, writes, errs)
 	} else {
 		s.write(ctx, sent, writes, errs, s.command)

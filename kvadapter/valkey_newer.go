@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/valkey-io/valkey-go"
+
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // spareNewerScript executes the command ARGV[3] with the further arguments, unless the record begins with ARGV[1], which
@@ -71,7 +73,7 @@ func (s *valkeySite) checkAndWrite(ctx context.Context, idx []int, writes []Writ
 			found, _, errs[i] = s.described(ctx, results[2*n:])
 		}
 		answered := errs[i] == nil || errors.Is(errs[i], ErrNotFound)
-		if answered && !writes[i].spares(found) {
+		if answered && !base.Spares(&writes[i], found) {
 			due = append(due, i)
 		}
 	}

@@ -32,8 +32,11 @@ var allowed = map[string][]string{
 
 	"internal/serveraddr": {},
 
+	// Behind kvadapter: the backends, and what they share.
+	"kvadapter/internal/base": {""},
+
 	"protocol":            {"", "internal/namespace"},
-	"kvadapter":           {"", "internal/limits", "internal/userinput", "internal/prefetch", "internal/rawio", "internal/diskspace", "internal/tlsfiles", "internal/spill", "internal/budget", "internal/serveraddr"},
+	"kvadapter":           {"", "internal/budget", "internal/diskspace", "internal/limits", "internal/prefetch", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base"},
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/policy", "replica/room", "replica/writebehind", "internal/failure", "internal/budget", "internal/spill", "internal/loss", "replica/index", "replica/values", "replica/transfer", "internal/timeslice"},
 	"replica/room":        {"", "kvadapter", "replica/index"},
