@@ -37,22 +37,4 @@
 //
 // Another list of servers gives most keys another place. The former list stays in use while it is pinned (lists.go),
 // so that reads find each record until the replica has moved it (lists_records.go).
-//
-// # The embedded backend
-//
-// Only the replica may evict or expire an item, and no cache library leaves that to its caller. freecache and
-// bigcache keep a ring buffer that overwrites the oldest entries when it is full; bigcache also lets one of two
-// keys with the same hash replace the other, and freecache refuses entries over a 1024th of its size. ristretto may
-// drop a Set. otter and theine evict by a policy of their own, and hold each record as objects of the Go heap:
-// several times the overhead for a small record, and work for the garbage collector that grows with the number of
-// items.
-//
-// Memory is pages of 40 KiB cut into chunks of one size (embedded_pages.go). A record is one chunk, or several if
-// it is long; a value of [Large] or more is kept in the caller's slice, without a copy (embedded_record.go). Chunks
-// are named by 32-bit handles. The garbage collector sees a few thousand pages without pointers, however many
-// records there are. A record takes 3 bytes besides key and value, rounded up to a chunk.
-//
-// Free chunks of one size cannot hold records of another size, and deleted records leave holes. When holes cost
-// more than [Records] allows, the sparsest pages are emptied: their records move to other pages with the same chunk
-// size, and the empty page is reused for any size or goes back to the heap (embedded_drain.go).
 package kvadapter

@@ -1,6 +1,9 @@
 package kvadapter
 
-import "github.com/attunekv/attune"
+import (
+	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/embedded"
+)
 
 // Memory is a Backend in the memory of this process. It needs no hash table and no locks for its records, because
 // the index of a replica provides both: the entry of each key holds the [Handle] of its record. It needs no stamps
@@ -12,14 +15,17 @@ type Memory interface {
 	Attach(index Index) Records
 }
 
-// Handle names a record of a [Memory]; 0 names none.
-type Handle uint32
+// Handle is a uint32 that names a record of a [Memory]; 0 names none.
+type Handle = embedded.Handle
 
 // FirstHandle is the lowest Handle that the embedded backend uses.
-const FirstHandle Handle = 1 << slotBits
+const FirstHandle Handle = embedded.FirstHandle
+
+// FirstOverflowHandle is the lowest Handle whose record belongs to [Overflowing.Overflow].
+const FirstOverflowHandle Handle = embedded.FirstOverflowHandle
 
 // Index is the index of a replica, as a [Memory] sees it: it maps keys to handles.
-type Index interface {
+type Index = interface {
 	// Hash returns the hash of a key. It takes no lock.
 	Hash(text []byte) attune.KeyHash
 	// WithHandle calls fn under the lock of the key, if the key may have a record. fn may change the handle. fn
@@ -29,7 +35,7 @@ type Index interface {
 
 // Records holds the records of one [Index]. No call blocks. A call that takes a handle must be made under the lock
 // of the record's key, so that bytes and index change together. Only Write accepts the handle 0.
-type Records interface {
+type Records = interface {
 	// Read returns the value of a record, as [Backend.Get] does.
 	Read(h Handle, buf []byte) []byte
 	// Head returns the key and the length of the value. The key is valid while the lock is held.
@@ -50,4 +56,11 @@ type Records interface {
 	// without holding a lock of the index. It stops after a few hundred moves, and reports whether it is worth
 	// calling again.
 	Compact() (more bool)
+}
+
+// Overflowing is implemented by [Records] that hold more than a Handle can name.
+type Overflowing interface {
+	// Overflow returns where to call Read, Head, Free and Prefetch for a key whose handle is at least
+	// FirstOverflowHandle.
+	Overflow(key attune.KeyHash) Records
 }

@@ -13,6 +13,15 @@ import (
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/kvadapter/internal/embedded"
+)
+
+// What each backend implements. Callers find that out by type assertions.
+var (
+	_ interface {
+		Memory
+		Statter
+	} = (*embedded.Store)(nil)
 )
 
 // Option is an optional setting for [Open].
@@ -76,7 +85,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	}
 	spec = strings.TrimSpace(spec)
 	if spec == "embedded" {
-		return new(embedded), nil
+		return new(embedded.Store), nil
 	}
 	if strings.HasPrefix(spec, memcachedScheme) || strings.HasPrefix(spec, memcachedTLSScheme) {
 		return newMemcached(spec, &o)

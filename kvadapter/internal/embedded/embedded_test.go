@@ -1,13 +1,17 @@
-package kvadapter_test
+package embedded_test
 
 import (
 	"testing"
 
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/embedded"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
 
-func openEmbedded(*testing.T) kvadapter.Backend { return kvadapter.NewIndexed() }
+// Indexed has the methods of the Records that Attach returns.
+var _ kvadapter.Overflowing = (*embedded.Indexed)(nil)
+
+func openEmbedded(*testing.T) kvadapter.Backend { return embedded.NewIndexed() }
 
 func TestEmbeddedConforms(t *testing.T) {
 	storetest.Run(t, openEmbedded, storetest.Options{})
@@ -15,7 +19,7 @@ func TestEmbeddedConforms(t *testing.T) {
 
 // TestEmbeddedDoesNotAllocate: common operations produce no garbage if the buffer is large enough.
 func TestEmbeddedDoesNotAllocate(t *testing.T) {
-	s := kvadapter.NewIndexed()
+	s := embedded.NewIndexed()
 	key, value := storetest.Key("k"), storetest.Value(5000, 1)
 	buf := make([]byte, 0, len(value))
 	var h kvadapter.Handle

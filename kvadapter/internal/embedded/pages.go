@@ -1,4 +1,4 @@
-package kvadapter
+package embedded
 
 import (
 	"encoding/binary"

@@ -1,4 +1,4 @@
-package kvadapter
+package embedded
 
 import (
 	"sync/atomic"
@@ -12,17 +12,8 @@ import (
 
 const sharedLeaves = topLeaves / 8 * 7
 
-// FirstOverflowHandle is the lowest Handle whose record belongs to [Overflowing.Overflow].
+// FirstOverflowHandle is the lowest Handle whose record belongs to kvadapter.Overflowing.Overflow.
 const FirstOverflowHandle Handle = sharedLeaves << leafBits << slotBits
-
-// Overflowing is implemented by [Records] that hold more than a Handle can name.
-type Overflowing interface {
-	// Overflow returns where to call Read, Head, Free and Prefetch for a key whose handle is at least
-	// FirstOverflowHandle.
-	Overflow(key attune.KeyHash) Records
-}
-
-var _ Overflowing = (*arena)(nil)
 
 type overflowArenas [256]atomic.Pointer[arena]
 

@@ -1,4 +1,4 @@
-package kvadapter
+package embedded
 
 import (
 	"context"
@@ -7,16 +7,17 @@ import (
 	"sync"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // Indexed is the embedded backend with an index that accepts any key.
 type Indexed struct {
-	embedded
+	Store
 	*arena
 	segments [4]struct {
 		sync.Mutex
 		handles map[attune.KeyHash]Handle
-		stamps  map[attune.KeyHash]Stamp
+		stamps  map[attune.KeyHash]base.Stamp
 	}
 }
 
@@ -25,14 +26,14 @@ func NewIndexed() *Indexed {
 	s.arena = s.Attach(s).(*arena)
 	for i := range s.segments {
 		s.segments[i].handles = map[attune.KeyHash]Handle{}
-		s.segments[i].stamps = map[attune.KeyHash]Stamp{}
+		s.segments[i].stamps = map[attune.KeyHash]base.Stamp{}
 	}
 	return s
 }
 
 func (s *Indexed) Hash(text []byte) attune.KeyHash { return testKey(text).Hash }
 
-func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle, Stamp)) {
+func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle, base.Stamp)) {
 	seg := &s.segments[key[0]%4]
 	seg.Lock()
 	defer seg.Unlock()
@@ -42,8 +43,8 @@ func (s *Indexed) WithHandle(key attune.KeyHash, fn func(*Handle, Stamp)) {
 }
 
 // Put changes index and record together, as a replica does.
-func (s *Indexed) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return s.withHandle(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
+func (s *Indexed) Put(ctx context.Context, key attune.Key, rec base.Record) error {
+	return s.withHandle(ctx, key, func(a *arena, h *Handle, _ base.Stamp) error {
 		err := a.Write(h, key, rec)
 		if err == nil {
 			s.segments[key.Hash[0]%4].stamps[key.Hash] = rec.Stamp
@@ -78,7 +79,7 @@ func (s *Indexed) audit() error {
 			}
 			text, size, _ := fields(s.chunk(h))
 			sp := s.shape(len(text), size)
-			if len(chunks) != 1+int(sp.parts) || sp.large != (len(s.larges[h]) >= Large) {
+			if len(chunks) != 1+int(sp.parts) || sp.large != (len(s.larges[h]) >= base.Large) {
 				return fmt.Errorf("record %#x has %d chunks and %d bytes outside, want %+v", h, len(chunks), len(s.larges[h]), sp)
 			}
 			larges += largeCost(s.larges[h])
@@ -177,8 +178,8 @@ func (s *Indexed) audit() error {
 }
 
 // ShrinkSharedArena leaves the shared arena of an embedded backend one leaf of pages, and returns that arena.
-func ShrinkSharedArena(b Backend) Records {
-	a := b.(*embedded).arena.Load()
+func ShrinkSharedArena(b base.Backend) Records {
+	a := b.(*Store).arena.Load()
 	a.end = 1
 	return a
 }

@@ -1,4 +1,4 @@
-package kvadapter
+package embedded
 
 import (
 	"encoding/binary"
@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // maxMoves is the number of moved chunks after which Compact begins no further page. A move takes
@@ -93,7 +94,7 @@ func (a *arena) claim(c uint8) (n uint32, ok bool) {
 // empty moves the chunks that claim found, and reports whether the page could be freed.
 func (a *arena) empty(c uint8, n uint32) bool {
 	var r resident
-	move := func(h *Handle, _ Stamp) { a.move(c, r.h, h) }
+	move := func(h *Handle, _ base.Stamp) { a.move(c, r.h, h) }
 	for _, r = range a.drain.found {
 		a.index.WithHandle(r.key, move)
 	}
@@ -130,7 +131,7 @@ func (a *arena) move(c uint8, chunk Handle, h *Handle) {
 	case *h == chunk:
 		_, size, _ := fields(a.chunk(chunk))
 		*h = a.relocate(c, chunk)
-		if size == Large {
+		if size == base.Large {
 			a.swapLarge(*h, a.swapLarge(chunk, nil))
 		}
 	default:

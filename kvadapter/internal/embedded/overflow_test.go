@@ -1,4 +1,4 @@
-package kvadapter_test
+package embedded_test
 
 import (
 	"bytes"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/embedded"
 	"github.com/attunekv/attune/kvadapter/storetest"
 	"github.com/attunekv/attune/replica"
 )
@@ -20,7 +21,7 @@ func TestBulkReplicaOutgrowsTheSharedArena(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := replica.Open(replica.Options{Backend: backend})
-	records := kvadapter.ShrinkSharedArena(backend)
+	records := embedded.ShrinkSharedArena(backend)
 	random, version := rand.New(rand.NewPCG(1, 2)), attune.Version(0)
 	source, values := storetest.Value(kvadapter.Large+keys, 1), make(map[int][]byte)
 	keyOf := func(i int) attune.Key {

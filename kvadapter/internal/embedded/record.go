@@ -1,4 +1,4 @@
-package kvadapter
+package embedded
 
 import (
 	"bytes"
@@ -56,7 +56,7 @@ func fields(b []byte) (text []byte, size int, body []byte) {
 
 // firstLink returns the bytes of a record that begin with the handle of its first part, or nil if it has no parts.
 func firstLink(b []byte) []byte {
-	if _, size, body := fields(b); len(body) < size && size < Large {
+	if _, size, body := fields(b); len(body) < size && size < base.Large {
 		return body
 	}
 	return nil
@@ -77,7 +77,7 @@ type shape struct {
 func (p *pool) shape(key, value int) shape {
 	n := headLen + key
 	switch {
-	case value >= Large:
+	case value >= base.Large:
 		return shape{large: true, head: p.classFor(n)}
 	case n+value <= maxChunk:
 		return shape{head: p.classFor(n + value)}
@@ -90,7 +90,7 @@ func (p *pool) shape(key, value int) shape {
 // Head implements Records.
 func (a *arena) Head(h Handle) ([]byte, int) {
 	text, size, _ := fields(a.chunk(h))
-	if size == Large {
+	if size == base.Large {
 		size = len(a.Read(h, nil))
 	}
 	return text, size
@@ -105,7 +105,7 @@ func (a *arena) Read(h Handle, buf []byte) []byte {
 		if buf == nil {
 			buf = []byte{} // nil would mean "no value"
 		}
-	case size == Large:
+	case size == base.Large:
 		a.mu.Lock()
 		buf = a.larges[h]
 		a.mu.Unlock()
@@ -120,10 +120,10 @@ func (a *arena) Read(h Handle, buf []byte) []byte {
 }
 
 // Write implements Records.
-func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
+func (a *arena) Write(h *Handle, key attune.Key, rec base.Record) error {
 	n := len(key.Text)
 	if n < 1 || n > base.MaxKey {
-		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, base.MaxKey)
+		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", base.ErrTooLarge, n, base.MaxKey)
 	}
 	sp := a.shape(n, len(rec.Value))
 	old := a.arenaOf(key.Hash, *h)
@@ -133,7 +133,7 @@ func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
 			fresh = a.overflowOf(key.Hash).allocRecord(sp, key)
 		}
 		if fresh == 0 {
-			return fmt.Errorf("%w: all memory that it can address is in use", ErrFull)
+			return fmt.Errorf("%w: all memory that it can address is in use", base.ErrFull)
 		}
 		if *h != 0 {
 			old.Free(*h)
@@ -148,7 +148,7 @@ func (a *arena) Write(h *Handle, key attune.Key, rec Record) error {
 func (a *arena) setValue(h Handle, sp shape, value []byte) {
 	b := a.chunk(h)
 	b = b[offName+int(b[offKind]):]
-	binary.LittleEndian.PutUint16(b, uint16(min(len(value), Large)))
+	binary.LittleEndian.PutUint16(b, uint16(min(len(value), base.Large)))
 	switch body := b[2:]; {
 	case sp.large:
 		a.swapLarge(h, value)
@@ -213,7 +213,7 @@ func (a *arena) keyHash(b []byte) attune.KeyHash {
 
 // Free implements Records.
 func (a *arena) Free(h Handle) {
-	if _, size, body := fields(a.chunk(h)); size == Large {
+	if _, size, body := fields(a.chunk(h)); size == base.Large {
 		a.swapLarge(h, nil)
 	} else if size > len(body) {
 		a.freeParts(linked(body))

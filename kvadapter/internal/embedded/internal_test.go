@@ -1,4 +1,4 @@
-package kvadapter
+package embedded
 
 import (
 	"bytes"
@@ -30,15 +30,15 @@ func TestBulkEmbeddedAgainstMap(t *testing.T) {
 	ctx := context.Background()
 	rapid.Check(t, func(t *rapid.T) {
 		s := NewIndexed()
-		model := map[int]Record{}
+		model := map[int]base.Record{}
 		keyOf := func(i int) attune.Key {
 			return testKey(append([]byte(fmt.Sprint(i)), bytes.Repeat([]byte{byte(i)}, i*7%240)...))
 		}
-		size := rapid.OneOf(rapid.IntRange(0, 400), rapid.IntRange(0, Large+10), rapid.SampledFrom([]int{1700, maxChunk, 3 * maxChunk, 70000}))
+		size := rapid.OneOf(rapid.IntRange(0, 400), rapid.IntRange(0, base.Large+10), rapid.SampledFrom([]int{1700, maxChunk, 3 * maxChunk, 70000}))
 		version := attune.Version(0)
 		put := func(i, n int) {
 			version++
-			rec := Record{Stamp: Stamp{Gen: 1, Version: version}, Value: bytes.Repeat([]byte{byte(version)}, n)}
+			rec := base.Record{Stamp: base.Stamp{Gen: 1, Version: version}, Value: bytes.Repeat([]byte{byte(version)}, n)}
 			if err := s.Put(ctx, keyOf(i), rec); err != nil {
 				t.Fatal(err)
 			}
@@ -83,7 +83,7 @@ func TestBulkEmbeddedAgainstMap(t *testing.T) {
 				rec, err := s.Get(ctx, keyOf(i), buf)
 				want, ok := model[i]
 				if !ok {
-					if !errors.Is(err, ErrNotFound) {
+					if !errors.Is(err, base.ErrNotFound) {
 						t.Fatalf("get of none: %v, %v", rec.Stamp, err)
 					}
 					return
@@ -91,7 +91,7 @@ func TestBulkEmbeddedAgainstMap(t *testing.T) {
 				if err != nil || rec.Stamp != want.Stamp || !bytes.Equal(rec.Value, want.Value) {
 					t.Fatalf("get: %v, %d bytes, %v; want %v, %d bytes", rec.Stamp, len(rec.Value), err, want.Stamp, len(want.Value))
 				}
-				if len(rec.Value) < Large {
+				if len(rec.Value) < base.Large {
 					buf = rec.Value
 				}
 			},
@@ -141,12 +141,12 @@ func TestBulkEmbeddedGivesMemoryBack(t *testing.T) {
 	const small = 64 << 20 / 128
 	for i := range small + 56<<20/2100 {
 		h := numbered(i).Hash
-		s.WithHandle(h, func(*Handle, Stamp) {})
-		s.segments[h[0]%4].stamps[h] = Stamp{}
+		s.WithHandle(h, func(*Handle, base.Stamp) {})
+		s.segments[h[0]%4].stamps[h] = base.Stamp{}
 	}
 	before = heap() // with the index
 	rng := rand.New(rand.NewPCG(1, 1))
-	value := make([]byte, Large)
+	value := make([]byte, base.Large)
 	var most int64
 	step := func(what string, fn func() error) {
 		t.Helper()
@@ -171,7 +171,7 @@ func TestBulkEmbeddedGivesMemoryBack(t *testing.T) {
 	}
 	put := func(what string, i, n int) {
 		step(what, func() error {
-			return s.Put(ctx, numbered(i), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: value[:n]})
+			return s.Put(ctx, numbered(i), base.Record{Stamp: base.Stamp{Gen: 1, Version: 1}, Value: value[:n]})
 		})
 	}
 	drop := func(what string, from, to int, share float64) {
@@ -225,7 +225,7 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 	for w := range workers {
 		group.Go(func() {
 			rng := rand.New(rand.NewPCG(9, uint64(w)))
-			have := map[int]Record{} // of the keys that are this worker's alone
+			have := map[int]base.Record{} // of the keys that are this worker's alone
 			var buf []byte
 			verify := func(i int) bool {
 				rec, err := s.Get(ctx, numbered(i), buf)
@@ -240,7 +240,7 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 			for _, n := range sizes {
 				for i := w * each; i < (w+1)*each; i++ {
 					if rng.IntN(2) == 0 {
-						rec := Record{Stamp: Stamp{Gen: 1, Version: attune.Version(rng.Uint64())}, Value: bytes.Repeat([]byte{byte(i)}, n)}
+						rec := base.Record{Stamp: base.Stamp{Gen: 1, Version: attune.Version(rng.Uint64())}, Value: bytes.Repeat([]byte{byte(i)}, n)}
 						if err := s.Put(ctx, numbered(i), rec); err != nil {
 							t.Error(err)
 							return
@@ -304,12 +304,12 @@ func TestEmbeddedWhileDraining(t *testing.T) {
 func TestEmbeddedMovesEveryKind(t *testing.T) {
 	ctx := context.Background()
 	s := NewIndexed()
-	bank := make([]byte, 2*Large) // of which each value is some stretch
+	bank := make([]byte, 2*base.Large) // of which each value is some stretch
 	rng := rand.NewChaCha8([32]byte{})
 	_, _ = rng.Read(bank) // cannot fail
-	record := func(i int) Record {
-		n := []int{1, 4000, 5, Large}[i%4]
-		return Record{Stamp: Stamp{Gen: 1, Version: attune.Version(i)}, Value: bank[i%Large:][:n+i%5]}
+	record := func(i int) base.Record {
+		n := []int{1, 4000, 5, base.Large}[i%4]
+		return base.Record{Stamp: base.Stamp{Gen: 1, Version: attune.Version(i)}, Value: bank[i%base.Large:][:n+i%5]}
 	}
 	const n = 24000
 	for i := range n {
@@ -357,7 +357,7 @@ func TestEmbeddedMovesEveryKind(t *testing.T) {
 	for i := range n {
 		rec, err := s.Get(ctx, numbered(i), nil)
 		if i%3 != 0 {
-			if !errors.Is(err, ErrNotFound) {
+			if !errors.Is(err, base.ErrNotFound) {
 				t.Fatalf("deleted %d: %v", i, err)
 			}
 		} else if want := record(i); err != nil || rec.Stamp != want.Stamp || !bytes.Equal(rec.Value, want.Value) {
@@ -373,7 +373,7 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 	ctx := context.Background()
 	s := NewIndexed()
 	put := func(i, n int) error {
-		return s.Put(ctx, numbered(i), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: make([]byte, n)})
+		return s.Put(ctx, numbered(i), base.Record{Stamp: base.Stamp{Gen: 1, Version: 1}, Value: make([]byte, n)})
 	}
 	const page = pageSize / 120 // records of 100 bytes and such a key
 	for i := range 2 * page {
@@ -389,13 +389,13 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 	for b := range uint64(256) {
 		s.overflowOf(attune.KeyHash{b << 56}).first = topLeaves
 	}
-	if err := put(2000, 100); !errors.Is(err, ErrFull) {
+	if err := put(2000, 100); !errors.Is(err, base.ErrFull) {
 		t.Errorf("a chunk more: %v, want ErrFull", err)
 	}
-	if err := put(2000, Large-1); !errors.Is(err, ErrFull) {
+	if err := put(2000, base.Large-1); !errors.Is(err, base.ErrFull) {
 		t.Errorf("more parts than are free: %v, want ErrFull", err)
 	}
-	if err := put(1, 300); !errors.Is(err, ErrFull) {
+	if err := put(1, 300); !errors.Is(err, base.ErrFull) {
 		t.Errorf("a greater record: %v, want ErrFull", err)
 	}
 	if _, err := s.Get(ctx, numbered(1), nil); err != nil {
@@ -442,7 +442,7 @@ func TestEmbeddedOutOfHandles(t *testing.T) {
 func TestEmbeddedRefusesKeys(t *testing.T) {
 	s := NewIndexed()
 	for _, n := range []int{0, base.MaxKey + 1, 255, 256} {
-		if err := s.Put(context.Background(), testKey(make([]byte, n)), Record{}); !errors.Is(err, ErrTooLarge) {
+		if err := s.Put(context.Background(), testKey(make([]byte, n)), base.Record{}); !errors.Is(err, base.ErrTooLarge) {
 			t.Errorf("a key of %d bytes: %v, want ErrTooLarge", n, err)
 		}
 	}
@@ -454,7 +454,7 @@ func TestSmallStoreKeepsLittleBesidesItsRecords(t *testing.T) {
 	ctx, s := context.Background(), NewIndexed()
 	const records = 8000
 	for i := range records {
-		if err := s.Put(ctx, numbered(i), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: make([]byte, 1000)}); err != nil {
+		if err := s.Put(ctx, numbered(i), base.Record{Stamp: base.Stamp{Gen: 1, Version: 1}, Value: make([]byte, 1000)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -494,7 +494,7 @@ func TestSparseStoreReusesAnEmptyPage(t *testing.T) {
 	const n = 4000
 	s, key := NewIndexed(), testKey([]byte("lock"))
 	for i := range n {
-		if err := s.Put(t.Context(), numbered(i), Record{Value: make([]byte, 1000)}); err != nil {
+		if err := s.Put(t.Context(), numbered(i), base.Record{Value: make([]byte, 1000)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -505,7 +505,7 @@ func TestSparseStoreReusesAnEmptyPage(t *testing.T) {
 	}
 	var h Handle
 	if allocations := testing.AllocsPerRun(100, func() {
-		if err := s.Write(&h, key, Record{}); err != nil {
+		if err := s.Write(&h, key, base.Record{}); err != nil {
 			t.Error(err)
 		}
 		s.forget(&h)

@@ -1,57 +1,53 @@
-package kvadapter
+package embedded
 
 import (
 	"context"
 	"sync/atomic"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
-// embedded is the backend in the memory of this process: see the package comment. A replica uses its
+// Store is the backend in the memory of this process: see the package comment. A replica uses its
 // arena directly.
-type embedded struct {
+type Store struct {
 	arena atomic.Pointer[arena] // nil before Attach
 }
 
-var (
-	_ Memory  = (*embedded)(nil)
-	_ Statter = (*embedded)(nil)
-)
-
 // Attach implements Memory.
-func (e *embedded) Attach(index Index) Records {
+func (e *Store) Attach(index Index) Records {
 	a := newArena(index, new(totals), 0, sharedLeaves)
 	e.arena.Store(a)
 	return a
 }
 
 // withHandle calls fn with the handle of a key, if the index has one.
-func (e *embedded) withHandle(ctx context.Context, key attune.Key, fn func(*arena, *Handle, Stamp) error) error {
+func (e *Store) withHandle(ctx context.Context, key attune.Key, fn func(*arena, *Handle, base.Stamp) error) error {
 	err := context.Cause(ctx)
 	if a := e.arena.Load(); a != nil && err == nil {
-		a.index.WithHandle(key.Hash, func(h *Handle, named Stamp) { err = fn(a, h, named) })
+		a.index.WithHandle(key.Hash, func(h *Handle, named base.Stamp) { err = fn(a, h, named) })
 		a.Compact()
 	}
 	return err
 }
 
 // Get implements Backend.
-func (e *embedded) Get(ctx context.Context, key attune.Key, buf []byte) (rec Record, err error) {
-	err = e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
+func (e *Store) Get(ctx context.Context, key attune.Key, buf []byte) (rec base.Record, err error) {
+	err = e.withHandle(ctx, key, func(a *arena, h *Handle, named base.Stamp) error {
 		if *h != 0 {
-			rec = Record{Stamp: named, Value: a.arenaOf(key.Hash, *h).Read(*h, buf)}
+			rec = base.Record{Stamp: named, Value: a.arenaOf(key.Hash, *h).Read(*h, buf)}
 		}
 		return nil
 	})
 	if err == nil && rec.Value == nil {
-		err = ErrNotFound
+		err = base.ErrNotFound
 	}
 	return rec, err
 }
 
 // Put implements Backend.
-func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return e.withHandle(ctx, key, func(a *arena, h *Handle, named Stamp) error {
+func (e *Store) Put(ctx context.Context, key attune.Key, rec base.Record) error {
+	return e.withHandle(ctx, key, func(a *arena, h *Handle, named base.Stamp) error {
 		if rec.Stamp != named {
 			a.arenaOf(key.Hash, *h).forget(h)
 			return nil
@@ -61,8 +57,8 @@ func (e *embedded) Put(ctx context.Context, key attune.Key, rec Record) error {
 }
 
 // Delete implements Backend. It needs only the key's hash.
-func (e *embedded) Delete(ctx context.Context, key attune.Key) error {
-	return e.withHandle(ctx, key, func(a *arena, h *Handle, _ Stamp) error {
+func (e *Store) Delete(ctx context.Context, key attune.Key) error {
+	return e.withHandle(ctx, key, func(a *arena, h *Handle, _ base.Stamp) error {
 		a.arenaOf(key.Hash, *h).forget(h)
 		return nil
 	})
@@ -77,14 +73,14 @@ func (a *arena) forget(h *Handle) {
 }
 
 // Stats implements Statter.
-func (e *embedded) Stats() []Stat {
+func (e *Store) Stats() []base.Stat {
 	a := e.arena.Load()
 	if a == nil {
 		a = &arena{pool: pool{totals: new(totals)}}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return []Stat{
+	return []base.Stat{
 		{Name: "records", Value: a.records.Load()},
 		{Name: "large_records", Value: int64(len(a.larges))},
 		{Name: "bytes_used", Value: a.used.Load()},
@@ -96,4 +92,4 @@ func (e *embedded) Stats() []Stat {
 }
 
 // Close implements Backend. The memory is freed with the last reference to it.
-func (e *embedded) Close() error { return nil }
+func (e *Store) Close() error { return nil }
