@@ -7,13 +7,11 @@
 // [Expirer] is on cache servers, and a [Syncer] is on this machine's disk. Each of the other interfaces is one
 // optional capability, such as listing keys. [Open] opens a backend by its URL:
 //
-//	embedded    the memory of this process: embedded*.go
+//	embedded    the memory of this process: internal/embedded
 //	memcached   one or many memcached servers, through gomemcache: memcached*.go; an event loop
 //	            reads their small records with a [LoopReader]
 //	valkey      Valkey or Redis: one server, a Cluster, or with Sentinels: valkey*.go
-//	pebble      files on this machine, through Pebble: pebble*.go; pebble_events.go for
-//	            full disks and damaged files; pebble_seal.go and pebble_salvage.go for a damaged
-//	            list of files; pebble_bound.go for the option size
+//	pebble      files on this machine, through Pebble: internal/pebble
 //
 // [Shards] divides a backend among the shards of a controller. lists*.go, meter.go, server*.go and tasks.go have the
 // code that memcached and valkey share.

@@ -4,16 +4,15 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"path/filepath"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/embedded"
+	"github.com/attunekv/attune/kvadapter/internal/pebble"
 )
 
 // What each backend implements. Callers find that out by type assertions.
@@ -22,21 +21,27 @@ var (
 		Memory
 		Statter
 	} = (*embedded.Store)(nil)
+	_ interface {
+		Backend
+		Bounded
+		Compactor
+		Loader
+		Scanner
+		SelfRepairer
+		Statter
+		Syncer
+	} = (*pebble.Store)(nil)
 )
 
 // Option is an optional setting for [Open].
 type Option func(*options)
 
 type options struct {
-	log         *zap.Logger
-	tlsFiles    func(tlsfiles.Names) (*tlsfiles.Files, error)
-	shard, held int // see Shards.Part
-	compactions *compactionSlots
-	cache       *pebble.Cache
-	spill       *spill.File
-	disk        *diskspace.Watch
-	dial        dialFunc
-	files       *filePool
+	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
+	pebble   pebble.Options
+	spill    *spill.File
+	dial     dialFunc
+	files    *filePool
 }
 
 type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -48,13 +53,13 @@ func Dial(dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
 // Log sets the backend's logger. By default nothing is logged.
-func Log(l *zap.Logger) Option { return func(o *options) { o.log = l } }
+func Log(l *zap.Logger) Option { return func(o *options) { o.pebble.Log = l } }
 
 // Spill gives the backend a temporary file for long listings of keys.
 func Spill(f *spill.File) Option { return func(o *options) { o.spill = f } }
 
 // Disk gives a backend on disk the watch of the controller's disks.
-func Disk(w *diskspace.Watch) Option { return func(o *options) { o.disk = w } }
+func Disk(w *diskspace.Watch) Option { return func(o *options) { o.pebble.Disk = w } }
 
 // TLSFiles makes the backend get its TLS files from open. The caller of TLSFiles is responsible for closing them.
 // Without this option, the files are read once.
@@ -73,7 +78,7 @@ func TLSFiles(open func(tlsfiles.Names) (*tlsfiles.Files, error)) Option {
 // It contacts no server, so it fails only on an invalid spec, or a directory that cannot be used: a
 // server that is down now may be up when it is first needed.
 func Open(spec string, opts ...Option) (Backend, error) {
-	o := options{log: zap.NewNop(), tlsFiles: func(names tlsfiles.Names) (*tlsfiles.Files, error) {
+	o := options{pebble: pebble.Options{Log: zap.NewNop()}, tlsFiles: func(names tlsfiles.Names) (*tlsfiles.Files, error) {
 		f, err := tlsfiles.Open(names, func(error) {})
 		if err == nil {
 			f.Close()
@@ -96,16 +101,11 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		}
 	}
 	if rest, ok := strings.CutPrefix(spec, "pebble://"); ok {
-		p, err := parsePebble(rest)
+		p, err := pebble.ParseURL(rest)
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
 		}
-		p.sharedCache, p.disk = o.cache, o.disk
-		if o.shard != 0 {
-			p.dir, p.shares = filepath.Join(filepath.Dir(p.dir), ShardDir(o.shard), pebbleStoreDir), int64(o.held)
-			p.compactions = o.compactions
-		}
-		s, err := newPebble(p, o.log)
+		s, err := pebble.Open(p, o.pebble)
 		if err != nil {
 			return nil, fmt.Errorf("backend %q: %w", spec, err)
 		}

@@ -12,10 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/kvadapter/internal/pebble"
 )
 
 // servers is the interface that the memcached and Valkey backends both implement.
@@ -36,18 +35,16 @@ type servers interface {
 type Shards struct {
 	spec    string
 	opts    []Option
-	servers servers // nil in memory and on disk
-
-	compactions compactionSlots
-	cache       *pebble.Cache // of all stores on disk: in a resharding, that of Whole exists beside the others
+	servers servers        // nil in memory and on disk
+	onDisk  *pebble.Shared // nil unless on disk; in a resharding, the store of Whole exists beside the others
 }
 
 // OpenShards is [Open] for a controller that may hold several shards.
 func OpenShards(spec string, opts ...Option) (*Shards, error) {
 	s := &Shards{spec: spec, opts: opts}
-	if u, ok := asPebble(spec); ok {
-		s.cache = pebble.NewCache(u.cacheSize())
-		s.opts = append(slices.Clone(opts), func(o *options) { o.cache = s.cache })
+	if u, ok := asPebble(strings.TrimSpace(spec)); ok {
+		s.onDisk = pebble.NewShared(u)
+		s.opts = append(slices.Clone(opts), func(o *options) { o.pebble.Shared = s.onDisk })
 		return s, nil
 	}
 	b, err := Open(spec, opts...)
@@ -94,7 +91,11 @@ func (s *Shards) Part(shard, held int, share func() float64) (Backend, error) {
 	if s.servers != nil {
 		return &part{s.servers, shard, fmt.Appendf(nil, "%c%d%[1]c", partMark, shard), share}, nil
 	}
-	ofShard := func(o *options) { o.shard, o.held, o.compactions = shard, held, &s.compactions }
+	ofShard := func(o *options) {
+		if shard != 0 {
+			o.pebble.ShardDir, o.pebble.Shards = ShardDir(shard), held
+		}
+	}
 	return Open(s.spec, append(slices.Clone(s.opts), ofShard)...)
 }
 
@@ -106,7 +107,7 @@ func (s *Shards) Remove(shard int) error {
 	case dir == "":
 		return nil
 	case shard == 0:
-		return os.RemoveAll(filepath.Join(dir, pebbleStoreDir))
+		return os.RemoveAll(filepath.Join(dir, pebble.StoreDir))
 	}
 	return os.RemoveAll(filepath.Join(dir, ShardDir(shard)))
 }
@@ -134,9 +135,8 @@ func (s *Shards) Sweep(ctx context.Context, hash func([]byte) attune.KeyHash, wa
 
 // Close releases what the shards share. Call it after all shards are closed.
 func (s *Shards) Close() error {
-	if s.cache != nil {
-		s.cache.Unref()
-		s.cache = nil
+	if s.onDisk != nil {
+		s.onDisk.Close()
 	}
 	if s.servers == nil {
 		return nil

@@ -13,7 +13,7 @@ esac
 if [ "${1-}" = --tested ]; then
 	echo "This Go is newer than those that Pebble knows, so its conformance tests run first." >&2
 	# The tests run on this machine, whatever the target of the build.
-	if ! GOOS='' GOARCH='' CGO_ENABLED=0 go test -vet=off -trimpath -gcflags=all=-dwarf=false -tags=$tag -run '^TestPebble$' ./kvadapter >&2; then
+	if ! GOOS='' GOARCH='' CGO_ENABLED=0 go test -vet=off -trimpath -gcflags=all=-dwarf=false -tags=$tag -run '^TestPebble$' ./kvadapter/internal/pebble >&2; then
 		echo "They have not passed: build with the newest patch of Go 1.27, by GOTOOLCHAIN=go1.27.N." >&2
 		exit 1
 	fi

@@ -212,7 +212,7 @@ func TestFormatVersions(t *testing.T) {
 		{"peer protocol", "cluster/wire.go", `protoVersion = (\d+)`},
 		{"data directory, linearizable and sequential", "consistency/disk/identity.go", `Raft +Format = (\d+)`},
 		{"data directory, causal and eventual", "consistency/disk/identity.go", `Journal +Format = 0x8(\d)`},
-		{"files of `pebble://`", "kvadapter/pebble.go", `pebbleFiles = pebble\.Format(\w+)`},
+		{"files of `pebble://`", "kvadapter/internal/pebble/pebble.go", `pebbleFiles = pebble\.Format(\w+)`},
 		{"snapshot", "internal/snapshot/snapshot.go", `firstLine = magic \+ "(\d+)`},
 	} {
 		raw, err := os.ReadFile(c.file)

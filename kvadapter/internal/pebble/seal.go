@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"errors"
@@ -198,7 +198,7 @@ func manifestNumber(name string) (n int64) {
 }
 
 // sealFiles syncs the manifest, and updates its seal.
-func (s *pebbleStore) sealFiles() error {
+func (s *Store) sealFiles() error {
 	s.sealing.Lock()
 	defer s.sealing.Unlock()
 	now, err := pebble.Peek(s.dir, s.fs)

@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"fmt"
@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // BenchmarkPebbleReadsBesideCompaction measures reads of random keys in an idle backend, and during
@@ -25,7 +26,7 @@ func BenchmarkPebbleReadsBesideCompaction(b *testing.B) {
 		turns      = 6
 		turn       = 5 * time.Second
 	)
-	o, err := parsePebble(b.TempDir())
+	o, err := ParseURL(b.TempDir())
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -43,7 +44,7 @@ func BenchmarkPebbleReadsBesideCompaction(b *testing.B) {
 	_, _ = fill.Read(noise)
 	put := func(i int, v uint64) {
 		at := rand.IntN(len(noise) - size)
-		if err := s.Put(b.Context(), names[i], Record{Stamp: Stamp{Gen: 1, Version: attune.Version(v)}, Value: noise[at : at+size]}); err != nil {
+		if err := s.Put(b.Context(), names[i], base.Record{Stamp: base.Stamp{Gen: 1, Version: attune.Version(v)}, Value: noise[at : at+size]}); err != nil {
 			b.Error(err)
 		}
 	}

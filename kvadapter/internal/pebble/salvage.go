@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"bytes"
@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // A store whose list of files is damaged still has its tables, and each of them can be read alone. Without the
@@ -119,12 +121,9 @@ func copySalvaged(o, next pebbleOptions, log *zap.Logger) (records int, missing 
 	return records, missing, errors.Join(err, s.Close())
 }
 
-// EachSalvaged calls fn with the records in all tables below dir, the directory of a pebble URL. That includes
-// damaged stores that were moved aside there. It needs no manifest and changes nothing, so the store may be in use.
-// fn may receive several records of a key, in any order; the newest is among them. Key and value are valid until fn
-// returns. missing describes, for each damaged table, how much cannot be read. The error is fn's error or a read
-// error.
-func EachSalvaged(dir string, fn func(text []byte, rec Record) error) (missing []string, err error) {
+// EachSalvaged calls fn with the records in all tables below dir, those of damaged stores included. It needs no manifest
+// and changes nothing. kvadapter.EachSalvaged has the details.
+func EachSalvaged(dir string, fn func(text []byte, rec base.Record) error) (missing []string, err error) {
 	stores, err := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
 	if err != nil {
 		return nil, err
@@ -132,7 +131,7 @@ func EachSalvaged(dir string, fn func(text []byte, rec Record) error) (missing [
 	for _, store := range append(stores, filepath.Join(dir, "bytes")) {
 		damages, err := eachSalvaged(vfs.Default, store, func(_, raw []byte) error {
 			if stamp, text, value, ok := decodePebble(raw); ok {
-				return fn(text, Record{Stamp: stamp, Value: value})
+				return fn(text, base.Record{Stamp: stamp, Value: value})
 			}
 			return nil
 		})

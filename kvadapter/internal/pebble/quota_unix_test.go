@@ -1,6 +1,6 @@
 //go:build unix
 
-package kvadapter
+package pebble
 
 import (
 	"sync/atomic"
@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // Any other error of a flush ends the process.
@@ -24,12 +25,12 @@ func TestPebbleWaitsForItsQuota(t *testing.T) {
 		}
 		return nil
 	}))
-	s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, disk}, zap.NewNop())
+	s, err := openPebble(pebbleOptions{URL{dir: "/d/bytes", cache: 1 << 20}, disk}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if err := s.Put(t.Context(), attune.Key{Text: []byte("k")}, Record{Value: []byte("v")}); err != nil {
+	if err := s.Put(t.Context(), attune.Key{Text: []byte("k")}, base.Record{Value: []byte("v")}); err != nil {
 		t.Fatal(err)
 	}
 	refusals.Store(2)

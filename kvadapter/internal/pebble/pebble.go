@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"context"
@@ -28,6 +28,8 @@ const (
 	// be flushed.
 	pebbleMemTable  = 16 << 20
 	pebbleMemTables = 4
+	// MemTableBytes is the most memory that the memtables of one store take, or those of up to 16 shards.
+	MemTableBytes = pebbleMemTables * pebbleMemTable
 	// pebbleMinMemory is the minimum size of the cache, and of a shard's memtable, in bytes.
 	pebbleMinMemory = 1 << 20
 	// pebbleMaxOpenFiles is how many files a store keeps open at most. Pebble does not go below 64.
@@ -47,21 +49,21 @@ const (
 	asidePrefix = "corrupt-"
 )
 
-// pebbleStore keeps records in the files of a directory, with Pebble, a log
+// Store keeps records in the files of a directory, with Pebble, a log
 // structured merge tree.
 //
 // It has no write-ahead log: every engine with a data directory keeps a record in its own log until
 // Sync has flushed it here. Close flushes, too.
 //
 // The Pebble key of a record is the hash of its key, so Delete and Load need no text. Full disks and damaged files
-// are handled in pebble_events.go.
-type pebbleStore struct {
-	dir         string
-	fs          vfs.FS
-	lock        *pebble.Lock // nil if Pebble made the directory
-	db          *pebble.DB
-	log         *zap.Logger
-	sharedCache *pebble.Cache // may be nil
+// are handled in events.go.
+type Store struct {
+	dir    string
+	fs     vfs.FS
+	lock   *pebble.Lock // nil if Pebble made the directory
+	db     *pebble.DB
+	log    *zap.Logger
+	shared *Shared // may be nil
 
 	// Below the reserve the controller rejects the writes of clients. diskSpace allows a quarter less, so that
 	// the values which were acknowledged by then are stored.
@@ -94,31 +96,61 @@ type pebbleStore struct {
 	waitBegan  atomic.Int64  // start of the last write stall, unix nanoseconds
 }
 
-var (
-	_ Backend      = (*pebbleStore)(nil)
-	_ Bounded      = (*pebbleStore)(nil)
-	_ Compactor    = (*pebbleStore)(nil)
-	_ Loader       = (*pebbleStore)(nil)
-	_ SelfRepairer = (*pebbleStore)(nil)
-	_ Scanner      = (*pebbleStore)(nil)
-	_ Statter      = (*pebbleStore)(nil)
-	_ Syncer       = (*pebbleStore)(nil)
-)
+// OpenFiles returns how many files the stores of one backend keep open together, in a process that
+// may have limit descriptors.
+func OpenFiles(limit int) int { return limit / 8 }
 
 // pebbleOptions are a parsed URL and its file system.
 type pebbleOptions struct {
-	pebbleURL
+	URL
 	fs vfs.FS // tests substitute other file systems
 }
 
-// newPebble opens the store of a URL.
-func newPebble(u pebbleURL, log *zap.Logger) (Backend, error) {
-	return openPebble(pebbleOptions{u, vfs.Default}, log)
+// Options are the settings of a store that its URL does not have.
+type Options struct {
+	Log    *zap.Logger
+	Disk   *diskspace.Watch // may be nil
+	Shared *Shared          // nil gives the store a cache of its own
+
+	// ShardDir, if it is set, is the directory of a shard inside that of the URL. The store then needs Shared, and
+	// divides memory and size by Shards, the approximate number of shards on the controller.
+	ShardDir string
+	Shards   int
 }
+
+// Shared is what the stores of one URL have in common.
+type Shared struct {
+	cache       *pebble.Cache
+	compactions compactionSlots // only for the stores of shards
+}
+
+// NewShared makes the cache that the URL asks for.
+func NewShared(u URL) *Shared { return &Shared{cache: pebble.NewCache(u.cacheSize())} }
+
+// Close releases the cache. Call it after all stores are closed.
+func (s *Shared) Close() {
+	if s.cache != nil {
+		s.cache.Unref()
+		s.cache = nil
+	}
+}
+
+// Open opens or creates the store of a URL.
+func Open(u URL, o Options) (*Store, error) {
+	u.shared, u.disk = o.Shared, o.Disk
+	if o.ShardDir != "" {
+		u.dir, u.shares = filepath.Join(u.Dir(), o.ShardDir, StoreDir), int64(o.Shards)
+		u.compactions = &o.Shared.compactions
+	}
+	return openPebble(pebbleOptions{u, vfs.Default}, o.Log)
+}
+
+// Shared returns [Options.Shared]. The statistics of the cache are those of all stores that share it.
+func (s *Store) Shared() *Shared { return s.shared }
 
 // openPebble opens or creates the directory. If it is corrupt, it is moved to corrupt-TIME beside
 // it, and rebuilt from all readable records.
-func openPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
+func openPebble(o pebbleOptions, log *zap.Logger) (*Store, error) {
 	if _, err := installRebuilt(o); err != nil { // completes an interrupted rebuild
 		return nil, err
 	}
@@ -164,9 +196,9 @@ func setAside(o pebbleOptions) (to string, err error) {
 
 // startPebble opens the store and starts its background goroutines. Unlike openPebble, it does not rebuild a
 // damaged store.
-func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
-	s := &pebbleStore{
-		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve, sharedCache: o.sharedCache,
+func startPebble(o pebbleOptions, log *zap.Logger) (*Store, error) {
+	s := &Store{
+		dir: o.dir, log: log.Named("pebble"), reserve: o.reserve, shared: o.shared,
 		diskSpace: o.disk.WithReserve(diskspace.Reserved{Dir: o.dir, Reserve: uint64(max(o.reserve/4*3, pebbleReserve))}),
 		closing:   make(chan struct{}), damages: make(chan damage, 1), repairDone: make(chan struct{}),
 	}
@@ -175,9 +207,8 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		FS:                 &s.blocks,
 		FormatMajorVersion: pebbleFiles,
 		DisableWAL:         true,
-		Cache:              o.sharedCache,
 		CacheSize:          o.cacheSize(),
-		MaxOpenFiles:       min(PebbleOpenFiles(limits.OpenFiles())/int(max(o.shares, 1)), pebbleMaxOpenFiles),
+		MaxOpenFiles:       min(OpenFiles(limits.OpenFiles())/int(max(o.shares, 1)), pebbleMaxOpenFiles),
 		// A missing or truncated file loses only its own records, like any damaged file.
 		DisableConsistencyCheck: true,
 		Logger:                  pebbleLogger{s},
@@ -189,6 +220,9 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 		L0CompactionThreshold:       2,
 		L0StopWritesThreshold:       64,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, maxCompactions() },
+	}
+	if o.shared != nil {
+		opts.Cache = o.shared.cache
 	}
 	if o.compactions != nil {
 		opts.Experimental.CompactionScheduler = &storeScheduler{slots: o.compactions}
@@ -228,18 +262,18 @@ func startPebble(o pebbleOptions, log *zap.Logger) (*pebbleStore, error) {
 }
 
 // unlock unlocks the directory, if s holds the lock and not Pebble.
-func (s *pebbleStore) unlock() error {
+func (s *Store) unlock() error {
 	if s.lock == nil {
 		return nil
 	}
 	return s.lock.Close()
 }
 
-var errPebbleClosed = fmt.Errorf("%w: the backend is closed", ErrUnavailable)
+var errPebbleClosed = fmt.Errorf("%w: the backend is closed", base.ErrUnavailable)
 
 // lockForRead locks s.using for reading and returns true, unless the backend is closed. A shard may move away while
 // an operator reads it, and Pebble panics at a read after Close.
-func (s *pebbleStore) lockForRead() bool {
+func (s *Store) lockForRead() bool {
 	s.using.RLock()
 	if s.closed {
 		s.using.RUnlock()
@@ -249,25 +283,25 @@ func (s *pebbleStore) lockForRead() bool {
 }
 
 // Get implements Backend. It allocates only if buf is too short.
-func (s *pebbleStore) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
+func (s *Store) Get(ctx context.Context, key attune.Key, buf []byte) (base.Record, error) {
 	if ctx.Err() != nil {
-		return Record{}, context.Cause(ctx)
+		return base.Record{}, context.Cause(ctx)
 	}
 	_, rec, err := s.read(key, buf, false)
 	return rec, err
 }
 
 // Load implements Loader. It allocates only if buf is too short.
-func (s *pebbleStore) Load(h attune.KeyHash, buf []byte) (text []byte, rec Record, ok bool) {
+func (s *Store) Load(h attune.KeyHash, buf []byte) (text []byte, rec base.Record, ok bool) {
 	text, rec, err := s.read(attune.Key{Hash: h}, buf, true)
 	return text, rec, err == nil
 }
 
 // read looks up a record. It appends the key's text to buf[:0] if withText is set, and then the value unless that
 // is Large.
-func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []byte, rec Record, err error) {
+func (s *Store) read(key attune.Key, buf []byte, withText bool) (text []byte, rec base.Record, err error) {
 	if !s.lockForRead() {
-		return buf[:0], Record{}, errPebbleClosed
+		return buf[:0], base.Record{}, errPebbleClosed
 	}
 	defer s.using.RUnlock()
 	name := pebbleKey(key.Hash)
@@ -278,19 +312,19 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 		s.swapping.RUnlock()
 	}
 	if err != nil {
-		return buf[:0], Record{}, s.classify(err)
+		return buf[:0], base.Record{}, s.classify(err)
 	}
 	defer closer.Close()
 	stamp, was, value, ok := decodePebble(raw)
 	if !ok || (key.Text != nil && string(key.Text) != string(was)) {
-		return buf[:0], Record{}, ErrNotFound
+		return buf[:0], base.Record{}, base.ErrNotFound
 	}
 	text = buf[:0]
 	if withText {
 		text = append(text, was...)
 	}
-	rec = Record{Stamp: stamp}
-	if len(value) >= Large {
+	rec = base.Record{Stamp: stamp}
+	if len(value) >= base.Large {
 		rec.Value = append(make([]byte, 0, len(value)), value...)
 		return text, rec, nil
 	}
@@ -304,26 +338,26 @@ func (s *pebbleStore) read(key attune.Key, buf []byte, withText bool) (text []by
 }
 
 // classify maps a read error. Corruption is ErrNotFound.
-func (s *pebbleStore) classify(err error) error {
+func (s *Store) classify(err error) error {
 	if errors.Is(err, pebble.ErrNotFound) || pebble.IsCorruptionError(err) {
-		return ErrNotFound
+		return base.ErrNotFound
 	}
-	return fmt.Errorf("%w: %s cannot be read: %w", ErrUnavailable, s.dir, err)
+	return fmt.Errorf("%w: %s cannot be read: %w", base.ErrUnavailable, s.dir, err)
 }
 
 // Put implements Backend. It blocks during a write stall, even if ctx ends.
-func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error {
+func (s *Store) Put(ctx context.Context, key attune.Key, rec base.Record) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	if n := len(key.Text); n < 1 || n > base.MaxKey {
-		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", ErrTooLarge, n, base.MaxKey)
+		return fmt.Errorf("%w: key of %d bytes, not 1 to %d", base.ErrTooLarge, n, base.MaxKey)
 	}
 	if err := s.diskSpace.Err(); err != nil {
 		if _, has, missing := s.read(key, nil, false); missing == nil && has.Stamp == rec.Stamp {
 			return nil // after a restart, the engine's log repeats records
 		}
-		return fmt.Errorf("%w: %w", ErrFull, err)
+		return fmt.Errorf("%w: %w", base.ErrFull, err)
 	}
 	if err := s.awaitSize(ctx, int64(pebbleOverhead+len(key.Text)+len(rec.Value))); err != nil {
 		return err
@@ -341,7 +375,7 @@ func (s *pebbleStore) Put(ctx context.Context, key attune.Key, rec Record) error
 }
 
 // Delete implements Backend. It needs only the key's hash.
-func (s *pebbleStore) Delete(ctx context.Context, key attune.Key) error {
+func (s *Store) Delete(ctx context.Context, key attune.Key) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -354,21 +388,21 @@ func (s *pebbleStore) Delete(ctx context.Context, key attune.Key) error {
 	return s.apply(b)
 }
 
-func (s *pebbleStore) apply(b *pebble.Batch) error {
+func (s *Store) apply(b *pebble.Batch) error {
 	s.repairing.RLock()
 	defer s.repairing.RUnlock()
 	if err := b.Commit(pebble.NoSync); err != nil {
-		return fmt.Errorf("%w: %s cannot be written: %w", ErrUnavailable, s.dir, err)
+		return fmt.Errorf("%w: %s cannot be written: %w", base.ErrUnavailable, s.dir, err)
 	}
 	s.unflushed.Store(true)
 	return nil
 }
 
 // Sync implements Syncer: it flushes the memtables.
-func (s *pebbleStore) Sync(ctx context.Context) error {
+func (s *Store) Sync(ctx context.Context) error {
 	written, err := s.db.AsyncFlush()
 	if err != nil {
-		return fmt.Errorf("%w: %s cannot be written: %w", ErrUnavailable, s.dir, err)
+		return fmt.Errorf("%w: %s cannot be written: %w", base.ErrUnavailable, s.dir, err)
 	}
 	select {
 	case <-written:
@@ -376,16 +410,16 @@ func (s *pebbleStore) Sync(ctx context.Context) error {
 		return context.Cause(ctx)
 	}
 	if err := s.sealFiles(); err != nil {
-		return fmt.Errorf("%w: %s cannot be written: %w", ErrUnavailable, s.dir, err)
+		return fmt.Errorf("%w: %s cannot be written: %w", base.ErrUnavailable, s.dir, err)
 	}
 	return nil
 }
 
 // Scan implements Scanner, in the order of hashes. fn may call the store.
-func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error {
+func (s *Store) Scan(ctx context.Context, fn func(key []byte, stamp base.Stamp, size int) bool) error {
 	type entry struct {
 		end   int // offset in text at which the key ends
-		stamp Stamp
+		stamp base.Stamp
 		size  int
 	}
 	var (
@@ -425,7 +459,7 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 		err = errors.Join(err, it.Close())
 		s.using.RUnlock()
 		if err != nil {
-			return fmt.Errorf("%w: %s cannot be read: %w", ErrUnavailable, s.dir, err)
+			return fmt.Errorf("%w: %s cannot be read: %w", base.ErrUnavailable, s.dir, err)
 		}
 		start := 0
 		for _, e := range entries {
@@ -439,13 +473,13 @@ func (s *pebbleStore) Scan(ctx context.Context, fn func(key []byte, stamp Stamp,
 }
 
 // Stats implements Statter.
-func (s *pebbleStore) Stats() []Stat {
+func (s *Store) Stats() []base.Stat {
 	if !s.lockForRead() {
 		return nil
 	}
 	defer s.using.RUnlock()
 	m := s.db.Metrics()
-	return []Stat{
+	return []base.Stat{
 		{Name: "disk_bytes", Value: int64(m.DiskSpaceUsage())},
 		{Name: "memtable_bytes", Value: int64(m.MemTable.Size)},
 		{Name: "cache_bytes", Value: m.BlockCache.Size},
@@ -463,10 +497,10 @@ func (s *pebbleStore) Stats() []Stat {
 }
 
 // Damages implements SelfRepairer.
-func (s *pebbleStore) Damages() int64 { return s.dropped.Load() + s.aside.Load() }
+func (s *Store) Damages() int64 { return s.dropped.Load() + s.aside.Load() }
 
 // Close implements Backend. It flushes the memtables if the disk has space.
-func (s *pebbleStore) Close() error {
+func (s *Store) Close() error {
 	close(s.closing)
 	<-s.repairDone
 	s.bound.running.Wait()

@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"os"

@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // TestPebbleLosesNoSyncedRecordToPowerLoss cuts the power at any moment; the disk keeps none, or any
@@ -25,7 +26,7 @@ func TestPebbleLosesNoSyncedRecordToPowerLoss(t *testing.T) {
 			synced := map[string]int{} // the newest version that must be there
 			newest := map[string]int{} // the newest that may be
 			for life := range 4 {
-				s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, disk}, zap.NewNop())
+				s, err := openPebble(pebbleOptions{URL{dir: "/d/bytes", cache: 1 << 20}, disk}, zap.NewNop())
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -43,7 +44,7 @@ func TestPebbleLosesNoSyncedRecordToPowerLoss(t *testing.T) {
 					newest[name]++
 					put[name] = true
 					value := bytes.Repeat([]byte{byte(newest[name])}, rng.IntN(3000))
-					rec := Record{Stamp: Stamp{Gen: 1, Version: attune.Version(newest[name])}, Value: value}
+					rec := base.Record{Stamp: base.Stamp{Gen: 1, Version: attune.Version(newest[name])}, Value: value}
 					if err := s.Put(t.Context(), testPebbleKey(name), rec); err != nil {
 						t.Fatal(err)
 					}
@@ -71,10 +72,10 @@ func testPebbleKey(name string) attune.Key {
 	return attune.Key{Text: []byte(name), Hash: attune.KeyHash{h.Hi, h.Lo}}
 }
 
-func versionIn(t *testing.T, s *pebbleStore, name string) int {
+func versionIn(t *testing.T, s *Store, name string) int {
 	t.Helper()
 	rec, err := s.Get(t.Context(), testPebbleKey(name), nil)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, base.ErrNotFound) {
 		return 0
 	}
 	if err != nil {
@@ -89,7 +90,7 @@ func versionIn(t *testing.T, s *pebbleStore, name string) int {
 }
 
 func TestPebbleSyncEndsWithItsContext(t *testing.T) {
-	s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, vfs.NewMem()}, zap.NewNop())
+	s, err := openPebble(pebbleOptions{URL{dir: "/d/bytes", cache: 1 << 20}, vfs.NewMem()}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +106,7 @@ func TestPebbleSyncEndsWithItsContext(t *testing.T) {
 
 func FuzzPebbleRecord(f *testing.F) {
 	b := make([]byte, pebbleHead+3+5)
-	encodePebble(b, Record{Stamp: Stamp{Gen: 1, Version: 2}, Value: []byte("value")}, []byte("key"))
+	encodePebble(b, base.Record{Stamp: base.Stamp{Gen: 1, Version: 2}, Value: []byte("value")}, []byte("key"))
 	f.Add(b)
 	f.Add([]byte{})
 	f.Add(bytes.Repeat([]byte{pebbleFormat}, 20))
@@ -115,7 +116,7 @@ func FuzzPebbleRecord(f *testing.F) {
 			return
 		}
 		again := make([]byte, pebbleHead+len(text)+len(value))
-		encodePebble(again, Record{Stamp: stamp, Value: value}, text)
+		encodePebble(again, base.Record{Stamp: stamp, Value: value}, text)
 		if !bytes.Equal(again, raw) {
 			t.Errorf("%x is read, and written as %x", raw, again)
 		}
@@ -125,7 +126,7 @@ func FuzzPebbleRecord(f *testing.F) {
 // An upgrade of Pebble alone changes no store: the release before must open it.
 func TestPebbleFilesHaveTheFormatOfReleases(t *testing.T) {
 	fs := vfs.NewMem()
-	s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20}, fs}, zap.NewNop())
+	s, err := openPebble(pebbleOptions{URL{dir: "/d/bytes", cache: 1 << 20}, fs}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}

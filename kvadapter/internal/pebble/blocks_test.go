@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"errors"
@@ -14,10 +14,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 func TestPebbleReadsADamagedBlockOnce(t *testing.T) {
-	o := pebbleOptions{pebbleURL{dir: filepath.Join(t.TempDir(), "bytes"), cache: 1 << 20}, vfs.Default}
+	o := pebbleOptions{URL{dir: filepath.Join(t.TempDir(), "bytes"), cache: 1 << 20}, vfs.Default}
 	s, err := openPebble(o, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
@@ -26,7 +27,7 @@ func TestPebbleReadsADamagedBlockOnce(t *testing.T) {
 	for _, key := range keys {
 		value := make([]byte, 5000) // each is a block, and does not compress
 		_, _ = rand.NewChaCha8([32]byte{key[0]}).Read(value)
-		err = errors.Join(err, s.Put(t.Context(), testPebbleKey(key), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: value}))
+		err = errors.Join(err, s.Put(t.Context(), testPebbleKey(key), base.Record{Stamp: base.Stamp{Gen: 1, Version: 1}, Value: value}))
 	}
 	if err := errors.Join(err, s.Close()); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"context"
@@ -31,7 +31,7 @@ const (
 	// stateOverhead is the bytes of an item in the engine's files: its index entry is in the last state and
 	// in the one being written, and the log grows as large as a state.
 	stateOverhead = 3 * 60
-	// DiskOverhead is what an item counts against [Bounded.Capacity] besides its key and value, in bytes.
+	// DiskOverhead is what an item counts against [Store.Capacity] besides its key and value, in bytes.
 	DiskOverhead = pebbleOverhead + stateOverhead
 
 	// A table is at most 1/tableShare of the size, as a compaction writes a dozen before it deletes any.
@@ -84,21 +84,21 @@ func scaleOptions(opts *pebble.Options, size int64) {
 }
 
 // Capacity implements Bounded.
-func (s *pebbleStore) Capacity() int64 { return s.bound.percent(itemsPercent) }
+func (s *Store) Capacity() int64 { return s.bound.percent(itemsPercent) }
 
-// PebbleCapacity returns the [Bounded.Capacity] of all stores of a pebble URL together, in bytes, if each has the given
+// Capacity returns the [Store.Capacity] of all stores of the URL together, in bytes, if each has the given
 // share of its size. It is 0 if the URL has no size.
-func PebbleCapacity(spec string, share float64) int64 {
+func (u URL) Capacity(share float64) int64 {
 	var b pebbleBound
-	b.size.Store(int64(float64(PebbleSize(spec)) * share))
+	b.size.Store(int64(float64(u.size) * share))
 	return int64(float64(b.percent(itemsPercent)) / share)
 }
 
 // LogSegment implements Bounded.
-func (s *pebbleStore) LogSegment() int64 { return s.bound.segment }
+func (s *Store) LogSegment() int64 { return s.bound.segment }
 
 // SetShare implements Bounded.
-func (s *pebbleStore) SetShare(share float64) {
+func (s *Store) SetShare(share float64) {
 	s.bound.size.Store(int64(float64(s.bound.whole) * share))
 }
 
@@ -119,7 +119,7 @@ func (b *pebbleBound) softMark() int64 {
 }
 
 // measure returns the size of the tables, and lowers needed to it.
-func (s *pebbleStore) measure() int64 {
+func (s *Store) measure() int64 {
 	tables := int64(s.db.Metrics().Table.Local.LiveSize)
 	if needed := s.bound.needed.Load(); tables < needed {
 		s.bound.needed.CompareAndSwap(needed, tables)
@@ -128,7 +128,7 @@ func (s *pebbleStore) measure() int64 {
 }
 
 // awaitSize accounts for a record of the given size, and waits if it finds the tables above the hard mark.
-func (s *pebbleStore) awaitSize(ctx context.Context, bytes int64) error {
+func (s *Store) awaitSize(ctx context.Context, bytes int64) error {
 	b := &s.bound
 	if b.whole == 0 {
 		return nil
@@ -161,7 +161,7 @@ func (b *pebbleBound) wakeUp() {
 }
 
 // keepSize compacts while the tables are above the soft mark, until Close.
-func (s *pebbleStore) keepSize() {
+func (s *Store) keepSize() {
 	b := &s.bound
 	var from uint64 // where the next step begins: the range with the oldest garbage
 	for {
@@ -176,7 +176,7 @@ func (s *pebbleStore) keepSize() {
 
 // compactRound compacts ranges of hashes, beginning at the hash from, until the tables are below the soft mark. If
 // whole is set, it compacts all ranges. It returns the hash at which the next round should begin.
-func (s *pebbleStore) compactRound(from uint64, whole bool) uint64 {
+func (s *Store) compactRound(from uint64, whole bool) uint64 {
 	b := &s.bound
 	before, written := s.measure(), b.written.Load()
 	for _, span := range hashRanges(from, before/min(b.gap()/2+1, compactStep)+1) {

@@ -1,4 +1,4 @@
-package kvadapter_test
+package pebble_test
 
 import (
 	"context"

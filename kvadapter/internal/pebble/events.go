@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"bytes"
@@ -39,7 +39,7 @@ type damage struct {
 }
 
 // events handles Pebble's events.
-func (s *pebbleStore) events() *pebble.EventListener {
+func (s *Store) events() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: func(err error) {
 			switch {
@@ -76,7 +76,7 @@ func (s *pebbleStore) events() *pebble.EventListener {
 	}
 }
 
-func (s *pebbleStore) isClosing() bool {
+func (s *Store) isClosing() bool {
 	select {
 	case <-s.closing:
 		return true
@@ -86,7 +86,7 @@ func (s *pebbleStore) isClosing() bool {
 }
 
 // untilSpace calls write again for as long as that lacks space, unless the store closes. It returns the last result.
-func (s *pebbleStore) untilSpace(write func() error) error {
+func (s *Store) untilSpace(write func() error) error {
 	err := write()
 	if diskspace.LacksSpace(err) {
 		s.log.Error("disk is full: the backend waits for free space", zap.String("dir", s.dir), zap.Error(err))
@@ -98,7 +98,7 @@ func (s *pebbleStore) untilSpace(write func() error) error {
 }
 
 // repair replaces damaged files, one after the other, until Close.
-func (s *pebbleStore) repair() {
+func (s *Store) repair() {
 	defer close(s.repairDone)
 	for {
 		select {
@@ -119,7 +119,7 @@ func (s *pebbleStore) repair() {
 
 // replace rewrites the range of a damaged file as a new file with the readable records. Writes wait, because writes
 // to the range would be lost. It returns false if the range is no longer damaged.
-func (s *pebbleStore) replace(d damage) (dropped bool, err error) {
+func (s *Store) replace(d damage) (dropped bool, err error) {
 	s.repairing.Lock()
 	defer s.repairing.Unlock()
 	if err := s.diskSpace.Err(); err != nil {
@@ -183,7 +183,7 @@ func readAroundDamage(first, end []byte, minStep uint64, fn func(key, value []by
 }
 
 // readRange calls fn with the records in [from, end) up to the first that cannot be read.
-func (s *pebbleStore) readRange(from, end []byte, fn func(key, value []byte) error) error {
+func (s *Store) readRange(from, end []byte, fn func(key, value []byte) error) error {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: end})
 	if err != nil {
 		return err
@@ -208,8 +208,8 @@ func hashHead(key []byte) uint64 {
 }
 
 // pebbleLogger forwards Pebble's verbose log. All that an operator needs goes through
-// [pebbleStore.events] and Fatalf.
-type pebbleLogger struct{ s *pebbleStore }
+// [Store.events] and Fatalf.
+type pebbleLogger struct{ s *Store }
 
 func (l pebbleLogger) Infof(format string, args ...any)  { l.s.log.Debug(fmt.Sprintf(format, args...)) }
 func (l pebbleLogger) Errorf(format string, args ...any) { l.s.log.Warn(fmt.Sprintf(format, args...)) }

@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"encoding/binary"
@@ -34,7 +34,7 @@ func pebbleKey(h attune.KeyHash) (b [16]byte) {
 }
 
 // encodePebble encodes a record into b, whose length must be pebbleHead plus the lengths of text and value.
-func encodePebble(b []byte, rec Record, text []byte) {
+func encodePebble(b []byte, rec base.Record, text []byte) {
 	b[0] = pebbleFormat
 	binary.LittleEndian.PutUint32(b[pebbleGenAt:], rec.Stamp.Gen)
 	binary.LittleEndian.PutUint64(b[pebbleVersionAt:], uint64(rec.Stamp.Version))
@@ -44,15 +44,15 @@ func encodePebble(b []byte, rec Record, text []byte) {
 }
 
 // decodePebble decodes a record without copying. ok is false if b is not a record of this format.
-func decodePebble(b []byte) (stamp Stamp, text, value []byte, ok bool) {
+func decodePebble(b []byte) (stamp base.Stamp, text, value []byte, ok bool) {
 	if len(b) < pebbleHead || b[0] != pebbleFormat {
-		return Stamp{}, nil, nil, false
+		return base.Stamp{}, nil, nil, false
 	}
 	textLen := int(b[pebbleTextLenAt])
 	if textLen == 0 || textLen > base.MaxKey || len(b) < pebbleHead+textLen {
-		return Stamp{}, nil, nil, false
+		return base.Stamp{}, nil, nil, false
 	}
-	stamp = Stamp{Gen: binary.LittleEndian.Uint32(b[pebbleGenAt:]), Version: attune.Version(binary.LittleEndian.Uint64(b[pebbleVersionAt:]))}
+	stamp = base.Stamp{Gen: binary.LittleEndian.Uint32(b[pebbleGenAt:]), Version: attune.Version(binary.LittleEndian.Uint64(b[pebbleVersionAt:]))}
 	text = b[pebbleHead : pebbleHead+textLen]
 	return stamp, text, b[pebbleHead+len(text):], true
 }

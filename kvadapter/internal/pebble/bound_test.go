@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"fmt"
@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 const (
@@ -18,7 +20,7 @@ const (
 
 // bounded is a store of testSize in memory.
 type bounded struct {
-	*pebbleStore
+	*Store
 	t        *testing.T
 	warnings *observer.ObservedLogs
 	random   *rand.ChaCha8
@@ -26,7 +28,7 @@ type bounded struct {
 
 func openBounded(t *testing.T) *bounded {
 	core, warnings := observer.New(zap.WarnLevel)
-	s, err := openPebble(pebbleOptions{pebbleURL{dir: "/d/bytes", cache: 1 << 20, size: testSize}, vfs.NewMem()}, zap.New(core))
+	s, err := openPebble(pebbleOptions{URL{dir: "/d/bytes", cache: 1 << 20, size: testSize}, vfs.NewMem()}, zap.New(core))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +44,7 @@ func openBounded(t *testing.T) *bounded {
 func (b *bounded) put(key int) {
 	value := make([]byte, testValue)
 	_, _ = b.random.Read(value)
-	if err := b.Put(b.t.Context(), testPebbleKey(fmt.Sprint(key)), Record{Stamp: Stamp{Gen: 1, Version: 1}, Value: value}); err != nil {
+	if err := b.Put(b.t.Context(), testPebbleKey(fmt.Sprint(key)), base.Record{Stamp: base.Stamp{Gen: 1, Version: 1}, Value: value}); err != nil {
 		b.t.Fatal(err)
 	}
 }

@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"errors"
@@ -8,15 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/attunekv/attune/internal/diskspace"
 	"github.com/attunekv/attune/internal/userinput"
 )
 
 const (
-	// pebbleStoreDir is the name of the store's directory inside the directory of the URL.
-	pebbleStoreDir = "bytes"
+	// StoreDir is the name of the store's directory inside the directory of the URL.
+	StoreDir = "bytes"
 	// pebbleCache is the default cache size, in bytes.
 	pebbleCache = 64 << 20
 	// pebbleReserve is the minimum reserve: a blocked write resumes with that much free space, and
@@ -27,44 +25,45 @@ const (
 	LeastShardSize = 16 << 20
 )
 
-// pebbleURL is a parsed pebble URL.
-type pebbleURL struct {
+// URL is a parsed pebble URL.
+type URL struct {
 	dir            string
 	cache, reserve int64
 	size           int64            // limit for all files, in bytes; 0 is no limit
 	shares         int64            // number of stores that share memory and size; 0 means 1
 	compactions    *compactionSlots // of those stores; nil for a single one
-	sharedCache    *pebble.Cache    // nil gives the store a cache of its own
+	shared         *Shared          // nil gives the store a cache of its own
 	disk           *diskspace.Watch // may be nil
 }
 
 // cacheSize returns the bytes of the cache of all stores.
-func (u pebbleURL) cacheSize() int64 { return max(u.cache, pebbleMinMemory) }
+func (u URL) cacheSize() int64 { return max(u.cache, pebbleMinMemory) }
 
-// PebbleDir returns the directory that a backend's URL names, and how many bytes are to be left free on its disk.
-// Engines should reject writes below that reserve; Put fails below three quarters of it. dir is "" if spec is not a
-// valid pebble URL.
-func PebbleDir(spec string) (dir string, reserve uint64) {
-	o, ok := asPebble(spec)
-	if !ok {
-		return "", 0
-	}
-	return filepath.Dir(o.dir), uint64(o.reserve)
-}
+// Dir returns the directory that the URL names.
+func (u URL) Dir() string { return filepath.Dir(u.dir) }
 
-// parsePebble parses the path and the optional settings that follow pebble://:
+// Reserve returns how many bytes are to be left free on the disk.
+func (u URL) Reserve() uint64 { return uint64(u.reserve) }
+
+// Size returns the limit for all files in bytes, or 0 if there is none.
+func (u URL) Size() int64 { return u.size }
+
+// Memory returns the bytes for the cache and the memtables, which Pebble counts against the cache.
+func (u URL) Memory() int64 { return max(u.cache, MemTableBytes) }
+
+// ParseURL parses the path and the optional settings that follow pebble://:
 //
 //	pebble:///dir[?size=500GiB&cache=64MiB&reserve=128MiB]
 //
 // size bounds the files; cache is the size of the block cache; reserve is the disk space to leave free (at least
 // 16MiB): with less than three quarters of it, Put fails.
-func parsePebble(rest string) (o pebbleURL, err error) {
+func ParseURL(rest string) (o URL, err error) {
 	path, query, _ := strings.Cut(rest, "?")
-	o = pebbleURL{cache: pebbleCache, reserve: diskspace.Reserve}
+	o = URL{cache: pebbleCache, reserve: diskspace.Reserve}
 	if !filepath.IsAbs(path) {
 		return o, errors.New("want the absolute path of a directory, such as pebble:///var/lib/attune")
 	}
-	o.dir = filepath.Join(filepath.Clean(path), pebbleStoreDir)
+	o.dir = filepath.Join(filepath.Clean(path), StoreDir)
 	values, err := url.ParseQuery(query)
 	if err != nil {
 		return o, err

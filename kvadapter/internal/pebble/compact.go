@@ -1,4 +1,4 @@
-package kvadapter
+package pebble
 
 import (
 	"bytes"
@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math"
 	"slices"
+
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // Pebble frees the space of a deleted record when a compaction includes both the record and its tombstone, and only
@@ -26,7 +28,7 @@ const (
 )
 
 // Wasteful implements Compactor.
-func (s *pebbleStore) Wasteful(records, size int64) bool {
+func (s *Store) Wasteful(records, size int64) bool {
 	s.bound.records.Store(records)
 	needed := size + records*pebbleOverhead
 	s.peak = max(s.peak, needed)
@@ -42,13 +44,13 @@ func (s *pebbleStore) Wasteful(records, size int64) bool {
 	return waste > s.peak/fullWasteShare
 }
 
-func (s *pebbleStore) belowReserve() bool {
+func (s *Store) belowReserve() bool {
 	disks := s.diskSpace.Disks()
 	return len(disks) > 0 && disks[0].Free < uint64(s.reserve)
 }
 
 // Compact implements Compactor.
-func (s *pebbleStore) Compact(ctx context.Context) error {
+func (s *Store) Compact(ctx context.Context) error {
 	if err := s.Sync(ctx); err != nil {
 		return err
 	}
@@ -83,11 +85,11 @@ func hashRanges(start uint64, n int64) []hashRange {
 	return slices.Concat(all[first:], all[:first])
 }
 
-func (s *pebbleStore) compactRange(ctx context.Context, span hashRange) error {
+func (s *Store) compactRange(ctx context.Context, span hashRange) error {
 	from := binary.BigEndian.AppendUint64(nil, span.from)
 	to := append(binary.BigEndian.AppendUint64(nil, span.last), bytes.Repeat([]byte{0xff}, 9)...)
 	if err := s.db.Compact(ctx, from, to, false); err != nil {
-		return fmt.Errorf("%w: %s cannot be compacted: %w", ErrUnavailable, s.dir, err)
+		return fmt.Errorf("%w: %s cannot be compacted: %w", base.ErrUnavailable, s.dir, err)
 	}
 	return nil
 }
