@@ -54,14 +54,18 @@ func TestGeneratedConfigFile(t *testing.T) {
 	requireGenerated(t, shippedConfig, "\n\n", "# Commands such as", want.String())
 }
 
+// asComment wraps each line of text into lines of a comment.
 func asComment(text string) string {
 	const width = 100
-	lines := []string{"#"}
-	for _, word := range strings.Fields(text) {
-		if len(lines[len(lines)-1])+len(word) >= width {
-			lines = append(lines, "#")
+	var lines []string
+	for paragraph := range strings.Lines(text) {
+		lines = append(lines, "#")
+		for _, word := range strings.Fields(paragraph) {
+			if len(lines[len(lines)-1])+len(word) >= width {
+				lines = append(lines, "#")
+			}
+			lines[len(lines)-1] += " " + word
 		}
-		lines[len(lines)-1] += " " + word
 	}
 	return strings.Join(lines, "\n")
 }

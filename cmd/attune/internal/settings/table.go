@@ -25,7 +25,7 @@ type setting struct {
 	key     string
 	value   string // default
 	usage   string // a phrase, for --help, docs/settings.md and config.ini
-	details string // sentences that follow it in config.ini
+	details string // sentences that follow it in config.ini, where a newline begins a new line
 	set     func(s *Settings, value string) error
 }
 
@@ -33,19 +33,23 @@ type setting struct {
 //
 //	go test ./cmd/attune/internal/settings -run Generated -rewrite
 var allSettings = []setting{
-	{"name", "n1", "name of this controller, unique in its cluster",
-		"A controller that restarts with the same name replaces its previous instance. Of two that run under one name, the younger stops.",
+	{"name", "n1", "name of this controller, which must be unique in its cluster",
+		"A controller that restarts under the same name replaces its previous instance. If two controllers run under one name, the younger one stops.",
 		func(s *Settings, v string) error { s.Name = v; return nil }},
-	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated: host:port or unix:/path; with tls: in front for TLS, mtls: for TLS with client certificates; ?read=LEVEL behind one sets the level of its reads, ?namespace=NAME gives it keys of its own, and ?flush-prefix=TEXT names the keys that its flush_all covers",
-		"For example: 127.0.0.1:11211, tls:0.0.0.0:11212. Without auth-file and TLS, do not expose an address to untrusted networks.",
+	{"listen", "127.0.0.1:8000", "addresses for memcache clients, comma-separated, each as host:port or unix:/path; put tls: before an address for TLS, or mtls: for TLS with client certificates; an address may end in ?read=LEVEL, ?namespace=NAME or ?flush-prefix=TEXT",
+		"\nThe option read sets the consistency level of the reads at that address. The option namespace gives its clients keys of their own. The option " +
+			"flush-prefix limits its flush_all to the keys with that prefix.\n" +
+			"For example, 127.0.0.1:11211, tls:0.0.0.0:11212 serves this machine in plain text, and other machines with TLS. Without auth-file and TLS, do not " +
+			"expose an address to untrusted networks.",
 		func(s *Settings, v string) error { s.Listen = List(v); return nil }},
-	{"unix-socket-mode", "", "permissions of the unix: sockets of listen, in octal, such as 660; empty: the umask decides", "",
+	{"unix-socket-mode", "", "permissions of the unix sockets in listen, in octal, such as 660; if empty, the umask decides", "",
 		func(s *Settings, v string) (err error) { s.SocketMode, err = socketMode(v); return }},
-	{"auth-file", "", "file with the users that clients must log in as, name:password a line; empty: no login",
-		"That is the format of memcached's -Y. attune passwd prints hashed lines, which may restrict the user. The file is read again when it changes.",
+	{"auth-file", "", "file with the users of the cache, one name:password on each line; if set, clients must log in",
+		"The format is the same as for memcached's -Y. attune passwd prints a line with a hashed password, and can also restrict what the user may do. The " +
+			"controller reads the file again when it changes.",
 		func(s *Settings, v string) error { s.AuthFile = v; return nil }},
-	{"tls-auth-clients", "no", "whether clients at a tls: address need a certificate from tls-ca: no, optional or yes",
-		"With optional they may have none, but not a wrong one.",
+	{"tls-auth-clients", "no", "whether clients at a tls: address must show a certificate that tls-ca has signed: no, optional or yes",
+		"With optional, a client may connect without a certificate, but not with a wrong one.",
 		func(s *Settings, v string) error {
 			i := slices.Index(words["tls-auth-clients"], v)
 			if i < 0 {
@@ -54,18 +58,18 @@ var allSettings = []setting{
 			s.TLSClients = config.TLSClients(i)
 			return nil
 		}},
-	{"disable-tls-resumption", "false", "have every TLS connection of a client make a full handshake, instead of resuming an earlier session",
-		"Resuming takes much less CPU.",
+	{"disable-tls-resumption", "false", "make every TLS connection of a client do a full handshake, instead of resuming an earlier session",
+		"Resuming a session takes much less CPU.",
 		func(s *Settings, v string) (err error) { s.DisableTLSResumption, err = boolean(v); return }},
-	{"listen-tls-cert", "", "as tls-cert, for clients alone", "",
+	{"listen-tls-cert", "", "file that replaces tls-cert at the addresses for clients", "",
 		func(s *Settings, v string) error { s.ListenTLS.Cert = v; return nil }},
-	{"listen-tls-key", "", "as tls-key, for listen-tls-cert", "",
+	{"listen-tls-key", "", "file with the private key of listen-tls-cert", "",
 		func(s *Settings, v string) error { s.ListenTLS.Key = v; return nil }},
-	{"listen-tls-ca", "", "as tls-ca, for clients alone", "",
+	{"listen-tls-ca", "", "file that replaces tls-ca at the addresses for clients", "",
 		func(s *Settings, v string) error { s.ListenTLS.CA = v; return nil }},
-	{"admin", "127.0.0.1:9090", "HTTP address of the web page, metrics, health checks and the admin API; off disables it",
-		"It is host:port or unix:/path. Other controllers need not reach it: the page collects their data at the peer port. With 0.0.0.0, attune show lists the host " +
-			"of peer. Everybody who reaches it is trusted, subject to admin-token-file.",
+	{"admin", "127.0.0.1:9090", "HTTP address of the web page, the metrics, the health checks and the admin API; off disables it",
+		"Write it as host:port or unix:/path. Everybody who can reach this address is trusted, unless you set admin-token-file. Other controllers need not " +
+			"reach it, because the web page collects their data through the peer address. If the host is 0.0.0.0, attune show lists the host of peer instead.",
 		func(s *Settings, v string) error {
 			s.Admin = v
 			if v == "off" {
@@ -74,7 +78,8 @@ var allSettings = []setting{
 			return nil
 		}},
 	{"admin-hosts", "", "further host names by which programs reach the admin address without a token, comma-separated",
-		"Under an unknown public name, which could be that of a web site, it gives out no keys or values.",
+		"The controller gives out no keys or values under a public name that it does not know, because that name could belong to a malicious web site. For " +
+			"example, list cache.example.com if your programs use that name.",
 		func(s *Settings, v string) error {
 			if strings.ContainsAny(v, "*/") {
 				return fmt.Errorf("want names such as cache.example.com, without wildcard or scheme, have %q", v)
@@ -82,129 +87,141 @@ var allSettings = []setting{
 			s.AdminHosts = List(v)
 			return nil
 		}},
-	{"admin-token-file", "", "file with the bearer token required for admin requests that change state or read keys and values; empty disables authentication",
-		"The token is one word of ASCII: see docs/security.md. The file is read for each request, so the token can be replaced at run time.",
+	{"admin-token-file", "", "file with the bearer token that admin requests need in order to change state, or to read keys and values; if empty, they need no token",
+		"The token is one word of ASCII, and docs/security.md shows how to create it. The controller reads the file for each request, so you can replace the " +
+			"token without a restart.",
 		func(s *Settings, v string) error { s.AdminTokenFile = v; return nil }},
-	{"admin-read-token-file", "", "file with the bearer token required for all other admin requests except /healthz and /readyz; browsers send it as a password",
-		"It requires admin-token-file, whose token is accepted as well.",
+	{"admin-read-token-file", "", "file with the bearer token that all other admin requests need, except /healthz and /readyz; browsers send it as a password",
+		"This setting requires admin-token-file, whose token is accepted for these requests as well.",
 		func(s *Settings, v string) error { s.AdminReadTokenFile = v; return nil }},
-	{"tls-dir", "", "directory with the files of attune certs: the default of tls-cert, tls-key, tls-ca and gossip-key-file; peer-tls and admin-tls then default to require",
-		"The files are NAME.crt, NAME.key, ca.crt and gossip.key.",
+	{"tls-dir", "", "directory with the files that attune certs creates; it supplies the defaults of tls-cert, tls-key, tls-ca and gossip-key-file, and makes peer-tls and admin-tls default to require",
+		"For example, the controller n1 uses the files n1.crt, n1.key, ca.crt and gossip.key.",
 		func(*Settings, string) error { return nil }}, // see implyByTLSDir
-	{"tls-cert", "", "file with the TLS certificate of this controller, and intermediate ones, in PEM format; read again when it changes",
-		"That takes at most two seconds, also for tls-key and tls-ca. An invalid file changes nothing: the log has an error, and attune_tls_files_ok is 0.",
+	{"tls-cert", "", "file with the TLS certificate of this controller and any intermediate certificates, in PEM format; it is read again when it changes",
+		"The controller notices a change of this file, of tls-key or of tls-ca within two seconds. If the new file is invalid, the controller keeps the " +
+			"previous one, logs an error, and sets the metric attune_tls_files_ok to 0.",
 		func(s *Settings, v string) error { s.TLS.Cert = v; return nil }},
-	{"tls-key", "", "file with the key of tls-cert; empty: it is in the same file", "",
+	{"tls-key", "", "file with the private key of tls-cert; if empty, the key is in the certificate's file", "",
 		func(s *Settings, v string) error { s.TLS.Key = v; return nil }},
-	{"tls-ca", "", "file with the CA certificates that those of clients and other controllers must lead to", "",
+	{"tls-ca", "", "file with the CA certificates against which the certificates of clients and other controllers are verified", "",
 		func(s *Settings, v string) error { s.TLS.CA = v; return nil }},
-	{"tls-min-version", "1.2", "oldest version of TLS that the addresses of this controller accept: 1.2 or 1.3", "",
+	{"tls-min-version", "1.2", "oldest version of TLS that this controller accepts at its addresses: 1.2 or 1.3", "",
 		func(s *Settings, v string) (err error) { s.TLSMinVersion, err = tlsVersion(v); return }},
-	{"admin-tls", "off", "TLS at the admin address: off, accept (TLS and plain text), require, or mutual (require client certificates, too)", "",
+	{"admin-tls", "off", "TLS at the admin address: off, accept (both TLS and plain text), require (only TLS), or mutual (only TLS with a client certificate)", "",
 		func(s *Settings, v string) (err error) {
 			s.AdminTLS.Mode, err = tlsMode(v, config.TLSMutual)
 			return err
 		}},
-	{"admin-tls-cert", "", "as tls-cert, for the admin address, if it differs", "",
+	{"admin-tls-cert", "", "file that replaces tls-cert at the admin address", "",
 		func(s *Settings, v string) error { s.AdminTLS.Files.Cert = v; return nil }},
-	{"admin-tls-key", "", "as tls-key, for the admin address", "",
+	{"admin-tls-key", "", "file that replaces tls-key at the admin address", "",
 		func(s *Settings, v string) error { s.AdminTLS.Files.Key = v; return nil }},
-	{"admin-tls-ca", "", "as tls-ca, for the admin address", "",
+	{"admin-tls-ca", "", "file that replaces tls-ca at the admin address", "",
 		func(s *Settings, v string) error { s.AdminTLS.Files.CA = v; return nil }},
-	{"peer", "127.0.0.1:7400", "address for other controllers: replication and state transfer",
-		"With 0.0.0.0, the host that gossip announces is announced here as well. Everybody who reaches this address or gossip can read and change everything: " +
-			"keep both in a private network.",
+	{"peer", "127.0.0.1:7400", "address at which other controllers replicate writes and copy data",
+		"Everybody who can reach this address or the gossip address can read and change all data, so keep both in a private network. If the host is 0.0.0.0, " +
+			"the controller announces the same host as for gossip.",
 		func(s *Settings, v string) error { s.Peer = v; return nil }},
-	{"peer-advertise", "", "address at which other controllers reach peer, if it differs (NAT, containers)", "",
+	{"peer-advertise", "", "address at which other controllers reach the peer address, if that differs, as behind NAT or in a container", "",
 		func(s *Settings, v string) error { s.PeerAdvertise = v; return nil }},
-	{"peer-tls", "off", "mutual TLS with other controllers: off, accept (TLS with those that take it) or require",
-		"A certificate must name its controller, or the host of its peer address, and be valid for servers and clients. Whoever has such a certificate of " +
-			"peer-tls-ca can join the cluster. attune certs creates all files.",
+	{"peer-tls", "off", "mutual TLS between controllers: off, accept (use TLS with the controllers that support it), or require",
+		"attune certs creates all the files that you need. If you use your own CA, each certificate must name its controller or the host of its peer address, " +
+			"and be valid for both servers and clients. Anyone with such a certificate from peer-tls-ca can join the cluster.",
 		func(s *Settings, v string) (err error) { s.PeerTLS.Mode, err = tlsMode(v); return err }},
-	{"peer-tls-cert", "", "as tls-cert, for the peer address, if it differs", "",
+	{"peer-tls-cert", "", "file that replaces tls-cert at the peer address", "",
 		func(s *Settings, v string) error { s.PeerTLS.Files.Cert = v; return nil }},
-	{"peer-tls-key", "", "as tls-key, for the peer address", "",
+	{"peer-tls-key", "", "file that replaces tls-key at the peer address", "",
 		func(s *Settings, v string) error { s.PeerTLS.Files.Key = v; return nil }},
-	{"peer-tls-ca", "", "as tls-ca, for the peer address: of a CA that issues server certificates for controllers only", "",
+	{"peer-tls-ca", "", "file that replaces tls-ca at the peer address; use a CA that issues server certificates only to controllers", "",
 		func(s *Settings, v string) error { s.PeerTLS.Files.CA = v; return nil }},
-	{"gossip", "127.0.0.1:7946", "address for membership and failure detection, TCP and UDP",
-		"With 0.0.0.0, the private address of this machine is announced.",
+	{"gossip", "127.0.0.1:7946", "address at which controllers find each other and detect failures, over TCP and UDP",
+		"If the host is 0.0.0.0, the controller announces the private address of its machine.",
 		func(s *Settings, v string) error { s.Gossip = v; return nil }},
-	{"gossip-key-file", "", "file with the keys that encrypt gossip, in base64, one a line: the first encrypts, all decrypt; read again when it changes",
-		"A key is 16, 24 or 32 random bytes (openssl rand -base64 32). A line with the word plain stands for no encryption. Without a file, gossip is not " +
-			"encrypted.",
+	{"gossip-key-file", "", "file with the keys that encrypt gossip, one on each line, in base64; the first key encrypts, and all keys decrypt; it is read again when it changes",
+		"A key is 16, 24 or 32 random bytes, for example from openssl rand -base64 32. A line with the word plain stands for no encryption. Without this file, " +
+			"gossip is not encrypted.",
 		func(s *Settings, v string) error { s.GossipKeyFile = v; return nil }},
-	{"join", "", "gossip addresses of other controllers, comma-separated; may include this one",
-		"If you list all machines without ports, they can share one file (see docs/install.md). Each controller then finds its own machine in the list. " +
-			"Unless you set otherwise, it takes that entry as its name, listens on that host (with TLS if tls-dir is set), and expects as many " +
-			"controllers as the list has. Names are resolved at every attempt, and " +
-			"all of their addresses are tried.",
+	{"join", "", "gossip addresses of the controllers of the cluster, comma-separated; the list may include this controller",
+		"\nIf you list all machines without ports, for example 10.0.0.1,10.0.0.2,10.0.0.3, they can share one file (see docs/install.md). Each controller then " +
+			"finds its own machine in the list, and derives three defaults: it takes that entry as its name, it listens on that host (with TLS if tls-dir is set), " +
+			"and it expects as many controllers as the list names.\n" +
+			"Host names are resolved at every attempt to join, and all of their addresses are tried.",
 		func(s *Settings, v string) error { s.Join = List(v); return nil }},
-	{"expect", "1", "number of controllers in the cluster; so many must meet to bootstrap a new one",
-		"Raise it when you add a controller, and lower it when you remove one: with less, two clusters may form. At causal and eventual it also tells " +
-			"a controller whether members are missing. At these levels, 1 without join and data-dir is a standalone controller, which no other can join; with a data-dir it is a cluster of one.",
+	{"expect", "1", "number of controllers in the cluster; a new cluster starts once that many have found each other",
+		"Raise it when you add a controller, and lower it when you remove one. If it is too low, two clusters may form. It is not a limit: a further " +
+			"controller can always join. At causal and eventual, a controller also uses it to tell whether members are missing.\n" +
+			"At these two levels, a controller with the value 1 and with neither join nor data-dir is standalone, and no other controller can join it. With " +
+			"data-dir, it is a cluster of one.",
 		func(s *Settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return numberError(err) }},
-	{"shards", "1", "parts into which a new cluster divides its keys, the same on all controllers; 1: every controller has all keys",
-		"16 is right for up to ten controllers, 64 for more. attune shards divides a running cluster: see docs/sharding.md.",
+	{"shards", "1", "number of parts into which a new cluster divides its keys, the same on all controllers; with 1, every controller holds all keys",
+		"Use shards if your data does not fit on one machine: 16 for up to ten controllers, and 64 for more. To divide a running cluster, run attune shards " +
+			"(see docs/sharding.md).",
 		func(s *Settings, v string) (err error) { s.Shards, err = strconv.Atoi(v); return numberError(err) }},
-	{"replicas", "3", "with several shards: controllers that have a copy of each in a new cluster; attune shards changes it", "",
+	{"replicas", "3", "number of controllers that store each shard, in a new cluster with several shards; attune shards changes it later", "",
 		func(s *Settings, v string) (err error) { s.Replicas, err = strconv.Atoi(v); return numberError(err) }},
-	{"client-hashing", "", "the clients' list of servers and their hash, memcached://host:port[,host:port...]?hash=ketama: a new cluster places keys where clients send them; attune shards changes it",
-		"The cluster then has shards, and commands need no hop.",
+	{"client-hashing", "", "the clients' list of servers and their hash, as memcached://host:port[,host:port...]?hash=ketama, so that a new cluster stores each key where clients send it; attune shards changes it later",
+		"The cluster then uses shards, and need not forward commands between controllers. docs/hashes.md lists the hashes of common clients.",
 		func(s *Settings, v string) (err error) {
 			if v != "" {
 				s.ClientHashing, err = clienthash.Parse(v)
 			}
 			return err
 		}},
-	{"hash-tags", "true", "with several shards: keys with the same text in braces are in one shard; the same on all controllers, and fixed once there are shards",
-		"Only the first pair of braces counts. Set it to false if keys have braces by chance, as with JSON in them.",
+	{"hash-tags", "true", "with several shards, keep keys with the same text in braces in one shard; it must be the same on all controllers, and cannot change once there are shards",
+		"For example, {user7}:name and {user7}:cart stay together. Only the first pair of braces counts. Set this to false if your keys contain braces by " +
+			"chance, as in JSON.",
 		func(s *Settings, v string) error {
 			tags, err := boolean(v)
 			s.NoHashTags = !tags
 			return err
 		}},
-	{"zone", "", "with several shards: what fails together with this controller, such as a rack; copies are spread over zones", "",
+	{"zone", "", "with several shards, the name of what can fail together with this controller, such as its rack; the replicas of a shard are spread over the zones", "",
 		func(s *Settings, v string) error { s.Zone = v; return nil }},
-	{"replace-after", "10m", "with several shards: how long a controller is absent before its copies are made anew on others",
-		"A new controller gets its share after a minute, or after this time if that is shorter.",
+	{"replace-after", "10m", "with several shards, how long a controller may be absent before its shards are copied to other controllers",
+		"A new controller gets its share of the shards after a minute, or after this time if that is shorter.",
 		func(s *Settings, v string) (err error) { s.ReplaceAfter, err = userinput.Duration(v); return }},
-	{"data-dir", "", "directory for log and state; empty: a restarted controller is a new member (over pebble:///dir the default is dir/state)",
-		"Each controller needs its own. Allow for three times the size of the data. Linearizable and sequential controllers cannot use the directories of " +
-			"causal and eventual ones, and vice versa.",
+	{"data-dir", "", "directory in which the controller keeps its data across restarts; if empty, a restarted controller joins as a new member; with the backend pebble:///dir, the default is dir/state",
+		"Each controller needs its own directory. Allow for three times the size of the data. A linearizable or sequential controller cannot use a directory " +
+			"that was written at causal or eventual, and vice versa.",
 		func(s *Settings, v string) error { s.DataDir = v; return nil }},
-	{"sync", config.Default().Sync, "durability of the data-dir: os survives a killed process, always (fsync) also a power failure",
-		"os also survives an orderly reboot, and needs the boot id of Linux; without that, the default is always. After a power failure with os, a controller rejoins as a new member; if that happens to all of " +
-			"them, the cluster is empty.",
+	{"sync", config.Default().Sync, "which failures the data-dir survives: with os, a killed process; with always (fsync), also a power failure",
+		"With os, the data also survives a clean reboot. After a power failure, the controller joins again as a new member, and if that happens to all " +
+			"controllers, the cluster is empty. os needs the boot id of Linux. Where that is missing, the default is always.",
 		func(s *Settings, v string) error { s.Sync = v; return nil }},
-	{"consistency", "eventual", "consistency level: linearizable, sequential, causal or eventual",
-		"At linearizable the cluster behaves like one memcached, and a read costs a round trip to a quorum. At sequential all apply one order of writes, and " +
-			"reads are local and may lag. At causal, reads and writes are local, and no effect is visible before its cause. Eventual has no order between keys. " +
-			"Only linearizable and sequential controllers may share a cluster. Change the level of a running cluster with attune keyspace set '' level=LEVEL " +
-			"before you change this line. Unless it is set, startup.sh starts a linearizable cluster.",
+	{"consistency", "eventual", "consistency level, which says how closely the controllers' copies agree: linearizable, sequential, causal or eventual",
+		"We recommend linearizable for locks, counters and sessions (see docs/levels.md).\n" +
+			"At linearizable, the cluster behaves like one memcached, and a read costs a round trip to a majority of the controllers.\n" +
+			"At sequential, all controllers apply the writes in one order. Reads are local, and may lag.\n" +
+			"At causal, reads and writes are local, and no write is visible before the writes that led to it.\n" +
+			"At eventual, reads and writes are local, and writes to different keys may arrive in any order.\n" +
+			"Linearizable and sequential are the only two levels that controllers may mix in one cluster. To change the level of a running cluster, run attune " +
+			"keyspace set '' level=LEVEL before you change this line. If this line is not set, startup.sh starts a linearizable cluster.",
 		func(s *Settings, v string) (err error) { s.Level, err = consistency.ParseLevel(v); return }},
-	{"keyspaces", "", "prefixes with a level and limits of their own in a new cluster, such as lock: level=linearizable, img: memory=50%; attune keyspace changes them", "",
+	{"keyspaces", "", "key prefixes that get their own level and limits in a new cluster, such as lock: level=linearizable, img: memory=50%; attune keyspace changes them later", "",
 		func(s *Settings, v string) (err error) { s.Keyspaces, err = keyspace.ParseTable(v); return }},
-	{"keyspace-backends", "", "further backends that keyspaces can name, as name=URL, separated by blanks", "",
+	{"keyspace-backends", "", "further backends that keyspaces can use, each as name=URL, separated by blanks",
+		"For example, disk=pebble:///data/disk lets a keyspace use the option backend=disk.",
 		func(s *Settings, v string) (err error) { s.KeyspaceBackends, err = namedBackends(v); return }},
-	{"max-staleness", "0s", "below linearizable: how old a replica may be that serves a read; 0s means any age", "",
+	{"max-staleness", "0s", "below linearizable, how far a controller's copy may lag behind and still serve a read; 0s allows any lag", "",
 		func(s *Settings, v string) error {
 			if d, err := userinput.Duration(v); err == nil { // Set knows only Go's syntax
 				v = d.String()
 			}
 			return s.Reads.Set("max-staleness", v)
 		}},
-	{"when-behind", "ask", "what a read of an older replica does: ask (wait until it has caught up with its peers) or refuse", "",
+	{"when-behind", "ask", "what a read does if the copy lags by more than max-staleness: ask (wait until the copy has caught up with its peers) or refuse", "",
 		func(s *Settings, v string) error { return s.Reads.Set("when-behind", v) }},
-	{"fallback", "refuse", "what a read does if its level or max-staleness cannot be kept: refuse, stale (served to meta clients, marked) or local (served)", "",
+	{"fallback", "refuse", "what happens to a read if its level or max-staleness cannot be kept: refuse, stale (serve only mg, and mark its reply), or local (serve every read)",
+		"With stale and local, the controller answers from its own copy, which may be outdated.",
 		func(s *Settings, v string) error { return s.Reads.Set("fallback", v) }},
-	{"read-lease", "0s", "at linearizable: how long a controller may answer gets without asking a peer; 0 turns that off, and 100ms is advised",
-		"A failed controller then stalls writes for that long, and a paused virtual machine can serve stale data for that long. Use the same value, " +
-			"10ms to 500ms and at most half of op-timeout, on all controllers. It needs Linux.",
+	{"read-lease", "0s", "at linearizable, how long a controller may answer gets without asking a peer; 0 turns read leases off, and we advise 100ms if you use them",
+		"Read leases save a round trip for each get, and have two costs. When a controller fails, writes wait a fifth longer than this time. And a virtual " +
+			"machine that was paused can serve stale data for this time. Use the same value on all controllers: 10ms to 500ms, and at most half of op-timeout. " +
+			"Read leases need Linux.",
 		func(s *Settings, v string) (err error) { s.ReadLease, err = userinput.Duration(v); return }},
-	{"write-acks", "1", "at causal and eventual: replicas, including this one, that must have a write before it is acknowledged; all means all live ones",
-		"With 1, the last writes of a controller are lost if it is killed. With too few replicas, writes end in SERVER_ERROR after op-timeout, although they " +
-			"took effect.",
+	{"write-acks", "1", "at causal and eventual, how many replicas, including this one, must receive a write before it is acknowledged; all means all live replicas",
+		"With 1, the last writes of a controller are lost if it is killed. With 2, each write waits for one peer. If too few replicas answer, a write ends in " +
+			"SERVER_ERROR after op-timeout, although it has taken effect.",
 		func(s *Settings, v string) (err error) {
 			if v == "all" {
 				s.WriteAcks = consistency.AllAcks
@@ -216,33 +233,36 @@ var allSettings = []setting{
 			}
 			return err
 		}},
-	{"max-skew", "5s", "at causal and eventual: a controller whose clock is further ahead of the median rejects writes",
-		"The last writer wins by these clocks. One that is behind is set forward. Use the same value, 10ms to 1h, on all controllers.",
+	{"max-skew", "5s", "at causal and eventual, how far a controller's clock may be ahead of the median of all clocks before the controller rejects writes",
+		"The clocks decide which of two writes to a key wins. A controller whose clock is behind corrects for that by itself. Use the same value on all " +
+			"controllers, between 10ms and 1h.",
 		func(s *Settings, v string) (err error) { s.MaxSkew, err = userinput.Duration(v); return }},
-	{"tombstone-max-age", "24h", "at causal and eventual: how long tombstones are kept for an absent controller",
-		"A tombstone records that a key was deleted. A controller that is away for longer cannot learn which keys were deleted. So when it " +
-			"returns, it drops the old items that its peers do not have, even if they were never deleted.",
+	{"tombstone-max-age", "24h", "at causal and eventual, how long the records of deleted keys (tombstones) are kept for an absent controller",
+		"A controller that is absent for longer cannot learn which keys were deleted. So when it returns, it drops the old items that its peers do not hold, " +
+			"even if they were never deleted.",
 		func(s *Settings, v string) (err error) { s.TombstoneMaxAge, err = userinput.Duration(v); return }},
-	{"backend", "embedded", "where values are kept: embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir",
-		"memcached takes ?timeout=500ms&max_idle=64: the timeout of a request, and idle connections per server. docs/backends.md has the other " +
-			"options. Servers and options of memcached and valkey can change at run time.",
+	{"backend", "embedded", "where the values are stored: embedded (in this process), memcached://host:port[,host:port...], valkey://host:port, or pebble:///dir (on disk)",
+		"A URL can end in options. For example, memcached takes ?timeout=500ms&max_idle=64, which are the timeout of a request and the number of idle " +
+			"connections to each server. docs/backends.md lists the other options. You can change the servers and options of memcached and valkey without a " +
+			"restart.",
 		func(s *Settings, v string) error { s.Backend = v; return nil }},
-	{"warm-from", "", "memcached servers to take over from, memcached://host:port[,host:port...]?hash=modula: misses are fetched there and kept",
-		"hash says how their clients choose a server; any asks all. Set the same on all controllers before clients use them, and remove it when the old servers " +
-			"are not needed any more: see docs/from-memcached.md.",
+	{"warm-from", "", "old memcached servers whose items the cluster takes over, as memcached://host:port[,host:port...]?hash=modula; a key that the cluster lacks is fetched from there and kept",
+		"The option hash says how the clients of these servers choose a server. With hash=any, all servers are asked. Set the same value on all controllers " +
+			"before clients use the cluster, and remove it when you no longer need the old servers (see docs/from-memcached.md).",
 		func(s *Settings, v string) error { s.WarmFrom = v; return nil }},
-	{"repair-rate", "64MiB", "bytes per second fetched from peers for a backend that lost values, and for shards that move; 0 is no limit", "",
+	{"repair-rate", "64MiB", "bytes per second that a controller fetches from its peers when its backend has lost values, or when shards move; 0 means no limit", "",
 		func(s *Settings, v string) (err error) { s.RepairRate, err = userinput.Size(v); return }},
-	{"memory-limit", "1GiB", "memory for the index, with the values of embedded or the keys of memcached and valkey; 0 is no limit",
-		"Beyond it, items are evicted. The process needs about 15 % and 64 MiB more: see docs/sizing.md. Set the same everywhere: the leader's limit applies " +
-			"or, at causal and eventual, the smallest.",
+	{"memory-limit", "1GiB", "memory for items, beyond which they are evicted; it counts the index, and also the values with the backend embedded, or the keys with memcached and valkey; 0 means no limit",
+		"The process needs about 15 % and 64 MiB more than this (see docs/sizing.md). Set the same value on all controllers. If the values differ, the " +
+			"leader's limit applies at linearizable and sequential, and the smallest limit at causal and eventual.",
 		func(s *Settings, v string) (err error) { s.MemoryLimit, err = userinput.Size(v); return }},
-	{"eviction", "adaptive", "what a full cache evicts: adaptive (by frequency, recency and size), lru, or none, which rejects writes",
-		"Expired and flushed items go first. adaptive keeps an item until half of the cache has been written since its last use. Set the same everywhere; a " +
-			"keyspace may have its own.",
+	{"eviction", "adaptive", "how a full cache chooses the items to evict: adaptive (by frequency, recency and size), lru, or none, which rejects writes instead",
+		"Expired and flushed items go first. adaptive keeps an item at least until half of the cache has been written since the item's last use. Set the same " +
+			"value on all controllers. A keyspace can override it.",
 		func(s *Settings, v string) (err error) { s.Eviction, err = config.ParseEviction(v); return }},
-	{"hot-cache", "64MiB", "memory for frequently read values of an external backend, in addition to memory-limit; 0 disables it",
-		"Such values are as current as all others. Values of up to a 64th of it are kept; once it is full, only those that are read twice.",
+	{"hot-cache", "64MiB", "memory in which frequently read values of an external backend are kept, in addition to memory-limit; 0 disables it",
+		"A value from the hot cache is as current as a value from the backend. The hot cache takes values of up to a 64th of its size, for example 1MiB at " +
+			"64MiB. Once it is full, it takes only values that are read twice.",
 		func(s *Settings, v string) (err error) { s.HotCache, err = userinput.Size(v); return }},
 	{"max-item-size", "1MiB", "largest value that a client may store, up to 128MiB", "",
 		func(s *Settings, v string) error {
@@ -251,27 +271,28 @@ var allSettings = []setting{
 			return err
 		}},
 	{"max-conns", "10000", "maximum number of client connections",
-		"Further ones get an error and are closed.",
+		"A further connection gets an error, and is closed.",
 		func(s *Settings, v string) (err error) { s.MaxConns, err = strconv.Atoi(v); return numberError(err) }},
-	{"max-conns-per-address", "0", "maximum number of client connections from one address; 0 is no limit", "",
+	{"max-conns-per-address", "0", "maximum number of client connections from one address; 0 means no limit", "",
 		func(s *Settings, v string) (err error) {
 			s.MaxConnsPerAddress, err = strconv.Atoi(v)
 			return numberError(err)
 		}},
-	{"threads", "0", "CPU cores to use, and event loops that serve connections; 0 means all available",
-		"Fewer cost less CPU per command, more serve more: divide the cores between controllers that share a machine. With data-dir or pebble, at least two " +
-			"threads run, so that commands do not wait while files are written. Only Linux has event loops.",
+	{"threads", "0", "number of CPU cores to use, and of event loops that serve connections; 0 means all available cores",
+		"Fewer threads cost less CPU for each command, and more threads serve more commands. If several controllers share a machine, divide the cores between " +
+			"them. With data-dir or pebble, at least two threads run, so that commands do not wait while files are written. Event loops are used only on Linux.",
 		func(s *Settings, v string) (err error) { s.Threads, err = strconv.Atoi(v); return numberError(err) }},
-	{"idle-timeout", "0s", "close connections that are idle for this long; 0s means never", "",
+	{"idle-timeout", "0s", "close a client's connection when it has been idle for this long; 0s means never", "",
 		func(s *Settings, v string) (err error) { s.IdleTimeout, err = userinput.Duration(v); return }},
-	{"op-timeout", "1s", "how long a command may wait for other controllers or the backend before SERVER_ERROR; 0s means forever", "",
+	{"op-timeout", "1s", "how long a command may wait for other controllers or the backend before it fails with SERVER_ERROR; 0s means forever", "",
 		func(s *Settings, v string) (err error) { s.OpTimeout, err = userinput.Duration(v); return }},
-	{"drain-timeout", "10s", "how long a stopping controller lets connections finish", "",
+	{"drain-timeout", "10s", "how long a controller that is shutting down lets its clients' connections finish", "",
 		func(s *Settings, v string) (err error) { s.DrainTimeout, err = userinput.Duration(v); return }},
-	{"drain-idle", "0s", "a stopping controller executes commands until its clients have sent none for this long, within drain-timeout; with 0s it serves each connection for another 0.2 s",
-		"Set 1s behind a load balancer, such as haproxy.",
+	{"drain-idle", "0s", "a controller that is shutting down keeps executing commands until its clients have been idle for this long, at most for drain-timeout; with 0s, it serves each connection for another 0.2 s",
+		"Set 1s behind a load balancer such as haproxy, which needs time to notice the shutdown.",
 		func(s *Settings, v string) (err error) { s.DrainIdle, err = userinput.Duration(v); return }},
-	{"after-leave", "exit", "what the process does after attune leave: exit, or wait to be stopped (for restart policies such as always)", "",
+	{"after-leave", "exit", "what the process does after attune leave: exit, or wait until it is stopped",
+		"Choose wait if your service manager restarts a process after every exit, as with the restart policy always.",
 		func(s *Settings, v string) error {
 			s.WaitAfterLeave = v == "wait"
 			if !s.WaitAfterLeave && v != "exit" {
@@ -279,17 +300,17 @@ var allSettings = []setting{
 			}
 			return nil
 		}},
-	{"disable-flush-all", "false", "reject flush_all and flush_prefix", "",
+	{"disable-flush-all", "false", "reject the commands flush_all and flush_prefix", "",
 		func(s *Settings, v string) (err error) { s.DisableFlush, err = boolean(v); return }},
 	{"disable-dumping", "false", "reject the memcache commands that list keys",
-		"These are stats cachedump, stats detail, watch, and lru_crawler metadump and mgdump.",
+		"These are stats cachedump, stats detail, watch, lru_crawler metadump and lru_crawler mgdump.",
 		func(s *Settings, v string) (err error) { s.DisableDumping, err = boolean(v); return }},
 	{"disable-top", "false", "do not sample keys and clients for attune top and the web page", "",
 		func(s *Settings, v string) (err error) { s.DisableTop, err = boolean(v); return }},
 	{"disable-watch", "false", "reject the memcache command watch",
-		"It shows the keys of other clients.",
+		"That command shows a client the keys that other clients use.",
 		func(s *Settings, v string) (err error) { s.DisableWatch, err = boolean(v); return }},
-	{"prefix-delimiter", "", "character that ends a prefix in stats detail, which then counts from the start; empty means a colon, and counting only after stats detail on", "",
+	{"prefix-delimiter", "", "character that ends the prefix of a key in stats detail; if set, counting begins at the start of the controller; if empty, the character is a colon, and counting begins with stats detail on", "",
 		func(s *Settings, v string) error {
 			if len(v) > 1 {
 				return fmt.Errorf("want one character of ASCII, have %q", v)
@@ -303,11 +324,11 @@ var allSettings = []setting{
 		func(s *Settings, v string) (err error) { s.EnableFaults, err = boolean(v); return }},
 	{"pprof", "false", "serve /debug/pprof on the admin address", "",
 		func(s *Settings, v string) (err error) { s.Pprof, err = boolean(v); return }},
-	{"trace-endpoint", "", "URL of an OpenTelemetry collector (OTLP over HTTP) for traces, such as http://127.0.0.1:4318; empty disables tracing",
-		"/v1/traces is added if there is no path.",
+	{"trace-endpoint", "", "URL of an OpenTelemetry collector (OTLP over HTTP) that receives traces, such as http://127.0.0.1:4318; if empty, tracing is off",
+		"If the URL contains no path, /v1/traces is added.",
 		func(s *Settings, v string) error { s.TraceEndpoint = v; return nil }},
-	{"trace-sample", "0.001", "fraction of commands to trace, 0 to 1, decided by the controller that receives the command",
-		"Others with a trace-endpoint trace their part of it.",
+	{"trace-sample", "0.001", "fraction of commands to trace, from 0 to 1; the controller that receives a command decides",
+		"For example, 0.001 traces one command in a thousand. Other controllers trace their part of that command if they have a trace-endpoint.",
 		func(s *Settings, v string) (err error) {
 			s.TraceSample, err = strconv.ParseFloat(v, 64)
 			if err != nil {
@@ -315,8 +336,9 @@ var allSettings = []setting{
 			}
 			return err
 		}},
-	{"log-level", "info", "least level that is logged: debug, info, warn or error; can be changed at run time",
-		"For example: curl -X PUT -d level=debug http://127.0.0.1:9090/loglevel",
+	{"log-level", "info", "lowest level that is logged: debug, info, warn or error; it can be changed without a restart",
+		"For example:\n" +
+			"curl -X PUT -d level=debug http://127.0.0.1:9090/loglevel",
 		func(s *Settings, v string) (err error) {
 			s.Verbosity, err = zapcore.ParseLevel(v)
 			if err != nil || s.Verbosity > zapcore.ErrorLevel {
@@ -332,8 +354,8 @@ var allSettings = []setting{
 			s.LogFormat = v
 			return nil
 		}},
-	{"log-sample", "50:500", "N:M: of identical log lines, the first N of each second are written, then one in M; errors always; off writes all",
-		"M may be 0, for none. attune_log_dropped_total counts the lines that are left out.",
+	{"log-sample", "50:500", "limit for identical log lines, as N:M: in each second, the first N are written, and then one in M; errors are always written; off writes all lines",
+		"If M is 0, no lines are written after the first N. The metric attune_log_dropped_total counts the lines that are left out.",
 		func(s *Settings, v string) (err error) { s.LogSample, err = logSample(v); return }},
 }
 
