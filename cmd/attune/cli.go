@@ -67,8 +67,9 @@ func newCLICommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cli [flags] [command ...]",
 		Short: "Open a shell to a controller or any memcache server",
-		Long: `Cli is an interactive shell for attune and any other memcache server. With a command it
-runs only that one; with commands on standard input it runs those.
+		Long: `Cli takes the place of telnet or nc, for attune and for any other memcache server. Without
+arguments, it opens an interactive shell. With a command as arguments, it runs only that command. In
+a pipe, it runs the commands on standard input.
 
 ` + shell.Help(),
 		Example: `  attune cli

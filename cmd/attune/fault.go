@@ -22,7 +22,7 @@ func newFaultCommand() *cobra.Command {
 		Short: "Inject network and clock faults, for tests",
 		Long: `Fault injects network and clock faults into a controller, to test how a cluster and its clients
 behave. A network fault applies to both directions between this controller and the named peers,
-so one side is enough. The controller must run with enable-faults=true.
+so you need to inject it on one side only. The controller must run with enable-faults=true.
 
   attune fault partition n2,n3 --for 30s      network partition: no traffic with n2 and n3
   attune fault partition n2 --silent --for 1m the same, and requests time out instead of failing
@@ -33,9 +33,9 @@ so one side is enough. The controller must run with enable-faults=true.
   attune fault list
   attune fault clear
 
-Every fault ends after its time, at most one hour. While one is active, attune show, stats attune
-and the metric attune_fault_active report it; its start and end are logged. /readyz does not take
-injected faults into account.`,
+Every fault ends by itself after the time in --for, which may be at most one hour. While a fault is
+active, attune show, stats attune and the metric attune_fault_active report it. The controller logs
+its start and its end. /readyz does not take injected faults into account.`,
 	}
 	connect.AddAdminFlags(cmd.PersistentFlags(), &at, "of the controller")
 	call := func(cmd *cobra.Command, method string, form url.Values) error {

@@ -81,8 +81,8 @@ var groups = []struct {
 // overview returns the help of attune itself. The memcache commands are in a compact list.
 func overview(root *cobra.Command) string {
 	var b strings.Builder
-	b.WriteString(`attune is a memcache server and proxy with tunable consistency. It keeps data in memory, in files
-or in memcached servers.
+	b.WriteString(`attune is a memcache server and proxy with tunable consistency. Its processes, called controllers,
+form one cache, and keep the values in memory, on disk, or in memcached or Valkey servers.
 
 Usage:
   attune COMMAND [flags]

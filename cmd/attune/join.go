@@ -25,15 +25,17 @@ func newJoinCommand() *cobra.Command {
 	var at admin.Client
 	cmd := &cobra.Command{
 		Use:   "join [GOSSIP-ADDRESS...]",
-		Short: "Add a seed address, or print how to add a controller",
-		Long: `Join adds seed addresses to a running controller: it contacts the controllers at these gossip
-addresses now, as it does for those in its setting join. Use it if that setting was wrong or the
-peers were unreachable for long. Join prints which controllers were found, or why they cannot be
-in one cluster. The addresses are not saved: correct the setting, too, for the next restart.
+		Short: "Print how to add a controller, or connect one to its cluster",
+		Long: `Join helps you add a controller to a cluster, in two ways.
 
-Without an address, join prints the command that starts an additional controller, with all
-settings of the controller at --admin that differ from the defaults. Replace HOST in it by the
-address of the new machine.`,
+Without an address, it prints the command that starts one more controller. That command repeats all
+settings of the controller at --admin that differ from the defaults, and counts the new controller
+in --expect. Replace HOST in it by the address of the new machine.
+
+With gossip addresses, it makes a running controller contact the controllers at these addresses now,
+as if they were in its setting join. Use that if the setting was wrong, or if the peers were
+unreachable for a long time. The command prints which controllers were found, or why they cannot be
+in one cluster. The addresses are not saved, so also correct the setting before the next restart.`,
 		Example: `  attune join 10.0.0.4:7946
   attune join --admin 10.0.0.1:9090`,
 		RunE: func(cmd *cobra.Command, args []string) error {

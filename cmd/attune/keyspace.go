@@ -29,32 +29,37 @@ func newKeyspaceCommand() *cobra.Command {
 	cmd := view.RouteCommand[keyspaces]("/keyspaces", nil, &cobra.Command{
 		Use:   "keyspace",
 		Short: "Show or change which prefixes have a level and limits of their own",
-		Long: `A key is in the keyspace with the longest prefix that it begins with; "" has all others. Without a
-subcommand this prints the keyspaces of the cluster.`,
+		Long: `A keyspace gives all keys with a certain prefix their own level and limits. For example, the keys
+that begin with lock: can be linearizable while all other keys are eventual. A key belongs to the
+keyspace with the longest matching prefix, and the keyspace "" takes all remaining keys.
+
+Without a subcommand, this command prints the keyspaces of the cluster.`,
 	})
 	cmd.AddCommand(keyspaceAction(withDryRun(&cobra.Command{
 		Use:   "set PREFIX [OPTION=VALUE...]",
 		Short: "Add a keyspace, or change its options, while clients work",
-		Long: `The options are level, backend, shards, replicas, memory, eviction, ttl, max-ttl, max-item-size,
-read-only, flush-all, client-hashing, max-staleness, when-behind and fallback; an empty value is
-the default.
+		Long: `Set adds the keyspace for PREFIX, or changes its options, while clients keep working. The options
+are level, backend, shards, replicas, memory, eviction, ttl, max-ttl, max-item-size, read-only,
+flush-all, client-hashing, max-staleness, when-behind and fallback. An empty value, as in ttl=,
+restores the default. docs/sharding.md explains each option.
 
-For a new keyspace, and for another level, backend, client-hashing or number of shards, the items
-are copied, at repair-rate. Then their commands wait for a moment, and go to the new shards. All
-controllers must run; if one fails meanwhile, the keyspaces stay. Every two seconds it prints
-how many items are copied, an estimate of their total, the rate, and the time left.
+If you add a keyspace, or change its level, backend, client-hashing or number of shards, its items
+are copied to new shards, at repair-rate. A full cache first evicts its coldest items to make room
+for the copies. Every two seconds, the command prints how many items are copied, an estimate of
+their total, the rate, and the time left. At the end, commands for these keys wait for a moment, and
+then go to the new shards.
 
-A full cache evicts its coldest items to make room for the copies.
-In a cluster without a map of shards, it runs attune shards 1 first.`,
+All controllers must run. If a controller fails meanwhile, the keyspaces stay as they were. In a
+cluster that has never used shards or keyspaces, the command runs attune shards 1 first.`,
 		Example: "  attune keyspace set sessions: level=linearizable max-ttl=24h",
 		Args:    cobra.MinimumNArgs(1),
 	})), keyspaceAction(withDryRun(&cobra.Command{
 		Use:   "remove PREFIX",
-		Short: "Give the items of a keyspace to that with the next shorter prefix",
+		Short: "Remove a keyspace, and move its items to the next shorter prefix",
 		Args:  cobra.ExactArgs(1),
 	})), keyspaceAction(&cobra.Command{
 		Use:   "cancel",
-		Short: "End the change that is in progress, without effect",
+		Short: "Cancel the change in progress, and keep the keyspaces as they were",
 		Args:  cobra.NoArgs,
 	}))
 	return cmd

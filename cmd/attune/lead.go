@@ -20,8 +20,8 @@ func newLeaderCommand() *cobra.Command {
 	leader := &cobra.Command{
 		Use:   "leader",
 		Short: "Print the leader, or transfer leadership",
-		Long: `Leader prints the current leader of a linearizable or sequential cluster. The levels causal and
-eventual have none.`,
+		Long: `Leader prints the current leader of a linearizable or sequential cluster, which is the controller
+that puts the writes in order. At causal and eventual, there is no leader.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, cancel := context.WithTimeout(cmd.Context(), connect.AdminTimeout)
@@ -42,9 +42,12 @@ eventual have none.`,
 	transfer := &cobra.Command{
 		Use:   "transfer [--to NAME]",
 		Short: "Transfer leadership to another controller",
-		Long: `Transfer hands over leadership to the voter --to, or to the one whose log is most complete. The
-request may go to any controller of the cluster. Writes wait for a few milliseconds; none is
-lost. It is not needed before a shutdown: a leader that stops transfers leadership by itself.`,
+		Long: `Transfer makes the controller that --to names the leader. Without --to, it chooses the voter whose
+log is most complete. You can send the request to any controller of the cluster. Writes wait for a
+few milliseconds, and no write is lost.
+
+You do not need this command before a shutdown, because a leader that stops transfers its leadership
+by itself.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			form := url.Values{}

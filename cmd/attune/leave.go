@@ -35,24 +35,27 @@ func newLeaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "leave [NAME]",
 		Short: "Remove a controller from its cluster for good",
-		Long: `Leave removes a controller from its cluster for good: the one at --admin, or the member NAME that
-it knows. The controller drains its connections, leaves, and exits. After SIGTERM, in contrast, a
-controller with a data-dir is expected back: it stays a voter, and tombstones are kept for it.
+		Long: `Leave removes a controller from its cluster for good: the member NAME, or without a name the
+controller at --admin. The controller finishes its clients' commands, leaves the cluster, and exits.
+Afterwards, lower expect on the remaining controllers.
 
-Leave is rejected while the cluster has no quorum, if the remaining members would have none, and
-on the only controller that has the data.
+Stopping a controller with a data-dir is not enough to remove it. After SIGTERM, the cluster expects
+it back, still counts it for the quorum, and keeps tombstones for it.
 
-At causal and eventual with one shard, NAME may be dead. All reachable controllers then forget it;
-they must be at least half of the members that were not shut down cleanly, or as many as their
-expect. Lower expect afterwards.
+The request is rejected if the cluster lacks a quorum, if the remaining members would lack one, or
+if no other controller holds the data. The command waits until the other members have removed the
+controller. It fails if that takes longer than --timeout, or if no member can be queried. In that
+case, check the result with attune show.
 
-The exit status is 0, so that systemd's Restart=on-failure does not restart it. A controller with a
-data-dir does not rejoin, even if restarted, until the file DATA-DIR/left is removed; it then joins
-as a new member. One without a data-dir rejoins whenever it is started. Where every exit causes a
-restart, as in containers, set after-leave = wait: the process then waits until it is stopped.
+The controller exits with status 0, so that systemd's Restart=on-failure does not restart it. If you
+start it again, a controller without a data-dir rejoins the cluster. A controller with a data-dir
+stays out until you remove the file DATA-DIR/left, and then joins as a new member. Where every exit
+causes a restart, as in containers, set after-leave = wait. The process then waits until it is
+stopped.
 
-The command waits until the other members have removed the controller. It fails if that takes
-longer than --timeout, or if no member can be queried: check with attune show.`,
+At causal and eventual with one shard, NAME may also be a dead controller. All reachable controllers
+then forget it. They must be at least half of the members that were not shut down cleanly, or as
+many as their setting expect.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if timeout <= 0 {

@@ -18,9 +18,9 @@ func newOperatorCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "operator [COMMAND]",
 		Short: "Run the Kubernetes operator",
-		Long: `Operator runs a cluster for each resource Attune in its Kubernetes namespace. It executes the
-program attune-operator, which must be in the same directory as attune. Released images have it;
-make operator builds it. See docs/kubernetes.md.`,
+		Long: `Operator runs a cluster for each resource of the kind Attune in its Kubernetes namespace. It
+executes the program attune-operator, which must be in the same directory as attune. Released images
+contain that program, and make operator builds it. See docs/kubernetes.md.`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			self, err := os.Executable()

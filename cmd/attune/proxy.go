@@ -30,7 +30,7 @@ func newProxyCommand() *cobra.Command {
 	var checkOnly bool
 	cmd := &cobra.Command{
 		Use:   "proxy [flags] [CONTROLLER,...]",
-		Short: "Give the clients of this machine one address that outlasts any controller",
+		Short: "Give the clients of this machine one address, and fail over for them",
 		Long: `Run a proxy on each machine that has applications. It keeps the connections of its
 clients open, and turns to another controller when one stops or fails. So a client
 needs one address, and no settings for failover. See docs/proxy.md.

@@ -28,18 +28,20 @@ func newReadyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ready",
 		Short: "Check whether a controller serves its consistency level",
-		Long: `Ready checks whether a controller serves its consistency level. The exit status is 0 if it does, and
-1 if not, with the reason: it is starting or draining, has no quorum, does not answer, or the
-backend servers of all controllers are down. A controller becomes ready by itself as soon as it can,
-so route clients elsewhere and do not restart it. The same is available as /readyz of the admin
-address. If the controller serves while attune show would call the cluster degraded, the status is
-0, and a warning names the problems.
+		Long: `Ready checks whether a controller can serve clients at its consistency level. If it can, the command
+prints ready, and the exit status is 0. If attune show would call the cluster degraded, the status
+is still 0, and a warning names the problems.
 
-With --filled the status is 1 as well while the controller receives shards or values from its peers,
-while its backend is down, lacks values or moves them between servers, and while no backfill can
-run. The servers of the backend are checked anew for each call. If they cannot list their keys, as
-behind twemproxy, items from before a restart of all controllers stay unchecked: that is only a
-warning.`,
+If the controller cannot serve, the exit status is 1, and the command prints the reason. The
+controller may be starting or shutting down, lack a quorum, or not answer, or the backend servers of
+all controllers may be down. A controller becomes ready by itself as soon as it can, so send clients
+elsewhere, and do not restart it. /readyz at the admin address gives the same answer.
+
+Use --filled between the restarts of two controllers. The status is then also 1 while the controller
+receives shards or values from its peers, while its backend is down, lacks values or moves them
+between servers, and while missing values cannot be fetched. Each call checks the servers of the
+backend anew. If they cannot list their keys, as behind twemproxy, the items from before a restart
+of all controllers stay unchecked, which causes only a warning.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if timeout <= 0 {
@@ -65,7 +67,7 @@ warning.`,
 	}
 	connect.AddAddressFlags(cmd.Flags(), &at, "of the controller")
 	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Second, "limit for the response")
-	cmd.Flags().BoolVar(&full, "filled", false, "also require that its shards and its backend are filled, so that the next controller may restart")
+	cmd.Flags().BoolVar(&full, "filled", false, "also require that the controller's shards and backend hold all their data, so that the next controller may restart")
 	return cmd
 }
 

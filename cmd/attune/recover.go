@@ -20,21 +20,22 @@ func newRecoverCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover --force-new-cluster",
 		Short: "Continue with one controller after a permanent loss of quorum",
-		Long: `Recover makes one controller the only member of a new cluster, with its data and its whole log. It
-is for one case: so many controllers are lost for good, with their memory or disks, that no quorum
-is possible any more.
+		Long: `Recover is for one emergency: so many controllers are lost for good, with their memory or disks,
+that the cluster can never reach a quorum again. If enough controllers can return with their data,
+start them instead.
 
-WRITES THAT ONLY THE LOST CONTROLLERS HAD ARE LOST, including acknowledged ones. The request is
-rejected if the controller knows a leader, or does not have all of the data. Choose the controller
-with the highest last index (attune_raft_index of /metrics).
+WRITES THAT ONLY THE LOST CONTROLLERS HAD ARE LOST, including acknowledged ones.
 
-The new cluster rejects controllers of the old one that are still alive. Restart them without their
-data directories: they join the new cluster and receive its data.
+With one shard, the command makes one controller the only member of a new cluster, with its data and
+its whole log. Choose the controller with the highest last index in the metric attune_raft_index.
+The request is rejected if that controller knows a leader, or does not hold all of the data. The new
+cluster rejects the controllers of the old cluster that still run. Restart them without their data
+directories, and they join the new cluster and receive its data.
 
-With several shards, ask any controller. It declares the controllers lost that do not respond: make
-sure that they do not run. Each shard without a quorum continues with its most complete replica, or
-empty if none is left; the other shards keep their data. The command returns when each shard has a
-quorum. It also ends a resharding that waits for the lost controllers.`,
+With several shards, ask any controller. It declares every controller lost that does not respond, so
+make sure that these controllers do not run. Each shard without a quorum continues with its most
+complete replica, or empty if no replica is left. The other shards keep their data. The command
+returns when each shard has a quorum. It also ends a resharding that waits for the lost controllers.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !force {

@@ -29,23 +29,23 @@ func newServeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "serve",
 		Short: "Start a controller",
-		Long: `Start a controller: a memcache server any client can talk to.
+		Long: `Serve starts a controller, which is one process of a cluster. Any memcache client can talk to it.
+Without flags, it serves alone, at 127.0.0.1:8000.
 
-Every flag is also a key of the --config file and, upper-cased with underscores
-and the prefix ATTUNE_, an environment variable. A flag overrides the
-environment, which overrides the file, which overrides the default.
+Every flag is also a key of the --config file, and an environment variable. For example,
+--memory-limit is also ATTUNE_MEMORY_LIMIT. A flag overrides the variable, which overrides the file,
+which overrides the default. The file config.ini explains each setting at length.
 
-SIGTERM or Ctrl-C drains: the controller accepts no more connections, answers
-what it received, and exits; a second signal exits at once.
+On SIGTERM or Ctrl-C, the controller accepts no more connections, answers the commands that it has
+received, and exits. A second signal makes it exit at once.
 
-When the --config file changes, or on SIGHUP, it is read again. What can change
-while a controller runs does: limits, timeouts, the log level, the servers and
-options of a memcached backend. For the rest the log says that they take a
-restart, and if anything in the file makes no sense, nothing changes. GET /config
-on the admin address shows what is in use.
+The controller reads the --config file again when the file changes, and on SIGHUP. Limits, timeouts,
+the log level, and the servers and options of a memcached backend then take effect at once. The log
+lists the changes that need a restart. If anything in the file is invalid, nothing changes. GET
+/config at the admin address shows the settings in use.
 
-With --check nothing starts: it validates the settings and the files that they
-name, also while the controller runs. Run it as the user of the controller.`,
+With --check, the command only validates the settings and the files that they name. That also works
+while the controller runs. Run it as the user of the controller.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			read := func() (settings.Settings, error) { return settings.Load(cmd.Flags(), os.Environ()) }

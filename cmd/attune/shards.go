@@ -25,20 +25,24 @@ func newShardsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "shards [NUMBER]",
 		Short: "Divide a running cluster into shards, or change the number of replicas",
-		Long: `Shards divides the keys of a cluster into NUMBER parts, while clients work. All
-items are copied, at repair-rate; then commands wait for a moment, and go to the new shards. Until
-then the cluster has each item twice. A full cache first evicts its coldest items, about half of
-them; with eviction = none it is refused instead. If a
-controller fails meanwhile, the cluster stays as it is, and the command can be repeated.
-Every two seconds it prints how many items are copied, the rate, and the time left.
+		Long: `Shards divides the keys of a running cluster into NUMBER parts, so that each controller need store
+only some of the keys. Clients keep working. NUMBER applies to the keyspace "", which holds all keys
+that belong to no other keyspace.
 
-All controllers must run. The first call, also with NUMBER 1, makes keyspaces possible; there
-is no way back from it to a release without shards. NUMBER is for the keyspace "".
+All items are copied to the new shards, at repair-rate, so the cluster holds each item twice for a
+while. To make room, a full cache first evicts its coldest items, which can be more than half of
+them. With eviction = none, the command is refused if the copies do not fit. Every two seconds, it
+prints how many items are copied, the rate, and the time left. At the end, commands wait for a
+moment, and then go to the new shards.
 
-Without NUMBER, --replicas changes on how many controllers each shard is.
+All controllers must run. If a controller fails meanwhile, the cluster stays as it was, and you can
+repeat the command. The first call, even with NUMBER 1, makes keyspaces possible. After that call,
+you cannot go back to a release without shards.
 
---client-hashing places keys on the controllers to which clients send them. It copies all items as
-well, one keyspace after the other.`,
+Without NUMBER, --replicas changes how many controllers store each shard.
+
+--client-hashing stores each key on the controller to which clients send it. That also copies all
+items, one keyspace after the other.`,
 		Example: `  attune shards 16 --replicas 3
   attune shards --replicas 2
   attune shards --client-hashing 'memcached://a:11211,b:11211,c:11211?hash=ketama'`,

@@ -35,17 +35,17 @@ func NewCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "certs [NAME[=HOST,...] ...]",
 		Short: "Create a CA, certificates and a gossip key for a cluster",
-		Long: `Certs creates certificates for a cluster whose operators have no CA of their own: for each NAME of
-a controller the files NAME.crt and NAME.key, for the settings tls-cert and tls-key. HOST is a name
-or address by which clients, operators and other controllers reach it. 127.0.0.1 and localhost are
-always included.
+		Long: `Certs creates the certificates for a cluster, in case you do not run a CA of your own. For each NAME
+of a controller, it writes the files NAME.crt and NAME.key, which are for the settings tls-cert and
+tls-key. HOST is a name or address by which clients, operators and other controllers reach that
+controller. 127.0.0.1 and localhost are always included.
 
-The first time, it also creates the CA (ca.crt for the setting tls-ca, and ca.key) and gossip.key
-for the setting gossip-key-file. Keep ca.key away from the controllers: whoever has it can join the
-cluster.
+The first run also creates the CA and the key for gossip: ca.crt for the setting tls-ca, ca.key, and
+gossip.key for the setting gossip-key-file. Keep ca.key away from the controllers, because anyone
+who holds it can join the cluster.
 
-A certificate that exists is renewed: with a new key, and the same hosts unless others are given.
-Controllers use the new files within two seconds.`,
+To renew a certificate, run the command again with its NAME. The certificate gets a new key, and
+keeps its hosts unless you give other hosts. Controllers use the new files within two seconds.`,
 		Example: `  attune certs n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3,cache3.example.com
   attune certs n2                     # renew one
   attune certs --client alice         # for an operator or a program`,

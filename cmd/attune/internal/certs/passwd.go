@@ -21,8 +21,9 @@ func NewPasswdCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "passwd USER",
 		Short: "Print a line for auth-file, with a hashed password",
-		Long: `Passwd prints a line for the file that the setting auth-file names, with a bcrypt hash of the
-password. It asks for the password on a terminal, and else reads one line of standard input.`,
+		Long: `Passwd prints the line that adds a user to the file that the setting auth-file names. The line
+contains a bcrypt hash in place of the password. On a terminal, the command asks for the password.
+Otherwise it reads the password from the first line of standard input.`,
 		Example: `  attune passwd shop >>/etc/attune/certs/users
   openssl rand -hex 24 | tee shop.password |
     attune passwd shop --prefix shop: >>/etc/attune/certs/users

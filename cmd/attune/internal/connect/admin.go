@@ -28,13 +28,13 @@ const AdminTimeout = 15 * time.Second
 // [FindAdmin] evaluates --server.
 func AddAdminFlags(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	AddAddressFlags(fs, c, whose)
-	fs.StringVar(&c.Controller, "controller", "", "expected name of the controller at --admin; any other one rejects the request")
+	fs.StringVar(&c.Controller, "controller", "", "expected name of the controller at --admin; a controller with another name rejects the request")
 }
 
 // AddAddressFlags adds the flags of [AddAdminFlags] except --controller. whose completes the help text of --admin.
 func AddAddressFlags(fs *pflag.FlagSet, c *admin.Client, whose string) {
 	fs.StringVar(&c.Addr, "admin", cmp.Or(os.Getenv(settings.EnvName("admin")), "127.0.0.1:9090"), "admin address "+whose+": host:port or unix:/path")
-	fs.StringP("server", "s", "", "instead of --admin: its address for memcache clients, host:port or unix:/path, with tls: in front if it uses TLS")
+	fs.StringP("server", "s", "", "address of the controller for memcache clients, instead of --admin: host:port or unix:/path, with tls: in front if it uses TLS")
 	AddAccessFlags(fs, &c.TokenFile, &c.TLS)
 }
 
@@ -50,7 +50,7 @@ func AddAccessFlags(fs *pflag.FlagSet, token *string, t *admin.TLS) {
 func AddTLSFlags(fs *pflag.FlagSet, t *admin.TLS) {
 	fs.String("config", os.Getenv(settings.EnvName("config")), "configuration file of the controller, with its addresses, TLS files, tokens and the login for commands")
 	fs.StringVar(&t.CA, "tls-ca", os.Getenv(clientEnv("tls-ca")), "file with the CA certificate of the controllers, for addresses that use TLS")
-	fs.StringVar(&t.Cert, "tls-cert", os.Getenv(clientEnv("tls-cert")), "file with a client certificate, if they require one")
+	fs.StringVar(&t.Cert, "tls-cert", os.Getenv(clientEnv("tls-cert")), "file with a client certificate, if the controllers require one")
 	fs.StringVar(&t.Key, "tls-key", os.Getenv(clientEnv("tls-key")), "file with the key of --tls-cert")
 	fs.String("user", os.Getenv(clientEnv("user")), "user name, if memcache clients must log in")
 	fs.String("password-file", os.Getenv(clientEnv("password-file")), "file with the password of --user (default: the variable ATTUNE_CLIENT_PASSWORD)")

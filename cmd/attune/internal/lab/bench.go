@@ -30,29 +30,30 @@ func NewBenchCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure a memcache server under load",
-		Long: `Bench measures a memcache server under a load of gets and sets, and reports throughput, latency
-percentiles and CPU time per operation. The server may be a cluster: then connections are
-distributed over its addresses round-robin, and the CPU time is the sum of all its processes. If
-the cluster is a URL as in the setting client-hashing, each connection has only the keys that such
-clients send to its server.
+		Long: `Bench sends a load of gets and sets to a memcache server, and reports the throughput, the latency
+percentiles and the CPU time for each operation. Its keys begin with "bench:".
 
-Without --rate the load is a closed loop: each connection sends --pipeline requests at once, and
-the next batch when all are answered. With --rate the loop is open: requests are sent at constant
-intervals even if the server falls behind, and latency counts from the scheduled time.
+To measure a cluster, give several addresses. The connections are then distributed over them
+round-robin, and the CPU time is the sum of all processes. If you give the cluster as a URL, as in
+the setting client-hashing, each connection uses only the keys that such clients send to its server.
 
-With --vs two servers are measured in alternating rounds, and ratios compare adjacent rounds. With
---pid (Linux) bench reads the server's own CPU time, which is valid even if the server shares the
-machine with bench.
+By default, each connection sends --pipeline requests at once, and waits for all replies before it
+sends more (a closed loop). With --rate, requests are sent at constant intervals even if the server
+falls behind (an open loop). The latency of a request then counts from its scheduled time.
 
-With --incr every request increments a counter by 1; --keys 1 makes it a single hot counter.
-Counters are set to 0 first. With --prefill=false they keep their values, and a missing one is an
-error.
+To compare two servers, name the second with --vs. Bench measures them in alternating rounds, and
+computes ratios from adjacent rounds. With --pid, on Linux, it reads the server's own CPU time,
+which is valid even if the server shares the machine with bench.
 
-At an address with tls: in front, such as tls:127.0.0.1:11212, the connections speak TLS. --tls-ca
-and --user are for both servers.
+With --incr, every request increments a counter by 1. For example, --incr --keys 1 measures a single
+hot counter. The counters are set to 0 first. With --prefill=false they keep their values, and a
+missing counter is an error.
 
-Keys begin with "bench:". Ctrl-C ends the run early and reports the results so far. The exit status
-is not 0 if any request failed.`,
+For TLS, put tls: before an address, as in tls:127.0.0.1:11212. --tls-ca and --user apply to both
+servers.
+
+Ctrl-C ends the run early, and reports the results so far. The exit status is not 0 if any request
+failed.`,
 		Example: `  attune bench --server 127.0.0.1:8000 --duration 10s
   attune bench --rate 50000 --dist zipf --value-size 64-1024
   attune bench --server 10.0.0.1:8000,10.0.0.2:8000,10.0.0.3:8000 --incr --keys 1

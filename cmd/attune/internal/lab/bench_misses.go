@@ -26,14 +26,18 @@ func newMissesCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "misses",
 		Short: "Count the misses of full caches under a look-aside load or a trace",
-		Long: `Misses plays a load against one memcache server or two, and prints their miss ratios. By default it
-gets keys by a zipf law, and sets each one that is missed. Keys are hashed over the addresses of a
-cluster, and begin with "bench:". Start with empty servers that are too small for the load.
+		Long: `Misses shows how well a full cache chooses the items to keep. It plays a load against one memcache
+server or two, and prints their miss ratios. Start with empty servers that are too small for the
+load.
 
---trace plays a CSV file instead, as fast as the servers respond and without its TTLs. It is one of
-Twitter's, or has a header with the columns size or obj_size, and key, object, obj_id or lbn, as
-libCacheSim's and Meta's have. Each line is a get, unless the column op has its command; with lbn,
-op is ignored. op_count repeats a line. Commas, semicolons or tabs separate the columns.`,
+By default, it gets keys with a Zipf distribution, and sets each key that it misses. The keys begin
+with "bench:", and are hashed over the addresses of a cluster.
+
+With --trace, it plays a CSV file instead, as fast as the servers respond, and ignores the file's
+TTLs. The file is either one of Twitter's traces, or begins with a header, as the traces of
+libCacheSim and Meta do. The header must name a column size or obj_size, and a column key, object,
+obj_id or lbn. Each line is a get, unless the column op names another command; with lbn, op is
+ignored. The column op_count repeats a line. Commas, semicolons or tabs separate the columns.`,
 		Example: `  attune bench misses --vs 127.0.0.1:11211 --value-size 100-1000 --skip 1000000
   zstd -dc cluster52.sort.zst | attune bench misses --vs 127.0.0.1:11211 --trace -`,
 		Args:         cobra.NoArgs,

@@ -45,16 +45,18 @@ func NewSimulateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "simulate",
 		Short: "Simulate replication in clusters of any size",
-		Long: `Simulate measures how writes propagate in a causal or eventual cluster of any size. It runs the
-replication code of the controllers in one process, over a simulated network and clock, and prints
-the time until all controllers have a write, and the traffic in bytes. The same seed gives the same
-run.
+		Long: `Simulate shows how writes spread in a causal or eventual cluster of any size, without the machines
+for it. It runs the replication code of the controllers in one process, over a simulated network and
+clock. It prints the time until all controllers have received a write, and the traffic in bytes. The
+same seed gives the same run.
 
-Not simulated are clients, linearizable and sequential, membership (every controller learns of
-changes after one second), bandwidth and CPU.
+The simulation leaves out clients, bandwidth, CPU, and the levels linearizable and sequential. It
+also leaves out the detection of failures: every controller learns of a change of the members after
+one second.
 
-With several sizes in --nodes, each is simulated. --svg plots the share of controllers that have a
-write over time, and the traffic of a controller against the size of the cluster.
+If --nodes lists several sizes, each size is simulated. --svg draws two plots: the share of
+controllers that have received a write over time, and the traffic of a controller against the size
+of the cluster.
 
 The exit status is not 0 if the replicas did not converge within --limit.`,
 		Example: `  attune simulate --nodes 1000 --rate 500/s --delay 20ms

@@ -58,25 +58,27 @@ func NewVerifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Check a cluster's consistency guarantees",
-		Long: `Verify checks that a cluster keeps the guarantees of its consistency level. It runs clients against
-all controllers, records the replies, and checks this history. Given one controller it finds the
-others. Its keys have their own prefix and are deleted at the end; it touches no other data and
-injects no faults.
+		Long: `Verify tests whether a cluster keeps the guarantees of its consistency level. It runs clients
+against all controllers, records their commands and replies, and checks whether the level allows
+that history. Name one controller, and verify finds the rest. Its keys have their own prefix, and
+are deleted at the end. It touches no other data, and injects no faults into your cluster.
 
-With --local N it starts a cluster of N processes on this machine and injects faults continuously:
-it kills, restarts and pauses controllers, partitions them, and adds latency and packet loss. --seed
-repeats the schedule of faults.
+With --local N, it starts its own cluster of N processes on this machine, and injects faults
+continuously. It kills, restarts and pauses controllers, partitions them, and adds latency and
+packet loss. --seed repeats the schedule of faults.
 
-With --keyspace the workloads also run in that keyspace, and are checked by its level. Then some
-clients choose a level for each read, and none may receive less than it asked for.
+With --keyspace, the workloads also run in that keyspace, and are checked against its level. Some
+clients then choose a level for each read, and no read may be weaker than its client asked for.
 
-Linearizable histories are checked by search (porcupine) and by versions; those of the other levels
-exactly, as versions give the order of writes; causal and eventual also for convergence of all
-replicas. A request without a reply may or may not have been executed, and both are allowed.
+A linearizable history is checked both by a search (porcupine) and by the versions of the items. At
+the other levels, the check is exact, because the versions give the order of the writes. At causal
+and eventual, verify also checks that all replicas converge. A request without a reply may or may
+not have been executed, and both outcomes are allowed.
 
-The exit status is 0 if the history is allowed, 1 if it is not, and 2 if it is too short to decide
-or verify could not run. A run without findings is a test, not a proof. --self-test checks the
-checkers: it runs them on servers with known defects, and every defect must be found.`,
+The exit status is 0 if the level allows the history, and 1 if it does not. It is 2 if the history
+is too short to decide, or if verify could not run. A run without findings is a test, not a proof.
+--self-test checks the checkers: it runs them against servers with known defects, and they must find
+every defect.`,
 		Example: `  attune verify --server 10.0.0.1:8000 --time 30s
   attune verify --local 3 --level causal --time 60s --html report.html
   attune verify --local 3 --store memcached --faults kill,backend --seed 7

@@ -125,12 +125,13 @@ func NewCommand(about string, serve Serve) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "memcached",
 		Short: "Start a controller with the command line of memcached",
-		Long: `Memcached starts a controller with the options, defaults and units of memcached. Options that
-have no meaning here are ignored with a note; those that cannot be honored are rejected. attune does
-the same when it is called under the name memcached.
+		Long: `Memcached starts a controller with the options, defaults and units of memcached, so that your start
+scripts keep working. Options that mean nothing to attune are ignored with a note, and options that
+it cannot honor are rejected. attune behaves the same way when you call it through a link named
+memcached.
 
-All long flags of attune serve work, too. With --join and the addresses of all controllers, the same
-command line on each machine makes a cluster. --admin ADDRESS adds the web page and metrics.`,
+All long flags of attune serve work, too. To make a cluster, add --join with the addresses of all
+controllers on each machine. To get the web page and the metrics, add --admin ADDRESS.`,
 		Example: `  attune memcached -m 4096 -c 4096 -p 11211 -l 10.0.0.1 -I 5m -t 4
   attune memcached -m 4096 -l 10.0.0.1 --join 10.0.0.1,10.0.0.2,10.0.0.3 --consistency causal`,
 		Args: cobra.ArbitraryArgs, // memcached ignores them

@@ -47,21 +47,24 @@ func NewExportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export memcached://HOST:PORT[,HOST:PORT...]?hash=HOW",
 		Short: "Copy all items to plain memcached servers",
-		Long: `Export copies all items of the cluster, as of one moment, to plain memcached servers, where clients
-find them that hash as the URL says: modula, ketama or ketama_weighted (libmemcached, pylibmc,
-php-memcached), gomemcache, dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy,
-twemproxy_modula, or jump. Items keep their flags and their remaining time to live.
+		Long: `Export copies all items of the cluster, as of one moment, to plain memcached servers, so that you
+can move back to them with a warm cache. Items keep their flags and their remaining time to live.
 
-With --follow it then goes on until it is interrupted, and removes from the plain servers what
-changes in the cluster, from that moment on. So clients can move one after the other, and find no
-outdated value.
+The option hash in the URL says how your clients choose a server, so that they find the items. It is
+modula, ketama or ketama_weighted for libmemcached, pylibmc and php-memcached, or else gomemcache,
+dalli, pymemcache, spymemcached, spymemcached_ketama, twemproxy, twemproxy_modula or jump.
 
-With &namespace=NAME in the URL, export copies only the items of that namespace, without its prefix.
-It names and leaves out items whose keys were shortened, as they exceed 250 bytes with the prefix.
+With --follow, the command keeps running until you interrupt it. It deletes from the plain servers
+each key that changes in the cluster after the moment of the copy. So your clients can move one
+after the other, and find no outdated value.
 
-The exit status is 1 if the cluster has lost the values of some items, if items were left out for
-their keys, or if the plain servers rejected or evicted items, and 2 if the export did not come to
-its end.`,
+With &namespace=NAME in the URL, it copies only the items of that namespace, without their prefix.
+It names and leaves out the items whose keys were shortened because they exceed 250 bytes with the
+prefix.
+
+The exit status is 1 if the cluster has lost the values of some items, if items were left out
+because of their keys, or if the plain servers rejected or evicted items. It is 2 if the export did
+not finish.`,
 		Example: `  attune export 'memcached://10.0.0.7:11211,10.0.0.8:11211?hash=ketama' --follow`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -39,17 +39,19 @@ func NewImportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import",
 		Short: "Copy all items of the old memcached servers (warm-from) to the cluster",
-		Long: `Import copies all items of the memcached servers that the cluster takes over from, see the setting
-warm-from, while clients work. It lists the keys of these servers and reads each through a
-controller, which fetches what is missing and keeps it. So a key that was written or deleted in the
-cluster keeps what it has there, and an interrupted import can be repeated: what was copied is not
-fetched again. If warm-from has a namespace, --server must name addresses with that namespace.
+		Long: `Import copies all items from your old memcached servers to the cluster, while clients keep working.
+The setting warm-from of the controllers names these servers. If warm-from includes a namespace,
+--server must name addresses with that namespace.
 
-The exit status is 0 if all items are in the cluster. It is 1 if some were rejected or could not be
-copied, or if the cluster evicted items meanwhile, and 2 if the import did not come to its end. With
-a namespace, only evictions in the keyspaces that hold its keys count.
+The command lists the keys of the old servers, and reads each key through a controller, which
+fetches and keeps the items that the cluster lacks. So a key that was written or deleted in the
+cluster keeps its newer state. You can also repeat an interrupted import, and no item is fetched
+twice. To list their keys, the old servers need memcached 1.6.9 or newer, with its LRU crawler
+enabled.
 
-Listing keys needs memcached 1.6.9 or newer with its crawler enabled.`,
+The exit status is 0 if all items are in the cluster. It is 1 if some items were rejected or could
+not be copied, or if the cluster evicted items meanwhile. With a namespace, only evictions in the
+keyspaces that hold its keys count. The status is 2 if the import did not finish.`,
 		Example: `  attune import --server 10.0.1.1:8000,10.0.1.2:8000
   attune import --rate 20000`,
 		Args: cobra.NoArgs,

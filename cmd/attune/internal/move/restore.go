@@ -40,18 +40,20 @@ func newRestoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a snapshot to a running cluster",
-		Long: `Restore stores all items of a snapshot (- is standard input) in a running cluster, as a memcache
-client: at every level, with every backend, and while other clients work. Existing keys are
-overwritten, or kept with --keep; keys that are not in the snapshot are not touched. Items keep
-their remaining time to live, by the wall clocks of the machine that saved them and of this one.
-Not restored are items that have expired since, items that were invalidated (md with I), and
-placeholders that were never filled (mg with N).
+		Long: `Restore stores all items of a snapshot in a running cluster. If FILE is -, it reads standard input.
+The command acts as a memcache client, so it works at every level, with every backend, and while
+other clients work.
 
-A file is read twice: it is verified first, and nothing is restored from a damaged one. Standard
-input is stored as it arrives. An interrupted restore can be repeated.
+It overwrites existing items with the same key, unless you pass --keep. Keys that are not in the
+snapshot stay as they are. Items keep their remaining time to live, as measured by the clocks of
+this machine and of the machine that saved them. The command skips items that have expired since,
+items that were invalidated (md with I), and placeholders that were never filled (mg with N).
 
-The exit status is 1 if the server rejected items, for example for their size; they are listed.
-It is 1 as well if the snapshot itself lacks items.`,
+A file is verified before it is restored, so nothing is restored from a damaged file. Items from
+standard input are stored as they arrive. You can repeat an interrupted restore.
+
+The exit status is 1 if the cluster rejected items, for example because they are too large. The
+command lists these items. The status is also 1 if the snapshot itself lacks items.`,
 		Example: `  attune snapshot restore backup.snap --server 10.0.1.1:8000,10.0.1.2:8000
   attune snapshot save - | attune snapshot restore - --server 10.0.1.1:8000`,
 		Args: cobra.ExactArgs(1),

@@ -15,24 +15,25 @@ func newSalvageCommand(release string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "salvage DIR FILE",
 		Short: "Recover the intact items of a damaged data directory",
-		Long: `Salvage recovers all intact items of DIR, a data directory that no controller uses, and writes
-them to FILE, a snapshot for attune snapshot inspect and restore. It does not change DIR. It needs
-memory for all items.
+		Long: `Salvage reads all intact items from DIR, a data directory that no controller uses, and writes them
+to the snapshot FILE. You can then load FILE with attune snapshot restore, or check it with attune
+snapshot inspect. The command does not change DIR, and needs enough memory for all items.
 
-A controller never deletes data files that it stops using. It moves them to corrupt-TIME (damaged)
-or unproven-TIME (the machine stopped before they were written) in its data directory: these are
-the directories for salvage. In a cluster the other controllers have the data. A single controller
-continues with the data before the first damage. Salvage also reads what follows, so it may return
-an older value of a key whose last write is in the damaged part, and keys whose deletion is there.
-Restore with --keep to preserve newer items.
+A controller never deletes data files that it stops using. It moves them to a directory within its
+data-dir: corrupt-TIME if they are damaged, or unproven-TIME if the machine stopped before they were
+written. Pass such a directory as DIR. In a cluster, the other controllers still hold the data, but
+a single controller continues with only the data from before the first damage.
 
-With pebble, DIR may also be the directory of the backend. Values are read from its tables, also
-from those of a damaged store that was moved to corrupt-TIME there; its data directory says which
-of them are current. If that is not below the directory of the backend, name the backend with
---backend.
+Salvage also reads past the damage. So it may return an older value of a key whose last write is in
+the damaged part, or a key whose deletion is there. Restore with --keep to preserve newer items.
 
-Damaged parts are reported on standard error. With memcached, items whose values are only in the
-backend are counted as missing.`,
+With the backend pebble, DIR may also be the directory of the backend. Values are then read from its
+tables, including the tables of a damaged store that was moved to corrupt-TIME there. The data
+directory says which values are current. If it is not below the directory of the backend, name the
+backend with --backend.
+
+Damaged parts are reported on standard error. With the backend memcached, items whose values are
+only in the backend are counted as missing.`,
 		Example: `  attune snapshot salvage /var/lib/attune/corrupt-20260102T030405.000000Z rest.snap
   attune snapshot restore rest.snap --keep --server 127.0.0.1:8000`,
 		Args: cobra.ExactArgs(2),

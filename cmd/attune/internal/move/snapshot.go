@@ -31,10 +31,11 @@ func NewSnapshotCommand(release string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot",
 		Short: "Save all items of a cluster to a file, and restore them",
-		Long: `Snapshot saves all items of a cluster, as they were at one moment, to a file with checksums, and
-restores them: as a backup, or to move to another cluster, consistency level or backend. The file
-has keys, values, flags and expiry. It has no versions and cas uniques: they are valid only in
-their cluster.`,
+		Long: `A snapshot is a file with all items of a cluster, as they were at one moment. Use it as a backup, or
+to move your items to another cluster, consistency level or backend.
+
+The file contains the keys, values, flags and expiration times, and is protected by checksums. It
+contains no versions or cas uniques, because these are valid only in their own cluster.`,
 		Args: cobra.NoArgs,
 	}
 	cmd.AddCommand(newSaveCommand(), newRestoreCommand(), newInspectCommand(), newSalvageCommand(release))
@@ -47,18 +48,18 @@ func newSaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "save FILE",
 		Short: "Save all items as of one moment",
-		Long: `Save writes all items as of one moment to FILE, or to standard output if FILE is -. The cluster
-keeps serving. The moment is that of a read of all items at the level of the cluster: at
-linearizable, the snapshot has every write that was acknowledged before.
+		Long: `Save writes all items, as of one moment, to FILE. If FILE is -, it writes them to standard output.
+The cluster keeps serving. The snapshot is as current as a read at the level of the cluster. For
+example, at linearizable it contains every write that was acknowledged before the command began.
 
-Checksums are verified on arrival. FILE appears only when it is complete and on disk. If no backend
-has the values of some items any more, the other items are saved to FILE.incomplete, FILE stays as
-it is, and the exit status is 1. After any other failure it is 2.
+FILE appears only when it is complete, its checksums are verified, and it is on disk. If the values
+of some items are lost in all backends, the remaining items are saved to FILE.incomplete. FILE then
+stays as it was, and the exit status is 1. After any other failure, the status is 2.
 
-Items that are overwritten before they were sent are kept in the controller's memory until then, up
-to a bound that grows with memory-limit (64 MiB at 1 GiB, 256 MiB at most); beyond that the save
-fails. A controller sends one snapshot at a time. The backend must be able to list its keys: all
-can, except memcached before 1.6.9.`,
+If an item is overwritten before it was sent, the controller keeps the old item in memory until
+then. The save fails if these items exceed a limit that grows with memory-limit: 64 MiB at 1 GiB,
+and at most 256 MiB. A controller sends one snapshot at a time. Its backend must be able to list its
+keys, which only memcached before 1.6.9 cannot.`,
 		Example: `  attune snapshot save backup.snap
   attune snapshot save --admin 10.0.0.2:9090 --rate 20MiB - | zstd > backup.snap.zst`,
 		Args: cobra.ExactArgs(1),
@@ -281,13 +282,13 @@ func newInspectCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "inspect FILE",
 		Short: "Verify a snapshot and print a summary",
-		Long: `Inspect verifies the checksums of a snapshot (- is standard input) and prints a summary. It needs no
-cluster. The exit status is 0 if the snapshot is complete, 1 if it lacks items whose values were
-lost when it was saved, and 2 if it is damaged.
+		Long: `Inspect verifies the checksums of a snapshot, and prints a summary. It needs no cluster. If FILE is
+-, it reads standard input. The exit status is 0 if the snapshot is complete, 1 if it lacks items
+whose values were lost when it was saved, and 2 if it is damaged.
 
-With --list it prints one line per item instead, in no particular order, with tabs between: the key,
-quoted as in Go, the length of the value, the flags, the expiry in unix milliseconds (0: never), and
-stale if the item was invalidated.`,
+With --list, it prints one line for each item instead, in no particular order. Tabs separate the
+fields: the key, quoted as in Go; the length of the value; the flags; the expiration time in unix
+milliseconds, or 0 for never; and the word stale if the item was invalidated.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return withSnapshot(cmd, args[0], func(in *snapshot.Reader, _ *os.File) error {

@@ -46,12 +46,12 @@ type proxySetting struct {
 const minProxyMemory = 4 << 20
 
 var allProxySettings = []proxySetting{
-	{"controllers", "", "client addresses of the controllers, as host:port or tls:host:port; an argument gives the same", func(s *Proxy, v string) error {
+	{"controllers", "", "client addresses of the controllers, as host:port or tls:host:port; you may also give them as an argument", func(s *Proxy, v string) error {
 		s.controllers = List(v)
 		return checkControllers(s.controllers)
 	}},
-	{"listen", "127.0.0.1:11211", "addresses for clients, as host:port or unix:PATH; ADDRESS?to=A&to=B has the controllers A and B", (*Proxy).setListen},
-	{"unix-socket-mode", "", "permissions of the unix sockets in listen, such as 660; empty: as the umask says", func(s *Proxy, v string) error {
+	{"listen", "127.0.0.1:11211", "addresses for clients, as host:port or unix:PATH; ADDRESS?to=A&to=B leads to the controllers A and B", (*Proxy).setListen},
+	{"unix-socket-mode", "", "permissions of the unix sockets in listen, such as 660; if empty, the umask decides", func(s *Proxy, v string) error {
 		mode, err := strconv.ParseUint(cmp.Or(v, "0"), 8, 9)
 		if err != nil {
 			return fmt.Errorf("want octal permissions such as 660, have %q", v)

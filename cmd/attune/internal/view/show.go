@@ -34,35 +34,50 @@ func NewShowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "show",
 		Short: "Show the cluster: members, leader, replication lag",
-		Long: `Show prints the cluster as one controller sees it: the first of --server that answers. "stats
-attune" and the metrics have the same figures.
+		Long: `Show prints the state of the cluster, and is the first command to run when something seems wrong. It
+asks the first controller in --server that answers, and prints that controller's view. "stats
+attune" and the metrics report the same figures.
 
-The first line ends in ok, in the reason why that controller does not serve, or in degraded: a
-member is missing or not ready, a shard lacks a copy, the backend or disk of any controller is in
-trouble, a keyspace without eviction is full, one limit evicts while most of another is unused, or
-commands fail. Then the next lines tell what that means for the data, and what happens next.
+The first line ends in ok, in degraded, or in the reason why that controller does not serve. If it
+is not ok, the next lines say what that means for your data, and what happens next. The cluster is
+degraded if:
 
-STATE of a member is ready (serves its level), alive (runs but does not serve), failed (dead, or
-cut off from that controller), or left (shut down in order; quorums do not count it). A stopped
-voter with a data-dir counts as failed, because quorums still include it. At causal and eventual,
-a member that was shut down without attune leave is missing while fewer than expect run.
+  a member is missing or not ready,
+  a shard lacks a copy,
+  the backend or the disk of any controller is in trouble,
+  a keyspace without eviction is full,
+  one limit causes evictions while most of another limit is unused, or
+  commands fail.
 
-At linearizable and sequential, show prints the leader, the term, the log position, and each
-member's role and replication lag in log entries. Only the leader knows the lag.
+The column STATE says what each member does:
 
-At causal and eventual, show compares each member's replica with that of the queried controller:
-equal or differs, the latter also briefly while there are writes. LACKS is the number of writes
-that the member does not have yet, AHEAD the number that only the member has, CLOCK how far the
-member's clock is ahead. With shards or keyspaces, that covers the shards that both have.
+  ready    it serves its consistency level
+  alive    it runs, but does not serve
+  failed   it is dead, or cut off from the controller that you asked
+  left     it was shut down cleanly, and quorums do not count it
 
-For the backend servers of all controllers it prints the failed calls and the mean latency since
-their controller started. FULL is for all servers of a backend together.
+A stopped voter with a data-dir counts as failed, because quorums still include it. At causal and
+eventual, a member that was shut down without attune leave counts as missing while fewer than expect
+controllers run.
 
-For each address with a namespace it prints the keyspace that gives the namespace its level and its
-share of the memory, or - if there is none.
+At linearizable and sequential, show prints the leader, the term and the position of the log. For
+each member, it prints the role and the replication lag, in log entries. Only the leader knows the
+lag.
 
-With --watch it repeats this, with each controller's commands per second and hit rate, which it
-queries at the controllers' addresses for clients.`,
+At causal and eventual, show compares each member's copy with the copy of the controller that you
+asked. COPY is equal or differs; while clients write, copies can differ briefly. LACKS counts the
+writes that the member has not received yet, and AHEAD the writes that only the member holds. CLOCK
+shows how far the member's clock is ahead. With shards or keyspaces, the comparison covers the
+shards that both controllers hold.
+
+For the backend servers of all controllers, show prints the failed calls and the mean latency since
+their controller started. FULL applies to all servers of a backend together.
+
+For each address with a namespace, it prints the keyspace that gives the namespace its level and its
+share of the memory, or - if there is no such keyspace.
+
+With --watch, the output repeats, and adds each controller's commands per second and hit rate. For
+these figures, the command must reach each controller's address for clients.`,
 		Example: `  attune show
   attune show --watch
   attune show --watch=10s -s 10.0.0.1:8000

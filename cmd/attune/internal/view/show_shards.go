@@ -33,9 +33,12 @@ func newShowHashingCommand() *cobra.Command {
 	return RouteCommand[hashingFit]("/shards", url.Values{"fit": {"1"}}, &cobra.Command{
 		Use:   "hashing",
 		Short: "Show how the clients choose a controller for a key",
-		Long: `Hashing compares the keys that have lately arrived at each controller of a cluster with shards to
-all hashes that attune knows, and prints the value of client-hashing that fits. It tries the list of
-servers that is set, and the addresses of the controllers.`,
+		Long: `Hashing finds out how your clients choose a controller for a key, and prints the value of the
+setting client-hashing that fits. It needs a cluster with shards.
+
+It compares the keys that have recently arrived at each controller with all hashes that attune
+knows. As the clients' list of servers, it tries the list that is already in client-hashing, and the
+addresses of the controllers.`,
 	})
 }
 
@@ -60,9 +63,12 @@ func newShowShardsCommand() *cobra.Command {
 	return RouteCommand[placement]("/shards", nil, &cobra.Command{
 		Use:   "shards",
 		Short: "Show which controllers hold which part of the keys",
-		Long: `Shards prints each shard of a cluster that has several: who leads it, how much it has, and which
-controllers have a copy. A copy is filling while it does not have everything yet, leaving while
-another one takes its place, and failing while it cannot serve, mostly for lack of a quorum.
+		Long: `Shards lists the shards of a cluster that has several. For each shard, it prints the leader, the
+number and size of the items, and the controllers that store a copy. A copy can be marked:
+
+  filling   it has not received all items yet
+  leaving   another copy is taking its place
+  failing   it cannot serve, usually because it lacks a quorum
 
 HOPS is the share of its clients' commands that a controller has forwarded since its start.`,
 	})

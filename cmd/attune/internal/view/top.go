@@ -35,14 +35,14 @@ func NewTopCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top [NAME]",
 		Short: "Show hot keys, prefixes, clients, slow commands, and whether more memory would help",
-		Long: `Top shows what applications do with the cache, for the whole cluster or for the controller NAME:
-the hottest and the largest keys, the prefixes that fill the memory, the clients, the slowest
-commands, why gets miss, and how many would miss with more or less memory. The figures are
-estimates from samples. Rates cover the last 20 to 30 seconds.
+		Long: `Top shows what your applications do with the cache, in the whole cluster or at the controller NAME.
+It lists the hottest and the largest keys, the prefixes that fill the memory, the clients and the
+slowest commands. It also shows why gets miss, and how many would miss with more or less memory. The
+figures are estimates from samples, and rates cover the last 20 to 30 seconds.
 
-In a terminal the view is live: 1 to 6 or Tab choose a page, and q ends it. Otherwise, and with
---once or --json, top prints everything once. It shows keys, so it needs the admin token if there
-is one.`,
+On a terminal, the view is live: press 1 to 6 or Tab to choose a page, and q to quit. Elsewhere, and
+with --once or --json, top prints everything once. Because it shows keys, it needs the admin token
+if the controllers require one.`,
 		Example: `  attune top
   attune top n2 --once --rows 20
   attune top --json | jq -r .curve.summary`,
