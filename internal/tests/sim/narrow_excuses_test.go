@@ -152,6 +152,55 @@ func TestSimExcuseOfExpiry(t *testing.T) {
 	})
 }
 
+// The reader's controller has no replica. It writes to the shard until the item has expired, and can then reach only a holder
+// that was cut off all along.
+func TestSimExcuseOfExpiryAtAHolderThatIsCutOff(t *testing.T) {
+	judged(t, shape{level: sequential, controllers: 4, shards: 2, replicas: 3}, func(s *story, _ witness) {
+		const key, neighbour = "{a}expiring", "{a}other"
+		add := history.Event{Op: history.Op{Kind: history.Add, Key: key, Value: "v;", TTL: 2}, Call: s.load.now()}
+		add.Out = s.do(s.n(1), add.Op)
+		add.Return = s.load.now()
+		var holders []*machine
+		for _, name := range s.judge.controllersOf(key, time.Now(), time.Now()) {
+			holders = append(holders, s.named(name))
+		}
+		reader, cutOff := s.except(holders...)[0], holders[0]
+		time.Sleep(100 * time.Millisecond) // for the replication
+
+		s.partition(cutOff)
+		var writes history.History
+		for range 20 {
+			for _, m := range s.except(cutOff) {
+				writes = append(writes, s.execute(m, history.Set, neighbour))
+			}
+		}
+		s.heal()
+		s.partition(cutOff, reader)
+		var read history.Event
+		s.await("an answer from the holder that was cut off", func() error {
+			read = s.execute(reader, history.Get, key)
+			if read.Out.Status != history.Hit {
+				return errors.New(read.String())
+			}
+			return nil
+		})
+		s.past = []window{{add.Return, s.load.now()}}
+
+		s.excuses("a late hit that was forwarded", s.mayOutlive(add, read, writes))
+		local := read
+		local.Node = holders[1].name
+		s.rejects("the same at a holder with a quorum", s.mayOutlive(add, local, writes))
+		everywhere := slices.Clone(writes)
+		for _, e := range writes {
+			e.Node = cutOff.name
+			everywhere = append(everywhere, e)
+		}
+		s.rejects("the same if all holders had a quorum", s.mayOutlive(add, read, everywhere))
+		s.level = linearizable
+		s.rejects("the same at linearizable", s.mayOutlive(add, read, writes))
+	})
+}
+
 // After the downtime, the clock of the log is so far behind that each new item seems to have expired.
 func TestSimExcuseOfAnItemAboutToExpire(t *testing.T) {
 	judged(t, shape{level: linearizable, controllers: 3, durable: true}, func(s *story, _ witness) {
