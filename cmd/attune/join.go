@@ -68,6 +68,7 @@ in one cluster. The addresses are not saved, so also correct the setting before 
 type addresses struct {
 	Name                        string
 	Alive                       bool
+	Gone                        bool // it has left for good
 	Listen, Admin, Peer, Gossip string
 }
 
@@ -121,7 +122,7 @@ func addCommand(like string, members []addresses, all []config.Setting) (line st
 		notes = append(notes, "The new controller needs its own memcached servers: they store its replica.")
 	}
 	if n.raisesExpect {
-		notes = append(notes, fmt.Sprintf("Also set expect to %d for the other controllers, and add the new one to their join. That applies from their next start.", len(members)+1))
+		notes = append(notes, fmt.Sprintf("Also set expect to %d for the other controllers, and add the new one to their join. That applies from their next start.", n.clusterSize()))
 	}
 	return strings.Join(words, " \\\n  "), notes
 }
@@ -149,8 +150,8 @@ func (n *newController) setting(s config.Setting) string {
 		return strings.Join(addrs, ",")
 	case "expect":
 		expect, _ := strconv.Atoi(s.Value) // the controller has validated it
-		n.raisesExpect = len(n.members) >= expect
-		return strconv.Itoa(max(expect, len(n.members)+1))
+		n.raisesExpect = n.clusterSize() > expect
+		return strconv.Itoa(max(expect, n.clusterSize()))
 	case "listen":
 		first, _, _ := strings.Cut(s.Value, ",")
 		bare, _, _ := strings.Cut(first, "?")
@@ -197,6 +198,18 @@ func (n *newController) setting(s config.Setting) string {
 		return servers[:max(strings.Index(servers, "://")+len("://"), strings.LastIndexByte(servers, '@')+1)] + "HOST:11211" + options
 	}
 	return s.Value
+}
+
+// clusterSize returns the number of controllers once the new one has joined. A member that is down still counts, but not
+// one that has left for good.
+func (n *newController) clusterSize() int {
+	size := 1
+	for _, m := range n.members {
+		if !m.Gone {
+			size++
+		}
+	}
+	return size
 }
 
 // name returns an unused name.

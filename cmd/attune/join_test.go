@@ -124,6 +124,12 @@ func TestNewcomer(t *testing.T) {
 				"--backend 'memcached://HOST:11211?timeout=1s' --data-dir /data --memory-limit 2GiB",
 			[]string{"Replace HOST", "its own empty directory", "its own memcached servers"},
 		},
+		"a member has left, and another is down": {
+			[]addresses{member("n1", "172.18.0.2", 0), {Name: "n2"}, {Name: "n3", Gone: true}},
+			set("name", "n1", "expect", "2"),
+			"attune serve --name n4 --expect 3",
+			[]string{"set expect to 3"},
+		},
 		"containers": {
 			[]addresses{member("n1", "172.18.0.2", 0)},
 			set("name", "n1", "listen", "0.0.0.0:8000", "admin", "0.0.0.0:9090", "peer", "0.0.0.0:7400", "gossip", "0.0.0.0:7946"),
