@@ -29,6 +29,8 @@ func (n *Node) clusterStats(section string, emit status.Emit) error {
 	switch {
 	case section == "status":
 		return n.describer.Survey(n.env.Ctx, health.Needs).EncodedStats(emit)
+	case section == "filled":
+		n.fillStats(emit)
 	case section == "troubles":
 		n.describer.Survey(n.env.Ctx, status.WithTroubles|status.WithRooms).TroubleStats(emit)
 	case section == "shards" && n.shards.Sharding() != nil:
@@ -39,4 +41,39 @@ func (n *Node) clusterStats(section string, emit status.Emit) error {
 		s.ShardStats(emit)
 	}
 	return nil
+}
+
+// fillStats emits what `attune ready --filled` needs to know of a controller that has no admin address: filled is yes or
+// no, waits is the reason for no, and warning is what could not be checked.
+func (n *Node) fillStats(emit status.Emit) {
+	fill := n.checkFill()
+	if fill.Waits == "" {
+		emit("filled", "yes")
+	} else {
+		emit("filled", "no")
+		emit("waits", status.Printable(fill.Waits))
+	}
+	if fill.Warning != "" {
+		emit("warning", status.Printable(fill.Warning))
+	}
+}
+
+// checkFill checks anew whether the backend and the shards of this controller hold all their data.
+func (n *Node) checkFill() health.Fill {
+	behind := n.admin.CheckReplicas(n.env.Ctx)
+	own := n.summary()
+	own.FillPending = own.FillPending || behind
+	fill := health.Filled(own)
+	shards := n.shards.Sharding()
+	if fill.Waits != "" || shards == nil {
+		return fill
+	}
+	placement, err := shards.Placement(n.env.Ctx)
+	if err == nil {
+		err = health.Receives(placement, own.Name)
+	}
+	if err != nil {
+		fill.Waits = err.Error()
+	}
+	return fill
 }

@@ -20,6 +20,9 @@ func (sh *shell) adminContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(sh.ctx, adminTimeout, errors.New("timed out waiting for the controller"))
 }
 
+// ErrNoAdmin is wrapped by the error of FindAdmin if the controller runs without an admin address.
+var ErrNoAdmin = errors.New("no admin address")
+
 // FindAdmin returns an admin client for the controller at o.Servers. The admin address is o.Admin or, if that
 // is empty, the address that the controller reports.
 func FindAdmin(ctx context.Context, o Options) (*admin.Client, error) {
@@ -48,7 +51,7 @@ func (sh *shell) admin() (*admin.Client, error) {
 	case its.name == "":
 		return nil, fmt.Errorf("%s is not an attune controller", server)
 	case its.admin == "" || its.admin == "-":
-		return nil, fmt.Errorf("%s has no admin address: restart it with --admin host:port", its.name)
+		return nil, fmt.Errorf("%s has %w: restart it with --admin host:port", its.name, ErrNoAdmin)
 	}
 	server = sh.client.Controller()
 	at.Controller = its.name

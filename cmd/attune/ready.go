@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/attunekv/attune/client/admin"
+	"github.com/attunekv/attune/client/shell"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/health"
@@ -41,7 +42,12 @@ Use --filled between the restarts of two controllers. The status is then also 1 
 receives shards or values from its peers, while its backend is down, lacks values or moves them
 between servers, and while missing values cannot be fetched. Each call checks the servers of the
 backend anew. If they cannot list their keys, as behind twemproxy, the items from before a restart
-of all controllers stay unchecked, which causes only a warning.`,
+of all controllers stay unchecked, which causes only a warning.
+
+A controller that was started with attune memcached opens no admin address by default. Name its
+address for clients with --server, and the command asks there instead.`,
+		Example: `  until attune ready --filled; do sleep 1; done
+  attune ready --filled --server 10.0.0.1:11211`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if timeout <= 0 {
@@ -49,26 +55,46 @@ of all controllers stay unchecked, which causes only a warning.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 			defer cancel()
-			answer, err := "", connect.FindAdmin(ctx, cmd)
-			if err == nil {
-				answer, err = ready(ctx, &at)
-			}
-			if err == nil && full {
-				err = filled(ctx, &at, cmd.ErrOrStderr())
+			err := connect.FindAdmin(ctx, cmd)
+			switch {
+			case err == nil:
+				err = readyAtAdmin(ctx, cmd, &at, full)
+			case errors.Is(err, shell.ErrNoAdmin):
+				err = readyAsClient(ctx, cmd, full)
 			}
 			if err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune:", err)
 				return console.ExitCode(1)
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), answer)
-			printVerdict(ctx, &at, cmd.ErrOrStderr())
-			return err
+			return nil
 		},
 	}
 	connect.AddAddressFlags(cmd.Flags(), &at, "of the controller")
 	cmd.Flags().DurationVar(&timeout, "timeout", 2*time.Second, "limit for the response")
 	cmd.Flags().BoolVar(&full, "filled", false, "also require that the controller's shards and backend hold all their data, so that the next controller may restart")
 	return cmd
+}
+
+// readyAtAdmin is `attune ready` for a controller with an admin address. full stands for --filled.
+func readyAtAdmin(ctx context.Context, cmd *cobra.Command, at *admin.Client, full bool) error {
+	answer, err := ready(ctx, at)
+	if err != nil {
+		return err
+	}
+	if full {
+		if err := filled(ctx, at, cmd.ErrOrStderr()); err != nil {
+			return err
+		}
+	}
+	fmt.Fprintln(cmd.OutOrStdout(), answer)
+	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)
+	defer cancel()
+	var v health.Verdict
+	// There is no verdict without a token, or from an earlier release. The controller is ready all the same.
+	if _, err := at.GetJSON(ctx, "/api/health", nil, &v); err == nil {
+		printVerdict(v, cmd.ErrOrStderr())
+	}
+	return nil
 }
 
 // ready returns the response of a controller's /readyz, or an error if the controller does not
@@ -89,15 +115,8 @@ func ready(ctx context.Context, at *admin.Client) (string, error) {
 // verdictTimeout is longer than a controller waits for its peers, and shorter than the timeout of a health check.
 const verdictTimeout = 1300 * time.Millisecond
 
-// printVerdict prints the problems of the cluster, and how full its keyspaces are. It prints nothing for lack
-// of a token or if the release is earlier: the controller is ready all the same.
-func printVerdict(ctx context.Context, at *admin.Client, warnings io.Writer) {
-	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)
-	defer cancel()
-	var v health.Verdict
-	if _, err := at.GetJSON(ctx, "/api/health", nil, &v); err != nil {
-		return
-	}
+// printVerdict prints the problems of the cluster, and how full its keyspaces are.
+func printVerdict(v health.Verdict, warnings io.Writer) {
 	if len(v.Degraded.Problems) > 0 {
 		fmt.Fprintf(warnings, "attune: warning: the cluster is degraded: %s; see attune show\n", console.WithoutControls(strings.Join(v.Degraded.Problems, "; ")))
 	}
@@ -116,12 +135,8 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 	if _, err := at.GetJSON(ctx, "/api/node", url.Values{"check": {"1"}}, &node); err != nil {
 		return err
 	}
-	fill := health.Filled(&node)
-	if fill.Warning != "" {
-		fmt.Fprintln(warnings, "attune: warning:", fill.Warning)
-	}
-	if fill.Waits != "" {
-		return errors.New(fill.Waits)
+	if err := reportFill(health.Filled(&node), warnings); err != nil {
+		return err
 	}
 	var placement status.Placement
 	_, err := at.GetJSON(ctx, "/shards", nil, &placement)
@@ -129,4 +144,15 @@ func filled(ctx context.Context, at *admin.Client, warnings io.Writer) error {
 		return nil // the cluster has only one shard
 	}
 	return cmp.Or(err, health.Receives(&placement, node.Name))
+}
+
+// reportFill prints the warning of fill, and returns an error unless the controller is filled.
+func reportFill(fill health.Fill, warnings io.Writer) error {
+	if fill.Warning != "" {
+		fmt.Fprintln(warnings, "attune: warning:", fill.Warning)
+	}
+	if fill.Waits != "" {
+		return errors.New(fill.Waits)
+	}
+	return nil
 }

@@ -22,7 +22,7 @@ const viewSections = status.WithSummary | status.WithHistory
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
-		behind := r.URL.Query().Has("check") && a.checkReplicas(r.Context())
+		behind := r.URL.Query().Has("check") && a.CheckReplicas(r.Context())
 		own := a.c.Status(r.Context(), status.Request{Sections: viewSections})
 		own.Summary.FillPending = own.Summary.FillPending || behind
 		web.Answer(w, r, encode(web.ViewOf(own)))
@@ -35,9 +35,9 @@ func (a *Server) handleWeb(mux *http.ServeMux) {
 	}))
 }
 
-// checkReplicas has all replicas look for losses in their cache servers now, which they otherwise do once a second. It
+// CheckReplicas has all replicas look for losses in their cache servers now, which they otherwise do once a second. It
 // reports whether one lacks writes of a peer, whose backend may then have the only copy of their values.
-func (a *Server) checkReplicas(ctx context.Context) (behind bool) {
+func (a *Server) CheckReplicas(ctx context.Context) (behind bool) {
 	began := time.Now()
 	var lacks atomic.Bool
 	var checking sync.WaitGroup

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/status/released"
 )
@@ -47,6 +48,23 @@ func queryReleased(ctx context.Context, c *client.Client) (all *status.Cluster, 
 		return nil, nil, fmt.Errorf("%s is not an attune controller", c.Controller())
 	}
 	return all, stats, nil
+}
+
+// QueryFill asks a controller, at its address for clients, whether its shards and its backend hold all their data. It
+// fails if the controller cannot tell, as before release 0.8.0.
+func QueryFill(ctx context.Context, c *client.Client) (health.Fill, error) {
+	stats, err := querySection(ctx, c, "filled")
+	if err != nil {
+		return health.Fill{}, err
+	}
+	values := make(map[string]string)
+	for _, stat := range stats {
+		values[stat.Name] = status.Printable(stat.Value)
+	}
+	if values["filled"] != "yes" && values["waits"] == "" {
+		return health.Fill{}, fmt.Errorf("%s does not say whether it is filled: before 0.8.0, that needs a restart with --admin host:port", c.Controller())
+	}
+	return health.Fill{Waits: values["waits"], Warning: values["warning"]}, nil
 }
 
 // querySection returns a section of the statistics. It is empty if the server does not have it.

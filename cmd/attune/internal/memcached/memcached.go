@@ -131,7 +131,8 @@ it cannot honor are rejected. attune behaves the same way when you call it throu
 memcached.
 
 All long flags of attune serve work, too. To make a cluster, add --join with the addresses of all
-controllers on each machine. To get the web page and the metrics, add --admin ADDRESS.`,
+controllers on each machine. To get the web page and the metrics, add --admin ADDRESS.
+Without that address, name the controller with --server in attune show and attune ready.`,
 		Example: `  attune memcached -m 4096 -c 4096 -p 11211 -l 10.0.0.1 -I 5m -t 4
   attune memcached -m 4096 -l 10.0.0.1 --join 10.0.0.1,10.0.0.2,10.0.0.3 --consistency causal`,
 		Args: cobra.ArbitraryArgs, // memcached ignores them

@@ -163,7 +163,7 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 	for {
 		all, stats, err := connect.QueryCluster(ctx, c)
 		if errors.Is(err, client.ErrUnreachable) {
-			err = fmt.Errorf("%w; if the controller runs, attune ready says what it waits for", err)
+			err = fmt.Errorf("%w; give its address for clients with --server; if the controller is still starting, its log says what it waits for", err)
 		}
 		if err != nil {
 			return ignoreInterrupt(ctx, every, err)

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/attunekv/attune/internal/tests/attunetest"
+)
+
+// The README's cluster of attune memcached has no admin addresses, and keeps its items through the documented restarts.
+func TestRestartingAClusterOfAttuneMemcached(t *testing.T) {
+	t.Parallel()
+	s := newStage(t)
+	hosts := []string{s.net + "1", s.net + "2", s.net + "3"}
+	start := func(host string) *exec.Cmd {
+		cmd := exec.Command(attune, "memcached", "-p", "11211", "-l", host, "--join", strings.Join(hosts, ","), "--op-timeout", opTimeout)
+		cmd.Stderr = t.Output()
+		if err := cmd.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			_ = cmd.Process.Kill() // it may have exited
+			_ = cmd.Wait()
+		})
+		return cmd
+	}
+	var cluster []*exec.Cmd
+	for _, host := range hosts {
+		cluster = append(cluster, start(host))
+	}
+	for _, host := range hosts {
+		awaitReadyAsClient(t, 0, "ready\n", host+":11211")
+	}
+	if out, errs, code := run(t, "", "set", "cart", "3 books", "-s", hosts[0]+":11211"); code != 0 {
+		t.Fatal(out, errs)
+	}
+	for i, host := range hosts {
+		if err := cluster[i].Process.Signal(syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		if err := cluster[i].Wait(); err != nil {
+			t.Fatalf("the stop of %s: %v", host, err)
+		}
+		start(host)
+		s.replace = []string{"10.0.0.1", host}
+		s.run(t, markedBlock(t, "docs/operations.md", "after a restart of attune memcached"))
+	}
+	for _, host := range hosts {
+		if out, errs, _ := run(t, "", "get", "cart", "-s", host+":11211"); out != "3 books\n" {
+			t.Errorf("after the restarts, %s answers %q, %s", host, out, errs)
+		}
+	}
+}
+
+func TestReadyWithoutAdminAddressReportsTheBackend(t *testing.T) {
+	t.Parallel()
+	first, second := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
+	p := startServe(t, "--admin", "off", "--backend", fmt.Sprintf("memcached://%s,%s?timeout=1m", first.Addr, second.Addr))
+	awaitReadyAsClient(t, 0, "ready\n", p.addr, "--filled")
+	first.Kill()
+	awaitReadyAsClient(t, 1, "the backend of n1 is down", p.addr, "--filled")
+	awaitReadyAsClient(t, 0, "the cluster is degraded", p.addr)
+	second.Kill()
+	awaitReadyAsClient(t, 1, p.addr+" is not ready: ", p.addr)
+}
+
+// awaitReadyAsClient repeats attune ready for the address server until it exits with the status want, and prints says.
+func awaitReadyAsClient(t *testing.T, want int, says, server string, flags ...string) {
+	t.Helper()
+	args := append([]string{"ready", "--timeout", "1m", "--server", server}, flags...)
+	attunetest.Eventually(t, "attune ready says "+says, func() bool {
+		out, errs, code := run(t, "", args...)
+		return code == want && strings.Contains(out+errs, says)
+	})
+}
