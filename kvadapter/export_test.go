@@ -1,6 +1,9 @@
 package kvadapter
 
-import "net"
+import (
+	"context"
+	"net"
+)
 
 // ResolveWith has the names of servers looked up by r, and at once when the next call is
 // made.
@@ -19,4 +22,8 @@ func ResolveWith(b Backend, r *net.Resolver) {
 }
 
 // WriteOne executes a single write, with its Keep and Renew.
-var WriteOne = writeOne
+func WriteOne(ctx context.Context, b Batcher, w Write) error {
+	var err [1]error
+	b.WriteMulti(ctx, []Write{w}, err[:])
+	return err[0]
+}

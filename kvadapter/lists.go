@@ -12,11 +12,17 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
-// serverList is the servers of one URL: a memcachedFleet or a valkeySite. Its exported methods are those of Managed.
+// serverList is the servers of one URL.
 type serverList interface {
-	Batcher
+	// These are the methods of kvadapter.Managed, for the servers of this list alone.
+	GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error)
+	WriteMulti(ctx context.Context, writes []Write, errs []error)
+	Server(key attune.Key) int
 	Probe(ctx context.Context, wanted []Expected, errs []error)
+
+	// scan lists the records, as kvadapter.Scanner describes.
 	scan(ctx context.Context, l *listing) error
+	// measure asks the servers what they can hold. The result is valid after an error, too.
 	measure(ctx context.Context) (room, error)
 	// placement is equal for two lists that differ only in options.
 	placement() string
@@ -83,6 +89,13 @@ func without(all, some []listMember) []listMember {
 	return slices.DeleteFunc(all, func(m listMember) bool { return slices.Contains(some, m) })
 }
 
+// Moving reports whether a former list is in use.
+func (s *listState[L]) Moving() bool { return len(s.former) > 0 }
+
+// State returns the lists that are in use now. It returns another pointer after each change.
+func (l *lists[L]) State() *listState[L] { return l.state.Load() }
+
+// current returns the list of the latest URL.
 func (l *lists[L]) current() L { return l.state.Load().current }
 
 // change calls fn under mu, and then closes the servers that fn has taken out of use. That may wait for the network.
@@ -206,7 +219,7 @@ func (l *lists[L]) Measure(ctx context.Context, maxAge time.Duration) (Measureme
 // Measured implements Managed.
 func (l *lists[L]) Measured() Measurement {
 	m := l.meter.measurement()
-	m.Moving = len(l.state.Load().former) > 0
+	m.Moving = l.state.Load().Moving()
 	return m
 }
 

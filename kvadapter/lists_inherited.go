@@ -9,15 +9,6 @@ import (
 	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
-// Inheritor is a [Managed] backend whose servers may hold the records of an earlier cluster.
-type Inheritor interface {
-	// DeleteInherited deletes the records of other clusters, whichever shards these had. start has the generation of
-	// this cluster, and a version from the time at which this process started. A later record of another cluster shows
-	// that it still runs, and ends the call; some thousand records are examined before any is deleted. freed receives
-	// the [Cost] of each deleted batch. Errors: ErrUnavailable, the cause of ctx.
-	DeleteInherited(ctx context.Context, start Stamp, freed func(cost int64)) error
-}
-
 const (
 	// inheritedSample is how many records are examined before any is deleted.
 	inheritedSample = 4096

@@ -11,18 +11,33 @@ import (
 
 // Get implements Backend.
 func (l *lists[L]) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
-	return getOne(ctx, l, key, buf)
+	var rec [1]Record
+	var err [1]error
+	l.GetMulti(ctx, []attune.Key{key}, false, rec[:], err[:])
+	if value := rec[0].Value; err[0] == nil && len(value) < Large {
+		if buf == nil {
+			buf = make([]byte, 0, len(value))
+		}
+		rec[0].Value = append(buf[:0], value...)
+	}
+	return rec[0], err[0]
 }
 
 // Put implements Backend.
 func (l *lists[L]) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return writeOne(ctx, l, Write{Key: key, Record: rec})
+	return l.writeOne(ctx, Write{Key: key, Record: rec})
 }
 
 // Delete implements Backend. Servers find records only by the key's text. Without the text, the record stays until it
 // expires or is evicted, and its stamp matches no entry.
 func (l *lists[L]) Delete(ctx context.Context, key attune.Key) error {
-	return writeOne(ctx, l, Write{Key: key, Delete: true})
+	return l.writeOne(ctx, Write{Key: key, Delete: true})
+}
+
+func (l *lists[L]) writeOne(ctx context.Context, w Write) error {
+	var err [1]error
+	l.WriteMulti(ctx, []Write{w}, err[:])
+	return err[0]
 }
 
 // Server implements Batcher.

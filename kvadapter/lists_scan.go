@@ -7,6 +7,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
 // listing is the arguments of a scan.
@@ -55,7 +56,7 @@ func (l *lists[L]) scan(ctx context.Context, asked listing) (failed error) {
 		if asked.keysOnly {
 			stamp = Stamp{}
 		}
-		if h := xxh3.Hash(append(appendStamp(nil, memcachedPlain, stamp), key.Text...)); !seen[h] {
+		if h := xxh3.Hash(append(header.Append(nil, header.Plain, stamp), key.Text...)); !seen[h] {
 			seen[h] = true
 			more = asked.each(key, stamp, size)
 		}
@@ -75,3 +76,6 @@ func (l *lists[L]) scan(ctx context.Context, asked listing) (failed error) {
 	once.former = false
 	return cmp.Or(s.current.scan(ctx, &once), failed)
 }
+
+// SpillPiece is how many bytes of keys a listing moves to the temporary file together. All shards may list at once.
+const SpillPiece = 127 << 10

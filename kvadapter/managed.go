@@ -29,3 +29,12 @@ type Managed interface {
 	// take as long as a request. Reconfigure refuses a change that would make more than 8 former lists.
 	Pin() (release func())
 }
+
+// Inheritor is a [Managed] backend whose servers may hold the records of an earlier cluster.
+type Inheritor interface {
+	// DeleteInherited deletes the records of other clusters, whichever shards these had. start has the generation of
+	// this cluster, and a version from the time at which this process started. A later record of another cluster shows
+	// that it still runs, and ends the call; some thousand records are examined before any is deleted. freed receives
+	// the [Cost] of each deleted batch. Errors: ErrUnavailable, the cause of ctx.
+	DeleteInherited(ctx context.Context, start Stamp, freed func(cost int64)) error
+}

@@ -158,6 +158,15 @@ func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, 
 	return fleet, nil
 }
 
+// checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
+// would be a host, and keys would silently move.
+func checkMemcachedAddr(addr string) error {
+	if strings.HasPrefix(addr, "/") || IsHostPort(addr) {
+		return nil
+	}
+	return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket", addr)
+}
+
 // server returns the server in use with that address and those options, or else a new one. If only the options are
 // new, its measurements continue, so that no restart is missed.
 func (m *memcached) server(addr string, o memcachedOptions, access memcachedAccess, inUse []listMember) *memcachedServer {
@@ -219,7 +228,7 @@ func (f *memcachedFleet) placement() string {
 // place implements serverList.
 func (f *memcachedFleet) place(key attune.Key) (name string, down bool) {
 	s := f.pick(memcachedKey(key))
-	return s.addr, s.down.Load() != nil
+	return s.addr, s.IsDown()
 }
 
 // hasPlace implements serverList.

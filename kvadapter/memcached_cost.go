@@ -3,6 +3,8 @@ package kvadapter
 import (
 	"slices"
 	"strconv"
+
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
 // These are from memcached.h, for 64-bit machines. Sizes are in bytes.
@@ -71,7 +73,7 @@ func (s slabSettings) cost() Cost {
 		fixed += slabCAS
 	}
 	return func(key, value int) int64 {
-		head, data := fixed+key, memcachedStampSize+value+len(lineEnd)
+		head, data := fixed+key, header.Size+value+len(lineEnd)
 		if key > memcachedKeySize {
 			head, data = fixed+memcachedHashedSize, data+4+key
 		}

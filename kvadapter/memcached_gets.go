@@ -145,7 +145,7 @@ func (p *pipelinedGets) endLine(failure error) {
 	for _, g := range p.gets[:line.keys] {
 		p.bytes -= len(g.name)
 		switch {
-		case g.backend.state.Load() != g.lists: // the record may have moved
+		case g.backend.State() != g.lists: // the record may have moved
 			g.to.Retry(g.number)
 		case g.item != nil:
 			rec, err := p.server.record(g.item)

@@ -58,7 +58,7 @@ func (s *memcachedServer) wantLimit() {
 }
 
 func (s *memcachedServer) limitIsDue() bool {
-	unknown := s.limit.maxSize.Load() == 0 && s.down.Load() == nil
+	unknown := s.limit.maxSize.Load() == 0 && !s.IsDown()
 	return unknown && time.Since(s.created) >= time.Duration(s.limit.retry.Load())
 }
 

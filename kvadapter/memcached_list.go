@@ -21,8 +21,6 @@ type memcachedList struct {
 
 const (
 	listHead = 5
-	// listPiece is how many bytes of keys are moved to the temporary file together. All shards may list at once.
-	listPiece = 127 << 10
 	// listEnd is greater than every checksum.
 	listEnd = 1 << 32
 )
@@ -58,7 +56,7 @@ func (l *memcachedList) add(name []byte, size uint32) {
 	l.entries.Tail = append(l.entries.Tail, byte(len(name)))
 	l.entries.Tail = binary.LittleEndian.AppendUint32(l.entries.Tail, size)
 	l.entries.Tail = append(l.entries.Tail, name...)
-	if len(l.entries.Tail) >= listPiece {
+	if len(l.entries.Tail) >= SpillPiece {
 		l.entries.Spill(l.file)
 	}
 	for len(l.entries.Tail) > l.bound && l.to-l.from > 1 {

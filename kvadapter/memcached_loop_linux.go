@@ -63,9 +63,9 @@ func (r *LoopReader) Get(b Backend, key attune.Key, size int, to Receiver, numbe
 	if !ok || backend.dial != nil {
 		return false
 	}
-	lists, name := backend.state.Load(), memcachedKey(key)
+	lists, name := backend.State(), memcachedKey(key)
 	server := lists.current.pick(name)
-	if len(lists.former) > 0 || server.access != (memcachedAccess{}) || server.down.Load() != nil {
+	if lists.Moving() || server.access != (memcachedAccess{}) || server.IsDown() {
 		return false
 	}
 	link := r.linkTo(server)

@@ -36,7 +36,7 @@ func (f *memcachedFleet) measure(ctx context.Context) (room, error) {
 		wg.Go(func() {
 			err := s.measure(ctx)
 			if op, ok := errors.AsType[*net.OpError](err); ctx.Err() == nil {
-				s.unreachable.Store(noAnswer(err) || (ok && op.Op == "dial"))
+				s.SetUnreachable(noAnswer(err) || (ok && op.Op == "dial"))
 			}
 			errs[i] = s.explainAside(ctx, err)
 		})

@@ -147,10 +147,10 @@ func TestMemcachedListKeepsOnlyWantedKeys(t *testing.T) {
 // With a temporary file one listing is enough. If the file fills up, each key is still listed once.
 func TestMemcachedListInATemporaryFile(t *testing.T) {
 	const n = 60_000
-	for fileLimit, once := range map[int64]bool{1 << 30: true, 3 * listPiece: false} {
+	for fileLimit, once := range map[int64]bool{1 << 30: true, 3 * SpillPiece: false} {
 		file := &spill.File{Dir: t.TempDir()}
 		file.SetLimit(fileLimit)
-		list, seen, listed, parts := memcachedList{file: file, bound: 2 * listPiece}, make(map[string]bool), 0, 0
+		list, seen, listed, parts := memcachedList{file: file, bound: 2 * SpillPiece}, make(map[string]bool), 0, 0
 		for more := true; more; more = list.next() {
 			list.begin()
 			for i := range n {

@@ -5,55 +5,34 @@ import (
 	"encoding/hex"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
-// A record in memcached is a stamp and then the value, all numbers little endian. If the key's text cannot be
-// derived from the stored key, the text is stored between the two:
+// A record in memcached is a header and then the value. If the key's text cannot be derived from the stored key, the
+// text is stored between the two, with its length in little endian:
 //
-//	magic 2 | format 2 | generation 4 | version 8 | value
-//	magic 2 | format 2 | generation 4 | version 8 | text length 4 | text | value
-//
-// There is no checksum: TCP and memcached keep bytes intact, and a foreign write is detected by the
-// magic.
-const memcachedStampSize = 16
-
-const (
-	// memcachedMagic starts every record. It is not valid text, and is not the prefix of a format that clients
-	// commonly store (gzip, zstd, pickle, Java and PHP objects).
-	memcachedMagic = 0x54a7
-	// memcachedPlain and memcachedWithText are the layouts above. A record with any other format is foreign. So a
-	// release may change the layout, and read records in the older layout as misses.
-	memcachedPlain    = 1
-	memcachedWithText = 2
-)
+//	header of the format Plain    | value
+//	header of the format WithText | text length 4 | text | value
 
 // memcachedOverhead is a record's size without its value.
 func memcachedOverhead(text []byte) int {
 	if verbatim(text) {
-		return memcachedStampSize
+		return header.Size
 	}
-	return memcachedStampSize + 4 + len(text)
+	return header.Size + 4 + len(text)
 }
 
 func appendMemcachedRecord(dst, text []byte, rec Record) []byte {
-	format := uint16(memcachedPlain)
+	format := uint16(header.Plain)
 	if !verbatim(text) {
-		format = memcachedWithText
+		format = header.WithText
 	}
-	dst = appendStamp(dst, format, rec.Stamp)
-	if format == memcachedWithText {
+	dst = header.Append(dst, format, rec.Stamp)
+	if format == header.WithText {
 		dst = binary.LittleEndian.AppendUint32(dst, uint32(len(text)))
 		dst = append(dst, text...)
 	}
 	return append(dst, rec.Value...)
-}
-
-// appendStamp appends the header, which precedes the text, if any, and the value.
-func appendStamp(dst []byte, format uint16, stamp Stamp) []byte {
-	dst = binary.LittleEndian.AppendUint16(dst, memcachedMagic)
-	dst = binary.LittleEndian.AppendUint16(dst, format)
-	dst = binary.LittleEndian.AppendUint32(dst, stamp.Gen)
-	return binary.LittleEndian.AppendUint64(dst, uint64(stamp.Version))
 }
 
 // digest returns the client flags of a record's item, by which a probe recognizes the record without reading it. They
@@ -67,20 +46,11 @@ func digest(s Stamp) uint32 {
 // parseMemcachedRecord returns the record in raw, and reports whether raw is a record. The results share the memory
 // of raw. The Value of a record is never nil. text is nil if the record is stored under the key's text itself.
 func parseMemcachedRecord(raw []byte) (text []byte, rec Record, ok bool) {
-	if len(raw) < memcachedStampSize || binary.LittleEndian.Uint16(raw) != memcachedMagic {
-		return nil, Record{}, false
-	}
-	rec = Record{
-		Stamp: Stamp{
-			Gen:     binary.LittleEndian.Uint32(raw[4:]),
-			Version: attune.Version(binary.LittleEndian.Uint64(raw[8:])),
-		},
-		Value: raw[memcachedStampSize:],
-	}
-	switch binary.LittleEndian.Uint16(raw[2:]) {
-	case memcachedPlain:
+	format, rec := header.Cut(raw)
+	switch format {
+	case header.Plain:
 		return nil, rec, true
-	case memcachedWithText:
+	case header.WithText:
 		if len(rec.Value) < 4 {
 			return nil, Record{}, false
 		}

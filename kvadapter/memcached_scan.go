@@ -48,7 +48,7 @@ const (
 func (f *memcachedFleet) scan(ctx context.Context, scan *listing) error {
 	var failed error
 	for _, s := range f.servers {
-		if scan.former && s.down.Load() != nil {
+		if scan.former && s.IsDown() {
 			continue
 		}
 		more, err := f.scanServer(ctx, s, scan)

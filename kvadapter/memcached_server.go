@@ -152,7 +152,7 @@ func (s *memcachedServer) callOn(ctx context.Context, own fileKind, op func(file
 // finish records n calls that began together and ended with err, and returns the error of each.
 func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	took := time.Since(start)
-	s.latency.add(n, took)
+	s.AddLatency(n, took)
 	// Connections to a dead host only time out, so idle ones are dropped to spare the next call.
 	// But a live server may ignore a single connection, as when it is at its connection limit.
 	alive := s.answeredSince(start)

@@ -10,9 +10,9 @@ import (
 // meter keeps the Measurement of a backend, and lets all shards share one query of its servers.
 type meter struct {
 	room      atomic.Pointer[room]
-	evictions atomic.Int64
-	resets    atomic.Int64
-	outdated  atomic.Bool // the next call must ask the servers, whatever its maxAge
+	evictions atomic.Int64 // the backend adds what its servers report
+	resets    atomic.Int64 // likewise
+	outdated  atomic.Bool  // the next call must ask the servers, whatever its maxAge
 
 	turn  chan struct{} // capacity 1: locks the following fields
 	began time.Time     // when the last query began
@@ -25,6 +25,7 @@ type room struct {
 	cost        Cost
 }
 
+// open prepares m. cost is valid until the first query.
 func (m *meter) open(cost Cost) {
 	m.turn = make(chan struct{}, 1)
 	m.room.Store(&room{cost: cost})

@@ -7,8 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/attunekv/attune"
 )
 
 const (
@@ -31,7 +29,7 @@ type serverState struct {
 	failures    atomic.Int64          // consecutive failed calls
 	last        atomic.Int64          // when the last call was answered, unix nanoseconds
 	down        atomic.Pointer[error] // why the server is down; nil while it is up
-	unreachable atomic.Bool           // the last request for statistics got no connection or no answer; calls are still tried
+	unreachable atomic.Bool           // see SetUnreachable
 
 	mu    sync.Mutex // guards watch, and changes of down
 	watch func(addr string, why error)
@@ -46,11 +44,21 @@ type serverState struct {
 	errors   atomic.Int64  // calls that failed, timeouts included
 }
 
-// open prepares s. Its owner closes s.tasks.
+// open prepares s. Its owner closes s.Tasks.
 func (s *serverState) open(addr string, probe func() error) {
 	s.addr, s.probe = addr, probe
 	s.tasks.open()
 }
+
+// IsDown reports whether calls fail at once.
+func (s *serverState) IsDown() bool { return s.down.Load() != nil }
+
+// SetUnreachable records whether the last request for statistics got no connection or no answer. That shows in Status,
+// but calls are still tried.
+func (s *serverState) SetUnreachable(is bool) { s.unreachable.Store(is) }
+
+// AddLatency records n calls that each took that long.
+func (s *serverState) AddLatency(n int, took time.Duration) { s.latency.add(n, took) }
 
 // rejectIfDown returns nil if the server is up. Otherwise it counts n failed calls, and returns their error.
 func (s *serverState) rejectIfDown(n int) error {
@@ -86,6 +94,9 @@ func (s *serverState) failed(n int, why error) {
 	}
 }
 
+// MarkDown records a failure after which the server counts as down at once.
+func (s *serverState) MarkDown(why error) { s.failed(downAfter, why) }
+
 // awaitUp probes the server until it responds, or ctx ends.
 func (s *serverState) awaitUp(ctx context.Context) {
 	ticks := time.NewTicker(probeEvery)
@@ -119,10 +130,12 @@ func (s *serverState) watchWith(fn func(addr string, why error)) {
 	s.watch = fn
 }
 
+// unavailable returns an ErrUnavailable that names the server.
 func (s *serverState) unavailable(why string) error {
 	return fmt.Errorf("backend %s: %w: %s", s.addr, ErrUnavailable, why)
 }
 
+// status returns what kvadapter.Fleet.Servers reports.
 func (s *serverState) status() Server {
 	return Server{Addr: s.addr, Down: s.down.Load() != nil || s.unreachable.Load(), Errors: s.errors.Load(), Latency: s.latency.snapshot()}
 }
@@ -168,25 +181,4 @@ func (l *serverLatency) snapshot() (out Latency) {
 	}
 	out.Sum = time.Duration(l.sum.Load())
 	return out
-}
-
-// getOne is [Backend.Get] of a Batcher.
-func getOne(ctx context.Context, b Batcher, key attune.Key, buf []byte) (Record, error) {
-	var rec [1]Record
-	var err [1]error
-	b.GetMulti(ctx, []attune.Key{key}, false, rec[:], err[:])
-	if value := rec[0].Value; err[0] == nil && len(value) < Large {
-		if buf == nil {
-			buf = make([]byte, 0, len(value))
-		}
-		rec[0].Value = append(buf[:0], value...)
-	}
-	return rec[0], err[0]
-}
-
-// writeOne is [Backend.Put] or [Backend.Delete] of a Batcher.
-func writeOne(ctx context.Context, b Batcher, w Write) error {
-	var err [1]error
-	b.WriteMulti(ctx, []Write{w}, err[:])
-	return err[0]
 }

@@ -2,9 +2,7 @@ package kvadapter
 
 import (
 	"errors"
-	"net"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -42,24 +40,6 @@ func TestServerGoesDownAndUp(t *testing.T) {
 			if s.rejectIfDown(1) != nil || len(reports) != 1 || <-reports != nil {
 				t.Fatal("not up, or not reported once")
 			}
-		}
-	})
-}
-
-// rejected is a connection that the server has reset.
-type rejected struct{ net.Conn }
-
-func (rejected) Write([]byte) (int, error) { return 0, syscall.EPIPE }
-
-// The reason for a failed write is found, however long a busy machine takes to read it.
-func TestRejectionIsReadAfterAFailedWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		near, far := net.Pipe()
-		defer far.Close()
-		time.AfterFunc(time.Second, func() { _, _ = far.Write(tooManyConns) })
-		c := &memcachedConn{Conn: rejected{near}, server: new(memcachedServer)}
-		if _, err := c.Write([]byte("version\r\n")); !errors.Is(err, errTooManyConns) {
-			t.Error(err)
 		}
 	})
 }

@@ -83,17 +83,11 @@ func parseServers(rest string) (*url.URL, error) {
 	return u, nil
 }
 
-// checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
-// would be a host, and keys would silently move.
-func checkMemcachedAddr(addr string) error {
-	if strings.HasPrefix(addr, "/") {
-		return nil
-	}
+// IsHostPort reports whether addr is a valid host with a port.
+func IsHostPort(addr string) bool {
 	host, port, err := net.SplitHostPort(addr)
-	if n, bad := strconv.ParseUint(port, 10, 16); err != nil || !isHost(host) || bad != nil || n == 0 {
-		return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket", addr)
-	}
-	return nil
+	n, bad := strconv.ParseUint(port, 10, 16)
+	return err == nil && isHost(host) && bad == nil && n != 0
 }
 
 // isHost reports whether host is an IP address or may be a name. A host whose last label is a number is not a name,

@@ -12,12 +12,12 @@ import (
 func (s *Shards) EachServer() (all []Batcher) {
 	switch b := s.servers.(type) {
 	case *memcached:
-		for _, m := range b.state.Load().members() {
+		for _, m := range b.State().members() {
 			one := []*memcachedServer{m.(*memcachedServer)}
 			all = append(all, &memcachedFleet{slots: one, servers: one})
 		}
 	case *valkeyStore:
-		for _, m := range b.state.Load().members() {
+		for _, m := range b.State().members() {
 			all = append(all, m.(*valkeySite))
 		}
 	}

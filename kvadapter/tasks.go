@@ -16,6 +16,9 @@ type tasks struct {
 
 func (e *tasks) open() { e.ctx, e.cancel = context.WithCancel(context.Background()) }
 
+// Context returns a context that ends with Close.
+func (e *tasks) Context() context.Context { return e.ctx }
+
 // start calls fn in a goroutine, and reports true, unless e is closed.
 func (e *tasks) start(fn func(context.Context)) bool {
 	e.mu.Lock()

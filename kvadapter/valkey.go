@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
 // valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
@@ -107,7 +108,7 @@ func (s *valkeySite) members() []listMember { return []listMember{s} }
 func (s *valkeySite) placement() string { return s.where }
 
 // place implements serverList.
-func (s *valkeySite) place(attune.Key) (name string, down bool) { return s.where, s.down.Load() != nil }
+func (s *valkeySite) place(attune.Key) (name string, down bool) { return s.where, s.IsDown() }
 
 // hasPlace implements serverList.
 func (s *valkeySite) hasPlace(name string) bool { return name == s.where }
@@ -152,8 +153,8 @@ func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (R
 	if err != nil && !isWrongType(err) {
 		return Record{}, s.explain(ctx, err)
 	}
-	text, rec, ok := parseMemcachedRecord(raw)
-	if !ok || text != nil {
+	format, rec := header.Cut(raw)
+	if format != header.Plain {
 		s.foreign.Add(1)
 		return Record{}, ErrNotFound
 	}
@@ -214,7 +215,7 @@ func (s *valkeySite) write(ctx context.Context, sent []int, writes []Write, errs
 		commands := make(valkey.Commands, len(sent))
 		all := size
 		for _, i := range sent {
-			all += len(s.options.prefix) + len(writes[i].Key.Text) + memcachedStampSize
+			all += len(s.options.prefix) + len(writes[i].Key.Text) + header.Size
 		}
 		words := make(valkeyWords, 0, all)
 		for n, i := range sent {
@@ -261,7 +262,7 @@ func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *Write) val
 	}
 	s.puts.Add(1)
 	start := len(*words)
-	*words = append(appendStamp(*words, memcachedPlain, w.Record.Stamp), w.Record.Value...)
+	*words = append(header.Append(*words, header.Plain, w.Record.Stamp), w.Record.Value...)
 	value := b.Set().Key(key).Value(valkey.BinaryString((*words)[start:]))
 	if keep == 0 {
 		return value.Build()
@@ -304,7 +305,7 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	}
 	results := client.DoMulti(limited, build(client.B())...)
 	took := time.Since(start)
-	s.latency.add(len(results), took)
+	s.AddLatency(len(results), took)
 	unanswered, demoted := 0, false
 	for i := range results {
 		err = results[i].NonValkeyError()
@@ -318,7 +319,7 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	s.errors.Add(int64(unanswered))
 	switch {
 	case demoted && client.Mode() != valkey.ClientModeCluster:
-		s.failed(downAfter, s.unavailable(isReplica))
+		s.MarkDown(s.unavailable(isReplica))
 		s.leaveReplica(client)
 	case unanswered < len(results):
 		s.answered(start.Add(took))

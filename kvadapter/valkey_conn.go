@@ -237,7 +237,7 @@ const valkeyProbeKey = "\x00attune probe"
 
 // ping probes the server. Outside a Cluster the probe is a write, which a replica rejects.
 func (s *valkeySite) ping() error {
-	ctx, cancel := context.WithTimeout(s.tasks.ctx, s.options.timeout)
+	ctx, cancel := context.WithTimeout(s.tasks.Context(), s.options.timeout)
 	defer cancel()
 	client, err := s.connect()
 	if err != nil {

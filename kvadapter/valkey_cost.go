@@ -3,6 +3,8 @@ package kvadapter
 import (
 	"math"
 	"math/bits"
+
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
 // valkeyKeyOverhead is the memory of a key in Redis 7 besides its two strings, in bytes: an object, and in each of the
@@ -12,7 +14,7 @@ const valkeyKeyOverhead = 16 + 2*(32+2*8)
 // valkeyCost returns the Cost of records whose names have a prefix of that length.
 func valkeyCost(prefix int) Cost {
 	return func(key, value int) int64 {
-		return valkeyKeyOverhead + valkeyString(prefix+key) + valkeyString(memcachedStampSize+value)
+		return valkeyKeyOverhead + valkeyString(prefix+key) + valkeyString(header.Size+value)
 	}
 }
 

@@ -23,7 +23,7 @@ type valkeyGauge struct {
 func (s *valkeySite) measure(ctx context.Context) (room, error) {
 	primaries, err := s.readPrimaries(ctx)
 	if ctx.Err() == nil {
-		s.unreachable.Store(err != nil && s.down.Load() == nil && s.probe() != nil)
+		s.SetUnreachable(err != nil && !s.IsDown() && s.ping() != nil)
 	}
 	if len(primaries) > 0 {
 		s.gauge.note(primaries)

@@ -9,6 +9,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
 // spareNewerScript executes the command ARGV[3] with the further arguments, unless the record begins with ARGV[1], which
@@ -29,7 +30,7 @@ func (s *valkeySite) scriptedCommand(b valkey.Builder, words *valkeyWords, w *Wr
 	if w.UpTo == 0 {
 		return plain
 	}
-	head := string(appendStamp(nil, memcachedPlain, Stamp{Gen: w.Record.Stamp.Gen, Version: w.UpTo}))
+	head := string(header.Append(nil, header.Plain, Stamp{Gen: w.Record.Stamp.Gen, Version: w.UpTo}))
 	version := len(head) - binary.Size(w.UpTo)
 	args := plain.Commands()
 	return b.Eval().Script(spareNewerScript).Numkeys(1).Key(args[1]).Arg(head[:version], head[version:], args[0]).Arg(args[2:]...).Build()

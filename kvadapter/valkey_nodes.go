@@ -76,7 +76,7 @@ func (s *valkeySite) primaries(ctx context.Context) (valkey.Client, []valkeyNode
 	}
 	if err == nil && len(nodes) == 0 {
 		err = s.unavailable(isReplica)
-		s.failed(downAfter, err)
+		s.MarkDown(err)
 		s.leaveReplica(client)
 	}
 	return client, nodes, err

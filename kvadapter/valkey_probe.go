@@ -5,6 +5,8 @@ import (
 	"context"
 
 	"github.com/valkey-io/valkey-go"
+
+	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
 // valkeyProbeBatch is the number of records that one request probes. Reads of clients share the connection, and may
@@ -54,7 +56,7 @@ func (s *valkeySite) probeRecords(ctx context.Context, wanted []Expected, errs [
 
 // appendDescribe appends the two commands that read the stamp and the size of a record.
 func appendDescribe(commands valkey.Commands, b valkey.Builder, name string) valkey.Commands {
-	return append(commands, b.Getrange().Key(name).Start(0).End(memcachedStampSize-1).Build(), b.Strlen().Key(name).Build())
+	return append(commands, b.Getrange().Key(name).Start(0).End(header.Size-1).Build(), b.Strlen().Key(name).Build())
 }
 
 // described reads the two results of appendDescribe. It returns ErrNotFound if the key has no record.
@@ -65,8 +67,8 @@ func (s *valkeySite) described(ctx context.Context, results []valkey.ValkeyResul
 		return Stamp{}, 0, s.explain(ctx, err)
 	}
 	text, rec, ok := parseMemcachedRecord(head)
-	if !ok || text != nil || length < memcachedStampSize { // it may have been deleted between the commands
+	if !ok || text != nil || length < header.Size { // it may have been deleted between the commands
 		return Stamp{}, 0, ErrNotFound
 	}
-	return rec.Stamp, int(length) - memcachedStampSize, nil
+	return rec.Stamp, int(length) - header.Size, nil
 }

@@ -17,7 +17,7 @@ const valkeyPage = 1000
 // scan implements serverList.
 func (s *valkeySite) scan(ctx context.Context, l *listing) error {
 	switch {
-	case l.former && s.down.Load() != nil:
+	case l.former && s.IsDown():
 		return nil
 	case l.keysOnly:
 		return s.scanKeys(ctx, l)

@@ -61,7 +61,7 @@ func (p *firstPass) add(primary int, slot uint16, name string) bool {
 	}
 	p.names++
 	p.hashes.Tail = binary.LittleEndian.AppendUint64(p.hashes.Tail, xxh3.HashString(name))
-	if len(p.hashes.Tail) >= listPiece {
+	if len(p.hashes.Tail) >= SpillPiece {
 		p.hashes.Spill(p.file)
 	}
 	return true

@@ -20,7 +20,7 @@ func TestNamesOfAClusterAreListedOnce(t *testing.T) {
 			t.Fatalf("name %d counts as seen, or that of a page before does not", i)
 		}
 	}
-	if kept := len(first.recent.newer) + len(first.recent.older); kept > 2*recentNames || len(first.hashes.Tail) > listPiece {
+	if kept := len(first.recent.newer) + len(first.recent.older); kept > 2*recentNames || len(first.hashes.Tail) > SpillPiece {
 		t.Errorf("%d names and %d bytes of hashes are in memory", kept, len(first.hashes.Tail))
 	}
 	if first.postponed || add(1, 0) || add(1, n) || !first.postponed {

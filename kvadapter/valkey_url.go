@@ -81,7 +81,7 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			addr = net.JoinHostPort(strings.Trim(addr, "[]"), port)
 		}
-		if err := checkMemcachedAddr(addr); err != nil || addr[0] == '/' {
+		if !IsHostPort(addr) {
 			return fail("server %q: want host:port", addr)
 		}
 		servers = append(servers, addr)

@@ -19,17 +19,6 @@ func TestRestartWithTheSamePidAndSecond(t *testing.T) {
 	}
 }
 
-func TestClusterIsMeasuredByItsSmallestPrimary(t *testing.T) {
-	g := valkeyGauge{meter: new(meter)}
-	small := figures{"run_id": "a", "maxmemory": "32000000"}
-	for _, run := range []string{"b", "b", "c"} {
-		g.note(map[string]figures{"one": small, "two": {"run_id": run, "maxmemory": "64000000"}})
-	}
-	if want := spread(2*valkeyCapacity(small), 2); g.capacity() != want || g.meter.resets.Load() != 1 {
-		t.Errorf("a capacity of %d and %d resets, want %d and 1", g.capacity(), g.meter.resets.Load(), want)
-	}
-}
-
 func FuzzMemcachedFigures(f *testing.F) {
 	f.Add("STAT growth_factor 1.25\r\nSTAT chunk_size 48\r\nSTAT slab_chunk_max 524288\r\nEND\r\n", uint32(700_000))
 	f.Add("STAT growth_factor Inf\r\nSTAT slab_chunk_max 1025\r\nEND\r\n", uint32(1000))
@@ -57,19 +46,6 @@ func FuzzMetaLine(f *testing.F) {
 		}
 		if f, s, err := readMetaLine(readerOf(fmt.Sprintf("HD f%d s%d\r\n", flags, size))); f != flags || s != size || err != nil {
 			t.Errorf("flags %d and size %d are read again as %d, %d, %v", flags, size, f, s, err)
-		}
-	})
-}
-
-func FuzzValkeyInfo(f *testing.F) {
-	f.Add("maxmemory:100\r\nused_memory_startup:900\r\nevicted_keys:5\r\n", "evicted_keys:1\r\ncmdstat_flushdb:calls=1,usec=2\r\n")
-	f.Fuzz(func(t *testing.T, first, second string) {
-		g := valkeyGauge{meter: new(meter)}
-		for _, text := range []string{first, second} {
-			g.note(map[string]figures{"one": parseInfo(text)})
-			if g.capacity() < 0 || g.meter.evictions.Load() < 0 {
-				t.Errorf("capacity %d, evictions %d", g.capacity(), g.meter.evictions.Load())
-			}
 		}
 	})
 }
