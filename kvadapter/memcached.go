@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
 const (
@@ -105,7 +106,7 @@ func (m *memcached) Reconfigure(spec string) error {
 	err := m.replace(func(inUse []listMember) (*memcachedFleet, error) {
 		fleet, err := m.newFleet(spec, inUse)
 		if err != nil {
-			return nil, refusal(spec, err)
+			return nil, serverurl.Refusal(spec, err)
 		}
 		return fleet, nil
 	})
@@ -120,21 +121,21 @@ func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, 
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	scheme += "://"
 	if scheme != memcachedScheme && scheme != memcachedTLSScheme {
-		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", WithoutPassword(spec))
+		return nil, fmt.Errorf("backend %q: want memcached://host:port[,host:port...]; another kind of backend takes a restart", serverurl.WithoutPassword(spec))
 	}
-	u, err := parseServers(rest)
+	u, err := serverurl.Parse(rest)
 	if err != nil {
-		return nil, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
+		return nil, fmt.Errorf("backend %q: %w", serverurl.WithoutPassword(spec), err)
 	}
 	options, err := parseMemcachedOptions(u, scheme == memcachedTLSScheme)
 	if err != nil {
-		return nil, fmt.Errorf("backend %s: %w", WithoutPassword(spec), err)
+		return nil, fmt.Errorf("backend %s: %w", serverurl.WithoutPassword(spec), err)
 	}
-	access := memcachedAccess{user: options.user, passwordFile: options.passwordFile}
-	if options.tls {
-		access.tls, err = m.tlsFiles(options.files)
+	access := memcachedAccess{user: options.User, passwordFile: options.PasswordFile}
+	if options.TLS {
+		access.tls, err = m.tlsFiles(options.Files)
 		if err != nil {
-			return nil, fmt.Errorf("backend %s: %w", WithoutPassword(spec), err)
+			return nil, fmt.Errorf("backend %s: %w", serverurl.WithoutPassword(spec), err)
 		}
 	}
 	list := u.Host + u.Path
@@ -161,7 +162,7 @@ func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, 
 // checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
 // would be a host, and keys would silently move.
 func checkMemcachedAddr(addr string) error {
-	if strings.HasPrefix(addr, "/") || IsHostPort(addr) {
+	if strings.HasPrefix(addr, "/") || serverurl.IsHostPort(addr) {
 		return nil
 	}
 	return fmt.Errorf("backend memcached: server %q: want host:port or /path/to/socket", addr)
@@ -188,13 +189,13 @@ func (m *memcached) server(addr string, o memcachedOptions, access memcachedAcce
 
 // memcachedOptions holds the settings of a URL other than its servers.
 type memcachedOptions struct {
-	serverOptions
+	serverurl.Options
 	maxIdle int
 }
 
 func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error) {
 	maxIdle := strconv.Itoa(memcachedMaxIdle)
-	o.serverOptions, err = parseServerOptions(u, tls, memcachedTLSScheme, map[string]*string{"max_idle": &maxIdle}, "timeout, max_idle")
+	o.Options, err = serverurl.ParseOptions(u, tls, memcachedTLSScheme, map[string]*string{"max_idle": &maxIdle}, "timeout, max_idle")
 	if err != nil {
 		return o, err
 	}
@@ -202,7 +203,7 @@ func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error)
 	if err != nil || o.maxIdle < 1 {
 		return o, fmt.Errorf("max_idle=%s: want a number of connections, 1 or more", maxIdle)
 	}
-	if (o.user == "") != (o.passwordFile == "") {
+	if (o.User == "") != (o.PasswordFile == "") {
 		return o, errors.New("want both a user, as in user@host:port, and password_file=FILE, or neither")
 	}
 	return o, nil

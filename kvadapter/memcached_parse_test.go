@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
 // TestMemcachedListInParts lists more keys than a list may hold, which change while
@@ -101,7 +102,7 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 	f.Add([]byte("OK\r\n"), uint8(1))
 	f.Add([]byte("STORED\r\nSERVER_ERROR Out of memory during read\r\nSTORED\r\n"), uint8(0))
 	f.Fuzz(func(t *testing.T, answers []byte, deletes uint8) {
-		s := newMemcachedServer("server:11211", memcachedOptions{serverOptions{timeout: serverTimeout}, 1}, memcachedAccess{})
+		s := newMemcachedServer("server:11211", memcachedOptions{serverurl.Options{Timeout: serverurl.DefaultTimeout}, 1}, memcachedAccess{})
 		unset := errors.New("no outcome yet")
 		var batch []*memcachedWrite
 		for i := range 8 {

@@ -55,7 +55,7 @@ type memcachedServer struct {
 }
 
 func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess) *memcachedServer {
-	timeout, maxIdle := o.timeout, o.maxIdle
+	timeout, maxIdle := o.Timeout, o.maxIdle
 	s := &memcachedServer{
 		options: o,
 		access:  access,

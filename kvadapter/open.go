@@ -13,6 +13,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/embedded"
 	"github.com/attunekv/attune/kvadapter/internal/pebble"
+	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
 // What each backend implements. Callers find that out by type assertions.
@@ -113,3 +114,7 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	}
 	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", WithoutPassword(spec))
 }
+
+// WithoutPassword returns a URL for messages: dots replace its login, and all that follows an option
+// such as password=. A URL that has neither is returned as it is.
+func WithoutPassword(spec string) string { return serverurl.WithoutPassword(spec) }

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/valkey-io/valkey-go"
+
+	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
 // EachServer returns a Batcher for each server in use, those of pinned lists included. It reaches that server whatever
@@ -28,7 +30,7 @@ func (s *Shards) EachServer() (all []Batcher) {
 // Cluster, and a Valkey server that has not responded yet, as it may be such a seed.
 func (s *Shards) ServerNames() (names []string) {
 	add := func(addr string) {
-		if host, _, err := net.SplitHostPort(addr); err == nil && isHost(host) && net.ParseIP(host) == nil {
+		if host, _, err := net.SplitHostPort(addr); err == nil && serverurl.IsHost(host) && net.ParseIP(host) == nil {
 			names = append(names, host)
 		}
 	}

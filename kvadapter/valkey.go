@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/header"
+	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
 // valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
@@ -72,7 +73,7 @@ func newValkey(spec string, o *options) (Backend, error) {
 func (v *valkeyStore) Reconfigure(spec string) error {
 	o, err := parseValkey(spec)
 	if err != nil {
-		return refusal(spec, err)
+		return serverurl.Refusal(spec, err)
 	}
 	return v.replace(func(inUse []listMember) (*valkeySite, error) { return v.site(o, inUse) })
 }
@@ -90,8 +91,8 @@ func (v *valkeyStore) site(o valkeyOptions, inUse []listMember) (*valkeySite, er
 			s.gauge = old.gauge
 		}
 	}
-	if o.tls {
-		files, err := v.open.tlsFiles(o.files)
+	if o.TLS {
+		files, err := v.open.tlsFiles(o.Files)
 		if err != nil {
 			return nil, fmt.Errorf("backend %s: %w", o.name, err)
 		}
@@ -294,7 +295,7 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 		return nil, err
 	}
 	start := time.Now()
-	limited, cancel := context.WithTimeout(ctx, s.options.timeout*time.Duration(1+size/valkeyStride))
+	limited, cancel := context.WithTimeout(ctx, s.options.Timeout*time.Duration(1+size/valkeyStride))
 	defer cancel()
 	client, err := s.connect()
 	if err != nil {
@@ -348,7 +349,7 @@ func (s *valkeySite) explain(ctx context.Context, err error) error {
 	case errors.As(err, &no):
 		return s.unavailable(no.Error())
 	case errors.Is(err, context.DeadlineExceeded):
-		return s.unavailable(fmt.Sprintf("no answer within %v", s.options.timeout))
+		return s.unavailable(fmt.Sprintf("no answer within %v", s.options.Timeout))
 	case errors.As(err, &op):
 		return s.unavailable(op.Err.Error())
 	}

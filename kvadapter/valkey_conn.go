@@ -70,9 +70,9 @@ func (s *valkeySite) clientOptions() valkey.ClientOption {
 		InitAddress: strings.Split(o.servers, ","),
 		SelectDB:    o.database,
 		ClientName:  "attune",
-		Dialer:      net.Dialer{Timeout: o.timeout},
+		Dialer:      net.Dialer{Timeout: o.Timeout},
 		// Commands have deadlines; this is for idle connections.
-		ConnWriteTimeout:    10 * o.timeout,
+		ConnWriteTimeout:    10 * o.Timeout,
 		DisableCache:        true,
 		PipelineMultiplex:   1,
 		ReadBufferEachConn:  64 << 10,
@@ -80,7 +80,7 @@ func (s *valkeySite) clientOptions() valkey.ClientOption {
 		ClusterOption:       valkey.ClusterOption{ShardsRefreshInterval: topologyRefresh},
 		Sentinel: valkey.SentinelOption{
 			MasterSet:               o.master,
-			Dialer:                  net.Dialer{Timeout: o.timeout},
+			Dialer:                  net.Dialer{Timeout: o.Timeout},
 			TLSConfig:               sentinelMark,
 			TopologyRefreshInterval: topologyRefresh,
 		},
@@ -95,7 +95,7 @@ func (s *valkeySite) clientOptions() valkey.ClientOption {
 	return conf
 }
 
-func (s *valkeySite) tlsFiles() (tlsfiles.Names, bool) { return s.options.files, s.options.tls }
+func (s *valkeySite) tlsFiles() (tlsfiles.Names, bool) { return s.options.Files, s.options.TLS }
 
 // valkeyLogin is a user, which may be the default one, and the file with its password. The zero
 // value means no login.
@@ -183,10 +183,10 @@ func (s *valkeySite) closeOutdated() {
 // servers' login is used, but only for a Sentinel that requires a login: a Sentinel without users would reject it.
 func (s *valkeySite) sentinelLogin(nc net.Conn) (valkeyLogin, error) {
 	o := &s.options
-	if o.sentinel.passwordFile != "" || o.passwordFile == "" {
+	if o.sentinel.passwordFile != "" || o.PasswordFile == "" {
 		return o.sentinel, nil
 	}
-	if err := nc.SetDeadline(time.Now().Add(o.timeout)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(o.Timeout)); err != nil {
 		return valkeyLogin{}, err
 	}
 	if _, err := io.WriteString(nc, "PING\r\n"); err != nil {
@@ -205,7 +205,7 @@ func (s *valkeySite) sentinelLogin(nc net.Conn) (valkeyLogin, error) {
 
 // dialSocket opens a connection, with TLS if the URL requires it.
 func (s *valkeySite) dialSocket(ctx context.Context, addr string, d *serveraddr.Dialer) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.options.timeout)
+	ctx, cancel := context.WithTimeout(ctx, s.options.Timeout)
 	defer cancel()
 	nc, err := d.DialContext(ctx, "tcp", addr)
 	if err != nil {
@@ -237,7 +237,7 @@ const valkeyProbeKey = "\x00attune probe"
 
 // ping probes the server. Outside a Cluster the probe is a write, which a replica rejects.
 func (s *valkeySite) ping() error {
-	ctx, cancel := context.WithTimeout(s.tasks.Context(), s.options.timeout)
+	ctx, cancel := context.WithTimeout(s.tasks.Context(), s.options.Timeout)
 	defer cancel()
 	client, err := s.connect()
 	if err != nil {
@@ -288,5 +288,5 @@ func (s *valkeySite) close() {
 	s.retired.Store(true)
 	// Calls in progress get one timeout to finish. A deadline on the connections would not work, because the client
 	// library clears it.
-	time.AfterFunc(s.options.timeout, s.disconnect)
+	time.AfterFunc(s.options.Timeout, s.disconnect)
 }

@@ -82,7 +82,7 @@ func (s *valkeySite) clientIfUp(ctx context.Context) (valkey.Client, error) {
 
 // withTimeout bounds a request by the timeout of the URL.
 func (s *valkeySite) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, s.options.timeout, s.unavailable(fmt.Sprintf("no answer within %v", s.options.timeout)))
+	return context.WithTimeoutCause(ctx, s.options.Timeout, s.unavailable(fmt.Sprintf("no answer within %v", s.options.Timeout)))
 }
 
 // readInfo returns the statistics of one server. They are empty if it does not know INFO.

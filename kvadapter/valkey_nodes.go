@@ -31,7 +31,7 @@ type valkeyNode struct {
 // ask sends commands that count or list. Its error is a failure of the connection; the results have the
 // errors that the server replied.
 func (s *valkeySite) ask(ctx context.Context, c valkey.Client, commands ...valkey.Completed) ([]valkey.ValkeyResult, error) {
-	timeout := s.options.timeout + valkeyAskTimeout
+	timeout := s.options.Timeout + valkeyAskTimeout
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, s.unavailable(fmt.Sprintf("no answer within %v", timeout)))
 	defer cancel()
 	results := c.DoMulti(ctx, commands...)

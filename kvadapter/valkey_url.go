@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/internal/userinput"
+	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
 // valkeySchemes maps the URL schemes of Valkey and Redis, which are equivalent here, to whether they use TLS.
@@ -25,7 +26,7 @@ const valkeyPrefix = "attune:"
 // Several servers are members of a Cluster. With the option master, the servers are Sentinels, and master is the
 // name of their primary. The default port is 6379, or 26379 for Sentinels.
 type valkeyOptions struct {
-	serverOptions
+	serverurl.Options
 	name           string // for messages: the servers as written
 	servers        string // host:port,host:port
 	database       int
@@ -34,20 +35,20 @@ type valkeyOptions struct {
 }
 
 // login returns the login at the servers.
-func (o *valkeyOptions) login() valkeyLogin { return valkeyLogin{o.user, o.passwordFile} }
+func (o *valkeyOptions) login() valkeyLogin { return valkeyLogin{o.User, o.PasswordFile} }
 
 func parseValkey(spec string) (o valkeyOptions, err error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	secure, known := valkeySchemes[scheme]
 	if !known {
-		return o, fmt.Errorf("backend %q: want valkey://host:port[,host:port...]; another kind of backend takes a restart", WithoutPassword(spec))
+		return o, fmt.Errorf("backend %q: want valkey://host:port[,host:port...]; another kind of backend takes a restart", serverurl.WithoutPassword(spec))
 	}
-	u, err := parseServers(rest)
+	u, err := serverurl.Parse(rest)
 	if err != nil {
-		return o, fmt.Errorf("backend %q: %w", WithoutPassword(spec), err)
+		return o, fmt.Errorf("backend %q: %w", serverurl.WithoutPassword(spec), err)
 	}
 	fail := func(format string, args ...any) (valkeyOptions, error) {
-		return valkeyOptions{}, fmt.Errorf("backend %s: %s", WithoutPassword(spec), fmt.Sprintf(format, args...))
+		return valkeyOptions{}, fmt.Errorf("backend %s: %s", serverurl.WithoutPassword(spec), fmt.Sprintf(format, args...))
 	}
 	o = valkeyOptions{name: u.Host, prefix: valkeyPrefix}
 	own := map[string]*string{
@@ -55,7 +56,7 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 		"sentinel_user": &o.sentinel.user, "sentinel_password_file": &o.sentinel.passwordFile,
 	}
 	const valid = "master, sentinel_user, sentinel_password_file, prefix, timeout"
-	o.serverOptions, err = parseServerOptions(u, secure, "valkeys://", own, valid)
+	o.Options, err = serverurl.ParseOptions(u, secure, "valkeys://", own, valid)
 	if err != nil {
 		return fail("%v", err)
 	}
@@ -65,7 +66,7 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 			return fail("database %q: want a number, as in valkey://host:port/1", number)
 		}
 	}
-	if o.user != "" && o.passwordFile == "" {
+	if o.User != "" && o.PasswordFile == "" {
 		return fail("want password_file=FILE for the user")
 	}
 	if err := o.checkSentinelLogin(); err != nil {
@@ -81,7 +82,7 @@ func parseValkey(spec string) (o valkeyOptions, err error) {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
 			addr = net.JoinHostPort(strings.Trim(addr, "[]"), port)
 		}
-		if !IsHostPort(addr) {
+		if !serverurl.IsHostPort(addr) {
 			return fail("server %q: want host:port", addr)
 		}
 		servers = append(servers, addr)

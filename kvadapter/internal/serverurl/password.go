@@ -1,4 +1,4 @@
-package kvadapter
+package serverurl
 
 import (
 	"errors"
@@ -60,9 +60,9 @@ func cutLogin(spec string) (scheme, login, rest string) {
 	return scheme, rest[:end], rest[end:]
 }
 
-// refusal returns the error for a URL that was refused with err. If the URL seems to contain a password, the error
+// Refusal returns the error for a URL that was refused with err. If the URL seems to contain a password, the error
 // reports that instead of err, because err may quote parts of the password as a server or an option.
-func refusal(spec string, err error) error {
+func Refusal(spec string, err error) error {
 	_, login, rest := cutLogin(spec)
 	if strings.ContainsAny(login, ":/?#%") || passwordOption.MatchString(rest) {
 		return fmt.Errorf("backend %s: %w", WithoutPassword(spec), errPassword)

@@ -1,4 +1,4 @@
-package kvadapter
+package serverurl
 
 import (
 	"errors"
@@ -16,21 +16,21 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// serverTimeout is the default timeout.
-const serverTimeout = 500 * time.Millisecond
+// DefaultTimeout is the default timeout.
+const DefaultTimeout = 500 * time.Millisecond
 
-// serverOptions are the options that the URLs of memcached and Valkey have in common.
-type serverOptions struct {
-	timeout            time.Duration
-	tls                bool
-	files              tlsfiles.Names
-	user, passwordFile string
+// Options are the options that the URLs of memcached and Valkey have in common.
+type Options struct {
+	Timeout            time.Duration
+	TLS                bool
+	Files              tlsfiles.Names
+	User, PasswordFile string
 }
 
-// parseServerOptions parses the user and the options of u. tlsScheme is the backend's scheme for TLS, which an
+// ParseOptions parses the user and the options of u. tlsScheme is the backend's scheme for TLS, which an
 // error may suggest. own maps the names of the backend's own options to the variables that receive their values.
 // valid begins the list of option names in the error for an unknown option.
-func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*string, valid string) (o serverOptions, err error) {
+func ParseOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*string, valid string) (o Options, err error) {
 	if _, password := u.User.Password(); password {
 		return o, errPassword
 	}
@@ -41,19 +41,19 @@ func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*
 	if err != nil {
 		return o, err
 	}
-	o = serverOptions{timeout: serverTimeout, tls: tls, user: u.User.Username()}
-	files := map[string]*string{"ca": &o.files.CA, "cert": &o.files.Cert, "key": &o.files.Key}
+	o = Options{Timeout: DefaultTimeout, TLS: tls, User: u.User.Username()}
+	files := map[string]*string{"ca": &o.Files.CA, "cert": &o.Files.Cert, "key": &o.Files.Key}
 	for name, values := range query {
 		switch value := values[0]; {
 		case len(values) > 1:
 			return o, fmt.Errorf("option %s is given twice", name)
 		case name == "timeout":
-			o.timeout, err = time.ParseDuration(value)
-			if err != nil || o.timeout <= 0 {
+			o.Timeout, err = time.ParseDuration(value)
+			if err != nil || o.Timeout <= 0 {
 				return o, fmt.Errorf("timeout=%s: want a duration above 0, such as 500ms", value)
 			}
 		case name == "password_file":
-			o.passwordFile = value
+			o.PasswordFile = value
 		case own[name] != nil:
 			*own[name] = value
 		case files[name] == nil:
@@ -64,15 +64,15 @@ func parseServerOptions(u *url.URL, tls bool, tlsScheme string, own map[string]*
 			*files[name] = value
 		}
 	}
-	if o.passwordFile != "" {
-		_, err = userinput.Word(o.passwordFile)
+	if o.PasswordFile != "" {
+		_, err = userinput.Word(o.PasswordFile)
 	}
 	return o, err
 }
 
-// parseServers parses what follows the scheme. The list of servers bypasses url.Parse, which
+// Parse parses what follows the scheme. The list of servers bypasses url.Parse, which
 // rejects an IPv6 address in it.
-func parseServers(rest string) (*url.URL, error) {
+func Parse(rest string) (*url.URL, error) {
 	end := strings.IndexAny(rest+"/", "/?#")
 	start := strings.LastIndexByte(rest[:end], '@') + 1
 	u, err := url.Parse("memcached://" + rest[:start] + "list" + rest[end:])
@@ -87,12 +87,12 @@ func parseServers(rest string) (*url.URL, error) {
 func IsHostPort(addr string) bool {
 	host, port, err := net.SplitHostPort(addr)
 	n, bad := strconv.ParseUint(port, 10, 16)
-	return err == nil && isHost(host) && bad == nil && n != 0
+	return err == nil && IsHost(host) && bad == nil && n != 0
 }
 
-// isHost reports whether host is an IP address or may be a name. A host whose last label is a number is not a name,
+// IsHost reports whether host is an IP address or may be a name. A host whose last label is a number is not a name,
 // but a mistyped IPv4 address.
-func isHost(host string) bool {
+func IsHost(host string) bool {
 	if _, err := netip.ParseAddr(host); err == nil {
 		return true
 	}
