@@ -37,8 +37,8 @@ type serverList interface {
 
 // listMember is a server of a serverList.
 type listMember interface {
-	status() Server
-	watchWith(fn func(addr string, why error))
+	Status() Server
+	WatchWith(fn func(addr string, why error))
 	// tlsFiles returns the names of its TLS files, and whether it uses TLS.
 	tlsFiles() (tlsfiles.Names, bool)
 	close()
@@ -138,7 +138,7 @@ func (l *lists[L]) replaceLocked(old *listState[L], list L) error {
 		return fmt.Errorf("backend: records are still being moved from %d former lists of servers; change the list again when that has finished", maxFormerLists)
 	}
 	for _, m := range list.members() {
-		m.watchWith(l.watch)
+		m.WatchWith(l.watch)
 	}
 	l.state.Store(next)
 	l.meter.outdated.Store(true)
@@ -188,14 +188,14 @@ func (l *lists[L]) Watch(fn func(addr string, why error)) {
 	defer l.mu.Unlock()
 	l.watch = fn
 	for _, m := range l.state.Load().members() {
-		m.watchWith(fn)
+		m.WatchWith(fn)
 	}
 }
 
 // Servers implements Fleet, for the current list.
 func (l *lists[L]) Servers() (all []Server) {
 	for _, m := range l.current().members() {
-		all = append(all, m.status())
+		all = append(all, m.Status())
 	}
 	return all
 }

@@ -38,7 +38,7 @@ const (
 // is noticed before a request is sent, not during one: gomemcache has no contexts, and a batch has several.
 //
 // After some failures in a row a server counts as down: calls fail at once until it responds to a
-// probe (serverState).
+// probe (State).
 //
 // A Put or Delete that timed out may still be executed, even after later ones: a server that was stopped later
 // reads the requests that its kernel received meanwhile. The newest record is then lost. The stamp reveals the
@@ -174,9 +174,9 @@ func (m *memcached) server(addr string, o memcachedOptions, access memcachedAcce
 	var last *memcachedReading
 	for _, member := range inUse {
 		switch s := member.(*memcachedServer); {
-		case s.addr == addr && s.options == o:
+		case s.Addr == addr && s.options == o:
 			return s
-		case s.addr == addr && last == nil:
+		case s.Addr == addr && last == nil:
 			last = s.gauge.last.Load()
 		}
 	}
@@ -221,7 +221,7 @@ func (f *memcachedFleet) members() (all []listMember) {
 func (f *memcachedFleet) placement() string {
 	var addrs []string
 	for _, s := range f.slots {
-		addrs = append(addrs, s.addr)
+		addrs = append(addrs, s.Addr)
 	}
 	return strings.Join(addrs, ",")
 }
@@ -229,12 +229,12 @@ func (f *memcachedFleet) placement() string {
 // place implements serverList.
 func (f *memcachedFleet) place(key attune.Key) (name string, down bool) {
 	s := f.pick(memcachedKey(key))
-	return s.addr, s.IsDown()
+	return s.Addr, s.IsDown()
 }
 
 // hasPlace implements serverList.
 func (f *memcachedFleet) hasPlace(name string) bool {
-	return slices.ContainsFunc(f.servers, func(s *memcachedServer) bool { return s.addr == name })
+	return slices.ContainsFunc(f.servers, func(s *memcachedServer) bool { return s.Addr == name })
 }
 
 // pick returns the server of a stored key.
@@ -312,7 +312,7 @@ func (f *memcachedFleet) WriteMulti(ctx context.Context, writes []Write, errs []
 func (m *memcached) Stats() []Stat {
 	var out []Stat
 	for i, s := range m.current().servers {
-		out = append(out, s.stats(i,
+		out = append(out, s.Stats(i,
 			Stat{Name: "timeouts", Value: s.timedOut.Load()},
 			Stat{Name: "retries", Value: s.retries.Load()},
 			Stat{Name: "dials", Value: s.dials.Load()},

@@ -62,7 +62,7 @@ func (s *memcachedServer) handshake(ctx context.Context, nc net.Conn) (_ net.Con
 
 // startTLS performs the TLS handshake on nc.
 func (s *memcachedServer) startTLS(ctx context.Context, nc net.Conn) (net.Conn, error) {
-	host, _, err := net.SplitHostPort(s.addr)
+	host, _, err := net.SplitHostPort(s.Addr)
 	if err != nil {
 		host = "localhost" // a Unix socket
 	}

@@ -140,7 +140,7 @@ func (p *pipelinedGets) keep(name, item []byte) (asked bool) {
 // endLine delivers the outcomes of the oldest line. failure is why its response is incomplete, or nil.
 func (p *pipelinedGets) endLine(failure error) {
 	line := p.lines[0]
-	p.server.gets.Add(int64(line.keys))
+	p.server.Gets.Add(int64(line.keys))
 	failure = p.server.finish(line.at, 1, failure)
 	for _, g := range p.gets[:line.keys] {
 		p.bytes -= len(g.name)

@@ -25,7 +25,7 @@ func (s *memcachedServer) exptime(keep time.Duration) int32 {
 	clock := s.clock.Load()
 	if clock == 0 && s.clock.CompareAndSwap(0, clockUnknown) {
 		s.limit.wanted.Store(true)
-		s.tasks.run(&s.limit.asking, s.queryLimit)
+		s.Tasks.Run(&s.limit.asking, s.queryLimit)
 	}
 	if clock <= 0 {
 		return 0
@@ -52,7 +52,7 @@ const reclaimPause = time.Second
 // items. If these have not expired, a server without eviction (-M) stays full, and expired keys are not listed, so
 // they cannot be deleted.
 func (s *memcachedServer) reclaim() {
-	s.tasks.run(&s.reclaiming, func(ctx context.Context) {
+	s.Tasks.Run(&s.reclaiming, func(ctx context.Context) {
 		// If the crawler is busy, the next rejected record triggers a retry.
 		_ = s.ask(ctx, "lru_crawler crawl all", s.timeout, func([]byte) (more bool, err error) { return false, nil })
 		select {

@@ -29,7 +29,7 @@ func (s *memcachedServer) callLarge(ctx context.Context, own fileKind, exchange 
 
 // putLarge stores a record.
 func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write, only condition) error {
-	s.puts.Add(1)
+	s.Puts.Add(1)
 	set := &memcachedWrite{command: memcachedSet, conditional: only != condition{}}
 	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
 		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w, only)
@@ -50,7 +50,7 @@ func (s *memcachedServer) putLarge(ctx context.Context, name string, w *Write, o
 
 // getLarge is getMulti for keys of which some have large values, or for more keys than may share a line.
 func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
-	s.gets.Add(int64(len(idx)))
+	s.Gets.Add(int64(len(idx)))
 	batch := func(c *ownConn) error {
 		part, perLine := s.pipelined(names, idx), s.keysPerLine()
 		if err := c.sendGets(names, part, perLine); err != nil {

@@ -50,7 +50,7 @@ func (s *memcachedServer) wantLimit() {
 		return
 	}
 	s.limit.wanted.Store(true)
-	s.tasks.run(&s.limit.asking, func(ctx context.Context) {
+	s.Tasks.Run(&s.limit.asking, func(ctx context.Context) {
 		if s.limitIsDue() { // another query may have ended since the first check
 			s.queryLimit(ctx)
 		}
@@ -87,5 +87,5 @@ func (s *memcachedServer) takes(item int) error {
 	case s.limit.maxSize.Load() != 0:
 		return s.tooLarge()
 	}
-	return s.unavailable("its item size limit is not known yet; try again")
+	return s.Unavailable("its item size limit is not known yet; try again")
 }

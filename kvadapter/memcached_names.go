@@ -34,9 +34,9 @@ func (s *memcachedServer) lookUp(now time.Time) {
 	if !n.dialer.UsesName() {
 		return
 	}
-	s.tasks.run(&n.looking, func(ctx context.Context) {
+	s.Tasks.Run(&n.looking, func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, lookUpEvery)
 		defer cancel()
-		n.dialer.Refresh(ctx, s.addr)
+		n.dialer.Refresh(ctx, s.Addr)
 	})
 }

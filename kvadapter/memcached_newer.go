@@ -50,7 +50,7 @@ func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string,
 			batch = s.tryWrites(ctx, names, batch, writes, errs)
 		}
 		for _, i := range batch {
-			errs[i] = s.unavailable(errChanged.Error())
+			errs[i] = s.Unavailable(errChanged.Error())
 		}
 	}
 }

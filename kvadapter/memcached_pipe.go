@@ -145,16 +145,16 @@ func (s *memcachedServer) command(name string, w *Write, only condition) *memcac
 	request := c.request[:0]
 	switch {
 	case w.Delete && only.cas != 0:
-		s.deletes.Add(1)
+		s.Deletes.Add(1)
 		c.request, c.command = s.appendConditionalDelete(request, name, only.cas)
 	case w.Delete:
-		s.deletes.Add(1)
+		s.Deletes.Add(1)
 		c.request, c.command = appendDelete(request, name), memcachedDelete
 	case w.Renew:
-		s.renewals.Add(1)
+		s.Renewals.Add(1)
 		c.request, c.command = appendTouch(request, name, s.exptime(w.Keep)), memcachedTouch
 	default:
-		s.puts.Add(1)
+		s.Puts.Add(1)
 		c.request, c.command = appendSet(request, name, s.exptime(w.Keep), w, only), memcachedSet
 	}
 	return c
@@ -198,7 +198,7 @@ func appendTouch(dst []byte, name string, exptime int32) []byte {
 func (p *memcachedPipe) sendAll(batch []*memcachedWrite) {
 	s, start, rest := p.server, time.Now(), batch
 	s.lookUp(start)
-	err := s.rejectIfDown(len(batch))
+	err := s.RejectIfDown(len(batch))
 	if err == nil {
 		waiter := slotWaiter{server: s}
 		for {
@@ -271,17 +271,17 @@ func (s *memcachedServer) readOutcomes(in *bufio.Reader, batch []*memcachedWrite
 			w.err = errChanged
 		case command == memcachedSet && answer == "SERVER_ERROR object too large for cache":
 			w.err = s.tooLarge()
-			s.errors.Add(1)
+			s.Errors.Add(1)
 		case command == memcachedSet && answer == "SERVER_ERROR out of memory storing object":
 			w.err = s.full()
-			s.errors.Add(1)
+			s.Errors.Add(1)
 		case isKeyError(unexpectedLine(line)):
 			w.err = s.failKey(unexpectedLine(line))
 		case strings.HasPrefix(answer, "SERVER_ERROR "):
 			// The server lacks memory for this command. It may close the connection, or may have lost later
 			// commands.
-			w.err = s.unavailable(fmt.Sprintf("it answered %.80q", line))
-			s.errors.Add(1)
+			w.err = s.Unavailable(fmt.Sprintf("it answered %.80q", line))
+			s.Errors.Add(1)
 			return batch[i+1:], &diedIdleError{w.err}
 		default:
 			return batch[i:], fmt.Errorf("it answered %.80q", line)

@@ -38,9 +38,9 @@ func isKeyError(err error) bool {
 
 // failKey counts a keyError, and returns the error that the Backend interface specifies.
 func (s *memcachedServer) failKey(err error) error {
-	s.errors.Add(1)
+	s.Errors.Add(1)
 	s.readApart()
-	return fmt.Errorf("backend %s: %w %w: %v", s.addr, ErrUnavailable, ErrThisKey, err)
+	return fmt.Errorf("backend %s: %w %w: %v", s.Addr, ErrUnavailable, ErrThisKey, err)
 }
 
 func (s *memcachedServer) readApart() { s.apartUntil.Store(int64(time.Since(s.created) + apartFor)) }

@@ -104,7 +104,7 @@ func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, sca
 		}
 		for entries, err := range list.pieces {
 			if err != nil {
-				return true, s.unavailable(err.Error())
+				return true, s.Unavailable(err.Error())
 			}
 			if more, err := f.visit(ctx, s, entries, scan); !more || err != nil {
 				return more, err
@@ -179,7 +179,7 @@ func (m *memcached) Items(ctx context.Context) (int64, error) {
 // items returns a server's item count, and records its clock and start time.
 func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 	if s.gauge.proxies.Load() {
-		return 0, fmt.Errorf("%w: %w", ErrNoStats, s.unavailable("it is a proxy"))
+		return 0, fmt.Errorf("%w: %w", ErrNoStats, s.Unavailable("it is a proxy"))
 	}
 	figures := map[string]int64{"curr_items": -1, "time": 0, "uptime": -1}
 	err := s.ask(ctx, "stats", s.timeout, func(line []byte) (bool, error) {
@@ -216,7 +216,7 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 		}
 	}
 	if figures["curr_items"] < 0 {
-		return 0, fmt.Errorf("%w: %w", ErrNoStats, s.unavailable("its stats lack curr_items"))
+		return 0, fmt.Errorf("%w: %w", ErrNoStats, s.Unavailable("its stats lack curr_items"))
 	}
 	return figures["curr_items"], nil
 }
@@ -241,7 +241,7 @@ var errListBusy = errors.New("it cannot list its keys now")
 // list reads the server's keys into l. It tries again while the server is busy.
 func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 	if s.gauge.proxies.Load() {
-		return s.unavailable("it cannot list its keys, as it is a proxy")
+		return s.Unavailable("it cannot list its keys, as it is a proxy")
 	}
 	for start, pause := time.Now(), memcachedListPause; ; pause = min(2*pause, time.Second) {
 		l.begin()
@@ -252,7 +252,7 @@ func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 			return err
 		}
 		if time.Since(start) > memcachedListBusy {
-			return s.unavailable(err.Error())
+			return s.Unavailable(err.Error())
 		}
 		select {
 		case <-ctx.Done():
@@ -284,14 +284,14 @@ func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool,
 		bytes.Equal(line, []byte("ERROR an unknown error happened")): // its crawler starts or ends
 		return false, fmt.Errorf("%w: it answered %q; try again later", errListBusy, line)
 	case string(line) == notInBinary:
-		return false, s.unavailable("it cannot list its keys over the binary protocol, which SASL requires")
+		return false, s.Unavailable("it cannot list its keys over the binary protocol, which SASL requires")
 	case bytes.Contains(line, []byte("not allowed")):
-		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without -X (--disable-dumping)", line))
+		return false, s.Unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without -X (--disable-dumping)", line))
 	case bytes.Contains(line, []byte("disabled")):
-		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without no_lru_crawler", line))
+		return false, s.Unavailable(fmt.Sprintf("it cannot list its keys: %q; start memcached without no_lru_crawler", line))
 	case bytes.HasPrefix(line, []byte("ERROR")), bytes.HasPrefix(line, []byte("CLIENT_ERROR")), bytes.HasPrefix(line, []byte("BADCLASS")):
 		const causes = "it may be a proxy, a hosted service that blocks this command, or a memcached before 1.6.9"
-		return false, s.unavailable(fmt.Sprintf("it cannot list its keys: %q; it rejects lru_crawler metadump: %s", line, causes))
+		return false, s.Unavailable(fmt.Sprintf("it cannot list its keys: %q; it rejects lru_crawler metadump: %s", line, causes))
 	}
 	return false, s.badResponse(line)
 }
@@ -372,17 +372,17 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return s.unavailable(fmt.Sprintf("no answer within %v", timeout))
+		return s.Unavailable(fmt.Sprintf("no answer within %v", timeout))
 	case dialling.Err() != nil, errors.Is(err, context.DeadlineExceeded): // a dial may see its deadline first
-		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
+		return s.Unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case errors.Is(err, errTooManyConns), errors.Is(err, errNoAnswer):
-		return fmt.Errorf("backend %s: %w: %w", s.addr, ErrUnavailable, err)
+		return fmt.Errorf("backend %s: %w: %w", s.Addr, ErrUnavailable, err)
 	case errors.Is(err, io.EOF):
-		return s.unavailable(errCutOff.Error())
+		return s.Unavailable(errCutOff.Error())
 	case errors.As(err, &op):
-		return s.unavailable(op.Err.Error())
+		return s.Unavailable(op.Err.Error())
 	}
-	return s.unavailable(err.Error())
+	return s.Unavailable(err.Error())
 }
 
 // memcachedLine is the longest line of a response, and the size of the read buffer, in bytes. A key of 250 bytes,
@@ -426,7 +426,7 @@ func exchange(nc net.Conn, command string, fn func(line []byte) (more bool, err 
 }
 
 func (s *memcachedServer) badResponse(line []byte) error {
-	return s.unavailable(fmt.Sprintf("it answered %.80q", line))
+	return s.Unavailable(fmt.Sprintf("it answered %.80q", line))
 }
 
 // deadlineConn gives each Read and Write a deadline.

@@ -15,11 +15,12 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/kvadapter/internal/serverstate"
 )
 
 // memcachedServer is one server: its client, health and counters.
 type memcachedServer struct {
-	serverState
+	serverstate.State
 	options memcachedOptions
 	access  memcachedAccess
 	timeout time.Duration
@@ -74,7 +75,7 @@ func newMemcachedServer(addr string, o memcachedOptions, access memcachedAccess)
 	s.large = connPool{server: s, dial: s.dialLarge, buffer: 8 << 10} // most of a large value bypasses it
 	s.side.connPool = connPool{server: s, dial: s.dialAside, buffer: 16 << 10}
 	s.loops.setLimit(math.MaxInt32)
-	s.open(addr, s.ping)
+	s.Open(addr, s.ping)
 	return s
 }
 
@@ -110,7 +111,7 @@ func (s *memcachedServer) callOn(ctx context.Context, own fileKind, op func(file
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := s.rejectIfDown(1); err != nil { // do not queue behind calls that hang
+	if err := s.RejectIfDown(1); err != nil { // do not queue behind calls that hang
 		return err
 	}
 	file, err := s.files.acquire(ctx, s, own)
@@ -122,7 +123,7 @@ func (s *memcachedServer) callOn(ctx context.Context, own fileKind, op func(file
 		return err
 	}
 	defer func() { <-s.busy }()
-	if err := s.rejectIfDown(1); err != nil { // it went down meanwhile
+	if err := s.RejectIfDown(1); err != nil { // it went down meanwhile
 		return err
 	}
 	start := time.Now()
@@ -155,7 +156,7 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 	s.AddLatency(n, took)
 	// Connections to a dead host only time out, so idle ones are dropped to spare the next call.
 	// But a live server may ignore a single connection, as when it is at its connection limit.
-	alive := s.answeredSince(start)
+	alive := s.AnsweredSince(start)
 	if noAnswer(err) {
 		s.timedOut.Add(int64(n))
 	}
@@ -163,19 +164,19 @@ func (s *memcachedServer) finish(start time.Time, n int, err error) error {
 		s.dropIdle()
 	}
 	if err == nil || errors.Is(err, memcache.ErrCacheMiss) {
-		s.answered(start.Add(took))
+		s.Answered(start.Add(took))
 		if err != nil {
 			err = ErrNotFound
 		}
 		return err
 	}
-	s.errors.Add(int64(n))
+	s.Errors.Add(int64(n))
 	why := s.explain(err)
 	switch {
 	case isResponse(err) || !errors.Is(why, ErrUnavailable):
-		s.answered(start.Add(took))
+		s.Answered(start.Add(took))
 	case !alive || !noAnswer(err):
-		s.failed(n, why)
+		s.Failed(n, why)
 	}
 	return why
 }
@@ -196,7 +197,7 @@ func (s *memcachedServer) ping() error {
 
 // close releases the server: running calls continue, and keep no connection.
 func (s *memcachedServer) close() {
-	s.tasks.close()
+	s.Tasks.Close()
 	s.retired.Store(true)
 	s.pipe.closeIdle() // if the pipe is in use, its user closes the connection
 	s.dropIdle()
@@ -224,12 +225,12 @@ func (s *memcachedServer) acquire(ctx context.Context) error {
 
 // allBusy counts and explains a call that got no connection in time.
 func (s *memcachedServer) allBusy() error {
-	s.errors.Add(1)
+	s.Errors.Add(1)
 	conns, limit := s.callLimit(), "max_idle"
 	if conns < s.options.maxIdle {
 		limit = "the limit of open files"
 	}
-	return s.unavailable(fmt.Sprintf("all %d connections busy for %v; raise %s if the server has time left", conns, s.timeout, limit))
+	return s.Unavailable(fmt.Sprintf("all %d connections busy for %v; raise %s if the server has time left", conns, s.timeout, limit))
 }
 
 // dropIdle closes the connections that no call is using, and those of event loops. The client dials anew.
@@ -243,7 +244,7 @@ func (s *memcachedServer) dropIdle() {
 // getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. These are at most memcachedBatch.
 func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
 	batch := pickAll(names, idx)
-	s.gets.Add(int64(len(idx)))
+	s.Gets.Add(int64(len(idx)))
 	var items map[string]*memcache.Item
 	failed := s.call(ctx, func() (err error) {
 		if len(batch) > 1 {
@@ -268,10 +269,10 @@ func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []in
 func (s *memcachedServer) record(item []byte) (Record, error) {
 	_, rec, ok := parseMemcachedRecord(item)
 	if !ok {
-		s.foreign.Add(1)
+		s.Foreign.Add(1)
 		return Record{}, ErrNotFound
 	}
-	s.hits.Add(1)
+	s.Hits.Add(1)
 	return rec, nil
 }
 
@@ -285,26 +286,26 @@ func (s *memcachedServer) explain(err error) error {
 	)
 	switch {
 	case errors.As(err, &no):
-		return s.unavailable(no.Error())
+		return s.Unavailable(no.Error())
 	case errors.As(err, &connect), errors.Is(err, context.DeadlineExceeded):
-		return s.unavailable(fmt.Sprintf("no connection within %v", s.timeout))
+		return s.Unavailable(fmt.Sprintf("no connection within %v", s.timeout))
 	case noAnswer(err):
-		return s.unavailable(fmt.Sprintf("no answer within %v", s.timeout))
+		return s.Unavailable(fmt.Sprintf("no answer within %v", s.timeout))
 	case errors.Is(err, errTooManyConns):
-		return s.unavailable(errTooManyConns.Error())
+		return s.Unavailable(errTooManyConns.Error())
 	case errors.As(err, &op):
-		return s.unavailable(op.Err.Error()) // the rest names the address again
+		return s.Unavailable(op.Err.Error()) // the rest names the address again
 	}
-	return s.unavailable(strings.TrimPrefix(text, "memcache: "))
+	return s.Unavailable(strings.TrimPrefix(text, "memcache: "))
 }
 
 func (s *memcachedServer) tooLarge() error {
-	return fmt.Errorf("backend %s: %w: raise memcached's item size limit (-I)", s.addr, ErrTooLarge)
+	return fmt.Errorf("backend %s: %w: raise memcached's item size limit (-I)", s.Addr, ErrTooLarge)
 }
 
 func (s *memcachedServer) full() error {
 	s.reclaim()
-	return fmt.Errorf("backend %s: %w: raise memcached's memory (-m)", s.addr, ErrFull)
+	return fmt.Errorf("backend %s: %w: raise memcached's memory (-m)", s.Addr, ErrFull)
 }
 
 // noAnswer reports whether err is a timeout, as opposed to a refused or broken connection.
@@ -332,7 +333,7 @@ func (s *memcachedServer) dialWithin(ctx context.Context, dial func(context.Cont
 	defer cancel()
 	nc, err := dial(ctx)
 	if timeout, ok := err.(net.Error); ok && timeout.Timeout() {
-		return nil, &memcache.ConnectTimeoutError{Addr: &memcachedAddr{s.addr}}
+		return nil, &memcache.ConnectTimeoutError{Addr: &memcachedAddr{s.Addr}}
 	}
 	return nc, err
 }
@@ -383,11 +384,11 @@ func (s *memcachedServer) connect(ctx context.Context) (net.Conn, error) {
 // dialSocket opens a plain connection to the server.
 func (s *memcachedServer) dialSocket(ctx context.Context) (net.Conn, error) {
 	s.dials.Add(1)
-	addr := memcachedAddr{s.addr}
+	addr := memcachedAddr{s.Addr}
 	if s.names.dial != nil {
-		return s.names.dial(ctx, addr.Network(), s.addr)
+		return s.names.dial(ctx, addr.Network(), s.Addr)
 	}
-	return s.names.dialer.DialContext(ctx, addr.Network(), s.addr)
+	return s.names.dialer.DialContext(ctx, addr.Network(), s.Addr)
 }
 
 // dial makes a connection for requests.
@@ -397,7 +398,7 @@ func (s *memcachedServer) dial(ctx context.Context) (*memcachedConn, error) {
 		return nil, err
 	}
 	if s.limit.wanted.Load() {
-		s.tasks.run(&s.limit.asking, s.queryLimit)
+		s.Tasks.Run(&s.limit.asking, s.queryLimit)
 	}
 	return s.timed(ctx, nc), nil
 }

@@ -27,7 +27,7 @@ func (s *memcachedServer) callAside(ctx context.Context, exchange func(*ownConn)
 		return context.Cause(ctx)
 	}
 	defer func() { <-s.side.turn }()
-	if err := s.rejectIfDown(0); err != nil {
+	if err := s.RejectIfDown(0); err != nil {
 		return err
 	}
 	waiter := slotWaiter{server: s}

@@ -44,7 +44,7 @@ func (all *loopSockets) setLimit(n int) {
 // that gomemcache makes meanwhile show the health of the server.
 func (s *memcachedServer) dialForLoop() <-chan *loopSocket {
 	result := make(chan *loopSocket, 1)
-	if !s.tasks.start(func(ctx context.Context) { result <- s.dialLoopSocket(ctx) }) {
+	if !s.Tasks.Start(func(ctx context.Context) { result <- s.dialLoopSocket(ctx) }) {
 		result <- nil
 	}
 	return result

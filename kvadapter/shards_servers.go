@@ -40,7 +40,7 @@ func (s *Shards) ServerNames() (names []string) {
 			return nil
 		}
 		for _, server := range b.current().servers {
-			add(server.addr)
+			add(server.Addr)
 		}
 	case *valkeyStore:
 		site := b.current()

@@ -17,6 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/header"
+	"github.com/attunekv/attune/kvadapter/internal/serverstate"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
@@ -40,7 +41,7 @@ var (
 
 // valkeySite is the server or servers of a URL, with one client.
 type valkeySite struct {
-	serverState
+	serverstate.State
 	options valkeyOptions
 	where   string                        // the options that decide where records are
 	spill   *spill.File                   // may be nil
@@ -98,7 +99,7 @@ func (v *valkeyStore) site(o valkeyOptions, inUse []listMember) (*valkeySite, er
 		}
 		s.tls = files.Client
 	}
-	s.open(o.name, s.ping)
+	s.Open(o.name, s.ping)
 	return s, nil
 }
 
@@ -121,14 +122,14 @@ func (s *valkeySite) Server(attune.Key) int { return 0 }
 func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
 
 // Stats implements Statter.
-func (v *valkeyStore) Stats() []Stat { return v.current().stats(0) }
+func (v *valkeyStore) Stats() []Stat { return v.current().Stats(0) }
 
 // GetMulti implements Batcher.
 func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {
 	if len(keys) == 0 {
 		return
 	}
-	s.gets.Add(int64(len(keys)))
+	s.Gets.Add(int64(len(keys)))
 	results, err := s.run(ctx, 0, func(b valkey.Builder) valkey.Commands {
 		commands := make(valkey.Commands, len(keys))
 		size := 0
@@ -156,10 +157,10 @@ func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (R
 	}
 	format, rec := header.Cut(raw)
 	if format != header.Plain {
-		s.foreign.Add(1)
+		s.Foreign.Add(1)
 		return Record{}, ErrNotFound
 	}
-	s.hits.Add(1)
+	s.Hits.Add(1)
 	return rec, nil
 }
 
@@ -252,16 +253,16 @@ func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *Write) val
 	}
 	switch {
 	case w.Delete:
-		s.deletes.Add(1)
+		s.Deletes.Add(1)
 		return b.Unlink().Key(key).Build()
 	case w.Renew:
-		s.renewals.Add(1)
+		s.Renewals.Add(1)
 		if keep == 0 {
 			keep = valkeyForever
 		}
 		return b.Pexpire().Key(key).Milliseconds(keep.Milliseconds()).Build()
 	}
-	s.puts.Add(1)
+	s.Puts.Add(1)
 	start := len(*words)
 	*words = append(header.Append(*words, header.Plain, w.Record.Stamp), w.Record.Value...)
 	value := b.Set().Key(key).Value(valkey.BinaryString((*words)[start:]))
@@ -291,7 +292,7 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if err := s.rejectIfDown(1); err != nil {
+	if err := s.RejectIfDown(1); err != nil {
 		return nil, err
 	}
 	start := time.Now()
@@ -300,8 +301,8 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 	client, err := s.connect()
 	if err != nil {
 		why := s.explain(ctx, err)
-		s.errors.Add(1)
-		s.failed(1, why)
+		s.Errors.Add(1)
+		s.Failed(1, why)
 		return nil, why
 	}
 	results := client.DoMulti(limited, build(client.B())...)
@@ -313,19 +314,19 @@ func (s *valkeySite) run(ctx context.Context, size int, build func(valkey.Builde
 		if err != nil {
 			unanswered++
 		} else if reply := results[i].Error(); reply != nil && !valkey.IsValkeyNil(reply) && !isWrongType(reply) {
-			s.errors.Add(1)
+			s.Errors.Add(1)
 			demoted = demoted || readOnly(reply)
 		}
 	}
-	s.errors.Add(int64(unanswered))
+	s.Errors.Add(int64(unanswered))
 	switch {
 	case demoted && client.Mode() != valkey.ClientModeCluster:
-		s.MarkDown(s.unavailable(isReplica))
+		s.MarkDown(s.Unavailable(isReplica))
 		s.leaveReplica(client)
 	case unanswered < len(results):
-		s.answered(start.Add(took))
-	case ctx.Err() == nil && !s.answeredSince(start):
-		s.failed(unanswered, s.explain(ctx, err))
+		s.Answered(start.Add(took))
+	case ctx.Err() == nil && !s.AnsweredSince(start):
+		s.Failed(unanswered, s.explain(ctx, err))
 	}
 	return results, nil
 }
@@ -341,17 +342,17 @@ func (s *valkeySite) explain(ctx context.Context, err error) error {
 	case hasCode(err, "OOM"):
 		return fmt.Errorf("backend %s: %w: raise its maxmemory, or set a maxmemory-policy that evicts", s.options.name, ErrFull)
 	case readOnly(err):
-		return s.unavailable(isReplica)
+		return s.Unavailable(isReplica)
 	case replied:
-		return s.unavailable(fmt.Sprintf("it answered %.120q", reply.Error()))
+		return s.Unavailable(fmt.Sprintf("it answered %.120q", reply.Error()))
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case errors.As(err, &no):
-		return s.unavailable(no.Error())
+		return s.Unavailable(no.Error())
 	case errors.Is(err, context.DeadlineExceeded):
-		return s.unavailable(fmt.Sprintf("no answer within %v", s.options.Timeout))
+		return s.Unavailable(fmt.Sprintf("no answer within %v", s.options.Timeout))
 	case errors.As(err, &op):
-		return s.unavailable(op.Err.Error())
+		return s.Unavailable(op.Err.Error())
 	}
-	return s.unavailable(err.Error())
+	return s.Unavailable(err.Error())
 }

@@ -237,7 +237,7 @@ const valkeyProbeKey = "\x00attune probe"
 
 // ping probes the server. Outside a Cluster the probe is a write, which a replica rejects.
 func (s *valkeySite) ping() error {
-	ctx, cancel := context.WithTimeout(s.tasks.Context(), s.options.Timeout)
+	ctx, cancel := context.WithTimeout(s.Tasks.Context(), s.options.Timeout)
 	defer cancel()
 	client, err := s.connect()
 	if err != nil {
@@ -278,7 +278,7 @@ func (s *valkeySite) disconnect() {
 }
 
 func (s *valkeySite) close() {
-	s.tasks.close()
+	s.Tasks.Close()
 	s.dialing.Lock()
 	defer s.dialing.Unlock()
 	s.closed = true

@@ -68,7 +68,7 @@ func (s *valkeySite) startCensus() (first <-chan struct{}) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.running == nil && time.Now().After(c.next) {
-		if s.tasks.start(s.takeCensus) {
+		if s.Tasks.Start(s.takeCensus) {
 			c.running = make(chan struct{})
 		}
 	}

@@ -70,7 +70,7 @@ func (s *valkeySite) clientIfUp(ctx context.Context) (valkey.Client, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	if err := s.rejectIfDown(0); err != nil {
+	if err := s.RejectIfDown(0); err != nil {
 		return nil, err
 	}
 	client, err := s.connect()
@@ -82,7 +82,7 @@ func (s *valkeySite) clientIfUp(ctx context.Context) (valkey.Client, error) {
 
 // withTimeout bounds a request by the timeout of the URL.
 func (s *valkeySite) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, s.options.Timeout, s.unavailable(fmt.Sprintf("no answer within %v", s.options.Timeout)))
+	return context.WithTimeoutCause(ctx, s.options.Timeout, s.Unavailable(fmt.Sprintf("no answer within %v", s.options.Timeout)))
 }
 
 // readInfo returns the statistics of one server. They are empty if it does not know INFO.

@@ -32,7 +32,7 @@ type valkeyNode struct {
 // errors that the server replied.
 func (s *valkeySite) ask(ctx context.Context, c valkey.Client, commands ...valkey.Completed) ([]valkey.ValkeyResult, error) {
 	timeout := s.options.Timeout + valkeyAskTimeout
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, s.unavailable(fmt.Sprintf("no answer within %v", timeout)))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, s.Unavailable(fmt.Sprintf("no answer within %v", timeout)))
 	defer cancel()
 	results := c.DoMulti(ctx, commands...)
 	for i := range results {
@@ -75,7 +75,7 @@ func (s *valkeySite) primaries(ctx context.Context) (valkey.Client, []valkeyNode
 		nodes, err = s.writable(ctx, client)
 	}
 	if err == nil && len(nodes) == 0 {
-		err = s.unavailable(isReplica)
+		err = s.Unavailable(isReplica)
 		s.MarkDown(err)
 		s.leaveReplica(client)
 	}
@@ -124,7 +124,7 @@ func (s *valkeySite) layout(ctx context.Context) (*valkeyLayout, error) {
 			return l, err
 		}
 		if time.Since(start) > layoutTimeout {
-			return nil, s.unavailable(fmt.Sprintf("the keys of primary %s of the Cluster cannot be listed: it has failed, or receives its first slot", l.absent))
+			return nil, s.Unavailable(fmt.Sprintf("the keys of primary %s of the Cluster cannot be listed: it has failed, or receives its first slot", l.absent))
 		}
 		select {
 		case <-ctx.Done():

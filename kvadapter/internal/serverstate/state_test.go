@@ -1,4 +1,4 @@
-package kvadapter
+package serverstate
 
 import (
 	"errors"
@@ -11,33 +11,33 @@ import (
 // A server counts as down after three failures in a row, and as up when it responds to a probe.
 func TestServerGoesDownAndUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s serverState
+		var s State
 		var responds atomic.Bool
 		why, reports := errors.New("refused"), make(chan error, 10)
-		s.open("server", func() error {
+		s.Open("server", func() error {
 			if responds.Load() {
 				return nil
 			}
 			return why
 		})
-		defer s.tasks.close()
-		s.watchWith(func(_ string, why error) { reports <- why })
+		defer s.Tasks.Close()
+		s.WatchWith(func(_ string, why error) { reports <- why })
 		for range 2 {
 			responds.Store(false)
-			s.failed(downAfter-1, why)
-			s.answered(time.Now())
-			s.failed(downAfter-1, why)
-			if s.rejectIfDown(1) != nil {
+			s.Failed(downAfter-1, why)
+			s.Answered(time.Now())
+			s.Failed(downAfter-1, why)
+			if s.RejectIfDown(1) != nil {
 				t.Fatal("down without enough failures in a row")
 			}
-			s.failed(1, why)
+			s.Failed(1, why)
 			time.Sleep(time.Minute)
-			if !errors.Is(s.rejectIfDown(1), why) || len(reports) != 1 || <-reports != why {
+			if !errors.Is(s.RejectIfDown(1), why) || len(reports) != 1 || <-reports != why {
 				t.Fatal("not down, or not reported once")
 			}
 			responds.Store(true)
 			time.Sleep(2 * probeEvery)
-			if s.rejectIfDown(1) != nil || len(reports) != 1 || <-reports != nil {
+			if s.RejectIfDown(1) != nil || len(reports) != 1 || <-reports != nil {
 				t.Fatal("not up, or not reported once")
 			}
 		}
