@@ -9,11 +9,11 @@ import (
 // made.
 func ResolveWith(b Backend, r *net.Resolver) {
 	if v, ok := b.(*valkeyStore); ok {
-		site := v.current()
+		site := v.Current()
 		site.dialerOf(site.options.servers).Resolver = r
 		return
 	}
-	for _, s := range b.(*memcached).current().servers {
+	for _, s := range b.(*memcached).Current().servers {
 		if s.names.dialer.Resolver == nil {
 			s.names.dialer.Resolver = r
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
@@ -50,7 +51,7 @@ const (
 // (memcachedLimit). When memory is short, memcached evicts the least recently used records, for
 // which Get returns ErrNotFound. A caller avoids that by staying within the capacity that Measure reports.
 type memcached struct {
-	lists[*memcachedFleet]
+	fleet.Lists[*memcachedFleet]
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
 	spill    *spill.File // may be nil
 	dial     dialFunc    // may be nil
@@ -65,7 +66,7 @@ type memcachedFleet struct {
 }
 
 var (
-	_ serverList = (*memcachedFleet)(nil)
+	_ fleet.List = (*memcachedFleet)(nil)
 	_ Managed    = (*memcached)(nil)
 	_ Inheritor  = (*memcached)(nil)
 	_ Statter    = (*memcached)(nil)
@@ -93,7 +94,7 @@ const (
 // resolved when a connection is made, not before: a server may start later, and may move.
 func newMemcached(spec string, o *options) (Backend, error) {
 	m := &memcached{tlsFiles: o.tlsFiles, spill: o.spill, dial: o.dial, files: o.files}
-	m.meter.open(defaultSlabs.cost())
+	m.Meter.Open(defaultSlabs.cost())
 	if err := m.Reconfigure(spec); err != nil {
 		return nil, err
 	}
@@ -103,21 +104,21 @@ func newMemcached(spec string, o *options) (Backend, error) {
 // Reconfigure implements Fleet. A server that is in both URLs, with the same options, keeps its
 // connections and counters.
 func (m *memcached) Reconfigure(spec string) error {
-	err := m.replace(func(inUse []listMember) (*memcachedFleet, error) {
-		fleet, err := m.newFleet(spec, inUse)
+	err := m.Replace(func(inUse []fleet.Member) (*memcachedFleet, error) {
+		list, err := m.newFleet(spec, inUse)
 		if err != nil {
 			return nil, serverurl.Refusal(spec, err)
 		}
-		return fleet, nil
+		return list, nil
 	})
 	if err == nil {
-		m.files.add(m.current().servers)
+		m.files.add(m.Current().servers)
 	}
 	return err
 }
 
 // newFleet returns the fleet of a URL.
-func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, error) {
+func (m *memcached) newFleet(spec string, inUse []fleet.Member) (*memcachedFleet, error) {
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(spec), "://")
 	scheme += "://"
 	if scheme != memcachedScheme && scheme != memcachedTLSScheme {
@@ -142,7 +143,7 @@ func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, 
 	if u.Host != "" {
 		list = u.Host + strings.TrimSuffix(u.Path, "/")
 	}
-	fleet, known := &memcachedFleet{spill: m.spill}, make(map[string]*memcachedServer)
+	f, known := &memcachedFleet{spill: m.spill}, make(map[string]*memcachedServer)
 	for addr := range strings.SplitSeq(list, ",") {
 		addr = strings.TrimSpace(addr)
 		if err := checkMemcachedAddr(addr); err != nil {
@@ -152,11 +153,11 @@ func (m *memcached) newFleet(spec string, inUse []listMember) (*memcachedFleet, 
 		if s == nil {
 			s = m.server(addr, options, access, inUse)
 			known[addr] = s
-			fleet.servers = append(fleet.servers, s)
+			f.servers = append(f.servers, s)
 		}
-		fleet.slots = append(fleet.slots, s)
+		f.slots = append(f.slots, s)
 	}
-	return fleet, nil
+	return f, nil
 }
 
 // checkMemcachedAddr requires a port: with a default one, the 11212 of "cache1:11211,11212"
@@ -170,7 +171,7 @@ func checkMemcachedAddr(addr string) error {
 
 // server returns the server in use with that address and those options, or else a new one. If only the options are
 // new, its measurements continue, so that no restart is missed.
-func (m *memcached) server(addr string, o memcachedOptions, access memcachedAccess, inUse []listMember) *memcachedServer {
+func (m *memcached) server(addr string, o memcachedOptions, access memcachedAccess, inUse []fleet.Member) *memcachedServer {
 	var last *memcachedReading
 	for _, member := range inUse {
 		switch s := member.(*memcachedServer); {
@@ -181,7 +182,7 @@ func (m *memcached) server(addr string, o memcachedOptions, access memcachedAcce
 		}
 	}
 	s := newMemcachedServer(addr, o, access)
-	s.names.dial, s.gauge.meter = m.dial, &m.meter
+	s.names.dial, s.gauge.meter = m.dial, &m.Meter
 	s.files = m.files
 	s.gauge.last.Store(last)
 	return s
@@ -209,16 +210,16 @@ func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error)
 	return o, nil
 }
 
-// members implements serverList.
-func (f *memcachedFleet) members() (all []listMember) {
+// Members implements List.
+func (f *memcachedFleet) Members() (all []fleet.Member) {
 	for _, s := range f.servers {
 		all = append(all, s)
 	}
 	return all
 }
 
-// placement implements serverList.
-func (f *memcachedFleet) placement() string {
+// Placement implements List.
+func (f *memcachedFleet) Placement() string {
 	var addrs []string
 	for _, s := range f.slots {
 		addrs = append(addrs, s.Addr)
@@ -226,14 +227,14 @@ func (f *memcachedFleet) placement() string {
 	return strings.Join(addrs, ",")
 }
 
-// place implements serverList.
-func (f *memcachedFleet) place(key attune.Key) (name string, down bool) {
+// Place implements List.
+func (f *memcachedFleet) Place(key attune.Key) (name string, down bool) {
 	s := f.pick(memcachedKey(key))
 	return s.Addr, s.IsDown()
 }
 
-// hasPlace implements serverList.
-func (f *memcachedFleet) hasPlace(name string) bool {
+// HasPlace implements List.
+func (f *memcachedFleet) HasPlace(name string) bool {
 	return slices.ContainsFunc(f.servers, func(s *memcachedServer) bool { return s.Addr == name })
 }
 
@@ -311,7 +312,7 @@ func (f *memcachedFleet) WriteMulti(ctx context.Context, writes []Write, errs []
 // Stats implements Statter. Servers are numbered from 0 in the order of the URL.
 func (m *memcached) Stats() []Stat {
 	var out []Stat
-	for i, s := range m.current().servers {
+	for i, s := range m.Current().servers {
 		out = append(out, s.Stats(i,
 			Stat{Name: "timeouts", Value: s.timedOut.Load()},
 			Stat{Name: "retries", Value: s.retries.Load()},

@@ -25,7 +25,7 @@ type memcachedAccess struct {
 	passwordFile string          // read for each connection, so that the password can be changed
 }
 
-func (s *memcachedServer) tlsFiles() (tlsfiles.Names, bool) { return s.options.Files, s.options.TLS }
+func (s *memcachedServer) TLSFiles() (tlsfiles.Names, bool) { return s.options.Files, s.options.TLS }
 
 // denied is the error for a failed TLS handshake or login. The server may still be up.
 type denied string

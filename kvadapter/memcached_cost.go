@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
@@ -29,15 +30,15 @@ type slabSettings struct {
 var defaultSlabs = slabSettings{factor: 1.25, smallest: 48, largest: slabPage / 2, cas: true}
 
 // parseSlabSettings reads `stats settings`. A setting that is absent or impossible keeps its default.
-func parseSlabSettings(settings figures) slabSettings {
+func parseSlabSettings(settings fleet.Figures) slabSettings {
 	s := defaultSlabs
 	if f, err := strconv.ParseFloat(settings["growth_factor"], 64); err == nil && f > 1 {
 		s.factor = f
 	}
-	if n := settings.number("chunk_size"); n > 0 && n < slabPage {
+	if n := settings.Number("chunk_size"); n > 0 && n < slabPage {
 		s.smallest = int(n)
 	}
-	if n := settings.number("slab_chunk_max"); n >= 1<<10 && n <= slabPage {
+	if n := settings.Number("slab_chunk_max"); n >= 1<<10 && n <= slabPage {
 		s.largest = int(n)
 	}
 	s.cas = settings["cas_enabled"] != "no"

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"time"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // Receiver takes the outcome of [LoopReader.Get]. Exactly one of its methods is called, on the goroutine of the loop,
@@ -42,7 +44,7 @@ type pipelinedGets struct {
 type pendingGet struct {
 	name    string
 	backend *memcached
-	lists   *listState[*memcachedFleet] // those of backend by which the server was chosen
+	lists   *fleet.State[*memcachedFleet] // those of backend by which the server was chosen
 	to      Receiver
 	number  int
 	item    []byte // nil until the server has sent it

@@ -69,7 +69,7 @@ func (m *memcached) Takes(key attune.Key, size int) error {
 		name = len(memcachedKey(key))
 	}
 	item := memcachedItemHead + name + memcachedOverhead(key.Text) + size
-	fleet := m.current()
+	fleet := m.Current()
 	for _, s := range fleet.servers {
 		s.wantLimit()
 		if !s.limit.fits(item) {

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // memcachedList holds the keys of one server, most of them in the temporary file. Without that file, keys may exceed bound
@@ -56,7 +57,7 @@ func (l *memcachedList) add(name []byte, size uint32) {
 	l.entries.Tail = append(l.entries.Tail, byte(len(name)))
 	l.entries.Tail = binary.LittleEndian.AppendUint32(l.entries.Tail, size)
 	l.entries.Tail = append(l.entries.Tail, name...)
-	if len(l.entries.Tail) >= SpillPiece {
+	if len(l.entries.Tail) >= fleet.SpillPiece {
 		l.entries.Spill(l.file)
 	}
 	for len(l.entries.Tail) > l.bound && l.to-l.from > 1 {

@@ -64,7 +64,7 @@ func (r *LoopReader) Get(b Backend, key attune.Key, size int, to Receiver, numbe
 		return false
 	}
 	lists, name := backend.State(), memcachedKey(key)
-	server := lists.current.pick(name)
+	server := lists.Current.pick(name)
 	if lists.Moving() || server.access != (memcachedAccess{}) || server.IsDown() {
 		return false
 	}

@@ -14,11 +14,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // memcachedGauge holds the measurements of one server.
 type memcachedGauge struct {
-	meter  *meter                           // of the backend; it receives evictions and resets
+	meter  *fleet.Meter                     // of the backend; it receives evictions and resets
 	last   atomic.Pointer[memcachedReading] // nil until the server has reported statistics
 	stored atomic.Int64                     // bytes of records since the last check of the free pages
 	// proxies is set if the server is memcached's own proxy. That answers commands without a key for its unused cache.
@@ -28,8 +30,8 @@ type memcachedGauge struct {
 	pause time.Time     // a proxy is not asked before this time; guarded by turn
 }
 
-// measure implements serverList. It asks all servers concurrently.
-func (f *memcachedFleet) measure(ctx context.Context) (room, error) {
+// Measure implements List. It asks all servers concurrently.
+func (f *memcachedFleet) Measure(ctx context.Context) (fleet.Room, error) {
 	errs := make([]error, len(f.servers))
 	var wg sync.WaitGroup
 	for i, s := range f.servers {
@@ -47,7 +49,7 @@ func (f *memcachedFleet) measure(ctx context.Context) (room, error) {
 
 // room returns what the servers hold by their last readings. All slots get equally many keys, so the smallest one is
 // the bound. A server without a reading is assumed to be like the others.
-func (f *memcachedFleet) room() room {
+func (f *memcachedFleet) room() fleet.Room {
 	slots := make(map[*memcachedServer]int64)
 	for _, s := range f.slots {
 		slots[s]++
@@ -70,14 +72,14 @@ func (f *memcachedFleet) room() room {
 		}
 	}
 	if settings == nil {
-		return room{cost: defaultSlabs.cost()}
+		return fleet.Room{Cost: defaultSlabs.cost()}
 	}
 	n := int64(len(f.slots))
-	m.Capacity, m.Memory = spread(n*capacity, len(f.servers)), spread(n*min(memory, capacity), len(f.servers))
-	return room{m, highestCost(settings)}
+	m.Capacity, m.Memory = fleet.Spread(n*capacity, len(f.servers)), fleet.Spread(n*min(memory, capacity), len(f.servers))
+	return fleet.Room{Measurement: m, Cost: highestCost(settings)}
 }
 
-// measure takes a reading of the server, and learns its item size limit and its time.
+// Measure takes a reading of the server, and learns its item size limit and its time.
 func (s *memcachedServer) measure(ctx context.Context) error {
 	g := &s.gauge
 	select {
@@ -101,13 +103,13 @@ func (s *memcachedServer) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.limit.maxSize.Store(cmp.Or(settings.number("item_size_max"), memcachedItemSize))
+	s.limit.maxSize.Store(cmp.Or(settings.Number("item_size_max"), memcachedItemSize))
 	g.proxies.Store(settings["proxy_enabled"] == "yes")
 	stats, err := s.askFigures(ctx, "stats")
 	if err != nil || len(stats) == 0 {
 		return err
 	}
-	if unix := stats.number("time"); unix > 0 {
+	if unix := stats.Number("time"); unix > 0 {
 		s.setClock(unix)
 	}
 	if g.proxies.Load() {
@@ -141,27 +143,27 @@ func (g *memcachedGauge) note(r *memcachedReading) {
 	if restarted(before, r.stats) {
 		before = nil
 	}
-	if before == nil || r.stats.growth(before, "cmd_flush") > 0 {
-		g.meter.resets.Add(1)
+	if before == nil || r.stats.Growth(before, "cmd_flush") > 0 {
+		g.meter.Resets.Add(1)
 	}
 	for _, name := range []string{"evictions", "extstore_objects_evicted", "slab_reassign_evictions_nomem"} {
-		g.meter.evictions.Add(r.stats.growth(before, name))
+		g.meter.Evictions.Add(r.stats.Growth(before, name))
 	}
 }
 
 // restarted reports whether two results of `stats` may be of different processes. In a container the pid is always the
 // same, and the start time is exact only to a second or two, so counters are compared, too. `stats reset` therefore
 // looks like a restart, which is as well: it may hide a flush.
-func restarted(before, now figures) bool {
-	start := func(f figures) int64 { return f.number("time") - f.number("uptime") }
-	fell := func(name string) bool { return now.number(name) < before.number(name) }
+func restarted(before, now fleet.Figures) bool {
+	start := func(f fleet.Figures) int64 { return f.Number("time") - f.Number("uptime") }
+	fell := func(name string) bool { return now.Number(name) < before.Number(name) }
 	later := now["uptime"] != "" && start(now) > start(before)+1
 	return later || now["pid"] != before["pid"] ||
 		slices.ContainsFunc([]string{"uptime", "total_connections", "total_items", "bytes_read", "cmd_flush"}, fell)
 }
 
 // askFigures returns the response to a `stats` command. It is empty if the server rejects the command.
-func (s *memcachedServer) askFigures(ctx context.Context, command string) (f figures, err error) {
+func (s *memcachedServer) askFigures(ctx context.Context, command string) (f fleet.Figures, err error) {
 	err = s.callAside(ctx, func(c *ownConn) error {
 		if _, err := io.WriteString(c, command+lineEnd); err != nil {
 			return err
@@ -176,8 +178,8 @@ func (s *memcachedServer) askFigures(ctx context.Context, command string) (f fig
 const maxStatLines = 1 << 12
 
 // readFigures reads the response to a `stats` command.
-func readFigures(in *bufio.Reader) (figures, error) {
-	f := make(figures)
+func readFigures(in *bufio.Reader) (fleet.Figures, error) {
+	f := make(fleet.Figures)
 	for n := range maxStatLines {
 		raw, err := in.ReadSlice('\n')
 		if hungUp(err) && (n > 0 || len(raw) > 0) {

@@ -5,16 +5,18 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 func readerOf(text string) *bufio.Reader { return bufio.NewReader(strings.NewReader(text)) }
 
 func TestRestartWithTheSamePidAndSecond(t *testing.T) {
-	g := memcachedGauge{meter: new(meter)}
+	g := memcachedGauge{meter: new(fleet.Meter)}
 	for _, n := range []string{"100", "105", "2"} {
-		g.note(&memcachedReading{stats: figures{"pid": "1", "time": "50", "uptime": "2", "total_items": n, "evictions": n}})
+		g.note(&memcachedReading{stats: fleet.Figures{"pid": "1", "time": "50", "uptime": "2", "total_items": n, "evictions": n}})
 	}
-	if resets, evictions := g.meter.resets.Load(), g.meter.evictions.Load(); resets != 1 || evictions != 7 {
+	if resets, evictions := g.meter.Resets.Load(), g.meter.Evictions.Load(); resets != 1 || evictions != 7 {
 		t.Errorf("%d resets and %d evictions, want 1 and 7", resets, evictions)
 	}
 }

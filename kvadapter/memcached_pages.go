@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // A deleted record frees a chunk only for records of its own size. When sizes change, memcached takes many seconds to
@@ -38,13 +40,13 @@ func (s *memcachedServer) refillPool(ctx context.Context, wanted int64) {
 	if r == nil || !r.movesPages || r.hasExtstore() || s.access.user != "" {
 		return
 	}
-	limit := r.stats.number("limit_maxbytes")
+	limit := r.stats.Number("limit_maxbytes")
 	for began := time.Now(); time.Since(began) < pageTime; time.Sleep(pagePause) {
 		stats, err := s.askFigures(ctx, "stats")
 		if err != nil {
 			return
 		}
-		if stats.number("slab_reassign_running") > 0 {
+		if stats.Number("slab_reassign_running") > 0 {
 			continue
 		}
 		slabs, err := s.askFigures(ctx, "stats slabs")
@@ -57,15 +59,15 @@ func (s *memcachedServer) refillPool(ctx context.Context, wanted int64) {
 
 // surveyPages reads the response to `stats slabs`. It returns the pages of all classes, and the class with the most
 // free memory among those that can give up a page without evicting, or 0.
-func surveyPages(slabs figures) (pages int64, emptiest int) {
+func surveyPages(slabs fleet.Figures) (pages int64, emptiest int) {
 	most := 1.25 // pages; other writers may take some chunks while the page is emptied
 	for class := 1; class <= slabClasses; class++ {
-		own := slabs.ofClass(class, "total_pages")
+		own := ofClass(slabs, class, "total_pages")
 		pages += own
 		if own < 2 { // memcached leaves each class one page
 			continue
 		}
-		if free := float64(slabs.ofClass(class, "free_chunks")) / float64(slabs.ofClass(class, "chunks_per_page")); free >= most {
+		if free := float64(ofClass(slabs, class, "free_chunks")) / float64(ofClass(slabs, class, "chunks_per_page")); free >= most {
 			most, emptiest = free, class
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
@@ -148,10 +149,10 @@ func TestMemcachedListKeepsOnlyWantedKeys(t *testing.T) {
 // With a temporary file one listing is enough. If the file fills up, each key is still listed once.
 func TestMemcachedListInATemporaryFile(t *testing.T) {
 	const n = 60_000
-	for fileLimit, once := range map[int64]bool{1 << 30: true, 3 * SpillPiece: false} {
+	for fileLimit, once := range map[int64]bool{1 << 30: true, 3 * fleet.SpillPiece: false} {
 		file := &spill.File{Dir: t.TempDir()}
 		file.SetLimit(fileLimit)
-		list, seen, listed, parts := memcachedList{file: file, bound: 2 * SpillPiece}, make(map[string]bool), 0, 0
+		list, seen, listed, parts := memcachedList{file: file, bound: 2 * fleet.SpillPiece}, make(map[string]bool), 0, 0
 		for more := true; more; more = list.next() {
 			list.begin()
 			for i := range n {

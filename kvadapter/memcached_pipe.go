@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // memcachedPipe sends many small records and deletions to a server in one round trip, which gomemcache cannot do.
@@ -134,7 +135,7 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 	}
 	s.keepPagesFree(ctx, int64(stored))
 	if len(idx) > 0 && base.Vacates(&writes[idx[0]]) {
-		s.refillPool(ctx, maxFigure)
+		s.refillPool(ctx, fleet.MaxFigure)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Probe implements serverList, concurrently for all servers.
+// Probe implements List, concurrently for all servers.
 func (f *memcachedFleet) Probe(ctx context.Context, wanted []Expected, errs []error) {
 	names := make([]string, len(wanted))
 	for i := range wanted {

@@ -3,11 +3,13 @@ package kvadapter
 import (
 	"fmt"
 	"slices"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // memcachedReading is the result of one measurement of a server. It is immutable.
 type memcachedReading struct {
-	stats figures
+	stats fleet.Figures
 	slabs slabSettings
 	// classes is the highest number of slab classes that were in use. The current number would make the capacity flap.
 	classes int64
@@ -23,42 +25,44 @@ type memcachedReading struct {
 }
 
 // newReading interprets the responses to `stats settings`, `stats` and `stats slabs`.
-func newReading(settings, stats, slabs figures) *memcachedReading {
+func newReading(settings, stats, slabs fleet.Figures) *memcachedReading {
 	r := &memcachedReading{
-		stats: stats, slabs: parseSlabSettings(settings), classes: min(slabs.number("active_slabs"), slabClasses),
-		movesPages: settings.number("slab_automove") > 0 && settings["slab_reassign"] != "no", evicts: settings["evictions"] == "on",
+		stats: stats, slabs: parseSlabSettings(settings), classes: min(slabs.Number("active_slabs"), slabClasses),
+		movesPages: settings.Number("slab_automove") > 0 && settings["slab_reassign"] != "no", evicts: settings["evictions"] == "on",
 	}
 	var chunks, smallChunks int64
 	expected, ownSizes := r.slabs.chunks(), false
 	for class := 1; class <= slabClasses; class++ {
-		size, n := slabs.ofClass(class, "chunk_size"), slabs.ofClass(class, "used_chunks")
+		size, n := ofClass(slabs, class, "chunk_size"), ofClass(slabs, class, "used_chunks")
 		if size == 0 {
 			continue
 		}
-		if n == 0 && slabs.ofClass(class, "cmd_set") == 0 {
+		if n == 0 && ofClass(slabs, class, "cmd_set") == 0 {
 			r.reserved += slabPage
 			r.classes--
 		}
 		chunks += n * size
-		if size < settings.number("ext_item_size") {
+		if size < settings.Number("ext_item_size") {
 			smallChunks += n * size
 		}
 		ownSizes = ownSizes || !slices.Contains(expected, int(size)) // `stats settings` lacks slab_sizes
 	}
-	r.used = max(chunks, stats.number("bytes")) + stats.number("extstore_bytes_used")
+	r.used = max(chunks, stats.Number("bytes")) + stats.Number("extstore_bytes_used")
 	switch {
 	case r.hasExtstore():
 		r.resident = smallChunks
 	case ownSizes:
-		r.used, r.resident = stats.number("bytes"), chunks // whatever the sizes are, no Cost is below the bytes
+		r.used, r.resident = stats.Number("bytes"), chunks // whatever the sizes are, no Cost is below the bytes
 	}
 	pages, emptiest := surveyPages(slabs)
-	r.sparePage = pages < stats.number("limit_maxbytes")/slabPage || emptiest > 0
+	r.sparePage = pages < stats.Number("limit_maxbytes")/slabPage || emptiest > 0
 	return r
 }
 
 // ofClass returns a figure of one class from `stats slabs`.
-func (f figures) ofClass(class int, name string) int64 { return f.number(fmt.Sprint(class, ":", name)) }
+func ofClass(f fleet.Figures, class int, name string) int64 {
+	return f.Number(fmt.Sprint(class, ":", name))
+}
 
 func (r *memcachedReading) hasExtstore() bool { return r.stats["extstore_limit_maxbytes"] != "" }
 
@@ -83,7 +87,7 @@ const classHeadroom = 5 * slabPage / 2
 
 // usable returns the bytes of the pages that records can get. The reserved pages may exceed -m, but each class can use its own.
 func (r *memcachedReading) usable() int64 {
-	limit := r.stats.number("limit_maxbytes")
+	limit := r.stats.Number("limit_maxbytes")
 	return max(limit-r.reserved, limit/8)
 }
 
@@ -99,9 +103,9 @@ func (r *memcachedReading) memory() int64 { return r.usable() - r.headroom() }
 // and the others have holes until they are compacted.
 func (r *memcachedReading) disk() int64 {
 	const spare = 3
-	pages := r.stats.number("extstore_pages_free") + r.stats.number("extstore_pages_used")
+	pages := r.stats.Number("extstore_pages_free") + r.stats.Number("extstore_pages_used")
 	if pages <= spare {
 		return 0
 	}
-	return r.stats.number("extstore_limit_maxbytes") / pages * (pages - spare) * 2 / 3
+	return r.stats.Number("extstore_limit_maxbytes") / pages * (pages - spare) * 2 / 3
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 const (
@@ -36,7 +37,7 @@ const (
 	memcachedListPause = 20 * time.Millisecond
 )
 
-// scan implements serverList: memcached lists its keys (lru_crawler metadump), and their records are fetched in
+// Scan implements List: memcached lists its keys (lru_crawler metadump), and their records are fetched in
 // batches for stamp and size. It needs memcached 1.6.9. Records on a server that their key does not belong to, and
 // items that are not records, are skipped. So are records under a hashed key that do not contain the key's text.
 //
@@ -45,10 +46,10 @@ const (
 // all keys are read before the first record is fetched. See memcachedList for where they are kept.
 //
 // A listing of keys alone fetches the records of hashed keys, for their text, and no others.
-func (f *memcachedFleet) scan(ctx context.Context, scan *listing) error {
+func (f *memcachedFleet) Scan(ctx context.Context, scan *fleet.Listing) error {
 	var failed error
 	for _, s := range f.servers {
-		if scan.former && s.IsDown() {
+		if scan.Former && s.IsDown() {
 			continue
 		}
 		more, err := f.scanServer(ctx, s, scan)
@@ -74,7 +75,7 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 		return err
 	}
 	defer b.Close()
-	s := b.(*memcached).current().servers[0]
+	s := b.(*memcached).Current().servers[0]
 	list := memcachedList{bound: memcachedListBound, foreign: true}
 	for more := true; more; more = list.next() {
 		if err := s.list(ctx, &list); err != nil {
@@ -95,8 +96,8 @@ func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) e
 }
 
 // scanServer scans one server, and reports whether the scan should continue.
-func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *listing) (bool, error) {
-	list := memcachedList{file: f.spill, bound: memcachedListBound, wanted: scan.wanted}
+func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, scan *fleet.Listing) (bool, error) {
+	list := memcachedList{file: f.spill, bound: memcachedListBound, wanted: scan.Wanted}
 	defer list.entries.Free()
 	for ranges := true; ranges; ranges = list.next() {
 		if err := s.list(ctx, &list); err != nil {
@@ -115,7 +116,7 @@ func (f *memcachedFleet) scanServer(ctx context.Context, s *memcachedServer, sca
 }
 
 // visit passes listed keys to scan, and reports whether to continue.
-func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries []byte, scan *listing) (bool, error) {
+func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries []byte, scan *fleet.Listing) (bool, error) {
 	for rest := entries; len(rest) > 0; {
 		var batch []string
 		for size := 0; len(rest) > 0 && len(batch) < memcachedBatch && size < memcachedListBytes; {
@@ -124,12 +125,12 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 			name := entry[listHead:]
 			switch {
 			case f.pick(string(name)) != s:
-			case !scan.keysOnly || name[0] == memcachedHashed:
+			case !scan.KeysOnly || name[0] == memcachedHashed:
 				batch = append(batch, string(name))
 				size += int(binary.LittleEndian.Uint32(entry[1:]))
 			case ctx.Err() != nil:
 				return true, context.Cause(ctx)
-			case !scan.each(attune.Key{Text: name}, Stamp{}, 0):
+			case !scan.Each(attune.Key{Text: name}, Stamp{}, 0):
 				return false, nil
 			}
 		}
@@ -152,10 +153,10 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 			if text == nil {
 				text = []byte(name)
 			}
-			if scan.wanted != nil && !scan.wanted(text) { // a hashed key was not filtered yet
+			if scan.Wanted != nil && !scan.Wanted(text) { // a hashed key was not filtered yet
 				continue
 			}
-			if !scan.each(attune.Key{Text: text, Hash: hashInName(name)}, rec.Stamp, len(rec.Value)) {
+			if !scan.Each(attune.Key{Text: text, Hash: hashInName(name)}, rec.Stamp, len(rec.Value)) {
 				return false, nil
 			}
 		}
@@ -166,7 +167,7 @@ func (f *memcachedFleet) visit(ctx context.Context, s *memcachedServer, entries 
 // Items implements Counter.
 func (m *memcached) Items(ctx context.Context) (int64, error) {
 	var sum int64
-	for _, s := range m.current().servers {
+	for _, s := range m.Current().servers {
 		n, err := s.items(ctx)
 		if err != nil {
 			return 0, err
@@ -223,7 +224,7 @@ func (s *memcachedServer) items(ctx context.Context) (int64, error) {
 
 // Restarts implements Expirer.
 func (m *memcached) Restarts() (n int64) {
-	for _, s := range m.current().servers {
+	for _, s := range m.Current().servers {
 		n += s.restarts.Load()
 	}
 	return n

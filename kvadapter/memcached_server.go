@@ -15,6 +15,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune/internal/rawio"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/serverstate"
 )
 
@@ -195,8 +196,8 @@ func (s *memcachedServer) ping() error {
 	return nil
 }
 
-// close releases the server: running calls continue, and keep no connection.
-func (s *memcachedServer) close() {
+// Close releases the server: running calls continue, and keep no connection.
+func (s *memcachedServer) Close() {
 	s.Tasks.Close()
 	s.retired.Store(true)
 	s.pipe.closeIdle() // if the pipe is in use, its user closes the connection
@@ -243,7 +244,7 @@ func (s *memcachedServer) dropIdle() {
 
 // getMulti fetches names[i] into recs[i], or errs[i], for each i of idx. These are at most memcachedBatch.
 func (s *memcachedServer) getMulti(ctx context.Context, names []string, idx []int, recs []Record, errs []error) {
-	batch := pickAll(names, idx)
+	batch := fleet.PickAll(names, idx)
 	s.Gets.Add(int64(len(idx)))
 	var items map[string]*memcache.Item
 	failed := s.call(ctx, func() (err error) {

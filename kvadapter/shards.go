@@ -22,10 +22,10 @@ type servers interface {
 	Fleet
 	Managed
 	Inheritor
-	// siftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
+	// SiftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
 	// matters when all shards list the same servers at once.
-	siftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
-	tlsFilesInUse() []tlsfiles.Names
+	SiftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
+	TLSFilesInUse() []tlsfiles.Names
 }
 
 // Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the
@@ -66,7 +66,7 @@ func (s *Shards) TLSFiles() []tlsfiles.Names {
 	if s.servers == nil {
 		return nil
 	}
-	return s.servers.tlsFilesInUse()
+	return s.servers.TLSFilesInUse()
 }
 
 // External reports whether records are outside this process.
@@ -225,7 +225,7 @@ func (p *part) Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size i
 
 func (p *part) Keys(ctx context.Context, fn func(key []byte) bool) error {
 	own := func(name []byte) bool { return bytes.HasPrefix(name, p.prefix) }
-	return p.all.siftKeys(ctx, own, func(name []byte) bool { return fn(name[len(p.prefix):]) })
+	return p.all.SiftKeys(ctx, own, func(name []byte) bool { return fn(name[len(p.prefix):]) })
 }
 
 func (p *part) Items(ctx context.Context) (int64, error) {

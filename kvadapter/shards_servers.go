@@ -14,12 +14,12 @@ import (
 func (s *Shards) EachServer() (all []Batcher) {
 	switch b := s.servers.(type) {
 	case *memcached:
-		for _, m := range b.State().members() {
+		for _, m := range b.State().Members() {
 			one := []*memcachedServer{m.(*memcachedServer)}
 			all = append(all, &memcachedFleet{slots: one, servers: one})
 		}
 	case *valkeyStore:
-		for _, m := range b.State().members() {
+		for _, m := range b.State().Members() {
 			all = append(all, m.(*valkeySite))
 		}
 	}
@@ -39,11 +39,11 @@ func (s *Shards) ServerNames() (names []string) {
 		if b.dial != nil {
 			return nil
 		}
-		for _, server := range b.current().servers {
+		for _, server := range b.Current().servers {
 			add(server.Addr)
 		}
 	case *valkeyStore:
-		site := b.current()
+		site := b.Current()
 		if c := site.client.Load(); c != nil && (*c).Mode() == valkey.ClientModeStandalone {
 			first, _, _ := strings.Cut(site.options.servers, ",")
 			add(first)

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/kvadapter/internal/base"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/header"
 	"github.com/attunekv/attune/kvadapter/internal/serverstate"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
@@ -28,12 +29,12 @@ import (
 // connection broke: a Put or Delete made twice is the same as made once. A write that timed out may still be
 // executed later; its stamp is old then, so the record counts as missing.
 type valkeyStore struct {
-	lists[*valkeySite]
+	fleet.Lists[*valkeySite]
 	open *options
 }
 
 var (
-	_ serverList = (*valkeySite)(nil)
+	_ fleet.List = (*valkeySite)(nil)
 	_ Managed    = (*valkeyStore)(nil)
 	_ Statter    = (*valkeyStore)(nil)
 	_ Fleet      = (*valkeyStore)(nil)
@@ -66,7 +67,7 @@ func newValkey(spec string, o *options) (Backend, error) {
 	if err := v.Reconfigure(spec); err != nil {
 		return nil, err
 	}
-	v.meter.open(valkeyCost(len(v.current().options.prefix)))
+	v.Meter.Open(valkeyCost(len(v.Current().options.prefix)))
 	return v, nil
 }
 
@@ -76,14 +77,14 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 	if err != nil {
 		return serverurl.Refusal(spec, err)
 	}
-	return v.replace(func(inUse []listMember) (*valkeySite, error) { return v.site(o, inUse) })
+	return v.Replace(func(inUse []fleet.Member) (*valkeySite, error) { return v.site(o, inUse) })
 }
 
 // site returns the site in use with those options, or else a new one. If its records are those of a site in use, the
 // measurements continue, so that no restart is missed.
-func (v *valkeyStore) site(o valkeyOptions, inUse []listMember) (*valkeySite, error) {
+func (v *valkeyStore) site(o valkeyOptions, inUse []fleet.Member) (*valkeySite, error) {
 	where := fmt.Sprintf("%s/%d %q %q", o.servers, o.database, o.master, o.prefix)
-	s := &valkeySite{options: o, where: where, spill: v.open.spill, gauge: &valkeyGauge{meter: &v.meter}}
+	s := &valkeySite{options: o, where: where, spill: v.open.spill, gauge: &valkeyGauge{meter: &v.Meter}}
 	for _, member := range inUse {
 		switch old := member.(*valkeySite); {
 		case old.options == o:
@@ -103,17 +104,17 @@ func (v *valkeyStore) site(o valkeyOptions, inUse []listMember) (*valkeySite, er
 	return s, nil
 }
 
-// members implements serverList. The servers of a Cluster count as one.
-func (s *valkeySite) members() []listMember { return []listMember{s} }
+// Members implements List. The servers of a Cluster count as one.
+func (s *valkeySite) Members() []fleet.Member { return []fleet.Member{s} }
 
-// placement implements serverList.
-func (s *valkeySite) placement() string { return s.where }
+// Placement implements List.
+func (s *valkeySite) Placement() string { return s.where }
 
-// place implements serverList.
-func (s *valkeySite) place(attune.Key) (name string, down bool) { return s.where, s.IsDown() }
+// Place implements List.
+func (s *valkeySite) Place(attune.Key) (name string, down bool) { return s.where, s.IsDown() }
 
-// hasPlace implements serverList.
-func (s *valkeySite) hasPlace(name string) bool { return name == s.where }
+// HasPlace implements List.
+func (s *valkeySite) HasPlace(name string) bool { return name == s.where }
 
 // Server implements Batcher.
 func (s *valkeySite) Server(attune.Key) int { return 0 }
@@ -122,7 +123,7 @@ func (s *valkeySite) Server(attune.Key) int { return 0 }
 func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
 
 // Stats implements Statter.
-func (v *valkeyStore) Stats() []Stat { return v.current().Stats(0) }
+func (v *valkeyStore) Stats() []Stat { return v.Current().Stats(0) }
 
 // GetMulti implements Batcher.
 func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {

@@ -95,7 +95,7 @@ func (s *valkeySite) clientOptions() valkey.ClientOption {
 	return conf
 }
 
-func (s *valkeySite) tlsFiles() (tlsfiles.Names, bool) { return s.options.Files, s.options.TLS }
+func (s *valkeySite) TLSFiles() (tlsfiles.Names, bool) { return s.options.Files, s.options.TLS }
 
 // valkeyLogin is a user, which may be the default one, and the file with its password. The zero
 // value means no login.
@@ -277,7 +277,7 @@ func (s *valkeySite) disconnect() {
 	}
 }
 
-func (s *valkeySite) close() {
+func (s *valkeySite) Close() {
 	s.Tasks.Close()
 	s.dialing.Lock()
 	defer s.dialing.Unlock()

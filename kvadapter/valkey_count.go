@@ -33,7 +33,7 @@ type valkeyCensus struct {
 // Items implements Counter. It subtracts the foreign keys that the last census found. Until the first census has
 // ended, the count includes foreign keys.
 func (v *valkeyStore) Items(ctx context.Context) (int64, error) {
-	s := v.current()
+	s := v.Current()
 	_, nodes, err := s.primaries(ctx)
 	if err != nil {
 		return 0, err
@@ -142,4 +142,4 @@ func (c *valkeyCensus) note(nodes []valkeyNode) {
 }
 
 // Restarts implements Expirer.
-func (v *valkeyStore) Restarts() int64 { return v.current().census.restarts.Load() }
+func (v *valkeyStore) Restarts() int64 { return v.Current().census.restarts.Load() }

@@ -20,7 +20,7 @@ func TestValkeyEndsConnectionsOfItsClient(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := b.(*valkeyStore).current()
+	s := b.(*valkeyStore).Current()
 	c, err := s.dial(t.Context(), l.Addr().String(), new(net.Dialer), nil)
 	if err != nil {
 		t.Fatal(err)

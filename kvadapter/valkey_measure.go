@@ -11,16 +11,18 @@ import (
 	"sync"
 
 	"github.com/valkey-io/valkey-go"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // valkeyGauge holds the measurements of a site. The turn of its meter guards it.
 type valkeyGauge struct {
-	meter     *meter             // of the backend; it receives evictions and resets
-	primaries map[string]figures // the last INFO of each primary, by address
+	meter     *fleet.Meter             // of the backend; it receives evictions and resets
+	primaries map[string]fleet.Figures // the last INFO of each primary, by address
 }
 
-// measure implements serverList. It asks all servers concurrently.
-func (s *valkeySite) measure(ctx context.Context) (room, error) {
+// Measure implements List. It asks all servers concurrently.
+func (s *valkeySite) Measure(ctx context.Context) (fleet.Room, error) {
 	primaries, err := s.readPrimaries(ctx)
 	if ctx.Err() == nil {
 		s.SetUnreachable(err != nil && !s.IsDown() && s.ping() != nil)
@@ -30,24 +32,24 @@ func (s *valkeySite) measure(ctx context.Context) (room, error) {
 	}
 	capacity := s.gauge.capacity()
 	m := Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used(), ReportsResets: s.gauge.reportsResets()}
-	return room{m, valkeyCost(len(s.options.prefix))}, err
+	return fleet.Room{Measurement: m, Cost: valkeyCost(len(s.options.prefix))}, err
 }
 
 // readPrimaries returns the INFO of each primary. For one that does not respond, it is the last INFO.
-func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]figures, error) {
+func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]fleet.Figures, error) {
 	client, err := s.clientIfUp(ctx)
 	if err != nil {
 		return nil, err
 	}
 	nodes := client.Nodes()
 	addrs := slices.Sorted(maps.Keys(nodes))
-	infos, errs := make([]figures, len(addrs)), make([]error, len(addrs))
+	infos, errs := make([]fleet.Figures, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		wg.Go(func() { infos[i], errs[i] = s.readInfo(ctx, nodes[addr]) })
 	}
 	wg.Wait()
-	primaries := make(map[string]figures)
+	primaries := make(map[string]fleet.Figures)
 	for i, addr := range addrs {
 		info := infos[i]
 		if errs[i] != nil {
@@ -58,7 +60,7 @@ func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]figures, err
 		}
 	}
 	err = cmp.Or(errs...)
-	isReplica := func(info figures) bool { return info["role"] == "slave" }
+	isReplica := func(info fleet.Figures) bool { return info["role"] == "slave" }
 	if err == nil && len(primaries) == 0 && slices.ContainsFunc(infos, isReplica) {
 		_, _, err = s.primaries(ctx) // it looks for the new primary, or else marks the server as down
 	}
@@ -86,7 +88,7 @@ func (s *valkeySite) withTimeout(ctx context.Context) (context.Context, context.
 }
 
 // readInfo returns the statistics of one server. They are empty if it does not know INFO.
-func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, error) {
+func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (fleet.Figures, error) {
 	ctx, cancel := s.withTimeout(ctx)
 	defer cancel()
 	results, err := s.ask(ctx, c, c.B().Info().Section("all").Build().ToRetryable())
@@ -100,7 +102,7 @@ func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, er
 		return nil, s.explain(ctx, err)
 	}
 	info := parseInfo(text)
-	if info["cluster_enabled"] != "1" || info["role"] == "slave" || info.number("maxmemory") == 0 {
+	if info["cluster_enabled"] != "1" || info["role"] == "slave" || info.Number("maxmemory") == 0 {
 		return info, nil
 	}
 	nodes, err := s.askText(ctx, c, c.B().ClusterNodes().Build().ToRetryable())
@@ -112,8 +114,8 @@ func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (figures, er
 const ownSlots = "attune_own_slots"
 
 // parseInfo reads the reply to INFO. Of the statistics of a command it keeps the number of calls.
-func parseInfo(text string) figures {
-	info := make(figures)
+func parseInfo(text string) fleet.Figures {
+	info := make(fleet.Figures)
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
 		if calls, ok := strings.CutPrefix(value, "calls="); ok {
@@ -135,7 +137,7 @@ func (g *valkeyGauge) reportsResets() bool {
 }
 
 // note keeps the INFO of the primaries, and counts what has happened since the last call.
-func (g *valkeyGauge) note(primaries map[string]figures) {
+func (g *valkeyGauge) note(primaries map[string]fleet.Figures) {
 	last := g.primaries
 	g.primaries = primaries
 	if last == nil {
@@ -144,14 +146,14 @@ func (g *valkeyGauge) note(primaries map[string]figures) {
 	for addr, info := range primaries {
 		before := last[addr]
 		if before == nil || before["run_id"] != info["run_id"] {
-			g.meter.resets.Add(1)
+			g.meter.Resets.Add(1)
 			continue // a promoted server may have evicted long ago
 		}
-		called := func(command string) bool { return info.number(command) != before.number(command) }
+		called := func(command string) bool { return info.Number(command) != before.Number(command) }
 		if called("cmdstat_flushall") || called("cmdstat_flushdb") || called("cmdstat_swapdb") {
-			g.meter.resets.Add(1)
+			g.meter.Resets.Add(1)
 		}
-		g.meter.evictions.Add(info.growth(before, "evicted_keys"))
+		g.meter.Evictions.Add(info.Growth(before, "evicted_keys"))
 	}
 }
 
@@ -159,26 +161,26 @@ func (g *valkeyGauge) note(primaries map[string]figures) {
 func (g *valkeyGauge) capacity() int64 {
 	var limited []int64
 	for _, info := range g.primaries {
-		switch slots := info.number(ownSlots); {
-		case info.number("maxmemory") == 0:
+		switch slots := info.Number(ownSlots); {
+		case info.Number("maxmemory") == 0:
 		case info[ownSlots] == "":
 			limited = append(limited, valkeyCapacity(info)*int64(len(g.primaries)))
 		case slots > 0:
-			limited = append(limited, int64(min(float64(valkeyCapacity(info))*clusterSlots/float64(slots), maxFigure)))
+			limited = append(limited, int64(min(float64(valkeyCapacity(info))*clusterSlots/float64(slots), fleet.MaxFigure)))
 		}
 	}
 	if limited == nil {
 		return 0
 	}
-	return spread(slices.Min(limited), len(g.primaries))
+	return fleet.Spread(slices.Min(limited), len(g.primaries))
 }
 
 // used returns Measurement.Used.
 func (g *valkeyGauge) used() (bytes int64) {
 	for _, info := range g.primaries {
-		if info.number("maxmemory") > 0 {
-			besides := info.number("used_memory_startup") + info.number("mem_clients_normal") + info.number("mem_replication_backlog")
-			bytes += max(info.number("used_memory")-besides, 0)
+		if info.Number("maxmemory") > 0 {
+			besides := info.Number("used_memory_startup") + info.Number("mem_clients_normal") + info.Number("mem_replication_backlog")
+			bytes += max(info.Number("used_memory")-besides, 0)
 		}
 	}
 	return bytes
@@ -189,10 +191,10 @@ const valkeyBuffers = 4 << 20
 
 // valkeyCapacity returns the bytes that records can take in a server with a maxmemory. It is never 0, which would
 // mean that there is no limit.
-func valkeyCapacity(info figures) int64 {
-	free := info.number("maxmemory") - info.number("used_memory_startup")
+func valkeyCapacity(info fleet.Figures) int64 {
+	free := info.Number("maxmemory") - info.Number("used_memory_startup")
 	if info["repl_backlog_active"] == "1" {
-		free -= info.number("repl_backlog_size")
+		free -= info.Number("repl_backlog_size")
 	}
 	return max(free-min(free/4, free/32+valkeyBuffers), 1)
 }

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/valkey-io/valkey-go"
+
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 const (
@@ -101,7 +103,7 @@ func (s *valkeySite) writable(ctx context.Context, client valkey.Client) (nodes 
 
 // takesWrites reports whether the client's server with that INFO accepts writes. A replica in a Cluster redirects
 // them, whatever its setting is.
-func takesWrites(client valkey.Client, info figures) bool {
+func takesWrites(client valkey.Client, info fleet.Figures) bool {
 	return info["role"] != "slave" || (info["slave_read_only"] == "0" && client.Mode() != valkey.ClientModeCluster)
 }
 

@@ -13,7 +13,7 @@ import (
 // wait for one such request.
 const valkeyProbeBatch = 128
 
-// Probe implements serverList.
+// Probe implements List.
 func (s *valkeySite) Probe(ctx context.Context, wanted []Expected, errs []error) {
 	for len(wanted) > 0 {
 		n := min(len(wanted), valkeyProbeBatch)

@@ -9,25 +9,26 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // valkeyPage is about how many keys one SCAN returns.
 const valkeyPage = 1000
 
-// scan implements serverList.
-func (s *valkeySite) scan(ctx context.Context, l *listing) error {
+// Scan implements List.
+func (s *valkeySite) Scan(ctx context.Context, l *fleet.Listing) error {
 	switch {
-	case l.former && s.IsDown():
+	case l.Former && s.IsDown():
 		return nil
-	case l.keysOnly:
+	case l.KeysOnly:
 		return s.scanKeys(ctx, l)
 	}
 	return s.scanRecords(ctx, l)
 }
 
 // scanRecords reads only stamps and lengths, not values.
-func (s *valkeySite) scanRecords(ctx context.Context, l *listing) error {
-	return s.list(ctx, l.wanted, func(c valkey.Client, names []string) (bool, error) {
+func (s *valkeySite) scanRecords(ctx context.Context, l *fleet.Listing) error {
+	return s.list(ctx, l.Wanted, func(c valkey.Client, names []string) (bool, error) {
 		commands := make(valkey.Commands, 0, 2*len(names))
 		for _, name := range names {
 			commands = appendDescribe(commands, c.B(), name)
@@ -44,7 +45,7 @@ func (s *valkeySite) scanRecords(ctx context.Context, l *listing) error {
 			if errors.Is(err, ErrNotFound) {
 				continue
 			}
-			if err != nil || !l.each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, stamp, size) {
+			if err != nil || !l.Each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, stamp, size) {
 				return false, err
 			}
 		}
@@ -52,13 +53,13 @@ func (s *valkeySite) scanRecords(ctx context.Context, l *listing) error {
 	})
 }
 
-func (s *valkeySite) scanKeys(ctx context.Context, l *listing) error {
-	return s.list(ctx, l.wanted, func(_ valkey.Client, names []string) (bool, error) {
+func (s *valkeySite) scanKeys(ctx context.Context, l *fleet.Listing) error {
+	return s.list(ctx, l.Wanted, func(_ valkey.Client, names []string) (bool, error) {
 		for _, name := range names {
 			if ctx.Err() != nil {
 				return false, context.Cause(ctx)
 			}
-			if !l.each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, Stamp{}, 0) {
+			if !l.Each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, Stamp{}, 0) {
 				return false, nil
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // Servers may list a name twice, and a Scanner must not.
@@ -61,7 +62,7 @@ func (p *firstPass) add(primary int, slot uint16, name string) bool {
 	}
 	p.names++
 	p.hashes.Tail = binary.LittleEndian.AppendUint64(p.hashes.Tail, xxh3.HashString(name))
-	if len(p.hashes.Tail) >= SpillPiece {
+	if len(p.hashes.Tail) >= fleet.SpillPiece {
 		p.hashes.Spill(p.file)
 	}
 	return true

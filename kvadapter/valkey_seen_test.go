@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
 // A Cluster is listed in bounded memory, and each name once: also if servers repeat pages, and a slot moves.
@@ -20,7 +21,7 @@ func TestNamesOfAClusterAreListedOnce(t *testing.T) {
 			t.Fatalf("name %d counts as seen, or that of a page before does not", i)
 		}
 	}
-	if kept := len(first.recent.newer) + len(first.recent.older); kept > 2*recentNames || len(first.hashes.Tail) > SpillPiece {
+	if kept := len(first.recent.newer) + len(first.recent.older); kept > 2*recentNames || len(first.hashes.Tail) > fleet.SpillPiece {
 		t.Errorf("%d names and %d bytes of hashes are in memory", kept, len(first.hashes.Tail))
 	}
 	if first.postponed || add(1, 0) || add(1, n) || !first.postponed {

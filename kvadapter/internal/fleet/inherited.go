@@ -1,4 +1,4 @@
-package kvadapter
+package fleet
 
 import (
 	"bytes"
@@ -24,10 +24,10 @@ type inheritedRecord struct {
 }
 
 // DeleteInherited implements Inheritor.
-func (l *lists[L]) DeleteInherited(ctx context.Context, start Stamp, freed func(cost int64)) (failed error) {
+func (l *Lists[L]) DeleteInherited(ctx context.Context, start base.Stamp, freed func(cost int64)) (failed error) {
 	var found []inheritedRecord
 	cost, examined, inherited := l.Cost(), 0, 0
-	err := l.scan(ctx, listing{each: func(key attune.Key, stamp Stamp, size int) bool {
+	err := l.scan(ctx, Listing{Each: func(key attune.Key, stamp base.Stamp, size int) bool {
 		examined++
 		switch {
 		case sameCluster(stamp.Gen, start.Gen):
@@ -54,12 +54,12 @@ func (l *lists[L]) DeleteInherited(ctx context.Context, start Stamp, freed func(
 func sameCluster(a, b uint32) bool { return a == b || a+1 == b || a == b+1 }
 
 // deleteAll deletes records, unless the generation own has replaced them since they were listed.
-func (l *lists[L]) deleteAll(ctx context.Context, all []inheritedRecord, own uint32, freed func(cost int64)) error {
+func (l *Lists[L]) deleteAll(ctx context.Context, all []inheritedRecord, own uint32, freed func(cost int64)) error {
 	for len(all) > 0 {
-		var writes []Write
+		var writes []base.Write
 		var cost int64
 		for ; len(all) > 0 && len(writes) < inheritedBatch && cost < inheritedBytes; all = all[1:] {
-			deletion := Write{Key: all[0].key, Record: Record{Stamp: Stamp{Gen: own}}, Delete: true, UpTo: 1}
+			deletion := base.Write{Key: all[0].key, Record: base.Record{Stamp: base.Stamp{Gen: own}}, Delete: true, UpTo: 1}
 			writes = append(writes, base.Vacating(deletion))
 			cost += all[0].cost
 		}

@@ -1,4 +1,4 @@
-package kvadapter
+package fleet
 
 import (
 	"cmp"
@@ -7,14 +7,15 @@ import (
 	"slices"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
 // Get implements Backend.
-func (l *lists[L]) Get(ctx context.Context, key attune.Key, buf []byte) (Record, error) {
-	var rec [1]Record
+func (l *Lists[L]) Get(ctx context.Context, key attune.Key, buf []byte) (base.Record, error) {
+	var rec [1]base.Record
 	var err [1]error
 	l.GetMulti(ctx, []attune.Key{key}, false, rec[:], err[:])
-	if value := rec[0].Value; err[0] == nil && len(value) < Large {
+	if value := rec[0].Value; err[0] == nil && len(value) < base.Large {
 		if buf == nil {
 			buf = make([]byte, 0, len(value))
 		}
@@ -24,40 +25,40 @@ func (l *lists[L]) Get(ctx context.Context, key attune.Key, buf []byte) (Record,
 }
 
 // Put implements Backend.
-func (l *lists[L]) Put(ctx context.Context, key attune.Key, rec Record) error {
-	return l.writeOne(ctx, Write{Key: key, Record: rec})
+func (l *Lists[L]) Put(ctx context.Context, key attune.Key, rec base.Record) error {
+	return l.writeOne(ctx, base.Write{Key: key, Record: rec})
 }
 
 // Delete implements Backend. Servers find records only by the key's text. Without the text, the record stays until it
 // expires or is evicted, and its stamp matches no entry.
-func (l *lists[L]) Delete(ctx context.Context, key attune.Key) error {
-	return l.writeOne(ctx, Write{Key: key, Delete: true})
+func (l *Lists[L]) Delete(ctx context.Context, key attune.Key) error {
+	return l.writeOne(ctx, base.Write{Key: key, Delete: true})
 }
 
-func (l *lists[L]) writeOne(ctx context.Context, w Write) error {
+func (l *Lists[L]) writeOne(ctx context.Context, w base.Write) error {
 	var err [1]error
-	l.WriteMulti(ctx, []Write{w}, err[:])
+	l.WriteMulti(ctx, []base.Write{w}, err[:])
 	return err[0]
 }
 
 // Server implements Batcher.
-func (l *lists[L]) Server(key attune.Key) int { return l.current().Server(key) }
+func (l *Lists[L]) Server(key attune.Key) int { return l.Current().Server(key) }
 
 // Probe implements Managed.
-func (l *lists[L]) Probe(ctx context.Context, wanted []Expected, errs []error) {
+func (l *Lists[L]) Probe(ctx context.Context, wanted []base.Expected, errs []error) {
 	if len(wanted) > 0 {
 		l.gens.LoadOrStore(wanted[0].Stamp.Gen, nil)
 	}
-	l.current().Probe(ctx, wanted, errs)
+	l.Current().Probe(ctx, wanted, errs)
 }
 
 // GetMulti implements Batcher. It reads again if the lists have changed meanwhile: a record may have moved to a server
 // that was not asked, or a former server may have been closed.
-func (l *lists[L]) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error) {
+func (l *Lists[L]) GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []base.Record, errs []error) {
 	for again := true; again; {
 		s := l.state.Load()
 		if len(s.former) == 0 {
-			s.current.GetMulti(ctx, keys, large, recs, errs)
+			s.Current.GetMulti(ctx, keys, large, recs, errs)
 		} else {
 			l.getMoving(ctx, s, keys, large, recs, errs)
 		}
@@ -68,19 +69,19 @@ func (l *lists[L]) GetMulti(ctx context.Context, keys []attune.Key, large bool, 
 
 // getMoving reads the current place of a key last. A move writes there before it deletes at the former place, so in
 // this order one of the reads finds the record.
-func (l *lists[L]) getMoving(ctx context.Context, s *listState[L], keys []attune.Key, large bool, recs []Record, errs []error) {
+func (l *Lists[L]) getMoving(ctx context.Context, s *State[L], keys []attune.Key, large bool, recs []base.Record, errs []error) {
 	all := make([]int, len(keys))
 	for i := range keys {
-		all[i], recs[i], errs[i] = i, Record{}, ErrNotFound
+		all[i], recs[i], errs[i] = i, base.Record{}, base.ErrNotFound
 	}
-	found, failed := make([]Record, len(keys)), make([]error, len(keys))
+	found, failed := make([]base.Record, len(keys)), make([]error, len(keys))
 	read := func(list L, idx []int, former bool) {
-		list.GetMulti(ctx, pickAll(keys, idx), large, found[:len(idx)], failed[:len(idx)])
+		list.GetMulti(ctx, PickAll(keys, idx), large, found[:len(idx)], failed[:len(idx)])
 		for n, i := range idx {
 			switch err := failed[n]; {
 			case err == nil && (errs[i] != nil || l.supersedes(found[n].Stamp, recs[i].Stamp)):
 				recs[i], errs[i] = found[n], nil
-			case errs[i] == nil, errors.Is(err, ErrNotFound), former && s.isGone(list, keys[i]):
+			case errs[i] == nil, errors.Is(err, base.ErrNotFound), former && s.isGone(list, keys[i]):
 			default:
 				errs[i] = err
 			}
@@ -89,12 +90,12 @@ func (l *lists[L]) getMoving(ctx context.Context, s *listState[L], keys []attune
 	for n, idx := range s.elsewhere(keys) {
 		read(s.former[n].list, idx, true)
 	}
-	read(s.current, all, false)
+	read(s.Current, all, false)
 }
 
 // supersedes reports whether a read prefers the record with stamp a to that with b. A server that was added may have
 // records of an earlier cluster, whose versions say nothing, so a generation that is in use comes first.
-func (l *lists[L]) supersedes(a, b Stamp) bool {
+func (l *Lists[L]) supersedes(a, b base.Stamp) bool {
 	_, usesA := l.gens.Load(a.Gen)
 	_, usesB := l.gens.Load(b.Gen)
 	if usesA != usesB {
@@ -105,20 +106,20 @@ func (l *lists[L]) supersedes(a, b Stamp) bool {
 
 // isGone reports whether the server of a key in a former list was removed, and is down. Its records count as lost, so
 // that a dead server can be replaced. One that is still listed is expected back.
-func (s *listState[L]) isGone(former serverList, key attune.Key) bool {
-	place, down := former.place(key)
-	return down && !s.current.hasPlace(place)
+func (s *State[L]) isGone(former List, key attune.Key) bool {
+	place, down := former.Place(key)
+	return down && !s.Current.HasPlace(place)
 }
 
 // elsewhere returns, for each former list, the indexes of the keys that it keeps at a place where no later list does.
-func (s *listState[L]) elsewhere(keys []attune.Key) [][]int {
+func (s *State[L]) elsewhere(keys []attune.Key) [][]int {
 	idx := make([][]int, len(s.former))
 	var places []string
 	for i, key := range keys {
-		place, _ := s.current.place(key)
+		place, _ := s.Current.Place(key)
 		places = append(places[:0], place)
 		for n, f := range slices.Backward(s.former) {
-			if place, _ := f.list.place(key); !slices.Contains(places, place) {
+			if place, _ := f.list.Place(key); !slices.Contains(places, place) {
 				places, idx[n] = append(places, place), append(idx[n], i)
 			}
 		}
@@ -126,8 +127,8 @@ func (s *listState[L]) elsewhere(keys []attune.Key) [][]int {
 	return idx
 }
 
-// pickAll returns all[i] for each i of idx.
-func pickAll[T any](all []T, idx []int) []T {
+// PickAll returns all[i] for each i of idx.
+func PickAll[T any](all []T, idx []int) []T {
 	some := make([]T, len(idx))
 	for n, i := range idx {
 		some[n] = all[i]
@@ -137,11 +138,11 @@ func pickAll[T any](all []T, idx []int) []T {
 
 // WriteMulti implements Batcher. It writes again if the list has changed meanwhile, because the pass that moves the
 // records of the former list may be over before these arrive there.
-func (l *lists[L]) WriteMulti(ctx context.Context, writes []Write, errs []error) {
+func (l *Lists[L]) WriteMulti(ctx context.Context, writes []base.Write, errs []error) {
 	for again := true; again; {
 		s := l.state.Load()
 		if len(s.former) == 0 {
-			s.current.WriteMulti(ctx, writes, errs)
+			s.Current.WriteMulti(ctx, writes, errs)
 		} else {
 			s.writeMoving(ctx, writes, errs)
 		}
@@ -151,7 +152,7 @@ func (l *lists[L]) WriteMulti(ctx context.Context, writes []Write, errs []error)
 
 // writeMoving writes while former lists are in use. A former server may be the current one under another name, where a
 // deletion after the put would remove the new record. So deletions come first, except at the source of a move.
-func (s *listState[L]) writeMoving(ctx context.Context, writes []Write, errs []error) {
+func (s *State[L]) writeMoving(ctx context.Context, writes []base.Write, errs []error) {
 	keys := make([]attune.Key, len(writes))
 	for i := range writes {
 		keys[i] = writes[i].Key
@@ -170,16 +171,16 @@ func (s *listState[L]) writeMoving(ctx context.Context, writes []Write, errs []e
 		}
 		for n, err := range writeFormer(ctx, list, writes, others) {
 			i := others[n]
-			if writes[i].Renew && !errors.Is(err, ErrNotFound) && !s.isGone(list, keys[i]) {
+			if writes[i].Renew && !errors.Is(err, base.ErrNotFound) && !s.isGone(list, keys[i]) {
 				renewals[i] = cmp.Or(renewals[i], err)
 			}
 		}
 		// A server that has a record which the current one lacks is certainly another server.
-		sources[n] = probed(ctx, list, writes, probed(ctx, s.current, writes, moves, ErrNotFound), nil)
+		sources[n] = probed(ctx, list, writes, probed(ctx, s.Current, writes, moves, base.ErrNotFound), nil)
 	}
-	s.current.WriteMulti(ctx, writes, errs)
+	s.Current.WriteMulti(ctx, writes, errs)
 	for i, outcome := range renewals {
-		if errors.Is(errs[i], ErrNotFound) {
+		if errors.Is(errs[i], base.ErrNotFound) {
 			errs[i] = outcome
 		}
 	}
@@ -189,11 +190,11 @@ func (s *listState[L]) writeMoving(ctx context.Context, writes []Write, errs []e
 }
 
 // probed returns each i of idx for which a probe for the record of writes[i] has that outcome.
-func probed(ctx context.Context, list serverList, writes []Write, idx []int, outcome error) (matching []int) {
-	wanted, errs := make([]Expected, len(idx)), make([]error, len(idx))
+func probed(ctx context.Context, list List, writes []base.Write, idx []int, outcome error) (matching []int) {
+	wanted, errs := make([]base.Expected, len(idx)), make([]error, len(idx))
 	for n, i := range idx {
 		w := &writes[i]
-		wanted[n] = Expected{Key: w.Key, Stamp: w.Record.Stamp, Size: len(w.Record.Value)}
+		wanted[n] = base.Expected{Key: w.Key, Stamp: w.Record.Stamp, Size: len(w.Record.Value)}
 	}
 	list.Probe(ctx, wanted, errs)
 	for n, i := range idx {
@@ -206,8 +207,8 @@ func probed(ctx context.Context, list serverList, writes []Write, idx []int, out
 
 // writeFormer executes writes[i] on a former list for each i of idx: a renewal as it is, any other as a deletion. It
 // returns their outcomes, in the order of idx.
-func writeFormer(ctx context.Context, list serverList, writes []Write, idx []int) []error {
-	some, errs := pickAll(writes, idx), make([]error, len(idx))
+func writeFormer(ctx context.Context, list List, writes []base.Write, idx []int) []error {
+	some, errs := PickAll(writes, idx), make([]error, len(idx))
 	for n := range some {
 		some[n].Delete = some[n].Delete || !some[n].Renew
 	}
