@@ -322,3 +322,23 @@ func (m *memcached) Stats() []Stat {
 	}
 	return out
 }
+
+// EachServer returns a list for each server in use, those of pinned lists included.
+func (m *memcached) EachServer() (all []fleet.List) {
+	for _, member := range m.State().Members() {
+		one := []*memcachedServer{member.(*memcachedServer)}
+		all = append(all, &memcachedFleet{slots: one, servers: one})
+	}
+	return all
+}
+
+// SingleServers returns the addresses of the current list, or none if the caller dials them: they need not resolve then.
+func (m *memcached) SingleServers() (addrs []string) {
+	if m.dial != nil {
+		return nil
+	}
+	for _, server := range m.Current().servers {
+		addrs = append(addrs, server.Addr)
+	}
+	return addrs
+}

@@ -3,6 +3,7 @@ package kvadapter
 import (
 	"context"
 	"errors"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +23,17 @@ type memcachedNames struct {
 	dial    dialFunc     // see Dial; if set, no name is looked up
 	next    atomic.Int64 // next lookup, unix nanoseconds
 	looking atomic.Bool
+}
+
+// ResolveWith is for tests. It has the names of the current servers looked up by r, unless they have a resolver already,
+// and at once when the next call is made.
+func (m *memcached) ResolveWith(r *net.Resolver) {
+	for _, s := range m.Current().servers {
+		if s.names.dialer.Resolver == nil {
+			s.names.dialer.Resolver = r
+		}
+		s.names.next.Store(1)
+	}
 }
 
 // lookUp starts a DNS lookup if one is due.

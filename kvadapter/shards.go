@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/pebble"
 )
 
@@ -26,6 +27,10 @@ type servers interface {
 	// matters when all shards list the same servers at once.
 	SiftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error
 	TLSFilesInUse() []tlsfiles.Names
+	// EachServer returns a list for each server in use, which has only that server.
+	EachServer() []fleet.List
+	// SingleServers returns the addresses of the current list that are known to stand for one server each.
+	SingleServers() []string
 }
 
 // Shards gives each shard of a controller a backend of its own: no shard finds, lists or deletes the

@@ -125,6 +125,25 @@ func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
 // Stats implements Statter.
 func (v *valkeyStore) Stats() []Stat { return v.Current().Stats(0) }
 
+// EachServer returns the lists in use. A Cluster counts as one server, because all its clients place a key alike.
+func (v *valkeyStore) EachServer() (all []fleet.List) {
+	for _, member := range v.State().Members() {
+		all = append(all, member.(*valkeySite))
+	}
+	return all
+}
+
+// SingleServers returns the address of the URL once the server there has turned out to be no Sentinel and no member of a
+// Cluster.
+func (v *valkeyStore) SingleServers() []string {
+	site := v.Current()
+	if c := site.client.Load(); c == nil || (*c).Mode() != valkey.ClientModeStandalone {
+		return nil
+	}
+	first, _, _ := strings.Cut(site.options.servers, ",")
+	return []string{first}
+}
+
 // GetMulti implements Batcher.
 func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {
 	if len(keys) == 0 {

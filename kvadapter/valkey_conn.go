@@ -170,6 +170,12 @@ func (s *valkeySite) dialerOf(addr string) *serveraddr.Dialer {
 	return d.(*serveraddr.Dialer)
 }
 
+// ResolveWith is for tests. It has the name of the URL's only server looked up by r.
+func (v *valkeyStore) ResolveWith(r *net.Resolver) {
+	site := v.Current()
+	site.dialerOf(site.options.servers).Resolver = r
+}
+
 // closeOutdated closes the connections to an address that their server's name no longer leads to.
 func (s *valkeySite) closeOutdated() {
 	for conn := range s.conns.Range {
