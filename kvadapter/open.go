@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/kvadapter/internal/embedded"
 	"github.com/attunekv/attune/kvadapter/internal/pebble"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
+	"github.com/attunekv/attune/kvadapter/internal/valkey"
 )
 
 // What each backend implements. Callers find that out by type assertions.
@@ -32,6 +33,7 @@ var (
 		Statter
 		Syncer
 	} = (*pebble.Store)(nil)
+	_ servers = (*valkey.Store)(nil)
 )
 
 // Option is an optional setting for [Open].
@@ -96,10 +98,8 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	if strings.HasPrefix(spec, memcachedScheme) || strings.HasPrefix(spec, memcachedTLSScheme) {
 		return newMemcached(spec, &o)
 	}
-	if scheme, _, ok := strings.Cut(spec, "://"); ok {
-		if _, known := valkeySchemes[scheme]; known {
-			return newValkey(spec, &o)
-		}
+	if valkey.HasScheme(spec) {
+		return asBackend(valkey.Open(spec, valkey.Options{TLSFiles: o.tlsFiles, Spill: o.spill}))
 	}
 	if rest, ok := strings.CutPrefix(spec, "pebble://"); ok {
 		p, err := pebble.ParseURL(rest)
@@ -113,6 +113,14 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		return s, nil
 	}
 	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", WithoutPassword(spec))
+}
+
+// asBackend keeps a nil pointer from becoming a Backend that is not nil.
+func asBackend(b Backend, err error) (Backend, error) {
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
 }
 
 // WithoutPassword returns a URL for messages: dots replace its login, and all that follows an option

@@ -23,6 +23,7 @@ type servers interface {
 	Fleet
 	Managed
 	Inheritor
+	Statter
 	// SiftKeys is Keys for the keys that wanted selects, or for all if it is nil. Other keys take no memory, which
 	// matters when all shards list the same servers at once.
 	SiftKeys(ctx context.Context, wanted, fn func(key []byte) bool) error

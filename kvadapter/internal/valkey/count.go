@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"context"
@@ -32,7 +32,7 @@ type valkeyCensus struct {
 
 // Items implements Counter. It subtracts the foreign keys that the last census found. Until the first census has
 // ended, the count includes foreign keys.
-func (v *valkeyStore) Items(ctx context.Context) (int64, error) {
+func (v *Store) Items(ctx context.Context) (int64, error) {
 	s := v.Current()
 	_, nodes, err := s.primaries(ctx)
 	if err != nil {
@@ -142,4 +142,4 @@ func (c *valkeyCensus) note(nodes []valkeyNode) {
 }
 
 // Restarts implements Expirer.
-func (v *valkeyStore) Restarts() int64 { return v.Current().census.restarts.Load() }
+func (v *Store) Restarts() int64 { return v.Current().census.restarts.Load() }

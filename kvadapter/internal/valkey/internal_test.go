@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"errors"
@@ -16,11 +16,11 @@ func TestValkeyEndsConnectionsOfItsClient(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	b, err := newValkey("valkey://"+l.Addr().String()+"?timeout=200ms", new(options))
+	b, err := Open("valkey://"+l.Addr().String()+"?timeout=200ms", Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := b.(*valkeyStore).Current()
+	s := b.Current()
 	c, err := s.dial(t.Context(), l.Addr().String(), new(net.Dialer), nil)
 	if err != nil {
 		t.Fatal(err)

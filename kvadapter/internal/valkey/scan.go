@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/valkey-io/valkey-go"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
@@ -42,7 +43,7 @@ func (s *valkeySite) scanRecords(ctx context.Context, l *fleet.Listing) error {
 		}
 		for i, name := range names {
 			stamp, size, err := s.described(ctx, results[2*i:])
-			if errors.Is(err, ErrNotFound) {
+			if errors.Is(err, base.ErrNotFound) {
 				continue
 			}
 			if err != nil || !l.Each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, stamp, size) {
@@ -59,7 +60,7 @@ func (s *valkeySite) scanKeys(ctx context.Context, l *fleet.Listing) error {
 			if ctx.Err() != nil {
 				return false, context.Cause(ctx)
 			}
-			if !l.Each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, Stamp{}, 0) {
+			if !l.Each(attune.Key{Text: []byte(name[len(s.options.prefix):])}, base.Stamp{}, 0) {
 				return false, nil
 			}
 		}

@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/spill"
+	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 	"github.com/attunekv/attune/kvadapter/internal/header"
@@ -22,23 +23,24 @@ import (
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 )
 
-// valkeyStore keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
+// Store keeps records in Valkey or Redis: one server, one that Sentinels watch, or a Cluster. A record is the
 // stamp and the value in a string, whose name is a prefix followed by the key's text.
 //
 // The client library pipelines concurrent calls, follows redirections and promotions, and repeats commands whose
 // connection broke: a Put or Delete made twice is the same as made once. A write that timed out may still be
 // executed later; its stamp is old then, so the record counts as missing.
-type valkeyStore struct {
+type Store struct {
 	fleet.Lists[*valkeySite]
-	open *options
+	open Options
 }
 
-var (
-	_ fleet.List = (*valkeySite)(nil)
-	_ Managed    = (*valkeyStore)(nil)
-	_ Statter    = (*valkeyStore)(nil)
-	_ Fleet      = (*valkeyStore)(nil)
-)
+var _ fleet.List = (*valkeySite)(nil)
+
+// Options are the settings of a Store that its URL does not have.
+type Options struct {
+	TLSFiles func(tlsfiles.Names) (*tlsfiles.Files, error) // needed for a URL with TLS
+	Spill    *spill.File                                   // for long listings; may be nil
+}
 
 // valkeySite is the server or servers of a URL, with one client.
 type valkeySite struct {
@@ -62,8 +64,9 @@ type valkeySite struct {
 	dialers sync.Map    // a *serveraddr.Dialer for each host:port with a name
 }
 
-func newValkey(spec string, o *options) (Backend, error) {
-	v := &valkeyStore{open: o}
+// Open makes the backend of a URL, whose form valkeyOptions describes. It contacts no server.
+func Open(spec string, o Options) (*Store, error) {
+	v := &Store{open: o}
 	if err := v.Reconfigure(spec); err != nil {
 		return nil, err
 	}
@@ -72,7 +75,7 @@ func newValkey(spec string, o *options) (Backend, error) {
 }
 
 // Reconfigure implements Fleet.
-func (v *valkeyStore) Reconfigure(spec string) error {
+func (v *Store) Reconfigure(spec string) error {
 	o, err := parseValkey(spec)
 	if err != nil {
 		return serverurl.Refusal(spec, err)
@@ -82,9 +85,9 @@ func (v *valkeyStore) Reconfigure(spec string) error {
 
 // site returns the site in use with those options, or else a new one. If its records are those of a site in use, the
 // measurements continue, so that no restart is missed.
-func (v *valkeyStore) site(o valkeyOptions, inUse []fleet.Member) (*valkeySite, error) {
+func (v *Store) site(o valkeyOptions, inUse []fleet.Member) (*valkeySite, error) {
 	where := fmt.Sprintf("%s/%d %q %q", o.servers, o.database, o.master, o.prefix)
-	s := &valkeySite{options: o, where: where, spill: v.open.spill, gauge: &valkeyGauge{meter: &v.Meter}}
+	s := &valkeySite{options: o, where: where, spill: v.open.Spill, gauge: &valkeyGauge{meter: &v.Meter}}
 	for _, member := range inUse {
 		switch old := member.(*valkeySite); {
 		case old.options == o:
@@ -94,7 +97,7 @@ func (v *valkeyStore) site(o valkeyOptions, inUse []fleet.Member) (*valkeySite, 
 		}
 	}
 	if o.TLS {
-		files, err := v.open.tlsFiles(o.Files)
+		files, err := v.open.TLSFiles(o.Files)
 		if err != nil {
 			return nil, fmt.Errorf("backend %s: %w", o.name, err)
 		}
@@ -120,13 +123,13 @@ func (s *valkeySite) HasPlace(name string) bool { return name == s.where }
 func (s *valkeySite) Server(attune.Key) int { return 0 }
 
 // Takes implements Expirer. The limit of Valkey is above that of any value.
-func (v *valkeyStore) Takes(attune.Key, int) error { return nil }
+func (v *Store) Takes(attune.Key, int) error { return nil }
 
 // Stats implements Statter.
-func (v *valkeyStore) Stats() []Stat { return v.Current().Stats(0) }
+func (v *Store) Stats() []base.Stat { return v.Current().Stats(0) }
 
 // EachServer returns the lists in use. A Cluster counts as one server, because all its clients place a key alike.
-func (v *valkeyStore) EachServer() (all []fleet.List) {
+func (v *Store) EachServer() (all []fleet.List) {
 	for _, member := range v.State().Members() {
 		all = append(all, member.(*valkeySite))
 	}
@@ -135,7 +138,7 @@ func (v *valkeyStore) EachServer() (all []fleet.List) {
 
 // SingleServers returns the address of the URL once the server there has turned out to be no Sentinel and no member of a
 // Cluster.
-func (v *valkeyStore) SingleServers() []string {
+func (v *Store) SingleServers() []string {
 	site := v.Current()
 	if c := site.client.Load(); c == nil || (*c).Mode() != valkey.ClientModeStandalone {
 		return nil
@@ -145,7 +148,7 @@ func (v *valkeyStore) SingleServers() []string {
 }
 
 // GetMulti implements Batcher.
-func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []Record, errs []error) {
+func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs []base.Record, errs []error) {
 	if len(keys) == 0 {
 		return
 	}
@@ -163,22 +166,22 @@ func (s *valkeySite) GetMulti(ctx context.Context, keys []attune.Key, _ bool, re
 		return commands
 	})
 	for i := range keys {
-		recs[i], errs[i] = (Record{}), err
+		recs[i], errs[i] = (base.Record{}), err
 		if err == nil {
 			recs[i], errs[i] = s.record(ctx, &results[i])
 		}
 	}
 }
 
-func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (Record, error) {
+func (s *valkeySite) record(ctx context.Context, result *valkey.ValkeyResult) (base.Record, error) {
 	raw, err := result.AsBytes()
 	if err != nil && !isWrongType(err) {
-		return Record{}, s.explain(ctx, err)
+		return base.Record{}, s.explain(ctx, err)
 	}
 	format, rec := header.Cut(raw)
 	if format != header.Plain {
 		s.Foreign.Add(1)
-		return Record{}, ErrNotFound
+		return base.Record{}, base.ErrNotFound
 	}
 	s.Hits.Add(1)
 	return rec, nil
@@ -201,7 +204,7 @@ func hasCode(err error, code string) bool {
 const isReplica = "it is a read-only replica, not the primary"
 
 // WriteMulti implements Batcher.
-func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []error) {
+func (s *valkeySite) WriteMulti(ctx context.Context, writes []base.Write, errs []error) {
 	sent := make([]int, 0, len(writes))
 	for i := range writes {
 		errs[i] = nil
@@ -222,10 +225,10 @@ func (s *valkeySite) WriteMulti(ctx context.Context, writes []Write, errs []erro
 }
 
 // valkeyEncoder returns the command for a write.
-type valkeyEncoder func(valkey.Builder, *valkeyWords, *Write) valkey.Completed
+type valkeyEncoder func(valkey.Builder, *valkeyWords, *base.Write) valkey.Completed
 
 // write executes writes[i], and sets errs[i], for each i of sent. It returns the results, unless nothing was sent.
-func (s *valkeySite) write(ctx context.Context, sent []int, writes []Write, errs []error, encode valkeyEncoder) []valkey.ValkeyResult {
+func (s *valkeySite) write(ctx context.Context, sent []int, writes []base.Write, errs []error, encode valkeyEncoder) []valkey.ValkeyResult {
 	if len(sent) == 0 {
 		return nil
 	}
@@ -254,7 +257,7 @@ func (s *valkeySite) write(ctx context.Context, sent []int, writes []Write, errs
 			errs[i] = s.explain(ctx, failed)
 		} else if writes[i].Renew {
 			if found, _ := results[n].AsInt64(); found == 0 {
-				errs[i] = ErrNotFound
+				errs[i] = base.ErrNotFound
 			}
 		}
 	}
@@ -265,7 +268,7 @@ func (s *valkeySite) write(ctx context.Context, sent []int, writes []Write, errs
 // and the reply to PERSIST does not.
 const valkeyForever = 100 * 365 * 24 * time.Hour
 
-func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *Write) valkey.Completed {
+func (s *valkeySite) command(b valkey.Builder, words *valkeyWords, w *base.Write) valkey.Completed {
 	key := s.key(words, w.Key.Text)
 	keep := max(w.Keep, 0)
 	if 0 < keep && keep < time.Millisecond {
@@ -358,9 +361,9 @@ func (s *valkeySite) explain(ctx context.Context, err error) error {
 	var no denied
 	switch {
 	case valkey.IsValkeyNil(err):
-		return ErrNotFound
+		return base.ErrNotFound
 	case hasCode(err, "OOM"):
-		return fmt.Errorf("backend %s: %w: raise its maxmemory, or set a maxmemory-policy that evicts", s.options.name, ErrFull)
+		return fmt.Errorf("backend %s: %w: raise its maxmemory, or set a maxmemory-policy that evicts", s.options.name, base.ErrFull)
 	case readOnly(err):
 		return s.Unavailable(isReplica)
 	case replied:

@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"context"
@@ -25,12 +25,12 @@ end
 return redis.pcall(ARGV[3], KEYS[1], unpack(ARGV, 4))`
 
 // scriptedCommand is command for a write that may have UpTo.
-func (s *valkeySite) scriptedCommand(b valkey.Builder, words *valkeyWords, w *Write) valkey.Completed {
+func (s *valkeySite) scriptedCommand(b valkey.Builder, words *valkeyWords, w *base.Write) valkey.Completed {
 	plain := s.command(b, words, w)
 	if w.UpTo == 0 {
 		return plain
 	}
-	head := string(header.Append(nil, header.Plain, Stamp{Gen: w.Record.Stamp.Gen, Version: w.UpTo}))
+	head := string(header.Append(nil, header.Plain, base.Stamp{Gen: w.Record.Stamp.Gen, Version: w.UpTo}))
 	version := len(head) - binary.Size(w.UpTo)
 	args := plain.Commands()
 	return b.Eval().Script(spareNewerScript).Numkeys(1).Key(args[1]).Arg(head[:version], head[version:], args[0]).Arg(args[2:]...).Build()
@@ -38,7 +38,7 @@ func (s *valkeySite) scriptedCommand(b valkey.Builder, words *valkeyWords, w *Wr
 
 // writeSparingNewer is write for writes of which some have UpTo. Those whose script is rejected are sent without one:
 // the user may lack the permission, and Redis 6 does not pass on the codes of errors within a script.
-func (s *valkeySite) writeSparingNewer(ctx context.Context, idx []int, writes []Write, errs []error) {
+func (s *valkeySite) writeSparingNewer(ctx context.Context, idx []int, writes []base.Write, errs []error) {
 	if s.noScripts.Load() {
 		s.checkAndWrite(ctx, idx, writes, errs)
 		return
@@ -58,7 +58,7 @@ func (s *valkeySite) writeSparingNewer(ctx context.Context, idx []int, writes []
 }
 
 // checkAndWrite compares the stamps in one request, and writes in the next. It misses a record that is stored between them.
-func (s *valkeySite) checkAndWrite(ctx context.Context, idx []int, writes []Write, errs []error) {
+func (s *valkeySite) checkAndWrite(ctx context.Context, idx []int, writes []base.Write, errs []error) {
 	results, failed := s.run(ctx, 0, func(b valkey.Builder) (commands valkey.Commands) {
 		var words valkeyWords
 		for _, i := range idx {
@@ -68,12 +68,12 @@ func (s *valkeySite) checkAndWrite(ctx context.Context, idx []int, writes []Writ
 	})
 	var due []int
 	for n, i := range idx {
-		var found Stamp
+		var found base.Stamp
 		errs[i] = failed
 		if failed == nil {
 			found, _, errs[i] = s.described(ctx, results[2*n:])
 		}
-		answered := errs[i] == nil || errors.Is(errs[i], ErrNotFound)
+		answered := errs[i] == nil || errors.Is(errs[i], base.ErrNotFound)
 		if answered && !base.Spares(&writes[i], found) {
 			due = append(due, i)
 		}

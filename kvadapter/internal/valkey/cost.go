@@ -1,9 +1,10 @@
-package kvadapter
+package valkey
 
 import (
 	"math"
 	"math/bits"
 
+	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
@@ -12,7 +13,7 @@ import (
 const valkeyKeyOverhead = 16 + 2*(32+2*8)
 
 // valkeyCost returns the Cost of records whose names have a prefix of that length.
-func valkeyCost(prefix int) Cost {
+func valkeyCost(prefix int) base.Cost {
 	return func(key, value int) int64 {
 		return valkeyKeyOverhead + valkeyString(prefix+key) + valkeyString(header.Size+value)
 	}
@@ -22,7 +23,7 @@ func valkeyCost(prefix int) Cost {
 // 32 KiB or more keeps the buffer in which it arrived, with its line end.
 func valkeyString(n int) int64 {
 	if n >= 32<<10 {
-		n += len(lineEnd)
+		n += len("\r\n")
 	}
 	switch {
 	case n <= math.MaxUint8:
@@ -35,5 +36,6 @@ func valkeyString(n int) int64 {
 
 // allocated rounds a size up to a size class of jemalloc, which has four for each doubling, at least 16 bytes apart.
 func allocated(size int) int64 {
-	return int64(roundUp(size, 1<<max(bits.Len(uint(size-1))-3, 4)))
+	step := 1 << max(bits.Len(uint(size-1))-3, 4)
+	return int64((size + step - 1) / step * step)
 }

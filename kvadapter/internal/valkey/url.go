@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"errors"
@@ -13,6 +13,13 @@ import (
 
 // valkeySchemes maps the URL schemes of Valkey and Redis, which are equivalent here, to whether they use TLS.
 var valkeySchemes = map[string]bool{"valkey": false, "valkeys": true, "redis": false, "rediss": true}
+
+// HasScheme reports whether a URL is meant for this backend.
+func HasScheme(spec string) bool {
+	scheme, _, ok := strings.Cut(spec, "://")
+	_, known := valkeySchemes[scheme]
+	return ok && known
+}
 
 // valkeyPrefix is the default key prefix.
 const valkeyPrefix = "attune:"

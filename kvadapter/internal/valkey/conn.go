@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"bufio"
@@ -171,7 +171,7 @@ func (s *valkeySite) dialerOf(addr string) *serveraddr.Dialer {
 }
 
 // ResolveWith is for tests. It has the name of the URL's only server looked up by r.
-func (v *valkeyStore) ResolveWith(r *net.Resolver) {
+func (v *Store) ResolveWith(r *net.Resolver) {
 	site := v.Current()
 	site.dialerOf(site.options.servers).Resolver = r
 }
@@ -237,6 +237,16 @@ func (s *valkeySite) dialSocket(ctx context.Context, addr string, d *serveraddr.
 	}
 	return nil, denied(fmt.Sprintf("no TLS: %v", err))
 }
+
+// denied is the error for a failed TLS handshake or login. The server may still be up.
+type denied string
+
+func (d denied) Error() string { return string(d) }
+
+// tlsConn closes without close_notify, which would block if the server does not read.
+type tlsConn struct{ *tls.Conn }
+
+func (c *tlsConn) Close() error { return c.NetConn().Close() }
 
 // valkeyProbeKey follows the prefix in the key that probes delete. No record has it.
 const valkeyProbeKey = "\x00attune probe"

@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/header"
 )
 
@@ -14,7 +15,7 @@ import (
 const valkeyProbeBatch = 128
 
 // Probe implements List.
-func (s *valkeySite) Probe(ctx context.Context, wanted []Expected, errs []error) {
+func (s *valkeySite) Probe(ctx context.Context, wanted []base.Expected, errs []error) {
 	for len(wanted) > 0 {
 		n := min(len(wanted), valkeyProbeBatch)
 		if err := s.probeRecords(ctx, wanted[:n], errs); err != nil {
@@ -28,7 +29,7 @@ func (s *valkeySite) Probe(ctx context.Context, wanted []Expected, errs []error)
 }
 
 // probeRecords sets errs[i] for each record of a batch, unless it returns an error.
-func (s *valkeySite) probeRecords(ctx context.Context, wanted []Expected, errs []error) error {
+func (s *valkeySite) probeRecords(ctx context.Context, wanted []base.Expected, errs []error) error {
 	c, err := s.clientIfUp(ctx)
 	if err != nil {
 		return err
@@ -47,7 +48,7 @@ func (s *valkeySite) probeRecords(ctx context.Context, wanted []Expected, errs [
 	for i, w := range wanted {
 		stamp, size, err := s.described(ctx, results[2*i:])
 		if err == nil && (stamp != w.Stamp || size != w.Size) {
-			err = ErrNotFound
+			err = base.ErrNotFound
 		}
 		errs[i] = err
 	}
@@ -60,15 +61,15 @@ func appendDescribe(commands valkey.Commands, b valkey.Builder, name string) val
 }
 
 // described reads the two results of appendDescribe. It returns ErrNotFound if the key has no record.
-func (s *valkeySite) described(ctx context.Context, results []valkey.ValkeyResult) (stamp Stamp, size int, err error) {
+func (s *valkeySite) described(ctx context.Context, results []valkey.ValkeyResult) (stamp base.Stamp, size int, err error) {
 	head, err := results[0].AsBytes()
 	length, failed := results[1].AsInt64()
 	if err := cmp.Or(err, failed); err != nil && !isWrongType(err) {
-		return Stamp{}, 0, s.explain(ctx, err)
+		return base.Stamp{}, 0, s.explain(ctx, err)
 	}
-	text, rec, ok := parseMemcachedRecord(head)
-	if !ok || text != nil || length < header.Size { // it may have been deleted between the commands
-		return Stamp{}, 0, ErrNotFound
+	format, rec := header.Cut(head)
+	if format != header.Plain || length < header.Size { // it may have been deleted between the commands
+		return base.Stamp{}, 0, base.ErrNotFound
 	}
 	return rec.Stamp, int(length) - header.Size, nil
 }

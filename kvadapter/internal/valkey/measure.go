@@ -1,4 +1,4 @@
-package kvadapter
+package valkey
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
@@ -31,7 +32,7 @@ func (s *valkeySite) Measure(ctx context.Context) (fleet.Room, error) {
 		s.gauge.note(primaries)
 	}
 	capacity := s.gauge.capacity()
-	m := Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used(), ReportsResets: s.gauge.reportsResets()}
+	m := base.Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used(), ReportsResets: s.gauge.reportsResets()}
 	return fleet.Room{Measurement: m, Cost: valkeyCost(len(s.options.prefix))}, err
 }
 
