@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/internal/spill"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter/internal/embedded"
+	"github.com/attunekv/attune/kvadapter/internal/memcached"
 	"github.com/attunekv/attune/kvadapter/internal/pebble"
 	"github.com/attunekv/attune/kvadapter/internal/serverurl"
 	"github.com/attunekv/attune/kvadapter/internal/valkey"
@@ -33,6 +34,7 @@ var (
 		Statter
 		Syncer
 	} = (*pebble.Store)(nil)
+	_ servers = (*memcached.Store)(nil)
 	_ servers = (*valkey.Store)(nil)
 )
 
@@ -43,16 +45,21 @@ type options struct {
 	tlsFiles func(tlsfiles.Names) (*tlsfiles.Files, error)
 	pebble   pebble.Options
 	spill    *spill.File
-	dial     dialFunc
-	files    *filePool
+	dial     func(ctx context.Context, network, addr string) (net.Conn, error)
+	files    *memcached.FilePool
 }
-
-type dialFunc func(ctx context.Context, network, addr string) (net.Conn, error)
 
 // Dial makes the memcached backend open its connections with dial, as for a simulated network. The backend then looks
 // up no names. The connections must have deadlines and buffers: a batch is written before its responses are read.
 func Dial(dial func(ctx context.Context, network, addr string) (net.Conn, error)) Option {
 	return func(o *options) { o.dial = dial }
+}
+
+// ServerFiles makes the memcached servers of all backends that are opened with this one Option share n open files.
+// Each server gets a few, however small n is. loops is the number of event loops that have a [LoopReader].
+func ServerFiles(n, loops int) Option {
+	files := memcached.NewFilePool(n, loops)
+	return func(o *options) { o.files = files }
 }
 
 // Log sets the backend's logger. By default nothing is logged.
@@ -95,8 +102,8 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	if spec == "embedded" {
 		return new(embedded.Store), nil
 	}
-	if strings.HasPrefix(spec, memcachedScheme) || strings.HasPrefix(spec, memcachedTLSScheme) {
-		return newMemcached(spec, &o)
+	if memcached.HasScheme(spec) {
+		return asBackend(memcached.Open(spec, memcached.Options{TLSFiles: o.tlsFiles, Spill: o.spill, Dial: o.dial, Files: o.files}))
 	}
 	if valkey.HasScheme(spec) {
 		return asBackend(valkey.Open(spec, valkey.Options{TLSFiles: o.tlsFiles, Spill: o.spill}))
@@ -126,3 +133,9 @@ func asBackend(b Backend, err error) (Backend, error) {
 // WithoutPassword returns a URL for messages: dots replace its login, and all that follows an option
 // such as password=. A URL that has neither is returned as it is.
 func WithoutPassword(spec string) string { return serverurl.WithoutPassword(spec) }
+
+// MemcachedKeys calls fn with the key of every item in the memcached server at addr, until fn returns false. It is
+// meant for a server that another program has filled. It returns the same errors as a [Scanner].
+func MemcachedKeys(ctx context.Context, addr string, fn func(key []byte) bool) error {
+	return memcached.Keys(ctx, addr, fn)
+}

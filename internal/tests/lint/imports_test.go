@@ -41,9 +41,10 @@ var allowed = map[string][]string{
 	"kvadapter/internal/serverstate": {"kvadapter/internal/base"},
 	"kvadapter/internal/fleet":       {"", "internal/tlsfiles", "kvadapter/internal/base", "kvadapter/internal/header"},
 	"kvadapter/internal/valkey":      {"", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl"},
+	"kvadapter/internal/memcached":   {"", "internal/budget", "internal/limits", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl"},
 
 	"protocol":            {"", "internal/namespace"},
-	"kvadapter":           {"", "internal/budget", "internal/diskspace", "internal/limits", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base", "kvadapter/internal/embedded", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/pebble", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl", "kvadapter/internal/valkey"},
+	"kvadapter":           {"", "internal/diskspace", "internal/spill", "internal/tlsfiles", "kvadapter/internal/base", "kvadapter/internal/embedded", "kvadapter/internal/fleet", "kvadapter/internal/memcached", "kvadapter/internal/pebble", "kvadapter/internal/serverurl", "kvadapter/internal/valkey"},
 	"kvadapter/storetest": {"", "kvadapter"},
 	"replica":             {"", "kvadapter", "replica/policy", "replica/room", "replica/writebehind", "internal/failure", "internal/budget", "internal/spill", "internal/loss", "replica/index", "replica/values", "replica/transfer", "internal/timeslice"},
 	"replica/room":        {"", "kvadapter", "replica/index"},
