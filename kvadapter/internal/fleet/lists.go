@@ -30,7 +30,7 @@ type List interface {
 	// Place names where the list keeps a key's record, and reports whether that server counts as down. Different names
 	// may stand for the same server.
 	Place(key attune.Key) (name string, down bool)
-	// HasPlace reports whether place returns that name for some keys.
+	// HasPlace reports whether Place returns that name for some keys.
 	HasPlace(name string) bool
 	// Members returns the servers, which the list may share with other lists.
 	Members() []Member
@@ -49,7 +49,7 @@ type Member interface {
 const maxFormerLists = 8
 
 // Lists is the part that the memcached and Valkey backends share: the current list of servers, and the former ones that
-// are pinned. This file decides which lists are in use; records.go reads and writes through them.
+// are pinned. lists.go decides which lists are in use; records.go reads and writes through them.
 type Lists[L List] struct {
 	state atomic.Pointer[State[L]]
 	Meter Meter

@@ -18,7 +18,7 @@ type Listing struct {
 	// Each is called for every record, and returns whether to continue. The key has a Hash only if the record is
 	// stored under it.
 	Each func(key attune.Key, stamp base.Stamp, size int) bool
-	// KeysOnly means that each ignores stamp and size, so records need not be read.
+	// KeysOnly means that Each ignores stamp and size, so records need not be read.
 	KeysOnly bool
 	// Former means that a server that counts as down has no records.
 	Former bool

@@ -31,7 +31,7 @@ type memcachedGauge struct {
 	pause time.Time     // a proxy is not asked before this time; guarded by turn
 }
 
-// Measure implements List. It asks all servers concurrently.
+// Measure implements fleet.List. It asks all servers concurrently.
 func (f *memcachedFleet) Measure(ctx context.Context) (fleet.Room, error) {
 	errs := make([]error, len(f.servers))
 	var wg sync.WaitGroup

@@ -40,7 +40,7 @@ const (
 // is noticed before a request is sent, not during one: gomemcache has no contexts, and a batch has several.
 //
 // After some failures in a row a server counts as down: calls fail at once until it responds to a
-// probe (State).
+// probe (package serverstate).
 //
 // A Put or Delete that timed out may still be executed, even after later ones: a server that was stopped later
 // reads the requests that its kernel received meanwhile. The newest record is then lost. The stamp reveals the
@@ -220,7 +220,7 @@ func parseMemcachedOptions(u *url.URL, tls bool) (o memcachedOptions, err error)
 	return o, nil
 }
 
-// Members implements List.
+// Members implements fleet.List.
 func (f *memcachedFleet) Members() (all []fleet.Member) {
 	for _, s := range f.servers {
 		all = append(all, s)
@@ -228,7 +228,7 @@ func (f *memcachedFleet) Members() (all []fleet.Member) {
 	return all
 }
 
-// Placement implements List.
+// Placement implements fleet.List.
 func (f *memcachedFleet) Placement() string {
 	var addrs []string
 	for _, s := range f.slots {
@@ -237,13 +237,13 @@ func (f *memcachedFleet) Placement() string {
 	return strings.Join(addrs, ",")
 }
 
-// Place implements List.
+// Place implements fleet.List.
 func (f *memcachedFleet) Place(key attune.Key) (name string, down bool) {
 	s := f.pick(memcachedKey(key))
 	return s.Addr, s.IsDown()
 }
 
-// HasPlace implements List.
+// HasPlace implements fleet.List.
 func (f *memcachedFleet) HasPlace(name string) bool {
 	return slices.ContainsFunc(f.servers, func(s *memcachedServer) bool { return s.Addr == name })
 }

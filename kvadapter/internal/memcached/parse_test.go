@@ -105,6 +105,7 @@ func FuzzMemcachedOutcomes(f *testing.F) {
 	f.Add([]byte("STORED\r\nSERVER_ERROR Out of memory during read\r\nSTORED\r\n"), uint8(0))
 	f.Fuzz(func(t *testing.T, answers []byte, deletes uint8) {
 		s := newMemcachedServer("server:11211", memcachedOptions{serverurl.Options{Timeout: serverurl.DefaultTimeout}, 1}, memcachedAccess{})
+		s.Tasks.Close() // else a response that the server is full would start a request
 		unset := errors.New("no outcome yet")
 		var batch []*memcachedWrite
 		for i := range 8 {

@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/kvadapter/internal/base"
 )
 
-// Probe implements List, concurrently for all servers.
+// Probe implements fleet.List, concurrently for all servers.
 func (f *memcachedFleet) Probe(ctx context.Context, wanted []base.Expected, errs []error) {
 	names := make([]string, len(wanted))
 	for i := range wanted {

@@ -38,7 +38,7 @@ const (
 	memcachedListPause = 20 * time.Millisecond
 )
 
-// Scan implements List: memcached lists its keys (lru_crawler metadump), and their records are fetched in
+// Scan implements fleet.List: memcached lists its keys (lru_crawler metadump), and their records are fetched in
 // batches for stamp and size. It needs memcached 1.6.9. Records on a server that their key does not belong to, and
 // items that are not records, are skipped. So are records under a hashed key that do not contain the key's text.
 //

@@ -16,7 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// DefaultTimeout is the default timeout.
+// DefaultTimeout is the timeout of a request if the URL names none.
 const DefaultTimeout = 500 * time.Millisecond
 
 // Options are the options that the URLs of memcached and Valkey have in common.

@@ -22,7 +22,7 @@ type valkeyGauge struct {
 	primaries map[string]fleet.Figures // the last INFO of each primary, by address
 }
 
-// Measure implements List. It asks all servers concurrently.
+// Measure implements fleet.List. It asks all servers concurrently.
 func (s *valkeySite) Measure(ctx context.Context) (fleet.Room, error) {
 	primaries, err := s.readPrimaries(ctx)
 	if ctx.Err() == nil {

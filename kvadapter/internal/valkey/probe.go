@@ -14,7 +14,7 @@ import (
 // wait for one such request.
 const valkeyProbeBatch = 128
 
-// Probe implements List.
+// Probe implements fleet.List.
 func (s *valkeySite) Probe(ctx context.Context, wanted []base.Expected, errs []error) {
 	for len(wanted) > 0 {
 		n := min(len(wanted), valkeyProbeBatch)

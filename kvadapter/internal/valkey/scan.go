@@ -16,7 +16,7 @@ import (
 // valkeyPage is about how many keys one SCAN returns.
 const valkeyPage = 1000
 
-// Scan implements List.
+// Scan implements fleet.List.
 func (s *valkeySite) Scan(ctx context.Context, l *fleet.Listing) error {
 	switch {
 	case l.Former && s.IsDown():

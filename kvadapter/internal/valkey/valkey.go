@@ -107,16 +107,16 @@ func (v *Store) site(o valkeyOptions, inUse []fleet.Member) (*valkeySite, error)
 	return s, nil
 }
 
-// Members implements List. The servers of a Cluster count as one.
+// Members implements fleet.List. The servers of a Cluster count as one.
 func (s *valkeySite) Members() []fleet.Member { return []fleet.Member{s} }
 
-// Placement implements List.
+// Placement implements fleet.List.
 func (s *valkeySite) Placement() string { return s.where }
 
-// Place implements List.
+// Place implements fleet.List.
 func (s *valkeySite) Place(attune.Key) (name string, down bool) { return s.where, s.IsDown() }
 
-// HasPlace implements List.
+// HasPlace implements fleet.List.
 func (s *valkeySite) HasPlace(name string) bool { return name == s.where }
 
 // Server implements Batcher.
