@@ -54,6 +54,9 @@ func TestOneFileForAllMachines(t *testing.T) {
 
 	// The recipes for a restart and a backup need no further flags in this cluster.
 	for _, line := range inTheManual(t, `(?m)^(?:until )?attune (ready --filled[^;\n]*|snapshot save /[^#\n]*)`) {
+		if strings.Contains(line, "--server 10.0.0.1:11211") {
+			continue // TestRestartingAClusterOfAttuneMemcached runs this recipe in the cluster that it is for
+		}
 		args := strings.Fields(strings.NewReplacer("10.0.0.", s.net, "/backup", s.dir).Replace(line))
 		if _, errs, code := runWith(t, machines[0], "", args...); code != 0 {
 			t.Errorf("%s: %s", line, errs)
