@@ -12,8 +12,8 @@ import (
 )
 
 // readMany is a [values.Reader].
-func (r *Replica) readMany(ctx context.Context, list values.Listing, fn values.ValueFunc) error {
-	x := batchReader{r: r, ctx: ctx, fn: fn}
+func (r *Replica) readMany(ctx context.Context, job *values.Job, list values.Listing, fn values.ValueFunc) error {
+	x := batchReader{r: r, ctx: ctx, job: job, fn: fn}
 	var failed error
 	err := list(func(text []byte) bool {
 		failed = x.add(text)
@@ -29,6 +29,7 @@ func (r *Replica) readMany(ctx context.Context, list values.Listing, fn values.V
 type batchReader struct {
 	r   *Replica
 	ctx context.Context
+	job *values.Job
 	fn  values.ValueFunc
 
 	value []byte // reused
@@ -68,7 +69,7 @@ func (x *batchReader) flush() error {
 			keys, sizes, ask = append(keys, x.keys[i]), append(sizes, got.Size), append(ask, got)
 		}
 	}
-	_ = values.Retry(x.ctx, func() (unavailable error) { // the errors stay in x.got
+	_ = x.job.Retry(x.ctx, func() (unavailable error) { // the errors stay in x.got
 		for i, found := range x.r.queue.Fetch(x.ctx, keys, sizes) {
 			ask[i].Record, ask[i].Err = found.Record, found.Err
 			if errors.Is(found.Err, kvadapter.ErrUnavailable) {

@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // files is a fake durable backend. It rejects some Puts.
@@ -95,7 +96,7 @@ func TestImportWaitsForSpaceInADurableStore(t *testing.T) {
 	mustInstall(t, r, snapshot(t, a))
 	stream := export(t, a)
 	store.refuse.Store(3)
-	if n, err := r.Transfer.Import(t.Context(), bytes.NewReader(stream)); n != 10 || err != nil || store.refuse.Load() >= 0 {
+	if n, err := r.Transfer.Import(t.Context(), values.NoRetries(), bytes.NewReader(stream)); n != 10 || err != nil || store.refuse.Load() >= 0 {
 		t.Errorf("%d of 10 are there: %v", n, err)
 	}
 	for i := range 10 {
@@ -109,7 +110,7 @@ func TestImportWaitsForSpaceInADurableStore(t *testing.T) {
 	enough := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	time.AfterFunc(200*time.Millisecond, func() { cancel(enough) })
-	if _, err := r.Transfer.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, enough) {
+	if _, err := r.Transfer.Import(ctx, values.NoRetries(), bytes.NewReader(stream)); !errors.Is(err, enough) {
 		t.Error(err)
 	}
 }
@@ -165,7 +166,7 @@ func TestExportHasQueuedRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A record that leaves the queue during Export is in it twice.
-	if n, err := to.Transfer.Import(t.Context(), &data); n < 10 || err != nil || len(f.Recs) != 10 {
+	if n, err := to.Transfer.Import(t.Context(), values.NoRetries(), &data); n < 10 || err != nil || len(f.Recs) != 10 {
 		t.Errorf("%d of 10 were imported, %d are in the backend: %v", n, len(f.Recs), err)
 	}
 }

@@ -111,7 +111,7 @@ func join(t *testing.T, backend kvadapter.Backend) {
 		_ = w.CloseWithError(a.Transfer.Export(ctx, w))
 		close(exported)
 	}()
-	n, err := b.Transfer.Import(ctx, rd)
+	n, err := b.Transfer.Import(ctx, values.NoRetries(), rd)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -175,7 +175,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 			mustApply(t, b, &gone)
 
 			rd := bufio.NewReaderSize(io.MultiReader(bytes.NewReader(export(t, a)), bytes.NewReader([]byte("what follows"))), 64<<10)
-			n, err := b.Transfer.Import(ctx, rd)
+			n, err := b.Transfer.Import(ctx, values.NoRetries(), rd)
 			if err != nil || n != 5 {
 				t.Errorf("Import = %d, %v, want 5", n, err)
 			}
@@ -189,7 +189,7 @@ func TestImportKeepsWhatIsMissing(t *testing.T) {
 					mustGet(t, b, key, v)
 				}
 			}
-			if n, err := b.Transfer.Import(ctx, bytes.NewReader(export(t, a))); n != 0 || err != nil {
+			if n, err := b.Transfer.Import(ctx, values.NoRetries(), bytes.NewReader(export(t, a))); n != 0 || err != nil {
 				t.Errorf("again: %d, %v", n, err)
 			}
 			if b.Stats().Gone != 0 {
@@ -217,7 +217,7 @@ func TestImportHandsLargeValuesOver(t *testing.T) {
 	}
 	b := Open(Options{Backend: embedded(t)})
 	mustInstall(t, b, snapshot(t, a))
-	if n, err := b.Transfer.Import(context.Background(), bytes.NewReader(export(t, a))); n != 20 || err != nil {
+	if n, err := b.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(export(t, a))); n != 20 || err != nil {
 		t.Fatal(n, err)
 	}
 	for i := range 20 {
@@ -235,11 +235,11 @@ func TestImportFails(t *testing.T) {
 	b := Open(Options{Backend: mem})
 	mustInstall(t, b, snapshot(t, a))
 	mem.Refuse = kvadapter.ErrTooLarge
-	if n, err := b.Transfer.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
+	if n, err := b.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(stream)); n != 0 || err != nil {
 		t.Errorf("one record too large: %d, %v; the others are still of use", n, err)
 	}
 	mem.Refuse = kvadapter.ErrFull
-	if n, err := b.Transfer.Import(context.Background(), bytes.NewReader(stream)); n != 0 || !errors.Is(err, kvadapter.ErrFull) {
+	if n, err := b.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(stream)); n != 0 || !errors.Is(err, kvadapter.ErrFull) {
 		t.Errorf("full: %d, %v", n, err)
 	}
 	// A backend outside this process that has no room for one may have some for another.
@@ -247,19 +247,19 @@ func TestImportFails(t *testing.T) {
 	some.Refuse = kvadapter.ErrFull
 	c := Open(Options{Backend: some})
 	mustInstall(t, c, snapshot(t, a))
-	if n, err := c.Transfer.Import(context.Background(), bytes.NewReader(stream)); n != 0 || err != nil {
+	if n, err := c.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(stream)); n != 0 || err != nil {
 		t.Errorf("full external backend: %d, %v", n, err)
 	}
 	late := errors.New("late")
 	ctx, cancel := context.WithCancelCause(context.Background())
 	cancel(late)
-	if _, err := b.Transfer.Import(ctx, bytes.NewReader(stream)); !errors.Is(err, late) {
+	if _, err := b.Transfer.Import(ctx, values.NoRetries(), bytes.NewReader(stream)); !errors.Is(err, late) {
 		t.Error(err)
 	}
 	down := &fakestore.Remote{Store: fakestore.NewStore(), FailOnce: 1}
 	b = Open(Options{Backend: down})
 	mustInstall(t, b, snapshot(t, a))
-	if _, err := b.Transfer.Import(context.Background(), bytes.NewReader(stream)); !errors.Is(err, kvadapter.ErrUnavailable) {
+	if _, err := b.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(stream)); !errors.Is(err, kvadapter.ErrUnavailable) {
 		t.Error(err)
 	}
 }
@@ -397,7 +397,7 @@ func TestExportDoesNotAllocatePerRecord(t *testing.T) {
 			_ = a.Transfer.Export(context.Background(), &stream)
 		})
 		in = testing.AllocsPerRun(3, func() {
-			_, _ = a.Transfer.Import(context.Background(), bytes.NewReader(stream.Bytes()))
+			_, _ = a.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(stream.Bytes()))
 		})
 		return out, in
 	}
@@ -435,7 +435,7 @@ func BenchmarkImport(b *testing.B) {
 		r := Open(Options{Backend: embedded(b)})
 		mustInstall(b, r, entries)
 		b.StartTimer()
-		if kept, err := r.Transfer.Import(context.Background(), bytes.NewReader(stream)); kept != n || err != nil {
+		if kept, err := r.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(stream)); kept != n || err != nil {
 			b.Fatal(kept, err)
 		}
 	}
@@ -482,7 +482,7 @@ func TestTransfersTakeFewRoundTrips(t *testing.T) {
 	to := &batched{Remote: &fakestore.Remote{Store: fakestore.NewStore()}}
 	b := Open(Options{Backend: to, Gen: 1})
 	mustInstall(t, b, snapshot(t, a))
-	if kept, err := b.Transfer.Import(ctx, &stream); kept != n+8 || err != nil {
+	if kept, err := b.Transfer.Import(ctx, values.NoRetries(), &stream); kept != n+8 || err != nil {
 		t.Fatal(kept, err)
 	}
 	if to.Gets.Load() > 0 || to.Multis.Load() > n/values.BatchLen+4 || to.batches.Load() > n/8 {

@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
 	"github.com/attunekv/attune/replica"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // A value that one replica has lost is fetched from a peer; one that all have lost is evicted
@@ -195,7 +196,7 @@ func TestLoadingReplicaServesNoStateTransfer(t *testing.T) {
 			stream, err := g.members[0].cluster.Stream(t.Context(), id, wire.StreamData, nil)
 			if err == nil {
 				defer stream.Close()
-				_, err = g.members[0].replica.Transfer.Import(t.Context(), stream)
+				_, err = g.members[0].replica.Transfer.Import(t.Context(), values.NoRetries(), stream)
 			}
 			if _, told := errors.AsType[*cluster.RemoteError](err); !told {
 				return fmt.Errorf("got %v, want an error from the peer", err)

@@ -158,7 +158,7 @@ func (f *Backfiller) refill(ctx context.Context, m cluster.Member, q *query) err
 		return err
 	}
 	defer stream.Close()
-	_, err = f.replica.Transfer.ImportReporting(ctx, q.rate.Reader(ctx, stream), func(named, kept int64) {
+	_, err = f.replica.Transfer.ImportReporting(ctx, q.job, q.rate.Reader(ctx, stream), func(named, kept int64) {
 		f.noteProgress(m, named, kept)
 		f.noteFetched(kept)
 	})
@@ -201,7 +201,7 @@ func (f *Backfiller) fetchNamed(ctx context.Context, m cluster.Member, q *query)
 
 // fetchEverything copies all values of m.
 func (f *Backfiller) fetchEverything(ctx context.Context, m cluster.Member, q *query) error {
-	n, err := f.importStream(ctx, m.ID, q.stream, nil, q.rate)
+	n, err := f.importStream(ctx, m.ID, q.stream, nil, q)
 	if err == nil {
 		f.log.Info("fetched the values", zap.String("from", m.Name), zap.Int64("records", n))
 	}
@@ -246,7 +246,7 @@ func eachKeys(ctx context.Context, c *cluster.Port, r *replica.Replica, from uin
 // importMissing copies the values of those keys that the backend lacks, and returns how many these are.
 func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attune.Key, q *query) (lacking int64, err error) {
 	var missing []attune.Key
-	err = values.Retry(ctx, func() (err error) {
+	err = q.job.Retry(ctx, func() (err error) {
 		missing, err = f.missing.Among(ctx, keys)
 		return err
 	})
@@ -258,23 +258,23 @@ func (f *Backfiller) importMissing(ctx context.Context, from uint64, keys []attu
 		request = appendText(request, key.Text)
 	}
 	fetch := func() error {
-		fetched, err := f.importStream(ctx, from, wire.StreamValues, request, q.rate)
+		fetched, err := f.importStream(ctx, from, wire.StreamValues, request, q)
 		f.noteFetched(fetched)
 		return err
 	}
 	if q.followed { // nothing tells whether the peer's server has restarted
-		return int64(len(missing)), values.Retry(ctx, fetch)
+		return int64(len(missing)), q.job.Retry(ctx, fetch)
 	}
 	return int64(len(missing)), fetch()
 }
 
-func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, request []byte, rate *Limiter) (n int64, err error) {
+func (f *Backfiller) importStream(ctx context.Context, from uint64, kind byte, request []byte, q *query) (n int64, err error) {
 	stream, err := f.cluster.Stream(ctx, from, kind, request)
 	if err != nil {
 		return 0, err
 	}
 	defer stream.Close()
-	return f.replica.Transfer.Import(ctx, rate.Reader(ctx, stream))
+	return f.replica.Transfer.Import(ctx, q.job, q.rate.Reader(ctx, stream))
 }
 
 // serveKeys streams the keys of this replica to a peer, for eachKeys.

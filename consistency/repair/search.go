@@ -44,6 +44,8 @@ type query struct {
 	followed bool
 	// check returns an error if a peer must not be a source. It may be nil.
 	check func(context.Context, cluster.Member) error
+
+	job *values.Job // ask begins one for each source
 }
 
 // outcome is the result of a search.
@@ -91,9 +93,9 @@ func (f *Backfiller) ask(ctx context.Context, m cluster.Member, q *query, hashes
 		}
 	}
 	if q.followed {
-		ctx = values.BeginJob(ctx)
+		q.job = values.BeginJob()
 	} else {
-		ctx = f.replica.Values.BeginGuardedJob(ctx)
+		q.job = f.replica.Values.BeginGuardedJob()
 	}
 	switch q.scope {
 	case named:

@@ -86,7 +86,7 @@ func TestAStreamOutlastsAStallButNoRestart(t *testing.T) {
 				t.Fatal(err)
 			}
 			receiver := restarted(t, sender, stallSoon()) // its index lacks the keys, so it probes before it writes
-			n, err := receiver.Transfer.Import(receiver.Values.BeginGuardedJob(t.Context()), &stream)
+			n, err := receiver.Transfer.Import(t.Context(), receiver.Values.BeginGuardedJob(), &stream)
 			if (n == items) != c.outlasts || (err == nil) != c.outlasts {
 				t.Errorf("%d of %d values were stored: %v", n, items, err)
 			}

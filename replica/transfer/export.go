@@ -13,8 +13,8 @@ import (
 // as a purge needs their keys; Export therefore reads by hash. Memory does not grow with the number of items; no
 // lock is held while w writes. Errors: [values.ErrNoScan], the backend's, w's.
 func (t *Transfer) Export(ctx context.Context, w io.Writer) error {
-	ctx = t.values.BeginGuardedJob(ctx)
-	return writeRecords(w, func(fn values.ValueFunc) error { return t.values.All(ctx, t.read, fn) })
+	job := t.values.BeginGuardedJob()
+	return writeRecords(w, func(fn values.ValueFunc) error { return t.values.All(ctx, job, t.read, fn) })
 }
 
 // WriteState writes the state for a restart, for [Transfer.ReadState]: the index as of the IndexSnapshot, followed by the
@@ -33,7 +33,7 @@ func (c *IndexSnapshot) WriteState(ctx context.Context, w io.Writer) error {
 }
 
 // ExportKeys is [Transfer.Export] for the given keys, so the backend need not list its keys. Keys whose bytes this
-// replica lacks are skipped.
+// replica lacks are skipped. A read that fails is not repeated, as the peer can ask for these keys again.
 func (t *Transfer) ExportKeys(ctx context.Context, w io.Writer, texts [][]byte) error {
 	list := func(each func(text []byte) bool) error {
 		for _, text := range texts {
@@ -43,7 +43,7 @@ func (t *Transfer) ExportKeys(ctx context.Context, w io.Writer, texts [][]byte) 
 		}
 		return context.Cause(ctx)
 	}
-	return writeRecords(w, func(fn values.ValueFunc) error { return t.read(ctx, list, fn) })
+	return writeRecords(w, func(fn values.ValueFunc) error { return t.read(ctx, values.NoRetries(), list, fn) })
 }
 
 // writeRecords writes the values that list passes to its argument.

@@ -17,21 +17,22 @@ import (
 // the backend does not have; n is their number. It may be called while the replica is used. A record that the
 // backend rejects as too large is skipped: a read will find it missing. A record for which an external backend has
 // no space is skipped too, as others may fit. A durable backend must store all records, so Import waits until it
-// has space. Records stored before an error remain valid.
+// has space. job decides whether a batch that fails is tried again. Records stored before an error
+// remain valid.
 //
 // Import may read past the end of the stream, unless rd is a [bufio.Reader] of at least 64 KiB, which is left
 // exactly at the end. Errors: [index.ErrCorrupt], rd's, the backend's, the cause of ctx, which does not interrupt a read
 // of rd; [io.ErrUnexpectedEOF] if the stream ends early.
-func (t *Transfer) Import(ctx context.Context, rd io.Reader) (n int64, err error) {
-	return t.ImportReporting(ctx, rd, func(int64, int64) {})
+func (t *Transfer) Import(ctx context.Context, job *values.Job, rd io.Reader) (n int64, err error) {
+	return t.ImportReporting(ctx, job, rd, func(int64, int64) {})
 }
 
 // ImportReporting is Import that reports, after each batch, how many of its records the index names, and how many were kept.
-func (t *Transfer) ImportReporting(ctx context.Context, rd io.Reader, report func(named, kept int64)) (n int64, err error) {
+func (t *Transfer) ImportReporting(ctx context.Context, job *values.Job, rd io.Reader, report func(named, kept int64)) (n int64, err error) {
 	t.imports.Add(1)
 	defer t.imports.Add(-1)
 	keep := func(ctx context.Context, recs []values.Content) (int64, error) {
-		kept, err := t.values.RestoreAll(ctx, recs)
+		kept, err := t.values.RestoreAll(ctx, job, recs)
 		report(int64(len(recs)), kept)
 		return kept, err
 	}

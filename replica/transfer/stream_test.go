@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/values"
 )
 
 func TestRecordsAreReadAsWritten(t *testing.T) {
@@ -73,7 +74,7 @@ func TestSimImportOfCorruptStreams(t *testing.T) {
 		t.Helper()
 		b := open(fakestore.NewMemory())
 		mustInstall(t, b, entries)
-		n, err := b.Import(ctx, bytes.NewReader(bad))
+		n, err := b.Import(ctx, values.NoRetries(), bytes.NewReader(bad))
 		if !errors.Is(err, index.ErrCorrupt) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Fatalf("%s %d: %v", what, i, err)
 		}
@@ -181,7 +182,7 @@ func TestImportNoticesRecordsThatAreNotInTheirPlace(t *testing.T) {
 		bad = append(bad, stream[len(stream)-4:]...)
 		b := open(fakestore.NewMemory())
 		mustInstall(t, b, entries)
-		if _, err := b.Import(context.Background(), bytes.NewReader(bad)); !errors.Is(err, index.ErrCorrupt) {
+		if _, err := b.Import(context.Background(), values.NoRetries(), bytes.NewReader(bad)); !errors.Is(err, index.ErrCorrupt) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -197,7 +198,7 @@ func TestImportReadsFormat1(t *testing.T) {
 	old := joinRecords([]byte{recordFormatOwn}, recs, end)
 	b := open(fakestore.NewMemory())
 	mustInstall(t, b, snapshot(t, a))
-	if n, err := b.Import(context.Background(), bytes.NewReader(old)); n != 20 || err != nil {
+	if n, err := b.Import(context.Background(), values.NoRetries(), bytes.NewReader(old)); n != 20 || err != nil {
 		t.Errorf("%d of 20 records: %v", n, err)
 	}
 }
@@ -214,7 +215,7 @@ func FuzzImport(f *testing.F) {
 		ctx := context.Background()
 		b := open(fakestore.NewMemory())
 		mustInstall(t, b, entries)
-		n, err := b.Import(ctx, bytes.NewReader(records(stream)))
+		n, err := b.Import(ctx, values.NoRetries(), bytes.NewReader(records(stream)))
 		found := int64(0)
 		for i := range 3 {
 			it, e := b.get(keyOf(b, fmt.Sprint("key", i)))

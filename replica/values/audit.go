@@ -344,11 +344,11 @@ func (a *auditor) audit(ctx context.Context) error {
 	a.mu.Lock()
 	reset := a.current.reset
 	a.mu.Unlock()
-	ctx = a.st.BeginGuardedJob(ctx)
+	job := a.st.BeginGuardedJob()
 	if reset {
 		a.auditEmptied(ctx)
 	}
-	v := verifier{st: a.st, ctx: ctx}
+	v := verifier{st: a.st, ctx: ctx, job: job}
 	var unlisted error
 	if a.st.indexKeys(ctx, v.add) {
 		unlisted = a.auditByListing(ctx, &v)

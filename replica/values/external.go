@@ -114,14 +114,14 @@ func (st *external) write(_ *index.Segment, e *index.Entry, rec *Content, done f
 	st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record, Spare: true, Cold: !e.Fetched()}, done)
 }
 
-func (st *external) RestoreAll(ctx context.Context, recs []Content) (n int64, err error) {
+func (st *external) RestoreAll(ctx context.Context, job *Job, recs []Content) (n int64, err error) {
 	timeslice.Yield()
 	var missing []Content
-	unprobed := Retry(ctx, func() (err error) {
+	unprobed := job.Retry(ctx, func() (err error) {
 		missing, err = st.self.missingAmong(ctx, slices.Clone(recs))
 		return err
 	})
-	unstored := Retry(ctx, func() error {
+	unstored := job.Retry(ctx, func() error {
 		stored, err := st.restoreEach(ctx, missing)
 		n = max(n, stored)
 		return err
@@ -159,8 +159,8 @@ func (st *external) Reload(_ context.Context, recs []Content) (n int64, _ error)
 	return n, nil
 }
 
-func (st *external) All(ctx context.Context, read Reader, fn ValueFunc) error {
-	return read(ctx, func(each func(text []byte) bool) error { return st.self.Keys(ctx, each) }, fn)
+func (st *external) All(ctx context.Context, job *Job, read Reader, fn ValueFunc) error {
+	return read(ctx, job, func(each func(text []byte) bool) error { return st.self.Keys(ctx, each) }, fn)
 }
 
 func (st *external) CanList() bool {

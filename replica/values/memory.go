@@ -113,7 +113,9 @@ func (st *Memory) Scan(ctx context.Context, fn func(text []byte, it attune.Item)
 	return st.scanIndex(ctx, fn)
 }
 
-func (st *Memory) All(ctx context.Context, _ Reader, fn ValueFunc) error { return st.Unsaved(ctx, fn) }
+func (st *Memory) All(ctx context.Context, _ *Job, _ Reader, fn ValueFunc) error {
+	return st.Unsaved(ctx, fn)
+}
 
 func (st *Memory) Unsaved(ctx context.Context, fn ValueFunc) error {
 	var recs []Content
@@ -159,7 +161,7 @@ func (st *Memory) write(s *index.Segment, e *index.Entry, rec *Content, done fun
 	}
 }
 
-func (st *Memory) RestoreAll(ctx context.Context, recs []Content) (n int64, failed error) {
+func (st *Memory) RestoreAll(ctx context.Context, _ *Job, recs []Content) (n int64, failed error) {
 	done := func(err error) {
 		if err == nil {
 			n++
@@ -177,7 +179,7 @@ func (st *Memory) RestoreAll(ctx context.Context, recs []Content) (n int64, fail
 }
 
 func (st *Memory) Reload(ctx context.Context, recs []Content) (int64, error) {
-	return st.RestoreAll(ctx, recs)
+	return st.RestoreAll(ctx, NoRetries(), recs)
 }
 
 func (st *Memory) RemoveLost(context.Context) error {

@@ -16,8 +16,9 @@ const (
 	mostPatience = 5 * time.Second
 )
 
-// job is the state of [Retry] in a context.
-type job struct {
+// Job is the retry policy of one job over all items. Whoever begins the job passes it to each of its steps. Its calls of
+// Retry must not be concurrent.
+type Job struct {
 	began   time.Time
 	givenUp bool
 
@@ -25,30 +26,28 @@ type job struct {
 	resets int64             // of fleet, when the job began
 }
 
-type jobKey struct{}
+// BeginJob returns a job that begins now. It goes on even if a server has restarted, so its caller must find out what is
+// left to do.
+func BeginJob() *Job { return &Job{began: time.Now()} }
 
-// BeginJob returns the context for a job over all items, which begins now. Its calls of [Retry] must not be concurrent.
-// The job goes on even if a server has restarted, so its caller must find out what is left to do.
-func BeginJob(ctx context.Context) context.Context {
-	return context.WithValue(ctx, jobKey{}, &job{began: time.Now()})
-}
+// NoRetries returns a job that tries each step once.
+func NoRetries() *Job { return &Job{givenUp: true} }
 
-func (*common) BeginGuardedJob(ctx context.Context) context.Context { return ctx }
+func (*common) BeginGuardedJob() *Job { return NoRetries() }
 
-func (st *servers) BeginGuardedJob(ctx context.Context) context.Context {
+func (st *servers) BeginGuardedJob() *Job {
 	m := st.fleet.Measured()
 	if !m.ReportsResets { // a failure may be the only sign of a restart
-		return ctx
+		return NoRetries()
 	}
-	return context.WithValue(ctx, jobKey{}, &job{began: time.Now(), fleet: st.fleet, resets: m.Resets})
+	return &Job{began: time.Now(), fleet: st.fleet, resets: m.Resets}
 }
 
-// Retry calls step until it succeeds, and returns its last error. It begins new tries for as long as the job of ctx had
-// run before, so a server that was down from the beginning delays nothing, and for 5 s at most. Once it has given up, and
-// without a job, it calls each step once.
-func Retry(ctx context.Context, step func() error) error {
-	j, _ := ctx.Value(jobKey{}).(*job)
-	if j == nil || j.givenUp {
+// Retry calls step until it succeeds, and returns its last error. It begins new tries for as long as the job had run
+// before, so a server that was down from the beginning delays nothing, and for 5 s at most. Once it has given up, it
+// calls each step once.
+func (j *Job) Retry(ctx context.Context, step func() error) error {
+	if j.givenUp {
 		return step()
 	}
 	lastTry := time.Now().Add(min(time.Since(j.began), mostPatience))
@@ -62,7 +61,7 @@ func Retry(ctx context.Context, step func() error) error {
 
 // awaitRetry waits for the next try, and reports whether there is one. The step may have given up by itself,
 // in a Retry of its own.
-func (j *job) awaitRetry(ctx context.Context, lastTry time.Time) bool {
+func (j *Job) awaitRetry(ctx context.Context, lastTry time.Time) bool {
 	ctx, cancel := context.WithDeadline(ctx, lastTry)
 	defer cancel()
 	for !j.givenUp && time.Until(lastTry) >= retryEvery && ctx.Err() == nil {

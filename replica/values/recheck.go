@@ -120,7 +120,7 @@ func (a *auditor) recheck(ctx context.Context) bool {
 	if keys == nil {
 		return false
 	}
-	keyless, err := a.verifyAmong(a.st.BeginGuardedJob(ctx), keys)
+	keyless, err := a.verifyAmong(ctx, a.st.BeginGuardedJob(), keys)
 	a.st.index.WalkAll(func(_ *index.Segment, e *index.Entry, _ uint32) {
 		if !keys.mayHave(e.Hash()) {
 			return
@@ -142,7 +142,7 @@ func (a *auditor) recheck(ctx context.Context) bool {
 
 // verifyAmong verifies the records of the keys that a filter may have. keyless reports that only an audit can verify some, as
 // the index had no room for their keys. err is the first error of a probe or a move.
-func (a *auditor) verifyAmong(ctx context.Context, filter keyFilter) (keyless bool, err error) {
+func (a *auditor) verifyAmong(ctx context.Context, job *Job, filter keyFilter) (keyless bool, err error) {
 	st := a.st
 	var keys []attune.Key
 	collect := func(_ *index.Segment, e *index.Entry, _ uint32) {
@@ -154,7 +154,7 @@ func (a *auditor) verifyAmong(ctx context.Context, filter keyFilter) (keyless bo
 			keyless = true
 		}
 	}
-	v := verifier{st: st, ctx: ctx}
+	v := verifier{st: st, ctx: ctx, job: job}
 	for p := new(index.Pass); p.Continue() && ctx.Err() == nil; keys = keys[:0] {
 		st.index.Walk(p, index.WalkChunk, collect)
 		for _, key := range keys {

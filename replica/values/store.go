@@ -129,7 +129,7 @@ type Lister interface {
 	// Walk lists the entries, under their locks. If the text is nil, Key may have it.
 	Walk(ctx context.Context, fn func(e *index.Entry, text []byte)) error
 	// All lists the values. It uses read for those that are not in this process.
-	All(ctx context.Context, read Reader, fn ValueFunc) error
+	All(ctx context.Context, job *Job, read Reader, fn ValueFunc) error
 	// Unsaved lists the values that a saved state must include, as they would end with this process.
 	Unsaved(ctx context.Context, fn ValueFunc) error
 }
@@ -141,7 +141,7 @@ type Listing = func(each func(text []byte) bool) error
 type ValueFunc = func(text []byte, stored attune.Version, value []byte) error
 
 // Reader passes the values of the listed keys to fn, until that fails. It skips those that are missing.
-type Reader = func(ctx context.Context, list Listing, fn ValueFunc) error
+type Reader = func(ctx context.Context, job *Job, list Listing, fn ValueFunc) error
 
 // Repairer is the part of a Store that deals with missing values. Errors: the backend's, the cause of ctx.
 type Repairer interface {
@@ -154,10 +154,10 @@ type Repairer interface {
 	RestoreLater(key attune.Key, it attune.Item)
 	// RestoreAll restores those values that are missing, and returns their number. It skips those for which the
 	// backend has no room. It may overwrite recs.
-	RestoreAll(ctx context.Context, recs []Content) (n int64, err error)
-	// BeginGuardedJob is [BeginJob] for a job that must fail if a cache server of this store restarts. [Retry] then repeats
-	// a step only if the statistics of the servers rule that out.
-	BeginGuardedJob(ctx context.Context) context.Context
+	RestoreAll(ctx context.Context, job *Job, recs []Content) (n int64, err error)
+	// BeginGuardedJob is [BeginJob] for a job that must fail if a cache server of this store restarts. [Job.Retry] then
+	// repeats a step only if the statistics of the servers rule that out. Without such statistics it is [NoRetries].
+	BeginGuardedJob() *Job
 	// Reload is RestoreAll for the values of Unsaved, after a restart. It does not wait for a backend, which may be down.
 	Reload(ctx context.Context, recs []Content) (n int64, err error)
 	// InBackend reports for each key whether the backend has the bytes of version stored[i], or need not have them, as

@@ -130,6 +130,7 @@ func (st *servers) move(ctx context.Context, recs []Content) (missing []Content,
 type verifier struct {
 	st     *servers
 	ctx    context.Context
+	job    *Job
 	keys   []attune.Key
 	failed error // the first error
 }
@@ -147,7 +148,7 @@ func (v *verifier) add(key attune.Key) bool {
 }
 
 func (v *verifier) flush() {
-	err := Retry(v.ctx, func() error {
+	err := v.job.Retry(v.ctx, func() error {
 		_, err := v.st.verify(v.ctx, v.st.expected(v.keys))
 		return err
 	})

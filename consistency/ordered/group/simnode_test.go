@@ -29,6 +29,7 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica"
 	"github.com/attunekv/attune/replica/transfer"
+	"github.com/attunekv/attune/replica/values"
 )
 
 // simNode is a controller and its disk.
@@ -366,7 +367,7 @@ func (n *simNode) restart() {
 	index, err := n.rep.Transfer.Prepare(rd)
 	n.s.must(err)
 	n.rep.Transfer.Swap(index)
-	_, err = n.rep.Transfer.Import(context.Background(), rd)
+	_, err = n.rep.Transfer.Import(context.Background(), values.NoRetries(), rd)
 	n.s.must(err)
 	n.start(true)
 }
@@ -411,7 +412,7 @@ func (n *simNode) copyValues(index uint64) {
 		return o.rep.Transfer.Export(context.Background(), w)
 	}, func(data []byte, err error) {
 		if err == nil && !n.starved {
-			_, err = n.rep.Transfer.Import(context.Background(), bytes.NewReader(data))
+			_, err = n.rep.Transfer.Import(context.Background(), values.NoRetries(), bytes.NewReader(data))
 		}
 		if err != nil || n.starved {
 			n.copyValues(index)
