@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/loss"
+	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/replica"
 )
 
@@ -47,6 +48,26 @@ func (w witness) noteDrop(hash attune.KeyHash, version attune.Version) {
 		w.dropped = make(map[keyVersion]bool)
 	}
 	w.dropped[keyVersion{hash, version}] = true
+}
+
+// noteStoredRecord is [simcache.Options.Stored]. A drop ends when the replica's server has the record.
+func (l *ledger) noteStoredRecord(s *simcache.Server, name string, record []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	it := l.byName[name]
+	if it == nil {
+		return
+	}
+	for _, h := range l.holders {
+		if len(h.dropped) == 0 || !slices.Contains(h.servers, s) {
+			continue
+		}
+		for _, v := range it.versions {
+			if v.stored == versionOfRecord(record) {
+				delete(h.dropped, keyVersion{it.key.Hash, v.version})
+			}
+		}
+	}
 }
 
 // wasLeftToKilledLocked reports whether a kill has destroyed the only record of v, because each peer had dropped that value.
@@ -102,7 +123,7 @@ func TestSimValuesForADeadServerEndWithTheOtherReplica(t *testing.T) {
 	})
 }
 
-// A value that a server has refused is no excuse for the loss of other values.
+// A value that a server has refused is no excuse for the loss of other values, or for its own loss after the backfill.
 func TestSimJudgeExcusesOnlyTheValuesThatWereDropped(t *testing.T) {
 	cluster := coldTrio
 	cluster.level, cluster.shards, cluster.replicas, cluster.keyspaces = sequential, 2, 2, "k: shards=1"
@@ -110,12 +131,13 @@ func TestSimJudgeExcusesOnlyTheValuesThatWereDropped(t *testing.T) {
 	judged(t, cluster, func(s *story, _ witness) {
 		holders := s.holdersOfLastShard()
 		survivor, victim := holders[0], holders[1]
-		survivor.servers[0].FailKeys("k:other")
-		s.fill(survivor, "k:other", 1, "v")
+		server := survivor.servers[0]
+		server.FailKeys("k:backfilled")
+		items := s.fill(survivor, "k:backfilled", 1, "v")
 		time.Sleep(3 * time.Second)
-		survivor.servers[0].FailKeys("")
+		server.FailKeys("")
 		s.awaitFilled()
-		items := s.fill(survivor, "k:stored", 5, "v")
+		items = append(items, s.fill(survivor, "k:stored", 5, "v")...)
 		time.Sleep(2 * time.Second)
 		loseValues(survivor) // as if its controller had deleted the records
 		s.kill(victim)
@@ -124,8 +146,10 @@ func TestSimJudgeExcusesOnlyTheValuesThatWereDropped(t *testing.T) {
 		s.awaitHealthy()
 		s.awaitFilled()
 		s.must(s.have(items, ""))
-		if !slices.ContainsFunc(s.objections(), func(o objection) bool { return o.rule == notDestroyed }) {
-			s.t.Error("the judge accepts the loss")
+		for _, key := range items {
+			if !slices.ContainsFunc(s.objections(), func(o objection) bool { return o.rule == notDestroyed && o.key == key }) {
+				s.t.Error("the judge accepts the loss of", key)
+			}
 		}
 	})
 }

@@ -129,6 +129,7 @@ func (p plan) simulate(t *testing.T, test func(*world)) {
 	p.tune = p.configure
 	p.judge = newJudge(p)
 	p.server.Lost = p.judge.noteLostRecord
+	p.server.Stored = p.judge.noteStoredRecord
 	simulate(t, p.shape, test)
 }
 

@@ -179,6 +179,9 @@ func (c *session) setLocked(it *item) string {
 		return "SERVER_ERROR object too large for cache"
 	}
 	c.server.total.Evictions += c.store(it)
+	if stored := c.server.options.Stored; stored != nil {
+		stored(c.server, it.key, it.value)
+	}
 	return "STORED"
 }
 

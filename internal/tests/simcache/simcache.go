@@ -40,6 +40,8 @@ type Options struct {
 	// Lost, unless it is nil, is called for each item that the server evicts, or loses in a flush or a kill. It must not
 	// call the server.
 	Lost func(s *Server, key string, value []byte)
+	// Stored, unless it is nil, is called for each item that a client stores. It must not call the server.
+	Stored func(s *Server, key string, value []byte)
 }
 
 // Stats describes a Server. Its counters continue over restarts, unlike those that clients see.
