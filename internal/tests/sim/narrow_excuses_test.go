@@ -167,15 +167,18 @@ func TestSimExcuseOfExpiryAtAHolderThatIsCutOff(t *testing.T) {
 		reader, cutOff := s.except(holders...)[0], holders[0]
 		time.Sleep(100 * time.Millisecond) // for the replication
 
-		s.partition(cutOff)
+		s.split(cutOff)
 		var writes history.History
 		for range 20 {
 			for _, m := range s.except(cutOff) {
 				writes = append(writes, s.execute(m, history.Set, neighbour))
 			}
 		}
+		unreachable := s.execute(reader, history.Get, key)
+		unreachable.Out = history.Outcome{Status: history.Hit, Value: "v;"}
 		s.heal()
-		s.partition(cutOff, reader)
+		healed := s.load.now()
+		s.split(cutOff, reader)
 		var read history.Event
 		s.await("an answer from the holder that was cut off", func() error {
 			read = s.execute(reader, history.Get, key)
@@ -187,6 +190,9 @@ func TestSimExcuseOfExpiryAtAHolderThatIsCutOff(t *testing.T) {
 		s.past = []window{{add.Return, s.load.now()}}
 
 		s.excuses("a late hit that was forwarded", s.mayOutlive(add, read, writes))
+		s.rejects("the same while that holder was out of reach", s.mayOutlive(add, unreachable, writes))
+		unreachable.Return = healed + 1
+		s.excuses("the same if the cut has ended during the read", s.mayOutlive(add, unreachable, writes))
 		local := read
 		local.Node = holders[1].name
 		s.rejects("the same at a holder with a quorum", s.mayOutlive(add, local, writes))
@@ -332,19 +338,47 @@ func TestSimExcuseOfAnUnnoticedReturn(t *testing.T) {
 	})
 }
 
-func TestSimExcuseOfAnUnnoticedReturnNeedsACutBeforeTheMeeting(t *testing.T) {
-	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
-		s.stopInOrder(s.n(3))
-		s.start(s.n(3))
-		s.awaitHealthy()
-		time.Sleep(settling)
-		s.split(s.n(3))
-		time.Sleep(settling)
-		s.heal()
-		s.awaitHealthy()
-		s.noteUnnoticedReturns()
-		s.rejects("reads at peers that had met the restarted controller", len(s.unnoticed) > 0)
-	})
+func TestSimExcuseOfAnUnnoticedReturnNeedsARunBehindACut(t *testing.T) {
+	for name, play := range map[string]func(s *story, n3 *machine){
+		"a cut after the meeting": func(s *story, n3 *machine) {
+			s.stopInOrder(n3)
+			s.start(n3)
+			s.awaitHealthy()
+			time.Sleep(settling)
+			s.split(n3)
+			time.Sleep(settling)
+			s.heal()
+		},
+		"a cut before the stop": func(s *story, n3 *machine) {
+			s.split(n3)
+			time.Sleep(300 * time.Millisecond)
+			s.heal()
+			time.Sleep(settling)
+			s.stopInOrder(n3)
+			s.start(n3)
+		},
+		"a cut that ends before the restart": func(s *story, n3 *machine) {
+			s.stopInOrder(n3)
+			s.split(n3)
+			time.Sleep(settling)
+			s.heal()
+			s.start(n3)
+		},
+		"a pause that the stop ends": func(s *story, n3 *machine) {
+			s.pause(n3)
+			s.stopInOrder(n3)
+			s.start(n3)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
+				play(s, s.n(3))
+				s.awaitHealthy()
+				s.noteUnnoticedReturns()
+				s.rejects("reads at the peers", len(s.unnoticed) > 0)
+			})
+		})
+	}
 }
 
 func TestSimExcuseOfTwoOwners(t *testing.T) {
@@ -368,7 +402,11 @@ func TestSimExcuseOfTwoOwners(t *testing.T) {
 		s.excuses("a burst without an order", accepted(settled-10, "b;", set, appended))
 		s.rejects("the same after four seconds", accepted(settled+10, "b;", set, appended))
 		s.rejects("a revived item", accepted(settled-10, "a;", deleted, touched))
-		s.rejects("other workloads", s.inEpisode(settled-10, settled))
+		for _, workload := range []history.Workload{history.Registers, history.Counters, history.Invalidations} {
+			trial := history.Trial{Level: "eventual", Workload: workload}
+			s.amend(&trial)
+			s.rejects("the workload "+workload.Name, !trial.Rules.Connected("k", settled-10, settled))
+		}
 	})
 }
 

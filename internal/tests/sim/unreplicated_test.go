@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -17,21 +16,6 @@ type spread struct {
 	first   time.Time
 	holders []*holder
 	late    []*holder // those of holders that have applied a set at or below their horizon
-}
-
-// survives reports whether a surviving replica keeps the change. replicas are those of all shards.
-//
-// Below its horizon, a replica accepts a set only over an older item. If another survivor has rejected the set, the
-// next reconciliation drops it everywhere.
-func (s spread) survives(replicas []*holder, survivor func(*holder) bool) bool {
-	rejected := slices.ContainsFunc(replicas, func(h *holder) bool {
-		hasCollected := h.shard == s.holders[0].shard && h.runsLocked() && h.replica.Index.Collected() != 0
-		return hasCollected && survivor(h) && !slices.Contains(s.holders, h)
-	})
-	return slices.ContainsFunc(s.holders, func(h *holder) bool {
-		dropped := rejected && slices.Contains(s.late, h)
-		return survivor(h) && !dropped
-	})
 }
 
 // change is a set or a delete, with the time at which it first took effect, by the clock of the load.
@@ -61,7 +45,7 @@ func (u unreplicated) concerns(e history.Event) bool {
 	})
 }
 
-// unreplicatedIn returns the changes of a period that no surviving replica keeps.
+// unreplicatedIn returns the changes of a period that no surviving replica has applied.
 func (s *story) unreplicatedIn(period window, survives func(*holder) bool) unreplicated {
 	s.judge.mu.Lock()
 	defer s.judge.mu.Unlock()
@@ -69,9 +53,53 @@ func (s *story) unreplicatedIn(period window, survives func(*holder) bool) unrep
 	for _, it := range s.judge.byName {
 		key := string(it.key.Text)
 		for version, spread := range it.spreads {
-			if at := s.load.clock(spread.first); period.contains(at) && !spread.survives(s.judge.holders, survives) {
+			if at := s.load.clock(spread.first); period.contains(at) && !slices.ContainsFunc(spread.holders, survives) {
 				u[key] = append(u[key], change{uint64(version), at})
 			}
+		}
+	}
+	return u
+}
+
+// lateSet is a set that surviving replicas have applied, but only at or below their horizon.
+type lateSet struct {
+	*versionLedger
+	spread
+}
+
+func (s *story) lateSetsIn(period window, survives func(*holder) bool) (all []lateSet) {
+	s.judge.mu.Lock()
+	defer s.judge.mu.Unlock()
+	for _, it := range s.judge.byName {
+		for version, spread := range it.spreads {
+			inTime := func(h *holder) bool { return survives(h) && !slices.Contains(spread.late, h) }
+			onlyLate := slices.ContainsFunc(spread.late, survives) && !slices.ContainsFunc(spread.holders, inTime)
+			if onlyLate && period.contains(s.load.clock(spread.first)) {
+				all = append(all, lateSet{it.versions[version], spread})
+			}
+		}
+	}
+	return all
+}
+
+// isRejectedBy reports whether a replica has not applied the set, and would not: at or below its horizon, it accepts a set
+// only over an older item.
+func (set lateSet) isRejectedBy(h *holder, durable bool) bool {
+	applied := slices.ContainsFunc(set.holders, func(at *holder) bool { return at == h || (durable && at.machine == h.machine) })
+	if applied || h.shard != set.holders[0].shard || set.version > h.replica.Index.Collected() {
+		return false
+	}
+	it := h.replica.InspectIndex(set.key)
+	return it.State != replica.Present || it.Item.Version > set.version
+}
+
+// lostByExpulsionIn is unreplicatedIn, and the late sets that a survivor rejects. The next reconciliation drops those everywhere.
+func (s *story) lostByExpulsionIn(period window, survives func(*holder) bool) unreplicated {
+	u, survivors := s.unreplicatedIn(period, survives), s.judge.running(survives)
+	for _, set := range s.lateSetsIn(period, survives) {
+		if slices.ContainsFunc(survivors, func(h *holder) bool { return set.isRejectedBy(h, s.durable) }) {
+			key := string(set.key.Text)
+			u[key] = append(u[key], change{uint64(set.version), s.load.clock(set.first)})
 		}
 	}
 	return u
@@ -98,23 +126,27 @@ func TestSimKillExcusesOnlyUnreplicatedWrites(t *testing.T) {
 	}
 }
 
-// An expelled controller returns with sets below the horizon. Where a peer has deleted the key meanwhile, that peer rejects
-// the set, and the others drop it again.
+// An expelled controller returns with sets below the horizon. A peer without an older item of the key rejects such a set,
+// and the others drop it again.
 func TestSimExpulsionExcusesOnlySetsThatAPeerRejects(t *testing.T) {
-	judged(t, shape{level: eventual, controllers: 3, tombstoneMaxAge: time.Minute}, func(s *story, _ witness) {
-		s.execute(s.n(1), history.Set, "other")
-		s.split(s.n(3))
-		sets := make(map[string]history.Event)
-		for _, key := range []string{"late at one", "late at both", "in time at one"} {
-			sets[key] = s.execute(s.n(3), history.Set, strings.ReplaceAll(key, " ", "-"))
+	judged(t, shape{level: eventual, controllers: 3, durable: true, tombstoneMaxAge: time.Minute}, func(s *story, _ witness) {
+		n1, n2, n3 := s.n(1), s.n(2), s.n(3)
+		s.execute(n1, history.Set, "other")
+		s.execute(n1, history.Set, "overwritten")
+		s.split(n3)
+		writes := make(map[string]history.Event)
+		for _, key := range []string{"late-at-one", "late-at-both", "in-time-at-one", "overwritten", "touched"} {
+			writes[key] = s.execute(n3, history.Set, key)
 		}
-		deliver := func(key string, to *machine) {
-			text := sets[key].Op.Key
-			hash, version := s.witnessAt(s.n(3)).item(text)
-			s.witnessAt(to).Changed(replica.Event{Verb: replica.VerbSet, Key: text, Hash: hash, Version: version, Stored: version})
+		writes["touched"] = s.execute(n3, history.Touch, "touched")
+		deliver := func(verb replica.Verb, key string, to ...*machine) {
+			hash, version := s.witnessAt(n3).item(key)
+			for _, m := range to {
+				s.witnessAt(m).Changed(replica.Event{Verb: verb, Key: key, Hash: hash, Version: version, Stored: version})
+			}
 		}
-		deliver("in time at one", s.n(1))
-		s.execute(s.n(1), history.Delete, "other")
+		deliver(replica.VerbSet, "in-time-at-one", n1)
+		s.execute(n1, history.Delete, "other")
 		time.Sleep(time.Minute)
 		s.await("n3 is expelled", func() error {
 			if s.journal.count("expelled a controller") < 2 {
@@ -122,13 +154,20 @@ func TestSimExpulsionExcusesOnlySetsThatAPeerRejects(t *testing.T) {
 			}
 			return nil
 		})
-		deliver("late at one", s.n(1))
-		deliver("late at both", s.n(1))
-		deliver("late at both", s.n(2))
+		deliver(replica.VerbSet, "late-at-one", n1)
+		deliver(replica.VerbSet, "late-at-both", n1, n2)
+		deliver(replica.VerbSet, "overwritten", n1)
+		deliver(replica.VerbTouch, "touched", n1)
+		s.restart(n2)
+		time.Sleep(settling)
+		afterKill := s.unreplicatedIn(s.episodeSoFar(), func(h *holder) bool { return h.machine != n3 })
 		s.excuseEpisode()
-		s.excuses("a set that n2 has rejected", s.mayLose(sets["late at one"]))
-		s.rejects("a set that both peers have", s.mayLose(sets["late at both"]))
-		s.rejects("a set that n1 had before the expulsion", s.mayLose(sets["in time at one"]))
+		s.excuses("a set that n2 rejects", s.mayLose(writes["late-at-one"]))
+		s.rejects("the same after a kill of n3", afterKill.concerns(writes["late-at-one"]))
+		s.rejects("a set that both peers have, although one has restarted", s.mayLose(writes["late-at-both"]))
+		s.rejects("a set that n1 had before the expulsion", s.mayLose(writes["in-time-at-one"]))
+		s.rejects("a set that n2 would accept over its older item", s.mayLose(writes["overwritten"]))
+		s.rejects("a touch", s.mayLose(writes["touched"]))
 	})
 }
 
