@@ -4,11 +4,12 @@ build: ## Build bin/attune
 	@scripts/tags.sh --tested >/dev/null
 	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
-# Each test that it skips runs in race or in no-race.
+# Each test that it skips runs in scenarios, race or no-race.
 test: ## Run the quick tests
 	@$(MAKE) -j 2 deps-servers compile
 	$(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
 	$(STATIC) $(TEST) -run '^$(QUICK_COMMANDS)$$' ./cmd/attune
+	$(STATIC) $(TEST) -short -run '^TestSimShortSequences$$' $(SIMULATION)
 
 # All that compiles comes first.
 test-all: deps ## Run the linters, and the tests that make test leaves out
@@ -88,7 +89,7 @@ overlay:
 	@$(STATIC) $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
 
 compile:
-	$(STATIC) $(COMPILE) ./controller ./cmd/attune $(OTHERS)
+	$(STATIC) $(COMPILE) ./controller ./cmd/attune $(SIMULATION) $(OTHERS)
 
 bin/tools/staticcheck: Makefile
 	$(STATIC) $(LAZY_GC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
