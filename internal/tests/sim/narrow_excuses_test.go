@@ -86,6 +86,13 @@ func TestSimExcuseOfASetWithoutRoom(t *testing.T) {
 		s.rejects("the same without a failed set", s.acceptsMiss(stale, s.load.now()))
 		next := s.execute(s.n(1), history.Set, "k")
 		s.rejects("a miss of the next value", s.acceptsMiss(next, s.load.now(), failed))
+
+		s.split(s.n(3))
+		s.execute(s.n(3), history.Set, "k")
+		failed.Call = s.load.now()
+		n1.evict("k")
+		s.excuses("a miss of a value that is overwritten beyond a cut", s.acceptsMiss(next, s.load.now(), failed))
+		s.rejects("that miss without a failed set", s.acceptsMiss(next, s.load.now()))
 	})
 }
 
