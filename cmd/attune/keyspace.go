@@ -55,7 +55,7 @@ cluster that has never used shards or keyspaces, the command runs attune shards 
 		Args:    cobra.MinimumNArgs(1),
 	})), keyspaceAction(withDryRun(&cobra.Command{
 		Use:   "remove PREFIX",
-		Short: "Remove a keyspace, and move its items to the next shorter prefix",
+		Short: "Remove a keyspace; its items join the keyspace with the next shorter prefix",
 		Args:  cobra.ExactArgs(1),
 	})), keyspaceAction(&cobra.Command{
 		Use:   "cancel",

@@ -45,7 +45,8 @@ backend anew. If they cannot list their keys, as behind twemproxy, the items fro
 of all controllers stay unchecked, which causes only a warning.
 
 A controller that was started with attune memcached opens no admin address by default. Name its
-address for clients with --server, and the command asks there instead.`,
+address for clients with --server, and the command asks there instead. Name only that controller,
+and no proxy, or another controller may answer in its place.`,
 		Example: `  until attune ready --filled; do sleep 1; done
   attune ready --filled --server 10.0.0.1:11211`,
 		Args: cobra.NoArgs,

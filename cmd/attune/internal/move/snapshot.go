@@ -58,8 +58,9 @@ stays as it was, and the exit status is 1. After any other failure, the status i
 
 If an item is overwritten before it was sent, the controller keeps the old item in memory until
 then. The save fails if these items exceed a limit that grows with memory-limit: 64 MiB at 1 GiB,
-and at most 256 MiB. A controller sends one snapshot at a time. Its backend must be able to list its
-keys, which only memcached before 1.6.9 cannot.`,
+and at most 256 MiB. A controller sends one snapshot at a time. After a restart of all controllers,
+the save can fail if the backend cannot list its keys, as with memcached before 1.6.9, or with
+servers behind twemproxy.`,
 		Example: `  attune snapshot save backup.snap
   attune snapshot save --admin 10.0.0.2:9090 --rate 20MiB - | zstd > backup.snap.zst`,
 		Args: cobra.ExactArgs(1),

@@ -148,8 +148,8 @@ var allSettings = []setting{
 			"Host names are resolved at every attempt to join, and all of their addresses are tried.",
 		func(s *Settings, v string) error { s.Join = List(v); return nil }},
 	{"expect", "1", "number of controllers in the cluster; a new cluster starts once that many have found each other",
-		"Raise it when you add a controller, and lower it when you remove one. If it is too low, two clusters may form. It is not a limit: a further " +
-			"controller can always join. At causal and eventual, a controller also uses it to tell whether members are missing.\n" +
+		"Raise it when you add a controller, and lower it when you remove one. If it is too low, two clusters may form. It is not a limit: further " +
+			"controllers can still join. At causal and eventual, a controller also uses it to tell whether members are missing.\n" +
 			"At these two levels, a controller with the value 1 and with neither join nor data-dir is standalone, and no other controller can join it. With " +
 			"data-dir, it is a cluster of one.",
 		func(s *Settings, v string) (err error) { s.Expect, err = strconv.Atoi(v); return numberError(err) }},
@@ -185,8 +185,8 @@ var allSettings = []setting{
 			"that was written at causal or eventual, and vice versa.",
 		func(s *Settings, v string) error { s.DataDir = v; return nil }},
 	{"sync", config.Default().Sync, "which failures the data-dir survives: with os, a killed process; with always (fsync), also a power failure",
-		"With os, the data also survives a clean reboot. After a power failure, the controller joins again as a new member, and if that happens to all " +
-			"controllers, the cluster is empty. os needs the boot id of Linux. Where that is missing, the default is always.",
+		"With os, the data also survives a clean reboot. But after a power failure with os, the controller joins again as a new member, and if that " +
+			"happens to all controllers, the cluster is empty. The value os needs the boot id of Linux. Where that is missing, the default is the value always.",
 		func(s *Settings, v string) error { s.Sync = v; return nil }},
 	{"consistency", "eventual", "consistency level, which says how closely the controllers' copies agree: linearizable, sequential, causal or eventual",
 		"We recommend linearizable for locks, counters and sessions (see docs/levels.md).\n" +
@@ -215,9 +215,9 @@ var allSettings = []setting{
 		"With stale and local, the controller answers from its own copy, which may be outdated.",
 		func(s *Settings, v string) error { return s.Reads.Set("fallback", v) }},
 	{"read-lease", "0s", "at linearizable, how long a controller may answer gets without asking a peer; 0 turns read leases off, and we advise 100ms if you use them",
-		"Read leases save a round trip for each get, and have two costs. When a controller fails, writes wait a fifth longer than this time. And a virtual " +
-			"machine that was paused can serve stale data for this time. Use the same value on all controllers: 10ms to 500ms, and at most half of op-timeout. " +
-			"Read leases need Linux.",
+		"Read leases save a round trip for each get, and have two costs. When a controller fails, writes wait for this time plus a fifth, for " +
+			"example 120ms. And a virtual machine that was paused can serve stale data for this time. Use the same value on all controllers: 10ms to 500ms, " +
+			"and at most half of op-timeout. Read leases need Linux.",
 		func(s *Settings, v string) (err error) { s.ReadLease, err = userinput.Duration(v); return }},
 	{"write-acks", "1", "at causal and eventual, how many replicas, including this one, must receive a write before it is acknowledged; all means all live replicas",
 		"With 1, the last writes of a controller are lost if it is killed. With 2, each write waits for one peer. If too few replicas answer, a write ends in " +
