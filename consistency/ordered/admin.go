@@ -45,13 +45,14 @@ func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err er
 // LeaveForGood makes Close remove this member from the group, even with a data-dir. It fails if
 // that is unsafe.
 func (e *Engine) LeaveForGood() error {
+	leaving := e.leavingVoters()
 	ctx, cancel := context.WithTimeout(e.ctx, time.Second)
 	defer cancel()
 	err := e.do(ctx, func(c *group.Core) error {
 		return c.MayLeave(func(id uint64) bool {
 			m, _ := e.cluster.Member(id)
 			return m.Alive
-		})
+		}, leaving...)
 	})
 	if err == nil {
 		e.forGood.Store(true)

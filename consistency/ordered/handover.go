@@ -1,6 +1,7 @@
 package ordered
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,13 +16,13 @@ import (
 )
 
 const (
-	// stopPatience is how long a member without a data-dir waits for a handover that makes no progress. removalPatience
-	// applies after LeaveForGood.
-	stopPatience    = 4 * time.Second
+	// removalPatience is how long a member waits for a handover that makes no progress.
 	removalPatience = 30 * time.Second
-	// longestStop ends the handover of a member without a data-dir, even if it makes progress. A service manager would kill
-	// the member later, while it still counts for the quorum.
-	longestStop = 10 * time.Second
+	// longestStop ends the handover of a member without a data-dir, even if it makes progress. The member must be removed
+	// before a service manager kills it, or it still counts for the quorum. By default, docker stop waits for 10 s.
+	longestStop = 5 * time.Second
+	// leavingTimeout is how long a voter may take to say whether it is leaving.
+	leavingTimeout = 500 * time.Millisecond
 	// removalAttempts is how often the voters are asked after LeaveForGood. The pause doubles from a second.
 	removalAttempts = 5
 )
@@ -88,15 +89,15 @@ func (e *Engine) handOver() error {
 	if !e.forGood.Load() {
 		ctx, cancel := context.WithTimeoutCause(e.ctx, longestStop, fmt.Errorf("the handover is not complete after %v", longestStop))
 		defer cancel()
-		if err := e.passToAnyVoter(ctx, stopPatience); err != nil && !errors.Is(err, errNoSuccessor) {
+		if err := e.passToAnyVoter(ctx); err != nil && !errors.Is(err, errNoSuccessor) {
 			e.log.Warn("stopping before a peer has confirmed that it has all values of this controller", zap.Error(err))
 		}
 		return nil
 	}
-	err := e.passToAnyVoter(e.ctx, removalPatience)
+	err := e.passToAnyVoter(e.ctx)
 	for retry := 0; retry < removalAttempts-1 && err != nil && !errors.Is(err, errStalled); retry++ {
 		time.Sleep(time.Second << retry)
-		err = e.passToAnyVoter(e.ctx, removalPatience)
+		err = e.passToAnyVoter(e.ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("no peer has confirmed that it has all values of this controller, so some may be lost: %w", err)
@@ -107,13 +108,8 @@ func (e *Engine) handOver() error {
 // passToAnyVoter returns when another voter has all values of this replica. It asks all at once, so that a voter that
 // lacks nothing ends the wait. It returns errStalled if nothing has moved for patience, and errNoSuccessor if all voters
 // are unreachable or leaving.
-func (e *Engine) passToAnyVoter(ctx context.Context, patience time.Duration) (failed error) {
-	var voters []MemberStatus
-	for _, m := range e.Status().Members {
-		if m.Voter && m.ID != e.ident.ID && e.cluster.Responds(m.ID) {
-			voters = append(voters, m)
-		}
-	}
+func (e *Engine) passToAnyVoter(ctx context.Context) (failed error) {
+	voters := e.respondingVoters()
 	if len(voters) == 0 {
 		return errNoSuccessor
 	}
@@ -122,7 +118,7 @@ func (e *Engine) passToAnyVoter(ctx context.Context, patience time.Duration) (fa
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	running.Go(func() {
-		if e.stalls(ctx, patience, voters) {
+		if e.stalls(ctx, voters) {
 			cancel(errStalled)
 		}
 	})
@@ -155,4 +151,42 @@ func (e *Engine) passToAnyVoter(ctx context.Context, patience time.Duration) (fa
 		return stalled
 	}
 	return failed
+}
+
+// respondingVoters returns the other voters that respond.
+func (e *Engine) respondingVoters() (voters []MemberStatus) {
+	for _, m := range e.Status().Members {
+		if m.Voter && m.ID != e.ident.ID && e.cluster.Responds(m.ID) {
+			voters = append(voters, m)
+		}
+	}
+	return voters
+}
+
+// leavingVoters returns the other voters that are about to be removed. They vote until their handover ends, which can take
+// minutes. Releases up to 0.7.0 do not answer, and have no such handover.
+func (e *Engine) leavingVoters() (ids []uint64) {
+	ctx, cancel := context.WithTimeout(e.ctx, leavingTimeout)
+	defer cancel()
+	voters := e.respondingVoters()
+	leaves := make([]bool, len(voters))
+	var asking sync.WaitGroup
+	for i, m := range voters {
+		asking.Go(func() {
+			answer, err := e.cluster.Call(ctx, m.ID, wire.CallLeaving, nil)
+			leaves[i] = err == nil && bytes.Equal(answer, wire.AppendFlag(nil, true))
+		})
+	}
+	asking.Wait()
+	for i, m := range voters {
+		if leaves[i] {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+// serveLeaving answers the call of leavingVoters.
+func (e *Engine) serveLeaving(context.Context, uint64, []byte) ([]byte, error) {
+	return wire.AppendFlag(nil, e.forGood.Load() || e.handingOver.Load()), nil
 }

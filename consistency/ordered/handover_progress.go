@@ -19,9 +19,9 @@ const (
 	maxRepeats = 16
 )
 
-// stalls returns true when a handover to some voters has made no progress for patience, and false when ctx ends. The bytes
-// sent are no sufficient measure, as a voter with a low repair-rate may take long to read those in transit.
-func (e *Engine) stalls(ctx context.Context, patience time.Duration, voters []MemberStatus) bool {
+// stalls returns true when a handover to some voters has made no progress for removalPatience, and false when ctx ends. The
+// bytes sent are no sufficient measure, as a voter with a low repair-rate may take long to read those in transit.
+func (e *Engine) stalls(ctx context.Context, voters []MemberStatus) bool {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -33,7 +33,7 @@ func (e *Engine) stalls(ctx context.Context, patience time.Duration, voters []Me
 	st := e.replica.Stats()
 	last, moved := e.backfiller.Served(), time.Now()
 	mostSent := last + maxRepeats*uint64(len(voters))*uint64(st.Bytes+st.IndexBytes)
-	for time.Since(moved) < patience {
+	for time.Since(moved) < removalPatience {
 		if !awaitMeasurement(ctx) {
 			return false
 		}

@@ -26,6 +26,7 @@ const (
 	StreamRelay byte = 35 // a StreamIndex or StreamData that is relayed from a third member
 	CallApplied byte = 36 // the position up to which a member has applied the log
 	CallLogEnd  byte = 37 // the term and the index of the newest entry of a member
+	CallLeaving byte = 38 // whether a member is about to be removed
 )
 
 // For read repair and backfill, at all levels. The number 48 is retired.

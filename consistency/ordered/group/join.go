@@ -206,8 +206,8 @@ func (c *Core) Stay() { c.self.leaving, c.self.forGood, c.self.elected = false, 
 func (c *Core) OnlyVoter() bool { return c.conf.voter(c.cfg.ID) && len(c.conf.GetVoters()) == 1 }
 
 // MayLeave returns an error if the group needs this member: without it the data would be lost, or the live voters
-// would not be a quorum.
-func (c *Core) MayLeave(alive func(id uint64) bool) error {
+// would not be a quorum. The members in leaving count as removed already.
+func (c *Core) MayLeave(alive func(id uint64) bool, leaving ...uint64) error {
 	switch {
 	case c.soft.Lead == raft.None:
 		return ErrNoQuorum
@@ -217,12 +217,20 @@ func (c *Core) MayLeave(alive func(id uint64) bool) error {
 		return nil
 	}
 	var away []string
+	others := 0
 	for _, id := range c.conf.GetVoters() {
-		if id != c.cfg.ID && !alive(id) {
+		if id == c.cfg.ID || slices.Contains(leaving, id) {
+			continue
+		}
+		others++
+		if !alive(id) {
 			away = append(away, c.nameOf(id))
 		}
 	}
-	if others := len(c.conf.GetVoters()) - 1; others-len(away) > others/2 {
+	switch {
+	case others == 0:
+		return errors.New("all other controllers are leaving: the data would be gone")
+	case others-len(away) > others/2:
 		return nil
 	}
 	return fmt.Errorf("%s cannot be reached, and the others would be no quorum without this one: bring it back first", strings.Join(away, ", "))

@@ -175,18 +175,66 @@ func TestSimStopEndsThoughPeersCannotTakeTheValues(t *testing.T) {
 	})
 }
 
-// A service manager would kill a controller that waited for the whole refill, and its peer would lose the quorum.
+// docker stop kills a controller after 10 s. If that one still waited for the refill, its peer would lose the quorum.
 func TestSimStopDoesNotWaitForALongRefill(t *testing.T) {
-	everyLevel(t, orderedLevels[:1], slowTrio(false), func(w *world) {
-		w.fill(w.n(1), "item", 300, strings.Repeat("v", 1000))
+	s := coldTrio
+	s.tune = func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 64<<10 } // steady progress, for half a minute
+	everyLevel(t, orderedLevels[:1], s, func(w *world) {
+		w.fill(w.n(1), "item", 2000, strings.Repeat("v", 1000))
 		w.must(w.stop(w.n(3)))
 		w.n(1).servers[0].Flush()
 		time.Sleep(5 * time.Second)
 		began := time.Now()
 		w.must(w.stop(w.n(2)))
-		if took := time.Since(began); took > 15*time.Second || w.journal.count("stopping before a peer has confirmed") != 1 {
+		if took := time.Since(began); took > 8*time.Second || w.journal.count("stopping before a peer has confirmed") != 1 {
 			w.t.Errorf("the stop has taken %v, or has not met the refill", took)
 		}
 		w.fill(w.n(1), "later", 1, "v")
 	})
+}
+
+// n1 still votes during its handover, but the cluster cannot count on it.
+func TestSimLeaveCountsNoVoterThatIsLeaving(t *testing.T) {
+	for _, c := range []struct {
+		name              string
+		controllers, dead int
+		refusal           string // of n2's leave; empty if it may leave
+	}{
+		{"pair", 2, 0, "all other controllers are leaving"},
+		{"three", 3, 0, ""},
+		{"four with one dead", 4, 1, "would be no quorum"},
+		{"five with one dead", 5, 1, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			s := slowTrio(true)
+			s.controllers = c.controllers
+			everyLevel(t, orderedLevels[:1], s, func(w *world) {
+				w.fill(w.n(1), "item", 150, strings.Repeat("v", 1000))
+				time.Sleep(time.Second)
+				w.kill(w.machines[c.controllers-c.dead:]...)
+				time.Sleep(15 * time.Second)
+				for _, m := range w.except(w.n(1)) {
+					m.servers[0].Flush()
+				}
+				time.Sleep(5 * time.Second)
+				leaving := []*machine{w.n(1)}
+				_, err := w.command(w.n(1), "/leave", "for-good", "yes")
+				w.must(err)
+				time.Sleep(10 * time.Second)
+				if exited, _ := w.n(1).exited(); exited {
+					w.t.Fatal("the handover of n1 has ended too soon for this test")
+				}
+
+				_, err = w.command(w.n(2), "/leave", "for-good", "yes")
+				if c.refusal == "" {
+					w.must(err)
+					leaving = append(leaving, w.n(2))
+				} else if err == nil || !strings.Contains(err.Error(), c.refusal) {
+					w.t.Fatalf("the second leave returned %v, want %q", err, c.refusal)
+				}
+				w.must(w.awaitExit(leaving...))
+				w.await("a write succeeds", func() error { return w.put(w.running()[0], "later", "v") })
+			})
+		})
+	}
 }
