@@ -170,6 +170,7 @@ func (c *Core) retryMembership() {
 		_ = c.raft.ForgetLeader() // a learner has no election timeout, and would hide that the quorum is lost
 	case c.self.forGood && !c.self.removed:
 		c.router.Send(leader, cluster.Control, wire.FrameLeave, nil)
+	case c.self.leaving: // as a voter, it would be missing from the quorum
 	case slices.Contains(c.conf.GetLearners(), c.cfg.ID) && c.snaps.complete:
 		c.router.Send(leader, cluster.Control, wire.FrameFull, nil)
 	}
@@ -184,7 +185,8 @@ func (c *Core) Leave(forGood bool) (done, removed bool) {
 	// have no quorum without it.
 	alone := (c.OnlyVoter() && !c.AwaitsLearners()) || !c.conf.member(c.cfg.ID)
 	released := !c.isLeader() && (!forGood || c.self.removed)
-	return alone || released, c.self.removed
+	losesState := !forGood && c.savingInstall()
+	return (alone || released) && !losesState, c.self.removed
 }
 
 // AwaitsLearners reports whether this member is a leader that leaves for good, and has admitted members that do not vote

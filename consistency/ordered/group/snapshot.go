@@ -215,6 +215,12 @@ func (c *Core) filling() bool {
 // its values. No quorum depends on its log.
 func (c *Core) Copying() bool { return c.snaps.installed != 0 && c.filling() }
 
+// savingInstall reports whether the state that follows an installed snapshot is due on disk, and not there yet. Without that
+// state, the files of this member are of no use after a restart.
+func (c *Core) savingInstall() bool {
+	return c.cfg.Durable && !c.filling() && c.cfg.Store.Saved() < c.snaps.installed
+}
+
 // Saved passes the result of a [Save] to the Core.
 func (c *Core) Saved(err error) {
 	c.snaps.saving = false

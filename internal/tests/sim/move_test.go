@@ -140,6 +140,35 @@ func TestSimStopDuringACopyLosesNothing(t *testing.T) {
 	})
 }
 
+// The values of a copy take a second, and the state is written at the next tick. A shutdown closes the replica after 0.2 s.
+// So one of these shutdowns closes it between the two.
+func TestSimStopAtTheEndOfACopyLosesNothing(t *testing.T) {
+	s := coldTrio
+	s.shards, s.replicas, s.durable, s.replaceAfter = 2, 2, true, 4*time.Second
+	s.tune = func(c *controller.Config) { c.RepairRate = 256 << 10 }
+	for after := 805 * time.Millisecond; after < 850*time.Millisecond; after += 15 * time.Millisecond {
+		t.Run(after.String(), func(t *testing.T) {
+			everyLevel(t, orderedLevels[:1], s, func(w *world) {
+				value := strings.Repeat("v", 4<<10)
+				kept := w.fill(w.n(1), "kept", 150, value)
+				target := w.addMachine()
+				w.start(target)
+				w.awaitMessage("copying a shard")
+				for began := time.Now(); w.journal.last("installed a snapshot").Before(began) && time.Since(began) < patience; {
+					time.Sleep(time.Millisecond)
+				}
+				time.Sleep(after)
+				w.restart(target)
+				w.awaitHealthy()
+				w.awaitValues(kept, value)
+				for _, a := range w.journal.takeAlarms() {
+					w.t.Errorf("a needless alarm: %s", a.line)
+				}
+			})
+		})
+	}
+}
+
 // During a move, the replica that stays is killed, and the source is cut off for a while. The source has the only copy
 // then, and nothing can have been decided without it.
 func TestSimSourceOfAMoveOutlivesItsPeer(t *testing.T) {
