@@ -7,18 +7,18 @@
 // # Absent members
 //
 // A member that may be serving clients beyond a partition must count in [View.Size], of which a majority is taken. A member
-// that was seen to shut down must not count, or the last one that runs would be a minority. So the roster tells five
-// kinds of absence apart. The indented rows are parts of the row above them.
+// that was seen to shut down must not count, or the last one that runs would be a minority. So the roster tells four
+// kinds of absence apart. An indented row is a part of the kind above it.
 //
-//	kind        what this member knows about it                          in Size  in the View
-//	failed      gossip lists it, but it does not answer                  yes      Peers, not Alive
-//	unseen      it should exist, but gossip does not list it             yes      Unseen
-//	  nameless  only a number says so: expect, or the saved size         yes      Nameless
-//	  unmet     it was not met since this start, and may take writes     yes      Unmet
-//	left        it has announced that it shuts down                      no       not in Peers
-//	  missed    fewer members than expect run without it                 no       Missed
-//	stopped     it has left, and has kept its data, so it may return     no       Stopped
-//	removed     it does not return: by attune leave, or [Roster.Forget]  no       Saved.Removed
+//	kind        what this member knows about it                          in Size    in the View
+//	failed      gossip lists it, but it does not answer                  yes        Peers, not Alive
+//	unseen      it should exist, but gossip does not list it             yes        Unseen, or Nameless
+//	  nameless  only a number says so: expect, or the saved size         yes        Nameless
+//	  unmet     it was not met since this start, and may take writes     yes        Unmet
+//	left        it has announced that it shuts down                      no         not in Peers
+//	  missed    fewer members than expect run without it                 no         Missed
+//	  stopped   it has kept its data, so it may return                   no         Stopped
+//	removed     it does not return: by attune leave, or [Roster.Forget]  see below  Saved.Removed
 //
 // Only names and the size survive a restart, so a member that had left is unseen after one. A removed member still
 // takes a nameless place in Size until expect is lowered, unless this process has seen it leave.
