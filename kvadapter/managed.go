@@ -25,7 +25,7 @@ type Managed interface {
 	// Pin keeps the current list of servers, and all later ones, in use until release is called. After a
 	// [Fleet.Reconfigure], reads, renewals, deletions and listings then also reach the former server of a key, and a
 	// write removes the record there. The caller pins the new list, moves its records by writing them again with
-	// [Write.Move], and releases the former list. The last release closes the servers that were removed, which may
+	// Move set in the [Write], and releases the former list. The last release closes the servers that were removed, which may
 	// take as long as a request. Reconfigure refuses a change that would make more than 8 former lists.
 	Pin() (release func())
 }

@@ -1,6 +1,9 @@
 package kvadapter_test
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -44,5 +47,24 @@ func TestOpenSaysWhatItCannotRead(t *testing.T) {
 	const spec = "memcached://127.0.0.1:1/%zz"
 	if _, err := kvadapter.Open(spec); err == nil || !strings.Contains(err.Error(), spec) || strings.Contains(err.Error(), "list") {
 		t.Errorf("%v, want an error about %q", err, spec)
+	}
+}
+
+func TestShardsIgnoreBlanksAroundTheURL(t *testing.T) {
+	dir := t.TempDir()
+	shard := filepath.Join(dir, kvadapter.ShardDir(2))
+	if err := os.Mkdir(shard, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	shards, err := kvadapter.OpenShards(" pebble://" + dir + " ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer shards.Close()
+	if err := shards.Remove(2); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(shard); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the directory of the shard remains: %v", err)
 	}
 }

@@ -47,8 +47,9 @@ type Shards struct {
 
 // OpenShards is [Open] for a controller that may hold several shards.
 func OpenShards(spec string, opts ...Option) (*Shards, error) {
+	spec = strings.TrimSpace(spec)
 	s := &Shards{spec: spec, opts: opts}
-	if u, ok := asPebble(strings.TrimSpace(spec)); ok {
+	if u, ok := asPebble(spec); ok {
 		s.onDisk = pebble.NewShared(u)
 		s.opts = append(slices.Clone(opts), func(o *options) { o.pebble.Shared = s.onDisk })
 		return s, nil
@@ -76,7 +77,7 @@ func (s *Shards) TLSFiles() []tlsfiles.Names {
 }
 
 // External reports whether records are outside this process.
-func (s *Shards) External() bool { return strings.TrimSpace(s.spec) != "embedded" }
+func (s *Shards) External() bool { return s.spec != "embedded" }
 
 // Whole returns the backend of a controller with one shard, and the function that closes it.
 func (s *Shards) Whole() (b Backend, closer func() error, err error) {

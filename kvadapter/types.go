@@ -4,6 +4,12 @@ import "github.com/attunekv/attune/kvadapter/internal/base"
 
 // The backends declare their methods with these types, so the definitions are in a package that they can import.
 
+// Write.To must recognize exactly the backends that are an Expirer.
+var (
+	_ Expirer      = base.Expirer(nil)
+	_ base.Expirer = Expirer(nil)
+)
+
 // Large is the size in bytes, 32 KiB, from which a value is passed without copying: neither
 // caller nor backend may modify it afterwards, and either may keep it. Smaller values
 // are copied, in both directions.

@@ -37,16 +37,23 @@ type Backend = interface {
 	Close() error
 }
 
-// expirer is the part of kvadapter.Expirer that [Write.To] calls, and the methods that no other kind of backend has.
-type expirer interface {
+// Expirer has the methods of kvadapter.Expirer, which explains them.
+type Expirer interface {
+	Backend
+	GetMulti(ctx context.Context, keys []attune.Key, large bool, recs []Record, errs []error)
 	WriteMulti(ctx context.Context, writes []Write, errs []error)
+	Server(key attune.Key) int
+	Scan(ctx context.Context, fn func(key []byte, stamp Stamp, size int) bool) error
+	Keys(ctx context.Context, fn func(key []byte) bool) error
+	Items(ctx context.Context) (int64, error)
+	Sift(ctx context.Context, wanted func(key []byte) bool, fn func(key []byte, stamp Stamp, size int) bool) error
 	Takes(key attune.Key, size int) error
 	Restarts() int64
 }
 
 // To executes w on b.
 func (w *Write) To(ctx context.Context, b Backend) error {
-	if servers, ok := b.(expirer); ok {
+	if servers, ok := b.(Expirer); ok {
 		var err [1]error
 		servers.WriteMulti(ctx, []Write{*w}, err[:])
 		return err[0]
