@@ -18,6 +18,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 )
 
 // newJoinCommand returns `attune join`.
@@ -66,9 +67,7 @@ in one cluster. The addresses are not saved, so also correct the setting before 
 
 // addresses are the addresses of a controller.
 type addresses struct {
-	Name                        string
 	Alive                       bool
-	Gone                        bool // it has left for good
 	Listen, Admin, Peer, Gossip string
 }
 
@@ -76,10 +75,7 @@ type addresses struct {
 func printAddCommand(cmd *cobra.Command, at *admin.Client) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), connect.AdminTimeout)
 	defer cancel()
-	var known struct {
-		Controller string
-		Members    []addresses
-	}
+	var known struct{ Members []addresses }
 	if _, err := at.GetJSON(ctx, "/join", nil, &known); err != nil {
 		return err
 	}
@@ -87,7 +83,11 @@ func printAddCommand(cmd *cobra.Command, at *admin.Client) error {
 	if _, err := at.GetJSON(ctx, "/config", nil, &config); err != nil {
 		return err
 	}
-	line, notes := addCommand(known.Controller, known.Members, config.Settings)
+	like, err := connect.QuerySummary(ctx, at)
+	if err != nil {
+		return err
+	}
+	line, notes := addCommand(like, known.Members, config.Settings)
 	fmt.Fprintln(cmd.OutOrStdout(), line)
 	for _, note := range notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), note)
@@ -96,8 +96,8 @@ func printAddCommand(cmd *cobra.Command, at *admin.Client) error {
 }
 
 // addCommand returns the command that starts an additional controller of a cluster, based on the
-// settings of the member named like, and notes on what the user must adapt.
-func addCommand(like string, members []addresses, all []config.Setting) (line string, notes []string) {
+// summary and the settings of the member like, and notes on what the user must adapt.
+func addCommand(like *status.Summary, members []addresses, all []config.Setting) (line string, notes []string) {
 	n := newController{like: like, members: members}
 	words := []string{"attune serve"}
 	for _, s := range all {
@@ -124,13 +124,16 @@ func addCommand(like string, members []addresses, all []config.Setting) (line st
 	if n.raisesExpect {
 		notes = append(notes, fmt.Sprintf("Also set expect to %d for the other controllers, and add the new one to their join. That applies from their next start.", n.clusterSize()))
 	}
+	if like.Unseen > 0 {
+		notes = append(notes, like.Name+" misses members whose names it does not know, so the new controller takes the place of one. Make sure that no running controller has its name.")
+	}
 	return strings.Join(words, " \\\n  "), notes
 }
 
 // newController derives the settings of an additional controller from an existing member.
 type newController struct {
-	like    string // the member whose settings are copied
-	members []addresses
+	like    *status.Summary // of the member whose settings are copied
+	members []addresses     // only those that gossip lists, which forgets absent members at a restart
 
 	elsewhere, directory, certificate, servers, raisesExpect bool // which notes addCommand must return
 }
@@ -180,7 +183,7 @@ func (n *newController) setting(s config.Setting) string {
 	case s.Value != "" && (strings.HasSuffix(s.Name, "tls-cert") || strings.HasSuffix(s.Name, "tls-key")):
 		n.certificate = true
 		dir, file := filepath.Split(s.Value)
-		return dir + strings.Replace(file, n.like, n.name(), 1)
+		return dir + strings.Replace(file, n.like.Name, n.name(), 1)
 	case s.Name == "data-dir":
 		return n.dir(s.Value)
 	case s.Name == "backend" && strings.HasPrefix(s.Value, "pebble://"):
@@ -200,12 +203,12 @@ func (n *newController) setting(s config.Setting) string {
 	return s.Value
 }
 
-// clusterSize returns the number of controllers once the new one has joined. A member that is down still counts, but not
-// one that has left for good.
+// clusterSize returns the number of controllers once the new one has joined. Members without a known name do not
+// count: they may be only places that expect keeps open, as after it was raised for the new controller.
 func (n *newController) clusterSize() int {
 	size := 1
-	for _, m := range n.members {
-		if !m.Gone {
+	for _, m := range n.like.Members {
+		if m.Counts() {
 			size++
 		}
 	}
@@ -214,21 +217,21 @@ func (n *newController) clusterSize() int {
 
 // name returns an unused name.
 func (n *newController) name() string {
-	if settings.IsIP(n.like) { // controllers are named after their machines
+	if settings.IsIP(n.like.Name) { // controllers are named after their machines
 		n.elsewhere = true
 		return "HOST"
 	}
-	stem := strings.TrimRight(n.like, "0123456789")
+	stem := strings.TrimRight(n.like.Name, "0123456789")
 	for i := 1; ; i++ {
 		name := stem + strconv.Itoa(i)
-		if !slices.ContainsFunc(n.members, func(m addresses) bool { return m.Name == name }) {
+		if n.like.Member(name) == nil {
 			return name
 		}
 	}
 }
 
 // address returns an address for the new controller. like is the copied member's address, and of returns the
-// same kind of address of any member. If the cluster is on one machine, the new port is one above the highest
+// same kind of address of any member. If the cluster is on one machine, the new port is above the highest
 // port in use. Otherwise a wildcard address is kept, and any other host becomes the placeholder HOST.
 func (n *newController) address(like string, of func(m *addresses) string) string {
 	host, port, err := net.SplitHostPort(like)
@@ -253,7 +256,8 @@ func (n *newController) address(like string, of func(m *addresses) string) strin
 			top = max(top, number)
 		}
 	}
-	return net.JoinHostPort(host, strconv.Itoa(top+1))
+	unlisted := max(len(n.like.Members)-len(n.members), 0) // they may return on the next ports
+	return net.JoinHostPort(host, strconv.Itoa(top+unlisted+1))
 }
 
 // sameMachine reports whether a member gossips on a loopback address. Then all members are on one machine, and
@@ -273,7 +277,7 @@ func (n *newController) dir(like string) string {
 	switch {
 	case !n.sameMachine():
 		return like
-	case filepath.Base(like) == n.like:
+	case filepath.Base(like) == n.like.Name:
 		return filepath.Join(filepath.Dir(like), n.name())
 	}
 	return like + "-" + n.name()

@@ -19,6 +19,7 @@ import (
 
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -91,10 +92,67 @@ func TestJoin(t *testing.T) {
 	join(2, "never merged", "join", "--admin", twin.admin, gossip)
 }
 
+// After a restart, gossip no longer lists a dead member, but the cluster still counts it.
+func TestJoinCountsAMemberThatDiedBeforeARestart(t *testing.T) {
+	t.Parallel()
+	for _, flags := range []string{"--consistency eventual", "--consistency linearizable", "--consistency linearizable --shards 4"} {
+		t.Run(flags, func(t *testing.T) {
+			cluster := threeIn(t, t.TempDir(), strings.Fields(flags)...)
+			awaitMembers(t, cluster[1], 3)
+			cluster[2].signal(t, syscall.SIGKILL)
+			cluster[2].wait(t)
+			cluster[1].signal(t, syscall.SIGTERM)
+			cluster[1].wait(t)
+			restarted := startServe(t, cluster[1].Args[2:]...)
+			expectAdvice(t, restarted, "--name n4", "--expect 4")
+		})
+	}
+}
+
+// A voter without data-dir leaves its cluster when it is stopped.
+func TestJoinDoesNotCountAVoterThatHasLeft(t *testing.T) {
+	t.Parallel()
+	cluster := three(t, "--consistency", "linearizable")
+	awaitMembers(t, cluster[0], 3)
+	cluster[2].signal(t, syscall.SIGTERM)
+	cluster[2].wait(t)
+	attunetest.Eventually(t, "n3 has left", func() bool {
+		out, _, _ := run(t, "", "show", "-s", cluster[0].addr)
+		return regexp.MustCompile(`n3 +left +outside`).MatchString(out)
+	})
+	expectAdvice(t, cluster[0], "--name n4", "--expect 3")
+}
+
+// awaitMembers waits until p shows n members as ready, and none as a learner.
+func awaitMembers(t *testing.T, p *process, n int) {
+	t.Helper()
+	attunetest.Eventually(t, "all members are ready", func() bool {
+		out, _, _ := run(t, "", "show", "-s", p.addr)
+		return strings.Count(out, " ready ") == n && !strings.Contains(out, " learner ")
+	})
+}
+
+// expectAdvice checks that the command that attune join prints at p has some flags.
+func expectAdvice(t *testing.T, p *process, flags ...string) {
+	t.Helper()
+	out, errs, code := run(t, "", "join", "--admin", p.admin)
+	for _, flag := range flags {
+		if code != 0 || !strings.Contains(out, flag) {
+			t.Errorf("exit status %d, %s%s; want %s", code, out, errs, flag)
+		}
+	}
+}
+
 func TestNewcomer(t *testing.T) {
-	member := func(name, host string, up int) addresses {
+	member := func(host string, up int) addresses {
 		port := func(from int) string { return net.JoinHostPort(host, strconv.Itoa(from+up)) }
-		return addresses{Name: name, Alive: true, Listen: port(8000), Admin: port(9090), Peer: port(7400), Gossip: port(7946)}
+		return addresses{Alive: true, Listen: port(8000), Admin: port(9090), Peer: port(7400), Gossip: port(7946)}
+	}
+	ready := func(names ...string) (s status.Summary) {
+		for _, name := range names {
+			s.Members = append(s.Members, status.Member{Name: name, State: status.Ready})
+		}
+		return s
 	}
 	set := func(kv ...string) (all []config.Setting) {
 		for i := 0; i < len(kv); i += 2 {
@@ -103,13 +161,15 @@ func TestNewcomer(t *testing.T) {
 		return all
 	}
 	for name, c := range map[string]struct {
+		like    status.Summary
 		members []addresses
 		all     []config.Setting
 		want    string // in one line
 		notes   []string
 	}{
 		"one machine": {
-			[]addresses{member("n1", "127.0.0.1", 0), member("n2", "127.0.0.1", 1), member("n3", "127.0.0.1", 4)},
+			ready("n1", "n2", "n3"),
+			[]addresses{member("127.0.0.1", 0), member("127.0.0.1", 1), member("127.0.0.1", 4)},
 			set("name", "n1", "listen", "127.0.0.1:8000,unix:/a", "admin", "127.0.0.1:9090", "peer", "127.0.0.1:7400", "gossip", "127.0.0.1:7946", "join", "x",
 				"expect", "3", "data-dir", "/data/n1", "sync", "os", "backend", "pebble:///b/store?cache=1MiB"),
 			"attune serve --name n4 --listen 127.0.0.1:8005 --admin 127.0.0.1:9095 --peer 127.0.0.1:7405 --gossip 127.0.0.1:7951 " +
@@ -117,7 +177,8 @@ func TestNewcomer(t *testing.T) {
 			[]string{"its own empty directory", "set expect to 4"},
 		},
 		"many machines": {
-			[]addresses{member("cache-a", "10.0.0.1", 0), {Name: "cache-b", Gossip: "10.0.0.2:7946"}},
+			ready("cache-a", "cache-b"),
+			[]addresses{member("10.0.0.1", 0), {Gossip: "10.0.0.2:7946"}},
 			set("name", "cache-a", "listen", "10.0.0.1:8000", "admin", "0.0.0.0:9090", "peer", "10.0.0.1:7400", "peer-advertise", "", "gossip", "10.0.0.1:7946", "join", "",
 				"backend", "memcached://10.0.0.1:11211?timeout=1s", "data-dir", "/data", "log-format", "auto", "memory-limit", "2GiB"),
 			"attune serve --name cache-a1 --listen HOST:8000 --admin 0.0.0.0:9090 --peer HOST:7400 --gossip HOST:7946 --join 10.0.0.1:7946 " +
@@ -125,20 +186,37 @@ func TestNewcomer(t *testing.T) {
 			[]string{"Replace HOST", "its own empty directory", "its own memcached servers"},
 		},
 		"a member has left, and another is down": {
-			[]addresses{member("n1", "172.18.0.2", 0), {Name: "n2"}, {Name: "n3", Gone: true}},
+			status.Summary{Members: []status.Member{{Name: "n1", State: status.Ready}, {Name: "n2", State: status.Failed}, {Name: "n3", State: status.Left}}},
+			[]addresses{member("172.18.0.2", 0), {}, {}},
 			set("name", "n1", "expect", "2"),
 			"attune serve --name n4 --expect 3",
 			[]string{"set expect to 3"},
 		},
+		"gossip does not list a member that is expected back": {
+			status.Summary{Members: []status.Member{{Name: "n1", State: status.Ready}, {Name: "n2", State: status.Left, Missed: true}}},
+			[]addresses{member("127.0.0.1", 0)},
+			set("name", "n1", "listen", "127.0.0.1:8000", "expect", "2"),
+			"attune serve --name n3 --listen 127.0.0.1:8002 --expect 3",
+			[]string{"set expect to 3"},
+		},
+		"expect has been raised already": {
+			status.Summary{Members: ready("n1", "n2").Members, Unseen: 1},
+			[]addresses{member("172.18.0.2", 0), member("172.18.0.3", 0)},
+			set("name", "n1", "expect", "3"),
+			"attune serve --name n3 --expect 3",
+			[]string{"takes the place of one"},
+		},
 		"containers": {
-			[]addresses{member("n1", "172.18.0.2", 0)},
+			ready("n1"),
+			[]addresses{member("172.18.0.2", 0)},
 			set("name", "n1", "listen", "0.0.0.0:8000", "admin", "0.0.0.0:9090", "peer", "0.0.0.0:7400", "gossip", "0.0.0.0:7946"),
 			"attune serve --name n2 --listen 0.0.0.0:8000 --admin 0.0.0.0:9090 --peer 0.0.0.0:7400 --gossip 0.0.0.0:7946",
 			nil,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			line, notes := addCommand(c.all[0].Value, c.members, c.all)
+			c.like.Name = c.all[0].Value
+			line, notes := addCommand(&c.like, c.members, c.all)
 			if got := strings.ReplaceAll(line, " \\\n ", ""); got != c.want {
 				t.Errorf("have %s\nwant %s", got, c.want)
 			}

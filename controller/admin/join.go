@@ -27,7 +27,6 @@ type clusterAddresses struct {
 type memberAddresses struct {
 	Name   string `json:"name"`
 	Alive  bool   `json:"alive"`
-	Gone   bool   `json:"gone,omitempty"` // it has left for good, so the cluster does not count it
 	Listen string `json:"listen"`
 	Admin  string `json:"admin"`
 	Peer   string `json:"peer"`
@@ -55,7 +54,7 @@ func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodGet:
 		answer := clusterAddresses{Controller: a.o.Name}
 		for _, m := range c.Members() {
-			answer.Members = append(answer.Members, memberAddresses{m.Name, m.Alive, m.ForGood, m.Listen, m.Admin, m.Peer, m.Gossip})
+			answer.Members = append(answer.Members, memberAddresses{m.Name, m.Alive, m.Listen, m.Admin, m.Peer, m.Gossip})
 		}
 		answerJSON(w, answer)
 	case r.Method == http.MethodPost && r.PostFormValue("at") != "":
