@@ -11,5 +11,5 @@
 //
 // For reads and for Run, verdict.go decides from the votes whether a value is lost, so that its item is evicted. A user's
 // snapshot needs the versions of its own moment, which the index may not name any more, so it asks as reads do (save.go).
-// limiter.go limits the rate, and status.go has the metrics.
+// A [Limiter] limits the rate, and status.go has the metrics.
 package repair
