@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,8 +37,13 @@ func (a *Server) handleWeb(mux *http.ServeMux) {
 }
 
 // CheckReplicas has all replicas look for losses in their cache servers now, which they otherwise do once a second. It
-// reports whether one lacks writes of a peer, whose backend may then have the only copy of their values.
+// reports whether one lacks writes of a peer, whose backend may then have the only copy of their values. While a server
+// is down, it checks nothing and reports true, as each replica would wait for that server's timeout.
 func (a *Server) CheckReplicas(ctx context.Context) (behind bool) {
+	own := a.c.Status(ctx, status.Request{Sections: status.WithSummary}).Summary
+	if slices.ContainsFunc(own.Stores, func(s status.Store) bool { return s.Down }) {
+		return true
+	}
 	began := time.Now()
 	var lacks atomic.Bool
 	var checking sync.WaitGroup
