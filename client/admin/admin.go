@@ -127,7 +127,7 @@ func (c *Client) decode(body io.ReadCloser, err error, v any) ([]byte, error) {
 // Any status other than 200 is an error.
 func (c *Client) do(ctx context.Context, method, path, kind string, body io.Reader) (io.ReadCloser, error) {
 	if c.Addr == "off" {
-		return nil, errors.New("the admin address is off; start the controller with --admin host:port")
+		return nil, errors.New("the admin address is off; start the controller with --admin host:port. attune ready and attune show need only its address for clients, in --server")
 	}
 	if strings.Contains(c.Addr, "@") && !strings.HasPrefix(c.Addr, "unix:") { // later errors would print the password
 		return nil, errors.New("the admin address has a login: leave that out, and give the token with --admin-token-file")

@@ -46,7 +46,8 @@ of all controllers stay unchecked, which causes only a warning.
 
 A controller that was started with attune memcached opens no admin address by default. Name its
 address for clients with --server, and the command asks there instead. Name only that controller,
-and no proxy, or another controller may answer in its place.`,
+and no proxy, or another controller may answer in its place. If the configuration file has
+admin = off, the command asks at the file's address for clients by itself.`,
 		Example: `  until attune ready --filled; do sleep 1; done
   attune ready --filled --server 10.0.0.1:11211`,
 		Args: cobra.NoArgs,
@@ -54,14 +55,15 @@ and no proxy, or another controller may answer in its place.`,
 			if timeout <= 0 {
 				return fmt.Errorf("--timeout must be more than 0, not %v", timeout)
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("the controller did not answer within %v (--timeout)", timeout))
 			defer cancel()
 			err := connect.FindAdmin(ctx, cmd)
+			offInConfig := at.Addr == "off" && cmd.Flag("server").Value.String() != "" // the file fills both flags
 			switch {
+			case errors.Is(err, shell.ErrNoAdmin), err == nil && offInConfig:
+				err = readyAsClient(ctx, cmd, timeout, full)
 			case err == nil:
 				err = readyAtAdmin(ctx, cmd, &at, full)
-			case errors.Is(err, shell.ErrNoAdmin):
-				err = readyAsClient(ctx, cmd, full)
 			}
 			if err != nil {
 				fmt.Fprintln(cmd.ErrOrStderr(), "attune:", err)

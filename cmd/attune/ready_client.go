@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -13,7 +14,7 @@ import (
 )
 
 // readyAsClient is `attune ready` for a controller without an admin address, which it asks at the address in --server.
-func readyAsClient(ctx context.Context, cmd *cobra.Command, full bool) error {
+func readyAsClient(ctx context.Context, cmd *cobra.Command, timeout time.Duration, full bool) error {
 	servers := settings.List(cmd.Flag("server").Value.String())
 	login, err := connect.ClientAccess(cmd.Flags(), servers)
 	if err != nil {
@@ -21,12 +22,12 @@ func readyAsClient(ctx context.Context, cmd *cobra.Command, full bool) error {
 	}
 	c := client.New(servers...)
 	defer c.Close()
-	c.Access = login
-	cluster, _, err := connect.QueryCluster(ctx, c)
+	c.Access, c.Timeout = login, timeout
+	why, err := connect.QueryHealth(ctx, c)
 	if err != nil {
 		return err
 	}
-	if why := cluster.Own.Health; why != "" {
+	if why != "" {
 		return fmt.Errorf("%s is not ready: %s", c.Controller(), why)
 	}
 	if full {
@@ -39,6 +40,11 @@ func readyAsClient(ctx context.Context, cmd *cobra.Command, full bool) error {
 		}
 	}
 	fmt.Fprintln(cmd.OutOrStdout(), "ready")
-	printVerdict(health.Judge(cluster), cmd.ErrOrStderr())
+	ctx, cancel := context.WithTimeout(ctx, verdictTimeout)
+	defer cancel()
+	// A peer that does not answer delays the verdict. The controller is ready all the same.
+	if cluster, _, err := connect.QueryCluster(ctx, c); err == nil {
+		printVerdict(health.Judge(cluster), cmd.ErrOrStderr())
+	}
 	return nil
 }

@@ -67,6 +67,50 @@ func TestReadyWithoutAdminAddressReportsTheBackend(t *testing.T) {
 	awaitReadyAsClient(t, 1, p.addr+" is not ready: ", p.addr)
 }
 
+// A controller waits a second for a peer that hangs, but that only costs the warnings of attune ready.
+func TestReadyWithoutAdminAddressBesideAPausedPeer(t *testing.T) {
+	t.Parallel()
+	gossip := attunetest.FreeAddr(t)
+	flags := []string{"--admin", "off", "--consistency", "eventual", "--peer", "127.0.0.1:0", "--join", gossip}
+	asked := startServe(t, append(flags, "--name", "n1", "--gossip", gossip)...)
+	peer := startServe(t, append(flags, "--name", "n2", "--gossip", "127.0.0.1:0")...)
+	awaitMembers(t, asked, 2)
+	peer.signal(t, syscall.SIGSTOP)
+	defer peer.signal(t, syscall.SIGCONT)
+	if out, errs, code := run(t, "", "ready", "--timeout", "1s", "--server", asked.addr); code != 0 || out != "ready\n" {
+		t.Errorf("exit status %d, %s%s", code, out, errs)
+	}
+}
+
+// If each shard waited for a server that hangs, the reason would come too late.
+func TestReadyFilledNamesAHungBackend(t *testing.T) {
+	t.Parallel()
+	hung, other := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
+	p := startServe(t, "--shards", "16", "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--admin", "off",
+		"--backend", fmt.Sprintf("memcached://%s,%s", hung.Addr, other.Addr))
+	awaitReadyAsClient(t, 0, "ready\n", p.addr, "--filled")
+	hung.Pause()
+	awaitReadyAsClient(t, 0, hung.Addr+" is down", p.addr)
+	if out, errs, code := run(t, "", "ready", "--filled", "--server", p.addr); code != 1 || !strings.Contains(errs, "the backend of n1 is down") {
+		t.Errorf("exit status %d, %s%s", code, out, errs)
+	}
+	hung.Resume()
+	awaitReadyAsClient(t, 0, "ready\n", p.addr, "--filled")
+}
+
+func TestReadyWithAdminOffInTheConfigFile(t *testing.T) {
+	t.Parallel()
+	listen := "tls:" + attunetest.FreeAddr(t)
+	config := file(t, fmt.Sprintf("admin = off\nlisten = %s\ntls-cert = %[2]s/n.crt\ntls-key = %[2]s/n.key\ntls-ca = %[2]s/ca.crt\n", listen, certificates(t)))
+	startServe(t, "--config", config, "--listen", listen, "--admin", "off")
+	if out, errs, code := run(t, "", "ready", "--filled", "--timeout", "1m", "--config", config); code != 0 || out != "ready\n" {
+		t.Errorf("exit status %d, %s%s", code, out, errs)
+	}
+	if _, errs, code := run(t, "", "ready", "--admin", "off"); code != 1 || !strings.Contains(errs, "--server") {
+		t.Errorf("without an address for clients: exit status %d, %s", code, errs)
+	}
+}
+
 // awaitReadyAsClient repeats attune ready for the address server until it exits with the status want, and prints says.
 func awaitReadyAsClient(t *testing.T, want int, says, server string, flags ...string) {
 	t.Helper()

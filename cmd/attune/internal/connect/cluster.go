@@ -3,6 +3,7 @@ package connect
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/attunekv/attune/client"
@@ -48,6 +49,23 @@ func queryReleased(ctx context.Context, c *client.Client) (all *status.Cluster, 
 		return nil, nil, fmt.Errorf("%s is not an attune controller", c.Controller())
 	}
 	return all, stats, nil
+}
+
+// QueryHealth asks a controller, at its address for clients, why it is not ready. The reason is empty if it is ready.
+// The controller answers without asking its peers.
+func QueryHealth(ctx context.Context, c *client.Client) (why string, err error) {
+	stats, err := querySection(ctx, c, "attune")
+	if err != nil {
+		return "", err
+	}
+	i := slices.IndexFunc(stats, func(stat status.Line) bool { return stat.Name == "health" })
+	switch {
+	case i < 0:
+		return "", fmt.Errorf("%s is not an attune controller", c.Controller())
+	case stats[i].Value == "ok":
+		return "", nil
+	}
+	return status.Printable(stats[i].Value), nil
 }
 
 // QueryFill asks a controller, at its address for clients, whether its shards and its backend hold all their data. It

@@ -132,10 +132,11 @@ func (s *configured) fillTLS(f *pflag.FlagSet, server clientPort) {
 	var own tlsfiles.Names
 	var mutual bool
 	adminTLS := s.AdminTLS.Mode != config.TLSOff
+	asksAdmin := usesAdmin(f) && (s.Admin != "" || addressGiven(f)) // with admin = off, attune ready asks as a client
 	switch {
-	case adminTLS && (usesAdmin(f) || !server.secure):
+	case adminTLS && (asksAdmin || !server.secure):
 		own, mutual = s.AdminTLS.Files.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
-	case usesAdmin(f) && !settings.IsLocal(s.adminAddress()):
+	case asksAdmin && !settings.IsLocal(s.adminAddress()):
 		return // with a CA, only a local admin address may answer in plain text
 	case server.secure:
 		own, mutual = s.ListenTLS.Or(s.TLS), s.AdminTLS.Mode == config.TLSMutual
