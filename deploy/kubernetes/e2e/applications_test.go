@@ -29,9 +29,10 @@ func (n namespace) addSecondApplication(addLogins func()) {
 	const (
 		atShop   = "kubectl exec deployment/shop -c shop -- /attune --server 127.0.0.1:11211 "
 		atLogins = "kubectl exec cache-0 -c attune -- /attune --server cache:11213 "
+		atAll    = "kubectl exec cache-0 -c attune -- /attune --server cache:11211 "
 	)
 	n.startShop("cache-peers:11212")
-	n.await("STORED", atShop+"set user cart")
+	n.await("^STORED", atShop+"set user cart")
 	n.startCanary()
 	n.underLoad("a second namespace", func() { n.replacesAll(addLogins) })
 
@@ -41,14 +42,13 @@ func (n namespace) addSecondApplication(addLogins func()) {
 			n.Errorf("the Service has the ports %s, and not %s", ports, want)
 		}
 	}
-	n.await("STORED", atLogins+"set user session")
+	n.await("^STORED", atLogins+"set user session")
 	n.await("^cart", atShop+"get user")
-	n.await("^cart", "kubectl exec cache-0 -c attune -- /attune --server cache:11211 get shop:user")
+	n.await("^cart", atAll+"get shop:user")
+	n.await("^session", atAll+"get logins:user")
 
 	n.run(atShop + "flush")
-	if out, _ := n.try("", atShop+"get user"); strings.Contains(out, "cart") { // a miss has exit status 1
-		n.Errorf("the shop's item has survived its flush: %s", out)
-	}
+	n.run(atShop + "add user cart") // it fails if the item has survived
 	n.await("^session", atLogins+"get user")
 }
 
