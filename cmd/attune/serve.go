@@ -152,6 +152,7 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 			}
 		case sig := <-signals:
 			signalled = time.Now()
+			node.Hurry()
 			s.Log.Info("stopping; the same signal again exits at once", zap.Stringer("signal", sig))
 		case <-node.ShutdownAsked():
 			s.Log.Info("stopping; a client sent shutdown, or an operator ran attune leave")
@@ -168,6 +169,7 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 		case sig := <-signals:
 			if signalled.IsZero() {
 				signalled, s.WaitAfterLeave = time.Now(), false
+				node.Hurry()
 			} else if time.Since(signalled) >= sameSignal {
 				return errors.Join(failed, fmt.Errorf("stopped uncleanly: exited at once on a second signal: %v", sig))
 			}

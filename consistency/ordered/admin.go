@@ -45,6 +45,8 @@ func (e *Engine) Transfer(ctx context.Context, to string) (leader string, err er
 // LeaveForGood makes Close remove this member from the group, even with a data-dir. It fails if
 // that is unsafe.
 func (e *Engine) LeaveForGood() error {
+	e.leaveRequests.Add(1) // before asking, so that of two members that ask at once, at least one learns of the other
+	defer e.leaveRequests.Add(-1)
 	leaving := e.leavingVoters()
 	ctx, cancel := context.WithTimeout(e.ctx, time.Second)
 	defer cancel()

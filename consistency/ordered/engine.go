@@ -49,6 +49,8 @@ type Options struct {
 	LeaseClock func() time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *repair.Limiter
+	// Hurry is closed when the process may soon be killed. The handover after LeaveForGood then ends within seconds. It may be nil.
+	Hurry <-chan struct{}
 	// DataDir and Sync are where and how the Raft log is kept. Without DataDir a
 	// controller that restarts is a new member.
 	DataDir string
@@ -121,8 +123,9 @@ type Engine struct {
 	tasks   sync.WaitGroup // all goroutines
 	closing sync.Once
 
-	handingOver atomic.Bool // Close passes the values to a peer, so this member takes over from none
-	takingOver  sync.Map    // by the id of each member whose wire.CallTakeOver is being served: Index.Worked at its start
+	leaveRequests atomic.Int32 // the calls of LeaveForGood that are being decided
+	handingOver   atomic.Bool  // Close passes the values to a peer, so this member takes over from none
+	takingOver    sync.Map     // by the id of each member whose wire.CallTakeOver is being served: Index.Worked at its start
 }
 
 // Write has the leader decide c.Ops in order, commit them with a quorum, and apply them. It always

@@ -18,7 +18,7 @@ import (
 const (
 	// removalPatience is how long a member waits for a handover that makes no progress.
 	removalPatience = 30 * time.Second
-	// longestStop ends the handover of a member without a data-dir, even if it makes progress. The member must be removed
+	// longestStop ends the handover of a member that is told to stop, even if it makes progress. The member must be removed
 	// before a service manager kills it, or it still counts for the quorum. By default, docker stop waits for 10 s.
 	longestStop = 5 * time.Second
 	// leavingTimeout is how long a voter may take to say whether it is leaving.
@@ -86,18 +86,21 @@ func (e *Engine) handOver() error {
 		return nil
 	}
 	e.handingOver.Store(true)
+	ctx, cancel := context.WithCancelCause(e.ctx)
+	defer cancel(nil)
+	e.tasks.Go(func() { e.limitHandover(ctx, cancel) })
+	err := e.passToAnyVoter(ctx)
 	if !e.forGood.Load() {
-		ctx, cancel := context.WithTimeoutCause(e.ctx, longestStop, fmt.Errorf("the handover is not complete after %v", longestStop))
-		defer cancel()
-		if err := e.passToAnyVoter(ctx); err != nil && !errors.Is(err, errNoSuccessor) {
+		if err != nil && !errors.Is(err, errNoSuccessor) {
 			e.log.Warn("stopping before a peer has confirmed that it has all values of this controller", zap.Error(err))
 		}
 		return nil
 	}
-	err := e.passToAnyVoter(e.ctx)
 	for retry := 0; retry < removalAttempts-1 && err != nil && !errors.Is(err, errStalled); retry++ {
-		time.Sleep(time.Second << retry)
-		err = e.passToAnyVoter(e.ctx)
+		if !pause(ctx, time.Second<<retry) {
+			break
+		}
+		err = e.passToAnyVoter(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("no peer has confirmed that it has all values of this controller, so some may be lost: %w", err)
@@ -105,9 +108,23 @@ func (e *Engine) handOver() error {
 	return nil
 }
 
+// limitHandover ends a handover after longestStop. After LeaveForGood, that time begins only once [Options.Hurry] is closed.
+func (e *Engine) limitHandover(ctx context.Context, end context.CancelCauseFunc) {
+	if e.forGood.Load() {
+		select {
+		case <-e.o.Hurry:
+		case <-ctx.Done():
+			return
+		}
+	}
+	if pause(ctx, longestStop) {
+		end(fmt.Errorf("the handover is not complete %v after the request to stop", longestStop))
+	}
+}
+
 // passToAnyVoter returns when another voter has all values of this replica. It asks all at once, so that a voter that
-// lacks nothing ends the wait. It returns errStalled if nothing has moved for patience, and errNoSuccessor if all voters
-// are unreachable or leaving.
+// lacks nothing ends the wait. It returns errStalled if nothing has moved for removalPatience, and errNoSuccessor if all
+// voters are unreachable or leaving.
 func (e *Engine) passToAnyVoter(ctx context.Context) (failed error) {
 	voters := e.respondingVoters()
 	if len(voters) == 0 {
@@ -164,8 +181,11 @@ func (e *Engine) respondingVoters() (voters []MemberStatus) {
 }
 
 // leavingVoters returns the other voters that are about to be removed. They vote until their handover ends, which can take
-// minutes. Releases up to 0.7.0 do not answer, and have no such handover.
+// minutes. Releases up to 0.7.0 do not answer, and have no such handover. Neither has the metadata group.
 func (e *Engine) leavingVoters() (ids []uint64) {
+	if e.cluster.IsMetadata() {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(e.ctx, leavingTimeout)
 	defer cancel()
 	voters := e.respondingVoters()
@@ -188,5 +208,6 @@ func (e *Engine) leavingVoters() (ids []uint64) {
 
 // serveLeaving answers the call of leavingVoters.
 func (e *Engine) serveLeaving(context.Context, uint64, []byte) ([]byte, error) {
-	return wire.AppendFlag(nil, e.forGood.Load() || e.handingOver.Load()), nil
+	leaving := e.leaveRequests.Load() > 0 || e.forGood.Load() || e.handingOver.Load()
+	return wire.AppendFlag(nil, leaving), nil
 }

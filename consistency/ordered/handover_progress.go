@@ -34,7 +34,7 @@ func (e *Engine) stalls(ctx context.Context, voters []MemberStatus) bool {
 	last, moved := e.backfiller.Served(), time.Now()
 	mostSent := last + maxRepeats*uint64(len(voters))*uint64(st.Bytes+st.IndexBytes)
 	for time.Since(moved) < removalPatience {
-		if !awaitMeasurement(ctx) {
+		if !pause(ctx, progressEvery) {
 			return false
 		}
 		if now := min(e.backfiller.Served(), mostSent) + reports.Load(); now != last {
@@ -47,7 +47,7 @@ func (e *Engine) stalls(ctx context.Context, voters []MemberStatus) bool {
 // countReports counts how often a voter reports further work, until ctx ends. Releases up to 0.7.0 report none.
 func (e *Engine) countReports(ctx context.Context, id uint64, reports *atomic.Uint64) {
 	var last []byte
-	for awaitMeasurement(ctx) {
+	for pause(ctx, progressEvery) {
 		work, err := e.cluster.CallWhileResponding(ctx, id, wire.CallProgress, nil, time.Time{})
 		if err == nil && len(work) > 0 && !bytes.Equal(work, last) {
 			last = work
@@ -56,10 +56,10 @@ func (e *Engine) countReports(ctx context.Context, id uint64, reports *atomic.Ui
 	}
 }
 
-// awaitMeasurement waits for progressEvery. It returns false if ctx ends first.
-func awaitMeasurement(ctx context.Context) bool {
+// pause waits for d. It returns false if ctx ends first.
+func pause(ctx context.Context, d time.Duration) bool {
 	select {
-	case <-time.After(progressEvery):
+	case <-time.After(d):
 		return true
 	case <-ctx.Done():
 		return false

@@ -38,6 +38,9 @@ type Env struct {
 	Draining   atomic.Bool             // connections are being ended
 	abortOpen  context.CancelCauseFunc // aborts controller.Open
 
+	Hurried <-chan struct{} // closed by Hurry
+	Hurry   func()          // reports that the process may soon be killed
+
 	Certificates *Certificates
 	Tracing      Tracing
 	Events       telemetry.Events // recent lines of Log, for the web page
@@ -64,6 +67,8 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.conf.Store(&e.Config)
 	e.Admission = admission.New(e.Budget, func() time.Duration { return e.InUse().OpTimeout })
 	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
+	hurried := make(chan struct{})
+	e.Hurried, e.Hurry = hurried, sync.OnceFunc(func() { close(hurried) })
 	e.logSample.set(cfg.LogSample)
 	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep), zap.WrapCore(e.losses.Wrap))
 	e.Budget.Spill.Dir = cfg.StateDir()

@@ -231,7 +231,7 @@ func (c *Core) MayLeave(alive func(id uint64) bool, leaving ...uint64) error {
 	}
 	switch {
 	case others == 0:
-		return errors.New("all other controllers are leaving: the data would be gone")
+		return errors.New("all other voters are leaving: wait until they have left")
 	case others-len(away) > others/2:
 		return nil
 	}

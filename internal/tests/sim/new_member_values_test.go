@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -110,7 +111,7 @@ func (w *world) joinAfterFlush() (joined *machine, items []string) {
 	items = w.fill(w.n(1), "item", 300, strings.Repeat("v", 1000))
 	time.Sleep(time.Second)
 	w.mostNeeded().servers[0].Flush()
-	joined = w.joinAsPebble(64 << 10)
+	joined = w.joinAsPebble(128 << 10) // so that a handover fits into the time of a stop
 	w.await("the new member is ready", func() error { return w.ready(joined) })
 	return joined, items
 }
@@ -179,17 +180,38 @@ func TestSimStopEndsThoughPeersCannotTakeTheValues(t *testing.T) {
 func TestSimStopDoesNotWaitForALongRefill(t *testing.T) {
 	s := coldTrio
 	s.tune = func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 64<<10 } // steady progress, for half a minute
-	everyLevel(t, orderedLevels[:1], s, func(w *world) {
-		w.fill(w.n(1), "item", 2000, strings.Repeat("v", 1000))
-		w.must(w.stop(w.n(3)))
-		w.n(1).servers[0].Flush()
-		time.Sleep(5 * time.Second)
-		began := time.Now()
-		w.must(w.stop(w.n(2)))
-		if took := time.Since(began); took > 8*time.Second || w.journal.count("stopping before a peer has confirmed") != 1 {
-			w.t.Errorf("the stop has taken %v, or has not met the refill", took)
+	for _, leaves := range []bool{false, true} {
+		t.Run(fmt.Sprint("leaves=", leaves), func(t *testing.T) {
+			everyLevel(t, orderedLevels[:1], s, func(w *world) {
+				w.fill(w.n(1), "item", 2000, strings.Repeat("v", 1000))
+				w.must(w.stop(w.n(3)))
+				w.n(1).servers[0].Flush()
+				time.Sleep(5 * time.Second)
+				if leaves {
+					w.must(w.askToLeave(w.n(2)))
+					time.Sleep(6 * time.Second)
+				}
+				began := time.Now()
+				err := w.stop(w.n(2))
+				warned := w.journal.count("stopping before a peer has confirmed") == 1
+				if took := time.Since(began); took < 5*time.Second || took > 8*time.Second || leaves != (err != nil) || leaves == warned {
+					w.t.Errorf("the stop has taken %v and returned %v; a warning is logged: %v", took, err, warned)
+				}
+				w.fill(w.n(1), "later", 1, "v")
+			})
+		})
+	}
+}
+
+func TestSimPairCannotLeaveAtOnce(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 2, durable: true}, func(w *world) {
+		results := make(chan error)
+		for _, m := range w.machines {
+			go func() { results <- w.askToLeave(m) }()
 		}
-		w.fill(w.n(1), "later", 1, "v")
+		if first, second := <-results, <-results; first == nil && second == nil {
+			w.t.Error("both controllers may leave")
+		}
 	})
 }
 
@@ -200,7 +222,7 @@ func TestSimLeaveCountsNoVoterThatIsLeaving(t *testing.T) {
 		controllers, dead int
 		refusal           string // of n2's leave; empty if it may leave
 	}{
-		{"pair", 2, 0, "all other controllers are leaving"},
+		{"pair", 2, 0, "all other voters are leaving"},
 		{"three", 3, 0, ""},
 		{"four with one dead", 4, 1, "would be no quorum"},
 		{"five with one dead", 5, 1, ""},
@@ -218,14 +240,13 @@ func TestSimLeaveCountsNoVoterThatIsLeaving(t *testing.T) {
 				}
 				time.Sleep(5 * time.Second)
 				leaving := []*machine{w.n(1)}
-				_, err := w.command(w.n(1), "/leave", "for-good", "yes")
-				w.must(err)
+				w.must(w.askToLeave(w.n(1)))
 				time.Sleep(10 * time.Second)
 				if exited, _ := w.n(1).exited(); exited {
 					w.t.Fatal("the handover of n1 has ended too soon for this test")
 				}
 
-				_, err = w.command(w.n(2), "/leave", "for-good", "yes")
+				err := w.askToLeave(w.n(2))
 				if c.refusal == "" {
 					w.must(err)
 					leaving = append(leaving, w.n(2))

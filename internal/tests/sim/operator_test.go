@@ -91,14 +91,19 @@ func (w *world) allReady() error {
 // leave is attune leave. It waits until the controller has exited.
 func (w *world) leave(m *machine) {
 	w.t.Helper()
-	_, err := w.command(m, "/leave", "for-good", "yes")
-	w.must(err)
+	w.must(w.askToLeave(m))
 	select {
 	case <-m.process.exited:
 	case <-time.After(patience):
 		w.t.Fatalf("%v does not leave", m)
 	}
 	w.must(w.stop(m))
+}
+
+// askToLeave is leave, without the wait for the exit.
+func (w *world) askToLeave(m *machine) error {
+	_, err := w.command(m, "/leave", "for-good", "yes")
+	return err
 }
 
 // placement is attune show shards.

@@ -313,6 +313,7 @@ func (p *process) serve(ctx context.Context, hooks config.Hooks, cfg controller.
 		return err
 	}
 	p.node.Store(node)
+	defer context.AfterFunc(ctx, node.Hurry)()
 	select {
 	case err = <-node.Fatal():
 	case <-node.ShutdownAsked():
