@@ -77,7 +77,7 @@ func (srv *Server) serveConn(conn net.Conn, info *connInfo, stripe int) {
 		if errors.Is(err, os.ErrDeadlineExceeded) && !last && !srv.env.Draining.Load() {
 			srv.counts.idle.Add(1)
 		}
-		drainIsOver := last && now.After(srv.drainDeadline())
+		drainIsOver := last && !now.Before(srv.drainDeadline())
 		if !errors.Is(err, os.ErrDeadlineExceeded) || !srv.env.Draining.Load() || drainIsOver {
 			return
 		}
