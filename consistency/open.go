@@ -69,9 +69,9 @@ type Options struct {
 	LeaseClock func() time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *Limiter
-	// Hurry is closed when the process may soon be killed. At the ordered levels, the handover after LeaveForGood then ends
-	// within seconds. It may be nil.
-	Hurry <-chan struct{}
+	// Signalled returns when the process was told to stop, or the zero time. At the ordered levels, a handover ends some
+	// seconds after that. It may be nil.
+	Signalled func() time.Time
 	// Rounds are shared by all engines of a controller that have a Shard; if it is nil, each engine has its own.
 	Rounds *Rounds
 	// Relieved is called, with locks held, when the room of a [Pressured] engine has grown; it may be nil.
@@ -214,7 +214,7 @@ func Open(ctx context.Context, level Level, o Options) (Engine, error) {
 		e, err := ordered.Open(ctx, ordered.Options{
 			Sequential: level == Sequential, Name: o.Node, Expect: o.Expect, MaxItem: o.MaxItem, RepairRate: o.RepairRate, Rounds: o.Rounds,
 			DataDir: o.DataDir, Sync: sync, LogSegment: o.LogSegment, Full: o.Full, Disk: o.Disk, Shard: o.Shard, Budget: o.Budget,
-			OpenReplica: o.OpenReplica, ReadLease: o.ReadLease, LeaseClock: o.LeaseClock, Hurry: o.Hurry, Trace: o.Trace, Log: o.Log,
+			OpenReplica: o.OpenReplica, ReadLease: o.ReadLease, LeaseClock: o.LeaseClock, Signalled: o.Signalled, Trace: o.Trace, Log: o.Log,
 			OpenCluster: func(id uint64) (*cluster.Port, error) { return o.OpenCluster(id, kindOrdered) },
 		})
 		if err != nil {

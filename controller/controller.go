@@ -221,9 +221,9 @@ func (n *Node) ShutdownAsked() <-chan struct{} { return n.stop }
 
 func (n *Node) askShutdown() { n.stopOnce.Do(func() { close(n.stop) }) }
 
-// Hurry tells the node that its process may soon be killed, as after SIGTERM. It matters after `attune leave` at linearizable
-// and sequential with one shard: Close then gives up its handover within seconds, so that the member is still removed.
-func (n *Node) Hurry() { n.env.Hurry() }
+// Hurry tells the node that its process may soon be killed, as after SIGTERM. At linearizable and sequential with one
+// shard, Close gives up its handover some seconds later, even after `attune leave`, so that the member is still removed.
+func (n *Node) Hurry() { n.env.NoteSignal() }
 
 // Close drains the node and stops it. The drain ends after DrainTimeout or when ctx ends, at the latest: the node
 // accepts no more connections, finishes the commands it has received, serves its clients for a moment, and

@@ -49,8 +49,9 @@ type Options struct {
 	LeaseClock func() time.Duration
 	// RepairRate limits the backfill, and the state transfer of a Shard.
 	RepairRate *repair.Limiter
-	// Hurry is closed when the process may soon be killed. The handover after LeaveForGood then ends within seconds. It may be nil.
-	Hurry <-chan struct{}
+	// Signalled returns when the process was told to stop, or the zero time. A handover ends some seconds after that.
+	// It may be nil.
+	Signalled func() time.Time
 	// DataDir and Sync are where and how the Raft log is kept. Without DataDir a
 	// controller that restarts is a new member.
 	DataDir string

@@ -2,6 +2,7 @@ package ordered
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,8 @@ const (
 	// longestStop ends the handover of a member that is told to stop, even if it makes progress. The member must be removed
 	// before a service manager kills it, or it still counts for the quorum. By default, docker stop waits for 10 s.
 	longestStop = 5 * time.Second
+	// shortestHandover is granted even if the drain has used up longestStop. It suffices for a peer that lacks no values.
+	shortestHandover = time.Second
 	// leavingTimeout is how long a voter may take to say whether it is leaving.
 	leavingTimeout = 500 * time.Millisecond
 	// removalAttempts is how often the voters are asked after LeaveForGood. The pause doubles from a second.
@@ -108,17 +111,20 @@ func (e *Engine) handOver() error {
 	return nil
 }
 
-// limitHandover ends a handover after longestStop. After LeaveForGood, that time begins only once [Options.Hurry] is closed.
+// limitHandover ends a handover longestStop after this member was told to stop. After LeaveForGood, only
+// [Options.Signalled] tells it so.
 func (e *Engine) limitHandover(ctx context.Context, end context.CancelCauseFunc) {
-	if e.forGood.Load() {
-		select {
-		case <-e.o.Hurry:
-		case <-ctx.Done():
-			return
-		}
+	var told time.Time
+	if !e.forGood.Load() {
+		told = time.Now()
 	}
-	if pause(ctx, longestStop) {
-		end(fmt.Errorf("the handover is not complete %v after the request to stop", longestStop))
+	for wait := shortestHandover; pause(ctx, wait); wait = group.TickEvery {
+		if e.o.Signalled != nil {
+			told = cmp.Or(e.o.Signalled(), told)
+		}
+		if !told.IsZero() && time.Since(told) >= longestStop {
+			end(fmt.Errorf("the handover is not complete %v after the request to stop", longestStop))
+		}
 	}
 }
 

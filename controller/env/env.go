@@ -38,9 +38,6 @@ type Env struct {
 	Draining   atomic.Bool             // connections are being ended
 	abortOpen  context.CancelCauseFunc // aborts controller.Open
 
-	Hurried <-chan struct{} // closed by Hurry
-	Hurry   func()          // reports that the process may soon be killed
-
 	Certificates *Certificates
 	Tracing      Tracing
 	Events       telemetry.Events // recent lines of Log, for the web page
@@ -56,6 +53,7 @@ type Env struct {
 	conf          atomic.Pointer[config.Config]
 	reconfiguring sync.Mutex // held while conf is replaced
 	fatal         chan error // capacity 1
+	signalled     atomic.Pointer[time.Time]
 	logSample     logSample
 	losses        loss.Counter
 }
@@ -67,8 +65,6 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.conf.Store(&e.Config)
 	e.Admission = admission.New(e.Budget, func() time.Duration { return e.InUse().OpTimeout })
 	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
-	hurried := make(chan struct{})
-	e.Hurried, e.Hurry = hurried, sync.OnceFunc(func() { close(hurried) })
 	e.logSample.set(cfg.LogSample)
 	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep), zap.WrapCore(e.losses.Wrap))
 	e.Budget.Spill.Dir = cfg.StateDir()
@@ -158,3 +154,14 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 
 // ErrOpening is the readiness error until the node has joined or bootstrapped its cluster.
 var ErrOpening = errors.New("looking for the other controllers")
+
+// NoteSignal records that the process is told to stop. Only the first call counts.
+func (e *Env) NoteSignal() { e.signalled.CompareAndSwap(nil, new(time.Now())) }
+
+// Signalled returns the time of NoteSignal, or the zero time.
+func (e *Env) Signalled() time.Time {
+	if at := e.signalled.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}

@@ -192,7 +192,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		Shard: of.As, OpenCluster: of.OpenCluster,
 		DataDir: of.Dir, Sync: c.Sync, LogSegment: c.Hooks.LogSegment, Budget: st.env.Budget,
 		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
-		ReadLease: c.ReadLease, LeaseClock: c.Hooks.LeaseClock, Hurry: st.env.Hurried,
+		ReadLease: c.ReadLease, LeaseClock: c.Hooks.LeaseClock, Signalled: st.env.Signalled,
 		RepairRate: &st.RepairRate,
 		Rounds:     &st.rounds,
 		Relieved:   st.env.Admission.Relieved,

@@ -231,7 +231,7 @@ func (c *Core) MayLeave(alive func(id uint64) bool, leaving ...uint64) error {
 	}
 	switch {
 	case others == 0:
-		return errors.New("all other voters are leaving: wait until they have left")
+		return errors.New("all other voters are leaving, or have been asked to: try again later")
 	case others-len(away) > others/2:
 		return nil
 	}

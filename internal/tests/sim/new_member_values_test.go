@@ -2,7 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -180,21 +179,28 @@ func TestSimStopEndsThoughPeersCannotTakeTheValues(t *testing.T) {
 func TestSimStopDoesNotWaitForALongRefill(t *testing.T) {
 	s := coldTrio
 	s.tune = func(c *controller.Config) { c.HotCache, c.RepairRate = 0, 64<<10 } // steady progress, for half a minute
-	for _, leaves := range []bool{false, true} {
-		t.Run(fmt.Sprint("leaves=", leaves), func(t *testing.T) {
+	for name, c := range map[string]struct{ leaves, drains bool }{
+		"stop":                {false, false},
+		"leave":               {true, false},
+		"leave in long drain": {true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
 			everyLevel(t, orderedLevels[:1], s, func(w *world) {
 				w.fill(w.n(1), "item", 2000, strings.Repeat("v", 1000))
 				w.must(w.stop(w.n(3)))
 				w.n(1).servers[0].Flush()
 				time.Sleep(5 * time.Second)
-				if leaves {
+				if c.drains {
+					w.sendOnly(w.pipeline(w.n(2)), "set half 0 0 2\r\nx") // so the drain takes its 10 s
+				}
+				if c.leaves {
 					w.must(w.askToLeave(w.n(2)))
 					time.Sleep(6 * time.Second)
 				}
 				began := time.Now()
 				err := w.stop(w.n(2))
 				warned := w.journal.count("stopping before a peer has confirmed") == 1
-				if took := time.Since(began); took < 5*time.Second || took > 8*time.Second || leaves != (err != nil) || leaves == warned {
+				if took := time.Since(began); took < 5*time.Second || took > 8*time.Second || c.leaves != (err != nil) || c.leaves == warned {
 					w.t.Errorf("the stop has taken %v and returned %v; a warning is logged: %v", took, err, warned)
 				}
 				w.fill(w.n(1), "later", 1, "v")
