@@ -62,7 +62,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 		}
 		d.noteRelease(n)
 		d.followPeer(info)
-		if err := d.checkGoal(info); err != nil {
+		if err := d.checkGoal(info); err != nil && !d.endsGoal(n, info) {
 			d.contactNamesake(n)
 			return err
 		}

@@ -106,6 +106,17 @@ func (d *discovery) dropLostGoal() {
 	}
 }
 
+// endsGoal reports whether a controller without a goal has the name and the address of the only live member of this
+// controller's goal. It answers the probes of gossip in place of that member, so only its acceptance shows that the goal is lost.
+func (d *discovery) endsGoal(n *memberlist.Node, info meta) bool {
+	goal := d.self.goal.Load()
+	if goal == 0 || d.self.hash.Load() != 0 || info.heading() != 0 {
+		return false
+	}
+	inGoal := slices.DeleteFunc(d.members.all(), func(m Member) bool { return !m.Alive || m.Cluster != goal })
+	return len(inGoal) == 1 && inGoal[0].Name == n.Name && inGoal[0].Gossip == n.Address()
+}
+
 // swapMembers exchanges members with the controller at an address. The first exchange with a seed only reveals its
 // cluster, so a second one follows, which announces that cluster as the goal.
 func (d *discovery) swapMembers(addr string, isSeed bool) error {
