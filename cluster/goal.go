@@ -106,11 +106,14 @@ func (d *discovery) dropLostGoal() {
 	}
 }
 
-// endsGoal reports whether a controller without a goal has the name and the address of the only live member of this
-// controller's goal. It answers the probes of gossip in place of that member, so only its acceptance shows that the goal is lost.
+// endsGoal reports whether a controller without a goal has the name, the address and the join of the only live member of
+// this controller's goal. It answers the probes of gossip in place of that member, so only its acceptance shows that the goal is lost.
 func (d *discovery) endsGoal(n *memberlist.Node, info meta) bool {
 	goal := d.self.goal.Load()
 	if goal == 0 || d.self.hash.Load() != 0 || info.heading() != 0 {
+		return false
+	}
+	if info.join == 0 || info.join != d.members.joinOf(n.Name) { // it may be a stranger
 		return false
 	}
 	inGoal := slices.DeleteFunc(d.members.all(), func(m Member) bool { return !m.Alive || m.Cluster != goal })
