@@ -18,6 +18,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // oldServers are three memcacheds that the usual clients have filled, each in its way.
@@ -80,11 +81,13 @@ for ($i = 0; $i < (int)$argv[2]; $i++) if (!$m->set("php:$i", "0 php $i", $i % 2
 	}
 	for _, m := range o.list {
 		old := behind(t, m)
-		old.send("lru_crawler metadump all\r\n")
 		var keys []string
-		for line := old.line(); line != "END"; line = old.line() {
-			key, _, _ := strings.Cut(strings.TrimPrefix(line, "key="), " ")
-			keys = append(keys, strings.ReplaceAll(key, "%3A", ":"))
+		err := kvadapter.MemcachedKeys(t.Context(), m.Addr, func(key []byte) bool {
+			keys = append(keys, string(key))
+			return true
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
 		for _, key := range keys {
 			o.timed(func() { o.items[key] = old.item(key) })

@@ -85,7 +85,8 @@ func commands() []command {
 			short: "print the seconds until a key expires; -1 is never"},
 		{name: "keys", args: "[PREFIX]", min: 0, max: 1, local: true, run: (*shell).keys,
 			short: "print the keys that begin with PREFIX, in no order",
-			long:  "PREFIX has no wildcards, but a * at its end is ignored. The server lists all of its keys for this."},
+			long: "PREFIX has no wildcards, but a * at its end is ignored. The server lists all of its keys for this.\n" +
+				"If a memcached server is too busy to list them, the command waits for up to a minute."},
 		{name: "delete", aliases: []string{"del"}, args: "KEY", min: 1, max: 1, run: (*shell).delete,
 			short: "delete a key"},
 		{name: "flush", aliases: []string{"flush_all"}, args: "[DELAY]", min: 0, max: 1, run: (*shell).flush,

@@ -2,17 +2,32 @@ package shell
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/url"
 	"strings"
+
+	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/internal/crawler"
 )
 
-// keys prints the keys with a prefix. Those that a terminal could take for commands are quoted.
+// keys prints the keys with a prefix. It waits for a memcached that is too busy to list them.
 func (sh *shell) keys(in input) error {
 	var prefix string
 	if len(in.args) == 1 {
 		prefix = strings.TrimSuffix(in.args[0].text, "*") // users of Redis write user:*
 	}
+	// memcached refuses before it sends any key, so no key is printed twice.
+	err := crawler.Retry(sh.ctx, func() error { return sh.printKeys(prefix) })
+	if errors.Is(err, crawler.ErrBusy) {
+		return fmt.Errorf("the server is busy: %w", err)
+	}
+	return err
+}
+
+// printKeys requests one listing, and prints its keys with a prefix. Those that a terminal could take for commands
+// are quoted. If the server is busy, the error wraps crawler.ErrBusy.
+func (sh *shell) printKeys(prefix string) error {
 	var refused error
 	err := sh.lines("lru_crawler metadump hash", nil, func(line string) bool {
 		first, _, _ := strings.Cut(line, " ")
@@ -23,7 +38,7 @@ func (sh *shell) keys(in input) error {
 			return true
 		case line == "END":
 		case !isItem || err != nil:
-			refused = fmt.Errorf("the server does not list its keys: %q", line)
+			refused = cmp.Or(crawler.Busy(line), fmt.Errorf("the server does not list its keys: %q", line))
 		case !strings.HasPrefix(key, prefix):
 		case printable([]byte(key)) && !strings.ContainsAny(key, " \t\r\n"):
 			fmt.Fprintln(sh.out, key)
@@ -32,5 +47,8 @@ func (sh *shell) keys(in input) error {
 		}
 		return isItem
 	})
+	if line, ok := client.ErrorLine(err); ok {
+		return cmp.Or(crawler.Busy(line), err)
+	}
 	return cmp.Or(err, refused)
 }

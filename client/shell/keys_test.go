@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/attunekv/attune/client/internal/memtest"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -24,6 +25,34 @@ func TestKeysAndTTL(t *testing.T) {
 	})
 	if left, _ := strconv.Atoi(strings.TrimSpace(run(t, server, "", false, "ttl", "page").out)); left <= 10 || left > 600 {
 		t.Errorf("%d of 600 seconds are left", left)
+	}
+}
+
+func TestKeysWaitsOnlyForABusyServer(t *testing.T) {
+	listed := result{ExitOK, "a\n", ""}
+	for refusal, want := range map[string]result{
+		"BUSY currently processing crawler request": listed,
+		"ERROR locked try again later":              listed,
+		"OK\r\nERROR locked try again later":        listed,
+		"ERROR an unknown error happened":           listed,
+		"ERROR metadump not allowed":                {ExitError, "", "ERROR metadump not allowed\n"},
+		"BADCLASS invalid class id":                 {ExitError, "", "the server does not list its keys: \"BADCLASS invalid class id\"\n"},
+	} {
+		server := memtest.Serve(t, "")
+		listings := 0
+		server.Answer(func(line string) string {
+			if line != "lru_crawler metadump hash" {
+				return ""
+			}
+			listings++
+			if listings == 1 {
+				return refusal
+			}
+			return "key=a exp=-1 size=60\nEND"
+		})
+		if got := run(t, server.Addr, "", false, "keys"); got != want {
+			t.Errorf("after %q: got %+v, want %+v", refusal, got, want)
+		}
 	}
 }
 

@@ -31,6 +31,7 @@ var allowed = map[string][]string{
 	"internal/pressure": {},
 
 	"internal/serveraddr": {},
+	"internal/crawler":    {},
 
 	// Behind kvadapter: the backends, and what they share.
 	"kvadapter/internal/base":        {""},
@@ -41,7 +42,7 @@ var allowed = map[string][]string{
 	"kvadapter/internal/serverstate": {"kvadapter/internal/base"},
 	"kvadapter/internal/fleet":       {"", "internal/tlsfiles", "kvadapter/internal/base", "kvadapter/internal/header"},
 	"kvadapter/internal/valkey":      {"", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl"},
-	"kvadapter/internal/memcached":   {"", "internal/budget", "internal/limits", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl"},
+	"kvadapter/internal/memcached":   {"", "internal/budget", "internal/crawler", "internal/limits", "internal/rawio", "internal/serveraddr", "internal/spill", "internal/tlsfiles", "internal/userinput", "kvadapter/internal/base", "kvadapter/internal/fleet", "kvadapter/internal/header", "kvadapter/internal/serverstate", "kvadapter/internal/serverurl"},
 
 	"protocol":            {"", "internal/namespace"},
 	"kvadapter":           {"", "internal/diskspace", "internal/spill", "internal/tlsfiles", "kvadapter/internal/base", "kvadapter/internal/embedded", "kvadapter/internal/fleet", "kvadapter/internal/memcached", "kvadapter/internal/pebble", "kvadapter/internal/serverurl", "kvadapter/internal/valkey"},
@@ -111,11 +112,11 @@ var allowed = map[string][]string{
 	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget", "internal/spill", "internal/loss", "replica/index"},
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica", "internal/wire", "replica/index"},
 
-	// Clients share no code with the server, but for the catalogue of its errors.
+	// Clients share no code with the server, but for the catalogue of its errors and small helpers.
 	"client":                        {"internal/failure"},
 	"client/internal/memtest":       {},
 	"client/admin":                  {"internal/userinput", "internal/tlsfiles"},
-	"client/shell":                  {"client", "client/admin", "internal/userinput"},
+	"client/shell":                  {"client", "client/admin", "internal/crawler", "internal/userinput"},
 	"internal/tools/bench":          {"internal/rawio", "internal/clienthash", "internal/userinput"},
 	"internal/userinput":            {},
 	"internal/prefetch":             {},

@@ -19,6 +19,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/crawler"
 	"github.com/attunekv/attune/kvadapter/internal/base"
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
@@ -31,11 +32,6 @@ const (
 	memcachedListBytes = 1 << 20
 	// memcachedListTimeout is the read timeout during a listing.
 	memcachedListTimeout = 10 * time.Second
-	// memcachedListBusy is how long a server may be busy with another listing, or with growing its hash table,
-	// which can take this long on a loaded server with many items. The request is repeated after
-	// memcachedListPause, then at growing intervals.
-	memcachedListBusy  = time.Minute
-	memcachedListPause = 20 * time.Millisecond
 )
 
 // Scan implements fleet.List: memcached lists its keys (lru_crawler metadump), and their records are fetched in
@@ -236,32 +232,21 @@ var (
 	memcachedOK  = []byte("OK")
 )
 
-// errListBusy means that the server is busy: it is listing keys for another client, looking for expired items, or
-// growing its hash table.
-var errListBusy = errors.New("it cannot list its keys now")
-
 // list reads the server's keys into l. It tries again while the server is busy.
 func (s *memcachedServer) list(ctx context.Context, l *memcachedList) error {
 	if s.gauge.proxies.Load() {
 		return s.Unavailable("it cannot list its keys, as it is a proxy")
 	}
-	for start, pause := time.Now(), memcachedListPause; ; pause = min(2*pause, time.Second) {
+	err := crawler.Retry(ctx, func() error {
 		l.begin()
-		err := s.ask(ctx, "lru_crawler metadump hash", memcachedListTimeout, func(line []byte) (bool, error) {
+		return s.ask(ctx, "lru_crawler metadump hash", memcachedListTimeout, func(line []byte) (bool, error) {
 			return s.addListLine(line, l)
 		})
-		if !errors.Is(err, errListBusy) {
-			return err
-		}
-		if time.Since(start) > memcachedListBusy {
-			return s.Unavailable(err.Error())
-		}
-		select {
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(pause):
-		}
+	})
+	if errors.Is(err, crawler.ErrBusy) {
+		return s.Unavailable(err.Error())
 	}
+	return err
 }
 
 // addListLine adds one line of a listing to l, and reports whether more lines follow.
@@ -281,10 +266,11 @@ func (s *memcachedServer) addListLine(line []byte, l *memcachedList) (more bool,
 		return false, nil
 	case bytes.Equal(line, memcachedOK): // some versions send it first
 		return true, nil
-	case bytes.HasPrefix(line, []byte("BUSY")), // with another listing, or the crawler's own work
-		bytes.Equal(line, []byte("ERROR locked try again later")),    // its hash table grows
-		bytes.Equal(line, []byte("ERROR an unknown error happened")): // its crawler starts or ends
-		return false, fmt.Errorf("%w: it answered %q; try again later", errListBusy, line)
+	}
+	if err := crawler.Busy(string(line)); err != nil {
+		return false, err
+	}
+	switch {
 	case string(line) == notInBinary:
 		return false, s.Unavailable("it cannot list its keys over the binary protocol, which SASL requires")
 	case bytes.Contains(line, []byte("not allowed")):
@@ -369,7 +355,7 @@ func (s *memcachedServer) askOnce(ctx context.Context, command string, timeout t
 	}
 	var op *net.OpError
 	switch {
-	case err == nil || errors.Is(err, base.ErrUnavailable) || errors.Is(err, errListBusy):
+	case err == nil || errors.Is(err, base.ErrUnavailable) || errors.Is(err, crawler.ErrBusy):
 		return err
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
