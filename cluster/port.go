@@ -490,7 +490,7 @@ func (p *Port) Handle(kind byte, fn func(from uint64, body []byte), options ...H
 }
 
 // MaxBorrowed is the length in bytes up to which [Port.HandleBorrowed] reuses the memory of a body.
-const MaxBorrowed = 128 << 10
+const MaxBorrowed = 64 << 10
 
 var borrowedBodies = sync.Pool{New: func() any { return new([MaxBorrowed]byte) }}
 

@@ -42,7 +42,7 @@ func madeBy(origin, seq uint64, key, value string, deps ...wire.Dependency) wire
 	var b codec.Builder
 	b.BeginBare()
 	b.Change(&c)
-	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw())}
+	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw(), 0)}
 }
 
 // frameOf is an UPDATES frame.

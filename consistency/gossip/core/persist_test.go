@@ -367,7 +367,7 @@ func TestAFlushAfterARestartKillsAll(t *testing.T) {
 	var b codec.Builder
 	b.BeginBare()
 	b.Change(&c)
-	l.Step(2, wire.FrameUpdates, frameOf(wire.Update{Origin: 77, Seq: 1, Data: wire.AppendData(nil, nil, b.Raw())}))
+	l.Step(2, wire.FrameUpdates, frameOf(wire.Update{Origin: 77, Seq: 1, Data: wire.AppendData(nil, nil, b.Raw(), 0)}))
 	l.persists()
 	if err := l.Checkpoint(context.Background()); err != nil {
 		t.Fatal(err)
@@ -403,7 +403,7 @@ func TestReplayFreesWhatHadExpired(t *testing.T) {
 		b.BeginBare()
 		b.Change(&c)
 		seq++
-		u := wire.Update{Origin: 77, Seq: seq, Data: wire.AppendData(nil, nil, b.Raw())}
+		u := wire.Update{Origin: 77, Seq: seq, Data: wire.AppendData(nil, nil, b.Raw(), 0)}
 		l.Step(2, wire.FrameUpdates, wire.AppendUpdate([]byte{0}, wire.Update{}, u))
 		l.persists()
 	}

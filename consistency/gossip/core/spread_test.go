@@ -185,7 +185,7 @@ func TestSimResendingIsCautious(t *testing.T) {
 	}
 	sent := k.Status().Spread.Sent
 	s.Run(20 * time.Second)
-	if again := k.Status().Spread.Sent - sent; again < 20*wire.FrameBytes || again > 50*(wire.FrameBytes+size) || k.Status().Spread.Resent != 1 {
+	if again := k.Status().Spread.Sent - sent; again < 20*wire.MaxBorrowed || again > 50*(wire.MaxBorrowed+size) || k.Status().Spread.Resent != 1 {
 		t.Errorf("%d bytes in 20 s, and all of it %d times", again, k.Status().Spread.Resent)
 	}
 	deaf = false

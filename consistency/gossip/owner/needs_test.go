@@ -124,7 +124,7 @@ func (m *member) receive(seq uint64, c attune.Change) {
 	var b codec.Builder
 	b.BeginBare()
 	value := b.ChangeHead(&c)
-	update := wire.Update{Origin: peerID, Seq: seq, Data: wire.AppendData(nil, nil, b.Raw(), value)}
+	update := wire.Update{Origin: peerID, Seq: seq, Data: wire.AppendData(nil, nil, b.Raw(), len(value)), Value: value}
 	m.Step(peerID, wire.FrameUpdates, wire.AppendUpdate([]byte{0}, wire.Update{}, update))
 }
 

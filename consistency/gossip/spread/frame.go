@@ -6,13 +6,14 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/peers"
 	"github.com/attunekv/attune/consistency/gossip/wire"
+	"github.com/attunekv/attune/kvadapter"
 )
 
-// frame is an UPDATES frame. An update of [wire.FrameBytes] or more has a frame to itself, so that neither the sender
-// nor the receiver has to copy it.
+// frame is an UPDATES frame. It has up to [wire.MaxBorrowed] bytes, for which the receiver reuses its memory, or else a
+// single update. A large update has a frame to itself, so that neither the sender nor the receiver has to copy it.
 type frame struct {
 	body  []byte // nil if there is no update to send; valid until forgetFrames
-	large []byte // the data of such an update, in the memory of the ring; it follows body
+	large []byte // the end of a large update, in the memory of the ring; it follows body
 	next  uint64 // the ring position at which the next frame starts
 }
 
@@ -70,20 +71,21 @@ func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos 
 	size := 1 // the flags
 	s.chosen = s.chosen[:0]
 	to := from
-	for ; to < s.state.Sendable() && size < wire.FrameBytes; to++ {
+	for ; to < s.state.Sendable(); to++ {
 		u := s.state.Ring.At(to)
 		if u.Data == nil || !wanted(u.Origin, u.Seq, to) {
 			continue
 		}
-		if len(u.Data) >= wire.FrameBytes {
-			if len(s.chosen) > 0 {
-				break
-			}
-			withoutData := wire.Update{Origin: u.Origin, Seq: u.Seq}
-			return frame{body: wire.AppendUpdate([]byte{flags}, prev, withoutData), large: u.Data, next: to + 1}
+		isLarge := u.Size() >= kvadapter.Large
+		if isLarge && len(s.chosen) == 0 {
+			return largeFrame(flags, u, to+1)
+		}
+		grown := size + wire.UpdateSize(prev, u)
+		if isLarge || grown > wire.MaxBorrowed {
+			break
 		}
 		s.chosen = append(s.chosen, uint32(to-from))
-		size += wire.UpdateSize(prev, u)
+		size = grown
 		prev = u
 	}
 	if len(s.chosen) == 0 {
@@ -100,6 +102,15 @@ func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos 
 		prev = u
 	}
 	return frame{body: s.bodies[start:], next: to}
+}
+
+// largeFrame returns a frame of one update, which refers to the memory of its value. next is the position after it.
+func largeFrame(flags byte, u wire.Update, next uint64) frame {
+	head, large := wire.Update{Origin: u.Origin, Seq: u.Seq}, u.Data
+	if u.Value != nil {
+		head.Data, large = u.Data, u.Value
+	}
+	return frame{body: wire.AppendUpdate([]byte{flags}, wire.Update{}, head), large: large, next: next}
 }
 
 // forgetFrames releases the memory of all frames that were encoded since its last call.

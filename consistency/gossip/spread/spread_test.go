@@ -1,6 +1,7 @@
 package spread
 
 import (
+	"bytes"
 	"slices"
 	"testing"
 	"time"
@@ -36,7 +37,7 @@ func madeBy(origin, seq uint64, key, value string, deps ...wire.Dependency) wire
 	var b codec.Builder
 	b.BeginBare()
 	b.Change(&c)
-	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw())}
+	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw(), 0)}
 }
 
 // frameOf is an UPDATES frame.
@@ -171,29 +172,58 @@ func (j joining) SendJoined(to uint64, class cluster.Class, kind byte, first, se
 	return j.Send(to, class, kind, slices.Concat(first, second))
 }
 
-// Each frame is encoded once for all peers, and a large update is sent alone, from the memory of the ring.
+// publish sets a value of each size at m, and returns the values.
+func (m *member) publish(t *testing.T, sizes ...int) (values [][]byte) {
+	for i, size := range sizes {
+		key, value := []byte{'a' + byte(i)}, bytes.Repeat([]byte{byte(i)}, size)
+		c := attune.Change{Key: attune.Key{Text: key, Hash: m.state.Replica.Hash(key)}, Item: attune.Item{Value: value, Size: size}}
+		c.Stamp(hlc.VersionAt(wall))
+		if applied, err := m.state.Publish(&c, m.now); !applied || err != nil {
+			t.Fatal(applied, err)
+		}
+		values = append(values, value)
+	}
+	return values
+}
+
+// Each frame is encoded once for all peers, and a large update is sent alone, from the memory that the client has filled.
 func TestFramesAreNotCopied(t *testing.T) {
 	m := newMember(t)
 	net := joining{m, make(map[uint64][]*byte)}
 	m.net = net
 	m.run(peers.DigestEvery, 0)
-	for i, size := range []int{1, wire.FrameBytes, 40_000, 40_000, 1} {
-		key := []byte{'a' + byte(i)}
-		c := attune.Change{Key: attune.Key{Text: key, Hash: m.state.Replica.Hash(key)}, Item: attune.Item{Value: make([]byte, size), Size: size}}
-		c.Stamp(hlc.VersionAt(wall))
-		if applied, err := m.state.Publish(&c, m.now); !applied || err != nil {
-			t.Fatal(applied, err)
-		}
-	}
+	values := m.publish(t, 1, kvadapter.Large, 20_000, 20_000, 1)
 	m.Flush(false)
 	if want := []uint64{1, 2, 3, 4, 5}; !slices.Equal(m.updates[2], want) || !slices.Equal(m.updates[3], want) {
 		t.Errorf("sent %v", m.updates)
 	}
-	if len(net.parts[2]) != 4 || !slices.Equal(net.parts[2], net.parts[3]) {
-		t.Fatalf("want the same four frames for both peers: %v", net.parts)
+	if len(net.parts[2]) != 3 || !slices.Equal(net.parts[2], net.parts[3]) {
+		t.Fatalf("want the same three frames for both peers: %v", net.parts)
 	}
-	if net.parts[2][1] != &m.state.Ring.At(1).Data[0] {
-		t.Error("the large update was copied")
+	if net.parts[2][1] != &values[1][0] {
+		t.Error("the large value was copied")
+	}
+}
+
+// A receiver reuses its memory only for frames of up to MaxBorrowed bytes. A longer one is to hold a single value, which it keeps.
+func TestOnlyFramesOfOneUpdateExceedMaxBorrowed(t *testing.T) {
+	m := newMember(t)
+	sizes := append(slices.Repeat([]int{kvadapter.Large - 100, 3000}, 10), wire.MaxBorrowed, 1, kvadapter.Large-1, 1<<20)
+	values := m.publish(t, sizes...)
+	for from := uint64(0); from < m.state.Ring.Next(); {
+		f := m.encode(from, 0, func(_, _, _ uint64) bool { return true })
+		if updates := f.next - from; f.size() > wire.MaxBorrowed && updates > 1 {
+			t.Errorf("a frame of %d bytes has %d updates", f.size(), updates)
+		}
+		r := wire.NewReader(slices.Concat(f.body[1:], f.large))
+		var prev wire.Update
+		for ; from < f.next; from++ {
+			var u wire.Decoded
+			if !r.Update(&prev, &u) || !bytes.Equal(u.Record.Change.Item.Value, values[from]) {
+				t.Fatalf("the value of %d bytes does not arrive", sizes[from])
+			}
+			prev = u.Update
+		}
 	}
 }
 

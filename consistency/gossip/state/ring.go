@@ -82,6 +82,7 @@ type place struct {
 // chunk is a block of memory that holds either one large update or many small ones.
 type chunk struct {
 	data   []byte // nil once released
+	value  []byte // the [wire.Update.Value] of its only update, or nil
 	live   int    // how many of its updates are still in the ring
 	shared bool   // it holds many updates, and was taken from spareChunks
 }
@@ -106,7 +107,8 @@ func (r *Ring) At(pos uint64) wire.Update {
 	if e.gone {
 		return wire.Update{Origin: e.origin, Seq: e.seq}
 	}
-	return wire.Update{Origin: e.origin, Seq: e.seq, Data: r.chunk(e.chunk).data[e.from : e.from+e.n : e.from+e.n]}
+	c := r.chunk(e.chunk)
+	return wire.Update{Origin: e.origin, Seq: e.seq, Data: c.data[e.from : e.from+e.n : e.from+e.n], Value: c.value}
 }
 
 func (r *Ring) place(pos uint64) *place {
@@ -144,7 +146,7 @@ func (r *Ring) Holds() uint64 {
 // its entry in a map of held updates up to twice as much.
 func cost(n int) int { return n + 64 }
 
-// add appends u. Data of ringOwn bytes or more is not copied, and must not be modified afterwards.
+// add appends u. An update of ringOwn bytes or more is not copied, and must not be modified afterwards.
 func (r *Ring) add(u wire.Update) {
 	if r.next%pagePlaces == 0 {
 		r.pages = append(r.pages, sparePages.Get().(*[pagePlaces]place))
@@ -154,10 +156,10 @@ func (r *Ring) add(u wire.Update) {
 	}
 	*r.place(r.next) = r.store(u)
 	r.next++
-	r.bytes += cost(len(u.Data))
-	r.added += int64(cost(len(u.Data)))
+	r.bytes += cost(u.Size())
+	r.added += int64(cost(u.Size()))
 	if u.Origin != r.self {
-		r.others += len(u.Data)
+		r.others += u.Size()
 	}
 	r.trim()
 }
@@ -219,8 +221,8 @@ func (r *Ring) dropOther() bool {
 // store places the data of u in a chunk, and returns its location.
 func (r *Ring) store(u wire.Update) place {
 	at := place{origin: u.Origin, seq: u.Seq, n: uint32(len(u.Data))}
-	if len(u.Data) >= ringOwn {
-		at.chunk = r.push(chunk{data: u.Data, live: 1})
+	if u.Size() >= ringOwn {
+		at.chunk = r.push(chunk{data: u.Data, value: u.Value, live: 1})
 		return at
 	}
 	f := r.fillOf(u.Origin)
@@ -252,12 +254,13 @@ func (r *Ring) chunk(number uint32) *chunk { return &r.chunks[number-r.chunk0] }
 // dropData drops the data of an update, and frees its chunk if that is empty then.
 func (r *Ring) dropData(e *place) {
 	e.gone = true
-	r.bytes -= int(e.n)
+	c := r.chunk(e.chunk)
+	size := int(e.n) + len(c.value)
+	r.bytes -= size
 	if e.origin != r.self {
-		r.others -= int(e.n)
+		r.others -= size
 	}
 	r.dropped[e.origin] = max(r.dropped[e.origin], e.seq)
-	c := r.chunk(e.chunk)
 	c.live--
 	if c.live > 0 {
 		return
@@ -268,7 +271,8 @@ func (r *Ring) dropData(e *place) {
 	if c.shared {
 		spareChunks.Put((*[chunkSize]byte)(c.data[:chunkSize]))
 	}
-	for c.data = nil; len(r.chunks) > 0 && r.chunks[0].data == nil; r.chunk0++ {
+	*c = chunk{}
+	for ; len(r.chunks) > 0 && r.chunks[0].data == nil; r.chunk0++ {
 		r.chunks = r.chunks[1:]
 	}
 }

@@ -49,7 +49,7 @@ func madeBy(origin, seq uint64, key, value string, deps ...wire.Dependency) wire
 	var b codec.Builder
 	b.BeginBare()
 	b.Change(&c)
-	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw())}
+	return wire.Update{Origin: origin, Seq: seq, Data: wire.AppendData(nil, deps, b.Raw(), 0)}
 }
 
 // frameOf is an UPDATES frame.
@@ -108,6 +108,34 @@ func TestLargeValueIsCopiedOutOfALargerFrame(t *testing.T) {
 		if copied := s.get("large") == value; copied != wantCopy {
 			t.Errorf("beside %d other bytes, the value is copied: %v", others, copied)
 		}
+	}
+}
+
+// The ring shares the memory of a large local value with the backend. The update must still be complete for all its readers.
+func TestLargeLocalValueIsKeptApart(t *testing.T) {
+	s := load(t, t.TempDir(), false)
+	value := bytes.Repeat([]byte("v"), kvadapter.Large)
+	for i, key := range []string{"first", "second"} {
+		c := attune.Change{Key: s.key(key), Item: attune.Item{Value: value, Size: len(value)}}
+		c.Stamp(hlc.VersionAt(wall) + attune.Version(i))
+		if applied, err := s.Publish(&c, 0); !applied || err != nil {
+			t.Fatal(applied, err)
+		}
+	}
+	if u := s.Ring.At(0); &u.Value[0] != &value[0] || s.Ring.bytes < 2*len(value) {
+		t.Errorf("the value was copied, or is not among the %d bytes of the ring", s.Ring.bytes)
+	}
+	if !s.MayHaveLateWrites(nil, hlc.VersionAt(wall)) || s.MayHaveLateWrites(nil, hlc.VersionAt(wall)-1) {
+		t.Error("the version of the first update is not found")
+	}
+	s.persist()
+	if restarted := s.crashed(); restarted.get("first") != string(value) || restarted.get("second") != string(value) {
+		t.Error("the journal lacks a value")
+	}
+	s.Ring.Drop()
+	s.Ring.Drop()
+	if s.Ring.bytes != 0 {
+		t.Errorf("the empty ring counts %d bytes", s.Ring.bytes)
 	}
 }
 

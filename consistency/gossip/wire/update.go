@@ -20,7 +20,13 @@ const WantDigest = 1
 type Update struct {
 	Origin, Seq uint64
 	Data        []byte // the part after the seq: dependencies and record
+	// Value is the end of the record, if Data lacks it. The origin of an update keeps a large value apart in this way,
+	// because its backend has the same memory. In an update that was decoded, Value is nil.
+	Value []byte
 }
+
+// Size returns the length in bytes of the part after the seq.
+func (u Update) Size() int { return len(u.Data) + len(u.Value) }
 
 // Decoded is an update whose Data has been parsed.
 type Decoded struct {
@@ -37,10 +43,10 @@ func (u Update) follows(prev Update) bool {
 // UpdateSize returns how many bytes [AppendUpdate] appends.
 func UpdateSize(prev, u Update) int {
 	if u.follows(prev) {
-		return 1 + len(u.Data)
+		return 1 + u.Size()
 	}
 	var seq [binary.MaxVarintLen64]byte
-	return 1 + 8 + binary.PutUvarint(seq[:], u.Seq) + len(u.Data)
+	return 1 + 8 + binary.PutUvarint(seq[:], u.Seq) + u.Size()
 }
 
 // AppendUpdate appends u to a frame. prev is the last update in the frame, or the zero Update if there is none.
@@ -52,20 +58,14 @@ func AppendUpdate(b []byte, prev, u Update) []byte {
 		b = binary.LittleEndian.AppendUint64(b, u.Origin)
 		b = binary.AppendUvarint(b, u.Seq)
 	}
-	return append(b, u.Data...)
+	return append(append(b, u.Data...), u.Value...)
 }
 
-// AppendData appends the Data of an update, whose record may be in parts.
-func AppendData(b []byte, deps []Dependency, record ...[]byte) []byte {
-	size := 0
-	for _, part := range record {
-		size += len(part)
-	}
-	b = binary.AppendUvarint(AppendDeps(b, deps), uint64(size))
-	for _, part := range record {
-		b = append(b, part...)
-	}
-	return b
+// AppendData appends the Data of an update. Its record consists of head, and of a value of valueSize bytes, which is not
+// appended.
+func AppendData(b []byte, deps []Dependency, head []byte, valueSize int) []byte {
+	b = binary.AppendUvarint(AppendDeps(b, deps), uint64(len(head)+valueSize))
+	return append(b, head...)
 }
 
 // Update reads the update that follows prev into u, and reports whether it is valid. Its dependencies are appended to

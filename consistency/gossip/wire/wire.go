@@ -38,10 +38,8 @@ const (
 	StreamBytes  = peerwire.StreamBytes
 )
 
-// FrameBytes is the size at which a frame of updates or cells is full. The last element may exceed it.
-const FrameBytes = 64 << 10
-
-// MaxBorrowed is the length in bytes up to which the memory of a received UPDATES frame is reused.
+// MaxBorrowed is the length in bytes up to which the memory of a received UPDATES frame is reused. A sender fills its
+// frames up to that length.
 const MaxBorrowed = cluster.MaxBorrowed
 
 // Network carries frames to other members: a [cluster.Port], or a simulation.
