@@ -264,6 +264,10 @@ func (d *Decider) encode() []place {
 			end()
 			return where
 		}
+		if size := len(b.changes[i].Item.Value); size >= large && !mayPin(builder.Len()+size, size) {
+			end() // in an entry of its own, no replica has to copy the value
+			begin()
+		}
 		where[i] = place{len(b.entries), builder.Count()}
 		builder.Change(&b.changes[i])
 		if builder.Count() >= maxRecords || builder.Len() >= MaxEntryBytes {

@@ -158,10 +158,14 @@ func (m *Machine) applyRecord(rec *codec.Record, entrySize int) {
 	}
 }
 
+// mayPin reports whether a replica may keep a value in the memory of its entry. The rest of the entry stays in memory
+// with it, and is counted nowhere. Both sizes are in bytes.
+func mayPin(entrySize, valueSize int) bool { return entrySize <= valueSize+valueSize/32 }
+
 // applyChange applies a change to the replica. Its precondition holds, because the leader decided
 // it on all preceding log entries; the replica verifies that.
 func (m *Machine) applyChange(ch *attune.Change, entrySize int) {
-	if len(ch.Item.Value) >= large && entrySize > len(ch.Item.Value)+len(ch.Item.Value)/32 {
+	if len(ch.Item.Value) >= large && !mayPin(entrySize, len(ch.Item.Value)) {
 		// The replica retains a large value, which would pin the whole entry in memory.
 		ch.Item.Value = slices.Clip(slices.Clone(ch.Item.Value)) // make would clear the memory first
 	}
