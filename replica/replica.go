@@ -315,6 +315,8 @@ func (r *Replica) Prefetch(key attune.KeyHash, step int) {
 	r.Index.Prefetch(key, step, func(e *index.Entry) {
 		if r.memory != nil {
 			r.memory.Prefetch(e)
+		} else {
+			r.Values.PrefetchKey(e) // an eviction needs the text
 		}
 	})
 }

@@ -225,6 +225,11 @@ func (e *Engine) callContext(c *attune.Call) (context.Context, context.CancelFun
 	if e.replica.Immediate() || c.Deadline.IsZero() {
 		return c.Ctx, func() {}
 	}
+	// In a cluster, a single set looks at its context only before it begins. So it needs no timer.
+	isSingleSet := len(c.Ops) == 1 && c.Ops[0].Blind()
+	if isSingleSet && !e.alone() && time.Until(c.Deadline) > 0 {
+		return c.Ctx, func() {}
+	}
 	return context.WithDeadlineCause(c.Ctx, c.Deadline, e.o.Timeout)
 }
 

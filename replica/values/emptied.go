@@ -59,7 +59,7 @@ func (a *auditor) auditEmptied(ctx context.Context) {
 		queued := false
 		n := st.index.Walk(p, index.WalkChunk, func(s *index.Segment, e *index.Entry, i uint32) {
 			if i >= keysAhead {
-				st.prefetchKey(s.At(i - keysAhead))
+				st.PrefetchKey(s.At(i - keysAhead))
 			}
 			// The queue is read first, as a key enters the filter before it leaves the queue.
 			if !hasHandle(e) || st.queue.Version(e.Hash()) != 0 || stored.mayHave(e.Hash()) {

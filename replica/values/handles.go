@@ -66,6 +66,12 @@ func (st *common) Key(e *index.Entry) []byte {
 	return text
 }
 
+func (st *common) PrefetchKey(e *index.Entry) {
+	if e.Record >= st.firstHandle {
+		st.recordsOf(e).Prefetch(e.Record)
+	}
+}
+
 // HasState reports whether a store keeps anything in e, which [Inherit] would pass on.
 func HasState(e *index.Entry) bool { return e.Record != 0 }
 

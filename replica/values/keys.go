@@ -83,19 +83,13 @@ func (st *servers) needsRecord(e *index.Entry) bool {
 // keysAhead is by how many entries a pass prefetches the texts of keys, which lie in another order than the entries.
 const keysAhead = 16
 
-func (st *servers) prefetchKey(e *index.Entry) {
-	if hasHandle(e) {
-		st.recordsOf(e).Prefetch(e.Record)
-	}
-}
-
 // indexKeys calls fn, with no lock held, for the keys that the index has, until fn returns false. fn may keep the
 // key. A key may be listed twice. unlisted reports that fn wants more keys, and that the servers may have some.
 func (st *servers) indexKeys(ctx context.Context, fn func(attune.Key) bool) (unlisted bool) {
 	var keys []attune.Key
 	collect := func(s *index.Segment, e *index.Entry, i uint32) {
 		if i >= keysAhead {
-			st.prefetchKey(s.At(i - keysAhead))
+			st.PrefetchKey(s.At(i - keysAhead))
 		}
 		switch {
 		case !st.needsRecord(e):

@@ -105,6 +105,8 @@ type Entries interface {
 
 	// Key returns the text of the key of e, which is valid while the segment is locked, or nil if it is not at hand.
 	Key(e *index.Entry) []byte
+	// PrefetchKey loads the text that Key would return into the processor's cache.
+	PrefetchKey(e *index.Entry)
 	// Copy copies the key and the value of e into *buf, which grows if it must; a value of [kvadapter.Large] or more
 	// is shared. Both are nil if the value is missing, or not in this process.
 	Copy(e *index.Entry, buf *[]byte) (text, value []byte)

@@ -1,5 +1,11 @@
 package sketch
 
+import (
+	"unsafe"
+
+	"github.com/attunekv/attune/internal/prefetch"
+)
+
 // Live maintains the first cells of a set that changes continually, such as the states of a replica's keys. An item
 // is a key and the mark of its state, which is not 0.
 //
@@ -73,6 +79,9 @@ func (l *Live) Replace(key, was, is uint64) {
 		l.cells[0].add(Item{key, is}, d.sum, 1)
 	}
 }
+
+// Prefetch loads the memory that a Replace of key needs first into the CPU cache.
+func (l *Live) Prefetch(key uint64) { prefetch.Line(unsafe.Pointer(l.place(key))) }
 
 // Total returns cell 0, at no cost. Sets with equal totals are equal.
 func (l *Live) Total() Cell { return l.cells[0] }

@@ -124,10 +124,11 @@ func (s *State) Receive(body []byte) (flags byte, progress bool) {
 				u.detach() // the backend keeps the value
 			}
 			if c.Key.Text != nil {
-				// Prefetch the index entry, as cache misses dominate the cost of applying a change.
 				c.Key.Hash = s.Replica.Hash(c.Key.Text)
-				s.Replica.Prefetch(c.Key.Hash, 0)
 			}
+			// Cache misses dominate the cost of applying a change.
+			s.Replica.Prefetch(c.Key.Hash, 0)
+			s.sketch.Prefetch(SketchKey(c.Key.Hash))
 		}
 		for step := 1; step < index.PrefetchSteps; step++ {
 			for i := range batch {

@@ -123,8 +123,8 @@ func (m *Machine) applyRecords(data []byte, gaps bool) error {
 			ch := &rec.Change
 			if ch.Key.Text != nil {
 				ch.Key.Hash = m.Replica.Hash(ch.Key.Text)
-				m.Replica.Prefetch(ch.Key.Hash, 0)
 			}
+			m.Replica.Prefetch(ch.Key.Hash, 0)
 			if gaps && (!ch.Item.Deleted || ch.Item.Version != ch.Prior) {
 				ch.Prior = attune.AnyVersion
 			}

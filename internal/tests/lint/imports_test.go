@@ -107,7 +107,7 @@ var allowed = map[string][]string{
 	"consistency/gossip/peers":     {"", "consistency/gossip/hlc", "consistency/gossip/sketch", "consistency/gossip/wire"},
 	"consistency/gossip/reconcile": {"", "cluster", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/sketch", "consistency/gossip/state", "consistency/gossip/wire", "consistency/repair", "kvadapter", "replica", "internal/spill", "internal/loss", "replica/index"},
 	"consistency/gossip/sim":       {"", "cluster", "consistency/gossip/core", "consistency/gossip/hlc", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "kvadapter", "replica"},
-	"consistency/gossip/sketch":    {"internal/wire"},
+	"consistency/gossip/sketch":    {"internal/prefetch", "internal/wire"},
 	"consistency/gossip/spread":    {"cluster", "consistency/gossip/peers", "consistency/gossip/state", "consistency/gossip/wire", "internal/budget", "internal/loss"},
 	"consistency/gossip/state":     {"", "consistency/codec", "consistency/disk", "consistency/gossip/hlc", "consistency/gossip/journal", "consistency/gossip/sketch", "consistency/gossip/wire", "kvadapter", "replica", "internal/budget", "internal/spill", "internal/loss", "replica/index"},
 	"consistency/gossip/wire":      {"", "cluster", "consistency/codec", "consistency/gossip/sketch", "replica", "internal/wire", "replica/index"},
