@@ -28,7 +28,7 @@
 // The members a, b and c run with expect = 3 and data directories. This is the view of a:
 //
 //  1. b gets SIGTERM, and c crashes. b has left, is stopped, and is missed. c has failed. Size is 2, so a alone is no majority.
-//  2. a restarts. Gossip lists nobody, so b and c are unseen and unmet, and Size is 3.
+//  2. a restarts. Gossip lists no member, so b and c are unseen and unmet, and Size is 3.
 //  3. b starts again. Only c is unseen and unmet, and a and b are a majority.
 //  4. The operator runs attune leave c. c is removed, and a stronger read no longer needs it. Size stays 3 with one nameless
 //     member, because expect still counts c.
