@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/attunekv/attune/kvadapter"
@@ -39,43 +41,34 @@ func TestLargeValuesOfABatchHaveTheirOwnOutcomes(t *testing.T) {
 	}
 }
 
-func TestLargeValueThatEndsTheConnectionFailsAlone(t *testing.T) {
+// A proxy may read the next large set of a connection only when its server has answered the one before. This one
+// answers none before it has all.
+func TestLargeValuesOfABatchDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
-	const fatalKey = "2"
-	l := listen(t)
+	const values = 10
+	var arrived atomic.Int64
+	allArrived, l := make(chan struct{}), listen(t)
 	serveEach(t, l, func(nc net.Conn) {
 		in := bufio.NewReader(nc)
-		for {
-			line, _ := in.ReadString('\n')
-			var key string
-			var flags, exptime, size int
-			if _, err := fmt.Sscanf(line, "set %s %d %d %d", &key, &flags, &exptime, &size); err != nil || key == fatalKey {
-				return
-			}
-			in.Discard(size + len("\r\n"))
+		line, _ := in.ReadString('\n')
+		var key string
+		var flags, exptime, size int
+		if _, err := fmt.Sscanf(line, "set %s %d %d %d", &key, &flags, &exptime, &size); err != nil {
+			return
+		}
+		in.Discard(size + len("\r\n"))
+		if arrived.Add(1) == values {
+			close(allArrived)
+		}
+		select {
+		case <-allArrived:
 			io.WriteString(nc, "STORED\r\n")
+		case <-t.Context().Done():
 		}
 	})
 	b := openMemcached(t, l.Addr().String(), "?timeout=2m")
-	writes, errs := writeLarge(t, b, 100_000, 100_000, 100_000, 100_000, 100_000, 100_000)
-	for i, w := range writes {
-		if wantFailure := string(w.Key.Text) == fatalKey; errors.Is(errs[i], kvadapter.ErrUnavailable) != wantFailure {
-			t.Errorf("value %d: %v", i, errs[i])
-		}
-	}
-}
-
-// Writers wait for a server until it counts as down. That must not take a timeout for each of several batches.
-func TestOneBatchOfLargeValuesShowsThatAServerHangs(t *testing.T) {
-	t.Parallel()
-	l := listen(t)
-	serveEach(t, l, func(nc net.Conn) { io.Copy(io.Discard, nc) })
-	b := openMemcached(t, l.Addr().String(), "?timeout=100ms")
-	_, errs := writeLarge(t, b, 100_000, 100_000, 100_000)
-	for _, err := range errs {
-		mustFail(t, err, kvadapter.ErrUnavailable, "within 100ms")
-	}
-	if down := mstat(t, b, "server_0_down"); down != 1 {
-		t.Error("the server does not count as down")
+	_, errs := writeLarge(t, b, slices.Repeat([]int{kvadapter.Large}, values)...)
+	if err := errors.Join(errs...); err != nil {
+		t.Error(err)
 	}
 }

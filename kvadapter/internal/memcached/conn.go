@@ -72,13 +72,13 @@ func (c *memcachedConn) writeParts(parts ...[]byte) (n int, err error) {
 
 // writeStride writes up to memcachedStride bytes of parts, and returns the rest.
 func (c *memcachedConn) writeStride(parts [][]byte) (n int, rest [][]byte, err error) {
-	fit := 0
-	for size := 0; fit < len(parts) && size+len(parts[fit]) <= memcachedStride; fit++ {
-		size += len(parts[fit])
+	size := 0
+	for _, p := range parts {
+		size += len(p)
 	}
-	if fit > 1 {
-		n, err = rawio.WriteAll(c.Conn, slices.Clone(parts[:fit]))
-		return n, parts[fit:], err
+	if len(parts) > 1 && size <= memcachedStride {
+		n, err = rawio.WriteAll(c.Conn, slices.Clone(parts))
+		return n, nil, err
 	}
 	n, err = c.Conn.Write(parts[0][:min(len(parts[0]), memcachedStride)])
 	parts[0] = parts[0][n:]

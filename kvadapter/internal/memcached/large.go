@@ -18,13 +18,9 @@ import (
 // slice. For values of Large or more that costs up to a tenth of the CPU time, so they have connections of their own.
 // These also read many keys in one round trip, where gomemcache needs one for each line.
 
-// errSendApart is the outcome of a call whose unanswered commands must be repeated one by one. It says nothing about
-// the health of the server.
-var errSendApart = errors.New("the connection has ended within a batch")
-
 // callLarge is callOn for an exchange on such a connection.
-func (s *memcachedServer) callLarge(ctx context.Context, own fileKind, n int, exchange func(*ownConn) error) error {
-	return s.callOn(ctx, own, n, func(file fileKind) error {
+func (s *memcachedServer) callLarge(ctx context.Context, own fileKind, exchange func(*ownConn) error) error {
+	return s.callOn(ctx, own, func(file fileKind) error {
 		if file == sideFile {
 			return s.side.use(context.Background(), exchange)
 		}
@@ -32,60 +28,25 @@ func (s *memcachedServer) callLarge(ctx context.Context, own fileKind, n int, ex
 	})
 }
 
-// putLarge stores the record of writes[i], and sets errs[i], for each i of idx.
-func (s *memcachedServer) putLarge(ctx context.Context, names []string, idx []int, writes []base.Write, only conditions, errs []error) {
-	s.Puts.Add(int64(len(idx)))
-	sets := make([]*memcachedWrite, len(idx))
-	for n, i := range idx {
-		w := &writes[i]
-		head := appendSetHead(nil, names[i], s.exptime(w.Keep), w, only.of(i))
-		sets[n] = &memcachedWrite{request: head, value: w.Record.Value, command: memcachedSet, conditional: only.of(i) != condition{}}
-	}
-	for rest := sets; len(rest) > 0; {
-		batch := firstBatch(rest)
-		s.sendLarge(ctx, batch)
-		rest = rest[len(batch):]
-	}
-	for n, i := range idx {
-		errs[i] = sets[n].err
-	}
-}
-
-// sendLarge sends sets of large values in one round trip, and sets the outcome of each. A server may end the connection
-// because of one value. That must not fail the others, so those without a response are then sent one by one.
-func (s *memcachedServer) sendLarge(ctx context.Context, batch []*memcachedWrite) {
-	rest := batch
-	err := s.callLarge(ctx, sideFile, len(batch), func(c *ownConn) (err error) {
-		rest, err = s.exchangeLarge(c, rest)
-		switch {
-		case err == nil, noAnswer(err):
+// putLarge stores a record.
+func (s *memcachedServer) putLarge(ctx context.Context, name string, w *base.Write, only condition) error {
+	s.Puts.Add(1)
+	set := &memcachedWrite{command: memcachedSet, conditional: only != condition{}}
+	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
+		c.request = appendSetHead(c.request[:0], name, s.exptime(w.Keep), w, only)
+		if _, err := c.writeParts(c.request, w.Record.Value, []byte(lineEnd)); err != nil {
 			return err
-		case len(batch) > 1:
-			return errSendApart
-		case len(rest) == 0:
-			return batch[0].err // the server has refused it, so it is not sent again
+		}
+		_, err := s.readOutcomes(c.in, []*memcachedWrite{set})
+		if err != nil && set.err != nil {
+			return set.err // the server has refused it, so it is not sent again
 		}
 		return err
 	})
-	for i, w := range rest {
-		if errors.Is(err, errSendApart) {
-			s.sendLarge(ctx, rest[i:i+1])
-		} else {
-			w.err = err
-		}
+	if set.err != nil {
+		return set.err
 	}
-}
-
-// exchangeLarge sends sets of large values and reads the responses. It returns the unanswered sets and the error.
-func (s *memcachedServer) exchangeLarge(c *ownConn, sets []*memcachedWrite) (rest []*memcachedWrite, err error) {
-	parts, end := make([][]byte, 0, 3*len(sets)), []byte(lineEnd)
-	for _, w := range sets {
-		parts = append(parts, w.request, w.value, end)
-	}
-	if _, err := c.writeParts(parts...); err != nil {
-		return sets, err
-	}
-	return s.readOutcomes(c.in, sets)
+	return err
 }
 
 // getLarge is getMulti for keys of which some have large values, or for more keys than may share a line.
@@ -109,7 +70,7 @@ func (s *memcachedServer) getLarge(ctx context.Context, names []string, idx []in
 	}
 	var failed error
 	for len(idx) > 0 && failed == nil {
-		failed = s.callLarge(ctx, readFile, 1, batch)
+		failed = s.callLarge(ctx, readFile, batch)
 	}
 	for _, i := range idx {
 		recs[i], errs[i] = base.Record{}, failed

@@ -59,7 +59,7 @@ func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string,
 func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch []int, writes []base.Write, errs []error) (changed []int) {
 	conditional, only := slices.Clone(writes), make(conditions, len(writes))
 	var due []int
-	err := s.callLarge(ctx, sideFile, 1, func(c *ownConn) error {
+	err := s.callLarge(ctx, sideFile, func(c *ownConn) error {
 		due = nil
 		if err := c.sendGets(names, batch, 1); err != nil {
 			return err

@@ -28,8 +28,7 @@ type memcachedPipe struct {
 
 // memcachedWrite is one command in a pipe.
 type memcachedWrite struct {
-	request     []byte // as it is sent, or its beginning if there is a value
-	value       []byte // a large value, which is sent from its own memory; else nil
+	request     []byte // as it is sent
 	command     memcachedCommand
 	conditional bool
 	err         error // the outcome
@@ -73,8 +72,12 @@ func (p *memcachedPipe) open(s *memcachedServer) {
 // ctx if ctx ends before the command is sent.
 func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 	for len(all) > 0 {
-		batch := firstBatch(all)
-		all = all[len(batch):]
+		n := 0
+		for size := 0; n < min(len(all), pipeBatch) && size < pipeBytes; n++ {
+			size += len(all[n].request)
+		}
+		batch := all[:n]
+		all = all[n:]
 		select {
 		case p.turn <- struct{}{}:
 			if ctx.Err() == nil {
@@ -91,20 +94,11 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 	}
 }
 
-// firstBatch returns the first commands that may be sent together.
-func firstBatch(all []*memcachedWrite) []*memcachedWrite {
-	n := 0
-	for size := 0; n < min(len(all), pipeBatch) && size < pipeBytes; n++ {
-		size += len(all[n].request) + len(all[n].value)
-	}
-	return all[:n]
-}
-
 // isLarge reports whether w is so large that it would delay the writes after it in a pipe.
 func isLarge(w *base.Write) bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= base.Large }
 
 // writeMulti executes writes[i] for each i in idx; all of their keys belong to this server. Large records are sent
-// on a separate connection. Deletions are executed first, because they make the room for the records.
+// on separate connections. Deletions are executed first, because they make the room for the records.
 func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []base.Write, only conditions, errs []error) {
 	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
@@ -114,28 +108,25 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
 		}
 	}
-	deletions := len(commands)
-	var large []int
+	sent := 0
+	if slices.ContainsFunc(idx, func(i int) bool { return isLarge(&writes[i]) }) {
+		s.pipe.do(ctx, commands)
+		sent = len(commands)
+	}
+	var large sync.WaitGroup
 	for _, i := range idx {
 		if w := &writes[i]; isLarge(w) {
-			large = append(large, i)
+			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w, only.of(i)) })
 		} else if !w.Delete {
 			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
 		}
-	}
-	sent := 0
-	var sendingLarge sync.WaitGroup
-	if len(large) > 0 {
-		s.pipe.do(ctx, commands[:deletions])
-		sent = deletions
-		sendingLarge.Go(func() { s.putLarge(ctx, names, large, writes, only, errs) })
 	}
 	s.pipe.do(ctx, commands[sent:])
 	for n, w := range commands {
 		errs[of[n]], w.err = w.err, nil
 		memcachedWrites.Put(w)
 	}
-	sendingLarge.Wait()
+	large.Wait()
 	stored := 0
 	for _, i := range idx {
 		if w := &writes[i]; errs[i] == nil && !w.Delete && !w.Renew {

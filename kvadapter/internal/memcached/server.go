@@ -105,15 +105,15 @@ func (a *memcachedAddr) Each(fn func(net.Addr) error) error { return fn(a) }
 // call runs op, a request that is safe to repeat. It converts the error to one that the
 // Backend interface specifies: nil, ErrNotFound, an error that wraps one of the sentinels, or the cause of ctx.
 func (s *memcachedServer) call(ctx context.Context, op func() error) error {
-	return s.callOn(ctx, readFile, 1, func(fileKind) error { return op() })
+	return s.callOn(ctx, readFile, func(fileKind) error { return op() })
 }
 
-// callOn is call with a choice of the file that op uses if it has no borrowed one. It counts as n calls.
-func (s *memcachedServer) callOn(ctx context.Context, own fileKind, n int, op func(fileKind) error) error {
+// callOn is call with a choice of the file that op uses if it has no borrowed one.
+func (s *memcachedServer) callOn(ctx context.Context, own fileKind, op func(fileKind) error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if err := s.RejectIfDown(n); err != nil { // do not queue behind calls that hang
+	if err := s.RejectIfDown(1); err != nil { // do not queue behind calls that hang
 		return err
 	}
 	file, err := s.files.acquire(ctx, s, own)
@@ -125,7 +125,7 @@ func (s *memcachedServer) callOn(ctx context.Context, own fileKind, n int, op fu
 		return err
 	}
 	defer func() { <-s.busy }()
-	if err := s.RejectIfDown(n); err != nil { // it went down meanwhile
+	if err := s.RejectIfDown(1); err != nil { // it went down meanwhile
 		return err
 	}
 	start := time.Now()
@@ -149,10 +149,7 @@ func (s *memcachedServer) callOn(ctx context.Context, own fileKind, n int, op fu
 		}
 		break
 	}
-	if errors.Is(err, errSendApart) {
-		return err
-	}
-	return s.finish(start, n, err)
+	return s.finish(start, 1, err)
 }
 
 // finish records n calls that began together and ended with err, and returns the error of each.
