@@ -60,3 +60,22 @@ func TestSimBulkBatchesDoNotWaitForEachOther(t *testing.T) {
 		}
 	}
 }
+
+// Each large value has an entry of its own. That must not make the next batch wait for a round trip.
+func TestSimSmallBatchOfLargeValuesCountsOnce(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	leader, _ := s.roles(t)
+	s.run(s.now + time.Second)
+	s.isolate(leader)
+	before, _ := leader.store.LastIndex()
+	value := strings.Repeat("v", 40_000)
+	leader.submit(group.Write, 0, leader.op(attune.Set, "first", value), leader.op(attune.Set, "second", value))
+	leader.turn()
+	for range 2 {
+		leader.submit(group.Write, 0, leader.op(attune.Set, "small", "v"))
+		leader.turn()
+	}
+	if last, _ := leader.store.LastIndex(); last-before != 3 {
+		t.Errorf("%d entries are in flight, want the two large values and one small one", last-before)
+	}
+}

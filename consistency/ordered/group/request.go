@@ -315,7 +315,7 @@ func (c *Core) timeoutCause(r *request) error {
 		return ErrNotReady
 	case decides && c.cfg.Queue.Behind():
 		return repair.ErrBehind
-	case decides && len(c.inflight) < maxInflight:
+	case decides && c.fewInFlight():
 		return ErrLate // this process was paused
 	}
 	return ErrNoQuorum

@@ -82,7 +82,7 @@ func (c *Core) mayPropose() bool {
 	if c.retention.waits {
 		return false
 	}
-	if len(c.inflight) < maxInflight {
+	if c.fewInFlight() {
 		return true
 	}
 	var bytes int64
@@ -90,6 +90,23 @@ func (c *Core) mayPropose() bool {
 		bytes += int64(len(p.Data))
 	}
 	return bytes < min(c.cfg.Window/4, maxInflightBytes) && forwardSize(c.writes) >= bulkBytes
+}
+
+// fewInFlight reports whether fewer than maxInflight proposals are in flight. Those of a batch count as one if they
+// would fit one entry: it was divided only because it has several large values.
+func (c *Core) fewInFlight() bool {
+	counted, bytes := 0, 0
+	for _, p := range c.inflight {
+		bytes += len(p.Data)
+		if endsBatch := p.last == nil; endsBatch || bytes >= machine.MaxEntryBytes {
+			counted++
+			bytes = 0
+		}
+		if counted == maxInflight {
+			return false
+		}
+	}
+	return true
 }
 
 // formable reports whether the leader should now log that bootstrap is complete.
