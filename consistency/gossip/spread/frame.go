@@ -5,8 +5,8 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/gossip/peers"
+	"github.com/attunekv/attune/consistency/gossip/state"
 	"github.com/attunekv/attune/consistency/gossip/wire"
-	"github.com/attunekv/attune/kvadapter"
 )
 
 // frame is an UPDATES frame. It has up to [wire.MaxBorrowed] bytes, for which the receiver reuses its memory, or else a
@@ -76,7 +76,7 @@ func (s *Spreader) encode(from uint64, flags byte, wanted func(origin, seq, pos 
 		if u.Data == nil || !wanted(u.Origin, u.Seq, to) {
 			continue
 		}
-		isLarge := u.Size() >= kvadapter.Large
+		isLarge := u.Size() >= state.LargeValue
 		if isLarge && len(s.chosen) == 0 {
 			return largeFrame(flags, u, to+1)
 		}
