@@ -79,3 +79,27 @@ func TestSimSmallBatchOfLargeValuesCountsOnce(t *testing.T) {
 		t.Errorf("%d entries are in flight, want the two large values and one small one", last-before)
 	}
 }
+
+// The large values divide the batch, and the next leader has only its first entry.
+func TestSimPartlyCommittedBatchKeepsItsOrder(t *testing.T) {
+	s := newSim(t, 1, broken{})
+	old, other := s.roles(t)
+	s.ask(old, simInput{verb: attune.Set, key: "data", value: "old"})
+	s.run(s.now + time.Second)
+	appends := s.capture(has(pb.MsgApp))
+	value := strings.Repeat("v", 40_000)
+	old.submit(group.Write, 0, old.op(attune.Set, "state", "busy"), old.op(attune.Set, "first", value),
+		old.op(attune.Set, "data", value), old.op(attune.Set, "state", "done"))
+	old.turn()
+	s.tap = nil
+	s.isolate(old)
+	for _, f := range *appends {
+		if m := f.messages()[0]; f.to == other && len(m.Entries) > 0 {
+			other.receive(m)
+			break
+		}
+	}
+	s.run(s.now + 5*time.Second)
+	s.want(other, "data", "old")
+	s.want(other, "state", "busy")
+}

@@ -135,9 +135,7 @@ func (c *Core) decide() {
 		for i := range r.Removals {
 			d.Evict(r.Removals[i].Key, r.Removals[i].Prior)
 		}
-		for i := range r.ops {
-			d.Decide(&r.ops[i], &r.res[i], r.fetched)
-		}
+		d.Decide(r.ops, r.res, r.fetched)
 		waiters = append(waiters, r)
 		if r.trace != nil {
 			r.trace.Ended("decide", "decided by the leader")

@@ -134,8 +134,36 @@ func whyNoValue(fetched Values, key attune.Key, it *attune.Item) error {
 	return replica.ErrBusy // an earlier op of the request has changed the item, which Missing did not foresee
 }
 
-// Decide decides one op, and fills in its result, which holds once the batch is applied.
-func (d *Decider) Decide(op *attune.Op, res *attune.Result, fetched Values) {
+// Decide decides the ops of one request, and fills in their results, which hold once the batch is applied. The ops take
+// effect in their order. The requests of a batch are concurrent, so an op may overtake those of other requests.
+func (d *Decider) Decide(ops []attune.Op, results []attune.Result, fetched Values) {
+	b := &d.batch
+	for i := range ops {
+		op := &ops[i]
+		d.decideOp(op, &results[i], fetched)
+		if op.Verb == attune.Flush {
+			b.sealed = len(b.changes)
+		} else if len(ops) > 1 {
+			b.keepOrder(op.Key.Hash)
+		}
+	}
+	b.reached = 0
+}
+
+// keepOrder records that an op has written or read a key, so that no merge moves a later change ahead of that op.
+func (b *batch) keepOrder(key attune.KeyHash) {
+	i, changed := b.at[key]
+	switch {
+	case !changed:
+	case i >= b.reached:
+		b.reached = i
+	default:
+		// The op has only read this change, and follows a later one. The key's next change must follow both.
+		b.sealed = max(b.sealed, i+1)
+	}
+}
+
+func (d *Decider) decideOp(op *attune.Op, res *attune.Result, fetched Values) {
 	b := &d.batch
 	if op.FlushesPrefix() {
 		*res = d.decidePrefix(op.Key.Text)
@@ -228,7 +256,7 @@ func (d *Decider) backendAccepts(ch *attune.Change, op *attune.Op, res *attune.R
 		*res = attune.Result{Status: attune.Failed, Err: err}
 		return false
 	case op.Verb == attune.Set:
-		// Delete the old value, as in Decide.
+		// Delete the old value, as in decideOp.
 		d.add(attune.Change{Key: op.Key, Item: attune.Item{Deleted: true}, Prior: attune.AnyVersion}, -1)
 	}
 	*res = attune.Result{Status: attune.TooLarge}
@@ -257,6 +285,9 @@ func (d *Decider) add(ch attune.Change, from int) {
 
 // addStamped adds a change to the batch. It merges the change into the previous change of the same key, if that has
 // the same result as applying both. from is as returned by current.
+//
+// A merge moves a change to an earlier place in the log, and clients can see the state after any record. So a change is
+// not merged if it would pass a flush, or break the order of a request.
 func (d *Decider) addStamped(ch attune.Change, from int) {
 	b := &d.batch
 	if d.hasPrefixes() {
@@ -265,7 +296,7 @@ func (d *Decider) addStamped(ch attune.Change, from int) {
 		ch.Prior = attune.AnyVersion
 	}
 	moves := !ch.Item.Deleted && ch.Item.Stored == ch.Item.Version
-	if i, ok := b.at[ch.Key.Hash]; ok {
+	if i, ok := b.at[ch.Key.Hash]; ok && i >= max(b.sealed, b.reached) {
 		prev := &b.changes[i]
 		if moves || ch.Item.Deleted || prev.Item.Deleted || prev.Item.Stored != prev.Item.Version {
 			b.size += len(ch.Item.Value) - len(prev.Item.Value)

@@ -85,6 +85,10 @@ type batch struct {
 	valueAt []int
 	// at is the index of each key's newest change.
 	at map[attune.KeyHash]int
+	// sealed counts the changes at the start of the batch into which nothing may be merged any more.
+	sealed int
+	// reached is the highest index of a change that the request being decided has made or seen, or 0.
+	reached int
 	// marks are the records other than changes. Each precedes the change with the index mark.before.
 	marks   []mark
 	size    int
@@ -177,6 +181,7 @@ func (d *Decider) Begin(now int64) {
 	b.changes, b.valueAt, b.marks = b.changes[:0], b.valueAt[:0], b.marks[:0]
 	b.arena, b.size, b.evicted, b.grown = b.arena[:0], 0, 0, 0
 	clear(b.at)
+	b.sealed = 0
 	b.before = d.pendingMarks
 	if at := d.flushTime(); at != 0 && at <= now {
 		d.flushNow()

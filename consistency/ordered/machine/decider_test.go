@@ -43,8 +43,10 @@ func (l *leader) op(verb attune.Verb, key, value string) attune.Op {
 // decide decides a batch, which the log takes or drops, and returns the result of its last op.
 func (l *leader) decide(taken bool, ops ...attune.Op) (res attune.Result) {
 	l.Begin(testTime)
-	for i := range ops {
-		l.Decide(&ops[i], &res, nil)
+	results := make([]attune.Result, len(ops))
+	l.Decide(ops, results, nil)
+	if len(ops) > 0 {
+		res = results[len(ops)-1]
 	}
 	l.Propose(true, func(entries []*Entry) bool {
 		if taken {

@@ -22,7 +22,6 @@ func (d *Decider) decidePrefix(prefix []byte) attune.Result {
 	}
 	b := &d.batch
 	ch.Stamp(d.nextVersion(b.now))
-	delete(b.at, ch.Key.Hash) // merged into an earlier flush's record, this flush would overtake the writes in between
 	d.addStamped(ch, -1)
 	d.prefixes = append(d.prefixes, pendingPrefix{bytes.Clone(prefix), ch.Key.Hash, ch.Item.Version})
 	return attune.Result{Status: attune.Flushed}
