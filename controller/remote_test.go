@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"github.com/attunekv/attune/internal/failure"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // FuzzExecute: what a peer asks for is executed, or refused as malformed.
@@ -74,4 +76,31 @@ func TestLateRequestIsNotExecuted(t *testing.T) {
 			t.Errorf("got %q", got)
 		}
 	})
+}
+
+// A replica keeps a large value in the memory that it is given. If that were a request with other data, all of the request
+// would stay in memory, beyond the memory limit.
+func TestLargeValueDoesNotKeepALargerRequestInMemory(t *testing.T) {
+	for _, level := range []consistency.Level{consistency.Eventual, consistency.Sequential} {
+		simnet.Test(t, func(t *testing.T) {
+			cfg := clusterConfig(t, level)
+			cfg.Shards = 3
+			node := start(t, cfg)
+			c := dial(t, node)
+			c.set("k", []byte("first"))
+			key := attune.Key{Text: []byte("k")}
+			value := bytes.Repeat([]byte("v"), kvadapter.Large)
+			ops := []attune.Op{{Verb: attune.Set, Key: key, Value: value}, {Verb: attune.Add, Key: key, Value: value[:len(value)/16]}}
+			request := []byte{0, 0, byte(node.gate.Table().Route(&key).Number), 0, 0} // no deadline, and a new session
+			request = wire.AppendSized(request, codec.AppendOps(nil, ops))
+			request = append(request, make([]byte, 3*len(ops))...) // the default rules
+			if _, err := node.gate.Router().ServeExecute(t.Context(), 1, request); err != nil {
+				t.Fatal(err)
+			}
+			clear(request)
+			if got := c.get("k"); !bytes.Equal(got, value) {
+				t.Errorf("%v: the value is %.20q after the request was overwritten", level, got)
+			}
+		})
+	}
 }

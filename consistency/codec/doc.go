@@ -6,7 +6,7 @@
 // of them are present. Numbers that are usually near a known number are delta-encoded. Each encoding begins with
 // its format version.
 //
-// Decoded values alias the input. Lengths are checked against the input, and malformed
+// Decoded values alias the input; see [Retainable]. Lengths are checked against the input, and malformed
 // data is an error, never a panic. The encoding is canonical: accepted input encodes to
 // the same bytes again, so members can compare values by their bytes.
 package codec

@@ -50,6 +50,9 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 		if !q.read(&r, bounded) {
 			return nil, ErrBadRequest
 		}
+		if sh := table.Here(q.number); sh != nil && sh.Gossips() { // the other levels copy values into their log
+			q.makeRetainable(len(request))
+		}
 		shards = append(shards, rt.accept(ctx, table, batch.Batch, &q, deadline))
 	}
 	if err := batch.admit(ctx, deadline); err != nil {

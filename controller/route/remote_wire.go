@@ -12,6 +12,7 @@ import (
 	"github.com/attunekv/attune/controller/readrule"
 	"github.com/attunekv/attune/controller/shard"
 	"github.com/attunekv/attune/internal/wire"
+	"github.com/attunekv/attune/kvadapter"
 )
 
 // All commands of a batch for one peer form one request:
@@ -155,6 +156,15 @@ func (q *shardRequest) read(r *wire.Reader, bounded bool) bool {
 		q.allowance = allowance{bounded: true, bytes: int(min(r.Uvarint(), 2*MaxResults)), first: r.Flag()}
 	}
 	return !r.Bad
+}
+
+// makeRetainable copies the large values, which a replica keeps, out of a request of requestBytes that has other data, too.
+func (q *shardRequest) makeRetainable(requestBytes int) {
+	for i := range q.ops {
+		if op := &q.ops[i]; len(op.Value) >= kvadapter.Large {
+			op.Value = codec.Retainable(op.Value, requestBytes)
+		}
+	}
 }
 
 // appendRefusal appends the entry of a shard that has executed nothing to a response.

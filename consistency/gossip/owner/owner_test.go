@@ -1,6 +1,7 @@
 package owner
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
@@ -248,4 +249,23 @@ func FuzzForward(f *testing.F) {
 		m.onAnswer(2, body)
 		m.running.Wait()
 	})
+}
+
+// The backend and the ring keep a large value, and with it the frame that it is in.
+func TestLargeValueIsCopiedOutOfALargerFrame(t *testing.T) {
+	m := newMember(t)
+	value := bytes.Repeat([]byte("v"), kvadapter.Large)
+	for others, wantCopy := range map[int]bool{1: false, kvadapter.Large / 16: true} {
+		key := attune.Key{Text: []byte("k")}
+		ops := []attune.Op{{Verb: attune.Add, Key: key, Value: value}, {Verb: attune.Add, Key: key, Value: value[:others]}}
+		frame := m.encode(5, []*hop{{routed: &routedCall{call: &attune.Call{Ops: ops}}, ops: []int{0, 1}}}, 2, 100)
+		f, ok := parseForward(frame)
+		if !ok {
+			t.Fatal("the frame cannot be decoded")
+		}
+		clear(frame)
+		if copied := bytes.Equal(f.ops[0].Value, value); copied != wantCopy {
+			t.Errorf("beside %d other bytes: copied is %t, want %t", others, copied, wantCopy)
+		}
+	}
 }

@@ -269,7 +269,7 @@ func (d *Decider) encode() []place {
 			end()
 			return where
 		}
-		if size := len(b.changes[i].Item.Value); size >= large && !mayPin(builder.Len()+size, size) {
+		if size := len(b.changes[i].Item.Value); size >= large && !codec.MayPin(builder.Len()+size, size) {
 			end() // in an entry of its own, no replica has to copy the value
 			begin()
 		}

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"go.uber.org/zap"
@@ -158,16 +157,11 @@ func (m *Machine) applyRecord(rec *codec.Record, entrySize int) {
 	}
 }
 
-// mayPin reports whether a replica may keep a value in the memory of its entry. The rest of the entry stays in memory
-// with it, and is counted nowhere. Both sizes are in bytes.
-func mayPin(entrySize, valueSize int) bool { return entrySize <= valueSize+valueSize/32 }
-
 // applyChange applies a change to the replica. Its precondition holds, because the leader decided
 // it on all preceding log entries; the replica verifies that.
 func (m *Machine) applyChange(ch *attune.Change, entrySize int) {
-	if len(ch.Item.Value) >= large && !mayPin(entrySize, len(ch.Item.Value)) {
-		// The replica retains a large value, which would pin the whole entry in memory.
-		ch.Item.Value = slices.Clip(slices.Clone(ch.Item.Value)) // make would clear the memory first
+	if len(ch.Item.Value) >= large {
+		ch.Item.Value = codec.Retainable(ch.Item.Value, entrySize) // the replica keeps a large value
 	}
 	switch applied, err := m.Replica.Apply(ch); {
 	case !applied:
