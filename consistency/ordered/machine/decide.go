@@ -144,23 +144,10 @@ func (d *Decider) Decide(ops []attune.Op, results []attune.Result, fetched Value
 		if op.Verb == attune.Flush {
 			b.sealed = len(b.changes)
 		} else if len(ops) > 1 {
-			b.keepOrder(op.Key.Hash)
+			b.keepOrder(op.Key.Hash, i < len(ops)-1)
 		}
 	}
 	b.reached = 0
-}
-
-// keepOrder records that an op has written or read a key, so that no merge moves a later change ahead of that op.
-func (b *batch) keepOrder(key attune.KeyHash) {
-	i, changed := b.at[key]
-	switch {
-	case !changed:
-	case i >= b.reached:
-		b.reached = i
-	default:
-		// The op has only read this change, and follows a later one. The key's next change must follow both.
-		b.sealed = max(b.sealed, i+1)
-	}
 }
 
 func (d *Decider) decideOp(op *attune.Op, res *attune.Result, fetched Values) {
@@ -283,11 +270,8 @@ func (d *Decider) add(ch attune.Change, from int) {
 	d.addStamped(ch, from)
 }
 
-// addStamped adds a change to the batch. It merges the change into the previous change of the same key, if that has
-// the same result as applying both. from is as returned by current.
-//
-// A merge moves a change to an earlier place in the log, and clients can see the state after any record. So a change is
-// not merged if it would pass a flush, or break the order of a request.
+// addStamped adds a change to the batch. It merges the change into the previous change of the same key, if
+// mergeTarget allows that. from is as returned by current.
 func (d *Decider) addStamped(ch attune.Change, from int) {
 	b := &d.batch
 	if d.hasPrefixes() {
@@ -295,29 +279,25 @@ func (d *Decider) addStamped(ch attune.Change, from int) {
 		// all these cases, nor on a member whose release does not support prefixes.
 		ch.Prior = attune.AnyVersion
 	}
-	moves := !ch.Item.Deleted && ch.Item.Stored == ch.Item.Version
-	if i, ok := b.at[ch.Key.Hash]; ok && i >= max(b.sealed, b.reached) {
+	moves := storesValue(&ch.Item)
+	if i, ok := b.mergeTarget(&ch); ok {
 		prev := &b.changes[i]
-		if moves || ch.Item.Deleted || prev.Item.Deleted || prev.Item.Stored != prev.Item.Version {
-			b.size += len(ch.Item.Value) - len(prev.Item.Value)
-			prev.Item = ch.Item
-			if prev.Key.Text == nil {
-				prev.Key = ch.Key
-			}
-			b.valueAt[i] = from
-			if moves {
-				b.valueAt[i] = i
-			}
-			return
+		b.size += len(ch.Item.Value) - len(prev.Item.Value)
+		prev.Item = ch.Item
+		if prev.Key.Text == nil {
+			prev.Key = ch.Key
 		}
+		b.valueAt[i] = from
+		if moves {
+			b.valueAt[i] = i
+		}
+		return
 	}
-	b.changes = append(b.changes, ch)
 	if moves {
-		from = len(b.changes) - 1
+		from = len(b.changes)
 	}
-	b.valueAt = append(b.valueAt, from)
-	b.at[ch.Key.Hash] = len(b.changes) - 1
-	b.size += len(ch.Key.Text) + len(ch.Item.Value) + 40
+	b.push(&ch, from)
+	b.size += len(ch.Key.Text) + len(ch.Item.Value)
 }
 
 // flushNow invalidates all items.

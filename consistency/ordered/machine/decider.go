@@ -78,11 +78,14 @@ type pendingMarks struct {
 
 // batch holds the decisions between Begin and Propose.
 type batch struct {
-	now     int64 // the log clock
-	base    attune.Version
+	now  int64 // the log clock
+	base attune.Version
+	// changes are in the order of the log. A change that mergeTarget has moved leaves a zero Change behind.
 	changes []attune.Change
 	// valueAt holds, for each change, the index of the change in this batch that has the item's value, or -1.
 	valueAt []int
+	// followed tells, for each change, whether a request has gone on after an op that made or read the change.
+	followed []bool
 	// at is the index of each key's newest change.
 	at map[attune.KeyHash]int
 	// sealed counts the changes at the start of the batch into which nothing may be merged any more.
@@ -181,7 +184,7 @@ func (d *Decider) Begin(now int64) {
 	b.changes, b.valueAt, b.marks = b.changes[:0], b.valueAt[:0], b.marks[:0]
 	b.arena, b.size, b.evicted, b.grown = b.arena[:0], 0, 0, 0
 	clear(b.at)
-	b.sealed = 0
+	b.followed, b.sealed = b.followed[:0], 0
 	b.before = d.pendingMarks
 	if at := d.flushTime(); at != 0 && at <= now {
 		d.flushNow()
@@ -233,6 +236,10 @@ func (d *Decider) Propose(awaited bool, log func([]*Entry) bool) (changes int) {
 	d.growing += b.grown
 	for i := range b.changes {
 		ch := &b.changes[i]
+		if ch.None() {
+			continue
+		}
+		changes++
 		ch.Item.Value = nil // it may be large
 		p := pending{item: ch.Item}
 		if from := b.valueAt[i]; from >= 0 {
@@ -242,7 +249,7 @@ func (d *Decider) Propose(awaited bool, log func([]*Entry) bool) (changes int) {
 		}
 		d.overlay[ch.Key.Hash] = p
 	}
-	return len(b.changes)
+	return changes
 }
 
 // place is the position of a change in the entries of its batch.
@@ -268,6 +275,9 @@ func (d *Decider) encode() []place {
 		if i == len(b.changes) {
 			end()
 			return where
+		}
+		if b.changes[i].None() {
+			continue
 		}
 		if size := len(b.changes[i].Item.Value); size >= large && !codec.MayPin(builder.Len()+size, size) {
 			end() // in an entry of its own, no replica has to copy the value

@@ -142,6 +142,19 @@ func TestWritesOfSeveralConnectionsShareRecords(t *testing.T) {
 	}
 }
 
+// Each append would otherwise put the whole list into the log again.
+func TestLastWritesOfPipelinesShareARecord(t *testing.T) {
+	l := newLeader(t)
+	l.decide(true, l.op(attune.Set, "a", "0"))
+	l.apply()
+	states := l.statesOfBatch(t,
+		requestOf(l.op(attune.Set, "item", "v"), l.op(attune.Append, "a", "1")),
+		requestOf(l.op(attune.Set, "b", "v"), l.op(attune.Append, "a", "2")))
+	if want := []pair{{"0", ""}, {"0", "v"}, {"012", "v"}}; !slices.Equal(states, want) {
+		t.Errorf("the states are %q, want %q", states, want)
+	}
+}
+
 // The add succeeds only because of the flush, so its value must not appear before the flush.
 func TestWriteDoesNotOvertakeTheFlushOfAPrefix(t *testing.T) {
 	l := newLeader(t)
