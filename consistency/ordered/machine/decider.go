@@ -88,7 +88,7 @@ type batch struct {
 	followed []bool
 	// at is the index of each key's newest change.
 	at map[attune.KeyHash]int
-	// sealed counts the changes at the start of the batch into which nothing may be merged any more.
+	// sealed counts the changes at the start of the batch into which a merge would break the order of some request.
 	sealed int
 	// reached is the highest index of a change that the request being decided has made or seen, or 0.
 	reached int

@@ -3,7 +3,8 @@ package machine
 import "github.com/attunekv/attune"
 
 // The changes of one key in a batch are merged into one record where no client can tell. Clients can see the state after
-// any record, so a merge must not pass a flush, or break the order of the ops of any request.
+// any record, so a merge must not pass a flush, or break the order of the ops of any request. The exception is an append
+// or prepend: its record holds the whole value, so a few bytes from a client could make megabytes of log.
 
 // recordBytes estimates the size of a record without its key and value.
 const recordBytes = 40
@@ -35,20 +36,21 @@ func (b *batch) keepOrder(key attune.KeyHash, more bool) {
 }
 
 // mergeTarget returns the index of the change into which ch may be merged. If necessary, it first moves that change to
-// the end of the batch. ok is false if ch needs a record of its own.
-func (b *batch) mergeTarget(ch *attune.Change) (i int, ok bool) {
+// the end of the batch. extends tells whether ch is an append or prepend. ok is false if ch needs a record of its own.
+func (b *batch) mergeTarget(ch *attune.Change, extends bool) (i int, ok bool) {
 	i, ok = b.at[ch.Key.Hash]
-	if !ok || i < b.sealed {
+	if !ok {
 		return 0, false
 	}
 	needsEarlierValue := !ch.Item.Deleted && !storesValue(&ch.Item) && storesValue(&b.changes[i].Item)
+	mergeBreaksOrder := i < b.sealed || (i < b.reached && b.followed[i])
 	switch {
 	case needsEarlierValue:
 		return 0, false
+	case mergeBreaksOrder:
+		return i, extends
 	case i >= b.reached:
 		return i, true
-	case b.followed[i]:
-		return 0, false
 	}
 	b.push(&b.changes[i], -1)
 	b.changes[i] = attune.Change{}

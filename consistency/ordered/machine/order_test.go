@@ -25,6 +25,12 @@ func (p pair) after(op attune.Op) (pair, attune.Status) {
 		*value = string(op.Value)
 	case op.Verb == attune.Append && *value != "":
 		*value += string(op.Value)
+	case op.Verb == attune.Incr && *value == "":
+		return p, attune.NotFound
+	case op.Verb == attune.Incr:
+		number, _ := strconv.Atoi(*value) // every value is a number without leading zeros
+		*value = strconv.Itoa(number + 1)
+		return p, attune.Counted
 	default:
 		return p, attune.NotStored
 	}
@@ -38,6 +44,11 @@ type request struct {
 }
 
 func requestOf(ops ...attune.Op) request { return request{ops, make([]attune.Result, len(ops))} }
+
+// appendsLater reports whether an append follows another op of the request, before which it may become visible.
+func (r request) appendsLater() bool {
+	return slices.ContainsFunc(r.ops[1:], func(op attune.Op) bool { return op.Verb == attune.Append })
+}
 
 // explains reports whether one memcached in state p can give the requests their results, pass through the states in
 // their order, and end in the last of them.
@@ -102,9 +113,9 @@ func (l *leader) read(t *testing.T, key string) string {
 // A client can read between any two records, and a new leader may have only the first entries of a batch.
 // This tries all sequences of four ops, divided among connections in every way.
 func TestEveryPrefixOfABatchKeepsTheOrderOfEachConnection(t *testing.T) {
-	verbs := []attune.Verb{attune.Set, attune.Delete, attune.Add, attune.Append}
-	verbNames, keys := []string{"set", "delete", "add", "append"}, []string{"a", "b"}
-	const length, choices = 4, 8
+	verbs := []attune.Verb{attune.Set, attune.Delete, attune.Add, attune.Incr, attune.Append}
+	verbNames, keys := []string{"set", "delete", "add", "incr", "append"}, []string{"a", "b"}
+	const length, choices = 4, 10
 	start := pair{"9", ""}
 	l := newLeader(t)
 	for sequence := range choices * choices * choices * choices {
@@ -114,7 +125,7 @@ func TestEveryPrefixOfABatchKeepsTheOrderOfEachConnection(t *testing.T) {
 			var names []string
 			for i, rest := 0, sequence; i < length; i, rest = i+1, rest/choices {
 				verb, key := rest%choices/len(keys), keys[rest%len(keys)]
-				ops = append(ops, l.op(verbs[verb], key, strconv.Itoa(i)))
+				ops = append(ops, l.op(verbs[verb], key, strconv.Itoa(i+1)))
 				names = append(names, verbNames[verb], key)
 				if endsRequest := cuts>>i&1 == 1 || i == length-1; endsRequest {
 					requests = append(requests, requestOf(ops...))
@@ -125,6 +136,9 @@ func TestEveryPrefixOfABatchKeepsTheOrderOfEachConnection(t *testing.T) {
 			l.decide(true, l.op(attune.Set, "a", start[0]), l.op(attune.Delete, "b", ""))
 			l.apply()
 			states := append([]pair{start}, l.statesOfBatch(t, requests...)...)
+			if slices.ContainsFunc(requests, request.appendsLater) {
+				states = states[len(states)-1:]
+			}
 			if !start.explains(requests, states) || l.machine.Refused != 0 {
 				t.Fatalf("%v: the states are %q, and %d changes did not hold", names, states, l.machine.Refused)
 			}
@@ -143,6 +157,19 @@ func TestWritesOfSeveralConnectionsShareRecords(t *testing.T) {
 }
 
 // Each append would otherwise put the whole list into the log again.
+func TestAppendsShareARecordEvenOutOfOrder(t *testing.T) {
+	l := newLeader(t)
+	l.decide(true, l.op(attune.Set, "a", "0"))
+	l.apply()
+	states := l.statesOfBatch(t, requestOf(
+		l.op(attune.Append, "a", "1"), l.op(attune.Set, "b", "v"), l.op(attune.Append, "a", "2"),
+		l.op(attune.Set, "item", "v"), l.op(attune.Prepend, "a", "3")))
+	if want := []pair{{"3012", ""}, {"3012", "v"}, {"3012", "v"}}; !slices.Equal(states, want) {
+		t.Errorf("the states are %q, want %q", states, want)
+	}
+}
+
+// The list appears after both items, and is in the log once.
 func TestLastWritesOfPipelinesShareARecord(t *testing.T) {
 	l := newLeader(t)
 	l.decide(true, l.op(attune.Set, "a", "0"))

@@ -22,7 +22,7 @@ func (d *Decider) decidePrefix(prefix []byte) attune.Result {
 	}
 	b := &d.batch
 	ch.Stamp(d.nextVersion(b.now))
-	d.addStamped(ch, -1)
+	d.addStamped(ch, -1, false)
 	d.prefixes = append(d.prefixes, pendingPrefix{bytes.Clone(prefix), ch.Key.Hash, ch.Item.Version})
 	return attune.Result{Status: attune.Flushed}
 }
