@@ -135,8 +135,8 @@ func whyNoValue(fetched Values, key attune.Key, it *attune.Item) error {
 }
 
 // Decide decides the ops of one request, and fills in their results, which hold once the batch is applied. The ops take
-// effect in their order, except that an append or prepend may become visible early. The requests of a batch are
-// concurrent, so an op may overtake those of other requests.
+// effect in their order, except that one which repeats the old value, such as an append, may become visible early. The
+// requests of a batch are concurrent, so an op may overtake those of other requests.
 func (d *Decider) Decide(ops []attune.Op, results []attune.Result, fetched Values) {
 	b := &d.batch
 	for i := range ops {
@@ -230,7 +230,7 @@ func (d *Decider) decideOp(op *attune.Op, res *attune.Result, fetched Values) {
 	if stores && builtInto(buf, ch.Item.Value) {
 		b.arena = b.arena[:len(b.arena)+len(ch.Item.Value)] // it is in the arena: keep it
 	}
-	d.addStamped(ch, from, op.Verb == attune.Append || op.Verb == attune.Prepend)
+	d.addStamped(ch, from, repeatsOldValue(op, &ch))
 }
 
 // backendAccepts reports whether the local backend would accept the value of ch, and sets res if not. The value is
@@ -272,8 +272,8 @@ func (d *Decider) add(ch attune.Change, from int) {
 }
 
 // addStamped adds a change to the batch. It merges the change into the previous change of the same key, if
-// mergeTarget allows that. from is as returned by current, and extends as in mergeTarget.
-func (d *Decider) addStamped(ch attune.Change, from int, extends bool) {
+// mergeTarget allows that. from is as returned by current, and repeats as in mergeTarget.
+func (d *Decider) addStamped(ch attune.Change, from int, repeats bool) {
 	b := &d.batch
 	if d.hasPrefixes() {
 		// The record may replace a flushed entry, and several changes may be merged into it. No single Prior holds in
@@ -281,7 +281,7 @@ func (d *Decider) addStamped(ch attune.Change, from int, extends bool) {
 		ch.Prior = attune.AnyVersion
 	}
 	moves := storesValue(&ch.Item)
-	if i, ok := b.mergeTarget(&ch, extends); ok {
+	if i, ok := b.mergeTarget(&ch, repeats); ok {
 		prev := &b.changes[i]
 		b.size += len(ch.Item.Value) - len(prev.Item.Value)
 		prev.Item = ch.Item

@@ -3,11 +3,19 @@ package machine
 import "github.com/attunekv/attune"
 
 // The changes of one key in a batch are merged into one record where no client can tell. Clients can see the state after
-// any record, so a merge must not pass a flush, or break the order of the ops of any request. The exception is an append
-// or prepend: its record holds the whole value, so a few bytes from a client could make megabytes of log.
+// any record, so a merge must not pass a flush, or break the order of the ops of any request. The exception is a change
+// that repeats the old value, as that of an append does: a few bytes from a client could make megabytes of log.
 
 // recordBytes estimates the size of a record without its key and value.
 const recordBytes = 40
+
+// maxCounterBytes is the length of the largest counter, 2^64 - 1.
+const maxCounterBytes = 20
+
+// repeatsOldValue reports whether the change of an op has more bytes from the old value than a counter can have.
+func repeatsOldValue(op *attune.Op, ch *attune.Change) bool {
+	return storesValue(&ch.Item) && len(ch.Item.Value)-len(op.Value) > maxCounterBytes
+}
 
 // storesValue reports whether the change to an item carries a value, unlike a delete or a touch.
 func storesValue(it *attune.Item) bool { return !it.Deleted && it.Stored == it.Version }
@@ -36,8 +44,8 @@ func (b *batch) keepOrder(key attune.KeyHash, more bool) {
 }
 
 // mergeTarget returns the index of the change into which ch may be merged. If necessary, it first moves that change to
-// the end of the batch. extends tells whether ch is an append or prepend. ok is false if ch needs a record of its own.
-func (b *batch) mergeTarget(ch *attune.Change, extends bool) (i int, ok bool) {
+// the end of the batch. repeats is the result of repeatsOldValue. ok is false if ch needs a record of its own.
+func (b *batch) mergeTarget(ch *attune.Change, repeats bool) (i int, ok bool) {
 	i, ok = b.at[ch.Key.Hash]
 	if !ok {
 		return 0, false
@@ -48,7 +56,7 @@ func (b *batch) mergeTarget(ch *attune.Change, extends bool) (i int, ok bool) {
 	case needsEarlierValue:
 		return 0, false
 	case mergeBreaksOrder:
-		return i, extends
+		return i, repeats
 	case i >= b.reached:
 		return i, true
 	}

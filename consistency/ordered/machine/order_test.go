@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"testing"
@@ -44,11 +45,6 @@ type request struct {
 }
 
 func requestOf(ops ...attune.Op) request { return request{ops, make([]attune.Result, len(ops))} }
-
-// appendsLater reports whether an append follows another op of the request, before which it may become visible.
-func (r request) appendsLater() bool {
-	return slices.ContainsFunc(r.ops[1:], func(op attune.Op) bool { return op.Verb == attune.Append })
-}
 
 // explains reports whether one memcached in state p can give the requests their results, pass through the states in
 // their order, and end in the last of them.
@@ -136,9 +132,6 @@ func TestEveryPrefixOfABatchKeepsTheOrderOfEachConnection(t *testing.T) {
 			l.decide(true, l.op(attune.Set, "a", start[0]), l.op(attune.Delete, "b", ""))
 			l.apply()
 			states := append([]pair{start}, l.statesOfBatch(t, requests...)...)
-			if slices.ContainsFunc(requests, request.appendsLater) {
-				states = states[len(states)-1:]
-			}
 			if !start.explains(requests, states) || l.machine.Refused != 0 {
 				t.Fatalf("%v: the states are %q, and %d changes did not hold", names, states, l.machine.Refused)
 			}
@@ -156,16 +149,22 @@ func TestWritesOfSeveralConnectionsShareRecords(t *testing.T) {
 	}
 }
 
-// Each append would otherwise put the whole list into the log again.
-func TestAppendsShareARecordEvenOutOfOrder(t *testing.T) {
-	l := newLeader(t)
-	l.decide(true, l.op(attune.Set, "a", "0"))
-	l.apply()
-	states := l.statesOfBatch(t, requestOf(
-		l.op(attune.Append, "a", "1"), l.op(attune.Set, "b", "v"), l.op(attune.Append, "a", "2"),
-		l.op(attune.Set, "item", "v"), l.op(attune.Prepend, "a", "3")))
-	if want := []pair{{"3012", ""}, {"3012", "v"}, {"3012", "v"}}; !slices.Equal(states, want) {
-		t.Errorf("the states are %q, want %q", states, want)
+// Each of these ops would otherwise put the whole value into the log again.
+func TestChangesThatRepeatALongValueShareARecord(t *testing.T) {
+	const old = "1 and more bytes than any counter"
+	for verb, last := range map[attune.Verb]string{
+		attune.Append: old + "xx", attune.Prepend: "xx" + old, attune.Incr: fmt.Sprintf("%-*d", len(old), 3),
+	} {
+		l := newLeader(t)
+		l.decide(true, l.op(attune.Set, "a", old))
+		l.apply()
+		change := l.op(verb, "a", "x")
+		states := l.statesOfBatch(t, requestOf(change, l.op(attune.Set, "b", "busy"),
+			l.op(attune.Set, "item", "v"), change, l.op(attune.Set, "b", "done")))
+		// The sets still have a record each, in their order.
+		if want := []pair{{last, ""}, {last, "busy"}, {last, "busy"}, {last, "done"}}; !slices.Equal(states, want) {
+			t.Errorf("verb %d: the states are %q, want %q", verb, states, want)
+		}
 	}
 }
 
@@ -182,12 +181,16 @@ func TestLastWritesOfPipelinesShareARecord(t *testing.T) {
 	}
 }
 
-// The add succeeds only because of the flush, so its value must not appear before the flush.
+// The last write creates the item only because of the flush, so its value must not appear before the flush.
 func TestWriteDoesNotOvertakeTheFlushOfAPrefix(t *testing.T) {
-	l := newLeader(t)
-	states := l.statesOfBatch(t,
-		requestOf(l.op(attune.Set, "a", "1")), requestOf(l.op(attune.Flush, "a", "")), requestOf(l.op(attune.Add, "a", "2")))
-	if want := []pair{{"1", ""}, {"", ""}, {"2", ""}}; !slices.Equal(states, want) {
-		t.Errorf("the states are %q, want %q", states, want)
+	const value = "more bytes than any counter"
+	for verb, mode := range map[attune.Verb]attune.Mode{attune.Add: 0, attune.Append: attune.Vivify} {
+		l := newLeader(t)
+		create := l.op(verb, "a", value)
+		create.Mode = mode
+		states := l.statesOfBatch(t, requestOf(l.op(attune.Set, "a", "1")), requestOf(l.op(attune.Flush, "a", "")), requestOf(create))
+		if want := []pair{{"1", ""}, {"", ""}, {value, ""}}; !slices.Equal(states, want) {
+			t.Errorf("verb %d: the states are %q, want %q", verb, states, want)
+		}
 	}
 }
