@@ -151,7 +151,7 @@ func TestWritesOfSeveralConnectionsShareRecords(t *testing.T) {
 
 // Each of these ops would otherwise put the whole value into the log again.
 func TestChangesThatRepeatALongValueShareARecord(t *testing.T) {
-	const old = "1 and more bytes than any counter"
+	const old = "1 has 21 bytes in all"
 	for verb, last := range map[attune.Verb]string{
 		attune.Append: old + "xx", attune.Prepend: "xx" + old, attune.Incr: fmt.Sprintf("%-*d", len(old), 3),
 	} {
@@ -159,12 +159,27 @@ func TestChangesThatRepeatALongValueShareARecord(t *testing.T) {
 		l.decide(true, l.op(attune.Set, "a", old))
 		l.apply()
 		change := l.op(verb, "a", "x")
+		if verb == attune.Incr {
+			change.Value = nil
+		}
 		states := l.statesOfBatch(t, requestOf(change, l.op(attune.Set, "b", "busy"),
 			l.op(attune.Set, "item", "v"), change, l.op(attune.Set, "b", "done")))
 		// The sets still have a record each, in their order.
 		if want := []pair{{last, ""}, {last, "busy"}, {last, "busy"}, {last, "done"}}; !slices.Equal(states, want) {
 			t.Errorf("verb %d: the states are %q, want %q", verb, states, want)
 		}
+	}
+}
+
+func TestLongestCounterKeepsItsOrder(t *testing.T) {
+	l := newLeader(t)
+	l.decide(true, l.op(attune.Set, "a", "10000000000000000000"))
+	l.apply()
+	incr := l.op(attune.Incr, "a", "")
+	states := l.statesOfBatch(t, requestOf(incr, l.op(attune.Set, "b", "v"), incr))
+	want := []pair{{"10000000000000000001", ""}, {"10000000000000000001", "v"}, {"10000000000000000002", "v"}}
+	if !slices.Equal(states, want) {
+		t.Errorf("the states are %q, want %q", states, want)
 	}
 }
 
