@@ -2,65 +2,52 @@ package machine
 
 import "github.com/attunekv/attune"
 
-// The changes of one key in a batch are merged into one record where no client can tell. Clients can see the state after
-// any record, so a merge must not pass a flush, or break the order of the ops of any request. The exception is a change
-// that repeats the old value, as that of an append does: a few bytes from a client could make megabytes of log.
+// The changes of one key in a batch share the record of the first. A later change thus overtakes the records in
+// between. No client can tell, because these records are then tied into one entry, which takes effect as a whole.
 
-// recordBytes estimates the size of a record without its key and value.
-const recordBytes = 40
-
-// maxCounterBytes is the length of the largest counter, 2^64 - 1.
-const maxCounterBytes = 20
-
-// repeatsOldValue reports whether the change of an op has more bytes from the old value than a counter can have.
-func repeatsOldValue(op *attune.Op, ch *attune.Change) bool {
-	return storesValue(&ch.Item) && len(ch.Item.Value)-len(op.Value) > maxCounterBytes
-}
+const (
+	// recordBytes estimates the size of a record without its key and value.
+	recordBytes = 40
+	// maxTiedBytes is the size of a batch up to which changes are merged. All of the batch may become one entry, which
+	// must fit a frame of 256 MiB. The largest item, of 128 MiB, is below the limit, so its appends are merged, too.
+	maxTiedBytes = 192 << 20
+)
 
 // storesValue reports whether the change to an item carries a value, unlike a delete or a touch.
 func storesValue(it *attune.Item) bool { return !it.Deleted && it.Stored == it.Version }
 
-// push appends a change. valueAt is as in [batch].
-func (b *batch) push(ch *attune.Change, valueAt int) {
-	b.at[ch.Key.Hash] = len(b.changes)
+// push gives a change a record of its own. from is as returned by [Decider.current].
+func (b *batch) push(ch *attune.Change, from int) {
+	i := len(b.changes)
+	if storesValue(&ch.Item) {
+		from = i
+	}
+	b.at[ch.Key.Hash] = i
 	b.changes = append(b.changes, *ch)
-	b.valueAt = append(b.valueAt, valueAt)
-	b.followed = append(b.followed, false)
-	b.size += recordBytes
+	b.valueAt = append(b.valueAt, from)
+	b.tiedTo = append(b.tiedTo, i)
+	b.size += recordBytes + len(ch.Key.Text) + len(ch.Item.Value)
 }
 
-// keepOrder records that an op has written or read a key. more tells whether its request has further ops.
-func (b *batch) keepOrder(key attune.KeyHash, more bool) {
-	i, changed := b.at[key]
-	switch {
-	case !changed:
-	case i >= b.reached:
-		b.reached = i
-		b.followed[i] = b.followed[i] || more
-	default:
-		// The op has only read this change, and follows a later one. The key's next change must follow both.
-		b.sealed = max(b.sealed, i+1)
-	}
+// mayMerge reports whether ch may replace the change with index i, which has the same key.
+func (b *batch) mayMerge(ch *attune.Change, i int) bool {
+	earlier := &b.changes[i].Item
+	needsEarlierValue := !ch.Item.Deleted && !storesValue(&ch.Item) && storesValue(earlier)
+	fits := b.size+len(ch.Item.Value)-len(earlier.Value) <= maxTiedBytes
+	return fits && !needsEarlierValue
 }
 
-// mergeTarget returns the index of the change into which ch may be merged. If necessary, it first moves that change to
-// the end of the batch. repeats is the result of repeatsOldValue. ok is false if ch needs a record of its own.
-func (b *batch) mergeTarget(ch *attune.Change, repeats bool) (i int, ok bool) {
-	i, ok = b.at[ch.Key.Hash]
-	if !ok {
-		return 0, false
+// merge replaces the change with index i by ch. from is as returned by [Decider.current].
+func (b *batch) merge(ch *attune.Change, i, from int) {
+	if storesValue(&ch.Item) {
+		from = i
 	}
-	needsEarlierValue := !ch.Item.Deleted && !storesValue(&ch.Item) && storesValue(&b.changes[i].Item)
-	mergeBreaksOrder := i < b.sealed || (i < b.reached && b.followed[i])
-	switch {
-	case needsEarlierValue:
-		return 0, false
-	case mergeBreaksOrder:
-		return i, repeats
-	case i >= b.reached:
-		return i, true
+	earlier := &b.changes[i]
+	b.size += len(ch.Item.Value) - len(earlier.Item.Value)
+	earlier.Item = ch.Item
+	if earlier.Key.Text == nil {
+		earlier.Key = ch.Key
 	}
-	b.push(&b.changes[i], -1)
-	b.changes[i] = attune.Change{}
-	return len(b.changes) - 1, true
+	b.valueAt[i] = from
+	b.tiedTo[i] = len(b.changes) - 1
 }
