@@ -7,9 +7,9 @@ build: ## Build bin/attune
 # Each test that it skips runs in scenarios, race or no-race.
 test: ## Run the quick tests
 	@$(MAKE) -j 2 deps-servers compile
-	$(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
-	$(STATIC) $(TEST) -run '^$(QUICK_COMMANDS)$$' ./cmd/attune
-	$(STATIC) $(TEST) -short -run '^TestSimShortSequences$$' $(SIMULATION)
+	$(call stage,quick tests) $(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
+	$(call stage,quick commands) $(STATIC) $(TEST) -run '^$(QUICK_COMMANDS)$$' ./cmd/attune
+	$(call stage,short sequences) $(STATIC) $(TEST) -short -run '^TestSimShortSequences$$' $(SIMULATION)
 
 # All that compiles comes first.
 test-all: deps ## Run the linters, and the tests that make test leaves out
@@ -18,8 +18,8 @@ test-all: deps ## Run the linters, and the tests that make test leaves out
 
 lint: bin/tools/staticcheck ## Run gofmt, go vet and staticcheck
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
-	$(STATIC) $(LAZY_GC) go vet ./...
-	$(STATIC) $(LAZY_GC) bin/tools/staticcheck ./...
+	$(call stage,vet) $(STATIC) $(LAZY_GC) go vet ./...
+	$(call stage,staticcheck) $(STATIC) $(LAZY_GC) bin/tools/staticcheck ./...
 
 clean: ## Remove bin, dist, and run with the data of startup.sh
 	rm -rf bin run dist
@@ -55,6 +55,8 @@ RACE_FLAGS = -race $(OVERLAY)
 NO_INLINING = CGO_ENABLED=0 GOFLAGS='$(FLAGS) "-gcflags=all=-dwarf=false -l"'
 # For the compiler and for long simulations: a tenth less time, for more memory.
 LAZY_GC = GOGC=400
+# $(call stage,NAME) before a command prints how long the command has taken.
+stage = stage_name='$(1)'; . scripts/stage.sh;
 TEST = go test -vet=off -p $(AT_ONCE) -timeout 15m
 # Compiles tests in advance, so that no compiler runs beside those that depend on real time.
 COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
@@ -89,52 +91,52 @@ overlay:
 	@$(STATIC) $(LAZY_GC) go run ./internal/tests/sim/overlay bin/overlay
 
 compile:
-	$(STATIC) $(COMPILE) ./controller ./cmd/attune $(SIMULATION) $(OTHERS)
+	$(call stage,compile) $(STATIC) $(COMPILE) ./controller ./cmd/attune $(SIMULATION) $(OTHERS)
 
 bin/tools/staticcheck: Makefile
 	$(STATIC) $(LAZY_GC) GOBIN="$(CURDIR)/bin/tools" go install honnef.co/go/tools/cmd/staticcheck@v0.8.2
 	@touch $@
 
 compile-sim: overlay
-	$(REPEATABLE) $(COMPILE) $(SIMULATION)
+	$(call stage,compile the simulation) $(REPEATABLE) $(COMPILE) $(SIMULATION)
 
 scenarios: compile-sim
-	$(REPEATABLE) $(TEST) -timeout 30m -count 1 -skip ForTheRaceDetector $(SIMULATION)
+	$(call stage,simulation) $(REPEATABLE) $(TEST) -timeout 30m -count 1 -skip ForTheRaceDetector $(SIMULATION)
 
 # What race leaves out. protocol and clienthash compare with clients that make test does not install.
 no-race:
-	$(STATIC) $(TEST) -run '^$(NO_RACE)' ./controller $(call OTHERS_WITH,^func $(NO_RACE))
-	$(STATIC) $(TEST) -run '^TestBulk' ./internal/tests/faults
-	$(STATIC) $(TEST) -count 1 -skip '^$(NO_RACE)' ./protocol ./internal/clienthash
+	$(call stage,simulated and bulk tests) $(STATIC) $(TEST) -run '^$(NO_RACE)' ./controller $(call OTHERS_WITH,^func $(NO_RACE))
+	$(call stage,bulk faults) $(STATIC) $(TEST) -run '^TestBulk' ./internal/tests/faults
+	$(call stage,protocol with clients) $(STATIC) $(TEST) -count 1 -skip '^$(NO_RACE)' ./protocol ./internal/clienthash
 	cd internal/tools/bench/peers && $(STATIC) $(TEST) ./...
 
 lint-peers:
 	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
 compile-race: overlay
-	$(WITH_RACE) $(COMPILE) $(RACE_FLAGS) ./controller $(PROCESSES:%=./%) $(CONCURRENT)
+	$(call stage,compile with race) $(WITH_RACE) $(COMPILE) $(RACE_FLAGS) ./controller $(PROCESSES:%=./%) $(CONCURRENT)
 
 # The packages with clusters in real time run one at a time: beside others, a cluster would get a tenth of a core,
 # and its commands would time out.
 race: compile-race
-	$(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' $(CONCURRENT)
-	$(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' ./controller
-	$(WITH_RACE) $(TEST) $(RACE_FLAGS) -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
+	$(call stage,packages with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' $(CONCURRENT)
+	$(call stage,controller with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' ./controller
+	$(call stage,processes with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 
 # FUZZTIME is the time for each target.
 fuzz:
-	$(STATIC) scripts/fuzz.sh
+	$(call stage,fuzz) $(STATIC) scripts/fuzz.sh
 
 # helm, kube-apiserver and etcd, whose program is called server.
 kubernetes-tools:
-	$(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
+	$(call stage,Kubernetes tools) $(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
 lint-kubernetes: kubernetes-tools bin/tools/staticcheck
-	$(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) staticcheck ./...
+	$(call stage,Kubernetes linters) $(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) staticcheck ./...
 
 # Chart and operator against an API server without nodes.
 test-kubernetes: lint-kubernetes
-	$(KUBERNETES) && go test -vet=off ./...
+	$(call stage,Kubernetes tests) $(KUBERNETES) && go test -vet=off ./...
 
 # The files that are generated from the chart and from the definition of the resource.
 manifests: kubernetes-tools
@@ -207,7 +209,7 @@ bench-look-aside: deps-servers build
 		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./internal/tools/bench
 
 deps:
-	@scripts/deps.sh
+	@$(call stage,clients and servers) scripts/deps.sh
 
 deps-servers:
 	@scripts/deps.sh servers
