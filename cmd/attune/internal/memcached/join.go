@@ -20,6 +20,9 @@ type hostLookup func(name string) ([]string, error)
 // joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
 // command line. The controllers differ only in their listen address or their host name.
 func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) (err error) {
+	if err := settings.CheckSeeds(run["join"]); err != nil {
+		return fmt.Errorf("--join: %w", err)
+	}
 	seeds := settings.List(run["join"])
 	for i, seed := range seeds {
 		if _, _, err := net.SplitHostPort(seed); err != nil {

@@ -62,3 +62,11 @@ func TestJoinAnnouncesTheAddressThatPeersReach(t *testing.T) {
 		}
 	}
 }
+
+func TestBlankBeforeThePortOfASeedIsRefused(t *testing.T) {
+	run := map[string]string{"join": "127.0.0.1 7946", "listen": "127.0.0.1:11211"}
+	err := joinAsMemcached(run, []string{run["listen"]}, func(string) ([]string, error) { return nil, nil }, nil)
+	if err == nil || !strings.Contains(err.Error(), "7946 is a port") {
+		t.Errorf("%v, with join = %s", err, run["join"])
+	}
+}

@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"net"
 	"regexp"
 	"slices"
 	"strconv"
@@ -133,26 +134,99 @@ func List(v string) []string {
 
 // cutAddress splits text after its first address, which it unquotes.
 func cutAddress(text string) (address, rest string) {
-	end := quotedLength(text)
-	blank := strings.IndexFunc(text[end:], unicode.IsSpace)
-	if blank < 0 || isOneAddress(text) {
+	quoted := quotedLength(text)
+	blank := strings.IndexFunc(text[quoted:], unicode.IsSpace)
+	_, comment := cutComment(text)
+	plain, _ := config.SplitTLS(text)
+	switch {
+	case blank < 0 || comment != "": // a flag keeps its comment, for the error that follows
+		return text, ""
+	case strings.HasPrefix(plain, "unix:"):
+		return cutSocket(text)
+	case hasBlanksOnlyInOptions(text):
 		return text, ""
 	}
-	end += blank
-	return unquote(text[:end]), text[end:]
+	return unquote(text[:quoted+blank]), text[quoted+blank:]
 }
 
-// isOneAddress reports whether the blanks in text separate no addresses. They are then part of the path of a socket, of
-// valid options, or of a comment that was not removed.
-func isOneAddress(text string) bool {
+// hasBlanksOnlyInOptions reports whether text is one address with valid options.
+func hasBlanksOnlyInOptions(text string) bool {
 	plain, _ := config.SplitTLS(text)
-	network, _ := config.SplitAddr(plain)
-	_, comment := cutComment(text)
-	if network == "unix" || comment != "" {
-		return true
-	}
 	_, err := config.PortOf(text)
 	return err == nil && !strings.ContainsFunc(plain, unicode.IsSpace)
+}
+
+// laterWord matches a word with the blanks before it.
+var laterWord = regexp.MustCompile(`[\s\pZ]+([^\s\pZ]+)`)
+
+// cutSocket splits text, which begins with a unix socket, before the next address. Other blanks are part of the path.
+func cutSocket(text string) (socket, rest string) {
+	for _, at := range laterWord.FindAllStringSubmatchIndex(text, -1) {
+		if beginsAddress(text[at[2]:at[3]]) {
+			return text[:at[0]], text[at[0]:]
+		}
+	}
+	return text, ""
+}
+
+// beginsAddress reports whether a word is meant as an address, and not as the rest of a path with blanks. The address
+// need not be valid: validation then names it.
+func beginsAddress(word string) bool {
+	word = strings.Trim(word, "\"'`“”‘’")
+	word, _, _ = strings.Cut(word, "?")
+	plain, secure := config.SplitTLS(word)
+	isSocket := strings.HasPrefix(plain, "unix:") || strings.HasPrefix(plain, "/")
+	if secure || isSocket || IsIP(plain) || strings.Contains(plain, "://") {
+		return true
+	}
+	host, port, err := net.SplitHostPort(plain)
+	return err == nil && !strings.Contains(host, "/") && isNumber(port)
+}
+
+func isNumber(word string) bool { return word != "" && strings.Trim(word, "0123456789") == "" }
+
+// isPort reports whether a word is a number from 0 to 65535.
+func isPort(word string) bool {
+	_, err := strconv.ParseUint(word, 10, 16)
+	return err == nil
+}
+
+// CheckSeeds returns an error if the text of the setting join has a blank between a host and its port. [List] would
+// make the port a further host.
+func CheckSeeds(text string) error {
+	for part := range strings.SplitSeq(text, ",") {
+		words := List(part)
+		for i := 1; i < len(words); i++ {
+			if isPort(words[i]) {
+				return fmt.Errorf("%s is a port, but a blank separates addresses: write each as host:port", words[i])
+			}
+		}
+	}
+	return nil
+}
+
+// checkOneAddress returns an error if addr is a unix socket whose path includes a further address.
+func checkOneAddress(addr string) error {
+	if _, rest := cutSocket(addr); strings.HasPrefix(addr, "unix:") && rest != "" {
+		return fmt.Errorf("want one address, have %q after the socket", strings.TrimSpace(rest))
+	}
+	return nil
+}
+
+// checkServerList returns an error if the path of a socket in a URL of cache servers includes a further server.
+func checkServerList(url string) error {
+	scheme, servers, _ := strings.Cut(url, "://")
+	if scheme == "pebble" { // a directory
+		return nil
+	}
+	servers, _, _ = strings.Cut(servers, "?")
+	for server := range strings.SplitSeq(servers, ",") {
+		socket, rest := cutSocket(strings.TrimSpace(server))
+		if strings.Contains(socket, "/") && rest != "" {
+			return errors.New("a blank does not end the path of a socket: within a URL, write commas between the servers")
+		}
+	}
+	return nil
 }
 
 // unquote removes blanks and one pair of quotes around a value.

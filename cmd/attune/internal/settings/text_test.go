@@ -74,14 +74,20 @@ func TestSettingsAsPeopleTypeThem(t *testing.T) {
 
 func TestBlanksSeparateAddresses(t *testing.T) {
 	for text, want := range map[string][]string{
-		" a:1  b:1,c:1 ,, d:1\ne:1 ":          {"a:1", "b:1", "c:1", "d:1", "e:1"},
-		`"a:1" 'b:1'`:                         {"a:1", "b:1"},
-		":1?read=eventual tls::2?read=causal": {":1?read=eventual", "tls::2?read=causal"},
-		":1?flush-prefix=a: :2":               {":1?flush-prefix=a:", ":2"},
-		"unix:/my dir/a :1, tls:unix:/b c":    {"unix:/my dir/a :1", "tls:unix:/b c"},
-		":1 unix:/my dir/a":                   {":1", "unix:/my dir/a"},
-		`"unix:/my dir/a" :1`:                 {"unix:/my dir/a", ":1"},
-		":1 # unix:/a":                        {":1 # unix:/a"},
+		" a:1  b:1,c:1 ,, d:1\ne:1 ":                                  {"a:1", "b:1", "c:1", "d:1", "e:1"},
+		`"a:1" 'b:1'`:                                                 {"a:1", "b:1"},
+		":1?read=eventual tls::2?read=causal":                         {":1?read=eventual", "tls::2?read=causal"},
+		":1?flush-prefix=a: :2":                                       {":1?flush-prefix=a:", ":2"},
+		"unix:/my dir/a :1, tls:unix:/b c":                            {"unix:/my dir/a", ":1", "tls:unix:/b c"},
+		"unix:/a.sock 127.0.0.1:8001":                                 {"unix:/a.sock", "127.0.0.1:8001"},
+		"unix:/a\nunix:/b c\ttls:[::1]:1 h:2?namespace=x":             {"unix:/a", "unix:/b c", "tls:[::1]:1", "h:2?namespace=x"},
+		"unix:/a?namespace=x h:1?flush-prefix=a/b:":                   {"unix:/a?namespace=x", "h:1?flush-prefix=a/b:"},
+		`unix:/a "unix:/b c" 'h:1'`:                                   {"unix:/a", "unix:/b c", "h:1"},
+		"unix:/a?to=h:1&to=h:2 :3?to=h:4":                             {"unix:/a?to=h:1&to=h:2", ":3?to=h:4"},
+		"unix:/cache 2, unix:/at 12:30/a, unix:/a b/c:1, unix:/a b:c": {"unix:/cache 2", "unix:/at 12:30/a", "unix:/a b/c:1", "unix:/a b:c"},
+		":1 unix:/my dir/a":                                           {":1", "unix:/my dir/a"},
+		`"unix:/my dir/a" :1`:                                         {"unix:/my dir/a", ":1"},
+		":1 # unix:/a":                                                {":1 # unix:/a"},
 	} {
 		if have := List(text); !slices.Equal(have, want) {
 			t.Errorf("%q is split into %q, want %q", text, have, want)
@@ -89,28 +95,52 @@ func TestBlanksSeparateAddresses(t *testing.T) {
 	}
 }
 
+func TestListsOfEarlierReleasesAreAccepted(t *testing.T) {
+	for line, warning := range map[string]string{
+		"join = 127.0.0.1,7946":                    "if it is a port",
+		"join = 127.0.0.1:7946 127.0.0.1:7947":     "",
+		"listen = unix:/my dir/a.sock":             "",
+		"admin = unix:/my dir/a.sock":              "",
+		"admin-hosts = a.example.com 9090":         "",
+		"backend = memcached:///my dir/a.sock,b:1": "",
+		"backend = pebble:///backup 12:30":         "",
+	} {
+		s, err := resolve(t, []string{"--config", file(t, line)})
+		warned := strings.Join(s.Warnings, "\n")
+		if err != nil || !strings.Contains(warned, warning) || (warned == "") != (warning == "") {
+			t.Errorf("%s: %v, warnings %q", line, err, warned)
+		}
+	}
+}
+
 func TestDoubtfulValuesNameTheCause(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for line, want := range map[string]string{
-		"data-dir = $HOME/attune":             "variable",
-		`data-dir = "${STATE}/attune"`:        "variable",
-		"backend = pebble:///$HOME/a":         "variable",
-		"keyspace-backends = d=pebble:///~/a": "in the middle",
-		"data-dir = ~no-such-user/a":          "unknown user",
-		"data-dir = data# ssd":                "comment",
-		"data-dir = data;":                    "stray",
-		`data-dir = "data`:                    "stray",
-		"join = a:1 ; b:2":                    "commas",
-		"keyspaces = a ttl=1m ; b ttl=2m":     "commas",
-		"keyspaces = a: shards=1024":          "keyspaces: want at most 1024 shards",
-		"zone = a\x1b[2Jb":                    "control character",
-		"zone = a\rSTAT b\n":                  "control character",
-		"zone = a\u202eb":                     "control characters",
-		"name = a\u200bb":                     "want 1 to 64 characters",
-		"auth-file = a\x07":                   "control character",
-		"backend valkey://u:s3cret@h:1?db=1":  `have "backend valkey://..."`,
-		"unix-socket-mode = rw":               "octal",
-		"tls-min-version = 1.1":               "1.2 or 1.3",
+		"data-dir = $HOME/attune":                         "variable",
+		`data-dir = "${STATE}/attune"`:                    "variable",
+		"backend = pebble:///$HOME/a":                     "variable",
+		"keyspace-backends = d=pebble:///~/a":             "in the middle",
+		"data-dir = ~no-such-user/a":                      "unknown user",
+		"data-dir = data# ssd":                            "comment",
+		"data-dir = data;":                                "stray",
+		`data-dir = "data`:                                "stray",
+		"join = 127.0.0.1 7946":                           "7946 is a port",
+		"join = a 7946, b 7946":                           "7946 is a port",
+		"admin = unix:/a.sock 127.0.0.1:9090":             "want one address",
+		"backend = memcached:///a.sock b:1":               "commas between the servers",
+		"backend = memcached://a:1,/a.sock /b.sock":       "commas between the servers",
+		"warm-from = memcached:///a.sock b:1?hash=ketama": "commas between the servers",
+		"join = a:1 ; b:2":                                "commas",
+		"keyspaces = a ttl=1m ; b ttl=2m":                 "commas",
+		"keyspaces = a: shards=1024":                      "keyspaces: want at most 1024 shards",
+		"zone = a\x1b[2Jb":                                "control character",
+		"zone = a\rSTAT b\n":                              "control character",
+		"zone = a\u202eb":                                 "control characters",
+		"name = a\u200bb":                                 "want 1 to 64 characters",
+		"auth-file = a\x07":                               "control character",
+		"backend valkey://u:s3cret@h:1?db=1":              `have "backend valkey://..."`,
+		"unix-socket-mode = rw":                           "octal",
+		"tls-min-version = 1.1":                           "1.2 or 1.3",
 	} {
 		path := file(t, line)
 		if _, err := resolve(t, []string{"--config", path}); err == nil || !strings.HasPrefix(err.Error(), path+":1: ") || !strings.Contains(err.Error(), want) {
