@@ -172,7 +172,7 @@ func TestNewcomer(t *testing.T) {
 			[]addresses{member("127.0.0.1", 0), member("127.0.0.1", 1), member("127.0.0.1", 4)},
 			set("name", "n1", "listen", "127.0.0.1:8000,unix:/a", "admin", "127.0.0.1:9090", "peer", "127.0.0.1:7400", "gossip", "127.0.0.1:7946", "join", "x",
 				"expect", "3", "data-dir", "/data/n1", "sync", "os", "backend", "pebble:///b/store?cache=1MiB"),
-			"attune serve --name n4 --listen 127.0.0.1:8005 --admin 127.0.0.1:9095 --peer 127.0.0.1:7405 --gossip 127.0.0.1:7951 " +
+			"attune serve --name n4 --listen 127.0.0.1:8005,unix:/a.n4 --admin 127.0.0.1:9095 --peer 127.0.0.1:7405 --gossip 127.0.0.1:7951 " +
 				"--join 127.0.0.1:7946,127.0.0.1:7947,127.0.0.1:7950 --expect 4 --data-dir /data/n4 --backend 'pebble:///b/store-n4?cache=1MiB'",
 			[]string{"its own empty directory", "set expect to 4"},
 		},
@@ -205,6 +205,34 @@ func TestNewcomer(t *testing.T) {
 			set("name", "n1", "expect", "3"),
 			"attune serve --name n3 --expect 3",
 			[]string{"takes the place of one"},
+		},
+		"namespaces on many machines": {
+			ready("n1"),
+			[]addresses{member("10.0.0.1", 0)},
+			set("name", "n1", "listen", "10.0.0.1:8000 127.0.0.1:11211, 10.0.0.1:8001?namespace=shop mtls:10.1.0.1:8001?namespace=shop&read=eventual, unix:/a?flush-prefix=a:"),
+			"attune serve --name n2 --listen 'HOST:8000,127.0.0.1:11211,HOST:8001?namespace=shop,mtls:HOST2:8001?namespace=shop&read=eventual,unix:/a?flush-prefix=a:'",
+			[]string{"Replace HOST ", "correspond to 10.1.0.1"},
+		},
+		"namespaces on one machine": {
+			ready("n1", "n2"),
+			[]addresses{member("127.0.0.1", 0), member("127.0.0.1", 10)},
+			set("name", "n1", "listen", "127.0.0.1:8000, 127.0.0.1:8001?namespace=shop, :8002?namespace=logins, unix:/a?namespace=shop"),
+			"attune serve --name n3 --listen '127.0.0.1:8013,127.0.0.1:8014?namespace=shop,:8015?namespace=logins,unix:/a.n3?namespace=shop'",
+			nil,
+		},
+		"a member on the machine has its namespace at another distance": {
+			ready("n1", "n2"),
+			[]addresses{member("127.0.0.1", 0), {Alive: true, Listen: "127.0.0.1:8001", Listeners: []string{"127.0.0.1:8001", "127.0.0.1:8102"}}},
+			set("name", "n1", "listen", "127.0.0.1:8000,127.0.0.1:8100?namespace=shop"),
+			"attune serve --name n3 --listen '127.0.0.1:8003,127.0.0.1:8103?namespace=shop'",
+			nil,
+		},
+		"a namespace's port is next to the admin port": {
+			ready("n1"),
+			[]addresses{member("127.0.0.1", 0)},
+			set("name", "n1", "listen", "127.0.0.1:8000,127.0.0.1:9089?namespace=shop", "admin", "127.0.0.1:9090"),
+			"attune serve --name n2 --listen '127.0.0.1:8003,127.0.0.1:9092?namespace=shop' --admin 127.0.0.1:9091",
+			nil,
 		},
 		"containers": {
 			ready("n1"),

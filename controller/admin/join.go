@@ -31,6 +31,8 @@ type memberAddresses struct {
 	Admin  string `json:"admin"`
 	Peer   string `json:"peer"`
 	Gossip string `json:"gossip"`
+	// Listeners has the TCP addresses for clients that the member announces. It may announce only some, or none.
+	Listeners []string `json:"listeners,omitempty"`
 }
 
 // joined is the response to POST /join.
@@ -54,7 +56,11 @@ func (a *Server) serveJoin(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodGet:
 		answer := clusterAddresses{Controller: a.o.Name}
 		for _, m := range c.Members() {
-			answer.Members = append(answer.Members, memberAddresses{m.Name, m.Alive, m.Listen, m.Admin, m.Peer, m.Gossip})
+			var listeners []string
+			for _, l := range m.Listeners() {
+				listeners = append(listeners, l.Addr)
+			}
+			answer.Members = append(answer.Members, memberAddresses{m.Name, m.Alive, m.Listen, m.Admin, m.Peer, m.Gossip, listeners})
 		}
 		answerJSON(w, answer)
 	case r.Method == http.MethodPost && r.PostFormValue("at") != "":
