@@ -73,7 +73,7 @@ func TestAdminRequestsForAnother(t *testing.T) {
 	cfg.Admin, cfg.Name = "127.0.0.1:0", "n1"
 	n := start(t, cfg)
 	for _, line := range []string{
-		"POST /leave", "POST /forget", "POST /recover", "POST /leader/transfer", "POST /join", "POST /fault", "DELETE /fault", "PUT /loglevel", "POST /trace",
+		"POST /leave", "POST /forget", "POST /recover", "POST /leader/transfer", "POST /join", "POST /fault", "DELETE /fault", "PUT /loglevel", "POST /trace", "POST /trace/client",
 		"GET /snapshot", "GET /explain", "GET /watch", "GET /api/node", "GET /readyz",
 	} {
 		ask := func(query string) int {
@@ -113,7 +113,7 @@ func TestAdminToken(t *testing.T) {
 		return status
 	}
 	guarded := []string{
-		"POST /recover", "POST /leave", "POST /forget", "POST /join", "POST /leader/transfer", "POST /fault", "DELETE /fault", "PUT /loglevel", "POST /trace", "POST /nothing",
+		"POST /recover", "POST /leave", "POST /forget", "POST /join", "POST /leader/transfer", "POST /fault", "DELETE /fault", "PUT /loglevel", "POST /trace", "POST /trace/client", "POST /nothing",
 		"GET /snapshot", "HEAD /snapshot", "GET /explain?key=k", "GET /top", "GET /watch", "GET /debug/pprof/", "GET /debug/pprof/cmdline", "GET /debug/pprof/heap",
 	}
 	for _, line := range guarded {

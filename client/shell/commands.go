@@ -116,17 +116,20 @@ The shell inserts its LENGTH. If you give one, it must be correct.`},
 		{name: "explain", args: "KEY [--json]", min: 1, max: 1, options: asJSON, local: true, run: (*shell).explain,
 			short: "explain why a get hits or misses, with each replica",
 			long: `Queries all controllers through the admin address of the current one. The exit code is 1
-if a get would not hit.`},
+if a get would not hit. At an address with a namespace, KEY is a key of that namespace, and
+is printed as it is stored.`},
 		{name: "watch", args: "[PREFIX] [--json]", min: 0, max: 1, options: asJSON, local: true, run: (*shell).watch,
 			short: "stream changes to keys that begin with PREFIX",
 			long: `Prints each change when it takes effect on this controller, whichever controller executed
 it, until Ctrl-C: set (a new value), touch (new TTL or flags, same value), delete, evict,
 expire (when the expired item is removed) and flush. A reader that is too slow loses
-events; watch prints how many.`},
+events; watch prints how many. At an address with a namespace, it prints only the keys of
+that namespace.`},
 		{name: "trace", args: "COMMAND... [--json]", min: 1, max: -1, options: asJSON, local: true, run: (*shell).trace,
 			short: "run a command and print the time of each step",
-			long: `The command is executed. US is the time in microseconds since the controller received it,
-TOOK the duration of the step.`},
+			long: `The command is executed, with the namespace, the flush-prefix and the read options of the
+address. US is the time in microseconds since the controller received it, TOOK the duration
+of the step.`},
 		{name: "show", args: "[--watch[=TIME]] [--json]", max: -1, local: true, operator: true, run: (*shell).operate,
 			short: "show the cluster: members, leader, replication lag"},
 		{name: "ready", max: -1, local: true, operator: true, run: (*shell).operate,

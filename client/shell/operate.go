@@ -10,7 +10,9 @@ import (
 // completeTimeout limits the requests of a completion.
 const completeTimeout = time.Second
 
-func (sh *shell) target() Target { return Target{Server: sh.client.Controller(), Admin: sh.admin} }
+func (sh *shell) target() Target {
+	return Target{Server: sh.client.Controller(), Admin: sh.admin, Namespace: sh.namespaceName}
+}
 
 // operate runs an operator's command for the current controller.
 func (sh *shell) operate(in input) error {

@@ -44,6 +44,9 @@ type Options struct {
 	Token   string        // file with the admin token; empty if no token is required
 	TLS     admin.TLS     // for the admin address
 	Access  client.Access // for Servers
+	// ServersNamed is true if the user has named Servers as well as Admin. Commands that use Admin then keep to the
+	// namespace and the other options of that address, as they always do if Admin is empty.
+	ServersNamed bool
 	// Operate runs an operator's command, such as show, for the current controller. [Misused]
 	// and [ErrNo] determine the exit code of its errors. If it is nil, these commands do not
 	// exist.
@@ -60,6 +63,8 @@ type Options struct {
 type Target struct {
 	Server string                        // its address for clients
 	Admin  func() (*admin.Client, error) // returns its admin client
+	// Namespace returns the name of the namespace at Server, as [FindNamespace] does.
+	Namespace func() (string, error)
 }
 
 // Run executes the command in args, or, without args, the commands in In, line by line; if In
@@ -85,6 +90,7 @@ func newShell(ctx context.Context, o Options) *shell {
 	sh.out, sh.colourOut = bufio.NewWriter(o.Out), colours(o.Out)
 	sh.err, sh.colourErr = o.Err, colours(o.Err)
 	sh.outIsTerminal = isTerminal(o.Out)
+	sh.onlyAdmin = o.Admin != "" && !o.ServersNamed
 	if o.Timeout > 0 {
 		sh.client.Timeout = o.Timeout
 	}
@@ -104,6 +110,7 @@ type shell struct {
 
 	adminAddr, tokenFile string // as in Options
 	adminTLS             admin.TLS
+	onlyAdmin            bool // the user has named no address for clients, so admin requests reach all keys
 	operator             func(ctx context.Context, at Target, args []string, out, err io.Writer) error
 	completer            func(ctx context.Context, at Target, words []string) []string
 	unbuffered           io.Writer // the writer that out wraps

@@ -52,7 +52,8 @@ func (o *shellFlags) run(cmd *cobra.Command, words []string) error {
 	}
 	code := shell.Run(cmd.Context(), shell.Options{
 		Servers: servers, Timeout: o.timeout, Raw: o.raw, Admin: o.admin, Token: o.token, TLS: o.tls, Access: login,
-		Operate: operate(cmd.Flags()), Complete: completeOperator,
+		ServersNamed: cmd.Flags().Changed("server"),
+		Operate:      operate(cmd.Flags()), Complete: completeOperator,
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
 	}, words)
 	if code != shell.ExitOK {
@@ -180,7 +181,11 @@ func operate(given *pflag.FlagSet) func(ctx context.Context, at shell.Target, ar
 				if err != nil {
 					return err
 				}
-				return connect.SetAdmin(f, its)
+				if err := connect.SetAdmin(f, its); err != nil {
+					return err
+				}
+				connect.InShell(cmd, at)
+				return checkNamespace(cmd, words)
 			}
 			return prepare(cmd, words)
 		}

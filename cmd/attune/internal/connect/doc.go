@@ -13,7 +13,9 @@
 //     file: the token, the TLS files and the login. Without --server it would fill the addresses too.
 //  3. The root command calls [FindAdmin], which logs in at 10.0.0.1:8000 with [ClientAccess], and sets --admin to
 //     the address that the controller reports.
-//  4. The command runs, with an admin client whose fields are those flags.
+//  4. The admin API reaches all keys, so the root command asks for the [Namespace] of 10.0.0.1:8000, and refuses the
+//     command if there is one. Commands that can keep to a namespace, such as `attune export`, ask for it themselves.
+//  5. The command runs, with an admin client whose fields are those flags.
 //
 // A command that works as a memcache client, such as `attune show`, declares --server and --admin itself, and the
 // credentials with [AddAccessFlags]. It then calls [FindServers] and [ClientAccess].

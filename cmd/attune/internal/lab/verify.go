@@ -235,6 +235,8 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 			o.Targets, o.Level, o.Sharded, err = verify.Discover(o.servers, &login)
 			if err != nil {
 				return err
+			} else if err := o.refuseNamespaces(ctx, cmd, login); err != nil {
+				return err
 			} else if err := o.runningKeyspaces(); err != nil {
 				return err
 			}
@@ -277,6 +279,21 @@ func (o *verifyOptions) run(ctx context.Context, cmd *cobra.Command) error {
 		return console.ExitCode(exitViolated)
 	case verify.Unknown:
 		return console.ExitCode(exitUnknown)
+	}
+	return nil
+}
+
+// refuseNamespaces returns an error if one of the given addresses has a namespace. The other members are found at their
+// first addresses, where the same keys would name items outside that namespace.
+func (o *verifyOptions) refuseNamespaces(ctx context.Context, cmd *cobra.Command, login client.Access) error {
+	for _, server := range o.servers {
+		in, err := connect.NamespaceAt(ctx, login, server)
+		if err != nil {
+			return err
+		}
+		if in != "" {
+			return connect.OutsideNamespace(cmd, in)
+		}
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package move
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -58,9 +59,9 @@ With --follow, the command keeps running until you interrupt it. It deletes from
 each key that changes in the cluster after the moment of the copy. So your clients can move one
 after the other, and find no outdated value.
 
-With &namespace=NAME in the URL, it copies only the items of that namespace, without their prefix.
-It names and leaves out the items whose keys were shortened because they exceed 250 bytes with the
-prefix.
+If --server is an address with a namespace, or with &namespace=NAME in the URL, it copies only the
+items of that namespace, without their prefix. It names and leaves out the items whose keys were
+shortened because they exceed 250 bytes with the prefix.
 
 The exit status is 1 if the cluster has lost the values of some items, if items were left out
 because of their keys, or if the plain servers rejected or evicted items. It is 2 if the export did
@@ -78,6 +79,14 @@ not finish.`,
 			if fleet.AsksAll() {
 				return errors.New("hash=any: export must know on which server clients look for a key: name their hash")
 			}
+			in, err := connect.Namespace(cmd)
+			if err != nil {
+				return err
+			}
+			if !in.Overlaps(fleet.Namespace) {
+				return fmt.Errorf("the URL has the namespace %s, but this address has %s: name only one of them", fleet.Namespace.Name(), in.Name())
+			}
+			fleet.Namespace = cmp.Or(in, fleet.Namespace)
 			e := &exporter{fleet: fleet, errs: cmd.ErrOrStderr(), changed: make(map[string]bool)}
 			return e.run(ctx, cmd.OutOrStdout(), &at, follow)
 		},
@@ -143,9 +152,7 @@ func (e *exporter) warnAboutNamespace() {
 	if name == "" {
 		return
 	}
-	if e.missing > 0 {
-		fmt.Fprintf(e.errs, "That number covers the whole cluster: the missing items may belong to other namespaces than %s.\n", name)
-	}
+	qualifyMissing(e.errs, e.missing, e.fleet.Namespace)
 	if e.shortened > 0 {
 		fmt.Fprintf(e.errs, "export incomplete: %d items were not copied, as their keys exceed 250 bytes with the namespace, and were shortened\n", e.shortened)
 	}

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"sync"
 	"syscall"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/attunekv/attune/client/admin"
 	"github.com/attunekv/attune/cmd/attune/internal/connect"
 	"github.com/attunekv/attune/cmd/attune/internal/console"
+	"github.com/attunekv/attune/internal/namespace"
 	"github.com/attunekv/attune/internal/snapshot"
 	"github.com/attunekv/attune/internal/userinput"
 )
@@ -51,6 +53,9 @@ func newSaveCommand() *cobra.Command {
 		Long: `Save writes all items, as of one moment, to FILE. If FILE is -, it writes them to standard output.
 The cluster keeps serving. The snapshot is as current as a read at the level of the cluster. For
 example, at linearizable it contains every write that was acknowledged before the command began.
+
+If --server is an address with a namespace, FILE gets only the items of that namespace, with their
+prefix.
 
 FILE appears only when it is complete, its checksums are verified, and it is on disk. If the values
 of some items are lost in all backends, the remaining items are saved to FILE.incomplete. FILE then
@@ -98,6 +103,10 @@ func interruptible(ctx context.Context) (context.Context, func()) {
 }
 
 func save(ctx context.Context, cmd *cobra.Command, at *admin.Client, file string, rate int64) error {
+	in, err := connect.Namespace(cmd)
+	if err != nil {
+		return err
+	}
 	body, err := at.Get(ctx, "/snapshot", nil)
 	if err != nil {
 		return err
@@ -107,11 +116,46 @@ func save(ctx context.Context, cmd *cobra.Command, at *admin.Client, file string
 	if rate > 0 {
 		from = &slowReader{ctx: ctx, r: from, rate: rate}
 	}
+	if in != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "saving only the namespace %s of this address\n", in.Name())
+		filtered, w := io.Pipe()
+		var filtering sync.WaitGroup
+		all := from
+		filtering.Go(func() { w.CloseWithError(copyNamespace(w, all, in)) })
+		defer filtering.Wait()
+		defer body.Close() // after a failure, the filter may wait at either end
+		defer filtered.Close()
+		from = filtered
+	}
 	sum, err := saveFrom(cmd, from, file, file+".incomplete")
 	if err != nil {
 		return err
 	}
+	qualifyMissing(cmd.ErrOrStderr(), sum.missing, in)
 	return sum.status()
+}
+
+// copyNamespace writes a snapshot with those items of another snapshot that are in a namespace. If it fails, the new
+// snapshot has no end, so that no reader takes it for complete.
+func copyNamespace(to io.Writer, from io.Reader, in namespace.Prefix) error {
+	all, err := snapshot.NewReader(from)
+	if err != nil {
+		return err
+	}
+	out, err := snapshot.NewWriter(to, &all.Header)
+	if err != nil {
+		return err
+	}
+	sum, err := summarize(all, func(rec *snapshot.Record) error {
+		if !in.Contains(rec.Key) {
+			return nil
+		}
+		return out.Add(rec)
+	})
+	if err != nil {
+		return err
+	}
+	return out.Close(sum.missing)
 }
 
 // saveFrom saves a snapshot while reading it: to file, or to incomplete if it lacks items.
@@ -172,6 +216,13 @@ func syncDir(dir string) error {
 func warnMissing(errs io.Writer, missing int64) {
 	if missing > 0 {
 		fmt.Fprintf(errs, "%d items are missing: neither the backend nor another controller had their values.\n", missing)
+	}
+}
+
+// qualifyMissing follows warnMissing in a command that keeps to a namespace. It prints nothing if in is empty.
+func qualifyMissing(errs io.Writer, missing int64, in namespace.Prefix) {
+	if missing > 0 && in != "" {
+		fmt.Fprintf(errs, "That number covers the whole cluster: the missing items may belong to other namespaces than %s.\n", in.Name())
 	}
 }
 
