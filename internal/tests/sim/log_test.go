@@ -37,6 +37,7 @@ type journal struct {
 	alarms     []alarm
 	warnings   []string                  // the first warning or error with each text
 	removals   map[groupMember]time.Time // the last one of each
+	unpassed   map[groupMember]time.Time // the last failed handover of each
 	delays     map[string]time.Duration  // by message
 }
 
@@ -51,6 +52,7 @@ type survivor struct {
 func newJournal(t *testing.T) *journal {
 	j := &journal{
 		t: t, began: time.Now(), out: io.Discard, removals: make(map[groupMember]time.Time), delays: make(map[string]time.Duration),
+		unpassed: make(map[groupMember]time.Time),
 		messages: make(map[string]int), authors: make(map[string]*machine), times: make(map[string]time.Time),
 	}
 	if os.Getenv("ATTUNE_SIM_LOG") != "" {
@@ -180,6 +182,7 @@ func (j *journal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte(`"change": "ConfChangeRemoveNode"`)) {
 		j.noteRemoval(line[bytes.IndexByte(line, '{'):])
 	}
+	j.noteFailedHandover(line)
 	if _, fields, found := bytes.Cut(line, []byte("\ta controller is ready\t")); found {
 		j.noteMeeting(fields)
 	}
@@ -238,6 +241,32 @@ func (j *journal) lastRemoval(shard int, m *machine) time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.removals[groupMember{shard, m.name}]
+}
+
+// noteFailedHandover takes a line of a log, and ignores it unless a replica stops there before a peer has its values.
+func (j *journal) noteFailedHandover(line []byte) {
+	failed := bytes.Contains(line, []byte("\tthe handover has failed\t")) ||
+		bytes.Contains(line, []byte("\tstopping before a peer has confirmed that it has all values"))
+	if !failed {
+		return
+	}
+	var of struct {
+		Shard int
+		Node  string
+	}
+	if err := json.Unmarshal(line[bytes.IndexByte(line, '{'):], &of); err != nil {
+		j.t.Errorf("%v: %s", err, line)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.unpassed[groupMember{of.Shard, of.Node}] = time.Now()
+}
+
+// handoverFailedSince reports whether a replica has logged, at a time or later, that no peer has confirmed its values.
+func (j *journal) handoverFailedSince(since time.Time, h *holder) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return !j.unpassed[groupMember{h.number, h.machine.name}].Before(since)
 }
 
 func (j *journal) noteAlarm(line []byte) {

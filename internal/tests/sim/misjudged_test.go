@@ -18,6 +18,12 @@ func judgedTrio(t *testing.T, test func(s *story, n1 witness)) {
 	judged(t, shape{level: eventual, controllers: 3, serversEach: 1}, test)
 }
 
+// judgedInBothStorages is judged for three embedded controllers at eventual, without and with data-dir.
+func judgedInBothStorages(t *testing.T, test func(s *story, n1 witness)) {
+	t.Run("memory", func(t *testing.T) { judged(t, shape{level: eventual, controllers: 3}, test) })
+	t.Run("data-dir", func(t *testing.T) { judged(t, shape{level: eventual, controllers: 3, durable: true}, test) })
+}
+
 // judged is judgedTrio for any cluster.
 func judged(t *testing.T, cluster shape, test func(s *story, n1 witness)) {
 	p := plan{shape: cluster, memoryLimit: 64 << 20, capacity: 1 << 20}

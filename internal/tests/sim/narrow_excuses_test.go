@@ -307,7 +307,7 @@ func TestSimExcuseOfAnUnknownWriteEndsWithItsEpisode(t *testing.T) {
 
 // n3 is shut down, and restarts where it reaches n2, but not n1.
 func TestSimExcuseOfAnUnnoticedReturn(t *testing.T) {
-	judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
+	judgedInBothStorages(t, func(s *story, _ witness) {
 		n1, n2, n3 := s.n(1), s.n(2), s.n(3)
 		before := s.load.now()
 		time.Sleep(time.Second)
@@ -371,6 +371,13 @@ func TestSimExcuseOfAnUnnoticedReturnNeedsARunBehindACut(t *testing.T) {
 			s.heal()
 			s.start(n3)
 		},
+		"a kill in place of the stop": func(s *story, n3 *machine) {
+			s.kill(n3)
+			s.split(n3)
+			s.start(n3)
+			time.Sleep(settling)
+			s.heal()
+		},
 		"a pause that the stop ends": func(s *story, n3 *machine) {
 			s.pause(n3)
 			s.stopInOrder(n3)
@@ -378,7 +385,7 @@ func TestSimExcuseOfAnUnnoticedReturnNeedsARunBehindACut(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			judged(t, shape{level: eventual, controllers: 3, durable: true}, func(s *story, _ witness) {
+			judgedInBothStorages(t, func(s *story, _ witness) {
 				play(s, s.n(3))
 				s.awaitHealthy()
 				s.noteUnnoticedReturns()

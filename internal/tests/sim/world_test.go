@@ -342,7 +342,7 @@ func (w *world) kill(machines ...*machine) {
 	for _, m := range machines {
 		w.journal.note("kill %v", m)
 		if w.judge != nil && !w.durable {
-			w.judge.noteLastRecords(m)
+			w.judge.noteLastRecords(w.judge.replicasAt(m))
 		}
 		m.process.killed.Store(true)
 		if old := m.dir; old != "" {
