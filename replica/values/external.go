@@ -111,7 +111,9 @@ func (st *external) sent(w *kvadapter.Write, o writebehind.Outcome) {
 func (st *external) write(_ *index.Segment, e *index.Entry, rec *Content, done func(error)) {
 	record := kvadapter.Record{Stamp: st.index.Stamp(rec.Stored), Value: rec.Value}
 	// Queue it under the entry's current version, or the bytes of a superseded version in between would count as newer.
-	st.queue.Put(writebehind.Entry{Key: rec.Key, Version: e.Version(), Record: record, Spare: true, Cold: !e.Fetched()}, done)
+	st.queue.Put(writebehind.Entry{
+		Key: rec.Key, Version: e.Version(), Record: record, Replaces: rec.replaces, Spare: true, Cold: !e.Fetched(),
+	}, done)
 }
 
 func (st *external) RestoreAll(ctx context.Context, job *Job, recs []Content) (n int64, err error) {

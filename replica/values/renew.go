@@ -124,7 +124,7 @@ func (k *renewer) send(ctx context.Context, keys []attune.Key) {
 		case e == nil || e.Bare():
 		case k.queue.Version(key.Hash) == 0:
 			batch = append(batch, renewal{key, KeptUntil(e)})
-			writes = append(writes, k.writeFor(key, e))
+			writes = append(writes, k.writeFor(key, s, e))
 		case k.queue.Rejected(key.Hash):
 			fail(key)
 		default: // the queued write may carry the old TTL
@@ -146,10 +146,10 @@ func (k *renewer) send(ctx context.Context, keys []attune.Key) {
 }
 
 // writeFor returns the renewal of the record of e. On shared servers it must not shorten the TTL of a newer record.
-func (k *renewer) writeFor(key attune.Key, e *index.Entry) kvadapter.Write {
+func (k *renewer) writeFor(key attune.Key, s *index.Segment, e *index.Entry) kvadapter.Write {
 	w := kvadapter.Write{Key: key, Keep: k.keep(e), Renew: true}
 	if k.sharing != nil && k.sharing() {
-		w.Record.Stamp.Gen, w.UpTo = k.index.Gen(), e.Version()
+		w.Record.Stamp.Gen, w.UpTo = k.index.Gen(), s.StoredOf(e)
 	}
 	return w
 }

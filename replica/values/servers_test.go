@@ -69,6 +69,32 @@ func TestEvictionSparesTheRecordOfAPeer(t *testing.T) {
 	})
 }
 
+// A peer has stored version 20, which has not arrived here, and may touch it after version 30.
+func TestTouchSparesTheRecordOfAPeer(t *testing.T) {
+	r, k := overServers(t, replica.Options{Shared: func() bool { return true }}, 0)
+	key := keyOf(r, "k")
+	old := put(key, 10, "old")
+	old.Item.Expires = index.Epoch + 1000
+	mustApply(t, r, old)
+	_ = k.Put(t.Context(), key, kvadapter.Record{Stamp: kvadapter.Stamp{Version: 20}})
+	touch := &attune.Change{Key: key, Item: unchanged(r.Peek(key, false)), Prior: 10}
+	touch.Item.Expires = 0
+	touch.Stamp(30)
+	mustApply(t, r, touch)
+
+	values.RenewAll(t.Context(), r.Values)
+	if k.Renewals != 0 {
+		t.Error("the touch has changed the TTL of the peer's record")
+	}
+	if err := r.Values.Restore(t.Context(), key, old.Item); err != nil || k.Recs[key.Hash].Stamp.Version != 20 {
+		t.Errorf("after a repair the servers have %v: %v", k.Recs, err)
+	}
+	r.Values.RestoreOver(key, old.Item, 30)
+	if err := r.Queue().Drain(t.Context()); err != nil || k.Recs[key.Hash].Stamp.Version != 10 {
+		t.Errorf("after RestoreOver the servers have %v: %v", k.Recs, err)
+	}
+}
+
 // The replica may be cut off, so the age of a record proves nothing.
 func TestSweepSparesRecordsWhoseChangesHaveNotArrived(t *testing.T) {
 	r, k := overServers(t, replica.Options{Shared: func() bool { return true }}, 0)

@@ -154,6 +154,8 @@ type Repairer interface {
 	Restore(ctx context.Context, key attune.Key, it attune.Item) error
 	// RestoreLater is Restore that does not wait for the backend.
 	RestoreLater(key attune.Key, it attune.Item)
+	// RestoreOver is RestoreLater that also replaces a newer record on shared servers, up to the version replaces.
+	RestoreOver(key attune.Key, it attune.Item, replaces attune.Version)
 	// RestoreAll restores those values that are missing, and returns their number. It skips those for which the
 	// backend has no room. It may overwrite recs.
 	RestoreAll(ctx context.Context, job *Job, recs []Content) (n int64, err error)

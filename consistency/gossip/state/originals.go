@@ -44,7 +44,7 @@ func (s *State) keepOriginal(set attune.Change) {
 func (s *State) restoreOriginal(c *attune.Change) {
 	set, found := s.originals.byKey[c.Key.Hash]
 	if found && set.Item.Stored == c.Item.Stored {
-		s.Replica.Values.RestoreLater(set.Key, set.Item)
+		s.Replica.Values.RestoreOver(set.Key, set.Item, c.Item.Version)
 		delete(s.originals.byKey, c.Key.Hash)
 	}
 }

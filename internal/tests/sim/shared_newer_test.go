@@ -87,3 +87,32 @@ func TestSimRestartBesideOnePeerSparesNewerRecords(t *testing.T) {
 	s.shards = 2
 	t.Run("shards", func(t *testing.T) { everyLevel(t, gossipLevels, s, test) })
 }
+
+// The touches of n3 are newer than the values of n1, and n3 repairs the records with the old values in its hot cache. But
+// n1 touches its values later still.
+func TestSimRepairsAfterATouchSpareNewerRecords(t *testing.T) {
+	test := func(w *world) {
+		const touch, touched = "touch KEY 900\r\n", "TOUCHED\r\n"
+		items := w.fill(w.n(1), "k", 60, "old")
+		w.readsWithin(time.Second, w.n(3), items, history.Hit)
+		w.partition(w.n(3))
+		time.Sleep(5 * time.Second)
+		w.fill(w.n(1), "k", len(items), "new")
+		w.sayEach(w.n(3), items, touch, touched)
+		w.sayEach(w.n(1), items, touch, touched)
+		time.Sleep(time.Minute) // for an audit
+		w.readsWithin(time.Second, w.n(2), items, history.Hit)
+		w.heal()
+		w.awaitValues(items, "new")
+	}
+	s := coldTrio
+	s.sharers = 3
+	s.tune = func(c *controller.Config) {
+		if c.Name != "n3" {
+			c.HotCache = 0
+		}
+	}
+	t.Run("one shard", func(t *testing.T) { everyLevel(t, gossipLevels, s, test) })
+	s.shards = 2
+	t.Run("shards", func(t *testing.T) { everyLevel(t, gossipLevels, s, test) })
+}
