@@ -9,11 +9,16 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/fakestore"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/replica/index"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // prefixed is a replica with the least of an engine. Its clock advances a millisecond per version.
@@ -270,6 +275,98 @@ func TestRulesAreNotEvicted(t *testing.T) {
 			t.Errorf("tombstones %v: %d items, %d rules", tombs, p.Len(), p.Index.Prefixes())
 		}
 	}
+}
+
+// evictFlushed requires that the next n victims are flushed items, and are not counted as evictions.
+func (p *prefixed) evictFlushed(n int, live []string) {
+	p.t.Helper()
+	for range n {
+		c, ok := p.Policy.Victim(attune.KeyHash{})
+		if !ok {
+			p.t.Fatal("there is no victim")
+		}
+		p.commit(c)
+	}
+	for _, key := range live {
+		mustGet(p.t, p.Replica, keyOf(p.Replica, key), "1")
+	}
+	if evictions := p.Stats().Evicted; evictions != 0 {
+		p.t.Errorf("%d evictions are counted", evictions)
+	}
+}
+
+// fill stores n items whose keys have a prefix, and returns the keys.
+func (p *prefixed) fill(prefix string, n int) (keys []string) {
+	for i := range n {
+		keys = append(keys, fmt.Sprint(prefix, i))
+		p.set(keys[i])
+	}
+	return keys
+}
+
+func TestItemsOfFlushedPrefixesAreTheFirstVictims(t *testing.T) {
+	for _, eviction := range []policy.Eviction{policy.Adaptive, policy.LRU, policy.None} {
+		for _, n := range []int{20, 2000} { // few items are compared instead of sampled
+			for _, tombs := range []bool{false, true} {
+				t.Run(fmt.Sprint(eviction, " ", n, " ", tombs), func(t *testing.T) {
+					p := newPrefixed(t, fakestore.NewMemory(), tombs)
+					p.Policy.SetEviction(eviction)
+					live := p.fill("login", n)
+					p.fill("page", n)
+					p.flush("page")
+					live = append(live, p.fill("page-new", n)...)
+					p.evictFlushed(n, live)
+				})
+			}
+		}
+	}
+}
+
+func TestAFlushThatArrivesAfterANewerOneYieldsVictims(t *testing.T) {
+	p := newPrefixed(t, fakestore.NewMemory(), true)
+	live := p.fill("login", 500)
+	p.fill("page", 500)
+	late, err := p.Index.PrefixRule([]byte("page"))
+	p.must(err)
+	late.Stamp(p.next())
+	p.flush("other")
+	p.Policy.SetEviction(policy.None)
+	if _, ok := p.Policy.Victim(attune.KeyHash{}); ok {
+		t.Fatal("a live item is proposed")
+	}
+	p.commit(late)
+	p.evictFlushed(500, live)
+}
+
+// With tombstones, a rule stays for long after its pass.
+func TestAFlushWaitsOnlyForThePauseAfterAPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPrefixed(t, fakestore.NewMemory(), true)
+		p.purge.Now = func() int64 { return index.Epoch }
+		go p.purge.Run(t.Context(), zap.NewNop())
+		leftAfterFlush := func() int {
+			synctest.Wait()
+			p.fill("page", 10)
+			p.flush("page")
+			synctest.Wait()
+			return p.Len()
+		}
+		if left := leftAfterFlush(); left != 0 {
+			t.Errorf("%d items are left after the first flush", left)
+		}
+		time.Sleep(5*minPurgePause + time.Millisecond)
+		if left := leftAfterFlush(); left != 0 {
+			t.Errorf("%d items are left after a flush between two steps", left)
+		}
+		if leftAfterFlush() == 0 {
+			t.Error("a pass follows the last one without a pause")
+		}
+		time.Sleep(minPurgePause)
+		synctest.Wait()
+		if p.Len() != 0 {
+			t.Errorf("%d items are left after the pause", p.Len())
+		}
+	})
 }
 
 func TestTheFlushOfAPrefixIsOneEventForWatchesThatOverlap(t *testing.T) {
