@@ -11,6 +11,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // tlsPrefix precedes addresses at which a server uses TLS.
@@ -52,7 +54,7 @@ func (e *LoginError) Error() string {
 // Dial connects to a server, "host:port", "unix:/path" or "/path", with "tls:" in front if it
 // uses TLS, and logs in.
 func (a *Access) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	return a.DialWith(ctx, new(net.Dialer).DialContext, addr)
+	return a.DialWith(ctx, lookup.Dial, addr)
 }
 
 // DialWith is like Dial, but dial opens the connection.

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // DefaultTimeout is the Timeout that [New] sets. It is longer than a controller's own limit for
@@ -52,6 +54,7 @@ type Client struct {
 	Access Access
 
 	controllers *controllers
+	names       lookup.Resolver
 
 	mu   sync.Mutex
 	idle *rawConn // the last connection of Raw, if it can be reused
@@ -59,7 +62,8 @@ type Client struct {
 
 // New returns a client for the given controllers, each "host:port", "unix:/path" or "/path",
 // with "tls:" in front if it uses TLS. It does not connect yet; names are resolved at each
-// dial. Without controllers every operation returns memcache.ErrNoServers.
+// dial. A lookup that takes longer than Timeout continues, and serves the next dial.
+// Without controllers every operation returns memcache.ErrNoServers.
 func New(servers ...string) *Client {
 	c := &Client{controllers: &controllers{addrs: append([]string(nil), servers...)}}
 	c.Client = memcache.NewFromSelector(c.controllers)
@@ -87,6 +91,7 @@ func (c *Client) Controller() string {
 // Close closes the idle connections. The Client may still be used.
 func (c *Client) Close() error {
 	c.setIdle(nil)
+	c.names.Close()
 	return c.Client.Close()
 }
 
@@ -127,7 +132,7 @@ func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 	defer cancel()
 	dial := c.DialContext
 	if dial == nil {
-		dial = new(net.Dialer).DialContext
+		dial = c.names.DialContext
 	}
 	return c.Access.DialWith(ctx, dial, addr)
 }

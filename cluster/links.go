@@ -208,7 +208,7 @@ func (ls *links) dialVia(ctx context.Context, id, via uint64, class Class) (net.
 		if err := ls.faults.connect(ctx, ls.members.nameOf(id)); err != nil {
 			return nil, err
 		}
-		return dialWithin(ctx, ls.self.o.Net, at.addr, connectTimeout)
+		return ls.self.dialHost(ctx, at.addr, connectTimeout)
 	})
 	var refused *rejection
 	var untrusted *tlsError

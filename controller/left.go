@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/controller/admin"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/sharding"
+	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -72,13 +73,16 @@ func ClusterExists(c *Config) bool {
 	if _, err := sharding.ReadLayout(&stored); err == nil && stored.FoundShards {
 		return true
 	}
-	for _, seed := range c.Join {
-		if conn, err := net.DialTimeout("tcp", seed, seedTimeout); err == nil {
+	lookup.Await(context.Background(), c.Join...)
+	return slices.ContainsFunc(c.Join, func(seed string) bool {
+		ctx, cancel := context.WithTimeout(context.Background(), seedTimeout)
+		defer cancel()
+		conn, err := lookup.Dial(ctx, "tcp", seed)
+		if err == nil {
 			conn.Close()
-			return true
 		}
-	}
-	return false
+		return err == nil
+	})
 }
 
 // seedTimeout is how long ClusterExists waits for each address of Join.

@@ -130,7 +130,7 @@ func TestMemcachedUnknownHost(t *testing.T) {
 		return nil, t.Context().Err()
 	}})
 	_, err = b.Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable, addr, "no connection within 50ms")
+	mustFail(t, err, kvadapter.ErrUnavailable, addr, "no name server has answered yet")
 }
 
 // TestMemcachedRestart leaves many idle connections dead and checks that no call

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/attunekv/attune/client"
+	hosts "github.com/attunekv/attune/internal/lookup"
 )
 
 // promptSetup is the longest time that a new prompt takes to set the mode of the terminal.
@@ -149,7 +150,7 @@ func (sh *shell) dial(ctx context.Context, network, address string) (net.Conn, e
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(running, cancel)()
-	nc, err := new(net.Dialer).DialContext(ctx, network, address)
+	nc, err := hosts.Dial(ctx, network, address)
 	if err != nil || running.Done() == nil { // scripts and single commands are not interruptible
 		return nc, err
 	}

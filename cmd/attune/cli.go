@@ -119,6 +119,7 @@ func newShellCommands() (all []*cobra.Command) {
 			if err := connect.UseConfig(cmd); err != nil {
 				return err
 			}
+			connect.AwaitServers(cmd)
 			return o.run(cmd, append([]string{c.Name}, words...))
 		}
 		cmd.Flags().AddFlagSet(own)

@@ -12,13 +12,11 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/internal/lookup"
 )
 
-// Names are looked up when they change, and every lookUpEvery. Each may take lookUpTimeout.
-const (
-	lookUpEvery   = time.Minute
-	lookUpTimeout = 5 * time.Second
-)
+// Names are looked up when they change, and every lookUpEvery.
+const lookUpEvery = time.Minute
 
 // Names finds server names with several addresses. The zero value is ready for use.
 type Names struct{ warnings atomic.Pointer[[]string] }
@@ -68,7 +66,7 @@ func severalAddresses(ctx context.Context, r Resolver, name string) (bool, error
 	if strings.EqualFold(strings.TrimSuffix(name, "."), "localhost") {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookUpTimeout)
+	ctx, cancel := context.WithTimeout(ctx, lookup.Timeout)
 	defer cancel()
 	addrs, err := r.LookupNetIP(ctx, "ip", name)
 	ofFamily := make(map[int]netip.Addr)

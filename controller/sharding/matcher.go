@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/clienthash"
+	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/status"
 )
 
@@ -56,7 +57,7 @@ func (all listeners) only(matches func(name string, addrs []string) bool) (found
 
 // matcher finds the controllers that the servers of a list stand for. It is safe for concurrent use.
 type matcher struct {
-	lookUp func(ctx context.Context, host string) (ips []string, err error)
+	lookUp lookup.Source
 
 	mu    sync.Mutex
 	hosts map[string]resolved // guarded by mu
@@ -64,11 +65,11 @@ type matcher struct {
 
 // resolved is the cached result of a DNS lookup.
 type resolved struct {
-	ips []string
+	ips []netip.Addr
 	at  time.Time
 }
 
-func newMatcher(lookUp func(ctx context.Context, host string) ([]string, error)) *matcher {
+func newMatcher(lookUp lookup.Source) *matcher {
 	return &matcher{lookUp: lookUp, hosts: make(map[string]resolved)}
 }
 
@@ -151,7 +152,7 @@ func (m *matcher) resolve(ctx context.Context, addrs []string) map[string][]stri
 		}
 		resolving.Go(func() {
 			for _, ip := range m.ipsOf(ctx, host) {
-				found[i] = append(found[i], net.JoinHostPort(ip, port))
+				found[i] = append(found[i], net.JoinHostPort(ip.String(), port))
 			}
 		})
 	}
@@ -165,9 +166,9 @@ func (m *matcher) resolve(ctx context.Context, addrs []string) map[string][]stri
 
 // ipsOf returns the IP addresses of a host. If a lookup fails it keeps the previous addresses, so that a DNS outage
 // moves no replica.
-func (m *matcher) ipsOf(ctx context.Context, host string) []string {
+func (m *matcher) ipsOf(ctx context.Context, host string) []netip.Addr {
 	if ip, err := netip.ParseAddr(host); err == nil {
-		return []string{ip.String()}
+		return []netip.Addr{ip}
 	}
 	m.mu.Lock()
 	last := m.hosts[host]
@@ -177,6 +178,8 @@ func (m *matcher) ipsOf(ctx context.Context, host string) []string {
 	}
 	if ips, err := m.lookUp(ctx, host); err == nil {
 		last.ips = ips
+	} else if ctx.Err() != nil {
+		return last.ips // the lookup continues, and the next call may get its result
 	}
 	last.at = time.Now()
 	m.mu.Lock()

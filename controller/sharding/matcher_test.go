@@ -3,6 +3,7 @@ package sharding
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -15,11 +16,14 @@ import (
 func TestMatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := map[string][]string{"alias": {"10.0.0.9", "10.0.0.2"}, "c.example": {"10.0.0.3"}, "n1": {"10.0.0.1"}}
-		m := newMatcher(func(_ context.Context, host string) ([]string, error) {
+		m := newMatcher(func(_ context.Context, host string) (ips []netip.Addr, _ error) {
 			if dns[host] == nil {
 				return nil, errors.New("no such host")
 			}
-			return dns[host], nil
+			for _, ip := range dns[host] {
+				ips = append(ips, netip.MustParseAddr(ip))
+			}
+			return ips, nil
 		})
 		all := listeners{
 			"n1":     clientAddrs([]string{"tls::11211?read=eventual", "127.0.0.1:11211"}, "10.0.0.1:7400"),

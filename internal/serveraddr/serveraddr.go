@@ -12,6 +12,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // leastStay is how long new connections keep an address that the name no longer has. Otherwise, if each lookup returns
@@ -20,9 +22,9 @@ const leastStay = 5 * time.Second
 
 // Dialer connects to one server. It keeps using an address while the name has it and it accepts connections. Otherwise
 // it tries the addresses in the resolver's order, as other programs do. The zero value is ready for use, and
-// the methods may be called concurrently.
+// the methods may be called concurrently. Its owner calls Close.
 type Dialer struct {
-	Resolver *net.Resolver // nil: the system's
+	Names lookup.Resolver
 
 	inUse    atomic.Pointer[choice] // nil before the first connection, and if the host is no name
 	rejected atomic.Pointer[choice] // see Reject
@@ -40,7 +42,7 @@ type choice struct {
 // The connection may have another address than earlier ones. The caller must stop using those: see [Dialer.Outdated].
 func (d *Dialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(addr)
-	if err != nil || network != "tcp" || !isName(host) {
+	if err != nil || network != "tcp" || !lookup.IsName(host) {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
 	before := d.inUse.Load()
@@ -82,7 +84,7 @@ func (d *Dialer) use(ip netip.Addr, before *choice) bool {
 
 // candidates returns the addresses of a name in the order in which to try them. inUse may be nil.
 func (d *Dialer) candidates(ctx context.Context, host string, inUse *choice) ([]netip.Addr, error) {
-	all, err := d.lookUp(ctx, host)
+	all, err := d.Names.IPs(ctx, host)
 	if inUse == nil {
 		return all, err
 	}
@@ -102,16 +104,8 @@ func (d *Dialer) candidates(ctx context.Context, host string, inUse *choice) ([]
 	return all, nil
 }
 
-// lookUp returns the distinct addresses of a name in the resolver's order.
-func (d *Dialer) lookUp(ctx context.Context, host string) (all []netip.Addr, err error) {
-	found, err := d.Resolver.LookupNetIP(ctx, "ip", host)
-	for _, ip := range found {
-		if !slices.Contains(all, ip.Unmap()) {
-			all = append(all, ip.Unmap())
-		}
-	}
-	return all, err
-}
+// Close ends a running lookup. Connections stay open.
+func (d *Dialer) Close() { d.Names.Close() }
 
 // UsesName reports whether the Dialer has connected to a name.
 func (d *Dialer) UsesName() bool { return d.inUse.Load() != nil }
@@ -124,7 +118,7 @@ func (d *Dialer) Refresh(ctx context.Context, addr string) {
 	if inUse == nil || err != nil {
 		return
 	}
-	all, _ := d.lookUp(ctx, host)
+	all, _ := d.Names.IPs(ctx, host)
 	if len(all) > 0 && !slices.Contains(all, inUse.ip) {
 		d.inUse.CompareAndSwap(inUse, &choice{all[0], time.Now()})
 	}
@@ -142,9 +136,4 @@ func (d *Dialer) Outdated(remote net.Addr) bool {
 		return false
 	}
 	return tcp.AddrPort().Addr().Unmap().WithZone("") != inUse.ip.WithZone("")
-}
-
-func isName(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err != nil && host != ""
 }

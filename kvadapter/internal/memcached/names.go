@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/serveraddr"
 )
 
@@ -29,8 +30,8 @@ type memcachedNames struct {
 // and at once when the next call is made.
 func (m *Store) ResolveWith(r *net.Resolver) {
 	for _, s := range m.Current().servers {
-		if s.names.dialer.Resolver == nil {
-			s.names.dialer.Resolver = r
+		if s.names.dialer.Names.Source == nil {
+			s.names.dialer.Names.Source = lookup.From(r)
 		}
 		s.names.next.Store(1)
 	}

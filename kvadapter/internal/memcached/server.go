@@ -200,6 +200,7 @@ func (s *memcachedServer) ping() error {
 // Close releases the server: running calls continue, and keep no connection.
 func (s *memcachedServer) Close() {
 	s.Tasks.Close()
+	s.names.dialer.Close()
 	s.retired.Store(true)
 	s.pipe.closeIdle() // if the pipe is in use, its user closes the connection
 	s.dropIdle()

@@ -15,6 +15,7 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
+	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/internal/serveraddr"
 	"github.com/attunekv/attune/internal/tlsfiles"
@@ -173,7 +174,7 @@ func (s *valkeySite) dialerOf(addr string) *serveraddr.Dialer {
 // ResolveWith is for tests. It has the name of the URL's only server looked up by r.
 func (v *Store) ResolveWith(r *net.Resolver) {
 	site := v.Current()
-	site.dialerOf(site.options.servers).Resolver = r
+	site.dialerOf(site.options.servers).Names.Source = lookup.From(r)
 }
 
 // closeOutdated closes the connections to an address that their server's name no longer leads to.
@@ -302,6 +303,9 @@ func (s *valkeySite) Close() {
 		(*c).Close()
 	}
 	s.retired.Store(true)
+	for _, d := range s.dialers.Range {
+		d.(*serveraddr.Dialer).Close()
+	}
 	// Calls in progress get one timeout to finish. A deadline on the connections would not work, because the client
 	// library clears it.
 	time.AfterFunc(s.options.Timeout, s.disconnect)

@@ -87,6 +87,7 @@ not finish.`,
 				return fmt.Errorf("the URL has the namespace %s, but this address has %s: name only one of them", fleet.Namespace.Name(), in.Name())
 			}
 			fleet.Namespace = cmp.Or(in, fleet.Namespace)
+			fleet.AwaitNames(ctx)
 			e := &exporter{fleet: fleet, errs: cmd.ErrOrStderr(), changed: make(map[string]bool)}
 			return e.run(ctx, cmd.OutOrStdout(), &at, follow)
 		},

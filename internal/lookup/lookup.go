@@ -1,0 +1,220 @@
+// Package lookup resolves host names for callers whose timeouts are shorter than a slow lookup.
+//
+// If the first name server in resolv.conf is dead, each lookup takes about 5 s. A caller that cancelled its lookup after
+// 500 ms, and then began another, would never get an address. So a lookup continues when its caller gives up, and the
+// process remembers the last result for each name. That result stands in only while a newer lookup is slow: as long as
+// the name servers respond in time, each call gets their current answer.
+//
+// A caller that retries owns a [Resolver]. A caller with a single attempt calls [Await] before its timeout begins.
+package lookup
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// Timeout limits a lookup. It leaves time for two dead name servers and some search domains.
+	Timeout = 30 * time.Second
+	// recentFor is how long a result shows how slow the next lookup will be.
+	recentFor = time.Minute
+	// maxResults bounds the names whose results are remembered.
+	maxResults = 4096
+)
+
+// Source looks a host name up, and returns when ctx ends.
+type Source func(ctx context.Context, host string) ([]netip.Addr, error)
+
+// From returns r as a Source.
+func From(r *net.Resolver) Source {
+	return func(ctx context.Context, host string) ([]netip.Addr, error) { return r.LookupNetIP(ctx, "ip", host) }
+}
+
+// Resolver owns running lookups, at most one for each name. The zero value is ready for use, and the methods may be called
+// concurrently.
+type Resolver struct {
+	Source Source // nil: [net.DefaultResolver]
+
+	ofSource resultTable // the results of Source, which no other Resolver may use
+	wait     sync.WaitGroup
+	mu       sync.Mutex // guards the rest, and additions to wait
+	running  map[string]*flight
+	closed   bool
+}
+
+// result is the outcome of a lookup. The zero value stands for none.
+type result struct {
+	ips   []netip.Addr
+	err   error
+	took  time.Duration
+	ended time.Time
+}
+
+func (r result) recent() bool { return time.Since(r.ended) < recentFor }
+
+func (r result) values() ([]netip.Addr, error) { return slices.Clone(r.ips), r.err }
+
+// flight is a running lookup.
+type flight struct {
+	began  time.Time
+	cancel context.CancelFunc
+	done   chan struct{} // closed when result is set
+	result result
+}
+
+// IPs returns the distinct addresses of a host, which is a name or an address, in the resolver's order. If an earlier
+// lookup of the name has ended, IPs waits for at most half of the time that ctx has left, and then returns the result of
+// that lookup. If ctx ends first, the lookup continues, and the error is a [*net.DNSError].
+func (r *Resolver) IPs(ctx context.Context, host string) ([]netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip.Unmap()}, nil
+	}
+	last := r.results().get(host)
+	f := r.start(host)
+	if f == nil {
+		once := Resolver{Source: r.Source}
+		defer once.Close()
+		return once.IPs(ctx, host)
+	}
+	var impatient <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok && !last.ended.IsZero() {
+		patience := time.Until(deadline) / 2
+		if last.err == nil && last.recent() && last.took > patience {
+			return last.values()
+		}
+		impatient = time.After(patience - time.Since(f.began))
+	}
+	select {
+	case <-f.done:
+		return f.result.values()
+	case <-impatient:
+		return last.values()
+	case <-ctx.Done():
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return nil, &net.DNSError{Name: host, Err: "operation was canceled", UnwrapErr: ctx.Err()}
+	}
+	// It is no timeout, which callers would report as that of their server.
+	return nil, &net.DNSError{Name: host, Err: "no name server has answered yet", IsTemporary: true}
+}
+
+func (r *Resolver) results() *resultTable {
+	if r.Source == nil {
+		return &systemResults
+	}
+	return &r.ofSource
+}
+
+// start returns the running lookup of a name, which it starts if there is none. After Close it returns nil.
+func (r *Resolver) start(host string) *flight {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		return nil
+	}
+	if f := r.running[host]; f != nil {
+		return f
+	}
+	source, results := r.Source, r.results()
+	if source == nil {
+		source = From(net.DefaultResolver)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
+	f := &flight{began: time.Now(), cancel: cancel, done: make(chan struct{})}
+	if r.running == nil {
+		r.running = make(map[string]*flight)
+	}
+	r.running[host] = f
+	r.wait.Go(func() {
+		defer cancel()
+		ips, err := source(ctx, host)
+		if err == nil && len(ips) == 0 {
+			err = &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
+		}
+		f.result = result{ips: distinct(ips), err: err, took: time.Since(f.began), ended: time.Now()}
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			results.put(host, f.result)
+		}
+		r.mu.Lock()
+		delete(r.running, host)
+		r.mu.Unlock()
+		close(f.done)
+	})
+	return f
+}
+
+func distinct(ips []netip.Addr) (all []netip.Addr) {
+	for _, ip := range ips {
+		if !slices.Contains(all, ip.Unmap()) {
+			all = append(all, ip.Unmap())
+		}
+	}
+	return all
+}
+
+// Close cancels the running lookups, and waits for them. r may still be used, but its lookups then end with their calls.
+func (r *Resolver) Close() {
+	r.mu.Lock()
+	r.closed = true
+	for _, f := range r.running {
+		f.cancel()
+	}
+	r.mu.Unlock()
+	r.wait.Wait()
+}
+
+// IPs is [Resolver.IPs] for a caller without a Resolver. A lookup that has succeeded within the last minute is not
+// repeated, and a new one ends with the call.
+func IPs(ctx context.Context, host string) ([]netip.Addr, error) {
+	if last := systemResults.get(host); last.err == nil && last.recent() {
+		return last.values()
+	}
+	var r Resolver
+	defer r.Close()
+	return r.IPs(ctx, host)
+}
+
+// Await calls [IPs] for the hosts of some addresses concurrently, and so waits for at most [Timeout]. Calls with short
+// timeouts then get their results, however slow the name servers are.
+//
+// found has the IP addresses for each of addrs, or none if the lookup has failed or the address is not host:port.
+func Await(ctx context.Context, addrs ...string) (found [][]netip.Addr) {
+	found = make([][]netip.Addr, len(addrs))
+	var wait sync.WaitGroup
+	for i, addr := range addrs {
+		if host, _, err := net.SplitHostPort(addr); err == nil && host != "" {
+			wait.Go(func() { found[i], _ = IPs(ctx, host) })
+		}
+	}
+	wait.Wait()
+	return found
+}
+
+// systemResults has the results of [net.DefaultResolver]. All Resolvers share it, so that a new one knows them, too.
+var systemResults resultTable
+
+// resultTable has the last result for each name.
+type resultTable struct {
+	mu   sync.Mutex
+	last map[string]result // guarded by mu
+}
+
+func (t *resultTable) get(host string) result {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.last[host]
+}
+
+func (t *resultTable) put(host string, r result) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.last == nil || len(t.last) >= maxResults {
+		t.last = make(map[string]result) // the names in use return with their next lookups
+	}
+	t.last[host] = r
+}
