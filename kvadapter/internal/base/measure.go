@@ -28,6 +28,8 @@ type Measurement struct {
 	// FixedPages is set if a memcached that may evict never moves a page to another slab class. Deleting a record then
 	// makes room only for records of its size.
 	FixedPages bool
+	// ItemLimit is the lowest limit of the servers on the size of an item. It is the zero value if none is known.
+	ItemLimit ItemLimit
 	// Evictions counts the items that the servers have evicted, those of other programs included. It never falls.
 	Evictions int64
 	// Resets counts the events after which any record may be missing: restarts, failovers, flushes, and changes of the
@@ -37,4 +39,18 @@ type Measurement struct {
 	ReportsResets bool
 	// Moving is set while a former list of servers is pinned.
 	Moving bool
+}
+
+// ItemLimit is the size above which a server rejects an item.
+type ItemLimit struct {
+	Bytes   int64  // with the key and the server's overhead, if it counts them
+	Server  string // its address
+	Setting string // the server's setting that raises the limit
+}
+
+// Lower replaces l by other if that is known, and lower.
+func (l *ItemLimit) Lower(other ItemLimit) {
+	if other.Bytes > 0 && (l.Bytes == 0 || other.Bytes < l.Bytes) {
+		*l = other
+	}
 }

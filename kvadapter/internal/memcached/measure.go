@@ -45,7 +45,11 @@ func (f *memcachedFleet) Measure(ctx context.Context) (fleet.Room, error) {
 		})
 	}
 	wg.Wait()
-	return f.room(), cmp.Or(errs...)
+	room := f.room()
+	for _, s := range f.servers {
+		room.ItemLimit.Lower(base.ItemLimit{Bytes: s.limit.maxSize.Load(), Server: s.Addr, Setting: "-I"})
+	}
+	return room, cmp.Or(errs...)
 }
 
 // room returns what the servers hold by their last readings. All slots get equally many keys, so the smallest one is

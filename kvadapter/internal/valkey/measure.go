@@ -33,6 +33,9 @@ func (s *valkeySite) Measure(ctx context.Context) (fleet.Room, error) {
 	}
 	capacity := s.gauge.capacity()
 	m := base.Measurement{Capacity: capacity, Memory: capacity, Used: s.gauge.used(), ReportsResets: s.gauge.reportsResets()}
+	for _, addr := range slices.Sorted(maps.Keys(s.gauge.primaries)) {
+		m.ItemLimit.Lower(base.ItemLimit{Bytes: s.gauge.primaries[addr].Number(maxBulk), Server: addr, Setting: maxBulk})
+	}
 	return fleet.Room{Measurement: m, Cost: valkeyCost(len(s.options.prefix))}, err
 }
 
@@ -47,7 +50,12 @@ func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]fleet.Figure
 	infos, errs := make([]fleet.Figures, len(addrs)), make([]error, len(addrs))
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() { infos[i], errs[i] = s.readInfo(ctx, nodes[addr]) })
+		wg.Go(func() {
+			infos[i], errs[i] = s.readInfo(ctx, nodes[addr])
+			if info := infos[i]; errs[i] == nil && info["run_id"] != "" && takesWrites(client, info) {
+				s.addMaxBulk(ctx, nodes[addr], info, s.gauge.primaries[addr])
+			}
+		})
 	}
 	wg.Wait()
 	primaries := make(map[string]fleet.Figures)
@@ -109,6 +117,33 @@ func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (fleet.Figur
 	nodes, err := s.askText(ctx, c, c.B().ClusterNodes().Build().ToRetryable())
 	info[ownSlots] = strconv.Itoa(parseClusterNodes(nodes).slotCount())
 	return info, err
+}
+
+// maxBulk is the setting that limits the size of a value. INFO lacks it.
+const maxBulk = "proto-max-bulk-len"
+
+// addMaxBulk adds maxBulk to the INFO of a server. before is its last INFO. Many servers forbid CONFIG, and log each
+// attempt, so one that has refused is not asked again until it restarts.
+func (s *valkeySite) addMaxBulk(ctx context.Context, c valkey.Client, info, before fleet.Figures) {
+	const refused = "refused"
+	if before["run_id"] == info["run_id"] {
+		info[maxBulk] = before[maxBulk]
+	}
+	if info[maxBulk] == refused {
+		return
+	}
+	ctx, cancel := s.withTimeout(ctx)
+	defer cancel()
+	results, err := s.ask(ctx, c, c.B().ConfigGet().Parameter(maxBulk).Build().ToRetryable())
+	if err != nil {
+		return // the next measurement asks again
+	}
+	settings, err := results[0].AsStrMap()
+	if _, replied := valkey.IsValkeyErr(err); replied {
+		info[maxBulk] = refused
+	} else if err == nil {
+		info[maxBulk] = settings[maxBulk]
+	}
 }
 
 // ownSlots is the figure that readInfo adds for a primary of a Cluster: the number of its slots.
