@@ -104,3 +104,34 @@ func TestSimWarmFromComparesThePlacesOfKeys(t *testing.T) {
 		})
 	}
 }
+
+// The deletes have not reached the old server, as their keys were outside the mistyped namespace.
+func TestSimCorrectedNamespaceBringsNoDeletedKeyBack(t *testing.T) {
+	warmFrom := func(namespace string) func(*controller.Config) {
+		return func(c *controller.Config) {
+			c.WarmFrom = "memcached://127.9.2.1:11211?hash=modula&namespace=" + namespace
+		}
+	}
+	simulateStart(t, shape{level: linearizable, controllers: 3, tune: warmFrom("shpo")}, func(w *world) {
+		w.newServer(simcache.Options{}).Set("session", "old")
+		w.start(w.machines...)
+		w.awaitHealthy()
+		w.say(w.n(1), "delete shop:session\r\n", "NOT_FOUND\r\n")
+		w.tune = warmFrom("shop")
+		w.restartInTurn(w.machines...)
+		w.must(w.have([]string{"shop:session"}, ""))
+	})
+}
+
+func TestSimFirstWriteOfAMoveNeedsNoQuorumAtEventual(t *testing.T) {
+	s := shape{level: eventual, controllers: 3, shards: 2}
+	s.tune = func(c *controller.Config) { c.WarmFrom = "memcached://127.9.2.1:11211?hash=modula" }
+	simulateStart(t, s, func(w *world) {
+		w.newServer(simcache.Options{})
+		w.start(w.machines...)
+		w.await("all are ready", w.allReady) // awaitHealthy would write
+		w.kill(w.n(2), w.n(3))
+		time.Sleep(10 * time.Second)
+		w.say(w.n(1), "set k 0 0 1\r\nv\r\n", "STORED\r\n")
+	})
+}
