@@ -81,3 +81,19 @@ func (o *outages) ofMachineAt(at time.Time, least time.Duration) bool {
 	defer o.mu.Unlock()
 	return slices.ContainsFunc(o.all, func(x outage) bool { return x.machine != nil && x.matters(at) && at.Sub(x.from) >= least })
 }
+
+// longestCalm returns the longest time without any outage, from since until now.
+func (o *outages) longestCalm(since time.Time) (longest time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, x := range o.all { // in the order of their beginnings
+		longest = max(longest, x.from.Sub(since))
+		if x.to.IsZero() {
+			return longest
+		}
+		if x.to.After(since) {
+			since = x.to
+		}
+	}
+	return max(longest, time.Since(since))
+}
