@@ -54,7 +54,6 @@ type Client struct {
 	Access Access
 
 	controllers *controllers
-	names       lookup.Resolver
 
 	mu   sync.Mutex
 	idle *rawConn // the last connection of Raw, if it can be reused
@@ -91,7 +90,6 @@ func (c *Client) Controller() string {
 // Close closes the idle connections. The Client may still be used.
 func (c *Client) Close() error {
 	c.setIdle(nil)
-	c.names.Close()
 	return c.Client.Close()
 }
 
@@ -132,7 +130,7 @@ func (c *Client) dial(ctx context.Context, addr string) (net.Conn, error) {
 	defer cancel()
 	dial := c.DialContext
 	if dial == nil {
-		dial = c.names.DialContext
+		dial = lookup.Dial
 	}
 	return c.Access.DialWith(ctx, dial, addr)
 }

@@ -12,11 +12,9 @@ import (
 // fallbackDelay is how long an address may be silent before the next one is tried as well, as in [net.Dialer].
 const fallbackDelay = 300 * time.Millisecond
 
-// Dial is [Resolver.DialContext] for a caller without a Resolver. Its lookup ends with the call.
+// Dial is [Resolver.DialContext] for a caller without a Resolver.
 func Dial(ctx context.Context, network, addr string) (net.Conn, error) {
-	var r Resolver
-	defer r.Close()
-	return r.DialContext(ctx, network, addr)
+	return shared.DialContext(ctx, network, addr)
 }
 
 // DialContext is [net.Dialer.DialContext], with the addresses from [Resolver.IPs].

@@ -5,12 +5,15 @@
 // process remembers the last result for each name. That result stands in only while a newer lookup is slow: as long as
 // the name servers respond in time, each call gets their current answer.
 //
-// A caller that retries owns a [Resolver]. A caller with a single attempt calls [Await] before its timeout begins.
+// A part of a server owns a [Resolver], so that its lookups end when it is closed. Other callers use [Dial] and [IPs],
+// whose lookups belong to the process, and end within [Timeout]. A caller with a single attempt first waits for the
+// lookups: for all of them with [Await], or for those that it needs with [Each].
 package lookup
 
 import (
 	"context"
 	"errors"
+	"iter"
 	"net"
 	"net/netip"
 	"slices"
@@ -168,15 +171,39 @@ func (r *Resolver) Close() {
 	r.wait.Wait()
 }
 
+// shared runs the lookups of callers without a Resolver. It is never closed, as a lookup that ended with its call could
+// not replace the result that stood in for it.
+var shared Resolver
+
 // IPs is [Resolver.IPs] for a caller without a Resolver. A lookup that has succeeded within the last minute is not
-// repeated, and a new one ends with the call.
+// repeated.
 func IPs(ctx context.Context, host string) ([]netip.Addr, error) {
-	if last := systemResults.get(host); last.err == nil && last.recent() {
+	if last := shared.results().get(host); last.err == nil && last.recent() {
 		return last.values()
 	}
-	var r Resolver
-	defer r.Close()
-	return r.IPs(ctx, host)
+	return shared.IPs(ctx, host)
+}
+
+// Each looks hosts up concurrently, and yields each one when its lookup ends, without addresses if that has failed.
+func Each(ctx context.Context, source Source, hosts []string) iter.Seq2[string, []netip.Addr] {
+	return func(yield func(string, []netip.Addr) bool) {
+		var wait sync.WaitGroup
+		defer wait.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		found, ended := make([][]netip.Addr, len(hosts)), make(chan int, len(hosts))
+		for i, host := range hosts {
+			wait.Go(func() {
+				found[i], _ = source(ctx, host)
+				ended <- i
+			})
+		}
+		for range hosts {
+			if i := <-ended; !yield(hosts[i], found[i]) {
+				return
+			}
+		}
+	}
 }
 
 // Await calls [IPs] for the hosts of some addresses concurrently, and so waits for at most [Timeout]. Calls with short

@@ -81,6 +81,7 @@ func FindAdmin(ctx context.Context, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	awaitServer(ctx, f)
 	its, err := shell.FindAdmin(ctx, o)
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@
 //     the address that the controller reports.
 //  4. The admin API reaches all keys, so the root command asks for the [Namespace] of 10.0.0.1:8000, and refuses the
 //     command if there is one. Commands that can keep to a namespace, such as `attune export`, ask for it themselves.
+//     Those that print no key and change nothing, such as `attune show shards` and `attune leader`, are allowed anyway.
 //  5. The command runs, with an admin client whose fields are those flags.
 //
 // A command that works as a memcache client, such as `attune show`, declares --server and --admin itself, and the

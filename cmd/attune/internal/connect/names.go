@@ -1,6 +1,8 @@
 package connect
 
 import (
+	"context"
+	"net"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -10,22 +12,41 @@ import (
 	"github.com/attunekv/attune/internal/lookup"
 )
 
-// AwaitServers looks up the host names in a command's --server, as a slow lookup would outlast the command's timeouts.
-// A name that fails is reported when it is dialed.
+// lookUp resolves the host names in --server. Tests replace it.
+var lookUp lookup.Source = lookup.IPs
+
+// AwaitServers lets a command that works as a memcache client wait for a slow lookup of its --server, which would outlast
+// its default timeout. With an explicit --timeout, the lookup is a part of connecting instead.
 func AwaitServers(cmd *cobra.Command) {
-	server := cmd.Flags().Lookup("server")
-	if server == nil {
-		return
+	if f := cmd.Flags(); f.Lookup("server") != nil && !usesAdmin(f) && !f.Changed("timeout") {
+		awaitServer(cmd.Context(), f)
 	}
-	given := settings.List(server.Value.String())
-	if list, ok := server.Value.(pflag.SliceValue); ok {
+}
+
+// awaitServer waits until one address in --server can be dialed, but no longer than an explicit --timeout. A name that
+// fails is reported when it is dialed.
+func awaitServer(ctx context.Context, f *pflag.FlagSet) {
+	if timeout, err := f.GetDuration("timeout"); err == nil && f.Changed("timeout") {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
+	server := f.Lookup("server").Value
+	given := settings.List(server.String())
+	if list, ok := server.(pflag.SliceValue); ok {
 		given = list.GetSlice()
 	}
-	var addrs []string
+	var names []string
 	for _, addr := range given {
-		if plain := strings.TrimPrefix(addr, "tls:"); !strings.HasPrefix(plain, "unix:") {
-			addrs = append(addrs, plain)
+		host, _, err := net.SplitHostPort(strings.TrimPrefix(addr, "tls:"))
+		if err != nil || host == "unix" || !lookup.IsName(host) {
+			return
+		}
+		names = append(names, host)
+	}
+	for _, ips := range lookup.Each(ctx, lookUp, names) {
+		if len(ips) > 0 {
+			return
 		}
 	}
-	lookup.Await(cmd.Context(), addrs...)
 }

@@ -37,6 +37,7 @@ func Namespace(cmd *cobra.Command) (namespace.Prefix, error) {
 	if err != nil {
 		return "", err
 	}
+	awaitServer(cmd.Context(), f)
 	return prefixOf(shell.FindNamespace(cmd.Context(), o))
 }
 

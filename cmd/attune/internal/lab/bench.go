@@ -113,7 +113,7 @@ failed.`,
 	f.IntVar(&o.Rounds, "rounds", o.Rounds, fmt.Sprintf("number of rounds per server (%d with --vs)", vsRounds))
 	f.BoolVar(&o.Prefill, "prefill", o.Prefill, "set every key once before the first round")
 	f.BoolVar(&o.Verify, "verify", o.Verify, "compare every byte of the values read")
-	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
+	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses; unless it is given, the lookup of a host name may take up to 30s more")
 	connect.AddTLSFlags(f, new(admin.TLS)) // see connect.ClientAccess
 	f.StringVar(&output, "output", output, "output format: "+strings.Join(bench.Formats, ", "))
 	cmd.AddCommand(newMissesCommand())

@@ -87,7 +87,7 @@ ignored. The column op_count repeats a line. Commas, semicolons or tabs separate
 	f.Float64Var(&o.ZipfS, "zipf-s", o.ZipfS, "exponent of the zipf law")
 	f.Var(&o.Values, "value-size", "size of a value in bytes, or a range of sizes")
 	f.Uint64Var(&o.Seed, "seed", o.Seed, "random seed; the same seed gives the same requests")
-	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses")
+	f.DurationVar(&o.Timeout, "timeout", o.Timeout, "timeout for connecting and for responses; unless it is given, the lookup of a host name may take up to 30s more")
 	connect.AddTLSFlags(f, new(admin.TLS)) // see connect.ClientAccess
 	return cmd
 }
