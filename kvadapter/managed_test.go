@@ -227,7 +227,8 @@ func TestProxyIsNotAskedAgainForWhatItRejects(t *testing.T) {
 	})
 	m := openManaged(t, "memcached://"+l.Addr().String())
 	round := func() int64 {
-		if got := m.measure(); got != (kvadapter.Measurement{}) {
+		got := m.measure()
+		if got != (kvadapter.Measurement{ItemLimit: got.ItemLimit}) || got.ItemLimit.Bytes != 1<<20 { // the limit that is assumed
 			t.Errorf("measured %+v", got)
 		}
 		mustFail(t, m.probe("k", mrec(1, "v")), kvadapter.ErrNotFound)
