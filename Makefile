@@ -158,7 +158,7 @@ faults: deps build
 	$(if $(IMAGE),$(MAKE) kubernetes,@echo "make kubernetes is left out: it needs IMAGE and KUBECONFIG")
 
 faults-simulated: overlay
-	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves)?$$' ./consistency/ordered/...
+	$(STATIC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m -run 'TestSimulation(OfMoves|OfRepeatedWrites)?$$' ./consistency/ordered/...
 	$(REPEATABLE) $(LAZY_GC) ATTUNE_SIM_SEEDS=1000 go test -count 1 -timeout 60m ./internal/tests/sim
 
 faults-matrix:

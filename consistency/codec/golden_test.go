@@ -56,6 +56,10 @@ func entries() []sample {
 		b.Mark(codec.KindFlushAt, base+3, 0)
 		b.Change(stamped(attune.Change{Key: key, Item: attune.Item{Value: []byte("v")}}, base+200))
 	})
+	entry("receipts", func(b *codec.Builder) {
+		b.Change(stamped(attune.Change{Key: key, Item: attune.Item{Value: []byte("v")}}, base+2))
+		addReceipts(b)
+	})
 	return out
 }
 
@@ -66,6 +70,9 @@ func opLists() []sample {
 		list("none"),
 		list("set and delete", attune.Op{Verb: attune.Set, Key: key, Value: []byte("value")}, attune.Op{Verb: attune.Delete, Key: key}),
 		list("set empty", attune.Op{Verb: attune.Set, Key: key, Value: []byte{}}),
+		list("numbered", attune.Op{Verb: attune.Delete, Key: key, Attempt: attune.Attempt{
+			ID: attune.WriteID{Slot: 0x0102030405060708, Round: 3, Position: 20}, Span: 1002, Repeat: true, Brief: true,
+		}}),
 		list("flush", attune.Op{Verb: attune.Flush, Exptime: 10}),
 		list("all of an op", attune.Op{
 			Verb: attune.Decr, Mode: attune.IfMatch | attune.WantValue, Flags: 70000, Key: key, Value: []byte("value"), Exptime: -1,

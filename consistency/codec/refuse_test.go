@@ -21,7 +21,8 @@ var recode = map[string]func(data []byte) (again []byte, err error){
 		if err != nil {
 			return nil, err
 		}
-		return build(new(codec.Builder), h, recs), nil
+		_, carrier, err := receiptsOf(data)
+		return append(build(new(codec.Builder), h, recs), carrier...), err
 	},
 	"ops": func(data []byte) ([]byte, error) {
 		ops, err := codec.DecodeOps(data, nil)

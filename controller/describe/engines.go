@@ -129,6 +129,7 @@ func (e *engines) raftStatus() *status.Raft {
 		Changes: st.Terms, Leaderless: status.MillisOf(st.Leaderless), Lags: e.lags, FarBehind: e.farBehind,
 		LogBytes: st.LogBytes, Pending: st.Pending, Completed: st.Completed, Proposals: st.Proposals, Records: st.Records,
 		Forwards: st.Forwards, Rounds: st.Rounds, Unanchored: st.Unanchored, Refused: st.Refused,
+		ReceiptBytes: st.ReceiptBytes, Replayed: st.Replayed,
 	}
 }
 

@@ -20,7 +20,7 @@ type Budget struct {
 	Uploads Account
 	// Replies counts long batches, their results, and replies that clients have not read.
 	Replies Account
-	// Log counts the Raft logs and the gossip rings in memory. Each of its users has a [Claim].
+	// Log counts the Raft logs, their receipts, and the gossip rings in memory. Each of its users has a [Claim].
 	Log Account
 	// Peers counts the frames that wait to be sent. The connections to peers divide it by [Account.Admits].
 	Peers Account

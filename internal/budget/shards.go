@@ -21,6 +21,9 @@ func (b *Budget) Shards() int {
 	return max(int(b.shards.Load()), 1)
 }
 
+// ReceiptsOfShard returns how many bytes the receipts of each shard may take. They count against the account Log.
+func (b *Budget) ReceiptsOfShard() int { return int(b.Log.Limit()) / 6 / b.Shards() }
+
 // TombstonesOfShard returns each shard's equal part of [Budget.Tombstones], in bytes. None of it is lent, as a shard
 // cannot drop tombstones when another needs the memory.
 func (b *Budget) TombstonesOfShard() int64 { return b.Tombstones() / int64(b.Shards()) }

@@ -25,6 +25,9 @@ type Raft struct {
 	Unanchored uint64 `json:"unanchored_sessions" stat:"unanchored_sessions"`
 	Refused    uint64 `json:"refused" stat:"refused_changes"`
 
+	ReceiptBytes int64  `json:"receipt_bytes" stat:"receipt_bytes"`
+	Replayed     uint64 `json:"replayed_writes" stat:"replayed_writes"`
+
 	// FarBehind names the voters that lack entries which are seconds old, in any group that is led here.
 	FarBehind []string `json:"-"`
 	// Lags has, by the name of a member, the most log entries that it lacks in any group that is led here.

@@ -19,11 +19,13 @@ type Status struct {
 	Last     uint64 // index of the newest entry here
 	LastTerm uint64 // term of the newest entry here
 	LogBytes int64  // bytes of the entries in memory
-	Voters   int
-	Formed   bool // bootstrap is complete
-	Serving  bool // this replica is complete
-	Fetching bool // a snapshot is on its way, which will end Serving
-	Members  []MemberStatus
+	// ReceiptBytes is the memory of the receipts of numbered writes.
+	ReceiptBytes int64
+	Voters       int
+	Formed       bool // bootstrap is complete
+	Serving      bool // this replica is complete
+	Fetching     bool // a snapshot is on its way, which will end Serving
+	Members      []MemberStatus
 
 	Pending    int           // requests not answered yet
 	Leaderless time.Duration // how long no leader has been known; 0 if one is
@@ -46,12 +48,14 @@ type Counts struct {
 	Rounds     uint64 // read-index rounds
 	Terms      uint64 // changes of role or leader
 	Unanchored uint64 // sessions begun without a read index, at the sequential level
+	Replayed   uint64 // numbered writes that this member, as the leader, has answered from their receipts
 	Refused    uint64 // changes whose precondition failed when applied; 0 unless there is a bug
 }
 
 // Add adds the counters of another group of this controller. It leaves role, members and indexes unchanged.
 func (st *Status) Add(o Status) {
 	st.LogBytes += o.LogBytes
+	st.ReceiptBytes += o.ReceiptBytes
 	st.Pending += o.Pending
 	st.Completed += o.Completed
 	st.Proposals += o.Proposals
@@ -59,6 +63,7 @@ func (st *Status) Add(o Status) {
 	st.Forwards += o.Forwards
 	st.Rounds += o.Rounds
 	st.Unanchored += o.Unanchored
+	st.Replayed += o.Replayed
 	st.Refused += o.Refused
 }
 
@@ -93,7 +98,8 @@ func (c *Core) Status() *Status {
 		LogBytes: c.cfg.Store.Resident(), Voters: len(c.conf.GetVoters()), Formed: c.st.Formed, Serving: c.serving(),
 		Pending: c.open.pending, Counts: c.counts, Fetching: c.snaps.fetching || c.snaps.installing(),
 	}
-	st.Refused = c.cfg.Machine.Refused
+	st.Refused, st.Replayed = c.cfg.Machine.Refused, c.decider.Replayed
+	st.ReceiptBytes = int64(c.cfg.Machine.Receipts.Bytes())
 	st.LastTerm, _ = c.cfg.Store.Term(st.Last)
 	switch {
 	case c.isLeader():

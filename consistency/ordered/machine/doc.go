@@ -8,4 +8,7 @@
 // among the changes that are proposed and not applied (the overlay), or in the replica. So 256 waiting increments of
 // one key are one record, and the precondition of a change always holds when it is applied. The Machine checks that,
 // and counts violations in Refused.
+//
+// A write that a proxy has numbered is executed at most once: numbered.go has that decision, and receipts.go the
+// results that each member keeps for it.
 package machine
