@@ -74,7 +74,7 @@ func (p *pipeline) endLateInput() {
 
 // countIfLate is called before a command is parsed.
 func (p *pipeline) countIfLate() {
-	if p.total-int64(p.end-p.start) < p.late.until {
+	if p.parsed() < p.late.until {
 		p.late.commands = p.n + 1
 	}
 }
