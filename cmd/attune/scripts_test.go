@@ -496,9 +496,9 @@ func TestKeyOfTheReadmeSurvivesAKill(t *testing.T) {
 	}
 	follow("ordinary client", "b'3 books'\n")
 
-	// The client of the README is left out, as a busy machine can delay a write that is in flight at a stop.
+	// The client of the README is left out, as a busy machine can delay an election beyond the time for which the proxy waits.
 	proxy := attunetest.FreeAddr(t)
-	lines := strings.Split(markedBlock(t, "README.md", "rolling restart"), "\n")
+	lines := strings.Split(markedBlock(t, "README.md", "kills"), "\n")
 	do := func(line string) {
 		t.Helper()
 		attunetest.WriteFile(t, filepath.Join(dir, "readme.sh"), []byte("set -e\n"+strings.Replace(line, "11211", proxy[len("127.0.0.1:"):], 1)))
@@ -511,7 +511,8 @@ func TestKeyOfTheReadmeSurvivesAKill(t *testing.T) {
 	c.send("set visits 0 0 1\r\n0\r\n")
 	c.expect("STORED\r\n")
 	restarts := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(line, "for n in") })
-	do(strings.Replace(lines[restarts], "sleep 3", "sleep 1", 1))
+	loop := strings.Join(lines[restarts:slices.Index(lines, "done")+1], "\n")
+	do(strings.NewReplacer("sleep 3", "sleep 1", "8000", fmt.Sprint(ports.base)).Replace(loop))
 	c.SetDeadline(time.Now().Add(attunetest.Patience))
 	c.send("incr visits 1\r\n")
 	c.expect("1\r\n")
