@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/consistency/keyspace"
 	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/failure"
@@ -341,6 +342,16 @@ func TestSimResumedConnectionNeverReadsBackwards(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSimResumedConnectionFallsBackIfTheOperatorSaysSo(t *testing.T) {
+	s := shape{controllers: 3, tune: func(c *controller.Config) { c.Reads.Fallback = keyspace.Local }}
+	everyLevel(t, orderedLevels[1:], s, func(w *world) {
+		w.say(w.n(3), "set k 0 0 1\r\nv\r\nget k\r\n", "STORED\r\nVALUE k 0 1\r\nv\r\nEND\r\n")
+		w.partition(w.n(3))
+		w.say(w.n(3), "version resumes\r\nget k\r\n", "VERSION "+config.MemcachedVersion+"\r\nVALUE k 0 1\r\nv\r\nEND\r\n")
+		w.heal()
+	})
 }
 
 // numbered returns a write for m that was first sent now, as a proxy would send it. All have the same number.
