@@ -159,10 +159,11 @@ func TestEachWriteIsExecutedAtMostOnceAndInOrder(t *testing.T) {
 
 func (s *stage) tryScript(m *modelCluster, shardOf [3]int, script []fate) {
 	time.Sleep(numberingPause)
-	defeats := &s.proxy.ports[0].defeats
-	defeats.mu.Lock()
-	clear(defeats.at)
-	defeats.mu.Unlock()
+	for _, d := range []*defeats{&s.proxy.ports[0].defeats, &s.proxy.ports[0].numberedDefeats} {
+		d.mu.Lock()
+		clear(d.at)
+		d.mu.Unlock()
+	}
 	m.mu.Lock()
 	m.script, m.shardOf = script, shardOf
 	m.shards = [2]modelShard{{receipts: make(map[int]bool)}, {receipts: make(map[int]bool)}}
