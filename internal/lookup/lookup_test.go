@@ -27,6 +27,12 @@ func (n *nameServer) set(delay time.Duration, ip string) {
 	n.delay, n.ip = delay, ip
 }
 
+func (n *nameServer) asked() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.questions
+}
+
 func (n *nameServer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
 	n.mu.Lock()
 	delay, ip := n.delay, n.ip
@@ -64,8 +70,8 @@ func TestSlowLookupFinishes(t *testing.T) {
 			ask(t, r, "no name server has answered yet", 500*time.Millisecond)
 		}
 		time.Sleep(5 * time.Second)
-		if names.questions != 1 {
-			t.Errorf("%d lookups, want one", names.questions)
+		if asked := names.asked(); asked != 1 {
+			t.Errorf("%d lookups, want one", asked)
 		}
 		names.set(5*time.Second, "10.0.0.2")
 		ask(t, r, "10.0.0.1", 0)
