@@ -77,7 +77,7 @@ QUICK_COMMANDS = Test(Certs|Passwd)
 
 .PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
-.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-look-aside scenarios deps deps-servers clean
+.PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-look-aside bench-recommended scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
 
 # deploy/kubernetes is a module of its own. All of its checks and tests have the same flags, so
@@ -207,6 +207,13 @@ bench-look-aside: deps-servers build
 	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_BASELINE="$(abspath $(BASELINE))" \
 		ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
 		go test -vet=off -timeout 0 -run '^$$' -bench 'LookAside/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./internal/tools/bench
+
+# The README's table: attune proxy and three controllers, in turns with the memcached in MEMCACHED_PROXY. RUN selects rows,
+# as eventual does.
+bench-recommended: build
+	@[ -n "$(MEMCACHED_PROXY)" ] || { echo "usage: make bench-recommended MEMCACHED_PROXY=FILE"; exit 1; }
+	$(STATIC) ATTUNE_TEST_BINARY="$(abspath $(BINARY))" ATTUNE_TEST_MEMCACHED_PROXY="$(abspath $(MEMCACHED_PROXY))" \
+		go test -vet=off -timeout 0 -run '^$$' -bench 'Recommended/$(RUN)' -benchtime $(or $(ROUNDS),7)x ./internal/tools/bench
 
 deps:
 	@$(call stage,clients and servers) scripts/deps.sh

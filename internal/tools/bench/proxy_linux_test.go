@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -226,6 +227,8 @@ type lookAside struct {
 	rate   int  // gets a second, at random times; 0 is full speed
 
 	overwrites float64 // the share of these that are sets instead
+	conns      int     // 0 is 48
+	sameSize   bool    // all values have meanSize
 }
 
 // fullSystem is a system whose caches are filled, and its clients.
@@ -240,7 +243,11 @@ type fullSystem struct {
 
 // fill connects the clients, and sets all keys if they fit. Otherwise it plays the load until they have set twice as much as fits.
 func (l lookAside) fill(b *testing.B, to system) *fullSystem {
-	const conns, exponent, sigma, largest = 48, 0.9, 0.5, 1_000_000
+	const exponent, largest = 0.9, 1_000_000
+	conns, sigma := cmp.Or(l.conns, 48), 0.5
+	if l.sameSize {
+		sigma = 0
+	}
 	fit := l.cacheMiB << 20 / l.meanSize
 	keys := 4 * fit
 	if l.allFit {

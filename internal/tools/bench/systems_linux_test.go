@@ -35,16 +35,24 @@ func must(b *testing.B, err error) {
 
 func serverArgs(mib int) []string { return []string{"-t", "1", "-m", strconv.Itoa(mib)} }
 
+// defaultGC precedes a command of attune. A GOGC that is meant for the compiler would change its memory and CPU.
+var defaultGC = []string{"env", "-u", "GOGC"}
+
+// ownHosts gives each controller a loopback address. They then connect directly, not through the testbed's proxy.
+func ownHosts() func(i int) (ip string, prefix []string) {
+	subnet := fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))
+	return func(i int) (string, []string) { return subnet + strconv.Itoa(i+1), defaultGC }
+}
+
 // startControllers starts a cluster without the settings that the testbed has for faults.
 func startControllers(b *testing.B, o testbed.Options) (*testbed.Cluster, system) {
 	if o.Binary == "" {
 		o.Binary = attuneBinary(b)
 	}
 	o.Args = append([]string{"--threads", "1", "--hot-cache", "64MiB"}, o.Args...) // of two values, the later one holds
-	// Controllers with hosts of their own connect directly, not through the testbed's proxy.
-	subnet := fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))
-	defaultGC := []string{"env", "-u", "GOGC"} // a value for the compiler would change their memory and CPU
-	o.Host = func(i int) (string, []string) { return subnet + strconv.Itoa(i+1), defaultGC }
+	if o.Host == nil {
+		o.Host = ownHosts()
+	}
 	c, err := testbed.Start(b.Context(), o)
 	must(b, err)
 	b.Cleanup(func() {
