@@ -32,7 +32,7 @@ func (n *Node) clusterStats(section string, emit status.Emit) error {
 	case section == "filled":
 		n.fillStats(emit)
 	case section == "troubles":
-		n.describer.Survey(n.env.Ctx, status.WithTroubles|status.WithRooms).TroubleStats(emit)
+		n.describer.Survey(n.env.Ctx, health.Needs).TroubleStats(emit)
 	case section == "shards" && n.shards.Sharding() != nil:
 		s := n.describer.Survey(n.env.Ctx, status.WithReport)
 		if s.Shards == nil {

@@ -105,8 +105,8 @@ func TestShow(t *testing.T) {
 	comparable := func(out string) string {
 		out = strings.NewReplacer(addresses...).Replace(out)
 		for _, variable := range []struct{ pattern, to string }{
-			{`collected up to [^;]+;`, "collected up to T;"}, {`v\d+\.\d+\.\d+\S*`, "dev"}, {`(?m)-?\S+s +dev$`, "D dev"}, {` +`, " "},
-			{`items [0-9.]+`, "items M"},
+			{`collected up to [^;]+;`, "collected up to T;"}, {`v\d+\.\d+\.\d+\S*`, "dev"}, {`-?\S+s +dev `, "D dev "}, {` +`, " "},
+			{`items [0-9.]+`, "items M"}, {`dev [0-9.]+ms`, "dev R"}, {`(?m)[0-9.]+MiB$`, "L"},
 		} {
 			out = regexp.MustCompile(variable.pattern).ReplaceAllString(out, variable.to)
 		}

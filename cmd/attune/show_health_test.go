@@ -1,10 +1,16 @@
 package main
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/attunekv/attune/internal/health"
+	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -15,7 +21,7 @@ func TestShowAfterAFailure(t *testing.T) {
 		t.Helper()
 		attunetest.Eventually(t, "attune show prints "+want, func() bool {
 			out, _, _ := run(t, "", "show", "-s", cluster[0].addr)
-			return strings.Contains(out, want) && strings.Count(out, "   v1.2.3-test\n") == 3
+			return strings.Contains(out, want) && strings.Count(out, "   v1.2.3-test   ") == 3
 		})
 	}
 	shows("as n1 sees it: ok\n")
@@ -25,6 +31,21 @@ func TestShowAfterAFailure(t *testing.T) {
 		t.Fatal(err)
 	}
 	shows("as n1 sees it: degraded\n  problem: n3 cannot be reached from n1; 2 of 2 shards lack a copy\n")
+}
+
+// A survivor that has restarted does not accept clients.
+func TestShowAdvisesARestartedSurvivor(t *testing.T) {
+	t.Parallel()
+	verdict := health.Verdict{Status: "no quorum", Degraded: health.Diagnosis{Command: "attune recover"}}
+	responses := map[string]any{"/api/node": status.Summary{Listen: []string{"unix:" + filepath.Join(t.TempDir(), "s")}}, "/api/health": verdict}
+	survivor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = json.NewEncoder(w).Encode(responses[r.URL.Path]) // the command would fail otherwise
+	}))
+	defer survivor.Close()
+	out, errs, code := run(t, "", "show", "--admin", survivor.Listener.Addr().String())
+	if code == 0 || !strings.HasSuffix(out, "no quorum\n  command: attune recover\n") {
+		t.Errorf("%d %s%s", code, out, errs)
+	}
 }
 
 func TestShowABackendThatIsDown(t *testing.T) {

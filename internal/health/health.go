@@ -3,7 +3,8 @@
 //
 //	health.go    [Judge]: is the data served, and what must an operator do?
 //	answers.go   the short answers; diagnose.go, trouble.go, behind.go, room.go: the problems, and the advice
-//	warnings.go  what is worth knowing although all works
+//	absent.go    the advice for controllers that never return
+//	warnings.go  what is worth knowing although all works; compare.go: [Compare] finds some of it
 //	copies.go    [JudgeShards]: has each shard its copies?
 //	filled.go    [Filled]: may the next controller restart?
 package health
@@ -35,12 +36,17 @@ type judgement struct {
 }
 
 // Needs are the sections that [Judge] needs of each controller.
-const Needs = status.WithTroubles | status.WithRooms | status.WithReport
+const Needs = status.WithTroubles | status.WithRooms | status.WithReport | status.WithTraits
 
 // Judge returns the verdict on a cluster.
 func Judge(c *status.Cluster) Verdict {
 	if c.Own.Starting {
-		return starting(c.Own.Name, c.Own.Health)
+		s := judgement{c, starting(c.Own.Name, c.Own.Health)}
+		if QuorumLost(&c.Own) && c.LongestLog != "" { // it has restarted with its data, and waits for a quorum
+			s.addNext("Start the other voters with their data, or repair the network to them.")
+			s.adviseRecover()
+		}
+		return s.Verdict
 	}
 	s := judgement{Cluster: c}
 	if c.Shards != nil && len(c.Own.Keyspaces) > 1 {

@@ -20,10 +20,12 @@ func (w Warning) String() string {
 	return strings.Join(append([]string{head}, w.Lines...), "\n    ")
 }
 
+var warningKinds = []status.TroubleKind{status.SettingsOutdated, status.CertificateExpires, status.RecentLoss, status.FarLeader}
+
 // collectWarnings lists each warning once, with all controllers that have it.
 func (s *judgement) collectWarnings() {
 	for _, t := range s.Troubles {
-		if t.Kind != status.SettingsOutdated && t.Kind != status.CertificateExpires && t.Kind != status.RecentLoss {
+		if !slices.Contains(warningKinds, t.Kind) {
 			continue
 		}
 		i := slices.IndexFunc(s.Warnings, func(w Warning) bool { return w.Text == t.Detail && slices.Equal(w.Lines, t.Lines) })

@@ -3,6 +3,7 @@ package status
 import (
 	"slices"
 	"strings"
+	"time"
 )
 
 // Member is a controller as one of its cluster knows it.
@@ -20,6 +21,8 @@ type Member struct {
 	// Without such a group they repeat Copy and Lacks.
 	Role Role  `json:"role"`
 	Lag  Count `json:"lag"`
+	// RoundTrip is the time of a ping from this controller, in nanoseconds in JSON. It is 0 if it is not known.
+	RoundTrip time.Duration `json:"round_trip,omitempty"`
 	Comparison
 }
 

@@ -13,6 +13,8 @@
 // The names in the tags json and stat are released interfaces.
 package status
 
+import "time"
+
 // Sections is a set of the sections of a [Controller]. Peers exchange the numbers.
 type Sections uint
 
@@ -25,6 +27,7 @@ const (
 	WithOffers
 	WithReport
 	WithInventory
+	WithTraits
 )
 
 // Request asks a controller for its status.
@@ -46,6 +49,14 @@ type Controller struct {
 	Offers    Offers     `json:"offers,omitzero"`    // only with a map of shards
 	Report    *Report    `json:"report,omitzero"`    // likewise
 	Inventory *Inventory `json:"inventory,omitzero"` // only after the start
+	Traits    *Traits    `json:"traits,omitzero"`    // likewise
+}
+
+// Traits are the facts about a controller that matter only in comparison with its peers. They are not passed on to
+// clients, which could test guesses of the users against the digest.
+type Traits struct {
+	QuorumRoundTrip time.Duration `json:"quorum_round_trip,omitempty"` // see [Summary.QuorumRoundTrip]
+	Users           string        `json:"users,omitempty"`             // a digest of their names and rights; empty without auth-file
 }
 
 // Cluster is what one controller knows of its cluster after asking its peers. A silent peer adds nothing to it.
@@ -54,6 +65,9 @@ type Cluster struct {
 	Troubles []Trouble `json:"troubles"`
 	Rooms    []Room    `json:"rooms"`
 	Shards   *Shards   `json:"shards,omitempty"` // nil without a map of shards
+	// LongestLog names the live controller that knows the most writes, if a cluster with one shard has lost its quorum.
+	// It is empty if that is not known.
+	LongestLog string `json:"longest_log,omitempty"`
 }
 
 // Survey is a Cluster with the responses from which it was made.
@@ -70,7 +84,7 @@ type Response struct {
 	Err error
 }
 
-// Trouble is a problem that only the controller which has it can see.
+// Trouble is a problem of one controller. Most are visible only to that controller.
 type Trouble struct {
 	Controller string      `json:"controller"`
 	Kind       TroubleKind `json:"kind"`
@@ -100,4 +114,5 @@ const (
 	CertificateExpires TroubleKind = "certificate_expires" // this and the following are only warnings
 	SettingsOutdated   TroubleKind = "settings_outdated"
 	RecentLoss         TroubleKind = "recent_loss"
+	FarLeader          TroubleKind = "far_leader"
 )

@@ -183,6 +183,20 @@ func (u *Users) Known(name []byte) string {
 // Warnings describes the lines that are valid, but probably do not mean what their author meant.
 func (u *Users) Warnings() []string { return u.now.Load().warnings }
 
+// Digest returns a text that is the same for two files with the same names and rights, in any order. It ignores passwords,
+// as their hashes are salted, and realms, as these may differ between controllers.
+func (u *Users) Digest() string {
+	l := u.now.Load()
+	set := func(all []string) []string { return slices.Compact(slices.Sorted(slices.Values(all))) }
+	var lines []string
+	for name, all := range l.byName {
+		for _, user := range all {
+			lines = append(lines, fmt.Sprintf("%q %t %q %q", withoutRealm(name), user.ReadOnly, set(user.Prefixes), set(user.FlushScope)))
+		}
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%t %t %q", l.anonymous, l.http, set(lines))))
+}
+
 // Means reports whether a name in a setting refers to user. A name without a realm refers to the users of all realms; a
 // name with a realm also refers to the user without a realm, if a client of that name would log in as that user.
 func (u *Users) Means(name string, user *User) bool {

@@ -224,3 +224,25 @@ func TestReplacedHashRejectsTheOldPassword(t *testing.T) {
 		t.Error("the new password has not replaced the old one")
 	}
 }
+
+func TestDigestCoversNamesAndRights(t *testing.T) {
+	const shop, blog = "shop:a prefix=x: prefix=y:\n", "blog:b\n"
+	usual, _ := open(t, shop+blog)
+	for text, equal := range map[string]bool{
+		blog + hashed(t, "shop", "other", " prefix=y: prefix=x:"): true,
+		shop + blog + "blog:next\n":                               true,
+		shop + "blog@host:b\n":                                    true,
+
+		shop:                              false,
+		shop + "wiki:b\n":                 false,
+		shop + "blog:b read-only\n":       false,
+		shop + "blog:b flush-prefix=x:\n": false,
+		blog + "shop:a prefix=x:\n":       false,
+		shop + blog + "anonymous\n":       false,
+		shop + blog + "http\n":            false,
+	} {
+		if u, _ := open(t, text); (u.Digest() == usual.Digest()) != equal {
+			t.Errorf("%q: want equal digests: %v", text, equal)
+		}
+	}
+}

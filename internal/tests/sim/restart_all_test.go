@@ -121,7 +121,7 @@ func TestSimShrunkClusterForgetsItsAbsentMajority(t *testing.T) {
 
 // A restart would empty the last controller of two, and would not help the last one of three.
 func TestSimAdviceFitsTheSurvivors(t *testing.T) {
-	for controllers, advice := range map[int]string{2: "run attune leave NAME, and restart", 3: "first start a replacement"} {
+	for controllers, advice := range map[int]string{2: "remove it: attune leave n2", 3: "first start a replacement"} {
 		t.Run(fmt.Sprint(controllers), func(t *testing.T) {
 			simulate(t, shape{level: eventual, controllers: controllers}, func(w *world) {
 				w.kill(w.machines[1:]...)

@@ -9,7 +9,8 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// awaitSharing waits until the statistics and the page of a controller name exactly these peers as users of its servers.
+// awaitSharing waits until the statistics and the page of a controller name exactly these peers as users of its servers,
+// and its metric agrees.
 func (w *world) awaitSharing(m *machine, peers string) {
 	w.t.Helper()
 	w.await("shared servers are reported", func() error {
@@ -20,6 +21,9 @@ func (w *world) awaitSharing(m *machine, peers string) {
 		named, _, _ := strings.Cut(strings.TrimPrefix(view.Warning, "backend servers are shared with "), ", so ")
 		if stat := w.stats(m)["copies_warning"]; named != peers || stat != view.Warning {
 			return fmt.Errorf("%v reports %q and %q, want %q", m, view.Warning, stat, peers)
+		}
+		if flag := w.metric(m, "attune_backend_fewer_copies", ""); (flag == 1) != (peers != "") {
+			return fmt.Errorf("the metric of %v is %d", m, flag)
 		}
 		return nil
 	})

@@ -49,6 +49,9 @@ degraded if:
   one limit causes evictions while most of another limit is unused, or
   commands fail.
 
+If the quorum is lost, show prints the command that continues with the best controller that it can
+reach. A controller that has restarted without a quorum accepts no clients, so ask it with --admin.
+
 The column STATE says what each member does:
 
   ready    it serves its consistency level
@@ -59,6 +62,13 @@ The column STATE says what each member does:
 A stopped voter with a data-dir counts as failed, because quorums still include it. At causal and
 eventual, a member that was shut down without attune leave counts as missing while fewer than expect
 controllers run.
+
+ROUND-TRIP is the time of a ping from the controller that you asked, measured over the last seconds.
+MEMORY-LIMIT is each controller's setting.
+
+A line with WARNING needs your attention, although the cluster counts as ok. For example, it names a
+leader that is much farther from its peers than these are from each other, or a controller whose
+auth-file has other names or rights. Passwords are not compared.
 
 At linearizable and sequential, show prints the leader, the term and the position of the log. For
 each member, it prints the role and the replication lag, in log entries. Only the leader knows the
@@ -97,7 +107,14 @@ these figures, the command must reach each controller's address for clients.`,
 			if err != nil {
 				return err
 			}
-			return show(ctx, cmd.OutOrStdout(), servers, login, connect.AccessArguments(cmd.Flags()), asJSON, every)
+			loginFlags := connect.AccessArguments(cmd.Flags())
+			err = show(ctx, cmd.OutOrStdout(), servers, login, loginFlags, asJSON, every)
+			if errors.Is(err, client.ErrUnreachable) && at != "" && !asJSON {
+				starting := admin.Client{Addr: at}
+				starting.TokenFile, starting.TLS = connect.CredentialFiles(cmd.Flags())
+				showRecovery(ctx, cmd.OutOrStdout(), &starting, loginFlags)
+			}
+			return err
 		},
 	}
 	cmd.Flags().StringSliceVarP(&servers, "server", "s", []string{"127.0.0.1:8000"}, "controllers, comma-separated, in order of preference: host:port or unix:/path, with tls: in front if it uses TLS")
@@ -132,6 +149,8 @@ type memberRow struct {
 	Name    string   `json:"name"`
 	Fields  []string `json:"fields"`
 	Version string   `json:"version,omitempty"`
+	// RoundTrip is in seconds.
+	RoundTrip float64 `json:"round_trip,omitempty"`
 }
 
 func newClusterState(c *status.Cluster, stats []status.Line) *clusterState {
@@ -143,7 +162,7 @@ func newClusterState(c *status.Cluster, stats []status.Line) *clusterState {
 		}
 	}
 	for _, m := range c.Own.Members {
-		s.Members = append(s.Members, memberRow{m.Name, c.Own.ColumnsOf(&m), m.Version})
+		s.Members = append(s.Members, memberRow{m.Name, c.Own.ColumnsOf(&m), m.Version, m.RoundTrip.Seconds()})
 	}
 	for _, store := range c.Own.Stores {
 		s.Servers = append(s.Servers, store.Brief())
@@ -170,6 +189,9 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 		}
 		s := newClusterState(all, stats)
 		s.loginFlags = loginFlags
+		if s.Degraded.Command != "" {
+			s.Degraded.Command += loginFlags
+		}
 		if every > 0 {
 			s.Traffic = before.since(ctx, s.own, c.Controller(), login)
 		}
@@ -182,6 +204,22 @@ func show(ctx context.Context, out io.Writer, servers []string, login client.Acc
 			return nil
 		}
 	}
+}
+
+// showRecovery prints the advice of a controller that has restarted without a quorum. Such a controller does not accept
+// clients, so only its admin address responds.
+func showRecovery(ctx context.Context, out io.Writer, at *admin.Client, loginFlags string) {
+	ctx, cancel := context.WithTimeout(ctx, connect.AdminTimeout)
+	defer cancel()
+	var v health.Verdict
+	raw, err := at.GetJSON(ctx, "/api/health", nil, &v)
+	if err != nil || status.Decode(raw, &v) != nil || v.Degraded.Command == "" {
+		return // the caller has an error to report already
+	}
+	v.Degraded.Command += loginFlags
+	var text strings.Builder
+	v.Degraded.Text(&text)
+	fmt.Fprintf(out, "%s: %s\n%s", v.Served.Text, v.Status, &text)
 }
 
 // ignoreInterrupt returns err, or nil if err was caused by Ctrl-C, which is the normal end of --watch.
@@ -253,6 +291,7 @@ func (s *clusterState) text(out *strings.Builder) {
 	if len(s.Members) == 0 {
 		fmt.Fprintln(out, "single controller")
 		fmt.Fprintln(out, "version", cmp.Or(own.Version, "-"))
+		fmt.Fprintln(out, "memory-limit", s.memoryLimit(own.Name))
 	} else {
 		s.replication(out)
 		out.WriteByte('\n')
@@ -303,9 +342,9 @@ func (s *clusterState) members(out *strings.Builder) {
 		if bothEngines {
 			row = append(row, m.Comparison.Columns()...)
 		}
-		rows = append(rows, append(row, cmp.Or(m.Version, "-")))
+		rows = append(rows, append(row, cmp.Or(m.Version, "-"), health.RoundTripText(m.RoundTrip), s.memoryLimit(m.Name)))
 	}
-	table(out, head+"\tVERSION", rows)
+	table(out, head+"\tVERSION\tROUND-TRIP\tMEMORY-LIMIT", rows)
 }
 
 // tables writes the tables that depend on backend and flags, and the use of memory.

@@ -33,6 +33,18 @@ func memoryLine(s *status.Storage) string {
 	return line + "\n"
 }
 
+// memoryLimit returns that setting of a controller, or a dash if the controller has not responded.
+func (s *clusterState) memoryLimit(controller string) string {
+	i := slices.IndexFunc(s.Rooms, func(r status.Room) bool { return r.Controller == controller && r.Limit == status.MemoryLimit })
+	switch {
+	case i < 0:
+		return "-"
+	case s.Rooms[i].Size == 0:
+		return "none"
+	}
+	return humanize.FtoaWithDigits(float64(s.Rooms[i].Size)/(1<<20), 1) + "MiB"
+}
+
 // stayLine returns a line that tells how long an unused item stays, or "" if the controller does not evict.
 func stayLine(stay time.Duration) string {
 	if stay == 0 {

@@ -2,6 +2,7 @@ package view
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -28,6 +29,20 @@ func TestShowWarnsOfFewerCopies(t *testing.T) {
 	var out strings.Builder
 	s.text(&out)
 	if !strings.Contains(out.String(), "FEWER COPIES THAN IT SEEMS at n1: the reason\n") {
+		t.Error(out.String())
+	}
+}
+
+func TestShowHasRoundTripsAndMemoryLimits(t *testing.T) {
+	members := []status.Member{{Name: "n1"}, {Name: "n2", RoundTrip: 250 * time.Microsecond}, {Name: "n3", RoundTrip: 81 * time.Millisecond}}
+	rooms := []status.Room{
+		{Controller: "n1", Limit: status.MemoryLimit, Size: 1 << 30},
+		{Controller: "n2", Limit: status.ServersLimit, Size: 1 << 30},
+		{Controller: "n2", Limit: status.MemoryLimit, Size: 64 << 20},
+	}
+	var out strings.Builder
+	newClusterState(&status.Cluster{Own: status.Summary{Name: "n1", Members: members}, Rooms: rooms}, nil).text(&out)
+	if !regexp.MustCompile(`ROUND-TRIP +MEMORY-LIMIT\nn1 .* - +1024MiB\nn2 .* 0.25ms +64MiB\nn3 .* 81ms +-\n`).MatchString(out.String()) {
 		t.Error(out.String())
 	}
 }

@@ -78,8 +78,8 @@ function drawNewest({ nodes, placement }, hops) {
 function drawReach({ nodes, answering }) {
   const seen = (from, to) => {
     if (from === to) return "itself";
-    const word = seenBy(from.view, to.name)?.state ?? "unknown";
-    return marked({ ready: "good", failed: "bad", left: "faint" }[word] ?? "fair", word);
+    const { state: word = "unknown", round_trip: nanoseconds } = seenBy(from.view, to.name) ?? {};
+    return [marked({ ready: "good", failed: "bad", left: "faint" }[word] ?? "fair", word), nanoseconds > 0 && `, ${latency(nanoseconds / 1e6)}`];
   };
   const columns = [column("Seen by", (n) => n.name), ...nodes.map((to) => column(to.name, (from) => seen(from, to)))];
   update("reach", table("Connectivity", columns, answering, { captioned: false }));

@@ -93,7 +93,7 @@ export function drawStatus(cluster) {
   update("summary", marked(served.kind, served.text));
   update("served", detail(served, reason, shards((s) => s.coverage === "none"), controllersInWords(cluster.members)));
   drawAnswer("copies", "Copies", copies, shards((s) => s.coverage !== "all"), degraded?.data);
-  drawAnswer("repair", "Repair", repair, degraded?.next, copyingInWords(cluster), backfillInWords(cluster));
+  drawAnswer("repair", "Repair", repair, degraded?.next, degraded?.command && `Command: ${degraded.command}`, copyingInWords(cluster), backfillInWords(cluster));
   update("warnings", warnings(cluster).map(warningItem));
   const worst = ["bad", "fair"].find((kind) => [served, copies, repair].some((answer) => answer.kind === kind)) ?? "good";
   byId("status").dataset.kind = worst;
