@@ -2,18 +2,27 @@ package controller
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
+	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+	"go.uber.org/zap"
 	"go.yaml.in/yaml/v3"
 
 	"github.com/attunekv/attune/consistency"
+	attuneproxy "github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 )
@@ -25,7 +34,32 @@ type exported map[string]map[string]map[string]bool
 // Prometheus keeps them under.
 func (e exported) scrape(t *testing.T, n *Node) {
 	t.Helper()
-	for name, family := range metrics(t, n) {
+	e.add(metrics(t, n))
+}
+
+// scrapeProxy adds what a proxy of a node exports.
+func (e exported) scrapeProxy(t *testing.T, n *Node) {
+	t.Helper()
+	port := attuneproxy.Port{Listener: simnet.Listen(t), Controllers: n.Addrs()}
+	p := attuneproxy.New(attuneproxy.Options{Ports: []attuneproxy.Port{port}, MaxConns: 1, Net: simnet.Loopback(t), Log: zap.NewNop()})
+	ctx, stop := context.WithCancel(t.Context())
+	var serving sync.WaitGroup
+	serving.Go(func() { p.Serve(ctx) })
+	defer serving.Wait()
+	defer stop()
+	attunetest.Eventually(t, "the proxy is ready", func() bool { return p.Ready() == nil })
+	response := httptest.NewRecorder()
+	p.Handler().ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(response.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e.add(families)
+}
+
+func (e exported) add(families map[string]*dto.MetricFamily) {
+	for name, family := range families {
 		names := []string{name}
 		if family.GetType().String() == "HISTOGRAM" {
 			names = []string{name + "_bucket", name + "_count", name + "_sum"}
@@ -267,12 +301,13 @@ func TestDeployNamesWhatIsExported(t *testing.T) {
 				all.scrape(t, nodes[1])
 				all.scrape(t, nodes[2])
 				return len(all["attune_member_up"]["member"]) == 3 && (level < consistency.Causal || len(all["attune_gossip_lag"]["member"]) == 3) &&
-					len(all["attune_raft_member_lag"]["member"]) == 3
+					len(all["attune_raft_member_lag"]["member"]) == 3 && all["attune_quorum_round_trip_seconds"] != nil
 			})
 			closeAll(nodes...)
 		}
 		sharded := startThree(t, consistency.Linearizable, func(_ int, cfg *Config) { cfg.Shards = 2 })
 		all.scrape(t, sharded[0])
+		all.scrapeProxy(t, sharded[0])
 		exprs := readDashboard(t)
 		for _, r := range readRules(t) {
 			exprs[r.Alert] = r.Expr
@@ -301,6 +336,7 @@ func TestLossesAndFullDisksAreWatched(t *testing.T) {
 	}
 	for name, metric := range map[string]string{
 		"AttuneDiskFull":               "attune_disk_full",
+		"AttuneFewerCopies":            "attune_backend_fewer_copies",
 		"AttuneDataLoss":               "attune_data_loss_events_total",
 		`panel "Possible data loss" A`: "attune_data_loss_events_total",
 	} {
