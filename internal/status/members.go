@@ -15,14 +15,14 @@ type Member struct {
 	Version string      `json:"version,omitempty"` // of its program, if it announces one
 	Admin   string      `json:"admin"`
 	Listen  string      `json:"listen"`
+	// RoundTrip is the time of a ping from this controller, in nanoseconds in JSON. It is 0 if it is not known.
+	RoundTrip time.Duration `json:"round_trip,omitempty"`
 	// ListenAlso is a second address for clients: with TLS if Listen has none, or without.
 	ListenAlso string `json:"listen_also,omitempty"`
 	// Role and Lag concern the group of [Summary.Raft]. Only its leader knows how many log entries a member lacks.
 	// Without such a group they repeat Copy and Lacks.
 	Role Role  `json:"role"`
 	Lag  Count `json:"lag"`
-	// RoundTrip is the time of a ping from this controller, in nanoseconds in JSON. It is 0 if it is not known.
-	RoundTrip time.Duration `json:"round_trip,omitempty"`
 	Comparison
 }
 

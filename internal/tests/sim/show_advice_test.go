@@ -141,6 +141,7 @@ func TestSimLostQuorumNamesTheSurvivor(t *testing.T) {
 		written := w.fill(w.n(2), "k", 10, "v")
 		time.Sleep(time.Second)
 		w.kill(w.machines[2:]...)
+		time.Sleep(10 * time.Second) // if n2 leads, it must step down, or it sends the writes to n1
 		w.heal()
 		requireAdvice := func() {
 			time.Sleep(30 * time.Second)
