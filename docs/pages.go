@@ -4,7 +4,7 @@ package docs
 
 import "embed"
 
-// Pages has install.md and recipes.md.
+// Pages has install.md, kubernetes.md and recipes.md.
 //
-//go:embed install.md recipes.md
+//go:embed install.md kubernetes.md recipes.md
 var Pages embed.FS

@@ -99,6 +99,13 @@ func testManifests(s server) {
 	if len(objects) < 40 {
 		t.Errorf("found only %d objects", len(objects))
 	}
+
+	shop, err := kubernetes.Parse(s.namespace, read(t, "examples/sidecar.yaml"))
+	check(t, err)
+	check(t, s.Create(t.Context(), shop[0]))
+	withTLS, err := yaml.YAMLToJSON([]byte(read(t, "examples/sidecar-tls.yaml")))
+	check(t, err)
+	check(t, s.Patch(t.Context(), shop[0], client.RawPatch(types.StrategicMergePatchType, withTLS)))
 }
 
 func testEdits(s server) {

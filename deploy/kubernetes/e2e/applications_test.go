@@ -31,10 +31,14 @@ func (n namespace) addSecondApplication(addLogins func()) {
 		atLogins = "kubectl exec cache-0 -c attune -- /attune --server cache:11213 "
 		atAll    = "kubectl exec cache-0 -c attune -- /attune --server cache:11211 "
 	)
-	n.startShop("cache-peers:11212")
+	n.startShop("cache-peers:11212", `operator, canary, "127.0.0.1:11211"`)
 	n.await("^STORED", atShop+"set user cart")
 	n.startCanary()
 	n.underLoad("a second namespace", func() { n.replacesAll(addLogins) })
+	// Where DNS answers are cached, this depends on the pace of the rollout.
+	if totals := n.run("kubectl logs deployment/shop -c shop --tail 1"); !strings.HasSuffix(totals, " retried 0 failed 0 lost 0") {
+		n.Errorf("the shop has noticed the rollout: %s", totals)
+	}
 
 	ports := n.run("kubectl get service cache -o", "jsonpath={range .spec.ports[*]}{.name}={.port} {end}")
 	for _, want := range []string{"memcache-shop=11212", "memcache-logins=11213"} {
@@ -53,14 +57,15 @@ func (n namespace) addSecondApplication(addLogins func()) {
 }
 
 // startShop applies examples/sidecar.yaml with a proxy for target. The application's container has attune's image, whose
-// commands serve as its client.
-func (n namespace) startShop(target string) {
+// commands serve as its client. It runs attune with args, which are separated by commas.
+func (n namespace) startShop(target, args string) {
 	n.Helper()
 	raw, err := os.ReadFile(n.files + "/examples/sidecar.yaml")
 	if err != nil {
 		n.Fatal(err)
 	}
-	adapt := strings.NewReplacer("registry.example.com/attune:v1", *image, "registry.example.com/shop:v1", *image, "cache-peers:11211", target)
+	shop := *image + "\n          args: [" + args + "]"
+	adapt := strings.NewReplacer("registry.example.com/attune:v1", *image, "registry.example.com/shop:v1", shop, "cache-peers:11211", target)
 	n.pipe(adapt.Replace(string(raw)), "kubectl apply -f -")
 	n.run("kubectl rollout status deployment/shop --timeout " + patience.String())
 }

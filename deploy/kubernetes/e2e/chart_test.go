@@ -58,14 +58,19 @@ func TestPlainManifests(t *testing.T) {
 func TestSecrets(t *testing.T) {
 	t.Parallel()
 	n, dir := newNamespace(t), t.TempDir()
-	if out, err := exec.Command("../../../bin/attune", "certs", "--dir", dir, "tls=*.cache-peers,cache").CombinedOutput(); err != nil {
+	if out, err := exec.Command("../../../bin/attune", "certs", "--dir", dir, "tls=*.cache-peers,cache-peers,cache").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	n.run("kubectl create secret generic keys --from-literal token=0123456789abcdef --from-literal users=shop:0123456789abcdef --from-file " + dir)
-	n.install(3, "level: causal, backend: pebble, storage: 1Gi, tlsSecret: keys, gossipSecret: keys, tokenSecret: keys, usersSecret: keys")
+	n.run("kubectl create secret generic cache-keys --from-literal token=0123456789abcdef --from-literal users=shop:0123456789abcdef --from-file " + dir)
+	n.install(3, "level: causal, backend: pebble, storage: 1Gi, tlsSecret: cache-keys, gossipSecret: cache-keys, tokenSecret: cache-keys, usersSecret: cache-keys")
 	const attune, login = "kubectl exec cache-0 -- /attune ", " --user shop --password-file /etc/attune/token/token"
 	n.await("STORED", attune+"set kept yes --server tls:cache:11211"+login)
 	n.await("login|log in|unauthenticated", attune+"get kept --server tls:cache:11211")
+	n.startShop("cache-peers:11211", "serve")
+	n.run("kubectl patch deployment shop --patch-file ../examples/sidecar-tls.yaml")
+	const sidecarIsReady = "kubectl exec deployment/shop -c shop -- /attune ready --admin 127.0.0.1:9190"
+	n.await("^ready", sidecarIsReady)
 	n.replacesAll(func() { n.run(upgrade + "controllers=2,memory=96Mi") })
 	n.await("^yes", attune+"get kept --server tls:cache:11211"+login)
+	n.await("^ready", sidecarIsReady)
 }

@@ -42,6 +42,7 @@ type Pod struct {
 type View struct {
 	Health          string
 	Cluster         string
+	Uptime          int64 // seconds
 	Members         []Member
 	Ordered         struct{ Role string }
 	MemoryUsed      int64 `json:"memory_used"`
