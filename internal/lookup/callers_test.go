@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/client"
+	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/oldfleet"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
@@ -35,7 +38,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// answer answers one question as a name server does over TCP. Each name stands for 127.0.0.1.
+// answer answers one question as a name server does over TCP. Each name stands for 127.0.0.1, and one
+// with the word Several also for 127.0.0.2.
 func answer(nc net.Conn) {
 	defer nc.Close()
 	var length uint16
@@ -54,6 +58,10 @@ func answer(nc net.Conn) {
 	if ask[end+2] == 1 { // an IPv4 address is wanted
 		reply[7] = 1
 		reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 1)
+	}
+	if reply[7] == 1 && strings.Contains(string(ask), "Several") {
+		reply[7] = 2
+		reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 2)
 	}
 	_, _ = nc.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...))
 }
@@ -122,4 +130,30 @@ func TestClientConnectsAfterASlowLookup(t *testing.T) {
 	defer c.Close()
 	c.Timeout = 500 * time.Millisecond
 	attunetest.Eventually(t, "it connects", func() bool { return c.Ping() == nil })
+}
+
+func TestControllerListensAtSeveralAddressesOfAName(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("it needs 127.0.0.2")
+	}
+	t.Parallel()
+	addr := attunetest.FreeAddr(t)
+	cfg := config.Default()
+	cfg.Listen, cfg.Admin = []string{named(t, addr)}, ""
+	n, err := controller.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close(t.Context())
+	_, port, _ := net.SplitHostPort(addr)
+	for _, ip := range []string{"127.0.0.1", "127.0.0.2"} {
+		c := client.New(ip + ":" + port)
+		if err := c.Ping(); err != nil {
+			t.Error(err)
+		}
+		c.Close()
+	}
+	if addrs := n.Addrs(); len(addrs) != 1 {
+		t.Errorf("the addresses %q do not match the settings", addrs)
+	}
 }
