@@ -43,10 +43,11 @@ func TestProxySettingsInThreeWays(t *testing.T) {
 func TestProxyRefusesSettings(t *testing.T) {
 	login := "--user app --password-file " + file(t, "secret") + " "
 	for args, want := range map[string]string{
-		"":                                  "127.0.0.1:11211 has no controllers",
+		"":                                  "localhost:11211 has no controllers",
 		"10.0.0.1":                          `"10.0.0.1" is not host:port`,
 		"a:1?read=causal":                   "has options",
 		"localhost:11211":                   "is also in the list of controllers",
+		"127.0.0.1:11211":                   "is also in the list of controllers",
 		"--listen :7 127.0.0.1:7":           "is also in the list of controllers",
 		"--listen tls:127.0.0.1:1 a:1":      "TLS only towards the controllers",
 		"--listen :1?namespace=shop a:1":    "the only one is to=CONTROLLER",

@@ -161,7 +161,7 @@ func (s *stage) tryScript(m *modelCluster, shardOf [3]int, script []fate) {
 	time.Sleep(numberingPause)
 	for _, d := range []*defeats{&s.proxy.ports[0].defeats, &s.proxy.ports[0].numberedDefeats} {
 		d.mu.Lock()
-		clear(d.at)
+		clear(d.all)
 		d.mu.Unlock()
 	}
 	m.mu.Lock()

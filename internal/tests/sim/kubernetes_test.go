@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -106,7 +107,7 @@ func (w *world) startSidecar(controllers string, access client.Access) []*steady
 	l, err := w.client.Listen(fmt.Sprint(clientIP, ":11211"))
 	w.must(err)
 	p := proxy.New(proxy.Options{
-		Ports: []proxy.Port{{Listener: l, Controllers: []string{controllers}}}, MaxConns: 10, Memory: 1 << 20, Net: w.client,
+		Ports: []proxy.Port{{Listeners: []net.Listener{l}, Controllers: []string{controllers}}}, MaxConns: 10, Memory: 1 << 20, Net: w.client,
 		IsLocal: func(string) bool { return false }, Access: access, Log: zap.NewNop(),
 	})
 	ctx, stop := context.WithCancel(context.Background())

@@ -194,7 +194,11 @@ func TestSimProxyExecutesWritesOnce(t *testing.T) {
 
 // hideFault requires that no client of a proxy notices a fault.
 func (w *world) hideFault(fault func() (mend func())) {
-	proxies, shops := w.startProxies(), w.startProxiesTo(shopPort, client.Access{User: "shop", Password: "secret"})
+	w.hideFaultBehind(w.startProxies(), w.startProxiesTo(shopPort, client.Access{User: "shop", Password: "secret"}), fault)
+}
+
+// hideFaultBehind is hideFault for given proxies. The counting clients use shops.
+func (w *world) hideFaultBehind(proxies, shops []history.Target, fault func() (mend func())) {
 	l := (&load{w: w, proxies: proxies}).start(nil, 4*briskly, proxiedWorkloads)
 	steady, counting := w.startSteadyClients(proxies), w.startCountingClients(shops, "count", 8)
 	time.Sleep(time.Second + w.between(0, time.Second))

@@ -1,0 +1,45 @@
+package proxy
+
+import (
+	"time"
+
+	"github.com/attunekv/attune/internal/rawio"
+)
+
+// owedError is the failure of writes with noreply, until a response tells the client of it. The zero value is none.
+type owedError struct {
+	since    time.Time // the first failure
+	isRecent bool      // that was since the session last waited for input
+	repeated bool      // a write of the present input has failed, and one of an earlier input, too
+}
+
+func (o *owedError) exists() bool { return !o.since.IsZero() }
+
+// note records a failure.
+func (o *owedError) note() {
+	if !o.exists() {
+		o.since, o.isRecent = time.Now(), true
+	}
+	o.repeated = !o.isRecent
+}
+
+func (o *owedError) clear() { *o = owedError{} }
+
+// mustReset is called before the session waits for input. It reports whether writes with noreply go on failing, and the client
+// sends nothing that could get the error. Only a reset can then tell it, by making its next write fail.
+//
+// Some clients avoid a server after a reset, and drop the commands for healthy keys, too. So while a controller is ready, a client has
+// some time to ask for a reply.
+func (s *session) mustReset() bool {
+	o := &s.owed
+	o.isRecent = false
+	if !o.repeated || len(s.in.bytes()) > 0 {
+		return false
+	}
+	if waiting, _ := peek(rawio.Unwrap(s.client)); waiting { // the client takes those writes for done
+		return false
+	}
+	o.repeated = false
+	current := s.port.current.Load()
+	return current == nil || !current.admits() || time.Since(o.since) >= calm
+}

@@ -1,0 +1,15 @@
+//go:build !linux
+
+package reload
+
+import (
+	"context"
+	"errors"
+)
+
+var errUnsupported = errors.New("reloads need Linux: restart the proxy")
+
+func (*Reloader) become(context.Context, string, *Handover) error { return errUnsupported }
+
+// Inherit returns an empty handover.
+func Inherit() (*Handover, error) { return new(Handover), nil }

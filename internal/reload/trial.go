@@ -1,0 +1,62 @@
+package reload
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"time"
+)
+
+const (
+	// TrialFlag is the flag of attune proxy that makes it call [Trial]. A release that cannot take over does not know it.
+	TrialFlag = "try-reload"
+	// trialWait is how long a trial waits for a controller. A lookup takes 5 s if the first name server is dead.
+	trialWait   = 8 * time.Second
+	trialPassed = "it can take over\n"
+)
+
+// try runs the trial of a program, as nothing can be undone after an exec.
+func (r *Reloader) try(ctx context.Context, program string) error {
+	h := Handover{Ready: r.Proxy.Ready() == nil, Listeners: r.Listeners.open, State: r.Proxy.Controllers()}
+	var input bytes.Buffer
+	if err := h.write(&input); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*trialWait)
+	defer cancel()
+	args := slices.Insert(slices.Clone(r.Args), slices.Index(r.Args, "proxy")+1, "--"+TrialFlag)
+	trial := exec.CommandContext(ctx, program, args[1:]...)
+	var problems bytes.Buffer
+	trial.Stdin, trial.Stderr, trial.WaitDelay = &input, &problems, time.Second
+	output, err := trial.Output()
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s cannot take over (%w): %.500s", program, err, bytes.TrimSpace(problems.Bytes()))
+	case string(output) != trialPassed:
+		return fmt.Errorf("%s cannot take over: it prints %.100q", program, output)
+	}
+	return nil
+}
+
+// Trial reads a handover without sockets from in, and tells the running proxy through out that this program can take over,
+// unless try returns why it cannot. try must open the new addresses. If Handover.Ready is set, it must also reach a
+// controller before its context ends.
+func Trial(ctx context.Context, in io.Reader, out io.Writer, try func(context.Context, *Handover) error) error {
+	h, err := read(in)
+	if err != nil {
+		return err
+	}
+	for i := range h.Listeners {
+		h.Listeners[i].socket = absentListener(h.Listeners[i].Bound)
+	}
+	ctx, cancel := context.WithTimeout(ctx, trialWait)
+	defer cancel()
+	if err := try(ctx, h); err != nil {
+		return err
+	}
+	_, err = io.WriteString(out, trialPassed)
+	return err
+}
