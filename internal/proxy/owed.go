@@ -15,6 +15,11 @@ type owedError struct {
 
 func (o *owedError) exists() bool { return !o.since.IsZero() }
 
+// replaces reports whether the client gets the error in place of the response to an executed command.
+func (o *owedError) replaces(c *command) bool {
+	return o.exists() && c.kind.confirms && c.kind.repeatable
+}
+
 // note records a failure.
 func (o *owedError) note() {
 	if !o.exists() {
