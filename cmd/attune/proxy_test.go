@@ -19,24 +19,36 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-func resolveProxy(args []string, environ ...string) (*settings.Proxy, error) {
+func resolveProxy(args []string) (*settings.Proxy, error) {
 	fs := pflag.NewFlagSet("proxy", pflag.ContinueOnError)
 	settings.AddProxyFlags(fs)
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
-	return loadProxyWithAccess(fs, fs.Args(), environ)
+	return loadProxyWithAccess(fs, fs.Args(), os.Environ())
 }
 
 func TestProxySettingsInThreeWays(t *testing.T) {
 	text := "\ufeffControllers = a:1 b:1 # the cluster\r\nlisten = 127.0.0.1:1, unix:/s?to=c:2&to=d:2\r\nrepeat_deletes = yes\r\nmax-conns = 7\r\nmemory-limit = 8 MiB\r\n"
-	s, err := resolveProxy([]string{"--max-conns", "9"}, "ATTUNE_PROXY_CONFIG="+file(t, text), "ATTUNE_PROXY_MEMORY_LIMIT=16MiB", "ATTUNE_PROXY_MAX_CONNS=8", "ATTUNE_LISTEN=x:1")
+	for name, value := range map[string]string{"PROXY_CONFIG": file(t, text), "PROXY_MEMORY_LIMIT": "16MiB", "PROXY_MAX_CONNS": "8", "LISTEN": "x:1"} {
+		t.Setenv("ATTUNE_"+name, value)
+	}
+	s, err := resolveProxy([]string{"--Max_Conns", "9"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ports := []settings.ProxyPort{{Listen: "127.0.0.1:1", Controllers: []string{"a:1", "b:1"}}, {Listen: "unix:/s", Controllers: []string{"c:2", "d:2"}}}
 	if !reflect.DeepEqual(s.Ports, ports) || !s.RepeatDeletes || s.MaxConns != 9 || s.Memory != 16<<20 {
 		t.Errorf("the settings are %+v", s)
+	}
+}
+
+func TestProxyExpandsHomeAndKeepsDefaultsOfEmptyLines(t *testing.T) {
+	password := file(t, "secret")
+	t.Setenv("HOME", filepath.Dir(password))
+	s, err := resolveProxy([]string{"--config", file(t, "controllers = a:1\nuser = app\nadmin =\npassword-file = ~/"+filepath.Base(password)+" # comment")})
+	if err != nil || s.Access.Password != "secret" || s.Admin != "127.0.0.1:9190" {
+		t.Errorf("the settings are %+v: %v", s, err)
 	}
 }
 

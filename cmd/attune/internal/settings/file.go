@@ -16,16 +16,8 @@ type settingLines struct {
 
 // parse finds the lines and values of the settings in a flat INI file, and rejects unknown settings. Names may be in
 // any case, and have _ in place of -.
-func parse(file, text string) (lines settingLines, values map[string]any, err error) {
-	valid := slices.Clone(clientKeys)
-	for _, st := range allSettings {
-		valid = append(valid, st.key)
-	}
-	return parseKeys(file, text, valid, "attune serve")
-}
-
-// parseKeys is parse for the valid settings of a command.
-func parseKeys(file, text string, valid []string, command string) (lines settingLines, values map[string]any, err error) {
+func (c *command) parse(file, text string) (lines settingLines, values map[string]any, err error) {
+	valid := append(c.keys(), c.otherKeys...)
 	lines = settingLines{set: make(map[string]int), mentioned: make(map[string][]int)}
 	values = make(map[string]any)
 	for i, line := range strings.Split(text, "\n") {
@@ -52,7 +44,7 @@ func parseKeys(file, text string, valid []string, command string) (lines setting
 			return settingLines{}, nil, fmt.Errorf("%s: want key = value, have %q", at, withoutPassword(line))
 		}
 		if !slices.Contains(valid, key) {
-			hint := command + " --help lists them"
+			hint := c.name + " --help lists them"
 			if near := userinput.Nearest(key, valid); near != "" {
 				hint = fmt.Sprintf("did you mean %q?", near)
 			}
@@ -61,7 +53,10 @@ func parseKeys(file, text string, valid []string, command string) (lines setting
 		if first := lines.set[key]; first > 0 {
 			return settingLines{}, nil, fmt.Errorf("%s: %q was already set in line %d", at, key, first)
 		}
-		lines.set[key], values[key] = i+1, value
+		lines.set[key] = i + 1
+		if value != "" || !c.skipsEmpty {
+			values[key] = value
+		}
 		lines.mentioned[key] = append(lines.mentioned[key], i+1)
 	}
 	return lines, values, nil

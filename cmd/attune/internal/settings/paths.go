@@ -33,7 +33,7 @@ func (st *setting) pathsIn(value string) (paths []string) {
 		for _, url := range named {
 			elements = append(elements, url)
 		}
-	case st.key == "listen" || st.key == "admin":
+	case st.key == "listen" || st.key == "admin" || st.key == "controllers":
 		elements, scheme = List(value), "unix:"
 	}
 	for _, element := range elements {
@@ -57,7 +57,7 @@ func (st *setting) pathWithComment(value, withComment string) (path string, foun
 
 // expandPaths returns value with home directories in place of ~. It rejects a path that looks like a mistake,
 // unless the path exists. quoted tells whether the value was in quotes.
-func (s *Settings) expandPaths(st *setting, value string, quoted bool) (string, error) {
+func (s *Sources) expandPaths(st *setting, value string, quoted bool) (string, error) {
 	for _, path := range st.pathsIn(value) {
 		_, err := os.Stat(path)
 		switch exists := err == nil; {

@@ -67,7 +67,7 @@ func TestSettingsAsPeopleTypeThem(t *testing.T) {
 		}
 	}
 	// A reload takes a setting that has vanished for a sign of a half-written file, unless it was commented out.
-	if lines, _, _ := parse("f", "# Memory_Limit = 2GiB"); lines.mentioned["memory-limit"] == nil {
+	if lines, _, _ := serveCommand.parse("f", "# Memory_Limit = 2GiB"); lines.mentioned["memory-limit"] == nil {
 		t.Error("a setting that is commented out is not recognized")
 	}
 }
