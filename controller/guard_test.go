@@ -126,6 +126,9 @@ func TestAdminToken(t *testing.T) {
 			t.Errorf("%s with the token: %d", line, status)
 		}
 	}
+	if status := ask("GET /leave/result", ""); status != http.StatusUnauthorized { // with the token, it waits for a stop
+		t.Errorf("GET /leave/result without the token: %d", status)
+	}
 	for _, path := range []string{"/", "/web/page.js", "/api/cluster", "/api/node", "/metrics", "/healthz", "/readyz", "/config"} {
 		if status := ask("GET "+path, ""); status != http.StatusOK {
 			t.Errorf("GET %s: %d", path, status)

@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/attunekv/attune/consistency"
 )
 
@@ -42,42 +40,6 @@ func (a *Server) serveTransfer(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	answerJSON(w, map[string]string{"leader": leader})
-}
-
-// serveLeave stops this controller and removes it from its cluster, for `attune leave`.
-func (a *Server) serveLeave(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodPost {
-		http.Error(w, "POST it, with for-good=yes", http.StatusMethodNotAllowed)
-		return
-	}
-	if r.PostFormValue("for-good") != "yes" {
-		http.Error(w, "missing for-good=yes: this controller stops, and is removed from the cluster", http.StatusBadRequest)
-		return
-	}
-	if err := a.prepareLeave(); err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
-	}
-	a.o.Log.Info("leaving the cluster permanently on request")
-	a.c.Leave()
-	answerJSON(w, map[string]string{"status": "leaving", "controller": a.o.Name})
-}
-
-// prepareLeave returns why this controller must not leave. If it returns nil, it has set the engine to leave the
-// cluster when the engine closes.
-func (a *Server) prepareLeave() error {
-	l, ok := a.c.Shards()[0].Engine.(consistency.Leaver)
-	if !ok {
-		return fmt.Errorf("this controller is alone; to stop it, send SIGTERM")
-	}
-	if err := a.c.Ready(); err != nil {
-		return fmt.Errorf("not now: %w", err)
-	}
-	if err := l.LeaveForGood(); err != nil {
-		a.o.Log.Warn("leave rejected", zap.Error(err))
-		return err
-	}
-	return nil
 }
 
 // recoverTimeout is how long the controllers of several shards may take to form a new cluster.

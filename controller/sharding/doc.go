@@ -41,6 +41,7 @@
 //
 //	keyspaces.go  when an operator changes a keyspace
 //	matcher.go    which controller is which server of client-hashing; fit.go: which hashing the clients have
+//	remove.go     when an operator removes a dead controller
 //	recover.go    when an operator declares controllers lost, and shards have no quorum
 //	heal.go       when the metadata group has lost its quorum by restarts
 //

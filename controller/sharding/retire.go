@@ -92,8 +92,8 @@ type valuePasser interface {
 	PassValues(ctx context.Context, members []uint64) error
 }
 
-// passedValues reports whether one of the successors of a replica has all its values. If it gossips, all must have its
-// last changes.
+// passedValues reports whether one of the successors of a replica has all its values, or an operator has given
+// them up. If it gossips, all must have its last changes.
 func (mgr *Manager) passedValues(rep *localReplica) bool {
 	successors, complete := mgr.successors(rep.number)
 	ids := slices.Sorted(maps.Keys(successors))
@@ -101,6 +101,10 @@ func (mgr *Manager) passedValues(rep *localReplica) bool {
 		return false
 	}
 	err := rep.sh.Leaver.(valuePasser).PassValues(mgr.ctx, ids)
+	if err != nil && mgr.givesUpValues.Load() {
+		mgr.env.Log.Warn("giving up a replica on request, although no other has confirmed that it has its values", zap.Int("shard", rep.number), zap.Error(err))
+		return true
+	}
 	if err != nil && env.Sleep(mgr.ctx, handoverRound) {
 		mgr.env.Log.Warn("a replica that has moved is kept until another has its values", zap.Int("shard", rep.number), zap.Error(err))
 	}

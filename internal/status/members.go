@@ -113,6 +113,11 @@ type Forgotten struct {
 	Missed []string `json:"missed"` // those that may still count it
 }
 
+// Departure is how a controller has stopped after `attune leave`.
+type Departure struct {
+	Failure string `json:"failure"` // why items may be lost; empty if the handover was complete
+}
+
 // KeyspaceAround returns the prefix and the level of the narrowest keyspace that covers all keys with a prefix.
 func (s *Summary) KeyspaceAround(keyPrefix string) (prefix, level string) {
 	level = s.Level

@@ -116,9 +116,8 @@ func TestSimFailedHandoverIsReported(t *testing.T) {
 // The peers become unreachable just as a controller leaves permanently.
 func TestSimLeaveWithoutASuccessorIsReported(t *testing.T) {
 	everyLevel(t, gossipLevels, shape{controllers: 3}, func(w *world) {
+		w.must(w.askToLeave(w.n(3)))
 		w.partition(w.n(3))
-		_, err := w.command(w.n(3), "/leave", "for-good", "yes")
-		w.must(err)
 		if err := w.stop(w.n(3)); err == nil || !strings.Contains(err.Error(), "some may be lost") {
 			w.t.Errorf("n3 exits with %v", err)
 		}
