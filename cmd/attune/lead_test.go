@@ -3,6 +3,9 @@ package main
 import (
 	"bufio"
 	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -164,4 +167,20 @@ func lines(t *testing.T, cmd *exec.Cmd) <-chan string {
 		_ = cmd.Wait() // it was killed
 	})
 	return next
+}
+
+func TestLeaderTransferSaysThatShardsStay(t *testing.T) {
+	t.Parallel()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, `{"name":"n1","sharded":true,"ordered":{"leader":"n1"},"leader":"n2"}`) // a summary, and the result of a transfer
+	}))
+	defer s.Close()
+	at := s.Listener.Addr().String()
+	out, errs, code := run(t, "", "leader", "transfer", "--admin", at)
+	if code != 0 || !strings.HasPrefix(out, "n2 leads the metadata group now, but no leader of a shard has moved") || !strings.Contains(out, "stop its controller") {
+		t.Errorf("%d %s%s", code, out, errs)
+	}
+	if out, errs, code := run(t, "", "leader", "--admin", at); code != 0 || out != "n1 is the leader\n" || !strings.Contains(errs, "metadata group") {
+		t.Errorf("%d %s%s", code, out, errs)
+	}
 }
