@@ -64,6 +64,9 @@ func (n *Node) checkFill() health.Fill {
 	own := n.summary()
 	own.FillPending = own.FillPending || behind
 	fill := health.Filled(own)
+	if err := health.Unreplaced(own); err != nil && fill.Waits == "" {
+		fill.Waits = err.Error()
+	}
 	shards := n.shards.Sharding()
 	if fill.Waits != "" || shards == nil {
 		return fill
