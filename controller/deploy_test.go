@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -40,7 +41,7 @@ func (e exported) scrape(t *testing.T, n *Node) {
 // scrapeProxy adds what a proxy of a node exports.
 func (e exported) scrapeProxy(t *testing.T, n *Node) {
 	t.Helper()
-	port := attuneproxy.Port{Listener: simnet.Listen(t), Controllers: n.Addrs()}
+	port := attuneproxy.Port{Listeners: []net.Listener{simnet.Listen(t)}, Controllers: n.Addrs()}
 	p := attuneproxy.New(attuneproxy.Options{Ports: []attuneproxy.Port{port}, MaxConns: 1, Net: simnet.Loopback(t), Log: zap.NewNop()})
 	ctx, stop := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
