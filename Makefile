@@ -13,7 +13,7 @@ test: ## Run the quick tests
 
 # All that compiles comes first.
 test-all: deps ## Run the linters, and the tests that make test leaves out
-	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim lint-peers fuzz
+	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim fuzz
 	@$(MAKE) -o lint-kubernetes -o compile-race -o compile-sim scenarios no-race race test-kubernetes
 
 lint: bin/tools/staticcheck ## Run gofmt, go vet and staticcheck
@@ -75,7 +75,7 @@ NO_RACE = Test(Sim|Bulk)
 # The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.
 QUICK_COMMANDS = Test(Certs|Passwd)
 
-.PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz lint-peers test-kubernetes lint-kubernetes
+.PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
 .PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-look-aside bench-recommended scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
@@ -108,10 +108,6 @@ no-race:
 	$(call stage,simulated and bulk tests) $(STATIC) $(TEST) -run '^$(NO_RACE)' ./controller $(call OTHERS_WITH,^func $(NO_RACE))
 	$(call stage,bulk faults) $(STATIC) $(TEST) -run '^TestBulk' ./internal/tests/faults
 	$(call stage,protocol with clients) $(STATIC) $(TEST) -count 1 -skip '^$(NO_RACE)' ./protocol ./internal/clienthash
-	cd internal/tools/bench/peers && $(STATIC) $(TEST) ./...
-
-lint-peers:
-	cd internal/tools/bench/peers && $(STATIC) $(LAZY_GC) go vet ./...
 
 compile-race: overlay
 	$(call stage,compile with race) $(WITH_RACE) $(COMPILE) $(RACE_FLAGS) ./controller $(PROCESSES:%=./%) $(CONCURRENT)

@@ -15,7 +15,7 @@ func TestScriptsFindTheSource(t *testing.T) {
 		source peers/common.sh
 		go() { ls go.mod "${@: -1}/main.go"; }
 		build unused`
-	cmd := exec.CommandContext(t.Context(), "bash", "-ec", script, "peers/run.sh")
+	cmd := exec.CommandContext(t.Context(), "bash", "-ec", script, "peers/alone.sh")
 	cmd.Env = append(os.Environ(), "ATTUNE=", "PEERS_BOUNDED=1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("%v: %s", err, out)

@@ -164,27 +164,6 @@ start_controller() { # FLAG...; the first one that has ports and no process
 	servers+=($!) our_pids+=($!)
 }
 
-# etcd NAME DIRECTORY: starts three members, with their data under that. Sets addresses[NAME] and pids[NAME].
-declare -A addresses pids
-etcd() {
-	local i cluster=() addrs=() peers=() of=()
-	directory "$2"
-	for i in 0 1 2; do
-		freeport; addrs+=("127.0.0.1:$free")
-		freeport; peers+=("http://127.0.0.1:$free")
-		cluster+=("n$i=${peers[i]}")
-	done
-	for i in 0 1 2; do
-		command etcd --name "n$i" --data-dir "$dir/n$i" \
-			--listen-client-urls "http://${addrs[i]}" --advertise-client-urls "http://${addrs[i]}" \
-			--listen-peer-urls "${peers[i]}" --initial-advertise-peer-urls "${peers[i]}" \
-			--initial-cluster "$(commas "${cluster[@]}")" --initial-cluster-token "$dir" \
-			--quota-backend-bytes $((8 << 30)) --logger zap --log-level error >"$dir/n$i.log" 2>&1 &
-		servers+=($!) of+=($!)
-	done
-	addresses[$1]=$(commas "${addrs[@]}") pids[$1]=$(commas "${of[@]}")
-}
-
 # Sets ATTUNE to the program to bench with, built from this tree unless given.
 build() { # into $1
 	[ -z "${ATTUNE:-}" ] || return 0

@@ -15,6 +15,7 @@ directory "${TMPDIR:-/tmp}"
 logs=$dir
 build "$dir"
 
+declare -A addresses pids
 # serve NAME COMMAND...: starts a server that listens at the port free. Sets addresses[NAME] and pids[NAME].
 serve() {
 	local name=$1 port=$free
