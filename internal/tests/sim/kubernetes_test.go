@@ -116,8 +116,8 @@ func (w *world) startSidecar(controllers string, access client.Access) []*steady
 	return w.startSteadyClients([]history.Target{{Addr: l.Addr().String()}})
 }
 
-// noticed ends the clients, and describes the first one that has met an error. It returns "" if none has.
-func noticed(clients []*steadyClient) (first string) {
+// firstError ends the clients, and describes the first one that has met an error. It returns "" if none has.
+func firstError(clients []*steadyClient) (first string) {
 	for _, c := range clients {
 		c.finish()
 		failed := slices.Concat(c.failedReads, c.failedSets, c.falseReads)
@@ -140,7 +140,7 @@ func TestSimRolloutOutlastsCachedNames(t *testing.T) {
 				clients := w.startSidecar(fmt.Sprint(peersName, ":", clientPort), client.Access{})
 				p.rollOut(uptime)
 				time.Sleep(5 * time.Second)
-				if failures := noticed(clients); failures != "" {
+				if failures := firstError(clients); failures != "" {
 					w.t.Errorf("a client has noticed the rollout: %s", failures)
 				}
 			})
@@ -172,7 +172,7 @@ func TestSimSidecarAcceptsTheManualsCertificate(t *testing.T) {
 		access := client.Access{TLS: func(string) (*tls.Config, error) { return trusting, nil }}
 		clients := w.startSidecar(fmt.Sprint("tls:", host, ":", securePort), access)
 		time.Sleep(2 * time.Second)
-		if failures := noticed(clients); failures != "" {
+		if failures := firstError(clients); failures != "" {
 			w.t.Errorf("a certificate for %v is of no use at %s: %s", hosts, host, failures)
 		}
 	})
