@@ -23,10 +23,10 @@ func (r *Reconciler) onCells(q *request, rd *wire.Reader, horizon attune.Version
 		return true
 	}
 	found, done := r.comparePart(q.first, &theirs, horizon)
-	if !done {
-		p.again = append(p.again, redo{q.first, min(4*len(theirs.cells), maxCells)})
-	} else if p.cells != 0 {
-		p.cells = max(cellsFor(found), p.cells*3/4) // the next parts probably differ about as much
+	if done {
+		p.search.partDecoded(found)
+	} else {
+		p.search.repeatPart(q.first, len(theirs.cells))
 	}
 	return true
 }
@@ -40,33 +40,26 @@ func (r *Reconciler) compareWhole(t *partOf, horizon attune.Version) {
 		p.parts = partsOf(max(own, t.items))
 	}
 	if p.aside.count > maxScan { // wholeCells would take too long
-		p.whole = false
+		p.search.becomeParts(p.parts, p.search.cells)
 		return
 	}
 	d := sketch.NewDecoder(r.secret, n)
 	if done, _ := d.Add(r.wholeCells(n), t.cells); done {
 		r.compare(d.Theirs(), d.Ours(), horizon)
-		p.whole, p.next = false, p.parts
+		p.search.becomeDecoded()
 		return
 	}
 	least := max(own-t.items, t.items-own) // a lower bound of the number of keys that differ
-	if n == p.cells && n < state.SketchCells && least < state.SketchCells*2/3 {
-		for p.cells = 4 * n; int64(p.cells) < 2*least; {
-			p.cells *= 2
-		}
-		p.cells = min(p.cells, state.SketchCells)
+	if p.search.growWhole(n, least) {
 		return
 	}
-	p.whole = false
 	p.window.extra = 0 // the first part shows how many cells the others need
-	p.cells = cellsFor(int(max(least, state.SketchCells)) / p.parts)
+	cells := cellsFor(int(max(least, state.SketchCells)) / p.parts)
 	if own == 0 {
-		p.cells = 0 // everything is missing
+		cells = asList // everything is missing
 	}
+	p.search.becomeParts(p.parts, cells)
 }
-
-// cellsFor is how many cells nearly always suffice for the given number of items.
-func cellsFor(items int) int { return min(items+items*3/4+firstCells/2, maxCells) }
 
 // wholeCells returns the first n cells of the local index, as if the records kept aside were applied.
 func (r *Reconciler) wholeCells(n int) []sketch.Cell {

@@ -363,10 +363,10 @@ func FuzzReconcileFrames(f *testing.F) {
 		asked := &p.window.open[0]
 		if kind%4 == 3 {
 			asked.kind, asked.keys = wire.FrameWant, []uint64{key}
-			p.whole, p.parts, p.next = false, 1, 1
+			p.parts, p.search = 1, search{stage: decodedWhole}
 		} else if len(body)%2 == 0 {
 			asked.parts, asked.count = 8, 1
-			p.whole, p.parts, p.next = false, 8, 1
+			p.parts, p.search = 8, search{stage: comparingParts, parts: 8, next: 1, cells: firstCells}
 		}
 		s.puller.Step(sourceID, wire.FrameCells+kind%4, body)
 		s.run(time.Second)
