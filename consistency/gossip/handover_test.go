@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/attunekv/attune"
@@ -83,23 +82,4 @@ func TestHandoverIsBounded(t *testing.T) {
 			t.Errorf("the handover took %v", took)
 		}
 	})
-}
-
-// A member that stops waits longer for a peer that is catching up, but not for ever.
-func TestWhileProgressing(t *testing.T) {
-	for _, c := range []struct{ writes, perSecond, left, seconds uint64 }{{0, 0, 0, 0}, {5, 0, 5, 2}, {5, 1, 0, 5}, {20, 1, 12, 8}} {
-		synctest.Test(t, func(t *testing.T) {
-			began := time.Now()
-			seconds := func() uint64 { return uint64(time.Since(began).Seconds()) }
-			unreplicated := func() uint64 { return c.writes - c.perSecond*seconds() }
-			err := whileProgressing(t.Context(), 2*time.Second, 8*time.Second, unreplicated, func(ctx context.Context) error {
-				for unreplicated() > 0 && sleep(ctx, time.Millisecond) {
-				}
-				return context.Cause(ctx)
-			})
-			if left := unreplicated(); left != c.left || seconds() != c.seconds || (err == nil) != (left == 0) {
-				t.Errorf("%+v: %d left after %d s", c, left, seconds())
-			}
-		})
-	}
 }

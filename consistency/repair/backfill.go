@@ -38,10 +38,11 @@ type Backfiller struct {
 	peers   func() []cluster.Member
 	rate    *Limiter
 	log     *zap.Logger
-	served  atomic.Uint64 // see Served
+	served  atomic.Uint64 // bytes of the keys and values that the backfills of peers have requested
 
-	mu     sync.Mutex
-	status BackfillStatus
+	mu        sync.Mutex
+	status    BackfillStatus
+	takeOvers map[uint64]*takeOver // by the id of the peer that leaves
 }
 
 // BackfillStatus describes the progress of a backfill.
@@ -65,7 +66,8 @@ type BackfillStatus struct {
 // NewBackfiller returns a Backfiller that serves the requests of peers at once; [Backfiller.Run] backfills the
 // local backend. rate limits the transfers.
 func NewBackfiller(c *cluster.Port, r *replica.Replica, peers func() []cluster.Member, rate *Limiter, log *zap.Logger) *Backfiller {
-	f := &Backfiller{cluster: c, replica: r, missing: r.Missing, peers: peers, rate: rate, log: log}
+	f := &Backfiller{cluster: c, replica: r, missing: r.Missing, peers: peers, rate: rate, log: log, takeOvers: make(map[uint64]*takeOver)}
+	c.HandleCall(wire.CallProgress, f.serveProgress)
 	c.HandleStream(wire.StreamKeys, f.serveKeys)
 	c.HandleStream(wire.StreamValues, f.serveValues)
 	return f
@@ -314,9 +316,6 @@ func (f *Backfiller) serveValues(ctx context.Context, _ uint64, request []byte, 
 	}
 	return f.replica.Transfer.ExportKeys(ctx, countingWriter{w, &f.served}, keys)
 }
-
-// Served returns the bytes of the keys and values that the backfills of peers have requested.
-func (f *Backfiller) Served() uint64 { return f.served.Load() }
 
 // countingWriter adds the bytes that it writes to a total.
 type countingWriter struct {

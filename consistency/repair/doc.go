@@ -7,7 +7,9 @@
 //
 //	Run       follows the record while the replica serves, and polls all members about what none has sent (follow.go, poll.go)
 //	Fill      searches before a new replica serves (policy.go)
-//	TakeOver  searches one peer, before that deletes its copy
+//	TakeOver  searches one peer, before that deletes its copy (takeover.go)
+//
+// A member that leaves asks a peer for such a search, and waits for as long as it makes progress (handover.go).
 //
 // For reads and for Run, verdict.go decides from the votes whether a value is lost, so that its item is evicted. A user's
 // snapshot needs the versions of its own moment, which the index may not name any more, so it asks as reads do (save.go).

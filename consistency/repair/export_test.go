@@ -27,3 +27,6 @@ func (f *Fetcher) Rounds() int64 { return f.asked.Load() }
 func (f *Fetcher) JudgeAll(ctx context.Context, ids ...values.ID) ([]int, error) {
 	return f.judgeAll(ctx, ids)
 }
+
+// Served returns the bytes of the keys and values that the backfills of peers have requested.
+func (f *Backfiller) Served() uint64 { return f.served.Load() }

@@ -1,6 +1,7 @@
 package sharding
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
+	"github.com/attunekv/attune/consistency/repair"
 	"github.com/attunekv/attune/controller/env"
 	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/internal/loss"
@@ -35,8 +37,7 @@ const handoverPatience = 10 * time.Second
 // controllers stop. An error names the shards whose items may be lost.
 func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 	mgr.stopping.Store(true)
-	var progress [2]int64
-	progressed, logged := time.Now(), false
+	watchdog, logged := repair.NewWatchdog[[2]int64](handoverPatience), false
 	for {
 		reports := mgr.planner.reports(ctx, peers.LiveMembers(mgr.c))
 		last, copied := mgr.lastCopies(reports)
@@ -51,13 +52,7 @@ func (mgr *Manager) handOverLastCopies(ctx context.Context) error {
 		if len(last) == 0 {
 			continue // the reports must be newer than the flag
 		}
-		if now := [2]int64{int64(len(last)), copied}; now != progress {
-			progress, progressed = now, time.Now()
-		}
-		why := mgr.cannotMove(last, reports)
-		if time.Since(progressed) > handoverPatience {
-			why = fmt.Errorf("no progress for %v", handoverPatience)
-		}
+		why := cmp.Or(watchdog.Check([2]int64{int64(len(last)), copied}), mgr.cannotMove(last, reports))
 		if why == nil && !logged {
 			logged = true
 			mgr.env.Log.Info("handing over the last copy of shards before the stop", zap.Ints("shards", last))

@@ -34,7 +34,6 @@ const (
 	CallOwners   = peerwire.CallOwners
 	CallVector   = peerwire.CallVector
 	CallTakeOver = peerwire.CallTakeOver
-	CallProgress = peerwire.CallProgress
 	StreamBytes  = peerwire.StreamBytes
 )
 
