@@ -247,6 +247,20 @@ func TestProxyFollowsItsPassword(t *testing.T) {
 	}
 }
 
+func TestProxyReadsAPipeWithItsPasswordOnce(t *testing.T) {
+	t.Parallel()
+	controller := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: attune, Level: "eventual", Nodes: 1, Args: []string{"--auth-file", file(t, "app:secret\n")}}).Nodes[0]
+	pipe := filepath.Join(t.TempDir(), "password")
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	go func() { _ = os.WriteFile(pipe, []byte("secret\n"), 0) }() // without it the proxy does not start
+	p := newProxyProcess(t)
+	p.configure("controllers = "+controller.Listen, "listen = "+p.listen, "user = app", "password-file = "+pipe)
+	p.start()
+	p.count("counter")
+}
+
 func TestProxyListensAtAllAddressesOfAName(t *testing.T) {
 	_, port, _ := net.SplitHostPort(attunetest.FreeAddr(t))
 	names := func(context.Context, string) (ips []netip.Addr, _ error) {

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -72,5 +73,34 @@ func TestPortLeavesASlowLinkOnce(t *testing.T) {
 		slowFor(40*time.Millisecond, 2*returnAfter, s.b, 1)
 		slowFor(between, 2*returnAfter, s.b, 1)
 		slowFor(0, 2*returnAfter, s.a, 2)
+	})
+}
+
+func TestTrialNeedsThePortsThatServe(t *testing.T) {
+	play(t, nil, func(s *stage) {
+		try := func() error {
+			ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
+			defer cancel()
+			o := s.proxy.o
+			o.Former = s.proxy.Controllers()
+			return New(o).Try(ctx)
+		}
+		both := func(change func(f *fake)) {
+			for _, f := range []*fake{s.a, s.b} {
+				f.change(func() { change(f) })
+			}
+			time.Sleep(probeEvery + time.Second)
+		}
+		if err := try(); err != nil {
+			t.Error(err)
+		}
+		both(func(f *fake) { f.refusal = tooManyConnections })
+		if try() == nil {
+			t.Error("a reload would replace links that work by links that are refused")
+		}
+		both(func(f *fake) { f.why = "no quorum" })
+		if err := try(); err != nil {
+			t.Errorf("during an outage: %v", err)
+		}
 	})
 }

@@ -17,11 +17,11 @@ var record = flag.String("record", "", "write the handover of this release to th
 func example() *Handover {
 	n1 := Controller{Address: "tls:cache:8000", IP: "10.0.0.1"}
 	return &Handover{
-		Format: format, Ready: true, Reloads: Counts{OK: 3, Failed: 1},
+		Format: format, Reloads: Counts{OK: 3, Failed: 1},
 		Listeners: []Listener{{Address: ":11211", Bound: "[::]:11211", Descriptor: 3}},
 		State: State{
 			Seed:     1<<64 - 1,
-			Ports:    []Port{{Listener: "[::]:11211", Controllers: []Controller{n1, {Address: "unix:/run/attune/socket"}}, Current: n1}},
+			Ports:    []Port{{Listener: "[::]:11211", Controllers: []Controller{n1, {Address: "unix:/run/attune/socket"}}, Current: n1, Serves: true}},
 			PausedAt: time.Date(2027, 1, 2, 3, 4, 5, 6, time.UTC),
 			Slots:    []Slot{{ID: 1<<63 + 1, Round: 7}},
 			Clients: []Client{{

@@ -38,8 +38,6 @@ var errChanged = errors.New("the program or the settings have changed since they
 
 // Proxy is the proxy that a Reloader hands over.
 type Proxy interface {
-	// Ready returns nil if a new client would be served.
-	Ready() error
 	// Controllers returns the state for a trial.
 	Controllers() State
 	// Pause holds all clients between two commands while it calls handOver, and returns its result. If some stay within a

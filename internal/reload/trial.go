@@ -20,7 +20,7 @@ const (
 
 // try runs the trial of a program, as nothing can be undone after an exec.
 func (r *Reloader) try(ctx context.Context, program string) error {
-	h := Handover{Ready: r.Proxy.Ready() == nil, Listeners: r.Listeners.open, State: r.Proxy.Controllers()}
+	h := Handover{Listeners: r.Listeners.open, State: r.Proxy.Controllers()}
 	var input bytes.Buffer
 	if err := h.write(&input); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (r *Reloader) try(ctx context.Context, program string) error {
 }
 
 // Trial reads a handover without sockets from in, and tells the running proxy through out that this program can take over,
-// unless try returns why it cannot. try must open the new addresses. If Handover.Ready is set, it must also reach a
+// unless try returns why it cannot. try must open the new addresses. For the ports that serve, it must also reach a
 // controller before its context ends.
 func Trial(ctx context.Context, in io.Reader, out io.Writer, try func(context.Context, *Handover) error) error {
 	h, err := read(in)
