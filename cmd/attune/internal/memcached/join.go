@@ -1,6 +1,7 @@
 package memcached
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -17,63 +18,92 @@ import (
 // hostLookup has the signature of net.LookupHost.
 type hostLookup func(name string) ([]string, error)
 
-// joinAsMemcached fills in the settings with which controllers on several machines form a cluster from the same
-// command line. The controllers differ only in their listen address or their host name.
-func joinAsMemcached(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) (err error) {
-	if err := settings.CheckSeeds(run["join"]); err != nil {
-		return fmt.Errorf("--join: %w", err)
+// The ports of a controller that is started with --join, unless its flags name others.
+const (
+	peerPort   = "7400"
+	gossipPort = "7946"
+)
+
+// joinSettings are the settings that --join reads or implies. An empty string is a setting that was not given.
+type joinSettings struct {
+	seeds []string // of --join
+	// listen has the addresses of -l and -p. Other machines are told the first. They identify the controller
+	// even if -s replaces them with a Unix socket.
+	listen []string
+	name   string
+	peer   string
+	gossip string
+	expect string // as it was typed, because package settings validates it
+}
+
+// translateJoin adds the settings that --join implies to run. listen has the addresses of -l and -p.
+func translateJoin(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) error {
+	seeds, err := parseSeeds(run["join"])
+	if err != nil {
+		return err
 	}
-	seeds := settings.List(run["join"])
-	for i, seed := range seeds {
-		if _, _, err := net.SplitHostPort(seed); err != nil {
-			seeds[i] = net.JoinHostPort(strings.Trim(seed, "[]"), "7946")
-		}
+	s := joinSettings{seeds: seeds, listen: listen, name: run["name"], peer: run["peer"], gossip: run["gossip"], expect: run["expect"]}
+	if err := s.complete(lookup, machine); err != nil {
+		return err
 	}
-	run["join"] = strings.Join(seeds, ",")
-	addr := listen[0]
-	// The name, which the data directory records, follows from the address. So the first one stays if it can work.
-	gossipsOnLoopback := run["gossip"] == "" && onlyLoopback(lookup.ips(addr))
-	if gossipsOnLoopback && !joinsOnThisMachine(run, listen, lookup, machine) {
-		addr, err = reachableAddr(listen, seeds, lookup)
-		if err != nil {
-			return err
-		}
-		listenFirst(run, addr)
-	}
-	host, port, _ := net.SplitHostPort(addr[len(settings.TLSPrefix(addr)):])
-	name := host
-	if name == "0.0.0.0" || name == "::" || name == "" {
-		name, _ = os.Hostname()
-	}
-	for key, value := range map[string]string{
-		"name": name + "-" + port, "expect": strconv.Itoa(len(seeds)),
-		"peer": net.JoinHostPort(host, "7400"), "gossip": net.JoinHostPort(host, "7946"),
-	} {
-		if run[key] == "" {
-			run[key] = value
-		}
+	run["join"], run["expect"] = strings.Join(s.seeds, ","), s.expect
+	run["name"], run["peer"], run["gossip"] = s.name, s.peer, s.gossip
+	if !strings.HasPrefix(run["listen"], "unix:") {
+		run["listen"] = strings.Join(s.listen, ",")
 	}
 	return nil
 }
 
-// listenFirst moves addr to the front of the setting listen, as other machines are told the first address.
-func listenFirst(run map[string]string, addr string) {
-	all := settings.List(run["listen"])
-	if i := slices.Index(all, addr); i > 0 { // with -s it is not among them
-		run["listen"] = addr + "," + strings.Join(slices.Delete(all, i, i+1), ",")
+// parseSeeds returns the addresses of --join, each with a port.
+func parseSeeds(join string) ([]string, error) {
+	if err := settings.CheckSeeds(join); err != nil {
+		return nil, fmt.Errorf("--join: %w", err)
 	}
+	seeds := settings.List(join)
+	for i, seed := range seeds {
+		if _, _, err := net.SplitHostPort(seed); err != nil {
+			seeds[i] = net.JoinHostPort(strings.Trim(seed, "[]"), gossipPort)
+		}
+	}
+	return seeds, nil
+}
+
+// complete fills in the settings with which controllers on several machines form a cluster from the same
+// command line. The controllers differ only in their listen address or their host name. machine has the addresses of
+// this machine.
+func (s *joinSettings) complete(lookup hostLookup, machine []netip.Addr) error {
+	// The name, which the data directory records, follows from the first address. So that stays first if it can work.
+	gossipsOnLoopback := s.gossip == "" && onlyLoopback(lookup.ips(s.listen[0]))
+	if gossipsOnLoopback && !s.joinsOnThisMachine(lookup, machine) {
+		addr, err := s.reachableAddr(lookup)
+		if err != nil {
+			return err
+		}
+		i := slices.Index(s.listen, addr)
+		s.listen = slices.Concat([]string{addr}, s.listen[:i], s.listen[i+1:])
+	}
+	first := s.listen[0]
+	host, port, _ := net.SplitHostPort(first[len(settings.TLSPrefix(first)):])
+	name := host
+	if name == "0.0.0.0" || name == "::" || name == "" {
+		name, _ = os.Hostname()
+	}
+	s.name = cmp.Or(s.name, name+"-"+port)
+	s.peer = cmp.Or(s.peer, net.JoinHostPort(host, peerPort))
+	s.gossip = cmp.Or(s.gossip, net.JoinHostPort(host, gossipPort))
+	s.expect = cmp.Or(s.expect, strconv.Itoa(len(s.seeds)))
+	return nil
 }
 
 // joinsOnThisMachine reports whether a controller that gossips on loopback can form a cluster with its seeds.
-func joinsOnThisMachine(run map[string]string, listen []string, lookup hostLookup, machine []netip.Addr) bool {
+func (s *joinSettings) joinsOnThisMachine(lookup hostLookup, machine []netip.Addr) bool {
 	var own []netip.Addr
-	for _, addr := range listen {
+	for _, addr := range s.listen {
 		own = append(own, lookup.ips(addr)...)
 	}
 	ofNeighbour := func(ip netip.Addr) bool { return slices.Contains(machine, ip) && !slices.Contains(own, ip) }
-	seeds := settings.List(run["join"])
 	near := 0
-	for _, seed := range seeds {
+	for _, seed := range s.seeds {
 		host, _, _ := net.SplitHostPort(seed)
 		if ip := net.ParseIP(host); host == "localhost" || ip.IsLoopback() || ip.IsUnspecified() {
 			return true
@@ -83,8 +113,8 @@ func joinsOnThisMachine(run map[string]string, listen []string, lookup hostLooku
 			near++
 		}
 	}
-	expect, _ := strconv.Atoi(run["expect"]) // it is validated later
-	return near == len(seeds) || (expect > 0 && near >= expect)
+	expect, _ := strconv.Atoi(s.expect)
+	return near == len(s.seeds) || (expect > 0 && near >= expect)
 }
 
 // machineIPs returns the addresses of this machine's interfaces, or none if they cannot be listed.
@@ -100,14 +130,14 @@ func machineIPs() (all []netip.Addr) {
 
 // reachableAddr returns the listen address on whose host the seeds can reach this controller. It prefers one that is a
 // seed itself. It takes no other host than those of -l, because the ports for peers give access to all data.
-func reachableAddr(listen, seeds []string, lookup hostLookup) (string, error) {
+func (s *joinSettings) reachableAddr(lookup hostLookup) (string, error) {
 	var seedIPs []netip.Addr
-	for _, seed := range seeds {
+	for _, seed := range s.seeds {
 		seedIPs = append(seedIPs, lookup.ips(seed)...)
 	}
 	isSeed := func(ip netip.Addr) bool { return ip.IsUnspecified() || slices.Contains(seedIPs, ip) }
 	var reachable []string
-	for _, addr := range listen {
+	for _, addr := range s.listen {
 		ips := lookup.ips(addr)
 		if onlyLoopback(ips) {
 			continue
@@ -119,7 +149,7 @@ func reachableAddr(listen, seeds []string, lookup hostLookup) (string, error) {
 	}
 	if len(reachable) == 0 {
 		return "", fmt.Errorf("-l has only loopback addresses (%s), which the other machines of --join cannot reach: add this machine's address, as in -l 127.0.0.1,10.0.0.1",
-			strings.Join(listen, ","))
+			strings.Join(s.listen, ","))
 	}
 	return reachable[0], nil
 }

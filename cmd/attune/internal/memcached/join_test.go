@@ -28,28 +28,32 @@ func TestJoinTakesAnAddressThatPeersReach(t *testing.T) {
 		{"debian:1,a:1", "debian,unknown", "a"},
 		{"127.0.0.2:1", "127.0.0.1,127.0.0.2", "127.0.0.2"},
 	} {
-		run := map[string]string{"join": c.join}
-		err := joinAsMemcached(run, settings.List(c.listen), lookup, machine)
+		seeds, err := parseSeeds(c.join)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := joinSettings{seeds: seeds, listen: settings.List(c.listen)}
+		err = s.complete(lookup, machine)
 		if c.host == refused {
 			if err == nil || !strings.HasPrefix(err.Error(), "-l ") {
-				t.Errorf("%+v: %v, %v", c, run, err)
+				t.Errorf("%+v: %+v, %v", c, s, err)
 			}
-		} else if run["gossip"] != c.host+":7946" || run["peer"] != c.host+":7400" || run["name"] != c.host+"-1" {
-			t.Errorf("%+v: %v, %v", c, run, err)
+		} else if s.gossip != c.host+":7946" || s.peer != c.host+":7400" || s.name != c.host+"-1" {
+			t.Errorf("%+v: %+v, %v", c, s, err)
 		}
 	}
 
 	for _, first := range []string{"10.1.0.1", "127.0.0.1"} {
-		run := map[string]string{"join": "10.0.0.1", "gossip": "10.0.0.1:7946"}
-		err := joinAsMemcached(run, []string{first + ":1", "10.0.0.1:1"}, lookup, machine)
-		if err != nil || run["name"] != first+"-1" || run["peer"] != first+":7400" {
-			t.Errorf("with its own address for gossip: %v, %v", run, err)
+		s := joinSettings{seeds: []string{"10.0.0.1:7946"}, listen: []string{first + ":1", "10.0.0.1:1"}, gossip: "10.0.0.1:7946"}
+		err := s.complete(lookup, machine)
+		if err != nil || s.name != first+"-1" || s.peer != first+":7400" {
+			t.Errorf("with its own address for gossip: %+v, %v", s, err)
 		}
 	}
 
-	run := map[string]string{"join": "a", "peer": "a:2", "gossip": "a:3"}
-	if err := joinAsMemcached(run, []string{"127.0.0.1:1"}, lookup, machine); err != nil || run["gossip"] != "a:3" {
-		t.Errorf("with its own addresses for peers: %v, %v", run, err)
+	s := joinSettings{seeds: []string{"a:7946"}, listen: []string{"127.0.0.1:1"}, peer: "a:2", gossip: "a:3"}
+	if err := s.complete(lookup, machine); err != nil || s.gossip != "a:3" {
+		t.Errorf("with its own addresses for peers: %+v, %v", s, err)
 	}
 }
 
@@ -57,7 +61,7 @@ func TestJoinAnnouncesTheAddressThatPeersReach(t *testing.T) {
 	const hosts = "127.0.0.1:1,10.0.0.1:1,[::1]:1"
 	for listen, want := range map[string]string{hosts: "10.0.0.1:1,127.0.0.1:1,[::1]:1", "unix:/s": "unix:/s"} {
 		run := map[string]string{"join": "10.0.0.1,10.0.0.2", "listen": listen}
-		if err := joinAsMemcached(run, settings.List(hosts), nil, nil); err != nil || run["listen"] != want {
+		if err := translateJoin(run, settings.List(hosts), nil, nil); err != nil || run["listen"] != want {
 			t.Errorf("%s: %v, %v", listen, run, err)
 		}
 	}
@@ -65,7 +69,7 @@ func TestJoinAnnouncesTheAddressThatPeersReach(t *testing.T) {
 
 func TestBlankBeforeThePortOfASeedIsRefused(t *testing.T) {
 	run := map[string]string{"join": "127.0.0.1 7946", "listen": "127.0.0.1:11211"}
-	err := joinAsMemcached(run, []string{run["listen"]}, func(string) ([]string, error) { return nil, nil }, nil)
+	err := translateJoin(run, []string{run["listen"]}, nil, nil)
 	if err == nil || !strings.Contains(err.Error(), "7946 is a port") {
 		t.Errorf("%v, with join = %s", err, run["join"])
 	}
