@@ -32,8 +32,22 @@
 //
 // # Writing a backend
 //
-// Implement [Backend], and those of the other interfaces that the store supports: callers find them by type assertions.
-// Test it with package storetest, the conformance suite of all backends.
+// Implement the four methods of [Backend]. Put stores the stamp and the value of a [Record] under key.Text, and Get
+// returns both, or [ErrNotFound]. A backend never compares stamps, and may drop any record. It wraps its failures in
+// [ErrUnavailable], [ErrTooLarge] or [ErrFull], by which callers decide what to do. It copies values below [Large].
+//
+// Then add the interfaces that the store supports: callers find them by type assertions. A store behind a network should
+// be an [Expirer], which receives each [Write] in a batch. A store on disk should be a [Syncer] and a [Scanner].
+//
+// Package storetest is the conformance suite of all backends:
+//
+//	func TestConformance(t *testing.T) {
+//		storetest.Run(t, func(t *testing.T) kvadapter.Backend { return open(t) }, storetest.Options{MaxValue: 1 << 20})
+//	}
+//
+// Record and the other plain data are aliases. To see their fields:
+//
+//	go doc -all github.com/attunekv/attune/kvadapter/internal/base
 //
 // A backend in this repository is a package in internal, and a case in [Open]. It cannot import this package, so it takes
 // [Record], the errors and the other data from internal/base. The backends on cache servers also share the packages

@@ -30,7 +30,7 @@ var (
 // Backend stores the bytes of one controller. A record that it returns may be stale: the
 // caller compares stamps. All methods may be called concurrently; of two concurrent Puts
 // to one key either may win.
-type Backend = interface {
+type Backend interface {
 	// Get returns the record last put. A value shorter than Large is appended
 	// to buf[:0], growing it if it must; a larger one may be the backend's own
 	// memory. Errors: ErrNotFound, ErrUnavailable, the cause of ctx.

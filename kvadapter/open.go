@@ -34,8 +34,8 @@ var (
 		Statter
 		Syncer
 	} = (*pebble.Store)(nil)
-	_ servers = (*memcached.Store)(nil)
-	_ servers = (*valkey.Store)(nil)
+	_ servers = memcachedBackend{}
+	_ servers = valkeyBackend{}
 )
 
 // Option is an optional setting for [Open].
@@ -103,10 +103,12 @@ func Open(spec string, opts ...Option) (Backend, error) {
 		return new(embedded.Store), nil
 	}
 	if memcached.HasScheme(spec) {
-		return asBackend(memcached.Open(spec, memcached.Options{TLSFiles: o.tlsFiles, Spill: o.spill, Dial: o.dial, Files: o.files}))
+		s, err := memcached.Open(spec, memcached.Options{TLSFiles: o.tlsFiles, Spill: o.spill, Dial: o.dial, Files: o.files})
+		return unlessFailed(memcachedBackend{s}, err)
 	}
 	if valkey.HasScheme(spec) {
-		return asBackend(valkey.Open(spec, valkey.Options{TLSFiles: o.tlsFiles, Spill: o.spill}))
+		s, err := valkey.Open(spec, valkey.Options{TLSFiles: o.tlsFiles, Spill: o.spill})
+		return unlessFailed(valkeyBackend{s}, err)
 	}
 	if rest, ok := strings.CutPrefix(spec, "pebble://"); ok {
 		p, err := pebble.ParseURL(rest)
@@ -122,8 +124,8 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	return nil, fmt.Errorf("unknown backend %q: choose embedded, memcached://host:port[,host:port...], valkey://host:port or pebble:///dir", WithoutPassword(spec))
 }
 
-// asBackend keeps a nil pointer from becoming a Backend that is not nil.
-func asBackend(b Backend, err error) (Backend, error) {
+// unlessFailed keeps a store that could not be opened from becoming a Backend that is not nil.
+func unlessFailed(b Backend, err error) (Backend, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -178,8 +178,8 @@ func (s *Indexed) audit() error {
 }
 
 // ShrinkSharedArena leaves the shared arena of an embedded backend one leaf of pages, and returns that arena.
-func ShrinkSharedArena(b base.Backend) Records {
-	a := b.(*Store).arena.Load()
+func ShrinkSharedArena(b *Store) Records {
+	a := b.arena.Load()
 	a.end = 1
 	return a
 }

@@ -21,7 +21,7 @@ func TestBulkReplicaOutgrowsTheSharedArena(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := replica.Open(replica.Options{Backend: backend})
-	records := embedded.ShrinkSharedArena(backend)
+	records := embedded.ShrinkSharedArena(backend.(*embedded.Store))
 	random, version := rand.New(rand.NewPCG(1, 2)), attune.Version(0)
 	source, values := storetest.Value(kvadapter.Large+keys, 1), make(map[int][]byte)
 	keyOf := func(i int) attune.Key {

@@ -59,8 +59,7 @@ func (l *Lists[L]) deleteAll(ctx context.Context, all []inheritedRecord, own uin
 		var writes []base.Write
 		var cost int64
 		for ; len(all) > 0 && len(writes) < inheritedBatch && cost < inheritedBytes; all = all[1:] {
-			deletion := base.Write{Key: all[0].key, Record: base.Record{Stamp: base.Stamp{Gen: own}}, Delete: true, UpTo: 1}
-			writes = append(writes, base.Vacating(deletion))
+			writes = append(writes, base.Write{Kind: base.Vacate, Key: all[0].key, Record: base.Record{Stamp: base.Stamp{Gen: own}}, UpTo: 1})
 			cost += all[0].cost
 		}
 		errs := make([]error, len(writes))

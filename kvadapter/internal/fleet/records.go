@@ -26,13 +26,13 @@ func (l *Lists[L]) Get(ctx context.Context, key attune.Key, buf []byte) (base.Re
 
 // Put implements Backend.
 func (l *Lists[L]) Put(ctx context.Context, key attune.Key, rec base.Record) error {
-	return l.writeOne(ctx, base.Write{Key: key, Record: rec})
+	return l.writeOne(ctx, base.Write{Kind: base.Put, Key: key, Record: rec})
 }
 
 // Delete implements Backend. Servers find records only by the key's text. Without the text, the record stays until it
 // expires or is evicted, and its stamp matches no entry.
 func (l *Lists[L]) Delete(ctx context.Context, key attune.Key) error {
-	return l.writeOne(ctx, base.Write{Key: key, Delete: true})
+	return l.writeOne(ctx, base.Write{Kind: base.Delete, Key: key})
 }
 
 func (l *Lists[L]) writeOne(ctx context.Context, w base.Write) error {
@@ -163,7 +163,7 @@ func (s *State[L]) writeMoving(ctx context.Context, writes []base.Write, errs []
 		list := s.former[n].list
 		var moves, others []int
 		for _, i := range idx {
-			if writes[i].Move {
+			if writes[i].Kind == base.Move {
 				moves = append(moves, i)
 			} else {
 				others = append(others, i)
@@ -171,7 +171,7 @@ func (s *State[L]) writeMoving(ctx context.Context, writes []base.Write, errs []
 		}
 		for n, err := range writeFormer(ctx, list, writes, others) {
 			i := others[n]
-			if writes[i].Renew && !errors.Is(err, base.ErrNotFound) && !s.isGone(list, keys[i]) {
+			if writes[i].Kind == base.Renew && !errors.Is(err, base.ErrNotFound) && !s.isGone(list, keys[i]) {
 				renewals[i] = cmp.Or(renewals[i], err)
 			}
 		}
@@ -210,7 +210,9 @@ func probed(ctx context.Context, list List, writes []base.Write, idx []int, outc
 func writeFormer(ctx context.Context, list List, writes []base.Write, idx []int) []error {
 	some, errs := PickAll(writes, idx), make([]error, len(idx))
 	for n := range some {
-		some[n].Delete = some[n].Delete || !some[n].Renew
+		if some[n].Kind.Stores() {
+			some[n].Kind = base.Delete
+		}
 	}
 	list.WriteMulti(ctx, some, errs)
 	return errs

@@ -9,10 +9,12 @@ import (
 	"github.com/attunekv/attune/kvadapter/internal/fleet"
 )
 
-// Receiver is kvadapter.Receiver, which explains the methods. Both are aliases of one interface literal, so they are the
-// same type.
-type Receiver = interface {
+// Receiver takes the outcome of [LoopReader.Get]. Exactly one of its methods is called, on the goroutine of the loop,
+// with the number that was passed to Get. It must neither block nor call the LoopReader.
+type Receiver interface {
+	// Receive takes what Get of the backend would return. It may keep the Value.
 	Receive(number int, rec base.Record, err error)
+	// Retry means that the record must be read with GetMulti after all.
 	Retry(number int)
 }
 

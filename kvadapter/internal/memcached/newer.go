@@ -42,7 +42,7 @@ const renewBatch = 24
 func (s *memcachedServer) writeSparingNewer(ctx context.Context, names []string, idx []int, writes []base.Write, errs []error) {
 	for len(idx) > 0 {
 		batch := s.pipelined(names, idx)
-		if writes[idx[0]].Renew {
+		if writes[idx[0]].Kind == base.Renew {
 			batch = batch[:min(len(batch), renewBatch)]
 		}
 		idx = idx[len(batch):]
@@ -75,9 +75,9 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 			}
 			_, rec, isRecord := parseMemcachedRecord(item)
 			switch w := &writes[i]; {
-			case base.Spares(w, rec.Stamp), w.Delete && item == nil:
+			case w.Spares(rec.Stamp), w.Kind.Deletes() && item == nil:
 				errs[i] = nil
-			case w.Renew && !isRecord:
+			case w.Kind == base.Renew && !isRecord:
 				errs[i] = base.ErrNotFound
 			default:
 				only[i] = condition{absent: item == nil, cas: cas}
@@ -87,7 +87,7 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 		}
 		return nil
 	})
-	if err == nil && slices.ContainsFunc(due, func(i int) bool { return writes[i].Delete }) {
+	if err == nil && slices.ContainsFunc(due, func(i int) bool { return writes[i].Kind.Deletes() }) {
 		err = s.detectMeta(ctx, names[due[0]])
 	}
 	if err != nil {
@@ -103,8 +103,8 @@ func (s *memcachedServer) tryWrites(ctx context.Context, names []string, batch [
 // onCondition returns the write to send for w with a condition. memcached's touch takes none, so a renewal stores the
 // found record again.
 func onCondition(w base.Write, only condition, found base.Record) base.Write {
-	if w.Renew && only.cas != 0 {
-		w.Renew, w.Record = false, found
+	if w.Kind == base.Renew && only.cas != 0 {
+		w.Kind, w.Record = base.Put, found
 	}
 	return w
 }

@@ -95,16 +95,16 @@ func (p *memcachedPipe) do(ctx context.Context, all []*memcachedWrite) {
 }
 
 // isLarge reports whether w is so large that it would delay the writes after it in a pipe.
-func isLarge(w *base.Write) bool { return !w.Delete && !w.Renew && len(w.Record.Value) >= base.Large }
+func isLarge(w *base.Write) bool { return w.Kind.Stores() && len(w.Record.Value) >= base.Large }
 
 // writeMulti executes writes[i] for each i in idx; all of their keys belong to this server. Large records are sent
 // on separate connections. Deletions are executed first, because they make the room for the records.
 func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []int, writes []base.Write, only conditions, errs []error) {
 	commands, of := make([]*memcachedWrite, 0, len(idx)), make([]int, 0, len(idx))
 	for _, i := range idx {
-		if w := &writes[i]; base.IsNoop(w) {
+		if w := &writes[i]; w.IsNoop() {
 			errs[i] = nil
-		} else if w.Delete {
+		} else if w.Kind.Deletes() {
 			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
 		}
 	}
@@ -117,7 +117,7 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 	for _, i := range idx {
 		if w := &writes[i]; isLarge(w) {
 			large.Go(func() { errs[i] = s.putLarge(ctx, names[i], w, only.of(i)) })
-		} else if !w.Delete {
+		} else if !w.Kind.Deletes() {
 			commands, of = append(commands, s.command(names[i], w, only.of(i))), append(of, i)
 		}
 	}
@@ -129,12 +129,12 @@ func (s *memcachedServer) writeMulti(ctx context.Context, names []string, idx []
 	large.Wait()
 	stored := 0
 	for _, i := range idx {
-		if w := &writes[i]; errs[i] == nil && !w.Delete && !w.Renew {
+		if w := &writes[i]; errs[i] == nil && w.Kind.Stores() {
 			stored += memcachedItemHead + len(names[i]) + len(w.Record.Value)
 		}
 	}
 	s.keepPagesFree(ctx, int64(stored))
-	if len(idx) > 0 && base.Vacates(&writes[idx[0]]) {
+	if len(idx) > 0 && writes[idx[0]].Kind == base.Vacate {
 		s.refillPool(ctx, fleet.MaxFigure)
 	}
 }
@@ -145,13 +145,13 @@ func (s *memcachedServer) command(name string, w *base.Write, only condition) *m
 	c.conditional = only != condition{}
 	request := c.request[:0]
 	switch {
-	case w.Delete && only.cas != 0:
+	case w.Kind.Deletes() && only.cas != 0:
 		s.Deletes.Add(1)
 		c.request, c.command = s.appendConditionalDelete(request, name, only.cas)
-	case w.Delete:
+	case w.Kind.Deletes():
 		s.Deletes.Add(1)
 		c.request, c.command = appendDelete(request, name), memcachedDelete
-	case w.Renew:
+	case w.Kind == base.Renew:
 		s.Renewals.Add(1)
 		c.request, c.command = appendTouch(request, name, s.exptime(w.Keep)), memcachedTouch
 	default:

@@ -74,7 +74,7 @@ func (s *valkeySite) checkAndWrite(ctx context.Context, idx []int, writes []base
 			found, _, errs[i] = s.described(ctx, results[2*n:])
 		}
 		answered := errs[i] == nil || errors.Is(errs[i], base.ErrNotFound)
-		if answered && !base.Spares(&writes[i], found) {
+		if answered && !writes[i].Spares(found) {
 			due = append(due, i)
 		}
 	}
