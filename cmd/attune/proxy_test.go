@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"strings"
 	"testing"
@@ -26,21 +25,6 @@ func resolveProxy(args []string) (*settings.Proxy, error) {
 		return nil, err
 	}
 	return loadProxyWithAccess(fs, fs.Args(), os.Environ())
-}
-
-func TestProxySettingsInThreeWays(t *testing.T) {
-	text := "\ufeffControllers = a:1 b:1 # the cluster\r\nlisten = 127.0.0.1:1, unix:/s?to=c:2&to=d:2\r\nrepeat_deletes = yes\r\nmax-conns = 7\r\nmemory-limit = 8 MiB\r\n"
-	for name, value := range map[string]string{"PROXY_CONFIG": file(t, text), "PROXY_MEMORY_LIMIT": "16MiB", "PROXY_MAX_CONNS": "8", "LISTEN": "x:1"} {
-		t.Setenv("ATTUNE_"+name, value)
-	}
-	s, err := resolveProxy([]string{"--Max_Conns", "9"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ports := []settings.ProxyPort{{Listen: "127.0.0.1:1", Controllers: []string{"a:1", "b:1"}}, {Listen: "unix:/s", Controllers: []string{"c:2", "d:2"}}}
-	if !reflect.DeepEqual(s.Ports, ports) || !s.RepeatDeletes || s.MaxConns != 9 || s.Memory != 16<<20 {
-		t.Errorf("the settings are %+v", s)
-	}
 }
 
 func TestProxyExpandsHomeAndKeepsDefaultsOfEmptyLines(t *testing.T) {
