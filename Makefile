@@ -64,7 +64,7 @@ COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The longest begin first, so that none of them is left at the end.
 PROCESSES = internal/tests/faults internal/tools/release cmd/attune docs/examples
 SIMULATION = ./internal/tests/sim
-OTHERS = ./kvadapter $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
+OTHERS = ./kvadapter/... $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
 # Those of OTHERS whose source matches a pattern.
 OTHERS_WITH = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
 	grep -qE '$(1)' "$$dir"/*.go && echo $$name; done)

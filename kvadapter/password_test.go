@@ -5,13 +5,14 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // No error repeats a piece of a password, whatever characters it has and wherever it stands.
 func TestRefusedURLsHideTheirPassword(t *testing.T) {
 	fleets := []kvadapter.Fleet{
-		openValkey(t, "valkey://127.0.0.1:1").(kvadapter.Fleet),
-		openMemcached(t, "127.0.0.1:1", "").(kvadapter.Fleet),
+		kvtest.OpenValkey(t, "valkey://127.0.0.1:1").(kvadapter.Fleet),
+		kvtest.OpenMemcached(t, "127.0.0.1:1", "").(kvadapter.Fleet),
 	}
 	for _, scheme := range []string{"memcached://", "memcacheds://", "redis://", "rediss://", "Redis://", "redis+sentinel://", "redis:/", "pebble://", ""} {
 		for _, password := range []string{"s3cr3t", "s3cr/3t", "s3cr?3t", "s3cr#3t", "s3cr,3t", "s3cr@3t", "s3cr%3t", "s3cr 3t", "s3cr://3t", "/s3cr&3t="} {
@@ -58,4 +59,10 @@ func FuzzWithoutPassword(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestMisspeltSchemeShowsNoPassword(t *testing.T) {
+	if _, err := kvadapter.Open("memcache://ann:s3cret@127.0.0.1:1"); err == nil || strings.Contains(err.Error(), "s3cret") {
+		t.Error(err)
+	}
 }

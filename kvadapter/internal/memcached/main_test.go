@@ -1,18 +1,9 @@
-package memcached
+package memcached_test
 
 import (
-	"context"
-	"errors"
-	"net"
 	"testing"
 
-	"go.uber.org/goleak"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
-// TestMain fails if a closed backend has left a goroutine.
-func TestMain(m *testing.M) {
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		return nil, errors.New("tests ask no name server")
-	}}
-	goleak.VerifyTestMain(m)
-}
+func TestMain(m *testing.M) { kvtest.Main(m) }

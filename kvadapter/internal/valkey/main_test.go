@@ -1,10 +1,9 @@
-package valkey
+package valkey_test
 
 import (
 	"testing"
 
-	"go.uber.org/goleak"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
-// TestMain fails if a closed backend has left a goroutine.
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { kvtest.Main(m) }

@@ -1,4 +1,4 @@
-package kvadapter_test
+package valkey_test
 
 import (
 	"fmt"
@@ -8,12 +8,13 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // BenchmarkValkey makes the calls that a controller makes under load, beside the same ones to a
 // memcached: allocations are the adapter's and its client library's.
 func BenchmarkValkey(b *testing.B) {
-	_, addr := startMemcached(b)
+	addr := attunetest.StartMemcached(b).Addr
 	server := attunetest.StartValkey(b)
 	for _, spec := range []string{"valkey://" + server.Addr, "memcached://" + addr} {
 		store, err := kvadapter.Open(spec)
@@ -26,8 +27,8 @@ func BenchmarkValkey(b *testing.B) {
 			keys, writes := make([]attune.Key, n), make([]kvadapter.Write, n)
 			recs, errs := make([]kvadapter.Record, n), make([]error, n)
 			for i := range keys {
-				keys[i] = mkey(fmt.Sprintf("user:%015d", i))
-				writes[i] = kvadapter.Write{Key: keys[i], Record: mrec(1, strings.Repeat("x", 100))}
+				keys[i] = kvtest.Key(fmt.Sprintf("user:%015d", i))
+				writes[i] = kvadapter.Write{Key: keys[i], Record: kvtest.Record(1, strings.Repeat("x", 100))}
 			}
 			run := func(name string, call func()) {
 				b.Run(fmt.Sprintf("%s/%d/%s", name, n, kind), func(b *testing.B) {

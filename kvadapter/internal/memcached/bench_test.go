@@ -1,22 +1,24 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"strings"
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // BenchmarkMemcached compares the adapter with bare gomemcache on one server: the
 // price of stamps, key checks and figures.
 func BenchmarkMemcached(b *testing.B) {
 	_, addr := startMemcached(b)
-	store := openMemcached(b, addr, "")
+	store := kvtest.OpenMemcached(b, addr, "")
 	plain := memcache.New(addr)
 	plain.MaxIdleConns = 64
 	defer plain.Close()
-	key, rec := mkey("user:12345"), mrec(1, strings.Repeat("x", 100))
-	mustPut(b, store, "user:12345", rec)
+	key, rec := kvtest.Key("user:12345"), kvtest.Record(1, strings.Repeat("x", 100))
+	kvtest.MustPut(b, store, "user:12345", rec)
 
 	for _, bench := range []struct {
 		name string

@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"strings"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // testLoop drives a LoopReader as an event loop does. Gets time out only when the test calls Expire.
@@ -24,7 +25,7 @@ func newTestLoop(t *testing.T, servers ...string) testLoop {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := testLoop{kvadapter.NewLoopReader(epoll), t, epoll, openMemcached(t, strings.Join(servers, ","), "?timeout=2m")}
+	l := testLoop{kvadapter.NewLoopReader(epoll), t, epoll, kvtest.OpenMemcached(t, strings.Join(servers, ","), "?timeout=2m")}
 	t.Cleanup(func() {
 		l.Close()
 		unix.Close(epoll)
@@ -47,12 +48,14 @@ func (o *loopOutcome) Receive(_ int, rec kvadapter.Record, err error) {
 // send sends a get as soon as the reader has a connection for it.
 func (l testLoop) send(key string) *loopOutcome {
 	o := new(loopOutcome)
-	attunetest.Eventually(l.t, "the reader takes a get", func() bool { return l.Get(l.backend, mkey(key), 1, o, 0) })
+	attunetest.Eventually(l.t, "the reader takes a get", func() bool { return l.Get(l.backend, kvtest.Key(key), 1, o, 0) })
 	l.Send()
 	return o
 }
 
-func (l testLoop) takes(key string) bool { return l.Get(l.backend, mkey(key), 1, new(loopOutcome), 0) }
+func (l testLoop) takes(key string) bool {
+	return l.Get(l.backend, kvtest.Key(key), 1, new(loopOutcome), 0)
+}
 
 func (l testLoop) poll() []unix.EpollEvent {
 	events := make([]unix.EpollEvent, 8)
@@ -77,7 +80,7 @@ func TestLoopReaderReadsSmallRecords(t *testing.T) {
 	_, addr := startMemcached(t)
 	l := newTestLoop(t, addr)
 	key, longest := strings.Repeat("no text ", 31), strings.Repeat("v", kvadapter.Large-1)
-	mustPut(t, l.backend, key, mrec(1, longest))
+	kvtest.MustPut(t, l.backend, key, kvtest.Record(1, longest))
 	var all []*loopOutcome
 	for range 20 { // more than one read takes
 		all = append(all, l.send(key))
@@ -86,10 +89,10 @@ func TestLoopReaderReadsSmallRecords(t *testing.T) {
 	for _, o := range all {
 		l.await(o, longest)
 	}
-	if gets, hits := mstat(t, l.backend, "server_0_gets"), mstat(t, l.backend, "server_0_hits"); gets != 21 || hits != 20 {
+	if gets, hits := kvtest.Stat(t, l.backend, "server_0_gets"), kvtest.Stat(t, l.backend, "server_0_hits"); gets != 21 || hits != 20 {
 		t.Errorf("%d gets and %d hits are counted", gets, hits)
 	}
-	mustPut(t, l.backend, key, mrec(2, longest+longest))
+	kvtest.MustPut(t, l.backend, key, kvtest.Record(2, longest+longest))
 	l.await(l.send(key), "retry")
 }
 
@@ -99,7 +102,7 @@ func TestLoopReaderWithAServerThatHangs(t *testing.T) {
 	servers := []string{addr, other}
 	l := newTestLoop(t, servers...)
 	stuck, fine := on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0]
-	mustPut(t, l.backend, fine, mrec(1, "v"))
+	kvtest.MustPut(t, l.backend, fine, kvtest.Record(1, "v"))
 	hung.Pause()
 	defer hung.Resume()
 	first, second := l.send(stuck), l.send(stuck)
@@ -116,7 +119,7 @@ func TestLoopReaderWithAServerThatHangs(t *testing.T) {
 	l.Expire(l.Deadline())
 	l.await(first, "backend "+addr+": backend unavailable: no answer within 2m0s")
 	l.await(second, "retry")
-	if mstat(t, l.backend, "server_0_timeouts") != 1 || !l.Deadline().IsZero() {
+	if kvtest.Stat(t, l.backend, "server_0_timeouts") != 1 || !l.Deadline().IsZero() {
 		t.Errorf("deadline %v, and %v", l.Deadline(), l.backend.(kvadapter.Statter).Stats())
 	}
 }
@@ -138,7 +141,7 @@ func TestLoopReaderFollowsARestart(t *testing.T) {
 	server.Kill()
 	server.Start()
 	l.await(l.send("k"), "retry")
-	mustPut(t, l.backend, "k", mrec(1, "v"))
+	kvtest.MustPut(t, l.backend, "k", kvtest.Record(1, "v"))
 	l.await(l.send("k"), "v")
 }
 
@@ -153,7 +156,7 @@ func TestLoopReaderLeavesMovingRecordsAlone(t *testing.T) {
 	}
 	l.await(o, "retry")
 	release()
-	mustPut(t, l.backend, "k", mrec(1, "v"))
+	kvtest.MustPut(t, l.backend, "k", kvtest.Record(1, "v"))
 	l.await(l.send("k"), "v")
 
 	defer l.backend.(kvadapter.Managed).Pin()()
@@ -170,6 +173,6 @@ func TestLoopReaderGivesUpTheLastConnection(t *testing.T) {
 	l := newTestLoop(t, server.Addr)
 	l.await(l.send("k"), kvadapter.ErrNotFound.Error())
 	crowd(t, server.Addr, 0)
-	mustPut(t, l.backend, "k", mrec(1, "v"))
-	mustGet(t, l.backend, "k", mrec(1, "v"))
+	kvtest.MustPut(t, l.backend, "k", kvtest.Record(1, "v"))
+	kvtest.MustGet(t, l.backend, "k", kvtest.Record(1, "v"))
 }

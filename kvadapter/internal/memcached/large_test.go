@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bufio"
@@ -12,12 +12,13 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // writeLarge stores a value of each size in one batch, under the keys 0, 1 and so on.
 func writeLarge(t *testing.T, b kvadapter.Backend, sizes ...int) (writes []kvadapter.Write, errs []error) {
 	for i, size := range sizes {
-		writes = append(writes, kvadapter.Write{Key: mkey(fmt.Sprint(i)), Record: mrec(1, strings.Repeat(fmt.Sprint(i%10), size))})
+		writes = append(writes, kvadapter.Write{Key: kvtest.Key(fmt.Sprint(i)), Record: kvtest.Record(1, strings.Repeat(fmt.Sprint(i%10), size))})
 	}
 	errs = make([]error, len(writes))
 	b.(kvadapter.Batcher).WriteMulti(t.Context(), writes, errs)
@@ -26,10 +27,10 @@ func writeLarge(t *testing.T, b kvadapter.Backend, sizes ...int) (writes []kvada
 
 func TestLargeValuesOfABatchHaveTheirOwnOutcomes(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	const tooLarge = 2
 	writes, errs := writeLarge(t, b, kvadapter.Large, 100_000, 1<<20, 900<<10, 900<<10, kvadapter.Large)
-	mustFail(t, errs[tooLarge], kvadapter.ErrTooLarge)
+	kvtest.MustFail(t, errs[tooLarge], kvadapter.ErrTooLarge)
 	for i, w := range writes {
 		if i == tooLarge {
 			continue
@@ -37,7 +38,7 @@ func TestLargeValuesOfABatchHaveTheirOwnOutcomes(t *testing.T) {
 		if errs[i] != nil {
 			t.Errorf("value %d: %v", i, errs[i])
 		}
-		mustGet(t, b, string(w.Key.Text), w.Record)
+		kvtest.MustGet(t, b, string(w.Key.Text), w.Record)
 	}
 }
 
@@ -47,8 +48,8 @@ func TestLargeValuesOfABatchDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
 	const values = 10
 	var arrived atomic.Int64
-	allArrived, l := make(chan struct{}), listen(t)
-	serveEach(t, l, func(nc net.Conn) {
+	allArrived, l := make(chan struct{}), kvtest.Listen(t)
+	kvtest.ServeEach(t, l, func(nc net.Conn) {
 		in := bufio.NewReader(nc)
 		line, _ := in.ReadString('\n')
 		var key string
@@ -66,7 +67,7 @@ func TestLargeValuesOfABatchDoNotWaitForEachOther(t *testing.T) {
 		case <-t.Context().Done():
 		}
 	})
-	b := openMemcached(t, l.Addr().String(), "?timeout=2m")
+	b := kvtest.OpenMemcached(t, l.Addr().String(), "?timeout=2m")
 	_, errs := writeLarge(t, b, slices.Repeat([]int{kvadapter.Large}, values)...)
 	if err := errors.Join(errs...); err != nil {
 		t.Error(err)

@@ -1,4 +1,4 @@
-package kvadapter_test
+package valkey_test
 
 import (
 	"context"
@@ -15,22 +15,9 @@ import (
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
-
-func openValkey(t *testing.T, spec string) kvadapter.Backend {
-	t.Helper()
-	b, err := kvadapter.Open(spec)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return b
-}
 
 func TestValkeyHoldsToBackend(t *testing.T) {
 	server := attunetest.StartValkey(t)
@@ -57,8 +44,8 @@ func TestValkeyLeavesForeignKeysAlone(t *testing.T) {
 	do("SET other 1")
 	do("SET a*b:x 1")
 	do("LPUSH a*b:list 1")
-	b := openValkey(t, "redis://"+server.Addr+"?timeout=2m&prefix=a*b:")
-	mustPut(t, b, "k", mrec(1, "v"))
+	b := kvtest.OpenValkey(t, "redis://"+server.Addr+"?timeout=2m&prefix=a*b:")
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 	var keys []string
 	err := b.(kvadapter.Scanner).Scan(t.Context(), func(key []byte, _ kvadapter.Stamp, _ int) bool {
 		keys = append(keys, string(key))
@@ -70,7 +57,7 @@ func TestValkeyLeavesForeignKeysAlone(t *testing.T) {
 	if n, err := b.(kvadapter.Counter).Items(t.Context()); err != nil || n != 3 {
 		t.Errorf("%d items, %v; want 3, of which two are under the prefix without being records", n, err)
 	}
-	if err := b.Delete(t.Context(), mkey("k")); err != nil {
+	if err := b.Delete(t.Context(), kvtest.Key("k")); err != nil {
 		t.Error(err)
 	}
 	if got := do("DBSIZE"); got != ":3" {
@@ -80,8 +67,8 @@ func TestValkeyLeavesForeignKeysAlone(t *testing.T) {
 
 func TestValkeyExpires(t *testing.T) {
 	server := attunetest.StartValkey(t)
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=2m").(kvadapter.Expirer)
-	write := func(w kvadapter.Write) error { return kvadapter.WriteOne(t.Context(), b, w) }
+	b := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=2m").(kvadapter.Expirer)
+	write := func(w kvadapter.Write) error { return kvtest.WriteOne(t.Context(), b, w) }
 	left := func() time.Duration {
 		reply, _ := server.Do("PTTL attune:k")
 		ms, err := strconv.Atoi(strings.TrimPrefix(reply, ":"))
@@ -90,19 +77,19 @@ func TestValkeyExpires(t *testing.T) {
 		}
 		return time.Duration(ms) * time.Millisecond
 	}
-	if err := write(kvadapter.Write{Key: mkey("k"), Renew: true, Keep: time.Hour}); !errors.Is(err, kvadapter.ErrNotFound) {
+	if err := write(kvadapter.Write{Key: kvtest.Key("k"), Renew: true, Keep: time.Hour}); !errors.Is(err, kvadapter.ErrNotFound) {
 		t.Errorf("renewed an absent record: %v", err)
 	}
 	for _, step := range []struct {
 		w    kvadapter.Write
 		want time.Duration
 	}{
-		{kvadapter.Write{Record: mrec(1, "v")}, -time.Millisecond},
-		{kvadapter.Write{Record: mrec(2, "v"), Keep: 100 * time.Second}, 100 * time.Second},
+		{kvadapter.Write{Record: kvtest.Record(1, "v")}, -time.Millisecond},
+		{kvadapter.Write{Record: kvtest.Record(2, "v"), Keep: 100 * time.Second}, 100 * time.Second},
 		{kvadapter.Write{Renew: true, Keep: 1000 * time.Second}, 1000 * time.Second},
 		{kvadapter.Write{Renew: true}, 100 * 365 * 24 * time.Hour},
 	} {
-		step.w.Key = mkey("k")
+		step.w.Key = kvtest.Key("k")
 		if err := write(step.w); err != nil {
 			t.Fatal(err)
 		}
@@ -114,15 +101,15 @@ func TestValkeyExpires(t *testing.T) {
 
 func TestValkeyWithoutSpace(t *testing.T) {
 	server := attunetest.StartValkey(t, "--maxmemory", "3mb", "--maxmemory-policy", "noeviction")
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=2m")
+	b := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=2m")
 	var err error
 	for i := 0; i < 100 && err == nil; i++ {
-		err = b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, strings.Repeat("x", 100_000)))
+		err = b.Put(t.Context(), kvtest.Key(fmt.Sprint(i)), kvtest.Record(1, strings.Repeat("x", 100_000)))
 	}
 	if !errors.Is(err, kvadapter.ErrFull) {
 		t.Errorf("%v, want ErrFull", err)
 	}
-	if err := b.Delete(t.Context(), mkey("1")); err != nil {
+	if err := b.Delete(t.Context(), kvtest.Key("1")); err != nil {
 		t.Error(err)
 	}
 }
@@ -132,18 +119,18 @@ func TestValkeyComesBack(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t)
 	// Only timeouts find a server that is down. So a backend with a short one watches, and a patient one checks the records.
-	b, quick := openValkey(t, "valkey://"+server.Addr+"?timeout=2m"), openValkey(t, "valkey://"+server.Addr+"?timeout=200ms")
+	b, quick := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=2m"), kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=200ms")
 	used := func() bool {
-		err := quick.Put(t.Context(), mkey("other"), mrec(1, "v"))
+		err := quick.Put(t.Context(), kvtest.Key("other"), kvtest.Record(1, "v"))
 		if err != nil {
-			mustFail(t, err, kvadapter.ErrUnavailable)
+			kvtest.MustFail(t, err, kvadapter.ErrUnavailable)
 		}
 		return err == nil
 	}
 	attunetest.Eventually(t, "the backend is connected", used)
 	changes := make(chan error, 100)
 	quick.(kvadapter.Fleet).Watch(func(_ string, why error) { changes <- why })
-	mustPut(t, b, "k", mrec(1, "old"))
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "old"))
 	items := func() int64 {
 		n, err := b.(kvadapter.Counter).Items(t.Context())
 		if err != nil {
@@ -155,11 +142,11 @@ func TestValkeyComesBack(t *testing.T) {
 	if reply, err := server.Do("SAVE"); err != nil || reply != "+OK" {
 		t.Fatal(reply, err)
 	}
-	mustPut(t, b, "k", mrec(2, "new"))
+	kvtest.MustPut(t, b, "k", kvtest.Record(2, "new"))
 	down := func() {
 		t.Helper()
 		for {
-			_, err := quick.Get(t.Context(), mkey("k"), nil)
+			_, err := quick.Get(t.Context(), kvtest.Key("k"), nil)
 			select {
 			case why := <-changes:
 				if !errors.Is(why, kvadapter.ErrUnavailable) {
@@ -188,7 +175,7 @@ func TestValkeyComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	up()
-	mustGet(t, b, "k", mrec(1, "old")) // its stamp shows that it is stale
+	kvtest.MustGet(t, b, "k", kvtest.Record(1, "old")) // its stamp shows that it is stale
 	items()
 	if b.(kvadapter.Expirer).Restarts() != 1 {
 		t.Errorf("%d restarts noticed, want 1", b.(kvadapter.Expirer).Restarts())
@@ -201,14 +188,14 @@ func TestValkeyComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	up()
-	mustPut(t, b, "k", mrec(3, "newest"))
+	kvtest.MustPut(t, b, "k", kvtest.Record(3, "newest"))
 }
 
 // A server that takes its time is used as it is: no call fails, and it does not count as down.
 func TestValkeySlow(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t)
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=2m")
+	b := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=2m")
 	var calls, slow sync.WaitGroup
 	var stop atomic.Bool
 	slow.Go(func() {
@@ -222,10 +209,10 @@ func TestValkeySlow(t *testing.T) {
 	for i := range 50 {
 		calls.Go(func() {
 			for range 5 {
-				if err := b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, "v")); err != nil {
+				if err := b.Put(t.Context(), kvtest.Key(fmt.Sprint(i)), kvtest.Record(1, "v")); err != nil {
 					t.Error(err)
 				}
-				if _, err := b.Get(t.Context(), mkey(fmt.Sprint(i)), nil); err != nil {
+				if _, err := b.Get(t.Context(), kvtest.Key(fmt.Sprint(i)), nil); err != nil {
 					t.Error(err)
 				}
 			}
@@ -242,15 +229,15 @@ func TestValkeySlow(t *testing.T) {
 // What another program put in the place of a record is a miss, of whatever type it is.
 func TestValkeyOverwrittenByOthers(t *testing.T) {
 	server := attunetest.StartValkey(t)
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=2m")
+	b := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=2m")
 	for _, command := range []string{"LPUSH attune:k x", "HSET attune:k x y", "SET attune:k x"} {
-		mustPut(t, b, "k", mrec(1, "v"))
+		kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 		for _, command := range []string{"DEL attune:k", command} {
 			if reply, err := server.Do(command); err != nil || strings.HasPrefix(reply, "-") {
 				t.Fatal(reply, err)
 			}
 		}
-		if rec, err := b.Get(t.Context(), mkey("k"), nil); !errors.Is(err, kvadapter.ErrNotFound) {
+		if rec, err := b.Get(t.Context(), kvtest.Key("k"), nil); !errors.Is(err, kvadapter.ErrNotFound) {
 			t.Errorf("%s: %q, %v; want a miss", command, rec.Value, err)
 		}
 	}
@@ -263,20 +250,20 @@ func TestValkeyPassword(t *testing.T) {
 	if err := os.WriteFile(file, []byte("wrong\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b := openValkey(t, "valkey://cache@"+server.Addr+"/1?timeout=2m&password_file="+file)
-	if err := b.Put(t.Context(), mkey("k"), mrec(1, "v")); !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), "WRONGPASS") {
+	b := kvtest.OpenValkey(t, "valkey://cache@"+server.Addr+"/1?timeout=2m&password_file="+file)
+	if err := b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v")); !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), "WRONGPASS") {
 		t.Errorf("%v, want a rejected password", err)
 	}
 	if err := os.WriteFile(file, []byte("secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	mustPut(t, b, "k", mrec(1, "v"))
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 	// The user has the commands that docs/backends.md lists.
-	mustGet(t, b, "k", mrec(1, "v"))
+	kvtest.MustGet(t, b, "k", kvtest.Record(1, "v"))
 	keeper := b.(kvadapter.Expirer)
 	listed := 0
 	for what, err := range map[string]error{
-		"renew": kvadapter.WriteOne(t.Context(), keeper, kvadapter.Write{Key: mkey("k"), Renew: true, Keep: time.Hour}),
+		"renew": kvtest.WriteOne(t.Context(), keeper, kvadapter.Write{Key: kvtest.Key("k"), Renew: true, Keep: time.Hour}),
 		"scan":  keeper.Sift(t.Context(), nil, func([]byte, kvadapter.Stamp, int) bool { listed++; return true }),
 	} {
 		if err != nil {
@@ -286,7 +273,7 @@ func TestValkeyPassword(t *testing.T) {
 	if n, err := b.(kvadapter.Counter).Items(t.Context()); err != nil || n != 1 || listed != 1 {
 		t.Errorf("%d items, %v, and %d listed", n, err, listed)
 	}
-	if err := b.Delete(t.Context(), mkey("k")); err != nil {
+	if err := b.Delete(t.Context(), kvtest.Key("k")); err != nil {
 		t.Error(err)
 	}
 }
@@ -323,7 +310,7 @@ func TestValkeyURLs(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := b.Put(ctx, mkey("k"), mrec(1, "")); !errors.Is(err, context.Canceled) {
+		if err := b.Put(ctx, kvtest.Key("k"), kvtest.Record(1, "")); !errors.Is(err, context.Canceled) {
 			t.Errorf("%s: %v", spec, err)
 		}
 		b.Close()

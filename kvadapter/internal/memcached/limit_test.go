@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bytes"
@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // limitOf is the size limit that b reports for a key.
@@ -34,19 +35,19 @@ func TestMemcachedSizeLimit(t *testing.T) {
 	}{{"default", nil}, {"small", []string{"-I", "128k", "-o", "slab_chunk_max=65536"}}, {"large", []string{"-I", "4m"}}, {"without cas", []string{"-C"}}} {
 		t.Run(test.name, func(t *testing.T) {
 			addr := attunetest.StartMemcached(t, test.args...).Addr
-			b := openMemcached(t, addr, "?timeout=2m")
+			b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 			attunetest.Eventually(t, "the limit is known", func() bool {
-				err := b.(kvadapter.Expirer).Takes(mkey("k"), 5<<20)
+				err := b.(kvadapter.Expirer).Takes(kvtest.Key("k"), 5<<20)
 				return errors.Is(err, kvadapter.ErrTooLarge)
 			})
 			for _, key := range []string{"k", strings.Repeat("k", 250), "with space", strings.Repeat("\xff", 250)} {
-				most := limitOf(b, mkey(key))
+				most := limitOf(b, kvtest.Key(key))
 				rec := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1, Version: 2}, Value: bytes.Repeat([]byte("v"), most)}
-				if err := b.Put(t.Context(), mkey(key), rec); err != nil {
+				if err := b.Put(t.Context(), kvtest.Key(key), rec); err != nil {
 					t.Errorf("key of %d bytes: %d bytes are too many after all: %v", len(key), most, err)
 				}
 				rec.Value = append(rec.Value, make([]byte, 64)...)
-				if err := b.Put(t.Context(), mkey(key), rec); !errors.Is(err, kvadapter.ErrTooLarge) {
+				if err := b.Put(t.Context(), kvtest.Key(key), rec); !errors.Is(err, kvadapter.ErrTooLarge) {
 					t.Errorf("key of %d bytes: %d bytes are taken, though %d would be refused: %v", len(key), len(rec.Value), most+1, err)
 				}
 			}
@@ -61,19 +62,19 @@ func TestMemcachedLimitChanges(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "one.sock")
 	one, two := attunetest.StartMemcached(t, "-s", socket, "-I", "2m"), attunetest.StartMemcached(t)
 	servers := []string{one.Addr, two.Addr}
-	b := openMemcached(t, strings.Join(servers, ","), "?timeout=2m")
-	large, small := mkey(on(t, servers, 0, 1)[0]), mkey(on(t, servers, 1, 1)[0])
+	b := kvtest.OpenMemcached(t, strings.Join(servers, ","), "?timeout=2m")
+	large, small := kvtest.Key(on(t, servers, 0, 1)[0]), kvtest.Key(on(t, servers, 1, 1)[0])
 	says := func(key attune.Key, size int, want error) {
 		t.Helper()
 		attunetest.Eventually(t, "the limit is known", func() bool { return errors.Is(b.(kvadapter.Expirer).Takes(key, size), want) })
 	}
 	says(large, 3<<19, nil)
 	says(small, 3<<19, kvadapter.ErrTooLarge)
-	mustPut(t, b, string(large.Text), mrec(1, "v"))
+	kvtest.MustPut(t, b, string(large.Text), kvtest.Record(1, "v"))
 	one.Kill()
 	says(large, 3<<19, nil) // an unreachable server keeps its limit
 	attunetest.StartMemcached(t, "-s", socket)
-	attunetest.Eventually(t, "it is back", func() bool { return b.Put(t.Context(), large, mrec(1, "v")) == nil })
+	attunetest.Eventually(t, "it is back", func() bool { return b.Put(t.Context(), large, kvtest.Record(1, "v")) == nil })
 	says(large, 3<<19, kvadapter.ErrTooLarge)
 }
 
@@ -81,20 +82,20 @@ func TestMemcachedLimitChanges(t *testing.T) {
 // taken for granted.
 func TestMemcachedThatIsAway(t *testing.T) {
 	addr := attunetest.FreeAddr(t)
-	b := openMemcached(t, addr, "?timeout=2m")
-	if err := b.(kvadapter.Expirer).Takes(mkey("k"), 1000<<10); err != nil {
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
+	if err := b.(kvadapter.Expirer).Takes(kvtest.Key("k"), 1000<<10); err != nil {
 		t.Error(err)
 	}
-	mustFail(t, b.(kvadapter.Expirer).Takes(mkey("k"), 1<<20), kvadapter.ErrUnavailable, addr)
+	kvtest.MustFail(t, b.(kvadapter.Expirer).Takes(kvtest.Key("k"), 1<<20), kvadapter.ErrUnavailable, addr)
 }
 
 // TestMemcachedWithUnknownLimit takes what one without options does.
 func TestMemcachedWithUnknownLimit(t *testing.T) {
-	b := openMemcached(t, answering(t, "ERROR\r\n"), "?timeout=2m")
-	if err := b.(kvadapter.Expirer).Takes(mkey("k"), 1000<<10); err != nil {
+	b := kvtest.OpenMemcached(t, answering(t, "ERROR\r\n"), "?timeout=2m")
+	if err := b.(kvadapter.Expirer).Takes(kvtest.Key("k"), 1000<<10); err != nil {
 		t.Error(err)
 	}
 	attunetest.Eventually(t, "it has answered", func() bool {
-		return errors.Is(b.(kvadapter.Expirer).Takes(mkey("k"), 1<<20), kvadapter.ErrTooLarge)
+		return errors.Is(b.(kvadapter.Expirer).Takes(kvtest.Key("k"), 1<<20), kvadapter.ErrTooLarge)
 	})
 }

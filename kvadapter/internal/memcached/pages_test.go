@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"slices"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // Records of a new size get the pages that deletions have freed. With a window of an hour, memcached itself moves none.
@@ -14,23 +15,23 @@ func TestFreePagesGoToOtherSizes(t *testing.T) {
 	attunetest.Slow(t)
 	t.Parallel()
 	server := attunetest.StartMemcached(t, "-m", "32", "-o", "slab_automove_window=3600")
-	m := openManaged(t, "memcached://"+server.Addr)
-	capacity := m.measure().Capacity
-	old := filler{managed: m, rec: mrec(1, strings.Repeat("v", 20_000))}
-	old.fill(capacity, capacity)
-	for i, key := range old.keys {
+	m := kvtest.OpenManaged(t, "memcached://"+server.Addr)
+	capacity := m.MustMeasure().Capacity
+	old := kvtest.Filler{Managed: m, Record: kvtest.Record(1, strings.Repeat("v", 20_000))}
+	old.Fill(capacity, capacity)
+	for i, key := range old.Keys {
 		if i%8 > 0 {
-			m.write(kvadapter.Write{Key: mkey(key), Delete: true})
+			m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Delete: true})
 		}
 	}
-	young := filler{managed: m, rec: mrec(1, strings.Repeat("v", 4000)), next: old.next}
+	young := kvtest.Filler{Managed: m, Record: kvtest.Record(1, strings.Repeat("v", 4000)), Next: old.Next}
 	for range 30 {
-		young.fill(1, capacity) // one batch of half a page
+		young.Fill(1, capacity) // one batch of half a page
 		attunetest.Eventually(t, "no page is moving", func() bool {
 			return slices.Contains(tell(t, server, "stats"), "STAT slab_reassign_running 0")
 		})
 	}
-	if got := m.measure(); got.Evictions != 0 || !got.HasRoom {
+	if got := m.MustMeasure(); got.Evictions != 0 || !got.HasRoom {
 		t.Errorf("%+v", got)
 	}
 }
@@ -42,11 +43,11 @@ func TestCapacityFollowsOptionsOfMemcached(t *testing.T) {
 		"slab sizes":                    {"-m", "32", "-o", "slab_sizes=200-1000-40000"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := filler{managed: openManaged(t, memcachedURL(t, args...)), rec: mrec(1, strings.Repeat("v", 20_000))}
+			f := kvtest.Filler{Managed: kvtest.OpenManaged(t, kvtest.MemcachedURL(t, args...)), Record: kvtest.Record(1, strings.Repeat("v", 20_000))}
 			for range 20 {
-				f.fill(2<<20, f.measure().Capacity)
+				f.Fill(2<<20, f.MustMeasure().Capacity)
 			}
-			if got := f.measure(); got.Evictions != 0 || got.Capacity < 12<<20 {
+			if got := f.MustMeasure(); got.Evictions != 0 || got.Capacity < 12<<20 {
 				t.Errorf("%+v", got)
 			}
 		})
@@ -55,10 +56,10 @@ func TestCapacityFollowsOptionsOfMemcached(t *testing.T) {
 
 func TestExtstoreHasRoomOnItsDisk(t *testing.T) {
 	t.Parallel()
-	f := filler{rec: mrec(1, strings.Repeat("v", 20_000))}
-	f.managed = openManaged(t, memcachedURL(t, "-m", "32", "-o", "ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))
-	f.fill(40<<20, 1<<30)
-	if got := f.measure(); !got.HasRoom || got.Capacity < 3*got.Memory {
+	f := kvtest.Filler{Record: kvtest.Record(1, strings.Repeat("v", 20_000))}
+	f.Managed = kvtest.OpenManaged(t, kvtest.MemcachedURL(t, "-m", "32", "-o", "ext_page_size=8,ext_path="+t.TempDir()+"/ext:128m"))
+	f.Fill(40<<20, 1<<30)
+	if got := f.MustMeasure(); !got.HasRoom || got.Capacity < 3*got.Memory {
 		t.Errorf("%+v", got)
 	}
 }
@@ -66,7 +67,7 @@ func TestExtstoreHasRoomOnItsDisk(t *testing.T) {
 func TestFixedPagesAreRecognized(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]bool{"": false, "-o no_modern": true, "-o slab_automove=0": true, "-M -o no_modern": false} {
-		if got := openManaged(t, memcachedURL(t, strings.Fields(args)...)).measure(); got.FixedPages != want {
+		if got := kvtest.OpenManaged(t, kvtest.MemcachedURL(t, strings.Fields(args)...)).MustMeasure(); got.FixedPages != want {
 			t.Errorf("with %q: %+v", args, got)
 		}
 	}

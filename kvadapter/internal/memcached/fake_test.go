@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bufio"

@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"context"
@@ -18,31 +18,32 @@ import (
 	"github.com/attunekv/attune/internal/tests/simcache"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 func TestMemcachedOneOfTwoIsDead(t *testing.T) {
 	_, alive := startMemcached(t)
 	dead := attunetest.FreeAddr(t)
-	b := openMemcached(t, alive+","+dead, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, alive+","+dead, "?timeout=2m")
 	servers := []string{alive, dead}
 	here, gone := on(t, servers, 0, 3), on(t, servers, 1, 3)
 
 	for _, key := range here {
-		mustPut(t, b, key, mrec(1, "v"))
+		kvtest.MustPut(t, b, key, kvtest.Record(1, "v"))
 	}
 	for _, key := range gone {
-		mustFail(t, b.Put(t.Context(), mkey(key), mrec(1, "v")), kvadapter.ErrUnavailable, dead, "connection refused")
-		mustFail(t, b.Delete(t.Context(), mkey(key)), kvadapter.ErrUnavailable, dead)
-		_, err := b.Get(t.Context(), mkey(key), nil)
-		mustFail(t, err, kvadapter.ErrUnavailable, dead)
+		kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key(key), kvtest.Record(1, "v")), kvadapter.ErrUnavailable, dead, "connection refused")
+		kvtest.MustFail(t, b.Delete(t.Context(), kvtest.Key(key)), kvadapter.ErrUnavailable, dead)
+		_, err := b.Get(t.Context(), kvtest.Key(key), nil)
+		kvtest.MustFail(t, err, kvadapter.ErrUnavailable, dead)
 	}
 	// Of the living server's keys one was never put: that is no failure.
 	never := on(t, servers, 0, 4)[3]
-	recs, errs := multi(t.Context(), b, gone[0], here[0], gone[1], here[1], never)
+	recs, errs := kvtest.GetMulti(t.Context(), b, gone[0], here[0], gone[1], here[1], never)
 	for i, rec := range recs {
 		switch i {
 		case 0, 2:
-			mustFail(t, errs[i], kvadapter.ErrUnavailable, dead, "connection refused")
+			kvtest.MustFail(t, errs[i], kvadapter.ErrUnavailable, dead, "connection refused")
 		case 1, 3:
 			if errs[i] != nil || string(rec.Value) != "v" {
 				t.Errorf("%s: got %q, %v", here[i/2], rec.Value, errs[i])
@@ -53,20 +54,20 @@ func TestMemcachedOneOfTwoIsDead(t *testing.T) {
 			}
 		}
 	}
-	if n := mstat(t, b, "server_1_timeouts"); n != 0 {
+	if n := kvtest.Stat(t, b, "server_1_timeouts"); n != 0 {
 		t.Errorf("%d refused calls waited for the timeout", n)
 	}
-	if n := mstat(t, b, "server_1_errors"); n != 10 {
+	if n := kvtest.Stat(t, b, "server_1_errors"); n != 10 {
 		t.Errorf("%d errors counted, want 10", n)
 	}
 }
 
 func TestMemcachedEachErrorNamesItsServer(t *testing.T) {
 	servers := []string{attunetest.FreeAddr(t), attunetest.FreeAddr(t)}
-	b := openMemcached(t, strings.Join(servers, ","), "?timeout=2m")
-	_, errs := multi(t.Context(), b, on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0])
+	b := kvtest.OpenMemcached(t, strings.Join(servers, ","), "?timeout=2m")
+	_, errs := kvtest.GetMulti(t.Context(), b, on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0])
 	for i, err := range errs {
-		mustFail(t, err, kvadapter.ErrUnavailable, servers[i])
+		kvtest.MustFail(t, err, kvadapter.ErrUnavailable, servers[i])
 	}
 }
 
@@ -86,11 +87,11 @@ func TestMemcachedTimedOutPutDoesNotArriveLate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	b := openMemcached(t, l.Addr().String(), "?timeout=200ms")
+	b := kvtest.OpenMemcached(t, l.Addr().String(), "?timeout=200ms")
 	// More than the server's kernel takes, less than ours does; sent alone and sent
 	// with others.
 	for _, size := range []int{100_000, kvadapter.Large - 1} {
-		mustFail(t, b.Put(t.Context(), mkey("k"), mrec(1, strings.Repeat("v", size))), kvadapter.ErrUnavailable, "no answer")
+		kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, strings.Repeat("v", size))), kvadapter.ErrUnavailable, "no answer")
 		nc, err := l.Accept()
 		if err != nil {
 			t.Fatal(err)
@@ -108,37 +109,37 @@ func TestMemcachedComesLate(t *testing.T) {
 	t.Parallel()
 	server, addr := startMemcached(t)
 	server.Kill()
-	b := openMemcached(t, addr, "?timeout=2m")
-	_, err := b.Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable)
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
+	_, err := b.Get(t.Context(), kvtest.Key("k"), nil)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable)
 	server.Start()
-	mustMiss(t, b, "k")
-	mustPut(t, b, "k", mrec(1, "v"))
-	mustGet(t, b, "k", mrec(1, "v"))
+	kvtest.MustMiss(t, b, "k")
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
+	kvtest.MustGet(t, b, "k", kvtest.Record(1, "v"))
 }
 
 // A name that does not resolve is an error, and a name server that hangs costs only the timeout.
 func TestMemcachedUnknownHost(t *testing.T) {
 	t.Parallel()
 	const addr = "no-such-host.invalid:11211"
-	_, err := openMemcached(t, addr, "?timeout=2m").Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable, addr)
+	_, err := kvtest.OpenMemcached(t, addr, "?timeout=2m").Get(t.Context(), kvtest.Key("k"), nil)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, addr)
 
-	b := openMemcached(t, addr, "?timeout=50ms")
-	kvadapter.ResolveWith(b, &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+	b := kvtest.OpenMemcached(t, addr, "?timeout=50ms")
+	kvtest.ResolveWith(b, &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		<-t.Context().Done()
 		return nil, t.Context().Err()
 	}})
-	_, err = b.Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable, addr, "no name server has answered yet")
+	_, err = b.Get(t.Context(), kvtest.Key("k"), nil)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, addr, "no name server has answered yet")
 }
 
 // TestMemcachedRestart leaves many idle connections dead and checks that no call
 // fails for it.
 func TestMemcachedRestart(t *testing.T) {
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
-	mustPut(t, b, "k", mrec(1, "v"))
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 	var wg sync.WaitGroup
 	each := func(fn func(i int)) {
 		for i := range 32 {
@@ -150,11 +151,11 @@ func TestMemcachedRestart(t *testing.T) {
 		// Values this large keep their connections busy side by side.
 		large := strings.Repeat("x", 300<<10)
 		each(func(i int) {
-			if err := b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, large)); err != nil {
+			if err := b.Put(t.Context(), kvtest.Key(fmt.Sprint(i)), kvtest.Record(1, large)); err != nil {
 				t.Error(err)
 			}
 		})
-		if n := mstat(t, b, "server_0_dials"); n < 2 {
+		if n := kvtest.Stat(t, b, "server_0_dials"); n < 2 {
 			t.Fatalf("%d connections: nothing is tested", n)
 		}
 		server.Kill()
@@ -163,22 +164,22 @@ func TestMemcachedRestart(t *testing.T) {
 			var err error
 			switch (i + round) % 3 {
 			case 0:
-				_, err = b.Get(t.Context(), mkey("k"), nil)
+				_, err = b.Get(t.Context(), kvtest.Key("k"), nil)
 				if errors.Is(err, kvadapter.ErrNotFound) {
 					err = nil
 				}
 			case 1:
-				err = b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(2, "v"))
+				err = b.Put(t.Context(), kvtest.Key(fmt.Sprint(i)), kvtest.Record(2, "v"))
 			case 2:
-				err = b.Delete(t.Context(), mkey("k"))
+				err = b.Delete(t.Context(), kvtest.Key("k"))
 			}
 			if err != nil {
 				t.Error(err)
 			}
 		})
-		mustMiss(t, b, "k")
+		kvtest.MustMiss(t, b, "k")
 	}
-	if n := mstat(t, b, "server_0_retries"); n == 0 {
+	if n := kvtest.Stat(t, b, "server_0_retries"); n == 0 {
 		t.Error("no call met a dead connection: nothing is tested")
 	}
 }
@@ -192,11 +193,11 @@ func callHung(t *testing.T, b kvadapter.Backend, stuck, fine string) (wait func(
 		wg.Go(func() {
 			switch i % 3 {
 			case 0:
-				_, errs[i] = b.Get(t.Context(), mkey(stuck), nil)
+				_, errs[i] = b.Get(t.Context(), kvtest.Key(stuck), nil)
 			case 1:
-				errs[i] = b.Put(t.Context(), mkey(stuck), mrec(2, "v"))
+				errs[i] = b.Put(t.Context(), kvtest.Key(stuck), kvtest.Record(2, "v"))
 			case 2:
-				recs, both := multi(t.Context(), b, stuck, fine)
+				recs, both := kvtest.GetMulti(t.Context(), b, stuck, fine)
 				if recs[0].Value != nil || (fine != stuck && (both[1] != nil || string(recs[1].Value) != "v")) {
 					t.Errorf("multi: got %q, %q, %v", recs[0].Value, recs[1].Value, both[1])
 				}
@@ -212,25 +213,25 @@ func TestMemcachedHungDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	hung, addr := startMemcached(t)
 	_, other := startMemcached(t)
-	b := openMemcached(t, addr+","+other, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr+","+other, "?timeout=2m")
 	servers := []string{addr, other}
 	stuck, fine := on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0]
-	mustPut(t, b, stuck, mrec(1, "v"))
-	mustPut(t, b, fine, mrec(1, "v"))
+	kvtest.MustPut(t, b, stuck, kvtest.Record(1, "v"))
+	kvtest.MustPut(t, b, fine, kvtest.Record(1, "v"))
 	hung.Pause()
 	wait := callHung(t, b, stuck, fine)
-	attunetest.Eventually(t, "all its connections wait", func() bool { return mstat(t, b, "server_0_busy") > 64 })
+	attunetest.Eventually(t, "all its connections wait", func() bool { return kvtest.Stat(t, b, "server_0_busy") > 64 })
 	for range 20 {
-		mustGet(t, b, fine, mrec(1, "v"))
+		kvtest.MustGet(t, b, fine, kvtest.Record(1, "v"))
 	}
-	if n := mstat(t, b, "server_0_errors"); n != 0 {
+	if n := kvtest.Stat(t, b, "server_0_errors"); n != 0 {
 		t.Errorf("the other responded only after %d calls had failed", n)
 	}
 	hung.Kill()
 	for _, err := range wait() {
-		mustFail(t, err, kvadapter.ErrUnavailable, addr)
+		kvtest.MustFail(t, err, kvadapter.ErrUnavailable, addr)
 	}
-	if mstat(t, b, "server_0_down") != 1 || mstat(t, b, "server_1_down") != 0 {
+	if kvtest.Stat(t, b, "server_0_down") != 1 || kvtest.Stat(t, b, "server_1_down") != 0 {
 		t.Errorf("stats do not name the server that failed: %v", b.(kvadapter.Statter).Stats())
 	}
 }
@@ -240,36 +241,36 @@ func TestMemcachedHung(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		hung := simcache.StartFor(t)
 		addr := hung.String()
-		b := openMemcached(t, addr, "?timeout=200ms&max_idle=16")
-		mustPut(t, b, "k", mrec(1, "v"))
+		b := kvtest.OpenMemcached(t, addr, "?timeout=200ms&max_idle=16")
+		kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 		hung.SetLag(time.Hour)
-		before := mstat(t, b, "server_0_timeouts")
+		before := kvtest.Stat(t, b, "server_0_timeouts")
 		for _, err := range callHung(t, b, "k", "k")() {
-			mustFail(t, err, kvadapter.ErrUnavailable, addr)
+			kvtest.MustFail(t, err, kvadapter.ErrUnavailable, addr)
 		}
 		// One per connection, and those that begin before the third has failed.
-		timeouts := mstat(t, b, "server_0_timeouts")
+		timeouts := kvtest.Stat(t, b, "server_0_timeouts")
 		if n := timeouts - before; n > 16+1+3 {
 			t.Errorf("%d calls waited for the timeout", n)
 		}
 		for range 100 {
-			_, err := b.Get(t.Context(), mkey("k"), nil)
-			mustFail(t, err, kvadapter.ErrUnavailable, addr, "200ms")
+			_, err := b.Get(t.Context(), kvtest.Key("k"), nil)
+			kvtest.MustFail(t, err, kvadapter.ErrUnavailable, addr, "200ms")
 		}
-		if mstat(t, b, "server_0_timeouts") != timeouts || mstat(t, b, "server_0_down") != 1 {
+		if kvtest.Stat(t, b, "server_0_timeouts") != timeouts || kvtest.Stat(t, b, "server_0_down") != 1 {
 			t.Errorf("it does not count as down: %v", b.(kvadapter.Statter).Stats())
 		}
 		hung.SetLag(0)
 		awaitUp(t, b, 0)
-		mustPut(t, b, "k", mrec(3, "v"))
-		mustGet(t, b, "k", mrec(3, "v"))
+		kvtest.MustPut(t, b, "k", kvtest.Record(3, "v"))
+		kvtest.MustGet(t, b, "k", kvtest.Record(3, "v"))
 	})
 }
 
 // awaitUp waits until a server that is up is known to be. A probe finds out.
 func awaitUp(t *testing.T, b kvadapter.Backend, server int) {
 	t.Helper()
-	attunetest.Eventually(t, "it counts as up", func() bool { return mstat(t, b, fmt.Sprintf("server_%d_down", server)) == 0 })
+	attunetest.Eventually(t, "it counts as up", func() bool { return kvtest.Stat(t, b, fmt.Sprintf("server_%d_down", server)) == 0 })
 }
 
 // TestMemcachedDown checks that a server that refuses connections receives only probes, that its
@@ -279,24 +280,24 @@ func TestMemcachedDown(t *testing.T) {
 	server, addr := startMemcached(t)
 	_, other := startMemcached(t)
 	servers := []string{addr, other}
-	b := openMemcached(t, addr+","+other, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr+","+other, "?timeout=2m")
 	told := make(chan string, 100)
 	b.(kvadapter.Fleet).Watch(func(addr string, why error) { told <- fmt.Sprint(addr, ": ", why) })
 	key, fine := on(t, servers, 0, 1)[0], on(t, servers, 1, 1)[0]
 	for round := range 2 {
-		mustPut(t, b, key, mrec(1, "v"))
+		kvtest.MustPut(t, b, key, kvtest.Record(1, "v"))
 		server.Kill()
 		for range 3 {
-			mustFail(t, b.Put(t.Context(), mkey(key), mrec(1, "v")), kvadapter.ErrUnavailable, addr)
+			kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key(key), kvtest.Record(1, "v")), kvadapter.ErrUnavailable, addr)
 		}
-		dials, start := mstat(t, b, "server_0_dials"), time.Now()
+		dials, start := kvtest.Stat(t, b, "server_0_dials"), time.Now()
 		for range 300 {
-			_, err := b.Get(t.Context(), mkey(key), nil)
-			mustFail(t, err, kvadapter.ErrUnavailable, addr, "connection refused", "trying again")
-			mustFail(t, b.Put(t.Context(), mkey(key), mrec(1, "v")), kvadapter.ErrUnavailable, addr, "connection refused")
-			mustPut(t, b, fine, mrec(1, "v"))
+			_, err := b.Get(t.Context(), kvtest.Key(key), nil)
+			kvtest.MustFail(t, err, kvadapter.ErrUnavailable, addr, "connection refused", "trying again")
+			kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key(key), kvtest.Record(1, "v")), kvadapter.ErrUnavailable, addr, "connection refused")
+			kvtest.MustPut(t, b, fine, kvtest.Record(1, "v"))
 		}
-		if n := mstat(t, b, "server_0_dials") - dials; n > 5+2*int64(time.Since(start)/(100*time.Millisecond)) {
+		if n := kvtest.Stat(t, b, "server_0_dials") - dials; n > 5+2*int64(time.Since(start)/(100*time.Millisecond)) {
 			t.Errorf("600 calls dialled %d times", n)
 		}
 		list := b.(kvadapter.Fleet).Servers()
@@ -305,7 +306,7 @@ func TestMemcachedDown(t *testing.T) {
 		}
 		server.Start()
 		awaitUp(t, b, 0)
-		mustMiss(t, b, key)
+		kvtest.MustMiss(t, b, key)
 	}
 	var count uint64
 	for _, n := range b.(kvadapter.Fleet).Servers()[1].Latency.Buckets {
@@ -333,7 +334,7 @@ func TestMemcachedReconfigured(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
 	_, three := startMemcached(t)
-	b := openMemcached(t, one+","+two, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, one+","+two, "?timeout=2m")
 	fleet := b.(kvadapter.Fleet)
 	told := make(chan string, 100)
 	fleet.Watch(func(addr string, why error) { told <- addr })
@@ -344,8 +345,8 @@ func TestMemcachedReconfigured(t *testing.T) {
 		wg.Go(func() {
 			value := strings.Repeat("x", g*10_000) // some are put alone
 			for i := 0; !stop.Load(); i++ {
-				key := mkey(fmt.Sprint(g, i%50))
-				if err := b.Put(t.Context(), key, mrec(1, value)); err != nil {
+				key := kvtest.Key(fmt.Sprint(g, i%50))
+				if err := b.Put(t.Context(), key, kvtest.Record(1, value)); err != nil {
 					t.Error(err)
 					return
 				}
@@ -369,22 +370,22 @@ func TestMemcachedReconfigured(t *testing.T) {
 		t.Errorf("%d servers", n)
 	}
 	key := on(t, []string{one, two}, 0, 1)[0]
-	mustPut(t, b, key, mrec(9, "kept"))
+	kvtest.MustPut(t, b, key, kvtest.Record(9, "kept"))
 	for _, bad := range []string{"embedded", "memcached://", "memcached://cache1", "memcached://" + one + "?timout=1s"} {
 		if err := fleet.Reconfigure(bad); err == nil {
 			t.Errorf("%s: accepted", bad)
 		}
-		mustGet(t, b, key, mrec(9, "kept"))
+		kvtest.MustGet(t, b, key, kvtest.Record(9, "kept"))
 	}
 	// A remaining server keeps its metrics, and the watcher is notified of new ones.
-	puts := mstat(t, b, "server_0_puts")
+	puts := kvtest.Stat(t, b, "server_0_puts")
 	gone := attunetest.FreeAddr(t)
-	if err := fleet.Reconfigure("memcached://" + one + "," + gone + "?max_idle=3&timeout=2m"); err != nil || mstat(t, b, "server_0_puts") != puts {
-		t.Errorf("%v; %d puts, were %d", err, mstat(t, b, "server_0_puts"), puts)
+	if err := fleet.Reconfigure("memcached://" + one + "," + gone + "?max_idle=3&timeout=2m"); err != nil || kvtest.Stat(t, b, "server_0_puts") != puts {
+		t.Errorf("%v; %d puts, were %d", err, kvtest.Stat(t, b, "server_0_puts"), puts)
 	}
 	lost := on(t, []string{one, gone}, 1, 1)[0]
 	for range 3 {
-		mustFail(t, b.Put(t.Context(), mkey(lost), mrec(1, "v")), kvadapter.ErrUnavailable, gone)
+		kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key(lost), kvtest.Record(1, "v")), kvadapter.ErrUnavailable, gone)
 	}
 	if addr := <-told; addr != gone {
 		t.Errorf("notified of %s", addr)
@@ -418,9 +419,9 @@ func TestMemcachedTrickle(t *testing.T) {
 			})
 		}
 	})
-	b := openMemcached(t, l.Addr().String(), "?timeout=200ms")
-	_, err = b.Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable, "no answer within 200ms")
+	b := kvtest.OpenMemcached(t, l.Addr().String(), "?timeout=200ms")
+	_, err = b.Get(t.Context(), kvtest.Key("k"), nil)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, "no answer within 200ms")
 }
 
 func TestMemcachedAnswersNonsense(t *testing.T) {
@@ -441,9 +442,9 @@ func TestMemcachedAnswersNonsense(t *testing.T) {
 			wg.Go(func() { io.Copy(io.Discard, nc); nc.Close() })
 		}
 	})
-	b := openMemcached(t, l.Addr().String(), "?timeout=2m")
-	_, err = b.Get(t.Context(), mkey("k"), nil)
-	mustFail(t, err, kvadapter.ErrUnavailable, "400 Bad Request")
-	mustFail(t, b.Put(t.Context(), mkey("k"), mrec(1, "v")), kvadapter.ErrUnavailable, "400 Bad Request")
-	mustFail(t, b.Delete(t.Context(), mkey("k")), kvadapter.ErrUnavailable, "400 Bad Request")
+	b := kvtest.OpenMemcached(t, l.Addr().String(), "?timeout=2m")
+	_, err = b.Get(t.Context(), kvtest.Key("k"), nil)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, "400 Bad Request")
+	kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v")), kvadapter.ErrUnavailable, "400 Bad Request")
+	kvtest.MustFail(t, b.Delete(t.Context(), kvtest.Key("k")), kvadapter.ErrUnavailable, "400 Bad Request")
 }

@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"crypto/tls"
@@ -16,6 +16,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
 
@@ -128,7 +129,7 @@ func TestMemcachedRefuses(t *testing.T) {
 			t.Errorf("%s: %v", c.spec, err)
 			continue
 		}
-		err = b.Put(t.Context(), mkey("k"), mrec(1, "v"))
+		err = b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v"))
 		if !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %s", c.spec, err, c.want)
 		}

@@ -1,4 +1,4 @@
-package kvadapter_test
+package valkey_test
 
 import (
 	"errors"
@@ -11,19 +11,9 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
-
-// say sends a command that must succeed.
-func say(t *testing.T, v *testbed.Valkey, format string, args ...any) string {
-	t.Helper()
-	command := fmt.Sprintf(format, args...)
-	reply, err := v.Do(command)
-	if err != nil || strings.HasPrefix(reply, "-") {
-		t.Fatalf("%s: %s %v", command, reply, err)
-	}
-	return reply
-}
 
 // startClusterMember starts a server for a Cluster, and returns the port at which members meet it.
 func startClusterMember(t *testing.T) (m *testbed.Valkey, bus string) {
@@ -42,25 +32,25 @@ func startCluster(t *testing.T) (members []*testbed.Valkey) {
 		members, buses = append(members, m), append(buses, bus)
 	}
 	for i, m := range members[:3] {
-		say(t, m, "CLUSTER ADDSLOTSRANGE %d %d", []int{0, 5000, 10000}[i], []int{4999, 9999, 16383}[i])
-		say(t, m, "CLUSTER SET-CONFIG-EPOCH %d", i+1)
+		kvtest.Say(t, m, "CLUSTER ADDSLOTSRANGE %d %d", []int{0, 5000, 10000}[i], []int{4999, 9999, 16383}[i])
+		kvtest.Say(t, m, "CLUSTER SET-CONFIG-EPOCH %d", i+1)
 	}
 	host, port, _ := net.SplitHostPort(members[0].Addr)
 	for _, m := range members[1:] {
-		say(t, m, "CLUSTER MEET %s %s %s", host, port, buses[0])
+		kvtest.Say(t, m, "CLUSTER MEET %s %s %s", host, port, buses[0])
 	}
 	for _, m := range members {
 		attunetest.Eventually(t, "the cluster is whole", func() bool {
-			info := say(t, m, "CLUSTER INFO")
+			info := kvtest.Say(t, m, "CLUSTER INFO")
 			return strings.Contains(info, "cluster_state:ok") && strings.Contains(info, "cluster_known_nodes:4")
 		})
 	}
 	for _, m := range members { // from now on a busy machine causes no failover
-		say(t, m, "CONFIG SET cluster-node-timeout 60000")
+		kvtest.Say(t, m, "CONFIG SET cluster-node-timeout 60000")
 	}
-	say(t, members[3], "CLUSTER REPLICATE %s", say(t, members[0], "CLUSTER MYID"))
+	kvtest.Say(t, members[3], "CLUSTER REPLICATE %s", kvtest.Say(t, members[0], "CLUSTER MYID"))
 	attunetest.Eventually(t, "the replica is in sync", func() bool {
-		return strings.Contains(say(t, members[3], "INFO replication"), "master_link_status:up")
+		return strings.Contains(kvtest.Say(t, members[3], "INFO replication"), "master_link_status:up")
 	})
 	return members
 }
@@ -77,7 +67,7 @@ func TestValkeyCluster(t *testing.T) {
 		}
 		return b
 	}, storetest.Options{MaxValue: 100 << 10})
-	b := openValkey(t, spec+"?timeout=2m")
+	b := kvtest.OpenValkey(t, spec+"?timeout=2m")
 	if _, err := b.(kvadapter.Counter).Items(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -85,10 +75,10 @@ func TestValkeyCluster(t *testing.T) {
 	if err := members[0].Kill(); err != nil {
 		t.Fatal(err)
 	}
-	say(t, members[3], "CLUSTER FAILOVER TAKEOVER")
+	kvtest.Say(t, members[3], "CLUSTER FAILOVER TAKEOVER")
 	stored := func(key string) func() bool {
 		return func() bool {
-			err := b.Put(t.Context(), mkey(key), mrec(1, "v"))
+			err := b.Put(t.Context(), kvtest.Key(key), kvtest.Record(1, "v"))
 			if err != nil && !errors.Is(err, kvadapter.ErrUnavailable) {
 				t.Fatal(err)
 			}
@@ -97,7 +87,7 @@ func TestValkeyCluster(t *testing.T) {
 	}
 	for i := range 20 { // some are of the primary that died
 		attunetest.Eventually(t, "the replica is promoted", stored(fmt.Sprint(i)))
-		mustGet(t, b, fmt.Sprint(i), mrec(1, "v"))
+		kvtest.MustGet(t, b, fmt.Sprint(i), kvtest.Record(1, "v"))
 	}
 	attunetest.Eventually(t, "the promotion is noticed", func() bool {
 		_, _ = b.(kvadapter.Counter).Items(t.Context()) // an error until the failed server is removed
@@ -107,11 +97,11 @@ func TestValkeyCluster(t *testing.T) {
 
 // hungPrimary has the first primary hang, whose keys are unavailable then, but no others for long.
 func hungPrimary(t *testing.T, members []*testbed.Valkey) {
-	b := openValkey(t, "valkey://"+members[1].Addr+"?timeout=100ms")
+	b := kvtest.OpenValkey(t, "valkey://"+members[1].Addr+"?timeout=100ms")
 	var first, other string
 	for i := 0; first == "" || other == ""; i++ {
 		key := fmt.Sprint("hung", i)
-		slot, err := strconv.Atoi(say(t, members[1], "CLUSTER KEYSLOT attune:%s", key)[1:])
+		slot, err := strconv.Atoi(kvtest.Say(t, members[1], "CLUSTER KEYSLOT attune:%s", key)[1:])
 		switch {
 		case err != nil:
 			t.Fatal(err)
@@ -122,15 +112,15 @@ func hungPrimary(t *testing.T, members []*testbed.Valkey) {
 		}
 	}
 	stored := func(key string) func() bool {
-		return func() bool { return b.Put(t.Context(), mkey(key), mrec(1, "v")) == nil }
+		return func() bool { return b.Put(t.Context(), kvtest.Key(key), kvtest.Record(1, "v")) == nil }
 	}
 	attunetest.Eventually(t, "both are stored", func() bool { return stored(first)() && stored(other)() })
 	if err := members[0].Pause(); err != nil {
 		t.Fatal(err)
 	}
 	for range 5 {
-		_, err := b.Get(t.Context(), mkey(first), nil)
-		mustFail(t, err, kvadapter.ErrUnavailable)
+		_, err := b.Get(t.Context(), kvtest.Key(first), nil)
+		kvtest.MustFail(t, err, kvadapter.ErrUnavailable)
 	}
 	attunetest.Eventually(t, "keys of other primaries are stored", stored(other))
 	if err := members[0].Resume(); err != nil {
@@ -145,24 +135,24 @@ func TestValkeySentinel(t *testing.T) {
 	host, port, _ := net.SplitHostPort(primary.Addr)
 	replica := attunetest.StartValkey(t, "--replicaof", host, port)
 	attunetest.Eventually(t, "the replica is in sync", func() bool {
-		return strings.Contains(say(t, replica, "INFO replication"), "master_link_status:up")
+		return strings.Contains(kvtest.Say(t, replica, "INFO replication"), "master_link_status:up")
 	})
 	sentinel := attunetest.StartValkeySentinel(t, t.TempDir())
-	say(t, sentinel, "SENTINEL MONITOR main %s %s 1", host, port)
-	say(t, sentinel, "SENTINEL SET main down-after-milliseconds 500")
+	kvtest.Say(t, sentinel, "SENTINEL MONITOR main %s %s 1", host, port)
+	kvtest.Say(t, sentinel, "SENTINEL SET main down-after-milliseconds 500")
 	attunetest.Eventually(t, "the sentinel knows the replica", func() bool {
-		return strings.Contains(say(t, sentinel, "INFO sentinel"), "slaves=1")
+		return strings.Contains(kvtest.Say(t, sentinel, "INFO sentinel"), "slaves=1")
 	})
-	b := openValkey(t, "valkey://"+sentinel.Addr+"?master=main&timeout=2m")
-	mustPut(t, b, "k", mrec(1, "v"))
+	b := kvtest.OpenValkey(t, "valkey://"+sentinel.Addr+"?master=main&timeout=2m")
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 	if err := primary.Kill(); err != nil {
 		t.Fatal(err)
 	}
 	attunetest.Eventually(t, "the replica is promoted", func() bool {
-		return b.Put(t.Context(), mkey("k"), mrec(2, "v")) == nil
+		return b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(2, "v")) == nil
 	})
-	mustGet(t, b, "k", mrec(2, "v"))
-	if !strings.Contains(say(t, replica, "INFO replication"), "role:master") {
+	kvtest.MustGet(t, b, "k", kvtest.Record(2, "v"))
+	if !strings.Contains(kvtest.Say(t, replica, "INFO replication"), "role:master") {
 		t.Error("it was not stored in the replica")
 	}
 }
@@ -172,10 +162,10 @@ func TestValkeyClusterWithUnevenSlots(t *testing.T) {
 	t.Parallel()
 	members := startCluster(t)
 	for _, m := range members {
-		say(t, m, "CONFIG SET maxmemory 1gb")
+		kvtest.Say(t, m, "CONFIG SET maxmemory 1gb")
 	}
 	const largest, slots = 6384, 16384
-	got := openManaged(t, "valkey://"+members[1].Addr).measure().Capacity * largest / slots
+	got := kvtest.OpenManaged(t, "valkey://"+members[1].Addr).MustMeasure().Capacity * largest / slots
 	if got > 1<<30 || got < 900<<20 {
 		t.Errorf("a primary of 1 GiB would get %d bytes", got)
 	}

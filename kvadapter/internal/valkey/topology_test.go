@@ -1,4 +1,4 @@
-package kvadapter_test
+package valkey_test
 
 import (
 	"fmt"
@@ -16,13 +16,14 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // addDocumentedUser adds a user with exactly the permissions that the manual gives it, and returns the
 // file with its password.
 func addDocumentedUser(t *testing.T, v *testbed.Valkey, name, password string) (file string) {
 	t.Helper()
-	manual, err := os.ReadFile("../docs/backends.md")
+	manual, err := os.ReadFile("../../../docs/backends.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +31,7 @@ func addDocumentedUser(t *testing.T, v *testbed.Valkey, name, password string) (
 	if command == nil {
 		t.Fatalf("docs/backends.md has no user %s", name)
 	}
-	say(t, v, "%s", strings.Replace(string(command), "PASSWORD", password, 1))
+	kvtest.Say(t, v, "%s", strings.Replace(string(command), "PASSWORD", password, 1))
 	file = filepath.Join(t.TempDir(), "password")
 	attunetest.WriteFile(t, file, []byte(password))
 	return file
@@ -39,8 +40,8 @@ func addDocumentedUser(t *testing.T, v *testbed.Valkey, name, password string) (
 // startService returns an address whose new connections go to target, as those of a Service or a DNS
 // name do. Open connections stay where they are.
 func startService(t *testing.T, target *atomic.Pointer[testbed.Valkey]) (addr string) {
-	l := listen(t)
-	serveEach(t, l, func(nc net.Conn) {
+	l := kvtest.Listen(t)
+	kvtest.ServeEach(t, l, func(nc net.Conn) {
 		server, err := net.Dial("tcp", target.Load().Addr)
 		if err != nil {
 			return
@@ -60,7 +61,9 @@ func TestValkeyFailoverBehindOneAddress(t *testing.T) {
 	attunetest.Slow(t)
 	t.Parallel()
 	for name, use := range map[string]func(*testing.T, kvadapter.Expirer) error{
-		"write": func(t *testing.T, b kvadapter.Expirer) error { return b.Put(t.Context(), mkey("k"), mrec(1, "v")) },
+		"write": func(t *testing.T, b kvadapter.Expirer) error {
+			return b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v"))
+		},
 		"count": func(t *testing.T, b kvadapter.Expirer) error { _, err := b.Items(t.Context()); return err },
 		"list": func(t *testing.T, b kvadapter.Expirer) error {
 			return b.Keys(t.Context(), func([]byte) bool { return true })
@@ -71,20 +74,20 @@ func TestValkeyFailoverBehindOneAddress(t *testing.T) {
 			first, second := attunetest.StartValkey(t), attunetest.StartValkey(t)
 			var target atomic.Pointer[testbed.Valkey]
 			target.Store(first)
-			b := openValkey(t, "valkey://"+startService(t, &target)+"?timeout=2m").(kvadapter.Expirer)
+			b := kvtest.OpenValkey(t, "valkey://"+startService(t, &target)+"?timeout=2m").(kvadapter.Expirer)
 			down := func() bool { return b.(kvadapter.Fleet).Servers()[0].Down }
 			if _, err := b.Items(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			say(t, first, "REPLICAOF %s", strings.Replace(second.Addr, ":", " ", 1))
-			mustFail(t, use(t, b), kvadapter.ErrUnavailable, "read-only replica")
+			kvtest.Say(t, first, "REPLICAOF %s", strings.Replace(second.Addr, ":", " ", 1))
+			kvtest.MustFail(t, use(t, b), kvadapter.ErrUnavailable, "read-only replica")
 			if !down() {
 				t.Error("a replica counts as up")
 			}
 			target.Store(second)
 			attunetest.Eventually(t, "the new primary is reached", func() bool { return !down() })
-			mustPut(t, b, "k", mrec(2, "v"))
-			if reply := say(t, second, "EXISTS attune:k"); reply != ":1" {
+			kvtest.MustPut(t, b, "k", kvtest.Record(2, "v"))
+			if reply := kvtest.Say(t, second, "EXISTS attune:k"); reply != ":1" {
 				t.Errorf("the new primary has %s records", reply)
 			}
 			if n, err := b.Items(t.Context()); n != 1 || err != nil || b.Restarts() != 1 {
@@ -98,9 +101,9 @@ func TestValkeyFailoverBehindOneAddress(t *testing.T) {
 func TestValkeyClosesDuringAProbe(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartValkey(t)
-	b := openValkey(t, "valkey://"+server.Addr+"?timeout=1h")
-	say(t, server, "REPLICAOF %s", strings.Replace(attunetest.StartValkey(t).Addr, ":", " ", 1))
-	mustFail(t, b.Put(t.Context(), mkey("k"), mrec(1, "v")), kvadapter.ErrUnavailable, "read-only replica")
+	b := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=1h")
+	kvtest.Say(t, server, "REPLICAOF %s", strings.Replace(attunetest.StartValkey(t).Addr, ":", " ", 1))
+	kvtest.MustFail(t, b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v")), kvadapter.ErrUnavailable, "read-only replica")
 	if err := server.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -115,21 +118,21 @@ func TestValkeySentinelLogins(t *testing.T) {
 	for name, secure := range map[string]func(t *testing.T, sentinel *testbed.Valkey) (options string){
 		"none": func(*testing.T, *testbed.Valkey) string { return "" },
 		"that of the servers": func(t *testing.T, sentinel *testbed.Valkey) string {
-			say(t, sentinel, "ACL SETUSER cache on >secret allchannels +@all")
-			say(t, sentinel, "ACL SETUSER default off")
+			kvtest.Say(t, sentinel, "ACL SETUSER cache on >secret allchannels +@all")
+			kvtest.Say(t, sentinel, "ACL SETUSER default off")
 			return ""
 		},
 		"their own": func(t *testing.T, sentinel *testbed.Valkey) string {
 			file := addDocumentedUser(t, sentinel, "watcher", "another")
-			say(t, sentinel, "ACL SETUSER default off")
+			kvtest.Say(t, sentinel, "ACL SETUSER default off")
 			return "&sentinel_user=watcher&sentinel_password_file=" + file
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			sentinel := attunetest.StartValkeySentinel(t, t.TempDir())
-			say(t, sentinel, "SENTINEL MONITOR main %s 1", strings.Replace(primary.Addr, ":", " ", 1))
-			b := openValkey(t, "valkey://cache@"+sentinel.Addr+"/2?master=main&timeout=2m"+login+secure(t, sentinel))
-			mustPut(t, b, "k", mrec(1, "v"))
+			kvtest.Say(t, sentinel, "SENTINEL MONITOR main %s 1", strings.Replace(primary.Addr, ":", " ", 1))
+			b := kvtest.OpenValkey(t, "valkey://cache@"+sentinel.Addr+"/2?master=main&timeout=2m"+login+secure(t, sentinel))
+			kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 			if n, err := b.(kvadapter.Counter).Items(t.Context()); n != 1 || err != nil {
 				t.Errorf("%d items, %v", n, err)
 			}
@@ -146,16 +149,16 @@ type slotMove struct {
 // begin opens the slot on both sides, and moves one key.
 func (m slotMove) begin(t *testing.T, key string) {
 	t.Helper()
-	say(t, m.to, "CLUSTER SETSLOT %s IMPORTING %s", m.slot, say(t, m.from, "CLUSTER MYID"))
-	say(t, m.from, "CLUSTER SETSLOT %s MIGRATING %s", m.slot, say(t, m.to, "CLUSTER MYID"))
-	say(t, m.from, "MIGRATE %s %s 0 60000", strings.Replace(m.to.Addr, ":", " ", 1), key)
+	kvtest.Say(t, m.to, "CLUSTER SETSLOT %s IMPORTING %s", m.slot, kvtest.Say(t, m.from, "CLUSTER MYID"))
+	kvtest.Say(t, m.from, "CLUSTER SETSLOT %s MIGRATING %s", m.slot, kvtest.Say(t, m.to, "CLUSTER MYID"))
+	kvtest.Say(t, m.from, "MIGRATE %s %s 0 60000", strings.Replace(m.to.Addr, ":", " ", 1), key)
 }
 
 func (m slotMove) end(t *testing.T) {
 	t.Helper()
-	id := say(t, m.to, "CLUSTER MYID")
-	say(t, m.to, "CLUSTER SETSLOT %s NODE %s", m.slot, id)
-	say(t, m.from, "CLUSTER SETSLOT %s NODE %s", m.slot, id)
+	id := kvtest.Say(t, m.to, "CLUSTER MYID")
+	kvtest.Say(t, m.to, "CLUSTER SETSLOT %s NODE %s", m.slot, id)
+	kvtest.Say(t, m.from, "CLUSTER SETSLOT %s NODE %s", m.slot, id)
 }
 
 // A listing has the keys that move from a primary that is still to be listed to one that was, and those
@@ -166,21 +169,21 @@ func TestValkeyClusterIsListedWhileResharded(t *testing.T) {
 	members := startCluster(t)
 	var passwordFile string
 	for _, m := range members {
-		say(t, m, "CONFIG SET cluster-allow-replica-migration no")
+		kvtest.Say(t, m, "CONFIG SET cluster-allow-replica-migration no")
 		passwordFile = addDocumentedUser(t, m, "cache", "secret")
 	}
-	b := openValkey(t, "valkey://cache@"+members[0].Addr+"?timeout=2m&password_file="+passwordFile).(kvadapter.Expirer)
+	b := kvtest.OpenValkey(t, "valkey://cache@"+members[0].Addr+"?timeout=2m&password_file="+passwordFile).(kvadapter.Expirer)
 	// Two keys in different slots for each primary.
 	owner, slots := make(map[string]*testbed.Valkey), make(map[string]string)
 	have := make(map[*testbed.Valkey][]string)
 	for i := 0; len(owner) < 6; i++ {
 		key := fmt.Sprint("k", i)
 		var slot int
-		fmt.Sscanf(say(t, members[0], "CLUSTER KEYSLOT attune:%s", key), ":%d", &slot)
+		fmt.Sscanf(kvtest.Say(t, members[0], "CLUSTER KEYSLOT attune:%s", key), ":%d", &slot)
 		if m := members[min(slot/5000, 2)]; len(have[m]) < 2 {
 			have[m] = append(have[m], key)
 			owner[key], slots[key] = m, fmt.Sprint(slot)
-			mustPut(t, b, key, mrec(1, "v"))
+			kvtest.MustPut(t, b, key, kvtest.Record(1, "v"))
 		}
 	}
 	allOnce := func(listed map[string]int) {
@@ -216,14 +219,14 @@ func TestValkeyClusterIsListedWhileResharded(t *testing.T) {
 
 	added, bus := startClusterMember(t)
 	addDocumentedUser(t, added, "cache", "secret")
-	say(t, added, "CONFIG SET cluster-node-timeout 60000")
+	kvtest.Say(t, added, "CONFIG SET cluster-node-timeout 60000")
 	for _, m := range members {
-		say(t, m, "CLUSTER MEET %s %s", strings.Replace(added.Addr, ":", " ", 1), bus)
+		kvtest.Say(t, m, "CLUSTER MEET %s %s", strings.Replace(added.Addr, ":", " ", 1), bus)
 	}
 	for _, m := range append(members, added) {
 		attunetest.Eventually(t, "the new member is known", func() bool {
-			nodes := say(t, m, "CLUSTER NODES")
-			whole := strings.Contains(say(t, m, "CLUSTER INFO"), "cluster_state:ok")
+			nodes := kvtest.Say(t, m, "CLUSTER NODES")
+			whole := strings.Contains(kvtest.Say(t, m, "CLUSTER INFO"), "cluster_state:ok")
 			return whole && strings.Count(nodes, "\n") == 5 && !strings.Contains(nodes, "handshake")
 		})
 	}

@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"strings"
@@ -9,6 +9,7 @@ import (
 	"github.com/attunekv/attune/internal/limits"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 func openSharing(t *testing.T, files kvadapter.Option, addr string) kvadapter.Backend {
@@ -23,17 +24,17 @@ func openSharing(t *testing.T, files kvadapter.Option, addr string) kvadapter.Ba
 func TestCallsStayWithinTheirServersShare(t *testing.T) {
 	_, addr := startMemcached(t)
 	b := openSharing(t, kvadapter.ServerFiles(0, 0), addr)
-	large := mrec(1, strings.Repeat("v", kvadapter.Large))
+	large := kvtest.Record(1, strings.Repeat("v", kvadapter.Large))
 	var calls sync.WaitGroup
 	for range 100 {
 		calls.Go(func() {
-			if err := b.Put(t.Context(), mkey("k"), large); err != nil {
+			if err := b.Put(t.Context(), kvtest.Key("k"), large); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	calls.Wait()
-	if dials := mstat(t, b, "server_0_dials"); dials > limits.FilesPerServer {
+	if dials := kvtest.Stat(t, b, "server_0_dials"); dials > limits.FilesPerServer {
 		t.Errorf("%d connections", dials)
 	}
 }
@@ -43,9 +44,9 @@ func TestSmallAndLargeReadsKeepTheirConnections(t *testing.T) {
 	b := openSharing(t, kvadapter.ServerFiles(100, 0), addr)
 	for i := range 100 {
 		large := i%2 == 0
-		b.(kvadapter.Batcher).GetMulti(t.Context(), []attune.Key{mkey("k")}, large, make([]kvadapter.Record, 1), make([]error, 1))
+		b.(kvadapter.Batcher).GetMulti(t.Context(), []attune.Key{kvtest.Key("k")}, large, make([]kvadapter.Record, 1), make([]error, 1))
 	}
-	if dials := mstat(t, b, "server_0_dials"); dials != 2 {
+	if dials := kvtest.Stat(t, b, "server_0_dials"); dials != 2 {
 		t.Errorf("%d connections", dials)
 	}
 }
@@ -58,27 +59,27 @@ func TestBusyServersBorrowFilesAndReadsKeepTheirOwn(t *testing.T) {
 	first, second := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
 	a, b := openSharing(t, files, first.Addr), openSharing(t, files, second.Addr)
 	openSharing(t, files, "/unused/a,/unused/b,/unused/c,/unused/d")
-	large := mrec(1, strings.Repeat("v", kvadapter.Large))
-	mustPut(t, a, "small", mrec(1, "v"))
+	large := kvtest.Record(1, strings.Repeat("v", kvadapter.Large))
+	kvtest.MustPut(t, a, "small", kvtest.Record(1, "v"))
 	var calls sync.WaitGroup
-	put := func(to kvadapter.Backend) { calls.Go(func() { mustPut(t, to, "k", large) }) }
+	put := func(to kvadapter.Backend) { calls.Go(func() { kvtest.MustPut(t, to, "k", large) }) }
 
 	first.Pause()
 	for range 100 {
 		put(a)
 	}
-	attunetest.Eventually(t, "writes have all common files", func() bool { return mstat(t, a, "server_0_busy") == common+1 })
-	calls.Go(func() { mustGet(t, a, "small", mrec(1, "v")) })
-	attunetest.Eventually(t, "a read passes the writes that wait", func() bool { return mstat(t, a, "server_0_busy") == common+2 })
-	mustPut(t, b, "k", large)
-	mustGet(t, b, "k", large)
+	attunetest.Eventually(t, "writes have all common files", func() bool { return kvtest.Stat(t, a, "server_0_busy") == common+1 })
+	calls.Go(func() { kvtest.MustGet(t, a, "small", kvtest.Record(1, "v")) })
+	attunetest.Eventually(t, "a read passes the writes that wait", func() bool { return kvtest.Stat(t, a, "server_0_busy") == common+2 })
+	kvtest.MustPut(t, b, "k", large)
+	kvtest.MustGet(t, b, "k", large)
 	first.Resume()
 	calls.Wait()
 
 	second.Pause()
 	attunetest.Eventually(t, "the files go to the server that is busy now", func() bool {
 		put(b)
-		return mstat(t, b, "server_0_busy") == common+1
+		return kvtest.Stat(t, b, "server_0_busy") == common+1
 	})
 	second.Resume()
 	calls.Wait()
@@ -92,13 +93,13 @@ func TestLoopsYieldTheirFilesToFurtherServers(t *testing.T) {
 	other := openSharing(t, files, "/unused/a").(kvadapter.Fleet)
 	first, second := newTestLoop(t, addr), newTestLoop(t, addr)
 	first.backend, second.backend = b, b
-	mustPut(t, b, "k", mrec(1, "v"))
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "v"))
 	first.await(first.send("k"), "v")
 	for range 100 {
 		if second.takes("k") {
 			t.Fatal("a second loop has a connection")
 		}
-		mustGet(t, b, "k", mrec(1, "v"))
+		kvtest.MustGet(t, b, "k", kvtest.Record(1, "v"))
 	}
 
 	reload := func(servers string) {
@@ -109,7 +110,7 @@ func TestLoopsYieldTheirFilesToFurtherServers(t *testing.T) {
 	reload("/unused/a,/unused/b")
 	attunetest.Eventually(t, "the loop is woken", func() bool { return len(first.poll()) > 0 })
 	first.await(first.send("k"), "retry")
-	mustGet(t, b, "k", mrec(1, "v"))
+	kvtest.MustGet(t, b, "k", kvtest.Record(1, "v"))
 
 	reload("/unused/b")
 	second.await(second.send("k"), "v")

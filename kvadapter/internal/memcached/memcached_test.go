@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bytes"
@@ -16,102 +16,10 @@ import (
 
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
-	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
-
-// openMemcached opens the backend of servers. It is closed with the test.
-func openMemcached(t testing.TB, servers, query string) kvadapter.Backend {
-	t.Helper()
-	var options []kvadapter.Option
-	if simnet.Loopback(t) != nil {
-		options = append(options, kvadapter.Dial(simnet.Dialer(t)))
-	}
-	b, err := kvadapter.Open("memcached://"+servers+query, options...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return b
-}
-
-func mkey(text string) attune.Key {
-	b := []byte(text)
-	h := uint64(14695981039346656037)
-	for _, c := range b {
-		h = (h ^ uint64(c)) * 1099511628211
-	}
-	return attune.Key{Text: b, Hash: attune.KeyHash{h, ^h}}
-}
-
-func mrec(version attune.Version, value string) kvadapter.Record {
-	return kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 7, Version: version}, Value: []byte(value)}
-}
-
-func mustPut(t testing.TB, b kvadapter.Backend, key string, rec kvadapter.Record) {
-	t.Helper()
-	if err := b.Put(t.Context(), mkey(key), rec); err != nil {
-		t.Fatalf("put %q: %v", key, err)
-	}
-}
-
-func mustGet(t testing.TB, b kvadapter.Backend, key string, want kvadapter.Record) {
-	t.Helper()
-	got, err := b.Get(t.Context(), mkey(key), nil)
-	if err != nil || got.Stamp != want.Stamp || !bytes.Equal(got.Value, want.Value) {
-		t.Fatalf("get %q: got %v %.40q, %v; want %v %.40q", key, got.Stamp, got.Value, err, want.Stamp, want.Value)
-	}
-}
-
-// multi is GetMulti of keys by their text.
-func multi(ctx context.Context, b kvadapter.Backend, texts ...string) ([]kvadapter.Record, []error) {
-	keys := make([]attune.Key, len(texts))
-	for i, text := range texts {
-		keys[i] = mkey(text)
-	}
-	recs, errs := make([]kvadapter.Record, len(keys)), make([]error, len(keys))
-	b.(kvadapter.Batcher).GetMulti(ctx, keys, false, recs, errs)
-	return recs, errs
-}
-
-func mustMiss(t testing.TB, b kvadapter.Backend, key string) {
-	t.Helper()
-	if got, err := b.Get(t.Context(), mkey(key), nil); !errors.Is(err, kvadapter.ErrNotFound) {
-		t.Fatalf("get %q: got %.40q, %v; want ErrNotFound", key, got.Value, err)
-	}
-}
-
-// mustFail checks that err is of kind, is one line, and has each of words in it.
-func mustFail(t testing.TB, err, kind error, words ...string) {
-	t.Helper()
-	if !errors.Is(err, kind) {
-		t.Fatalf("got %v, want %v", err, kind)
-	}
-	if strings.ContainsAny(err.Error(), "\r\n") {
-		t.Errorf("more than a line: %q", err)
-	}
-	for _, word := range words {
-		if !strings.Contains(err.Error(), word) {
-			t.Errorf("%q lacks %q", err, word)
-		}
-	}
-}
-
-func mstat(t testing.TB, b kvadapter.Backend, name string) int64 {
-	t.Helper()
-	for _, stat := range b.(kvadapter.Statter).Stats() {
-		if stat.Name == name {
-			return stat.Value
-		}
-	}
-	t.Fatalf("no stat %s", name)
-	return 0
-}
 
 // on returns n keys that gomemcache's own selector puts on server i of servers.
 func on(t testing.TB, servers []string, i, n int) (keys []string) {
@@ -192,40 +100,40 @@ func TestMemcachedHoldsToBackend(t *testing.T) {
 
 func TestMemcachedPutGetDelete(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	keys := []string{"a", "", "a b", "a\r\nb", "\x00\x01", "\xff", "\xfe", "é", strings.Repeat("k", 250), strings.Repeat("\x7f", 250)}
 	for i, key := range keys {
-		mustPut(t, b, key, mrec(attune.Version(i+1), "value of "+key))
+		kvtest.MustPut(t, b, key, kvtest.Record(attune.Version(i+1), "value of "+key))
 	}
 	for i, key := range keys {
-		mustGet(t, b, key, mrec(attune.Version(i+1), "value of "+key))
+		kvtest.MustGet(t, b, key, kvtest.Record(attune.Version(i+1), "value of "+key))
 	}
 	for _, key := range keys {
 		for range 2 { // a key that has no record is no error
-			if err := b.Delete(t.Context(), mkey(key)); err != nil {
+			if err := b.Delete(t.Context(), kvtest.Key(key)); err != nil {
 				t.Fatalf("delete %q: %v", key, err)
 			}
 		}
-		mustMiss(t, b, key)
+		kvtest.MustMiss(t, b, key)
 	}
-	mustPut(t, b, "kept", mrec(1, "v"))
-	if err := b.Delete(t.Context(), attune.Key{Hash: mkey("kept").Hash}); err != nil {
+	kvtest.MustPut(t, b, "kept", kvtest.Record(1, "v"))
+	if err := b.Delete(t.Context(), attune.Key{Hash: kvtest.Key("kept").Hash}); err != nil {
 		t.Fatal(err)
 	}
-	mustGet(t, b, "kept", mrec(1, "v"))
+	kvtest.MustGet(t, b, "kept", kvtest.Record(1, "v"))
 }
 
 func TestMemcachedGetFillsTheBuffer(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
-	mustPut(t, b, "k", mrec(1, "value"))
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
+	kvtest.MustPut(t, b, "k", kvtest.Record(1, "value"))
 	buf := make([]byte, 3, 64)
-	got, err := b.Get(t.Context(), mkey("k"), buf)
+	got, err := b.Get(t.Context(), kvtest.Key("k"), buf)
 	if err != nil || string(got.Value) != "value" || &got.Value[0] != &buf[0] {
 		t.Fatalf("got %q, %v, in the buffer: %v", got.Value, err, &got.Value[0] == &buf[0])
 	}
-	mustPut(t, b, "empty", mrec(2, ""))
-	got, err = b.Get(t.Context(), mkey("empty"), nil)
+	kvtest.MustPut(t, b, "empty", kvtest.Record(2, ""))
+	got, err = b.Get(t.Context(), kvtest.Key("empty"), nil)
 	if err != nil || got.Value == nil || len(got.Value) != 0 {
 		t.Fatalf("empty value: got %#v, %v", got.Value, err)
 	}
@@ -233,11 +141,11 @@ func TestMemcachedGetFillsTheBuffer(t *testing.T) {
 
 func TestMemcachedForeignBytesAreAMiss(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	other := memcache.New(addr)
 	defer other.Close()
 
-	mustPut(t, b, "ours", mrec(1, "value"))
+	kvtest.MustPut(t, b, "ours", kvtest.Record(1, "value"))
 	item, err := other.Get("ours")
 	if err != nil {
 		t.Fatal(err)
@@ -260,21 +168,21 @@ func TestMemcachedForeignBytesAreAMiss(t *testing.T) {
 		if err := other.Set(&memcache.Item{Key: "k", Value: raw}); err != nil {
 			t.Fatal(err)
 		}
-		before := mstat(t, b, "server_0_foreign")
-		if got, err := b.Get(t.Context(), mkey("k"), nil); !errors.Is(err, kvadapter.ErrNotFound) {
+		before := kvtest.Stat(t, b, "server_0_foreign")
+		if got, err := b.Get(t.Context(), kvtest.Key("k"), nil); !errors.Is(err, kvadapter.ErrNotFound) {
 			t.Errorf("%s: got %q, %v; want ErrNotFound", name, got.Value, err)
 		}
-		if recs, errs := multi(t.Context(), b, "k"); !errors.Is(errs[0], kvadapter.ErrNotFound) || recs[0].Value != nil {
+		if recs, errs := kvtest.GetMulti(t.Context(), b, "k"); !errors.Is(errs[0], kvadapter.ErrNotFound) || recs[0].Value != nil {
 			t.Errorf("%s: multi: got %q, %v; want a miss", name, recs[0].Value, errs[0])
 		}
-		if n := mstat(t, b, "server_0_foreign") - before; n != 2 {
+		if n := kvtest.Stat(t, b, "server_0_foreign") - before; n != 2 {
 			t.Errorf("%s: %d counted as foreign, want 2", name, n)
 		}
 	}
 	// Another generation is the caller's to judge.
 	rec := kvadapter.Record{Stamp: kvadapter.Stamp{Gen: 1 << 31, Version: 1<<64 - 2}, Value: []byte("v")}
-	mustPut(t, b, "k", rec)
-	mustGet(t, b, "k", rec)
+	kvtest.MustPut(t, b, "k", rec)
+	kvtest.MustGet(t, b, "k", rec)
 }
 
 func TestMemcachedPlacementIsThatOfServerList(t *testing.T) {
@@ -284,18 +192,18 @@ func TestMemcachedPlacementIsThatOfServerList(t *testing.T) {
 		addrs = append(addrs, addr)
 	}
 	addrs = append(addrs, addrs[0]) // twice the weight
-	b := openMemcached(t, strings.Join(addrs, ","), "?timeout=2m")
+	b := kvtest.OpenMemcached(t, strings.Join(addrs, ","), "?timeout=2m")
 	other := memcache.New(addrs...)
 	defer other.Close()
 	for i := range 60 {
 		key := fmt.Sprintf("key-%d", i)
-		mustPut(t, b, key, mrec(1, "v"))
+		kvtest.MustPut(t, b, key, kvtest.Record(1, "v"))
 		if item, err := other.Get(key); err != nil || len(item.Value) != 17 {
 			t.Fatalf("gomemcache does not find %s where it looks: %v", key, err)
 		}
 	}
 	for i, addr := range addrs[:3] {
-		if n := mstat(t, b, fmt.Sprintf("server_%d_puts", i)); n == 0 {
+		if n := kvtest.Stat(t, b, fmt.Sprintf("server_%d_puts", i)); n == 0 {
 			t.Errorf("no key on %s", addr)
 		}
 	}
@@ -304,7 +212,7 @@ func TestMemcachedPlacementIsThatOfServerList(t *testing.T) {
 func TestMemcachedGetMulti(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
-	b := openMemcached(t, one+","+two, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, one+","+two, "?timeout=2m")
 	var keys []string
 	want := make(map[int]kvadapter.Record)
 	for i := range 450 { // some batches for each server
@@ -314,12 +222,12 @@ func TestMemcachedGetMulti(t *testing.T) {
 		}
 		keys = append(keys, text)
 		if i%3 != 0 {
-			want[i] = mrec(attune.Version(i), strings.Repeat("x", i%7))
-			mustPut(t, b, text, want[i])
+			want[i] = kvtest.Record(attune.Version(i), strings.Repeat("x", i%7))
+			kvtest.MustPut(t, b, text, want[i])
 		}
 	}
 	keys, want[len(keys)] = append(keys, keys[1]), want[1]
-	recs, errs := multi(t.Context(), b, keys...)
+	recs, errs := kvtest.GetMulti(t.Context(), b, keys...)
 	for i, got := range recs {
 		w, ok := want[i]
 		if (ok && errs[i] != nil) || (!ok && !errors.Is(errs[i], kvadapter.ErrNotFound)) || got.Stamp != w.Stamp || !bytes.Equal(got.Value, w.Value) {
@@ -330,30 +238,30 @@ func TestMemcachedGetMulti(t *testing.T) {
 
 func TestMemcachedLargeValues(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	for _, size := range []int{kvadapter.Large - 1, kvadapter.Large, 900 << 10} {
-		rec := mrec(1, strings.Repeat("0123456789abcdef", size/16+1)[:size])
-		mustPut(t, b, "k", rec)
-		mustGet(t, b, "k", rec)
+		rec := kvtest.Record(1, strings.Repeat("0123456789abcdef", size/16+1)[:size])
+		kvtest.MustPut(t, b, "k", rec)
+		kvtest.MustGet(t, b, "k", rec)
 	}
-	err := b.Put(t.Context(), mkey("k"), mrec(2, strings.Repeat("x", 1<<20)))
-	mustFail(t, err, kvadapter.ErrTooLarge, addr, "-I")
-	mustMiss(t, b, "k") // memcached dropped what it had
-	mustPut(t, b, "k", mrec(3, "v"))
-	mustGet(t, b, "k", mrec(3, "v"))
+	err := b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(2, strings.Repeat("x", 1<<20)))
+	kvtest.MustFail(t, err, kvadapter.ErrTooLarge, addr, "-I")
+	kvtest.MustMiss(t, b, "k") // memcached dropped what it had
+	kvtest.MustPut(t, b, "k", kvtest.Record(3, "v"))
+	kvtest.MustGet(t, b, "k", kvtest.Record(3, "v"))
 }
 
 func TestMemcachedFull(t *testing.T) {
 	addr := attunetest.StartMemcached(t, "-M", "-m", "2").Addr
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	var err error
 	for i := range 1000 {
-		err = b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, strings.Repeat("x", 100<<10)))
+		err = b.Put(t.Context(), kvtest.Key(fmt.Sprint(i)), kvtest.Record(1, strings.Repeat("x", 100<<10)))
 		if err != nil {
 			break
 		}
 	}
-	mustFail(t, err, kvadapter.ErrFull, addr, "-m")
+	kvtest.MustFail(t, err, kvadapter.ErrFull, addr, "-m")
 }
 
 func TestMemcachedUnixSocket(t *testing.T) {
@@ -361,12 +269,12 @@ func TestMemcachedUnixSocket(t *testing.T) {
 	for _, name := range []string{"a.sock", "b.sock"} {
 		socks = append(socks, attunetest.StartMemcached(t, "-s", filepath.Join(t.TempDir(), name)).Addr)
 	}
-	b := openMemcached(t, strings.Join(socks, ","), "?timeout=2m")
+	b := kvtest.OpenMemcached(t, strings.Join(socks, ","), "?timeout=2m")
 	for i := range 20 {
-		mustPut(t, b, fmt.Sprint(i), mrec(1, "v"))
-		mustGet(t, b, fmt.Sprint(i), mrec(1, "v"))
+		kvtest.MustPut(t, b, fmt.Sprint(i), kvtest.Record(1, "v"))
+		kvtest.MustGet(t, b, fmt.Sprint(i), kvtest.Record(1, "v"))
 	}
-	if mstat(t, b, "server_0_puts") == 0 || mstat(t, b, "server_1_puts") == 0 {
+	if kvtest.Stat(t, b, "server_0_puts") == 0 || kvtest.Stat(t, b, "server_1_puts") == 0 {
 		t.Error("one socket has it all")
 	}
 }
@@ -374,38 +282,38 @@ func TestMemcachedUnixSocket(t *testing.T) {
 func TestMemcachedContext(t *testing.T) {
 	t.Parallel()
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m&max_idle=1")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m&max_idle=1")
 	cause := errors.New("drained")
 	ended, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
-	_, getErr := b.Get(ended, mkey("k"), nil)
-	_, multiErrs := multi(ended, b, "k")
+	_, getErr := b.Get(ended, kvtest.Key("k"), nil)
+	_, multiErrs := kvtest.GetMulti(ended, b, "k")
 	for verb, err := range map[string]error{
 		"get":    getErr,
-		"put":    b.Put(ended, mkey("k"), mrec(1, "v")),
-		"delete": b.Delete(ended, mkey("k")),
+		"put":    b.Put(ended, kvtest.Key("k"), kvtest.Record(1, "v")),
+		"delete": b.Delete(ended, kvtest.Key("k")),
 		"multi":  multiErrs[0],
 	} {
 		if !errors.Is(err, cause) {
 			t.Errorf("%s: got %v, want the cause", verb, err)
 		}
 	}
-	mustMiss(t, b, "k") // nothing was sent
+	kvtest.MustMiss(t, b, "k") // nothing was sent
 
 	// The only connection is taken by a call that hangs; the next call waits for
 	// it, no longer than its context.
 	server.Pause()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if _, err := b.Get(t.Context(), mkey("k"), nil); !errors.Is(err, kvadapter.ErrUnavailable) {
+		if _, err := b.Get(t.Context(), kvtest.Key("k"), nil); !errors.Is(err, kvadapter.ErrUnavailable) {
 			t.Errorf("hung: got %v", err)
 		}
 	})
-	attunetest.Eventually(t, "a call is in flight", func() bool { return mstat(t, b, "server_0_busy") > 0 })
+	attunetest.Eventually(t, "a call is in flight", func() bool { return kvtest.Stat(t, b, "server_0_busy") > 0 })
 	waiting, cancel := context.WithCancelCause(t.Context())
 	timer := time.AfterFunc(50*time.Millisecond, func() { cancel(cause) })
 	defer timer.Stop()
-	if _, err := b.Get(waiting, mkey("k"), nil); !errors.Is(err, cause) {
+	if _, err := b.Get(waiting, kvtest.Key("k"), nil); !errors.Is(err, cause) {
 		t.Errorf("waiting: got %v", err)
 	}
 	server.Kill()
@@ -415,19 +323,19 @@ func TestMemcachedContext(t *testing.T) {
 // TestMemcachedConnectionsAreBounded has many more callers than connections.
 func TestMemcachedConnectionsAreBounded(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m&max_idle=4")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m&max_idle=4")
 	var wg sync.WaitGroup
 	for i := range 100 {
 		wg.Go(func() {
 			for range 10 {
-				if err := b.Put(t.Context(), mkey(fmt.Sprint(i)), mrec(1, "v")); err != nil {
+				if err := b.Put(t.Context(), kvtest.Key(fmt.Sprint(i)), kvtest.Record(1, "v")); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
 	wg.Wait()
-	if n := mstat(t, b, "server_0_dials"); n < 1 || n > 4 {
+	if n := kvtest.Stat(t, b, "server_0_dials"); n < 1 || n > 4 {
 		t.Errorf("%d connections, want 1 to 4", n)
 	}
 }
@@ -437,7 +345,7 @@ func TestMemcachedConnectionsAreBounded(t *testing.T) {
 func TestMemcachedConcurrent(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
-	b := openMemcached(t, one+","+two, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, one+","+two, "?timeout=2m")
 	value := func(key int, v attune.Version) []byte {
 		raw := binary.LittleEndian.AppendUint64(nil, uint64(key))
 		raw = binary.LittleEndian.AppendUint64(raw, uint64(v))
@@ -449,7 +357,7 @@ func TestMemcachedConcurrent(t *testing.T) {
 			buf := make([]byte, 0, 4096)
 			for i := range 200 {
 				k := (g + i) % 10
-				key := mkey(fmt.Sprint(k))
+				key := kvtest.Key(fmt.Sprint(k))
 				v := attune.Version(g*1000 + i)
 				if err := b.Put(t.Context(), key, kvadapter.Record{Stamp: kvadapter.Stamp{Version: v}, Value: value(k, v)}); err != nil {
 					t.Error(err)
@@ -461,7 +369,7 @@ func TestMemcachedConcurrent(t *testing.T) {
 					return
 				}
 				if i%20 == 0 {
-					recs, errs := multi(t.Context(), b, "0", "1")
+					recs, errs := kvtest.GetMulti(t.Context(), b, "0", "1")
 					for k, got := range recs {
 						if (errs[k] == nil && !bytes.Equal(got.Value, value(k, got.Stamp.Version))) ||
 							(errs[k] != nil && !errors.Is(errs[k], kvadapter.ErrNotFound)) {
@@ -507,11 +415,5 @@ func TestPartHoldsToBackend(t *testing.T) {
 		if _, swept := part(21).Get(t.Context(), key, nil); err != nil || rec.Value[0] != 2 || !errors.Is(swept, kvadapter.ErrNotFound) {
 			t.Errorf("%.10q: shard 2 has %v, %v; shard 21 after its sweep: %v", key.Text, rec.Value, err, swept)
 		}
-	}
-}
-
-func TestMisspeltSchemeShowsNoPassword(t *testing.T) {
-	if _, err := kvadapter.Open("memcache://ann:s3cret@127.0.0.1:1"); err == nil || strings.Contains(err.Error(), "s3cret") {
-		t.Error(err)
 	}
 }

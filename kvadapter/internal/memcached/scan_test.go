@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bufio"
@@ -19,18 +19,8 @@ import (
 	"github.com/attunekv/attune"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
-
-// listed returns how often Scan lists each key.
-func listed(t *testing.T, b kvadapter.Backend) (map[string]int, error) {
-	t.Helper()
-	seen := make(map[string]int)
-	err := b.(kvadapter.Scanner).Scan(t.Context(), func(key []byte, _ kvadapter.Stamp, _ int) bool {
-		seen[string(key)]++
-		return true
-	})
-	return seen, err
-}
 
 // rawSet sets items 0 to n of a server, each to a record of version 1.
 func rawSet(t testing.TB, addr string, n int) {
@@ -56,9 +46,9 @@ func rawSet(t testing.TB, addr string, n int) {
 // TestMemcachedKeysFetchNothing, but for keys that memcached has in another form.
 func TestMemcachedKeysFetchNothing(t *testing.T) {
 	server := attunetest.StartMemcached(t)
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	rawSet(t, server.Addr, 1000)
-	mustPut(t, b, "with a space", mrec(1, "v"))
+	kvtest.MustPut(t, b, "with a space", kvtest.Record(1, "v"))
 	n := 0
 	if err := b.(kvadapter.Lister).Keys(t.Context(), func([]byte) bool { n++; return true }); err != nil || n != 1001 {
 		t.Errorf("%d keys, %v", n, err)
@@ -82,10 +72,10 @@ func TestMemcachedScanPassesOverWhatIsNotOurs(t *testing.T) {
 	_, one := startMemcached(t)
 	_, two := startMemcached(t)
 	servers := []string{one, two}
-	b := openMemcached(t, one+","+two, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, one+","+two, "?timeout=2m")
 	ours := on(t, servers, 0, 3)
 	for _, key := range ours {
-		mustPut(t, b, key, mrec(1, "v"))
+		kvtest.MustPut(t, b, key, kvtest.Record(1, "v"))
 	}
 	other := memcache.New(one)
 	defer other.Close()
@@ -102,7 +92,7 @@ func TestMemcachedScanPassesOverWhatIsNotOurs(t *testing.T) {
 	if err := other.Set(&memcache.Item{Key: ours[2], Value: []byte("overwritten by another client")}); err != nil {
 		t.Fatal(err)
 	}
-	seen, err := listed(t, b)
+	seen, err := kvtest.Listed(t, b)
 	if err != nil || len(seen) != 2 || seen[ours[0]] != 1 || seen[ours[1]] != 1 {
 		t.Errorf("%v, %v; want %q", seen, err, ours[:2])
 	}
@@ -114,26 +104,26 @@ func TestMemcachedScanWhileWritten(t *testing.T) {
 	const items = 20_000
 	server := attunetest.StartMemcached(t, "-m", "256")
 	rawSet(t, server.Addr, items)
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	var busy sync.WaitGroup
 	var stop atomic.Bool
 	for w := range 4 {
 		busy.Go(func() {
 			for i := w; !stop.Load(); i += 7 {
-				key := mkey(fmt.Sprintf("k%d", i%items))
+				key := kvtest.Key(fmt.Sprintf("k%d", i%items))
 				if _, err := b.Get(t.Context(), key, nil); err != nil {
 					t.Error(err)
 				}
-				if err := b.Put(t.Context(), key, mrec(attune.Version(i), "new")); err != nil {
+				if err := b.Put(t.Context(), key, kvtest.Record(attune.Version(i), "new")); err != nil {
 					t.Error(err)
 				}
-				if err := b.Put(t.Context(), mkey(fmt.Sprintf("more %d", i)), mrec(1, "v")); err != nil {
+				if err := b.Put(t.Context(), kvtest.Key(fmt.Sprintf("more %d", i)), kvtest.Record(1, "v")); err != nil {
 					t.Error(err)
 				}
 			}
 		})
 	}
-	seen, err := listed(t, b)
+	seen, err := kvtest.Listed(t, b)
 	stop.Store(true)
 	busy.Wait()
 	if err != nil {
@@ -150,22 +140,22 @@ func TestMemcachedScanOfServersThatAreDown(t *testing.T) {
 	t.Parallel()
 	server, alive := startMemcached(t)
 	servers := []string{attunetest.FreeAddr(t), alive, attunetest.FreeAddr(t)}
-	b := openMemcached(t, strings.Join(servers, ","), "?timeout=2m")
+	b := kvtest.OpenMemcached(t, strings.Join(servers, ","), "?timeout=2m")
 	key := on(t, servers, 1, 1)[0]
-	mustPut(t, b, key, mrec(1, "v"))
-	seen, err := listed(t, b)
-	mustFail(t, err, kvadapter.ErrUnavailable, servers[0], servers[2], "connection refused")
+	kvtest.MustPut(t, b, key, kvtest.Record(1, "v"))
+	seen, err := kvtest.Listed(t, b)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, servers[0], servers[2], "connection refused")
 	if len(seen) != 1 || seen[key] != 1 {
 		t.Errorf("of the server that is up %v is listed, want %s", seen, key)
 	}
 	_, err = b.(kvadapter.Counter).Items(t.Context())
-	mustFail(t, err, kvadapter.ErrUnavailable, servers[0])
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, servers[0])
 
-	hung := openMemcached(t, alive, "?timeout=200ms")
+	hung := kvtest.OpenMemcached(t, alive, "?timeout=200ms")
 	server.Pause()
 	defer server.Resume()
 	_, err = hung.(kvadapter.Counter).Items(t.Context())
-	mustFail(t, err, kvadapter.ErrUnavailable, alive, "no answer within 200ms")
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, alive, "no answer within 200ms")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	reason := errors.New("drained")
 	timer := time.AfterFunc(50*time.Millisecond, func() { cancel(reason) })
@@ -179,9 +169,9 @@ func TestMemcachedScanOfServersThatAreDown(t *testing.T) {
 // skipped, and the next scan finds the new ones.
 func TestMemcachedScanAcrossRestart(t *testing.T) {
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	for i := range 1000 {
-		mustPut(t, b, fmt.Sprint(i), mrec(1, "v"))
+		kvtest.MustPut(t, b, fmt.Sprint(i), kvtest.Record(1, "v"))
 	}
 	n := 0
 	err := b.(kvadapter.Scanner).Scan(t.Context(), func([]byte, kvadapter.Stamp, int) bool {
@@ -189,14 +179,14 @@ func TestMemcachedScanAcrossRestart(t *testing.T) {
 		if n == 50 {
 			server.Kill()
 			server.Start()
-			mustPut(t, b, "new", mrec(1, "v"))
+			kvtest.MustPut(t, b, "new", kvtest.Record(1, "v"))
 		}
 		return true
 	})
 	if err != nil || n < 50 || n > 150 {
 		t.Errorf("%d listed, %v; want the batch that was fetched, and no more", n, err)
 	}
-	seen, err := listed(t, b)
+	seen, err := kvtest.Listed(t, b)
 	if err != nil || len(seen) != 1 || seen["new"] != 1 {
 		t.Errorf("%v, %v; want new", seen, err)
 	}
@@ -224,13 +214,13 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 	if line, err := bufio.NewReader(nc).ReadString('\n'); line != "OK\r\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	attunetest.Eventually(t, "its crawler has ended", func() bool {
-		_, err := listed(t, b)
+		_, err := kvtest.Listed(t, b)
 		return err != nil && !strings.Contains(err.Error(), "an unknown error happened")
 	})
-	_, err := listed(t, b)
-	mustFail(t, err, kvadapter.ErrUnavailable, server.Addr, "no_lru_crawler")
+	_, err := kvtest.Listed(t, b)
+	kvtest.MustFail(t, err, kvadapter.ErrUnavailable, server.Addr, "no_lru_crawler")
 
 	for _, test := range []struct{ answer, want string }{
 		{"BADCLASS invalid class id\r\n", "1.6.9"},
@@ -247,8 +237,8 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 		{"HTTP/1.1 400 Bad Request\r\n", "HTTP/1.1 400"},
 		{strings.Repeat("a", 1<<20), "longer than"},
 	} {
-		_, err := listed(t, openMemcached(t, answering(t, test.answer), "?timeout=2m"))
-		mustFail(t, err, kvadapter.ErrUnavailable, test.want)
+		_, err := kvtest.Listed(t, kvtest.OpenMemcached(t, answering(t, test.answer), "?timeout=2m"))
+		kvtest.MustFail(t, err, kvadapter.ErrUnavailable, test.want)
 	}
 	for _, test := range []struct{ answer, want string }{
 		{"STAT pid 1\r\nEND\r\n", "curr_items"},
@@ -257,8 +247,8 @@ func TestMemcachedScanNeedsListing(t *testing.T) {
 		{"ERROR\r\n", "ERROR"},
 		{"STAT curr_items 1\r\n", "in the middle"},
 	} {
-		_, err := openMemcached(t, answering(t, test.answer), "?timeout=2m").(kvadapter.Counter).Items(t.Context())
-		mustFail(t, err, kvadapter.ErrUnavailable, test.want)
+		_, err := kvtest.OpenMemcached(t, answering(t, test.answer), "?timeout=2m").(kvadapter.Counter).Items(t.Context())
+		kvtest.MustFail(t, err, kvadapter.ErrUnavailable, test.want)
 	}
 }
 
@@ -274,7 +264,7 @@ func TestMemcachedScanWhileTheTableGrows(t *testing.T) {
 		"key=b exp=-1 size=60\nkey=c exp=-1 size=60\nEND\r\n",
 	)
 	var keys []string
-	err := openMemcached(t, addr, "?timeout=2m").(kvadapter.Lister).Keys(t.Context(), func(key []byte) bool {
+	err := kvtest.OpenMemcached(t, addr, "?timeout=2m").(kvadapter.Lister).Keys(t.Context(), func(key []byte) bool {
 		keys = append(keys, string(key))
 		return true
 	})
@@ -285,7 +275,7 @@ func TestMemcachedScanWhileTheTableGrows(t *testing.T) {
 	addr = answering(t, "ERROR locked try again later\r\n")
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := openMemcached(t, addr, "?timeout=2m").(kvadapter.Lister).Keys(ctx, func([]byte) bool { return true }); !errors.Is(err, context.DeadlineExceeded) {
+	if err := kvtest.OpenMemcached(t, addr, "?timeout=2m").(kvadapter.Lister).Keys(ctx, func([]byte) bool { return true }); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("it waits beyond the context: %v", err)
 	}
 }
@@ -321,7 +311,7 @@ func BenchmarkMemcachedScan(b *testing.B) {
 	const items = 1_000_000
 	server := attunetest.StartMemcached(b, "-m", "1024")
 	rawSet(b, server.Addr, items)
-	store := openMemcached(b, server.Addr, "?timeout=2m")
+	store := kvtest.OpenMemcached(b, server.Addr, "?timeout=2m")
 	b.ReportAllocs()
 	for b.Loop() {
 		n := 0
@@ -340,7 +330,7 @@ func TestMemcachedScanBlamesNoServerForTheDeadlineOfItsCaller(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	lister := openMemcached(t, answering(t, "END\r\n"), "?timeout=2m").(kvadapter.Lister)
+	lister := kvtest.OpenMemcached(t, answering(t, "END\r\n"), "?timeout=2m").(kvadapter.Lister)
 	if err := lister.Keys(lateTimer{ctx}, func([]byte) bool { return true }); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("want the error of the context: %v", err)
 	}

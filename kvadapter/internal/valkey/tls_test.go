@@ -1,4 +1,4 @@
-package kvadapter_test
+package valkey_test
 
 import (
 	"errors"
@@ -15,6 +15,7 @@ import (
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/internal/tools/testbed"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 	"github.com/attunekv/attune/kvadapter/storetest"
 )
 
@@ -102,9 +103,9 @@ func TestValkeyRefuses(t *testing.T) {
 		if c.name != "not TLS" { // which waits for the timeout
 			c.spec += "&timeout=2m"
 		}
-		b := openValkey(t, c.spec)
+		b := kvtest.OpenValkey(t, c.spec)
 		for range 2 {
-			err := b.Put(t.Context(), mkey("k"), mrec(1, "v"))
+			err := b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v"))
 			if !errors.Is(err, kvadapter.ErrUnavailable) || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s: %v, want %s", c.name, err, c.want)
 			}

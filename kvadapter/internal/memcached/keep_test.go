@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // TestMemcachedExptimes gives records a time, small and large ones, and another one
@@ -16,11 +17,11 @@ func TestMemcachedExptimes(t *testing.T) {
 	const day = 24 * time.Hour
 	f := startFake(t)
 	f.ahead = 3 * 365 * day
-	b := openMemcached(t, f.addr, "?timeout=2m").(kvadapter.Expirer)
+	b := kvtest.OpenMemcached(t, f.addr, "?timeout=2m").(kvadapter.Expirer)
 	write := func(size int, keep time.Duration, renew bool) int64 {
 		t.Helper()
-		w := kvadapter.Write{Key: mkey("k"), Record: mrec(1, strings.Repeat("v", size)), Keep: keep, Renew: renew}
-		if err := kvadapter.WriteOne(t.Context(), b, w); err != nil {
+		w := kvadapter.Write{Key: kvtest.Key("k"), Record: kvtest.Record(1, strings.Repeat("v", size)), Keep: keep, Renew: renew}
+		if err := kvtest.WriteOne(t.Context(), b, w); err != nil {
 			t.Fatal(err)
 		}
 		f.mu.Lock()
@@ -52,32 +53,32 @@ func TestMemcachedExptimes(t *testing.T) {
 			}
 		}
 	}
-	w := kvadapter.Write{Key: mkey("another"), Keep: time.Second, Renew: true}
-	mustFail(t, kvadapter.WriteOne(t.Context(), b, w), kvadapter.ErrNotFound)
+	w := kvadapter.Write{Key: kvtest.Key("another"), Keep: time.Second, Renew: true}
+	kvtest.MustFail(t, kvtest.WriteOne(t.Context(), b, w), kvadapter.ErrNotFound)
 }
 
 // TestMemcachedForgets has the real one go by a record's time.
 func TestMemcachedForgets(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartMemcached(t)
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	for _, w := range []kvadapter.Write{
-		{Key: mkey("short"), Record: mrec(1, "v"), Keep: time.Millisecond},
-		{Key: mkey("renewed"), Record: mrec(1, "v"), Keep: time.Millisecond},
-		{Key: mkey("renewed"), Keep: time.Hour, Renew: true},
-		{Key: mkey("long"), Record: mrec(1, "v"), Keep: time.Hour},
-		{Key: mkey("for ever"), Record: mrec(1, "v")},
+		{Key: kvtest.Key("short"), Record: kvtest.Record(1, "v"), Keep: time.Millisecond},
+		{Key: kvtest.Key("renewed"), Record: kvtest.Record(1, "v"), Keep: time.Millisecond},
+		{Key: kvtest.Key("renewed"), Keep: time.Hour, Renew: true},
+		{Key: kvtest.Key("long"), Record: kvtest.Record(1, "v"), Keep: time.Hour},
+		{Key: kvtest.Key("for ever"), Record: kvtest.Record(1, "v")},
 	} {
-		if err := kvadapter.WriteOne(t.Context(), b.(kvadapter.Expirer), w); err != nil {
+		if err := kvtest.WriteOne(t.Context(), b.(kvadapter.Expirer), w); err != nil {
 			t.Fatal(err)
 		}
 	}
 	attunetest.Eventually(t, "the record has gone", func() bool {
-		_, err := b.Get(t.Context(), mkey("short"), nil)
+		_, err := b.Get(t.Context(), kvtest.Key("short"), nil)
 		return err != nil
 	})
 	for _, key := range []string{"renewed", "long", "for ever"} {
-		mustGet(t, b, key, mrec(1, "v"))
+		kvtest.MustGet(t, b, key, kvtest.Record(1, "v"))
 	}
 }
 
@@ -85,7 +86,7 @@ func TestMemcachedForgets(t *testing.T) {
 func TestMemcachedRestartIsNoticed(t *testing.T) {
 	t.Parallel()
 	one, two := attunetest.StartMemcached(t), attunetest.StartMemcached(t)
-	b := openMemcached(t, one.Addr+","+two.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, one.Addr+","+two.Addr, "?timeout=2m")
 	restarts := func() int64 {
 		_, err := b.(kvadapter.Counter).Items(t.Context())
 		if err != nil {
@@ -107,11 +108,12 @@ func TestMemcachedRestartIsNoticed(t *testing.T) {
 func TestMemcachedThatDoesNotEvictHasSpaceAgain(t *testing.T) {
 	t.Parallel()
 	server := attunetest.StartMemcached(t, "-M", "-m", "2")
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	n := 0
 	put := func(keep time.Duration) error {
 		n++
-		return kvadapter.WriteOne(t.Context(), b.(kvadapter.Expirer), kvadapter.Write{Key: mkey(fmt.Sprint(n)), Record: mrec(1, strings.Repeat("v", 10_000)), Keep: keep})
+		w := kvadapter.Write{Key: kvtest.Key(fmt.Sprint(n)), Record: kvtest.Record(1, strings.Repeat("v", 10_000)), Keep: keep}
+		return kvtest.WriteOne(t.Context(), b.(kvadapter.Expirer), w)
 	}
 	for range 20 {
 		if err := put(0); err != nil {
@@ -122,6 +124,6 @@ func TestMemcachedThatDoesNotEvictHasSpaceAgain(t *testing.T) {
 	}
 	attunetest.Eventually(t, "there is room again", func() bool { return put(time.Second) == nil })
 	for i := range 20 {
-		mustGet(t, b, fmt.Sprint(i+1), mrec(1, strings.Repeat("v", 10_000)))
+		kvtest.MustGet(t, b, fmt.Sprint(i+1), kvtest.Record(1, strings.Repeat("v", 10_000)))
 	}
 }

@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // together puts a record under each of n keys at once, most of them in batches, and returns their
@@ -22,7 +23,7 @@ func together(ctx context.Context, b kvadapter.Backend, n int, value func(i int)
 	var wg sync.WaitGroup
 	errs := make([]error, n)
 	for i := range n {
-		wg.Go(func() { errs[i] = b.Put(ctx, mkey(fmt.Sprint(i)), mrec(1, value(i))) })
+		wg.Go(func() { errs[i] = b.Put(ctx, kvtest.Key(fmt.Sprint(i)), kvtest.Record(1, value(i))) })
 	}
 	wg.Wait()
 	return errs
@@ -31,34 +32,34 @@ func together(ctx context.Context, b kvadapter.Backend, n int, value func(i int)
 // TestMemcachedPutsHaveTheirOwnOutcome has some of a batch refused.
 func TestMemcachedPutsHaveTheirOwnOutcome(t *testing.T) {
 	server := attunetest.StartMemcached(t, "-I", "16k", "-o", "slab_chunk_max=8192")
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat("x", i%3*16_000) }
 	for i, err := range together(t.Context(), b, 200, value) {
 		if i%3 == 2 {
-			mustFail(t, err, kvadapter.ErrTooLarge, server.Addr, "-I")
-			mustMiss(t, b, fmt.Sprint(i))
+			kvtest.MustFail(t, err, kvadapter.ErrTooLarge, server.Addr, "-I")
+			kvtest.MustMiss(t, b, fmt.Sprint(i))
 		} else if err != nil {
 			t.Error(err)
 		} else {
-			mustGet(t, b, fmt.Sprint(i), mrec(1, value(i)))
+			kvtest.MustGet(t, b, fmt.Sprint(i), kvtest.Record(1, value(i)))
 		}
 	}
-	if n := mstat(t, b, "server_0_dials"); n > 2 {
+	if n := kvtest.Stat(t, b, "server_0_dials"); n > 2 {
 		t.Errorf("%d connections: a refusal is no reason for another", n)
 	}
 }
 
 func TestMemcachedPutsWhenFull(t *testing.T) {
 	server := attunetest.StartMemcached(t, "-M", "-m", "2")
-	b := openMemcached(t, server.Addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 	full := 0
 	for i, err := range together(t.Context(), b, 500, func(int) string { return strings.Repeat("x", 20_000) }) {
 		if err == nil {
-			mustGet(t, b, fmt.Sprint(i), mrec(1, strings.Repeat("x", 20_000)))
+			kvtest.MustGet(t, b, fmt.Sprint(i), kvtest.Record(1, strings.Repeat("x", 20_000)))
 			continue
 		}
 		full++
-		mustFail(t, err, kvadapter.ErrFull, server.Addr, "-m")
+		kvtest.MustFail(t, err, kvadapter.ErrFull, server.Addr, "-m")
 	}
 	if full == 0 || full == 500 {
 		t.Errorf("%d of 500 did not fit", full)
@@ -70,15 +71,15 @@ func TestMemcachedPutsWhenFull(t *testing.T) {
 func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
 	t.Parallel()
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	server.Pause()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := b.Put(t.Context(), mkey("first"), mrec(1, "v")); err != nil {
+		if err := b.Put(t.Context(), kvtest.Key("first"), kvtest.Record(1, "v")); err != nil {
 			t.Error(err)
 		}
 	})
-	attunetest.Eventually(t, "a put is being sent", func() bool { return mstat(t, b, "server_0_dials") > 0 })
+	attunetest.Eventually(t, "a put is being sent", func() bool { return kvtest.Stat(t, b, "server_0_dials") > 0 })
 	reason := errors.New("drained")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	timer := time.AfterFunc(50*time.Millisecond, func() { cancel(reason) })
@@ -90,18 +91,18 @@ func TestMemcachedGivenUpBeforeItWasSent(t *testing.T) {
 	}
 	server.Resume()
 	wg.Wait()
-	mustPut(t, b, "last", mrec(1, "v"))
+	kvtest.MustPut(t, b, "last", kvtest.Record(1, "v"))
 	for i := range 20 {
-		mustMiss(t, b, fmt.Sprint(i))
+		kvtest.MustMiss(t, b, fmt.Sprint(i))
 	}
-	mustGet(t, b, "first", mrec(1, "v"))
+	kvtest.MustGet(t, b, "first", kvtest.Record(1, "v"))
 }
 
 // TestMemcachedRestartsUnderPuts kills the server repeatedly under many puts: each succeeds or
 // returns an error, and none is stored under another key.
 func TestMemcachedRestartsUnderPuts(t *testing.T) {
 	server, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat(fmt.Sprint(i), 500) }
 	done := make(chan struct{})
 	go func() {
@@ -128,7 +129,7 @@ func TestMemcachedRestartsUnderPuts(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		} else {
-			mustGet(t, b, fmt.Sprint(i), mrec(1, value(i)))
+			kvtest.MustGet(t, b, fmt.Sprint(i), kvtest.Record(1, value(i)))
 		}
 	}
 }
@@ -172,12 +173,12 @@ func TestMemcachedAnswersOutOfStep(t *testing.T) {
 				})
 			}
 		})
-		b := openMemcached(t, l.Addr().String(), "?timeout=2m")
+		b := kvtest.OpenMemcached(t, l.Addr().String(), "?timeout=2m")
 		for i, want := range test.want {
-			if err := b.Put(t.Context(), mkey("k"), mrec(1, "v")); want == "" && err != nil {
+			if err := b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v")); want == "" && err != nil {
 				t.Errorf("%q: put %d: %v", test.answers, i, err)
 			} else if want != "" {
-				mustFail(t, err, kvadapter.ErrUnavailable, want)
+				kvtest.MustFail(t, err, kvadapter.ErrUnavailable, want)
 			}
 		}
 	}
@@ -186,11 +187,11 @@ func TestMemcachedAnswersOutOfStep(t *testing.T) {
 // TestMemcachedGetsTogether checks that each caller may modify what it got, however many get it.
 func TestMemcachedGetsTogether(t *testing.T) {
 	_, addr := startMemcached(t)
-	b := openMemcached(t, addr, "?timeout=2m")
+	b := kvtest.OpenMemcached(t, addr, "?timeout=2m")
 	value := func(i int) string { return strings.Repeat(fmt.Sprint(i), 1+i*1000) }
 	for i := range 10 {
 		if i != 3 {
-			mustPut(t, b, fmt.Sprint(i), mrec(1, value(i)))
+			kvtest.MustPut(t, b, fmt.Sprint(i), kvtest.Record(1, value(i)))
 		}
 	}
 	var wg sync.WaitGroup
@@ -198,7 +199,7 @@ func TestMemcachedGetsTogether(t *testing.T) {
 		wg.Go(func() {
 			for round := range 20 {
 				i := (g/4 + round) % 10
-				got, err := b.Get(t.Context(), mkey(fmt.Sprint(i)), nil)
+				got, err := b.Get(t.Context(), kvtest.Key(fmt.Sprint(i)), nil)
 				switch {
 				case i == 3 && !errors.Is(err, kvadapter.ErrNotFound):
 					t.Errorf("%d: %d bytes, %v; want a miss", i, len(got.Value), err)

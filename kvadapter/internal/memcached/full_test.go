@@ -1,4 +1,4 @@
-package kvadapter_test
+package memcached_test
 
 import (
 	"bufio"
@@ -14,6 +14,7 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tests/simnet"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // crowd takes all connections of a server but for free ones, until the test ends. It returns the line with which
@@ -53,22 +54,22 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 		t.Run(fmt.Sprint(free), func(t *testing.T) {
 			server := attunetest.StartMemcached(t, "-c", "40", "-I", "2m")
 			crowd(t, server.Addr, free)
-			b := openMemcached(t, server.Addr, "?timeout=2m")
+			b := kvtest.OpenMemcached(t, server.Addr, "?timeout=2m")
 			var all sync.WaitGroup
 			for i := range 20 {
 				all.Go(func() {
 					for j := range 5 {
 						key := fmt.Sprintf("%d-%d", i, j)
-						rec := mrec(1, strings.Repeat("v", 1+j/4*kvadapter.Large))
-						if err := b.Put(t.Context(), mkey(key), rec); err != nil {
+						rec := kvtest.Record(1, strings.Repeat("v", 1+j/4*kvadapter.Large))
+						if err := b.Put(t.Context(), kvtest.Key(key), rec); err != nil {
 							t.Error(err)
 							return
 						}
-						recs, errs := multi(t.Context(), b, key, "absent")
+						recs, errs := kvtest.GetMulti(t.Context(), b, key, "absent")
 						if errs[0] != nil || string(recs[0].Value) != string(rec.Value) {
 							t.Errorf("%s: %d bytes, %v", key, len(recs[0].Value), errs[0])
 						}
-						if _, err := b.Get(t.Context(), mkey(key), nil); err != nil {
+						if _, err := b.Get(t.Context(), kvtest.Key(key), nil); err != nil {
 							t.Error(err)
 						}
 					}
@@ -78,13 +79,13 @@ func TestMemcachedNearItsConnectionLimit(t *testing.T) {
 			if n, err := b.(kvadapter.Counter).Items(t.Context()); n != 100 || err != nil {
 				t.Errorf("%d items, %v", n, err)
 			}
-			if list, err := listed(t, b); len(list) != 100 || err != nil {
+			if list, err := kvtest.Listed(t, b); len(list) != 100 || err != nil {
 				t.Errorf("%d listed, %v", len(list), err)
 			}
 			attunetest.Eventually(t, "it uses the limit of the server", func() bool {
 				return b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19) == nil
 			})
-			if n := mstat(t, b, "server_0_down"); n != 0 {
+			if n := kvtest.Stat(t, b, "server_0_down"); n != 0 {
 				t.Error("it counts as down")
 			}
 		})
@@ -97,21 +98,21 @@ func TestMemcachedWithoutAnyConnection(t *testing.T) {
 	rejection := crowd(t, attunetest.StartMemcached(t, "-c", "40").Addr, 0)
 	simnet.Test(t, func(t *testing.T) {
 		l := simnet.Listen(t)
-		serveEach(t, l, func(nc net.Conn) {
+		kvtest.ServeEach(t, l, func(nc net.Conn) {
 			io.WriteString(nc, rejection)
 			io.Copy(io.Discard, nc)
 		})
-		b := openMemcached(t, l.Addr().String(), "")
+		b := kvtest.OpenMemcached(t, l.Addr().String(), "")
 		for range 5 {
-			_, get := b.Get(t.Context(), mkey("k"), nil)
+			_, get := b.Get(t.Context(), kvtest.Key("k"), nil)
 			_, items := b.(kvadapter.Counter).Items(t.Context())
-			for _, err := range []error{get, items, b.Put(t.Context(), mkey("k"), mrec(1, "v"))} {
-				mustFail(t, err, kvadapter.ErrUnavailable, "too many connections", "-c")
+			for _, err := range []error{get, items, b.Put(t.Context(), kvtest.Key("k"), kvtest.Record(1, "v"))} {
+				kvtest.MustFail(t, err, kvadapter.ErrUnavailable, "too many connections", "-c")
 			}
 		}
-		if n := mstat(t, b, "server_0_down"); n != 0 {
+		if n := kvtest.Stat(t, b, "server_0_down"); n != 0 {
 			t.Error("it counts as down")
 		}
-		mustFail(t, b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
+		kvtest.MustFail(t, b.(kvadapter.Expirer).Takes(attune.Key{}, 3<<19), kvadapter.ErrUnavailable, "not known yet")
 	})
 }

@@ -1,4 +1,4 @@
-package kvadapter_test
+package valkey_test
 
 import (
 	"bufio"
@@ -9,7 +9,6 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,38 +16,11 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 	"github.com/attunekv/attune/internal/tlsfiles"
 	"github.com/attunekv/attune/kvadapter"
+	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
 
 // The tests of this file replay the answers in which other versions differ from the server that is
 // installed.
-
-func listen(t *testing.T) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return l
-}
-
-// serveEach calls serve for each connection to l. The end of the test closes them all.
-func serveEach(t *testing.T, l net.Listener, serve func(net.Conn)) {
-	var serving sync.WaitGroup
-	t.Cleanup(func() { l.Close(); serving.Wait() })
-	serving.Go(func() {
-		for {
-			nc, err := l.Accept()
-			if err != nil {
-				return
-			}
-			context.AfterFunc(t.Context(), func() { nc.Close() })
-			serving.Go(func() {
-				defer nc.Close()
-				serve(nc)
-			})
-		}
-	})
-}
 
 // replay serves l as a server of this kind and version. answer gets each command, its words joined by
 // blanks, and returns the reply, or "" for that of an empty single server.
@@ -61,7 +33,7 @@ func replay(t *testing.T, l net.Listener, kind, version string, answer func(comm
 		"SCAN":    "*2\r\n" + bulk("0") + "*0\r\n",
 		"PING":    "+PONG\r\n",
 	}
-	serveEach(t, l, func(nc net.Conn) {
+	kvtest.ServeEach(t, l, func(nc net.Conn) {
 		for in := bufio.NewReader(nc); ; {
 			words, err := readCommand(in)
 			if err != nil {
@@ -104,7 +76,7 @@ func verbatimText(text string) string { return fmt.Sprintf("=%d\r\ntxt:%s\r\n", 
 // Redis 6.2 takes one section in INFO. It is counted, listed, and its restarts are noticed.
 func TestRedis6IsCounted(t *testing.T) {
 	t.Parallel()
-	l := listen(t)
+	l := kvtest.Listen(t)
 	var run atomic.Int64
 	replay(t, l, "redis", "6.2.16", func(command string) string {
 		switch {
@@ -123,7 +95,7 @@ func TestRedis6IsCounted(t *testing.T) {
 		}
 		return ""
 	})
-	b := openValkey(t, "redis://"+l.Addr().String()+"?timeout=2m").(kvadapter.Expirer)
+	b := kvtest.OpenValkey(t, "redis://"+l.Addr().String()+"?timeout=2m").(kvadapter.Expirer)
 	// The last step is a failover back to a server that was the primary before.
 	for restarts, id := range []int64{1, 2, 1} {
 		run.Store(id)
@@ -173,7 +145,7 @@ func TestValkey8ClusterWithTLS(t *testing.T) {
 	caFile := filepath.Join(t.TempDir(), "ca")
 	attunetest.WriteFile(t, caFile, caPEM)
 
-	l := listen(t)
+	l := kvtest.Listen(t)
 	_, plainPort, _ := net.SplitHostPort(attunetest.FreeAddr(t))
 	_, tlsPort, _ := net.SplitHostPort(l.Addr().String())
 	secure := tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{pair}})
@@ -187,8 +159,8 @@ func TestValkey8ClusterWithTLS(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), attunetest.Patience)
 	defer cancel()
-	b := openValkey(t, "valkeys://"+l.Addr().String()+"?timeout=2m&ca="+caFile)
-	if err := b.Put(ctx, mkey("k"), mrec(1, "v")); err != nil {
+	b := kvtest.OpenValkey(t, "valkeys://"+l.Addr().String()+"?timeout=2m&ca="+caFile)
+	if err := b.Put(ctx, kvtest.Key("k"), kvtest.Record(1, "v")); err != nil {
 		t.Error(err)
 	}
 }
@@ -196,7 +168,7 @@ func TestValkey8ClusterWithTLS(t *testing.T) {
 // A census that takes longer than a count may wait goes on, and counts succeed meanwhile.
 func TestValkeyWithManyKeysIsCounted(t *testing.T) {
 	t.Parallel()
-	l := listen(t)
+	l := kvtest.Listen(t)
 	var begun atomic.Int64
 	var mayEnd atomic.Bool
 	replay(t, l, "redis", "7.0.15", func(command string) string {
@@ -212,7 +184,7 @@ func TestValkeyWithManyKeysIsCounted(t *testing.T) {
 		}
 		return ""
 	})
-	b := openValkey(t, "valkey://"+l.Addr().String()+"?timeout=2m").(kvadapter.Counter)
+	b := kvtest.OpenValkey(t, "valkey://"+l.Addr().String()+"?timeout=2m").(kvadapter.Counter)
 	counts := func(want int64) func() bool {
 		return func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
