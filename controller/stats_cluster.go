@@ -61,7 +61,7 @@ func (n *Node) fillStats(emit status.Emit) {
 // checkFill checks anew whether the backend and the shards of this controller hold all their data.
 func (n *Node) checkFill() health.Fill {
 	behind := n.admin.CheckReplicas(n.env.Ctx)
-	own := n.summary()
+	own := n.describer.Status(n.env.Ctx, status.Request{Sections: status.WithSummary | status.WithSurplus}).Summary
 	own.FillPending = own.FillPending || behind
 	fill := health.Filled(own)
 	if err := health.Unreplaced(own); err != nil && fill.Waits == "" {

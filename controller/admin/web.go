@@ -23,8 +23,12 @@ const viewSections = status.WithSummary | status.WithHistory
 func (a *Server) handleWeb(mux *http.ServeMux) {
 	web.HandleFiles(mux)
 	mux.HandleFunc("GET /api/node", a.whileOpen(func(w http.ResponseWriter, r *http.Request) {
-		behind := r.URL.Query().Has("check") && a.CheckReplicas(r.Context())
-		own := a.c.Status(r.Context(), status.Request{Sections: viewSections})
+		behind, sections := false, viewSections
+		if r.URL.Query().Has("check") { // for attune ready --filled
+			behind = a.CheckReplicas(r.Context())
+			sections |= status.WithSurplus
+		}
+		own := a.c.Status(r.Context(), status.Request{Sections: sections})
 		own.Summary.FillPending = own.Summary.FillPending || behind
 		web.Answer(w, r, encode(web.ViewOf(own)))
 	}))

@@ -25,16 +25,6 @@ func (e *engines) members(listed []cluster.Member) (all []status.Member) {
 	return all
 }
 
-// markSurplus sets [status.Member.Surplus] for the members of a Raft group. An expect of 1 is the default, and says
-// nothing about the size of a cluster.
-func markSurplus(members []status.Member, expect int) {
-	running := slices.DeleteFunc(slices.Clone(members), func(m status.Member) bool { return !m.Runs() })
-	for i := range members {
-		m := &members[i]
-		m.Surplus = m.State == status.Failed && m.Role != status.Outside && expect > 1 && len(running) >= expect
-	}
-}
-
 func (e *engines) member(m cluster.Member) status.Member {
 	info := status.Member{Name: m.Name, State: stateOf(m), Listen: m.Listen, ListenAlso: m.ListenAlso, Admin: m.Admin, Version: m.Release}
 	if e.gossip != nil {

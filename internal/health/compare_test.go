@@ -3,6 +3,7 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -65,6 +66,32 @@ func TestCompare(t *testing.T) {
 		}
 		if v.Status != "ok" || !slices.Equal(have, c.want) {
 			t.Errorf("%s: %s, %v", name, v.Status, v.Warnings)
+		}
+	}
+}
+
+func TestStopOfAFarLeaderIsAdvisedOnlyIfItsShardsSurvive(t *testing.T) {
+	for _, c := range []struct {
+		replicas []status.CopyState // of n1, n2 and so on
+		advice   string
+	}{
+		{[]status.CopyState{status.CopyServing}, "attune leave n1"},
+		{[]status.CopyState{status.CopyServing, status.CopyServing}, "attune leave n1"},
+		{[]status.CopyState{status.CopyServing, status.CopyServing, status.CopyFilling}, "attune leave n1"},
+		{[]status.CopyState{status.CopyServing, status.CopyServing, status.CopyServing}, "stop it"},
+	} {
+		s := &status.Survey{Cluster: *clusterOf("ready/leader ready/voter ready/voter")}
+		s.Own.Sharded = true
+		s.Placement = &status.Placement{Shards: []status.ShardPlacement{{Leader: "n1"}}, Controllers: make([]status.ControllerLoad, 3)}
+		for i, state := range c.replicas {
+			s.Placement.Shards[0].Replicas = append(s.Placement.Shards[0].Replicas, status.Replica{Controller: fmt.Sprint("n", i+1), State: state})
+		}
+		for i, trip := range []time.Duration{time.Second, time.Millisecond, time.Millisecond} {
+			traits := &status.Traits{QuorumRoundTrip: trip}
+			s.Responses = append(s.Responses, status.Response{Name: fmt.Sprint("n", i+1), Controller: status.Controller{Traits: traits}})
+		}
+		if troubles := Compare(s); len(troubles) != 1 || !strings.Contains(troubles[0].Detail, c.advice) {
+			t.Errorf("%v: %+v", c.replicas, troubles)
 		}
 	}
 }

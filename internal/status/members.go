@@ -23,7 +23,8 @@ type Member struct {
 	// Without such a group they repeat Copy and Lacks.
 	Role Role  `json:"role"`
 	Lag  Count `json:"lag"`
-	// Surplus is set if it has Failed and is still in that group, although as many controllers as expected run without it.
+	// Surplus is set if it does not respond and is still in that group, although as many controllers as expected run without it.
+	// Only a controller that has started without data sets it, and only for [WithSurplus].
 	Surplus bool `json:"surplus,omitempty"`
 	Comparison
 }

@@ -28,6 +28,7 @@ const (
 	WithReport
 	WithInventory
 	WithTraits
+	WithSurplus // adds [Member.Surplus] to the summary, for which the controller may ping its peers
 )
 
 // Request asks a controller for its status.

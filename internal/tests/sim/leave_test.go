@@ -176,6 +176,18 @@ func TestSimRemovalKeepsTheOnlyValues(t *testing.T) {
 	})
 }
 
+func TestSimRemovalNoticesServersThatHaveJustRestarted(t *testing.T) {
+	everyLevel(t, orderedLevels, trio(), func(w *world) {
+		w.fill(w.n(1), "item", 20, "v")
+		w.awaitFilled()
+		w.kill(w.n(3))
+		time.Sleep(noticed)
+		w.n(1).servers[0].Restart()
+		w.n(2).servers[0].Restart()
+		w.refuses(w.remove(w.n(1), w.n(3), "no"), "add --lost")
+	})
+}
+
 // watchDeparture is the first step of attune leave. The function that it returns waits for the report of the controller.
 func (w *world) watchDeparture(m *machine) (failure func() string) {
 	w.t.Helper()

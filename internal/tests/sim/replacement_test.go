@@ -14,7 +14,7 @@ import (
 // nextMayStop is attune ready --filled, with its look at members and shards.
 func (w *world) nextMayStop(m *machine) error {
 	var own status.Summary
-	if err := cmp.Or(w.filled(m), w.get(m, "/api/node", &own)); err != nil {
+	if err := cmp.Or(w.filled(m), w.get(m, "/api/node?check=1", &own)); err != nil {
 		return err
 	}
 	if err := health.Unreplaced(&own); err != nil || !own.Sharded {
@@ -81,6 +81,17 @@ func TestSimMachinesAreReplacedInTurn(t *testing.T) {
 			w.leave(old)
 			return m
 		},
+		"crash just before": func(w *world, old *machine) *machine {
+			w.kill(old)
+			m := w.startNew()
+			for end := time.Now().Add(noticed); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+				if (w.sharded() || !w.gossips()) && w.nextMayStop(m) == nil {
+					w.t.Fatalf("%v is filled, although the cluster still counts on %v", m, old)
+				}
+			}
+			w.must(w.remove(w.running()[0], old, "yes"))
+			return m
+		},
 		"switch off": func(w *world, old *machine) *machine {
 			w.kill(old)
 			time.Sleep(noticed)
@@ -130,5 +141,20 @@ func TestSimFilledDoesNotStallAStart(t *testing.T) {
 			w.restart(m)
 			w.passesAtOnce(m)
 		}
+	})
+}
+
+// expect is no limit, so a cluster may have more controllers than it says.
+func TestSimRestartBesideADeadPeerIsNoReplacement(t *testing.T) {
+	inLayouts(t, map[string]shape{
+		"one shard": {controllers: 3, durable: true},
+		"shards":    {controllers: 3, durable: true, shards: 2},
+	}, func(w *world) {
+		fourth := w.startNew()
+		w.passesAtOnce(fourth)
+		w.kill(fourth)
+		time.Sleep(noticed)
+		w.restart(w.n(2))
+		w.passesAtOnce(w.n(2))
 	})
 }
