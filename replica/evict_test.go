@@ -340,6 +340,29 @@ func TestVictimAmongTombstones(t *testing.T) {
 	}
 }
 
+// The horizon may arrive from a peer before the sweep has learned the time.
+func TestVictimFreesItemsThatExpiredBeforeTheHorizon(t *testing.T) {
+	r := gossiping(fakestore.NewMemory())
+	for i := range 2000 {
+		c := *put(keyOf(r, fmt.Sprint(i)), at(10, i), "value")
+		c.Item.Expires = since2020(20)
+		mustMerge(t, r, c)
+	}
+	r.Index.SetCollected(at(30, 0))
+	for range 2000 {
+		c, ok := r.Policy.Victim(attune.KeyHash{})
+		if !ok {
+			continue
+		}
+		if _, _, applied, _ := r.Merge(&c, true, 0); !applied {
+			t.Fatalf("%+v was not applied", c)
+		}
+	}
+	if r.Len() != 0 {
+		t.Errorf("%d items are left", r.Len())
+	}
+}
+
 // A few items are evicted in LRU order among any number of tombstones.
 func TestFewAmongTombstonesGoInOrder(t *testing.T) {
 	r := gossiping(fakestore.NewMemory())
