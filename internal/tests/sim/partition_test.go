@@ -68,7 +68,7 @@ func TestSimKeyspaceChangeWaitsForSilentController(t *testing.T) {
 		if err == nil {
 			w.t.Fatalf("the change succeeds; granted twice: %v", w.grantedTwice(keys("lock:", 60), w.n(1), w.n(5)))
 		}
-		if !strings.Contains(err.Error(), "n5") || !strings.Contains(err.Error(), "attune recover") {
+		if !strings.Contains(err.Error(), "attune leave n5") {
 			w.t.Errorf("the refusal names neither the controller nor the remedy: %v", err)
 		}
 	}
@@ -92,6 +92,14 @@ func TestSimKeyspaceChangeWaitsForSilentController(t *testing.T) {
 			w.kill(w.n(5))
 			_, err := w.recover(w.n(1))
 			w.must(err)
+			succeeds(w)
+		})
+	})
+	t.Run("until an operator removes it", func(t *testing.T) {
+		simulate(t, s, func(w *world) {
+			refused(w)
+			w.kill(w.n(5))
+			w.removeForGood(w.n(1), w.n(5))
 			succeeds(w)
 		})
 	})
