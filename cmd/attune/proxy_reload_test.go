@@ -259,6 +259,7 @@ func TestProxyReadsAPipeWithItsPasswordOnce(t *testing.T) {
 	p.configure("controllers = "+controller.Listen, "listen = "+p.listen, "user = app", "password-file = "+pipe)
 	p.start()
 	p.count("counter")
+	p.reload("failed", 1)
 }
 
 func TestProxyListensAtAllAddressesOfAName(t *testing.T) {

@@ -24,7 +24,11 @@ func resolveProxy(args []string) (*settings.Proxy, error) {
 	if err := fs.Parse(args); err != nil {
 		return nil, err
 	}
-	return loadProxyWithAccess(fs, fs.Args(), os.Environ())
+	s, err := settings.LoadProxy(fs, fs.Args(), os.Environ())
+	if err != nil {
+		return nil, err
+	}
+	return s, setProxyAccess(s, fs)
 }
 
 func TestProxyExpandsHomeAndKeepsDefaultsOfEmptyLines(t *testing.T) {
