@@ -20,10 +20,10 @@ func (d *Describer) markSurplus(ctx context.Context, s *status.Summary) {
 	if c == nil || s.Raft == nil || d.Restarted {
 		return
 	}
-	// While a cluster shrinks, some members still announce its former size. 1 is the default, and says nothing.
+	// While a cluster grows or shrinks, only some members announce its larger size. 1 is the default, and says nothing.
 	listed, expect := c.Members(), d.Env.InUse().Expect
 	for _, m := range listed {
-		if m.Alive {
+		if !m.ForGood {
 			expect = max(expect, m.Expect)
 		}
 	}
