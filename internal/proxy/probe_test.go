@@ -77,11 +77,11 @@ func TestPortLeavesASlowLinkOnce(t *testing.T) {
 }
 
 func TestTrialNeedsThePortsThatServe(t *testing.T) {
-	play(t, nil, func(s *stage) {
+	var o Options
+	play(t, func(running *Options) { o = *running }, func(s *stage) {
 		try := func() error {
 			ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
 			defer cancel()
-			o := s.proxy.o
 			o.Former = s.proxy.Controllers()
 			return New(o).Try(ctx)
 		}
