@@ -235,3 +235,19 @@ func TestSimLeaveReportsItsHandover(t *testing.T) {
 		}
 	})
 }
+
+// The map lists a replica that has moved until its controller reports the deletion. One that has left never would.
+func TestSimControllerLeavesNoReplicaInTheMap(t *testing.T) {
+	for delay := time.Duration(0); delay < 200*time.Millisecond; delay += 20 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			quick := func(c *controller.Config) { c.DrainTimeout = time.Millisecond }
+			simulate(t, shape{level: linearizable, controllers: 4, durable: true, shards: 2, replicas: 4, tune: quick}, func(w *world) {
+				leader := w.leader(w.machines...)
+				w.moveAway(delay, leader)
+				w.leave(w.except(leader)[0])
+				w.moveAway(0)
+				w.must(w.setKeyspace(leader, "img:"))
+			})
+		})
+	}
+}
