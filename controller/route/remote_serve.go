@@ -25,7 +25,7 @@ type shardResponse struct {
 // ServeExecute executes commands that a peer has forwarded for local shards, and returns the response. It handles
 // wire.CallExecute, whose format is in remote_wire.go. It returns [ErrBadRequest] for a malformed request, and
 // failure.Timeout if ctx ends first.
-func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([]byte, error) {
+func (rt *Router) ServeExecute(ctx context.Context, from uint64, request []byte) ([]byte, error) {
 	rt.executing.Add(1)
 	defer rt.executing.Add(-1)
 	r := wire.Reader{Rest: request}
@@ -33,7 +33,7 @@ func (rt *Router) ServeExecute(ctx context.Context, _ uint64, request []byte) ([
 	switch {
 	case r.Bad:
 		return nil, ErrBadRequest
-	case rt.env.Draining.Load():
+	case rt.env.Draining.Load() && from != rt.id: // its own clients have no other holder of a local shard
 		return rt.peers.appendVerdict(nil, verdictStopping), nil
 	case verdict != verdictExecuted:
 		return rt.peers.appendVerdict(nil, verdict), nil

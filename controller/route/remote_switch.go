@@ -78,7 +78,7 @@ func (rt *Router) switchHolder(ctx context.Context, to uint64, subs []*subBatch)
 
 func (rt *Router) askSwitch(ctx context.Context, to uint64, requests []switchRequest) (verdicts []switchVerdict, err error) {
 	if to == rt.id {
-		return rt.serveSwitch(ctx, requests)
+		return rt.prepareSwitch(ctx, requests), nil
 	}
 	body, err := json.Marshal(requests)
 	if err != nil {
@@ -97,11 +97,19 @@ func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]
 	if len(requests) > len(rt.Table().Local)+shard.BatchSize {
 		return nil, ErrBadRequest
 	}
+	if rt.env.Draining.Load() {
+		return slices.Repeat([]switchVerdict{switchNotHere}, len(requests)), nil
+	}
+	return rt.prepareSwitch(ctx, requests), nil
+}
+
+// prepareSwitch has the local replicas catch up with the former holders of a connection.
+func (rt *Router) prepareSwitch(ctx context.Context, requests []switchRequest) []switchVerdict {
 	verdicts := slices.Repeat([]switchVerdict{switchNotHere}, len(requests))
 	var catching sync.WaitGroup
 	for i, q := range requests {
 		sh := rt.Table().Here(q.Shard)
-		if sh == nil || !sh.Gossips() || rt.env.Draining.Load() || rt.Table().predates(q) {
+		if sh == nil || !sh.Gossips() || rt.Table().predates(q) {
 			continue
 		}
 		catching.Go(func() {
@@ -112,7 +120,7 @@ func (rt *Router) serveSwitch(ctx context.Context, requests []switchRequest) ([]
 		})
 	}
 	catching.Wait()
-	return verdicts, nil
+	return verdicts
 }
 
 // predates reports whether the map may be older than the replica that a connection comes from. catchUp would take that

@@ -10,6 +10,7 @@ import (
 
 	"github.com/attunekv/attune/consistency"
 	"github.com/attunekv/attune/controller"
+	"github.com/attunekv/attune/controller/server"
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
@@ -85,6 +86,27 @@ func TestSimForwardedReadsStayInTheZone(t *testing.T) {
 		}
 		w.kill(w.n(3))
 		w.awaitValues(keys("hot", 1), w.do(w.n(1), history.Op{Kind: history.Get, Key: "hot0"}).Value)
+	})
+}
+
+// A connection switches to a new local replica with its next command, which may arrive while the controller drains.
+func TestSimStoppingControllerServesItsNewReplica(t *testing.T) {
+	s := shape{controllers: 3, replicas: 2, durable: true, keyspaces: `"" shards=1`}
+	everyLevel(t, hopLevels, s, func(w *world) {
+		at := w.except(w.holders(w.firstShard())...)[0]
+		c := w.connect(at)
+		defer c.Close()
+		if out := c.Do(history.Op{Kind: history.Set, Key: "k", Value: "v;"}, 0); out.Status != history.Stored {
+			w.t.Fatal(out)
+		}
+		w.must(w.setReplicas(at, 3))
+		w.awaitHealthy()
+		w.terminate(at)
+		time.Sleep(server.DrainGrace / 2)
+		if out := c.Do(history.Op{Kind: history.Get, Key: "k"}, 0); out.Value != "v;" {
+			w.t.Errorf("a read during the drain: %v", out)
+		}
+		w.must(w.awaitExit(at))
 	})
 }
 
