@@ -14,6 +14,7 @@ package reload
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"slices"
@@ -82,6 +83,9 @@ func (r *Reloader) reload(ctx context.Context) error {
 	if errUnsupported != nil {
 		return errUnsupported
 	}
+	if err := RequireRegularFile(r.Config); err != nil { // a trial would wait for a writer
+		return err
+	}
 	for attempt := 1; ; attempt++ {
 		isLast := attempt == maxAttempts
 		err := r.attempt(ctx, isLast)
@@ -116,6 +120,15 @@ func (r *Reloader) attempt(ctx context.Context, insist bool) error {
 		h.Reloads.OK++
 		return r.become(ctx, program, &h)
 	})
+}
+
+// RequireRegularFile returns an error if a file exists and can be read only once, like a pipe or a terminal.
+func RequireRegularFile(file string) error {
+	info, err := os.Stat(file)
+	if err != nil || info.Mode().IsRegular() || file == os.DevNull {
+		return nil
+	}
+	return fmt.Errorf("%s is no regular file, so a new program cannot read it again: restart the proxy instead", file)
 }
 
 // statAll describes files. A missing one is nil.
