@@ -1,7 +1,7 @@
 // Command overlay writes a changed copy of a few files of the Go runtime, with which a run of the simulation repeats
 // exactly, and can pause a controller. These changes act only in a process that starts with GODEBUG=replay=1, or 2 to collect
-// garbage more often. Two further changes, which always act, keep the race detector of Go 1.26 from crashing in a bubble
-// of testing/synctest.
+// garbage more often. Further changes, which always act, keep the race detector of Go 1.26 from crashing in a bubble
+// of testing/synctest, and select its fastest build.
 //
 //	go run ./internal/tests/sim/overlay DIR
 //	go test -overlay DIR/overlay.json ./internal/tests/sim
@@ -67,11 +67,11 @@ func changeRuntime(dir string) (map[string]string, error) {
 		return nil, err
 	}
 	copies := make(map[string]string)
-	for _, c := range slices.Concat(changes, forRace) {
+	for _, c := range slices.Concat(changes, forRace, vectorChanges()) {
 		original := filepath.Join(runtimeDir, c.file)
 		source := cmp.Or(copies[original], original)
 		// Not .go, or the go command would take the directory for a package.
-		copies[original] = filepath.Join(dir, c.file+".txt")
+		copies[original] = filepath.Join(dir, strings.ReplaceAll(c.file, "/", "_")+".txt")
 		if err := c.apply(source, copies[original]); err != nil {
 			return nil, err
 		}

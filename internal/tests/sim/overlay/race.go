@@ -3,7 +3,10 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
+
+	"golang.org/x/sys/cpu"
 )
 
 // In Go 1.26 all timers of a bubble run in one context of the race detector. A timer that is already due runs on the
@@ -24,4 +27,18 @@ func raceChanges(dir string) ([]change, error) {
 		{"time.go", "tsLocal = &bubble.timers", "tsLocal = &gp.m.p.ptr().timers"},
 		{"time.go", sharedRaceContext, "gp.m.p.ptr().timers.raceCtx"},
 	}, nil
+}
+
+// vectorChanges returns the changes that link Go's build of the race detector for GOAMD64=v3, if this machine can run it.
+// That build compares vector clocks with SIMD instructions. Setting GOAMD64 instead would also apply to the programs that tests
+// build, and compile their libraries once more.
+func vectorChanges() []change {
+	isV3 := cpu.X86.HasAVX2 && cpu.X86.HasBMI2 && cpu.X86.HasFMA
+	if runtime.GOOS != "linux" || !isV3 {
+		return nil
+	}
+	return []change{
+		{"race/race_v1_amd64.go", "internal/amd64v1", "internal/amd64v3"},
+		{"race/internal/amd64v3/doc.go", " && amd64.v3", ""},
+	}
 }
