@@ -250,8 +250,9 @@ func readFrame(r *bufio.Reader, most uint32) ([]byte, error) {
 	if size == 0 || size > most {
 		return nil, fmt.Errorf("a frame of %d bytes", size)
 	}
-	// The buffer grows as the bytes arrive, as the length may be wrong.
+	// Beyond a megabyte the buffer grows as the bytes arrive, as the length may be wrong.
 	var b bytes.Buffer
+	b.Grow(len(head) + int(min(size, 1<<20)) + bytes.MinRead)
 	b.Write(head[:])
 	if _, err := io.CopyN(&b, r, int64(size)); err != nil {
 		if err == io.EOF {
