@@ -12,6 +12,7 @@ import (
 // the package client, as users do. Git maps that URL to the newest commit of this tree, without
 // network access; the required modules come from the local cache.
 func TestModule(t *testing.T) {
+	t.Parallel()
 	needs(t, "git")
 	tree, err := filepath.Abs(root)
 	if err != nil {
@@ -37,8 +38,10 @@ func TestModule(t *testing.T) {
 		"GOPROXY=file://" + filepath.ToSlash(modules) + "/cache/download", "GONOPROXY=" + module, "GOSUMDB=off",
 		"GOMODCACHE=" + filepath.Join(dir, "modules"), "GOBIN=" + dir, "GOFLAGS=-modcacherw " + os.Getenv("GOFLAGS"), "GOWORK=off", "CGO_ENABLED=0",
 	}
-	// The flags are those of the Makefile, so that compiled libraries are in the cache.
-	command(dir, environ, "go", "install", "-trimpath", "-gcflags=all=-dwarf=false", module+"/cmd/attune@"+commit)
+	// The flags of libraries are those of the Makefile, so that they are in the cache. Each commit compiles this module again,
+	// which is faster without optimization.
+	const libraries, own = "-gcflags=all=-dwarf=false", "-gcflags=" + module + "/...=-dwarf=false -N -l"
+	command(dir, environ, "go", "install", "-trimpath", libraries, own, module+"/cmd/attune@"+commit)
 	if says := command(dir, nil, filepath.Join(dir, "attune"), "--version"); !strings.Contains(says, commit[:12]) || strings.Contains(says, "v0.0.0") {
 		t.Errorf("the installed program says it is %q, want a number and commit %.12s", says, commit)
 	}
@@ -50,5 +53,5 @@ func TestModule(t *testing.T) {
 		}
 	}
 	command(dir, environ, "go", "get", module+"/client@"+commit)
-	command(dir, environ, "go", "build", "-trimpath", "-gcflags=all=-dwarf=false", "-o", "other", ".")
+	command(dir, environ, "go", "build", "-trimpath", libraries, own, "-o", "other", ".")
 }
