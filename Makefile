@@ -64,12 +64,12 @@ COMPILE = $(LAZY_GC) go list -export -test -f '{{""}}'
 # The longest begin first, so that none of them is left at the end.
 PROCESSES = internal/tests/faults internal/tools/release cmd/attune docs/examples
 SIMULATION = ./internal/tests/sim
-OTHERS = ./kvadapter/... $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
+OTHERS = ./replica ./kvadapter/... $$(go list ./... | grep -v -e '/controller$$' -e '/tests/sim$$' $(PROCESSES:%=-e '/%$$'))
 # Those of OTHERS whose source matches a pattern.
 OTHERS_WITH = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r name dir; do \
 	grep -qE '$(1)' "$$dir"/*.go && echo $$name; done)
 # Packages that use goroutines, or have tests that -short leaves out. In the rest the race detector has nothing to find.
-CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|synctest|attunetest|testing\.Short)
+CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|synctest|attunetest\.|testing\.Short)
 # The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
 NO_RACE = Test(Sim|Bulk)
 # The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.

@@ -164,7 +164,7 @@ var loads = []struct {
 	}},
 }
 
-func TestMissesAgainstExactLRU(t *testing.T) {
+func TestSimMissesAgainstExactLRU(t *testing.T) {
 	attunetest.Slow(t)
 	for _, load := range loads {
 		t.Run(load.name, func(t *testing.T) {
