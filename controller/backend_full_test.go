@@ -79,6 +79,8 @@ func eachTrio(t *testing.T, keyspaces string, short []string, test func(t *testi
 						cfg.WriteAcks = consistency.AllAcks // so no test has to wait for replication
 						tr.configs[i] = *cfg
 					})
+					// Cleanups would end the servers that the test starts first, and the controllers would wait for their timeout.
+					defer closeAll(tr.nodes...)
 					test(t, tr)
 				})
 			}
