@@ -12,7 +12,6 @@ import (
 // the package client, as users do. Git maps that URL to the newest commit of this tree, without
 // network access; the required modules come from the local cache.
 func TestModule(t *testing.T) {
-	t.Parallel()
 	needs(t, "git")
 	tree, err := filepath.Abs(root)
 	if err != nil {

@@ -43,7 +43,6 @@ func needs(t *testing.T, programs ...string) {
 // machine that runs systemd, starts a cluster as in the README, upgrades, removes and purges. The
 // package for Red Hat is installed below a folder.
 func TestRelease(t *testing.T) {
-	t.Parallel()
 	needs(t, "make", "git", "dpkg-deb")
 	if _, err := os.Stat("/etc/ssl/certs/ca-certificates.crt"); err != nil {
 		t.Skip("needs ca-certificates: ", err)
