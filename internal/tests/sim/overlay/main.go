@@ -67,7 +67,7 @@ func changeRuntime(dir string) (map[string]string, error) {
 		return nil, err
 	}
 	copies := make(map[string]string)
-	for _, c := range slices.Concat(changes, forRace, vectorChanges()) {
+	for _, c := range slices.Concat(changes, forRace, vectorChanges(runtimeDir)) {
 		original := filepath.Join(runtimeDir, c.file)
 		source := cmp.Or(copies[original], original)
 		// Not .go, or the go command would take the directory for a package.
