@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -74,6 +75,25 @@ func TestLateRequestIsNotExecuted(t *testing.T) {
 		}
 		if got := direct.get("k"); string(got) != "newer" {
 			t.Errorf("got %q", got)
+		}
+	})
+}
+
+// A peer's write that a draining holder accepted could be in transit at its exit, and its outcome would be unknown.
+func TestDrainingHolderRefusesItsPeers(t *testing.T) {
+	simnet.Test(t, func(t *testing.T) {
+		holders, outsider := startWithOutsider(t, consistency.Eventual)
+		c, draining := dial(t, outsider), holders[0]
+		for _, n := range holders {
+			n.env.Draining.Store(true)
+		}
+		c.ask("set k 0 0 1\r\nv\r\n", "SERVER_ERROR "+failure.NoHolder.Error()+"\r\n")
+
+		number := draining.gate.Table().Number(&attune.Key{Text: []byte("k")})
+		request := fmt.Appendf(nil, `[{"shard": %d, "from": %d}]`, number, holders[1].env.Cluster.Load().ID())
+		verdicts, err := outsider.env.Cluster.Load().Call(t.Context(), draining.env.Cluster.Load().ID(), wire.CallSwitch, request)
+		if string(verdicts) != `["not here"]` {
+			t.Errorf("a switch to it gets %s, %v", verdicts, err)
 		}
 	})
 }

@@ -92,7 +92,7 @@ func TestSimForwardedReadsStayInTheZone(t *testing.T) {
 // A connection switches to a new local replica with its next command, which may arrive while the controller drains.
 func TestSimStoppingControllerServesItsNewReplica(t *testing.T) {
 	s := shape{controllers: 3, replicas: 2, durable: true, keyspaces: `"" shards=1`}
-	everyLevel(t, hopLevels, s, func(w *world) {
+	everyLevel(t, gossipLevels, s, func(w *world) {
 		at := w.except(w.holders(w.firstShard())...)[0]
 		c := w.connect(at)
 		defer c.Close()
@@ -106,7 +106,11 @@ func TestSimStoppingControllerServesItsNewReplica(t *testing.T) {
 		if out := c.Do(history.Op{Kind: history.Get, Key: "k"}, 0); out.Value != "v;" {
 			w.t.Errorf("a read during the drain: %v", out)
 		}
+		if out := c.Do(history.Op{Kind: history.Set, Key: "k", Value: "last;"}, 0); out.Status != history.Stored {
+			w.t.Errorf("a write during the drain: %v", out)
+		}
 		w.must(w.awaitExit(at))
+		w.awaitValues([]string{"k"}, "last;")
 	})
 }
 
