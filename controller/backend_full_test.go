@@ -79,7 +79,7 @@ func eachTrio(t *testing.T, keyspaces string, short []string, test func(t *testi
 						cfg.WriteAcks = consistency.AllAcks // so no test has to wait for replication
 						tr.configs[i] = *cfg
 					})
-					// Cleanups would end the servers that the test starts first, and the controllers would wait for their timeout.
+					// Cleanups would stop newer servers before the controllers, which would then wait for the backend's timeout.
 					defer closeAll(tr.nodes...)
 					test(t, tr)
 				})

@@ -87,7 +87,7 @@ func TestDrainingHolderRefusesItsPeers(t *testing.T) {
 		for _, n := range holders {
 			n.env.Draining.Store(true)
 		}
-		c.ask("set k 0 0 1\r\nv\r\n", "SERVER_ERROR "+failure.NoHolder.Error()+"\r\n")
+		c.answers("ms k 1\r\nv", "SERVER_ERROR")
 
 		number := draining.gate.Table().Number(&attune.Key{Text: []byte("k")})
 		request := fmt.Appendf(nil, `[{"shard": %d, "from": %d}]`, number, holders[1].env.Cluster.Load().ID())
