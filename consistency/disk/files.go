@@ -51,8 +51,8 @@ func ParseSync(name string) (Sync, error) {
 	return None, fmt.Errorf("sync is %q: want none, os or always", name)
 }
 
-// DefaultSync returns OS, or Always on a system without the boot id that OS needs.
-func DefaultSync() Sync {
+// CheapestSync returns OS, or Always on a system without the boot id that OS needs.
+func CheapestSync() Sync {
 	if _, err := bootID(); err != nil {
 		return Always
 	}

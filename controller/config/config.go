@@ -62,6 +62,8 @@ type Config struct {
 	AuthFile string
 	// Admin is the HTTP address; empty for none.
 	Admin string
+	// AdminIsImplied means that no setting has chosen Admin, although other machines can reach it.
+	AdminIsImplied bool
 	// AdminTokenFile names the file of the token that requests to Admin need to change something,
 	// or to read keys or values; empty: none is needed.
 	AdminTokenFile string
@@ -216,7 +218,7 @@ func Default() Config {
 		Replicas:        3,
 		ReplaceAfter:    10 * time.Minute,
 		Reads:           keyspace.Reads{WhenBehind: keyspace.Ask, Fallback: keyspace.Refuse},
-		Sync:            disk.DefaultSync().String(),
+		Sync:            disk.Always.String(),
 		WriteAcks:       1,
 		MaxSkew:         5 * time.Second,
 		TombstoneMaxAge: 24 * time.Hour,
