@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"strings"
 
 	"github.com/dustin/go-humanize"
@@ -40,10 +39,24 @@ func translateExtPath(run map[string]string, value string) (ignored string, err 
 	return "", nil
 }
 
+// extFileOf returns the file of -o ext_path, if the backend in run stands for that option.
+func extFileOf(run map[string]string) (file string, found bool) {
+	path, _, _ := strings.Cut(strings.TrimPrefix(run["backend"], "pebble://"), "?")
+	return strings.CutSuffix(path, dirSuffix)
+}
+
+// replacesMemcachedFile reports whether the data directory in run stands for the file of -e or of -o ext_path.
+func replacesMemcachedFile(run map[string]string) bool {
+	if run["data-dir"] != "" {
+		return strings.HasSuffix(run["data-dir"], dirSuffix)
+	}
+	_, found := extFileOf(run)
+	return found
+}
+
 // translateDisk sets the data directory for -e, and returns notes on that and on -o ext_path.
 func translateDisk(run map[string]string, memoryFile string) (notes []string) {
-	path, _, _ := strings.Cut(strings.TrimPrefix(run["backend"], "pebble://"), "?")
-	extFile, translated := strings.CutSuffix(path, dirSuffix)
+	extFile, translated := extFileOf(run)
 	switch {
 	case memoryFile != "" && (translated || run["data-dir"] != ""):
 		notes = append(notes, "ignored -e: the items are on disk already, and survive a restart")
@@ -63,9 +76,6 @@ func translateDisk(run map[string]string, memoryFile string) (notes []string) {
 
 // defaultsForDisk lets a controller with a data directory start wherever memcached would.
 func defaultsForDisk(run map[string]string) {
-	if runtime.GOOS != "linux" { // the default, sync = os, requires Linux
-		run["sync"] = cmp.Or(run["sync"], "always")
-	}
 	if run["join"] == "" && run["expect"] == "" {
 		// The controller forms a cluster of one. Use any free ports, because several servers on one machine
 		// differ only in their client ports.
