@@ -16,7 +16,7 @@
 // A [Cluster] consists of these parts. Each uses only those before it, and none knows the Cluster.
 //
 //	lifetime   the goroutines, and their shutdown       lifetime.go
-//	identity   this controller, and its peer checks     identity.go, kind.go, handshake.go, secure.go
+//	identity   this controller, and its peer checks     identity.go, kind.go, undecided.go, handshake.go, secure.go
 //	members    its peers, dead ones included            members.go, leave.go, meta.go, listeners.go
 //	faults     injected faults of network and clock     fault.go, standing.go
 //	conns      the connections that it reads            conns.go

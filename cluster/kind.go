@@ -35,19 +35,33 @@ func (s *identity) kind() string {
 	if s.Sharded() {
 		return shardedKind
 	}
+	if s.undecided() && !s.kindIsShared.Load() {
+		return placeholderKind
+	}
 	return s.o.Kind
+}
+
+// fitsKind reports whether this controller and one of a kind can be in one cluster, if neither adopts shards.
+func (s *identity) fitsKind(kind string, undecided bool) bool {
+	if kind == shardedKind || s.Sharded() {
+		return kind == s.kind()
+	}
+	return undecided || s.undecided() || kind == s.o.Kind
 }
 
 // checkPeerKind returns why a controller of a kind cannot be a peer, or nil. hash identifies its
 // cluster.
-func (s *identity) checkPeerKind(name, kind string, hash uint64) error {
+func (s *identity) checkPeerKind(name, kind string, undecided bool, hash uint64) error {
 	own := s.hash.Load()
 	if kind == shardedKind && hash != 0 && !foreign(hash, own) {
 		s.adoptShards(hash)
 	}
 	canAdopt := s.Sharded() && own != 0
-	if kind == s.kind() || canAdopt {
+	if s.fitsKind(kind, undecided) || canAdopt {
 		return nil
+	}
+	if undecided || s.undecided() {
+		return fmt.Errorf("of %s and this controller, only one has %s: a new cluster needs them on all controllers, or on none", name, settingsOfShards)
 	}
 	return fmt.Errorf("%s belongs to a %s cluster, this controller to a %s cluster: they are never merged", name, kind, s.kind())
 }

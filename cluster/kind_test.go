@@ -13,7 +13,7 @@ func TestShardsAreAdopted(t *testing.T) {
 	}{{own, own, true, true}, {0, own, true, true}, {0, other, true, false}, {own, other, false, false}, {own, 0, false, false}} {
 		cl := newIdentity(Options{Kind: "ordered"})
 		cl.hash.Store(c.member)
-		err := cl.checkPeerKind("peer", shardedKind, c.peer)
+		err := cl.checkPeerKind("peer", shardedKind, false, c.peer)
 		cl.hash.Store(own)
 		if cl.Sharded() != c.sharded || (err == nil) != c.sharded || cl.OwnShards() != c.ownShards {
 			t.Errorf("%+v: sharded: %v, its own: %v, %v", c, cl.Sharded(), cl.OwnShards(), err)

@@ -12,6 +12,7 @@ import (
 // on which all must agree, and would lose the items by restarting the others, too.
 type mismatch struct {
 	name, kind string
+	undecided  bool
 	expired    bool // the reason is its release instead
 	met        time.Time
 }
@@ -26,7 +27,7 @@ func (d *discovery) noteMismatch(n *memberlist.Node) {
 	own := d.self.hash.Load()
 	offersShards := info.kind == shardedKind && info.cluster != 0
 	getsShards := d.self.Sharded() && own != 0
-	kindFits := info.kind == d.self.kind() || offersShards || getsShards
+	kindFits := d.self.fitsKind(info.kind, info.undecided) || offersShards || getsShards
 	if (kindFits && !info.expired()) || foreign(info.cluster, own) {
 		return
 	}
@@ -36,7 +37,7 @@ func (d *discovery) noteMismatch(n *memberlist.Node) {
 		meant = d.seeds.reasonAt(n.Address()) != forMember
 	}
 	if meant {
-		d.mismatch.Store(&mismatch{name: n.Name, kind: info.kind, expired: info.expired(), met: time.Now()})
+		d.mismatch.Store(&mismatch{name: n.Name, kind: info.kind, undecided: info.undecided, expired: info.expired(), met: time.Now()})
 	}
 }
 
@@ -58,15 +59,19 @@ func (c *Cluster) Mismatch() string {
 		way = "attune shards or attune keyspace"
 	}
 	const text = "%s has %s, and %s has %s: restart the changed controller with its former settings, and then run %s, which keeps the items"
-	return fmt.Sprintf(text, printable([]byte(m.name)), settingsOf(m.kind), c.o.Name, settingsOf(c.kind()), way)
+	return fmt.Sprintf(text, printable([]byte(m.name)), settingsOf(m.kind, m.undecided), c.o.Name, settingsOf(c.kind(), c.undecided()), way)
 }
 
+const settingsOfShards = "shards, keyspaces or client-hashing"
+
 // settingsOf describes the settings that lead to a kind.
-func settingsOf(kind string) string {
-	switch kind {
-	case shardedKind:
-		return "shards, keyspaces or client-hashing"
-	case "ordered":
+func settingsOf(kind string, undecided bool) string {
+	switch {
+	case undecided:
+		return "one shard"
+	case kind == shardedKind:
+		return settingsOfShards
+	case kind == "ordered":
 		return "consistency = linearizable or sequential"
 	}
 	return "consistency = " + printable([]byte(kind))

@@ -27,6 +27,9 @@ func (n *Node) openCluster(id uint64, kind string) (*cluster.Cluster, error) {
 		Budget: n.env.Budget, MaxConns: config.PeerConns(limits.OpenFiles()),
 		AddedSeed: n.env.Config.FoundAt, Listeners: announcedListeners(&n.env.Config),
 	}
+	if n.env.Config.LevelIsDefault {
+		o.DefaultKind = n.env.Config.DefaultLevel().Kind()
+	}
 	if err := n.env.Certificates.SecureCluster(&o); err != nil {
 		return nil, err
 	}

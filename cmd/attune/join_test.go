@@ -171,7 +171,7 @@ func TestNewcomer(t *testing.T) {
 			ready("n1", "n2", "n3"),
 			[]addresses{member("127.0.0.1", 0), member("127.0.0.1", 1), member("127.0.0.1", 4)},
 			set("name", "n1", "listen", "127.0.0.1:8000,unix:/a", "admin", "127.0.0.1:9090", "peer", "127.0.0.1:7400", "gossip", "127.0.0.1:7946", "join", "x",
-				"expect", "3", "data-dir", "/data/n1", "sync", "os", "backend", "pebble:///b/store?cache=1MiB"),
+				"expect", "3", "data-dir", "/data/n1", "sync", "always", "backend", "pebble:///b/store?cache=1MiB"),
 			"attune serve --name n4 --listen 127.0.0.1:8005,unix:/a.n4 --admin 127.0.0.1:9095 --peer 127.0.0.1:7405 --gossip 127.0.0.1:7951 " +
 				"--join 127.0.0.1:7946,127.0.0.1:7947,127.0.0.1:7950 --expect 4 --data-dir /data/n4 --backend 'pebble:///b/store-n4?cache=1MiB'",
 			[]string{"its own empty directory", "set expect to 4"},
@@ -233,6 +233,13 @@ func TestNewcomer(t *testing.T) {
 			set("name", "n1", "listen", "127.0.0.1:8000,127.0.0.1:9089?namespace=shop", "admin", "127.0.0.1:9090"),
 			"attune serve --name n2 --listen '127.0.0.1:8003,127.0.0.1:9092?namespace=shop' --admin 127.0.0.1:9091",
 			nil,
+		},
+		"an implied admin address, and a chosen peer-tls": {
+			ready("10.0.0.1", "10.0.0.2"),
+			[]addresses{member("10.0.0.1", 0), member("10.0.0.2", 0)},
+			append(set("name", "10.0.0.1", "peer-tls", "off", "join", "x"), config.Setting{Name: "admin", Value: "10.0.0.1:9090", From: "join"}),
+			"attune serve --name HOST --peer-tls off --join 10.0.0.1,10.0.0.2,HOST",
+			[]string{"Replace HOST "},
 		},
 		"containers": {
 			ready("n1"),

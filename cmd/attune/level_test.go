@@ -65,7 +65,7 @@ func TestCheckKnowsWhoseDataItIs(t *testing.T) {
 	t.Parallel()
 	own := []string{"--data-dir", t.TempDir(), "--peer", attunetest.FreeAddr(t), "--gossip", attunetest.FreeAddr(t)}
 	p := startServe(t, own...)
-	for flag, want := range map[string]string{"--name=n1": "", "--name=n2": "belongs to", "--consistency=linearizable": "another consistency level"} {
+	for flag, want := range map[string]string{"--name=n1": "", "--name=n2": "belongs to", "--consistency=eventual": "another consistency level"} {
 		_, errs, code := run(t, "", append([]string{"serve", "--check", flag}, own...)...)
 		if (code == 0) != (want == "") || !strings.Contains(errs, want) {
 			t.Errorf("%s: exit %d: %s", flag, code, errs)

@@ -258,6 +258,20 @@ func CheckOwner(dir string, format Format, name string) error {
 	return nil
 }
 
+// FormatOf returns the format of the log in dir, even if that log is incomplete. It returns false if no identity of a log
+// can be read there.
+func FormatOf(dir string) (Format, bool) {
+	f := &files{Options: Options{Dir: dir}}
+	for _, name := range []string{identityName, copyName} {
+		for _, format := range []Format{Raft, Journal} {
+			if _, err := f.readManifest(name, format); err == nil {
+				return format, true
+			}
+		}
+	}
+	return 0, false
+}
+
 // seal records that the segments end at end, and that all files are synced; adopt
 // revokes that before the next write. Nothing may write to the directory meanwhile.
 func (f *files) seal(c Manifest, end uint64) error {

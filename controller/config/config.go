@@ -83,6 +83,9 @@ type Config struct {
 	Pprof bool
 	// Level is the consistency level.
 	Level consistency.Level
+	// LevelIsDefault means that no setting has chosen Level. The controller then takes the level of its stored data, or of
+	// the cluster that it joins, and only a new cluster gets [Config.DefaultLevel].
+	LevelIsDefault bool
 	// Peer is the listen address for peers; PeerAdvertise is the address advertised to them, if it
 	// differs.
 	Peer, PeerAdvertise string
@@ -203,7 +206,8 @@ type Config struct {
 	Hooks Hooks
 }
 
-// Default returns the configuration of `attune serve` without flags.
+// Default returns the configuration of `attune serve` without flags, which is a lone controller. A caller that gives it
+// peers or a data directory then sets Level, or calls [Config.UseDefaultLevel].
 func Default() Config {
 	return Config{
 		Name:            "n1",
@@ -273,8 +277,11 @@ func ParseEviction(name string) (Eviction, error) { return policy.ParseEviction(
 // it is not sharded, expects no peers, joins none, and stores nothing on disk. Such a controller opens no peer port,
 // and causal is then the same as eventual.
 func (c *Config) Alone() bool {
-	return !c.Sharded() && c.Level >= consistency.Causal && c.Expect <= 1 && len(c.Join) == 0 && c.StateDir() == ""
+	return !c.seeksPeers() && c.Level >= consistency.Causal && c.StateDir() == ""
 }
+
+// seeksPeers reports whether the settings ask for more than one controller, or for shards.
+func (c *Config) seeksPeers() bool { return c.Sharded() || c.Expect > 1 || len(c.Join) > 0 }
 
 // StateDir returns the data directory. That is DataDir or, if DataDir is empty and the backend stores its values in a
 // local directory, a subdirectory of that directory. Values survive a restart only together with the index, which

@@ -33,7 +33,8 @@ func (t *terms) check(c *config.Config) error {
 // with a wrong file could weaken the level of all.
 func checkNewcomer(m *placement.Map, c *config.Config) error {
 	wanted, served := config.LevelOf(&placement.Space{Keyspace: *c.Table().Find("")}), config.LevelOf(m.Spaces.Of(nil))
-	if wanted >= served || m.HadLevel(wanted.String()) {
+	asks := !c.LevelIsDefault || c.Keyspaces.Find("") != nil
+	if !asks || wanted >= served || m.HadLevel(wanted.String()) {
 		return nil
 	}
 	return fmt.Errorf("the level of the cluster is %v: set consistency to that; attune keyspace set '' level=%v then changes it, and keeps the items", served, wanted)
@@ -59,11 +60,7 @@ func (l *Layout) Check(c *config.Config) (keyspace.Table, error) {
 	if c.Sharded() {
 		dir, level = l.shardDir(0), consistency.Linearizable
 	}
-	format := disk.Raft
-	if level >= consistency.Causal {
-		format = disk.Journal
-	}
-	if err := disk.CheckOwner(dir, format, c.Name); err != nil {
+	if err := disk.CheckOwner(dir, formatOf(level), c.Name); err != nil {
 		return nil, err
 	}
 	if t := l.saved.Terms; c.FoundShards && t != nil && t.Keyspaces.Find("") != nil {

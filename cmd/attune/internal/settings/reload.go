@@ -109,7 +109,8 @@ func applySettings(node *controller.Node, heap *heaplimit.Governor, inUse Settin
 		before, now := inUse.values[st.key], next.values[st.key]
 		merged.values[st.key], merged.from[st.key] = now, next.from[st.key]
 		onlyForBootstrap := node.Sharded() && slices.Contains(inMap, st.key)
-		if before == now || onlyForBootstrap {
+		keepsLevel := st.key == "consistency" && (next.LevelIsDefault || next.Level == node.Level())
+		if before == now || onlyForBootstrap || keepsLevel {
 			continue
 		}
 		change := st.key + " " + cmp.Or(before, "none") + " -> " + cmp.Or(withoutPassword(now), "none")

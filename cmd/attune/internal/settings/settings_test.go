@@ -51,6 +51,7 @@ func TestDefaultsOfFlagsAreThoseOfTheController(t *testing.T) {
 // bare removes the fields that are objects and not settings.
 func bare(c controller.Config) controller.Config {
 	c.Log, c.LogLevel, c.Settings, c.Declared = nil, nil, nil, nil
+	c.LevelIsDefault = false // it tells where a value is from
 	return c
 }
 
@@ -108,7 +109,7 @@ func TestEverySettingCanBeSetInThreeWays(t *testing.T) {
 		"disable-flush-all": "true", "disable-dumping": "true", "disable-top": "true", "disable-watch": "true", "prefix-delimiter": "/", "enable-shutdown": "true", "enable-faults": "true", "pprof": "true",
 		"log-level": "debug", "log-format": "json", "log-sample": "off", "trace-endpoint": "http://h:4318", "trace-sample": "1",
 		"peer": "127.0.0.1:1", "peer-advertise": "example.org:2", "gossip": "127.0.0.1:3", "join": "a:1, b:2",
-		"expect": "3", "data-dir": "data", "sync": "always",
+		"expect": "3", "data-dir": "data", "sync": "os",
 		"read-lease": "10ms", "write-acks": "all", "max-skew": "1s", "tombstone-max-age": "1h",
 		"admin-hosts": "a.example, b.example", "admin-token-file": file(t, "s3cret\n"), "admin-read-token-file": file(t, "read\n"),
 		"auth-file": "users", "tls-auth-clients": "yes", "max-conns-per-address": "7", "gossip-key-file": "keys",

@@ -1,0 +1,55 @@
+package cluster
+
+// A controller is undecided if neither a setting nor stored data gives it a kind, and it belongs to no cluster yet. It
+// accepts peers of any kind, and follows those that are decided. It stays undecided until it is a member, so a cluster
+// that ends before then does not pass its kind on to the next one.
+
+// placeholderKind is what an undecided controller announces until a decided peer shares its kind. Release 0.9.0 compares
+// the kind of every controller, and has this one unless its operator has chosen another.
+const placeholderKind = "eventual"
+
+// OtherKindError is the error of an undecided controller whose cluster has, or is to have, another kind than
+// Options.Kind. The caller closes the Cluster, and opens it again with that kind.
+type OtherKindError struct{ Kind string }
+
+func (e *OtherKindError) Error() string {
+	return "the cluster is of the kind " + printable([]byte(e.Kind))
+}
+
+func (s *identity) undecided() bool {
+	return s.o.DefaultKind != "" && s.hash.Load() == 0 && !s.Sharded()
+}
+
+// kindOfPeers returns the kind of a live member of a cluster or, without one, of a live peer that is not undecided. If such
+// peers disagree, it prefers the kind that this controller has. It returns "" if all live peers are undecided.
+func (c *Cluster) kindOfPeers() (kind string) {
+	for _, m := range c.Members() {
+		switch {
+		case !m.Alive || m.undecided:
+		case m.Cluster != 0:
+			return m.Kind
+		case kind == "" || m.Kind == c.o.Kind:
+			kind = m.Kind
+		}
+	}
+	return kind
+}
+
+// checkOwnKind returns an [OtherKindError] if this controller is undecided, and its peers have another kind. founds tells
+// that it is about to found a cluster, which has the default kind unless a peer has decided on another.
+func (c *Cluster) checkOwnKind(founds bool) error {
+	if !c.undecided() {
+		return nil
+	}
+	switch kind := c.kindOfPeers(); {
+	case kind == c.o.Kind:
+		if !c.kindIsShared.Swap(true) {
+			signal(c.metaChanged)
+		}
+	case kind != "" && kind != shardedKind:
+		return &OtherKindError{Kind: kind}
+	case kind == "" && founds && c.o.Kind != c.o.DefaultKind:
+		return &OtherKindError{Kind: c.o.DefaultKind}
+	}
+	return nil
+}
