@@ -19,7 +19,7 @@ func TestOneFileForAllMachines(t *testing.T) {
 	}
 	const page = "docs/install.md"
 	s, text := newStage(t), markedBlock(t, page, "the file of all machines")
-	if lines := strings.Count(text, "\n"); lines > 10 {
+	if lines := strings.Count(text, "\n"); lines > 8 {
 		t.Errorf("the file has %d lines", lines)
 	}
 	s.run(t, markedBlock(t, page, "the secrets"))

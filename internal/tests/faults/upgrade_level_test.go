@@ -23,7 +23,9 @@ func TestUpgradeKeepsTheFormerDefaultLevel(t *testing.T) {
 					for _, n := range s.Nodes {
 						n.Stop()
 						n.Binary = attunetest.Binary(t)
-						n.Start("--consistency=")
+						if err := n.Controller.Start("--consistency="); err != nil {
+							t.Fatal(err)
+						}
 						if !s.WaitReady(s.Nodes...) {
 							return
 						}
