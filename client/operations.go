@@ -1,7 +1,9 @@
 package client
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -85,15 +87,29 @@ func (c *Client) FlushAll() error {
 // attune. Nothing was deleted.
 var ErrNoFlushPrefix = errors.New("the server does not support flush_prefix")
 
+// maxPrefix is the longest prefix that a controller flushes, in bytes.
+const maxPrefix = 237
+
 // FlushPrefix deletes all items whose keys begin with prefix. The prefix must consist of 1 to 237 bytes that
 // are valid in a key; otherwise FlushPrefix returns memcache.ErrMalformedKey.
 func (c *Client) FlushPrefix(prefix string) error {
-	if prefix == "" {
+	isInvalid := func(r rune) bool { return r <= ' ' || r == 0x7f }
+	if prefix == "" || len(prefix) > maxPrefix || strings.ContainsFunc(prefix, isInvalid) {
 		return memcache.ErrMalformedKey
 	}
-	err := c.Delete("attune:flush:" + prefix)
-	if errors.Is(err, memcache.ErrCacheMiss) {
+	request := []byte("flush_prefix " + prefix + "\r\n")
+	var response string
+	err := c.try(notExecuted, func() error {
+		return c.Raw(context.Background(), request, func(line, _ []byte) bool {
+			response = string(line)
+			return false
+		})
+	})
+	switch line, _ := ErrorLine(err); {
+	case line == "ERROR":
 		return ErrNoFlushPrefix
+	case err == nil && response != "OK":
+		return fmt.Errorf("unexpected response to flush_prefix: %q", response)
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/bradfitz/gomemcache/memcache"
@@ -10,11 +11,12 @@ import (
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
-func TestFlushPrefixDeletesTheReservedKey(t *testing.T) {
+func TestFlushPrefixAtAMemcached(t *testing.T) {
 	c := open(t, attunetest.StartMemcached(t).Addr)
-	must(t, set(c, attune.FlushKey+"a:", "so that memcached responds as attune does"))
-	must(t, c.FlushPrefix("a:"))
-	for prefix, want := range map[string]error{"a:": ErrNoFlushPrefix, "": memcache.ErrMalformedKey, "a b": memcache.ErrMalformedKey} {
+	for prefix, want := range map[string]error{
+		"a:": ErrNoFlushPrefix, "": memcache.ErrMalformedKey, "a b": memcache.ErrMalformedKey, "a\r\nflush_all": memcache.ErrMalformedKey,
+		strings.Repeat("p", attune.MaxPrefix): ErrNoFlushPrefix, strings.Repeat("p", attune.MaxPrefix+1): memcache.ErrMalformedKey,
+	} {
 		if err := c.FlushPrefix(prefix); !errors.Is(err, want) {
 			t.Errorf("%q: got %v, want %v", prefix, err, want)
 		}

@@ -42,7 +42,9 @@ func TestNamespacesSeparateKeysAndFlushes(t *testing.T) {
 	long, large := strings.Repeat("k", 249), pattern(200_000, 1)
 	encoded := base64.StdEncoding.EncodeToString([]byte("attune:flush:c"))
 	eachDriver(t, func(t *testing.T, cfg Config) {
-		n := start(t, withNamespaces(cfg))
+		cfg = withNamespaces(cfg)
+		cfg.Listen[1] += "&flush-by-delete"
+		n := start(t, cfg)
 		all, shop, logins := dialNamespaces(t, n)
 		binary := dialAddr(t, n.Addrs()[1])
 		all.set("cart", []byte("plain"))

@@ -13,6 +13,7 @@ import (
 func TestFlushedPrefixIsGoneForEveryCommand(t *testing.T) {
 	t.Parallel()
 	eachDriver(t, func(t *testing.T, cfg Config) {
+		cfg.Listen = []string{cfg.Listen[0] + "?flush-by-delete"}
 		c := dial(t, start(t, cfg))
 		c.set("user:70", []byte("stays"))
 		spellings := [][2]string{{"flush_prefix user:7:", "OK"}, {"delete attune:flush:user:7:", "DELETED"}, {"md attune:flush:user:7:", "HD"}}

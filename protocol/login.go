@@ -166,12 +166,6 @@ func (p *Parser) sasl(buf []byte, r *Request, extras, key int, body int64) (n in
 	}
 }
 
-// appendSASL appends the SASL responses whose status has no text.
-func (r *Request) appendSASL(dst []byte) []byte {
-	dst = r.appendBinaryHeader(dst, r.binaryWire.status, 0, 0, len(r.reply), 0)
-	return append(dst, r.reply...)
-}
-
 // Deny rejects an Op for which the user has no permission. In a text read, the error replaces the
 // whole response.
 func (r *Request) Deny() {

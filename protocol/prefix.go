@@ -14,14 +14,27 @@ func (p *Parser) flushPrefix(args []byte, r *Request) {
 	p.setPrefix(r, prefix, words == 0 || (words == 1 && r.quiet))
 }
 
-// deletePrefix turns a client's delete of a key that begins with [attune.FlushKey] into a flush. A condition or an
-// invalidation has no meaning for a flush, and is rejected.
-func (p *Parser) deletePrefix(r *Request) {
+// DeletePrefix turns r, a delete, into a flush if its key begins with [attune.FlushKey]. A condition or an invalidation
+// has no meaning for a flush, and is rejected. Next calls it, so only a caller that replaces the key has to.
+func (p *Parser) DeletePrefix(r *Request) {
 	prefix, found := bytes.CutPrefix(r.Op.Key.Text, []byte(attune.FlushKey))
 	if found && r.Kind == Op {
 		r.asDelete = true
 		p.setPrefix(r, prefix, r.Op.Mode == 0)
 	}
+}
+
+// FlushesByDelete reports whether r is a flush that the client has sent as a delete.
+func (r *Request) FlushesByDelete() bool { return r.asDelete && r.Kind == Op }
+
+// RejectFlushByDelete rejects such a flush, with an error that names the missing option.
+func (r *Request) RejectFlushByDelete() {
+	if r.dialect == binary {
+		r.rejectBinary(binAuthError, 0)
+		r.reply = noFlushByDelete
+		return
+	}
+	r.setReply("CLIENT_ERROR " + noFlushByDelete)
 }
 
 // setPrefix makes r the flush of a prefix, or rejects it. The empty prefix would be flush_all, and

@@ -128,6 +128,9 @@ func (s *session) submit(c httpkeys.Command) error {
 		r.Op.Key.Text = c.Key
 		r.Op.Mode &^= attune.Lease // an HTTP client would not know that it has to refresh the item
 	}
+	if c.Verb == "md" {
+		s.parser.DeletePrefix(r)
+	}
 	r.Body, r.Trailer = len(c.Value), 0
 	s.big = make([]byte, len(c.Value)) // without spare capacity: the backend may keep it
 	s.received(copy(s.big, c.Value))

@@ -3,8 +3,8 @@ package shard
 import "bytes"
 
 const (
-	// Reserved is the key prefix of the controllers' internal items. Clients of the text protocol
-	// have no documented way to send it, and listings omit these items.
+	// Reserved is the key prefix of the controllers' internal items. Clients are denied such keys, and
+	// listings omit these items.
 	Reserved = "\x00attune "
 	// VersionKey is written and deleted to learn or to raise the newest version of a shard.
 	VersionKey = Reserved + "version"

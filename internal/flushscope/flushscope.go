@@ -1,5 +1,5 @@
-// Package flushscope has the option flush-prefix, with which a listen address or a user names the prefixes that its
-// flush_all covers. Package server executes such a flush_all as a flush of each prefix.
+// Package flushscope has the options for flushes of a listen address or a user. With flush-prefix, either names the
+// prefixes that its flush_all covers. Package server executes such a flush_all as a flush of each prefix.
 package flushscope
 
 import (
@@ -13,6 +13,9 @@ import (
 const (
 	// Option is the name of the option. It is repeated for each prefix.
 	Option = "flush-prefix"
+	// ByDelete is the option with which a delete of [attune.FlushKey] and a prefix flushes that prefix. It takes no value.
+	// Without it such a delete is refused, as a visitor of the application may have chosen the key.
+	ByDelete = "flush-by-delete"
 	// maxPrefixes bounds the writes that one flush_all causes in a shard.
 	maxPrefixes = 64
 )

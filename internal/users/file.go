@@ -112,6 +112,8 @@ func (u *Users) parse(line string) (user *User, warning string, err error) {
 		switch prefix, isPrefix := strings.CutPrefix(option, "prefix="); {
 		case option == "read-only":
 			user.ReadOnly = true
+		case option == flushscope.ByDelete:
+			user.FlushByDelete = true
 		case isPrefix && prefix != "":
 			user.Prefixes = append(user.Prefixes, prefix)
 			if strings.ContainsAny(prefix, `*,;&"'“”‘’`) {
@@ -122,7 +124,7 @@ func (u *Users) parse(line string) (user *User, warning string, err error) {
 				return nil, "", err
 			}
 		default:
-			return nil, "", errors.New("want read-only, prefix=TEXT or flush-prefix=TEXT after the password")
+			return nil, "", errors.New("want read-only, prefix=TEXT, flush-prefix=TEXT or flush-by-delete after the password")
 		}
 	}
 	return user, cmp.Or(user.FlushScope.Mistake(), warning), nil
@@ -172,7 +174,8 @@ func cutOptions(secret string) (password string, options []string) {
 }
 
 func isOption(word string) bool {
-	return word == "read-only" || strings.HasPrefix(word, "prefix=") || strings.HasPrefix(word, flushOption)
+	isSwitch := word == "read-only" || word == flushscope.ByDelete
+	return isSwitch || strings.HasPrefix(word, "prefix=") || strings.HasPrefix(word, flushOption)
 }
 
 // Line returns a line for the file, with a hashed password.

@@ -1,7 +1,7 @@
 // Package users checks the logins of memcache clients against a file with a line for each user:
 //
-//	name:password [read-only] [prefix=TEXT]... [flush-prefix=TEXT]...
-//	name:$2a$10$ri9z...cO [read-only] [prefix=TEXT]... [flush-prefix=TEXT]...
+//	name:password [read-only] [prefix=TEXT]... [flush-prefix=TEXT]... [flush-by-delete]
+//	name:$2a$10$ri9z...cO [read-only] [prefix=TEXT]... [flush-prefix=TEXT]... [flush-by-delete]
 //
 // The first form, without restrictions, is that of memcached. The second has a bcrypt hash, as made
 // by [Line] and htpasswd -B. A name may have several lines while its password is being replaced.
@@ -75,6 +75,8 @@ type User struct {
 	Prefixes []string // key prefixes that it may use; empty: all keys
 	// FlushScope is what its flush_all covers. It does not restrict other commands.
 	FlushScope flushscope.Scope
+	// FlushByDelete is the option [flushscope.ByDelete].
+	FlushByDelete bool
 
 	hash []byte // empty: the password is in plain text
 	// sum is the keyed hash of the correct password. For a bcrypt hash it is set at the first
@@ -103,6 +105,9 @@ func (u *User) covers(other *User) bool {
 	if u.ReadOnly && !other.ReadOnly {
 		return false
 	}
+	if other.FlushByDelete && !u.FlushByDelete {
+		return false
+	}
 	if len(u.FlushScope) > 0 && !slices.Equal(u.FlushScope, other.FlushScope) {
 		return false
 	}
@@ -116,6 +121,7 @@ func (u *User) covers(other *User) bool {
 // flush.
 func (u *User) limitedBy(other *User) *User {
 	both := &User{Name: u.Name, ReadOnly: u.ReadOnly || other.ReadOnly, hash: u.hash}
+	both.FlushByDelete = u.FlushByDelete && other.FlushByDelete
 	both.sum.Store(u.sum.Load())
 	var overlap bool
 	both.FlushScope, overlap = u.FlushScope.Intersect(other.FlushScope)
@@ -191,7 +197,11 @@ func (u *Users) Digest() string {
 	var lines []string
 	for name, all := range l.byName {
 		for _, user := range all {
-			lines = append(lines, fmt.Sprintf("%q %t %q %q", withoutRealm(name), user.ReadOnly, set(user.Prefixes), set(user.FlushScope)))
+			line := fmt.Sprintf("%q %t %q %q", withoutRealm(name), user.ReadOnly, set(user.Prefixes), set(user.FlushScope))
+			if user.FlushByDelete { // other lines must have the same digest in all releases
+				line += " " + flushscope.ByDelete
+			}
+			lines = append(lines, line)
 		}
 	}
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%t %t %q", l.anonymous, l.http, set(lines))))

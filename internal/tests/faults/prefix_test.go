@@ -6,6 +6,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"github.com/attunekv/attune/client"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
 
@@ -58,7 +59,10 @@ func TestAFlushedPrefixSurvivesAPartitionAndKills(t *testing.T) {
 			if o.Level == linearizable {
 				c.WaitLeader(c.Nodes[:2]...)
 			}
-			if err := mc.Delete("attune:flush:a:"); err != nil {
+			flusher := client.New(c.Nodes[0].Listen)
+			flusher.Timeout = attunetest.Patience
+			defer flusher.Close()
+			if err := flusher.FlushPrefix("a:"); err != nil {
 				t.Fatal(err)
 			}
 			storeKeys(t, mc, "a:2")

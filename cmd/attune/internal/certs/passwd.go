@@ -11,12 +11,13 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/attunekv/attune/internal/flushscope"
 	"github.com/attunekv/attune/internal/users"
 )
 
 // NewPasswdCommand returns `attune passwd`.
 func NewPasswdCommand() *cobra.Command {
-	var readOnly bool
+	var readOnly, flushByDelete bool
 	var prefixes, flushPrefixes []string
 	cmd := &cobra.Command{
 		Use:   "passwd USER",
@@ -38,6 +39,9 @@ Otherwise it reads the password from the first line of standard input.`,
 			if err != nil {
 				return err
 			}
+			if flushByDelete {
+				line += " " + flushscope.ByDelete
+			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
 			return err
 		},
@@ -45,6 +49,7 @@ Otherwise it reads the password from the first line of standard input.`,
 	cmd.Flags().BoolVar(&readOnly, "read-only", false, "the user must not change anything")
 	cmd.Flags().StringArrayVar(&prefixes, "prefix", nil, "the user may use only keys that begin with this; may be repeated")
 	cmd.Flags().StringArrayVar(&flushPrefixes, "flush-prefix", nil, "the user's flush_all covers only keys that begin with this; may be repeated")
+	cmd.Flags().BoolVar(&flushByDelete, flushscope.ByDelete, false, "the user may flush a prefix by deleting the key attune:flush:PREFIX")
 	return cmd
 }
 
