@@ -125,10 +125,10 @@ func (a *Access) encrypt(ctx context.Context, nc net.Conn, network, address stri
 }
 
 // login sends the user and the password as the value of the first set on the connection. A server that requires
-// no login stores that value as an item that has already expired.
+// no login stores that value as an item that has already expired. The proxy recognizes a login by this key.
 func (a *Access) login(nc net.Conn, addr string) error {
 	value := a.User + " " + a.Password
-	if _, err := fmt.Fprintf(nc, "set attune:login 0 -1 %d\r\n%s\r\n", len(value), value); err != nil {
+	if _, err := fmt.Fprintf(nc, "set attune:auth 0 -1 %d\r\n%s\r\n", len(value), value); err != nil {
 		return err
 	}
 	// Read byte by byte, because the bytes after this line belong to the next reader of nc.

@@ -49,7 +49,7 @@ func TestTLSAndLogin(t *testing.T) {
 	if _, err := c.Get("k"); err != nil {
 		t.Error(err)
 	}
-	if item, err := c.Get("attune:login"); err != nil || string(item.Value) != "shop a password" { // the fake ignores expiry
+	if item, err := c.Get("attune:auth"); err != nil || string(item.Value) != "shop a password" { // the fake ignores expiry
 		t.Errorf("%v, %v", item, err)
 	}
 }

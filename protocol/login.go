@@ -64,10 +64,11 @@ func (p *Parser) nextLogin(buf []byte, r *Request) (n int, err error) {
 	case i < minLoginLine:
 		return i + 1, ErrClose
 	}
-	// set KEY FLAGS EXPTIME SIZE; only the size matters.
-	word, rest := cutWord(trimCR(buf[:i]))
-	command := word
-	for range 4 {
+	// set KEY FLAGS EXPTIME SIZE; flags and exptime are ignored.
+	command, rest := cutWord(trimCR(buf[:i]))
+	key, rest := cutWord(rest)
+	var word []byte
+	for range 3 {
 		word, rest = cutWord(rest)
 	}
 	size, valid := digits(word, math.MaxUint32)
@@ -80,6 +81,7 @@ func (p *Parser) nextLogin(buf []byte, r *Request) (n int, err error) {
 		r.setReply(longLogin) // its value is parsed as commands
 	default:
 		r.Kind, r.Body, r.Trailer = Login, int(size), 2
+		r.Op.Key.Text = key
 	}
 	return i + 1, nil
 }
@@ -114,7 +116,7 @@ func (r *Request) setPlain(message []byte) {
 	}
 }
 
-// AppendLogin appends the response to a Kind Login.
+// AppendLogin appends the response to a Kind Login or FirstSet.
 func (r *Request) AppendLogin(dst []byte, accepted bool) []byte {
 	switch {
 	case r.dialect == binary && accepted:
@@ -122,6 +124,8 @@ func (r *Request) AppendLogin(dst []byte, accepted bool) []byte {
 		return append(r.appendBinaryHeader(dst, binOK, 0, 0, len(text), 0), text...)
 	case r.dialect == binary:
 		return r.appendBinaryStatus(dst, binAuthError)
+	case r.quiet:
+		return dst
 	case accepted:
 		return appendLine(dst, stored)
 	}

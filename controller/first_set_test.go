@@ -1,0 +1,178 @@
+package controller
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+
+	attuneproxy "github.com/attunekv/attune/internal/proxy"
+	"github.com/attunekv/attune/internal/tests/simnet"
+)
+
+const (
+	loginFailure     = "CLIENT_ERROR authentication failure\r\n"
+	permissionDenied = "CLIENT_ERROR permission denied\r\n"
+)
+
+// usersOfFirstSets returns an auth-file with further lines.
+func usersOfFirstSets(t *testing.T, more ...string) string {
+	return authFile(t, append(more, "app:own", hashed(t, "reader", "secret", " read-only"), hashed(t, "poet", "two words", " read-only"))...)
+}
+
+func proxyWithUser(t *testing.T, controller string) string {
+	var o attuneproxy.Options
+	o.Access.User, o.Access.Password = "app", "own"
+	return StartProxy(t, o, controller)
+}
+
+// setX returns a set of the key x. options are its flags and its exptime.
+func setX(options, value, last string) string {
+	return fmt.Sprintf("set x %s %d%s\r\n%s\r\n", options, len(value), last, value)
+}
+
+// checkFirstSets tries logins and sets, each on a connection that connect returns and that has all rights.
+func checkFirstSets(connect func() *client) {
+	for _, c := range [][2]string{
+		{login("reader", "secret"), "STORED\r\n"},
+		{login("poet", "two words"), "STORED\r\n"},
+		{setX("_ _", "reader secret", ""), "STORED\r\n"},
+		{setX("16 300", "reader secret", " noreply"), ""},
+		{login("reader", "wrong") + login("reader", "secret"), loginFailure + "STORED\r\n"},
+		{setX("0 -1", "poet three wrong words", "") + login("reader", "secret"), loginFailure + "STORED\r\n"},
+	} {
+		conn := connect()
+		conn.ask(c[0]+"delete k\r\nget x\r\n", c[1]+permissionDenied+"END\r\n")
+		conn.Close()
+	}
+	for _, c := range [][2]string{{"0 0", "hello world"}, {"0 0", "reader"}, {"0 0", "reader is logged in"}, {"0 300", "reader online"}} {
+		conn := connect()
+		conn.ask(setX(c[0], c[1], ""), "STORED\r\n")
+		conn.wantValue("x", c[1])
+		conn.ask(login("reader", "late")+"delete x\r\n", "STORED\r\nDELETED\r\n") // only the first command can be a login
+		conn.Close()
+	}
+}
+
+func TestTextLoginThroughAProxyWithAUser(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = usersOfFirstSets(t)
+		n := start(t, cfg)
+		addr := proxyWithUser(t, n.Addrs()[0])
+		checkFirstSets(func() *client { return dialAddr(t, addr) })
+		dialAddr(t, addr).ask("set attune:auth 0 -1 13\r\nnobody secret\r\n", loginFailure)
+
+		reader, writer := dialAddr(t, addr), dialAddr(t, addr)
+		reader.send("version\r\n")
+		reader.line()
+		reader.ask(login("reader", "secret"), "STORED\r\n")
+		writer.ask("get x\r\n", "END\r\n")
+		restartAt(t, n, cfg)
+		reader.ask("delete k\r\n", permissionDenied)
+		writer.ask(login("reader", "online")+"delete x\r\n", "STORED\r\nDELETED\r\n")
+	})
+}
+
+func TestTextLoginWhereAnonymousClientsAreAdmitted(t *testing.T) {
+	t.Parallel()
+	eachConnection(t, func(t *testing.T, cfg Config, dial func(n *Node) *client) {
+		cfg.AuthFile = usersOfFirstSets(t, "anonymous")
+		n := start(t, cfg)
+		dial(n).ask(login("reader", "secret")+"delete k\r\nget x\r\n", "STORED\r\n"+permissionDenied+"END\r\n")
+		dial(n).ask(login("poet", "at work")+"delete x\r\n", "STORED\r\nDELETED\r\n")
+	})
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = usersOfFirstSets(t, "anonymous")
+		direct := start(t, cfg).Addrs()[0]
+		for _, addr := range []string{direct, StartProxy(t, attuneproxy.Options{}, direct), proxyWithUser(t, direct)} {
+			checkFirstSets(func() *client { return dialAddr(t, addr) })
+		}
+	})
+}
+
+func TestSetAfterALoginIsASet(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = usersOfFirstSets(t)
+		direct := start(t, cfg).Addrs()[0]
+		for _, addr := range []string{direct, proxyWithUser(t, direct)} {
+			for range 2 { // the second client of the proxy gets a spare link
+				c := dialAddr(t, addr)
+				c.ask(login("app", "own")+login("reader", "online")+"delete x\r\n", "STORED\r\nSTORED\r\nDELETED\r\n")
+				c.Close()
+			}
+		}
+	})
+}
+
+func TestTextLoginThroughAProxyOfRelease090(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = usersOfFirstSets(t)
+		n := start(t, cfg)
+		link := func(greeting string) *client {
+			c := dial(t, n)
+			c.ask("set attune:login 0 -1 7\r\napp own\r\n"+greeting+"\r\n", "STORED\r\n")
+			c.line()
+			return c
+		}
+		checkFirstSets(func() *client { return link("version") })
+		checkFirstSets(func() *client { return link("version renews") })
+		link("version resumes").ask(login("reader", "online")+"delete x\r\n", "STORED\r\nDELETED\r\n")
+
+		c := link("version")
+		c.ask(login("reader", "secret")+"version renews\r\n", "STORED\r\n")
+		if line := c.line(); strings.Contains(line, "renewed") {
+			t.Errorf("the proxy would give the login to its next client: %s", line)
+		}
+	})
+}
+
+// withoutUserQuestions returns an address that leads to a controller, which there ignores the question for a user as release
+// 0.9.0 does. It passes on only whole lines.
+func withoutUserQuestions(t *testing.T, controller string) string {
+	l := simnet.Listen(t)
+	var running sync.WaitGroup
+	t.Cleanup(func() {
+		l.Close()
+		running.Wait()
+	})
+	running.Go(func() {
+		for from, err := l.Accept(); err == nil; from, err = l.Accept() {
+			to, err := simnet.Dialer(t)(t.Context(), "tcp", controller)
+			if err != nil {
+				from.Close()
+				continue
+			}
+			running.Go(func() { _, _ = io.Copy(from, to) })
+			running.Go(func() {
+				defer to.Close()
+				for lines := bufio.NewScanner(from); lines.Scan(); {
+					line, _, _ := strings.Cut(lines.Text(), " asks ")
+					fmt.Fprint(to, line, "\r\n")
+				}
+			})
+		}
+	})
+	return l.Addr().String()
+}
+
+func TestTextLoginThroughAProxyToRelease090(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = usersOfFirstSets(t)
+		addr := proxyWithUser(t, withoutUserQuestions(t, start(t, cfg).Addrs()[0]))
+		dialAddr(t, addr).ask(login("reader", "secret")+"delete k\r\nget x\r\n", "STORED\r\n"+permissionDenied+"END\r\n")
+		for _, value := range []string{"hello world", "reader is logged in"} {
+			dialAddr(t, addr).ask(setX("0 0", value, "")+"delete x\r\n", "STORED\r\nDELETED\r\n")
+		}
+	})
+}

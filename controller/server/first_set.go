@@ -1,0 +1,83 @@
+package server
+
+import (
+	"github.com/attunekv/attune/controller/shard"
+	"github.com/attunekv/attune/internal/users"
+	"github.com/attunekv/attune/protocol"
+)
+
+// This file recognizes the login of a text client that need not log in: see [protocol.Parser.PeekLogin]. A controller
+// does that for anonymous clients, and for the clients of a proxy of release 0.9.0 that has a login of its own. Later
+// proxies do it themselves, as they must repeat the login on each link.
+
+// offerState says whether the next command of a connection may be such a login.
+type offerState uint8
+
+const (
+	offerClosed offerState = iota
+	// offerAfterVersion follows a login that may be a proxy's. A proxy asks for the version before it passes on a write.
+	offerAfterVersion
+	offerOpen
+)
+
+// loginOffer is what a session knows for that purpose.
+type loginOffer struct {
+	state offerState
+	// formerProxy is set if the first login of the connection may be that of a proxy of release 0.9.0.
+	formerProxy bool
+	// replaced is set if a client has logged in on the link of such a proxy. The proxy does not know that, and must not pass
+	// the link to another client.
+	replaced bool
+}
+
+// noteCommand is called for each command that is no login, unless the offer is closed.
+func (o *loginOffer) noteCommand(r *protocol.Request) {
+	_, isNumbering := r.Numbering()
+	switch {
+	case r.Kind == protocol.Version && r.Link == protocol.PlainLink:
+		o.state = offerOpen
+	case !isNumbering:
+		o.state = offerClosed
+	}
+}
+
+// noteLogin is called for a successful login. again says whether the connection had a user before.
+func (o *loginOffer) noteLogin(r *protocol.Request, again bool) {
+	*o = loginOffer{replaced: again && o.formerProxy}
+	if !again && r.HasFormerLoginKey() {
+		o.state, o.formerProxy = offerAfterVersion, true
+	}
+}
+
+// renewOffer is called when the connection passes to another client of a proxy.
+func (s *session) renewOffer() {
+	isAnonymous := s.client.logins.users != nil && s.client.user == nil
+	if isAnonymous || s.offer.formerProxy {
+		s.offer.state = offerOpen
+	}
+}
+
+// parseFirstSet makes the next command a batch of its own if its value begins with the name of a user. The command stays in
+// the input until it has proved to be a login. If stop is set, parse must return more.
+func (s *session) parseFirstSet(buf []byte, r *protocol.Request) (stop, more bool) {
+	switch size := s.parser.PeekLogin(buf, r); {
+	case size > len(buf):
+		return true, false
+	case size == 0 || s.client.logins.users.Known(r.User) == "":
+		return false, false
+	case s.n == 0:
+		s.n, s.maxBatch = 1, 1
+	}
+	return true, true
+}
+
+// concludeFirstSet appends the response to a Kind FirstSet. user is nil if the password is wrong.
+func (s *session) concludeFirstSet(dst []byte, r *protocol.Request, user *users.User) []byte {
+	s.maxBatch = shard.BatchSize
+	if user == nil && r.MayBeSet() {
+		s.offer.state = offerClosed // so it is parsed again, as a set
+		return dst
+	}
+	s.skip = r.Skip
+	return s.concludeLogin(dst, r, user)
+}
