@@ -17,6 +17,7 @@ func TestAuditLogNamesTheClientAtAnyLevel(t *testing.T) {
 		core, logs := observer.New(zap.ErrorLevel)
 		cfg := withScopedPort(gatewayConfig(t))
 		cfg.Log, cfg.AuthFile, cfg.EnableShutdown = zap.New(core), authFile(t, "all:x"), true
+		cfg.AdminTokenFile = authFile(t, "token")
 		n := start(t, cfg)
 		wantLine := func(message, field, address string) {
 			t.Helper()
@@ -29,7 +30,7 @@ func TestAuditLogNamesTheClientAtAnyLevel(t *testing.T) {
 
 		h := dialKeys(t, n)
 		h.base = strings.TrimSuffix(h.base, "keys/")
-		h.want(200, "GET", "snapshot", "")
+		h.want(200, "GET", "snapshot", "", "Authorization: Bearer token")
 		wantLine("admin request", "from", "127.0.0.1:")
 
 		stranger := dial(t, n)

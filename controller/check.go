@@ -22,7 +22,7 @@ func Check(cfg Config) (warnings []string, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	for _, check := range []func(*Config) ([]string, error){checkDataDir, checkPortsAndBackends, checkUsers} {
+	for _, check := range []func(*Config) ([]string, error){checkDataDir, checkPortsAndBackends, checkAccess} {
 		more, err := check(&cfg)
 		if err != nil {
 			return nil, err
@@ -78,15 +78,20 @@ func checkPortsAndBackends(cfg *Config) (warnings []string, err error) {
 	return warnings, nil
 }
 
-func checkUsers(cfg *Config) (warnings []string, err error) {
-	if cfg.AuthFile == "" {
-		return nil, nil
+// checkAccess checks the users, and tells what the admin address would refuse for lack of a token.
+func checkAccess(cfg *Config) (warnings []string, err error) {
+	requiresLogin := false
+	if cfg.AuthFile != "" {
+		all, err := cfg.ReadUsers()
+		if err != nil {
+			return nil, err
+		}
+		warnings, requiresLogin = all.Warnings(), !all.Anonymous()
 	}
-	all, err := cfg.ReadUsers()
-	if err != nil {
-		return nil, err
+	if restriction := cfg.AdminAccess(requiresLogin).Restriction(); restriction != "" {
+		warnings = append(warnings, restriction)
 	}
-	return all.Warnings(), nil
+	return warnings, nil
 }
 
 // checkBackend checks the URL of a backend and its files. Its servers need not be running.

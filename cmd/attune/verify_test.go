@@ -81,6 +81,9 @@ func TestVerifyEncryptsEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { l.Close() })
+	if err := l.Nodes[0].Fault(nil); err != nil && strings.Contains(err.Error(), "token") {
+		t.Errorf("the test cannot inject faults: %v", err)
+	}
 	c := dial(t, "tcp", strings.TrimPrefix(l.Targets()[0].Addr, "tls:"))
 	c.send("get a\r\n")
 	c.expect("CLIENT_ERROR this address speaks TLS only\r\n")

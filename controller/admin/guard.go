@@ -61,12 +61,14 @@ func (a *Server) addressed(next http.Handler) http.Handler {
 	})
 }
 
-// authorized passes to next the requests that have the admin token, or all requests if no token is configured.
+// authorized passes to next the requests that have the admin token. If no token is configured, [Settings.WithoutToken]
+// decides.
 func (a *Server) authorized(next http.Handler) http.HandlerFunc { return a.requireToken(next, false) }
 
 // requireToken passes to next the requests that have the admin token. If read is set, it also accepts the read token.
-// It passes all requests if the required token is not configured. The files are read for each request, so that tokens
-// can be rotated. Browsers cannot send a bearer token, so they send the token as the password of basic authentication.
+// If the required token is not configured, it passes all reads, and what admitsWithoutToken admits. The files are read for
+// each request, so that tokens can be rotated. Browsers cannot send a bearer token, so they send the token as the password
+// of basic authentication.
 func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		settings := a.c.Settings()
@@ -75,7 +77,11 @@ func (a *Server) requireToken(next http.Handler, read bool) http.HandlerFunc {
 			files = []string{settings.ReadTokenFile, settings.TokenFile}
 		}
 		if files[0] == "" {
-			next.ServeHTTP(w, r)
+			if read || a.admitsWithoutToken(r, settings.WithoutToken) {
+				next.ServeHTTP(w, r)
+			} else {
+				http.Error(w, settings.WithoutToken.Restriction(), http.StatusForbidden)
+			}
 			return
 		}
 		given := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")

@@ -14,7 +14,7 @@ import (
 var privateDomains = []string{".localhost", ".local", ".localdomain", ".internal", ".home.arpa", ".svc", ".lan", ".home", ".corp", ".consul"}
 
 // private protects a handler that exposes keys or values. It passes to next the requests that have the admin token. If
-// no token is configured, it passes the requests that cannot come from another site in a browser.
+// no token is configured, it also refuses the requests that may come from another site in a browser.
 func (a *Server) private(next http.Handler) http.HandlerFunc {
 	authorized := a.authorized(next)
 	return func(w http.ResponseWriter, r *http.Request) {

@@ -23,6 +23,10 @@ const (
 	shardsWithin = 30 * time.Second
 )
 
+// privateFields are the fields of log lines that may hold keys or their prefixes. Events lack them, as clients that may not
+// see keys get the events.
+var privateFields = []string{"form", "query"}
+
 // Event is a line of the log, or several that are alike.
 type Event = status.Event
 
@@ -121,6 +125,9 @@ func (c eventCore) Write(line zapcore.Entry, fields []zapcore.Field) error {
 	ev := Event{Time: line.Time, Level: line.Level.String(), Text: line.Message, Message: line.Message}
 	for _, fs := range [][]zapcore.Field{c.with, fields} {
 		for _, f := range fs {
+			if slices.Contains(privateFields, f.Key) {
+				continue
+			}
 			enc := zapcore.NewMapObjectEncoder()
 			f.AddTo(enc)
 			if v, ok := enc.Fields[f.Key]; ok { // some fields, such as a nil error, have no value

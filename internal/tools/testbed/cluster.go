@@ -37,6 +37,8 @@ type Options struct {
 	MemoryLimit string
 	// Args are appended to the command line of every controller.
 	Args []string
+	// AdminToken is the content of the admin-token-file that Args name, if they do.
+	AdminToken string
 	// AlsoListen, if set, has a second address for the clients of each controller.
 	AlsoListen []string
 	// Host returns the address of a controller, and a prefix for its command line (a program
@@ -58,6 +60,8 @@ type Cluster struct {
 
 	dir  string // data and logs
 	dial func(ctx context.Context, addr string) (net.Conn, error)
+
+	adminToken string
 }
 
 // Start starts controllers and waits until all are ready, or ctx ends. If it returns an error,
@@ -89,7 +93,7 @@ func start(ctx context.Context, o Options) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{dir: dir, dial: o.Dial}
+	c := &Cluster{adminToken: o.AdminToken, dir: dir, dial: o.Dial}
 	if c.dial == nil {
 		c.dial = dialTCP
 	}

@@ -145,7 +145,8 @@ func (n *Controller) Fault(form url.Values) error {
 	if form == nil {
 		method = http.MethodDelete
 	}
-	body, status, err := httpDo(method, "http://"+n.Admin+"/fault", form, Patience)
+	at := url.URL{Scheme: "http", User: url.UserPassword("", n.cluster.adminToken), Host: n.Admin, Path: "/fault"}
+	body, status, err := httpDo(method, at.String(), form, Patience)
 	if err == nil && status != http.StatusOK {
 		err = errors.New(strings.TrimSpace(body))
 	}

@@ -54,6 +54,8 @@ type LocalOptions struct {
 	Access history.Dialer
 	// Login is the user of Access, for keys over HTTP; nil without Access.
 	Login *url.Userinfo
+	// AdminToken is the content of the admin-token-file that Args name, if they do.
+	AdminToken string
 	// Memcached are the arguments of the controllers' own memcacheds.
 	Memcached []string
 }
@@ -126,6 +128,7 @@ func Start(ctx context.Context, o LocalOptions) (*Local, error) {
 	}
 	options := testbed.Options{
 		Binary: o.Binary, Nodes: o.Nodes, Level: o.Level, Durable: o.Durable, Backend: store, MemoryLimit: "256MiB", Seed: o.Seed, TLS: o.TLS,
+		AdminToken: o.AdminToken,
 		Args: append([]string{"--enable-faults"}, o.Args...), Memcached: o.Memcached,
 	}
 	if o.Access != nil {

@@ -171,8 +171,13 @@ func EncryptLocal(local *verify.LocalOptions, dir string) error {
 		return err
 	}
 	local.Access, local.Login = login, url.UserPassword(login.User, login.Password)
+	local.AdminToken = cryptorand.Text()
+	tokenFile := filepath.Join(dir, "token")
+	if err := os.WriteFile(tokenFile, []byte(local.AdminToken), 0o600); err != nil {
+		return err
+	}
 	local.Args = []string{
-		"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca, "--auth-file", authFile,
+		"--tls-cert", cert, "--tls-key", key, "--tls-ca", ca, "--auth-file", authFile, "--admin-token-file", tokenFile,
 		"--peer-tls", "require", "--gossip-key-file", filepath.Join(dir, "gossip.key"), "--admin-tls", "accept",
 	}
 	if local.Store == "memcached" {

@@ -20,6 +20,8 @@ export async function get(path, options = {}) {
 // The token allows every change of the cluster, so it is kept in this variable only.
 let token = "";
 let required = false;
+// A controller without a token has refused this browser, and will do so until an operator sets one.
+let forbidden = false;
 
 const refusal = "The controller has refused this token. The read token is not enough.";
 
@@ -27,7 +29,7 @@ const refusal = "The controller has refused this token. The read token is not en
 export const access = new EventTarget();
 
 // While the page is locked it requests no keys: each refusal is a line of the audit log.
-export const locked = () => required && token === "";
+export const locked = () => (required || forbidden) && token === "";
 
 function changed() {
   byId("unlock").hidden = !locked();
@@ -57,6 +59,13 @@ export async function getPrivate(path) {
     const result = await get(path, { token: sent });
     return sent === token ? result : undefined;
   } catch (error) {
+    if (error.status === 403) {
+      forbidden = true;
+      token = "";
+      update("refused", error.message);
+      changed();
+      return undefined;
+    }
     if (error.status !== 401) throw error;
     if (sent === token) lock(sent ? refusal : "");
     return undefined;

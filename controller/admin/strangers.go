@@ -1,0 +1,42 @@
+package admin
+
+import (
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/controller/config"
+)
+
+// admitsWithoutToken reports whether a request may get keys and values, and change anything, where no admin token is configured.
+func (a *Server) admitsWithoutToken(r *http.Request, access config.AdminAccess) bool {
+	if access != config.AdminForMembers {
+		return access == config.AdminForAll
+	}
+	var members []cluster.Member
+	if c := a.c.Cluster(); c != nil {
+		members = c.Members()
+	}
+	return comesFromCluster(r, members)
+}
+
+// comesFromCluster reports whether a request comes from this machine, or from the machine of a member.
+func comesFromCluster(r *http.Request, members []cluster.Member) bool {
+	from := ipOf(r.RemoteAddr)
+	if !from.IsValid() {
+		return false
+	}
+	own, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if from.IsLoopback() || (own != nil && ipOf(own.String()) == from) {
+		return true
+	}
+	return slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.ForGood && ipOf(m.Gossip) == from })
+}
+
+// ipOf returns the IP address of ip:port in a form that can be compared, or the zero Addr.
+func ipOf(address string) netip.Addr {
+	parsed, _ := netip.ParseAddrPort(address)
+	return parsed.Addr().Unmap().WithZone("")
+}
