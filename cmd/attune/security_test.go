@@ -73,6 +73,9 @@ func TestPasswd(t *testing.T) {
 	if line, errs, _ := run(t, "s3cret\n", "passwd", "reports", "--read-only"); !strings.HasSuffix(line, " read-only\n") {
 		t.Errorf("with --read-only: %s%s", line, errs)
 	}
+	if line, errs, _ := run(t, "s3cret\n", "passwd", "cron", "--flush-by-delete"); !strings.HasSuffix(line, " flush-by-delete\n") {
+		t.Errorf("with --flush-by-delete: %s%s", line, errs)
+	}
 	if _, errs, code := run(t, "\n", "passwd", "shop"); code != 2 || !strings.Contains(errs, "want a password") {
 		t.Errorf("an empty password: exit %d, %s", code, errs)
 	}

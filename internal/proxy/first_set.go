@@ -50,8 +50,8 @@ func (s *session) examineName() (maybe, surely bool, err error) {
 			return err
 		}
 		known, told := protocol.ParseKnowsUser(response)
-		checksLogins := a.at.announcedLogins() == protocol.RequiredLogins
-		surely, maybe = known, known || (!told && checksLogins && !r.MayBeSet())
+		worthTrying := !told && !r.MayBeSet() && a.at.announcedLogins() == protocol.RequiredLogins
+		maybe, surely = known || worthTrying, known
 		return nil
 	})
 	if isRejection(err) { // of the proxy's login, which says nothing about the client's

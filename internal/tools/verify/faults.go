@@ -129,7 +129,7 @@ func Start(ctx context.Context, o LocalOptions) (*Local, error) {
 	options := testbed.Options{
 		Binary: o.Binary, Nodes: o.Nodes, Level: o.Level, Durable: o.Durable, Backend: store, MemoryLimit: "256MiB", Seed: o.Seed, TLS: o.TLS,
 		AdminToken: o.AdminToken,
-		Args: append([]string{"--enable-faults"}, o.Args...), Memcached: o.Memcached,
+		Args:       append([]string{"--enable-faults"}, o.Args...), Memcached: o.Memcached,
 	}
 	if o.Access != nil {
 		options.Dial = o.Access.Dial

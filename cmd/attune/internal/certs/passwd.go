@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/attunekv/attune/internal/flushscope"
 	"github.com/attunekv/attune/internal/users"
 )
 
@@ -40,7 +39,7 @@ Otherwise it reads the password from the first line of standard input.`,
 				return err
 			}
 			if flushByDelete {
-				line += " " + flushscope.ByDelete
+				line += " flush-by-delete"
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
 			return err
@@ -49,7 +48,7 @@ Otherwise it reads the password from the first line of standard input.`,
 	cmd.Flags().BoolVar(&readOnly, "read-only", false, "the user must not change anything")
 	cmd.Flags().StringArrayVar(&prefixes, "prefix", nil, "the user may use only keys that begin with this; may be repeated")
 	cmd.Flags().StringArrayVar(&flushPrefixes, "flush-prefix", nil, "the user's flush_all covers only keys that begin with this; may be repeated")
-	cmd.Flags().BoolVar(&flushByDelete, flushscope.ByDelete, false, "the user may flush a prefix by deleting the key attune:flush:PREFIX")
+	cmd.Flags().BoolVar(&flushByDelete, "flush-by-delete", false, "the user may flush a prefix by deleting the key attune:flush:PREFIX")
 	return cmd
 }
 
