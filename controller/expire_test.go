@@ -41,14 +41,13 @@ func TestExpiryWithoutWrites(t *testing.T) {
 				if flags[i] == " lived" {
 					reply = "VALUE lived 0 1\r\n1\r\n" + reply
 				}
-				c, began := clients[i%3], time.Now()
+				c := clients[i%3]
 				c.send(r.command + "k" + strconv.Itoa(i) + flags[i] + "\r\nmn\r\n")
 				got := ""
 				for line := c.line(); line != "MN"; line = c.line() {
 					got += line + "\r\n"
 				}
-				// Sequential serves the local item if the log clock cannot be advanced within 200 ms.
-				if got != reply && (level != consistency.Sequential || time.Since(began) < 200*time.Millisecond) {
+				if got != reply {
 					t.Errorf("%sk%d%s: %q, want %q", r.command, i, flags[i], got, reply)
 				}
 			}

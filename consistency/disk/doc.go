@@ -12,6 +12,7 @@
 //	state.go     states: writing and reading them
 //	content.go   the beginning of the states of both engines
 //	use.go       the use of the items, for eviction
+//	clock.go     the offset of the wall clock, by which downtime is counted
 //	salvage.go   reading the intact parts of a damaged directory
 //	supersede.go the directory of a controller with several shards
 //	record.go    the format of records in all files
@@ -31,6 +32,7 @@
 //	log-NUMBER    segments of records; another is begun after 64 MiB
 //	state-NUMBER  the state with all records before NUMBER; normally one
 //	use           when the items were last used; optional, and in the format of package replica
+//	clock         how far the wall clock is ahead of the clock of a Raft log; optional
 //	corrupt-TIME  damaged files, set aside; unproven-TIME: possibly incomplete ones
 //	takeover      names the directory set aside, until it is replaced
 //	outdated      marks the directory as an older copy
@@ -60,6 +62,7 @@
 //	state     head   8 nonce; the engine's header
 //	          chunk  the bytes of one Write to SaveState's writer, or 256 KiB of them
 //	          end    8 length of all chunks
+//	clock     8 the offset in milliseconds, signed
 //
 // A string is one byte of length, followed by its bytes.
 //

@@ -19,6 +19,7 @@ const (
 	typeStateHead
 	typeChunk
 	typeEnd
+	typeClock
 )
 
 const (

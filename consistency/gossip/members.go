@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -15,6 +16,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/disk"
 	"github.com/attunekv/attune/consistency/gossip/roster"
 )
@@ -47,6 +49,11 @@ func (e *Engine) Roster() *roster.View {
 // ClusterSize returns how many members a cluster with one shard has, including those that this controller has not seen
 // since its start.
 func (e *Engine) ClusterSize() int { return e.Roster().Size }
+
+// expectsPeers reports whether the settings or the map of shards give this member any peers, whether they run or not.
+func (e *Engine) expectsPeers() bool {
+	return slices.ContainsFunc(e.cluster.Members(), func(m cluster.Member) bool { return !m.Self || m.Expect > 1 })
+}
 
 func (e *Engine) listing() roster.Listing {
 	return roster.Listing{Members: e.cluster.Members(), Cluster: e.cluster.Cluster().Hash()}

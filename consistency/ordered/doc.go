@@ -16,6 +16,7 @@
 //	deputy.go    deadlines while that goroutine waits for the disk
 //	shared.go    the engine in the shared rounds
 //	open.go      Open: which cluster, which member; bootstrap, joining, restarting
+//	offset.go    the offset of the wall clock, by which downtime is counted
 //	transfer.go  state transfer: index and values from a peer; states on disk
 //	repair.go    read repair: a value from a peer, of exactly one version
 //	admin.go     what operators ask for: leader transfer, leaving, a new cluster

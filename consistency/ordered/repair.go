@@ -212,27 +212,40 @@ func (e *Engine) removeAll(deadline time.Time, removals []attune.Change) error {
 // the local estimate by the time that an entry takes to arrive.
 const dueSlack = 20
 
-// Due reports whether an item that is still live according to Now should have expired. Without writes the log clock
-// stands still for up to [machine.ClockGrain]; ReadRepair advances it.
+// electionTime is how many milliseconds the log clock may stand still because a leader is being elected.
+const electionTime = 3000
+
+// Due reports whether an item that is still live according to Now should have expired, or a delayed flush_all should
+// have removed it. expires is 0 for an item without a TTL. Without writes the log clock stands still for up to
+// [machine.ClockGrain], and without a quorum for any time; ReadRepair advances it.
 func (e *Engine) Due(expires int64) bool {
+	ends := e.machine.FlushAt()
+	if ends == 0 || (expires != 0 && expires < ends) {
+		ends = expires
+	}
+	if ends == 0 {
+		return false
+	}
 	now := e.Now()
-	return expires > now && expires-now <= 4*machine.ClockGrain &&
-		expires-dueSlack <= e.core.LeaderTime(time.Since(e.start)) && e.Status().Leader != ""
+	endsSoon := ends > now && ends-max(now, e.core.TickTime()) <= 4*machine.ClockGrain // spares most reads the clock
+	return endsSoon && ends-dueSlack <= e.core.LeaderTime(time.Since(e.start))
 }
 
 // expire advances the log clock for an item that is due, and returns the item as of then. The item expires at the
 // same entry on all controllers, so the read waits for an entry. The request is the eviction of a nonexistent
-// version. At sequential, without a quorum, the local item is returned.
+// version. Without a quorum the read fails, also at sequential: the item must not be served any more, and a miss
+// would be wrong if a quorum elsewhere has extended its TTL.
 func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key, item attune.Item) (attune.Item, error) {
-	if limit := time.Now().Add(group.AnchorTimeout); e.o.Sequential && (deadline.IsZero() || limit.Before(deadline)) {
-		deadline = limit
+	lostQuorum := e.Status().Leader == "" && e.core.TickTime()-e.Now() > electionTime
+	if lostQuorum {
+		return attune.Item{}, group.ErrNoQuorum // at once, so that it delays no read of another key
 	}
 	err := e.evict(deadline, key, attune.AnyVersion)
 	it := e.replica.Peek(key, false)
 	switch {
 	case !it.Live(e.Now()):
 		return it, nil
-	case err != nil && !e.o.Sequential:
+	case err != nil:
 		return attune.Item{}, err
 	}
 	it, err = e.replica.Get(ctx, key, nil, false) // it was written meanwhile, or is not due yet

@@ -34,8 +34,7 @@ func findRepair(repairs []*repair, h attune.KeyHash) *repair {
 // As with a fetch, each read still takes its version from the index when it executes, so reads observe writes in order.
 func (x *Executor) repairLost(op *attune.Op, lost attune.Item) (attune.Item, error) {
 	a := x.Scratch.ahead
-	overdue := lost.Expires > x.Now && x.overdue(&lost)
-	if !x.shard.Remote || !x.shard.peers || overdue {
+	if !x.shard.Remote || !x.shard.peers || x.overdue(&lost) {
 		return x.readRepair(op, lost)
 	}
 	r := findRepair(a.repairs, op.Key.Hash)

@@ -8,6 +8,8 @@ import (
 const (
 	// peerWait is how long a new clock waits for the offset of a peer before it trusts itself.
 	peerWait = 3 * time.Second
+	// absentPeerWait replaces peerWait if [Clock.ExpectsPeers] is set. Machines that boot together may be minutes apart.
+	absentPeerWait = 10 * time.Minute
 	// jumpWait is how long a forward jump is distrusted: an Offset reflects it only after two OffsetTurn periods.
 	jumpWait = 3 * OffsetTurn
 )
@@ -44,6 +46,8 @@ func (c *Clock) agree(offsets []int64, moved int64, maxSkew time.Duration) {
 
 	var wait time.Duration
 	switch known := a.known.Load(); {
+	case !known && len(offsets) == 0 && c.ExpectsPeers:
+		wait = absentPeerWait
 	case !known && len(offsets) == 0:
 		wait = peerWait
 	case known && lead > a.lead.Load()+most:

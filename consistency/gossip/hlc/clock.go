@@ -45,6 +45,9 @@ type Clock struct {
 	Wall  func() int64         // the machine's clock, which may have been set since
 	// Node is the value of the lowest NodeBits of each version. It must not change while a version is issued.
 	Node uint64
+	// ExpectsPeers means that the member has restarted with its data, and is not the only one. It is set before the first
+	// call of Correct.
+	ExpectsPeers bool
 
 	began int64 // unix milliseconds when Mono was zero, which was on a millisecond boundary
 	// ignored is an injected offset that was already corrected: when the fault ends, the

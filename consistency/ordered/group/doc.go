@@ -23,7 +23,7 @@
 //	members.go  the next membership change: learners, voters, leaving
 //	offer.go    the snapshot that followers may fetch
 //	retain.go   how much log is kept for followers that lag
-//	clock.go    the leader's clock between its entries
+//	clock.go    the leader's clock between its entries; downtime.go: that clock after a restart
 //
 // A write on a follower begins with Submit. forward.go sends all waiting requests to the leader in one frame. On the
 // leader, write.go has the Decider turn all ops of the turn into one or a few entries. Raft replicates the entries,

@@ -161,6 +161,7 @@ func (c *Core) stepRaft() {
 			c.reads.quickest, c.reads.racing = m.GetFrom(), false
 		}
 		c.noteAck(m)
+		c.noteReading(m)
 		if c.delaysAck(m) || c.delaysVote(m) {
 			continue
 		}
@@ -196,6 +197,7 @@ func (c *Core) sendRaft(m *pb.Message) {
 		c.separate(0)
 	case pb.MsgPreVoteResp, pb.MsgVoteResp, pb.MsgHeartbeatResp:
 		c.noteOwnVote(m)
+		c.attachReading(m)
 		if c.delaysVote(m) {
 			return
 		}

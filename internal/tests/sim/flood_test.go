@@ -124,7 +124,7 @@ func (s *story) checkFlood() {
 	case f.flushed:
 		s.must(s.have(f.keys, ""))
 	case f.ttl > 0:
-		time.Sleep(floodTTL * time.Second) // from now, as time without a quorum does not count
+		time.Sleep(floodTTL * time.Second)
 		s.must(s.have(f.keys, ""))
 	default:
 		s.await("the controllers agree on the flood", func() error {

@@ -9,7 +9,8 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// The clock of the log stands still while all controllers are stopped, and never catches up with that of the servers.
+// Without the offsets of the wall clocks, as in the directories of release 0.9.0, the clock of the log stands still while
+// all controllers are stopped, and never catches up with that of the servers.
 func TestSimRecordsExpireWhileAllAreStopped(t *testing.T) {
 	s := trio()
 	s.durable = true
@@ -25,6 +26,7 @@ func TestSimRecordsExpireWhileAllAreStopped(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		w.must(w.stop(w.machines...))
+		w.removeOffsets(w.machines...)
 		time.Sleep(40 * time.Second)
 		w.start(w.machines...)
 		w.await("all are ready", w.allReady)
