@@ -32,15 +32,13 @@ func Salvage(dir string, into func(replica.Options) *replica.Replica) (*Salvaged
 		if err != nil {
 			return nil, err
 		}
-		rest.Beyond = true
 		s.Time = time.Now() // items expire by the wall clock
 		s.Clock = s.Time.UnixMilli()
 		s.Replica, err = gossip.Salvage(rest, into)
 	} else if err == nil {
-		rest.Beyond = true
-		s.Time, err = rest.Written()
+		s.Replica, s.Clock, err = ordered.Salvage(rest, into)
 		if err == nil {
-			s.Replica, s.Clock, err = ordered.Salvage(rest, into)
+			s.Time, err = rest.WallTime(s.Clock)
 		}
 	}
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/attunekv/attune/consistency"
@@ -14,10 +13,9 @@ import (
 	"github.com/attunekv/attune/kvadapter"
 )
 
-// With a damaged data directory, a controller alone serves all writes before the damage. It keeps
-// the damaged files, from which later writes can be saved. Of a damaged state it serves the intact
-// parts.
-func TestAControllerAloneKeepsUndamagedItems(t *testing.T) {
+// With a damaged log or state, a controller alone starts empty, and keeps the files, from which the intact items can be
+// saved. Damage to the files of its backend costs only the values there.
+func TestAControllerAloneKeepsItsDamagedFiles(t *testing.T) {
 	for _, level := range []consistency.Level{consistency.Linearizable, consistency.Causal} {
 		for _, backend := range []string{"embedded", "pebble"} {
 			simnet.Run(t, fmt.Sprint(level, " ", backend), func(t *testing.T) {
@@ -26,13 +24,13 @@ func TestAControllerAloneKeepsUndamagedItems(t *testing.T) {
 				if backend == "pebble" {
 					cfg.Backend = "pebble://" + t.TempDir()
 				}
-				aloneKeepsUndamagedItems(t, cfg)
+				aloneKeepsDamagedFiles(t, cfg)
 			})
 		}
 	}
 }
 
-func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
+func aloneKeepsDamagedFiles(t *testing.T, cfg Config) {
 	const keys = 100
 	value := func(i int) string { return fmt.Sprintf("v%04000d", i) }
 	serve := func(use func(c *client)) {
@@ -46,11 +44,20 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 			t.Fatal(err)
 		}
 	}
-	serve(func(c *client) {
+	fill := func(c *client) {
 		for i := range keys {
 			c.set(fmt.Sprint("k", i), []byte(value(i)))
 		}
-	})
+	}
+	isEmpty := func(c *client) {
+		for i := range keys {
+			c.ask(fmt.Sprintf("mg k%d v\r\n", i), "EN\r\n")
+		}
+		if n := c.stats("")["curr_items"]; n != "0" {
+			t.Errorf("%s items are counted", n)
+		}
+	}
+	serve(fill)
 	damage := func(dir, name string, damage func(b []byte) []byte) {
 		t.Helper()
 		names, err := filepath.Glob(filepath.Join(dir, name))
@@ -69,30 +76,9 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 	flip := func(b []byte) []byte { b[len(b)/2] ^= 1; return b }
 	damage(cfg.DataDir, "identity", func(b []byte) []byte { return b[:20] })
 	damage(cfg.DataDir, "log-*", flip)
-	there := 0
-	for life := range 2 { // the second time as any other directory, with one more item
-		serve(func(c *client) {
-			for there = 0; there < keys; there++ {
-				c.send(fmt.Sprintf("mg k%d v\r\n", there))
-				if line := c.line(); line == "EN" {
-					break
-				}
-				if got := c.line(); got != value(there) {
-					t.Errorf("k%d is %.20q", there, got)
-				}
-			}
-			if there < 20 || there > 80 {
-				t.Errorf("%d keys are there, and the damage is in the middle of %d", there, keys)
-			}
-			c.send("stats\r\n")
-			for line := c.line(); line != "END"; line = c.line() {
-				if n, ok := strings.CutPrefix(line, "STAT curr_items "); ok && n != fmt.Sprint(there+life) {
-					t.Errorf("%s items are counted, %d are there", n, there+life)
-				}
-			}
-			c.set("new", []byte("value"))
-		})
-	}
+	serve(isEmpty)
+	serve(isEmpty) // as with any other directory
+	serve(fill)
 	aside, err := filepath.Glob(filepath.Join(cfg.DataDir, "corrupt-*"))
 	if err != nil || len(aside) != 1 {
 		t.Fatalf("set aside: %v, %v", aside, err)
@@ -108,7 +94,6 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 		t.Errorf("%d of %d items can be read of the damaged files, %v", len(items), keys, err)
 	}
 
-	// The log has only what was written since; the values before that are in the backend alone.
 	if dir, _ := kvadapter.PebbleDir(cfg.Backend); dir != "" {
 		serve(func(c *client) {
 			c.send("delete k0\r\n")
@@ -120,7 +105,7 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 		damage(filepath.Join(dir, "bytes"), "MANIFEST-*", flip)
 		for range 2 {
 			serve(func(c *client) {
-				for i := range there {
+				for i := range keys {
 					want := value(i)
 					c.send(fmt.Sprintf("mg k%d v\r\n", i))
 					switch line := c.line(); {
@@ -143,35 +128,13 @@ func aloneKeepsUndamagedItems(t *testing.T, cfg Config) {
 			t.Fatal(damages, err)
 		}
 		items, _, err := readSnapshot(&file)
-		if err != nil || len(items) != there { // one is new, and one deleted
-			t.Errorf("%d of %d items can be read of the directory, %v", len(items), there, err)
+		if err != nil || len(items) != keys-1 { // one is deleted
+			t.Errorf("%d of %d items can be read of the directory, %v", len(items), keys-1, err)
 		}
-		serve(func(c *client) {
-			c.set("k0", []byte(value(0)))
-			c.set("k1", []byte(value(1)))
-		})
 	}
 
-	damage(cfg.DataDir, "state-*", flip)
-	serve(func(c *client) {
-		all := map[string]string{"new": "value"}
-		for i := range there {
-			all[fmt.Sprint("k", i)] = value(i)
-		}
-		left := 0
-		for key, want := range all {
-			c.send("mg " + key + " v\r\n")
-			if c.line() == "EN" {
-				continue
-			}
-			left++
-			if c.line() != want {
-				t.Errorf("%s is another", key)
-			}
-		}
-		// With pebble the damaged part may have only entries that the log has, too.
-		if dir, _ := kvadapter.PebbleDir(cfg.Backend); (dir == "" && left == len(all)) || left < len(all)/4 {
-			t.Errorf("%d of %d items are there, and a part of the state is damaged", left, len(all))
-		}
-	})
+	if cfg.Level == consistency.Linearizable { // a short journal has no state yet
+		damage(cfg.DataDir, "state-*", flip)
+		serve(isEmpty)
+	}
 }

@@ -22,7 +22,7 @@
 //
 // A directory is valid only as a whole: if anything is missing or damaged, it is set aside, and the engine begins
 // under a new ID. An engine that continued under its old ID could contradict the writes that it has acknowledged, or
-// sent to its peers.
+// sent to its peers. One that continued with the readable part would bring back values that were replaced or deleted.
 //
 // # Files
 //
@@ -34,7 +34,6 @@
 //	use           when the items were last used; optional, and in the format of package replica
 //	clock         how far the wall clock is ahead of the clock of a Raft log; optional
 //	corrupt-TIME  damaged files, set aside; unproven-TIME: possibly incomplete ones
-//	takeover      names the directory set aside, until it is replaced
 //	outdated      marks the directory as an older copy
 //
 // A NUMBER has 16 hexadecimal digits. Segments of a Raft log are counted from 1, and each of its states is numbered

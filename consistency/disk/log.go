@@ -163,15 +163,8 @@ func (l *Log) start(id Identity) error {
 	if err := l.clear(); err != nil {
 		return l.fail(err)
 	}
-	first := l.format.first()
-	if l.salvaging && l.format == Journal {
-		// Recovered data will be in the first state only. Without that state, a journal that
-		// does not begin at 0 is incomplete.
-		first = 1
-		l.end.Store(first)
-	}
 	var err error
-	l.active, err = l.newSegment(l.manifest.Nonce, first, l.engineHead())
+	l.active, err = l.newSegment(l.manifest.Nonce, l.format.first(), l.engineHead())
 	if err == nil {
 		err = l.writeManifest(&l.manifest)
 	}
@@ -384,7 +377,7 @@ func (l *Log) saveState(n uint64, head []byte, write func(io.Writer) error) erro
 	}
 	if err == nil {
 		ls.tmps = nil // Rename may be writing one
-		err = errors.Join(l.finishSalvage(), l.drop(ls))
+		err = l.drop(ls)
 	}
 	if err != nil {
 		return fmt.Errorf("it is valid, but not all files that it replaces were removed: %w", err)
@@ -468,12 +461,21 @@ func (l *Log) Replay(c Contents) error {
 // Close releases the directory. It aborts a SaveState in progress, and waits for it. It syncs all files and records
 // where the log ends, so that the directory is also valid after a reboot. A process that cannot wait for that may
 // exit without Close.
-func (l *Log) Close() error { return l.close(false) }
+func (l *Log) Close() error { return l.close(nil) }
 
 // Forget is like Close, but removes all files except those that were set aside.
-func (l *Log) Forget() error { return l.close(true) }
+func (l *Log) Forget() error { return l.close((*files).clear) }
 
-func (l *Log) close(forget bool) error {
+// Abandon is like Close, but sets all files aside. It is for the shard of a cluster that no longer exists, as after damage
+// to the only map of shards: no peer has its data.
+func (l *Log) Abandon() error {
+	return l.close(func(f *files) error {
+		return f.quarantine(&Unproven{Reason: "it has a shard of a former cluster"})
+	})
+}
+
+// close ends the use of the log. If discard is nil it seals the files, and otherwise passes them to discard.
+func (l *Log) close(discard func(*files) error) error {
 	l.closing.Store(true)
 	l.stateMu.Lock()
 	defer l.stateMu.Unlock()
@@ -483,13 +485,13 @@ func (l *Log) close(forget bool) error {
 		return nil
 	}
 	var err error
-	if !forget && l.usable() == nil {
+	if discard == nil && l.usable() == nil {
 		err = l.seal(l.manifest, l.format.end(l.active.number, l.active.size))
 	}
 	l.shut = true
 	err = errors.Join(err, l.active.close())
-	if forget {
-		err = errors.Join(err, l.clear())
+	if discard != nil {
+		err = errors.Join(err, discard(l.files))
 	}
 	return errors.Join(err, l.release())
 }

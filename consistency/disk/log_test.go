@@ -152,9 +152,6 @@ func TestLogInMemory(t *testing.T) {
 	if id, known := w.Identity(); err != nil || id != other || !known {
 		t.Error(id, known, err)
 	}
-	if rest, err := w.Salvage(); rest != nil || err != nil {
-		t.Error(rest, err)
-	}
 	if err := errors.Join(w.Close(), w.Forget()); err != nil {
 		t.Error(err)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -116,9 +117,6 @@ func (f *files) examine(format Format) (Manifest, *listing, error) {
 		f.Log.Warn("the data directory contains files that were set aside; remove them when you no longer need them",
 			zap.String("dir", f.Dir), zap.Strings("names", l.asides))
 	}
-	if again, err := f.restartSalvage(l); again || err != nil {
-		return Manifest{}, nil, err
-	}
 	if !l.identity {
 		if len(l.Segments)+len(l.States) > 0 && !f.onlyBegun(l) {
 			return Manifest{}, l, Damaged("there is no identity file")
@@ -194,15 +192,24 @@ func (f *files) quarantine(err error) error {
 	if err != nil {
 		return err
 	}
-	f.Log.Error("data directory is incomplete or damaged: its files were set aside, and are never removed; this controller rejoins as a new member. See attune snapshot salvage", loss.Disk.Field(),
+	f.Log.Error("data directory is incomplete or damaged: its files were set aside, and are never removed; this controller starts empty, and copies the data of its peers if it has any. See attune snapshot salvage", loss.Disk.Field(),
 		zap.String("dir", f.Dir), zap.String("why", lost.Reason), zap.String("moved to", to))
 	return nil
 }
 
-// newAside makes a directory for files that are not used any more.
-func (f *files) newAside(kind string) (name string, err error) {
-	name = kind + time.Now().UTC().Format("20060102T150405.000000Z")
-	return name, os.Mkdir(f.path(name), 0o700)
+// setAside moves all files into a new directory, whose name begins with kind, and returns its path. This package never
+// removes that directory.
+func (f *files) setAside(l *listing, kind string) (to string, err error) {
+	aside := kind + time.Now().UTC().Format("20060102T150405.000000Z")
+	if err := os.Mkdir(f.path(aside), 0o700); err != nil {
+		return "", err
+	}
+	for _, name := range l.names() {
+		if err := f.rename(name, filepath.Join(aside, name)); err != nil {
+			return "", err
+		}
+	}
+	return f.path(aside), f.syncDir()
 }
 
 // removeObsolete removes the files in l, except these segments and states.
@@ -238,11 +245,6 @@ func (f *files) adopt(c *Manifest) error {
 // clear removes all files but those set aside. The identity is removed first, with a
 // sync: without it the others are invalid.
 func (f *files) clear() error {
-	if !f.salvaging {
-		if err := f.dropTakeover(); err != nil {
-			return err
-		}
-	}
 	if err := f.remove(identityName); err != nil {
 		return err
 	}

@@ -6,23 +6,15 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 )
 
-// takeoverName is the file that names the directory of the files that were set aside. It exists until those files are
-// replaced, and files written meanwhile are not valid.
-const takeoverName = "takeover"
-
-// Salvage is the readable part of a damaged or incomplete directory. It is for a controller without peers, and for
-// operators. A cluster member copies the data of its peers instead.
+// Salvage is the readable part of a damaged or incomplete directory. It may have values that were replaced or deleted
+// since, so only an operator reads it, and no controller starts from it.
 type Salvage struct {
 	Manifest Manifest
 	Dir      string
-	// Beyond makes Records also read the records after damage, so the result may have gaps.
-	Beyond bool
 	// Missing lists each damage, with its position and the bytes lost.
 	Missing []string
 	files   *files
@@ -64,8 +56,14 @@ func (f *files) checkUnlocked() error {
 	return err
 }
 
-// Written returns when the newest segment was last written, or the current time if there is no segment.
-func (r *Salvage) Written() (time.Time, error) {
+// WallTime returns the time of the wall clock at which the clock of a Raft log showed clock, which is the time of its
+// newest entry in unix milliseconds. Without a stored offset, that is when the newest segment was last written, or the
+// current time if there is no segment.
+func (r *Salvage) WallTime(clock int64) (time.Time, error) {
+	offset, found, err := r.files.readWallOffset(r.Manifest.Nonce)
+	if found || err != nil {
+		return time.UnixMilli(clock + offset), err
+	}
 	if n := len(r.list.Segments); n > 0 {
 		info, err := os.Stat(r.files.path(segmentName(r.list.Segments[n-1])))
 		if err != nil {
@@ -87,41 +85,30 @@ func (r *Salvage) note(damage string) {
 	}
 }
 
-// Records calls fn with the records of all segments, in order, up to the first damage. With Beyond it continues with
-// all intact records. Errors: fn's, I/O errors.
+// Records calls fn with the intact records of all segments, in order. Damage leaves gaps between them. Errors: fn's,
+// I/O errors.
 func (r *Salvage) Records(fn func(typ byte, payload []byte) error) error {
 	if len(r.list.Segments) == 0 {
 		r.note("there is no log")
 	}
-	for i, n := range r.list.Segments {
+	for _, n := range r.list.Segments {
 		file, err := os.Open(r.files.path(segmentName(n)))
 		if err != nil {
 			return err
 		}
-		whole, err := r.segment(file, n, fn)
-		err = errors.Join(err, file.Close())
-		if err != nil {
+		if err := errors.Join(r.segment(file, n, fn), file.Close()); err != nil {
 			return err
-		}
-		if !whole && !r.Beyond {
-			for _, n := range r.list.Segments[i+1:] {
-				if info, err := os.Stat(r.files.path(segmentName(n))); err == nil {
-					r.Missing = append(r.Missing, fmt.Sprintf("%s is behind the damage: %d bytes are not used", segmentName(n), info.Size()))
-				}
-			}
-			return nil
 		}
 	}
 	return nil
 }
 
-// segment calls fn with the records of segment n. whole means that no data in the segment is damaged.
-func (r *Salvage) segment(file *os.File, n uint64, fn func(typ byte, payload []byte) error) (whole bool, err error) {
+// segment calls fn with the intact records of segment n.
+func (r *Salvage) segment(file *os.File, n uint64, fn func(typ byte, payload []byte) error) error {
 	info, err := file.Stat()
 	if err != nil {
-		return false, err
+		return err
 	}
-	whole = true
 	seed, size := seedOf(r.Manifest.Nonce, 'l', n), info.Size()
 	if size == 0 {
 		r.note(segmentName(n) + " is empty")
@@ -132,33 +119,29 @@ func (r *Salvage) segment(file *os.File, n uint64, fn func(typ byte, payload []b
 		if bad, ok := errors.AsType[*badRecord](err); ok {
 			next, err := headFrom(file, bad.at+1, size, seed)
 			if err != nil {
-				return false, err
+				return err
 			}
 			if bad.at == 0 && next == r.Manifest.Format.segmentHead() {
 				in.seek(file, next) // the head holds no data
 				continue
 			}
-			whole = false
-			if !r.Beyond {
-				next = size
-			}
 			r.missing(segmentName(n), bad.at, next-bad.at)
 			if next == size {
-				return false, nil
+				return nil
 			}
 			in.seek(file, next)
 			continue
 		}
 		switch {
 		case err == io.EOF:
-			return whole, nil
+			return nil
 		case err != nil:
-			return false, err
+			return err
 		case typ == TypeHead:
 			continue
 		}
 		if err := fn(typ, payload); err != nil {
-			return false, err
+			return err
 		}
 	}
 }
@@ -191,88 +174,4 @@ func (r *Salvage) State(read func(n uint64, in *StateReader) error) error {
 		r.note("there is no state with what was written before " + segmentName(l[0]))
 	}
 	return nil
-}
-
-// Salvage returns the readable part of the files that were set aside when this directory was opened, or nil. Until a
-// state is written, a restart begins with those files again.
-func (l *Log) Salvage() (*Salvage, error) {
-	if l.files == nil || l.aside == "" {
-		return nil, nil
-	}
-	r, err := OpenSalvage(l.path(l.aside), l.format)
-	l.salvaging = err == nil
-	return r, err
-}
-
-// finishSalvage removes the takeover file once the salvaged data is saved in a state.
-func (f *files) finishSalvage() error {
-	if !f.salvaging {
-		return nil
-	}
-	f.salvaging = false
-	return f.dropTakeover()
-}
-
-func (f *files) dropTakeover() error {
-	if f.aside == "" {
-		return nil
-	}
-	f.aside = ""
-	if err := f.remove(takeoverName); err != nil {
-		return err
-	}
-	return f.syncDirIfRequired()
-}
-
-// setAside moves all files into a directory of their own, and notes its name for Salvage. This package never removes
-// that directory.
-func (f *files) setAside(l *listing, kind string) (to string, err error) {
-	f.aside, err = f.newAside(kind)
-	if err != nil {
-		return "", err
-	}
-	if err := os.WriteFile(f.path(takeoverName), []byte(f.aside), 0o600); err != nil {
-		return "", err
-	}
-	for _, name := range l.names() {
-		if err := f.rename(name, filepath.Join(f.aside, name)); err != nil {
-			return "", err
-		}
-	}
-	return f.path(f.aside), f.syncDir()
-}
-
-// restartSalvage handles a previous start that crashed while it salvaged earlier files, and reports whether there was
-// one. It sets aside the files of that start, which hold no new data. If there is a state, the salvage had finished.
-func (f *files) restartSalvage(l *listing) (bool, error) {
-	b, err := os.ReadFile(f.path(takeoverName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	f.aside = strings.TrimSpace(string(b))
-	if info, err := os.Stat(f.path(f.aside)); len(l.States) > 0 || !filepath.IsLocal(f.aside) || err != nil || !info.IsDir() {
-		return false, f.dropTakeover()
-	}
-	for _, name := range l.tmps {
-		if err := f.remove(name); err != nil {
-			return false, err
-		}
-	}
-	l.tmps = nil
-	if len(l.names()) == 0 {
-		return true, nil
-	}
-	to, err := f.newAside(unprovenPrefix)
-	if err != nil {
-		return false, err
-	}
-	for _, name := range l.names() {
-		if err := f.rename(name, filepath.Join(to, name)); err != nil {
-			return false, err
-		}
-	}
-	return true, nil
 }

@@ -8,7 +8,8 @@
 //	write.go    decide and commit; evict.go: eviction; prefix.go: flushing a prefix
 //	open.go     joining a cluster; the goroutines that drive the core
 //	leave.go    handing the data over, and leaving
-//	ready.go    from joining to serving clients; salvage.go: from a damaged data-dir
+//	ready.go    from joining to serving clients
+//	salvage.go  the intact parts of a damaged data-dir
 //	bound.go    the bound of the clock in the journal
 //	members.go  the roster and its files; stopped.go: repeating who has stopped
 //	fresh.go    barriers of stronger read levels

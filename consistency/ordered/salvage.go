@@ -2,7 +2,6 @@ package ordered
 
 import (
 	"context"
-	"errors"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
@@ -12,40 +11,6 @@ import (
 	"github.com/attunekv/attune/consistency/ordered/raftlog"
 	"github.com/attunekv/attune/replica"
 )
-
-// A member with a damaged or incomplete directory gets a state transfer from its peers. One without
-// peers bootstraps a new cluster from the readable part of the directory.
-
-// salvageable returns the readable part of the directory if the new cluster may begin with it, or nil. The new
-// cluster keeps the old generation and seed, so that the backend's records still match the index.
-func (e *Engine) salvageable() *raftlog.Salvage {
-	rest, err := e.store.Salvage()
-	if err == nil && rest == nil {
-		return nil
-	}
-	alone := false
-	if err == nil {
-		alone, err = rest.Alone()
-	}
-	if err != nil || !alone || len(e.cluster.Members()) > 1 {
-		e.log.Warn("the new cluster starts empty; see attune snapshot salvage for the files that were set aside", zap.Error(err))
-		return nil
-	}
-	e.ident.Gen, e.ident.Seed = rest.Manifest.ID.Gen, rest.Manifest.ID.Seed
-	return rest
-}
-
-// loadSalvage loads the salvaged data in rest into the machine.
-func (e *Engine) loadSalvage(rest *raftlog.Salvage) error {
-	err := readSalvage(e.ctx, rest, e.machine)
-	err = errors.Join(err, e.replica.Values.RemoveLost(e.ctx))
-	// Exceed all issued versions, including those of unreadable entries.
-	st := &e.machine.State
-	st.Version = max(st.Version, machine.VersionAt(e.wall()))
-	e.log.Error("recovered the readable part of a damaged or incomplete data directory",
-		zap.Int("items", e.replica.Len()), zap.Strings("missing", rest.Missing), zap.String("kept in", rest.Dir), zap.Error(err))
-	return err
-}
 
 // readSalvage reads the state of rest into m, and applies the later log entries.
 func readSalvage(ctx context.Context, rest *raftlog.Salvage, m *machine.Machine) error {

@@ -155,23 +155,6 @@ func (st *disk) Walk(ctx context.Context, fn func(e *index.Entry, text []byte)) 
 	})
 }
 
-func (st *disk) RemoveLost(ctx context.Context) (failed error) {
-	buf := make([]byte, 0, kvadapter.Large)
-	st.index.WalkAll(func(s *index.Segment, e *index.Entry, i uint32) {
-		if failed != nil || e.Bare() || st.queue.Value(e.Hash(), s.StoredOf(e)) != nil {
-			return
-		}
-		it := s.Full(e)
-		switch found, err := st.backend.Get(ctx, attune.Key{Hash: e.Hash()}, buf); {
-		case err != nil && !errors.Is(err, kvadapter.ErrNotFound):
-			failed = err
-		case err != nil || !st.index.MatchesItem(&it, &found):
-			st.index.Remove(s, i)
-		}
-	})
-	return failed
-}
-
 func (*disk) presence(e *index.Entry) presence {
 	if e.Record == recordExpected {
 		return absent

@@ -182,16 +182,6 @@ func (st *Memory) Reload(ctx context.Context, recs []Content) (int64, error) {
 	return st.RestoreAll(ctx, NoRetries(), recs)
 }
 
-func (st *Memory) RemoveLost(context.Context) error {
-	st.index.WalkAll(func(s *index.Segment, e *index.Entry, i uint32) {
-		if _, has := st.textOf(e); !has && !e.Bare() {
-			st.Release(e)
-			st.index.Remove(s, i)
-		}
-	})
-	return nil
-}
-
 func (*Memory) presence(e *index.Entry) presence {
 	if e.Record == 0 {
 		return absent

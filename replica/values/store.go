@@ -169,9 +169,6 @@ type Repairer interface {
 	InBackend(ctx context.Context, keys []attune.Key, stored []attune.Version) (in []bool, failed error)
 	// Votes returns this replica's vote on each value. It probes an external backend, until ctx ends at most.
 	Votes(ctx context.Context, ids []ID) []Vote
-	// RemoveLost removes the items whose values are missing from the index, before the replica is used. It is for a
-	// replica without peers. A store that Forgets leaves them to its audit.
-	RemoveLost(ctx context.Context) error
 	// Check looks for signs that values are missing, in statistics that are at most maxAge old.
 	Check(ctx context.Context, maxAge time.Duration)
 	// CaughtUp notes that the index is as new as that of a peer, and that values are about to be fetched.

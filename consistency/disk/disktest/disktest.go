@@ -227,7 +227,7 @@ func (k Memory[M]) Damage(t *testing.T, dir string, s disk.Sync, closed bool, be
 						t.Fatal(err)
 					}
 				}
-				for _, left := range append(Named(t, dir, "corrupt-"), filepath.Join(dir, "takeover")) {
+				for _, left := range Named(t, dir, "corrupt-") {
 					if err := os.RemoveAll(left); err != nil {
 						t.Fatal(err)
 					}

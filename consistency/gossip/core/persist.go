@@ -2,7 +2,6 @@ package core
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -52,9 +51,8 @@ type storage struct {
 // could get an older version.
 func (d *storage) beyond(v attune.Version) bool { return d.journal != nil && hlc.Millis(v) > d.limit }
 
-// Load restores a new Core from its journal, which it uses from then on. If rest is not nil, Load adds the data
-// salvaged from a damaged directory.
-func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue, rest *disk.Salvage) error {
+// Load restores a new Core from its journal, which it uses from then on.
+func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue) error {
 	k.disk = storage{journal: j, queue: queue}
 	if err := k.state.Load(ctx, j); err != nil {
 		return fmt.Errorf("data-dir: %w", err)
@@ -62,26 +60,9 @@ func (k *Core) Load(ctx context.Context, j *journal.Journal, queue Queue, rest *
 	k.clock.Observe(hlc.VersionAt(j.Bound() + 1))
 	k.log.Info("loaded the state from disk", zap.Int("items", k.replica.Len()), zap.Uint64("changes", k.state.Written()))
 	err := k.Renew()
-	if err == nil && rest != nil {
-		err = k.salvage(ctx, rest)
-	}
 	if err == nil {
 		k.state.HoldBytes() // only now, as values replayed from the journal go to the backend at once
 	}
-	return err
-}
-
-// salvage loads rest, and saves it as a checkpoint.
-func (k *Core) salvage(ctx context.Context, rest *disk.Salvage) error {
-	err := k.state.Salvage(ctx, rest)
-	err = errors.Join(err, k.replica.Values.RemoveLost(ctx))
-	k.state.Rescan()
-	k.AdoptVersions()
-	if err == nil {
-		err = k.Checkpoint(ctx)
-	}
-	k.log.Error("recovered the readable part of a damaged or incomplete data directory",
-		zap.Int("items", k.replica.Len()), zap.Strings("missing", rest.Missing), zap.String("kept in", rest.Dir), zap.Error(err))
 	return err
 }
 

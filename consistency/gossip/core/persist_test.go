@@ -49,7 +49,7 @@ func liveOver(t testing.TB, dir string, o state.Options, wall int64, queue core.
 		}
 	}
 	l := &life{newLone(t, o, wall), j}
-	if err := l.Load(t.Context(), j, queue, nil); err != nil {
+	if err := l.Load(t.Context(), j, queue); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(l.end)

@@ -231,8 +231,7 @@ func (s *State) Load(ctx context.Context, j *journal.Journal) error {
 	return nil
 }
 
-// Salvage reads the entries of a damaged journal, without their vector: they become the data of a new
-// cluster. The caller calls Rescan afterwards.
+// Salvage reads the entries of a damaged journal into the replica, without their vector.
 func (s *State) Salvage(ctx context.Context, rest *disk.Salvage) error {
 	err := rest.State(func(_ uint64, in *disk.StateReader) error {
 		if _, err := s.readHead(in); err != nil {

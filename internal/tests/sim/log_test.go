@@ -25,6 +25,7 @@ type journal struct {
 	out   io.Writer
 
 	lastCopy atomic.Pointer[string] // the newest line with lastCopyReport
+	damaged  atomic.Bool            // the test has damaged files
 
 	mu         sync.Mutex
 	notes      []string
@@ -159,9 +160,10 @@ func (j *journal) firstWarnings() []string {
 
 // Write takes a line of a log.
 func (j *journal) Write(line []byte) (int, error) {
-	// No fault damages a file, and a test that passed this way would never have restarted from disk. Only a
+	// Few tests damage a file, and any other that passed this way would never have restarted from disk. Only a
 	// replica that is killed while it joins has nothing to restart from.
-	if bytes.Contains(line, []byte("its files were set aside")) && !bytes.Contains(line, []byte("was not on disk yet")) {
+	setAside := bytes.Contains(line, []byte("its files were set aside")) && !bytes.Contains(line, []byte("was not on disk yet"))
+	if setAside && !j.damaged.Load() {
 		j.t.Errorf("a controller does not use its data-dir: %s", line)
 	}
 	if name := repeatedField(line); name != "" {

@@ -22,9 +22,9 @@ snapshot inspect. The command does not change DIR, and needs enough memory for a
 A controller never deletes data files that it stops using. It moves them to a directory within its
 data-dir: corrupt-TIME if they are damaged, or unproven-TIME if the machine stopped before they were
 written. Pass such a directory as DIR. In a cluster, the other controllers still hold the data, but
-a single controller continues with only the data from before the first damage.
+a single controller starts empty.
 
-Salvage also reads past the damage. So it may return an older value of a key whose last write is in
+Salvage reads around the damage. So it may return an older value of a key whose last write is in
 the damaged part, or a key whose deletion is there. Restore with --keep to preserve newer items.
 
 With the backend pebble, DIR may also be the directory of the backend. Values are then read from its
