@@ -255,7 +255,7 @@ func (f *files) clear() error {
 	if err != nil {
 		return err
 	}
-	if err := f.remove(copyName); err != nil {
+	if err := errors.Join(f.remove(copyName), f.remove(clockName)); err != nil {
 		return err
 	}
 	return f.removeObsolete(l, nil, nil)

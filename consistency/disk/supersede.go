@@ -31,7 +31,7 @@ func Supersede(dir string) error {
 		err = f.removeObsolete(l, nil, nil)
 	}
 	if err == nil {
-		err = f.remove(useName)
+		err = errors.Join(f.remove(useName), f.remove(clockName))
 	}
 	return errors.Join(err, f.release())
 }
