@@ -40,7 +40,7 @@ func BenchmarkRecommended(b *testing.B) {
 		{"linearizable", "linearizable", testbed.Options{Level: "linearizable"}, false},
 		{"leased", "linearizable, with read leases", testbed.Options{Level: "linearizable", Args: withReadLeases}, false},
 		{"eventual", "eventual", testbed.Options{Level: "eventual"}, false},
-		{"full-file", "linearizable, with TLS, a login and `sync = always`", testbed.Options{Level: "linearizable", Durable: true, Sync: "always"}, true},
+		{"full-file", "linearizable, with TLS, a login and `data-dir`", testbed.Options{Level: "linearizable", Durable: true, Sync: "always"}, true},
 	} {
 		b.Run(row.name, func(b *testing.B) {
 			results := compareSetups(b, startAttuneSetup(b, row.options, row.secure), theirs)

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/attunekv/attune/consistency/disk"
 )
 
 // Options configure a cluster.
@@ -24,7 +26,7 @@ type Options struct {
 	Nodes  int    // controllers; 0 is 3
 	Level  string // --consistency
 	// Durable gives each controller a data directory; Sync is its --sync, by
-	// default os.
+	// default os, as the faults end processes and not machines.
 	Durable bool
 	Sync    string
 	// Backend is --backend, in which {dir} stands for a directory of the controller, {name} for
@@ -195,9 +197,7 @@ func (n *Controller) flags(o *Options, gossips []string) error {
 	if o.Durable {
 		n.args = append(n.args, "--data-dir", dir)
 	}
-	if o.Sync != "" {
-		n.args = append(n.args, "--sync", o.Sync)
-	}
+	n.args = append(n.args, "--sync", cmp.Or(o.Sync, disk.CheapestSync().String()))
 	if n.cluster.Net != nil {
 		n.args = append(n.args, "--peer-advertise", n.Advertise)
 		if err := n.cluster.Net.Proxy(n.Advertise, n.Name, n.Peer); err != nil {

@@ -160,7 +160,7 @@ start_controller() { # FLAG...; the first one that has ports and no process
 	freeport
 	# shellcheck disable=SC2086 # several words
 	"$ATTUNE" serve --name "n$i" --listen "${ours[i]}" --admin "${our_admin[i]}" --peer "127.0.0.1:$free" \
-		--gossip "${our_gossip[i]}" --join "$(commas "${our_gossip[@]}")" --expect "${MEMBERS:-3}" --threads 1 ${own[i]:-} "$@" >"$logs/n$i.log" 2>&1 &
+		--gossip "${our_gossip[i]}" --join "$(commas "${our_gossip[@]}")" --expect "${MEMBERS:-3}" --threads 1 --sync os ${own[i]:-} "$@" >"$logs/n$i.log" 2>&1 &
 	servers+=($!) our_pids+=($!)
 }
 
