@@ -45,9 +45,9 @@ func parseAdmission(b []byte) (a Admission, err error) {
 	return a, nil
 }
 
-// ErrEnded stops a controller without a data directory whose cluster has lost its leader before the controller became
-// a voter. As long as the controller announces that cluster, its peers found no new one. So it must start over.
-var ErrEnded = errors.New("the cluster has lost its leader while this controller was joining it")
+// ErrEnded stops a controller without a data directory whose cluster can elect no leader any more. As long as the
+// controller announces that cluster, its peers found no new one. So it must start over.
+var ErrEnded = errors.New("the cluster has lost its leader for good")
 
 // Enter returns the Admission of the cluster that this controller is to belong to. Either a live member sends the
 // Admission in response to a call of the given kind, or this controller is to bootstrap a cluster: then the Admission
@@ -75,7 +75,7 @@ func (p *Port) Enter(ctx context.Context, kind byte, request []byte) (a Admissio
 		c.bootstrap.refusal.Store(new("not admitted to the cluster yet: " + err.Error()))
 		if time.Since(logged) > enterLogEvery {
 			logged = time.Now()
-			c.log.Warn("not admitted to the cluster yet; if too many of its members are lost for good, see attune recover", zap.Error(err))
+			c.log.Warn("not admitted to the cluster yet; if that lasts, attune show at a member says what to do", zap.Error(err))
 		}
 		select {
 		case <-time.After(enterEvery):

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -13,6 +15,8 @@ const (
 	// maxWarnings limits the warnings that are remembered, as unauthenticated clients can
 	// cause any number of them.
 	maxWarnings = 1024
+	// renameTakes is how long gossip may carry both ids of a cluster that is renamed.
+	renameTakes = 5 * time.Second
 )
 
 // warner logs the same message about the same peer at most once per warnEvery. An
@@ -21,6 +25,8 @@ type warner struct {
 	log  *zap.Logger
 	mu   sync.Mutex
 	last map[string]time.Time // guarded by mu
+
+	renamedAt atomic.Pointer[time.Time] // see [Cluster.ExpectRename]
 }
 
 func newWarner(log *zap.Logger) *warner {
@@ -49,8 +55,14 @@ func (w *warner) warn(peer, text string, fields ...zap.Field) {
 	}
 }
 
+// ExpectRename announces that all members are about to call [Cluster.ChangeCluster]. They do so at slightly different times,
+// so for some seconds the log reports no second cluster.
+func (c *Cluster) ExpectRename() { c.warnings.renamedAt.Store(new(time.Now())) }
+
 func (w *warner) error(peer, text string, fields ...zap.Field) {
-	if w.shouldLog(peer, text) {
+	at := w.renamedAt.Load()
+	causedByRename := at != nil && time.Since(*at) < renameTakes && strings.Contains(text, neverMerged)
+	if !causedByRename && w.shouldLog(peer, text) {
 		w.log.Error(text, append(fields, zap.String("peer", peer))...)
 	}
 }

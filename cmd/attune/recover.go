@@ -22,7 +22,8 @@ func newRecoverCommand() *cobra.Command {
 		Short: "Continue with one controller after a permanent loss of quorum",
 		Long: `Recover is for one emergency: so many controllers are lost for good, with their memory or disks,
 that the cluster can never reach a quorum again. If enough controllers can return with their data,
-start them instead.
+start them instead. Controllers without data-dir need only be started again, too: the cluster then
+serves again by itself, empty.
 
 WRITES THAT ONLY THE LOST CONTROLLERS HAD ARE LOST, including acknowledged ones.
 

@@ -157,7 +157,16 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 		case <-node.ShutdownAsked():
 			s.Log.Info("stopping; a client sent shutdown, or an operator ran attune leave")
 		case failed = <-node.Fatal():
-			s.Log.Error("stopping after a fatal error", zap.Error(failed))
+			if !node.CloseToStartOver(failed) {
+				s.Log.Error("stopping after a fatal error", zap.Error(failed))
+				break
+			}
+			node, err = open(s.Config, signals)
+			if node == nil {
+				return err
+			}
+			heap.CountClients(node.Clients)
+			failed, stopping = nil, false
 		}
 	}
 	closed := make(chan error, 1)

@@ -21,6 +21,8 @@
 //	repair.go    read repair: a value from a peer, of exactly one version
 //	admin.go     what operators ask for: leader transfer, leaving, a new cluster
 //	forgotten.go a quorum that restarts have cost, and the advice for it
+//	restarts.go  what the group does about that by itself
+//	leave.go     the wait for peers at a stop
 //	salvage.go   the intact parts of a damaged directory
 //
 // A member that restarts without a data directory is a new member, as a Raft id belongs to one

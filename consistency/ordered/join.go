@@ -36,6 +36,8 @@ func (e *Engine) join() {
 		} else if time.Since(led) > orphanedAfter && e.mayStartOver() {
 			e.mustStop(cluster.ErrEnded)
 		}
+		e.updateProof()
+		e.outliveRestarts()
 		e.updateAdvice()
 		select {
 		case <-time.After(joinEvery):

@@ -166,6 +166,7 @@ func (d *Describer) Observe() {
 		d.checkStates()
 		if d.serving() {
 			warned = d.logWarnings(warned)
+			d.followSurplus()
 		}
 		if checks%checksPerSample == 0 && d.Shards.Local().All() != nil {
 			d.history.takeSample(time.Now(), d.Counts(), d.summary(), d.Env.Log)

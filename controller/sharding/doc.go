@@ -44,6 +44,7 @@
 //	remove.go     when an operator removes a dead controller
 //	recover.go    when an operator declares controllers lost, and shards have no quorum
 //	heal.go       when the metadata group has lost its quorum by restarts
+//	replaced.go   the dead members that this controller replaces
 //
 // Keys move to other shards:
 //

@@ -10,6 +10,7 @@ import (
 	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/placement"
 	"github.com/attunekv/attune/controller/env"
+	"github.com/attunekv/attune/controller/peers"
 	"github.com/attunekv/attune/controller/shard"
 )
 
@@ -17,7 +18,8 @@ import (
 // controllers run, nothing is left to wait for, and the one with the longest log does what attune recover would.
 //
 // The last changes of the map may be lost then. At causal and eventual that does no harm, as no running controller has
-// seen them. At the ordered levels a replica that they had replaced would serve old values, so an operator must decide.
+// seen them. At the ordered levels a replica that they had replaced would serve old values. Such a replica has no quorum. So
+// without data directories, the replicas without a quorum are first given up. With data directories an operator must decide.
 
 // healTimeout bounds an attempt.
 const healTimeout = 45 * time.Second
@@ -26,39 +28,78 @@ const healTimeout = 45 * time.Second
 type forgetter interface {
 	Forgotten() []string
 	Advice() string
-}
-
-// forgotten returns the controllers whose restarts have cost the metadata group its quorum, or nil.
-func (pl *planner) forgotten() []string {
-	if group, ok := pl.meta.Group.(forgetter); ok {
-		return group.Forgotten()
-	}
-	return nil
+	LostQuorum() bool
+	Ended() bool
+	IsLastOfTwo() bool
+	ContinueAlone()
 }
 
 // heal gives the metadata group its quorum back whenever that needs no operator, until the manager closes.
 func (pl *planner) heal() {
-	for env.Sleep(pl.ctx, time.Second) {
-		if !pl.mayHeal() {
+	group, ok := pl.meta.Group.(forgetter)
+	for ok && env.Sleep(pl.ctx, time.Second) {
+		if group.Forgotten() == nil {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(pl.ctx, healTimeout)
-		if members, survivor, err := pl.metaSurvivor(ctx); err == nil && survivor == pl.id {
-			pl.env.Log.Warn("too many controllers have restarted without their data: continuing with the map of shards here", zap.Strings("restarted", pl.forgotten()))
-			if err := pl.continueWith(ctx, members, survivor); err != nil {
-				pl.env.Log.Warn("the map of shards has no quorum yet", zap.Error(err))
-			}
+		m, _, err := pl.readMap()
+		switch {
+		case err != nil, m == nil:
+		case hasOrderedKeys(m) && group.IsLastOfTwo(): // no change of the map is lost
+			group.ContinueAlone()
+		case !pl.allRun(m):
+		case !hasOrderedKeys(m), group.Ended() && !pl.mayServeOldValues(m):
+			pl.continueIfLongest(group.Forgotten())
 		}
-		cancel()
 	}
 }
 
-func (pl *planner) mayHeal() bool {
-	if pl.forgotten() == nil {
+// continueIfLongest forces a new cluster if this controller has the longest log of the metadata group.
+func (pl *planner) continueIfLongest(restarted []string) {
+	ctx, cancel := context.WithTimeout(pl.ctx, healTimeout)
+	defer cancel()
+	members, survivor, err := pl.metaSurvivor(ctx)
+	if err != nil || survivor != pl.id {
+		return
+	}
+	pl.env.Log.Warn("too many controllers have restarted without their data: continuing with the map of shards here", zap.Strings("restarted", restarted))
+	if err := pl.continueWith(ctx, members, survivor); err != nil {
+		pl.env.Log.Warn("the map of shards has no quorum yet", zap.Error(err))
+	}
+}
+
+// mayServeOldValues reports whether an ordered shard could serve outdated items if the cluster continued with m, which may
+// lack the last changes.
+func (pl *planner) mayServeOldValues(m *placement.Map) bool {
+	if m.Migration != nil { // the keys may have changed over to the new shards
+		return true
+	}
+	live := peers.LiveMembers(pl.c)
+	reports := pl.reports(pl.ctx, live)
+	if len(reports) < len(live) {
+		return true
+	}
+	for _, number := range m.Spaces.Numbers() {
+		stalls := func(s placement.Assignment) bool {
+			return reports[s.ID].Of(number, s.Incarnation).State == placement.Stalled
+		}
+		if !m.Space(number).Gossips() && slices.ContainsFunc(m.Shards[number-1].Members(), stalls) {
+			return true
+		}
+	}
+	return false
+}
+
+// mustGiveUp reports whether restarts have ended the group of a local replica. The planner begins its shard anew once no
+// replica is left. mgr.mu is held.
+func (mgr *Manager) mustGiveUp(rep *localReplica, sh *placement.Shard) bool {
+	group, isOrdered := rep.sh.Group.(forgetter)
+	meta, ok := mgr.meta.Group.(forgetter)
+	chosenByOperator := sh.Survivor == rep.assignment.Incarnation
+	if !isOrdered || !ok || rep.lost() || chosenByOperator || !mgr.live.Load() {
 		return false
 	}
-	m, _, err := pl.readMap()
-	return err == nil && m != nil && !hasOrderedKeys(m) && pl.allRun(m)
+	// Even the last of two replicas is outdated if the other one has continued alone, by a change of the map that is lost.
+	return group.Ended() || (group.LostQuorum() && meta.Ended())
 }
 
 // hasOrderedKeys reports whether a keyspace is linearizable or sequential, or will be after the migration.

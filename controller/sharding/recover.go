@@ -131,6 +131,7 @@ func (pl *planner) continueWith(ctx context.Context, members []cluster.Member, s
 
 // serveRename handles wire.CallRename.
 func (pl *planner) serveRename(_ context.Context, r renaming) (struct{}, error) {
+	pl.c.ExpectRename()
 	time.AfterFunc(renameAfter, func() {
 		err := pl.meta.Group.Rename(r.Cluster)
 		if err == nil && r.Survivor == pl.id {

@@ -140,6 +140,10 @@ func (mgr *Manager) maintain(rep *localReplica, sh *placement.Shard) {
 		}
 	default:
 	}
+	if mgr.mustGiveUp(rep, sh) {
+		rep.on(engineFailed)
+		mgr.env.Log.Warn("too many replicas of a shard have restarted without their data: giving up this one, whose items may be outdated", zap.Int("shard", rep.number))
+	}
 	switch {
 	case retiring:
 	case rep.reassigned():

@@ -23,8 +23,8 @@ const (
 	Tombstones   Cause = "tombstones"   // a minority dropped tombstones
 	Backend      Cause = "backend"      // the backends lost a value
 	Disk         Cause = "disk"         // a data directory was incomplete or damaged
-	Replicas     Cause = "replicas"     // all replicas of a shard are gone
-	Recover      Cause = "recover"      // an operator forced a new cluster
+	Replicas     Cause = "replicas"     // all replicas of a shard are gone, or without data directories its quorum
+	Recover      Cause = "recover"      // a new cluster was forced
 )
 
 var causes = [...]Cause{Unreplicated, Expelled, Tombstones, Backend, Disk, Replicas, Recover}
@@ -35,7 +35,7 @@ var effects = map[Cause]string{
 	Tombstones:   "deletes were forgotten, so that their items may return",
 	Backend:      "items were lost, as no backend had their values",
 	Disk:         "a data directory was set aside, with any writes that only it had",
-	Replicas:     "a shard has lost all of its replicas",
+	Replicas:     "a shard, or the whole cache, has lost too many of its replicas, and is empty",
 	Recover:      "a recovery has dropped any writes that only lost members had",
 }
 

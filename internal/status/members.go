@@ -24,7 +24,7 @@ type Member struct {
 	Role Role  `json:"role"`
 	Lag  Count `json:"lag"`
 	// Surplus is set if it does not respond and is still in that group, although as many controllers as expected run without it.
-	// Only a controller that has started without data sets it, and only for [WithSurplus].
+	// Only a controller that may have come in its place sets it, and only for [WithSurplus].
 	Surplus bool `json:"surplus,omitempty"`
 	Comparison
 }

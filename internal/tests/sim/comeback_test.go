@@ -20,6 +20,16 @@ func (w *world) crashAndStart(down time.Duration, machines ...*machine) {
 	w.start(machines...)
 }
 
+// loseDisks kills controllers with data-dir, and starts them again after a while without their data.
+func (w *world) loseDisks(down time.Duration, machines ...*machine) {
+	w.kill(machines...)
+	for _, m := range machines {
+		w.wipe(m)
+	}
+	time.Sleep(down)
+	w.start(machines...)
+}
+
 func TestSimFleetComesBackByItself(t *testing.T) {
 	for _, c := range []struct{ controllers, crashed int }{{2, 1}, {3, 2}, {5, 3}, {9, 6}} {
 		t.Run(fmt.Sprint(c.crashed, " of ", c.controllers), func(t *testing.T) {
@@ -112,10 +122,10 @@ func TestSimOrderedFleetNamesItsRecovery(t *testing.T) {
 		"hashing":   {level: sequential, replicas: 2, hash: "ketama"},
 		"keyspace":  {level: eventual, shards: 4, keyspaces: "lock: level=linearizable"},
 	} {
-		s.controllers = 3
+		s.controllers, s.durable = 3, true
 		t.Run(name, func(t *testing.T) {
 			simulate(t, s, func(w *world) {
-				w.crashAndStart(time.Second, w.n(1), w.n(2))
+				w.loseDisks(time.Second, w.n(1), w.n(2))
 				w.mustAdviseRecover(w.n(3))
 				w.awaitHealthy()
 			})
@@ -124,8 +134,8 @@ func TestSimOrderedFleetNamesItsRecovery(t *testing.T) {
 }
 
 func TestSimShardWithoutQuorumNamesItsRecovery(t *testing.T) {
-	simulate(t, shape{level: linearizable, controllers: 5, shards: 2}, func(w *world) {
-		w.crashAndStart(time.Second, w.holders(w.firstShard())[:2]...)
+	simulate(t, shape{level: linearizable, controllers: 5, shards: 2, durable: true}, func(w *world) {
+		w.loseDisks(time.Second, w.holders(w.firstShard())[:2]...)
 		time.Sleep(time.Minute)
 		for _, m := range w.machines {
 			if w.ready(m) == nil && w.statsOf(m, "stats shards")["advice"] == "" {
@@ -139,13 +149,13 @@ func TestSimShardWithoutQuorumNamesItsRecovery(t *testing.T) {
 }
 
 func TestSimAdviceNamesTheLongestLog(t *testing.T) {
-	simulate(t, shape{level: linearizable, controllers: 4}, func(w *world) {
+	simulate(t, shape{level: linearizable, controllers: 4, durable: true}, func(w *world) {
 		w.partition(w.n(3))
 		written := w.fill(w.n(4), "k", 10, "v")
-		w.crashAndStart(time.Minute, w.n(1), w.n(2))
+		w.loseDisks(time.Minute, w.n(1), w.n(2))
 		w.heal()
 		w.mustAdviseRecover(w.n(4))
-		w.crashAndStart(0, w.n(3))
+		w.loseDisks(0, w.n(3))
 		w.awaitHealthy()
 		w.awaitValues(written, "v")
 	})
@@ -200,13 +210,13 @@ func TestSimFleetIsReplacedOneByOne(t *testing.T) {
 func TestSimOneRecoverIsEnough(t *testing.T) {
 	for _, gap := range []time.Duration{0, 300 * time.Millisecond, 600 * time.Millisecond} {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
-			everyLevel(t, orderedLevels, shape{controllers: 3, shards: 6}, func(w *world) {
+			everyLevel(t, orderedLevels, shape{controllers: 3, shards: 6, durable: true}, func(w *world) {
 				kept := w.fill(w.n(3), "k", w.forEveryShard(), "v")
 				time.Sleep(10 * time.Second) // until each controller leads some shards
 				w.net.SetQuality(20*time.Millisecond, 0)
-				w.crashAndStart(0, w.n(1))
+				w.loseDisks(0, w.n(1))
 				time.Sleep(gap)
-				w.crashAndStart(0, w.n(2))
+				w.loseDisks(0, w.n(2))
 				w.await("the command succeeds", func() error {
 					said, err := w.recover(w.n(3))
 					if strings.Contains(said, "restart") {

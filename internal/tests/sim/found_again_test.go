@@ -55,17 +55,17 @@ func (w *world) addFourth() (three []*machine, kept []string) {
 	return w.except(fourth), kept
 }
 
-// returnToFourth starts controllers at once, and requires that they get the keys from n4.
+// returnToFourth starts controllers at once, and requires that they are one cluster with n4. They get the keys from n4, unless
+// their restarts have cost a quorum.
 func (w *world) returnToFourth(returning []*machine, kept []string) {
 	w.start(returning...)
-	if !w.gossips() { // the Raft group has lost its quorum
-		time.Sleep(20 * time.Second)
-		w.requireText(w.n(1), "/join", `"n4"`)
-		_, err := w.recover(w.n(4))
-		w.must(err)
-	}
 	w.awaitHealthy()
-	w.awaitValues(kept, "v")
+	w.awaitValues(w.fill(w.n(1), "later", 1, "v"), "v")
+	if w.gossips() {
+		w.awaitValues(kept, "v")
+	} else {
+		w.awaitValues(kept, "")
+	}
 }
 
 func TestSimThreeReturnToAFourth(t *testing.T) {

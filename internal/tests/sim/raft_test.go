@@ -59,15 +59,13 @@ func TestSimFollowersKilledInTurn(t *testing.T) {
 	})
 }
 
-// Two of three controllers without data-dir are lost, and acknowledged writes may be lost with them. So neither
+// Two of three controllers lose their data-dir, and acknowledged writes may be lost with them. So neither
 // the survivor nor the two restarted ones may serve until an operator decides.
 func TestSimMajorityLost(t *testing.T) {
-	everyLevel(t, orderedLevels, shape{controllers: 3}, func(w *world) {
+	everyLevel(t, orderedLevels, shape{controllers: 3, durable: true}, func(w *world) {
 		kept := w.fill(w.n(1), "kept", 20, "v")
 		survivor := w.bystander(w.leader(w.machines...))
-		lost := w.except(survivor)
-		w.kill(lost...)
-		w.start(lost...)
+		w.loseDisks(0, w.except(survivor)...)
 		for range 10 {
 			for _, m := range w.machines {
 				if out := w.do(m, history.Op{Kind: history.Set, Key: "new", Value: "v"}); out.Status != history.Unknown {

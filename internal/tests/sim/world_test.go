@@ -305,24 +305,28 @@ func (w *world) start(machines ...*machine) {
 // serve does what attune serve does. The end of ctx is SIGTERM.
 func (p *process) serve(ctx context.Context, hooks config.Hooks, cfg controller.Config) error {
 	cfg.Hooks = hooks
-	node, err := controller.Open(ctx, cfg)
-	if ctx.Err() != nil && err != nil {
-		return nil
+	for {
+		node, err := controller.Open(ctx, cfg)
+		if ctx.Err() != nil && err != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		p.node.Store(node)
+		select {
+		case err = <-node.Fatal():
+		case <-node.ShutdownAsked():
+		case <-ctx.Done():
+		}
+		if p.killed.Load() {
+			return node.Abandon()
+		}
+		if !node.CloseToStartOver(err) {
+			defer context.AfterFunc(ctx, node.Hurry)()
+			return cmp.Or(err, node.Close(context.Background()))
+		}
 	}
-	if err != nil {
-		return err
-	}
-	p.node.Store(node)
-	defer context.AfterFunc(ctx, node.Hurry)()
-	select {
-	case err = <-node.Fatal():
-	case <-node.ShutdownAsked():
-	case <-ctx.Done():
-	}
-	if p.killed.Load() {
-		return node.Abandon()
-	}
-	return cmp.Or(err, node.Close(context.Background()))
 }
 
 // exited reports whether the controller has ended by itself, and its failure.

@@ -1,0 +1,25 @@
+package controller
+
+import (
+	"errors"
+
+	"go.uber.org/zap"
+
+	"github.com/attunekv/attune/cluster"
+	"github.com/attunekv/attune/internal/loss"
+)
+
+// CloseToStartOver closes the node and returns true if cause, an error of [Node.Fatal], means that its cluster has ended.
+// That happens without a data directory, when too many peers have restarted. The caller should then call [Open] again, as
+// those peers wait for this controller to bootstrap a new cluster. For any other cause it does nothing.
+func (n *Node) CloseToStartOver(cause error) bool {
+	if !errors.Is(cause, cluster.ErrEnded) {
+		return false
+	}
+	n.env.Log.Error("starting over as a new member, without items", loss.Replicas.Field(), zap.Error(cause))
+	// There is no drain, as it would serve outdated items at sequential, and delay the new cluster.
+	if err := n.Abandon(); err != nil {
+		n.env.Log.Warn("the former member has stopped uncleanly", zap.Error(err))
+	}
+	return true
+}
