@@ -10,6 +10,10 @@ import (
 	"github.com/attunekv/attune/controller/config"
 )
 
+// loopbackSource is where Linux lets a connection to any loopback address of IPv4 come from. Other connections within a machine
+// come from the address that they go to.
+var loopbackSource = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
 // admitsWithoutToken reports whether a request may get keys and values, and change anything, where no admin token is configured.
 func (a *Server) admitsWithoutToken(r *http.Request, access config.AdminAccess) bool {
 	if access != config.AdminForMembers {
@@ -29,7 +33,7 @@ func comesFromCluster(r *http.Request, members []cluster.Member) bool {
 		return false
 	}
 	own, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	if from.IsLoopback() || (own != nil && ipOf(own.String()) == from) {
+	if from == loopbackSource || (own != nil && ipOf(own.String()) == from) {
 		return true
 	}
 	return slices.ContainsFunc(members, func(m cluster.Member) bool { return !m.ForGood && ipOf(m.Gossip) == from })
