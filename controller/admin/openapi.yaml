@@ -198,7 +198,7 @@ components:
       description: Credentials are missing or wrong.
       content: {text/plain: {schema: {type: string}}}
     Forbidden:
-      description: The user or the keyspace does not allow it, or a browser sent the write.
+      description: The user or the keyspace does not allow it, a browser sent the write, or the request needs an admin token and none is set.
       content: {text/plain: {schema: {type: string}}}
     NotFound:
       description: There is no such item, or only the placeholder of a lease.
