@@ -2,6 +2,9 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -45,9 +48,9 @@ func TestAPIServer(t *testing.T) {
 	config, err := env.Start()
 	defer env.Stop()
 	check(t, err)
-	for name, test := range map[string]func(server){"manifests": testManifests, "edits": testEdits, "operator": testOperator} {
+	for name, test := range map[string]func(server){"manifests": testManifests, "edits": testEdits, "operator": testOperator, "token": testToken} {
 		t.Run(name, func(t *testing.T) {
-			s, config := server{t: t, namespace: name}, rest.CopyConfig(config)
+			s, config := server{t: t, namespace: name, kubeconfig: env.KubeConfig}, rest.CopyConfig(config)
 			config.WarningHandler = s
 			s.Client, err = client.New(config, client.Options{FieldValidation: "Strict"})
 			check(t, err)
@@ -61,8 +64,9 @@ func TestAPIServer(t *testing.T) {
 // server is a namespace in which unknown fields and warnings fail the test.
 type server struct {
 	client.Client
-	t         *testing.T
-	namespace string
+	t          *testing.T
+	namespace  string
+	kubeconfig []byte
 }
 
 func (s server) HandleWarningHeader(_ int, _, text string) { s.t.Error("warning:", text) }
@@ -168,4 +172,55 @@ func testOperator(s server) {
 
 	check(t, s.Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "taken"}}))
 	reconcile(s.create("taken", values{}), "does not belong to this Attune")
+}
+
+// helm runs helm in the namespace. It skips the hooks, as their jobs would never run.
+func (s server) helm(args string) {
+	s.t.Helper()
+	home := s.t.TempDir()
+	kubeconfig := filepath.Join(home, "kubeconfig")
+	check(s.t, os.WriteFile(kubeconfig, s.kubeconfig, 0o600))
+	cmd := exec.Command(tool(s.t, "helm"), append(strings.Fields(args), "--no-hooks", "--namespace", s.namespace)...)
+	cmd.Env = []string{"HOME=" + home, "KUBECONFIG=" + kubeconfig}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		s.t.Fatalf("helm %s: %v\n%s", args, err, out)
+	}
+}
+
+// Running pods have the generated token, so neither Helm nor the operator may replace or delete it.
+func testToken(s server) {
+	t, ctx := s.t, s.t.Context()
+	keepsToken := func(name string, changes ...func()) {
+		t.Helper()
+		var first string
+		for i, change := range changes {
+			change()
+			var secret corev1.Secret
+			check(t, s.Get(ctx, client.ObjectKey{Namespace: s.namespace, Name: name + "-generated-token"}, &secret))
+			token := string(secret.Data["token"])
+			if i == 0 {
+				first = token
+			}
+			if len(token) < 32 || token != first {
+				t.Errorf("%s has the token %q after change %d, and had %q", name, token, i, first)
+			}
+		}
+	}
+	// The API server of the tests was built without a version number.
+	chart := t.TempDir()
+	check(t, os.CopyFS(chart, os.DirFS("chart")))
+	anyVersion := strings.Replace(read(t, "chart/Chart.yaml"), "kubeVersion:", "#", 1)
+	check(t, os.WriteFile(filepath.Join(chart, "Chart.yaml"), []byte(anyVersion), 0o600))
+	upgrade := func(set string) func() {
+		return func() { s.helm("upgrade --install helm " + chart + " --set " + set) }
+	}
+	keepsToken("helm", upgrade("usersSecret=users,settings.peer-tls=off"), upgrade("usersSecret=other,settings.peer-tls=off"), upgrade("tokenSecret=own"))
+
+	o := s.create("cache", decode(t, "{usersSecret: users, settings: {peer-tls: off}}"))
+	r := operator.Reconciler{Client: s.Client, Events: new(events.FakeRecorder)}
+	reconcile := func() {
+		_, err := r.Reconcile(ctx, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(o)})
+		check(t, err)
+	}
+	keepsToken("cache", reconcile, reconcile)
 }

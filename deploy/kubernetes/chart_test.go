@@ -125,6 +125,9 @@ func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 		if name == "temporaryVolume" { // it applies only without storage
 			given = values{name: true}
 		}
+		if name == "tlsSecret" { // usersSecret requires it
+			given = values{name: "tls"}
+		}
 		with, err := kubernetes.Render("shop", "cache", given)
 		check(t, err)
 		rest := maps.Clone(given)
@@ -139,18 +142,48 @@ func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 
 func TestBadValuesAreRefused(t *testing.T) {
 	for set, want := range map[string]string{
-		"controlers=5":                          "controlers",
-		"memory=1GB":                            "memory",
-		"autoscaling.minControllers=3":          "autoscaling",
-		"shards=4,controllers=2":                "at least replicas",
-		"namespaces.shop=9090":                  "already in use",
-		"namespaces.a=11212,namespaces.b=11212": "already in use",
-		"namespaces.My_Shop=11212":              "lower-case",
-		"backend=pebble":                        "requires storage",
-		"settings.memory-limit=1GiB":            "managed by the chart",
+		"controlers=5":                                 "controlers",
+		"memory=1GB":                                   "memory",
+		"autoscaling.minControllers=3":                 "autoscaling",
+		"shards=4,controllers=2":                       "at least replicas",
+		"namespaces.shop=9090":                         "already in use",
+		"namespaces.a=11212,namespaces.b=11212":        "already in use",
+		"namespaces.My_Shop=11212":                     "lower-case",
+		"backend=pebble":                               "requires storage",
+		"usersSecret=users":                            "settings.peer-tls",
+		"usersSecret=users,networkPolicy.enabled=true": "settings.peer-tls",
+		"settings.peer-tls=accept":                     "managed by the chart",
+		"settings.peer-tls=off,tlsSecret=tls":          "managed by the chart",
+		"settings.memory-limit=1GiB":                   "managed by the chart",
 	} {
 		if out, err := tryHelm(t, "template cache chart --set "+set); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%s: want an error with %q, have %v: %.200s", set, want, err, out)
+		}
+	}
+}
+
+func TestLoginsGetAnAdminToken(t *testing.T) {
+	const name = `"cache-generated-token"`
+	for set, generated := range map[string]bool{
+		"usersSecret=users,tlsSecret=tls":                 true,
+		"usersSecret=users,settings.peer-tls=off":         true,
+		"usersSecret=users,settings.peer-tls=false":       true,
+		"settings.tls-auth-clients=yes,tlsSecret=tls":     true,
+		"usersSecret=users,tlsSecret=tls,tokenSecret=own": false,
+		"tlsSecret=tls": false,
+	} {
+		out := helm(t, "template cache chart --set "+set)
+		// The Secret, the volume, and the permission of the jobs.
+		for _, text := range []string{"kind: Secret\nmetadata:\n  name: " + name, "secretName: " + name, name + "], verbs: [get]"} {
+			if strings.Contains(out, text) != generated {
+				t.Errorf("%s: want %q: %t", set, text, generated)
+			}
+		}
+		if generated && !strings.Contains(out, "ATTUNE_ADMIN_TOKEN_FILE") {
+			t.Errorf("%s: the controllers get no token", set)
+		}
+		if strings.Contains(out, "\n    peer-tls = off\n") != strings.Contains(set, "peer-tls") {
+			t.Errorf("%s: peer-tls is not as it was chosen", set)
 		}
 	}
 }

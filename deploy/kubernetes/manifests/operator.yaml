@@ -20,8 +20,8 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}
-  # For tlsSecret and tokenSecret.
-  - {apiGroups: [""], resources: [secrets], verbs: [get]}
+  # For tlsSecret and tokenSecret, and to create an admin token where a cluster needs one.
+  - {apiGroups: [""], resources: [secrets], verbs: [get, create]}
   - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
 ---

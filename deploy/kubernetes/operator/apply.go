@@ -36,12 +36,20 @@ func (r *Reconciler) apply(ctx context.Context, res *unstructured.Unstructured, 
 			return false, fmt.Errorf("the %s %s exists and does not belong to this Attune: choose another name", o.GetKind(), o.GetName())
 		}
 		o.SetOwnerReferences([]metav1.OwnerReference{*metav1.NewControllerRef(res, res.GroupVersionKind())})
-		if err := r.Client.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), client.FieldOwner(name), client.ForceOwnership); err != nil {
+		if err := r.write(ctx, o); err != nil {
 			return false, err
 		}
 		changed = changed || (o.GetKind() == "StatefulSet" && o.GetGeneration() != old.GetGeneration())
 	}
 	return changed, r.prune(ctx, res, objects)
+}
+
+// write creates or updates an object. It never updates a Secret, as each rendering has another random token.
+func (r *Reconciler) write(ctx context.Context, o *unstructured.Unstructured) error {
+	if o.GetKind() == "Secret" {
+		return client.IgnoreAlreadyExists(r.Client.Create(ctx, o))
+	}
+	return r.Client.Apply(ctx, client.ApplyConfigurationFromUnstructured(o), client.FieldOwner(name), client.ForceOwnership)
 }
 
 // prune deletes the optional objects that the spec no longer asks for.

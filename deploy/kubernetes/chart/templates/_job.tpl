@@ -19,7 +19,7 @@ rules:
   {{- if .Values.storage }}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}
   {{- end }}
-  {{- with compact (list .Values.tlsSecret .Values.tokenSecret) }}
+  {{- with compact (list .Values.tlsSecret .Values.tokenSecret (include "attune.generatedToken" .)) }}
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ toJson . }}, verbs: [get]}
   {{- end }}
 ---

@@ -24,8 +24,17 @@
 
 {{- range $name, $_ := pick .Values.settings "name" "listen" "admin" "peer" "peer-advertise" "gossip" "join" "expect"
   "shards" "replicas" "zone" "data-dir" "consistency" "backend" "memory-limit" "drain-timeout" "after-leave" "auth-file"
-  "admin-token-file" "admin-read-token-file" "tls-dir" "tls-cert" "tls-key" "tls-ca" "admin-tls" "peer-tls" "gossip-key-file" }}
+  "admin-token-file" "admin-read-token-file" "tls-dir" "tls-cert" "tls-key" "tls-ca" "admin-tls" "gossip-key-file" }}
 {{- fail (printf "settings.%s is managed by the chart: see values.yaml" $name) }}
+{{- end }}
+
+{{- /* YAML reads an unquoted off as false. */}}
+{{- $plainPeers := has (get .Values.settings "peer-tls" | toString) (list "off" "false") }}
+{{- if and (hasKey .Values.settings "peer-tls") (or .Values.tlsSecret (not $plainPeers)) }}
+{{- fail "settings.peer-tls is managed by the chart: it can only be off, and only without tlsSecret" }}
+{{- end }}
+{{- if and .Values.usersSecret (not .Values.tlsSecret) (not $plainPeers) }}
+{{- fail "clients must log in, but any pod that reaches the peer port could join the cluster and copy all data: create the cluster with tlsSecret or, if a network policy admits only the controllers, set settings.peer-tls to off" }}
 {{- end }}
 
 {{- $now := include "attune.fixed" . | fromJson }}

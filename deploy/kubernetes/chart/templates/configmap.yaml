@@ -10,6 +10,9 @@ data:
     expect = {{ .Values.controllers }}
     shards = {{ .Values.shards }}
     replicas = {{ .Values.replicas }}
-    {{- range $name, $value := .Values.settings }}
+    {{- if hasKey .Values.settings "peer-tls" }}
+    peer-tls = off
+    {{- end }}
+    {{- range $name, $value := omit .Values.settings "peer-tls" }}
     {{ toRawJson $name | trimAll `"` }} = {{ toRawJson $value }}
     {{- end }}

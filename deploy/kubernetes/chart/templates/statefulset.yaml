@@ -2,7 +2,8 @@
 {{- $peers := printf "%s-peers" .Release.Name }}
 {{- $memory := include "attune.mebibytes" $v.memory }}
 {{- $scheme := empty $v.tlsSecret | ternary "HTTP" "HTTPS" }}
-{{- $secrets := dict "tls" $v.tlsSecret "gossip" $v.gossipSecret "users" $v.usersSecret "token" $v.tokenSecret }}
+{{- $token := $v.tokenSecret | default (include "attune.generatedToken" .) }}
+{{- $secrets := dict "tls" $v.tlsSecret "gossip" $v.gossipSecret "users" $v.usersSecret "token" $token }}
 {{- $backends := dict "sidecar" "memcached://127.0.0.1:11201" "pebble" "pebble:///data/pebble" }}
 {{- $labels := include "attune.labels" . | fromYaml -}}
 apiVersion: apps/v1
@@ -119,7 +120,7 @@ spec:
             {{- if $v.usersSecret }}
             - {name: ATTUNE_AUTH_FILE, value: /etc/attune/users/users}
             {{- end }}
-            {{- if $v.tokenSecret }}
+            {{- if $token }}
             - {name: ATTUNE_ADMIN_TOKEN_FILE, value: /etc/attune/token/token}
             {{- end }}
             {{- if $v.storage }}
