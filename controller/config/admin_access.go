@@ -1,9 +1,6 @@
 package config
 
-import (
-	"slices"
-	"strings"
-)
+import "strings"
 
 // AdminAccess says which clients of the admin address get keys and values, and may change anything, if there is no admin token.
 type AdminAccess uint8
@@ -22,14 +19,10 @@ const (
 // socket select the clients. requiresLogin says whether memcache clients must log in, which depends on the content of AuthFile.
 func (c *Config) AdminAccess(requiresLogin bool) AdminAccess {
 	isProtected := c.AdminTokenFile != "" || c.AdminTLS.Mode == TLSMutual || strings.HasPrefix(c.Admin, "unix:")
-	requiresCertificate := func(addr string) bool {
-		_, secure := SplitTLS(addr)
-		return secure && c.ClientsAt(addr) == RequireCertificate
-	}
 	switch {
 	case c.Admin == "" || isProtected:
 		return AdminForAll
-	case requiresLogin || slices.ContainsFunc(c.Listen, requiresCertificate):
+	case requiresLogin || c.ClientsNeedCertificate():
 		return AdminForNobody
 	case c.AdminIsImplied:
 		return AdminForMembers

@@ -31,6 +31,7 @@ contents:
   - {src: "${SHARED}/completions/_attune", dst: /usr/share/zsh/site-functions/_attune, expand: true, packager: rpm}
   - {src: "${SHARED}/completions/attune.fish", dst: /usr/share/fish/vendor_completions.d/attune.fish, expand: true}
   - {src: "${SHARED}/README.md", dst: /usr/share/doc/attune/README.md, expand: true}
+  - {src: "${SHARED}/CHANGELOG.md", dst: /usr/share/doc/attune/CHANGELOG.md, expand: true}
   - {src: "${SHARED}/docs/*.md", dst: /usr/share/doc/attune/docs/, expand: true}
   - {src: "${SHARED}/docs/design/*.md", dst: /usr/share/doc/attune/docs/design/, expand: true}
   - {src: "${SHARED}/COPYRIGHT", dst: /usr/share/doc/attune/copyright, expand: true}
