@@ -1,7 +1,9 @@
 package controller
 
 import (
+	"context"
 	"errors"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -17,7 +19,10 @@ func (n *Node) CloseToStartOver(cause error) bool {
 		return false
 	}
 	n.env.Log.Error("starting over as a new member, without items", loss.Replicas.Field(), zap.Error(cause))
-	// There is no drain, as it would serve outdated items at sequential, and delay the new cluster.
+	// The connections end at once, as they would get outdated items at sequential, and delay the new cluster.
+	noTime, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = n.server.Drain(noTime, func(time.Time) {}) // the commands that it interrupts have no quorum
 	if err := n.Abandon(); err != nil {
 		n.env.Log.Warn("the former member has stopped uncleanly", zap.Error(err))
 	}

@@ -49,6 +49,7 @@ func TestSurvivorStartsOverInItsProcess(t *testing.T) {
 	for machine := 1; machine <= 3; machine++ {
 		awaitAnswer(machine, "STORED", "set", "k", "v")
 	}
+	dial(t, "tcp", addr(1, 11211)) // an idle client must not keep the survivor in its old cluster
 	configure(222)
 	awaitAnswer(1, "maxconns 222", "stats", "settings")
 	for _, cmd := range crashing {

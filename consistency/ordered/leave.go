@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/attunekv/attune/cluster"
 	"github.com/attunekv/attune/consistency/ordered/group"
 	"github.com/attunekv/attune/internal/loss"
 )
@@ -120,14 +121,15 @@ func (e *Engine) hasJoiningPeer() bool {
 	return e.cluster.Cluster().HasNewcomer() || slices.ContainsFunc(e.currentMembers(), copies)
 }
 
-// hasUnfinishedPeer is hasJoiningPeer, but also counts learners that have failed. One that was stopped does not count, as the
+// hasUnfinishedPeer is hasJoiningPeer, but also counts peers that have failed meanwhile. One that was stopped does not count, as the
 // whole cluster is being shut down then.
 func (e *Engine) hasUnfinishedPeer() bool {
 	unfinished := func(m MemberStatus) bool {
 		peer, _ := e.cluster.Member(m.ID)
 		return !m.Voter && !peer.Left
 	}
-	return e.cluster.Cluster().HasNewcomer() || slices.ContainsFunc(e.currentMembers(), unfinished)
+	unadmitted := func(m cluster.Member) bool { return m.Cluster == 0 && !m.Left }
+	return slices.ContainsFunc(e.cluster.Members(), unadmitted) || slices.ContainsFunc(e.currentMembers(), unfinished)
 }
 
 // currentMembers returns the members of the group. Those of Status may be a tick old.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -69,6 +70,38 @@ func TestSimClusterBeginsEmptyAfterTwoCrashes(t *testing.T) {
 				}
 				if w.lossReports(loss.Replicas) == 0 && w.lossesLogged() == 0 {
 					w.t.Error("the loss is not reported")
+				}
+			})
+		})
+	}
+}
+
+// The connection of an application outlasts the cluster, and has seen a longer log than the new one has.
+func TestSimProxyFollowsIntoTheNewCluster(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint("shards ", max(shards, 1)), func(t *testing.T) {
+			everyLevel(t, orderedLevels, shape{controllers: 3, shards: shards}, func(w *world) {
+				c, err := history.Dial(w.startProxies()[2], false, clientTimeout)
+				w.must(err)
+				defer c.Close()
+				requireStatus := func(kind history.Kind, key string, want history.Status) {
+					w.t.Helper()
+					if out := c.Do(history.Op{Kind: kind, Key: key, Value: "v"}, 0); out.Status != want {
+						w.t.Fatalf("%v %s is %v", kind, key, out)
+					}
+				}
+				time.Sleep(time.Second)
+				all := keys("k", 100)
+				for _, key := range all {
+					requireStatus(history.Set, key, history.Stored)
+				}
+				w.crashAndStart(time.Second, w.n(1), w.n(2))
+				w.servesAgain(withinSeconds)
+				time.Sleep(2 * time.Second) // the proxy connects again
+				for _, key := range all {
+					requireStatus(history.Get, key, history.Miss)
+					requireStatus(history.Set, key, history.Stored)
+					requireStatus(history.Get, key, history.Hit)
 				}
 			})
 		})
@@ -261,8 +294,17 @@ func TestSimSurvivorWaitsUntilAllCanBeginAnew(t *testing.T) {
 func (w *world) stopLastDuringCopy(meanwhile func()) error {
 	w.must(w.stop(w.n(1)))
 	w.must(w.stop(w.n(2)))
+	w.await("n3 lists n1 as gone", func() error {
+		if line := w.stats(w.n(3))["member_n1"]; !strings.HasPrefix(line, "left") {
+			return errors.New(line)
+		}
+		return nil
+	})
 	w.start(w.n(1))
-	for !strings.HasPrefix(w.stats(w.n(3))["member_n1"], "alive") {
+	// With one shard, the copy may be complete before membership gossip lists n1.
+	const admitted = "members changed"
+	earlier := w.journal.count(admitted)
+	for strings.HasPrefix(w.stats(w.n(3))["member_n1"], "left") && (w.sharded() || w.journal.count(admitted) == earlier) {
 		time.Sleep(simnet.LocalDelay)
 	}
 	w.net.SetQuality(300*time.Millisecond, 0)
@@ -283,17 +325,22 @@ func TestSimLastVoterWaitsForACopy(t *testing.T) {
 	})
 }
 
+// The peer fails before it is admitted, or as a learner.
 func TestSimLastVoterReportsAFailedCopy(t *testing.T) {
-	oneAndSeveralShards(t, shape{controllers: 3}, func(w *world) {
-		w.fill(w.n(1), "k", 200, "v")
-		err := w.stopLastDuringCopy(func() {
-			time.Sleep(time.Second)
-			w.kill(w.n(1))
+	for _, after := range []time.Duration{300 * time.Millisecond, time.Second, 2 * time.Second} {
+		t.Run(fmt.Sprint("after ", after), func(t *testing.T) {
+			oneAndSeveralShards(t, shape{controllers: 3}, func(w *world) {
+				w.fill(w.n(1), "k", 200, "v")
+				err := w.stopLastDuringCopy(func() {
+					time.Sleep(after)
+					w.kill(w.n(1))
+				})
+				if !strings.Contains(fmt.Sprint(err), "are lost") {
+					w.t.Errorf("the stop of n3 ends with %v", err)
+				}
+			})
 		})
-		if !strings.Contains(fmt.Sprint(err), "are lost") {
-			w.t.Errorf("the stop of n3 ends with %v", err)
-		}
-	})
+	}
 }
 
 func TestSimStopOfAWholeClusterIsNoFailure(t *testing.T) {
