@@ -117,11 +117,8 @@ var ErrInUse = errors.New("in use by another process: stop that, or give this on
 // files is a locked directory; its methods make all changes to it.
 type files struct {
 	Options
-	lock *os.File
-	// aside is the directory of the files that were set aside, until they are replaced.
-	aside     string
-	salvaging bool // the files in aside are being salvaged
-	copied    bool // the identity file has a copy
+	lock   *os.File
+	copied bool // the identity file has a copy
 }
 
 // lockDir creates the directory if needed, and locks it until release. Errors: ErrInUse, invalid options, I/O errors.
@@ -392,6 +389,7 @@ type listing struct {
 	copied   bool // there is a copy of the identity
 	outdated bool
 	use      bool
+	clock    bool
 	tmps     []string
 	asides   []string
 }
@@ -423,6 +421,8 @@ func (f *files) list() (*listing, error) {
 			l.outdated = true
 		} else if name == useName {
 			l.use = true
+		} else if name == clockName {
+			l.clock = true
 		} else if strings.HasSuffix(name, tmpSuffix) {
 			l.tmps = append(l.tmps, name)
 		}
@@ -445,6 +445,9 @@ func (l *listing) names() []string {
 	}
 	if l.use {
 		names = append(names, useName)
+	}
+	if l.clock {
+		names = append(names, clockName)
 	}
 	for _, n := range l.States {
 		names = append(names, stateName(n))
