@@ -11,6 +11,15 @@ import (
 	"github.com/attunekv/attune/cluster"
 )
 
+// Alone reports whether this member leads a cluster that has one shard and no other member. It has every acknowledged write
+// then, and needs no read index. A second member begins as a learner, so this is false before that member can vote.
+func (c *Core) Alone() bool { return c.alone.Load() }
+
+func (c *Core) leadsAlone() bool {
+	hasNoPeer := c.OnlyVoter() && !c.conf.joint() && len(c.conf.GetLearners()) == 0
+	return hasNoPeer && !c.cfg.Sharded && c.leads() && c.serving()
+}
+
 // moveReads completes the barriers that this replica has reached, and begins a round if others are waiting.
 func (c *Core) moveReads() {
 	c.learnCommit()
