@@ -36,7 +36,7 @@ func TestOneApplicationMovesInAndOut(t *testing.T) {
 		code            int
 		want            string
 	}{
-		{"show", p.addr, 0, `shop +` + shopAddr + ` +- +eventual\nlogins +` + loginsAddr + ` +logins: +eventual\nNo keyspace for shop:`},
+		{"show", p.addr, 0, `shop +` + shopAddr + ` +- +linearizable\nlogins +` + loginsAddr + ` +logins: +linearizable\nNo keyspace for shop:`},
 		{"import", p.addr, 2, "give --server an address with the namespace"},
 		{"import", loginsAddr, 2, "give --server an address with the namespace"},
 		{"import", shopAddr, 1, `(?s)listed 3 items: 2 are in the cluster.*not copied: "` + long},

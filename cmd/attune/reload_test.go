@@ -83,7 +83,11 @@ func TestReload(t *testing.T) {
 	p.reload(t, path, "backend = memcached://"+two.Addr+"?timout=1s\nlog-level = debug\n", "not reloaded", "unknown option timout")
 	p.reload(t, path, "backend = embedded\nlog-level = debug\n", "not reloaded", "restart")
 	p.reload(t, path, on(two)+"max-conn = 5\n", "not reloaded", "max-conns")
-	p.reload(t, path, on(two)+"consistency = linearizable\n", "must agree", "attune keyspace set '' level=")
+	p.reload(t, path, on(two)+"consistency = linearizable\n", "settings reloaded") // the level that it has by default
+	if strings.Contains(p.logged(), "must agree") {
+		t.Errorf("naming the level in use is taken for a change:\n%s", p.logged())
+	}
+	p.reload(t, path, on(two)+"consistency = eventual\n", "must agree", "attune keyspace set '' level=")
 	p.reload(t, path, on(two)+"threads = 5\n", "need a restart", "threads 0 -> 5")
 	has(c)
 	p.reload(t, path, on(two)+"threads = 5\nlog-level = warn\n", "need a restart", "threads 0 -> 5")

@@ -47,7 +47,7 @@ func TestMistakenKeyspacesStopOnlyANewCluster(t *testing.T) {
 
 func TestKeyspaceSetRefusesMistakes(t *testing.T) {
 	t.Parallel()
-	p := startServe(t, "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--auth-file", file(t, "ann:a\n"), "--keyspaces", `"a,b" ttl=1h`)
+	p := startServe(t, "--peer", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--auth-file", file(t, "ann:a\nanonymous\n"), "--keyspaces", `"a,b" ttl=1h`)
 	for _, c := range []struct{ line, refusal string }{
 		{"lock:* ttl=1m", "no wildcards"},
 		{"a,b read-only=ann,bob", `no user "bob"`},

@@ -35,7 +35,7 @@ func TestClientHashingCommands(t *testing.T) {
 	want(0, "Too few different keys", "show", "hashing")
 	want(0, "The cluster has 4 shards. Set shards = 3", "shards", "3")
 	want(0, "do not follow", "shards", "--client-hashing", "")
-	want(0, `(?s)k1 +linearizable +- +1 +3 +10% +11 .*"" +eventual +- +3 +3 +90% +9 `, "keyspace")
+	want(0, `(?s)k1 +linearizable +- +1 +3 +10% +11 .*"" +linearizable +- +3 +3 +90% +9 `, "keyspace")
 }
 
 // A command that needs a map of shards makes one, unless it is mistyped. In a full cache it reports the evictions.
