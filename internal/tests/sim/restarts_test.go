@@ -157,6 +157,18 @@ func TestSimLastOfTwoVotersKeepsItsItems(t *testing.T) {
 	})
 }
 
+// The stop of n2 leaves two voters, although the map of shards still lists three replicas.
+func TestSimCrashDuringARestartCostsNoItems(t *testing.T) {
+	oneAndSeveralShards(t, shape{controllers: 3}, func(w *world) {
+		kept := w.fill(w.n(1), "k", 30, "v")
+		w.must(w.stop(w.n(2)))
+		w.kill(w.n(3))
+		w.start(w.n(2), w.n(3))
+		w.servesAgain(withinSeconds)
+		w.must(w.have(kept, "v"))
+	})
+}
+
 // The metadata group keeps its quorum, and so do some shards.
 func TestSimOnlyShardsWithoutAQuorumBeginEmpty(t *testing.T) {
 	simulate(t, shape{level: linearizable, controllers: 5, shards: 5}, func(w *world) {
