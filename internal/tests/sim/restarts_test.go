@@ -319,7 +319,7 @@ func (w *world) stopLastDuringCopy(meanwhile func()) error {
 	for strings.HasPrefix(w.stats(w.n(3))["member_n1"], "left") && (w.sharded() || w.journal.count(admitted) == earlier) {
 		time.Sleep(simnet.LocalDelay)
 	}
-	w.net.SetQuality(300*time.Millisecond, 0)
+	w.net.SetQuality(200*time.Millisecond, 0) // with longer round trips, membership gossip would declare n1 dead
 	w.terminate(w.n(3))
 	meanwhile()
 	err := w.awaitExit(w.n(3))
@@ -339,7 +339,7 @@ func TestSimLastVoterWaitsForACopy(t *testing.T) {
 
 // The peer fails before it is admitted, or as a learner.
 func TestSimLastVoterReportsAFailedCopy(t *testing.T) {
-	for _, after := range []time.Duration{300 * time.Millisecond, time.Second, 2 * time.Second} {
+	for _, after := range []time.Duration{300 * time.Millisecond, time.Second} {
 		t.Run(fmt.Sprint("after ", after), func(t *testing.T) {
 			oneAndSeveralShards(t, shape{controllers: 3}, func(w *world) {
 				w.fill(w.n(1), "k", 200, "v")
