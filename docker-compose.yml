@@ -50,7 +50,7 @@ x-attune: &attune
   # It comes back by docker-compose restart attune3, and with docker-compose.data.yml when
   # it is removed together with its volume.
   restart: unless-stopped
-  stop_grace_period: 30s # drain-timeout (10 s), and 20 s to leave the cluster and for the disk
+  stop_grace_period: 40s # drain-timeout (10 s), and 30 s to leave the cluster and for the disk
 
 x-cluster: &cluster
   ATTUNE_CONSISTENCY: ${CONSISTENCY:-linearizable}

@@ -37,7 +37,7 @@ func TestUnit(t *testing.T) {
 		t.Errorf("Environment=%s is not the credential %s", set["Environment"], credential)
 	}
 	drain := settingsFrom(t, nil).DrainTimeout
-	if stop, err := time.ParseDuration(set["TimeoutStopSec"] + "s"); err != nil || stop <= drain+5*time.Second {
+	if stop, err := time.ParseDuration(set["TimeoutStopSec"] + "s"); err != nil || stop < drain+25*time.Second {
 		t.Errorf("TimeoutStopSec=%s, and draining takes up to %v", set["TimeoutStopSec"], drain)
 	}
 	// A controller that has left with attune leave must not be restarted, and the addresses of
