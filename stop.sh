@@ -26,12 +26,12 @@ stop() {
 		echo "$1 was not running"
 	else
 		kill "$pid" 2>/dev/null || true # it may have ended just now
-		for _ in $(seq 300); do
+		for _ in $(seq 400); do
 			alive || break
 			sleep 0.1
 		done
 		if alive; then
-			echo "$1 (process $pid) did not end within 30 s and is killed"
+			echo "$1 (process $pid) did not end within 40 s and is killed"
 			kill -9 "$pid" 2>/dev/null || true
 		else
 			echo "$1 stopped"

@@ -241,6 +241,13 @@ func TestNewcomer(t *testing.T) {
 			"attune serve --name HOST --peer-tls off --join 10.0.0.1,10.0.0.2,HOST",
 			[]string{"Replace HOST "},
 		},
+		"an admin address on loopback stays there": {
+			ready("n1"),
+			[]addresses{member("10.0.0.1", 0)},
+			set("name", "n1", "admin", "127.0.0.1:9090", "peer", "10.0.0.1:7400"),
+			"attune serve --name n2 --admin 127.0.0.1:9090 --peer HOST:7400",
+			[]string{"Replace HOST "},
+		},
 		"containers": {
 			ready("n1"),
 			[]addresses{member("172.18.0.2", 0)},

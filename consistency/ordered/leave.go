@@ -19,7 +19,7 @@ const (
 	leaveTimeout   = 2 * time.Second
 	removalTimeout = 30 * time.Second
 	// lastCopyTimeout is how long the only voter waits for a peer that copies its items. The packaged systemd unit kills a
-	// controller 30 s after the signal, and the voter must be removed by then.
+	// controller 40 s after the signal, and the drain and the removal of the voter must fit into that time, too.
 	lastCopyTimeout = 20 * time.Second
 	// leavePoll is the interval at which a member that stops checks whether it is still needed.
 	leavePoll = 10 * time.Millisecond
