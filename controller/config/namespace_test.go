@@ -37,3 +37,13 @@ func TestNamespaceIsAnotherKindOfPortThanItsFlushPrefix(t *testing.T) {
 		seen[p.ScopeHash()] = true
 	}
 }
+
+func TestFlushByDeleteMakesNoOtherKindOfPort(t *testing.T) {
+	for with, without := range map[string]string{":1?flush-by-delete": ":1", ":1?namespace=shop&flush-by-delete": ":1?namespace=shop"} {
+		a, errWith := PortOf(with)
+		b, errWithout := PortOf(without)
+		if errWith != nil || errWithout != nil || a.ScopeHash() != b.ScopeHash() {
+			t.Errorf("%s has another hash than %s, or: %v, %v", with, without, errWith, errWithout)
+		}
+	}
+}
