@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
+	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/reload"
 	"github.com/attunekv/attune/internal/tests/attunetest"
 )
@@ -178,6 +179,32 @@ func TestProxyReloadKeepsConnections(t *testing.T) {
 	if _, err := os.Stat(socket); err == nil {
 		t.Error("the inherited socket outlasts the proxy")
 	}
+}
+
+func TestProxyWithAUserTakesALoginAcrossAReload(t *testing.T) {
+	t.Parallel()
+	users := file(t, "app:own\nreader:secret read-only\n")
+	nodes := attunetest.StartCluster(t, attunetest.ClusterOptions{Binary: attune, Level: "linearizable", Nodes: 1, Args: []string{"--auth-file", users}}).Nodes
+	p := newProxyProcess(t)
+	p.configure("controllers = "+nodes[0].Listen, "listen = "+p.listen, "user = app", "password-file = "+file(t, "own\n"))
+	p.start()
+
+	const login, denied = "set auth 0 0 13\r\nreader secret\r\n", "CLIENT_ERROR permission denied\r\n"
+	before, after, never := dial(t, "tcp", p.listen), dial(t, "tcp", p.listen), dial(t, "tcp", p.listen)
+	before.send(login)
+	before.expect("STORED\r\n")
+	after.send("version\r\n")
+	after.expect("VERSION " + config.MemcachedVersion + "\r\n")
+	never.send("get k\r\n")
+	never.expect("END\r\n")
+
+	p.reload("ok", 1)
+	before.send("delete k\r\n")
+	before.expect(denied)
+	after.send(login + "delete k\r\nget auth\r\n")
+	after.expect("STORED\r\n" + denied + "END\r\n")
+	never.send(login + "delete auth\r\n")
+	never.expect("STORED\r\nDELETED\r\n")
 }
 
 func TestProxyReloadsUnderLoadOrChangesNothing(t *testing.T) {

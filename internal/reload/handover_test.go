@@ -27,7 +27,7 @@ func example() *Handover {
 			Clients: []Client{{
 				Descriptor: 9, Listener: "[::]:11211", Input: []byte("set k 0 0 2\r\n\xff"), Discard: 5, DiscardLine: true,
 				Parser: Parser{true, true, true, true, true, true, true},
-				User:   []byte("sh\xf6p"), Password: []byte("\xffsecret"), Served: true, OwesError: true, Slot: Slot{ID: 2, Round: 1},
+				User:   []byte("sh\xf6p"), Password: []byte("\xffsecret"), MayLogIn: true, Served: true, OwesError: true, Slot: Slot{ID: 2, Round: 1},
 			}},
 		},
 	}
@@ -50,7 +50,11 @@ func TestHandoversOfAllReleasesAreRead(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if h, err := read(bytes.NewReader(recorded)); !reflect.DeepEqual(h, example()) {
+		want := example()
+		if filepath.Base(file) == "0.9.0.json" {
+			want.State.Clients[0].MayLogIn = false
+		}
+		if h, err := read(bytes.NewReader(recorded)); !reflect.DeepEqual(h, want) {
 			t.Errorf("%s is read as %+v: %v", file, h, err)
 		}
 		isRecorded = isRecorded || bytes.Equal(recorded, own.Bytes())
