@@ -214,9 +214,10 @@ func testToken(s server) {
 	upgrade := func(set string) func() {
 		return func() { s.helm("upgrade --install helm " + chart + " --set " + set) }
 	}
-	keepsToken("helm", upgrade("usersSecret=users,settings.peer-tls=off"), upgrade("usersSecret=other,settings.peer-tls=off"), upgrade("tokenSecret=own"))
+	upgrade("tokenSecret=own")() // so that an upgrade creates the Secret
+	keepsToken("helm", upgrade("controllers=3"), upgrade("usersSecret=users,settings.peer-tls=off"), upgrade("tokenSecret=own"))
 
-	o := s.create("cache", decode(t, "{usersSecret: users, settings: {peer-tls: off}}"))
+	o := s.create("cache", values{})
 	r := operator.Reconciler{Client: s.Client, Events: new(events.FakeRecorder)}
 	reconcile := func() {
 		_, err := r.Reconcile(ctx, ctrl.Request{NamespacedName: client.ObjectKeyFromObject(o)})

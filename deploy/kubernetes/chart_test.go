@@ -106,8 +106,11 @@ func TestGeneratedFiles(t *testing.T) {
 	compare("chart/values.schema.json", string(raw)+"\n")
 
 	const header = "# Generated from the chart: make manifests.\n"
-	compare("manifests/cache.yaml", header+helm(t, "template cache chart --no-hooks"))
-	compare("manifests/rollout.yaml", header+helm(t, "template cache chart --show-only templates/job-rollout.yaml"))
+	// A token in a published file would be no secret, so the user creates it.
+	const template = "template cache chart --set tokenSecret=cache-token"
+	const needs = "# It needs the Secret cache-token, whose key token is the admin token.\n"
+	compare("manifests/cache.yaml", header+needs+helm(t, template+" --no-hooks"))
+	compare("manifests/rollout.yaml", header+helm(t, template+" --show-only templates/job-rollout.yaml"))
 }
 
 func TestLint(t *testing.T) {
@@ -121,12 +124,12 @@ func TestEveryValueHasOneDefaultAndAnEffect(t *testing.T) {
 		if d, ok := field.(values)["default"]; defaults[name] == nil || (ok && d != defaults[name]) {
 			t.Errorf("%s is %v in the chart, and %v in the resource", name, defaults[name], d)
 		}
-		given := all
+		given := all                   // with tokenSecret, as a generated token differs in each rendering
 		if name == "temporaryVolume" { // it applies only without storage
-			given = values{name: true}
+			given = values{name: true, "tokenSecret": "own"}
 		}
 		if name == "tlsSecret" { // usersSecret requires it
-			given = values{name: "tls"}
+			given = values{name: "tls", "tokenSecret": "own"}
 		}
 		with, err := kubernetes.Render("shop", "cache", given)
 		check(t, err)
@@ -162,7 +165,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 	}
 }
 
-func TestLoginsGetAnAdminToken(t *testing.T) {
+func TestEveryClusterGetsAnAdminToken(t *testing.T) {
 	const name = `"cache-generated-token"`
 	for set, generated := range map[string]bool{
 		"usersSecret=users,tlsSecret=tls":                 true,
@@ -170,7 +173,8 @@ func TestLoginsGetAnAdminToken(t *testing.T) {
 		"usersSecret=users,settings.peer-tls=false":       true,
 		"settings.tls-auth-clients=yes,tlsSecret=tls":     true,
 		"usersSecret=users,tlsSecret=tls,tokenSecret=own": false,
-		"tlsSecret=tls": false,
+		"controllers=3":   true,
+		"tokenSecret=own": false,
 	} {
 		out := helm(t, "template cache chart --set "+set)
 		// The Secret, the volume, and the permission of the jobs.
@@ -179,7 +183,7 @@ func TestLoginsGetAnAdminToken(t *testing.T) {
 				t.Errorf("%s: want %q: %t", set, text, generated)
 			}
 		}
-		if generated && !strings.Contains(out, "ATTUNE_ADMIN_TOKEN_FILE") {
+		if !strings.Contains(out, "ATTUNE_ADMIN_TOKEN_FILE") {
 			t.Errorf("%s: the controllers get no token", set)
 		}
 		if strings.Contains(out, "\n    peer-tls = off\n") != strings.Contains(set, "peer-tls") {

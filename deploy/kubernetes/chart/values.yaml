@@ -51,8 +51,7 @@ tlsSecret: ""
 gossipSecret: ""
 # A Secret with users, the auth-file. It requires tlsSecret, or else peer-tls: off under settings.
 usersSecret: ""
-# A Secret with token, the admin token. If clients need a login or a certificate, empty means that
-# the Secret NAME-generated-token is created.
+# A Secret with token, the admin token. Empty: the Secret NAME-generated-token is created.
 tokenSecret: ""
 
 # Empty: a tenth of a core is requested, and 1.25 times memory and caches, plus 256Mi, is request and

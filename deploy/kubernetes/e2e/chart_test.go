@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"crypto/rand"
 	"os/exec"
 	"strings"
 	"testing"
@@ -40,6 +41,7 @@ func TestSidecars(t *testing.T) {
 func TestPlainManifests(t *testing.T) {
 	t.Parallel()
 	n := newNamespace(t)
+	n.run("kubectl create secret generic cache-token --from-literal token=" + rand.Text())
 	n.apply("cache.yaml")
 	n.awaitPods(3)
 	n.startCanary("--lifetime=10s")

@@ -96,7 +96,7 @@ spec:
                 tlsSecret: {type: string, default: "", x-kubernetes-validations: *fixed, description: "A Secret with tls.crt, tls.key and ca.crt."}
                 gossipSecret: {type: string, default: "", x-kubernetes-validations: *fixed, description: A Secret with gossip.key.}
                 usersSecret: {type: string, description: "A Secret with users, the auth-file."}
-                tokenSecret: {type: string, description: "A Secret with token, the admin token. One is created if clients need a login or a certificate."}
+                tokenSecret: {type: string, description: "A Secret with token, the admin token. By default one is created."}
                 resources: {type: object, x-kubernetes-preserve-unknown-fields: true, description: By default they follow memory.}
                 spreadNodes: {type: string, enum: [preferred, required], description: A node for each pod.}
                 spreadZones: {type: string, enum: [preferred, required], description: Equal numbers of pods in all zones.}

@@ -20,7 +20,7 @@ rules:
   - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [delete]}
-  # For tlsSecret and tokenSecret, and to create an admin token where a cluster needs one.
+  # For tlsSecret and tokenSecret, and to create an admin token for a cluster without tokenSecret.
   - {apiGroups: [""], resources: [secrets], verbs: [get, create]}
   - {apiGroups: ["", events.k8s.io], resources: [events], verbs: [create, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}

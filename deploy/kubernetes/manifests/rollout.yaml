@@ -24,6 +24,7 @@ rules:
   - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: ["cache"], verbs: [update]}
   - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: ["cache-token"], verbs: [get]}
 
 
 ---

@@ -93,11 +93,9 @@ securityContext:
 {{ set (pick .Values "level" "storage" "storageClass" "tlsSecret" "gossipSecret") "backend" (regexFind "^[^:]*" .Values.backend) | toJson }}
 {{- end }}
 
-{{/* The name of the Secret with an admin token that the chart creates, or nothing. Where clients need a login or a certificate,
-a controller without a token refuses all changes. The Secret stays once it exists, as old pods need it during a rollout. */}}
+{{/* The name of the Secret with an admin token that the chart creates, or nothing. Without a token, any pod could use the
+admin address. The Secret stays once it exists, as old pods need it during a rollout. */}}
 {{- define "attune.generatedToken" -}}
 {{- $name := printf "%s-generated-token" .Release.Name }}
-{{- $certificates := has (get .Values.settings "tls-auth-clients" | toString | lower) (list "yes" "true" "on") }}
-{{- $needed := and (or .Values.usersSecret $certificates) (not .Values.tokenSecret) }}
-{{- if or $needed (lookup "v1" "Secret" .Release.Namespace $name) }}{{ $name }}{{ end }}
+{{- if or (not .Values.tokenSecret) (lookup "v1" "Secret" .Release.Namespace $name) }}{{ $name }}{{ end }}
 {{- end }}

@@ -120,9 +120,7 @@ spec:
             {{- if $v.usersSecret }}
             - {name: ATTUNE_AUTH_FILE, value: /etc/attune/users/users}
             {{- end }}
-            {{- if $token }}
             - {name: ATTUNE_ADMIN_TOKEN_FILE, value: /etc/attune/token/token}
-            {{- end }}
             {{- if $v.storage }}
             - {name: ATTUNE_DATA_DIR, value: /data/state}
             {{- end }}
