@@ -4,12 +4,15 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	attuneproxy "github.com/attunekv/attune/internal/proxy"
 	"github.com/attunekv/attune/internal/tests/simnet"
+	"github.com/attunekv/attune/internal/users"
 )
 
 const (
@@ -39,15 +42,16 @@ func checkFirstSets(connect func() *client) {
 		{login("reader", "secret"), "STORED\r\n"},
 		{login("poet", "two words"), "STORED\r\n"},
 		{setX("_ _", "reader secret", ""), "STORED\r\n"},
-		{setX("16 300", "reader secret", " noreply"), ""},
-		{login("reader", "wrong") + login("reader", "secret"), loginFailure + "STORED\r\n"},
-		{setX("0 -1", "poet three wrong words", "") + login("reader", "secret"), loginFailure + "STORED\r\n"},
+		{setX("16 0", "reader secret", " noreply"), ""},
+		{"set auth 0 300 13\r\nreader secret\r\n", "STORED\r\n"},
+		{"set auth x 0 12\r\nreader wrong\r\n" + login("reader", "secret"), loginFailure + "STORED\r\n"},
+		{"set ASCII_AUTH 0 0 16\r\npoet three words\r\n" + login("reader", "secret"), loginFailure + "STORED\r\n"},
 	} {
 		conn := connect()
 		conn.ask(c[0]+"delete k\r\nget x\r\n", c[1]+permissionDenied+"END\r\n")
 		conn.Close()
 	}
-	for _, c := range [][2]string{{"0 0", "hello world"}, {"0 0", "reader"}, {"0 0", "reader is logged in"}, {"0 300", "reader online"}} {
+	for _, c := range [][2]string{{"0 0", "hello world"}, {"0 0", "reader"}, {"0 0", "reader editor"}, {"0 0", "reader is logged in"}, {"0 300", "reader online"}} {
 		conn := connect()
 		conn.ask(setX(c[0], c[1], ""), "STORED\r\n")
 		conn.wantValue("x", c[1])
@@ -91,6 +95,36 @@ func TestTextLoginWhereAnonymousClientsAreAdmitted(t *testing.T) {
 		direct := start(t, cfg).Addrs()[0]
 		for _, addr := range []string{direct, StartProxy(t, attuneproxy.Options{}, direct), proxyWithUser(t, direct)} {
 			checkFirstSets(func() *client { return dialAddr(t, addr) })
+		}
+	})
+}
+
+// Each page view has a connection of its own, and its first command stores a value that begins with the name of a user.
+func TestDataThatNamesAUserIsStoredAndDelaysNobody(t *testing.T) {
+	t.Parallel()
+	simnet.Test(t, func(t *testing.T) {
+		cfg := testConfig(t)
+		cfg.AuthFile = usersOfFirstSets(t, "anonymous")
+		direct := start(t, cfg).Addrs()[0]
+		addrs := []string{direct, StartProxy(t, attuneproxy.Options{}, direct), proxyWithUser(t, direct)}
+		began := time.Now()
+		for i, addr := range slices.Repeat(addrs, 3) {
+			for _, form := range [][4]string{
+				{"0 60", "app ticket %d was closed", "", "STORED\r\n"},
+				{"0 0", "app ticket %d was closed", "", "STORED\r\n"},
+				{"0 0", "app editor%d", "", "STORED\r\n"},
+				{"0 0", "app@example.com verified%d", "", "STORED\r\n"},
+				{"0 0", "app author%d", " noreply", ""},
+			} {
+				c, value := dialAddr(t, addr), fmt.Sprintf(form[1], i)
+				c.ask(setX(form[0], value, form[2]), form[3])
+				c.wantValue("x", value)
+				c.Close()
+			}
+			dialAddr(t, addr).ask("set auth 0 0 7\r\napp own\r\nget auth\r\n", "STORED\r\nEND\r\n")
+		}
+		if took := time.Since(began); took >= users.LoginPause {
+			t.Errorf("the sets and logins took %v", took)
 		}
 	})
 }
@@ -170,9 +204,13 @@ func TestTextLoginThroughAProxyToRelease090(t *testing.T) {
 		cfg := testConfig(t)
 		cfg.AuthFile = usersOfFirstSets(t)
 		addr := proxyWithUser(t, withoutUserQuestions(t, start(t, cfg).Addrs()[0]))
-		dialAddr(t, addr).ask(login("reader", "secret")+"delete k\r\nget x\r\n", "STORED\r\n"+permissionDenied+"END\r\n")
-		for _, value := range []string{"hello world", "reader is logged in"} {
+		dialAddr(t, addr).ask("set attune:auth 0 -1 13\r\nreader secret\r\ndelete k\r\n", "STORED\r\n"+permissionDenied)
+		began := time.Now()
+		for _, value := range []string{"Jane Doe", "John Doe", "reader editor", "reader is logged in"} {
 			dialAddr(t, addr).ask(setX("0 0", value, "")+"delete x\r\n", "STORED\r\nDELETED\r\n")
+		}
+		if took := time.Since(began); took >= users.LoginPause {
+			t.Errorf("the sets took %v", took)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package server
 
 import (
 	"github.com/attunekv/attune/controller/shard"
-	"github.com/attunekv/attune/internal/users"
 	"github.com/attunekv/attune/protocol"
 )
 
@@ -71,13 +70,35 @@ func (s *session) parseFirstSet(buf []byte, r *protocol.Request) (stop, more boo
 	return true, true
 }
 
-// concludeFirstSet appends the response to a Kind FirstSet. user is nil if the password is wrong.
-func (s *session) concludeFirstSet(dst []byte, r *protocol.Request, user *users.User) []byte {
+// answerFirstSet answers a Kind FirstSet if it is a login. Otherwise it is parsed again, as a set.
+func (s *session) answerFirstSet(r *protocol.Request) {
 	s.maxBatch = shard.BatchSize
-	if user == nil && r.MayBeSet() {
-		s.offer.state = offerClosed // so it is parsed again, as a set
-		return dst
+	if r.HasLoginKey() {
+		s.skip = r.Skip
+		s.login(r)
+		return
 	}
-	s.skip = r.Skip
-	return s.concludeLogin(dst, r, user)
+	s.detached = func(emit func([]byte) error) error {
+		user := s.client.logins.guess(s.client.remote, r.User, r.Password)
+		if user == nil {
+			s.offer.state = offerClosed
+			return nil
+		}
+		s.client.logins.ok.Add(1)
+		s.skip = r.Skip
+		return emit(s.concludeLogin(nil, r, user))
+	}
+}
+
+// answerUserQuestion answers a [protocol.Request.UserQuestion].
+func (s *session) answerUserQuestion(r *protocol.Request) {
+	l := s.client.logins
+	known := l.users != nil && l.users.Known(r.User) != ""
+	if !known || len(r.Password) == 0 {
+		s.out.grew(r.AppendKnowsUser(s.out.buf, known))
+		return
+	}
+	s.detached = func(emit func([]byte) error) error {
+		return emit(r.AppendKnowsUser(nil, l.guess(s.client.remote, r.User, r.Password) != nil))
+	}
 }

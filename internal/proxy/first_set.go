@@ -16,54 +16,47 @@ func (s *session) examinesFirstSet() bool {
 func (s *session) answerFirstSet(wire []byte) (answered bool) {
 	s.finishRound()
 	r := &s.request
-	mayBeUser, surelyUser, err := s.examineName()
-	if err == nil && !mayBeUser {
+	isLogin, err := s.isLogin()
+	if err == nil && !isLogin {
 		return false
 	}
 	if err == nil {
 		s.passLinkOn() // it has the login of the proxy
 		err = s.adoptLogin()
 	}
-	switch rejected := isRejection(err); {
-	case rejected && (r.MayBeSet() || !surelyUser):
-		return false
-	case rejected || err == nil:
-		s.out.add(r.AppendLogin(nil, !rejected))
-	default:
-		_, relay := r.MakeLoud(wire, len(wire))
-		s.refuse(relay, alone)
+	if err == nil || isRejection(err) {
+		s.out.add(r.AppendLogin(nil, err == nil))
+		return true
 	}
+	_, relay := r.MakeLoud(wire, len(wire))
+	s.refuse(relay, alone)
 	return true
 }
 
-// examineName finds out whether the parsed command names a user. A controller of release 0.9.0 does not tell, so only a
-// login can show that. As a failed login delays further ones, that is worth trying only for a command that looks like a login.
-func (s *session) examineName() (maybe, surely bool, err error) {
-	r := &s.request
-	if r.HasLoginKey() {
-		return true, true, nil
+// isLogin finds out whether the parsed command is a login. A controller of release 0.9.0 does not tell, so it is a set there.
+func (s *session) isLogin() (yes bool, err error) {
+	if s.request.HasOwnLoginKey() {
+		return true, nil
 	}
 	err = s.atCurrent(func(a *attempt) error {
-		response, err := a.askUser(r.User)
+		response, err := a.askUser()
 		if err != nil {
 			a.route.closeLink()
 			return err
 		}
-		known, told := protocol.ParseKnowsUser(response)
-		worthTrying := !told && !r.MayBeSet() && a.at.announcedLogins() == protocol.RequiredLogins
-		maybe, surely = known || worthTrying, known
+		yes = protocol.KnowsUser(response)
 		return nil
 	})
 	if isRejection(err) { // of the proxy's login, which says nothing about the client's
 		err = failure.ProxyAlone
 	}
-	return maybe, surely, err
+	return yes, err
 }
 
-// askUser asks the controller whether it has a user of that name. The response is valid until the link is read again.
-func (a *attempt) askUser(name []byte) (response []byte, err error) {
+// askUser asks the controller for the user of the parsed command. The response is valid until the link is read again.
+func (a *attempt) askUser() (response []byte, err error) {
 	if _, err := a.connect(); err != nil {
 		return nil, err
 	}
-	return a.ask(protocol.UserQuestion(name), protocol.Relay{})
+	return a.ask(a.request.UserQuestion(), protocol.Relay{})
 }

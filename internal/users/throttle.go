@@ -74,7 +74,10 @@ func (th *Throttle) Repeats(key string, attempt Attempt) bool {
 }
 
 // Fail records a new wrong password.
-func (th *Throttle) Fail(key string, attempt Attempt) {
+func (th *Throttle) Fail(key string, attempt Attempt) { th.fail(key, attempt, LoginPause) }
+
+// fail records a new wrong password, and sets the pause of its origin.
+func (th *Throttle) fail(key string, attempt Attempt, pause time.Duration) {
 	o := th.use(key)
 	th.mu.Lock()
 	defer th.mu.Unlock()
@@ -82,7 +85,7 @@ func (th *Throttle) Fail(key string, attempt Attempt) {
 		clear(o.wrong)
 	}
 	o.wrong[attempt] = true
-	o.paused = time.Now().Add(LoginPause)
+	o.paused = time.Now().Add(pause)
 }
 
 // Try waits for the attempt's turn, and calls verify, which reports whether the password is right. It does not call
