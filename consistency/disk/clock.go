@@ -8,7 +8,10 @@ import (
 )
 
 // clockName is the file with the offset of the wall clock from the engine's clock. The directory is complete without it.
-const clockName = "clock"
+//
+// Release 0.9.0 counts no downtime, so a run of it makes the offset wrong, and items would expire early. That release
+// removes all files with tmpSuffix when it opens a log. So the offset is there only if no such run has followed it.
+const clockName = "offset" + tmpSuffix
 
 // clockLen is the length of that file's payload.
 const clockLen = 8

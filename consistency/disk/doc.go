@@ -32,7 +32,8 @@
 //	log-NUMBER    segments of records; another is begun after 64 MiB
 //	state-NUMBER  the state with all records before NUMBER; normally one
 //	use           when the items were last used; optional, and in the format of package replica
-//	clock         how far the wall clock is ahead of the clock of a Raft log; optional
+//	offset.tmp    how far the wall clock is ahead of the clock of a Raft log; optional, and
+//	              removed by releases that do not keep it up to date
 //	corrupt-TIME  damaged files, set aside; unproven-TIME: possibly incomplete ones
 //	outdated      marks the directory as an older copy
 //
@@ -61,7 +62,7 @@
 //	state     head   8 nonce; the engine's header
 //	          chunk  the bytes of one Write to SaveState's writer, or 256 KiB of them
 //	          end    8 length of all chunks
-//	clock     8 the offset in milliseconds, signed
+//	offset    8 the offset in milliseconds, signed
 //
 // A string is one byte of length, followed by its bytes.
 //
