@@ -15,11 +15,10 @@ import (
 // Each vote carries the voter's reading of the log clock. A voter that has restarted, too, derives its reading from its
 // wall clock, and from the offset that it stored while it ran. The winner sets its clock to the earliest reading of its
 // quorum. So a wall clock that is ahead after a boot expires nothing, unless those of a whole quorum are.
+// One that is behind is not ignored, as a single other reading might then decide: items rather expire late than early.
 
 const (
-	// abstention is the reading of a member whose wall clock was set back while it was down.
-	abstention = 0
-	// setBackBy is how many milliseconds a reading may precede the member's own log before the member abstains. It exceeds
+	// setBackBy is how many milliseconds a reading may precede the member's own log before the member warns. It exceeds
 	// the error of a stored offset.
 	setBackBy = 1000
 	// readingLen is the length of a reading in the context of a vote.
@@ -49,7 +48,7 @@ func (c *Core) KnowsExpiry() bool {
 	return c.clock.term == c.term || !c.cfg.Machine.DependsOnTime()
 }
 
-// reading returns this member's estimate of the log clock, including its own downtime, or abstention.
+// reading returns this member's estimate of the log clock, including its own downtime. It never precedes the log.
 func (c *Core) reading() int64 {
 	atLeast := c.leaderTime()
 	if !c.downtime.uncounted {
@@ -57,7 +56,7 @@ func (c *Core) reading() int64 {
 	}
 	byWall := c.cfg.Rules.Wall() - *c.cfg.WallOffset
 	if byWall < atLeast-setBackBy {
-		return abstention
+		c.cfg.Log.Warn("the wall clock was set back while this controller was down, so items may expire later by the length of the downtime")
 	}
 	return max(byWall, atLeast)
 }
@@ -87,7 +86,7 @@ func (c *Core) noteReading(m *pb.Message) {
 func (c *Core) addReading(reading int64) {
 	d, origin := &c.downtime, reading-c.mono()
 	isEarliest := d.votesOf != c.term || origin < d.earliest
-	if reading != abstention && isEarliest {
+	if isEarliest {
 		d.earliest, d.votesOf = origin, c.term
 	}
 }
@@ -97,10 +96,6 @@ func (c *Core) countDowntime() {
 	d := &c.downtime
 	c.addReading(c.reading())
 	d.uncounted = false
-	if d.votesOf != c.term {
-		c.cfg.Log.Warn("the wall clock was set back while this controller was down, so items expire later by the length of the downtime")
-		return
-	}
 	agreed := d.earliest + c.mono()
 	if lost := agreed - c.leaderTime(); lost > 0 {
 		c.clock.set(agreed, c.mono())
