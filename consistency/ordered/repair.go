@@ -155,7 +155,7 @@ func (e *Engine) readRepair(c *attune.Call, key attune.Key, item attune.Item) (a
 	}
 	for range repairTries {
 		if !item.Live(e.Now()) {
-			return attune.Item{Version: item.Version, Expires: 1}, nil
+			return expired(item), nil
 		}
 		it, verdict, err := e.fetcher.Repair(ctx, key, item)
 		switch {
@@ -233,12 +233,11 @@ func (e *Engine) Due(expires int64) bool {
 
 // expire advances the log clock for an item that is due, and returns the item as of then. The item expires at the
 // same entry on all controllers, so the read waits for an entry. The request is the eviction of a nonexistent
-// version. Without a quorum the read fails, also at sequential: the item must not be served any more, and a miss
-// would be wrong if a quorum elsewhere has extended its TTL.
+// version. Without that entry, the result is that of undecided.
 func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key, item attune.Item) (attune.Item, error) {
 	lostQuorum := e.Status().Leader == "" && e.core.TickTime()-e.Now() > electionTime
 	if lostQuorum {
-		return attune.Item{}, group.ErrNoQuorum // at once, so that it delays no read of another key
+		return e.undecided(item, group.ErrNoQuorum) // at once, so that it delays no read of another key
 	}
 	err := e.evict(deadline, key, attune.AnyVersion)
 	it := e.replica.Peek(key, false)
@@ -246,7 +245,7 @@ func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key,
 	case !it.Live(e.Now()):
 		return it, nil
 	case err != nil:
-		return attune.Item{}, err
+		return e.undecided(item, err)
 	}
 	it, err = e.replica.Get(ctx, key, nil, false) // it was written meanwhile, or is not due yet
 	if it.Version == item.Version {
@@ -254,6 +253,19 @@ func (e *Engine) expire(ctx context.Context, deadline time.Time, key attune.Key,
 	}
 	return it, err
 }
+
+// undecided is the result of a read whose item is due, if cause has kept the log clock from advancing. The item must not
+// be served any more, but a quorum elsewhere may have extended its TTL. Sequential serves reads without a quorum, so
+// where the item may be evicted anyway, it prefers a miss to an error that lasts as long as the outage.
+func (e *Engine) undecided(item attune.Item, cause error) (attune.Item, error) {
+	if e.o.Sequential && e.replica.Policy.Evicts() {
+		return expired(item), nil
+	}
+	return attune.Item{}, cause
+}
+
+// expired returns the miss that a read gets once item has expired.
+func expired(item attune.Item) attune.Item { return attune.Item{Version: item.Version, Expires: 1} }
 
 // purgeTimeout is how long a batch of removals may take. The next pass repeats those that failed.
 const purgeTimeout = 5 * time.Second

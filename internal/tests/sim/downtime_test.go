@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"github.com/attunekv/attune/consistency"
+	"github.com/attunekv/attune/controller"
 	"github.com/attunekv/attune/internal/tools/history"
+	"github.com/attunekv/attune/replica/policy"
 )
 
 // durableLayouts runs a test on controllers with data-dir, with one shard and with several.
@@ -82,10 +84,11 @@ func (w *world) eachFile(m *machine, pattern string, fn func(path string) error)
 	}))
 }
 
-// removeOffsets removes the files by which stopped controllers would count their downtime.
+// removeOffsets does to stopped controllers what a start of release 0.9.0 does: it removes all temporary files. Those by
+// which the controllers would count their downtime must be among them.
 func (w *world) removeOffsets(machines ...*machine) {
 	for _, m := range machines {
-		w.eachFile(m, "clock", os.Remove)
+		w.eachFile(m, "*.tmp", os.Remove)
 	}
 }
 
@@ -145,6 +148,34 @@ func TestSimSurvivorServesNothingThatHasExpired(t *testing.T) {
 	})
 }
 
+// The first item expires before the survivor has noticed that it has no quorum, and the second long after that.
+func TestSimExpiredKeyFailsNoMultiGetWithoutAQuorum(t *testing.T) {
+	for _, eviction := range []policy.Eviction{policy.Adaptive, policy.None} {
+		s := shape{level: sequential, controllers: 3, tune: func(c *controller.Config) { c.Eviction = eviction }}
+		t.Run(eviction.String(), func(t *testing.T) {
+			for _, s.shards = range []int{0, 2} {
+				simulate(t, s, func(w *world) {
+					survivor := w.n(1)
+					w.say(survivor, "set live 0 0 1\r\nv\r\nset second 0 8 1\r\nv\r\nset first 0 1 1\r\nv\r\n", "STORED\r\nSTORED\r\nSTORED\r\n")
+					time.Sleep(500 * time.Millisecond)
+					w.kill(w.except(survivor)...)
+					for _, step := range []struct {
+						key   string
+						after time.Duration
+					}{{"first", 600 * time.Millisecond}, {"second", 9 * time.Second}} {
+						time.Sleep(step.after)
+						if eviction == policy.None {
+							w.getsAre(history.Unknown, survivor, []string{step.key})
+						} else {
+							w.say(survivor, "get "+step.key+" live\r\n", "VALUE live 0 1\r\nv\r\nEND\r\n")
+						}
+					}
+				})
+			}
+		})
+	}
+}
+
 func TestSimSurvivorServesNothingAfterADelayedFlush(t *testing.T) {
 	durableLayouts(t, orderedLevels, 3, func(w *world) {
 		all := w.fill(w.n(1), "k", 10, "v")
@@ -160,27 +191,50 @@ func TestSimSurvivorServesNothingAfterADelayedFlush(t *testing.T) {
 }
 
 // The wrong clock is in every quorum, as only one peer returns at first. Each controller has it once.
-func TestSimOneWrongClockAtBootChangesNoExpiry(t *testing.T) {
-	for name, jump := range map[string]time.Duration{"ahead": 20 * time.Hour, "behind": -20 * time.Hour} {
+func TestSimOneClockAheadAtBootChangesNoExpiry(t *testing.T) {
+	durableLayouts(t, orderedLevels[:1], 3, func(w *world) {
+		end := time.Now().Add(200 * time.Second)
+		long := w.tokens("long", 200*time.Second)
+		for _, wrong := range w.machines {
+			w.shiftClock(wrong, -20*time.Hour)
+			time.Sleep(time.Second)
+			short, peers := w.tokens("short", 6*time.Second), w.except(wrong)
+			w.kill(w.machines...)
+			time.Sleep(9 * time.Second)
+			w.start(wrong)
+			time.Sleep(5 * time.Second)
+			w.start(peers[0])
+			w.neverServe(short, wrong, peers[0])
+			w.must(w.have(long, "v"))
+			w.start(peers[1])
+			w.awaitHealthy()
+		}
+		w.expireAt(long, end)
+	})
+}
+
+// The first quorum is n2, whose clock is behind after the boot, and n1, whose clock is right or ahead.
+func TestSimClockBehindAtBootDelaysExpiryByTheOutageAtMost(t *testing.T) {
+	for name, jump := range map[string]time.Duration{"right": time.Millisecond, "ahead": 20 * time.Hour} {
 		t.Run(name, func(t *testing.T) {
 			durableLayouts(t, orderedLevels[:1], 3, func(w *world) {
-				end := time.Now().Add(200 * time.Second)
-				long := w.tokens("long", 200*time.Second)
-				for _, wrong := range w.machines {
-					w.shiftClock(wrong, -jump)
-					time.Sleep(time.Second)
-					short, peers := w.tokens("short", 6*time.Second), w.except(wrong)
-					w.kill(w.machines...)
-					time.Sleep(9 * time.Second)
-					w.start(wrong)
-					time.Sleep(5 * time.Second)
-					w.start(peers[0])
-					w.neverServe(short, wrong, peers[0])
-					w.must(w.have(long, "v"))
-					w.start(peers[1])
-					w.awaitHealthy()
-				}
-				w.expireAt(long, end)
+				w.shiftClock(w.n(1), -jump)
+				w.shiftClock(w.n(2), 20*time.Second)
+				time.Sleep(time.Second)
+				end := time.Now().Add(time.Minute)
+				long := w.tokens("long", time.Minute)
+				w.kill(w.machines...)
+				killed := time.Now()
+				time.Sleep(9 * time.Second)
+				w.start(w.n(1), w.n(2))
+				w.await("both are ready", w.allReady)
+				outage := time.Since(killed)
+				w.start(w.n(3))
+				w.awaitHealthy()
+				time.Sleep(time.Until(end) - 2*time.Second)
+				w.must(w.have(long, "v"))
+				time.Sleep(outage + 3*time.Second)
+				w.must(w.have(long, ""))
 			})
 		})
 	}
