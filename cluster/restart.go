@@ -7,7 +7,8 @@ import (
 )
 
 // A new controller under the name of a member does not prove that the member has ended: the member may be cut off, and the
-// new controller may have its name by mistake. So the addresses of former instances are kept, and compared.
+// new controller may have its name by mistake, or as a replacement that its host name now leads to. So the addresses of former
+// instances are kept, and compared.
 
 const (
 	// maxFormers limits the former instances that are remembered.
@@ -63,10 +64,7 @@ func (c *Cluster) HasRestarted(ctx context.Context, replica uint64, successor Me
 		return false
 	}
 	addressTaken := slices.ContainsFunc(c.Members(), func(m Member) bool { return m.Alive && m.Gossip == was.gossip })
-	// A container returns with another address, and the host name in Join follows it.
-	seeds := &c.discovery.seeds
-	joinFollows := seeds.reasonAt(was.gossip) == forMember && seeds.reasonAt(successor.Gossip) != forMember
-	if !was.left && !addressTaken && !joinFollows {
+	if !was.left && !addressTaken {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, successorTimeout)

@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -201,21 +200,6 @@ func TestSimTwoCrashesSpareAnEventualKeyspace(t *testing.T) {
 	})
 }
 
-// Containers return with other addresses, and their names follow them.
-func TestSimCrashedContainersReturnElsewhere(t *testing.T) {
-	simulateStart(t, shape{level: linearizable, controllers: 3}, func(w *world) {
-		w.resolveOnly(w.machines...)
-		w.setJoin("n1 n2 n3")
-		w.start(w.machines...)
-		w.awaitHealthy()
-		w.kill(w.n(1), w.n(2))
-		w.n(1).ip, w.n(2).ip = netip.MustParseAddr("127.9.0.11"), netip.MustParseAddr("127.9.0.12")
-		w.resolveOnly(w.machines...)
-		w.start(w.n(1), w.n(2))
-		w.servesAgain(2 * withinSeconds)
-	})
-}
-
 // keepsItemsBeside cuts n1 off from its peers, runs a fault, and requires that n1 neither gives up nor continues alone.
 func (w *world) keepsItemsBeside(fault func(peers []*machine)) {
 	kept, peers := w.fill(w.n(1), "k", 30, "v"), w.except(w.n(1))
@@ -243,21 +227,26 @@ func TestSimSilenceIsNoProofOfARestart(t *testing.T) {
 	}
 }
 
+// addNamesakes adds a machine with the name of each of some members. The new machines reach none of those members.
+func (w *world) addNamesakes(members []*machine) (namesakes []*machine) {
+	for _, m := range members {
+		namesake := w.addMachine()
+		namesake.name = m.name
+		for _, other := range members {
+			w.breakLink(namesake, other)
+		}
+		namesakes = append(namesakes, namesake)
+	}
+	return namesakes
+}
+
 // Other machines get the settings of the members by mistake, and reach only n1.
 func TestSimNamesakeIsNoProofOfARestart(t *testing.T) {
 	for _, controllers := range []int{2, 3} {
 		t.Run(fmt.Sprint(controllers), func(t *testing.T) {
 			oneAndSeveralShards(t, shape{controllers: controllers}, func(w *world) {
 				w.keepsItemsBeside(func(peers []*machine) {
-					var strangers []*machine
-					for _, peer := range peers {
-						stranger := w.addMachine()
-						stranger.name = peer.name
-						for _, other := range peers {
-							w.breakLink(stranger, other)
-						}
-						strangers = append(strangers, stranger)
-					}
+					strangers := w.addNamesakes(peers)
 					w.start(strangers...)
 					time.Sleep(time.Minute)
 					if !w.sharded() || controllers > 2 { // n1 has met them
@@ -265,6 +254,31 @@ func TestSimNamesakeIsNoProofOfARestart(t *testing.T) {
 					}
 					w.kill(strangers...)
 					w.machines = w.machines[:controllers]
+					time.Sleep(noticed)
+				})
+			})
+		})
+	}
+}
+
+// The peers of n1 are cut off, and go on serving. An operator points their host names at replacements.
+func TestSimMovedHostNameIsNoProofOfARestart(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint("shards ", max(shards, 1)), func(t *testing.T) {
+			simulateStart(t, shape{level: linearizable, controllers: 3, shards: shards}, func(w *world) {
+				w.resolveOnly(w.machines...)
+				w.setJoin("n1 n2 n3")
+				w.start(w.machines...)
+				w.awaitHealthy()
+				w.keepsItemsBeside(func(peers []*machine) {
+					replacements := w.addNamesakes(peers)
+					w.resolveOnly(w.except(peers...)...)
+					w.start(replacements...)
+					time.Sleep(time.Minute)
+					w.requireText(w.n(1), "/readyz", "attune recover")
+					w.kill(replacements...)
+					w.machines = w.machines[:3]
+					w.resolveOnly(w.machines...)
 					time.Sleep(noticed)
 				})
 			})
