@@ -267,9 +267,10 @@ func (e *Engine) Close() error {
 			e.cancel(core.ErrClosed)
 			return
 		}
+		awaited := e.awaitSecondCopy()
 		e.Resign()
 		if !e.cluster.Obsolete() {
-			lost = e.leave()
+			lost = e.leave(awaited)
 		}
 		e.cancel(core.ErrClosed)
 		e.replica.Queue().GiveUp()

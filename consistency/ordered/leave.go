@@ -2,7 +2,6 @@ package ordered
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -18,9 +17,6 @@ const (
 	// member never returns: unless it is removed, it counts as a missing voter for ever.
 	leaveTimeout   = 2 * time.Second
 	removalTimeout = 30 * time.Second
-	// lastCopyTimeout is how long the only voter waits for a peer that copies its items. The packaged systemd unit kills a
-	// controller 40 s after the signal, and the drain and the removal of the voter must fit into that time, too.
-	lastCopyTimeout = 20 * time.Second
 	// leavePoll is the interval at which a member that stops checks whether it is still needed.
 	leavePoll = 10 * time.Millisecond
 )
@@ -32,7 +28,7 @@ func (e *Engine) leave() (lost error) {
 	if e.forGood.Load() {
 		timeout, forget = removalTimeout, true
 	}
-	copyEnds := time.Now().Add(lastCopyTimeout)
+	copyEnds := time.Now().Add(loss.LastCopyTimeout)
 	wasOnlyVoter := e.isOnlyVoter()
 	left := e.awaitRelease(forget, timeout)
 	awaited := e.awaitSecondVoter(copyEnds)
@@ -47,8 +43,7 @@ func (e *Engine) leave() (lost error) {
 	switch {
 	case promoted:
 	case awaited && e.hasUnfinishedPeer():
-		lost = fmt.Errorf("%d items are lost, as no peer had finished its copy of them: before you stop the next controller, wait for attune ready --filled, or set data-dir", items)
-		e.log.Error("stopping with the last copy of the items", loss.Replicas.Field(), zap.Error(lost))
+		lost = loss.ReportUnfinishedCopy(e.log, items)
 	case e.hasLastCopy():
 		loss.ReportLastCopy(e.log, items)
 	}
@@ -101,7 +96,7 @@ func (e *Engine) awaitSecondVoter(end time.Time) (awaited bool) {
 	for e.isOnlyVoter() && e.hasJoiningPeer() {
 		if !awaited {
 			awaited = true
-			e.log.Info("waiting for a peer to copy the items before the stop", zap.Int("items", e.replica.Len()))
+			loss.ReportWaitForCopy(e.log, e.replica.Len())
 			e.loop.post((*group.Core).Stay) // a leader that leaves admits no member
 		}
 		if time.Now().After(end) {

@@ -47,14 +47,6 @@ const fieldName = "data_loss"
 // Field marks a line of the log as the report of a possible loss.
 func (c Cause) Field() zap.Field { return zap.String(fieldName, string(c)) }
 
-// ReportLastCopy logs how many items end with a controller that stops without a data directory and without a successor. That
-// is the normal end of such a cluster, so the line is no warning and has no [Cause].
-func ReportLastCopy(log *zap.Logger, items int) {
-	if items > 0 {
-		log.Info("stopping without data-dir while no peer serves: its items are lost, unless an unreachable controller has them", zap.Int("items", items))
-	}
-}
-
 // Counter counts the reports of each cause. The zero value is ready for concurrent use.
 type Counter struct {
 	counts [len(causes)]atomic.Uint64
