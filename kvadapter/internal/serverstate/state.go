@@ -32,6 +32,7 @@ type State struct {
 	last        atomic.Int64          // when the last call was answered, unix nanoseconds
 	down        atomic.Pointer[error] // why the server is down; nil while it is up
 	unreachable atomic.Bool           // see SetUnreachable
+	seeking     atomic.Bool           // an unreachable server is being probed
 
 	mu    sync.Mutex // guards watch, and changes of down
 	watch func(addr string, why error)
@@ -56,8 +57,17 @@ func (s *State) Open(addr string, probe func() error) {
 func (s *State) IsDown() bool { return s.down.Load() != nil }
 
 // SetUnreachable records whether the last request for statistics got no connection or no answer. That shows in Status,
-// but calls are still tried.
-func (s *State) SetUnreachable(is bool) { s.unreachable.Store(is) }
+// but calls are still tried. A probe ends that state too, as a controller without replicas requests no statistics.
+func (s *State) SetUnreachable(is bool) {
+	s.unreachable.Store(is)
+	if is {
+		s.Tasks.Run(&s.seeking, func(ctx context.Context) {
+			if s.awaitAnswer(ctx) {
+				s.unreachable.Store(false)
+			}
+		})
+	}
+}
 
 // AddLatency records n calls that each took that long.
 func (s *State) AddLatency(n int, took time.Duration) { s.latency.add(n, took) }
@@ -99,16 +109,24 @@ func (s *State) Failed(n int, why error) {
 // MarkDown records a failure after which the server counts as down at once.
 func (s *State) MarkDown(why error) { s.Failed(downAfter, why) }
 
-// awaitUp probes the server until it responds, or ctx ends.
-func (s *State) awaitUp(ctx context.Context) {
+// awaitAnswer probes the server until it responds. It returns false if ctx ends first.
+func (s *State) awaitAnswer(ctx context.Context) bool {
 	ticks := time.NewTicker(probeEvery)
 	defer ticks.Stop()
 	for up := false; !up; up = s.probe() == nil {
 		select {
 		case <-ctx.Done():
-			return
+			return false
 		case <-ticks.C:
 		}
+	}
+	return true
+}
+
+// awaitUp lets the server count as up again once it responds.
+func (s *State) awaitUp(ctx context.Context) {
+	if !s.awaitAnswer(ctx) {
+		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -43,3 +43,28 @@ func TestServerGoesDownAndUp(t *testing.T) {
 		}
 	})
 }
+
+// No further request for statistics comes, as at a controller that has lost its last replica.
+func TestUnreachableServerRecoversWithoutARequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s State
+		var responds atomic.Bool
+		s.Open("server", func() error {
+			if responds.Load() {
+				return nil
+			}
+			return errors.New("no answer")
+		})
+		defer s.Tasks.Close()
+		s.SetUnreachable(true)
+		time.Sleep(time.Minute)
+		if !s.Status().Down {
+			t.Fatal("a server that does not respond is shown as up")
+		}
+		responds.Store(true)
+		time.Sleep(2 * probeEvery)
+		if s.Status().Down {
+			t.Fatal("a server that responds again is shown as down")
+		}
+	})
+}
