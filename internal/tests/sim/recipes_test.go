@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -22,11 +21,7 @@ const (
 )
 
 // recipe returns the cluster of a recipe.
-func recipe(heading string) shape {
-	p := planOfPage("recipes.md", heading)
-	p.tune = func(c *controller.Config) { c.Sync = cmp.Or(p.sync, c.Sync) }
-	return p.shape
-}
+func recipe(heading string) shape { return planOfPage("recipes.md", heading).shape }
 
 func TestSimRecipeForTwoMachines(t *testing.T) {
 	simulate(t, recipe(twoMachinesRecipe), func(w *world) {

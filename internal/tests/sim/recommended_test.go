@@ -52,8 +52,6 @@ func planOfPage(page, heading string) plan {
 			p.level = allLevels[slices.IndexFunc(allLevels, func(l consistency.Level) bool { return l.String() == value })]
 		case "data-dir":
 			p.durable = true
-		case "sync":
-			p.sync = value
 		case "keyspaces":
 			p.keyspaces = value
 		case "memory-limit": // a flood must be able to fill the cache
@@ -117,7 +115,7 @@ func TestHalfOfTheSeedsRunRecommendedClusters(t *testing.T) {
 	wanted := map[string]func(plan) bool{
 		"write-acks":         func(p plan) bool { return p.writeAcks == 2 },
 		"sessions and locks": func(p plan) bool { return len(p.keyspaceWorkloads()) == 2 },
-		"sync":               func(p plan) bool { return p.sync == "always" },
+		"the default sync":   func(p plan) bool { return p.durable && p.sync == "" },
 		"stronger reads":     func(p plan) bool { return p.strongerReads && p.gossips() },
 	}
 	for _, c := range recommendedClusters() {

@@ -61,6 +61,7 @@ func randomPlan(seed uint64) plan {
 		p.sharers = oneOf(r, 0, 0, 0, 0, 2, p.controllers, p.controllers)
 	}
 	p.checkpoints = p.durable && r.IntN(2) == 0
+	p.sync = oneOf(r, "", "os")
 	return p
 }
 
