@@ -12,8 +12,9 @@ import (
 )
 
 // CloseToStartOver closes the node and returns true if cause, an error of [Node.Fatal], means that its cluster has ended.
-// That happens without a data directory, when too many peers have restarted. The caller should then call [Open] again, as
-// those peers wait for this controller to bootstrap a new cluster. For any other cause it does nothing.
+// That happens without a data directory or with a disposable one, when too many peers have restarted. The caller should then
+// call [Open] again, as those peers wait for this controller to bootstrap a new cluster.
+// For any other cause it does nothing.
 func (n *Node) CloseToStartOver(cause error) bool {
 	if !errors.Is(cause, cluster.ErrEnded) {
 		return false

@@ -68,11 +68,12 @@ func (e *Engine) IsLastOfTwo() bool {
 	return e.LostQuorum() && (st.Paired || st.ChangingPair)
 }
 
-// Ended reports whether this member is to give its items up: it has no data directory, restarts have provably cost the
-// quorum, and no member can continue alone.
+// Ended reports whether this member is to give its items up: it has no data directory or a disposable one, restarts have
+// provably cost the quorum, and no member can continue alone.
 func (e *Engine) Ended() bool {
 	p := e.heldProof()
-	if p == nil || e.o.DataDir != "" || e.IsLastOfTwo() {
+	keepsItems := e.o.DataDir != "" && !e.o.DataIsDisposable
+	if p == nil || keepsItems || e.IsLastOfTwo() {
 		return false
 	}
 	st := e.Status()

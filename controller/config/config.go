@@ -121,6 +121,9 @@ type Config struct {
 	// DataDir is the directory of the replication log. If it is empty there is no log on disk, unless Backend stores
 	// its values in a local directory: see [Config.StateDir]. Sync sets when the log is synced to disk: os or always.
 	DataDir, Sync string
+	// DataIsDisposable means that the data directory only stands for a file of memcached. If restarts cost the quorum, its
+	// items are given up, as they are without a data directory.
+	DataIsDisposable bool
 	// WriteAcks is how many replicas, this one included, must have a write before it is
 	// acknowledged, or consistency.AllAcks. MaxSkew is how far this clock may differ from the
 	// others. After TombstoneMaxAge an absent controller does not delay tombstone collection any

@@ -190,7 +190,7 @@ func (st *Storage) engineOptions(sh *Shard, of *Options) consistency.Options {
 		},
 		Alone: c.Alone(), Node: c.Name, Expect: c.Expect,
 		Shard: of.As, OpenCluster: of.OpenCluster,
-		DataDir: of.Dir, Sync: c.Sync, LogSegment: c.Hooks.LogSegment, Budget: st.env.Budget,
+		DataDir: of.Dir, DataIsDisposable: c.DataIsDisposable, Sync: c.Sync, LogSegment: c.Hooks.LogSegment, Budget: st.env.Budget,
 		MaxItem: c.MaxItemSize, WriteAcks: c.WriteAcks, MaxSkew: c.MaxSkew, TombstoneMaxAge: c.TombstoneMaxAge,
 		ReadLease: c.ReadLease, LeaseClock: c.Hooks.LeaseClock, Signalled: st.env.Signalled,
 		RepairRate: &st.RepairRate,

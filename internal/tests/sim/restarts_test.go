@@ -75,6 +75,34 @@ func TestSimClusterBeginsEmptyAfterTwoCrashes(t *testing.T) {
 	}
 }
 
+// The data directories stand for the files of memcached -e, which are usually gone after a reboot.
+func TestSimDisposableDataIsGivenUp(t *testing.T) {
+	s := shape{controllers: 3, durable: true, tune: func(c *controller.Config) { c.DataIsDisposable = true }}
+	oneAndSeveralShards(t, s, func(w *world) {
+		for round, survivor := range w.machines {
+			deleted := w.fill(survivor, fmt.Sprint("round", round), 30, "old")
+			w.partition(survivor)
+			time.Sleep(noticed)
+			w.doAll(w.except(survivor)[0], history.Delete, deleted, "")
+			w.kill(w.except(survivor)...)
+			w.heal()
+			for _, m := range w.except(survivor) {
+				w.wipe(m)
+			}
+			w.start(w.except(survivor)...)
+			w.servesAgain(withinSeconds)
+			w.must(w.have(deleted, ""))
+
+			// The new cluster is on disk, and the former one does not return from there.
+			kept := w.fill(survivor, fmt.Sprint("kept", round), 30, "v")
+			w.crashAndStart(time.Second, w.machines...)
+			w.awaitHealthy()
+			w.must(w.have(kept, "v"))
+			w.must(w.have(deleted, ""))
+		}
+	})
+}
+
 // The connection of an application outlasts the cluster, and has seen a longer log than the new one has.
 func TestSimProxyFollowsIntoTheNewCluster(t *testing.T) {
 	for _, shards := range []int{0, 2} {

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/dustin/go-humanize"
+	"github.com/spf13/pflag"
 )
 
 // dirSuffix is appended to the name of a memcached data file to name the directory that attune uses instead.
@@ -52,6 +53,13 @@ func replacesMemcachedFile(run map[string]string) bool {
 	}
 	_, found := extFileOf(run)
 	return found
+}
+
+// isDisposable reports whether -e or -o ext_path alone has given the controller its data directory. fs has the command line,
+// run its translation, and dataDir the setting in effect, which may come from a file or a variable.
+func isDisposable(fs *pflag.FlagSet, run map[string]string, dataDir string) bool {
+	chosenByOperator := fs.Changed("data-dir") || fs.Changed("backend") || dataDir != run["data-dir"]
+	return replacesMemcachedFile(run) && !chosenByOperator
 }
 
 // translateDisk sets the data directory for -e, and returns notes on that and on -o ext_path.

@@ -37,3 +37,29 @@ func TestOnlyTheFilesOfMemcachedAreNotSyncedByDefault(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheFilesOfMemcachedAreDisposable(t *testing.T) {
+	for _, c := range []struct {
+		line, dataDir string
+		want          bool
+	}{
+		{"-e /f", "/f.attune", true},
+		{"-o ext_path=/f:1g", "", true},
+		{"-o ext_path=/f:1g", "/from-a-file", false},
+		{"--data-dir /d -e /f", "/d", false},
+		{"--data-dir /home/.attune", "/home/.attune", false},
+		{"--backend pebble:///home/.attune", "", false},
+	} {
+		flags := NewCommand("", nil).Flags()
+		if err := flags.Parse(strings.Fields(c.line)); err != nil {
+			t.Fatal(err)
+		}
+		run, _, err := fromMemcached(flags)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := isDisposable(flags, run, c.dataDir); got != c.want {
+			t.Errorf("%s with data-dir %q: disposable is %v", c.line, c.dataDir, got)
+		}
+	}
+}
