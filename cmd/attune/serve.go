@@ -13,8 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
-	"golang.org/x/term"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller"
@@ -106,8 +104,8 @@ func serve(s settings.Settings, read func() (settings.Settings, error), stopSign
 	}
 
 	level := zap.NewAtomicLevelAt(s.Verbosity)
-	s.Log = newLogger(s.LogFormat, level)
-	defer func() { _ = s.Log.Sync() }() // a terminal cannot sync, and returns an error
+	s.Log, s.LogDropped = newLogger(s.LogFormat, level)
+	defer func() { _ = s.Log.Sync() }() // it never fails
 	if s.FileIsEmpty() {
 		s.Log.Warn("the configuration file has no settings: defaults are in use", zap.String("file", s.File))
 	}
@@ -248,24 +246,4 @@ func open(cfg controller.Config, signals chan os.Signal) (*controller.Node, erro
 		}
 		return nil, nil
 	}
-}
-
-func newLogger(format string, level zap.AtomicLevel) *zap.Logger {
-	if format == "auto" {
-		format = "json"
-		if term.IsTerminal(int(os.Stderr.Fd())) {
-			format = "console"
-		}
-	}
-	var enc zapcore.Encoder
-	if format == "console" {
-		cfg := zap.NewDevelopmentEncoderConfig()
-		cfg.EncodeLevel = zapcore.CapitalColorLevelEncoder
-		enc = zapcore.NewConsoleEncoder(cfg)
-	} else {
-		cfg := zap.NewProductionEncoderConfig()
-		cfg.EncodeTime = zapcore.RFC3339NanoTimeEncoder
-		enc = zapcore.NewJSONEncoder(cfg)
-	}
-	return zap.New(zapcore.NewCore(enc, zapcore.Lock(os.Stderr), level))
 }

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -192,6 +193,8 @@ type Config struct {
 	Log *zap.Logger
 	// LogLevel, if set, can be read and changed at /loglevel on Admin.
 	LogLevel *zap.AtomicLevel
+	// LogDropped, if set, counts the lines that Log could not write.
+	LogDropped *atomic.Uint64
 
 	// TraceEndpoint is the URL of an OpenTelemetry collector for OTLP over HTTP; without a path,
 	// /v1/traces is added. Empty: nothing is exported. TraceSample is the fraction of commands that

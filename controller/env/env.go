@@ -55,6 +55,7 @@ type Env struct {
 	fatal         chan error // capacity 1
 	signalled     atomic.Pointer[time.Time]
 	logSample     logSample
+	unwritten     *atomic.Uint64 // Config.LogDropped
 	losses        loss.Counter
 }
 
@@ -66,6 +67,7 @@ func New(cfg config.Config, abortOpen context.CancelCauseFunc) *Env {
 	e.Admission = admission.New(e.Budget, func() time.Duration { return e.InUse().OpTimeout })
 	e.Ctx, e.Cancel = context.WithCancelCause(context.Background())
 	e.logSample.set(cfg.LogSample)
+	e.unwritten = cfg.LogDropped
 	e.Log = cfg.Log.With(zap.String("node", cfg.Name)).WithOptions(zap.WrapCore(e.logSample.wrap), zap.WrapCore(e.Events.Keep), zap.WrapCore(e.losses.Wrap))
 	e.Budget.Spill.Dir = cfg.StateDir()
 	e.Budget.Spill.Failed = func(err error) {
