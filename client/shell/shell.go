@@ -197,12 +197,14 @@ func (sh *shell) script(r io.Reader) int {
 	worst, n := ExitOK, 0
 	next, stop := iter.Pull2(userinput.Lines(r))
 	defer stop()
+	var unreadable error
 	sh.nextLine = func() (string, bool) {
-		line, _, ok := next()
+		line, err, ok := next()
 		if ok {
 			n++
+			unreadable = err
 		}
-		return line, ok
+		return line, ok && err == nil
 	}
 	for line, ok := sh.nextLine(); ok; line, ok = sh.nextLine() {
 		err := sh.runLine(line)
@@ -210,6 +212,9 @@ func (sh *shell) script(r io.Reader) int {
 		if worst > ExitNo || errors.Is(err, errQuit) {
 			break
 		}
+	}
+	if unreadable != nil {
+		return exitCode(sh.report(unreadable, fmt.Sprintf("line %d: ", n)))
 	}
 	return worst
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/attunekv/attune/client/internal/memtest"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // TestMain also runs the shell itself, for the tests with a terminal.
@@ -76,11 +77,14 @@ func TestScriptEncodings(t *testing.T) {
 		wide += string([]byte{byte(u), byte(u >> 8)})
 	}
 	for how, saved := range map[string]string{
-		"as it is": script, "byte-order mark": "\ufeff" + script, "CR": strings.ReplaceAll(script, "\n", "\r"), "PowerShell": wide,
+		"as it is": script, "byte-order mark": "\ufeff" + script, "PowerShell": wide,
 	} {
 		if got := run(t, server, saved, false); got != (result{ExitOK, want, ""}) {
 			t.Errorf("%s: %+v", how, got)
 		}
+	}
+	if got := run(t, server, wide[2:], false); got != (result{ExitError, "", "line 1: " + userinput.ErrNoText.Error() + "\n"}) {
+		t.Errorf("UTF-16 without a mark: %+v", got)
 	}
 }
 

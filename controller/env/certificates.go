@@ -172,7 +172,7 @@ func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 	// The keys are read only once here. WatchGossipKeys reads them again, and watches the file, once the cluster is
 	// open.
 	f, err := filewatch.Open(func(raw [][]byte) (err error) {
-		o.GossipKeys, err = cluster.ParseGossipKeys(userinput.Text(raw[0]))
+		o.GossipKeys, err = parseGossipKeys(raw[0])
 		return err
 	}, nil, c.cfg.GossipKeyFile)
 	if err != nil {
@@ -182,13 +182,22 @@ func (c *Certificates) SecureCluster(o *cluster.Options) (err error) {
 	return nil
 }
 
+// parseGossipKeys parses the content of gossip-key-file.
+func parseGossipKeys(raw []byte) (cluster.GossipKeys, error) {
+	text, err := userinput.Text(raw)
+	if err != nil {
+		return cluster.GossipKeys{}, err
+	}
+	return cluster.ParseGossipKeys(text)
+}
+
 // WatchGossipKeys keeps the gossip keys of a cluster in sync with their file, until Close.
 func (c *Certificates) WatchGossipKeys(of *cluster.Cluster) error {
 	if c.cfg.GossipKeyFile == "" {
 		return nil
 	}
 	f, err := filewatch.Open(func(raw [][]byte) error {
-		keys, err := cluster.ParseGossipKeys(userinput.Text(raw[0]))
+		keys, err := parseGossipKeys(raw[0])
 		if err == nil {
 			c.PlainGossip.Store(keys.AcceptPlain)
 			of.SetGossipKeys(keys)

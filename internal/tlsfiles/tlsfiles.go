@@ -133,21 +133,34 @@ func (f *Files) Client(host string) *tls.Config {
 	}
 }
 
+// texts decodes raw, the content of the files that are named, and returns it by path. Editors and PowerShell may save PEM
+// in other encodings.
+func (n Names) texts(raw [][]byte) (map[string][]byte, error) {
+	texts := make(map[string][]byte)
+	for _, path := range []string{n.Cert, n.Key, n.CA} {
+		if path == "" {
+			continue
+		}
+		text, err := userinput.Text(raw[0])
+		if err != nil {
+			return nil, fmt.Errorf("%s must be in PEM format, but %w", path, err)
+		}
+		texts[path] = []byte(text)
+		raw = raw[1:]
+	}
+	return texts, nil
+}
+
 // load parses raw, the content of the files that are named, and puts it into use if it is valid.
 func (f *Files) load(raw [][]byte) error {
 	c := &content{read: time.Now(), validity: make(map[string]Validity), sessions: tls.NewLRUClientSessionCache(0)}
-	next := func() []byte {
-		text := userinput.Text(raw[0]) // editors and PowerShell may save PEM in other encodings
-		raw = raw[1:]
-		return []byte(text)
+	texts, err := f.names.texts(raw)
+	if err != nil {
+		return err
 	}
 	if f.names.Cert != "" {
-		cert := next()
-		key, keyFile := cert, f.names.Cert
-		if f.names.Key != "" {
-			key, keyFile = next(), f.names.Key
-		}
-		pair, err := pair(cert, key)
+		keyFile := cmp.Or(f.names.Key, f.names.Cert)
+		pair, err := pair(texts[f.names.Cert], texts[keyFile])
 		if err != nil {
 			return fmt.Errorf("certificate %s with key %s: %w", f.names.Cert, keyFile, err)
 		}
@@ -165,7 +178,7 @@ func (f *Files) load(raw [][]byte) error {
 		return fmt.Errorf("key %s: there is no certificate for it", f.names.Key)
 	}
 	if f.names.CA != "" {
-		all, err := certificates(next())
+		all, err := certificates(texts[f.names.CA])
 		if err != nil {
 			return fmt.Errorf("CA certificates %s: %w", f.names.CA, err)
 		}

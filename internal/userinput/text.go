@@ -3,6 +3,8 @@ package userinput
 import (
 	"bufio"
 	"bytes"
+	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"os"
@@ -12,69 +14,68 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// UTF8Reader returns a reader of r as UTF-8 without a byte-order mark. Input is decoded from UTF-16 if it has the
-// byte-order mark of UTF-16, as written by PowerShell, or a 0 in its first two bytes.
-func UTF8Reader(r io.Reader) *bufio.Reader {
-	br := bufio.NewReader(r)
-	order := unicode.LittleEndian
-	switch head, _ := br.Peek(2); {
-	case len(head) < 2:
-		return br
-	case head[0] == 0xef && head[1] == 0xbb:
-		head, _ = br.Peek(3)
-		if string(head) == "\ufeff" {
-			_, _ = br.Discard(len(head)) // they are buffered
-		}
-		return br
-	case head[0] == 0xff && head[1] == 0xfe, head[0] != 0 && head[1] == 0:
-	case head[0] == 0xfe && head[1] == 0xff, head[0] == 0 && head[1] != 0:
-		order = unicode.BigEndian
-	default:
-		return br
-	}
-	return bufio.NewReader(transform.NewReader(br, unicode.UTF16(order, unicode.UseBOM).NewDecoder()))
+// ErrNoText is the error for binary input, and for text in a form that cannot be recognized.
+var ErrNoText = errors.New("it is not text: save it as UTF-8, with lines that end in LF or CR LF")
+
+// UTF8Reader returns a reader of r without a byte-order mark. It decodes UTF-16 that has one, as PowerShell writes it.
+// Other input is unchanged.
+func UTF8Reader(r io.Reader) io.Reader {
+	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
 }
 
-// Lines yields the lines of a text as they arrive, without their ends: \n, \r\n or, in a text
-// without any \n, \r. The last one may be empty. An error is yielded with the part of the line
-// before it.
+// Lines yields the lines of a text as they arrive, without their ends: \n or \r\n. The last one may be empty. An error,
+// which is ErrNoText or that of r, ends the sequence.
 func Lines(r io.Reader) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		br := UTF8Reader(r)
-		for first := true; ; first = false {
-			line, err := br.ReadString('\n')
-			end := err == io.EOF
-			if end {
-				err = nil
-			}
-			if first && end {
-				for part := range strings.SplitSeq(line, "\r") {
-					if !yield(part, nil) {
-						return
-					}
-				}
-				return
-			}
+		text := bufio.NewReader(UTF8Reader(r))
+		for {
+			line, err := text.ReadString('\n')
+			isLast := err == io.EOF
 			line = strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r")
-			if !yield(line, err) || end || err != nil {
+			hidesLines := isLast && strings.Contains(line, "\r") // a comment would cover them all
+			switch {
+			case err != nil && !isLast:
+				yield("", err)
+				return
+			case hidesLines || strings.Contains(line, "\x00"):
+				yield("", ErrNoText)
+				return
+			case !yield(line, nil) || isLast:
 				return
 			}
 		}
 	}
 }
 
-// Text returns a text as UTF-8, with line ends of \n.
-func Text(raw []byte) string {
-	all, _ := io.ReadAll(UTF8Reader(bytes.NewReader(raw))) // reading memory does not fail
-	text := strings.ReplaceAll(string(all), "\r\n", "\n")
-	if !strings.Contains(text, "\n") {
-		text = strings.ReplaceAll(text, "\r", "\n")
+// Text returns a text as UTF-8, with line ends of \n. Its error is ErrNoText.
+func Text(raw []byte) (string, error) { return readText(bytes.NewReader(raw)) }
+
+func readText(r io.Reader) (string, error) {
+	var lines []string
+	for line, err := range Lines(r) {
+		if err != nil {
+			return "", err
+		}
+		lines = append(lines, line)
 	}
-	return text
+	return strings.Join(lines, "\n"), nil
 }
 
-// Word reads a file that holds a single word, such as a password.
+// ReadWord reads a text that holds a single word, such as a password. Blanks and line ends around it are ignored.
+func ReadWord(r io.Reader) (string, error) {
+	text, err := readText(r)
+	return strings.TrimSpace(text), err
+}
+
+// Word is ReadWord for a file. Its errors name the file.
 func Word(file string) (string, error) {
 	raw, err := os.ReadFile(file)
-	return strings.TrimSpace(Text(raw)), err
+	if err != nil {
+		return "", err
+	}
+	word, err := ReadWord(bytes.NewReader(raw))
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", file, err)
+	}
+	return word, nil
 }

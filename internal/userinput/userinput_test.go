@@ -3,6 +3,7 @@ package userinput
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -24,22 +25,19 @@ func wide(s string, order binary.AppendByteOrder) []byte {
 func saved(text string) map[string][]byte {
 	dos := strings.ReplaceAll(text, "\n", "\r\n")
 	return map[string][]byte{
-		"as it is":              []byte(text),
-		"byte-order mark":       []byte("\ufeff" + text),
-		"CR LF":                 []byte(dos),
-		"CR":                    []byte(strings.ReplaceAll(text, "\n", "\r")),
-		"PowerShell":            wide("\ufeff"+dos, binary.LittleEndian),
-		"UTF-16 BE":             wide("\ufeff"+text, binary.BigEndian),
-		"UTF-16 without a mark": wide(text, binary.LittleEndian),
-		"UTF-16 BE without one": wide(text, binary.BigEndian),
+		"as it is":        []byte(text),
+		"byte-order mark": []byte("\ufeff" + text),
+		"CR LF":           []byte(dos),
+		"PowerShell":      wide("\ufeff"+dos, binary.LittleEndian),
+		"UTF-16 BE":       wide("\ufeff"+text, binary.BigEndian),
 	}
 }
 
 func TestTextAsPeopleSaveIt(t *testing.T) {
 	const text = "name = n1\n# Größe\n"
 	for how, raw := range saved(text) {
-		if got := Text(raw); got != text {
-			t.Errorf("%s: %q", how, got)
+		if got, err := Text(raw); got != text || err != nil {
+			t.Errorf("%s: %q, %v", how, got, err)
 		}
 		var lines []string
 		for line, err := range Lines(bytes.NewReader(raw)) {
@@ -59,8 +57,24 @@ func TestTextAsPeopleSaveIt(t *testing.T) {
 			t.Errorf("%s: %q, %v", how, got, err)
 		}
 	}
-	for _, text := range []string{"", "\n", "a", "\xff", "a\x00b"[:2]} {
-		_ = Text([]byte(text)) // too short to detect the encoding
+	for _, text := range []string{"", "\n", "a", "\xff", "# Gr\xf6\xdfe in Latin-1\n"} {
+		if got, err := Text([]byte(text)); got != text || err != nil {
+			t.Errorf("%q: %q, %v", text, got, err)
+		}
+	}
+}
+
+func TestOtherBytesAreNoText(t *testing.T) {
+	const text = "# a comment\nname = n1\n"
+	for how, raw := range map[string][]byte{
+		"CR":                    []byte(strings.ReplaceAll(text, "\n", "\r")),
+		"UTF-16 without a mark": wide(text, binary.LittleEndian),
+		"UTF-16 BE without one": wide(text, binary.BigEndian),
+		"zeros after a crash":   append([]byte(text), 0, 0, 0),
+	} {
+		if got, err := Text(raw); !errors.Is(err, ErrNoText) {
+			t.Errorf("%s: %q, %v", how, got, err)
+		}
 	}
 }
 

@@ -155,7 +155,11 @@ func Open(file string, report func(error)) (*Users, error) {
 	}
 	var err error
 	u.files, err = filewatch.Open(func(raw [][]byte) error {
-		if err := u.load(userinput.Text(raw[0])); err != nil {
+		text, err := userinput.Text(raw[0])
+		if err == nil {
+			err = u.load(text)
+		}
+		if err != nil {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 		return nil

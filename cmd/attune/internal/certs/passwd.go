@@ -1,16 +1,14 @@
 package certs
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"github.com/attunekv/attune/internal/userinput"
 	"github.com/attunekv/attune/internal/users"
 )
 
@@ -23,7 +21,7 @@ func NewPasswdCommand() *cobra.Command {
 		Short: "Print a line for auth-file, with a hashed password",
 		Long: `Passwd prints the line that adds a user to the file that the setting auth-file names. The line
 contains a bcrypt hash in place of the password. On a terminal, the command asks for the password.
-Otherwise it reads the password from the first line of standard input.`,
+Otherwise it reads standard input like a password-file: one line, without the blanks around it.`,
 		Example: `  attune passwd shop >>/etc/attune/certs/users
   openssl rand -hex 24 | tee shop.password |
     attune passwd shop --prefix shop: >>/etc/attune/certs/users
@@ -56,11 +54,11 @@ Otherwise it reads the password from the first line of standard input.`,
 func askPassword(cmd *cobra.Command) (string, error) {
 	in, ok := cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
-		line, err := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
-		if err != nil && !errors.Is(err, io.EOF) {
-			return "", err
+		password, err := userinput.ReadWord(cmd.InOrStdin()) // the same file may become a password-file
+		if err != nil {
+			return "", fmt.Errorf("standard input: %w", err)
 		}
-		return strings.TrimRight(line, "\r\n"), nil
+		return password, nil
 	}
 	var typed [2]string
 	for i, prompt := range []string{"Password: ", "Again: "} {

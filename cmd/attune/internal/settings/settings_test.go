@@ -184,7 +184,6 @@ func TestFileFormsThatAreAccepted(t *testing.T) {
 	// Variants in format and case are equivalent to the canonical form.
 	want := mustResolve(t, []string{"--config", file(t, "listen = 127.0.0.1:1,127.0.0.1:2\njoin = a:1,b:2\nconsistency = causal\nlog-level = warn\nname = n2\npprof = true\nadmin = off\n")})
 	for how, text := range map[string]string{
-		"CR":     "listen = 127.0.0.1:1,127.0.0.1:2\rjoin = a:1,b:2\rconsistency = causal\rlog-level = warn\rname = n2\rpprof = true\radmin = off\r",
 		"lists":  "listen = 127.0.0.1:1 , ,127.0.0.1:2,\njoin = ,a:1,, b:2 ,\nconsistency = causal\nlog-level = warn\nname = n2\npprof = true\nadmin = off\n",
 		"quotes": "listen = '127.0.0.1:1', \"127.0.0.1:2\"\njoin = \"a:1, b:2\"\nconsistency = 'causal'\nlog-level = “warn”\nname = \" n2 \"\npprof = \"true\"\nadmin = 'off'\n",
 		"case":   "backend = Embedded\nlisten = 127.0.0.1:1,127.0.0.1:2\njoin = a:1,b:2\nconsistency = Causal\nlog-level = WARN\nname = n2\npprof = TRUE\nadmin = Off\n",

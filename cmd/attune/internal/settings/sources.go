@@ -100,7 +100,10 @@ func (s *Sources) readFile(c *command, v *viper.Viper) (err error) {
 	if err != nil {
 		return fmt.Errorf("config: %w", err)
 	}
-	text := userinput.Text(s.Raw)
+	text, err := userinput.Text(s.Raw)
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.File, err)
+	}
 	s.endsInNewline = strings.HasSuffix(text, "\n")
 	var values map[string]any
 	s.lines, values, err = c.parse(s.File, text)
