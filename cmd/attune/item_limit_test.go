@@ -28,6 +28,7 @@ func TestShowNamesAServerWithALowerItemLimit(t *testing.T) {
 		{"valkey", valkey("--proto-max-bulk-len", "2mb"), "--max-item-size 32MiB", "2.0 MiB: raise its proto-max-bulk-len"},
 		{"valkey by default", valkey(), "--max-item-size 32MiB", ""},
 		{"valkey without CONFIG", valkey("--rename-command", "CONFIG", "HIDDEN"), "--max-item-size 32MiB", ""},
+		{"lower without CONFIG", valkey("--rename-command", "CONFIG", "HIDDEN", "--proto-max-bulk-len", "2mb"), "--max-item-size 32MiB", "2.0 MiB: raise its proto-max-bulk-len"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

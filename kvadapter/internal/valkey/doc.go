@@ -6,8 +6,8 @@
 // client if this is the first call (conn.go), and sends a GET of prefix and key for each. A reply that begins with a
 // valid header is a record, and any other a miss. A write that must spare a newer record takes the longer way of newer.go.
 //
-// The other files serve the replica's management of the servers: what they can hold (measure.go), what a record takes
-// there (cost.go), whether they still have it (probe.go), and how many and which records there are (count.go, scan.go).
+// The other files serve the replica's management of the servers: what they can hold (measure.go, limit.go), what a record
+// takes there (cost.go), whether they still have it (probe.go), and how many and which records there are (count.go, scan.go).
 //
 // The tests that need a server open the backend by its URL, and are in package kvadapter.
 package valkey

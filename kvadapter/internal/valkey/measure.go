@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/valkey-io/valkey-go"
 
@@ -20,6 +21,8 @@ import (
 type valkeyGauge struct {
 	meter     *fleet.Meter             // of the backend; it receives evictions and resets
 	primaries map[string]fleet.Figures // the last INFO of each primary, by address
+
+	itemLimit atomic.Pointer[base.ItemLimit] // of the last measurement, or nil; writes read it without the turn
 }
 
 // Measure implements fleet.List. It asks all servers concurrently.
@@ -36,6 +39,7 @@ func (s *valkeySite) Measure(ctx context.Context) (fleet.Room, error) {
 	for _, addr := range slices.Sorted(maps.Keys(s.gauge.primaries)) {
 		m.ItemLimit.Lower(base.ItemLimit{Bytes: s.gauge.primaries[addr].Number(maxBulk), Server: addr, Setting: maxBulk})
 	}
+	s.gauge.itemLimit.Store(new(m.ItemLimit))
 	return fleet.Room{Measurement: m, Cost: valkeyCost(len(s.options.prefix))}, err
 }
 
@@ -53,7 +57,7 @@ func (s *valkeySite) readPrimaries(ctx context.Context) (map[string]fleet.Figure
 		wg.Go(func() {
 			infos[i], errs[i] = s.readInfo(ctx, nodes[addr])
 			if info := infos[i]; errs[i] == nil && info["run_id"] != "" && takesWrites(client, info) {
-				s.addMaxBulk(ctx, nodes[addr], info, s.gauge.primaries[addr])
+				s.addMaxBulk(ctx, client, nodes[addr], info, s.gauge.primaries[addr])
 			}
 		})
 	}
@@ -117,33 +121,6 @@ func (s *valkeySite) readInfo(ctx context.Context, c valkey.Client) (fleet.Figur
 	nodes, err := s.askText(ctx, c, c.B().ClusterNodes().Build().ToRetryable())
 	info[ownSlots] = strconv.Itoa(parseClusterNodes(nodes).slotCount())
 	return info, err
-}
-
-// maxBulk is the setting that limits the size of a value. INFO lacks it.
-const maxBulk = "proto-max-bulk-len"
-
-// addMaxBulk adds maxBulk to the INFO of a server. before is its last INFO. Many servers forbid CONFIG, and log each
-// attempt, so one that has refused is not asked again until it restarts.
-func (s *valkeySite) addMaxBulk(ctx context.Context, c valkey.Client, info, before fleet.Figures) {
-	const refused = "refused"
-	if before["run_id"] == info["run_id"] {
-		info[maxBulk] = before[maxBulk]
-	}
-	if info[maxBulk] == refused {
-		return
-	}
-	ctx, cancel := s.withTimeout(ctx)
-	defer cancel()
-	results, err := s.ask(ctx, c, c.B().ConfigGet().Parameter(maxBulk).Build().ToRetryable())
-	if err != nil {
-		return // the next measurement asks again
-	}
-	settings, err := results[0].AsStrMap()
-	if _, replied := valkey.IsValkeyErr(err); replied {
-		info[maxBulk] = refused
-	} else if err == nil {
-		info[maxBulk] = settings[maxBulk]
-	}
 }
 
 // ownSlots is the figure that readInfo adds for a primary of a Cluster: the number of its slots.

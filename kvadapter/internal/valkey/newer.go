@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"strings"
 
 	"github.com/valkey-io/valkey-go"
 
@@ -47,7 +46,7 @@ func (s *valkeySite) writeSparingNewer(ctx context.Context, idx []int, writes []
 	for n, result := range s.write(ctx, idx, writes, errs, s.scriptedCommand) {
 		if reply, ok := valkey.IsValkeyErr(result.Error()); ok {
 			rejected = append(rejected, idx[n])
-			if hasCode(reply, "NOPERM") || strings.Contains(reply.Error(), "unknown command") {
+			if isForbidden(reply) {
 				s.noScripts.Store(true)
 			}
 		}
