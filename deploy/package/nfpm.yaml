@@ -25,6 +25,7 @@ contents:
   - {src: "${SHARED}/systemd/*", dst: /usr/lib/systemd/system/, expand: true, packager: rpm}
   - {src: "${SHARED}/systemd/*", dst: /lib/systemd/system/, expand: true, packager: deb}
   - {src: deploy/package/logrotate, dst: /etc/logrotate.d/attune, type: config|noreplace, file_info: {mode: 0644}}
+  - {src: deploy/package/needrestart.conf, dst: /etc/needrestart/conf.d/attune.conf, type: config|noreplace, packager: deb, file_info: {mode: 0644}}
   - {src: "${SHARED}/package/man/*", dst: /usr/share/man/man1/, expand: true}
   - {src: "${SHARED}/completions/attune.bash", dst: /usr/share/bash-completion/completions/attune, expand: true}
   - {src: "${SHARED}/completions/_attune", dst: /usr/share/zsh/vendor-completions/_attune, expand: true, packager: deb}

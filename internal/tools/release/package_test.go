@@ -87,6 +87,7 @@ func TestRelease(t *testing.T) {
 			}
 		}
 	})
+	t.Run("needrestart", func(t *testing.T) { checkNeedrestart(t, files) })
 	t.Run("installed", func(t *testing.T) { install(t, deb[0], files) })
 	t.Run("rpm", func(t *testing.T) {
 		folder := t.TempDir()
@@ -230,8 +231,13 @@ func install(t *testing.T, deb, files string) {
 	run("systemctl restart attune@n2; until attune ready --admin 127.0.0.1:9092; do sleep 0.1; done")
 	want("attune get greeting -s 127.0.0.1:8002", "hello")
 
-	// An upgrade keeps changed settings, by dpkg's default, and does not stop the controller.
-	run("sed -i 's/^#max-conns = .*/max-conns = 77/' /etc/attune/config.ini; echo '\n' | dpkg -i /new.deb")
+	// The manual's upgrade keeps changed settings, asks no question, and does not stop the controller.
+	manual, err := os.ReadFile(filepath.Join(root, "docs/upgrading.md"))
+	upgrade := regexp.MustCompile("`(dpkg [^`]*)FILE`").FindSubmatch(manual)
+	if upgrade == nil {
+		t.Fatal("docs/upgrading.md has no command for dpkg: ", err)
+	}
+	run("sed -i 's/^#max-conns = .*/max-conns = 77/' /etc/attune/config.ini; " + string(upgrade[1]) + "/new.deb </dev/null")
 	want("sed -n '/^max-conns = /p' /etc/attune/config.ini", "max-conns = 77")
 	want("sed -n '$p' /etc/attune/config.ini.dpkg-dist", "# of the next release")
 	want("attune get greeting", "hello")
