@@ -48,6 +48,8 @@ func (r *Reloader) become(ctx context.Context, program string, h *Handover) (err
 	r.Log.Info("reloading", zap.String("program", program), zap.Int("connections", len(h.State.Clients)))
 	_ = r.Log.Sync() // a terminal cannot sync, and returns an error
 
+	keepFileLimit()
+
 	// An exec resets handled signals, but not ignored ones. A further SIGHUP would end the new program before it has begun.
 	signal.Ignore(syscall.SIGHUP)
 	defer signal.Notify(r.HangUps, syscall.SIGHUP)
@@ -56,6 +58,15 @@ func (r *Reloader) become(ctx context.Context, program string, h *Handover) (err
 	}
 	err = syscall.Exec(program, r.Args, append(os.Environ(), fmt.Sprint(handoverVariable, "=", fd)))
 	return fmt.Errorf("cannot execute %s: %w", program, err)
+}
+
+// keepFileLimit keeps syscall.Exec from lowering the limit of open files to what the process began with, where it would
+// stay if the exec fails. Go leaves a limit alone that the program has set.
+func keepFileLimit() {
+	var files syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil {
+		_ = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files) // it changes nothing, so it cannot fail
+	}
 }
 
 // keptSockets are the sockets that stay open at an exec.
