@@ -17,10 +17,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/status"
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // A controller without a valid seed finds its cluster after attune join. Another one is started
@@ -272,7 +272,7 @@ func TestNewcomer(t *testing.T) {
 			}
 		})
 	}
-	if got := console.ShellWord(`it's`); got != `'it'\''s'` {
+	if got := userinput.ShellWord(`it's`); got != `'it'\''s'` {
 		t.Error(got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/attunekv/attune/cmd/attune/internal/console"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // legacyOptions has the short name of each long option of attune's predecessor in Python.
@@ -72,7 +72,7 @@ func legacyArgs(args []string) ([]string, error) {
 func commandLine(args []string) string {
 	line := "attune"
 	for _, word := range args {
-		line += " " + console.ShellWord(word)
+		line += " " + userinput.ShellWord(word)
 	}
 	return line
 }

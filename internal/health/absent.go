@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // QuorumLost reports whether a controller knows no leader, and reaches too few voters to elect one. With shards, that
@@ -46,7 +47,7 @@ func (s *judgement) adviseOnLost() {
 func (s *judgement) adviseLeave(absent []string) {
 	switch {
 	case len(absent) == 1:
-		s.addNext(fmt.Sprintf("If %s will not return, remove it: attune leave %[1]s", absent[0]))
+		s.addNext(fmt.Sprintf("If %s will not return, remove it: attune leave %s", absent[0], userinput.ShellWord(absent[0])))
 	case len(absent) > 1:
 		s.addNext("Remove each controller that will not return: attune leave NAME")
 	}
@@ -72,9 +73,9 @@ func (s *judgement) adviseRecover() {
 		return
 	}
 	// With --controller, the command fails on the wrong machine, where a loopback address leads to another controller.
-	s.Degraded.Command = "attune recover --force-new-cluster --controller " + survivor.Name
+	s.Degraded.Command = "attune recover --force-new-cluster --controller " + userinput.ShellWord(survivor.Name)
 	if survivor.Admin != "" && survivor.Admin != "-" {
-		s.Degraded.Command += " --admin " + survivor.Admin
+		s.Degraded.Command += " --admin " + userinput.ShellWord(survivor.Admin)
 	}
 }
 

@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/controller/config"
 	"github.com/attunekv/attune/internal/tlsfiles"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // configured is the controller that a configuration file describes.
@@ -76,11 +76,11 @@ func usedConfig(f *pflag.FlagSet) string {
 // blank, as a shell reads them.
 func AccessArguments(f *pflag.FlagSet) (flags string) {
 	if file := usedConfig(f); file != "" {
-		flags = " --config " + console.ShellWord(file)
+		flags = " --config " + userinput.ShellWord(file)
 	}
 	for _, name := range []string{"tls-ca", "tls-cert", "tls-key", "user", "password-file"} {
 		if f.Changed(name) {
-			flags += " --" + name + " " + console.ShellWord(f.Lookup(name).Value.String())
+			flags += " --" + name + " " + userinput.ShellWord(f.Lookup(name).Value.String())
 		}
 	}
 	return flags

@@ -4,6 +4,5 @@
 // [ExitCode] 1. The function main then exits with that status and prints nothing more, whereas it prints any other
 // error and exits with 2.
 //
-// Text that comes from a controller goes through [WithoutControls] before it is printed, and a word of a command
-// that the user is advised to run goes through [ShellWord].
+// Text that comes from a controller goes through [WithoutControls] before it is printed.
 package console

@@ -23,6 +23,7 @@ import (
 	"github.com/attunekv/attune/cmd/attune/internal/console"
 	"github.com/attunekv/attune/internal/health"
 	"github.com/attunekv/attune/internal/status"
+	"github.com/attunekv/attune/internal/userinput"
 )
 
 // NewShowCommand returns `attune show`.
@@ -314,7 +315,7 @@ func (s *clusterState) replication(out *strings.Builder) {
 		fmt.Fprintf(out, "leader %s, term %d, log committed to %d, applied to %d; requests pending %d, completed %d\n",
 			cmp.Or(r.Leader, "-"), r.Term, r.Commit, r.Applied, r.Pending, r.Completed)
 		if m := s.own.Member(r.Leader); m != nil && m.Name != s.own.Name {
-			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s%s\n", m.Name, m.Listen, s.loginFlags)
+			fmt.Fprintf(out, "LAG is known only to the leader, %s: attune show -s %s%s\n", m.Name, userinput.ShellWord(m.Listen), s.loginFlags)
 		}
 	}
 	if g := s.own.Gossip; g != nil {
