@@ -178,6 +178,12 @@ func EnvName(key string) string {
 	return "ATTUNE_" + strings.ToUpper(strings.ReplaceAll(key, "-", "_"))
 }
 
+// isServiceLink reports whether a variable is one that Kubernetes sets for a Service, such as ATTUNE_ADMIN_PORT for
+// attune-admin. The names of its other variables are too long to be taken for typos.
+func isServiceLink(name, value string) bool {
+	return strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
+}
+
 // variables returns those of c that are set. A variable whose name is close to a setting's is
 // rejected as a typo. Other unknown variables are ignored, as Kubernetes sets some for a service called attune.
 func (c *command) variables(environ []string) (map[string]bool, error) {
@@ -186,7 +192,7 @@ func (c *command) variables(environ []string) (map[string]bool, error) {
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")
 		short, found := strings.CutPrefix(name, EnvName(c.prefix))
-		if !found || value == "" {
+		if !found || value == "" || isServiceLink(name, value) {
 			continue
 		}
 		set[name] = true
