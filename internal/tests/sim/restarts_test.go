@@ -14,8 +14,8 @@ import (
 	"github.com/attunekv/attune/internal/tools/history"
 )
 
-// withinSeconds is the time after which a cluster without data-dir must serve again, once its controllers have restarted.
-const withinSeconds = 15 * time.Second
+// healsWithin is the time after which a cluster without data-dir must serve again, once its controllers have restarted.
+const healsWithin = 15 * time.Second
 
 // oneAndSeveralShards runs a test at linearizable, with one shard and with two.
 func oneAndSeveralShards(t *testing.T, s shape, test func(w *world)) {
@@ -64,7 +64,7 @@ func TestSimClusterBeginsEmptyAfterTwoCrashes(t *testing.T) {
 					w.heal()
 					time.Sleep(down)
 					w.start(w.except(survivor)...)
-					w.servesAgain(withinSeconds)
+					w.servesAgain(healsWithin)
 					w.must(w.have(deleted, ""))
 				}
 				if w.lossReports(loss.Replicas) == 0 && w.lossesLogged() == 0 {
@@ -90,7 +90,7 @@ func TestSimDisposableDataIsGivenUp(t *testing.T) {
 				w.wipe(m)
 			}
 			w.start(w.except(survivor)...)
-			w.servesAgain(withinSeconds)
+			w.servesAgain(healsWithin)
 			w.must(w.have(deleted, ""))
 
 			// The new cluster is on disk, and the former one does not return from there.
@@ -123,7 +123,7 @@ func TestSimProxyFollowsIntoTheNewCluster(t *testing.T) {
 					requireStatus(history.Set, key, history.Stored)
 				}
 				w.crashAndStart(time.Second, w.n(1), w.n(2))
-				w.servesAgain(withinSeconds)
+				w.servesAgain(healsWithin)
 				time.Sleep(2 * time.Second) // the proxy connects again
 				for _, key := range all {
 					requireStatus(history.Get, key, history.Miss)
@@ -164,7 +164,7 @@ func TestSimTwentyServeAfterFifteenCrashes(t *testing.T) {
 			}
 			slices.SortStableFunc(byRole, func(a, b *machine) int { return rank[a] - rank[b] })
 			w.crashAndStart(time.Second, byRole[5:]...)
-			w.servesAgain(2 * withinSeconds)
+			w.servesAgain(2 * healsWithin)
 		}
 	})
 }
@@ -175,7 +175,7 @@ func TestSimLastOfTwoVotersKeepsItsItems(t *testing.T) {
 		for round, m := range []*machine{w.n(1), w.n(2), w.n(2)} {
 			kept := w.fill(m, fmt.Sprint("round", round), 30, "v")
 			w.crashAndStart(time.Second, m)
-			w.servesAgain(withinSeconds)
+			w.servesAgain(healsWithin)
 			w.must(w.have(kept, "v"))
 		}
 		if w.journal.count("add a third controller") == 0 {
@@ -191,7 +191,7 @@ func TestSimCrashDuringARestartCostsNoItems(t *testing.T) {
 		w.must(w.stop(w.n(2)))
 		w.kill(w.n(3))
 		w.start(w.n(2), w.n(3))
-		w.servesAgain(withinSeconds)
+		w.servesAgain(healsWithin)
 		w.must(w.have(kept, "v"))
 	})
 }
@@ -207,7 +207,7 @@ func TestSimOnlyShardsWithoutAQuorumBeginEmpty(t *testing.T) {
 			w.t.Fatalf("%d of %d keys are served", len(served), len(all))
 		}
 		w.start(crashed...)
-		w.servesAgain(withinSeconds)
+		w.servesAgain(healsWithin)
 		w.must(w.have(served, "v"))
 		w.must(w.have(slices.DeleteFunc(all, func(key string) bool { return slices.Contains(served, key) }), ""))
 	})
@@ -221,7 +221,7 @@ func TestSimTwoCrashesSpareAnEventualKeyspace(t *testing.T) {
 		kept, locks := w.fill(w.n(3), "k", 30, "v"), w.fill(w.n(3), "lock:", 30, "v")
 		time.Sleep(settling)
 		w.crashAndStart(time.Second, w.n(1), w.n(2))
-		w.servesAgain(withinSeconds)
+		w.servesAgain(healsWithin)
 		w.awaitValues(kept, "v")
 		w.awaitValues(locks, "")
 		w.requireText(w.n(1), "/keyspaces", "lock:")
@@ -339,7 +339,7 @@ func TestSimSurvivorWaitsUntilAllCanBeginAnew(t *testing.T) {
 			w.t.Error("n5 has started over in vain")
 		}
 		w.start(w.n(4))
-		w.servesAgain(withinSeconds)
+		w.servesAgain(healsWithin)
 	})
 }
 
