@@ -11,6 +11,9 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/pflag"
+
+	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/controller/config"
 )
 
 // dirSuffix is appended to the name of a memcached data file to name the directory that attune uses instead.
@@ -55,11 +58,11 @@ func replacesMemcachedFile(run map[string]string) bool {
 	return found
 }
 
-// isDisposable reports whether -e or -o ext_path alone has given the controller its data directory. fs has the command line,
-// run its translation, and dataDir the setting in effect, which may come from a file or a variable.
-func isDisposable(fs *pflag.FlagSet, run map[string]string, dataDir string) bool {
-	chosenByOperator := fs.Changed("data-dir") || fs.Changed("backend") || dataDir != run["data-dir"]
-	return replacesMemcachedFile(run) && !chosenByOperator
+// isDisposable reports whether -e or -o ext_path alone has given the controller its data directory, and the operator has not
+// asked for durability. fs has the command line, and run its translation. The settings in c may also come from a file or a variable.
+func isDisposable(fs *pflag.FlagSet, run map[string]string, c *config.Config) bool {
+	chosenByOperator := fs.Changed("data-dir") || fs.Changed("backend") || c.DataDir != run["data-dir"]
+	return replacesMemcachedFile(run) && !chosenByOperator && c.Sync == disk.OS.String()
 }
 
 // translateDisk sets the data directory for -e, and returns notes on that and on -o ext_path.

@@ -1,11 +1,13 @@
 package memcached
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
 	"github.com/attunekv/attune/consistency/disk"
+	"github.com/attunekv/attune/controller/config"
 )
 
 func TestOnlyTheFilesOfMemcachedAreNotSyncedByDefault(t *testing.T) {
@@ -44,6 +46,7 @@ func TestOnlyTheFilesOfMemcachedAreDisposable(t *testing.T) {
 		want          bool
 	}{
 		{"-e /f", "/f.attune", true},
+		{"-e /f --sync always", "/f.attune", false},
 		{"-o ext_path=/f:1g", "", true},
 		{"-o ext_path=/f:1g", "/from-a-file", false},
 		{"--data-dir /d -e /f", "/d", false},
@@ -58,7 +61,7 @@ func TestOnlyTheFilesOfMemcachedAreDisposable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := isDisposable(flags, run, c.dataDir); got != c.want {
+		if got := isDisposable(flags, run, &config.Config{DataDir: c.dataDir, Sync: cmp.Or(run["sync"], "os")}); got != c.want {
 			t.Errorf("%s with data-dir %q: disposable is %v", c.line, c.dataDir, got)
 		}
 	}
