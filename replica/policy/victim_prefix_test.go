@@ -45,3 +45,45 @@ func TestFrequentSmallFlushesCostAWriteFewKeys(t *testing.T) {
 		})
 	}
 }
+
+// One entry in 400 is flushed, and these entries have most of the bytes.
+func TestFewLargeFlushedItemsGoBeforeLiveOnes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const loginBytes, pageBytes, pages, loginsPerPage = 10, 50_000, 200, 400
+		c := newCache(Adaptive)
+		c.account.SetLimit(0)
+		c.p.key = func(e *index.Entry) []byte {
+			if e.Size() == pageBytes {
+				return []byte("page:")
+			}
+			return []byte("login")
+		}
+		for i := range pages * loginsPerPage {
+			c.set(fmt.Sprint("login", i), loginBytes)
+		}
+		for i := range pages {
+			c.set(fmt.Sprint("page:", i), pageBytes)
+		}
+		usage, _ := c.account.Fill()
+		c.account.SetLimit(usage + pageBytes)
+		c.flushPrefix(t, "page:")
+		logins := c.countOfSize(loginBytes)
+		for i := range pages * 9 / 10 {
+			c.set(fmt.Sprint("new", i), pageBytes-1)
+		}
+		if lost := logins - c.countOfSize(loginBytes); lost > 0 {
+			t.Errorf("%d of %d logins were evicted", lost, logins)
+		}
+	})
+}
+
+func (c *cache) countOfSize(size int) (n int) {
+	for pass := new(index.Pass); !pass.Done(); {
+		c.x.Walk(pass, index.WalkChunk, func(_ *index.Segment, e *index.Entry, _ uint32) {
+			if e.Size() == size {
+				n++
+			}
+		})
+	}
+	return n
+}
