@@ -207,6 +207,10 @@ func (sh *shell) script(r io.Reader) int {
 		return line, ok && err == nil
 	}
 	for line, ok := sh.nextLine(); ok; line, ok = sh.nextLine() {
+		if name, _, _ := strings.Cut(line, " "); strings.Contains(name, "\x00") { // only a value may have that byte
+			unreadable = userinput.ErrNoText
+			break
+		}
 		err := sh.runLine(line)
 		worst = max(worst, exitCode(sh.report(err, fmt.Sprintf("line %d: ", n))))
 		if worst > ExitNo || errors.Is(err, errQuit) {

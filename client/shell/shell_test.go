@@ -86,6 +86,9 @@ func TestScriptEncodings(t *testing.T) {
 	if got := run(t, server, wide[2:], false); got != (result{ExitError, "", "line 1: " + userinput.ErrNoText.Error() + "\n"}) {
 		t.Errorf("UTF-16 without a mark: %+v", got)
 	}
+	if got := run(t, server, "set z 0 0 3\na\x00b\n", false); got != (result{ExitOK, "STORED\n", ""}) {
+		t.Errorf("a value with a NUL byte: %+v", got)
+	}
 }
 
 func TestCommandsAndExitCodes(t *testing.T) {

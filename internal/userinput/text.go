@@ -37,7 +37,7 @@ func Lines(r io.Reader) iter.Seq2[string, error] {
 			case err != nil && !isLast:
 				yield("", err)
 				return
-			case hidesLines || strings.Contains(line, "\x00"):
+			case hidesLines:
 				yield("", ErrNoText)
 				return
 			case !yield(line, nil) || isLast:
@@ -55,6 +55,9 @@ func readText(r io.Reader) (string, error) {
 	for line, err := range Lines(r) {
 		if err != nil {
 			return "", err
+		}
+		if strings.Contains(line, "\x00") { // Lines allows it, for the values in a script
+			return "", ErrNoText
 		}
 		lines = append(lines, line)
 	}
