@@ -10,7 +10,7 @@ import (
 const (
 	// linePatience is how long the reader of the log may be behind before lines are no longer waited for.
 	linePatience = 100 * time.Millisecond
-	// syncPatience is the same for the last lines before an exit or an exec.
+	// syncPatience is how long after the reader has last taken a line the rest is waited for, before an exit or an exec.
 	syncPatience = 2 * time.Second
 	// maxLogBacklog limits the lines that wait for the reader, in bytes. Further ones are dropped.
 	maxLogBacklog = 1 << 20
@@ -27,6 +27,7 @@ type logOutput struct {
 	bytes    int           // of the backlog, and of the line that is being written
 	caughtUp chan struct{} // is closed when bytes falls to 0; nil while it is 0
 	behind   time.Time     // since when bytes is above 0
+	advanced time.Time     // when the reader has last taken a line, or else behind
 	reported uint64        // the part of dropped that report has received
 }
 
@@ -42,24 +43,26 @@ func (o *logOutput) Write(line []byte) (int, error) {
 	if o.caughtUp == nil {
 		o.caughtUp = make(chan struct{})
 		o.behind = time.Now()
+		o.advanced = o.behind
 		go o.drain() // a write to a pipe cannot be interrupted, so the process may exit without it
 	}
+	caughtUp, deadline := o.caughtUp, o.behind.Add(linePatience)
 	o.mu.Unlock()
-	o.await(linePatience)
+	awaitReader(caughtUp, deadline)
 	return len(line), nil
 }
 
 // Sync waits for the backlog, within syncPatience. It never fails.
 func (o *logOutput) Sync() error {
-	o.await(syncPatience)
+	o.mu.Lock()
+	caughtUp, deadline := o.caughtUp, o.advanced.Add(syncPatience)
+	o.mu.Unlock()
+	awaitReader(caughtUp, deadline)
 	return nil
 }
 
-// await returns when the reader has caught up, or has been behind for patience.
-func (o *logOutput) await(patience time.Duration) {
-	o.mu.Lock()
-	caughtUp, deadline := o.caughtUp, o.behind.Add(patience)
-	o.mu.Unlock()
+// awaitReader returns when caughtUp is nil or closed, or at the deadline.
+func awaitReader(caughtUp <-chan struct{}, deadline time.Time) {
 	if caughtUp == nil {
 		return
 	}
@@ -83,6 +86,7 @@ func (o *logOutput) drain() {
 		}
 		o.mu.Lock()
 		o.bytes -= len(line)
+		o.advanced = time.Now()
 	}
 	close(o.caughtUp)
 	o.caughtUp, o.backlog = nil, nil

@@ -47,3 +47,27 @@ func TestLogOutputWaitsOnceForAStalledReader(t *testing.T) {
 		}
 	})
 }
+
+// slowWriter takes a line in each tenth of syncPatience.
+type slowWriter struct{}
+
+func (slowWriter) Write(line []byte) (int, error) {
+	time.Sleep(syncPatience / 10)
+	return len(line), nil
+}
+
+func TestLogOutputWaitsForASlowReaderAtTheExit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		out := &logOutput{to: slowWriter{}}
+		for range 20 {
+			_, _ = out.Write([]byte("line\n"))
+		}
+		time.Sleep(syncPatience * 3 / 2)
+		_ = out.Sync()
+		out.mu.Lock()
+		defer out.mu.Unlock()
+		if out.bytes > 0 {
+			t.Errorf("%d bytes are not written", out.bytes)
+		}
+	})
+}

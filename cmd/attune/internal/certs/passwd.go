@@ -21,7 +21,8 @@ func NewPasswdCommand() *cobra.Command {
 		Short: "Print a line for auth-file, with a hashed password",
 		Long: `Passwd prints the line that adds a user to the file that the setting auth-file names. The line
 contains a bcrypt hash in place of the password. On a terminal, the command asks for the password.
-Otherwise it reads standard input like a password-file: one line, without the blanks around it.`,
+Otherwise it reads standard input to its end, like a password-file: one line, without the blanks
+around it.`,
 		Example: `  attune passwd shop >>/etc/attune/certs/users
   openssl rand -hex 24 | tee shop.password |
     attune passwd shop --prefix shop: >>/etc/attune/certs/users
