@@ -3,7 +3,6 @@ package sim
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -190,7 +189,7 @@ func TestSimExcuseOfExpiryAtAHolderThatIsCutOff(t *testing.T) {
 		var read history.Event
 		s.await("an answer from the holder that was cut off", func() error {
 			read = s.execute(reader, history.Get, key)
-			if !strings.Contains(read.Out.Value, "no quorum") {
+			if read.Out.Status != history.Miss {
 				return errors.New(read.String())
 			}
 			return nil

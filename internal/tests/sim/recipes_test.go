@@ -103,11 +103,7 @@ func TestSimRecipeForThreeRegions(t *testing.T) {
 
 func TestSimRecipeForSessionsAndLocks(t *testing.T) {
 	s := recipe(sessionsRecipe)
-	ofRecipe := s.tune
-	s.tune = func(c *controller.Config) {
-		ofRecipe(c)
-		c.MemoryLimit = 32 << 20
-	}
+	s.tune = func(c *controller.Config) { c.MemoryLimit = 32 << 20 }
 	simulate(t, s, func(w *world) {
 		kept := append(w.fill(w.n(1), "session:", 20, "v"), w.fill(w.n(1), "lock:held", 20, "v")...)
 		w.pour(w.n(1), keys("page", 500), strings.Repeat("v", 100_000), 4, 20*time.Millisecond)
