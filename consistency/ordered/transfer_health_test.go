@@ -9,7 +9,7 @@ import (
 )
 
 // The status is renewed at each tick, and a tick may fall into the moment in which a transfer leaves the group without a leader.
-func TestFormerLeaderIsHealthyWhenATransferReturns(t *testing.T) {
+func TestBothLeadersAreHealthyWhenATransferReturns(t *testing.T) {
 	simnet.Test(t, func(t *testing.T) {
 		g := newGroup(t, 3, false)
 		for _, m := range g.members {
@@ -29,11 +29,15 @@ func TestFormerLeaderIsHealthyWhenATransferReturns(t *testing.T) {
 				if m.Status().Role != "leader" {
 					continue
 				}
-				if _, err := m.Transfer(t.Context(), ""); err != nil {
+				leader, err := m.Transfer(t.Context(), "")
+				if err != nil {
 					t.Fatal(err)
 				}
-				if err := m.Health(); err != nil {
-					t.Fatalf("after transfer %d: %v", round, err)
+				for _, peer := range g.members {
+					tookPart := peer == m || peer.o.Name == leader
+					if err := peer.Health(); tookPart && err != nil {
+						t.Fatalf("%s after transfer %d: %v", peer.o.Name, round, err)
+					}
 				}
 				break
 			}
