@@ -6,6 +6,7 @@
 //	gate.go       Gate: provides the router, and holds commands during a cutover to other shards
 //	router.go     Router: holds the current table
 //	table.go      Table: the shard of a key, its local replica, and its holders
+//	moves.go      when keys have last moved to other shards
 //	arrivals.go   how many commands are forwarded, and a sample of their keys
 //	position.go   how far a connection has read and written in each shard
 //	batch.go      Batch: commands for several shards, or for a remote one

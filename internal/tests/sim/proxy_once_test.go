@@ -297,6 +297,35 @@ func TestSimRepeatedWriteIsRefusedAfterACutover(t *testing.T) {
 	}
 }
 
+// The receipts of a key stay valid for as long as it stays in its shard, whatever happens to the map.
+func TestSimProxyRepeatsWritesWhoseKeysHaveNotMoved(t *testing.T) {
+	for name, c := range map[string]struct{ prefix, option string }{
+		"an option of their keyspace": {"count", "flush-all=exempt"},
+		"an option of another":        {"lock:", "flush-all=exempt"},
+		"a new keyspace":              {"other:", "flush-all=exempt"},
+		"a migration of another":      {"lock:", "shards=2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := shape{controllers: 3, shards: 2, durable: true, keyspaces: "count shards=1, lock: shards=1"}
+			everyLevel(t, orderedLevels[:1], s, func(w *world) {
+				w.net.SetQuality(5*time.Millisecond, 0)
+				w.say(w.n(1), "set count 0 0 1\r\n0\r\n", "STORED\r\n")
+				time.Sleep(time.Second)
+				first, second := w.numbered(w.n(1), "incr count 1\r\n"), w.numbered(w.n(2), "incr count 1\r\n")
+				w.say(w.n(1), first, "1\r\n")
+				clients := w.startCountingClients(w.startProxies(), "count", 8)
+				w.must(w.setKeyspace(w.n(1), c.prefix, c.option))
+				w.kill(w.n(1))
+				time.Sleep(4 * time.Second)
+				w.say(w.n(2), second, "1\r\n")
+				w.start(w.n(1))
+				w.awaitHealthy()
+				w.requireExact(clients, never)
+			})
+		})
+	}
+}
+
 // The writes of the other shards are executed, once, and their clients get their results.
 func TestSimProxyPassesOnTheLastingFailureOfAShard(t *testing.T) {
 	everyLevel(t, orderedLevels[:1], shape{controllers: 5, shards: 5, replicas: 3, durable: true}, func(w *world) {
