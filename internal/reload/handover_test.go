@@ -2,10 +2,13 @@ package reload
 
 import (
 	"bytes"
+	"encoding/json"
 	"flag"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -18,14 +21,15 @@ func example() *Handover {
 	n1 := Controller{Address: "tls:cache:8000", IP: "10.0.0.1"}
 	return &Handover{
 		Format: format, Reloads: Counts{OK: 3, Failed: 1},
-		Listeners: []Listener{{Address: ":11211", Bound: "[::]:11211", Descriptor: 3}},
+		Listeners:   []Listener{{Address: ":11211", Bound: "[::]:11211", Descriptor: 3}},
+		TakesAnswer: true, Lookups: Lookups{"app": {netip.MustParseAddr("10.0.0.9")}},
 		State: State{
 			Seed:     1<<64 - 1,
 			Ports:    []Port{{Listener: "[::]:11211", Controllers: []Controller{n1, {Address: "unix:/run/attune/socket"}}, Current: n1, Serves: true}},
 			PausedAt: time.Date(2027, 1, 2, 3, 4, 5, 6, time.UTC),
 			Slots:    []Slot{{ID: 1<<63 + 1, Round: 7}},
 			Clients: []Client{{
-				Descriptor: 9, Listener: "[::]:11211", Input: []byte("set k 0 0 2\r\n\xff"), Discard: 5, DiscardLine: true,
+				Descriptor: 9, Listener: "[::]:11211", Input: slices.Clip([]byte("set k 0 0 2\r\n\xff")), Discard: 5, DiscardLine: true,
 				Parser: Parser{true, true, true, true, true, true, true},
 				User:   []byte("sh\xf6p"), Password: []byte("\xffsecret"), MayLogIn: true, Served: true, OwesError: true, Slot: Slot{ID: 2, Round: 1},
 			}},
@@ -35,7 +39,7 @@ func example() *Handover {
 
 func TestHandoversOfAllReleasesAreRead(t *testing.T) {
 	var own bytes.Buffer
-	if err := example().write(&own); err != nil {
+	if err := example().write(&own, true); err != nil {
 		t.Fatal(err)
 	}
 	if *record != "" {
@@ -53,6 +57,7 @@ func TestHandoversOfAllReleasesAreRead(t *testing.T) {
 		want := example()
 		if filepath.Base(file) == "0.9.0.json" {
 			want.State.Clients[0].MayLogIn = false
+			want.TakesAnswer, want.Lookups = false, nil
 		}
 		if h, err := read(bytes.NewReader(recorded)); !reflect.DeepEqual(h, want) {
 			t.Errorf("%s is read as %+v: %v", file, h, err)
@@ -67,5 +72,17 @@ func TestHandoversOfAllReleasesAreRead(t *testing.T) {
 func TestHandoverOfALaterFormatIsRefused(t *testing.T) {
 	if _, err := read(strings.NewReader(`{"format": 2}`)); err == nil || !strings.Contains(err.Error(), "restart the proxy") {
 		t.Error(err)
+	}
+}
+
+// That is how release 0.9.0 reads it, after a rollback.
+func TestHandoverWithoutRawInputIsPlainJSON(t *testing.T) {
+	var written bytes.Buffer
+	if err := example().write(&written, false); err != nil {
+		t.Fatal(err)
+	}
+	h := new(Handover)
+	if err := json.Unmarshal(written.Bytes(), h); !reflect.DeepEqual(h, example()) {
+		t.Errorf("it is read as %+v: %v", h, err)
 	}
 }

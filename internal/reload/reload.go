@@ -4,11 +4,13 @@
 // At SIGHUP, a [Reloader] runs the program on disk as a [Trial]. If that passes, it pauses the proxy, writes a [Handover] to a
 // file in memory, and calls exec. The new program gets the handover and its sockets from [Inherit].
 //
-//	reload.go      Reloader: the order of the steps, and its metric
-//	trial.go       both sides of the trial
-//	exec_linux.go  both sides of the exec
-//	listeners.go   listening sockets, whether new or inherited
-//	handover.go    the format of the handover
+//	reload.go         Reloader: the order of the steps, and its metric
+//	trial.go          both sides of the trial
+//	exec_linux.go     both sides of the exec
+//	outcome_linux.go  asking for a reload, and learning its outcome
+//	listeners.go      listening sockets, whether new or inherited
+//	lookups.go        the IP addresses of their host names
+//	handover.go       the format of the handover
 package reload
 
 import (
@@ -17,6 +19,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime/debug"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -74,6 +77,7 @@ func (r *Reloader) Run(ctx context.Context) {
 		if err := r.reload(ctx); ctx.Err() == nil {
 			r.Log.Error("the reload has failed; the proxy continues unchanged", zap.Error(err))
 			r.failed.Add(1)
+			Report(os.Getpid(), err)
 		}
 	}
 }
@@ -109,16 +113,18 @@ func (r *Reloader) attempt(ctx context.Context, insist bool) error {
 		return err
 	}
 	tried := statAll(program, r.Config)
-	if err := r.try(ctx, program); err != nil {
+	answer, err := r.try(ctx, program)
+	if err != nil {
 		return err
 	}
+	debug.FreeOSMemory() // the handover needs as much memory again as the input of the clients
 	return r.Proxy.Pause(insist, func(state State) error {
 		if !slices.EqualFunc(tried, statAll(program, r.Config), isUnchanged) {
 			return errChanged
 		}
-		h := Handover{Reloads: r.counts(), Listeners: slices.Clone(r.Listeners.open), State: state}
+		h := Handover{Reloads: r.counts(), Listeners: slices.Clone(r.Listeners.open), Lookups: answer.Lookups, State: state}
 		h.Reloads.OK++
-		return r.become(ctx, program, &h)
+		return r.become(ctx, program, &h, answer.ReadsRawInput)
 	})
 }
 

@@ -3,6 +3,7 @@ package reload
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"os/exec"
@@ -18,12 +19,18 @@ const (
 	trialPassed = "it can take over\n"
 )
 
+// answer is what a trial prints after trialPassed, as JSON. It is the zero value for release 0.9.0.
+type answer struct {
+	Lookups       Lookups `json:"lookups,omitempty"`
+	ReadsRawInput bool    `json:"reads_raw_input"`
+}
+
 // try runs the trial of a program, as nothing can be undone after an exec.
-func (r *Reloader) try(ctx context.Context, program string) error {
-	h := Handover{Listeners: r.Listeners.open, State: r.Proxy.Controllers()}
+func (r *Reloader) try(ctx context.Context, program string) (a answer, err error) {
+	h := Handover{Listeners: r.Listeners.open, TakesAnswer: true, State: r.Proxy.Controllers()}
 	var input bytes.Buffer
-	if err := h.write(&input); err != nil {
-		return err
+	if err := h.write(&input, false); err != nil {
+		return a, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*trialWait)
 	defer cancel()
@@ -32,18 +39,19 @@ func (r *Reloader) try(ctx context.Context, program string) error {
 	var problems bytes.Buffer
 	trial.Stdin, trial.Stderr, trial.WaitDelay = &input, &problems, time.Second
 	output, err := trial.Output()
+	rest, hasPassed := bytes.CutPrefix(output, []byte(trialPassed))
 	switch {
 	case err != nil:
-		return fmt.Errorf("%s cannot take over (%w): %.500s", program, err, bytes.TrimSpace(problems.Bytes()))
-	case string(output) != trialPassed:
-		return fmt.Errorf("%s cannot take over: it prints %.100q", program, output)
+		return a, fmt.Errorf("%s cannot take over (%w): %.500s", program, err, bytes.TrimSpace(problems.Bytes()))
+	case !hasPassed, len(rest) > 0 && json.Unmarshal(rest, &a) != nil:
+		return a, fmt.Errorf("%s cannot take over: it prints %.100q", program, output)
 	}
-	return nil
+	return a, nil
 }
 
 // Trial reads a handover without sockets from in, and tells the running proxy through out that this program can take over,
-// unless try returns why it cannot. try must open the new addresses. For the ports that serve, it must also reach a
-// controller before its context ends.
+// unless try returns why it cannot. try must open the new addresses, and leave its lookups of them in the handover.
+// For the ports that serve, it must also reach a controller before its context ends.
 func Trial(ctx context.Context, in io.Reader, out io.Writer, try func(context.Context, *Handover) error) error {
 	h, err := read(in)
 	if err != nil {
@@ -58,5 +66,8 @@ func Trial(ctx context.Context, in io.Reader, out io.Writer, try func(context.Co
 		return err
 	}
 	_, err = io.WriteString(out, trialPassed)
-	return err
+	if err != nil || !h.TakesAnswer {
+		return err
+	}
+	return json.NewEncoder(out).Encode(answer{Lookups: h.Lookups, ReadsRawInput: true})
 }
