@@ -11,7 +11,7 @@ import (
 	"github.com/attunekv/attune/internal/userinput"
 )
 
-// legacyOptions has the short name of each long option of attune's predecessor in Python.
+// legacyOptions has the short name of each long option of a command line without a command: see docs/shell.md.
 var legacyOptions = map[string]string{
 	"--consistency": "-cons", "--kvhost": "-kvh", "--kvport": "-kvp", "--kvtype": "-kv", "--host": "-i", "--port": "-p",
 	"--client": "-cli", "--config": "-c", "--priority": "-pr", "--leader": "-l", "--member": "-m",
@@ -41,7 +41,7 @@ func parseLegacy(args []string) map[string]string {
 	return given
 }
 
-// legacyArgs translates a command line of the predecessor, and returns any other one as it is. If the translation
+// legacyArgs translates a command line that has only such options, and returns any other one as it is. If the translation
 // might not do what was meant, it is returned as the advice of an error.
 func legacyArgs(args []string) ([]string, error) {
 	given := parseLegacy(args)
