@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/attunekv/attune/controller/config"
+	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/tlsfiles"
 )
 
@@ -25,7 +26,7 @@ func (e *Env) Listen(addr, setting string) (net.Listener, error) {
 // Listen opens a listener at addr, which is host:port or unix:PATH. setting is the name of the flag that addr comes
 // from, for error messages.
 func Listen(addr, setting string) (net.Listener, error) {
-	network, address := config.SplitAddr(addr)
+	network, address := config.SplitAddr(lookup.ListenAddr(addr))
 	return ListenOn(net.ListenConfig{}, network, address, setting)
 }
 

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/address"
 )
 
 // fallbackDelay is how long an address may be silent before the next one is tried as well, as in [net.Dialer].
@@ -30,16 +32,16 @@ func (r *Resolver) DialContext(ctx context.Context, network, addr string) (net.C
 
 // DialWith connects to host:port over TCP. It resolves the host, and calls dial for its addresses.
 func (r *Resolver) DialWith(ctx context.Context, dial func(ctx context.Context, addr string) (net.Conn, error), addr string) (net.Conn, error) {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil || !IsName(host) {
+	to, _ := address.ParseTCP(addr) // dial reports an invalid one
+	if !to.Host().IsName() {
 		return dial(ctx, addr)
 	}
-	ips, err := r.IPs(ctx, host)
+	ips, err := r.IPs(ctx, string(to.Host()))
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
 	return dialAny(ctx, ips, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
-		return dial(ctx, net.JoinHostPort(ip.String(), port))
+		return dial(ctx, to.WithIP(ip).Target())
 	})
 }
 
@@ -81,10 +83,4 @@ func dialAny(ctx context.Context, ips []netip.Addr, dial func(context.Context, n
 		return nil, cmp.Or(errs...)
 	}
 	return first, nil
-}
-
-// IsName reports whether a host has to be looked up.
-func IsName(host string) bool {
-	_, err := netip.ParseAddr(host)
-	return err != nil && host != ""
 }

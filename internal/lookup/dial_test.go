@@ -2,6 +2,8 @@ package lookup_test
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"net/netip"
 	"testing"
 	"testing/synctest"
@@ -13,7 +15,13 @@ import (
 
 // A lookup takes more than half of the timeout, so each dial but the first uses the result of the one before it.
 func TestDialsFollowANameWithSlowLookups(t *testing.T) {
-	const addr, timeout = "cache:99999", 8 * time.Second // the invalid port keeps the dials off the network
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	const timeout = 8 * time.Second
+	addr := fmt.Sprint("cache:", l.Addr().(*net.TCPAddr).Port) // the name has other addresses than l, so each dial is refused
 	for name, dial := range map[string]func(){
 		"Dial": func() {
 			ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -28,7 +36,7 @@ func TestDialsFollowANameWithSlowLookups(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			ip := netip.MustParseAddr("127.0.0.0")
+			ip := netip.MustParseAddr("127.0.0.1")
 			lookup.UseSource(t, func(ctx context.Context, _ string) ([]netip.Addr, error) {
 				select {
 				case <-time.After(5 * time.Second):
@@ -42,7 +50,7 @@ func TestDialsFollowANameWithSlowLookups(t *testing.T) {
 				dial()
 				time.Sleep(10 * time.Second)
 			}
-			if ips, err := lookup.IPs(t.Context(), "cache"); err != nil || ips[0].String() != "127.0.0.3" {
+			if ips, err := lookup.IPs(t.Context(), "cache"); err != nil || ips[0].String() != "127.0.0.4" {
 				t.Errorf("%s: got %v, %v, want the result of the third lookup", name, ips, err)
 			}
 		})

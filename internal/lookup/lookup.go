@@ -5,12 +5,15 @@
 // process remembers the last result for each name. That result stands in only while a newer lookup is slow: as long as
 // the name servers respond in time, each call gets their current answer.
 //
+// The name localhost is never looked up: it stands for 127.0.0.1 and ::1.
+//
 // A part of a server owns a [Resolver], so that its lookups end when it is closed. Other callers use [Dial] and [IPs],
 // whose lookups belong to the process, and end within [Timeout]. A caller with a single attempt first waits for the
 // lookups: for all of them with [Await], or for those that it needs with [Each].
 package lookup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -19,6 +22,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/attunekv/attune/internal/address"
 )
 
 const (
@@ -30,24 +35,28 @@ const (
 	maxResults = 4096
 )
 
+var loopback4 = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
 // Source looks a host name up, and returns when ctx ends.
 type Source func(ctx context.Context, host string) ([]netip.Addr, error)
 
-// From returns r as a Source.
-func From(r *net.Resolver) Source {
-	return func(ctx context.Context, host string) ([]netip.Addr, error) { return r.LookupNetIP(ctx, "ip", host) }
+// question is what a lookup asks for.
+type question struct {
+	family string // ip4, ip6, or ip for both
+	host   string
 }
 
-// Resolver owns running lookups, at most one for each name. The zero value is ready for use, and the methods may be called
+// Resolver owns running lookups, at most one for each question. The zero value is ready for use, and the methods may be called
 // concurrently.
 type Resolver struct {
-	Source Source // nil: [net.DefaultResolver]
+	DNS    *net.Resolver // nil: [net.DefaultResolver]
+	Source Source        // replaces DNS, unless it is nil. Its answers count as complete
 
-	ofSource resultTable // the results of Source, which no other Resolver may use
-	wait     sync.WaitGroup
-	mu       sync.Mutex // guards the rest, and additions to wait
-	running  map[string]*flight
-	closed   bool
+	own     resultTable // the results of DNS or Source, which no other Resolver may use
+	wait    sync.WaitGroup
+	mu      sync.Mutex // guards the rest, and additions to wait
+	running map[question]*flight
+	closed  bool
 }
 
 // result is the outcome of a lookup. The zero value stands for none.
@@ -74,15 +83,23 @@ type flight struct {
 // lookup of the name has ended, IPs waits for at most half of the time that ctx has left, and then returns the result of
 // that lookup. If ctx ends first, the lookup continues, and the error is a [*net.DNSError].
 func (r *Resolver) IPs(ctx context.Context, host string) ([]netip.Addr, error) {
-	if ip, err := netip.ParseAddr(host); err == nil {
-		return []netip.Addr{ip.Unmap()}, nil
+	switch h := address.Host(host); {
+	case h.IsIP():
+		return []netip.Addr{h.IP()}, nil
+	case h.IsLocalhost():
+		return []netip.Addr{loopback4, netip.IPv6Loopback()}, nil
 	}
-	last := r.results().get(host)
-	f := r.start(host)
+	return r.ask(ctx, question{"ip", host})
+}
+
+// ask answers a question about a name, as [Resolver.IPs] describes.
+func (r *Resolver) ask(ctx context.Context, q question) ([]netip.Addr, error) {
+	last := r.results().get(q)
+	f := r.start(q)
 	if f == nil {
-		once := Resolver{Source: r.Source}
+		once := Resolver{DNS: r.DNS, Source: r.Source}
 		defer once.Close()
-		return once.IPs(ctx, host)
+		return once.ask(ctx, q)
 	}
 	var impatient <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok && !last.ended.IsZero() {
@@ -100,55 +117,62 @@ func (r *Resolver) IPs(ctx context.Context, host string) ([]netip.Addr, error) {
 	case <-ctx.Done():
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return nil, &net.DNSError{Name: host, Err: "operation was canceled", UnwrapErr: ctx.Err()}
+		return nil, &net.DNSError{Name: q.host, Err: "operation was canceled", UnwrapErr: ctx.Err()}
 	}
 	// It is no timeout, which callers would report as that of their server.
-	return nil, &net.DNSError{Name: host, Err: "no name server has answered yet", IsTemporary: true}
+	return nil, &net.DNSError{Name: q.host, Err: "no name server has answered yet", IsTemporary: true}
 }
 
 func (r *Resolver) results() *resultTable {
-	if r.Source == nil {
+	if r.DNS == nil && r.Source == nil {
 		return &systemResults
 	}
-	return &r.ofSource
+	return &r.own
 }
 
-// start returns the running lookup of a name, which it starts if there is none. After Close it returns nil.
-func (r *Resolver) start(host string) *flight {
+// start returns the running lookup for q, which it starts if there is none. After Close it returns nil.
+func (r *Resolver) start(q question) *flight {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
 		return nil
 	}
-	if f := r.running[host]; f != nil {
+	if f := r.running[q]; f != nil {
 		return f
-	}
-	source, results := r.Source, r.results()
-	if source == nil {
-		source = From(net.DefaultResolver)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	f := &flight{began: time.Now(), cancel: cancel, done: make(chan struct{})}
 	if r.running == nil {
-		r.running = make(map[string]*flight)
+		r.running = make(map[question]*flight)
 	}
-	r.running[host] = f
+	r.running[q] = f
 	r.wait.Go(func() {
 		defer cancel()
-		ips, err := source(ctx, host)
+		ips, err := r.lookUp(ctx, q)
 		if err == nil && len(ips) == 0 {
-			err = &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
+			err = &net.DNSError{Name: q.host, Err: "no such host", IsNotFound: true}
 		}
 		f.result = result{ips: distinct(ips), err: err, took: time.Since(f.began), ended: time.Now()}
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			results.put(host, f.result)
+			r.results().put(q, f.result)
 		}
 		r.mu.Lock()
-		delete(r.running, host)
+		delete(r.running, q)
 		r.mu.Unlock()
 		close(f.done)
 	})
 	return f
+}
+
+func (r *Resolver) lookUp(ctx context.Context, q question) ([]netip.Addr, error) {
+	if r.Source != nil {
+		return r.Source(ctx, q.host)
+	}
+	dns := cmp.Or(r.DNS, net.DefaultResolver)
+	if q.family != "ip" { // otherwise a failure in one search domain would end as "no such host" in the next
+		dns = &net.Resolver{PreferGo: dns.PreferGo, Dial: dns.Dial, StrictErrors: true}
+	}
+	return dns.LookupNetIP(ctx, q.family, q.host)
 }
 
 func distinct(ips []netip.Addr) (all []netip.Addr) {
@@ -178,7 +202,7 @@ var shared Resolver
 // IPs is [Resolver.IPs] for a caller without a Resolver. A lookup that has succeeded within the last minute is not
 // repeated.
 func IPs(ctx context.Context, host string) ([]netip.Addr, error) {
-	if last := shared.results().get(host); last.err == nil && last.recent() {
+	if last := shared.results().get(question{"ip", host}); last.err == nil && last.recent() {
 		return last.values()
 	}
 	return shared.IPs(ctx, host)
@@ -214,8 +238,8 @@ func Await(ctx context.Context, addrs ...string) (found [][]netip.Addr) {
 	found = make([][]netip.Addr, len(addrs))
 	var wait sync.WaitGroup
 	for i, addr := range addrs {
-		if host, _, err := net.SplitHostPort(addr); err == nil && host != "" {
-			wait.Go(func() { found[i], _ = IPs(ctx, host) })
+		if a, _ := address.ParseTCP(addr); a.Host() != "" {
+			wait.Go(func() { found[i], _ = IPs(ctx, string(a.Host())) })
 		}
 	}
 	wait.Wait()
@@ -225,23 +249,23 @@ func Await(ctx context.Context, addrs ...string) (found [][]netip.Addr) {
 // systemResults has the results of [net.DefaultResolver]. All Resolvers share it, so that a new one knows them, too.
 var systemResults resultTable
 
-// resultTable has the last result for each name.
+// resultTable has the last result for each question.
 type resultTable struct {
 	mu   sync.Mutex
-	last map[string]result // guarded by mu
+	last map[question]result // guarded by mu
 }
 
-func (t *resultTable) get(host string) result {
+func (t *resultTable) get(q question) result {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.last[host]
+	return t.last[q]
 }
 
-func (t *resultTable) put(host string, r result) {
+func (t *resultTable) put(q question, r result) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.last == nil || len(t.last) >= maxResults {
-		t.last = make(map[string]result) // the names in use return with their next lookups
+		t.last = make(map[question]result) // the names in use return with their next lookups
 	}
-	t.last[host] = r
+	t.last[q] = r
 }

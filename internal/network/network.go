@@ -8,6 +8,8 @@ import (
 	"net/netip"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // Network opens the sockets of a controller. A simulation substitutes its own for the network of the operating system.
@@ -35,7 +37,7 @@ type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 // Dialer returns the function that opens streams on n or, if n is nil, on the network of the operating system.
 func Dialer(n Network) DialFunc {
 	if n == nil {
-		return new(net.Dialer).DialContext
+		return lookup.Dial
 	}
 	return func(ctx context.Context, _, addr string) (net.Conn, error) { return n.Dial(ctx, addr) }
 }

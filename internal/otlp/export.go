@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/attunekv/attune"
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 const (
@@ -66,6 +67,7 @@ type Exporter struct {
 // New starts an Exporter.
 func New(o Options) *Exporter {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
+	transport.DialContext = lookup.Dial
 	if o.Dial != nil {
 		transport.DialContext = o.Dial
 	}

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 )
 
@@ -41,12 +42,12 @@ type choice struct {
 //
 // The connection may have another address than earlier ones. The caller must stop using those: see [Dialer.Outdated].
 func (d *Dialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil || network != "tcp" || !lookup.IsName(host) {
+	server, _ := address.ParseTCP(addr) // dialing reports an invalid one
+	if network != "tcp" || !server.Host().IsName() {
 		return new(net.Dialer).DialContext(ctx, network, addr)
 	}
 	before := d.inUse.Load()
-	all, err := d.candidates(ctx, host, before)
+	all, err := d.candidates(ctx, string(server.Host()), before)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
@@ -56,7 +57,7 @@ func (d *Dialer) DialContext(ctx context.Context, network, addr string) (net.Con
 		if deadline, ok := ctx.Deadline(); ok && i < len(all)-1 {
 			dialer.Timeout = time.Until(deadline) / 2 // a silent address must leave time for the others
 		}
-		nc, err := dialer.DialContext(ctx, network, net.JoinHostPort(ip.String(), port))
+		nc, err := dialer.DialContext(ctx, network, server.WithIP(ip).Target())
 		if err != nil {
 			first = cmp.Or(first, err)
 			continue
@@ -84,10 +85,10 @@ func (d *Dialer) use(ip netip.Addr, before *choice) bool {
 
 // candidates returns the addresses of a name in the order in which to try them. inUse may be nil.
 func (d *Dialer) candidates(ctx context.Context, host string, inUse *choice) ([]netip.Addr, error) {
-	all, err := d.Names.IPs(ctx, host)
 	if inUse == nil {
-		return all, err
+		return d.Names.IPs(ctx, host)
 	}
+	all, err := d.Names.Update(ctx, host, []netip.Addr{inUse.ip})
 	rejected := d.rejected.Load() == inUse
 	at := slices.Index(all, inUse.ip)
 	recent := time.Since(inUse.since) < leastStay
@@ -114,11 +115,11 @@ func (d *Dialer) UsesName() bool { return d.inUse.Load() != nil }
 // lookup that fails changes nothing.
 func (d *Dialer) Refresh(ctx context.Context, addr string) {
 	inUse := d.inUse.Load()
-	host, _, err := net.SplitHostPort(addr)
+	server, err := address.ParseTCP(addr)
 	if inUse == nil || err != nil {
 		return
 	}
-	all, _ := d.Names.IPs(ctx, host)
+	all, _ := d.Names.Update(ctx, string(server.Host()), []netip.Addr{inUse.ip})
 	if len(all) > 0 && !slices.Contains(all, inUse.ip) {
 		d.inUse.CompareAndSwap(inUse, &choice{all[0], time.Now()})
 	}

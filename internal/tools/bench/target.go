@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // A target is one server or cluster under test and the connections to it.
@@ -134,7 +136,7 @@ func (t *target) dial(ctx context.Context, addr string) (net.Conn, error) {
 		return t.o.Dial(ctx, addr)
 	}
 	netw, address := network(addr)
-	return new(net.Dialer).DialContext(ctx, netw, address)
+	return lookup.Dial(ctx, netw, address)
 }
 
 func (t *target) close() {

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // Client is a connection to a memcached. It uses the meta dialect, which returns the versions
@@ -41,11 +43,11 @@ func Dial(target Target, text bool, timeout time.Duration) (*Client, error) {
 
 // Connect returns a connection to t that is ready for commands.
 func (t Target) Connect(timeout time.Duration) (net.Conn, error) {
-	if t.Dialer == nil {
-		return net.DialTimeout("tcp", t.Addr, timeout)
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+	if t.Dialer == nil {
+		return lookup.Dial(ctx, "tcp", t.Addr)
+	}
 	return t.Dialer.Dial(ctx, t.Addr)
 }
 

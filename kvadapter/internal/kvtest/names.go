@@ -2,16 +2,12 @@ package kvtest
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/netip"
-	"sync"
-	"sync/atomic"
 	"testing"
 
+	"github.com/attunekv/attune/internal/tests/fakedns"
 	"github.com/attunekv/attune/kvadapter"
 )
 
@@ -19,71 +15,6 @@ import (
 // made.
 func ResolveWith(b kvadapter.Backend, r *net.Resolver) {
 	b.(interface{ ResolveWith(*net.Resolver) }).ResolveWith(r)
-}
-
-// NameServer answers each question with the same addresses.
-type NameServer struct {
-	addrs   atomic.Pointer[[]netip.Addr] // nil: it fails
-	serving sync.WaitGroup
-}
-
-// Lead sets the addresses of all names.
-func (n *NameServer) Lead(to ...string) {
-	var addrs []netip.Addr
-	for _, addr := range to {
-		addrs = append(addrs, netip.MustParseAddr(addr))
-	}
-	n.addrs.Store(&addrs)
-}
-
-// Fail makes lookups fail until the next Lead.
-func (n *NameServer) Fail() { n.addrs.Store(nil) }
-
-// Wait returns when all connections of its resolvers have ended.
-func (n *NameServer) Wait() { n.serving.Wait() }
-
-// Resolver returns a resolver that asks n.
-func (n *NameServer) Resolver() *net.Resolver {
-	return &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		here, there := net.Pipe()
-		n.serving.Go(func() { defer there.Close(); n.serve(there) })
-		return here, nil
-	}}
-}
-
-// serve answers as over TCP: each message has its length in front.
-func (n *NameServer) serve(nc net.Conn) {
-	for {
-		var head [2]byte
-		if _, err := io.ReadFull(nc, head[:]); err != nil {
-			return
-		}
-		ask := make([]byte, binary.BigEndian.Uint16(head[:]))
-		if _, err := io.ReadFull(nc, ask); err != nil {
-			return
-		}
-		end := 12
-		for ask[end] != 0 {
-			end += 1 + int(ask[end])
-		}
-		question := ask[12 : end+5]
-		reply := append(append([]byte(nil), ask[:2]...), 0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0)
-		reply = append(reply, question...)
-		addrs := n.addrs.Load()
-		switch {
-		case addrs == nil:
-			reply[3] |= 2 // server failure
-		case ask[end+2] == 1: // A, and no other kind
-			reply[7] = byte(len(*addrs))
-			for _, addr := range *addrs {
-				reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4)
-				reply = append(reply, addr.AsSlice()...)
-			}
-		}
-		if _, err := nc.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...)); err != nil {
-			return
-		}
-	}
 }
 
 // SecondLoopback returns 127.0.0.2 with the port of addr, and that port.
@@ -98,8 +29,8 @@ func SecondLoopback(t *testing.T, addr string) (second, port string) {
 }
 
 // ResolveToBoth gives the server's name of b both loopback addresses.
-func ResolveToBoth(t *testing.T, b kvadapter.Backend) *NameServer {
-	names := new(NameServer)
+func ResolveToBoth(t *testing.T, b kvadapter.Backend) *fakedns.Server {
+	names := new(fakedns.Server)
 	names.Lead("127.0.0.1", "127.0.0.2")
 	ResolveWith(b, names.Resolver())
 	return names

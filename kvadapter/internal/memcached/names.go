@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/serveraddr"
 )
 
@@ -30,8 +29,8 @@ type memcachedNames struct {
 // and at once when the next call is made.
 func (m *Store) ResolveWith(r *net.Resolver) {
 	for _, s := range m.Current().servers {
-		if s.names.dialer.Names.Source == nil {
-			s.names.dialer.Names.Source = lookup.From(r)
+		if s.names.dialer.Names.DNS == nil {
+			s.names.dialer.Names.DNS = r
 		}
 		s.names.next.Store(1)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/attunekv/attune/internal/tests/attunetest"
+	"github.com/attunekv/attune/internal/tests/fakedns"
 	"github.com/attunekv/attune/kvadapter"
 	"github.com/attunekv/attune/kvadapter/internal/kvtest"
 )
@@ -19,7 +20,7 @@ func TestMemcachedNameMoves(t *testing.T) {
 	second.Start()
 	t.Cleanup(second.Kill)
 
-	var names kvtest.NameServer
+	var names fakedns.Server
 	t.Cleanup(names.Wait)
 	names.Lead("127.0.0.1")
 	b := kvtest.OpenMemcached(t, "cache.example.:"+port, "?timeout=2m")

@@ -15,7 +15,6 @@ import (
 
 	"github.com/valkey-io/valkey-go"
 
-	"github.com/attunekv/attune/internal/lookup"
 	"github.com/attunekv/attune/internal/rawio"
 	"github.com/attunekv/attune/internal/serveraddr"
 	"github.com/attunekv/attune/internal/tlsfiles"
@@ -174,7 +173,7 @@ func (s *valkeySite) dialerOf(addr string) *serveraddr.Dialer {
 // ResolveWith is for tests. It has the name of the URL's only server looked up by r.
 func (v *Store) ResolveWith(r *net.Resolver) {
 	site := v.Current()
-	site.dialerOf(site.options.servers).Names.Source = lookup.From(r)
+	site.dialerOf(site.options.servers).Names.DNS = r
 }
 
 // closeOutdated closes the connections to an address that their server's name no longer leads to.

@@ -2,13 +2,12 @@ package connect
 
 import (
 	"context"
-	"net"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
+	"github.com/attunekv/attune/internal/address"
 	"github.com/attunekv/attune/internal/lookup"
 )
 
@@ -38,11 +37,11 @@ func awaitServer(ctx context.Context, f *pflag.FlagSet) {
 	}
 	var names []string
 	for _, addr := range given {
-		host, _, err := net.SplitHostPort(strings.TrimPrefix(addr, "tls:"))
-		if err != nil || host == "unix" || !lookup.IsName(host) {
+		at, _, _ := address.ParseServer(addr) // ClientAccess reports an invalid one
+		if !at.Host().IsName() {
 			return
 		}
-		names = append(names, host)
+		names = append(names, string(at.Host()))
 	}
 	for _, ips := range lookup.Each(ctx, lookUp, names) {
 		if len(ips) > 0 {

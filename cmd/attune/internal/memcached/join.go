@@ -2,6 +2,7 @@ package memcached
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/attunekv/attune/cmd/attune/internal/settings"
+	"github.com/attunekv/attune/internal/lookup"
 )
 
 // This file handles --join of `attune memcached`.
@@ -171,4 +173,13 @@ func (lookup hostLookup) ips(addr string) (all []netip.Addr) {
 
 func onlyLoopback(ips []netip.Addr) bool {
 	return len(ips) > 0 && !slices.ContainsFunc(ips, func(ip netip.Addr) bool { return !ip.IsLoopback() })
+}
+
+// lookUpHost is the hostLookup of this machine.
+func lookUpHost(name string) (found []string, err error) {
+	ips, err := lookup.IPs(context.Background(), name)
+	for _, ip := range ips {
+		found = append(found, ip.String())
+	}
+	return found, err
 }
