@@ -1,10 +1,10 @@
-# The five targets that people type come first; make help lists them. CI runs make test, and then make test-all.
+# The targets that people type come first; make help lists them. CI runs make test, and then make test-ci.
 
 build: ## Build bin/attune
 	@scripts/tags.sh --tested >/dev/null
 	CGO_ENABLED=0 go build $(FLAGS) -ldflags "-s -w -X main.version=$(VERSION)" -o $(BINARY) ./cmd/attune
 
-# Each test that it skips runs in scenarios, race or no-race.
+# Each test that it skips runs in test-ci or in test-release.
 test: ## Run the quick tests
 	@$(MAKE) -j 2 deps-servers compile
 	$(call stage,quick tests) $(STATIC) $(TEST) -short -skip '^TestBulk' ./controller $(OTHERS)
@@ -12,9 +12,13 @@ test: ## Run the quick tests
 	$(call stage,short sequences) $(STATIC) $(TEST) -short -run '^TestSimShortSequences$$' $(SIMULATION)
 
 # All that compiles comes first.
-test-all: deps ## Run the linters, and the tests that make test leaves out
-	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim fuzz
-	@$(MAKE) -o lint-kubernetes -o compile-race -o compile-sim scenarios no-race race test-kubernetes
+test-ci: deps ## Run the linters, and the slower tests that every change must pass
+	@$(MAKE) -j 2 lint lint-kubernetes compile-race compile-sim
+	@$(MAKE) -o compile-race -o compile-sim scenarios slow race
+
+test-release: deps ## Run the tests that make test and make test-ci leave out
+	@$(MAKE) -j 2 kubernetes-tools compile-race-release fuzz
+	@$(MAKE) -o kubernetes-tools -o compile-race-release bulk race-release test-kubernetes
 
 lint: bin/tools/staticcheck ## Run gofmt, go vet and staticcheck
 	@out=$$(gofmt -l .); [ -z "$$out" ] || { echo "gofmt these:"; echo "$$out"; exit 1; }
@@ -25,7 +29,7 @@ clean: ## Remove bin, dist, and run with the data of startup.sh
 	rm -rf bin run dist
 
 help:
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-9s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-12s %s\n", $$1, $$2 }' Makefile
 	@echo "CONTRIBUTING.md describes the other targets."
 
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
@@ -70,12 +74,17 @@ OTHERS_WITH = $$(go list -f '{{.ImportPath}} {{.Dir}}' $(OTHERS) | while read -r
 	grep -qE '$(1)' "$$dir"/*.go && echo $$name; done)
 # Packages that use goroutines, or have tests that -short leaves out. In the rest the race detector has nothing to find.
 CONCURRENT = $(SIMULATION) $(call OTHERS_WITH,^[[:space:]]+go |\.Go\b|"sync|synctest|attunetest\.|testing\.Short)
+# Packages that have tests which -short leaves out.
+SLOW = $(call OTHERS_WITH,attunetest\.Slow|testing\.Short)
+# The packages that have the race detector at every change.
+RACE_ALWAYS = ./controller ./internal/proxy
 # The race detector would make simulations ten times slower, and tests that move or measure much memory meaningless.
 NO_RACE = Test(Sim|Bulk)
 # The tests of cmd/attune that make test runs: they check promises of docs/security.md, and start no cluster.
 QUICK_COMMANDS = Test(Certs|Passwd)
 
-.PHONY: help build operator overlay test compile lint test-all compile-race compile-sim race no-race fuzz test-kubernetes lint-kubernetes
+.PHONY: help build operator overlay test compile lint test-ci test-release compile-race compile-race-release compile-sim slow bulk race race-release
+.PHONY: fuzz test-kubernetes lint-kubernetes
 .PHONY: kubernetes-tools kubernetes manifests faults faults-simulated faults-matrix faults-verify verify
 .PHONY: bin/sim bin/sim-race replay search screenshots release bench bench-day bench-look-aside bench-recommended scenarios deps deps-servers clean
 MAKEFLAGS += --no-print-directory
@@ -103,20 +112,29 @@ compile-sim: overlay
 scenarios: compile-sim
 	$(call stage,simulation) $(REPEATABLE) $(TEST) -timeout 30m -count 1 -skip ForTheRaceDetector $(SIMULATION)
 
-# What race leaves out. protocol and clienthash compare with clients that make test does not install.
-no-race:
-	$(call stage,simulated and bulk tests) $(STATIC) $(TEST) -run '^$(NO_RACE)' ./controller $(call OTHERS_WITH,^func $(NO_RACE))
+# protocol and clienthash compare with clients that make test does not install. The packages with clusters in real time run
+# one at a time: beside others, a cluster would get a tenth of a core, and its commands would time out.
+slow:
+	$(call stage,slow packages) $(STATIC) $(TEST) -count 1 -skip '^TestBulk' $(SLOW) ./protocol ./internal/clienthash
+	$(call stage,simulated controllers) $(STATIC) $(TEST) -run '^TestSim' ./controller
+	$(call stage,commands and stored data) $(STATIC) $(TEST) ./cmd/attune
+	$(call stage,upgrades) $(STATIC) $(TEST) -run '^TestUpgrade' ./internal/tests/faults
+
+bulk:
+	$(call stage,bulk tests) $(STATIC) $(TEST) -run '^TestBulk' ./controller $(call OTHERS_WITH,^func TestBulk)
 	$(call stage,bulk faults) $(STATIC) $(TEST) -run '^TestBulk' ./internal/tests/faults
-	$(call stage,protocol with clients) $(STATIC) $(TEST) -count 1 -skip '^$(NO_RACE)' ./protocol ./internal/clienthash
 
 compile-race: overlay
-	$(call stage,compile with race) $(WITH_RACE) $(COMPILE) $(RACE_FLAGS) ./controller $(PROCESSES:%=./%) $(CONCURRENT)
+	$(call stage,compile with race) $(WITH_RACE) $(COMPILE) $(RACE_FLAGS) $(RACE_ALWAYS)
 
-# The packages with clusters in real time run one at a time: beside others, a cluster would get a tenth of a core,
-# and its commands would time out.
 race: compile-race
+	$(call stage,controller and proxy with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' -p 1 $(RACE_ALWAYS)
+
+compile-race-release: overlay
+	$(call stage,compile the rest with race) $(WITH_RACE) $(COMPILE) $(RACE_FLAGS) $(PROCESSES:%=./%) $(CONCURRENT)
+
+race-release: compile-race-release
 	$(call stage,packages with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' $(CONCURRENT)
-	$(call stage,controller with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -skip '^$(NO_RACE)' ./controller
 	$(call stage,processes with race) $(WITH_RACE) $(TEST) $(RACE_FLAGS) -timeout 20m -skip '^TestBulk' -p 1 $(PROCESSES:%=./%)
 
 # FUZZTIME is the time for each target.
@@ -127,11 +145,11 @@ fuzz:
 kubernetes-tools:
 	$(call stage,Kubernetes tools) $(KUBERNETES) && $(LAZY_GC) go build -ldflags '-s -w' -o ../../bin/tools/ tool
 
-lint-kubernetes: kubernetes-tools bin/tools/staticcheck
+lint-kubernetes: bin/tools/staticcheck
 	$(call stage,Kubernetes linters) $(KUBERNETES) && $(LAZY_GC) go vet ./... && $(LAZY_GC) staticcheck ./...
 
 # Chart and operator against an API server without nodes.
-test-kubernetes: lint-kubernetes
+test-kubernetes: kubernetes-tools
 	$(call stage,Kubernetes tests) $(KUBERNETES) && go test -vet=off ./...
 
 # The files that are generated from the chart and from the definition of the resource.
@@ -147,7 +165,7 @@ kubernetes: build
 		-released-tag "$(RELEASED_TAG)" -released-source "$(RELEASED_SOURCE)"
 
 # Thousands of simulated groups and clusters, and then the whole matrices of controller and faults and attune verify;
-# make race runs short ones.
+# make test-ci and make test-release run short ones.
 faults: deps build
 	@$(MAKE) faults-simulated
 	@$(MAKE) -j 2 faults-matrix faults-verify

@@ -25,12 +25,11 @@ func Eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// Slow skips a test with -short, and so moves it from make test to make test-all. There it has the race detector,
-// unless its name begins with TestSim.
+// Slow skips a test with -short, and so moves it from make test to make test-ci.
 func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("slow: make test-all runs it")
+		t.Skip("slow: make test-ci runs it")
 	}
 }
 
