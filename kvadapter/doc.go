@@ -51,6 +51,5 @@
 //
 // A backend in this repository is a package in internal, and a case in [Open]. It cannot import this package, so it takes
 // [Record], the errors and the other data from internal/base. The backends on cache servers also share the packages
-// fleet, header, serverstate and serverurl there. Their WriteMulti takes a base.Write, so Open wraps them in a type that
-// converts each [Write].
+// fleet, header, serverstate and serverurl there.
 package kvadapter

@@ -19,7 +19,7 @@ import (
 func move(t *testing.T, m kvtest.Managed, key string, rec kvadapter.Record) {
 	t.Helper()
 	if m.ProbeOne(key, rec) != nil {
-		m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Record: rec, Move: true})
+		m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Record: rec, Kind: kvadapter.Move})
 	}
 }
 
@@ -28,7 +28,7 @@ func mustHold(t *testing.T, m kvtest.Managed, want map[string]kvadapter.Record) 
 	t.Helper()
 	for key, rec := range want {
 		kvtest.MustGet(t, m, key, rec)
-		m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Renew: true, Keep: time.Hour})
+		m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Kind: kvadapter.Renew, Keep: time.Hour})
 	}
 	keys, records := 0, 0
 	err := cmp.Or(
@@ -72,11 +72,11 @@ func changeAtRandom(t *testing.T, scheme string, lists ...string) {
 				kvtest.MustPut(t, m, key, want[key])
 			case 2:
 				delete(want, key)
-				m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Delete: true})
+				m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Kind: kvadapter.Delete})
 				kvtest.MustMiss(t, m, key)
 			case 3, 4:
 				if exists {
-					m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Record: rec, Move: true})
+					m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Record: rec, Kind: kvadapter.Move})
 				}
 			}
 		}
@@ -152,7 +152,7 @@ func TestFailuresDuringAMove(t *testing.T) {
 	defer m.Pin()()
 	kvtest.MustPut(t, m, "k", rec)
 	m.MustReconfigure(kvtest.MemcachedURL(t))
-	kvtest.MustFail(t, kvtest.WriteOne(t.Context(), m, kvadapter.Write{Key: kvtest.Key("k"), Record: rec, Move: true}), kvadapter.ErrTooLarge)
+	kvtest.MustFail(t, kvadapter.WriteOne(t.Context(), m, kvadapter.Write{Key: kvtest.Key("k"), Record: rec, Kind: kvadapter.Move}), kvadapter.ErrTooLarge)
 	kvtest.MustGet(t, m, "k", rec)
 
 	former.Kill()
@@ -178,7 +178,7 @@ func TestAFailingServerThatStaysListedLosesNothingInAMove(t *testing.T) {
 	for range 5 { // after three failures it counts as down
 		_, err := m.Get(t.Context(), key, nil)
 		kvtest.MustFail(t, err, kvadapter.ErrUnavailable, stays.Addr)
-		kvtest.MustFail(t, kvtest.WriteOne(t.Context(), m, kvadapter.Write{Key: key, Renew: true, Keep: time.Hour}), kvadapter.ErrUnavailable, stays.Addr)
+		kvtest.MustFail(t, kvadapter.WriteOne(t.Context(), m, kvadapter.Write{Key: key, Kind: kvadapter.Renew, Keep: time.Hour}), kvadapter.ErrUnavailable, stays.Addr)
 	}
 	kvtest.MustPut(t, m, string(key.Text), kvtest.Record(2, "v"))
 	kvtest.MustGet(t, m, string(key.Text), kvtest.Record(2, "v"))

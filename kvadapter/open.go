@@ -34,8 +34,8 @@ var (
 		Statter
 		Syncer
 	} = (*pebble.Store)(nil)
-	_ servers = memcachedBackend{}
-	_ servers = valkeyBackend{}
+	_ servers = (*memcached.Store)(nil)
+	_ servers = (*valkey.Store)(nil)
 )
 
 // Option is an optional setting for [Open].
@@ -104,11 +104,11 @@ func Open(spec string, opts ...Option) (Backend, error) {
 	}
 	if memcached.HasScheme(spec) {
 		s, err := memcached.Open(spec, memcached.Options{TLSFiles: o.tlsFiles, Spill: o.spill, Dial: o.dial, Files: o.files})
-		return unlessFailed(memcachedBackend{s}, err)
+		return unlessFailed(s, err)
 	}
 	if valkey.HasScheme(spec) {
 		s, err := valkey.Open(spec, valkey.Options{TLSFiles: o.tlsFiles, Spill: o.spill})
-		return unlessFailed(valkeyBackend{s}, err)
+		return unlessFailed(s, err)
 	}
 	if rest, ok := strings.CutPrefix(spec, "pebble://"); ok {
 		p, err := pebble.ParseURL(rest)

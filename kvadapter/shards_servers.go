@@ -13,7 +13,7 @@ func (s *Shards) EachServer() (all []Batcher) {
 		return nil
 	}
 	for _, one := range s.servers.EachServer() {
-		all = append(all, serverList{one})
+		all = append(all, one)
 	}
 	return all
 }

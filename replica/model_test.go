@@ -159,7 +159,7 @@ type slowly struct {
 
 func (s *slowly) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
 	for i := range writes {
-		errs[i] = writes[i].To(ctx, s)
+		errs[i] = kvadapter.WriteOne(ctx, s, writes[i])
 	}
 }
 

@@ -29,7 +29,7 @@ func (p probe) put(ctx context.Context, servers []kvadapter.Batcher) {
 
 // remove deletes the record, even if ctx has ended. The timeout of the servers bounds that.
 func (p probe) remove(ctx context.Context, servers []kvadapter.Batcher) {
-	writeAll(context.WithoutCancel(ctx), servers, kvadapter.Write{Key: p.key(), Delete: true})
+	writeAll(context.WithoutCancel(ctx), servers, kvadapter.Write{Key: p.key(), Kind: kvadapter.Delete})
 }
 
 func writeAll(ctx context.Context, servers []kvadapter.Batcher, w kvadapter.Write) {

@@ -117,7 +117,7 @@ func (s *suite) scan() {
 	}
 	for i := range 1000 {
 		key := s.key("%d", i*3)
-		deletes = append(deletes, kvadapter.Write{Key: key, Delete: true})
+		deletes = append(deletes, kvadapter.Write{Key: key, Kind: kvadapter.Delete})
 		delete(want, string(key.Text))
 	}
 	s.writeAll(puts)

@@ -88,7 +88,7 @@ func (s *suite) measure() {
 func (s *suite) pin() {
 	m := s.managed()
 	release := m.Pin()
-	s.writeAll([]kvadapter.Write{{Key: s.key("k"), Record: record(100, 1), Move: true}})
+	s.writeAll([]kvadapter.Write{{Key: s.key("k"), Record: record(100, 1), Kind: kvadapter.Move}})
 	if m.Measured().Moving {
 		s.Error("Moving is set without a former list")
 	}

@@ -21,17 +21,17 @@ func (s *suite) spareNewer() {
 		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older}))
 		s.want(key, older)
 		s.writeAll(upTo(kvadapter.Write{Key: key, Record: newer}))
-		s.writeAll(upTo(kvadapter.Write{Key: key, Record: kvadapter.Record{Stamp: newer.Stamp}, Renew: true, Keep: time.Hour}))
-		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older, Renew: true, Keep: time.Millisecond}))
+		s.writeAll(upTo(kvadapter.Write{Key: key, Record: kvadapter.Record{Stamp: newer.Stamp}, Kind: kvadapter.Renew, Keep: time.Hour}))
+		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older, Kind: kvadapter.Renew, Keep: time.Millisecond}))
 		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older}))
-		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older, Delete: true}))
+		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older, Kind: kvadapter.Delete}))
 		s.want(key, newer)
 
 		older.Stamp.Gen++
 		s.writeAll(upTo(kvadapter.Write{Key: key, Record: older}))
 		s.want(key, older)
 		for range 2 {
-			s.writeAll(upTo(kvadapter.Write{Key: key, Record: older, Delete: true}))
+			s.writeAll(upTo(kvadapter.Write{Key: key, Record: older, Kind: kvadapter.Delete}))
 			s.wantNone(key)
 		}
 	}
@@ -45,8 +45,12 @@ func (s *suite) newestWins() {
 		var writing sync.WaitGroup
 		for version := range uint64(writers) {
 			writing.Go(func() {
+				w := kvadapter.Write{Key: key, Record: record(10, version+1)}
+				if version == 1 {
+					w.Kind = kvadapter.Delete
+				}
 				errs := make([]error, 1)
-				m.WriteMulti(s.Context(), upTo(kvadapter.Write{Key: key, Record: record(10, version+1), Delete: version == 1}), errs)
+				m.WriteMulti(s.Context(), upTo(w), errs)
 				if errs[0] != nil {
 					s.Error(errs[0])
 				}

@@ -128,7 +128,7 @@ func (s *suite) writeAll(writes []kvadapter.Write) {
 		b.WriteMulti(s.Context(), writes, errs)
 	} else {
 		for i := range writes {
-			errs[i] = writes[i].To(s.Context(), s.b)
+			errs[i] = kvadapter.WriteOne(s.Context(), s.b, writes[i])
 		}
 	}
 	if err := cmp.Or(errs...); err != nil {
@@ -442,7 +442,7 @@ func (s *suite) writeMulti() {
 			s.put(w.Key, record(sizes[(i+1)%len(sizes)], 1000)) // to be replaced
 		}
 		if i%3 == 0 {
-			w.Record, w.Delete = kvadapter.Record{}, true
+			w.Record, w.Kind = kvadapter.Record{}, kvadapter.Delete
 		}
 		writes = append(writes, w)
 	}
@@ -454,7 +454,7 @@ func (s *suite) writeMulti() {
 	for i, w := range writes {
 		if errs[i] != nil {
 			s.Errorf("%q: %v", w.Key.Text, errs[i])
-		} else if w.Delete {
+		} else if w.Kind.Deletes() {
 			s.wantNone(w.Key)
 		} else {
 			s.want(w.Key, w.Record)
@@ -463,15 +463,16 @@ func (s *suite) writeMulti() {
 	reason := errors.New("enough")
 	ctx, cancel := context.WithCancelCause(s.Context())
 	cancel(reason)
+	opposite := map[kvadapter.Kind]kvadapter.Kind{kvadapter.Put: kvadapter.Delete, kvadapter.Delete: kvadapter.Put}
 	for i := range writes {
-		writes[i].Delete = !writes[i].Delete
+		writes[i].Kind = opposite[writes[i].Kind]
 	}
 	writer.WriteMulti(ctx, writes, errs)
 	for i, err := range errs {
 		if !errors.Is(err, reason) {
 			s.Fatalf("WriteMulti: %v, want the cause", err)
 		}
-		if !writes[i].Delete {
+		if writes[i].Kind.Stores() {
 			s.wantNone(writes[i].Key)
 		}
 	}

@@ -41,7 +41,7 @@ func (b roundTrips) GetMulti(ctx context.Context, keys []attune.Key, _ bool, rec
 
 func (b roundTrips) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
 	for i := range writes {
-		errs[i] = writes[i].To(ctx, b.listing)
+		errs[i] = kvadapter.WriteOne(ctx, b.listing, writes[i])
 	}
 }
 
@@ -73,7 +73,7 @@ func TestSaveBoundsTheValuesThatItFetches(t *testing.T) {
 	defer r.queue.Close()
 	var writes []kvadapter.Write
 	for i := range 20 {
-		writes = append(writes, kvadapter.Write{Key: keyOf(r, fmt.Sprint(i)), Delete: true})
+		writes = append(writes, kvadapter.Write{Key: keyOf(r, fmt.Sprint(i)), Kind: kvadapter.Delete})
 		mustApply(t, r, put(writes[i].Key, attune.Version(i+1), strings.Repeat("v", size)))
 	}
 	sv, err := r.Save(0, limit)

@@ -97,10 +97,10 @@ func (st *external) sent(w *kvadapter.Write, o writebehind.Outcome) {
 	switch {
 	case errors.Is(o.Err, kvadapter.ErrFull):
 		st.cleaner.backendFull()
-	case o.Err != nil && w.Delete:
+	case o.Err != nil && w.Kind.Deletes():
 		st.cleaner.count()
 	case o.Err != nil, !o.Last:
-	case w.Delete:
+	case w.Kind.Deletes():
 		hot.Drop(w.Key.Hash)
 	default:
 		hot.replace(w.Key.Hash, w.Record)

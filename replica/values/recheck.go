@@ -86,7 +86,7 @@ func (a *auditor) noteFailure(w *kvadapter.Write, err error) {
 	case errors.Is(err, kvadapter.ErrFull):
 		a.refused.Store(true)
 		a.dropped.Store(true)
-	case w.Delete:
+	case w.Kind.Deletes():
 		if a.st.fleet.Measured().ReportsResets {
 			a.doubts.add(w.Key.Hash, a.st.index.Items(), false)
 		}

@@ -95,7 +95,7 @@ func (k *renewer) lapsed(e *index.Entry) bool {
 
 // keepOf returns how long from now the backend must keep the record of w.
 func (k *renewer) keepOf(s *index.Segment, w *kvadapter.Write) time.Duration {
-	if w.Delete {
+	if w.Kind.Deletes() {
 		return 0
 	}
 	e := k.index.Lookup(s, w.Key.Hash) // nil if the item was flushed meanwhile
@@ -147,7 +147,7 @@ func (k *renewer) send(ctx context.Context, keys []attune.Key) {
 
 // writeFor returns the renewal of the record of e. On shared servers it must not shorten the TTL of a newer record.
 func (k *renewer) writeFor(key attune.Key, s *index.Segment, e *index.Entry) kvadapter.Write {
-	w := kvadapter.Write{Key: key, Keep: k.keep(e), Renew: true}
+	w := kvadapter.Write{Key: key, Keep: k.keep(e), Kind: kvadapter.Renew}
 	if k.sharing != nil && k.sharing() {
 		w.Record.Stamp.Gen, w.UpTo = k.index.Gen(), s.StoredOf(e)
 	}

@@ -83,7 +83,7 @@ func (batching) Server(key attune.Key) int { return int(key.Text[len(key.Text)-1
 
 func (b batching) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
 	for i := range writes {
-		errs[i] = writes[i].To(ctx, b)
+		errs[i] = kvadapter.WriteOne(ctx, b, writes[i])
 	}
 }
 

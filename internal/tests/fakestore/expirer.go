@@ -37,9 +37,9 @@ func (k *Expirer) Write(ctx context.Context, w *kvadapter.Write) error {
 	switch {
 	case w.Key.Text == nil, w.UpTo != 0 && k.Recs[w.Key.Hash].Stamp.Version > w.UpTo:
 		return nil
-	case w.Delete:
+	case w.Kind == kvadapter.Delete:
 		return k.Delete(ctx, w.Key)
-	case w.Renew:
+	case w.Kind == kvadapter.Renew:
 		k.Renewals++
 		if _, there := k.Recs[w.Key.Hash]; !there {
 			return kvadapter.ErrNotFound

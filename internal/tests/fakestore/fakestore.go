@@ -239,6 +239,6 @@ func (f *Remote) GetMulti(ctx context.Context, keys []attune.Key, _ bool, recs [
 
 func (f *Remote) WriteMulti(ctx context.Context, writes []kvadapter.Write, errs []error) {
 	for i := range writes {
-		errs[i] = writes[i].To(ctx, f)
+		errs[i] = kvadapter.WriteOne(ctx, f, writes[i])
 	}
 }

@@ -44,13 +44,13 @@ func TestConditionalDeleteBehindAProxy(t *testing.T) {
 	defer b.Close()
 	w := kvadapter.Write{Key: storetest.Key("k"), Record: kvadapter.Record{Stamp: kvadapter.Stamp{Version: 1}}, UpTo: 1}
 	for _, want := range []error{nil, kvadapter.ErrNotFound} {
-		if err := w.To(t.Context(), b); err != nil {
+		if err := kvadapter.WriteOne(t.Context(), b, w); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := b.Get(t.Context(), w.Key, nil); !errors.Is(err, want) {
 			t.Fatalf("Get: %v, want %v", err, want)
 		}
-		w.Delete = true
+		w.Kind = kvadapter.Delete
 	}
 }
 

@@ -16,6 +16,7 @@ const (
 	// the current one has it.
 	Move
 	// Renew sets the Keep of the existing record, and counts as a use of it. Without a record it fails with ErrNotFound.
+	// Only an Expirer supports it.
 	Renew
 	// Delete removes the record.
 	Delete
@@ -29,13 +30,17 @@ func (k Kind) Stores() bool { return k == Put || k == Move }
 // Deletes reports whether a write of this kind removes a record.
 func (k Kind) Deletes() bool { return k == Delete || k == Vacate }
 
-// Write is one operation for a cache server. Package kvadapter makes it from its own Write, which explains Keep and UpTo.
+// Write is one operation that changes a backend.
 type Write struct {
 	Kind   Kind
 	Key    attune.Key
 	Record Record // unless the Kind stores, only the generation of its stamp matters, for UpTo
-	Keep   time.Duration
-	UpTo   attune.Version
+	// Keep is how long the record is needed from now on; 0 means for ever. Only an Expirer supports it.
+	Keep time.Duration
+	// UpTo, unless it is 0, is the newest version that the write may replace, delete or renew. If the key has a newer
+	// record of the generation of Record.Stamp, the write succeeds without an effect, as if it had been executed before
+	// that record was stored. Only a Managed backend supports it, and needs more time for such a write.
+	UpTo attune.Version
 }
 
 // IsNoop reports whether w is a deletion by hash alone, which a server cannot execute: it finds records by text.

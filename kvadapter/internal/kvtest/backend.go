@@ -136,13 +136,6 @@ func Listed(t *testing.T, b kvadapter.Backend) (map[string]int, error) {
 	return seen, err
 }
 
-// WriteOne executes a single write, with its Keep and Renew.
-func WriteOne(ctx context.Context, b kvadapter.Batcher, w kvadapter.Write) error {
-	var err [1]error
-	b.WriteMulti(ctx, []kvadapter.Write{w}, err[:])
-	return err[0]
-}
-
 // MustSpareNewer checks that puts and deletions with UpTo leave a newer record as it is.
 func MustSpareNewer(t *testing.T, b kvadapter.Backend) {
 	t.Helper()
@@ -153,12 +146,12 @@ func MustSpareNewer(t *testing.T, b kvadapter.Backend) {
 		{kvadapter.Write{Record: Record(1, "old")}, "old"},
 		{kvadapter.Write{Record: Record(2, "new")}, "new"},
 		{kvadapter.Write{Record: Record(1, "old")}, "new"},
-		{kvadapter.Write{Record: Record(1, ""), Delete: true}, "new"},
-		{kvadapter.Write{Record: Record(2, ""), Delete: true}, ""},
+		{kvadapter.Write{Record: Record(1, ""), Kind: kvadapter.Delete}, "new"},
+		{kvadapter.Write{Record: Record(2, ""), Kind: kvadapter.Delete}, ""},
 	} {
 		w := step.write
 		w.Key, w.UpTo = Key("k"), w.Record.Stamp.Version
-		if err := w.To(t.Context(), b); err != nil {
+		if err := kvadapter.WriteOne(t.Context(), b, w); err != nil {
 			t.Fatal(err)
 		}
 		rec, err := b.Get(t.Context(), w.Key, nil)

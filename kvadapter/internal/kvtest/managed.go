@@ -88,7 +88,7 @@ func (f *Filler) Fill(total, within int64) {
 		var deletes, puts []kvadapter.Write
 		for (int64(len(f.Keys))+batch)*cost > within {
 			i, last := rand.IntN(len(f.Keys)), len(f.Keys)-1
-			deletes = append(deletes, kvadapter.Write{Key: Key(f.Keys[i]), Delete: true})
+			deletes = append(deletes, kvadapter.Write{Key: Key(f.Keys[i]), Kind: kvadapter.Delete})
 			f.Keys[i], f.Keys = f.Keys[last], f.Keys[:last]
 		}
 		for range batch {

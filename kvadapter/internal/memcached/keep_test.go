@@ -18,10 +18,10 @@ func TestMemcachedExptimes(t *testing.T) {
 	f := startFake(t)
 	f.ahead = 3 * 365 * day
 	b := kvtest.OpenMemcached(t, f.addr, "?timeout=2m").(kvadapter.Expirer)
-	write := func(size int, keep time.Duration, renew bool) int64 {
+	write := func(size int, keep time.Duration, kind kvadapter.Kind) int64 {
 		t.Helper()
-		w := kvadapter.Write{Key: kvtest.Key("k"), Record: kvtest.Record(1, strings.Repeat("v", size)), Keep: keep, Renew: renew}
-		if err := kvtest.WriteOne(t.Context(), b, w); err != nil {
+		w := kvadapter.Write{Key: kvtest.Key("k"), Record: kvtest.Record(1, strings.Repeat("v", size)), Keep: keep, Kind: kind}
+		if err := kvadapter.WriteOne(t.Context(), b, w); err != nil {
 			t.Fatal(err)
 		}
 		f.mu.Lock()
@@ -29,7 +29,7 @@ func TestMemcachedExptimes(t *testing.T) {
 		return f.exptimes["k"]
 	}
 	for _, size := range []int{1, kvadapter.Large} {
-		for _, renew := range []bool{false, true} {
+		for _, kind := range []kvadapter.Kind{kvadapter.Put, kvadapter.Renew} {
 			for _, test := range []struct {
 				keep        time.Duration
 				least, most int64
@@ -41,20 +41,20 @@ func TestMemcachedExptimes(t *testing.T) {
 				{29 * day, 29*86400 + 1, 29*86400 + 1},
 				{100 * 365 * day, 0, 0}, // farther off than memcached can read
 			} {
-				if got := write(size, test.keep, renew); got < test.least || got > test.most {
-					t.Errorf("%d bytes for %v, renewed %t: exptime %d, want %d", size, test.keep, renew, got, test.least)
+				if got := write(size, test.keep, kind); got < test.least || got > test.most {
+					t.Errorf("%d bytes for %v, kind %d: exptime %d, want %d", size, test.keep, kind, got, test.least)
 				}
 			}
 			// Beyond 30 days it is unix time, by the server's clock, as soon as that is known.
-			attunetest.Eventually(t, "the server has reported its time", func() bool { return write(size, 60*day, renew) != 0 })
+			attunetest.Eventually(t, "the server has reported its time", func() bool { return write(size, 60*day, kind) != 0 })
 			want := time.Now().Add(f.ahead + 60*day).Unix()
-			if got := write(size, 60*day, renew); got < want || got > want+60 {
-				t.Errorf("%d bytes for 60 days, renewed %t: exptime %d, want %d", size, renew, got, want)
+			if got := write(size, 60*day, kind); got < want || got > want+60 {
+				t.Errorf("%d bytes for 60 days, kind %d: exptime %d, want %d", size, kind, got, want)
 			}
 		}
 	}
-	w := kvadapter.Write{Key: kvtest.Key("another"), Keep: time.Second, Renew: true}
-	kvtest.MustFail(t, kvtest.WriteOne(t.Context(), b, w), kvadapter.ErrNotFound)
+	w := kvadapter.Write{Key: kvtest.Key("another"), Keep: time.Second, Kind: kvadapter.Renew}
+	kvtest.MustFail(t, kvadapter.WriteOne(t.Context(), b, w), kvadapter.ErrNotFound)
 }
 
 // TestMemcachedForgets has the real one go by a record's time.
@@ -65,11 +65,11 @@ func TestMemcachedForgets(t *testing.T) {
 	for _, w := range []kvadapter.Write{
 		{Key: kvtest.Key("short"), Record: kvtest.Record(1, "v"), Keep: time.Millisecond},
 		{Key: kvtest.Key("renewed"), Record: kvtest.Record(1, "v"), Keep: time.Millisecond},
-		{Key: kvtest.Key("renewed"), Keep: time.Hour, Renew: true},
+		{Key: kvtest.Key("renewed"), Keep: time.Hour, Kind: kvadapter.Renew},
 		{Key: kvtest.Key("long"), Record: kvtest.Record(1, "v"), Keep: time.Hour},
 		{Key: kvtest.Key("for ever"), Record: kvtest.Record(1, "v")},
 	} {
-		if err := kvtest.WriteOne(t.Context(), b.(kvadapter.Expirer), w); err != nil {
+		if err := kvadapter.WriteOne(t.Context(), b.(kvadapter.Expirer), w); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -113,7 +113,7 @@ func TestMemcachedThatDoesNotEvictHasSpaceAgain(t *testing.T) {
 	put := func(keep time.Duration) error {
 		n++
 		w := kvadapter.Write{Key: kvtest.Key(fmt.Sprint(n)), Record: kvtest.Record(1, strings.Repeat("v", 10_000)), Keep: keep}
-		return kvtest.WriteOne(t.Context(), b.(kvadapter.Expirer), w)
+		return kvadapter.WriteOne(t.Context(), b.(kvadapter.Expirer), w)
 	}
 	for range 20 {
 		if err := put(0); err != nil {

@@ -163,7 +163,7 @@ func TestDeletionsAreSentBeforePuts(t *testing.T) {
 	hooks := kvtest.ConnHooks{BeforeWrite: func(request string) { first.CompareAndSwap(nil, &request) }}
 	m := kvtest.OpenManaged(t, kvtest.MemcachedURL(t), hooks.Option())
 	for _, size := range []int{1, kvadapter.Large} {
-		m.MustWrite(kvadapter.Write{Key: kvtest.Key("new"), Record: kvtest.Record(1, strings.Repeat("v", size))}, kvadapter.Write{Key: kvtest.Key("old"), Delete: true})
+		m.MustWrite(kvadapter.Write{Key: kvtest.Key("new"), Record: kvtest.Record(1, strings.Repeat("v", size))}, kvadapter.Write{Key: kvtest.Key("old"), Kind: kvadapter.Delete})
 		if request := *first.Swap(nil); !strings.HasPrefix(request, "delete old") {
 			t.Errorf("with a value of %d bytes the first request is %.40q", size, request)
 		}

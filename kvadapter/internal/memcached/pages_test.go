@@ -21,7 +21,7 @@ func TestFreePagesGoToOtherSizes(t *testing.T) {
 	old.Fill(capacity, capacity)
 	for i, key := range old.Keys {
 		if i%8 > 0 {
-			m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Delete: true})
+			m.MustWrite(kvadapter.Write{Key: kvtest.Key(key), Kind: kvadapter.Delete})
 		}
 	}
 	young := kvtest.Filler{Managed: m, Record: kvtest.Record(1, strings.Repeat("v", 4000)), Next: old.Next}

@@ -68,7 +68,7 @@ func TestValkeyLeavesForeignKeysAlone(t *testing.T) {
 func TestValkeyExpires(t *testing.T) {
 	server := attunetest.StartValkey(t)
 	b := kvtest.OpenValkey(t, "valkey://"+server.Addr+"?timeout=2m").(kvadapter.Expirer)
-	write := func(w kvadapter.Write) error { return kvtest.WriteOne(t.Context(), b, w) }
+	write := func(w kvadapter.Write) error { return kvadapter.WriteOne(t.Context(), b, w) }
 	left := func() time.Duration {
 		reply, _ := server.Do("PTTL attune:k")
 		ms, err := strconv.Atoi(strings.TrimPrefix(reply, ":"))
@@ -77,7 +77,7 @@ func TestValkeyExpires(t *testing.T) {
 		}
 		return time.Duration(ms) * time.Millisecond
 	}
-	if err := write(kvadapter.Write{Key: kvtest.Key("k"), Renew: true, Keep: time.Hour}); !errors.Is(err, kvadapter.ErrNotFound) {
+	if err := write(kvadapter.Write{Key: kvtest.Key("k"), Kind: kvadapter.Renew, Keep: time.Hour}); !errors.Is(err, kvadapter.ErrNotFound) {
 		t.Errorf("renewed an absent record: %v", err)
 	}
 	for _, step := range []struct {
@@ -86,8 +86,8 @@ func TestValkeyExpires(t *testing.T) {
 	}{
 		{kvadapter.Write{Record: kvtest.Record(1, "v")}, -time.Millisecond},
 		{kvadapter.Write{Record: kvtest.Record(2, "v"), Keep: 100 * time.Second}, 100 * time.Second},
-		{kvadapter.Write{Renew: true, Keep: 1000 * time.Second}, 1000 * time.Second},
-		{kvadapter.Write{Renew: true}, 100 * 365 * 24 * time.Hour},
+		{kvadapter.Write{Kind: kvadapter.Renew, Keep: 1000 * time.Second}, 1000 * time.Second},
+		{kvadapter.Write{Kind: kvadapter.Renew}, 100 * 365 * 24 * time.Hour},
 	} {
 		step.w.Key = kvtest.Key("k")
 		if err := write(step.w); err != nil {
@@ -263,7 +263,7 @@ func TestValkeyPassword(t *testing.T) {
 	keeper := b.(kvadapter.Expirer)
 	listed := 0
 	for what, err := range map[string]error{
-		"renew": kvtest.WriteOne(t.Context(), keeper, kvadapter.Write{Key: kvtest.Key("k"), Renew: true, Keep: time.Hour}),
+		"renew": kvadapter.WriteOne(t.Context(), keeper, kvadapter.Write{Key: kvtest.Key("k"), Kind: kvadapter.Renew, Keep: time.Hour}),
 		"scan":  keeper.Sift(t.Context(), nil, func([]byte, kvadapter.Stamp, int) bool { listed++; return true }),
 	} {
 		if err != nil {
