@@ -35,6 +35,8 @@ type Host struct {
 	listeners map[uint16]*listener
 
 	packetDelay time.Duration // see DelayPackets
+
+	largestPacket int // in bytes; 0 if there is no limit
 }
 
 var _ network.Network = (*Host)(nil)

@@ -3,6 +3,7 @@ package simnet
 import (
 	"bytes"
 	"io"
+	"math/bits"
 	"net"
 	"net/netip"
 	"os"
@@ -24,6 +25,8 @@ type stream struct {
 	closed bool      // by its process
 	broken bool      // by the network
 	aborts bool      // Close discards what is in transit
+	// stuckSince is when it sent a segment that is too large for its peer, unless it is zero.
+	stuckSince time.Time
 
 	readDeadline, writeDeadline time.Time
 	readable, writable          chan struct{} // capacity 1: look again
@@ -113,8 +116,12 @@ func (s *stream) takeLocked(b []byte) (taken int, err error) {
 		taken += copied
 		first.data = first.data[copied:]
 		if len(first.data) == 0 {
+			first.data = nil // tests measure the heap
 			s.in = s.in[1:]
 		}
+	}
+	if len(s.in) == 0 {
+		s.in = nil
 	}
 	s.queued -= taken
 	signal(s.peer.writable)
@@ -157,6 +164,10 @@ func (s *stream) sendLocked(data []byte) {
 	arrives := time.Now().Add(n.delayLocked(s.host, to.host))
 	for n.losesLocked(s.host, to.host) {
 		arrives = arrives.Add(retransmitAfter)
+	}
+	if limit := to.host.largestPacket; limit > 0 && len(data) > limit && s.stuckSince.IsZero() {
+		s.stuckSince = time.Now()
+		arrives = arrives.Add(BreakAfter)
 	}
 	to.in = append(to.in, segment{arrives, data})
 	to.queued += len(data)
@@ -238,4 +249,45 @@ func (s *stream) Peek() (input, ended bool) {
 		return false, false
 	}
 	return s.in[0].data != nil, s.in[0].data == nil
+}
+
+// PeerHasClosed reports whether the end of the stream has arrived, even behind unread input, as POLLRDHUP does.
+func (s *stream) PeerHasClosed() bool {
+	n := s.host.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(s.in) == 0 || !n.passesLocked(s.peer.host, s.host) {
+		return s.broken
+	}
+	last := s.in[len(s.in)-1]
+	return s.broken || (last.data == nil && !last.arrives.After(time.Now()))
+}
+
+// Retransmissions returns how often TCP would have repeated a segment that [Host.LoseLargePackets] holds up.
+func (s *stream) Retransmissions() int {
+	s.host.net.mu.Lock()
+	defer s.host.net.mu.Unlock()
+	if s.stuckSince.IsZero() {
+		return 0
+	}
+	return bits.Len64(uint64(time.Since(s.stuckSince)/retransmitAfter)+1) - 1 // the timeout doubles each time
+}
+
+// LoseLargePackets makes a stream to h stall for [BreakAfter] at its first write of more than size bytes, as a wrong MTU does.
+func (h *Host) LoseLargePackets(size int) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.largestPacket = size
+}
+
+// ResetStreams breaks all streams of h, as the restart of a relay in front of it does.
+func (h *Host) ResetStreams() {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	for _, s := range h.net.streams {
+		if s.host == h || s.peer.host == h {
+			s.breakLocked()
+			s.peer.breakLocked()
+		}
+	}
 }
