@@ -9,3 +9,12 @@ func peek(socket net.Conn) (input, ended bool) {
 	}
 	return peekSocket(socket)
 }
+
+// retransmissions returns how often in a row TCP has timed out and sent the same data again, or 0 if that is unknown. A peer that
+// is slow, or does not read, causes none: its kernel still acknowledges.
+func retransmissions(socket net.Conn) int {
+	if simulated, ok := socket.(interface{ Retransmissions() int }); ok {
+		return simulated.Retransmissions()
+	}
+	return socketRetransmissions(socket)
+}
