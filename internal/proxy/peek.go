@@ -18,3 +18,11 @@ func retransmissions(socket net.Conn) int {
 	}
 	return socketRetransmissions(socket)
 }
+
+// peerHasClosed reports whether the peer has closed its sending side. Only Linux sees that behind unread input.
+func peerHasClosed(socket net.Conn) bool {
+	if simulated, ok := socket.(interface{ PeerHasClosed() bool }); ok {
+		return simulated.PeerHasClosed()
+	}
+	return socketPeerHasClosed(socket)
+}
