@@ -192,6 +192,18 @@ func TestSimProxyExecutesWritesOnce(t *testing.T) {
 	}
 }
 
+// The restart of a relay ends all connections between the proxies and the controllers, which keep running.
+func TestSimProxyHidesTheRestartOfARelay(t *testing.T) {
+	everyLevel(t, orderedLevels[:1], shape{controllers: 3, tune: withShop(t)}, func(w *world) {
+		w.hideFault(func() func() {
+			for _, m := range w.machines {
+				w.net.Reset(clientIP, m.ip)
+			}
+			return w.heal
+		})
+	})
+}
+
 // hideFault requires that no client of a proxy notices a fault.
 func (w *world) hideFault(fault func() (mend func())) {
 	w.hideFaultBehind(w.startProxies(), w.startProxiesTo(shopPort, client.Access{User: "shop", Password: "secret"}), fault)
