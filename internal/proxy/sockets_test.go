@@ -116,20 +116,33 @@ func TestWriteThatWasGivenUpBehindADelayedReadIsNotExecuted(t *testing.T) {
 }
 
 func TestProxyLeavesAPathThatLosesLargePackets(t *testing.T) {
-	for once, first := range map[protocol.Once]string{protocol.OnceAll: "STORED\r\n", protocol.OnceNever: serverError(failure.ExecutorLost)} {
+	for _, once := range []protocol.Once{protocol.OnceAll, protocol.OnceNever} {
 		play(t, nil, func(s *stage) {
 			s.announce(once)
 			u := s.connect()
 			u.ask(set("small"), "STORED\r\n")
 			s.a.host.LoseLargePackets(1400)
-			if took := u.ask(largeSet("k", 5000), first); took > 2*time.Second {
-				t.Errorf("with once=%q, the first write took %v", once, took)
-			}
-			if took := s.connect().ask(largeSet("k", 5000), "STORED\r\n"); took > 100*time.Millisecond {
+			u.send(largeSet("first", 5000))
+			time.Sleep(time.Second)
+			if took := s.connect().ask(largeSet("next", 5000), "STORED\r\n"); took > 100*time.Millisecond {
 				t.Errorf("with once=%q, the next write took %v", once, took)
+			}
+			u.ask("", "STORED\r\n")
+			hasReceipt := once == protocol.OnceAll
+			if repeated := s.b.timesReceived("set first 0 0 5000") > 0; repeated != hasReceipt {
+				t.Errorf("with once=%q, the first write was repeated: %v", once, repeated)
 			}
 		})
 	}
+}
+
+// A congested network also loses packets for some seconds, but on the way to every controller.
+func TestWriteOutlastsACongestedNetwork(t *testing.T) {
+	playNumbered(t, nil, func(s *stage) {
+		s.a.host.LoseLargePackets(1400)
+		s.b.host.LoseLargePackets(1400)
+		s.connect().ask(largeSet("k", 5000), "STORED\r\n")
+	})
 }
 
 // The controller reads nothing while it executes the first write, so the large ones wait in the proxy.
