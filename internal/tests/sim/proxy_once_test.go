@@ -196,8 +196,11 @@ func TestSimProxyExecutesWritesOnce(t *testing.T) {
 func TestSimProxyHidesTheRestartOfARelay(t *testing.T) {
 	everyLevel(t, orderedLevels[:1], shape{controllers: 3, tune: withShop(t)}, func(w *world) {
 		w.hideFault(func() func() {
-			for _, m := range w.machines {
-				w.net.Reset(clientIP, m.ip)
+			for range 8 { // so that some restart meets writes in flight
+				for _, m := range w.machines {
+					w.net.Reset(clientIP, m.ip)
+				}
+				time.Sleep(time.Second + w.between(0, 100*time.Millisecond))
 			}
 			return w.heal
 		})
