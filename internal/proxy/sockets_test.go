@@ -163,13 +163,14 @@ func TestWritesInFlightOutlastTheRestartOfARelay(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			for _, f := range []*fake{s.a, s.b} {
 				f.change(func() {
-					f.takes, f.received = 0, nil
+					f.takes, f.received, f.refusal = 0, nil, "the relay is down\r\n"
 					f.clock += 100
 					if controllersRestart {
 						f.clock += 1 << 60
 					}
 				})
 				f.host.ResetStreams()
+				time.AfterFunc(100*time.Millisecond, func() { f.change(func() { f.refusal = "" }) })
 			}
 			want, repeats := "1\r\n", 1
 			if controllersRestart { // they cannot tell the age of the write
