@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"os"
 	"os/exec"
 	"slices"
 	"time"
@@ -63,6 +64,9 @@ func Trial(ctx context.Context, in io.Reader, out io.Writer, try func(context.Co
 	ctx, cancel := context.WithTimeout(ctx, trialWait)
 	defer cancel()
 	if err := try(ctx, h); err != nil {
+		if !h.TakesAnswer { // release 0.9.0 only logs the failure
+			Report(os.Getppid(), err)
+		}
 		return err
 	}
 	_, err = io.WriteString(out, trialPassed)
